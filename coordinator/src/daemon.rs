@@ -264,7 +264,7 @@ fn servers(
     let enrolments =
         EnrolmentServer::new(EnrolmentApi::new(leader.clone(), trust.clone(), verifier));
     let server = bounded()
-        .layer(Admission)
+        .layer(tower::layer::layer_fn(Admission))
         .add_service(agents.max_decoding_message_size(limits::AGENT_MESSAGE_BYTES))
         .add_service(coordinators.max_decoding_message_size(limits::ENROLL_MESSAGE_BYTES))
         .add_service(operators.max_decoding_message_size(limits::OPERATOR_MESSAGE_BYTES))

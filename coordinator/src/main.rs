@@ -15,11 +15,6 @@ use vp_coordinator::{
     settings::{self, Settings},
 };
 
-/// With ten thousand nodes each round allocates and frees many small objects. The allocator of the
-/// C library blocks other threads meanwhile.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 /// A member of the replicated coordinator group. It reads its settings from instance metadata and
 /// user data.
 #[derive(Parser)]

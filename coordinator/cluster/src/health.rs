@@ -95,8 +95,7 @@ pub fn service(state: &ClusterState, obs: &Observations, role: &RoleName) -> Opt
 /// Kubernetes shows the pods of a dead node as ready for a while, so the node must be alive too.
 pub fn is_pod_healthy(state: &ClusterState, pod: &ObservedPod) -> bool {
     let node = pod.node.as_ref().and_then(|id| state.nodes.get(id));
-    pod.ready
-        && node.is_some_and(|node| matches!(node.lifecycle, Lifecycle::Ready | Lifecycle::Draining))
+    pod.ready && node.is_some_and(|node| node.is_live())
 }
 
 /// The health of the services that run as pods. One healthy pod is enough to serve.

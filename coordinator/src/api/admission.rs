@@ -8,7 +8,7 @@ use std::{
 
 use futures::future::Either;
 use tonic::{Status, body::Body, codegen::http};
-use tower::{Layer, Service};
+use tower::Service;
 use vp_trust::{Caller, Certificate, Rank, Who};
 
 /// The operators' calls and the lowest rank that may make each: viewers read, operators move work,
@@ -86,23 +86,11 @@ fn refused(who: &Who, wanted: &str) -> Status {
     ))
 }
 
-#[derive(Clone, Copy)]
-pub struct Admission;
-
-impl<S> Layer<S> for Admission {
-    type Service = Admitted<S>;
-
-    fn layer(&self, inner: S) -> Admitted<S> {
-        Admitted { inner }
-    }
-}
-
+/// Passes only authorized requests to the service `S`.
 #[derive(Clone)]
-pub struct Admitted<S> {
-    inner: S,
-}
+pub struct Admission<S>(pub S);
 
-impl<S, B> Service<http::Request<B>> for Admitted<S>
+impl<S, B> Service<http::Request<B>> for Admission<S>
 where
     S: Service<http::Request<B>, Response = http::Response<Body>>,
 {
@@ -111,7 +99,7 @@ where
     type Future = Either<S::Future, Ready<Result<http::Response<Body>, S::Error>>>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
-        self.inner.poll_ready(cx)
+        self.0.poll_ready(cx)
     }
 
     fn call(&mut self, request: http::Request<B>) -> Self::Future {
@@ -119,7 +107,7 @@ where
         match authorize(request.uri().path(), caller) {
             Ok(()) => {
                 caller.inspect(|caller| caller.mark_authorized());
-                Either::Left(self.inner.call(request))
+                Either::Left(self.0.call(request))
             }
             Err(status) => {
                 tracing::debug!(

@@ -10,13 +10,12 @@
 
 use std::{
     collections::BTreeMap,
-    pin::Pin,
     str::FromStr,
     sync::{Arc, Mutex, PoisonError},
 };
 
 use fail::fail_point;
-use futures::Stream;
+use futures::TryFutureExt;
 use tokio::{
     sync::mpsc,
     time::{Instant, timeout},
@@ -25,19 +24,17 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::{info, warn};
 use vp_cloud::ec2::Instance;
-use vp_cluster::{
-    ClusterState, Command, ExternalText, Generation, JoinRefusal, Lifecycle, NodeId, Session,
-    SlotId, Zone,
-};
+use vp_cluster::{ClusterState, Command, Generation, NodeId, Session, SlotId, Zone};
 use vp_config::role;
 use vp_proto::v1::{self, agent_message::Body, agents_server::Agents, coordinator_message};
 use vp_trust::Certificate;
 
 use super::{
+    Reply,
     identity::Verifier,
     instance,
     limits::{self, InstanceRateLimiter, TokenBucket},
-    not_leader,
+    not_leader, refused,
 };
 use crate::leader::{
     CommandError, Leader,
@@ -55,16 +52,15 @@ pub struct AgentsApi {
 }
 
 type Answer = Result<v1::CoordinatorMessage, Status>;
-type Outgoing = Pin<Box<dyn Stream<Item = Answer> + Send>>;
 
 #[tonic::async_trait]
 impl Agents for AgentsApi {
-    type SessionStream = Outgoing;
+    type SessionStream = ReceiverStream<Answer>;
 
     async fn session(
         &self,
         request: Request<Streaming<v1::AgentMessage>>,
-    ) -> Result<Response<Outgoing>, Status> {
+    ) -> Reply<Self::SessionStream> {
         if !self.leader.leads() {
             return Err(not_leader(&self.leader));
         }
@@ -88,10 +84,10 @@ impl Agents for AgentsApi {
                 "{node} opens sessions too often: once a second is enough"
             )));
         }
-        let (conversation, handle, answers) =
-            open_session(&self.leader, &hello, self.look_up(&hello)).await?;
-        tokio::spawn(conversation.run(incoming, handle));
-        Ok(Response::new(Box::pin(ReceiverStream::new(answers))))
+        let instance = self.verifier.look_up(&hello.instance_id, &hello.address).map_err(refused);
+        let (agent, handle, answers) = open_session(&self.leader, &hello, instance).await?;
+        tokio::spawn(agent.run(incoming, handle));
+        Ok(Response::new(ReceiverStream::new(answers)))
     }
 }
 
@@ -107,16 +103,7 @@ impl AgentsApi {
         node: &NodeId,
         certificate: &Certificate,
     ) -> Result<(), Status> {
-        let ours = &self.leader.settings.user_data.cluster;
-        if hello.cluster != *ours {
-            return Err(Status::permission_denied(
-                JoinRefusal::OtherCluster {
-                    given: ExternalText::new(&hello.cluster),
-                    ours: ours.clone(),
-                }
-                .to_string(),
-            ));
-        }
+        self.verifier.verify_cluster(&hello.cluster).map_err(refused)?;
         let address = certificate.address.map(|address| address.to_string());
         if hello.instance_id == node.0 && Some(&hello.address) == address.as_ref() {
             return Ok(());
@@ -126,15 +113,6 @@ impl AgentsApi {
             "the hello is from {id} at {at}, but the certificate is for {node} at {}",
             address.unwrap_or_default()
         )))
-    }
-
-    async fn look_up(&self, hello: &v1::Hello) -> Result<Instance, Status> {
-        self.verifier.look_up(&hello.instance_id, &hello.address).await.map_err(|refusal| {
-            match refusal {
-                JoinRefusal::TryLater { .. } => Status::unavailable(refusal.to_string()),
-                _ => Status::permission_denied(refusal.to_string()),
-            }
-        })
     }
 }
 
@@ -167,10 +145,10 @@ pub async fn open_session(
     };
     let _ = outbox.try_send(Ok(answer(coordinator_message::Body::Welcome(welcome))));
     info!(node = %node, session = session.0, "agent session opened");
-    let conversation =
+    let agent =
         AgentSession { leader: leader.clone(), node, session, stream: handle.stream, outbox, last };
     leader.wake.notify_one();
-    Ok((conversation, handle, answers))
+    Ok((agent, handle, answers))
 }
 
 /// A known, healthy node keeps its session, so a restart of its agent or a new leader needs no log
@@ -178,8 +156,7 @@ pub async fn open_session(
 fn known(state: &ClusterState, id: &NodeId, hello: &v1::Hello) -> Option<Session> {
     let node = state.nodes.get(id)?;
     let same = node.address == hello.address && node.agent_version == hello.agent_version;
-    (same && matches!(node.lifecycle, Lifecycle::Ready | Lifecycle::Draining))
-        .then_some(node.session)
+    (same && node.is_live()).then_some(node.session)
 }
 
 async fn register(
@@ -314,10 +291,10 @@ impl AgentSession {
         }
         fail_point!("agents::confirmed");
         let state = self.leader.state();
-        let live = state.nodes.get(&self.node).is_some_and(|node| {
-            node.session == self.session
-                && matches!(node.lifecycle, Lifecycle::Ready | Lifecycle::Draining)
-        });
+        let live = state
+            .nodes
+            .get(&self.node)
+            .is_some_and(|node| node.session == self.session && node.is_live());
         if !live {
             return false;
         }

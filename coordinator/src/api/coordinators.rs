@@ -7,12 +7,13 @@ use std::sync::Arc;
 
 use tonic::{Request, Response, Status};
 use tracing::{info, warn};
-use vp_cluster::{Command, CoordinatorChange, JoinRefusal, MemberId, NodeId, Rejection};
+use vp_cluster::{Command, CoordinatorChange, NodeId, Rejection};
 use vp_proto::v1::{self, coordinators_server::Coordinators};
 
 use super::{
+    Reply,
     identity::{EnrollmentClaim, Verifier},
-    not_done, not_leader,
+    not_done, not_leader, refused,
 };
 use crate::{
     leader::{CommandError, Leader},
@@ -27,10 +28,7 @@ pub struct CoordinatorsApi {
 
 #[tonic::async_trait]
 impl Coordinators for CoordinatorsApi {
-    async fn join(
-        &self,
-        request: Request<v1::JoinRequest>,
-    ) -> Result<Response<v1::JoinResponse>, Status> {
+    async fn join(&self, request: Request<v1::JoinRequest>) -> Reply<v1::JoinResponse> {
         if !self.leader.leads() {
             return Err(not_leader(&self.leader));
         }
@@ -48,7 +46,9 @@ impl Coordinators for CoordinatorsApi {
                 self.leader.cluster_id
             )));
         }
-        self.verify(&request).await?;
+        self.verify(&request).await.inspect_err(|status| {
+            warn!(coordinator = caller, reason = status.message(), "coordinator join refused");
+        })?;
         let instance = NodeId(request.instance_id.clone());
         let change = CoordinatorChange::Join {
             slot: request.coordinator,
@@ -71,12 +71,11 @@ impl Coordinators for CoordinatorsApi {
             return Err(Status::unknown("the member id was assigned and removed again"));
         };
         info!(coordinator = request.coordinator, %member, %instance, "coordinator joins");
-        Ok(Response::new(v1::JoinResponse {
-            member: member.0,
-            members: members(
-                group.members.iter().map(|(id, member)| (*id, member.address.as_str())),
-            ),
-        }))
+        let members = group
+            .members
+            .iter()
+            .map(|(id, one)| v1::CoordinatorMember { member: id.0, address: one.address.clone() });
+        Ok(Response::new(v1::JoinResponse { member: member.0, members: members.collect() }))
     }
 }
 
@@ -98,28 +97,7 @@ impl CoordinatorsApi {
             document: &request.identity_document,
             signature: &request.identity_signature,
         };
-        let evaluated = match verifier.verify_document(&claim) {
-            Ok(()) => verifier.look_up(&request.instance_id, &request.address).await,
-            Err(refusal) => Err(refusal),
-        };
-        match evaluated {
-            Ok(_) => Ok(()),
-            Err(later @ JoinRefusal::TryLater { .. }) => {
-                Err(Status::unavailable(later.to_string()))
-            }
-            Err(refusal) => {
-                warn!(
-                    coordinator = request.coordinator, reason = %refusal,
-                    "coordinator join refused"
-                );
-                Err(Status::permission_denied(refusal.to_string()))
-            }
-        }
+        verifier.verify_document(&claim).map_err(refused)?;
+        verifier.look_up(&request.instance_id, &request.address).await.map(drop).map_err(refused)
     }
-}
-
-fn members<'a>(members: impl Iterator<Item = (MemberId, &'a str)>) -> Vec<v1::CoordinatorMember> {
-    members
-        .map(|(id, address)| v1::CoordinatorMember { member: id.0, address: address.to_owned() })
-        .collect()
 }

@@ -23,8 +23,9 @@ use vp_proto::v1::{self, enrolment_server::Enrolment};
 use vp_trust::{Caller, Name, Request as CertificateRequest, proof};
 
 use super::{
+    Reply,
     identity::{EnrollmentClaim, Verifier},
-    limits, not_leader,
+    limits, not_leader, refused,
 };
 use crate::{leader::Leader, trust::Trust};
 
@@ -42,10 +43,7 @@ pub struct EnrolmentApi {
 
 #[tonic::async_trait]
 impl Enrolment for EnrolmentApi {
-    async fn enroll(
-        &self,
-        request: Request<v1::EnrollRequest>,
-    ) -> Result<Response<v1::EnrollResponse>, Status> {
+    async fn enroll(&self, request: Request<v1::EnrollRequest>) -> Reply<v1::EnrollResponse> {
         if !self.leader.leads() {
             return Err(not_leader(&self.leader));
         }
@@ -58,12 +56,10 @@ impl Enrolment for EnrolmentApi {
             Ok((csr, address)) => {
                 self.grant(&asked.instance_id, &csr, address).await.map(Response::new)
             }
-            Err(later @ JoinRefusal::TryLater { .. }) => {
-                Err(Status::unavailable(later.to_string()))
-            }
+            Err(later @ JoinRefusal::TryLater { .. }) => Err(refused(later)),
             Err(refusal) => {
                 self.record_refusal(&asked.instance_id, &refusal).await;
-                Err(Status::permission_denied(refusal.to_string()))
+                Err(refused(refusal))
             }
         }
     }

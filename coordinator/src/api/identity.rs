@@ -50,14 +50,17 @@ pub struct EnrollmentClaim<'a> {
 }
 
 impl Verifier {
+    pub fn verify_cluster(&self, name: &str) -> Result<(), JoinRefusal> {
+        if name == self.cluster {
+            return Ok(());
+        }
+        let (given, ours) = (ExternalText::new(name), self.cluster.clone());
+        Err(JoinRefusal::OtherCluster { given, ours })
+    }
+
     /// Checks the document's signature and content, without network calls.
     pub fn verify_document(&self, claim: &EnrollmentClaim<'_>) -> Result<(), JoinRefusal> {
-        if claim.cluster != self.cluster {
-            return Err(JoinRefusal::OtherCluster {
-                given: ExternalText::new(claim.cluster),
-                ours: self.cluster.clone(),
-            });
-        }
+        self.verify_cluster(claim.cluster)?;
         let compact: String = claim.signature.split_whitespace().collect();
         let signature = STANDARD.decode(compact).map_err(|_| JoinRefusal::ForgedDocument)?;
         let key = UnparsedPublicKey::new(&RSA_PKCS1_2048_8192_SHA256, &self.public_key);

@@ -36,17 +36,13 @@ impl Metrics {
     fn collect(&self) -> Registry {
         let mut registry = Registry::default();
         let raft = self.leader.raft.status();
-        registry.register(
-            "vp_raft_is_leader",
-            "1 if this coordinator leads, otherwise 0",
-            ConstGauge::new(i64::from(raft.leads())),
-        );
-        registry.register("vp_raft_term", "Current Raft term", ConstGauge::new(raft.term as i64));
-        registry.register(
-            "vp_raft_applied_index",
-            "Raft index of the last applied entry",
-            ConstGauge::new(raft.applied as i64),
-        );
+        for (name, help, value) in [
+            ("vp_raft_is_leader", "1 if this coordinator leads, otherwise 0", raft.leads().into()),
+            ("vp_raft_term", "Current Raft term", raft.term),
+            ("vp_raft_applied_index", "Raft index of the last applied entry", raft.applied),
+        ] {
+            registry.register(name, help, ConstGauge::new(value as i64));
+        }
         let Counters { evictions, ec2_errors, proposals } = &self.leader.counters;
         registry.register(
             "vp_raft_proposal_duration_seconds",
@@ -80,16 +76,10 @@ impl Metrics {
         for service in
             state.spec.roles.keys().filter_map(|role| health::service(&state, &obs, role))
         {
-            for (health, count) in [
-                ("healthy", service.healthy),
-                ("unhealthy", service.wanted.saturating_sub(service.healthy)),
-            ] {
-                slots
-                    .get_or_create(&[
-                        ("role", service.role.to_string()),
-                        ("health", health.to_owned()),
-                    ])
-                    .set(count as i64);
+            let unhealthy = service.wanted.saturating_sub(service.healthy);
+            for (health, count) in [("healthy", service.healthy), ("unhealthy", unhealthy)] {
+                let labels = [("role", service.role.to_string()), ("health", health.to_owned())];
+                slots.get_or_create(&labels).set(count as i64);
             }
         }
         let (gates, alarms) = (Gauges::<1>::default(), Gauges::<1>::default());

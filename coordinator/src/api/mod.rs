@@ -12,8 +12,8 @@ pub mod metrics;
 mod mutations;
 pub mod operators;
 
-use tonic::{Code, Request, Status, metadata::MetadataValue};
-use vp_cluster::{MemberId, NodeId, Rejection};
+use tonic::{Code, Request, Response, Status, metadata::MetadataValue};
+use vp_cluster::{JoinRefusal, MemberId, NodeId, Rejection};
 use vp_config::ports::COORDINATOR_PORT;
 use vp_proto::LEADER_KEY;
 use vp_trust::{Caller, Certificate, Serial, Who};
@@ -22,6 +22,8 @@ use crate::{
     leader::{CommandError, Leader},
     raft::RequestError,
 };
+
+type Reply<T> = Result<Response<T>, Status>;
 
 /// The answer of a coordinator that does not lead: names the leader's address, empty if unknown.
 pub fn not_leader(leader: &Leader) -> Status {
@@ -42,6 +44,14 @@ pub fn not_leader(leader: &Leader) -> Status {
 fn rejected(rejection: &Rejection) -> Status {
     let details = serde_json::to_vec(rejection).unwrap_or_default();
     Status::with_details(Code::FailedPrecondition, rejection.to_string(), details.into())
+}
+
+/// Like [`rejected`], for an instance that may not join.
+fn refused(refusal: JoinRefusal) -> Status {
+    let temporary = matches!(refusal, JoinRefusal::TryLater { .. });
+    let code = if temporary { Code::Unavailable } else { Code::PermissionDenied };
+    let details = serde_json::to_vec(&refusal).unwrap_or_default();
+    Status::with_details(code, refusal.to_string(), details.into())
 }
 
 /// The gRPC status of a failed command or read. Only an unknown outcome gives `UNKNOWN`.

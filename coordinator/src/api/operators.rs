@@ -1,8 +1,7 @@
 //! The operators' service: status, plan, explain, events. Their changes are in `mutations`.
 
-use std::{pin::Pin, sync::Arc};
+use std::sync::Arc;
 
-use futures::Stream;
 use tokio::sync::watch;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
@@ -17,7 +16,7 @@ use vp_proto::v1::{self, operators_server::Operators};
 use vp_trust::{Caller, Who};
 
 use super::{
-    group,
+    Reply, group,
     mutations::{self, Mutation},
     not_done, rejected,
 };
@@ -42,12 +41,9 @@ pub struct OperatorsApi {
 
 #[tonic::async_trait]
 impl Operators for OperatorsApi {
-    type EventsStream = Pin<Box<dyn Stream<Item = Result<v1::Event, Status>> + Send>>;
+    type EventsStream = ReceiverStream<Result<v1::Event, Status>>;
 
-    async fn status(
-        &self,
-        request: Request<v1::StatusRequest>,
-    ) -> Result<Response<v1::ClusterStatus>, Status> {
+    async fn status(&self, request: Request<v1::StatusRequest>) -> Reply<v1::ClusterStatus> {
         let stale = request.into_inner().stale;
         let raft = self.leader.raft.status();
         // A follower has no reports from agents, so it redirects to the leader if there is one.
@@ -107,7 +103,7 @@ impl Operators for OperatorsApi {
         }))
     }
 
-    async fn plan(&self, _: Request<v1::PlanRequest>) -> Result<Response<v1::PlanReport>, Status> {
+    async fn plan(&self, _: Request<v1::PlanRequest>) -> Reply<v1::PlanReport> {
         let state = self.current().await?;
         let ReconcileResult { plan, mut gates, .. } =
             reconcile::reconcile(&state, &self.leader.observations());
@@ -119,41 +115,24 @@ impl Operators for OperatorsApi {
         }))
     }
 
-    async fn explain(
-        &self,
-        request: Request<v1::ExplainRequest>,
-    ) -> Result<Response<v1::Explanation>, Status> {
+    async fn explain(&self, request: Request<v1::ExplainRequest>) -> Reply<v1::Explanation> {
         let state = self.current().await?;
         let id = known_slot(&state, request.into_inner().slot)?;
         let slot = &state.slots[&id];
         let name = id.to_string();
-        let gates: Vec<Gate> = self
-            .report
-            .borrow()
-            .gates
-            .iter()
-            .filter(|gate| gate.subject == name)
-            .cloned()
-            .collect();
-        let history: Vec<v1::Event> = state
-            .events
-            .iter()
-            .filter(|event| event.subject == name)
-            .map(|event| wire_event(event))
-            .collect();
+        let mut gates = self.report.borrow().gates.clone();
+        gates.retain(|gate| gate.subject == name);
+        let history = state.events.iter().filter(|event| event.subject == name);
         let view = self.slot(&state, &id, slot);
         Ok(Response::new(v1::Explanation {
             sentences: sentences(&state, &id, slot, &view, &gates),
             slot: Some(view),
             gates: gates.iter().map(wire_gate).collect(),
-            history,
+            history: history.map(|event| wire_event(event)).collect(),
         }))
     }
 
-    async fn events(
-        &self,
-        request: Request<v1::EventsRequest>,
-    ) -> Result<Response<Self::EventsStream>, Status> {
+    async fn events(&self, request: Request<v1::EventsRequest>) -> Reply<Self::EventsStream> {
         self.current().await?;
         let v1::EventsRequest { after_revision, follow } = request.into_inner();
         let mut changes = self.leader.state.clone();
@@ -180,13 +159,10 @@ impl Operators for OperatorsApi {
                 }
             }
         });
-        Ok(Response::new(Box::pin(ReceiverStream::new(events))))
+        Ok(Response::new(ReceiverStream::new(events)))
     }
 
-    async fn logs(
-        &self,
-        request: Request<v1::LogsRequest>,
-    ) -> Result<Response<v1::LogPart>, Status> {
+    async fn logs(&self, request: Request<v1::LogsRequest>) -> Reply<v1::LogPart> {
         let v1::LogsRequest { slot, after } = request.into_inner();
         let state = self.current().await?;
         let id = known_slot(&state, slot)?;
@@ -203,45 +179,27 @@ impl Operators for OperatorsApi {
         }
     }
 
-    async fn drain(
-        &self,
-        request: Request<v1::DrainRequest>,
-    ) -> Result<Response<v1::Accepted>, Status> {
+    async fn drain(&self, request: Request<v1::DrainRequest>) -> Reply<v1::Accepted> {
         self.mutate(mutations::drain(request.into_inner())).await
     }
 
-    async fn cordon(
-        &self,
-        request: Request<v1::CordonRequest>,
-    ) -> Result<Response<v1::Accepted>, Status> {
+    async fn cordon(&self, request: Request<v1::CordonRequest>) -> Reply<v1::Accepted> {
         self.mutate(mutations::cordon(request.into_inner())).await
     }
 
-    async fn move_slot(
-        &self,
-        request: Request<v1::MoveRequest>,
-    ) -> Result<Response<v1::Accepted>, Status> {
+    async fn move_slot(&self, request: Request<v1::MoveRequest>) -> Reply<v1::Accepted> {
         self.mutate(mutations::move_slot(request.into_inner())).await
     }
 
-    async fn scale(
-        &self,
-        request: Request<v1::ScaleRequest>,
-    ) -> Result<Response<v1::Accepted>, Status> {
+    async fn scale(&self, request: Request<v1::ScaleRequest>) -> Reply<v1::Accepted> {
         self.mutate(mutations::scale(request.into_inner())).await
     }
 
-    async fn apply(
-        &self,
-        request: Request<v1::ApplyRequest>,
-    ) -> Result<Response<v1::Accepted>, Status> {
+    async fn apply(&self, request: Request<v1::ApplyRequest>) -> Reply<v1::Accepted> {
         self.mutate(mutations::apply(&self.leader.settings.roles, &request.into_inner())).await
     }
 
-    async fn show_brake(
-        &self,
-        _: Request<v1::ShowBrakeRequest>,
-    ) -> Result<Response<v1::BrakeStatus>, Status> {
+    async fn show_brake(&self, _: Request<v1::ShowBrakeRequest>) -> Reply<v1::BrakeStatus> {
         let state = self.current().await?;
         Ok(Response::new(brake_status(&state, &self.leader.observations())))
     }
@@ -249,7 +207,7 @@ impl Operators for OperatorsApi {
     async fn release_brake(
         &self,
         request: Request<v1::ReleaseBrakeRequest>,
-    ) -> Result<Response<v1::Accepted>, Status> {
+    ) -> Reply<v1::Accepted> {
         let by = requested_by(&request, &request.get_ref().by);
         let request = v1::ReleaseBrakeRequest { by, ..request.into_inner() };
         self.mutate_once(&request.request_id, |state| {
@@ -261,7 +219,7 @@ impl Operators for OperatorsApi {
     async fn confirm_terminated(
         &self,
         request: Request<v1::ConfirmTerminatedRequest>,
-    ) -> Result<Response<v1::Accepted>, Status> {
+    ) -> Reply<v1::Accepted> {
         let by = requested_by(&request, &request.get_ref().by);
         let request = v1::ConfirmTerminatedRequest { by, ..request.into_inner() };
         let unlisted = self.leader.external.lock().unlisted.clone();
@@ -274,7 +232,7 @@ impl Operators for OperatorsApi {
     async fn change_coordinators(
         &self,
         request: Request<v1::ChangeCoordinatorsRequest>,
-    ) -> Result<Response<v1::Accepted>, Status> {
+    ) -> Reply<v1::Accepted> {
         let request = request.into_inner();
         self.mutate_once(&request.request_id.clone(), |state| {
             group::change_coordinators(state, request)
@@ -282,10 +240,7 @@ impl Operators for OperatorsApi {
         .await
     }
 
-    async fn save_snapshot(
-        &self,
-        _: Request<v1::SaveSnapshotRequest>,
-    ) -> Result<Response<v1::SavedSnapshot>, Status> {
+    async fn save_snapshot(&self, _: Request<v1::SaveSnapshotRequest>) -> Reply<v1::SavedSnapshot> {
         Ok(Response::new(group::snapshot(&self.leader).await?))
     }
 }
@@ -321,7 +276,7 @@ impl OperatorsApi {
         &self,
         request_id: &str,
         mutation: impl FnOnce(&ClusterState) -> Result<Mutation, Status>,
-    ) -> Result<Response<v1::Accepted>, Status> {
+    ) -> Reply<v1::Accepted> {
         let state = self.current().await?;
         match state.requests.answer(request_id) {
             Some(Answer { revision, rejection: None }) => {
@@ -334,10 +289,7 @@ impl OperatorsApi {
     }
 
     /// Proposes a change: accepted, refused with a reason, or of unknown outcome.
-    async fn mutate(
-        &self,
-        mutation: Result<Mutation, Status>,
-    ) -> Result<Response<v1::Accepted>, Status> {
+    async fn mutate(&self, mutation: Result<Mutation, Status>) -> Reply<v1::Accepted> {
         let Mutation { request, command, note } = mutation?;
         mutations::bounded(&command)?;
         let outcome = self.leader.propose_once(request, command).await;

@@ -15,8 +15,8 @@ use vp_cloud::{
     error::CloudError,
 };
 use vp_cluster::{
-    ClusterState, Command, Ec2State, Lifecycle, Membership, NodeId, ObservedNode, ObservedVolume,
-    SlotId, VolumeId, Zone, failure_detector, planner,
+    ClusterState, Command, Ec2State, Membership, NodeId, ObservedNode, ObservedVolume, SlotId,
+    VolumeId, Zone, failure_detector, planner,
 };
 use vp_config::ports::KAFKA_PORT;
 
@@ -96,10 +96,7 @@ impl Ec2Controller {
     fn is_in_doubt(&self, state: &ClusterState) -> bool {
         let silent_ms = self.leader.settings.user_data.lease_ms / 4 + DOUBT_AFTER_MS;
         !self.leader.sessions.all_heard(state.nodes.keys(), silent_ms)
-            || state
-                .nodes
-                .values()
-                .any(|node| matches!(node.lifecycle, Lifecycle::Lost | Lifecycle::Fenced))
+            || state.nodes.values().any(|node| !node.is_live())
             || self.volumes_pending(state)
             || self.leader.external.lock().ec2_failing_since.is_some()
     }
@@ -219,11 +216,7 @@ impl Ec2Controller {
         for (id, zone) in planner::slots_without_volume(state) {
             self.create(state, id, zone).await;
         }
-        let lives = |node: &NodeId| {
-            state.nodes.get(node).is_some_and(|node| {
-                matches!(node.lifecycle, Lifecycle::Ready | Lifecycle::Draining)
-            })
-        };
+        let lives = |node: &NodeId| state.nodes.get(node).is_some_and(|node| node.is_live());
         for (id, slot) in &state.slots {
             if !state.role(id).is_some_and(|role| role.volume) {
                 continue;

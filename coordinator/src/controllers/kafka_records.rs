@@ -3,17 +3,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use anyhow::Context;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::json;
 use vp_cluster::{ObservedKafka, ObservedPartition, ensembles::kafka::Reassignment};
-use zookeeper_client::{Acls, Client, CreateMode, Error};
-
-pub type Failure = Box<dyn std::error::Error + Send + Sync>;
+use zookeeper_client::{Acls, Client, CreateMode, CreateOptions, Error};
 
 /// A reassignment in progress: Kafka's controller deletes it when it is done.
 const REASSIGNMENT: &str = "/admin/reassign_partitions";
 /// The brokers' default (`roles/kafka/server.properties.j2`).
 const MIN_IN_SYNC: usize = 2;
+const PERSISTENT: CreateOptions<'_> = CreateMode::Persistent.with_acls(Acls::anyone_all());
+const SEQUENTIAL: CreateOptions<'_> =
+    CreateMode::PersistentSequential.with_acls(Acls::anyone_all());
 const THROTTLED_REPLICAS: [&str; 2] =
     ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
 const THROTTLED_RATES: [&str; 2] =
@@ -68,7 +70,7 @@ pub struct Records {
     pub throttled_topics: Vec<String>,
 }
 
-pub async fn read_all(client: &Client) -> Result<Records, Failure> {
+pub async fn read_all(client: &Client) -> anyhow::Result<Records> {
     let mut kafka = ObservedKafka {
         reassigning: client.check_stat(REASSIGNMENT).await?.is_some(),
         ..ObservedKafka::default()
@@ -89,14 +91,8 @@ pub async fn read_all(client: &Client) -> Result<Records, Failure> {
         let config =
             read::<Config>(client, &format!("/config/topics/{topic}")).await?.unwrap_or_default();
         for (partition, replicas) in wanted.partitions {
-            let Some(live) = read::<Partition>(
-                client,
-                &format!("/brokers/topics/{topic}/partitions/{partition}/state"),
-            )
-            .await?
-            else {
-                continue;
-            };
+            let path = format!("/brokers/topics/{topic}/partitions/{partition}/state");
+            let Some(live) = read::<Partition>(client, &path).await? else { continue };
             let Ok(number) = partition.parse() else { continue };
             count(&mut kafka, &live, &replicas, config.min_in_sync());
             kafka
@@ -119,7 +115,7 @@ fn count(kafka: &mut ObservedKafka, live: &Partition, replicas: &[u32], min_in_s
 
 /// Asks Kafka's controller to move partitions. The throttle is set first, so that nothing moves
 /// without it.
-pub async fn reassign(client: &Client, step: &Reassignment) -> Result<(), Failure> {
+pub async fn reassign(client: &Client, step: &Reassignment) -> anyhow::Result<()> {
     let brokers: BTreeSet<String> = children(client, "/brokers/ids").await?.into_iter().collect();
     let rate = step.throttle_bytes_per_s.to_string();
     for broker in brokers {
@@ -135,13 +131,7 @@ pub async fn reassign(client: &Client, step: &Reassignment) -> Result<(), Failur
         })
         .await?;
     }
-    client
-        .create(
-            REASSIGNMENT,
-            &reassignment(step),
-            &CreateMode::Persistent.with_acls(Acls::anyone_all()),
-        )
-        .await?;
+    client.create(REASSIGNMENT, &reassignment(step), &PERSISTENT).await?;
     Ok(())
 }
 
@@ -159,7 +149,7 @@ fn reassignment(step: &Reassignment) -> Vec<u8> {
 
 /// Removes the throttle after a reassignment: replicas that catch up after an ordinary restart must
 /// not be throttled.
-pub async fn lift_throttle(client: &Client, topics: &[String]) -> Result<(), Failure> {
+pub async fn lift_throttle(client: &Client, topics: &[String]) -> anyhow::Result<()> {
     for topic in topics {
         configure(client, "topics", topic, |config| {
             config.retain(|key, _| !THROTTLED_REPLICAS.contains(&key.as_str()))
@@ -176,12 +166,12 @@ async fn configure(
     kind: &str,
     name: &str,
     change: impl FnOnce(&mut BTreeMap<String, String>),
-) -> Result<(), Failure> {
+) -> anyhow::Result<()> {
     let path = format!("/config/{kind}/{name}");
     let (known, version) = match client.get_data(&path).await {
         Ok((record, stat)) => (
             parse::<Config>(&record)
-                .ok_or_else(|| format!("{path} in ZooKeeper is not a Kafka configuration"))?,
+                .with_context(|| format!("{path} in ZooKeeper is not a Kafka configuration"))?,
             Some(stat.version),
         ),
         Err(Error::NoNode) => (Config::default(), None),
@@ -193,24 +183,17 @@ async fn configure(
     if config.config == before {
         return Ok(());
     }
-    let open = CreateMode::Persistent.with_acls(Acls::anyone_all());
     let body = serde_json::to_vec(&config)?;
     match version {
         Some(_) => drop(client.set_data(&path, &body, version).await?),
-        None => drop(client.create(&path, &body, &open).await?),
+        None => drop(client.create(&path, &body, &PERSISTENT).await?),
     }
     let notice = json!({"version": 2, "entity_path": format!("{kind}/{name}")}).to_string();
-    client
-        .create(
-            "/config/changes/config_change_",
-            notice.as_bytes(),
-            &CreateMode::PersistentSequential.with_acls(Acls::anyone_all()),
-        )
-        .await?;
+    client.create("/config/changes/config_change_", notice.as_bytes(), &SEQUENTIAL).await?;
     Ok(())
 }
 
-async fn children(client: &Client, path: &str) -> Result<Vec<String>, Failure> {
+async fn children(client: &Client, path: &str) -> anyhow::Result<Vec<String>> {
     match client.list_children(path).await {
         Ok(names) => Ok(names),
         Err(Error::NoNode) => Ok(Vec::new()),
@@ -218,7 +201,7 @@ async fn children(client: &Client, path: &str) -> Result<Vec<String>, Failure> {
     }
 }
 
-async fn read<T: DeserializeOwned>(client: &Client, path: &str) -> Result<Option<T>, Failure> {
+async fn read<T: DeserializeOwned>(client: &Client, path: &str) -> anyhow::Result<Option<T>> {
     match client.get_data(path).await {
         Ok((data, _)) => Ok(parse(&data)),
         Err(Error::NoNode) => Ok(None),

@@ -36,8 +36,6 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(3);
 const MANAGER: &str = "vp";
 
-type Failure = Box<dyn std::error::Error + Send + Sync>;
-
 pub struct KubernetesController {
     pub leader: Arc<Leader>,
     pub trust: Arc<Trust>,
@@ -98,7 +96,7 @@ impl KubernetesController {
         }
     }
 
-    async fn connect(&self, server: &str) -> Result<Connection, Failure> {
+    async fn connect(&self, server: &str) -> anyhow::Result<Connection> {
         let certificate =
             self.trust.authority.role("vp-coordinator", "system:masters", &[], unix_ms() / 1000)?;
         let settings =
@@ -118,7 +116,7 @@ impl KubernetesController {
         connection: &mut Connection,
         healthy: Vec<String>,
         deleting: &mut BTreeSet<String>,
-    ) -> Result<(), Failure> {
+    ) -> anyhow::Result<()> {
         if connection.published != healthy {
             publish(&connection.client, &healthy).await?;
             info!(?healthy, "addresses of API servers written to Kubernetes");
@@ -168,7 +166,7 @@ fn gone<'a>(state: &ClusterState, nodes: &'a [String]) -> impl Iterator<Item = &
 
 /// Makes `addresses` the endpoints of the service `kubernetes`. The API servers run with
 /// `--endpoint-reconciler-type=none`.
-async fn publish(client: &Client, addresses: &[String]) -> Result<(), Failure> {
+async fn publish(client: &Client, addresses: &[String]) -> anyhow::Result<()> {
     let kind = GroupVersionKind::gvk("discovery.k8s.io", "v1", "EndpointSlice");
     let resource = ApiResource::from_gvk(&kind);
     let slices = Api::<DynamicObject>::namespaced_with(client.clone(), "default", &resource);
@@ -190,7 +188,7 @@ async fn publish(client: &Client, addresses: &[String]) -> Result<(), Failure> {
 }
 
 /// Deletes the node before its pods. Otherwise the scheduler could place the new pods on it.
-async fn delete(client: &Client, node: &str) -> Result<(), Failure> {
+async fn delete(client: &Client, node: &str) -> anyhow::Result<()> {
     let nodes = Api::<Node>::all(client.clone());
     if let Some(address) = nodes.get_opt(node).await?.and_then(internal_address) {
         delete_leases(client, &address).await?;
@@ -213,7 +211,7 @@ fn internal_address(node: Node) -> Option<String> {
 }
 
 /// Deletes the leases of leaders that ran on this address.
-async fn delete_leases(client: &Client, address: &str) -> Result<(), Failure> {
+async fn delete_leases(client: &Client, address: &str) -> anyhow::Result<()> {
     let leases = Api::<Lease>::namespaced(client.clone(), "kube-system");
     for lease in leases.list(&ListParams::default()).await? {
         let holder = lease.spec.and_then(|spec| spec.holder_identity).unwrap_or_default();

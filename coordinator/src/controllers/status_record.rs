@@ -18,9 +18,9 @@ use vp_cluster::{
 use crate::leader::{Leader, control::ClusterReport};
 
 /// A change is written within this time.
-const PACE: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = Duration::from_secs(1);
 /// Without changes the status is written this often, so that readers see that a coordinator leads.
-const SIGN_OF_LIFE: Duration = Duration::from_secs(10);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 /// How many of the newest events the status contains.
 const EVENTS: usize = 200;
 
@@ -43,7 +43,7 @@ impl StatusRecord {
         let mut led_since_unix_ms = None;
         let mut written: Option<Written> = None;
         loop {
-            tokio::time::sleep(PACE).await;
+            tokio::time::sleep(INTERVAL).await;
             if !self.leader.leads() {
                 (led_since_unix_ms, written) = (None, None);
                 continue;
@@ -51,7 +51,7 @@ impl StatusRecord {
             let at = Instant::now();
             let since = *led_since_unix_ms.get_or_insert_with(|| (self.leader.unix_ms)());
             let status = self.status(since);
-            let is_old = |last: &Written| last.at.elapsed() >= SIGN_OF_LIFE;
+            let is_old = |last: &Written| last.at.elapsed() >= REFRESH_INTERVAL;
             if written.as_ref().is_some_and(|last| last.status == status && !is_old(last)) {
                 continue;
             }

@@ -18,7 +18,7 @@ use vp_config::ports::ZOOKEEPER_PORT;
 use vp_trust::SealingKey;
 use zookeeper_client::{Acls, Client, CreateMode, EnsembleUpdate};
 
-use super::kafka_records::{self, Failure};
+use super::kafka_records;
 use crate::leader::{Leader, desired_state::server_line};
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -105,7 +105,7 @@ impl ZooKeeperController {
         timeout(TIMEOUT, connector.connect(addresses)).await.ok()?.ok()
     }
 
-    async fn reconcile(&self, client: &Client, role: &RoleName) -> Result<(), Failure> {
+    async fn reconcile(&self, client: &Client, role: &RoleName) -> anyhow::Result<()> {
         let (data, _) = client.get_config().await?;
         let mut ensemble = parse_config(&String::from_utf8_lossy(&data));
         if let Some(seen) = &mut ensemble {
@@ -137,7 +137,7 @@ impl ZooKeeperController {
         Ok(())
     }
 
-    async fn reassign(&self, client: &Client, step: &Reassignment) -> Result<(), Failure> {
+    async fn reassign(&self, client: &Client, step: &Reassignment) -> anyhow::Result<()> {
         kafka_records::reassign(client, step).await?;
         info!(partitions = step.partitions.len(), "partitions reassigned");
         let partitions = step
@@ -151,29 +151,17 @@ impl ZooKeeperController {
 
     /// The newest version under which a write succeeded. One write per version: a `sync` is not
     /// enough (docs/roles/zookeeper.md, rule 4).
-    async fn written_under(&self, client: &Client, version: u64) -> Result<u64, Failure> {
-        if self
-            .leader
-            .external
-            .lock()
-            .observed
-            .zookeeper
-            .as_ref()
-            .is_some_and(|seen| seen.active_version >= version)
-        {
+    async fn written_under(&self, client: &Client, version: u64) -> anyhow::Result<u64> {
+        let seen = self.leader.external.lock().observed.zookeeper.clone();
+        if seen.is_some_and(|seen| seen.active_version >= version) {
             return Ok(version);
         }
         let text = version.to_string();
         match client.set_data(WRITTEN, text.as_bytes(), None).await {
             Ok(_) => {}
             Err(zookeeper_client::Error::NoNode) => {
-                client
-                    .create(
-                        WRITTEN,
-                        text.as_bytes(),
-                        &CreateMode::Persistent.with_acls(Acls::creator_all()),
-                    )
-                    .await?;
+                let private = CreateMode::Persistent.with_acls(Acls::creator_all());
+                client.create(WRITTEN, text.as_bytes(), &private).await?;
             }
             Err(error) => return Err(error.into()),
         }

@@ -1,14 +1,13 @@
 //! The leader's control loop: observe, propose, publish. Events wake it, but it acts only on the
 //! current state. `vp_cluster::reconcile` decides what to propose; this module carries it out.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use fail::fail_point;
 use tokio::sync::watch;
 use tracing::{info, warn};
 use vp_cluster::{
-    Alarm, CLUSTER, ClusterState, Command, EventKind, Gate, Lifecycle, Observations, SlotId,
-    alarms,
+    Alarm, CLUSTER, ClusterState, Command, EventKind, Gate, Observations, alarms,
     failure_detector::{self, Brake, hangs},
     health::{self, Coordinators, Health},
     planner,
@@ -28,7 +27,7 @@ pub const PAUSE_CHECK: Duration = Duration::from_millis(100);
 const MAX_PASSES: usize = 6;
 
 /// Result of the last round, for operators.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct ClusterReport {
     pub brake: Brake,
     pub gates: Vec<Gate>,
@@ -41,12 +40,6 @@ pub const EC2: &str = "EC2";
 
 /// How long a report of the pods counts. The leader asks for one every second.
 const PODS_KNOWN_MS: u64 = 10_000;
-
-impl Default for ClusterReport {
-    fn default() -> Self {
-        Self { brake: Brake::Off, gates: Vec::new(), alarms: Vec::new() }
-    }
-}
 
 impl ClusterReport {
     /// The health of the whole cluster, and a sentence for each reason.
@@ -132,16 +125,11 @@ impl Control {
             let obs = self.leader.observations();
             fail_point!("control::reconcile");
             let mut result = reconcile::reconcile(&state, &obs);
-            failure_detector::record_brake(
-                &state,
-                &obs,
-                &mut self.leader.external.lock().observed.brake_history,
-            );
-            alarms::record_unhealthy(
-                &state,
-                &obs,
-                &mut self.leader.external.lock().observed.unhealthy_since_ms,
-            );
+            {
+                let observed = &mut self.leader.external.lock().observed;
+                failure_detector::record_brake(&state, &obs, &mut observed.brake_history);
+                alarms::record_unhealthy(&state, &obs, &mut observed.unhealthy_since_ms);
+            }
             passes += 1;
             // Changes first, then events about them: an event in between would change the state
             // that the plan was computed from.
@@ -156,11 +144,7 @@ impl Control {
                 break (state, obs);
             }
         };
-        let living = state
-            .nodes
-            .iter()
-            .filter(|(_, node)| matches!(node.lifecycle, Lifecycle::Ready | Lifecycle::Draining))
-            .map(|(id, _)| id);
+        let living = state.nodes.iter().filter(|(_, node)| node.is_live()).map(|(id, _)| id);
         let mut desired = compute(&state, &obs, term, &self.zookeeper_digest);
         self.role_files.add(&mut desired, unix_ms() / 1000);
         self.leader.sessions.publish(living, desired);
@@ -292,15 +276,10 @@ impl Control {
         }
         seen.nodes = state.nodes.len();
         // Since when slots have been waiting for a node in their volume's zone.
-        let since: BTreeMap<SlotId, u64> = waiting
-            .into_iter()
-            .map(|slot| {
-                (
-                    slot.clone(),
-                    seen.observed.waiting_for_disk_since_ms.get(&slot).copied().unwrap_or(now_ms),
-                )
-            })
-            .collect();
-        seen.observed.waiting_for_disk_since_ms = since;
+        let since = &mut seen.observed.waiting_for_disk_since_ms;
+        since.retain(|slot, _| waiting.contains(slot));
+        for slot in waiting {
+            since.entry(slot).or_insert(now_ms);
+        }
     }
 }

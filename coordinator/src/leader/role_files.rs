@@ -64,24 +64,17 @@ impl RoleFiles {
                 let key =
                     (slot.role.clone(), slot.index, assignment.generation, address.to_owned());
                 let valid = before.get(&key).filter(|one| now_s < one.at_s + RENEWED_AFTER_S);
-                let files = valid.cloned().map_or_else(
-                    || {
-                        let files = make(role, trust, sealing_key, slot, &node.0, address, now_s)?;
-                        Ok(Issued { at_s: now_s, files })
-                    },
-                    Ok,
-                );
+                let files = match valid {
+                    Some(one) => Ok(one.clone()),
+                    None => make(role, trust, sealing_key, slot, &node.0, address, now_s)
+                        .map(|files| Issued { at_s: now_s, files }),
+                };
                 match files {
                     Ok(one) => {
                         assignment.params.extend(one.files.clone());
                         issued.insert(key, one);
                     }
-                    Err::<_, AuthorityError>(error) => {
-                        warn!(
-                            %slot, error = &error as &dyn std::error::Error,
-                            "no certificate for a role"
-                        )
-                    }
+                    Err(error) => warn!(%slot, ?error, "no certificate for a role"),
                 }
             }
         }

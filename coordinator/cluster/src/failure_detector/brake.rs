@@ -22,8 +22,9 @@ use crate::model::{BrakeHistory, NodeId, Observations, Zone, place};
 pub const BRAKE_NODES: usize = 3;
 pub const BRAKE_PERCENT: usize = 55;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Brake {
+    #[default]
     Off,
     /// In these zones a node is declared lost or terminated only if an operator confirmed that it
     /// is down.

@@ -47,6 +47,11 @@ pub struct Node {
 }
 
 impl Node {
+    /// Neither lost nor fenced: the leader renews its leases.
+    pub fn is_live(&self) -> bool {
+        matches!(self.lifecycle, Lifecycle::Ready | Lifecycle::Draining)
+    }
+
     /// The proof that nothing runs on this node. None unless it is fenced.
     pub fn termination_proof(&self, id: &NodeId) -> Option<Proof> {
         let node = id.clone();
