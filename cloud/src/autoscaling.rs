@@ -6,8 +6,7 @@ use aws_config::SdkConfig;
 use aws_sdk_autoscaling::Client;
 use aws_sdk_autoscaling::types::{LaunchTemplateSpecification, Tag};
 
-pub use crate::error::CloudError;
-use crate::error::translate;
+use crate::error::{CloudError, translate};
 
 /// Client of Auto Scaling groups.
 #[derive(Debug, Clone)]
@@ -60,16 +59,9 @@ impl Groups {
             .desired_capacity(signed(wanted.desired))
             .vpc_zone_identifier(wanted.subnets.join(","))
             .set_tags(Some(wanted.tags.iter().map(tag).collect()));
-        match call.send().await {
-            Ok(_) => Ok(()),
-            Err(error) => {
-                let error = translate("CreateAutoScalingGroup", error);
-                if error.code().is_some_and(|c| c.starts_with("AlreadyExists")) {
-                    Ok(())
-                } else {
-                    Err(error)
-                }
-            }
+        match call.send().await.map_err(|e| translate("CreateAutoScalingGroup", e)) {
+            Err(error) if error.code().is_some_and(|c| c.starts_with("AlreadyExists")) => Ok(()),
+            answer => answer.map(drop),
         }
     }
 

@@ -5,17 +5,17 @@ use std::collections::BTreeMap;
 use aws_config::SdkConfig;
 use aws_sdk_ec2::Client;
 use aws_sdk_ec2::config::retry::RetryConfig;
+pub use aws_sdk_ec2::types::VolumeState;
 use aws_sdk_ec2::types::{self, Filter, ResourceType, Tag, TagSpecification, VolumeType};
 
-pub use crate::error::CloudError;
-use crate::error::translate;
+use crate::error::{CloudError, required_id, translate};
 
 /// Tag that Auto Scaling adds to the instances of a group.
 pub const GROUP_TAG: &str = "aws:autoscaling:groupName";
 
 /// Tag with the token of the call that created a volume. If the outcome of the call is unknown, the
 /// volume is found by it.
-pub const TOKEN_TAG: &str = "vp:token";
+const TOKEN_TAG: &str = "vp:token";
 
 /// Maximum number of values in one filter; the API allows 200.
 const FILTER_VALUES: usize = 100;
@@ -75,20 +75,8 @@ pub struct Instance {
     pub zone: String,
     /// E.g. `t3.small`.
     pub kind: String,
-    pub tags: BTreeMap<String, String>,
-    /// Its Auto Scaling group, from [`GROUP_TAG`].
+    /// Its Auto Scaling group.
     pub group: Option<String>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum VolumeState {
-    Creating,
-    Available,
-    InUse,
-    Deleting,
-    Deleted,
-    Error,
-    Unknown,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -99,16 +87,6 @@ pub struct Volume {
     pub attached_to: Option<String>,
     /// Whether no attachment or detachment is in progress.
     pub settled: bool,
-    pub zone: String,
-    pub tags: BTreeMap<String, String>,
-}
-
-/// A filter for lists of EC2 objects.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Narrow {
-    /// EC2's filter name, e.g. `tag:vp:cluster` or `instance-state-name`.
-    pub name: String,
-    pub values: Vec<String>,
 }
 
 impl Compute {
@@ -120,26 +98,25 @@ impl Compute {
     /// One instance. The error `NotFound` does not prove that the instance is terminated.
     pub async fn describe_instance(&self, id: &str) -> Result<Instance, CloudError> {
         let found = self.describe_instances(&[id.to_owned()]).await?;
-        found.into_iter().next().ok_or_else(|| CloudError::not_found("DescribeInstances", id))
+        found.into_iter().next().ok_or_else(|| CloudError::NotFound {
+            operation: "DescribeInstances",
+            code: String::new(),
+            reason: format!("{id} does not exist"),
+        })
     }
 
-    /// The instances with these ids, in any order, without those that EC2 does not know.
+    /// The instances with these ids, in any order, without those that EC2 does not know. It knows
+    /// terminated ones for a while.
     pub async fn describe_instances(&self, ids: &[String]) -> Result<Vec<Instance>, CloudError> {
         let mut found = Vec::with_capacity(ids.len());
         for part in ids.chunks(FILTER_VALUES) {
-            let narrow = Narrow { name: "instance-id".to_owned(), values: part.to_vec() };
-            found.extend(self.find_instances(&[narrow]).await?);
+            let call = self.client.describe_instances().filters(filter("instance-id", part));
+            let answer = call.into_paginator().items().send().try_collect().await;
+            let reservations = answer.map_err(|e| translate("DescribeInstances", e))?;
+            let instances = reservations.iter().flat_map(types::Reservation::instances);
+            found.extend(instances.filter_map(read_instance));
         }
         Ok(found)
-    }
-
-    /// All instances that match all filters. EC2 lists terminated ones too, for a while.
-    pub async fn find_instances(&self, narrow: &[Narrow]) -> Result<Vec<Instance>, CloudError> {
-        let call = self.client.describe_instances().set_filters(Some(filters(narrow)));
-        let found = call.into_paginator().items().send().try_collect().await;
-        let found = found.map_err(|e| translate("DescribeInstances", e))?;
-        let instances = found.iter().flat_map(types::Reservation::instances);
-        Ok(instances.filter_map(read_instance).collect())
     }
 
     /// Starts the termination of an instance.
@@ -156,15 +133,12 @@ impl Compute {
         tags: &BTreeMap<String, String>,
         token: &str,
     ) -> Result<String, CloudError> {
-        let narrow = Narrow { name: format!("tag:{TOKEN_TAG}"), values: vec![token.to_owned()] };
-        let earlier = self.find_volumes(&[narrow]).await?;
+        let earlier = self.find_volumes(filter(&format!("tag:{TOKEN_TAG}"), [token])).await?;
         let gone = |v: &Volume| {
             matches!(v.state, VolumeState::Deleting | VolumeState::Deleted | VolumeState::Error)
         };
-        if let Some(volume) =
-            earlier.into_iter().filter(|v| !gone(v)).min_by(|a, b| a.id.cmp(&b.id))
-        {
-            return Ok(volume.id);
+        if let Some(id) = earlier.into_iter().filter(|v| !gone(v)).map(|v| v.id).min() {
+            return Ok(id);
         }
         let mut all = tags.clone();
         all.insert(TOKEN_TAG.to_owned(), token.to_owned());
@@ -179,25 +153,20 @@ impl Compute {
             .send()
             .await
             .map_err(|e| translate("CreateVolume", e))?;
-        answer
-            .volume_id()
-            .map(str::to_owned)
-            .ok_or_else(|| CloudError::incomplete("CreateVolume", "volume id"))
+        required_id("CreateVolume", answer.volume_id())
     }
 
     /// The volumes with these ids, without those that EC2 does not know.
     pub async fn describe_volumes(&self, ids: &[String]) -> Result<Vec<Volume>, CloudError> {
         let mut found = Vec::with_capacity(ids.len());
         for part in ids.chunks(FILTER_VALUES) {
-            let narrow = Narrow { name: "volume-id".to_owned(), values: part.to_vec() };
-            found.extend(self.find_volumes(&[narrow]).await?);
+            found.extend(self.find_volumes(filter("volume-id", part)).await?);
         }
         Ok(found)
     }
 
-    /// All volumes that match all filters.
-    pub async fn find_volumes(&self, narrow: &[Narrow]) -> Result<Vec<Volume>, CloudError> {
-        let call = self.client.describe_volumes().set_filters(Some(filters(narrow)));
+    async fn find_volumes(&self, filter: Filter) -> Result<Vec<Volume>, CloudError> {
+        let call = self.client.describe_volumes().filters(filter);
         let found = call.into_paginator().items().send().try_collect().await;
         let found = found.map_err(|e| translate("DescribeVolumes", e))?;
         Ok(found.iter().filter_map(read_volume).collect())
@@ -211,17 +180,9 @@ impl Compute {
         instance: &str,
         device: &str,
     ) -> Result<(), CloudError> {
-        let call = self
-            .client
-            .attach_volume()
-            .volume_id(volume)
-            .instance_id(instance)
-            .device(device)
-            .send();
-        let error = match call.await {
-            Ok(_) => return Ok(()),
-            Err(error) => translate("AttachVolume", error),
-        };
+        let call = self.client.attach_volume().volume_id(volume).instance_id(instance);
+        let Err(error) = call.device(device).send().await else { return Ok(()) };
+        let error = translate("AttachVolume", error);
         if error.code() == Some("VolumeInUse") {
             let now = self.describe_volumes(&[volume.to_owned()]).await?;
             if now.iter().any(|v| v.attached_to.as_deref() == Some(instance)) {
@@ -236,33 +197,25 @@ impl Compute {
     /// then.
     pub async fn detach_volume(&self, volume: &str, instance: &str) -> Result<(), CloudError> {
         let once = aws_sdk_ec2::Config::builder().retry_config(RetryConfig::disabled());
-        let call = self
-            .client
-            .detach_volume()
-            .volume_id(volume)
-            .instance_id(instance)
-            .customize()
-            .config_override(once)
-            .send();
-        call.await.map(drop).or_else(|error| if_detached(translate("DetachVolume", error)))
+        let call = self.client.detach_volume().volume_id(volume).instance_id(instance);
+        let answer = call.customize().config_override(once).send().await;
+        answer.map(drop).or_else(|error| if_detached(translate("DetachVolume", error)))
     }
 
     /// Deletes a volume. Succeeds if it does not exist.
     pub async fn delete_volume(&self, volume: &str) -> Result<(), CloudError> {
-        match self.client.delete_volume().volume_id(volume).send().await {
-            Ok(_) => Ok(()),
-            Err(error) => match translate("DeleteVolume", error) {
-                CloudError::NotFound { .. } => Ok(()),
-                other => Err(other),
-            },
+        let answer = self.client.delete_volume().volume_id(volume).send().await;
+        match answer.map_err(|e| translate("DeleteVolume", e)) {
+            Err(CloudError::NotFound { .. }) => Ok(()),
+            answer => answer.map(drop),
         }
     }
 }
 
-pub(crate) fn filters(narrow: &[Narrow]) -> Vec<Filter> {
-    let one =
-        |n: &Narrow| Filter::builder().name(&n.name).set_values(Some(n.values.clone())).build();
-    narrow.iter().map(one).collect()
+/// Matches the objects whose attribute `name` has one of the values.
+pub(crate) fn filter(name: &str, values: impl IntoIterator<Item: Into<String>>) -> Filter {
+    let values = values.into_iter().map(Into::into).collect();
+    Filter::builder().name(name).set_values(Some(values)).build()
 }
 
 pub(crate) fn tagged(resource: ResourceType, tags: &BTreeMap<String, String>) -> TagSpecification {
@@ -270,53 +223,27 @@ pub(crate) fn tagged(resource: ResourceType, tags: &BTreeMap<String, String>) ->
     TagSpecification::builder().resource_type(resource).set_tags(Some(list)).build()
 }
 
-fn read_tags(tags: &[Tag]) -> BTreeMap<String, String> {
-    let one = |t: &Tag| Some((t.key()?.to_owned(), t.value().unwrap_or_default().to_owned()));
-    tags.iter().filter_map(one).collect()
-}
-
 fn read_instance(raw: &types::Instance) -> Option<Instance> {
-    let tags = read_tags(raw.tags());
+    let group = raw.tags().iter().find(|tag| tag.key() == Some(GROUP_TAG));
+    let zone = raw.placement().and_then(types::Placement::availability_zone);
     Some(Instance {
         id: raw.instance_id()?.to_owned(),
         state: InstanceState::read(raw.state()),
         address: raw.private_ip_address().filter(|a| !a.is_empty()).map(str::to_owned),
-        zone: raw
-            .placement()
-            .and_then(types::Placement::availability_zone)
-            .unwrap_or_default()
-            .to_owned(),
+        zone: zone.unwrap_or_default().to_owned(),
         kind: raw.instance_type().map(|t| t.as_str().to_owned()).unwrap_or_default(),
-        group: tags.get(GROUP_TAG).cloned(),
-        tags,
+        group: group.and_then(|tag| tag.value.clone()),
     })
 }
 
 fn read_volume(raw: &types::Volume) -> Option<Volume> {
-    let state = match raw.state() {
-        Some(types::VolumeState::Creating) => VolumeState::Creating,
-        Some(types::VolumeState::Available) => VolumeState::Available,
-        Some(types::VolumeState::InUse) => VolumeState::InUse,
-        Some(types::VolumeState::Deleting) => VolumeState::Deleting,
-        Some(types::VolumeState::Deleted) => VolumeState::Deleted,
-        Some(types::VolumeState::Error) => VolumeState::Error,
-        _ => VolumeState::Unknown,
-    };
-    let holds =
-        |a: &&types::VolumeAttachment| a.state() != Some(&types::VolumeAttachmentState::Detached);
-    let attachment = raw.attachments().iter().find(holds);
-    let attached_to = attachment.and_then(types::VolumeAttachment::instance_id);
-    let under_way = [
-        Some(&types::VolumeAttachmentState::Attaching),
-        Some(&types::VolumeAttachmentState::Detaching),
-    ];
+    use types::VolumeAttachmentState::{Attaching, Detached, Detaching};
+    let attachment = raw.attachments().iter().find(|a| a.state() != Some(&Detached));
     Some(Volume {
         id: raw.volume_id()?.to_owned(),
-        state,
-        attached_to: attached_to.map(str::to_owned),
-        settled: !attachment.is_some_and(|attachment| under_way.contains(&attachment.state())),
-        zone: raw.availability_zone().unwrap_or_default().to_owned(),
-        tags: read_tags(raw.tags()),
+        state: raw.state.clone().unwrap_or_else(|| "unknown".into()),
+        attached_to: attachment.and_then(|a| a.instance_id.clone()),
+        settled: !attachment.is_some_and(|a| matches!(a.state, Some(Attaching | Detaching))),
     })
 }
 

@@ -43,15 +43,12 @@ impl CloudError {
             _ => None,
         }
     }
+}
 
-    pub(crate) fn not_found(operation: &'static str, what: &str) -> Self {
-        Self::NotFound { operation, code: String::new(), reason: format!("{what} does not exist") }
-    }
-
-    /// An answer without a required field.
-    pub(crate) fn incomplete(operation: &'static str, field: &str) -> Self {
-        Self::Unreachable { operation, reason: format!("the answer has no {field}") }
-    }
+/// The id of a new object, which every answer of `operation` must have.
+pub(crate) fn required_id(operation: &'static str, id: Option<&str>) -> Result<String, CloudError> {
+    let reason = "the answer has no id".to_owned();
+    id.map(str::to_owned).ok_or(CloudError::Unreachable { operation, reason })
 }
 
 /// Translates an SDK error. `operation` is the name of the call in the API.

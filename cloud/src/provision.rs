@@ -1,4 +1,4 @@
-//! Creates networks, images and launch templates, for `localcloud` and `vpctl`. Each call returns
+//! Creates networks, images and launch templates, for `localcloud`. Each call returns
 //! an existing object of the same name, so it can be repeated.
 
 use std::collections::BTreeMap;
@@ -8,9 +8,8 @@ use aws_sdk_ec2::types::{
     RequestLaunchTemplateData, ResourceType, Tag,
 };
 
-use crate::ec2::{Compute, Narrow, filters, tagged};
-pub use crate::error::CloudError as ProvisionError;
-use crate::error::{CloudError, translate};
+use crate::ec2::{Compute, filter, tagged};
+use crate::error::{CloudError, required_id, translate};
 
 #[derive(Debug, Clone)]
 pub struct LaunchTemplate {
@@ -27,27 +26,18 @@ fn named(name: &str) -> BTreeMap<String, String> {
     BTreeMap::from([("Name".to_owned(), name.to_owned())])
 }
 
-fn by_name(name: &str) -> Narrow {
-    Narrow { name: "tag:Name".to_owned(), values: vec![name.to_owned()] }
-}
-
 impl Compute {
     /// Returns the id of the VPC `name`. Creates it with `cidr` if it does not exist.
     pub async fn ensure_vpc(&self, name: &str, cidr: &str) -> Result<String, CloudError> {
-        let known =
-            self.client.describe_vpcs().set_filters(Some(filters(&[by_name(name)]))).send().await;
+        let known = self.client.describe_vpcs().filters(filter("tag:Name", [name])).send().await;
         let known = known.map_err(|e| translate("DescribeVpcs", e))?;
         if let Some(id) = known.vpcs().first().and_then(|v| v.vpc_id()) {
             return Ok(id.to_owned());
         }
-        let call = self
-            .client
-            .create_vpc()
-            .cidr_block(cidr)
-            .tag_specifications(tagged(ResourceType::Vpc, &named(name)));
+        let call = self.client.create_vpc().cidr_block(cidr);
+        let call = call.tag_specifications(tagged(ResourceType::Vpc, &named(name)));
         let made = call.send().await.map_err(|e| translate("CreateVpc", e))?;
-        let id = made.vpc().and_then(|v| v.vpc_id());
-        id.map(str::to_owned).ok_or_else(|| CloudError::incomplete("CreateVpc", "vpc id"))
+        required_id("CreateVpc", made.vpc().and_then(|v| v.vpc_id()))
     }
 
     /// Returns the id of the subnet `name`. Creates it in `vpc` and `zone` if it does not exist.
@@ -58,12 +48,7 @@ impl Compute {
         zone: &str,
         cidr: &str,
     ) -> Result<String, CloudError> {
-        let known = self
-            .client
-            .describe_subnets()
-            .set_filters(Some(filters(&[by_name(name)])))
-            .send()
-            .await;
+        let known = self.client.describe_subnets().filters(filter("tag:Name", [name])).send().await;
         let known = known.map_err(|e| translate("DescribeSubnets", e))?;
         if let Some(id) = known.subnets().first().and_then(|s| s.subnet_id()) {
             return Ok(id.to_owned());
@@ -71,15 +56,12 @@ impl Compute {
         let call = self.client.create_subnet().vpc_id(vpc).availability_zone(zone).cidr_block(cidr);
         let call = call.tag_specifications(tagged(ResourceType::Subnet, &named(name)));
         let made = call.send().await.map_err(|e| translate("CreateSubnet", e))?;
-        let id = made.subnet().and_then(|s| s.subnet_id());
-        id.map(str::to_owned).ok_or_else(|| CloudError::incomplete("CreateSubnet", "subnet id"))
+        required_id("CreateSubnet", made.subnet().and_then(|s| s.subnet_id()))
     }
 
     /// Returns the id of the image `name`. Registers it if it does not exist.
     pub async fn ensure_image(&self, name: &str, description: &str) -> Result<String, CloudError> {
-        let narrow = Narrow { name: "name".to_owned(), values: vec![name.to_owned()] };
-        let known =
-            self.client.describe_images().set_filters(Some(filters(&[narrow]))).send().await;
+        let known = self.client.describe_images().filters(filter("name", [name])).send().await;
         let known = known.map_err(|e| translate("DescribeImages", e))?;
         if let Some(id) = known.images().first().and_then(|i| i.image_id()) {
             return Ok(id.to_owned());
@@ -87,9 +69,7 @@ impl Compute {
         let call = self.client.register_image().name(name).description(description);
         let call = call.architecture(ArchitectureValues::X8664).root_device_name("/dev/sda1");
         let made = call.send().await.map_err(|e| translate("RegisterImage", e))?;
-        made.image_id()
-            .map(str::to_owned)
-            .ok_or_else(|| CloudError::incomplete("RegisterImage", "image id"))
+        required_id("RegisterImage", made.image_id())
     }
 
     /// Returns the id of the launch template of that name. Creates it if it does not exist, and
@@ -98,28 +78,21 @@ impl Compute {
         &self,
         wanted: &LaunchTemplate,
     ) -> Result<String, CloudError> {
-        let narrow =
-            Narrow { name: "launch-template-name".to_owned(), values: vec![wanted.name.clone()] };
-        let known = self
-            .client
-            .describe_launch_templates()
-            .set_filters(Some(filters(&[narrow])))
-            .send()
-            .await;
+        let name = wanted.name.as_str();
+        let by_name = filter("launch-template-name", [name]);
+        let known = self.client.describe_launch_templates().filters(by_name).send().await;
         let known = known.map_err(|e| translate("DescribeLaunchTemplates", e))?;
-        let same = known
-            .launch_templates()
-            .iter()
-            .find(|t| t.launch_template_name() == Some(wanted.name.as_str()));
+        let same = known.launch_templates().iter().find(|t| t.launch_template_name() == Some(name));
         if let Some(id) = same.and_then(|t| t.launch_template_id()) {
             return Ok(id.to_owned());
         }
-        let call = self.client.create_launch_template().launch_template_name(&wanted.name);
+        let call = self.client.create_launch_template().launch_template_name(name);
         let made = call.launch_template_data(template_data(wanted)).send().await;
         let made = made.map_err(|e| translate("CreateLaunchTemplate", e))?;
-        let id = made.launch_template().and_then(|t| t.launch_template_id());
-        id.map(str::to_owned)
-            .ok_or_else(|| CloudError::incomplete("CreateLaunchTemplate", "launch template id"))
+        required_id(
+            "CreateLaunchTemplate",
+            made.launch_template().and_then(|t| t.launch_template_id()),
+        )
     }
 }
 

@@ -9,7 +9,7 @@ use aws_sdk_s3::{
     Client,
     config::{RequestChecksumCalculation, ResponseChecksumValidation},
     error::{ProvideErrorMetadata, SdkError},
-    primitives::ByteStream,
+    primitives::{ByteStream, DateTime},
     types::{CorsConfiguration, CorsRule, builders::CorsRuleBuilder},
 };
 use bytes::Bytes;
@@ -20,41 +20,27 @@ use vp_config::with_causes;
 
 use crate::Session;
 
-/// Why an operation on an object failed: one variant for each reaction of the caller.
+/// Why an operation on an object failed: one variant for each reaction of the caller. `place` is
+/// `BUCKET/KEY`, and `reason` the answer of the store or the error of the network.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// No such object, upload or bucket.
     #[error("s3://{place} does not exist")]
-    NotFound {
-        /// Bucket and key.
-        place: String,
-    },
+    NotFound { place: String },
     /// The condition of a conditional read or write does not hold, because another client wrote
     /// before.
     #[error("s3://{place}: the condition does not hold")]
     PreconditionFailed { place: String },
     /// The credentials are invalid or do not allow it.
     #[error("s3://{place}: access refused: {reason}")]
-    Denied {
-        place: String,
-        /// The store's answer.
-        reason: String,
-    },
+    Denied { place: String, reason: String },
     /// No answer, or a temporary error. A write may have happened. Reads can be repeated, and
     /// conditional writes too if the caller then reads the object.
     #[error("s3://{place}: the store does not answer: {reason}")]
-    Unreachable {
-        place: String,
-        /// The error of the network or the store.
-        reason: String,
-    },
+    Unreachable { place: String, reason: String },
     /// The store refused the request for another reason.
     #[error("s3://{place}: {reason}")]
-    Refused {
-        place: String,
-        /// The store's answer.
-        reason: String,
-    },
+    Refused { place: String, reason: String },
     /// The object is not the expected JSON.
     #[error("s3://{place} has unexpected content: {reason}")]
     Malformed { place: String, reason: String },
@@ -64,9 +50,8 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    /// Whether the object does not exist.
-    pub fn is_not_found(&self) -> bool {
-        matches!(self, Self::NotFound { .. })
+    fn file(path: &Path, source: impl Into<std::io::Error>) -> Self {
+        Self::File { path: path.display().to_string(), source: source.into() }
     }
 }
 
@@ -104,23 +89,28 @@ fn quoted(etag: &str) -> String {
     format!("\"{}\"", etag.trim_matches('"'))
 }
 
+fn unsigned(number: Option<i64>) -> Option<u64> {
+    number?.try_into().ok()
+}
+
+fn unix_ms(time: Option<&DateTime>) -> Option<u64> {
+    unsigned(time?.to_millis().ok())
+}
+
 fn classify<E>(bucket: &str, key: &str, error: SdkError<E>) -> StoreError
 where
     E: ProvideErrorMetadata + std::error::Error + 'static,
 {
     let place = format!("{bucket}/{key}");
     let status = error.raw_response().map(|response| response.status().as_u16());
-    let code = error
-        .as_service_error()
-        .and_then(|inner| inner.code().map(str::to_owned))
-        .unwrap_or_default();
+    let code = error.code().unwrap_or_default();
     // The message of the service, or the chain of causes. The SDK's `Debug` output is too long.
-    let reason = match error.as_service_error().and_then(|inner| inner.message()) {
+    let reason = match error.message() {
         Some(message) if code.is_empty() => message.to_owned(),
         Some(message) => format!("{code}: {message}"),
         None => with_causes(&error),
     };
-    match (status, code.as_str()) {
+    match (status, code) {
         (_, "NoSuchKey" | "NoSuchBucket" | "NoSuchUpload" | "NotFound") | (Some(404), _) => {
             StoreError::NotFound { place }
         }
@@ -154,7 +144,7 @@ impl ObjectStore {
     pub async fn create_bucket(&self, bucket: &str) -> Result<bool, StoreError> {
         match self.client.create_bucket().bucket(bucket).send().await {
             Ok(_) => Ok(true),
-            Err(error) => match error.as_service_error().and_then(|inner| inner.code()) {
+            Err(error) => match error.code() {
                 Some("BucketAlreadyOwnedByYou" | "BucketAlreadyExists") => Ok(false),
                 _ => Err(classify(bucket, "", error)),
             },
@@ -182,16 +172,11 @@ impl ObjectStore {
     pub async fn head(&self, bucket: &str, key: &str) -> Result<ObjectHead, StoreError> {
         let answer = self.client.head_object().bucket(bucket).key(key).send().await;
         let answer = answer.map_err(|error| classify(bucket, key, error))?;
+        let metadata = answer.metadata().into_iter().flatten();
         Ok(ObjectHead {
             etag: unquoted(answer.e_tag()),
-            size: answer
-                .content_length()
-                .and_then(|size| u64::try_from(size).ok())
-                .unwrap_or_default(),
-            metadata: answer
-                .metadata()
-                .map(|map| map.iter().map(|(k, v)| (k.to_lowercase(), v.clone())).collect())
-                .unwrap_or_default(),
+            size: unsigned(answer.content_length()).unwrap_or_default(),
+            metadata: metadata.map(|(k, v)| (k.to_lowercase(), v.clone())).collect(),
         })
     }
 
@@ -249,17 +234,13 @@ impl ObjectStore {
         etag: Option<&str>,
         path: &Path,
     ) -> Result<u64, StoreError> {
-        let local = |source| StoreError::File { path: path.display().to_string(), source };
-        let mut request = self.client.get_object().bucket(bucket).key(key);
-        if let Some(etag) = etag {
-            request = request.if_match(quoted(etag));
-        }
+        let local = |error| StoreError::file(path, error);
+        let request =
+            self.client.get_object().bucket(bucket).key(key).set_if_match(etag.map(quoted));
         let answer = request.send().await.map_err(|error| classify(bucket, key, error))?;
-        let expected = answer.content_length().and_then(|size| u64::try_from(size).ok());
-        let mut file = tokio::io::BufWriter::with_capacity(
-            1 << 18,
-            tokio::fs::File::create(path).await.map_err(local)?,
-        );
+        let expected = unsigned(answer.content_length());
+        let file = tokio::fs::File::create(path).await.map_err(local)?;
+        let mut file = tokio::io::BufWriter::with_capacity(1 << 18, file);
         let mut body = answer.body;
         let mut size = 0_u64;
         let broken =
@@ -319,21 +300,9 @@ impl ObjectStore {
         path: &Path,
         content_type: &str,
     ) -> Result<bool, StoreError> {
-        let body =
-            ByteStream::read_from().path(path).build().await.map_err(|error| StoreError::File {
-                path: path.display().to_string(),
-                source: std::io::Error::other(error),
-            })?;
-        let answer = self
-            .client
-            .put_object()
-            .bucket(bucket)
-            .key(key)
-            .content_type(content_type)
-            .if_none_match("*")
-            .body(body)
-            .send()
-            .await;
+        let body = ByteStream::from_path(path).await.map_err(|e| StoreError::file(path, e))?;
+        let call = self.client.put_object().bucket(bucket).key(key).content_type(content_type);
+        let answer = call.if_none_match("*").body(body).send().await;
         written(answer.map_err(|error| classify(bucket, key, error)))
     }
 
@@ -349,15 +318,8 @@ impl ObjectStore {
                 found.push(Listed {
                     key: key.to_owned(),
                     etag: unquoted(object.e_tag()),
-                    size: object
-                        .size()
-                        .and_then(|size| u64::try_from(size).ok())
-                        .unwrap_or_default(),
-                    modified_unix_ms: object
-                        .last_modified()
-                        .and_then(|at| at.to_millis().ok())
-                        .and_then(|ms| u64::try_from(ms).ok())
-                        .unwrap_or_default(),
+                    size: unsigned(object.size()).unwrap_or_default(),
+                    modified_unix_ms: unix_ms(object.last_modified()).unwrap_or_default(),
                 });
             }
         }
@@ -366,15 +328,8 @@ impl ObjectStore {
 
     /// Deletes an object. Succeeds if it does not exist.
     pub async fn delete(&self, bucket: &str, key: &str) -> Result<(), StoreError> {
-        match self
-            .client
-            .delete_object()
-            .bucket(bucket)
-            .key(key)
-            .send()
-            .await
-            .map_err(|error| classify(bucket, key, error))
-        {
+        let answer = self.client.delete_object().bucket(bucket).key(key).send().await;
+        match answer.map_err(|error| classify(bucket, key, error)) {
             Ok(_) | Err(StoreError::NotFound { .. }) => Ok(()),
             Err(error) => Err(error),
         }
@@ -389,15 +344,8 @@ impl ObjectStore {
         to_key: &str,
     ) -> Result<String, StoreError> {
         let source = format!("{bucket}/{}", percent_encoded(key));
-        let answer = self
-            .client
-            .copy_object()
-            .bucket(to_bucket)
-            .key(to_key)
-            .copy_source(source)
-            .send()
-            .await;
-        let answer = answer.map_err(|error| classify(bucket, key, error))?;
+        let call = self.client.copy_object().bucket(to_bucket).key(to_key).copy_source(source);
+        let answer = call.send().await.map_err(|error| classify(bucket, key, error))?;
         Ok(unquoted(answer.copy_object_result().and_then(|result| result.e_tag())))
     }
 }

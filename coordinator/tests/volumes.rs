@@ -86,11 +86,9 @@ impl Region for Ec2 {
         let is_deleted = self.is_deleted.load(Relaxed);
         Ok(vec![Volume {
             id: "vol-1".to_owned(),
-            zone: "z1".to_owned(),
             state: if is_deleted { VolumeState::Deleted } else { VolumeState::InUse },
             attached_to: Some("i-1".to_owned()),
             settled: true,
-            tags: BTreeMap::new(),
         }])
     }
 
@@ -126,7 +124,6 @@ fn running(id: &str) -> Instance {
         address: None,
         zone: "z1".to_owned(),
         kind: "t3.small".to_owned(),
-        tags: BTreeMap::new(),
         group: None,
     }
 }

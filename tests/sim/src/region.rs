@@ -146,8 +146,6 @@ impl World {
             state: if volume.host.is_some() { VolumeState::InUse } else { VolumeState::Available },
             settled: !volume.is_detaching,
             attached_to: volume.host.map(|host| format!("i-{host}")),
-            zone: volume.zone.clone(),
-            tags: BTreeMap::new(),
         })
     }
 

@@ -107,7 +107,6 @@ impl Host {
             address: Some(self.address()),
             zone: format!("z{}", self.zone),
             kind: "sim".to_owned(),
-            tags: BTreeMap::new(),
             group: None,
         })
     }
