@@ -126,13 +126,11 @@ pub enum Command {
     /// Explain why a slot is where it is and what it waits for
     Explain {
         /// Role and index, e.g. kafka-2; or a service that runs as pods, e.g. web
-        #[arg(value_name = "SLOT")]
         slot: String,
     },
     /// Show the log of a slot's process
     Logs {
         /// Role and index, e.g. kafka-2
-        #[arg(value_name = "SLOT")]
         slot: String,
         /// Continue with new lines
         #[arg(short, long)]
@@ -146,7 +144,6 @@ pub enum Command {
     /// Assign no new slots to an instance; it keeps those that it has
     Cordon {
         /// Instance id (or an unambiguous prefix) or address
-        #[arg(value_name = "NODE")]
         node: String,
         /// Allow new slots again
         #[arg(long)]
@@ -157,7 +154,6 @@ pub enum Command {
     /// Set the number of replicas of a role, within its min and max
     Scale {
         /// Role, e.g. zookeeper
-        #[arg(value_name = "ROLE")]
         role: String,
         /// Number of replicas
         #[arg(value_name = "COUNT")]
@@ -179,7 +175,6 @@ pub enum Command {
     /// Its slots then move to other instances. See docs/runbooks/lost-quorum.md
     Gone {
         /// Full instance id. Check first: if the instance still runs, its roles will run twice
-        #[arg(value_name = "INSTANCE")]
         instance: String,
         /// Your name, for the event [default: $USER]
         #[arg(long, value_name = "NAME")]
@@ -212,7 +207,6 @@ pub enum Command {
     /// Show or replace the web page's settings: webhook, OpenID sign-in
     PageSettings {
         /// The new settings (JSON); without a file the current ones are printed
-        #[arg(value_name = "FILE")]
         file: Option<PathBuf>,
     },
     /// Kill an instance and measure the recovery
@@ -249,20 +243,13 @@ pub enum CoordinatorsCommand {
 #[derive(Debug, Subcommand)]
 pub enum SnapshotCommand {
     /// Save the current state to a file
-    Save {
-        #[arg(value_name = "FILE")]
-        file: PathBuf,
-    },
+    Save { file: PathBuf },
     /// Show a snapshot's description and verify it
-    Inspect {
-        #[arg(value_name = "FILE")]
-        file: PathBuf,
-    },
+    Inspect { file: PathBuf },
     /// Restore the cluster from a snapshot, if no coordinator can lead any more
     ///
     /// See docs/runbooks/lost-quorum.md
     Restore {
-        #[arg(value_name = "FILE")]
         file: PathBuf,
         /// The cluster's name, to confirm that changes after the snapshot are lost
         #[arg(long, value_name = "CLUSTER")]
@@ -277,7 +264,6 @@ pub enum SnapshotCommand {
 #[derive(Debug, Args)]
 pub struct DrainArguments {
     /// Instance id (or an unambiguous prefix) or address
-    #[arg(value_name = "NODE")]
     pub node: String,
     /// Cancel the drain
     #[arg(long)]
@@ -294,7 +280,6 @@ pub struct DrainArguments {
 #[derive(Debug, Args)]
 pub struct MoveArguments {
     /// Role and index, e.g. kafka-2
-    #[arg(value_name = "SLOT")]
     pub slot: String,
     /// Target instance: id, prefix, or address [default: chosen by the planner]
     #[arg(long, value_name = "NODE")]
@@ -352,13 +337,11 @@ pub enum JobsCommand {
     /// Show one job with all details
     Show {
         /// Job id (or an unambiguous prefix)
-        #[arg(value_name = "JOB")]
         job: String,
     },
     /// Download a finished job's results and verify them
     Fetch {
         /// Job id (or an unambiguous prefix)
-        #[arg(value_name = "JOB")]
         job: String,
         /// Folder to write to
         #[arg(long, value_name = "DIR", default_value = ".")]
@@ -367,19 +350,16 @@ pub enum JobsCommand {
     /// Cancel a job
     Cancel {
         /// Job id (or an unambiguous prefix)
-        #[arg(value_name = "JOB")]
         job: String,
     },
     /// Delete a finished job: the uploaded video, the results and the records
     Delete {
         /// Job id (or an unambiguous prefix)
-        #[arg(value_name = "JOB")]
         job: String,
     },
     /// Submit a finished job's video again, as a new job
     Retry {
         /// Job id (or an unambiguous prefix)
-        #[arg(value_name = "JOB")]
         job: String,
         /// Wait for the results
         #[arg(short, long)]
@@ -392,7 +372,6 @@ pub enum UserCommand {
     /// Add a user or set a new password; prints the password
     Add {
         /// Letters, digits, - and _; also the owner of the user's videos
-        #[arg(value_name = "NAME")]
         name: String,
         /// Storage limit for videos and results in gigabytes [default: no limit]
         #[arg(long, value_name = "GB")]
@@ -407,7 +386,6 @@ pub enum UserCommand {
     /// Change a user's storage limit and retention; the password stays
     Set {
         /// Name of the user, or `shared` for videos without an owner
-        #[arg(value_name = "NAME")]
         name: String,
         /// Storage limit for videos and results in gigabytes; 0: no limit
         #[arg(long, value_name = "GB", required_unless_present = "keep_days")]
@@ -421,7 +399,6 @@ pub enum UserCommand {
     /// The web page lists and revokes tokens
     Token {
         /// Name of the user
-        #[arg(value_name = "NAME")]
         name: String,
         /// Purpose of the token
         #[arg(long = "for", value_name = "TEXT", default_value = "vpctl")]
@@ -430,10 +407,7 @@ pub enum UserCommand {
     /// List the users
     List,
     /// Remove a user; the videos are kept
-    Remove {
-        #[arg(value_name = "NAME")]
-        name: String,
-    },
+    Remove { name: String },
 }
 
 #[derive(Debug, Args)]
@@ -469,35 +443,7 @@ pub enum InstanceKind {
 #[derive(Debug, Subcommand)]
 pub enum DevCommand {
     /// Start the region, or repair it
-    Up {
-        /// N of 10.N.0.0/16 or 127.N.0.0/16 [default: the first free from 20]
-        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(20..=254))]
-        network: Option<u8>,
-        /// Kind of instances [default: machines as root after ami/image, else processes]
-        #[arg(long, value_name = "KIND")]
-        instances: Option<InstanceKind>,
-        /// Instances in the nodes group [default: 3 machines or 5 processes]
-        #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=60))]
-        nodes: Option<u32>,
-        /// EC2 instance type [default: t3.large for machines, t3.small for processes]
-        #[arg(long, value_name = "TYPE")]
-        instance_type: Option<String>,
-        /// Lease, milliseconds
-        #[arg(long, value_name = "MS", default_value_t = 4000)]
-        lease_ms: u64,
-        /// File with the cluster spec (YAML) instead of the default one
-        #[arg(long, value_name = "FILE")]
-        spec: Option<PathBuf>,
-        /// Also serve the web page here, e.g. 0.0.0.0:8080 for other machines
-        #[arg(long, value_name = "ADDRESS:PORT")]
-        listen: Option<std::net::SocketAddr>,
-        /// Do not wait until the cluster is healthy
-        #[arg(long)]
-        no_wait: bool,
-        /// Stop waiting for health after this many seconds
-        #[arg(long, value_name = "SECONDS", default_value_t = 600)]
-        timeout: u64,
-    },
+    Up(UpArguments),
     /// Remove the region: processes, mounts, folder
     Down {
         /// Keep the state folder (logs, objects, disks)
@@ -511,7 +457,6 @@ pub enum DevCommand {
     /// Show logs of services, instances and slots; without a name, list them
     Logs {
         /// A service (keeper), an instance id, or a slot (kafka-1)
-        #[arg(value_name = "NAME")]
         name: Option<String>,
         /// Continue with new lines
         #[arg(short, long)]
@@ -520,4 +465,35 @@ pub enum DevCommand {
         #[arg(short = 'n', long, default_value_t = 40)]
         lines: usize,
     },
+}
+
+#[derive(Debug, Args)]
+pub struct UpArguments {
+    /// N of 10.N.0.0/16 or 127.N.0.0/16 [default: the first free from 20]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(20..=254))]
+    pub network: Option<u8>,
+    /// Kind of instances [default: machines as root after ami/image, else processes]
+    #[arg(long, value_name = "KIND")]
+    pub instances: Option<InstanceKind>,
+    /// Instances in the nodes group [default: 3 machines or 5 processes]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=60))]
+    pub nodes: Option<u32>,
+    /// EC2 instance type [default: t3.large for machines, t3.small for processes]
+    #[arg(long, value_name = "TYPE")]
+    pub instance_type: Option<String>,
+    /// Lease, milliseconds
+    #[arg(long, value_name = "MS", default_value_t = 4000)]
+    pub lease_ms: u64,
+    /// File with the cluster spec (YAML) instead of the default one
+    #[arg(long, value_name = "FILE")]
+    pub spec: Option<PathBuf>,
+    /// Also serve the web page here, e.g. 0.0.0.0:8080 for other machines
+    #[arg(long, value_name = "ADDRESS:PORT")]
+    pub listen: Option<std::net::SocketAddr>,
+    /// Do not wait until the cluster is healthy
+    #[arg(long)]
+    pub no_wait: bool,
+    /// Stop waiting for health after this many seconds
+    #[arg(long, value_name = "SECONDS", default_value_t = 600)]
+    pub timeout: u64,
 }

@@ -15,13 +15,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status, Streaming};
 use vp_config::ports::COORDINATOR_PORT;
 use vp_proto::v1::operators_client::OperatorsClient;
-use vp_proto::v1::{
-    Accepted, ApplyRequest, BrakeStatus, ChangeCoordinatorsRequest, ClusterStatus,
-    ConfirmTerminatedRequest, CordonRequest, DrainRequest, Event, EventsRequest, ExplainRequest,
-    Explanation, LogPart, LogsRequest, MoveRequest, NewCoordinator, PlanReport, PlanRequest,
-    ReleaseBrakeRequest, SaveSnapshotRequest, SavedSnapshot, ScaleRequest, ShowBrakeRequest,
-    SlotRef, StatusRequest,
-};
+use vp_proto::v1::{ClusterStatus, Event, EventsRequest, PlanReport, PlanRequest, StatusRequest};
 use vp_proto::{LEADER_KEY, MAX_MESSAGE_BYTES, leader_hint};
 use vp_trust::{Credentials, DialError, DialOptions, tls};
 
@@ -37,6 +31,9 @@ const ROUND: Duration = Duration::from_millis(250);
 /// Calls that change something. Without an answer, their outcome is unknown.
 const MUTATIONS: [&str; 8] =
     ["drain", "cordon", "move", "scale", "apply", "brake release", "gone", "coordinators"];
+
+/// Client of one coordinator. Its methods are the calls for [`Cluster::at_leader`].
+pub type Api = OperatorsClient<Channel>;
 
 /// Client of one cluster's coordinators.
 #[derive(Debug, Clone)]
@@ -109,12 +106,7 @@ impl Cluster {
 
     /// The leader's planned actions and what it waits for.
     pub async fn plan(&self) -> Result<PlanReport, Failure> {
-        self.at_leader("plan", async |mut client| client.plan(PlanRequest {}).await).await
-    }
-
-    pub async fn explain(&self, slot: SlotRef) -> Result<Explanation, Failure> {
-        let request = ExplainRequest { slot: Some(slot) };
-        self.at_leader("explain", async |mut client| client.explain(request.clone()).await).await
+        self.at_leader("plan", Api::plan, PlanRequest {}).await
     }
 
     /// Events after a revision and, with `follow`, new ones. The stream has no time limit.
@@ -123,89 +115,7 @@ impl Cluster {
         after_revision: u64,
         follow: bool,
     ) -> Result<Streaming<Event>, Failure> {
-        let request = EventsRequest { after_revision, follow };
-        self.at_leader("events", async |mut client| client.events(request).await).await
-    }
-
-    /// A part of a slot's log: after a cursor, or the last part.
-    pub async fn logs(&self, slot: &SlotRef, after: Option<String>) -> Result<LogPart, Failure> {
-        let request = LogsRequest { slot: Some(slot.clone()), after };
-        self.at_leader("logs", async |mut client| client.logs(request.clone()).await).await
-    }
-
-    pub async fn drain(&self, instance_id: &str, undo: bool) -> Result<Accepted, Failure> {
-        let request =
-            DrainRequest { instance_id: instance_id.to_owned(), undo, request_id: request_id() };
-        self.at_leader("drain", async |mut client| client.drain(request.clone()).await).await
-    }
-
-    pub async fn cordon(&self, instance_id: &str, undo: bool) -> Result<Accepted, Failure> {
-        let request =
-            CordonRequest { instance_id: instance_id.to_owned(), undo, request_id: request_id() };
-        self.at_leader("cordon", async |mut client| client.cordon(request.clone()).await).await
-    }
-
-    pub async fn move_slot(&self, request: MoveRequest) -> Result<Accepted, Failure> {
-        let request = MoveRequest { request_id: request_id(), ..request };
-        self.at_leader("move", async |mut client| client.move_slot(request.clone()).await).await
-    }
-
-    /// Sets the number of replicas of a role.
-    pub async fn scale(&self, role: &str, wanted: u32) -> Result<Accepted, Failure> {
-        let request = ScaleRequest { role: role.to_owned(), wanted, request_id: request_id() };
-        self.at_leader("scale", async |mut client| client.scale(request.clone()).await).await
-    }
-
-    pub async fn apply(&self, yaml: &str) -> Result<Accepted, Failure> {
-        let request = ApplyRequest { yaml: yaml.to_owned(), request_id: request_id() };
-        self.at_leader("apply", async |mut client| client.apply(request.clone()).await).await
-    }
-
-    pub async fn brake(&self) -> Result<BrakeStatus, Failure> {
-        let request = ShowBrakeRequest {};
-        self.at_leader("brake show", async |mut client| client.show_brake(request).await).await
-    }
-
-    /// Confirms that the nodes silent now are gone.
-    pub async fn release_brake(&self, by: &str) -> Result<Accepted, Failure> {
-        let request = ReleaseBrakeRequest { by: by.to_owned(), request_id: request_id() };
-        self.at_leader("brake release", async |mut client| {
-            client.release_brake(request.clone()).await
-        })
-        .await
-    }
-
-    /// Confirms that a lost instance that EC2 no longer lists is terminated.
-    pub async fn confirm_terminated(
-        &self,
-        instance_id: &str,
-        by: &str,
-    ) -> Result<Accepted, Failure> {
-        let request = ConfirmTerminatedRequest {
-            instance_id: instance_id.to_owned(),
-            by: by.to_owned(),
-            request_id: request_id(),
-        };
-        self.at_leader("gone", async |mut client| client.confirm_terminated(request.clone()).await)
-            .await
-    }
-
-    pub async fn change_coordinators(
-        &self,
-        add: Vec<NewCoordinator>,
-        remove: Vec<u32>,
-    ) -> Result<Accepted, Failure> {
-        let request = ChangeCoordinatorsRequest { add, remove, request_id: request_id() };
-        self.at_leader("coordinators", async |mut client| {
-            client.change_coordinators(request.clone()).await
-        })
-        .await
-    }
-
-    /// The whole current state.
-    pub async fn save_snapshot(&self) -> Result<SavedSnapshot, Failure> {
-        let request = SaveSnapshotRequest {};
-        self.at_leader("snapshot", async |mut client| client.save_snapshot(request).await).await
+        self.at_leader("events", Api::events, EventsRequest { after_revision, follow }).await
     }
 
     async fn ask_status<'a>(
@@ -217,11 +127,10 @@ impl Cluster {
             let mut client = self.connect(address).await?;
             Ok(client.status(StatusRequest { stale }).await?.into_inner())
         };
-        let answer = tokio::time::timeout(CALL, ask).await;
-        (address, answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time"))))
+        (address, in_time(ask).await)
     }
 
-    async fn connect(&self, address: &str) -> Result<OperatorsClient<Channel>, Status> {
+    async fn connect(&self, address: &str) -> Result<Api, Status> {
         let unknown = || Status::unavailable(format!("the address of {address} cannot be found"));
         let to = tokio::net::lookup_host(address)
             .await
@@ -245,13 +154,15 @@ impl Cluster {
                 DialError::Http { .. } => Status::unavailable(reason),
             }
         })?;
-        Ok(OperatorsClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES))
+        Ok(Api::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES))
     }
 
-    async fn at_leader<T>(
+    /// Finds the leader and sends `request` to it. `what` names the call in errors.
+    pub async fn at_leader<R: Clone, T>(
         &self,
         what: &str,
-        call: impl AsyncFn(OperatorsClient<Channel>) -> Result<tonic::Response<T>, Status>,
+        call: impl AsyncFn(&mut Api, R) -> Result<tonic::Response<T>, Status>,
+        request: R,
     ) -> Result<T, Failure> {
         let until = Instant::now() + SEARCH;
         let mut hint: Option<String> = None;
@@ -265,7 +176,7 @@ impl Cluster {
                 hint.take().into_iter().chain(self.addresses.iter().cloned()).collect();
             reasons.clear();
             for address in round {
-                let client = match self.connect(&address).await {
+                let mut client = match self.connect(&address).await {
                     Ok(client) => client,
                     Err(status) => {
                         // Try the others too: maybe only this coordinator's clock is wrong, or
@@ -277,10 +188,9 @@ impl Cluster {
                         continue;
                     }
                 };
-                let status = match tokio::time::timeout(CALL, call(client)).await {
-                    Ok(Ok(answer)) => return Ok(answer.into_inner()),
-                    Ok(Err(status)) => status,
-                    Err(_) => Status::deadline_exceeded("no answer in time"),
+                let status = match in_time(call(&mut client, request.clone())).await {
+                    Ok(answer) => return Ok(answer.into_inner()),
+                    Err(status) => status,
                 };
                 unanswered |= matches!(status.code(), Code::DeadlineExceeded | Code::Unknown);
                 reasons.push(format!("{address}: {}", why(&status)));
@@ -311,14 +221,24 @@ impl Cluster {
         }
         let tried = self.tried(&reasons);
         if unanswered && MUTATIONS.contains(&what) {
-            return Err(Failure::Unknown { what: format!("{what} ({tried})") });
+            let next = "check before trying again: `vpctl status`, `vpctl events`";
+            return Err(Failure::not_now(format!("{what} ({tried}): outcome unknown"), next));
         }
-        Err(if answered { Failure::Leaderless { tried } } else { Failure::Unreachable { tried } })
+        if answered {
+            let next = "`vpctl status` shows which coordinators are missing; a majority must run";
+            return Err(Failure::not_now(format!("no coordinator leads ({tried})"), next));
+        }
+        Err(Failure::Unreachable { tried })
     }
 }
 
+async fn in_time<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    let answer = tokio::time::timeout(CALL, call).await;
+    answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time")))
+}
+
 /// The leader's `HOST:PORT` from a status.
-pub fn leader_address(status: &ClusterStatus) -> Option<String> {
+fn leader_address(status: &ClusterStatus) -> Option<String> {
     let leader = status
         .coordinators
         .iter()
@@ -332,7 +252,7 @@ pub fn leader_address(status: &ClusterStatus) -> Option<String> {
 }
 
 /// A new id for a call. All attempts use the same one, so that the leader applies the call once.
-fn request_id() -> String {
+pub fn request_id() -> String {
     uuid::Uuid::new_v4().to_string()
 }
 

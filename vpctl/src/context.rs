@@ -8,6 +8,7 @@ use vp_cloud::Session;
 use vp_cloud::ec2::Compute;
 use vp_cloud::s3::ObjectStore;
 use vp_config::ports::COORDINATOR_PORT;
+use vp_config::user_data::Buckets;
 use vp_localcloud::region::{Region, RegionError, state_of};
 use vp_trust::{Credentials, Rank};
 
@@ -153,18 +154,18 @@ impl Context {
 
     /// Client of S3, with the pipeline's buckets.
     pub async fn pipeline(&self) -> Result<Pipeline, Failure> {
-        let uploads = self.bucket("VP_UPLOADS_BUCKET", "uploads")?;
-        let results = self.bucket("VP_RESULTS_BUCKET", "results")?;
+        let uploads = self.bucket("VP_UPLOADS_BUCKET", |local| &local.uploads)?;
+        let results = self.bucket("VP_RESULTS_BUCKET", |local| &local.results)?;
         Ok(Pipeline { store: ObjectStore::new(&self.session().await?), uploads, results })
     }
 
     /// Client of S3, with the coordinators' bucket.
     pub async fn cluster_bucket(&self) -> Result<(ObjectStore, String), Failure> {
-        let bucket = self.bucket("VP_CLUSTER_BUCKET", "cluster")?;
+        let bucket = self.bucket("VP_CLUSTER_BUCKET", |local| &local.cluster)?;
         Ok((ObjectStore::new(&self.session().await?), bucket))
     }
 
-    fn bucket(&self, name: &str, role: &str) -> Result<String, Failure> {
+    fn bucket(&self, name: &str, select: fn(&Buckets) -> &str) -> Result<String, Failure> {
         if let Some(bucket) = self.exported(name) {
             return Ok(bucket);
         }
@@ -172,7 +173,7 @@ impl Context {
             reason: format!("there is no local region, and no {name} of another cluster"),
         };
         let region = self.region.as_ref().map_err(|_| missing())?;
-        region.record().buckets.get(role).cloned().ok_or_else(missing)
+        Ok(select(&region.record().buckets).to_owned())
     }
 }
 

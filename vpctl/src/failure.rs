@@ -1,5 +1,6 @@
 //! Errors: what happened, what to do next, and the exit code.
 
+use std::fmt::Display;
 use std::path::Path;
 
 use vp_cloud::error::CloudError;
@@ -19,6 +20,9 @@ pub const EXIT_USAGE: u8 = 64;
 /// Ended by Ctrl-C: 128 + SIGINT, as in shells.
 pub const EXIT_INTERRUPTED: u8 = 130;
 
+/// How a command ends: with an exit code, or with an error that is not printed yet.
+pub type Exit = Result<u8, Failure>;
+
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
@@ -35,17 +39,8 @@ pub enum Failure {
     /// No coordinator answered.
     #[error("no coordinator answers ({tried})")]
     Unreachable { tried: String },
-    /// Coordinators answer, but none leads.
-    #[error("no coordinator leads ({tried})")]
-    Leaderless { tried: String },
     #[error("{0}")]
     Refused(String),
-    /// The call got no answer, but may have had an effect.
-    #[error("{what}: outcome unknown")]
-    Unknown { what: String },
-    /// The named object does not exist.
-    #[error("{what} {name} does not exist")]
-    Missing { what: &'static str, name: String, list_command: &'static str },
     #[error("{what}")]
     NotNow { what: String, next: String },
     #[error(transparent)]
@@ -68,8 +63,9 @@ impl Failure {
     }
 
     /// `list_command` lists the existing objects.
-    pub fn missing(what: &'static str, name: impl ToString, list_command: &'static str) -> Self {
-        Self::Missing { what, name: name.to_string(), list_command }
+    pub fn missing(what: &str, name: impl Display, list_command: &str) -> Self {
+        let next = format!("`{list_command}` lists the existing ones");
+        Self::not_now(format!("{what} {name} does not exist"), next)
     }
 
     pub fn malformed(what: impl Into<String>, reason: impl ToString) -> Self {
@@ -86,7 +82,7 @@ impl Failure {
     }
 
     /// The next step for the user, if there is one.
-    pub fn next_step(&self) -> Option<String> {
+    pub fn next_step(&self) -> Option<&str> {
         let text = match self {
             Self::Usage(_) => "vpctl --help lists the commands",
             Self::NoCluster { .. } => {
@@ -102,14 +98,7 @@ impl Failure {
                 "for a local region: `vpctl dev status`, then `vpctl dev up` repairs it; \
                  otherwise check --coordinators"
             }
-            Self::Leaderless { .. } => {
-                "`vpctl status` shows which coordinators are missing; a majority must run"
-            }
-            Self::Unknown { .. } => "check before trying again: `vpctl status`, `vpctl events`",
-            Self::Missing { list_command, .. } => {
-                return Some(format!("`{list_command}` lists the existing ones"));
-            }
-            Self::NotNow { next, .. } => return Some(next.clone()),
+            Self::NotNow { next, .. } => next,
             Self::Store(StoreError::Unreachable { .. }) => {
                 "is the S3 service up? for a local region: `vpctl dev status`"
             }
@@ -135,7 +124,7 @@ impl Failure {
             }
             _ => return None,
         };
-        Some(text.to_owned())
+        Some(text)
     }
 
     /// Adds the file name to an error about a spec.

@@ -7,7 +7,7 @@ use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use vp_config::with_causes;
 
 use crate::arguments::{Arguments, Format};
-use crate::failure::{EXIT_FAILED, Failure};
+use crate::failure::{EXIT_FAILED, EXIT_INTERRUPTED, Exit, Failure};
 
 /// The meaning of a text, which determines its colour.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,6 +69,14 @@ impl Screen {
     /// Colours a text for standard output.
     pub fn paint(&self, style: Style, text: &str) -> String {
         painted(self.colour, style, text)
+    }
+
+    /// An empty line, a title and `body`; nothing if `body` is empty.
+    pub fn section(&self, title: &str, body: &str) -> String {
+        if body.is_empty() {
+            return String::new();
+        }
+        format!("\n{}\n{body}", self.paint(Style::Bold, title))
     }
 
     /// Replaces the last text on a terminal. Otherwise appends the text and an empty line.
@@ -133,6 +141,14 @@ impl Screen {
         );
     }
 
+    /// Sets the message of a spinner. Without a terminal, prints a changed message after `prefix`.
+    pub fn progress(&self, spinner: &ProgressBar, prefix: &str, message: &str) {
+        if !self.live && spinner.message() != message {
+            self.note(&format!("{prefix}{message}"));
+        }
+        spinner.set_message(message.to_owned());
+    }
+
     /// Colours a text for standard error.
     pub fn toned(&self, style: Style, text: &str) -> String {
         painted(self.colour_err, style, text)
@@ -145,14 +161,20 @@ impl Screen {
         }
     }
 
-    /// A group of progress bars, hidden without a terminal.
-    pub fn bars(&self) -> MultiProgress {
-        let target = if self.live {
-            indicatif::ProgressDrawTarget::stderr()
-        } else {
-            indicatif::ProgressDrawTarget::hidden()
-        };
-        MultiProgress::with_draw_target(target)
+    /// Runs `work`. Ctrl-C interrupts it and prints `left`: what remains, and how to continue.
+    pub async fn interruptible(&self, work: impl Future<Output = Exit>, left: &str) -> Exit {
+        until_ctrl_c(work).await.unwrap_or_else(|| {
+            self.note(left);
+            Ok(EXIT_INTERRUPTED)
+        })
+    }
+}
+
+/// The result of `work`, or `None` if Ctrl-C comes first.
+pub async fn until_ctrl_c<T>(work: impl Future<Output = T>) -> Option<T> {
+    tokio::select! {
+        result = work => Some(result),
+        _ = tokio::signal::ctrl_c() => None,
     }
 }
 
@@ -191,7 +213,7 @@ fn painted(on: bool, style: Style, text: &str) -> String {
         Style::Dim => "2",
         Style::Bold => "1",
     };
-    if on { format!("\u{1b}[{code}m{text}\u{1b}[0m") } else { text.to_owned() }
+    if on && !text.is_empty() { format!("\u{1b}[{code}m{text}\u{1b}[0m") } else { text.to_owned() }
 }
 
 pub fn bytes_bar(bars: &MultiProgress, name: &str, total: u64) -> ProgressBar {
@@ -219,9 +241,10 @@ pub fn counts_segments(bar: &ProgressBar, done: u64, total: u64) {
     bar.set_position(done);
 }
 
-/// A line with a spinner for the current step.
-pub fn spinner(bars: &MultiProgress, name: &str) -> ProgressBar {
-    let bar = bars.add(ProgressBar::new_spinner());
+/// A line with a spinner for the current step. Like all bars, it is hidden without a terminal, and
+/// disappears when it is dropped.
+pub fn spinner(name: &str) -> ProgressBar {
+    let bar = ProgressBar::new_spinner();
     styled(&bar, "{spinner} {prefix} {msg} {elapsed}");
     bar.set_prefix(name.to_owned());
     bar.enable_steady_tick(Duration::from_millis(120));

@@ -1,12 +1,12 @@
 //! `coordinators`: lists, adds and removes coordinators. The leader makes the changes, see
 //! `vp_cluster::coordinators::membership`.
 
-use vp_proto::v1::NewCoordinator;
+use vp_proto::v1::{ChangeCoordinatorsRequest, NewCoordinator};
 
 use super::mutations::print_accepted;
 use crate::arguments::CoordinatorsCommand;
-use crate::cluster::Cluster;
-use crate::failure::Failure;
+use crate::cluster::{Api, Cluster, request_id};
+use crate::failure::{Exit, Failure};
 use crate::terminal::Screen;
 use crate::view::{self, model};
 
@@ -14,20 +14,19 @@ pub async fn coordinators(
     cluster: &Cluster,
     screen: &Screen,
     command: CoordinatorsCommand,
-) -> Result<u8, Failure> {
-    let accepted = match command {
+) -> Exit {
+    let (add, remove) = match command {
         CoordinatorsCommand::List => {
-            let status = model::Status::from(cluster.status().await?);
-            return view::show(screen, &status.coordinators, |_| {
-                view::status::coordinators(&status, screen)
-            });
+            let list = model::Status::from(cluster.status().await?).coordinators;
+            return view::show(screen, &list, &view::status::coordinators(&list, screen));
         }
         CoordinatorsCommand::Add { wanted } => {
-            let wanted = wanted.iter().map(|text| parse(text)).collect::<Result<_, _>>()?;
-            cluster.change_coordinators(wanted, Vec::new()).await?
+            (wanted.iter().map(|text| parse(text)).collect::<Result<_, _>>()?, Vec::new())
         }
-        CoordinatorsCommand::Remove { ids } => cluster.change_coordinators(Vec::new(), ids).await?,
+        CoordinatorsCommand::Remove { ids } => (Vec::new(), ids),
     };
+    let request = ChangeCoordinatorsRequest { add, remove, request_id: request_id() };
+    let accepted = cluster.at_leader("coordinators", Api::change_coordinators, request).await?;
     print_accepted(screen, "coordinators", "coordinators", accepted)
 }
 
@@ -46,12 +45,7 @@ fn parse(text: &str) -> Result<NewCoordinator, Failure> {
         return Err(wrong());
     }
     let id = id.parse().map_err(|_| wrong())?;
-    Ok(NewCoordinator {
-        id,
-        address: address.to_owned(),
-        zone: zone.to_owned(),
-        group: group.to_owned(),
-    })
+    Ok(NewCoordinator { id, address: address.into(), zone: zone.into(), group: group.into() })
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use indicatif::{MultiProgress, ProgressBar};
 use serde_json::json;
 use tokio::time::Instant;
 use vp_cloud::Session;
@@ -17,10 +16,10 @@ use vp_proto::v1::{ClusterStatus, Health, Lifecycle, Phase};
 use vp_trust::Rank;
 
 use super::{dev_logs, user};
-use crate::arguments::{ContextArguments, DevCommand, Format, InstanceKind, quoted};
+use crate::arguments::{ContextArguments, DevCommand, Format, InstanceKind, UpArguments, quoted};
 use crate::cluster::Cluster;
 use crate::context::{certificate, region_name, state_folder};
-use crate::failure::{EXIT_DEGRADED, EXIT_INTERRUPTED, Failure};
+use crate::failure::{EXIT_DEGRADED, Exit, Failure};
 use crate::terminal::{Screen, Style, spinner};
 use crate::view;
 use crate::view::table::{Cell, Table};
@@ -31,62 +30,35 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// While the cluster starts, at most this many of the missing slots are shown by name.
 const NAMED: usize = 4;
 
-pub async fn dev(
-    flags: &ContextArguments,
-    screen: &Screen,
-    command: DevCommand,
-) -> Result<u8, Failure> {
+pub async fn dev(flags: &ContextArguments, screen: &Screen, command: DevCommand) -> Exit {
     let state = state_folder(flags);
     match command {
-        DevCommand::Up {
-            network,
-            instances,
-            nodes,
-            instance_type,
-            lease_ms,
-            spec,
-            listen,
-            no_wait,
-            timeout,
-        } => {
-            let mut options = UpOptions::new(&region_name(flags), state);
-            options.network = network;
-            options.set_instances(instances.map(|kind| kind == InstanceKind::Machines));
-            options.nodes = nodes.unwrap_or(options.nodes);
-            options.instance_type = instance_type.unwrap_or(options.instance_type);
-            options.lease_ms = lease_ms;
-            options.listen = listen.map(|address| address.to_string());
-            if let Some(path) = &spec {
-                options.spec_yaml =
-                    Some(tokio::fs::read_to_string(path).await.map_err(Failure::file(path))?);
-            }
-            let wait = (!no_wait).then(|| Duration::from_secs(timeout));
-            let ended = unless_interrupted(
-                up(&options, screen, wait),
-                screen,
-                "the region stays as it is: `vpctl dev up` continues, `vpctl dev down` removes it",
-            )
-            .await;
-            ended.map_err(|failure| match &spec {
+        DevCommand::Up(given) => {
+            let options = up_options(flags, &given)?;
+            let wait = (!given.no_wait).then(|| Duration::from_secs(given.timeout));
+            let left = "interrupted; the region stays as it is: \
+                        `vpctl dev up` continues, `vpctl dev down` removes it";
+            let ended = screen.interruptible(up(&options, screen, wait), left).await;
+            ended.map_err(|failure| match &given.spec {
                 Some(path) => failure.in_file(path),
                 None => failure,
             })
         }
         DevCommand::Down { keep } => {
             let work = down(state, DownOptions { keep, name: flags.region_name.clone() }, screen);
-            unless_interrupted(work, screen, "`vpctl dev down` removes what is left").await
+            screen.interruptible(work, "interrupted; `vpctl dev down` removes what is left").await
         }
         DevCommand::Status => {
-            let status = Region::open(&state)?.status().await?;
+            let status = Region::open(&state)?.status().await;
             let well = status.healthy()
                 && !status.instances.is_empty()
                 && status.instances.iter().all(|i| i.alive || i.state != "running");
-            view::show(screen, &status, |status| status_text(status, screen))?;
+            view::show(screen, &status, &status_text(&status, screen))?;
             Ok(if well { 0 } else { EXIT_DEGRADED })
         }
         DevCommand::Env => {
             let region = Region::open(&state)?;
-            let mut exports: BTreeMap<_, _> = region.env().await?.into_iter().collect();
+            let mut exports: BTreeMap<_, _> = region.env().await.into_iter().collect();
             if let Some(address) = region.kubernetes_address() {
                 let path = state.join("kubeconfig");
                 let certificate = certificate(&region.operator(Rank::Admin))?;
@@ -95,9 +67,8 @@ pub async fn dev(
                     .map_err(Failure::file(&path))?;
                 exports.insert("KUBECONFIG".to_owned(), path.display().to_string());
             }
-            view::show(screen, &exports, |exports| {
-                exports.iter().map(|(k, v)| format!("export {k}={}\n", quoted(v))).collect()
-            })
+            let variables = exports.iter().map(|(name, value)| format!("{name}={}", quoted(value)));
+            view::show(screen, &exports, &view::lines("export ", variables))
         }
         DevCommand::Logs { name, follow, lines } => {
             dev_logs::logs(&Region::open(&state)?, screen, name.as_deref(), follow, lines).await
@@ -105,34 +76,26 @@ pub async fn dev(
     }
 }
 
-/// Runs `work`. Ctrl-C interrupts it and prints `left`: what remains, and how to continue.
-async fn unless_interrupted(
-    work: impl Future<Output = Result<u8, Failure>>,
-    screen: &Screen,
-    left: &str,
-) -> Result<u8, Failure> {
-    tokio::select! {
-        ended = work => ended,
-        _ = tokio::signal::ctrl_c() => {
-            screen.note(&format!("interrupted; {left}"));
-            Ok(EXIT_INTERRUPTED)
-        }
+fn up_options(flags: &ContextArguments, given: &UpArguments) -> Result<UpOptions, Failure> {
+    let mut options = UpOptions::new(&region_name(flags), state_folder(flags));
+    options.network = given.network;
+    options.set_instances(given.instances.map(|kind| kind == InstanceKind::Machines));
+    options.nodes = given.nodes.unwrap_or(options.nodes);
+    options.instance_type = given.instance_type.clone().unwrap_or(options.instance_type);
+    options.lease_ms = given.lease_ms;
+    options.listen = given.listen.map(|address| address.to_string());
+    if let Some(path) = &given.spec {
+        options.spec_yaml = Some(std::fs::read_to_string(path).map_err(Failure::file(path))?);
     }
+    Ok(options)
 }
 
-async fn up(options: &UpOptions, screen: &Screen, wait: Option<Duration>) -> Result<u8, Failure> {
+async fn up(options: &UpOptions, screen: &Screen, wait: Option<Duration>) -> Exit {
     let started = Instant::now();
-    let mut steps = Steps::new(screen, "unchanged");
-    let region = Region::up(options, &mut |progress| steps.show(progress)).await;
-    steps.end();
-    let region = region?;
+    let region = Region::up(options, &mut show_steps(screen, "unchanged")).await?;
     let mut code = 0;
     if let Some(timeout) = wait.filter(|_| options.coordinators) {
-        let cluster = Cluster::new(
-            region.record().coordinators.clone(),
-            &certificate(&region.operator(Rank::Admin))?,
-        )?;
-        code = until_healthy(&region, &cluster, &steps, timeout).await?;
+        code = until_healthy(&region, screen, timeout).await?;
     }
     let page = page(&region).await?;
     let network = region.record().addresses().to_string();
@@ -144,30 +107,25 @@ async fn up(options: &UpOptions, screen: &Screen, wait: Option<Duration>) -> Res
         "took_ms": took_ms,
         "page": page,
     });
-    view::show(screen, &answer, |_| {
-        if code != 0 {
-            return String::new();
-        }
-        let mut text = format!(
-            "region {} is up on {network} in {}\
-             \n  next: `vpctl submit FILE --wait`, `vpctl status`, `vpctl drill`\
-             \n  page: {page}\
-             \n        (the first visitor is signed in; \
-             `vpctl dev env` prints user and password for others)\n",
-            options.name,
-            span(took_ms)
+    let mut text = format!(
+        "region {} is up on {network} in {}\
+         \n  next: `vpctl submit FILE --wait`, `vpctl status`, `vpctl drill`\
+         \n  page: {page}\
+         \n        (the first visitor is signed in; \
+         `vpctl dev env` prints user and password for others)\n",
+        options.name,
+        span(took_ms)
+    );
+    if let Some(address) = &options.listen {
+        text += &format!("        also served on {address}, for other machines\n");
+    }
+    if region.kubernetes_address().is_none() {
+        text.push_str(
+            "  Its instances are groups of processes, without Kubernetes. \
+             For machines, run `ami/image`, then `vpctl dev up` as root.\n",
         );
-        if let Some(address) = &options.listen {
-            text.push_str(&format!("        also served on {address}, for other machines\n"));
-        }
-        if region.kubernetes_address().is_none() {
-            text.push_str(
-                "  Its instances are groups of processes, without Kubernetes. \
-                 For machines, run `ami/image`, then `vpctl dev up` as root.\n",
-            );
-        }
-        text
-    })?;
+    }
+    view::show(screen, &answer, if code == 0 { &text } else { "" })?;
     Ok(code)
 }
 
@@ -175,23 +133,17 @@ async fn up(options: &UpOptions, screen: &Screen, wait: Option<Duration>) -> Res
 async fn page(region: &Region) -> Result<String, Failure> {
     let record = region.record();
     let store = ObjectStore::new(&Session::load(record.endpoints()).await);
-    let bucket = record.buckets.get("cluster").map(String::as_str).unwrap_or_default();
+    let bucket = &record.buckets.cluster;
     let token = user::invite(&store, bucket, &record.first_user, &record.web_password).await?;
     Ok(format!("{}#token={token}", region.page_url()))
 }
 
 /// Waits until the cluster is healthy. After the time limit it prints what is missing.
-async fn until_healthy(
-    region: &Region,
-    cluster: &Cluster,
-    steps: &Steps<'_>,
-    timeout: Duration,
-) -> Result<u8, Failure> {
-    let screen = steps.screen;
+async fn until_healthy(region: &Region, screen: &Screen, timeout: Duration) -> Exit {
+    let certificate = certificate(&region.operator(Rank::Admin))?;
+    let cluster = Cluster::new(region.record().coordinators.clone(), &certificate)?;
     let started = Instant::now();
-    let bars = screen.bars();
-    let bar = spinner(&bars, "cluster");
-    let mut last = String::new();
+    let bar = spinner("cluster");
     loop {
         let (healthy, text) = match cluster.status().await {
             Ok(status) => {
@@ -199,29 +151,21 @@ async fn until_healthy(
             }
             Err(_) => (false, "coordinators are starting".to_owned()),
         };
-        let took = span(millis(started.elapsed()));
         if healthy {
             bar.finish_and_clear();
-            steps.line(&format!("  {:<20} {took:>9}", "cluster healthy"));
+            print_step(screen, "cluster healthy", started.elapsed(), "");
             return Ok(0);
         }
         if is_gone(region) {
-            bar.finish_and_clear();
             return Err(Failure::NoCluster {
                 reason: format!("the region in {} was removed meanwhile", region.state().display()),
             });
         }
-        if !screen.is_live() && text != last {
-            screen.note(&format!("  cluster: {text}"));
-        }
-        bar.set_message(text.clone());
-        last = text;
+        screen.progress(&bar, "  cluster: ", &text);
         if started.elapsed() >= timeout {
             bar.finish_and_clear();
-            screen.note(&format!(
-                "{} after {took}: {last}",
-                screen.toned(Style::Bad, "the cluster is not healthy")
-            ));
+            let verdict = screen.toned(Style::Bad, "the cluster is not healthy");
+            screen.note(&format!("{verdict} after {}: {text}", span(millis(started.elapsed()))));
             screen.note(
                 "`vpctl status` and `vpctl plan` show what it waits for; \
                  `vpctl dev logs` lists the logs",
@@ -260,15 +204,12 @@ fn missing(status: &ClusterStatus) -> String {
     format!("{leader}{ready} nodes, {healthy} of {} slots healthy{unwell}", status.slots.len())
 }
 
-async fn down(state: PathBuf, options: DownOptions, screen: &Screen) -> Result<u8, Failure> {
+async fn down(state: PathBuf, options: DownOptions, screen: &Screen) -> Exit {
     if !state.exists() {
         screen.line(&format!("no region in {}: nothing to remove", state.display()));
         return Ok(0);
     }
-    let mut steps = Steps::new(screen, "nothing to remove");
-    let ended = region::down(&state, &options, &mut |progress| steps.show(progress)).await;
-    steps.end();
-    ended?;
+    region::down(&state, &options, &mut show_steps(screen, "nothing to remove")).await?;
     screen.line(if options.keep {
         "the region is removed, except its folder"
     } else {
@@ -278,98 +219,56 @@ async fn down(state: PathBuf, options: DownOptions, screen: &Screen) -> Result<u
 }
 
 /// Shows a spinner for the current step, and prints a line with its duration when it is done.
-struct Steps<'a> {
-    screen: &'a Screen,
-    /// Shown for a step that had nothing to do.
-    unchanged: &'static str,
-    bars: MultiProgress,
-    current: Option<ProgressBar>,
+/// `unchanged` is the note for a step that had nothing to do.
+fn show_steps(screen: &Screen, unchanged: &str) -> impl FnMut(Progress) {
+    let unchanged = screen.paint(Style::Dim, &format!("  {unchanged}"));
+    let mut current = None;
+    move |progress| {
+        drop(current.take());
+        match progress {
+            Progress::Started { step } => current = Some(spinner(step)),
+            Progress::Done { step, took, changed } => {
+                print_step(screen, step, took, if changed { "" } else { &unchanged });
+            }
+        }
+    }
 }
 
-impl<'a> Steps<'a> {
-    fn new(screen: &'a Screen, unchanged: &'static str) -> Self {
-        Self { screen, unchanged, bars: screen.bars(), current: None }
-    }
-
-    fn show(&mut self, progress: Progress) {
-        match progress {
-            Progress::Started { step } => {
-                self.end();
-                self.current = Some(spinner(&self.bars, step));
-            }
-            Progress::Done { step, took, changed } => {
-                self.end();
-                let took = span(millis(took));
-                let note = if changed {
-                    String::new()
-                } else {
-                    self.screen.paint(Style::Dim, &format!("  {}", self.unchanged))
-                };
-                self.line(&format!("  {step:<20} {took:>9}{note}"));
-            }
-        }
-    }
-
-    /// Writes to standard output, or to standard error if the output must be JSON.
-    fn line(&self, text: &str) {
-        if self.screen.format == Format::Json {
-            self.screen.note(text)
-        } else {
-            self.screen.line(text)
-        }
-    }
-
-    fn end(&mut self) {
-        if let Some(bar) = self.current.take() {
-            bar.finish_and_clear();
-        }
-    }
+/// Writes to standard output, or to standard error if the output must be JSON.
+fn print_step(screen: &Screen, step: &str, took: Duration, note: &str) {
+    let text = format!("  {step:<20} {:>9}{note}", span(millis(took)));
+    if screen.format == Format::Json { screen.note(&text) } else { screen.line(&text) }
 }
 
 fn status_text(status: &RegionStatus, screen: &Screen) -> String {
-    let mut services = Table::new(&["SERVICE", "STATE", "PID"]).indented(2);
-    for service in &status.services {
-        let state = match (service.alive, service.pid) {
+    let services = Table::indented(&status.services)
+        .column("SERVICE", |service| &service.name)
+        .column("STATE", |service| match (service.alive, service.pid) {
             (true, _) => Cell::new(Style::Good, "runs"),
             (false, Some(_)) => Cell::new(Style::Bad, "is down"),
             (false, None) => Cell::new(Style::Warn, "not started yet"),
-        };
-        services.row(vec![
-            service.name.as_str().into(),
-            state,
-            service.pid.map(|p| p.to_string()).unwrap_or_default().into(),
-        ]);
-    }
-    let mut instances =
-        Table::new(&["INSTANCE", "EC2 STATE", "PROCESS", "GROUP", "ZONE", "ADDRESS", "TYPE"])
-            .indented(2);
-    for one in &status.instances {
-        let process = match (one.alive, one.pid) {
+        })
+        .optional("PID", |service| service.pid)
+        .render(screen);
+    let instances = Table::indented(&status.instances)
+        .column("INSTANCE", |one| &one.id)
+        .column("EC2 STATE", |one| one.state.as_str())
+        .column("PROCESS", |one| match (one.alive, one.pid) {
             (true, Some(pid)) => Cell::new(Style::Good, format!("runs, pid {pid}")),
             (_, Some(_)) => Cell::new(Style::Bad, "is gone"),
             (_, None) => Cell::new(Style::Warn, "not started yet"),
-        };
-        instances.row(vec![
-            one.id.as_str().into(),
-            one.state.as_str().into(),
-            process,
-            one.group.clone().unwrap_or_default().into(),
-            one.zone.as_str().into(),
-            one.address.as_str().into(),
-            one.instance_type.as_str().into(),
-        ]);
-    }
+        })
+        .optional("GROUP", |one| one.group.as_ref())
+        .column("ZONE", |one| &one.zone)
+        .column("ADDRESS", |one| &one.address)
+        .column("TYPE", |one| &one.instance_type)
+        .render(screen);
     let head = screen.paint(Style::Bold, &status.name);
     let half =
         status.services.iter().any(|service| service.pid.is_none()) || status.instances.is_empty();
     let half =
         if half { "\n  the start is not complete: `vpctl dev up` continues it\n" } else { "" };
-    format!(
-        "{head}  {}\n\n{}\n{}{half}",
-        status.network,
-        services.render(screen),
-        instances.render(screen)
-    )
+    format!("{head}  {}\n\n{services}\n{instances}{half}", status.network)
 }
 
 #[cfg(test)]

@@ -9,9 +9,10 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 use vp_localcloud::region::Region;
 
-use crate::failure::Failure;
-use crate::terminal::{Screen, Style};
+use crate::failure::{Exit, Failure};
+use crate::terminal::{Screen, Style, until_ctrl_c};
 use crate::view::table::Table;
+use crate::view::units::file_name;
 
 struct Log {
     /// A service, or `INSTANCE/NAME`.
@@ -27,13 +28,12 @@ pub async fn logs(
     name: Option<&str>,
     follow: bool,
     lines: usize,
-) -> Result<u8, Failure> {
+) -> Exit {
     let mut logs = find(region);
     let Some(name) = name else {
-        let mut table = Table::new(&["NAME", "PATH"]);
-        for Log { name, path } in logs {
-            table.row(vec![name.into(), path.display().to_string().into()]);
-        }
+        let table = Table::new(&logs)
+            .column("NAME", |log| &log.name)
+            .column("PATH", |log| log.path.display());
         screen.text(&table.render(screen));
         return Ok(0);
     };
@@ -42,10 +42,8 @@ pub async fn logs(
         return Err(Failure::missing("log", name, "vpctl dev logs"));
     }
     if follow {
-        tokio::select! {
-            ended = try_join_all(logs.iter().map(|log| log.print(screen, lines, true))) => drop(ended?),
-            _ = tokio::signal::ctrl_c() => {}
-        }
+        let printed = try_join_all(logs.iter().map(|log| log.print(screen, lines, true)));
+        until_ctrl_c(printed).await.transpose()?;
         return Ok(0);
     }
     for log in &logs {
@@ -105,8 +103,4 @@ fn entries(folder: &Path) -> Vec<PathBuf> {
         std::fs::read_dir(folder).into_iter().flatten().flatten().map(|e| e.path()).collect();
     paths.sort();
     paths
-}
-
-fn file_name(path: &Path) -> String {
-    path.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default()
 }

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use vp_proto::v1::PlanReport;
+use vp_proto::v1::{DrainRequest, PlanReport};
 
 use super::mutations::{node_named, print_accepted};
 use crate::arguments::DrainArguments;
-use crate::cluster::Cluster;
-use crate::failure::{EXIT_DEGRADED, EXIT_INTERRUPTED, Failure};
+use crate::cluster::{Api, Cluster, request_id};
+use crate::failure::{EXIT_DEGRADED, Exit};
 use crate::terminal::{Screen, spinner};
 use crate::view::model::Gate;
 
@@ -17,27 +17,20 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const JOINING: Duration = Duration::from_secs(10);
 
 /// Starts or cancels a drain. With `wait`, it waits until the node has no slots.
-pub async fn drain(
-    cluster: &Cluster,
-    screen: &Screen,
-    options: DrainArguments,
-) -> Result<u8, Failure> {
+pub async fn drain(cluster: &Cluster, screen: &Screen, options: DrainArguments) -> Exit {
     let DrainArguments { node, undo, wait, timeout } = options;
     let instance = node_named(&cluster.status().await?, &node)?;
-    print_accepted(screen, "drain", &instance, cluster.drain(&instance, undo).await?)?;
+    let request = DrainRequest { instance_id: instance.clone(), undo, request_id: request_id() };
+    let accepted = cluster.at_leader("drain", Api::drain, request).await?;
+    print_accepted(screen, "drain", &instance, accepted)?;
     if !wait {
         return Ok(0);
     }
-    tokio::select! {
-        code = until_empty(cluster, screen, &instance, Duration::from_secs(timeout)) => code,
-        _ = tokio::signal::ctrl_c() => {
-            screen.note(&format!(
-                "the drain continues; \
-                 `vpctl nodes` shows it, `vpctl drain {instance} --undo` cancels it"
-            ));
-            Ok(EXIT_INTERRUPTED)
-        }
-    }
+    let work = until_empty(cluster, screen, &instance, Duration::from_secs(timeout));
+    let left = format!(
+        "the drain continues; `vpctl nodes` shows it, `vpctl drain {instance} --undo` cancels it"
+    );
+    screen.interruptible(work, &left).await
 }
 
 async fn until_empty(
@@ -45,11 +38,10 @@ async fn until_empty(
     screen: &Screen,
     instance: &str,
     timeout: Duration,
-) -> Result<u8, Failure> {
-    let bars = screen.bars();
-    let bar = spinner(&bars, instance);
+) -> Exit {
+    let bar = spinner(instance);
     let until = Instant::now() + timeout;
-    let mut last = None;
+    let mut text = "has an unknown state".to_owned();
     let mut blocked = Vec::new();
     let mut without_target = None;
     loop {
@@ -62,12 +54,8 @@ async fn until_empty(
                 screen.note(&format!("{instance} has no slots any more"));
                 return Ok(0);
             }
-            let text = format!("still has {}", left.join(" "));
-            if !screen.is_live() && last.as_ref() != Some(&text) {
-                screen.note(&format!("{instance} {text}"));
-            }
-            bar.set_message(text.clone());
-            last = Some(text);
+            text = format!("still has {}", left.join(" "));
+            screen.progress(&bar, &format!("{instance} "), &text);
             if let Ok(plan) = cluster.plan().await {
                 let now = blocked_moves(&plan, &left);
                 for line in now.iter().filter(|line| !blocked.contains(*line)) {
@@ -89,7 +77,6 @@ async fn until_empty(
         }
         if Instant::now() >= until {
             bar.finish_and_clear();
-            let text = last.unwrap_or_else(|| "has an unknown state".to_owned());
             screen.note(&format!(
                 "{instance} {text} after {} s; `vpctl plan` shows what each waits for",
                 timeout.as_secs()

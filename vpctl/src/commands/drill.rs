@@ -1,13 +1,14 @@
 //! `drill`: kills an instance and measures the recovery. This module chooses and kills the
 //! instance, and collects observations. `healing` computes the times from them.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
-use tokio::sync::mpsc;
+use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 use vp_cloud::ec2::{Compute, InstanceState};
 use vp_localcloud::process::{self, Held};
-use vp_proto::v1::{ClusterStatus, Event, Health, Lifecycle, PlanReport};
+use vp_proto::v1::{ClusterStatus, Health, Lifecycle, NodeStatus};
 
 use super::healing::{Healing, Target};
 use super::healing_text;
@@ -15,8 +16,8 @@ use super::mutations::node_named;
 use crate::arguments::DrillArguments;
 use crate::cluster::Cluster;
 use crate::context::Context;
-use crate::failure::{EXIT_DEGRADED, EXIT_INTERRUPTED, Failure};
-use crate::terminal::{Screen, spinner};
+use crate::failure::{EXIT_DEGRADED, EXIT_INTERRUPTED, Exit, Failure};
+use crate::terminal::{Screen, spinner, until_ctrl_c};
 use crate::view;
 use crate::view::units::millis;
 
@@ -25,21 +26,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval at which the plan and the state in EC2 are read.
 const SLOW_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Observations, with the milliseconds since the kill.
-enum Observation {
-    Status(u64, Box<ClusterStatus>),
-    Event(u64, Event),
-    Plan(u64, PlanReport),
-    Terminated(u64),
-}
-
 /// Returns 0 if the cluster in the end tolerates as many failures as before, otherwise 2.
 pub async fn drill(
     context: &Context,
     cluster: &Cluster,
     screen: &Screen,
     options: DrillArguments,
-) -> Result<u8, Failure> {
+) -> Exit {
     let before = cluster.status().await?;
     let target = choose(&before, &options)?;
     refuse_without_tolerance(&before, options.force)?;
@@ -51,15 +44,9 @@ pub async fn drill(
             "`vpctl nodes` lists the others",
         ));
     }
-    screen.note(&format!(
-        "drill on {}: {}",
-        target.what,
-        if target.slots.is_empty() {
-            "no slots".to_owned()
-        } else {
-            target.slots.keys().cloned().collect::<Vec<_>>().join(" ")
-        }
-    ));
+    let slots = target.slots.keys().cloned().collect::<Vec<_>>().join(" ");
+    let slots = if slots.is_empty() { "no slots" } else { &slots };
+    screen.note(&format!("drill on {}: {slots}", target.what));
     let started = if options.silent {
         kill_silently(context, &target.instance).await?
     } else {
@@ -67,14 +54,17 @@ pub async fn drill(
         compute.terminate(&target.instance).await?;
         started
     };
-    let mut healing = Healing::new(target, &before, options.silent);
-    let timeout = Duration::from_secs(options.timeout);
-    let interrupted = tokio::select! {
-        () = watch(cluster, &compute, screen, &mut healing, &before, started, timeout) => false,
-        _ = tokio::signal::ctrl_c() => true,
+    let healing = watch::Sender::new(Healing::new(target, &before, options.silent));
+    let measure = async {
+        tokio::select! {
+            () = observe(cluster, &compute, &instance.id, before.revision, started, &healing) => {}
+            () = until_restored(screen, healing.subscribe()) => {}
+            () = tokio::time::sleep_until(started + Duration::from_secs(options.timeout)) => {}
+        }
     };
-    let report = healing.report();
-    view::show(screen, &report, |report| healing_text::text(report, screen))?;
+    let interrupted = until_ctrl_c(measure).await.is_none();
+    let report = healing.borrow().report();
+    view::show(screen, &report, &healing_text::text(&report, screen))?;
     if interrupted {
         screen.note("the recovery continues; follow it with `vpctl status --watch`");
         return Ok(EXIT_INTERRUPTED);
@@ -107,15 +97,10 @@ fn choose(status: &ClusterStatus, options: &DrillArguments) -> Result<Target, Fa
 /// The ready node with the most slots of this role, then with the most slots, then with the lowest
 /// id.
 fn most_loaded(status: &ClusterStatus, role: Option<&str>) -> Result<String, Failure> {
-    let of_role = |n: &vp_proto::v1::NodeStatus| {
-        n.slots.iter().filter(|s| role.is_none_or(|r| s.role == r)).count()
-    };
+    let of_role =
+        |n: &NodeStatus| n.slots.iter().filter(|s| role.is_none_or(|r| s.role == r)).count();
     let ready = status.nodes.iter().filter(|n| n.lifecycle() == Lifecycle::Ready && of_role(n) > 0);
-    let best = ready.max_by(|a, b| {
-        (of_role(a), a.slots.len())
-            .cmp(&(of_role(b), b.slots.len()))
-            .then(b.instance_id.cmp(&a.instance_id))
-    });
+    let best = ready.max_by_key(|n| (of_role(n), n.slots.len(), Reverse(&n.instance_id)));
     best.map(|n| n.instance_id.clone()).ok_or_else(|| match role {
         Some(role) => Failure::missing("a holder of role", role, "vpctl roles"),
         None => Failure::not_now(
@@ -146,7 +131,7 @@ async fn kill_silently(context: &Context, instance: &str) -> Result<Instant, Fai
                 .to_owned(),
         )
     };
-    let status = context.region().map_err(only_local)?.status().await?;
+    let status = context.region().map_err(only_local)?.status().await;
     let gone = || {
         Failure::not_now(
             format!("{instance} has no running process here"),
@@ -167,107 +152,65 @@ async fn kill_silently(context: &Context, instance: &str) -> Result<Instant, Fai
     Ok(started)
 }
 
-/// Sends observations to `healing` until the cluster has recovered, or until the time limit.
-async fn watch(
+/// Passes observations to `healing`, for ever. Errors are ignored, because coordinators may be
+/// unavailable for a moment during a drill.
+async fn observe(
     cluster: &Cluster,
     compute: &Compute,
-    screen: &Screen,
-    healing: &mut Healing,
-    before: &ClusterStatus,
+    instance: &str,
+    mut revision: u64,
     started: Instant,
-    timeout: Duration,
+    healing: &watch::Sender<Healing>,
 ) {
-    let (out, mut observations) = mpsc::channel(64);
-    let bars = screen.bars();
-    let bar = spinner(&bars, "recovery");
-    let instance = healing.instance().to_owned();
     let now = || millis(started.elapsed());
-    // Errors are ignored, because coordinators may be unavailable for a moment during a drill.
-    let watchers = futures::future::join4(
-        watch_events(cluster, before.revision, started, &out),
-        observe_every(POLL_INTERVAL, &out, async || {
-            let status = cluster.status().await.ok()?;
-            Some(Observation::Status(now(), Box::new(status)))
-        }),
-        observe_every(SLOW_POLL_INTERVAL, &out, async || {
-            let plan = cluster.plan().await.ok()?;
-            Some(Observation::Plan(now(), plan))
-        }),
-        observe_every(SLOW_POLL_INTERVAL, &out, async || {
-            let found = compute.describe_instance(&instance).await.ok()?;
-            (found.state == InstanceState::Terminated).then(|| Observation::Terminated(now()))
-        }),
-    );
-    let take = async {
-        let mut last = String::new();
-        while let Some(one) = observations.recv().await {
-            match one {
-                Observation::Status(at, status) => healing.on_status(at, &status),
-                Observation::Event(at, event) => healing.on_event(at, &event),
-                Observation::Plan(at, plan) => healing.on_plan(at, &plan),
-                Observation::Terminated(at) => healing.on_terminated(at),
-            }
-            let stage = healing.stage();
-            if stage != last {
-                bar.set_message(stage.clone());
-                if !screen.is_live() {
-                    screen.note(&format!("  {stage}"));
-                }
-                last = stage;
-            }
-            if healing.is_over() {
-                return;
-            }
+    let events = every(POLL_INTERVAL, async || {
+        let Ok(mut stream) = cluster.events(revision, true).await else { return };
+        while let Ok(Some(event)) = stream.message().await {
+            revision = revision.max(event.revision);
+            healing.send_modify(|healing| healing.on_event(now(), &event));
         }
-    };
-    tokio::select! {
-        () = take => {}
-        _ = watchers => {}
-        () = tokio::time::sleep_until(started + timeout) => {}
-    }
-    bar.finish_and_clear();
+    });
+    let statuses = every(POLL_INTERVAL, async || {
+        let Ok(status) = cluster.status().await else { return };
+        healing.send_modify(|healing| healing.on_status(now(), &status));
+    });
+    let plans = every(SLOW_POLL_INTERVAL, async || {
+        let Ok(plan) = cluster.plan().await else { return };
+        healing.send_modify(|healing| healing.on_plan(now(), &plan));
+    });
+    let ec2 = every(SLOW_POLL_INTERVAL, async || {
+        let Ok(found) = compute.describe_instance(instance).await else { return };
+        if found.state == InstanceState::Terminated {
+            healing.send_modify(|healing| healing.on_terminated(now()));
+        }
+    });
+    tokio::join!(events, statuses, plans, ec2);
 }
 
-/// Calls `observe` regularly and sends its results to `out`, for ever.
-async fn observe_every(
-    period: Duration,
-    out: &mpsc::Sender<Observation>,
-    observe: impl AsyncFn() -> Option<Observation>,
-) {
+async fn every(period: Duration, mut action: impl AsyncFnMut()) {
     let mut ticks = tokio::time::interval(period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
         ticks.tick().await;
-        if let Some(observation) = observe().await
-            && out.send(observation).await.is_err()
-        {
+        action().await;
+    }
+}
+
+/// Shows the stages of the recovery until it is over.
+async fn until_restored(screen: &Screen, mut healing: watch::Receiver<Healing>) {
+    let bar = spinner("recovery");
+    while healing.changed().await.is_ok() {
+        let healing = healing.borrow();
+        screen.progress(&bar, "  ", &healing.stage());
+        if healing.is_over() {
             return;
         }
     }
 }
 
-async fn watch_events(
-    cluster: &Cluster,
-    mut after: u64,
-    started: Instant,
-    out: &mpsc::Sender<Observation>,
-) {
-    loop {
-        if let Ok(mut stream) = cluster.events(after, true).await {
-            while let Ok(Some(event)) = stream.message().await {
-                after = after.max(event.revision);
-                if out.send(Observation::Event(millis(started.elapsed()), event)).await.is_err() {
-                    return;
-                }
-            }
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use vp_proto::v1::{NodeStatus, SlotRef};
+    use vp_proto::v1::SlotRef;
 
     use super::*;
 

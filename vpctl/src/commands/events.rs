@@ -6,8 +6,8 @@ use vp_config::clock::moment;
 
 use crate::arguments::Format;
 use crate::cluster::Cluster;
-use crate::failure::Failure;
-use crate::terminal::{Screen, Style};
+use crate::failure::{Exit, Failure};
+use crate::terminal::{Screen, Style, until_ctrl_c};
 use crate::view::json_line;
 use crate::view::model::Event;
 
@@ -15,12 +15,7 @@ use crate::view::model::Event;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Prints events after a revision. With `follow`, it continues with new ones until Ctrl-C.
-pub async fn events(
-    cluster: &Cluster,
-    screen: &Screen,
-    follow: bool,
-    after: u64,
-) -> Result<u8, Failure> {
+pub async fn events(cluster: &Cluster, screen: &Screen, follow: bool, after: u64) -> Exit {
     let printed = async {
         let mut position = Position { revision: after, count_at_revision: 0 };
         let mut first = true;
@@ -37,10 +32,7 @@ pub async fn events(
             tokio::time::sleep(RETRY_DELAY).await;
         }
     };
-    tokio::select! {
-        ended = printed => ended,
-        _ = tokio::signal::ctrl_c() => Ok(0),
-    }
+    until_ctrl_c(printed).await.unwrap_or(Ok(0))
 }
 
 /// Where to continue after the stream broke. Several events may have the same revision. So the last
@@ -73,25 +65,18 @@ async fn stream_once(
         if screen.format == Format::Json {
             screen.data(&json_line(&event)?);
         } else {
-            screen.line(&line(&event, screen, 0));
+            screen.line(&line(&event, screen));
         }
     }
     Ok(())
 }
 
-/// One event as text, indented by `indent` columns.
-pub fn line(event: &Event, screen: &Screen, indent: usize) -> String {
-    let time = format!("{}{} {:>6}", " ".repeat(indent), moment(event.unix_ms), event.revision);
-    let kind = format!("{:<20}", event.kind);
-    format!(
-        "{}  {} {:<20} {}",
-        screen.paint(Style::Dim, &time),
-        screen.paint(style(&event.kind), &kind),
-        event.subject,
-        event.detail
-    )
-    .trim_end()
-    .to_owned()
+/// One event as text.
+pub fn line(event: &Event, screen: &Screen) -> String {
+    let Event { unix_ms, revision, kind, subject, detail, .. } = event;
+    let time = screen.paint(Style::Dim, &format!("{} {revision:>6}", moment(*unix_ms)));
+    let kind = screen.paint(style(kind), &format!("{kind:<20}"));
+    format!("{time}  {kind} {subject:<20} {detail}").trim_end().to_owned()
 }
 
 fn style(kind: &str) -> Style {
@@ -129,6 +114,6 @@ mod tests {
     fn an_event_is_one_line() {
         let golden = "2026-11-23 20:15:04.123     41  slot_assigned        kafka-2              \
                       to i-1, generation 41";
-        assert_eq!(line(&assigned(1_795_464_904_123, "i-1"), &Screen::plain(), 0), golden);
+        assert_eq!(line(&assigned(1_795_464_904_123, "i-1"), &Screen::plain()), golden);
     }
 }

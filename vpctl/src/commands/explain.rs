@@ -1,74 +1,63 @@
 //! `plan` and `explain`: the coordinator's planned actions, what it waits for, and why.
 
 use serde_json::json;
-use vp_proto::v1::SlotRef;
+use vp_proto::v1::{ExplainRequest, SlotRef};
 
 use super::events;
-use crate::cluster::Cluster;
-use crate::failure::Failure;
+use crate::cluster::{Api, Cluster};
+use crate::failure::{Exit, Failure};
 use crate::terminal::{Screen, Style};
 use crate::view::model::{Explanation, Gate, Plan, Pod};
 use crate::view::table::Table;
-use crate::view::{self, status};
+use crate::view::{self, lines, status};
 
 /// Prints the plan and the gates.
-pub async fn plan(cluster: &Cluster, screen: &Screen) -> Result<u8, Failure> {
+pub async fn plan(cluster: &Cluster, screen: &Screen) -> Exit {
     let plan = Plan::from(cluster.plan().await?);
-    view::show(screen, &plan, |plan| plan_text(plan, screen))
+    view::show(screen, &plan, &plan_text(&plan, screen))
 }
 
 fn plan_text(plan: &Plan, screen: &Screen) -> String {
-    let mut text =
-        format!("{}  at revision {}\n", screen.paint(Style::Bold, "PLAN"), plan.revision);
-    if plan.actions.is_empty() {
-        text.push_str(if plan.gates.is_empty() {
-            "  nothing to do: everything is as specified\n"
-        } else {
-            "  nothing can be done now\n"
-        });
-    }
-    for action in &plan.actions {
-        text.push_str(&format!("  {action}\n"));
-    }
-    text + &gates(&plan.gates, screen)
+    let actions = match (plan.actions.is_empty(), plan.gates.is_empty()) {
+        (true, true) => "  nothing to do: everything is as specified\n".to_owned(),
+        (true, false) => "  nothing can be done now\n".to_owned(),
+        (false, _) => lines("  ", &plan.actions),
+    };
+    let title = screen.paint(Style::Bold, "PLAN");
+    format!("{title}  at revision {}\n{actions}{}", plan.revision, gates(&plan.gates, screen))
 }
 
 fn gates(gates: &[Gate], screen: &Screen) -> String {
-    if gates.is_empty() {
-        return String::new();
-    }
-    let mut table = Table::new(&["BLOCKED", "BY", "UNTIL"]).indented(2);
-    for gate in gates {
-        table.row(vec![
-            gate.subject.as_str().into(),
-            gate.blocked_by.as_str().into(),
-            gate.unblocked_when.as_str().into(),
-        ]);
-    }
-    format!("\n{}\n{}", screen.paint(Style::Bold, "WAITING"), table.render(screen))
+    let table = Table::indented(gates)
+        .column("BLOCKED", |gate| &gate.subject)
+        .column("BY", |gate| &gate.blocked_by)
+        .column("UNTIL", |gate| &gate.unblocked_when);
+    screen.section("WAITING", &table.render(screen))
 }
 
 /// Prints the explanation of one slot, or of the pods with this name.
-pub async fn explain(cluster: &Cluster, screen: &Screen, name: &str) -> Result<u8, Failure> {
-    let no_slot = match async { cluster.explain(slot_ref(name)?).await }.await {
-        Ok(raw) => {
-            return view::show(screen, &Explanation::from(raw), |e| explanation_text(e, screen));
-        }
+pub async fn explain(cluster: &Cluster, screen: &Screen, name: &str) -> Exit {
+    let no_slot = match explain_slot(cluster, screen, name).await {
         Err(failure @ (Failure::Usage(_) | Failure::Refused(_))) => failure,
-        Err(failure) => return Err(failure),
+        ended => return ended,
     };
     let pods = pods_named(cluster, name).await;
     let Some(Pod { name, namespace, .. }) = pods.iter().min_by_key(|pod| pod.healthy) else {
         return Err(no_slot);
     };
-    view::show(screen, &json!({"pods": pods}), |_| {
-        format!(
-            "{}\n  Kubernetes places and restarts these pods. Details:\n  \
-             kubectl --namespace {namespace} describe pod {name}\n  \
-             kubectl --namespace {namespace} logs {name}\n",
-            status::pods(&pods, screen)
-        )
-    })
+    let text = format!(
+        "{}\n  Kubernetes places and restarts these pods. Details:\n  \
+         kubectl --namespace {namespace} describe pod {name}\n  \
+         kubectl --namespace {namespace} logs {name}\n",
+        status::pods(&pods, screen)
+    );
+    view::show(screen, &json!({"pods": pods}), &text)
+}
+
+async fn explain_slot(cluster: &Cluster, screen: &Screen, name: &str) -> Exit {
+    let request = ExplainRequest { slot: Some(slot_ref(name)?) };
+    let explanation = Explanation::from(cluster.at_leader("explain", Api::explain, request).await?);
+    view::show(screen, &explanation, &explanation_text(&explanation, screen))
 }
 
 /// The pods of a service or a deployment, or one pod. None if no coordinator answers.
@@ -80,25 +69,18 @@ async fn pods_named(cluster: &Cluster, name: &str) -> Vec<Pod> {
 fn explanation_text(explanation: &Explanation, screen: &Screen) -> String {
     let mut text = String::new();
     if let Some(slot) = &explanation.slot {
-        text.push_str(&status::slots(std::slice::from_ref(slot), screen, true));
+        text += &status::slots(std::slice::from_ref(slot), screen, true);
         if let Some(proof) = &slot.last_proof {
-            text.push_str(&format!("  proof for the last move: {proof}\n"));
+            text += &format!("  proof for the last move: {proof}\n");
         }
     }
     if !explanation.sentences.is_empty() {
         text.push('\n');
     }
-    for sentence in &explanation.sentences {
-        text.push_str(&format!("  {sentence}\n"));
-    }
-    text.push_str(&gates(&explanation.gates, screen));
-    if !explanation.history.is_empty() {
-        text.push_str(&format!("\n{}\n", screen.paint(Style::Bold, "HISTORY")));
-    }
-    for event in &explanation.history {
-        text.push_str(&format!("{}\n", events::line(event, screen, 2)));
-    }
-    text
+    text += &lines("  ", &explanation.sentences);
+    text += &gates(&explanation.gates, screen);
+    let history = explanation.history.iter().map(|event| events::line(event, screen));
+    text + &screen.section("HISTORY", &lines("  ", history))
 }
 
 /// `spark-worker-2` is role `spark-worker`, index 2.

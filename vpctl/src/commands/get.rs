@@ -7,22 +7,23 @@ use vp_proto::v1::ClusterStatus;
 
 use crate::arguments::Format;
 use crate::cluster::Cluster;
-use crate::failure::{EXIT_FAILED, Failure};
-use crate::terminal::Screen;
+use crate::failure::{EXIT_FAILED, Exit, Failure};
+use crate::terminal::{Screen, until_ctrl_c};
 use crate::view::{self, model};
 
 /// Interval of `--watch`.
 const EVERY: Duration = Duration::from_secs(1);
 
-pub async fn status(cluster: &Cluster, screen: &Screen) -> Result<u8, Failure> {
+pub async fn status(cluster: &Cluster, screen: &Screen) -> Exit {
     let raw = cluster.status().await?;
     let code = model::health_code(raw.health());
-    view::show(screen, &model::Status::from(raw), |s| view::status::screen(s, screen))?;
+    let status = model::Status::from(raw);
+    view::show(screen, &status, &view::status::screen(&status, screen))?;
     Ok(code)
 }
 
 /// Prints the status repeatedly until Ctrl-C; returns the last exit code.
-pub async fn watch(cluster: &Cluster, screen: &Screen) -> Result<u8, Failure> {
+pub async fn watch(cluster: &Cluster, screen: &Screen) -> Exit {
     let mut code = EXIT_FAILED;
     let mut ticks = tokio::time::interval(EVERY);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
@@ -31,15 +32,10 @@ pub async fn watch(cluster: &Cluster, screen: &Screen) -> Result<u8, Failure> {
             ticks.tick().await;
             let answer = cluster.status().await;
             code = answer.as_ref().map_or(EXIT_FAILED, |raw| model::health_code(raw.health()));
-            if let Err(failure) = show_again(answer, screen) {
-                break failure;
-            }
+            show_again(answer, screen)?;
         }
     };
-    tokio::select! {
-        failure = shown => Err(failure),
-        _ = tokio::signal::ctrl_c() => Ok(code),
-    }
+    until_ctrl_c(shown).await.unwrap_or(Ok(code))
 }
 
 fn show_again(answer: Result<ClusterStatus, Failure>, screen: &Screen) -> Result<(), Failure> {
@@ -54,23 +50,18 @@ fn show_again(answer: Result<ClusterStatus, Failure>, screen: &Screen) -> Result
     Ok(())
 }
 
-pub async fn nodes(cluster: &Cluster, screen: &Screen) -> Result<u8, Failure> {
+pub async fn nodes(cluster: &Cluster, screen: &Screen) -> Exit {
     let status = model::Status::from(cluster.status().await?);
-    view::show(screen, &status.nodes, |nodes| match nodes.is_empty() {
-        true => "no node has joined yet\n".to_owned(),
-        false => view::status::nodes(nodes, screen),
-    })
+    let table = view::status::nodes(&status.nodes, screen);
+    let text = if table.is_empty() { "no node has joined yet\n" } else { &table };
+    view::show(screen, &status.nodes, text)
 }
 
 /// Prints the services and their slots.
-pub async fn roles(cluster: &Cluster, screen: &Screen) -> Result<u8, Failure> {
+pub async fn roles(cluster: &Cluster, screen: &Screen) -> Exit {
     let status = model::Status::from(cluster.status().await?);
     let answer = model::Roles { services: status.services, slots: status.slots };
-    view::show(screen, &answer, |roles| {
-        format!(
-            "{}\n{}",
-            view::status::services(&roles.services, screen),
-            view::status::slots(&roles.slots, screen, screen.format == Format::Wide)
-        )
-    })
+    let services = view::status::services(&answer.services, screen);
+    let slots = view::status::slots(&answer.slots, screen, screen.format == Format::Wide);
+    view::show(screen, &answer, &format!("{services}\n{slots}"))
 }

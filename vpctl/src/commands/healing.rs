@@ -108,7 +108,7 @@ pub struct Healing {
     led_ms: Option<u64>,
     restored_ms: Option<u64>,
     slots: BTreeMap<String, SlotHealing>,
-    waits: BTreeMap<(String, String), (u64, u64)>,
+    waits: BTreeMap<(String, String), Wait>,
     missing: Vec<String>,
 }
 
@@ -134,11 +134,6 @@ impl Healing {
             reachable_before: reachable(before),
             ..Self::default()
         }
-    }
-
-    /// The instance that was killed.
-    pub fn instance(&self) -> &str {
-        &self.target.instance
     }
 
     /// EC2 shows the instance as terminated.
@@ -172,8 +167,11 @@ impl Healing {
     /// Measures how long each gate blocks.
     pub fn on_plan(&mut self, at_ms: u64, plan: &PlanReport) {
         for gate in plan.gates.iter().cloned().map(Gate::from) {
-            let key = (gate.subject, gate.blocked_by);
-            self.waits.entry(key).and_modify(|(_, last)| *last = at_ms).or_insert((at_ms, at_ms));
+            let key = (gate.subject.clone(), gate.blocked_by.clone());
+            let Gate { subject, blocked_by, .. } = gate;
+            let new = Wait { subject, blocked_by, from_ms: at_ms, waited_ms: 0 };
+            let wait = self.waits.entry(key).or_insert(new);
+            wait.waited_ms = at_ms - wait.from_ms;
         }
     }
 
@@ -218,7 +216,7 @@ impl Healing {
             }
         }
         self.missing = self.what_is_missing(status);
-        if self.missing.is_empty() && self.detected_ms.is_some() {
+        if self.missing.is_empty() {
             self.restored_ms.get_or_insert(at_ms);
         }
     }
@@ -254,11 +252,7 @@ impl Healing {
         let mut missing = Vec::new();
         if self.detected_ms.is_none() {
             missing.push("the cluster has not noticed that the instance is gone".to_owned());
-        }
-        if self.detected_ms.is_some()
-            && self.fenced_ms.is_none()
-            && self.target.coordinator.is_none()
-        {
+        } else if self.fenced_ms.is_none() && self.target.coordinator.is_none() {
             missing.push("there is no proof yet that the old instance is terminated".to_owned());
         }
         if status.leader_id == 0 {
@@ -338,12 +332,6 @@ impl Healing {
             }
             slots.iter().map(of).try_fold(self.detected_ms?, |latest, one| Some(latest.max(one?)))
         };
-        let wait = |((subject, blocked_by), (from, to)): (&(String, String), &(u64, u64))| Wait {
-            subject: subject.clone(),
-            blocked_by: blocked_by.clone(),
-            from_ms: *from,
-            waited_ms: to - from,
-        };
         Report {
             instance: self.target.instance.clone(),
             what: self.target.what.clone(),
@@ -355,7 +343,7 @@ impl Healing {
             healthy_ms: last(|s| s.healthy_ms),
             led_ms: self.led_ms,
             restored_ms: self.restored_ms,
-            waits: self.waits.iter().map(wait).collect(),
+            waits: self.waits.values().cloned().collect(),
             missing: if self.restored_ms.is_some() { Vec::new() } else { self.missing.clone() },
             slots,
         }

@@ -2,6 +2,7 @@
 
 use super::healing::Report;
 use crate::terminal::{Screen, Style};
+use crate::view::lines;
 use crate::view::table::{Cell, Table};
 use crate::view::units::span;
 
@@ -11,91 +12,55 @@ const PLACED_BUDGET_MS: u64 = 10_000;
 pub fn text(report: &Report, screen: &Screen) -> String {
     let how = if report.silent { "SIGKILL, without EC2 knowing" } else { "terminated through EC2" };
     let mut text = format!("{}\n  killed: {how}\n\n", screen.paint(Style::Bold, &report.what));
-    let mut stages = Vec::new();
-    let mut stage = |name: &'static str, at: Option<u64>, meaning: &str| {
-        stages.push((at, name, meaning.to_owned()))
-    };
-    stage("detected", report.detected_ms, "the cluster has noticed the failure");
-    stage("terminated", report.terminated_ms, "EC2 reports the instance as terminated");
-    if report.led_ms.is_some() {
-        stage("led", report.led_ms, "another coordinator leads");
-    }
-    if !report.slots.is_empty() {
-        stage("fenced", report.fenced_ms, "proof that the old holder is terminated");
-        let within = if report.placed_ms.is_some_and(|ms| ms <= PLACED_BUDGET_MS) {
-            "within"
-        } else {
-            "over"
-        };
-        stage(
-            "placed",
-            report.placed_ms,
-            &format!(
-                "every slot has a new holder ({within} the budget of {})",
-                span(PLACED_BUDGET_MS)
-            ),
-        );
-        stage("healthy", report.healthy_ms, "every slot is healthy again");
-    }
-    stage("restored", report.restored_ms, "the cluster tolerates as many failures as before");
-    // The order of the first stages differs between drills. Missing stages are last.
-    stages.sort_by_key(|(at, ..)| at.unwrap_or(u64::MAX));
-    let mut table = Table::new(&["STAGE", "AFTER", "MEANING"]).indented(2);
-    for (at, name, meaning) in stages {
-        let at = at.map_or_else(|| Cell::new(Style::Bad, "not seen"), |at| span(at).into());
-        table.row(vec![name.into(), at, meaning.as_str().into()]);
-    }
-    text.push_str(&table.render(screen));
-    if !report.slots.is_empty() {
-        text.push_str(&format!(
-            "\n{}\n{}",
-            screen.paint(Style::Bold, "SLOTS (from STARTED to HEALTHY: the role's own start)"),
-            slots(report, screen)
-        ));
-    }
-    let mut waits = Table::new(&["BLOCKED", "BY", "WAITED"]).indented(2);
-    for wait in &report.waits {
-        waits.row(vec![
-            wait.subject.as_str().into(),
-            wait.blocked_by.as_str().into(),
-            span(wait.waited_ms).into(),
-        ]);
-    }
-    if !report.waits.is_empty() {
-        text.push_str(&format!(
-            "\n{}\n{}",
-            screen.paint(Style::Bold, "GATES (part of the times above)"),
-            waits.render(screen)
-        ));
-    }
-    if !report.missing.is_empty() {
-        text.push_str(&format!("\n{}\n", screen.paint(Style::Bad, "NOT RESTORED")));
-    }
-    for missing in &report.missing {
-        text.push_str(&format!("  {missing}\n"));
-    }
-    text
+    text += &stages(report, screen);
+    let slots = Table::indented(&report.slots)
+        .column("SLOT", |slot| &slot.slot)
+        .column("TO", |slot| slot.to.as_deref().unwrap_or("nowhere"))
+        .column("PLACED", |slot| time_or(slot.placed_ms, "not yet"))
+        .column("STARTED", |slot| time_or(slot.started_ms, "not yet"))
+        .column("HEALTHY", |slot| time_or(slot.healthy_ms, "not yet"))
+        .optional("PROOF", |slot| slot.proof.as_ref())
+        .render(screen);
+    text += &screen.section("SLOTS (from STARTED to HEALTHY: the role's own start)", &slots);
+    let waits = Table::indented(&report.waits)
+        .column("BLOCKED", |wait| &wait.subject)
+        .column("BY", |wait| &wait.blocked_by)
+        .column("WAITED", |wait| span(wait.waited_ms))
+        .render(screen);
+    text += &screen.section("GATES (part of the times above)", &waits);
+    text + &screen.section(&screen.paint(Style::Bad, "NOT RESTORED"), &lines("  ", &report.missing))
 }
 
-fn slots(report: &Report, screen: &Screen) -> String {
-    let mut table =
-        Table::new(&["SLOT", "TO", "PLACED", "STARTED", "HEALTHY", "PROOF"]).indented(2);
-    for slot in &report.slots {
-        let after = |at: Option<u64>| {
-            at.map_or_else(|| Cell::new(Style::Bad, "not yet"), |at| span(at).into())
-        };
-        let to = slot.to.clone().unwrap_or_else(|| "nowhere".to_owned());
-        let proof = slot.proof.clone().unwrap_or_default();
-        table.row(vec![
-            slot.slot.as_str().into(),
-            to.into(),
-            after(slot.placed_ms),
-            after(slot.started_ms),
-            after(slot.healthy_ms),
-            proof.into(),
-        ]);
+fn stages(report: &Report, screen: &Screen) -> String {
+    let in_time = report.placed_ms.is_some_and(|ms| ms <= PLACED_BUDGET_MS);
+    let within = if in_time { "within" } else { "over" };
+    let placed =
+        format!("every slot has a new holder ({within} the budget of {})", span(PLACED_BUDGET_MS));
+    let mut stages = vec![
+        ("detected", report.detected_ms, "the cluster has noticed the failure"),
+        ("terminated", report.terminated_ms, "EC2 reports the instance as terminated"),
+    ];
+    if report.led_ms.is_some() {
+        stages.push(("led", report.led_ms, "another coordinator leads"));
     }
-    table.render(screen)
+    if !report.slots.is_empty() {
+        stages.push(("fenced", report.fenced_ms, "proof that the old holder is terminated"));
+        stages.push(("placed", report.placed_ms, &placed));
+        stages.push(("healthy", report.healthy_ms, "every slot is healthy again"));
+    }
+    let restored = "the cluster tolerates as many failures as before";
+    stages.push(("restored", report.restored_ms, restored));
+    // The order of the first stages differs between drills. Missing stages are last.
+    stages.sort_by_key(|(_, at, _)| at.unwrap_or(u64::MAX));
+    Table::indented(&stages)
+        .column("STAGE", |(name, ..)| name)
+        .column("AFTER", |(_, at, _)| time_or(*at, "not seen"))
+        .column("MEANING", |(.., meaning)| meaning)
+        .render(screen)
+}
+
+fn time_or(ms: Option<u64>, missing: &str) -> Cell {
+    ms.map_or_else(|| Cell::new(Style::Bad, missing), |ms| span(ms).into())
 }
 
 #[cfg(test)]

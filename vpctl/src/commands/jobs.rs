@@ -1,43 +1,38 @@
-//! `jobs`: list, show, fetch, cancel, retry. Reads the records on S3; no coordinator is involved.
+//! `jobs`: list, show, fetch, cancel, delete, retry. Uses the records on S3, and no coordinator.
 
 use futures::{StreamExt, TryStreamExt};
+use indicatif::MultiProgress;
 use serde_json::json;
 use vp_cloud::s3::StoreError;
 use vp_config::clock::{moment, unix_ms};
 use vp_jobs::keys;
-use vp_jobs::records::Submitted;
+use vp_jobs::records::{Output, Submitted};
 
-use super::delete_job;
 use super::results::{self, Job};
 use super::watch_job::until_over;
 use crate::arguments::JobsCommand;
 use crate::context::Pipeline;
-use crate::failure::{EXIT_FAILED, EXIT_INTERRUPTED, Failure};
-use crate::terminal::{Screen, Style, segments_bar};
+use crate::failure::{EXIT_FAILED, Exit, Failure};
+use crate::terminal::{Screen, Style};
 use crate::view;
 use crate::view::table::{Cell, Table};
 use crate::view::units::{shortened, size, span};
 
-/// Records read concurrently.
+/// Objects read or deleted concurrently.
 const AT_ONCE: usize = 8;
 /// Longest file name in a table.
 const LONGEST_NAME: usize = 40;
 
-pub async fn jobs(
-    pipeline: &Pipeline,
-    screen: &Screen,
-    command: JobsCommand,
-) -> Result<u8, Failure> {
+pub async fn jobs(pipeline: &Pipeline, screen: &Screen, command: JobsCommand) -> Exit {
     match command {
         JobsCommand::List { limit } => list(pipeline, screen, limit).await,
         JobsCommand::Show { job } => {
-            let job = results::read(pipeline, &results::named(pipeline, &job).await?).await?;
-            view::show(screen, &job, |job| show_text(job, screen))?;
+            let (_, job) = results::named(pipeline, &job).await?;
+            view::show(screen, &job, &show_text(&job, screen))?;
             Ok(if job.state == "failed" { EXIT_FAILED } else { 0 })
         }
         JobsCommand::Fetch { job, output } => {
-            let job = results::named(pipeline, &job).await?;
-            let state = results::read(pipeline, &job).await?;
+            let (job, state) = results::named(pipeline, &job).await?;
             if state.state != "done" {
                 return Err(not_done(&state));
             }
@@ -45,13 +40,10 @@ pub async fn jobs(
                 return Err(Failure::not_now(format!("job {job}: {what}"), next));
             }
             let written = results::download(pipeline, &job, &output).await?;
-            let paths: Vec<String> = written.iter().map(|p| p.display().to_string()).collect();
-            view::show(screen, &paths, |paths| {
-                paths.iter().map(|p| format!("verified  {p}\n")).collect()
-            })
+            view::show(screen, &written, &view::lines("verified  ", &written))
         }
         JobsCommand::Cancel { job } => cancel(pipeline, screen, &job).await,
-        JobsCommand::Delete { job } => delete_job::delete(pipeline, screen, &job).await,
+        JobsCommand::Delete { job } => delete(pipeline, screen, &job).await,
         JobsCommand::Retry { job, wait } => retry(pipeline, screen, &job, wait).await,
     }
 }
@@ -82,43 +74,29 @@ fn reason(job: &Job) -> Option<String> {
     deleted(job).map(|(what, next)| format!("{what}: {next}")).or_else(|| job.reason.clone())
 }
 
-async fn list(pipeline: &Pipeline, screen: &Screen, limit: usize) -> Result<u8, Failure> {
+async fn list(pipeline: &Pipeline, screen: &Screen, limit: usize) -> Exit {
     let ids = results::newest(pipeline, limit).await?;
     let reads =
         futures::stream::iter(ids).map(|id| async move { results::read(pipeline, &id).await });
     let jobs: Vec<Job> = reads.buffered(AT_ONCE).try_collect().await?;
-    view::show(screen, &jobs, |jobs| list_text(jobs, screen, unix_ms()))
+    view::show(screen, &jobs, &list_text(&jobs, screen, unix_ms()))
 }
 
 fn list_text(jobs: &[Job], screen: &Screen, now_unix_ms: u64) -> String {
     if jobs.is_empty() {
         return "no jobs yet: `vpctl submit FILE` creates one\n".to_owned();
     }
-    let mut table = Table::new(&[
-        "JOB", "STATE", "SEGMENTS", "AGE", "OWNER", "FILE", "SIZE", "RECIPE", "REASON",
-    ]);
-    for job in jobs {
-        let segments = job
-            .segments_total
-            .filter(|_| !job.is_over())
-            .map(|total| format!("{} of {total}", job.segments_done));
-        let age = job
-            .submitted_unix_ms
-            .map(|at| span(now_unix_ms.saturating_sub(at)))
-            .unwrap_or_default();
-        table.row(vec![
-            job.job.as_str().into(),
-            state(job),
-            segments.unwrap_or_default().into(),
-            age.into(),
-            job.owner.clone().unwrap_or_default().into(),
-            shortened(job.file.as_deref().unwrap_or_default(), LONGEST_NAME).into(),
-            job.bytes.map(size).unwrap_or_default().into(),
-            job.recipe.clone().unwrap_or_default().into(),
-            reason(job).unwrap_or_default().into(),
-        ]);
-    }
-    table.render(screen)
+    Table::new(jobs)
+        .column("JOB", |job| &job.job)
+        .column("STATE", state)
+        .optional("SEGMENTS", |job| job.segments().filter(|_| !job.is_over()))
+        .optional("AGE", |job| job.submitted_unix_ms.map(|at| span(now_unix_ms.saturating_sub(at))))
+        .optional("OWNER", |job| job.owner.as_ref())
+        .optional("FILE", |job| job.file.as_ref().map(|file| shortened(file, LONGEST_NAME)))
+        .optional("SIZE", |job| job.bytes.map(size))
+        .optional("RECIPE", |job| job.recipe.as_ref())
+        .optional("REASON", reason)
+        .render(screen)
 }
 
 fn state(job: &Job) -> Cell {
@@ -132,79 +110,77 @@ fn state(job: &Job) -> Cell {
 }
 
 fn show_text(job: &Job, screen: &Screen) -> String {
-    let mut table = Table::new(&["", ""]);
-    let mut row = |name: &str, value: Option<String>| {
-        if let Some(value) = value {
-            table.row(vec![Cell::new(Style::Dim, name), value.into()]);
-        }
-    };
+    let mut rows = Vec::new();
+    let mut row = |name, value: Option<String>| rows.extend(value.map(|value| (name, value)));
     row("job", Some(job.job.clone()));
-    row(
-        "state",
-        Some(if job.cancel_requested {
-            format!("{}, cancellation requested", job.state)
-        } else {
-            job.state.clone()
-        }),
-    );
+    let cancelling = if job.cancel_requested { ", cancellation requested" } else { "" };
+    row("state", Some(format!("{}{cancelling}", job.state)));
     row("reason", reason(job));
     row("owner", job.owner.clone());
     row("source", job.bucket.as_ref().zip(job.key.as_ref()).map(|(b, k)| format!("s3://{b}/{k}")));
     row("size", job.bytes.map(size));
     row("recipe", job.recipe.clone());
     row("submitted", job.submitted_unix_ms.map(|at| format!("{} UTC", moment(at))));
-    row("segments", job.segments_total.map(|total| format!("{} of {total}", job.segments_done)));
+    row("segments", job.segments());
     row("progress", job.progress.map(|progress| format!("{:.0} %", progress * 100.0)));
     row("closed", job.closed_unix_ms.map(|at| format!("{} UTC", moment(at))));
-    row(
-        "took",
-        job.submitted_unix_ms
-            .zip(job.closed_unix_ms)
-            .map(|(from, to)| span(to.saturating_sub(from))),
-    );
-    for output in &job.outputs {
-        row(
-            "output",
-            Some(format!("{}  {}  sha256 {}", output.name, size(output.bytes), output.sha256)),
-        );
+    let period = job.submitted_unix_ms.zip(job.closed_unix_ms);
+    row("took", period.map(|(from, to)| span(to.saturating_sub(from))));
+    for Output { name, bytes, sha256, .. } in &job.outputs {
+        row("output", Some(format!("{name}  {}  sha256 {sha256}", size(*bytes))));
     }
+    let table = Table::new(&rows)
+        .column("", |(name, _)| Cell::new(Style::Dim, name))
+        .column("", |(_, value)| value);
     // Removes the line of the heading, which is empty.
     table.render(screen).trim_start_matches(['\n', ' ']).to_owned()
 }
 
-async fn cancel(pipeline: &Pipeline, screen: &Screen, name: &str) -> Result<u8, Failure> {
-    let id = results::named(pipeline, name).await?;
-    let job = results::read(pipeline, &id).await?;
+async fn cancel(pipeline: &Pipeline, screen: &Screen, name: &str) -> Exit {
+    let (id, job) = results::named(pipeline, name).await?;
     let answer =
         json!({"job": id.to_string(), "state": job.state, "cancel_requested": !job.is_over()});
     if job.is_over() {
-        return view::show(screen, &answer, |_| {
-            format!("job {id} is {} already: nothing to cancel\n", job.state)
-        });
+        let text = format!("job {id} is {} already: nothing to cancel\n", job.state);
+        return view::show(screen, &answer, &text);
     }
     let record = json!({"job": id, "requested_unix_ms": unix_ms()});
     pipeline.store.write_once(&pipeline.results, &keys::cancel(&id), &record).await?;
-    view::show(screen, &answer, |_| {
-        format!(
-            "job {id}: cancellation requested; `vpctl jobs show {id}` shows when it takes effect\n"
-        )
-    })
+    let text = format!(
+        "job {id}: cancellation requested; `vpctl jobs show {id}` shows when it takes effect\n"
+    );
+    view::show(screen, &answer, &text)
 }
 
-async fn retry(
-    pipeline: &Pipeline,
-    screen: &Screen,
-    name: &str,
-    wait: bool,
-) -> Result<u8, Failure> {
-    let id = results::named(pipeline, name).await?;
-    let old = results::read(pipeline, &id).await?;
-    if !old.is_over() {
-        return Err(Failure::not_now(
-            format!("job {id} is {}: it is not over yet", old.state),
-            format!("wait for it, or `vpctl jobs cancel {id}` first"),
-        ));
+/// Deletes the uploaded video, the results and the records, like the web page
+/// (web/service/actions.ts).
+async fn delete(pipeline: &Pipeline, screen: &Screen, name: &str) -> Exit {
+    let (id, job) = results::named(pipeline, name).await?;
+    job.require_over(format!("cancel it first: `vpctl jobs cancel {id}`"))?;
+    if let (Some(bucket), Some(key)) = (&job.bucket, &job.key) {
+        pipeline.store.delete(bucket, key).await?;
     }
+    let mut found = Vec::new();
+    for prefix in [keys::output(&id, ""), keys::work(&id), format!("{}{id}/", keys::JOBS)] {
+        let listed = pipeline.store.list(&pipeline.results, &prefix).await?;
+        found.extend(listed.into_iter().map(|one| one.key));
+    }
+    // The first record is deleted last. Until then the job is still listed, so an interrupted
+    // deletion can be repeated.
+    let first = keys::submitted(&id);
+    found.retain(|key| *key != first);
+    let deletions = futures::stream::iter(found)
+        .map(|key| async move { pipeline.store.delete(&pipeline.results, &key).await });
+    deletions.buffer_unordered(AT_ONCE).try_collect::<Vec<()>>().await?;
+    pipeline.store.delete(&pipeline.results, &first).await?;
+    let answer = json!({"job": id.to_string(), "deleted": true});
+    let text = format!("job {id} is deleted, with its video and its results\n");
+    view::show(screen, &answer, &text)
+}
+
+async fn retry(pipeline: &Pipeline, screen: &Screen, name: &str, wait: bool) -> Exit {
+    let (id, old) = results::named(pipeline, name).await?;
+    old.require_over(format!("wait for it, or `vpctl jobs cancel {id}` first"))?;
     let (Some(bucket), Some(key), Some(recipe)) = (&old.bucket, &old.key, &old.recipe) else {
         let reason = "its record does not name its video";
         return Err(Failure::malformed(format!("job {id}"), reason));
@@ -219,34 +195,25 @@ async fn retry(
         ),
         other => other.into(),
     })?;
-    let new = results::register(
-        pipeline,
-        &Submitted::now(&pipeline.uploads, &fresh, &etag, old.bytes.unwrap_or_default(), recipe),
-    )
-    .await;
+    let bytes = old.bytes.unwrap_or_default();
+    let submitted = Submitted::now(&pipeline.uploads, &fresh, &etag, bytes, recipe);
+    let new = results::register(pipeline, &submitted).await;
     if !wait {
         let answer = json!({"job": new, "retry_of": id, "key": fresh});
-        return view::show(screen, &answer, |_| {
-            format!("job {new} repeats {id}; `vpctl jobs show {new}` shows its progress\n")
-        });
+        let text = format!("job {new} repeats {id}; `vpctl jobs show {new}` shows its progress\n");
+        return view::show(screen, &answer, &text);
     }
-    let bars = screen.bars();
-    let bar = segments_bar(&bars, file);
-    let job = tokio::select! {
-        job = until_over(pipeline, &new, file, &bar, screen) => job?,
-        _ = tokio::signal::ctrl_c() => {
-            screen.note(&format!("the job continues: `vpctl jobs show {new}`"));
-            return Ok(EXIT_INTERRUPTED);
-        }
+    let work = async {
+        let job = until_over(pipeline, &new, file, &MultiProgress::new(), screen).await?;
+        view::show(screen, &job, &show_text(&job, screen))?;
+        Ok(if job.state == "done" { 0 } else { EXIT_FAILED })
     };
-    view::show(screen, &job, |job| show_text(job, screen))?;
-    Ok(if job.state == "done" { 0 } else { EXIT_FAILED })
+    screen.interruptible(work, &format!("the job continues: `vpctl jobs show {new}`")).await
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use vp_jobs::records::Output;
 
     fn job(state: &str) -> Job {
         Job {

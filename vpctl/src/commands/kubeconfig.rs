@@ -8,16 +8,12 @@ use vp_proto::v1::{ClusterStatus, Phase};
 
 use crate::cluster::Cluster;
 use crate::context::Context;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::terminal::Screen;
 
 /// Prints the settings as JSON, which kubectl accepts. The address is that of the local region's
 /// load balancer, otherwise that of an API server which is healthy now.
-pub async fn kubeconfig(
-    context: &Context,
-    cluster: &Cluster,
-    screen: &Screen,
-) -> Result<u8, Failure> {
+pub async fn kubeconfig(context: &Context, cluster: &Cluster, screen: &Screen) -> Exit {
     let address = match context.region().ok().and_then(Region::kubernetes_address) {
         Some(address) => address,
         None => healthy_server(&cluster.status().await?).ok_or_else(|| {
@@ -28,10 +24,8 @@ pub async fn kubeconfig(
             )
         })?,
     };
-    screen.text(&format!(
-        "{:#}\n",
-        kubernetes::kubeconfig(&address, &context.certificate()?.to_pem())
-    ));
+    let settings = kubernetes::kubeconfig(&address, &context.certificate()?.to_pem());
+    screen.data(&format!("{settings:#}"));
     Ok(0)
 }
 

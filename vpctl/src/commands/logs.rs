@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use vp_proto::v1::{LogPart, SlotRef};
+use vp_proto::v1::{LogPart, LogsRequest};
 
 use super::explain::slot_ref;
-use crate::cluster::Cluster;
-use crate::failure::Failure;
-use crate::terminal::Screen;
+use crate::cluster::{Api, Cluster};
+use crate::failure::{Exit, Failure};
+use crate::terminal::{Screen, until_ctrl_c};
 
 /// Pause between two calls.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -19,30 +19,30 @@ pub async fn logs(
     slot: &str,
     follow: bool,
     lines: usize,
-) -> Result<u8, Failure> {
+) -> Exit {
     let slot = slot_ref(slot)?;
-    let part = cluster.logs(&slot, None).await?;
+    let read = async |after| {
+        let request = LogsRequest { slot: Some(slot.clone()), after };
+        cluster.at_leader("logs", Api::logs, request).await
+    };
+    let part = read(None).await?;
     screen.text(&last_lines(&String::from_utf8_lossy(&part.data), lines));
-    if follow {
-        tokio::select! {
-            ended = new_lines(cluster, screen, &slot, part) => return ended,
-            _ = tokio::signal::ctrl_c() => {}
-        }
+    if !follow {
+        return Ok(0);
     }
-    Ok(0)
+    until_ctrl_c(new_lines(read, screen, part)).await.unwrap_or(Ok(0))
 }
 
-/// Prints new lines for ever, also after the slot has moved.
+/// Prints new lines for ever, also after the slot has moved. `read` takes a cursor.
 async fn new_lines(
-    cluster: &Cluster,
+    read: impl AsyncFn(Option<String>) -> Result<LogPart, Failure>,
     screen: &Screen,
-    slot: &SlotRef,
     last: LogPart,
-) -> Result<u8, Failure> {
+) -> Exit {
     let (mut generation, mut cursor) = (last.generation, last.cursor);
     loop {
         tokio::time::sleep(PAUSE).await;
-        let part = match cluster.logs(slot, Some(cursor.clone())).await {
+        let part = match read(Some(cursor.clone())).await {
             Ok(part) => part,
             // The slot moves or starts.
             Err(Failure::Refused(_)) => continue,

@@ -1,7 +1,6 @@
 //! The commands, one module each, and their dispatch.
 
 mod coordinators;
-mod delete_job;
 mod dev;
 mod dev_logs;
 mod drain;
@@ -27,11 +26,11 @@ use clap::CommandFactory;
 use crate::arguments::{Arguments, Command};
 use crate::cluster::Cluster;
 use crate::context::Context;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::terminal::Screen;
 
 /// Runs a command and returns its exit code.
-pub async fn run(arguments: Arguments, screen: &Screen) -> Result<u8, Failure> {
+pub async fn run(arguments: Arguments, screen: &Screen) -> Exit {
     let context = Context::find(&arguments.context);
     dispatch(arguments, &context, screen).await.map_err(|failure| match failure {
         Failure::Untrusted { reason } => Failure::not_now(reason, context.certificate_advice()),
@@ -39,7 +38,7 @@ pub async fn run(arguments: Arguments, screen: &Screen) -> Result<u8, Failure> {
     })
 }
 
-async fn dispatch(arguments: Arguments, context: &Context, screen: &Screen) -> Result<u8, Failure> {
+async fn dispatch(arguments: Arguments, context: &Context, screen: &Screen) -> Exit {
     let Arguments { context: flags, command, .. } = arguments;
     let cluster = || -> Result<Cluster, Failure> {
         Ok(Cluster::new(context.coordinators()?, &context.certificate()?)?.stale(flags.stale))

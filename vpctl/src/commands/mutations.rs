@@ -3,88 +3,75 @@
 
 use std::path::Path;
 
-use vp_proto::v1::ClusterStatus;
-use vp_proto::v1::{Accepted, MoveRequest};
+use serde_json::json;
+use vp_proto::v1::{
+    Accepted, ApplyRequest, ClusterStatus, ConfirmTerminatedRequest, CordonRequest, MoveRequest,
+    ReleaseBrakeRequest, ScaleRequest, ShowBrakeRequest,
+};
 
 use super::explain::slot_ref;
 use crate::arguments::{BrakeCommand, MoveArguments};
-use crate::cluster::Cluster;
-use crate::failure::Failure;
+use crate::cluster::{Api, Cluster, request_id};
+use crate::failure::{Exit, Failure};
 use crate::terminal::{Screen, Style};
 use crate::view;
-use crate::view::model::{Brake, Mutation};
+use crate::view::model::Brake;
 
 /// Prints that a change was accepted. The text does not repeat `subject`, which is in the leader's
 /// note.
-pub fn print_accepted(
-    screen: &Screen,
-    order: &'static str,
-    subject: &str,
-    accepted: Accepted,
-) -> Result<u8, Failure> {
+pub fn print_accepted(screen: &Screen, order: &str, subject: &str, accepted: Accepted) -> Exit {
+    let revision = accepted.revision;
     let note = Some(accepted.note).filter(|note| !note.is_empty());
-    let order = Mutation { order, subject: subject.to_owned(), revision: accepted.revision, note };
-    view::show(screen, &order, |order| {
-        let note = order.note.as_ref().map_or_else(String::new, |note| format!(": {note}"));
-        format!("accepted at revision {}{note}\n", order.revision)
-    })
+    let answer = json!({"order": order, "subject": subject, "revision": revision, "note": note});
+    let note = note.map(|note| format!(": {note}")).unwrap_or_default();
+    view::show(screen, &answer, &format!("accepted at revision {revision}{note}\n"))
 }
 
-pub async fn cordon(
-    cluster: &Cluster,
-    screen: &Screen,
-    node: &str,
-    undo: bool,
-) -> Result<u8, Failure> {
+pub async fn cordon(cluster: &Cluster, screen: &Screen, node: &str, undo: bool) -> Exit {
     let instance = node_named(&cluster.status().await?, node)?;
-    print_accepted(screen, "cordon", &instance, cluster.cordon(&instance, undo).await?)
+    let request = CordonRequest { instance_id: instance.clone(), undo, request_id: request_id() };
+    let accepted = cluster.at_leader("cordon", Api::cordon, request).await?;
+    print_accepted(screen, "cordon", &instance, accepted)
 }
 
-pub async fn move_slot(
-    cluster: &Cluster,
-    screen: &Screen,
-    options: MoveArguments,
-) -> Result<u8, Failure> {
+pub async fn move_slot(cluster: &Cluster, screen: &Screen, options: MoveArguments) -> Exit {
     let MoveArguments { slot: name, to, empty_disk, undo } = options;
     let slot = Some(slot_ref(&name)?);
     let instance_id = match to {
         Some(to) => node_named(&cluster.status().await?, &to)?,
         None => String::new(),
     };
-    let asked = MoveRequest { slot, instance_id, empty_disk, undo, ..MoveRequest::default() };
-    print_accepted(screen, "move", &name, cluster.move_slot(asked).await?)
+    let request = MoveRequest { slot, instance_id, empty_disk, undo, request_id: request_id() };
+    let accepted = cluster.at_leader("move", Api::move_slot, request).await?;
+    print_accepted(screen, "move", &name, accepted)
 }
 
 /// Sets the number of replicas of a role.
-pub async fn scale(
-    cluster: &Cluster,
-    screen: &Screen,
-    role: &str,
-    wanted: u32,
-) -> Result<u8, Failure> {
-    print_accepted(screen, "scale", role, cluster.scale(role, wanted).await?)
+pub async fn scale(cluster: &Cluster, screen: &Screen, role: &str, wanted: u32) -> Exit {
+    let request = ScaleRequest { role: role.to_owned(), wanted, request_id: request_id() };
+    let accepted = cluster.at_leader("scale", Api::scale, request).await?;
+    print_accepted(screen, "scale", role, accepted)
 }
 
 /// Applies a spec file.
-pub async fn apply(cluster: &Cluster, screen: &Screen, file: &Path) -> Result<u8, Failure> {
+pub async fn apply(cluster: &Cluster, screen: &Screen, file: &Path) -> Exit {
     let yaml = std::fs::read_to_string(file).map_err(Failure::file(file))?;
-    let accepted = cluster.apply(&yaml).await.map_err(|failure| failure.in_file(file))?;
-    print_accepted(screen, "apply", "spec", accepted)
+    let request = ApplyRequest { yaml, request_id: request_id() };
+    let accepted = cluster.at_leader("apply", Api::apply, request).await;
+    print_accepted(screen, "apply", "spec", accepted.map_err(|failure| failure.in_file(file))?)
 }
 
 /// Shows the brake, or releases it for the nodes that are silent now.
-pub async fn brake(
-    cluster: &Cluster,
-    screen: &Screen,
-    command: BrakeCommand,
-) -> Result<u8, Failure> {
+pub async fn brake(cluster: &Cluster, screen: &Screen, command: BrakeCommand) -> Exit {
     match command {
         BrakeCommand::Show => {
-            let brake = Brake::from(cluster.brake().await?);
-            view::show(screen, &brake, |brake| brake_text(brake, screen))
+            let raw = cluster.at_leader("brake show", Api::show_brake, ShowBrakeRequest {}).await?;
+            let brake = Brake::from(raw);
+            view::show(screen, &brake, &brake_text(&brake, screen))
         }
         BrakeCommand::Release { by } => {
-            let accepted = cluster.release_brake(&named(by)?).await?;
+            let request = ReleaseBrakeRequest { by: named(by)?, request_id: request_id() };
+            let accepted = cluster.at_leader("brake release", Api::release_brake, request).await?;
             print_accepted(screen, "brake release", "brake", accepted)
         }
     }
@@ -92,13 +79,13 @@ pub async fn brake(
 
 /// Confirms that a lost instance is terminated. Needs the whole id, because a prefix could match
 /// another instance later.
-pub async fn gone(
-    cluster: &Cluster,
-    screen: &Screen,
-    instance: &str,
-    by: Option<String>,
-) -> Result<u8, Failure> {
-    let accepted = cluster.confirm_terminated(instance, &named(by)?).await?;
+pub async fn gone(cluster: &Cluster, screen: &Screen, instance: &str, by: Option<String>) -> Exit {
+    let request = ConfirmTerminatedRequest {
+        instance_id: instance.to_owned(),
+        by: named(by)?,
+        request_id: request_id(),
+    };
+    let accepted = cluster.at_leader("gone", Api::confirm_terminated, request).await?;
     print_accepted(screen, "gone", instance, accepted)
 }
 
@@ -113,16 +100,14 @@ fn brake_text(brake: &Brake, screen: &Screen) -> String {
     let why = brake.reason.as_deref().unwrap_or("silent nodes are replaced");
     let mut text = format!("{}  {why}\n", screen.paint(Style::Bold, word));
     if !brake.silent.is_empty() {
-        text.push_str(&format!("silent now: {}\n", brake.silent.join(", ")));
+        text += &format!("silent now: {}\n", brake.silent.join(", "));
     }
     if let Some(by) = &brake.released_by {
-        text.push_str(&format!("  released by {by} for {}\n", brake.released.join(", ")));
+        text += &format!("  released by {by} for {}\n", brake.released.join(", "));
     }
     for gate in &brake.gates {
-        text.push_str(&format!(
-            "  {}: {}, until {}\n",
-            gate.subject, gate.blocked_by, gate.unblocked_when
-        ));
+        text +=
+            &format!("  {}: {}, until {}\n", gate.subject, gate.blocked_by, gate.unblocked_when);
     }
     if brake.closed {
         text.push_str("`vpctl brake release` confirms that the silent instances are gone\n");

@@ -6,7 +6,7 @@ use std::path::Path;
 use serde::Deserialize;
 
 use crate::context::Context;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::terminal::Screen;
 
 const KEY: &str = "web/settings.json";
@@ -42,11 +42,7 @@ struct Oidc {
 }
 
 /// Prints the settings, or replaces them with those in `file`.
-pub async fn page_settings(
-    context: &Context,
-    screen: &Screen,
-    file: Option<&Path>,
-) -> Result<u8, Failure> {
+pub async fn page_settings(context: &Context, screen: &Screen, file: Option<&Path>) -> Exit {
     let (store, bucket) = context.cluster_bucket().await?;
     let Some(file) = file else {
         let text = store.find(&bucket, KEY).await?.map_or("{}\n".into(), |(text, _)| text);
@@ -62,16 +58,11 @@ pub async fn page_settings(
 
 fn check(text: &str) -> Result<(), String> {
     let settings: Settings = serde_json::from_str(text).map_err(|error| error.to_string())?;
-    let secret = settings
-        .webhook
-        .map(|webhook| webhook.secret)
-        .filter(|secret| !secret.starts_with("whsec_") || secret.len() < 38);
-    match secret {
-        Some(_) => {
-            Err("webhook.secret: create one with: echo whsec_$(openssl rand -base64 32)".to_owned())
-        }
-        None => Ok(()),
+    let is_weak = |secret: &str| !secret.starts_with("whsec_") || secret.len() < 38;
+    if settings.webhook.is_some_and(|webhook| is_weak(&webhook.secret)) {
+        return Err("webhook.secret: create one with: echo whsec_$(openssl rand -base64 32)".into());
     }
+    Ok(())
 }
 
 #[cfg(test)]

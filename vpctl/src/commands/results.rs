@@ -1,7 +1,7 @@
 //! Reads the records of jobs from S3 (docs/contracts.md §5), and downloads results.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -42,6 +42,17 @@ impl Job {
     pub fn is_over(&self) -> bool {
         matches!(self.state.as_str(), "done" | "failed" | "cancelled")
     }
+
+    /// Fails unless the job is over. `next` is the next step for the user.
+    pub fn require_over(&self, next: String) -> Result<(), Failure> {
+        let what = format!("job {} is {}: it is not over yet", self.job, self.state);
+        if self.is_over() { Ok(()) } else { Err(Failure::not_now(what, next)) }
+    }
+
+    /// For example `3 of 12`.
+    pub fn segments(&self) -> Option<String> {
+        Some(format!("{} of {}", self.segments_done, self.segments_total?))
+    }
 }
 
 /// Creates the job's first record, so that the job is listed at once. Ignores errors, because the
@@ -54,10 +65,9 @@ pub async fn register(pipeline: &Pipeline, submitted: &Submitted) -> JobId {
 
 /// Reads all records of a job.
 pub async fn read(pipeline: &Pipeline, job: &JobId) -> Result<Job, Failure> {
-    let (submitted_key, closed_key) = (keys::submitted(job), keys::closed(job));
     let (submitted, closed) = tokio::try_join!(
-        fetch::<Submitted>(pipeline, &submitted_key),
-        fetch::<Closed>(pipeline, &closed_key)
+        fetch::<Submitted>(pipeline, keys::submitted(job)),
+        fetch::<Closed>(pipeline, keys::closed(job))
     )?;
     let mut view = blank(job, submitted);
     if let Some(closed) = closed {
@@ -75,12 +85,10 @@ pub async fn read(pipeline: &Pipeline, job: &JobId) -> Result<Job, Failure> {
         }
         return Ok(view);
     }
-    let (plan_key, result_key, cancel_key) =
-        (keys::plan(job), keys::result(job), keys::cancel(job));
     let (plan, result, cancel) = tokio::try_join!(
-        fetch::<Plan>(pipeline, &plan_key),
-        fetch::<JobResult>(pipeline, &result_key),
-        fetch::<serde::de::IgnoredAny>(pipeline, &cancel_key)
+        fetch::<Plan>(pipeline, keys::plan(job)),
+        fetch::<JobResult>(pipeline, keys::result(job)),
+        fetch::<serde::de::IgnoredAny>(pipeline, keys::cancel(job))
     )?;
     view.cancel_requested = cancel.is_some();
     // If the job is done, so are all segments. `publish` may already have deleted their outputs.
@@ -127,26 +135,27 @@ fn blank(job: &JobId, submitted: Option<Submitted>) -> Job {
     }
 }
 
-async fn fetch<T: DeserializeOwned>(pipeline: &Pipeline, key: &str) -> Result<Option<T>, Failure> {
-    Ok(pipeline.store.read(&pipeline.results, key).await?)
+async fn fetch<T: DeserializeOwned>(
+    pipeline: &Pipeline,
+    key: String,
+) -> Result<Option<T>, Failure> {
+    Ok(pipeline.store.read(&pipeline.results, &key).await?)
 }
 
-/// The id of the job whose id begins with `name`.
-pub async fn named(pipeline: &Pipeline, name: &str) -> Result<JobId, Failure> {
+/// Reads the job whose id begins with `name`.
+pub async fn named(pipeline: &Pipeline, name: &str) -> Result<(JobId, Job), Failure> {
     if name.is_empty() || !name.bytes().all(|b| b.is_ascii_hexdigit()) {
         return Err(Failure::Usage(format!(
             "{name:?} is not a job id: 20 hex digits, or a prefix of them"
         )));
     }
-    let listed = pipeline
-        .store
-        .list(&pipeline.results, &format!("{}{}", keys::JOBS, name.to_lowercase()))
-        .await?;
+    let prefix = format!("{}{}", keys::JOBS, name.to_lowercase());
+    let listed = pipeline.store.list(&pipeline.results, &prefix).await?;
     let mut found: Vec<JobId> =
         listed.iter().filter_map(|l| Some(keys::parse_record(&l.key)?.0)).collect();
     found.dedup();
     match found.as_slice() {
-        [one] => Ok(one.clone()),
+        [one] => Ok((one.clone(), read(pipeline, one).await?)),
         [] => Err(Failure::missing("job", name, "vpctl jobs list")),
         _ => Err(Failure::Usage(format!(
             "{} jobs begin with {name}: use a longer prefix",
@@ -176,9 +185,8 @@ pub async fn download(
     pipeline: &Pipeline,
     job: &JobId,
     folder: &Path,
-) -> Result<Vec<PathBuf>, Failure> {
-    let manifest_key = keys::manifest(job);
-    let manifest: Manifest = fetch(pipeline, &manifest_key).await?.ok_or_else(|| {
+) -> Result<Vec<String>, Failure> {
+    let manifest: Manifest = fetch(pipeline, keys::manifest(job)).await?.ok_or_else(|| {
         let next = format!("`vpctl jobs show {job}` shows how far it is");
         Failure::not_now(format!("job {job} has no manifest yet"), next)
     })?;
@@ -200,7 +208,7 @@ pub async fn download(
             return Err(Failure::malformed(object, reason));
         }
         tokio::fs::rename(&partial, &path).await.map_err(Failure::file(&path))?;
-        written.push(path);
+        written.push(path.display().to_string());
     }
     Ok(written)
 }

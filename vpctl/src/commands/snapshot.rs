@@ -8,12 +8,12 @@ use vp_cluster::coordinators::restore::INDEX_STEP;
 use vp_config::clock::{moment, unix_ms};
 use vp_config::keys::RECORD;
 use vp_config::snapshot::{self, FORMAT, Header, sha256};
-use vp_proto::v1::{ClusterStatus, CoordinatorStatus, SavedSnapshot};
+use vp_proto::v1::{ClusterStatus, CoordinatorStatus, SaveSnapshotRequest, SavedSnapshot};
 
 use crate::arguments::SnapshotCommand;
-use crate::cluster::Cluster;
+use crate::cluster::{Api, Cluster};
 use crate::context::Context;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::terminal::Screen;
 use crate::view;
 
@@ -29,7 +29,7 @@ pub async fn snapshot(
     cluster: impl FnOnce() -> Result<Cluster, Failure>,
     screen: &Screen,
     command: SnapshotCommand,
-) -> Result<u8, Failure> {
+) -> Exit {
     match command {
         SnapshotCommand::Save { file } => save(&cluster()?, screen, &file).await,
         SnapshotCommand::Inspect { file } => inspect(screen, &file),
@@ -38,9 +38,8 @@ pub async fn snapshot(
                 restore(context, &cluster()?, &file, &confirm, all_gone).await?;
             let answer =
                 json!({"cluster": confirm, "cluster_id": cluster_id, "revision": revision});
-            view::show(screen, &answer, |_| {
-                format!("{confirm} restarts as {cluster_id}, from revision {revision}\n")
-            })?;
+            let text = format!("{confirm} restarts as {cluster_id}, from revision {revision}\n");
+            view::show(screen, &answer, &text)?;
             screen.note(
                 "running coordinators restart within seconds, and lost ones are replaced; \
                  `vpctl status --watch` shows the progress",
@@ -50,8 +49,9 @@ pub async fn snapshot(
     }
 }
 
-async fn save(cluster: &Cluster, screen: &Screen, file: &Path) -> Result<u8, Failure> {
-    let SavedSnapshot { cluster, cluster_id, index, term, state } = cluster.save_snapshot().await?;
+async fn save(cluster: &Cluster, screen: &Screen, file: &Path) -> Exit {
+    let SavedSnapshot { cluster, cluster_id, index, term, state } =
+        cluster.at_leader("snapshot", Api::save_snapshot, SaveSnapshotRequest {}).await?;
     let header = Header {
         format: FORMAT,
         cluster,
@@ -73,14 +73,13 @@ async fn save(cluster: &Cluster, screen: &Screen, file: &Path) -> Result<u8, Fai
         "revision": index,
         "bytes": bytes.len(),
     });
-    view::show(screen, &answer, |_| {
-        format!(
-            "{}: {} at revision {index}, {} bytes\n",
-            file.display(),
-            header.cluster_id,
-            bytes.len()
-        )
-    })
+    let text = format!(
+        "{}: {} at revision {index}, {} bytes\n",
+        file.display(),
+        header.cluster_id,
+        bytes.len()
+    );
+    view::show(screen, &answer, &text)
 }
 
 /// Replaces the file atomically. Only its owner can read it, because it contains the whole state.
@@ -95,7 +94,7 @@ fn replace(file: &Path, bytes: &[u8]) -> Result<(), Failure> {
     vp_config::files::replace(file, bytes).map_err(Failure::file(file))
 }
 
-fn inspect(screen: &Screen, file: &Path) -> Result<u8, Failure> {
+fn inspect(screen: &Screen, file: &Path) -> Exit {
     let saved = read(file)?;
     let count = |entries: &Value| entries.as_object().map_or(0, serde_json::Map::len);
     let answer = json!({
@@ -109,24 +108,21 @@ fn inspect(screen: &Screen, file: &Path) -> Result<u8, Failure> {
         "slots": count(&saved.state["slots"]),
         "bytes": saved.bytes.len(),
     });
-    view::show(screen, &answer, |answer| {
-        let line = |key: &str| match key {
-            "saved" => format!("{key:<14} {}\n", moment(saved.header.saved_unix_ms)),
-            _ => format!("{key:<14} {}\n", answer[key].to_string().trim_matches('"')),
-        };
-        [
-            "cluster_id",
-            "revision",
-            "saved",
-            "apply_version",
-            "coordinators",
-            "nodes",
-            "slots",
-            "bytes",
-        ]
-        .map(line)
-        .concat()
-    })
+    let keys = [
+        "cluster_id",
+        "revision",
+        "saved",
+        "apply_version",
+        "coordinators",
+        "nodes",
+        "slots",
+        "bytes",
+    ];
+    let lines = keys.map(|key| match key {
+        "saved" => format!("{key:<14} {}\n", moment(saved.header.saved_unix_ms)),
+        _ => format!("{key:<14} {}\n", answer[key].to_string().trim_matches('"')),
+    });
+    view::show(screen, &answer, &lines.concat())
 }
 
 /// Restores the cluster: uploads the snapshot, then starts a new incarnation with one conditional

@@ -1,8 +1,8 @@
 //! `submit`: uploads videos. With `--wait`, it also waits for the results, and can download them.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use indicatif::MultiProgress;
@@ -18,10 +18,10 @@ use super::results::{self, Job};
 use super::watch_job::until_over;
 use crate::arguments::{Format, SubmitArguments};
 use crate::context::Pipeline;
-use crate::failure::{EXIT_FAILED, EXIT_INTERRUPTED, Failure};
-use crate::terminal::{Screen, Style, bytes_bar, segments_bar};
+use crate::failure::{EXIT_FAILED, EXIT_INTERRUPTED, Exit, Failure};
+use crate::terminal::{Screen, Style, bytes_bar, until_ctrl_c};
 use crate::view;
-use crate::view::units::{millis, size, span};
+use crate::view::units::{file_name, millis, size, span};
 
 const UPLOADS: usize = 3;
 /// How long Ctrl-C waits for S3 to discard incomplete uploads.
@@ -55,9 +55,9 @@ struct Batch<'a> {
     bars: MultiProgress,
     upload_permits: Semaphore,
     /// File → job, for uploaded files.
-    jobs: Mutex<BTreeMap<String, JobId>>,
+    jobs: RefCell<BTreeMap<String, JobId>>,
     /// Keys of incomplete uploads.
-    uploading: Mutex<BTreeSet<String>>,
+    uploading: RefCell<BTreeSet<String>>,
 }
 
 /// Submits all files; returns 0 if all succeeded. `first_user` owns them unless another owner is
@@ -67,7 +67,7 @@ pub async fn submit(
     screen: &Screen,
     options: SubmitArguments,
     first_user: &str,
-) -> Result<u8, Failure> {
+) -> Exit {
     if !is_recipe_name(&options.recipe) {
         return Err(Failure::Usage(format!(
             "recipe {:?}: lower-case letters, digits and - are allowed; 40 at most",
@@ -80,7 +80,6 @@ pub async fn submit(
             "owner {owner:?}: letters, digits, - and _ are allowed, and dots inside; 64 at most"
         )));
     }
-    let folders = folders(&options);
     for file in &options.files {
         let found = tokio::fs::metadata(file).await.map_err(Failure::file(file))?;
         if !found.is_file() {
@@ -96,31 +95,21 @@ pub async fn submit(
         screen,
         options: &options,
         owner,
-        bars: screen.bars(),
+        bars: MultiProgress::new(),
         upload_permits: Semaphore::new(UPLOADS),
-        jobs: Mutex::default(),
-        uploading: Mutex::default(),
+        jobs: RefCell::default(),
+        uploading: RefCell::default(),
     };
-    let names = names(&options.files);
-    let work = futures::future::join_all(
-        options
-            .files
-            .iter()
-            .zip(&names)
-            .zip(&folders)
-            .map(|((file, name), folder)| batch.one(file, name, folder.as_deref())),
-    );
+    let files = options.files.iter().zip(folders(&options));
+    let work = futures::future::join_all(files.map(|(file, folder)| batch.one(file, folder)));
     let limit = options.timeout.map_or(Duration::MAX, Duration::from_secs);
-    let ended = tokio::select! {
-        ended = work => ended,
-        _ = tokio::signal::ctrl_c() => {
-            return Ok(batch.interrupted("interrupted", EXIT_INTERRUPTED).await);
-        }
-        () = tokio::time::sleep(limit) => {
-            return Ok(batch
-                .interrupted(&format!("not finished after {} s", limit.as_secs()), EXIT_FAILED)
-                .await);
-        }
+    let Some(ended) = until_ctrl_c(tokio::time::timeout(limit, work)).await else {
+        batch.interrupted("interrupted").await;
+        return Ok(EXIT_INTERRUPTED);
+    };
+    let Ok(ended) = ended else {
+        batch.interrupted(&format!("not finished after {} s", limit.as_secs())).await;
+        return Ok(EXIT_FAILED);
     };
     let mut code = 0;
     let mut submissions = Vec::new();
@@ -139,44 +128,35 @@ pub async fn submit(
         }
     }
     // Without JSON, a line was already printed for each file.
-    view::show(screen, &submissions, |_| String::new())?;
+    view::show(screen, &submissions, "")?;
     Ok(code)
 }
 
 impl Batch<'_> {
-    /// `name` is used in messages.
-    async fn one(
-        &self,
-        file: &Path,
-        name: &str,
-        folder: Option<&Path>,
-    ) -> Result<Submission, Failure> {
+    async fn one(&self, file: &Path, folder: Option<PathBuf>) -> Result<Submission, Failure> {
+        let name = &label(file, &self.options.files);
         let started = Instant::now();
         let mut submission = self.upload(file, name).await?;
         if !self.options.wait {
-            self.print(&format!(
-                "{}  {name}  {}  job {}",
-                self.screen.paint(Style::Good, "submitted"),
-                size(submission.bytes),
-                submission.job
-            ));
+            let state = self.screen.paint(Style::Good, "submitted");
+            let Submission { bytes, job, .. } = &submission;
+            self.print(&format!("{state}  {name}  {}  job {job}", size(*bytes)));
             return Ok(submission);
         }
-        let bar = segments_bar(&self.bars, name);
-        let job = until_over(self.pipeline, &submission.job, name, &bar, self.screen).await?;
+        let job = until_over(self.pipeline, &submission.job, name, &self.bars, self.screen).await?;
         submission.total_ms = millis(started.elapsed());
         if job.state == "done"
             && let Some(folder) = folder
         {
-            let written = results::download(self.pipeline, &submission.job, folder).await?;
-            submission.downloaded = written.iter().map(|p| p.display().to_string()).collect();
+            submission.downloaded =
+                results::download(self.pipeline, &submission.job, &folder).await?;
         }
         self.print_result(name, &job, &submission);
         Ok(Submission { state: job.state, reason: job.reason, outputs: job.outputs, ..submission })
     }
 
     async fn upload(&self, file: &Path, label: &str) -> Result<Submission, Failure> {
-        let name = &base_name(file);
+        let name = &file_name(file);
         // An error means that the semaphore is closed, which never happens.
         let _permit = self.upload_permits.acquire().await.ok();
         let started = Instant::now();
@@ -190,29 +170,21 @@ impl Batch<'_> {
         ]);
         let mut progress = |sent: u64| bar.set_position(sent);
         let Pipeline { store, uploads, .. } = self.pipeline;
-        self.uploading(|keys| keys.insert(key.clone()));
+        self.uploading.borrow_mut().insert(key.clone());
         let uploaded = store
             .upload_file(uploads, &key, file, content_type(name), &metadata, &mut progress)
             .await;
-        self.uploading(|keys| keys.remove(&key));
+        self.uploading.borrow_mut().remove(&key);
         let etag = uploaded?;
         bar.finish_and_clear();
-        let job = results::register(
-            self.pipeline,
-            &Submitted::now(uploads, &key, &etag, bytes, &self.options.recipe),
-        )
-        .await;
-        if let Ok(mut jobs) = self.jobs.lock() {
-            jobs.insert(file.display().to_string(), job.clone());
-        }
-        if self.options.wait && !self.screen.is_live() {
-            self.screen.note(&format!(
-                "{label}: uploaded {} in {}, job {job}",
-                size(bytes),
-                span(millis(started.elapsed()))
-            ));
-        }
+        let submitted = Submitted::now(uploads, &key, &etag, bytes, &self.options.recipe);
+        let job = results::register(self.pipeline, &submitted).await;
+        self.jobs.borrow_mut().insert(file.display().to_string(), job.clone());
         let upload_ms = millis(started.elapsed());
+        if self.options.wait && !self.screen.is_live() {
+            let took = span(upload_ms);
+            self.screen.note(&format!("{label}: uploaded {} in {took}, job {job}", size(bytes)));
+        }
         Ok(Submission {
             file: file.display().to_string(),
             job,
@@ -237,16 +209,13 @@ impl Batch<'_> {
             job.job
         );
         for output in &job.outputs {
-            text.push_str(&format!("\n  {}  {}", output.name, size(output.bytes)));
+            text += &format!("\n  {}  {}", output.name, size(output.bytes));
         }
         for path in &submission.downloaded {
-            text.push_str(&format!("\n  verified  {path}"));
+            text += &format!("\n  verified  {path}");
         }
         if job.state == "done" && submission.downloaded.is_empty() {
-            text.push_str(&format!(
-                "\n  fetch them with `vpctl jobs fetch {} --output DIR`",
-                job.job
-            ));
+            text += &format!("\n  fetch them with `vpctl jobs fetch {} --output DIR`", job.job);
         }
         self.print(&text);
     }
@@ -257,15 +226,11 @@ impl Batch<'_> {
         }
     }
 
-    fn uploading<T>(&self, change: impl FnOnce(&mut BTreeSet<String>) -> T) -> T {
-        change(&mut self.uploading.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-
     /// Tells S3 to discard incomplete uploads. Otherwise it keeps their parts for days, and no
     /// listing of objects shows them.
     async fn abort_uploads(&self) {
         let Pipeline { store, uploads, .. } = self.pipeline;
-        let keys = self.uploading(|keys| keys.clone());
+        let keys = self.uploading.take();
         // S3 may still store parts that were being uploaded. Then the upload must be aborted again:
         // https://docs.aws.amazon.com/AmazonS3/latest/API/API_AbortMultipartUpload.html
         let abort = async |key: &String| -> Result<(), StoreError> {
@@ -273,14 +238,10 @@ impl Batch<'_> {
             Ok(())
         };
         let aborted = futures::future::try_join_all(keys.iter().map(abort));
-        let ended = tokio::select! {
-            ended = tokio::time::timeout(ABORT_WITHIN, aborted) => {
-                ended.is_ok_and(|aborted| aborted.is_ok())
-            }
-            // A second Ctrl-C ends the wait.
-            _ = tokio::signal::ctrl_c() => false,
-        };
-        if !ended {
+        let confirmed =
+            async { matches!(tokio::time::timeout(ABORT_WITHIN, aborted).await, Ok(Ok(_))) };
+        // A second Ctrl-C ends the wait.
+        if until_ctrl_c(confirmed).await != Some(true) {
             self.screen.note(
                 "S3 did not confirm that incomplete uploads are discarded; \
                  it discards them after three days",
@@ -288,11 +249,11 @@ impl Batch<'_> {
         }
     }
 
-    async fn interrupted(&self, why: &str, code: u8) -> u8 {
+    async fn interrupted(&self, why: &str) {
         // If this fails, only a progress bar stays on the screen.
         let _ = self.bars.clear();
         self.abort_uploads().await;
-        let jobs = self.jobs.lock().map(|j| j.clone()).unwrap_or_default();
+        let jobs = self.jobs.take();
         for file in &self.options.files {
             let file = file.display().to_string();
             let next = match jobs.get(&file) {
@@ -301,23 +262,14 @@ impl Batch<'_> {
             };
             self.screen.note(&format!("{file}: {why}{next}"));
         }
-        code
     }
 }
 
-fn base_name(file: &Path) -> String {
-    file.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
-}
-
-/// The name of each file in messages: its file name, or its path if several have the same file
-/// name.
-fn names(files: &[PathBuf]) -> Vec<String> {
-    let alone = |name: &str| files.iter().filter(|file| base_name(file) == name).count() == 1;
-    let name = |file: &PathBuf| match base_name(file) {
-        name if alone(&name) => name,
-        _ => file.display().to_string(),
-    };
-    files.iter().map(name).collect()
+/// What messages call a file: its name, or its path if several of `all` have that name.
+fn label(file: &Path, all: &[PathBuf]) -> String {
+    let name = file_name(file);
+    let is_unique = all.iter().filter(|other| file_name(other) == name).count() == 1;
+    if is_unique { name } else { file.display().to_string() }
 }
 
 /// The folder for each file's results: DIR itself for a single file, otherwise a folder in DIR.

@@ -11,7 +11,7 @@ use vp_jobs::keys::{SHARED, is_owner};
 
 use crate::arguments::UserCommand;
 use crate::context::Context;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::terminal::Screen;
 use crate::view;
 
@@ -22,7 +22,7 @@ const JSON: &str = "application/json";
 /// Lifetime of the sign-in token that `dev up` prints.
 const TOKEN_MS: u64 = 24 * 3600 * 1000;
 
-pub async fn user(context: &Context, screen: &Screen, command: UserCommand) -> Result<u8, Failure> {
+pub async fn user(context: &Context, screen: &Screen, command: UserCommand) -> Exit {
     let (store, bucket) = context.cluster_bucket().await?;
     match command {
         UserCommand::Add { name, quota_gb, keep_days, password_stdin } => {
@@ -33,10 +33,11 @@ pub async fn user(context: &Context, screen: &Screen, command: UserCommand) -> R
             limit(&mut user, quota_gb, keep_days);
             store.put(&bucket, &key(&name)?, user.to_string().into(), JSON).await?;
             let generated = given.is_none().then_some(&password);
-            view::show(screen, &json!({"user": name, "password": generated}), |_| match generated {
+            let text = match generated {
                 Some(password) => format!("user {name}, password {password}\n"),
                 None => format!("user {name} has the new password\n"),
-            })
+            };
+            view::show(screen, &json!({"user": name, "password": generated}), &text)
         }
         UserCommand::Set { name, quota_gb, keep_days } => {
             let found = read(&store, &bucket, &name).await?;
@@ -50,9 +51,8 @@ pub async fn user(context: &Context, screen: &Screen, command: UserCommand) -> R
                 "quota_bytes": user["quota_bytes"],
                 "keep_days": user["keep_days"],
             });
-            view::show(screen, &answer, |_| {
-                format!("user {name} is changed; this takes effect within 30 s\n")
-            })
+            let text = format!("user {name} is changed; this takes effect within 30 s\n");
+            view::show(screen, &answer, &text)
         }
         UserCommand::Token { name, purpose } => {
             read(&store, &bucket, &name).await?.ok_or_else(|| unknown(&name))?;
@@ -61,7 +61,7 @@ pub async fn user(context: &Context, screen: &Screen, command: UserCommand) -> R
             let key = format!("{TOKENS}{name}/{}", hex::encode(Sha256::digest(&secret)));
             store.put(&bucket, &key, record.to_string().into(), JSON).await?;
             let token = format!("{name}~{secret}");
-            view::show(screen, &json!({"user": name, "token": token}), |_| format!("{token}\n"))
+            view::show(screen, &json!({"user": name, "token": token}), &format!("{token}\n"))
         }
         UserCommand::List => {
             let listed = store.list(&bucket, USERS).await?;
@@ -69,9 +69,7 @@ pub async fn user(context: &Context, screen: &Screen, command: UserCommand) -> R
                 .iter()
                 .filter_map(|one| one.key.strip_prefix(USERS)?.strip_suffix(".json"))
                 .collect();
-            view::show(screen, &names, |names| {
-                names.iter().map(|name| format!("{name}\n")).collect()
-            })
+            view::show(screen, &names, &view::lines("", &names))
         }
         UserCommand::Remove { name } => {
             read(&store, &bucket, &name).await?.ok_or_else(|| unknown(&name))?;
@@ -80,9 +78,9 @@ pub async fn user(context: &Context, screen: &Screen, command: UserCommand) -> R
                 store.delete(&bucket, &token.key).await?;
             }
             store.delete(&bucket, &key(&name)?).await?;
-            view::show(screen, &json!({"user": name}), |_| {
-                format!("user {name} is removed and signed out within 30 s; the videos stay\n")
-            })
+            let text =
+                format!("user {name} is removed and signed out within 30 s; the videos stay\n");
+            view::show(screen, &json!({"user": name}), &text)
         }
     }
 }

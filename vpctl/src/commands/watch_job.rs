@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use indicatif::ProgressBar;
+use indicatif::MultiProgress;
 use vp_cloud::s3::StoreError;
 use vp_jobs::JobId;
 
 use super::results::{self, Job};
 use crate::context::Pipeline;
 use crate::failure::Failure;
-use crate::terminal::{Screen, counts_segments};
+use crate::terminal::{Screen, counts_segments, segments_bar};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -18,21 +18,26 @@ pub async fn until_over(
     pipeline: &Pipeline,
     job: &JobId,
     name: &str,
-    bar: &ProgressBar,
+    bars: &MultiProgress,
     screen: &Screen,
 ) -> Result<Job, Failure> {
-    let mut last = Printed::default();
+    let bar = segments_bar(bars, name);
+    let mut printed = None;
     loop {
         match results::read(pipeline, job).await {
             Ok(view) => {
                 bar.set_message(state(&view));
                 if let Some(total) = view.segments_total {
-                    counts_segments(bar, view.segments_done, total);
+                    counts_segments(&bar, view.segments_done, total);
                 }
-                if !screen.is_live()
-                    && let Some(line) = last.line(&view)
-                {
-                    screen.note(&format!("{name}: {line}"));
+                // One line for each state, and for each tenth of the segments.
+                let tenths =
+                    (view.segments_done * 10).checked_div(view.segments_total.unwrap_or(0));
+                let step = Some((state(&view), tenths.unwrap_or(0)));
+                if !screen.is_live() && printed != step {
+                    let count = view.segments().map(|count| format!(", {count} segments"));
+                    screen.note(&format!("{name}: {}{}", state(&view), count.unwrap_or_default()));
+                    printed = step;
                 }
                 if view.is_over() {
                     bar.finish_and_clear();
@@ -51,28 +56,5 @@ fn state(view: &Job) -> String {
     match view.progress {
         Some(progress) if !view.is_over() => format!("{}, {:.0} %", view.state, progress * 100.0),
         _ => view.state.clone(),
-    }
-}
-
-/// The last printed state, so that only changes are printed.
-#[derive(Debug, Default)]
-struct Printed {
-    state: String,
-    tenths: u64,
-}
-
-impl Printed {
-    fn line(&mut self, view: &Job) -> Option<String> {
-        let total = view.segments_total.unwrap_or(0);
-        let tenths = (view.segments_done * 10).checked_div(total).unwrap_or_default();
-        let state = state(view);
-        if state == self.state && tenths == self.tenths {
-            return None;
-        }
-        *self = Self { state: state.clone(), tenths };
-        Some(match view.segments_total {
-            Some(total) => format!("{state}, {} of {total} segments", view.segments_done),
-            None => state,
-        })
     }
 }

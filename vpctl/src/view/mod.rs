@@ -5,24 +5,27 @@ pub mod status;
 pub mod table;
 pub mod units;
 
+use std::fmt::Display;
+
 use serde::Serialize;
 
 use crate::arguments::Format;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::terminal::Screen;
 
-/// Prints an answer as JSON if requested, otherwise as the result of `text`. Returns exit code 0.
-pub fn show<T: Serialize>(
-    screen: &Screen,
-    answer: &T,
-    text: impl FnOnce(&T) -> String,
-) -> Result<u8, Failure> {
+/// Prints an answer as JSON if requested, otherwise as `text`. Returns exit code 0.
+pub fn show(screen: &Screen, answer: &impl Serialize, text: &str) -> Exit {
     if screen.format == Format::Json {
         screen.data(&json(serde_json::to_string_pretty(answer))?);
     } else {
-        screen.text(&screen.with_context_flags(&text(answer)));
+        screen.text(&screen.with_context_flags(text));
     }
     Ok(0)
+}
+
+/// One line for each item, after `prefix`.
+pub fn lines(prefix: &str, items: impl IntoIterator<Item: Display>) -> String {
+    items.into_iter().map(|item| format!("{prefix}{item}\n")).collect()
 }
 
 /// An answer as JSON in one line, for streams.

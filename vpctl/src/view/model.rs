@@ -10,19 +10,6 @@ use vp_proto::v1::{self, Health};
 
 use crate::failure::{EXIT_DEGRADED, EXIT_NO_TOLERANCE, EXIT_QUORUM_LOST};
 
-/// An accepted change: `drain`, `cordon`, `move`, `scale`, `apply`, `brake release`, `coordinators
-/// add|remove`.
-#[derive(Debug, Clone, Serialize)]
-pub struct Mutation {
-    /// `drain`, `cordon`, `move`, `scale`, `apply`, `brake release`, `coordinators`.
-    pub order: &'static str,
-    /// What was changed: an instance, a slot, a role, `spec`, `brake`, `coordinators`.
-    pub subject: String,
-    pub revision: u64,
-    /// A sentence about the change.
-    pub note: Option<String>,
-}
-
 /// `vpctl status`.
 #[derive(Debug, Clone, Serialize)]
 pub struct Status {
@@ -185,6 +172,10 @@ fn some(text: String) -> Option<String> {
     (!text.is_empty()).then_some(text)
 }
 
+fn converted<T>(raw: Vec<impl Into<T>>) -> Vec<T> {
+    raw.into_iter().map(Into::into).collect()
+}
+
 /// Converts the name of a wire enum: `HEALTH_NO_TOLERANCE` becomes `no_tolerance`.
 fn word(name: &str) -> String {
     match name.split_once('_') {
@@ -206,11 +197,7 @@ pub fn health_code(health: Health) -> u8 {
 impl From<v1::ClusterStatus> for Status {
     fn from(raw: v1::ClusterStatus) -> Self {
         let health = raw.health();
-        let services = raw
-            .services
-            .into_iter()
-            .map(|one| Service::of(one, health != Health::Unspecified))
-            .collect();
+        let has_reports = health != Health::Unspecified;
         let mut status = Self {
             health: word(health.as_str_name()),
             cluster: raw.cluster,
@@ -218,11 +205,11 @@ impl From<v1::ClusterStatus> for Status {
             revision: raw.revision,
             term: raw.term,
             leader: (raw.leader_id != 0).then_some(raw.leader_id),
-            coordinators: raw.coordinators.into_iter().map(Coordinator::from).collect(),
-            nodes: raw.nodes.into_iter().map(Node::from).collect(),
-            services,
-            slots: raw.slots.into_iter().map(Slot::from).collect(),
-            pods: raw.pods.into_iter().map(Pod::from).collect(),
+            coordinators: converted(raw.coordinators),
+            nodes: converted(raw.nodes),
+            services: raw.services.into_iter().map(|one| Service::of(one, has_reports)).collect(),
+            slots: converted(raw.slots),
+            pods: converted(raw.pods),
             moves: raw.moves,
             alarms: raw.alarms,
             answered_by: (raw.answered_by != 0).then_some(raw.answered_by),
@@ -396,18 +383,14 @@ impl From<v1::BrakeStatus> for Brake {
             released_by: some(raw.released_by),
             released_unix_ms: (raw.released_unix_ms != 0).then_some(raw.released_unix_ms),
             released: raw.released,
-            gates: raw.gates.into_iter().map(Gate::from).collect(),
+            gates: converted(raw.gates),
         }
     }
 }
 
 impl From<v1::PlanReport> for Plan {
     fn from(raw: v1::PlanReport) -> Self {
-        Self {
-            revision: raw.revision,
-            actions: raw.actions,
-            gates: raw.gates.into_iter().map(Gate::from).collect(),
-        }
+        Self { revision: raw.revision, actions: raw.actions, gates: converted(raw.gates) }
     }
 }
 
@@ -416,8 +399,8 @@ impl From<v1::Explanation> for Explanation {
         Self {
             slot: raw.slot.map(Slot::from),
             sentences: raw.sentences,
-            gates: raw.gates.into_iter().map(Gate::from).collect(),
-            history: raw.history.into_iter().map(Event::from).collect(),
+            gates: converted(raw.gates),
+            history: converted(raw.history),
         }
     }
 }

@@ -1,9 +1,8 @@
 //! The cluster's status as text, and the tables of nodes, services and slots for `nodes` and
 //! `roles`.
 
-use std::fmt::Write;
-
-use super::model::{Node, Pod, Service, Slot, Status};
+use super::lines;
+use super::model::{Coordinator, Node, Pod, Service, Slot, Status};
 use super::table::{Cell, Table};
 use super::units::{size, span};
 use crate::arguments::Format;
@@ -11,36 +10,34 @@ use crate::terminal::{Screen, Style};
 
 /// Health, coordinators, nodes, services, moves and alarms; in the wide format also the slots.
 pub fn screen(status: &Status, screen: &Screen) -> String {
-    let mut text = String::new();
-    headline(&mut text, status, screen);
+    let wide = screen.format == Format::Wide;
+    let title = |title, count: String| format!("\n{}  {count}\n", screen.paint(Style::Bold, title));
+    let list = |items: &[String], style| lines("  ", items.iter().map(|i| screen.paint(style, i)));
+    let mut text = headline(status, screen) + &lines("  ", &status.reasons);
     let reachable = status.coordinators.iter().filter(|c| c.reachable).count();
-    let count = format!("{reachable} of {}", status.coordinators.len());
-    section(&mut text, screen, "COORDINATORS", &count);
-    text.push_str(&coordinators(status, screen));
+    text += &title("COORDINATORS", format!("{reachable} of {}", status.coordinators.len()));
+    text += &coordinators(&status.coordinators, screen);
     let ready = status.nodes.iter().filter(|n| n.lifecycle == "ready").count();
-    section(&mut text, screen, "NODES", &format!("{ready} of {} ready", status.nodes.len()));
-    text.push_str(&nodes(&status.nodes, screen));
+    text += &title("NODES", format!("{ready} of {} ready", status.nodes.len()));
+    text += &nodes(&status.nodes, screen);
     let serving: Option<usize> =
         status.services.iter().map(|service| service.serving.map(usize::from)).sum();
-    let count = format!("{} of {} serving", or_unknown(serving), status.services.len());
-    section(&mut text, screen, "SERVICES", &count);
-    text.push_str(&services(&status.services, screen));
-    if screen.format == Format::Wide {
-        section(&mut text, screen, "SLOTS", "");
-        text.push_str(&slots(&status.slots, screen, true));
+    text +=
+        &title("SERVICES", format!("{} of {} serving", or_unknown(serving), status.services.len()));
+    text += &services(&status.services, screen);
+    if wide {
+        text += &screen.section("SLOTS", &slots(&status.slots, screen, true));
     } else {
-        unhealthy_slots(&mut text, status, screen);
+        text += &screen.section("SLOTS THAT ARE NOT HEALTHY", &unhealthy_slots(status, screen));
     }
-    if status.pods.iter().any(|pod| !pod.healthy || screen.format == Format::Wide) {
-        section(&mut text, screen, "PODS", "");
-        text.push_str(&pods(&status.pods, screen));
+    if wide || status.pods.iter().any(|pod| !pod.healthy) {
+        text += &screen.section("PODS", &pods(&status.pods, screen));
     }
-    list(&mut text, screen, "MOVES", &status.moves, Style::Warn);
-    list(&mut text, screen, "ALARMS", &status.alarms, Style::Bad);
-    text
+    text += &screen.section("MOVES", &list(&status.moves, Style::Warn));
+    text + &screen.section("ALARMS", &list(&status.alarms, Style::Bad))
 }
 
-fn headline(text: &mut String, status: &Status, screen: &Screen) {
+fn headline(status: &Status, screen: &Screen) -> String {
     let (style, word) = match status.health.as_str() {
         "healthy" => (Style::Good, "HEALTHY"),
         "degraded" => (Style::Warn, "DEGRADED"),
@@ -57,101 +54,61 @@ fn headline(text: &mut String, status: &Status, screen: &Screen) {
         (Some(id), age_ms) => format!(", copy of coordinator {id}, {} old", span(age_ms)),
     };
     let facts = format!("revision {}, term {}, {leader}{copy}", status.revision, status.term);
-    line(
-        text,
-        &format!(
-            "{}  {}  {}",
-            screen.paint(Style::Bold, &status.cluster),
-            screen.paint(style, word),
-            screen.paint(Style::Dim, &facts)
-        ),
-    );
-    for reason in &status.reasons {
-        line(text, &format!("  {reason}"));
-    }
+    let cluster = screen.paint(Style::Bold, &status.cluster);
+    format!("{cluster}  {}  {}\n", screen.paint(style, word), screen.paint(Style::Dim, &facts))
 }
 
 /// Coordinators with their Raft role.
-pub fn coordinators(status: &Status, screen: &Screen) -> String {
-    let mut table =
-        Table::new(&["ID", "STATE", "ADDRESS", "ZONE", "INSTANCE", "MEMBER", "APPLIED"])
-            .indented(2);
-    for one in &status.coordinators {
-        let state = match (one.leader, one.reachable, one.state.as_deref()) {
+pub fn coordinators(coordinators: &[Coordinator], screen: &Screen) -> String {
+    Table::indented(coordinators)
+        .column("ID", |one| one.id)
+        .column("STATE", |one| match (one.leader, one.reachable, one.state.as_deref()) {
             (true, ..) => Cell::new(Style::Good, "leads"),
             (false, true, _) => Cell::from("follows"),
             (false, false, Some("learner" | "joining")) => Cell::new(Style::Warn, "joining"),
             (false, false, _) => Cell::new(Style::Bad, "unreachable"),
-        };
-        table.row(vec![
-            one.id.to_string().into(),
-            state,
-            one.address.as_str().into(),
-            one.zone.as_str().into(),
-            one.instance.clone().unwrap_or_default().into(),
-            one.member.map(|member| member.to_string()).unwrap_or_default().into(),
-            one.applied.map(|a| a.to_string()).unwrap_or_default().into(),
-        ]);
-    }
-    table.render(screen)
-}
-
-/// A cell for wide tables only. In other tables it is empty, and empty columns are not printed.
-fn only_if(wide: bool, text: String) -> Cell {
-    Cell::from(if wide { text } else { String::new() })
+        })
+        .column("ADDRESS", |one| &one.address)
+        .column("ZONE", |one| &one.zone)
+        .optional("INSTANCE", |one| one.instance.as_ref())
+        .optional("MEMBER", |one| one.member)
+        .optional("APPLIED", |one| one.applied)
+        .render(screen)
 }
 
 /// Nodes, by zone.
 pub fn nodes(nodes: &[Node], screen: &Screen) -> String {
     let wide = screen.format == Format::Wide;
-    let heading = [
-        "ZONE",
-        "INSTANCE",
-        "ADDRESS",
-        "STATE",
-        "CPU",
-        "MEMORY",
-        "TYPE",
-        "DISK FREE",
-        "HEARD",
-        "SESSION",
-        "AGENT",
-        "AGENT RSS",
-        if nodes.iter().all(|node| node.pods.is_empty()) { "SLOTS" } else { "SLOTS AND PODS" },
-    ];
-    let mut table = Table::new(&heading).indented(2);
-    let mut zone = "";
-    for node in nodes {
-        let shown_zone = if node.zone == zone { "" } else { node.zone.as_str() };
-        zone = &node.zone;
-        let memory = match (node.memory_used_bytes, node.memory_total_bytes) {
-            (Some(used), Some(total)) if total > 0 && !wide => {
-                format!("{} %", (u128::from(used) * 100).div_ceil(u128::from(total)))
-            }
-            (Some(used), Some(total)) if total > 0 => format!("{} of {}", size(used), size(total)),
-            _ => String::new(),
-        };
-        let heard = node.silent_ms.map_or("never".to_owned(), |ms| format!("{} ago", span(ms)));
-        table.row(vec![
-            shown_zone.into(),
-            node.instance.as_str().into(),
-            node.address.as_str().into(),
-            lifecycle(node),
-            node.cpu_used_permille
-                .map(|p| format!("{} %", p.div_ceil(10)))
-                .unwrap_or_default()
-                .into(),
-            memory.into(),
-            only_if(wide, node.instance_type.clone()),
-            only_if(wide, node.disk_free_bytes.map(size).unwrap_or_default()),
-            only_if(wide, heard),
-            only_if(wide, node.session.to_string()),
-            only_if(wide, node.agent_version.clone()),
-            only_if(wide, node.agent_rss_bytes.map(size).unwrap_or_default()),
-            [&node.slots[..], &node.pods].concat().join(" ").into(),
-        ]);
+    let mut zone_above = None;
+    let mut table = Table::indented(nodes)
+        .column("ZONE", |node| {
+            let repeats = zone_above.replace(&node.zone) == Some(&node.zone);
+            if repeats { "" } else { node.zone.as_str() }
+        })
+        .column("INSTANCE", |node| &node.instance)
+        .column("ADDRESS", |node| &node.address)
+        .column("STATE", lifecycle)
+        .optional("CPU", |node| node.cpu_used_permille.map(|p| format!("{} %", p.div_ceil(10))))
+        .optional("MEMORY", |node| memory(node, wide));
+    if wide {
+        table = table
+            .column("TYPE", |node| &node.instance_type)
+            .optional("DISK FREE", |node| node.disk_free_bytes.map(size))
+            .column("HEARD", |node| node.silent_ms.map_or("never".into(), |ms| span(ms) + " ago"))
+            .column("SESSION", |node| node.session)
+            .column("AGENT", |node| &node.agent_version)
+            .optional("AGENT RSS", |node| node.agent_rss_bytes.map(size));
     }
-    table.render(screen)
+    let heading =
+        if nodes.iter().all(|node| node.pods.is_empty()) { "SLOTS" } else { "SLOTS AND PODS" };
+    table.column(heading, |node| [&node.slots[..], &node.pods].concat().join(" ")).render(screen)
+}
+
+fn memory(node: &Node, wide: bool) -> Option<String> {
+    let used = node.memory_used_bytes?;
+    let total = node.memory_total_bytes.filter(|total| *total > 0)?;
+    let percent = (u128::from(used) * 100).div_ceil(u128::from(total));
+    Some(if wide { format!("{} of {}", size(used), size(total)) } else { format!("{percent} %") })
 }
 
 fn lifecycle(node: &Node) -> Cell {
@@ -175,20 +132,19 @@ fn or_unknown(count: Option<impl ToString>) -> String {
 
 /// Services with the number of further failures that each tolerates.
 pub fn services(services: &[Service], screen: &Screen) -> String {
-    let mut table =
-        Table::new(&["SERVICE", "STATE", "HEALTHY", "TOLERATES", "FENCING"]).indented(2);
-    for service in services {
-        let state = match service.serving {
+    Table::indented(services)
+        .column("SERVICE", |service| &service.role)
+        .column("STATE", |service| match service.serving {
             Some(true) => Cell::new(Style::Good, "serving"),
             Some(false) => Cell::new(Style::Bad, "not serving"),
             None => Cell::from("?"),
-        };
-        let well = if service.healthy.is_none_or(|healthy| healthy >= service.wanted) {
-            Style::Plain
-        } else {
-            Style::Warn
-        };
-        let survives = match (service.serving, service.tolerates) {
+        })
+        .column("HEALTHY", |service| {
+            let too_few = service.healthy.is_some_and(|healthy| healthy < service.wanted);
+            let style = if too_few { Style::Warn } else { Style::Plain };
+            Cell::new(style, format!("{} of {}", or_unknown(service.healthy), service.wanted))
+        })
+        .column("TOLERATES", |service| match (service.serving, service.tolerates) {
             (None, _) | (_, None) => Cell::from("?"),
             (Some(false), _) => Cell::from("-"),
             (_, Some(0)) if service.wanted > 1 => Cell::new(Style::Bad, "no failure"),
@@ -196,70 +152,46 @@ pub fn services(services: &[Service], screen: &Screen) -> String {
             (_, Some(0)) => Cell::from("moves"),
             (_, Some(1)) => Cell::from("1 failure"),
             (_, Some(n)) => Cell::from(format!("{n} failures")),
-        };
-        table.row(vec![
-            service.role.as_str().into(),
-            state,
-            Cell::new(well, format!("{} of {}", or_unknown(service.healthy), service.wanted)),
-            survives,
-            service.fencing.as_str().into(),
-        ]);
-    }
-    table.render(screen)
+        })
+        .column("FENCING", |service| &service.fencing)
+        .render(screen)
 }
 
 /// Slots with holder, generation and phase; `wide` adds member id, volume and pid.
 pub fn slots(slots: &[Slot], screen: &Screen, wide: bool) -> String {
-    let heading = [
-        "SLOT",
-        "STATE",
-        "INSTANCE",
-        "ZONE",
-        "GENERATION",
-        "MEMBER",
-        "VOLUME",
-        "PID",
-        "RESTARTS",
-        "FACTS",
-        "MESSAGE",
-    ];
-    let mut table = Table::new(&heading).indented(2);
-    for slot in slots {
-        let facts: Vec<String> = slot.facts.iter().map(|(k, v)| format!("{k}={v}")).collect();
-        table.row(vec![
-            slot.slot.as_str().into(),
-            phase(slot),
-            slot.instance.clone().unwrap_or_else(|| "nowhere".to_owned()).into(),
-            slot.zone.clone().unwrap_or_default().into(),
-            slot.generation.to_string().into(),
-            only_if(wide, slot.member_id.to_string()),
-            only_if(wide, slot.volume.clone().unwrap_or_default()),
-            only_if(wide, slot.pid.map(|pid| pid.to_string()).unwrap_or_default()),
-            if slot.restarts == 0 {
-                Cell::from("")
-            } else {
-                Cell::new(Style::Warn, slot.restarts.to_string())
-            },
-            facts.join(" ").into(),
-            slot.message.as_str().into(),
-        ]);
+    let mut table = Table::indented(slots)
+        .column("SLOT", |slot| &slot.slot)
+        .column("STATE", phase)
+        .column("INSTANCE", |slot| slot.instance.as_deref().unwrap_or("nowhere"))
+        .optional("ZONE", |slot| slot.zone.as_ref())
+        .column("GENERATION", |slot| slot.generation);
+    if wide {
+        table = table
+            .column("MEMBER", |slot| slot.member_id)
+            .optional("VOLUME", |slot| slot.volume.as_ref())
+            .optional("PID", |slot| slot.pid);
     }
-    table.render(screen)
+    table
+        .optional("RESTARTS", |slot| {
+            (slot.restarts > 0).then(|| Cell::new(Style::Warn, slot.restarts))
+        })
+        .column("FACTS", |slot| {
+            slot.facts.iter().map(|(k, v)| format!("{k}={v}")).collect::<Vec<_>>().join(" ")
+        })
+        .column("MESSAGE", |slot| &slot.message)
+        .render(screen)
 }
 
 pub fn pods(pods: &[Pod], screen: &Screen) -> String {
-    let mut table = Table::new(&["POD", "STATE", "INSTANCE", "MESSAGE"]).indented(2);
-    for pod in pods {
-        let (style, state) =
-            if pod.healthy { (Style::Good, "healthy") } else { (Style::Warn, "not ready") };
-        table.row(vec![
-            pod.name.as_str().into(),
-            Cell::new(style, state),
-            pod.instance.as_deref().unwrap_or("nowhere").into(),
-            pod.message.as_str().into(),
-        ]);
-    }
-    table.render(screen)
+    Table::indented(pods)
+        .column("POD", |pod| &pod.name)
+        .column("STATE", |pod| match pod.healthy {
+            true => Cell::new(Style::Good, "healthy"),
+            false => Cell::new(Style::Warn, "not ready"),
+        })
+        .column("INSTANCE", |pod| pod.instance.as_deref().unwrap_or("nowhere"))
+        .column("MESSAGE", |pod| &pod.message)
+        .render(screen)
 }
 
 fn phase(slot: &Slot) -> Cell {
@@ -271,44 +203,14 @@ fn phase(slot: &Slot) -> Cell {
     Cell::new(style, slot.phase.as_str())
 }
 
-fn unhealthy_slots(text: &mut String, status: &Status, screen: &Screen) {
+fn unhealthy_slots(status: &Status, screen: &Screen) -> String {
     let unhealthy: Vec<&Slot> = status.slots.iter().filter(|s| s.phase != "healthy").collect();
-    if unhealthy.is_empty() {
-        return;
-    }
-    section(text, screen, "SLOTS THAT ARE NOT HEALTHY", "");
-    let mut table = Table::new(&["SLOT", "STATE", "INSTANCE", "MESSAGE"]).indented(2);
-    for slot in unhealthy {
-        let holder = slot.instance.clone().unwrap_or_else(|| "nowhere".to_owned());
-        table.row(vec![
-            slot.slot.as_str().into(),
-            phase(slot),
-            holder.into(),
-            slot.message.as_str().into(),
-        ]);
-    }
-    text.push_str(&table.render(screen));
-}
-
-fn list(text: &mut String, screen: &Screen, title: &str, lines: &[String], style: Style) {
-    if lines.is_empty() {
-        return;
-    }
-    section(text, screen, title, "");
-    for one in lines {
-        line(text, &format!("  {}", screen.paint(style, one)));
-    }
-}
-
-fn section(text: &mut String, screen: &Screen, title: &str, count: &str) {
-    text.push('\n');
-    let title = screen.paint(Style::Bold, title);
-    line(text, &if count.is_empty() { title } else { format!("{title}  {count}") });
-}
-
-fn line(text: &mut String, content: &str) {
-    // Writing to a String cannot fail.
-    let _ = writeln!(text, "{}", content.trim_end());
+    Table::indented(&unhealthy)
+        .column("SLOT", |slot| &slot.slot)
+        .column("STATE", |slot| phase(slot))
+        .column("INSTANCE", |slot| slot.instance.as_deref().unwrap_or("nowhere"))
+        .column("MESSAGE", |slot| &slot.message)
+        .render(screen)
 }
 
 #[cfg(test)]

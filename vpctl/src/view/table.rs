@@ -10,73 +10,63 @@ pub struct Cell {
 
 impl Cell {
     /// Replaces line feeds, which a name may contain, so that a row stays one line.
-    pub fn new(style: Style, text: impl Into<String>) -> Self {
-        Self { text: text.into().replace(char::is_control, " "), style }
+    pub fn new(style: Style, text: impl ToString) -> Self {
+        Self { text: text.to_string().replace(char::is_control, " "), style }
     }
 }
 
-impl<T: Into<String>> From<T> for Cell {
+impl<T: ToString> From<T> for Cell {
     fn from(text: T) -> Self {
         Self::new(Style::Plain, text)
     }
 }
 
-/// Rows with a heading; columns that are empty in every row are omitted.
-#[derive(Debug, Clone, Default)]
-pub struct Table {
+/// A table with one row for each `T`. It is built column by column.
+pub struct Table<'a, T> {
+    rows: &'a [T],
     indent: usize,
-    heading: Vec<&'static str>,
-    rows: Vec<Vec<Cell>>,
+    /// The width and the cells of each column. The first cell is the heading.
+    columns: Vec<(usize, Vec<Cell>)>,
 }
 
-impl Table {
-    /// A table with column names.
-    pub fn new(heading: &[&'static str]) -> Self {
-        Self { indent: 0, heading: heading.to_vec(), rows: Vec::new() }
+impl<'a, T> Table<'a, T> {
+    pub fn new(rows: &'a [T]) -> Self {
+        Self { rows, indent: 0, columns: Vec::new() }
     }
 
-    /// The same, indented.
-    pub fn indented(mut self, columns: usize) -> Self {
-        self.indent = columns;
+    pub fn indented(rows: &'a [T]) -> Self {
+        Self { indent: 2, ..Self::new(rows) }
+    }
+
+    /// Adds a column, unless it is empty in every row.
+    pub fn column<C: Into<Cell>>(mut self, heading: &str, cell: impl FnMut(&'a T) -> C) -> Self {
+        let mut cells: Vec<Cell> = self.rows.iter().map(cell).map(Into::into).collect();
+        if cells.iter().any(|cell| !cell.text.is_empty()) {
+            cells.insert(0, Cell::new(Style::Dim, heading));
+            let width = cells.iter().map(|cell| cell.text.chars().count()).max();
+            self.columns.push((width.unwrap_or(0), cells));
+        }
         self
     }
 
-    /// Adds a row with as many cells as the heading.
-    pub fn row(&mut self, cells: Vec<Cell>) {
-        self.rows.push(cells);
+    /// Like [`Self::column`]; `None` is an empty cell.
+    pub fn optional<C: Into<Cell>>(self, heading: &str, cell: impl Fn(&'a T) -> Option<C>) -> Self {
+        self.column(heading, |row| cell(row).map_or(Cell::from(""), Into::into))
     }
 
-    /// The text, one line per row, without trailing blanks.
+    /// The text without trailing blanks; empty if there are no rows.
     pub fn render(&self, screen: &Screen) -> String {
-        let widest = |column: usize| {
-            self.rows.iter().filter_map(|r| r.get(column)).map(|c| c.text.chars().count()).max()
-        };
-        let widths: Vec<usize> = (0..self.heading.len())
-            .map(|c| match widest(c).unwrap_or(0) {
-                0 => 0,
-                cells => cells.max(self.heading[c].chars().count()),
-            })
-            .collect();
-        let heading = self.heading.iter().map(|h| Cell::new(Style::Dim, *h)).collect();
-        let mut text = String::new();
-        for row in std::iter::once(&heading).chain(&self.rows) {
-            let mut line = " ".repeat(self.indent);
-            let mut blanks = 0;
-            for (cell, &width) in row.iter().zip(&widths) {
-                if width == 0 {
-                    continue;
-                }
-                if !cell.text.is_empty() {
-                    line.push_str(&" ".repeat(blanks));
-                    line.push_str(&screen.paint(cell.style, &cell.text));
-                    blanks = 0;
-                }
-                blanks += width - cell.text.chars().count() + 2;
-            }
-            text.push_str(&line);
-            text.push('\n');
+        if self.rows.is_empty() {
+            return String::new();
         }
-        text
+        let mut lines = vec![" ".repeat(self.indent); self.rows.len() + 1];
+        for (width, cells) in &self.columns {
+            for (line, cell) in lines.iter_mut().zip(cells) {
+                line.push_str(&screen.paint(cell.style, &cell.text));
+                line.push_str(&" ".repeat(width - cell.text.chars().count() + 2));
+            }
+        }
+        super::lines("", lines.iter().map(|line| line.trim_end()))
     }
 }
 
@@ -86,9 +76,10 @@ mod tests {
 
     #[test]
     fn columns_are_aligned_and_empty_ones_are_omitted() {
-        let mut table = Table::new(&["NODE", "EMPTY", "SLOTS"]).indented(2);
-        table.row(vec!["i-1".into(), "".into(), "kafka-1".into()]);
-        table.row(vec!["i-long-one".into(), "".into(), "".into()]);
+        let table = Table::indented(&[("i-1", Some("kafka-1")), ("i-long-one", None)])
+            .column("NODE", |row| row.0)
+            .column("EMPTY", |_| "")
+            .optional("SLOTS", |row| row.1);
         assert_eq!(
             table.render(&Screen::plain()),
             "  NODE        SLOTS\n  i-1         kafka-1\n  i-long-one\n"

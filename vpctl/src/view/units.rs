@@ -1,5 +1,6 @@
-//! Formatting of durations and sizes.
+//! Formatting of durations, sizes and names.
 
+use std::path::Path;
 use std::time::Duration;
 
 pub fn millis(time: Duration) -> u64 {
@@ -30,6 +31,10 @@ pub fn size(bytes: u64) -> String {
         unit += 1;
     }
     format!("{}.{} {}", tenths / 10, tenths % 10, UNITS[unit])
+}
+
+pub fn file_name(path: &Path) -> String {
+    path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
 /// Shortens a text to `most` characters by removing its middle, so that a file name keeps its
