@@ -51,21 +51,12 @@ fn read_once(endpoint: &str) -> Result<Metadata, ImdsError> {
             .map_err(|source| ImdsError { path, source: Box::new(source) })
     };
     let path = "/latest/api/token";
-    let token = text(
-        path,
-        client
-            .put(format!("{endpoint}{path}"))
-            .header("X-aws-ec2-metadata-token-ttl-seconds", "300")
-            .send_empty(),
-    )?;
+    let request = client.put(format!("{endpoint}{path}"));
+    let token =
+        text(path, request.header("X-aws-ec2-metadata-token-ttl-seconds", "300").send_empty())?;
     let get = |path| {
-        text(
-            path,
-            client
-                .get(format!("{endpoint}{path}"))
-                .header("X-aws-ec2-metadata-token", &token)
-                .call(),
-        )
+        let request = client.get(format!("{endpoint}{path}"));
+        text(path, request.header("X-aws-ec2-metadata-token", &token).call())
     };
     Ok(Metadata {
         instance_id: get("/latest/meta-data/instance-id")?,
