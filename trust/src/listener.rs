@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use futures::{Stream, StreamExt};
 use rustls::ServerConfig;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
@@ -29,7 +29,7 @@ mod connection_limiter;
 mod socket;
 
 pub use connection::{Caller, Connection};
-use connection_limiter::ConnectionLimiter;
+use connection_limiter::{ConnectionLimiter, ConnectionPermit};
 use socket::Socket;
 
 #[derive(Clone, Copy, Debug)]
@@ -64,18 +64,10 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 impl Listener {
     pub fn bind(address: SocketAddr, tls: Arc<ServerConfig>, bounds: Bounds) -> io::Result<Self> {
-        let socket = if address.is_ipv4() {
-            tokio::net::TcpSocket::new_v4()?
-        } else {
-            tokio::net::TcpSocket::new_v6()?
-        };
+        let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
         socket.set_reuseaddr(true)?;
         socket.bind(address)?;
-        Ok(Self {
-            listener: socket.listen(BACKLOG)?.into_std()?,
-            acceptor: TlsAcceptor::from(tls),
-            bounds,
-        })
+        Ok(Self { listener: socket.listen(BACKLOG)?.into_std()?, acceptor: tls.into(), bounds })
     }
 
     pub fn address(&self) -> io::Result<SocketAddr> {
@@ -95,7 +87,10 @@ impl Listener {
             }
         })?;
         Ok(ReceiverStream::new(done).filter_map(move |done: HandshakeDone| {
-            std::future::ready(done.into_connection(&bounds).map(Ok))
+            let from = done.from;
+            let connection = Connection::new(done, &bounds)
+                .inspect_err(|error| tracing::debug!(%from, %error, "closed after its handshake"));
+            std::future::ready(connection.ok().map(Ok))
         }))
     }
 
@@ -117,13 +112,19 @@ impl Listener {
             };
             // Above the limit, the connection is closed without an answer, which costs least.
             let Some(permit) = limiter.enter(from.ip()) else { continue };
-            let handshake = Handshake {
-                acceptor: self.acceptor.clone(),
-                bounds: self.bounds,
-                from,
-                ready: ready.clone(),
+            let _ = stream.set_nodelay(true);
+            let (acceptor, ready) = (self.acceptor.clone(), ready.clone());
+            let handshake = |permit: ConnectionPermit| async move {
+                match timeout(self.bounds.handshake, acceptor.accept(Socket::new(stream))).await {
+                    Ok(Ok(stream)) => {
+                        let permit = permit.handshake_done();
+                        let _ = ready.send(HandshakeDone { stream, from, permit }).await;
+                    }
+                    Ok(Err(error)) => tracing::debug!(%from, %error, "handshake refused"),
+                    Err(_) => tracing::debug!(%from, "handshake timed out"),
+                }
             };
-            permit.during(|permit| tokio::spawn(handshake.run(stream, permit)).abort_handle());
+            permit.during(|permit| tokio::spawn(handshake(permit)).abort_handle());
         }
     }
 }
@@ -131,51 +132,10 @@ impl Listener {
 /// Connections that the kernel queues: enough if a thousand agents connect at the same time.
 const BACKLOG: u32 = 1024;
 
-struct Handshake {
-    acceptor: TlsAcceptor,
-    bounds: Bounds,
-    from: SocketAddr,
-    ready: mpsc::Sender<HandshakeDone>,
-}
-
-impl Handshake {
-    async fn run(self, stream: TcpStream, permit: connection_limiter::ConnectionPermit) {
-        let _ = stream.set_nodelay(true);
-        let stream =
-            match timeout(self.bounds.handshake, self.acceptor.accept(Socket::new(stream))).await {
-                Ok(Ok(stream)) => stream,
-                Ok(Err(error)) => {
-                    return tracing::debug!(from = %self.from, %error, "handshake refused");
-                }
-                Err(_) => return tracing::debug!(from = %self.from, "handshake timed out"),
-            };
-        let _ = self
-            .ready
-            .send(HandshakeDone { stream, from: self.from, permit: permit.handshake_done() })
-            .await;
-    }
-}
-
 struct HandshakeDone {
     stream: TlsStream<Socket>,
     from: SocketAddr,
-    permit: connection_limiter::ConnectionPermit,
-}
-
-impl HandshakeDone {
-    /// Moves the connection to the runtime of the caller. `None`: the connection broke meanwhile,
-    /// or the certificate cannot be parsed.
-    fn into_connection(mut self, bounds: &Bounds) -> Option<Connection> {
-        if let Err(error) = self.stream.get_mut().0.adopt() {
-            tracing::debug!(from = %self.from, %error, "connection broken after its handshake");
-            return None;
-        }
-        let connection = Connection::new(self.stream, self.from.ip(), self.permit, bounds);
-        if connection.is_none() {
-            tracing::debug!(from = %self.from, "certificate cannot be parsed");
-        }
-        connection
-    }
+    permit: ConnectionPermit,
 }
 
 /// Lowers the priority of the calling thread, for threads that serve unauthenticated clients.

@@ -12,9 +12,9 @@ use tokio::time::Sleep;
 use tokio_rustls::server::TlsStream;
 use tonic::transport::server::Connected;
 
-use super::Bounds;
 use super::connection_limiter::ConnectionPermit;
 use super::socket::Socket;
+use super::{Bounds, HandshakeDone};
 use crate::certificate::Certificate;
 
 /// The client of a connection. Every request has it in its extensions.
@@ -49,31 +49,25 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// `None` if the certificate cannot be parsed. The handshake refuses such a certificate.
-    pub(super) fn new(
-        stream: TlsStream<Socket>,
-        from: IpAddr,
-        permit: ConnectionPermit,
-        bounds: &Bounds,
-    ) -> Option<Self> {
+    /// Moves the connection to the runtime of the caller. Fails if it broke meanwhile.
+    pub(super) fn new(done: HandshakeDone, bounds: &Bounds) -> io::Result<Self> {
+        let HandshakeDone { mut stream, from, permit } = done;
+        stream.get_mut().0.adopt()?;
         let shown = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-        let certificate = match shown {
-            Some(leaf) => Some(Certificate::read(leaf).ok()?),
-            None => None,
-        };
+        let certificate = shown.map(|leaf| Certificate::read(leaf).map_err(io::Error::other));
         let sleep = |time| Box::pin(tokio::time::sleep(time));
-        Some(Self {
+        Ok(Self {
             stream,
-            caller: Caller::new(certificate, from),
+            caller: Caller::new(certificate.transpose()?, from.ip()),
             _permit: permit,
             first_request_deadline: Some(sleep(bounds.first_request)),
             end: bounds.life.map(sleep),
         })
     }
 
-    /// Whether a time limit was reached. Writes check it too: if the client reads nothing, the
+    /// Fails if a time limit was reached. Writes check it too: if the client reads nothing, the
     /// server waits in a write and never reads.
-    fn is_over(&mut self, cx: &mut Context<'_>) -> bool {
+    fn check_deadlines(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         if self.caller.authorized.load(Ordering::Relaxed) {
             self.first_request_deadline = None;
         }
@@ -81,7 +75,8 @@ impl Connection {
             timer.as_mut().is_some_and(|timer| timer.as_mut().poll(cx).is_ready())
         };
         // `|` polls both timers, so that each can wake this task.
-        is_due(&mut self.first_request_deadline) | is_due(&mut self.end)
+        let is_over = is_due(&mut self.first_request_deadline) | is_due(&mut self.end);
+        if is_over { Err(io::ErrorKind::TimedOut.into()) } else { Ok(()) }
     }
 }
 
@@ -99,9 +94,7 @@ impl AsyncRead for Connection {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.is_over(cx) {
-            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
-        }
+        self.check_deadlines(cx)?;
         Pin::new(&mut self.stream).poll_read(cx, buffer)
     }
 }
@@ -112,16 +105,12 @@ impl AsyncWrite for Connection {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if self.is_over(cx) {
-            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
-        }
+        self.check_deadlines(cx)?;
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.is_over(cx) {
-            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
-        }
+        self.check_deadlines(cx)?;
         Pin::new(&mut self.stream).poll_flush(cx)
     }
 
