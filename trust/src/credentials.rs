@@ -11,6 +11,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
 use crate::RootHash;
 use crate::certificate::{Certificate, CertificateError};
+use crate::tls::PROVIDER;
 
 pub const CERTIFICATE: &str = "certificate.pem";
 pub const KEY: &str = "key.pem";
@@ -24,12 +25,15 @@ pub struct Credentials {
 
 /// Why credentials cannot be read or written.
 #[derive(Debug, thiserror::Error)]
-pub enum CredentialsError {
-    #[error("{}", path.display())]
-    File { path: PathBuf, source: std::io::Error },
-    /// Not PEM, or incomplete.
-    #[error("{}: {reason}", path.display())]
-    Malformed { path: PathBuf, reason: String },
+#[error("{path}: {reason}")]
+pub struct CredentialsError {
+    path: PathBuf,
+    reason: String,
+}
+
+/// For `map_err`: adds the path.
+fn at<E: ToString>(path: &Path) -> impl FnOnce(E) -> CredentialsError {
+    move |error| CredentialsError { path: path.to_owned(), reason: error.to_string() }
 }
 
 impl Credentials {
@@ -63,36 +67,21 @@ impl Credentials {
     /// Reads both files in `folder`.
     pub fn load(folder: &Path) -> Result<Self, CredentialsError> {
         let (certificate, key) = (folder.join(CERTIFICATE), folder.join(KEY));
-        let read = |path: &Path| {
-            fs::read(path)
-                .map_err(|source| CredentialsError::File { path: path.to_path_buf(), source })
-        };
-        let malformed = |path: &Path, reason: String| CredentialsError::Malformed {
-            path: path.to_path_buf(),
-            reason,
-        };
+        let read = |path: &Path| fs::read(path).map_err(at(path));
         let chain: Result<Vec<_>, _> =
             CertificateDer::pem_slice_iter(&read(&certificate)?).collect();
-        let chain = chain.map_err(|error| malformed(&certificate, error.to_string()))?;
-        if chain.len() < 2 {
-            return Err(malformed(
-                &certificate,
-                format!("it has {} certificates, expected the own one and the root", chain.len()),
-            ));
+        let chain = chain.map_err(at(&certificate))?;
+        if let count @ ..2 = chain.len() {
+            let reason = format!("it has {count} certificates, expected the own one and the root");
+            return Err(CredentialsError { path: certificate, reason });
         }
-        let found = PrivatePkcs8KeyDer::from_pem_slice(&read(&key)?)
-            .map_err(|error| malformed(&key, error.to_string()))?;
-        let credentials = Self { chain, key: found.secret_pkcs8_der().to_vec() };
-        credentials.certificate().map_err(|error| malformed(&certificate, error.to_string()))?;
+        let found = PrivatePkcs8KeyDer::from_pem_slice(&read(&key)?).map_err(at(&key))?;
+        let credentials = Self::new(chain, found.secret_pkcs8_der());
+        credentials.certificate().map_err(at(&certificate))?;
         // If `save` was interrupted, the two files do not match.
-        let signs = rustls::crypto::ring::default_provider()
-            .key_provider
-            .load_private_key(credentials.key());
-        let signs = signs.map_err(|error| malformed(&key, error.to_string()))?;
+        let signs = PROVIDER.key_provider.load_private_key(credentials.key()).map_err(at(&key))?;
         let fit = rustls::sign::CertifiedKey::new(credentials.chain.clone(), signs).keys_match();
-        fit.map_err(|error| {
-            malformed(&key, format!("it does not match the certificate: {error}"))
-        })?;
+        fit.map_err(|error| at(&key)(format!("it does not match the certificate: {error}")))?;
         Ok(credentials)
     }
 
@@ -104,14 +93,11 @@ impl Credentials {
 
     /// Writes both files, each atomically.
     pub fn save(&self, folder: &Path) -> Result<(), CredentialsError> {
-        let fail =
-            |path: &Path, source| CredentialsError::File { path: path.to_path_buf(), source };
-        fs::create_dir_all(folder).map_err(|source| fail(folder, source))?;
+        fs::create_dir_all(folder).map_err(at(folder))?;
         let chain: String = self.chain.iter().map(|one| pem("CERTIFICATE", one)).collect();
         for (name, text) in [(KEY, pem("PRIVATE KEY", &self.key)), (CERTIFICATE, chain)] {
             let path = folder.join(name);
-            vp_config::files::replace(&path, text.as_bytes())
-                .map_err(|source| fail(&path, source))?;
+            vp_config::files::replace(&path, text.as_bytes()).map_err(at(&path))?;
         }
         Ok(())
     }

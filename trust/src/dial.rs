@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
-use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, ClientConfig};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::{TcpSocket, TcpStream};
@@ -58,9 +57,10 @@ fn reason(alert: AlertDescription) -> &'static str {
 
 /// Connects. `endpoint` has the HTTP/2 options, such as keep-alive; its address is ignored.
 pub async fn dial(endpoint: Endpoint, options: &DialOptions) -> Result<Channel, DialError> {
-    let late =
-        |_| DialError::Unreachable { to: options.to, source: io::ErrorKind::TimedOut.into() };
-    let stream = timeout(options.within, secure(options)).await.map_err(late)??;
+    let to = options.to;
+    let stream = timeout(options.within, secure(options)).await;
+    let stream =
+        stream.unwrap_or_else(|late| Err(late.into())).map_err(|error| classify(to, error))?;
     let mut once = Some(stream);
     let connector = tower::service_fn(move |_| {
         let stream = once
@@ -71,7 +71,7 @@ pub async fn dial(endpoint: Endpoint, options: &DialOptions) -> Result<Channel, 
     endpoint
         .connect_with_connector(connector)
         .await
-        .map_err(|source| DialError::Http { to: options.to, source })
+        .map_err(|source| DialError::Http { to, source })
 }
 
 /// Opens a TCP connection from the local address `from`.
@@ -85,25 +85,17 @@ pub async fn connect(to: SocketAddr, from: Option<IpAddr>) -> io::Result<TcpStre
     Ok(stream)
 }
 
-async fn secure(options: &DialOptions) -> Result<BufReader<TlsStream<TcpStream>>, DialError> {
-    let stream = connect(options.to, options.from)
-        .await
-        .map_err(|source| DialError::Unreachable { to: options.to, source })?;
-    let handshake = TlsConnector::from(options.tls.clone())
-        .connect(ServerName::IpAddress(options.to.ip().into()), stream)
-        .await;
-    let mut stream = BufReader::new(handshake.map_err(|error| classify(options.to, error))?);
+async fn secure(options: &DialOptions) -> io::Result<BufReader<TlsStream<TcpStream>>> {
+    let stream = connect(options.to, options.from).await?;
+    let connector = TlsConnector::from(options.tls.clone());
+    let mut stream = BufReader::new(connector.connect(options.to.ip().into(), stream).await?);
     // In TLS 1.3 the client's handshake ends before the server has checked the client's
     // certificate. If the server accepts it, it sends the HTTP/2 settings. If not, it sends an
     // alert. Later, tonic would report the alert as a broken connection.
-    match stream.fill_buf().await {
-        Ok([]) => Err(DialError::Unreachable {
-            to: options.to,
-            source: io::ErrorKind::ConnectionReset.into(),
-        }),
-        Ok(_) => Ok(stream),
-        Err(error) => Err(classify(options.to, error)),
+    if stream.fill_buf().await?.is_empty() {
+        return Err(io::ErrorKind::ConnectionReset.into());
     }
+    Ok(stream)
 }
 
 fn classify(to: SocketAddr, error: io::Error) -> DialError {

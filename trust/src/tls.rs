@@ -1,27 +1,30 @@
 //! TLS configuration of servers and clients: only TLS 1.3 and HTTP/2. Sessions cannot be resumed,
 //! because a resumed session would continue after its certificate has expired.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
+use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use rustls::server::{AlwaysResolvesServerRawPublicKeys, NoServerSessionStorage};
 use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
-use rustls::{ClientConfig, Error, ServerConfig};
+use rustls::{ClientConfig, ConfigBuilder, Error, ServerConfig, WantsVerifier};
 
 use crate::RootHash;
 use crate::credentials::Credentials;
-use crate::verify::{CoordinatorCertVerifier, MemberCertVerifier, PinnedKeyVerifier};
+use crate::verify::{ExpectedServer, MemberCertVerifier};
 
 const HTTP2: &[u8] = b"h2";
 /// Protocol of the call back. Nothing else uses it, so no other TLS server with the same key can
 /// answer for the agent.
 pub(crate) const PROOF: &[u8] = b"vp-proof/1";
 
-fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+pub(crate) static PROVIDER: LazyLock<Arc<CryptoProvider>> =
+    LazyLock::new(|| Arc::new(rustls::crypto::ring::default_provider()));
+
+fn server() -> Result<ConfigBuilder<ServerConfig, WantsVerifier>, Error> {
+    ServerConfig::builder_with_provider(PROVIDER.clone()).with_protocol_versions(&[&TLS13])
 }
 
 fn hardened_server(mut config: ServerConfig, protocol: &[u8]) -> Arc<ServerConfig> {
@@ -32,13 +35,25 @@ fn hardened_server(mut config: ServerConfig, protocol: &[u8]) -> Arc<ServerConfi
     Arc::new(config)
 }
 
-fn hardened_client(mut config: ClientConfig, protocol: &[u8]) -> Arc<ClientConfig> {
+fn hardened_client(
+    server: ExpectedServer,
+    own: Option<&Credentials>,
+    protocol: &[u8],
+) -> Result<Arc<ClientConfig>, Error> {
+    let config = ClientConfig::builder_with_provider(PROVIDER.clone())
+        .with_protocol_versions(&[&TLS13])?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(server));
+    let mut config = match own {
+        Some(own) => config.with_client_auth_cert(own.chain().to_vec(), own.key())?,
+        None => config.with_no_client_auth(),
+    };
     config.resumption = Resumption::disabled();
     config.enable_early_data = false;
     // Servers are identified by their certificate, not by a host name.
     config.enable_sni = false;
     config.alpn_protocols = vec![protocol.to_vec()];
-    Arc::new(config)
+    Ok(Arc::new(config))
 }
 
 /// Server configuration that requires a client certificate.
@@ -47,62 +62,35 @@ pub fn members_only(
     root: &CertificateDer<'static>,
     own: &Credentials,
 ) -> Result<Arc<ServerConfig>, Error> {
-    let members = MemberCertVerifier::new(cluster, root, provider())?;
-    let config = ServerConfig::builder_with_provider(provider())
-        .with_protocol_versions(&[&TLS13])?
-        .with_client_cert_verifier(Arc::new(members));
+    let members = MemberCertVerifier::new(cluster, root)?;
+    let config = server()?.with_client_cert_verifier(Arc::new(members));
     Ok(hardened_server(config.with_single_cert(own.chain().to_vec(), own.key())?, HTTP2))
 }
 
 /// Server configuration without client certificates.
 pub fn anybody(own: &Credentials) -> Result<Arc<ServerConfig>, Error> {
-    let config = ServerConfig::builder_with_provider(provider())
-        .with_protocol_versions(&[&TLS13])?
-        .with_no_client_auth();
+    let config = server()?.with_no_client_auth();
     Ok(hardened_server(config.with_single_cert(own.chain().to_vec(), own.key())?, HTTP2))
 }
 
 /// Client configuration for calls to the coordinators of the cluster with this `root`. Without
 /// credentials, a client can only enrol.
 pub fn client(root: RootHash, own: Option<&Credentials>) -> Result<Arc<ClientConfig>, Error> {
-    let config =
-        ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13])?;
-    let config =
-        config.dangerous().with_custom_certificate_verifier(Arc::new(CoordinatorCertVerifier {
-            root,
-            provider: provider(),
-        }));
-    let config = match own {
-        Some(own) => config.with_client_auth_cert(own.chain().to_vec(), own.key())?,
-        None => config.with_no_client_auth(),
-    };
-    Ok(hardened_client(config, HTTP2))
+    hardened_client(ExpectedServer::Coordinator(root), own, HTTP2)
 }
 
 /// Configuration of the agent in a call back: shows a public key instead of a certificate (RFC
 /// 7250).
 pub(crate) fn proving(public_key: Vec<u8>, key: &[u8]) -> Result<Arc<ServerConfig>, Error> {
-    let signer = provider()
-        .key_provider
-        .load_private_key(PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.to_vec())))?;
+    let key = PrivatePkcs8KeyDer::from(key.to_vec());
+    let signer = PROVIDER.key_provider.load_private_key(key.into())?;
     let shown = Arc::new(CertifiedKey::new(vec![CertificateDer::from(public_key)], signer));
-    let config = ServerConfig::builder_with_provider(provider())
-        .with_protocol_versions(&[&TLS13])?
-        .with_no_client_auth();
-    Ok(hardened_server(
-        config.with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(shown))),
-        PROOF,
-    ))
+    let resolver = Arc::new(AlwaysResolvesServerRawPublicKeys::new(shown));
+    Ok(hardened_server(server()?.with_no_client_auth().with_cert_resolver(resolver), PROOF))
 }
 
 /// Configuration of the coordinator in a call back: accepts only a server with `public_key`
 /// (SubjectPublicKeyInfo, DER).
 pub(crate) fn asking(public_key: Vec<u8>) -> Result<Arc<ClientConfig>, Error> {
-    let config =
-        ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13])?;
-    let holder = PinnedKeyVerifier { key: public_key, provider: provider() };
-    Ok(hardened_client(
-        config.dangerous().with_custom_certificate_verifier(Arc::new(holder)).with_no_client_auth(),
-        PROOF,
-    ))
+    hardened_client(ExpectedServer::Key(public_key), None, PROOF)
 }

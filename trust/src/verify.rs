@@ -1,13 +1,12 @@
-//! Verification during TLS handshakes, by one type for each question: is the server a coordinator
-//! of this cluster, did this cluster issue the client's certificate, does the instance have this
-//! key?
+//! Verification during TLS handshakes: of the server by the client, and of the client by the
+//! server.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
-use rustls::crypto::{CryptoProvider, verify_tls13_signature, verify_tls13_signature_with_raw_key};
+use rustls::crypto::{verify_tls13_signature, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
@@ -19,54 +18,65 @@ use rustls::{
 use crate::RootHash;
 use crate::certificate::Certificate;
 use crate::name::Who;
+use crate::tls::PROVIDER;
 
 fn read(der: &CertificateDer<'_>) -> Result<Certificate, Error> {
     Certificate::read(der).map_err(|_| CertificateError::BadEncoding.into())
 }
 
-fn foreign() -> Error {
-    CertificateError::UnknownIssuer.into()
+/// The time at which a certificate must be valid. Those of coordinators do not expire
+/// (`authority`), so the current time is ignored for them.
+fn time_of_check(certificate: &Certificate, now: UnixTime) -> UnixTime {
+    match certificate.name.who {
+        Who::Coordinator { .. } => {
+            UnixTime::since_unix_epoch(Duration::from_secs(certificate.not_before))
+        }
+        _ => now,
+    }
 }
 
 fn old_protocol() -> Error {
     PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme.into()
 }
 
-/// Accepts any coordinator of the cluster with this root, at any address. To check the address
-/// would not help, because each coordinator can issue any certificate.
+/// The servers that a client accepts.
 #[derive(Debug)]
-pub(crate) struct CoordinatorCertVerifier {
-    pub root: RootHash,
-    pub provider: Arc<CryptoProvider>,
+pub(crate) enum ExpectedServer {
+    /// Any coordinator of the cluster with this root, at any address. To check the address would
+    /// not help, because each coordinator can issue any certificate.
+    Coordinator(RootHash),
+    /// Only a server that has this key (SubjectPublicKeyInfo, DER), for the call back in `proof`.
+    /// It shows the key instead of a certificate.
+    Key(Vec<u8>),
 }
 
-impl ServerCertVerifier for CoordinatorCertVerifier {
+impl ServerCertVerifier for ExpectedServer {
     fn verify_server_cert(
         &self,
         leaf: &CertificateDer<'_>,
         rest: &[CertificateDer<'_>],
         _: &ServerName<'_>,
         _: &[u8],
-        _: UnixTime,
+        now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let root = rest.iter().find(|one| RootHash::of(one) == self.root).ok_or_else(foreign)?;
-        let mut roots = RootCertStore::empty();
-        roots.add(root.clone().into_owned())?;
-        let certificate = read(leaf)?;
-        if !matches!(certificate.name.who, Who::Coordinator { .. }) {
-            return Err(CertificateError::NotValidForName.into());
+        match self {
+            Self::Coordinator(hash) => {
+                let root = rest.iter().find(|one| RootHash::of(one) == *hash);
+                let mut roots = RootCertStore::empty();
+                roots.add(root.ok_or(CertificateError::UnknownIssuer)?.clone())?;
+                let certificate = read(leaf)?;
+                if !matches!(certificate.name.who, Who::Coordinator { .. }) {
+                    return Err(CertificateError::NotValidForName.into());
+                }
+                let leaf = ParsedCertificate::try_from(leaf)?;
+                let time = time_of_check(&certificate, now);
+                let algorithms = PROVIDER.signature_verification_algorithms.all;
+                verify_server_cert_signed_by_trust_anchor(&leaf, &roots, &[], time, algorithms)?;
+                Ok(ServerCertVerified::assertion())
+            }
+            Self::Key(key) if leaf.as_ref() == key => Ok(ServerCertVerified::assertion()),
+            Self::Key(_) => Err(CertificateError::ApplicationVerificationFailure.into()),
         }
-        // Ignores the current time: coordinators' certificates do not expire (`authority`).
-        let then = UnixTime::since_unix_epoch(Duration::from_secs(certificate.not_before));
-        let algorithms = self.provider.signature_verification_algorithms.all;
-        verify_server_cert_signed_by_trust_anchor(
-            &ParsedCertificate::try_from(leaf)?,
-            &roots,
-            &[],
-            then,
-            algorithms,
-        )?;
-        Ok(ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -84,16 +94,22 @@ impl ServerCertVerifier for CoordinatorCertVerifier {
         leaf: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(
-            message,
-            leaf,
-            signed,
-            &self.provider.signature_verification_algorithms,
-        )
+        let algorithms = &PROVIDER.signature_verification_algorithms;
+        match self {
+            Self::Coordinator(_) => verify_tls13_signature(message, leaf, signed, algorithms),
+            Self::Key(_) => {
+                let key = SubjectPublicKeyInfoDer::from(leaf.as_ref());
+                verify_tls13_signature_with_raw_key(message, &key, signed, algorithms)
+            }
+        }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
+        PROVIDER.signature_verification_algorithms.supported_schemes()
+    }
+
+    fn requires_raw_public_keys(&self) -> bool {
+        matches!(self, Self::Key(_))
     }
 }
 
@@ -105,18 +121,12 @@ pub(crate) struct MemberCertVerifier {
 }
 
 impl MemberCertVerifier {
-    pub(crate) fn new(
-        cluster: &str,
-        root: &CertificateDer<'static>,
-        provider: Arc<CryptoProvider>,
-    ) -> Result<Self, Error> {
+    pub(crate) fn new(cluster: &str, root: &CertificateDer<'static>) -> Result<Self, Error> {
         let mut roots = RootCertStore::empty();
         roots.add(root.clone())?;
-        let signed = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build();
-        Ok(Self {
-            cluster: cluster.to_owned(),
-            signed: signed.map_err(|error| Error::General(error.to_string()))?,
-        })
+        let signed = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), PROVIDER.clone());
+        let signed = signed.build().map_err(|error| Error::General(error.to_string()))?;
+        Ok(Self { cluster: cluster.to_owned(), signed })
     }
 }
 
@@ -135,14 +145,8 @@ impl ClientCertVerifier for MemberCertVerifier {
         if certificate.name.cluster != self.cluster {
             return Err(CertificateError::NotValidForName.into());
         }
-        let then = match certificate.name.who {
-            Who::Coordinator { .. } => {
-                UnixTime::since_unix_epoch(Duration::from_secs(certificate.not_before))
-            }
-            _ => now,
-        };
         // There are no intermediate certificates, so others from the client are ignored.
-        self.signed.verify_client_cert(leaf, &[], then)
+        self.signed.verify_client_cert(leaf, &[], time_of_check(&certificate, now))
     }
 
     fn verify_tls12_signature(
@@ -165,62 +169,5 @@ impl ClientCertVerifier for MemberCertVerifier {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.signed.supported_verify_schemes()
-    }
-}
-
-/// Accepts only a server that has this key, for the call back in `proof`.
-#[derive(Debug)]
-pub(crate) struct PinnedKeyVerifier {
-    /// SubjectPublicKeyInfo, DER.
-    pub key: Vec<u8>,
-    pub provider: Arc<CryptoProvider>,
-}
-
-impl ServerCertVerifier for PinnedKeyVerifier {
-    fn verify_server_cert(
-        &self,
-        key: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        if key.as_ref() == self.key {
-            Ok(ServerCertVerified::assertion())
-        } else {
-            Err(CertificateError::ApplicationVerificationFailure.into())
-        }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        Err(old_protocol())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        key: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls13_signature_with_raw_key(
-            message,
-            &SubjectPublicKeyInfoDer::from(key.as_ref()),
-            signed,
-            algorithms,
-        )
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
-    }
-
-    fn requires_raw_public_keys(&self) -> bool {
-        true
     }
 }
