@@ -15,12 +15,12 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SanType, date_time_ymd,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType, date_time_ymd,
 };
-use ring::rand::{SecureRandom, SystemRandom};
-use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
+use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 
@@ -29,7 +29,7 @@ use crate::certificate::{OTHER, Serial};
 use crate::credentials::Credentials;
 use crate::name::{Name, Rank};
 use crate::request::Request;
-use crate::seal::{SealError, SealingKey};
+use crate::seal::{SealError, SealingKey, random};
 
 /// A node's certificate is valid from this time before its creation, because clocks differ.
 pub const BACKDATED: Duration = Duration::from_secs(5 * 60);
@@ -61,6 +61,10 @@ pub enum AuthorityError {
     Mint(#[from] rcgen::Error),
 }
 
+fn malformed(error: impl ToString) -> AuthorityError {
+    AuthorityError::Malformed(error.to_string())
+}
+
 /// The root certificate and key as stored in the cluster's bucket.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -75,29 +79,36 @@ fn purpose(cluster: &str, root: &RootHash) -> String {
     format!("vp root key, cluster {cluster}, root {root}")
 }
 
-fn subject(text: &str) -> DistinguishedName {
-    let mut name = DistinguishedName::new();
-    name.push(DnType::CommonName, text);
-    name
-}
-
-/// Earlier than the time of any clock, even of one that was never set.
-fn ever() -> OffsetDateTime {
-    OffsetDateTime::UNIX_EPOCH
-}
-
 /// Means "no well-defined expiration date" in RFC 5280.
 fn never() -> OffsetDateTime {
     date_time_ymd(9999, 12, 31)
 }
 
-fn root_parameters(cluster: &str) -> CertificateParams {
+/// What all certificates start from: no expiry, and no right to issue others.
+fn base_parameters(subject: &str) -> CertificateParams {
     let mut parameters = CertificateParams::default();
-    parameters.distinguished_name = subject(&format!("vp root of {cluster}"));
+    parameters.distinguished_name = DistinguishedName::new();
+    parameters.distinguished_name.push(DnType::CommonName, subject);
+    // Earlier than the time of any clock, even of one that was never set.
+    parameters.not_before = OffsetDateTime::UNIX_EPOCH;
+    parameters.not_after = never();
+    parameters.is_ca = IsCa::ExplicitNoCa;
+    parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    parameters
+}
+
+fn root_parameters(cluster: &str) -> CertificateParams {
+    let mut parameters = base_parameters(&format!("vp root of {cluster}"));
     parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-    (parameters.not_before, parameters.not_after) = (ever(), never());
     parameters
+}
+
+fn member_parameters(name: &Name) -> Result<CertificateParams, AuthorityError> {
+    let mut parameters = base_parameters(&name.who.to_string());
+    parameters.subject_alt_names = vec![SanType::URI(name.to_string().try_into()?)];
+    parameters.extended_key_usages = vec![ClientAuth];
+    Ok(parameters)
 }
 
 impl Authority {
@@ -113,8 +124,7 @@ impl Authority {
         let key =
             with.seal(&purpose(&self.cluster, &self.hash()), self.issuer.key().serialized_der())?;
         let sealed = Sealed { root: STANDARD.encode(&self.root), key: STANDARD.encode(key) };
-        serde_json::to_vec_pretty(&sealed)
-            .map_err(|error| AuthorityError::Malformed(error.to_string()))
+        serde_json::to_vec_pretty(&sealed).map_err(malformed)
     }
 
     /// Decrypts the result of [`Authority::seal`]. With `wanted`, it refuses any other root.
@@ -124,26 +134,17 @@ impl Authority {
         with: &SealingKey,
         wanted: Option<RootHash>,
     ) -> Result<Self, AuthorityError> {
-        let malformed =
-            |error: &dyn std::error::Error| AuthorityError::Malformed(error.to_string());
-        let sealed: Sealed = serde_json::from_slice(sealed).map_err(|error| malformed(&error))?;
-        let root =
-            CertificateDer::from(STANDARD.decode(&sealed.root).map_err(|error| malformed(&error))?);
+        let sealed: Sealed = serde_json::from_slice(sealed).map_err(malformed)?;
+        let root = CertificateDer::from(STANDARD.decode(&sealed.root).map_err(malformed)?);
         let found = RootHash::of(&root);
         if let Some(wanted) = wanted.filter(|wanted| *wanted != found) {
             return Err(AuthorityError::Other { found, wanted });
         }
-        let key = STANDARD.decode(&sealed.key).map_err(|error| malformed(&error))?;
+        let key = STANDARD.decode(&sealed.key).map_err(malformed)?;
         let key = with.open(&purpose(cluster, &found), &key)?;
-        let key = KeyPair::from_pkcs8_der_and_sign_algo(
-            &PrivatePkcs8KeyDer::from(key),
-            &rcgen::PKCS_ECDSA_P256_SHA256,
-        )?;
-        Ok(Self {
-            cluster: cluster.to_owned(),
-            root,
-            issuer: Issuer::new(root_parameters(cluster), key),
-        })
+        let key = KeyPair::from_pkcs8_der_and_sign_algo(&key.into(), &PKCS_ECDSA_P256_SHA256)?;
+        let issuer = Issuer::new(root_parameters(cluster), key);
+        Ok(Self { cluster: cluster.to_owned(), root, issuer })
     }
 
     /// Hash of the root certificate.
@@ -169,21 +170,18 @@ impl Authority {
         now_s: u64,
         lifetime: Duration,
     ) -> Result<Vec<CertificateDer<'static>>, AuthorityError> {
-        let mut parameters = parameters(&request.name, &[ExtendedKeyUsagePurpose::ClientAuth])?;
+        let mut parameters = member_parameters(&request.name)?;
         parameters.subject_alt_names.push(SanType::IpAddress(address));
         parameters.serial_number = Some(serial.to_bytes().into());
-        (parameters.not_before, parameters.not_after) = (
-            at(now_s.saturating_sub(BACKDATED.as_secs())),
-            at(now_s.saturating_add(lifetime.as_secs())),
-        );
+        parameters.not_before = at(now_s.saturating_sub(BACKDATED.as_secs()));
+        parameters.not_after = at(now_s.saturating_add(lifetime.as_secs()));
         self.sign(&parameters, &request.key)
     }
 
     /// Creates credentials for a coordinator, which never writes them to a disk.
     pub fn coordinator(&self, id: u64) -> Result<Credentials, AuthorityError> {
-        let usages = [ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
-        let mut parameters = parameters(&Name::coordinator(&self.cluster, id), &usages)?;
-        (parameters.not_before, parameters.not_after) = (ever(), never());
+        let mut parameters = member_parameters(&Name::coordinator(&self.cluster, id))?;
+        parameters.extended_key_usages.push(ServerAuth);
         self.complete(parameters)
     }
 
@@ -194,16 +192,10 @@ impl Authority {
         name: &str,
         now_s: u64,
     ) -> Result<Credentials, AuthorityError> {
-        let mut parameters = parameters(
-            &Name::operator(&self.cluster, rank, name),
-            &[ExtendedKeyUsagePurpose::ClientAuth],
-        )?;
+        let mut parameters = member_parameters(&Name::operator(&self.cluster, rank, name))?;
         // The rank for Kubernetes, which reads it as a group (roles/kube-addons/access.yaml.j2).
-        parameters
-            .distinguished_name
-            .push(DnType::OrganizationName, format!("vp:{}", rank.as_str()));
-        (parameters.not_before, parameters.not_after) =
-            (ever(), at(now_s.saturating_add(OPERATOR.as_secs())));
+        parameters.distinguished_name.push(DnType::OrganizationName, format!("vp:{rank}"));
+        parameters.not_after = at(now_s.saturating_add(OPERATOR.as_secs()));
         self.complete(parameters)
     }
 
@@ -216,24 +208,18 @@ impl Authority {
         hosts: &[String],
         now_s: u64,
     ) -> Result<Credentials, AuthorityError> {
-        let mut parameters = CertificateParams::new(hosts.to_vec())?;
-        parameters.distinguished_name = subject(user);
+        let mut parameters = base_parameters(user);
+        parameters.subject_alt_names = CertificateParams::new(hosts)?.subject_alt_names;
         if !group.is_empty() {
             parameters.distinguished_name.push(DnType::OrganizationName, group);
         }
-        parameters.is_ca = IsCa::ExplicitNoCa;
-        parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        parameters.extended_key_usages =
-            vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
-        (parameters.not_before, parameters.not_after) =
-            (ever(), at(now_s.saturating_add(OPERATOR.as_secs())));
+        parameters.extended_key_usages = vec![ClientAuth, ServerAuth];
+        parameters.not_after = at(now_s.saturating_add(OPERATOR.as_secs()));
         self.complete(parameters)
     }
 
     fn complete(&self, mut parameters: CertificateParams) -> Result<Credentials, AuthorityError> {
-        let mut random = [0; 15];
-        SystemRandom::new().fill(&mut random).map_err(|_| SealError::NoRandomness)?;
-        parameters.serial_number = Some([&[OTHER][..], &random].concat().into());
+        parameters.serial_number = Some([&[OTHER][..], &random::<15>()?].concat().into());
         let key = KeyPair::generate()?;
         Ok(Credentials::new(self.sign(&parameters, &key)?, key.serialized_der()))
     }
@@ -246,19 +232,6 @@ impl Authority {
         let leaf = parameters.signed_by(key, &self.issuer)?;
         Ok(vec![leaf.der().clone(), self.root.clone()])
     }
-}
-
-fn parameters(
-    name: &Name,
-    usages: &[ExtendedKeyUsagePurpose],
-) -> Result<CertificateParams, AuthorityError> {
-    let mut parameters = CertificateParams::default();
-    parameters.distinguished_name = subject(&name.who.to_string());
-    parameters.subject_alt_names = vec![SanType::URI(name.to_string().try_into()?)];
-    parameters.is_ca = IsCa::ExplicitNoCa;
-    parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    parameters.extended_key_usages = usages.to_vec();
-    Ok(parameters)
 }
 
 fn at(unix_s: u64) -> OffsetDateTime {

@@ -69,11 +69,9 @@ pub enum CertificateError {
 impl Certificate {
     /// Parses a certificate without checking its signature.
     pub fn read(der: &[u8]) -> Result<Self, CertificateError> {
-        let (rest, parsed) =
-            X509Certificate::from_der(der).map_err(|_| CertificateError::Malformed)?;
-        if !rest.is_empty() {
+        let Ok(([], parsed)) = X509Certificate::from_der(der) else {
             return Err(CertificateError::Malformed);
-        }
+        };
         let alternatives =
             parsed.subject_alternative_name().map_err(|_| CertificateError::Malformed)?;
         let names = alternatives.iter().flat_map(|extension| &extension.value.general_names);

@@ -108,22 +108,20 @@ impl FromStr for Name {
 
     fn from_str(text: &str) -> Result<Self, NameError> {
         let parse = || {
-            let mut parts = text.strip_prefix("vp://")?.split('/');
-            let cluster = plain(parts.next()?)?;
-            let who = match parts.next()? {
-                "node" => Who::Node { instance_id: plain(parts.next()?)? },
-                "coordinator" => Who::Coordinator { id: parts.next()?.parse().ok()? },
-                "operator" => {
-                    let word = parts.next()?;
+            let (cluster, rest) = text.strip_prefix("vp://")?.split_once('/')?;
+            let who = match rest.split('/').collect::<Vec<_>>()[..] {
+                ["node", instance_id] => Who::Node { instance_id: plain(instance_id)? },
+                ["coordinator", id] => Who::Coordinator { id: id.parse().ok()? },
+                ["operator", word, name] => {
                     let rank = Rank::ALL.into_iter().find(|rank| rank.as_str() == word)?;
-                    Who::Operator { rank, name: plain(parts.next()?)? }
+                    Who::Operator { rank, name: plain(name)? }
                 }
                 _ => return None,
             };
-            let name = Name { cluster, who };
+            let name = Name { cluster: plain(cluster)?, who };
             // Refuses other spellings of the same name, such as "coordinator/+1" or
             // "coordinator/01".
-            (parts.next().is_none() && name.to_string() == text).then_some(name)
+            (name.to_string() == text).then_some(name)
         };
         parse().ok_or_else(|| NameError(text.chars().take(120).collect()))
     }

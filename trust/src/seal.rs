@@ -29,12 +29,16 @@ pub enum SealError {
     NoRandomness,
 }
 
+pub(crate) fn random<const BYTES: usize>() -> Result<[u8; BYTES], SealError> {
+    let mut bytes = [0; BYTES];
+    SystemRandom::new().fill(&mut bytes).map_err(|_| SealError::NoRandomness)?;
+    Ok(bytes)
+}
+
 impl SealingKey {
     /// A new random key.
     pub fn generate() -> Result<Self, SealError> {
-        let mut key = [0; KEY_BYTES];
-        SystemRandom::new().fill(&mut key).map_err(|_| SealError::NoRandomness)?;
-        Ok(Self(key))
+        random().map(Self)
     }
 
     /// Parses a key in base64, as in user data and files.
@@ -51,8 +55,7 @@ impl SealingKey {
     /// Derives a secret for `purpose` with HMAC-SHA-256, in base64. Everyone who has this key
     /// derives the same secret.
     pub fn derive(&self, purpose: &str) -> String {
-        let key = hmac::Key::new(hmac::HMAC_SHA256, &self.0);
-        STANDARD.encode(hmac::sign(&key, format!("vp secret: {purpose}").as_bytes()))
+        STANDARD.encode(self.sign(&format!("vp secret: {purpose}")))
     }
 
     /// Derives a private key for `purpose` (EC, P-256, PEM). It is the same each time, so it need
@@ -61,13 +64,14 @@ impl SealingKey {
         // Format (RFC 5915): version 1, private key of 32 bytes, curve. The public key is optional.
         const CURVE: [u8; 12] =
             [0xa0, 0x0a, 0x06, 0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07];
-        let secret = hmac::sign(
-            &hmac::Key::new(hmac::HMAC_SHA256, &self.0),
-            format!("vp private key: {purpose}").as_bytes(),
-        );
+        let secret = self.sign(&format!("vp private key: {purpose}"));
         let key =
             [&[0x30, 0x31, 0x02, 0x01, 0x01, 0x04, 0x20][..], secret.as_ref(), &CURVE].concat();
         crate::credentials::pem("EC PRIVATE KEY", &key)
+    }
+
+    fn sign(&self, text: &str) -> hmac::Tag {
+        hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.0), text.as_bytes())
     }
 
     fn cipher(&self) -> Result<LessSafeKey, SealError> {
@@ -77,16 +81,12 @@ impl SealingKey {
     /// Encrypts `secret`. Only a call of [`SealingKey::open`] with the same `purpose` can decrypt
     /// it.
     pub fn seal(&self, purpose: &str, secret: &[u8]) -> Result<Vec<u8>, SealError> {
-        let mut nonce = [0; NONCE_LEN];
         // A random nonce is safe for up to 2^32 messages with one key. This key encrypts one.
-        SystemRandom::new().fill(&mut nonce).map_err(|_| SealError::NoRandomness)?;
+        let nonce = random()?;
+        let unique = Nonce::assume_unique_for_key(nonce);
         let mut sealed = secret.to_vec();
         self.cipher()?
-            .seal_in_place_append_tag(
-                Nonce::assume_unique_for_key(nonce),
-                Aad::from(purpose.as_bytes()),
-                &mut sealed,
-            )
+            .seal_in_place_append_tag(unique, Aad::from(purpose), &mut sealed)
             .map_err(|_| SealError::Broken)?;
         Ok([&nonce[..], &sealed].concat())
     }
@@ -95,11 +95,8 @@ impl SealingKey {
     pub fn open(&self, purpose: &str, sealed: &[u8]) -> Result<Vec<u8>, SealError> {
         let (nonce, body) = sealed.split_first_chunk::<NONCE_LEN>().ok_or(SealError::Broken)?;
         let mut body = body.to_vec();
-        let opened = self.cipher()?.open_in_place(
-            Nonce::assume_unique_for_key(*nonce),
-            Aad::from(purpose.as_bytes()),
-            &mut body,
-        );
+        let nonce = Nonce::assume_unique_for_key(*nonce);
+        let opened = self.cipher()?.open_in_place(nonce, Aad::from(purpose), &mut body);
         opened.map(|secret| secret.to_vec()).map_err(|_| SealError::Broken)
     }
 }
