@@ -163,8 +163,10 @@ impl LeaseTimer {
     /// Reads renewals before it checks the deadline: one that arrived in time counts, even if this
     /// process was scheduled late.
     fn has_expired(&mut self) -> Result<bool, WatchdogError> {
-        while let Some(renewed) = receive(&self.socket, self.generation) {
-            if extends(self.deadline, renewed, Instant::now()) {
+        let mut buffer = [0; 64];
+        while let Ok(length) = self.socket.recv(&mut buffer) {
+            let Some((generation, renewed)) = renewal(&buffer[..length]) else { continue };
+            if generation == self.generation && extends(self.deadline, renewed, Instant::now()) {
                 self.deadline = renewed;
                 arm(&self.timer, renewed)?;
             }
@@ -174,18 +176,18 @@ impl LeaseTimer {
 }
 
 fn wait(fds: &mut [PollFd]) -> Result<(), WatchdogError> {
-    match poll(fds, PollTimeout::NONE) {
-        Ok(_) | Err(nix::Error::EINTR) => Ok(()),
-        Err(error) => Err(WatchdogError::System("wait", error.into())),
+    loop {
+        match poll(fds, PollTimeout::NONE) {
+            Err(nix::Error::EINTR) => {}
+            result => return result.map(drop).map_err(system("wait")),
+        }
     }
 }
 
 /// Blocks the signals that ask a process to end, so that a signalfd can receive them.
 fn block_endings() -> Result<SigSet, WatchdogError> {
-    let mut signals = SigSet::empty();
-    for signal in [Signal::SIGTERM, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGHUP] {
-        signals.add(signal);
-    }
+    let signals =
+        SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGHUP]);
     signals.thread_block().map_err(system("block signals"))?;
     Ok(signals)
 }
@@ -261,18 +263,6 @@ pub fn is_over(deadline: Instant, now: Instant) -> bool {
 /// [`MAX_RENEWAL`].
 pub fn extends(deadline: Instant, renewed: Instant, now: Instant) -> bool {
     renewed > deadline && renewed <= now.after(MAX_RENEWAL)
-}
-
-fn receive(socket: &UnixDatagram, generation: u64) -> Option<Instant> {
-    let mut buffer = [0; 64];
-    loop {
-        let length = socket.recv(&mut buffer).ok()?;
-        if let Some((for_generation, deadline)) = renewal(&buffer[..length])
-            && for_generation == generation
-        {
-            return Some(deadline);
-        }
-    }
 }
 
 /// Generation and deadline of a datagram; `None` if it is not valid.

@@ -6,9 +6,9 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command};
 
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::poll::{PollFd, PollFlags};
 
-use super::{SELF_EXE, WatchdogError, block_endings, system};
+use super::{SELF_EXE, WatchdogError, block_endings, system, wait};
 use crate::supervisor::process_tree::{ProcessTree, SLOT_ENV, pidfd};
 
 /// Must be called before the role starts. The reaper's standard input is a pidfd of the watchdog,
@@ -17,15 +17,8 @@ use crate::supervisor::process_tree::{ProcessTree, SLOT_ENV, pidfd};
 pub(super) fn start(slot: &str, watchdog: &ProcessTree) -> Result<Child, WatchdogError> {
     let ended: OwnedFd = pidfd(watchdog.session).map_err(system("open a pidfd of itself"))?;
     let mut command = Command::new(SELF_EXE);
-    command.args([
-        "reaper",
-        "--slot",
-        slot,
-        "--watchdog",
-        &watchdog.session.to_string(),
-        "--since",
-        &watchdog.leader_start.to_string(),
-    ]);
+    let (pid, since) = (watchdog.session.to_string(), watchdog.leader_start.to_string());
+    command.args(["reaper", "--slot", slot, "--watchdog", &pid, "--since", &since]);
     command.stdin(ended).process_group(0).spawn().map_err(system("start its reaper"))
 }
 
@@ -36,14 +29,7 @@ pub fn run(watchdog: i32, since: u64) -> Result<(), WatchdogError> {
     vp_config::process::protect();
     // Signals to the whole session are meant for the role; the watchdog forwards them.
     let _signals = block_endings()?;
-    let input = std::io::stdin();
-    loop {
-        match poll(&mut [PollFd::new(input.as_fd(), PollFlags::POLLIN)], PollTimeout::NONE) {
-            Ok(_) => break,
-            Err(nix::Error::EINTR) => {}
-            Err(error) => return Err(WatchdogError::System("wait for the watchdog", error.into())),
-        }
-    }
+    wait(&mut [PollFd::new(std::io::stdin().as_fd(), PollFlags::POLLIN)])?;
     let tree = ProcessTree {
         session: watchdog,
         leader_start: since,
