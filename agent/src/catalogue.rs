@@ -8,17 +8,14 @@ use std::path::{Path, PathBuf};
 use nix::sys::signal::Signal;
 use vp_config::role::{self, Liveness, Probe, Role};
 
+use crate::durable::FileError;
 use crate::render;
 
 /// A role folder that cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum CatalogueError {
-    #[error("cannot read {path}")]
-    Read {
-        path: PathBuf,
-        #[source]
-        source: std::io::Error,
-    },
+    #[error(transparent)]
+    Read(#[from] FileError),
     #[error("{path}: {reason}")]
     Wrong {
         path: PathBuf,
@@ -40,11 +37,8 @@ pub type Catalogue = BTreeMap<String, Role>;
 /// Reads and validates `folder/*/role.yaml`.
 pub fn load(folder: &Path) -> Result<Catalogue, CatalogueError> {
     let mut catalogue = Catalogue::new();
-    for (name, path) in role::files(folder)
-        .map_err(|source| CatalogueError::Read { path: folder.to_owned(), source })?
-    {
-        let text = fs::read_to_string(&path)
-            .map_err(|source| CatalogueError::Read { path: path.clone(), source })?;
+    for (name, path) in role::files(folder).map_err(FileError::of("read", folder))? {
+        let text = fs::read_to_string(&path).map_err(FileError::of("read", &path))?;
         if !role::is_name(&name) {
             return Err(CatalogueError::Wrong { path, reason: role::NAME_RULE.into() });
         }
@@ -80,13 +74,11 @@ pub fn parse(text: &str, folder: &Path) -> Result<Role, String> {
     if !(0..=19).contains(&role.nice) {
         return Err(at("nice", format!("{} is not between 0 and 19", role.nice)));
     }
-    let templates = role
-        .command
-        .iter()
-        .map(|text| ("command", text))
-        .chain(role.environment.values().map(|text| ("environment", text)));
-    for (key, template) in templates {
-        render::check(template).map_err(|reason| at(key, reason))?;
+    for template in &role.command {
+        render::check(template).map_err(|reason| at("command", reason))?;
+    }
+    for template in role.environment.values() {
+        render::check(template).map_err(|reason| at("environment", reason))?;
     }
     for (target, template) in &role.files {
         if Path::new(target).components().count() != 1 || target.starts_with('.') {

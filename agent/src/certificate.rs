@@ -11,24 +11,26 @@
 //!
 //! An open session keeps the certificate it started with.
 
+use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::ClientConfig;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 use tonic::transport::Endpoint;
-use tonic::{Code, Status};
 use vp_config::ports::ENROLMENT_PORT;
-use vp_proto::leader_hint;
+use vp_config::with_causes;
 use vp_proto::v1::EnrollRequest;
 use vp_proto::v1::enrolment_client::EnrolmentClient;
 use vp_trust::proof::ChallengeResponder;
 use vp_trust::request::KeyAndCsr;
 use vp_trust::{Credentials, DialOptions, Name, tls};
 
+use crate::call_error::CallError;
 use crate::settings::Settings;
 
 /// Timeout of the connection to a coordinator.
@@ -43,25 +45,9 @@ const BETWEEN: Duration = Duration::from_secs(5);
 /// The age of a certificate from disk is unknown, so the agent renews it this soon after its start.
 const AFTER_START: Duration = Duration::from_secs(30);
 
-/// Why enrolment failed; the next attempt may succeed.
-#[derive(Debug, thiserror::Error)]
-enum EnrolError {
-    #[error("the port of the call back is in use: does another agent run here?")]
-    Port(#[source] std::io::Error),
-    #[error(transparent)]
-    Dial(#[from] vp_trust::DialError),
-    #[error("{0}")]
-    Answer(String),
-    #[error("another coordinator leads")]
-    Redirect(Option<std::net::SocketAddr>),
-    #[error("no answer within {} s", ANSWER.as_secs())]
-    Silent,
-    #[error("refused: {0}")]
-    Refused(String),
-    #[error("cannot generate a key")]
-    Key(#[from] vp_trust::RequestError),
-    #[error("the certificate does not match the request")]
-    Unfit(#[from] rustls::Error),
+/// For `map_err`: says what failed.
+fn failed<E: std::error::Error>(what: &str) -> impl FnOnce(E) -> CallError {
+    move |error| CallError::Failed(format!("{what}: {}", with_causes(&error)))
 }
 
 pub struct Certificates {
@@ -88,9 +74,8 @@ impl Certificates {
             if let Some(tls) = current.borrow_and_update().clone() {
                 return tls;
             }
-            if current.changed().await.is_err() {
-                std::future::pending::<()>().await;
-            }
+            // Cannot fail, because `self` has the sender.
+            let _ = current.changed().await;
         }
     }
 
@@ -122,7 +107,7 @@ impl Certificates {
                     calm = Instant::now() + BETWEEN;
                 }
                 Err(error) => {
-                    tracing::warn!(error = &error as &dyn std::error::Error, "no certificate yet");
+                    tracing::warn!(error = with_causes(&error), "no certificate yet");
                     due = Instant::now() + pause;
                     pause = (pause * 2).min(LONGEST_PAUSE);
                 }
@@ -132,70 +117,54 @@ impl Certificates {
 
     /// One enrolment: generates a key and asks every coordinator until one answers. Returns the
     /// lifetime of the certificate.
-    async fn enrol(&self) -> Result<Duration, EnrolError> {
+    async fn enrol(&self) -> Result<Duration, CallError> {
         let node = &self.settings.node;
-        let fresh = KeyAndCsr::new(&Name::node(&self.settings.cluster, &node.instance_id))?;
+        let fresh = KeyAndCsr::new(&Name::node(&self.settings.cluster, &node.instance_id))
+            .map_err(failed("cannot generate a key"))?;
         // Addresses that may call back: the coordinators of the user data, and the leaders that
         // they name.
-        let known = self
-            .settings
-            .coordinators
-            .iter()
-            .map(std::net::SocketAddr::ip)
-            .collect::<BTreeSet<_>>();
-        let callers = Mutex::new(known.clone());
-        let answering =
-            ChallengeResponder::bind(node.address, &fresh).await.map_err(EnrolError::Port)?;
-        let (mut targets, mut asked) =
-            (known.into_iter().collect::<VecDeque<_>>(), BTreeSet::new());
+        let known: BTreeSet<_> = self.settings.coordinators.iter().map(SocketAddr::ip).collect();
+        let callers = RefCell::new(known.clone());
+        let answering = ChallengeResponder::bind(node.address, &fresh)
+            .await
+            .map_err(failed("the port of the call back is in use: does another agent run here?"))?;
+        let (mut targets, mut asked) = (VecDeque::from_iter(known), BTreeSet::new());
         let asking = async {
-            let mut last = EnrolError::Answer("no coordinator is known".to_owned());
+            let mut last = CallError::Failed("no coordinator is known".to_owned());
             while let Some(target) = targets.pop_front() {
                 asked.insert(target);
                 match self.ask(target, &fresh).await {
                     // Asks the named leader next, unless it was asked already: outdated hints must
                     // not cause a loop.
-                    Err(error @ EnrolError::Redirect(Some(leader))) => {
-                        callers.lock().unwrap_or_else(PoisonError::into_inner).insert(leader.ip());
+                    Err(error @ CallError::Redirect(Some(leader))) => {
+                        callers.borrow_mut().insert(leader.ip());
                         if !asked.contains(&leader.ip()) {
                             targets.retain(|target| *target != leader.ip());
                             targets.push_front(leader.ip());
                         }
                         last = error;
                     }
-                    Err(error @ EnrolError::Refused(_)) => return Err(error),
+                    Err(error @ CallError::Refused(_)) => return Err(error),
                     Err(error) => last = error,
                     granted => return granted,
                 }
             }
             Err(last)
         };
-        let may_call =
-            |caller| callers.lock().unwrap_or_else(PoisonError::into_inner).contains(&caller);
         tokio::select! {
-            () = answering.run(may_call) => {
-                Err(EnrolError::Answer("the agent cannot answer call backs any more".to_owned()))
+            () = answering.run(|caller| callers.borrow().contains(&caller)) => {
+                Err(CallError::Failed("the agent cannot answer call backs any more".to_owned()))
             }
             asked = asking => asked,
         }
     }
 
-    async fn ask(
-        &self,
-        coordinator: std::net::IpAddr,
-        fresh: &KeyAndCsr,
-    ) -> Result<Duration, EnrolError> {
+    async fn ask(&self, coordinator: IpAddr, fresh: &KeyAndCsr) -> Result<Duration, CallError> {
         let node = &self.settings.node;
-        let to = std::net::SocketAddr::new(coordinator, ENROLMENT_PORT);
-        let way = DialOptions {
-            to,
-            from: Some(node.address),
-            tls: tls::client(self.settings.root, None)?,
-            within: REACH,
-        };
-        let mut client = EnrolmentClient::new(
-            vp_trust::dial(Endpoint::from_static("http://coordinator"), &way).await?,
-        );
+        let to = SocketAddr::new(coordinator, ENROLMENT_PORT);
+        let tls = tls::client(self.settings.root, None).map_err(failed("cannot set up TLS"))?;
+        let way = DialOptions { to, from: Some(node.address), tls, within: REACH };
+        let channel = vp_trust::dial(Endpoint::from_static("http://coordinator"), &way).await?;
         let request = EnrollRequest {
             cluster: self.settings.cluster.clone(),
             instance_id: node.instance_id.clone(),
@@ -204,38 +173,26 @@ impl Certificates {
             identity_signature: self.settings.identity.1.clone(),
             certificate_request: fresh.der().to_vec(),
         };
-        let answer =
-            timeout(ANSWER, client.enroll(request)).await.map_err(|_| EnrolError::Silent)?;
-        let granted = answer.map_err(|status| refusal(&status))?.into_inner();
+        let answer = timeout(ANSWER, EnrolmentClient::new(channel).enroll(request)).await;
+        let silent = |_| CallError::Failed(format!("no answer within {} s", ANSWER.as_secs()));
+        let granted = answer.map_err(silent)??.into_inner();
         let credentials = fresh.granted(granted.certificates.into_iter().map(Into::into).collect());
         self.take(credentials).await?;
         tracing::info!(coordinator = %to, lifetime_s = granted.lifetime_s, "certificate received");
         Ok(Duration::from_secs(granted.lifetime_s.max(2)))
     }
 
-    async fn take(&self, credentials: Credentials) -> Result<(), EnrolError> {
-        let current = tls::client(self.settings.root, Some(&credentials))?;
+    async fn take(&self, credentials: Credentials) -> Result<(), CallError> {
+        let current = tls::client(self.settings.root, Some(&credentials))
+            .map_err(failed("the certificate does not match the request"))?;
         self.current.send_replace(Some(current));
         let folder = self.folder.clone();
         // Saved on another thread, because this one sends the heartbeats. If saving fails, the next
         // start enrols again.
         let saved = tokio::task::spawn_blocking(move || credentials.save(&folder)).await;
         if let Ok(Err(error)) = saved {
-            tracing::warn!(
-                error = &error as &dyn std::error::Error,
-                "certificate not saved for the next start"
-            );
+            tracing::warn!(%error, "certificate not saved for the next start");
         }
         Ok(())
-    }
-}
-
-fn refusal(status: &Status) -> EnrolError {
-    match status.code() {
-        Code::FailedPrecondition => EnrolError::Redirect(leader_hint(status)),
-        Code::PermissionDenied | Code::InvalidArgument => {
-            EnrolError::Refused(status.message().to_owned())
-        }
-        code => EnrolError::Answer(format!("{code:?}: {}", status.message())),
     }
 }

@@ -18,13 +18,7 @@ impl Instant {
     /// The current time. The clock exists on every supported Linux; if reading it failed, all
     /// leases would count as expired.
     pub fn now() -> Self {
-        clock_gettime(lease_clock()).map_or(Self(u64::MAX), |time| {
-            Self(
-                (time.tv_sec() as u64)
-                    .saturating_mul(1_000_000_000)
-                    .saturating_add(time.tv_nsec() as u64),
-            )
-        })
+        clock_gettime(lease_clock()).map_or(Self(u64::MAX), |time| Self(0).after(time.into()))
     }
 
     /// This instant plus `duration`, saturating.

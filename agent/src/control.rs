@@ -3,7 +3,6 @@
 //! retries its writes (`disk`).
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,20 +11,19 @@ use prost::Message;
 use sd_notify::NotifyState;
 use vp_proto::v1;
 
+use crate::catalogue;
 use crate::clock::Instant;
 use crate::disk::{Disk, PersistError};
-use crate::durable::{FileError, make_folder, read_if_there, replace, update_volatile};
+use crate::durable::{FileError, read_if_there, replace};
 use crate::executor::Executor;
-use crate::generations::{Generations, GenerationsError};
+use crate::generations::GenerationsError;
 use crate::reconcile::{Action, reconcile};
 use crate::sample::Sampler;
 use crate::settings::Settings;
 use crate::shared::Shared;
+use crate::supervisor::Supervisor;
 use crate::supervisor::process::Processes;
 use crate::supervisor::systemd::Units;
-use crate::supervisor::{Supervisor, SupervisorError};
-use crate::translate::{Wanted, wanted};
-use crate::{catalogue, hosts, machine};
 
 /// Why the agent must end. After a restart it continues with the state on its disk.
 #[derive(Debug, thiserror::Error)]
@@ -38,7 +36,7 @@ pub enum ControlError {
     #[error("the agent's own state cannot be stored")]
     File(#[from] FileError),
     #[error("running processes cannot be adopted")]
-    Supervisor(#[from] SupervisorError),
+    Adoption(#[source] FileError),
 }
 
 const IDLE: Duration = Duration::from_secs(1);
@@ -48,9 +46,10 @@ const TIDY: Duration = Duration::from_secs(10);
 pub async fn run(settings: Arc<Settings>, shared: Arc<Shared>) -> Result<(), ControlError> {
     let wake = shared.wake.clone();
     if settings.has_role_units {
-        run_with(Units::adopt(wake)?, settings, shared).await
+        run_with(Units::adopt(wake).map_err(ControlError::Adoption)?, settings, shared).await
     } else {
-        run_with(Processes::adopt(settings.layout.clone(), wake)?, settings, shared).await
+        let processes = Processes::adopt(settings.layout.clone(), wake);
+        run_with(processes.map_err(ControlError::Adoption)?, settings, shared).await
     }
 }
 
@@ -59,31 +58,26 @@ async fn run_with(
     settings: Arc<Settings>,
     shared: Arc<Shared>,
 ) -> Result<(), ControlError> {
-    let folder = settings.layout.agent();
-    make_folder(&folder)?;
-    let catalogue = catalogue::load(&settings.image.join("roles"))?;
-    let generations = Generations::open(folder)?;
-    let executor =
-        Executor::new(settings.clone(), catalogue, supervisor, generations, shared.clone());
-    let mut control = Control::new(executor, settings, shared.clone());
+    let catalogue = catalogue::load(&settings.layout.image.join("roles"))?;
+    let mut control =
+        Control::new(Executor::new(settings.clone(), catalogue, supervisor, shared.clone())?);
     // Continues with the last desired set, so that it restarts crashed quorum roles even while no
     // coordinator is reachable. Ignores a damaged file.
-    let last = read_if_there(&control.kept)?
+    let last = read_if_there(&settings.layout.desired_set())?
         .and_then(|bytes| v1::Desired::decode(&bytes[..]).ok())
         .map(Arc::new);
     if let Some(last) = &last {
-        control.resume(last, Instant::now())?;
+        control.resume(last, Instant::now());
     }
-    let mut sampler = Sampler::default();
     let mut desired = shared.desired.subscribe();
     let mut tidied = Instant::now();
     notify_systemd(NotifyState::Ready);
     loop {
         notify_systemd(NotifyState::Watchdog);
         let newest = desired.borrow_and_update().clone().or_else(|| last.clone());
-        let pause = control.round(newest.as_deref(), &mut sampler, Instant::now())?;
+        let pause = control.round(newest.as_deref(), Instant::now());
         if Instant::now().since(tidied) > TIDY {
-            control.executor.housekeeping();
+            control.executor.supervisor.housekeeping();
             tidied = Instant::now();
         }
         tokio::select! {
@@ -101,168 +95,106 @@ fn notify_systemd(state: NotifyState) {
     }
 }
 
-/// Returns a failed write as a value, because the agent retries it. Other errors end the agent.
-fn refused(outcome: Result<(), ControlError>) -> Result<Option<FileError>, ControlError> {
-    match outcome {
-        Ok(()) => Ok(None),
-        Err(
-            ControlError::File(error) | ControlError::Generations(GenerationsError::File(error)),
-        ) => Ok(Some(error)),
-        Err(error) => Err(error),
-    }
-}
-
 struct Control<S> {
     executor: Executor<S>,
-    /// `None` until the first desired set arrives. Until then the agent stops nothing.
-    wanted: Option<Wanted>,
-    taken: (u64, u64),
+    /// The last accepted desired set. Until the first one arrives, the agent stops nothing.
     last: Option<v1::Desired>,
-    /// File of the last accepted desired set.
-    kept: PathBuf,
     disk: Disk,
-    settings: Arc<Settings>,
-    shared: Arc<Shared>,
+    sampler: Sampler,
 }
 
 impl<S: Supervisor> Control<S> {
-    fn new(executor: Executor<S>, settings: Arc<Settings>, shared: Arc<Shared>) -> Self {
-        let kept = settings.layout.agent().join("desired.pb");
-        Self {
-            executor,
-            wanted: None,
-            taken: (0, 0),
-            last: None,
-            kept,
-            disk: Disk::default(),
-            settings,
-            shared,
-        }
+    fn new(executor: Executor<S>) -> Self {
+        Self { executor, last: None, disk: Disk::default(), sampler: Sampler::default() }
+    }
+
+    /// Term and revision of the last accepted desired set.
+    fn taken(&self) -> (u64, u64) {
+        self.last.as_ref().map_or((0, 0), |last| (last.term, last.revision))
     }
 
     /// Continues with the desired set that was stored before the agent started.
-    fn resume(&mut self, last: &v1::Desired, now: Instant) -> Result<(), ControlError> {
-        let unkept = refused(self.take(last))?.map(|error| PersistError::new(&error, Some(last)));
+    fn resume(&mut self, last: &v1::Desired, now: Instant) {
+        let unkept = self.take(last).err().map(|error| PersistError::new(&error, Some(last)));
         self.disk.tried(unkept, now);
-        Ok(())
     }
 
     /// One round: accept the newest set, act, report. Returns the time until the next round, unless
     /// an event wakes the loop earlier. If a write fails, a later round repeats it; roles, leases
     /// and heartbeats are not affected.
-    fn round(
-        &mut self,
-        newest: Option<&v1::Desired>,
-        sampler: &mut Sampler,
-        now: Instant,
-    ) -> Result<Duration, ControlError> {
+    fn round(&mut self, newest: Option<&v1::Desired>, now: Instant) -> Duration {
         let may_write = self.disk.is_due(now);
         let mut unkept = None;
         if let Some(newest) = newest.filter(|_| may_write) {
-            unkept = refused(self.consider(newest))?
-                .map(|error| PersistError::new(&error, Some(newest)));
+            unkept =
+                self.consider(newest).err().map(|error| PersistError::new(&error, Some(newest)));
         }
-        let needs_fast_poll = self.turn(may_write, &mut unkept)?;
+        let needs_fast_poll = self.turn(may_write, &mut unkept);
         if may_write {
             self.disk.tried(unkept, now);
         }
-        self.report(sampler);
-        Ok(if needs_fast_poll { FAST_POLL } else { IDLE })
+        self.report();
+        if needs_fast_poll { FAST_POLL } else { IDLE }
     }
 
     /// Accepts a desired set from the leader, unless it is the last one or older.
-    fn consider(&mut self, newest: &v1::Desired) -> Result<(), ControlError> {
+    fn consider(&mut self, newest: &v1::Desired) -> Result<(), FileError> {
         fail_point!("agent_control::consider");
-        let order = (newest.term, newest.revision);
-        if order < self.taken {
-            tracing::debug!(
-                term = newest.term,
-                revision = newest.revision,
-                "older desired set ignored"
-            );
+        let v1::Desired { term, revision, .. } = *newest;
+        if (term, revision) < self.taken() {
+            tracing::debug!(term, revision, "older desired set ignored");
             return Ok(());
         }
         // When a gate opens, the leader sends a new set with the same revision. So of two sets with
         // equal term and revision the later one counts.
-        if order == self.taken && self.last.as_ref() == Some(newest) {
+        if self.last.as_ref() == Some(newest) {
             return Ok(());
         }
         // Stores the set before its revision. If the power fails between the two writes, the agent
         // accepts it again.
         fail_point!("agent_control::keep_desired");
-        replace(&self.kept, &newest.encode_to_vec())?;
+        replace(&self.executor.settings.layout.desired_set(), &newest.encode_to_vec())?;
         fail_point!("agent_control::desired_kept");
         self.take(newest)
     }
 
-    fn take(&mut self, desired: &v1::Desired) -> Result<(), ControlError> {
-        let wanted = wanted(desired, self.executor.catalogue().keys());
-        if self.executor.take(desired.term, desired.revision, &wanted)? {
-            fail_point!("agent_control::publish_hosts");
-            let content = hosts::content(
-                &machine::hostname(),
-                &self.settings.node.address.to_string(),
-                &wanted.members,
-            );
-            update_volatile(&self.settings.layout.hosts_file(), content.as_bytes())?;
-            self.executor.renew_issued_files(&wanted)?;
-            tracing::info!(
-                term = desired.term,
-                revision = desired.revision,
-                slots = wanted.assignments.len(),
-                "assignments accepted"
-            );
-            self.taken = (desired.term, desired.revision);
-            self.wanted = Some(wanted);
+    fn take(&mut self, desired: &v1::Desired) -> Result<(), FileError> {
+        if self.executor.accept(desired)? {
             self.last = Some(desired.clone());
-        } else {
-            tracing::debug!(
-                term = desired.term,
-                revision = desired.revision,
-                "older desired set ignored"
-            );
         }
         Ok(())
     }
 
     /// One pass. Returns whether another one should follow soon. Claims and releases are stored
     /// before they are reported.
-    fn turn(
-        &mut self,
-        may_write: bool,
-        unkept: &mut Option<PersistError>,
-    ) -> Result<bool, ControlError> {
+    fn turn(&mut self, may_write: bool, unkept: &mut Option<PersistError>) -> bool {
         fail_point!("agent_control::turn");
-        let nothing = Wanted::default();
-        let wanted = self.wanted.as_ref().unwrap_or(&nothing);
         let now = Instant::now();
-        let observed = self.executor.observe(wanted);
-        let mut steps = match &self.wanted {
-            Some(wanted) => reconcile(&wanted.assignments, &observed, now),
+        let observed = self.executor.observe();
+        let mut steps = match self.last {
+            Some(_) => reconcile(&self.executor.wanted.assignments, &observed, now),
             None => Vec::new(),
         };
         steps.retain(|step| may_write || !matches!(step.action, Action::Release { .. }));
         for step in &steps {
-            let performed = self.executor.perform(step, wanted, now).map_err(ControlError::from);
-            if let Some(error) = refused(performed)? {
+            if let Err(error) = self.executor.perform(step, now) {
                 unkept.get_or_insert_with(|| PersistError::new(&error, None));
             }
         }
-        Ok(self.executor.needs_fast_poll(&observed)
-            || steps.iter().any(|step| !matches!(step.action, Action::Wait(_))))
+        self.executor.needs_fast_poll(&observed)
+            || steps.iter().any(|step| !matches!(step.action, Action::Wait(_)))
     }
 
-    fn report(&mut self, sampler: &mut Sampler) {
+    fn report(&mut self) {
         fail_point!("agent_control::report");
-        let nothing = Wanted::default();
-        let mut report =
-            self.executor.report(self.wanted.as_ref().unwrap_or(&nothing), Instant::now());
-        report.measures = sampler.measures(&self.settings.layout);
+        let mut report = self.executor.report(Instant::now());
+        let Executor { settings, shared, .. } = &self.executor;
+        report.measures = self.sampler.measures(&settings.layout);
         self.disk.annotate(&mut report.slots);
-        let changed = phases(&report.slots) != phases(&self.shared.report().slots);
-        *self.shared.report() = report;
+        let changed = phases(&report.slots) != phases(&shared.report().slots);
+        *shared.report() = report;
         if changed {
-            self.shared.reported.notify_one();
+            shared.reported.notify_one();
         }
     }
 }
@@ -277,6 +209,7 @@ fn phases(slots: &[v1::SlotObservation]) -> BTreeMap<String, (u64, i32)> {
 #[cfg(test)]
 mod tests {
     use std::fs;
+    use std::path::PathBuf;
 
     use super::*;
     use crate::layout::Layout;
@@ -288,7 +221,7 @@ mod tests {
     struct Nowhere;
 
     impl Supervisor for Nowhere {
-        fn start(&mut self, _: &Unit) -> Result<(), SupervisorError> {
+        fn start(&mut self, _: &Unit) -> Result<(), FileError> {
             Ok(())
         }
         fn stop(&mut self, _: &Slot, _: nix::sys::signal::Signal, _: Instant) {}
@@ -324,9 +257,12 @@ mod tests {
                 vcpus: 2,
                 memory_mib: 2048,
             },
-            layout: Layout::new(root.clone(), root.clone()),
-            image: root.clone(),
-            components: root,
+            layout: Layout {
+                volumes: root.clone(),
+                image: root.clone(),
+                components: root.clone(),
+                root,
+            },
             has_role_units: false,
             identity: (String::new(), String::new()),
             environment: BTreeMap::new(),
@@ -336,7 +272,6 @@ mod tests {
     struct Bench {
         dir: tempfile::TempDir,
         control: Control<Nowhere>,
-        sampler: Sampler,
         now: Instant,
     }
 
@@ -344,7 +279,7 @@ mod tests {
         fn new() -> Self {
             let dir = tempfile::tempdir().unwrap();
             let control = begin(dir.path());
-            Self { dir, control, sampler: Sampler::default(), now: Instant(1_000_000_000) }
+            Self { dir, control, now: Instant(1_000_000_000) }
         }
 
         /// Makes writes of a file fail, even for root: a folder takes the place of its temporary
@@ -358,11 +293,12 @@ mod tests {
         /// One round, a second after the previous one.
         fn round(&mut self, newest: &v1::Desired) {
             self.now = self.now.after(Duration::from_secs(1));
-            self.control.round(Some(newest), &mut self.sampler, self.now).unwrap();
+            self.control.round(Some(newest), self.now);
         }
 
         fn message(&self) -> String {
             self.control
+                .executor
                 .shared
                 .report()
                 .slots
@@ -372,24 +308,13 @@ mod tests {
         }
 
         fn released(&self) -> usize {
-            self.control.shared.report().released.len()
+            self.control.executor.shared.report().released.len()
         }
     }
 
     fn begin(root: &std::path::Path) -> Control<Nowhere> {
         let (settings, shared) = (Arc::new(settings(root.to_owned())), Arc::new(Shared::default()));
-        let generations = Generations::open(settings.layout.agent()).unwrap();
-        Control::new(
-            Executor::new(
-                settings.clone(),
-                catalogue::Catalogue::new(),
-                Nowhere,
-                generations,
-                shared.clone(),
-            ),
-            settings,
-            shared,
-        )
+        Control::new(Executor::new(settings, catalogue::Catalogue::new(), Nowhere, shared).unwrap())
     }
 
     fn set(revision: u64, stop: bool) -> v1::Desired {
@@ -410,19 +335,19 @@ mod tests {
             let mut bench = Bench::new();
             let obstacle = bench.refuse(file);
             bench.round(&set(1, false));
-            assert!(bench.control.wanted.is_none(), "{file}");
+            assert!(bench.control.last.is_none(), "{file}");
             assert!(
                 bench.message().starts_with("the agent's state cannot be stored"),
                 "{file}: {}",
                 bench.message()
             );
             assert!(
-                bench.control.shared.report().pairs.is_empty(),
+                bench.control.executor.shared.report().pairs.is_empty(),
                 "{file}: it claims nothing that it has not stored"
             );
             fs::remove_dir(obstacle).unwrap();
             bench.round(&set(1, false));
-            assert_eq!(bench.control.taken, (1, 1), "{file}");
+            assert_eq!(bench.control.taken(), (1, 1), "{file}");
             assert_eq!(bench.message(), "this image has no such role", "{file}");
         }
     }
@@ -433,8 +358,8 @@ mod tests {
         bench.round(&set(1, false));
         bench.refuse("desired.pb");
         bench.round(&set(2, true));
-        let pairs = bench.control.shared.report().pairs.len();
-        assert_eq!((bench.control.taken, pairs, bench.released()), ((1, 1), 1, 0));
+        let pairs = bench.control.executor.shared.report().pairs.len();
+        assert_eq!((bench.control.taken(), pairs, bench.released()), ((1, 1), 1, 0));
     }
 
     #[test]
@@ -474,7 +399,7 @@ mod tests {
         bench.refuse("desired.pb");
         bench.refuse("generations.json");
         let mut again = begin(bench.dir.path());
-        again.resume(&set(1, false), bench.now).unwrap();
-        assert_eq!(again.taken, (1, 1));
+        again.resume(&set(1, false), bench.now);
+        assert_eq!(again.taken(), (1, 1));
     }
 }

@@ -44,32 +44,26 @@ pub fn update_volatile(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
     replace_volatile(path, bytes)
 }
 
-pub fn read_if_there(path: &Path) -> Result<Option<Vec<u8>>, FileError> {
-    match fs::read(path) {
-        Ok(bytes) => Ok(Some(bytes)),
+/// `None` instead of the error that a path does not exist.
+fn if_there<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(FileError::of("read", path)(error)),
+        result => result.map(Some),
     }
+}
+
+pub fn read_if_there(path: &Path) -> Result<Option<Vec<u8>>, FileError> {
+    if_there(fs::read(path)).map_err(FileError::of("read", path))
 }
 
 /// Removes a file, if there is one.
 pub fn remove_file(path: &Path) -> Result<(), FileError> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(FileError::of("remove", path)(error))
-        }
-        _ => Ok(()),
-    }
+    if_there(fs::remove_file(path)).map(drop).map_err(FileError::of("remove", path))
 }
 
 /// Removes a folder with everything in it, if there is one.
 pub fn remove_folder(path: &Path) -> Result<(), FileError> {
-    match fs::remove_dir_all(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(FileError::of("remove", path)(error))
-        }
-        _ => Ok(()),
-    }
+    if_there(fs::remove_dir_all(path)).map(drop).map_err(FileError::of("remove", path))
 }
 
 pub fn make_folder(path: &Path) -> Result<(), FileError> {

@@ -2,6 +2,7 @@
 //! of a slot (crashes, probe, last failure) may be lost in a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -12,6 +13,7 @@ use fail::fail_point;
 use nix::sys::signal::Signal;
 use vp_config::role::{Fencing, Role};
 use vp_config::with_causes;
+use vp_proto::v1;
 
 use crate::catalogue::{Catalogue, parse_signal};
 use crate::clock::Instant;
@@ -19,27 +21,15 @@ use crate::durable::{FileError, make_folder, replace_volatile, update_volatile};
 use crate::generations::{Generations, GenerationsError};
 use crate::liveness::{Hang, is_hung, last_lines};
 use crate::observations::{Facts, SlotState, claim, observation, steady_after};
-use crate::probes::{ProbeError, Probes, Watch, Watches};
+use crate::probes::{Probes, Watches};
 use crate::reconcile::{Action, Observed, Process, Step, Waiting};
-use crate::render::{Context, RenderError, Renderer, SlotContext};
+use crate::render::{Context, Renderer, SlotContext};
 use crate::settings::Settings;
 use crate::shared::{Report, Shared};
 use crate::slot::Slot;
-use crate::supervisor::{Limits, Supervisor, SupervisorError, Unit};
-use crate::translate::Wanted;
-
-/// Why a role could not be started. The agent retries after the same backoff as after a crash.
-#[derive(Debug, thiserror::Error)]
-enum StartError {
-    #[error(transparent)]
-    Render(#[from] RenderError),
-    #[error(transparent)]
-    Probe(#[from] ProbeError),
-    #[error(transparent)]
-    File(#[from] FileError),
-    #[error(transparent)]
-    Supervisor(#[from] SupervisorError),
-}
+use crate::supervisor::{Limits, Supervisor, Unit};
+use crate::translate::{Wanted, wanted};
+use crate::{hosts, machine};
 
 #[derive(Default)]
 struct Local {
@@ -53,12 +43,21 @@ struct Local {
     generation: u64,
 }
 
+impl Local {
+    /// Crashes in a row.
+    fn crashes(&self) -> u32 {
+        self.crashed.map_or(0, |(_, crashes)| crashes)
+    }
+}
+
 pub struct Executor<S> {
-    settings: Arc<Settings>,
+    pub settings: Arc<Settings>,
+    pub shared: Arc<Shared>,
+    pub supervisor: S,
+    /// From the last accepted desired set.
+    pub wanted: Wanted,
     catalogue: Arc<Catalogue>,
-    supervisor: S,
     generations: Generations,
-    shared: Arc<Shared>,
     locals: BTreeMap<Slot, Local>,
 }
 
@@ -75,31 +74,40 @@ impl<S: Supervisor> Executor<S> {
         settings: Arc<Settings>,
         catalogue: Catalogue,
         supervisor: S,
-        generations: Generations,
         shared: Arc<Shared>,
-    ) -> Self {
-        let (catalogue, locals) = (Arc::new(catalogue), BTreeMap::new());
-        Self { settings, catalogue, supervisor, generations, shared, locals }
+    ) -> Result<Self, GenerationsError> {
+        let generations = Generations::open(settings.layout.agent())?;
+        let (catalogue, wanted, locals) = (Arc::new(catalogue), Wanted::default(), BTreeMap::new());
+        Ok(Self { settings, shared, supervisor, wanted, catalogue, generations, locals })
     }
 
-    pub fn catalogue(&self) -> &Catalogue {
-        &self.catalogue
-    }
-
-    /// See [`Generations::take`].
-    pub fn take(
-        &mut self,
-        term: u64,
-        revision: u64,
-        wanted: &Wanted,
-    ) -> Result<bool, GenerationsError> {
+    /// Stores the generations of a desired set, and follows it from now on. Returns false if it is
+    /// older than the last accepted one.
+    pub fn accept(&mut self, desired: &v1::Desired) -> Result<bool, FileError> {
+        let v1::Desired { term, revision, .. } = *desired;
+        let wanted = wanted(desired, self.catalogue.keys());
         let named: Vec<_> =
             wanted.assignments.iter().map(|(slot, a)| (slot.clone(), a.generation)).collect();
-        self.generations.take(term, revision, &named)
+        if !self.generations.take(term, revision, &named)? {
+            tracing::debug!(term, revision, "older desired set ignored");
+            return Ok(false);
+        }
+        fail_point!("executor::publish_hosts");
+        let address = self.settings.node.address.to_string();
+        let hosts = hosts::content(&machine::hostname(), &address, &wanted.members);
+        update_volatile(&self.settings.layout.hosts_file(), hosts.as_bytes())?;
+        // The leader may have renewed the certificates and keys of running roles.
+        for slot in self.supervisor.slots() {
+            self.write_issued_files(&slot, &wanted)?;
+        }
+        tracing::info!(term, revision, slots = named.len(), "assignments accepted");
+        self.wanted = wanted;
+        Ok(true)
     }
 
     /// The current state of every slot that is assigned or runs.
-    pub fn observe(&mut self, wanted: &Wanted) -> BTreeMap<Slot, Observed> {
+    pub fn observe(&mut self) -> BTreeMap<Slot, Observed> {
+        let wanted = &self.wanted;
         let slots: BTreeSet<Slot> =
             wanted.assignments.keys().cloned().chain(self.supervisor.slots()).collect();
         let mut observed = BTreeMap::new();
@@ -131,11 +139,7 @@ impl<S: Supervisor> Executor<S> {
                 }
             }
             let liveness = role.and_then(|role| role.liveness.as_ref());
-            let answers = local
-                .watches
-                .as_ref()
-                .and_then(|watches| watches.liveness.as_ref())
-                .map(Watch::health);
+            let watch = local.watches.as_ref().and_then(|watches| watches.liveness.as_ref());
             let ran = Instant::now().since(status.started);
             let wants_processor = || self.supervisor.wants_processor(&slot);
             let seen = Observed {
@@ -147,8 +151,8 @@ impl<S: Supervisor> Executor<S> {
                     .is_some_and(|volume| self.settings.layout.volume(volume).is_dir()),
                 known_role: role.is_some(),
                 crashed: local.crashed,
-                hung: liveness.zip(answers).is_some_and(|(liveness, answers)| {
-                    is_hung(liveness, &answers, ran, wants_processor)
+                hung: liveness.zip(watch).is_some_and(|(liveness, watch)| {
+                    is_hung(liveness, &watch.health(), ran, wants_processor)
                 }),
                 hang_pause_ends: local.hang.as_ref().map(Hang::pause_ends),
                 stop_timeout: Duration::from_millis(
@@ -168,10 +172,9 @@ impl<S: Supervisor> Executor<S> {
             if exit.lease_over {
                 local.failure = "killed because its lease expired".into();
             } else {
-                let before = local
-                    .crashed
-                    .filter(|_| exit.ran < steady_after(start_timeout(&self.catalogue, &exit.slot)))
-                    .map_or(0, |(_, crashes)| crashes);
+                let was_steady =
+                    exit.ran >= steady_after(start_timeout(&self.catalogue, &exit.slot));
+                let before = if was_steady { 0 } else { local.crashes() };
                 local.crashed = Some((exit.at, before.saturating_add(1)));
             }
             if let Some(seen) = observed.get_mut(&exit.slot) {
@@ -184,12 +187,7 @@ impl<S: Supervisor> Executor<S> {
     ///
     /// # Errors
     /// Only if the generations cannot be stored: without them the agent may not release a slot.
-    pub fn perform(
-        &mut self,
-        step: &Step,
-        wanted: &Wanted,
-        now: Instant,
-    ) -> Result<(), GenerationsError> {
+    pub fn perform(&mut self, step: &Step, now: Instant) -> Result<(), FileError> {
         let slot = &step.slot;
         let waiting = match &step.action {
             Action::Wait(waiting) => Some(waiting.clone()),
@@ -205,22 +203,17 @@ impl<S: Supervisor> Executor<S> {
             Action::Start { generation, deadline } => {
                 fail_point!("executor::start");
                 // The first start adds 0, so that Prometheus sees the counter before it grows.
-                let restarts = &self.shared.counters.restarts;
-                restarts
-                    .get_or_create(&[("role", slot.role().to_owned())])
-                    .inc_by(u64::from(local.starts > 0));
+                let labels = [("role", slot.role().to_owned())];
+                self.shared.restarts.get_or_create(&labels).inc_by(u64::from(local.starts > 0));
                 local.starts += 1;
-                match self.start(slot, *generation, *deadline, wanted) {
+                match self.start(slot, *generation, *deadline) {
                     Ok(()) => tracing::info!(%slot, generation, "role started"),
                     Err(error) => {
-                        let failure = with_causes(&error);
+                        let failure = with_causes(&*error);
                         tracing::warn!(%slot, generation, error = failure, "role not started");
                         let local = self.locals.entry(slot.clone()).or_default();
                         local.failure = failure;
-                        local.crashed = Some((
-                            now,
-                            local.crashed.map_or(0, |(_, crashes)| crashes).saturating_add(1),
-                        ));
+                        local.crashed = Some((now, local.crashes().saturating_add(1)));
                     }
                 }
             }
@@ -256,16 +249,16 @@ impl<S: Supervisor> Executor<S> {
         Ok(())
     }
 
+    /// After an error, the agent retries with the same backoff as after a crash.
     fn start(
         &mut self,
         slot: &Slot,
         generation: u64,
         deadline: Option<Instant>,
-        wanted: &Wanted,
-    ) -> Result<(), StartError> {
+    ) -> Result<(), Box<dyn Error>> {
         // `reconcile` starts known roles only.
         let Some(role) = self.catalogue.get(slot.role()) else { return Ok(()) };
-        let layout = &self.settings.layout;
+        let (layout, wanted) = (&self.settings.layout, &self.wanted);
         let renderer = renderer(&self.settings, &self.catalogue, wanted, slot, role);
         let rendered = renderer.role(role)?;
         let probes = Probes::new(role, &renderer, self.settings.node.address)?;
@@ -293,7 +286,6 @@ impl<S: Supervisor> Executor<S> {
             command: rendered.command,
             environment,
             run_dir: layout.run_dir(slot),
-            log_file: layout.log_file(slot),
             data_dir: layout.data_dir(slot, volume),
             nice: role.nice,
             limits: Limits {
@@ -307,27 +299,21 @@ impl<S: Supervisor> Executor<S> {
         Ok(())
     }
 
-    /// Replaces the certificates and keys of running roles with those that the leader has renewed.
-    pub fn renew_issued_files(&self, wanted: &Wanted) -> Result<(), FileError> {
-        self.supervisor.slots().iter().try_for_each(|slot| self.write_issued_files(slot, wanted))
-    }
-
     /// Writes the certificates and keys that the leader issued to a slot.
     fn write_issued_files(&self, slot: &Slot, wanted: &Wanted) -> Result<(), FileError> {
         let config = self.settings.layout.config_dir(slot);
         for (name, content) in wanted.details.get(slot).into_iter().flat_map(|(_, params)| params) {
-            let Some(name) =
-                name.strip_prefix(vp_proto::FILE).and_then(|n| Path::new(n).file_name())
-            else {
-                continue;
-            };
-            update_volatile(&config.join(name), content.as_bytes())?;
+            let file = name.strip_prefix(vp_proto::FILE).map(Path::new);
+            if let Some(name) = file.and_then(Path::file_name) {
+                update_volatile(&config.join(name), content.as_bytes())?;
+            }
         }
         Ok(())
     }
 
     /// The report for the next heartbeat. Also forgets slots without process and assignment.
-    pub fn report(&mut self, wanted: &Wanted, now: Instant) -> Report {
+    pub fn report(&mut self, now: Instant) -> Report {
+        let wanted = &self.wanted;
         let mut report = Report::default();
         let running: BTreeSet<Slot> = self.supervisor.slots().into_iter().collect();
         self.locals
@@ -347,7 +333,7 @@ impl<S: Supervisor> Executor<S> {
                 waiting: local.waiting.as_ref(),
                 failure: &local.failure,
                 restarts: local.starts.saturating_sub(1),
-                ends: local.crashed.map_or(0, |(_, ends)| ends),
+                ends: local.crashes(),
                 start_timeout: start_timeout(&self.catalogue, slot),
                 hang: local.hang.as_ref(),
             };
@@ -361,11 +347,7 @@ impl<S: Supervisor> Executor<S> {
                     if assignment.is_some_and(|a| a.fencing == Fencing::Exclusive)
                         && !matches!(status.process, Process::None | Process::Orphans)
                     {
-                        report.watchdogs.push((
-                            slot.clone(),
-                            slot_report.generation,
-                            self.settings.layout.run_dir(slot),
-                        ));
+                        report.watchdogs.insert(slot.clone(), slot_report.generation);
                     }
                 }
                 None => {}
@@ -373,10 +355,6 @@ impl<S: Supervisor> Executor<S> {
             report.slots.push(slot_report);
         }
         report
-    }
-
-    pub fn housekeeping(&mut self) {
-        self.supervisor.housekeeping();
     }
 
     /// Whether to observe again soon, because no event will announce the next change.
@@ -419,10 +397,10 @@ fn renderer(
         log_dir: layout.log_dir(slot),
         temp_dir: layout.temp_dir(slot),
         hosts_file: layout.hosts_file(),
-        components: fs::canonicalize(&settings.components)
-            .unwrap_or_else(|_| settings.components.clone()),
-        image: settings.image.clone(),
-        java: crate::machine::java(),
+        components: fs::canonicalize(&layout.components)
+            .unwrap_or_else(|_| layout.components.clone()),
+        image: layout.image.clone(),
+        java: machine::java(),
         members: wanted.members.clone(),
         params,
         catalogue: catalogue.clone(),

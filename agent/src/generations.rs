@@ -10,18 +10,14 @@ use serde::{Deserialize, Serialize};
 use crate::durable::{FileError, make_folder, read_if_there, replace};
 use crate::slot::Slot;
 
-/// The file cannot be read or written; the agent must not act without it.
+/// The file cannot be read; the agent must not act without it.
 #[derive(Debug, thiserror::Error)]
 pub enum GenerationsError {
     #[error(transparent)]
     File(#[from] FileError),
     /// The file has invalid content. The agent does not repair it, because fencing depends on it.
     #[error("{path} is damaged; terminate the instance, then its slots move to other nodes")]
-    Damaged {
-        path: PathBuf,
-        #[source]
-        source: serde_json::Error,
-    },
+    Damaged { path: PathBuf, source: serde_json::Error },
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -113,7 +109,7 @@ impl Generations {
         term: u64,
         revision: u64,
         named: &[(Slot, u64)],
-    ) -> Result<bool, GenerationsError> {
+    ) -> Result<bool, FileError> {
         let Some(next) = self.memory.taking(term, revision, named) else { return Ok(false) };
         self.keep(next)?;
         Ok(true)
@@ -123,15 +119,14 @@ impl Generations {
     ///
     /// # Errors
     /// The write failed; then the agent must not report the release.
-    pub fn release(&mut self, slot: &Slot, generation: u64) -> Result<(), GenerationsError> {
+    pub fn release(&mut self, slot: &Slot, generation: u64) -> Result<(), FileError> {
         self.keep(self.memory.releasing(slot, generation))
     }
 
-    fn keep(&mut self, next: StoredGenerations) -> Result<(), GenerationsError> {
+    fn keep(&mut self, next: StoredGenerations) -> Result<(), FileError> {
         if next != self.memory {
-            let bytes = next
-                .encode()
-                .map_err(|source| GenerationsError::Damaged { path: self.path.clone(), source })?;
+            let bytes =
+                next.encode().map_err(|error| FileError::of("write", &self.path)(error.into()))?;
             fail_point!("generations::keep");
             replace(&self.path, &bytes)?;
             fail_point!("generations::kept");

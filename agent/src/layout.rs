@@ -1,23 +1,29 @@
-//! Paths below `VP_INSTANCE_ROOT` (docs/contracts.md §3).
+//! The paths on an instance (docs/contracts.md §3).
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use crate::slot::Slot;
 
 #[derive(Debug, Clone)]
 pub struct Layout {
-    root: PathBuf,
-    volumes: PathBuf,
+    /// The instance's disk.
+    pub root: PathBuf,
+    /// The folder in which attached volumes appear.
+    pub volumes: PathBuf,
+    /// The image this instance booted; `roles/` is in it.
+    pub image: PathBuf,
+    /// Kafka, Spark and the others.
+    pub components: PathBuf,
 }
 
 impl Layout {
-    /// Below `root`, with attached volumes in `volumes`.
-    pub fn new(root: PathBuf, volumes: PathBuf) -> Self {
-        Self { root, volumes }
-    }
-
     pub fn agent(&self) -> PathBuf {
         self.root.join("agent")
+    }
+
+    /// The last accepted desired set.
+    pub fn desired_set(&self) -> PathBuf {
+        self.agent().join("desired.pb")
     }
 
     pub fn process_record(&self, slot: &Slot) -> PathBuf {
@@ -66,16 +72,7 @@ impl Layout {
         }
     }
 
-    /// The folder in which attached volumes appear.
-    pub fn volumes(&self) -> &Path {
-        &self.volumes
-    }
-
     pub fn volume(&self, volume: &str) -> PathBuf {
         self.volumes.join(volume)
-    }
-
-    pub fn root(&self) -> &Path {
-        &self.root
     }
 }

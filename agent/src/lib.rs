@@ -9,6 +9,7 @@
 //!    ^ reaper (own process: kills the role if the watchdog dies)
 //! ```
 
+mod call_error;
 pub mod catalogue;
 pub mod certificate;
 pub mod clock;

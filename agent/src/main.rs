@@ -5,7 +5,6 @@ use std::sync::Arc;
 use anyhow::{Context, Result, anyhow};
 use clap::{Parser, Subcommand};
 use vp_agent::durable::make_folder;
-use vp_agent::layout::Layout;
 use vp_agent::settings::{Places, Settings};
 use vp_agent::shared::Shared;
 use vp_agent::slot::Slot;
@@ -51,8 +50,7 @@ fn main() -> Result<()> {
     match Arguments::parse().command {
         Some(Command::Watchdog(options)) => std::process::exit(watchdog::run(&options)?),
         Some(Command::Role { slot }) => {
-            let places = Places::from_environment()?;
-            let layout = Layout::new(places.root, places.volumes);
+            let layout = Places::from_environment()?.layout;
             match programs::role(&layout, &Slot::try_from(slot)?)? {}
         }
         Some(Command::RoleWatchdog { slot }) => {

@@ -9,7 +9,7 @@ use prometheus_client::registry::Registry;
 use vp_config::ports::METRICS_PORT;
 
 use crate::clock::Instant;
-use crate::shared::{Counters, Shared};
+use crate::shared::Shared;
 
 /// Serves the metrics for ever.
 pub async fn run(own: IpAddr, shared: Arc<Shared>) {
@@ -39,16 +39,15 @@ fn collect(shared: &Shared, started: Instant) -> Registry {
         "Memory of the agent itself",
         ConstGauge::new(memory as i64),
     );
-    let Counters { restarts, failed_liveness_probes } = &shared.counters;
     registry.register(
         "vp_agent_restarts",
         "Restarts of slots' processes, by role",
-        restarts.clone(),
+        shared.restarts.clone(),
     );
     registry.register(
         "vp_agent_failed_liveness_probes",
         "Liveness probes without a good answer",
-        failed_liveness_probes.clone(),
+        shared.failed_liveness_probes.clone(),
     );
     registry
 }

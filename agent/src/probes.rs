@@ -2,15 +2,16 @@
 //! writes regularly. An open port alone does not count. Named groups of the pattern become facts.
 
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use prometheus_client::metrics::counter::Counter;
 use regex::Regex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use vp_config::role::{self, Role};
 use vp_trust::dial::connect;
@@ -24,16 +25,9 @@ use crate::shared::Shared;
 /// Size limit of an answer.
 const MOST_BYTES: usize = 1024 * 1024;
 
-/// Why a probe cannot be created from its role.
-#[derive(Debug, thiserror::Error)]
-pub enum ProbeError {
-    #[error(transparent)]
-    Render(#[from] RenderError),
-    /// The rendered bytes or pattern.
-    #[error("probe: {0}")]
-    Wrong(String),
-    #[error("probe: cannot make an HTTP client")]
-    Client(#[source] reqwest::Error),
+/// The rendered probe cannot be used.
+fn wrong(reason: impl ToString) -> RenderError {
+    RenderError { what: "probe".to_owned(), reason: reason.to_string() }
 }
 
 enum Question {
@@ -46,21 +40,15 @@ enum Question {
 pub struct Expect(Regex);
 
 impl Expect {
-    pub fn new(pattern: &str) -> Result<Self, ProbeError> {
-        Regex::new(pattern).map(Self).map_err(|error| ProbeError::Wrong(error.to_string()))
+    pub fn new(pattern: &str) -> Result<Self, RenderError> {
+        Regex::new(pattern).map(Self).map_err(wrong)
     }
 
     /// Values of the named groups; `None` if the answer does not match.
     pub fn facts(&self, answer: &str) -> Option<BTreeMap<String, String>> {
         let captures = self.0.captures(answer)?;
-        let names = self.0.capture_names().flatten();
-        Some(
-            names
-                .filter_map(|name| {
-                    Some((name.to_owned(), captures.name(name)?.as_str().to_owned()))
-                })
-                .collect(),
-        )
+        let fact = |name: &str| Some((name.to_owned(), captures.name(name)?.as_str().to_owned()));
+        Some(self.0.capture_names().flatten().filter_map(fact).collect())
     }
 }
 
@@ -113,12 +101,12 @@ impl Probe {
         probe: &role::Probe,
         renderer: &Renderer,
         address: IpAddr,
-    ) -> Result<Self, ProbeError> {
+    ) -> Result<Self, RenderError> {
         let timeout = Duration::from_millis(probe.timeout_ms);
         let (question, expect) = if let Some(tcp) = &probe.tcp {
             let send = match (&tcp.send, &tcp.send_hex) {
                 (Some(text), _) => renderer.text("probe", text)?.into_bytes(),
-                (None, Some(digits)) => catalogue::decode_hex(digits).map_err(ProbeError::Wrong)?,
+                (None, Some(digits)) => catalogue::decode_hex(digits).map_err(wrong)?,
                 (None, None) => Vec::new(),
             };
             (Question::Tcp { port: tcp.port, send, hang_up: tcp.hang_up }, &tcp.expect)
@@ -128,36 +116,21 @@ impl Probe {
                 .local_address(address)
                 .timeout(timeout)
                 .pool_max_idle_per_host(0)
-                .build();
+                .build()
+                .map_err(|error| wrong(vp_config::with_causes(&error)))?;
             let path = renderer.text("probe", &http.path)?;
-            let url = format!(
-                "http://{}/{}",
-                SocketAddr::new(address, http.port),
-                path.trim_start_matches('/')
-            );
-            (Question::Http { client: client.map_err(ProbeError::Client)?, url }, &http.expect)
+            let server = SocketAddr::new(address, http.port);
+            let url = format!("http://{server}/{}", path.trim_start_matches('/'));
+            (Question::Http { client, url }, &http.expect)
         } else if let Some(file) = &probe.file {
             let path = PathBuf::from(renderer.text("probe", &file.path)?);
             (Question::File { path, max_age: Duration::from_millis(file.max_age_ms) }, &file.expect)
         } else {
-            return Err(ProbeError::Wrong("no question".into()));
+            return Err(wrong("no question"));
         };
         let expect = Expect::new(&renderer.text("probe", expect)?)?;
-        Ok(Self {
-            address,
-            every: Duration::from_millis(probe.every_ms),
-            timeout,
-            question,
-            expect,
-        })
-    }
-
-    /// Before a start, removes the file that an earlier process wrote.
-    pub fn clear_result(&self) -> Result<(), FileError> {
-        match &self.question {
-            Question::File { path, .. } => durable::remove_file(path),
-            _ => Ok(()),
-        }
+        let every = Duration::from_millis(probe.every_ms);
+        Ok(Self { address, every, timeout, question, expect })
     }
 
     /// Runs the probe once.
@@ -199,13 +172,7 @@ impl Probe {
 }
 
 async fn http(client: &reqwest::Client, url: &str) -> Result<String, String> {
-    let failed = |error: reqwest::Error| {
-        format!(
-            "{url}: {}",
-            std::error::Error::source(&error)
-                .map_or_else(|| error.to_string(), ToString::to_string)
-        )
-    };
+    let failed = |error: reqwest::Error| format!("{url}: {}", error.source().unwrap_or(&error));
     let mut response = client.get(url).send().await.map_err(failed)?;
     if response.status() != reqwest::StatusCode::OK {
         return Err(format!("{url} answers {}", response.status()));
@@ -236,15 +203,14 @@ fn file(path: &PathBuf, max_age: Duration) -> Result<String, String> {
 
 /// Runs a probe regularly until dropped.
 pub struct Watch {
-    health: Arc<Mutex<Health>>,
+    health: watch::Receiver<Health>,
     task: JoinHandle<()>,
 }
 
 impl Watch {
     /// Starts at once; `wake` is notified when the result changes.
     pub fn begin(probe: Probe, wake: Arc<Notify>, failures: Counter) -> Self {
-        let health = Arc::new(Mutex::new(Health::default()));
-        let shared = health.clone();
+        let (results, health) = watch::channel(Health::default());
         let task = tokio::spawn(async move {
             let mut answered = Instant::now();
             loop {
@@ -254,13 +220,9 @@ impl Watch {
                 }
                 let before = std::mem::replace(&mut answered, Instant::now());
                 let waited = answered.since(before).min(probe.every + probe.timeout);
-                let changed = {
-                    let mut health = shared.lock().unwrap_or_else(PoisonError::into_inner);
-                    let before = health.clone();
-                    health.take(answer, waited);
-                    *health != before
-                };
-                if changed {
+                let before = results.borrow().clone();
+                results.send_modify(|health| health.take(answer, waited));
+                if *results.borrow() != before {
                     wake.notify_one();
                 }
                 tokio::time::sleep(probe.every).await;
@@ -270,7 +232,7 @@ impl Watch {
     }
 
     pub fn health(&self) -> Health {
-        self.health.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.health.borrow().clone()
     }
 }
 
@@ -287,26 +249,27 @@ pub struct Probes {
 
 impl Probes {
     /// Renders a role's probes for a slot on the node with `address`.
-    pub fn new(role: &Role, renderer: &Renderer, address: IpAddr) -> Result<Self, ProbeError> {
-        let liveness =
-            role.liveness.as_ref().map(|liveness| Probe::new(&liveness.probe, renderer, address));
-        Ok(Self {
-            readiness: Probe::new(&role.probe, renderer, address)?,
-            liveness: liveness.transpose()?,
-        })
+    pub fn new(role: &Role, renderer: &Renderer, address: IpAddr) -> Result<Self, RenderError> {
+        let render = |probe| Probe::new(probe, renderer, address);
+        let liveness = role.liveness.as_ref().map(|liveness| render(&liveness.probe));
+        Ok(Self { readiness: render(&role.probe)?, liveness: liveness.transpose()? })
     }
 
-    /// See [`Probe::clear_result`].
+    /// Before a start, removes the files that an earlier process wrote.
     pub fn forget_answers(&self) -> Result<(), FileError> {
-        self.readiness.clear_result()?;
-        self.liveness.as_ref().map_or(Ok(()), Probe::clear_result)
+        for probe in self.liveness.iter().chain([&self.readiness]) {
+            if let Question::File { path, .. } = &probe.question {
+                durable::remove_file(path)?;
+            }
+        }
+        Ok(())
     }
 
     /// Runs the probes regularly until the result is dropped.
     pub fn begin(self, shared: &Shared) -> Watches {
         let watch = |probe, failures| Watch::begin(probe, shared.wake.clone(), failures);
         let liveness =
-            self.liveness.map(|probe| watch(probe, shared.counters.failed_liveness_probes.clone()));
+            self.liveness.map(|probe| watch(probe, shared.failed_liveness_probes.clone()));
         // Failed readiness probes are not counted, because every role fails them while it starts.
         Watches { readiness: watch(self.readiness, Counter::default()), liveness }
     }

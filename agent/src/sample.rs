@@ -60,8 +60,8 @@ fn rss_bytes() -> u64 {
 
 /// Free and total bytes of the disk with the least free space; zeros when none can be measured.
 fn fullest_disk(layout: &Layout) -> (u64, u64) {
-    let volumes = std::fs::read_dir(layout.volumes()).into_iter().flatten().flatten();
-    let disks = volumes.map(|volume| volume.path()).chain([layout.root().to_owned()]);
+    let volumes = std::fs::read_dir(&layout.volumes).into_iter().flatten().flatten();
+    let disks = volumes.map(|volume| volume.path()).chain([layout.root.clone()]);
     disks.filter_map(|disk| disk_space(&disk)).min().unwrap_or_default()
 }
 

@@ -3,6 +3,7 @@
 //! heartbeat every quarter of a lease, renews leases and watchdogs from the acknowledgements, and
 //! passes on the desired sets. It never waits for a disk.
 
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,48 +12,26 @@ use fail::fail_point;
 use rustls::ClientConfig;
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, timeout};
-use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::Streaming;
 use tonic::transport::Endpoint;
-use tonic::{Code, Status, Streaming};
 use vp_config::with_causes;
+use vp_proto::MAX_MESSAGE_BYTES;
 use vp_proto::v1::agents_client::AgentsClient;
 use vp_proto::v1::{
     AgentMessage, CoordinatorMessage, Hello, ReadLog, Welcome, agent_message, coordinator_message,
 };
-use vp_proto::{MAX_MESSAGE_BYTES, leader_hint};
 use vp_trust::{DialError, DialOptions};
 
+use crate::call_error::CallError;
 use crate::certificate::Certificates;
 use crate::clock::Instant;
 use crate::heartbeat::HeartbeatState;
+use crate::lease::Renewal;
 use crate::logs;
 use crate::settings::Settings;
 use crate::shared::Shared;
 use crate::watchdog;
-
-/// Why a session ended. The comment of each variant tells what the agent does next.
-#[derive(Debug, thiserror::Error)]
-enum SessionError {
-    /// Connect to the leader.
-    #[error("another coordinator leads")]
-    Redirect(Option<SocketAddr>),
-    /// An operator has to act; retry rarely.
-    #[error("refused: {0}")]
-    Refused(String),
-    /// Try the next coordinator.
-    #[error("unreachable")]
-    Unreachable(#[from] vp_trust::DialError),
-    /// Get a new certificate.
-    #[error("the certificate was refused: {0}")]
-    Certificate(String),
-    /// Try the next coordinator.
-    #[error("ended: {0}")]
-    Ended(String),
-    /// Try the next coordinator.
-    #[error("no {what} within {ms} ms")]
-    Silent { what: &'static str, ms: u128 },
-}
 
 /// Lower limit of the connection timeout, however short the lease is: a handshake can take this
 /// long on an overloaded machine.
@@ -62,11 +41,11 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_AFTER_REFUSAL: Duration = Duration::from_secs(5);
 
 pub async fn run(settings: Arc<Settings>, shared: Arc<Shared>) {
-    let certificates = Arc::new(Certificates::open(settings.clone()));
-    let session = Session { settings, shared, certificates: certificates.clone(), sequence: 0 };
+    let certificates = Certificates::open(settings.clone());
+    let session = Session { settings, shared, sequence: 0 };
     tokio::select! {
         () = certificates.run() => {}
-        () = session.run() => {}
+        () = session.run(&certificates) => {}
     }
 }
 
@@ -81,12 +60,11 @@ fn jitter(pause: Duration) -> Duration {
 struct Session {
     settings: Arc<Settings>,
     shared: Arc<Shared>,
-    certificates: Arc<Certificates>,
     sequence: u64,
 }
 
 impl Session {
-    async fn run(mut self) {
+    async fn run(mut self, certificates: &Certificates) {
         let mut pause = SHORTEST_PAUSE;
         let mut hint = None;
         let mut next = 0;
@@ -98,7 +76,11 @@ impl Session {
                 None => (self.settings.coordinators[next % count], false),
             };
             let before = self.sequence;
-            let ended = self.with(target).await;
+            let tls = certificates.ready().await;
+            let Err(ended) = self.converse(&tls, target).await;
+            if let CallError::Certificate(_) | CallError::Dial(DialError::Refused { .. }) = ended {
+                certificates.refused(&tls);
+            }
             if self.sequence > before {
                 // The session was accepted: reset the backoff.
                 (pause, failures) = (SHORTEST_PAUSE, 0);
@@ -109,16 +91,16 @@ impl Session {
                 // Follows the redirect even to an address that is not in the user data, because the
                 // leader may have joined later. Both coordinators have to authenticate with
                 // certificates.
-                SessionError::Redirect(Some(leader)) if !hinted => {
+                CallError::Redirect(Some(leader)) if !hinted => {
                     hint = Some(*leader);
                     continue;
                 }
-                SessionError::Refused(reason) => {
+                CallError::Refused(reason) => {
                     tracing::warn!(coordinator = %target, reason, "refused by a coordinator");
                     wait = Some(PAUSE_AFTER_REFUSAL);
                 }
-                error @ (SessionError::Certificate(_)
-                | SessionError::Unreachable(
+                error @ (CallError::Certificate(_)
+                | CallError::Dial(
                     DialError::Refused { .. } | DialError::Untrusted { .. },
                 )) => {
                     tracing::warn!(coordinator = %target, error = with_causes(error), "no session");
@@ -135,24 +117,11 @@ impl Session {
         }
     }
 
-    async fn with(&mut self, target: SocketAddr) -> SessionError {
-        let tls = self.certificates.ready().await;
-        let Err(error) = self.converse(&tls, target).await else {
-            return SessionError::Ended("closed by the coordinator".into());
-        };
-        if let SessionError::Certificate(_) | SessionError::Unreachable(DialError::Refused { .. }) =
-            &error
-        {
-            self.certificates.refused(&tls);
-        }
-        error
-    }
-
     async fn converse(
         &mut self,
         tls: &Arc<ClientConfig>,
         target: SocketAddr,
-    ) -> Result<(), SessionError> {
+    ) -> Result<Infallible, CallError> {
         fail_point!("session::connect");
         let lease = self.settings.lease;
         let patience = (lease / 2).max(Duration::from_millis(500));
@@ -164,33 +133,22 @@ impl Session {
             .keep_alive_timeout(sign_of_life)
             .keep_alive_while_idle(true);
         let within = (lease / 4).max(SHORTEST_REACH);
-        let way = DialOptions {
-            to: target,
-            from: Some(self.settings.node.address),
-            tls: tls.clone(),
-            within,
-        };
+        let from = Some(self.settings.node.address);
+        let way = DialOptions { to: target, from, tls: tls.clone(), within };
         let channel = vp_trust::dial(endpoint, &way).await?;
         let mut client = AgentsClient::new(channel)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
         let (to_leader, messages) = mpsc::channel(16);
         let hello = AgentMessage { body: Some(agent_message::Body::Hello(self.hello())) };
-        to_leader.try_send(hello).map_err(|_| SessionError::Ended("stream closed".into()))?;
+        to_leader.try_send(hello).map_err(|_| CallError::Failed("stream closed".into()))?;
         fail_point!("session::hello");
-        let silent = |what| move |_| SessionError::Silent { what, ms: patience.as_millis() };
-        let opened = timeout(patience, client.session(ReceiverStream::new(messages)))
-            .await
-            .map_err(silent("answer"))?;
-        let mut answers = opened.map_err(|status| ended(&status))?.into_inner();
-        let first = timeout(patience, answers.next()).await.map_err(silent("welcome"))?;
-        let welcome = match first.map(|answer| answer.map(|message| message.body)) {
-            Some(Ok(Some(coordinator_message::Body::Welcome(welcome)))) => welcome,
-            Some(Err(status)) => return Err(ended(&status)),
-            Some(Ok(_)) => {
-                return Err(SessionError::Ended("the first message was not a welcome".into()));
-            }
-            None => return Err(SessionError::Ended("closed before the welcome".into())),
+        let opened = timeout(patience, client.session(ReceiverStream::new(messages))).await;
+        let mut answers = opened.map_err(|_| silent("answer", patience))??.into_inner();
+        let first = timeout(patience, answers.message()).await;
+        let first = first.map_err(|_| silent("welcome", patience))??.and_then(|first| first.body);
+        let Some(coordinator_message::Body::Welcome(welcome)) = first else {
+            return Err(CallError::Failed("the session did not begin with a welcome".into()));
         };
         tracing::info!(
             coordinator = %target, session = welcome.session, term = welcome.term,
@@ -208,26 +166,21 @@ impl Session {
         welcome: &Welcome,
         to_leader: &mpsc::Sender<AgentMessage>,
         answers: &mut Streaming<CoordinatorMessage>,
-    ) -> Result<(), SessionError> {
+    ) -> Result<Infallible, CallError> {
         let mut talk = HeartbeatState::new(welcome, Instant::now());
-        let patience = talk.patience();
         let shared = self.shared.clone();
         let mut ticks = tokio::time::interval(talk.every());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 biased;
-                answer = answers.next() => match answer {
-                    Some(Ok(message)) => self.answer(&mut talk, message, to_leader),
-                    Some(Err(status)) => return Err(ended(&status)),
-                    None => return Ok(()),
+                answer = answers.message() => match answer? {
+                    Some(message) => self.answer(&mut talk, message, to_leader),
+                    None => return Err(CallError::Failed("closed by the coordinator".into())),
                 },
                 _ = ticks.tick() => {
                     if talk.is_over(Instant::now()) {
-                        return Err(SessionError::Silent {
-                            what: "acknowledgement",
-                            ms: patience.as_millis(),
-                        });
+                        return Err(silent("acknowledgement", talk.patience()));
                     }
                     self.send(&mut talk, to_leader);
                 }
@@ -273,22 +226,16 @@ impl Session {
                 let renewals = talk.handle_ack(&ack, &self.shared, Instant::now());
                 fail_point!("session::renew_guards");
                 let watchdogs = self.shared.report().watchdogs.clone();
-                let mut first = false;
-                for renewal in renewals {
-                    for (_, generation, run_dir) in watchdogs
-                        .iter()
-                        .filter(|(slot, g, _)| *slot == renewal.slot && *g == renewal.generation)
+                for Renewal { slot, generation, deadline } in renewals {
+                    let run_dir = self.settings.layout.run_dir(&slot);
+                    if !watchdogs.contains_key(&slot) {
+                        // A role may wait for this lease.
+                        self.shared.wake.notify_one();
+                    } else if watchdogs[&slot] == generation
+                        && let Err(error) = watchdog::renew(&run_dir, generation, deadline)
                     {
-                        if let Err(error) = watchdog::renew(run_dir, *generation, renewal.deadline)
-                        {
-                            tracing::debug!(slot = %renewal.slot, %error, "watchdog not renewed");
-                        }
+                        tracing::debug!(%slot, %error, "watchdog not renewed");
                     }
-                    first |= !watchdogs.iter().any(|(slot, _, _)| *slot == renewal.slot);
-                }
-                if first {
-                    // A role may wait for this lease.
-                    self.shared.wake.notify_one();
                 }
             }
             Some(coordinator_message::Body::Desired(desired)) => {
@@ -313,13 +260,6 @@ impl Session {
     }
 }
 
-fn ended(status: &Status) -> SessionError {
-    match status.code() {
-        Code::FailedPrecondition => SessionError::Redirect(leader_hint(status)),
-        Code::Unauthenticated => SessionError::Certificate(status.message().to_owned()),
-        Code::PermissionDenied | Code::InvalidArgument => {
-            SessionError::Refused(status.message().to_owned())
-        }
-        code => SessionError::Ended(format!("{code:?}: {}", status.message())),
-    }
+fn silent(what: &str, patience: Duration) -> CallError {
+    CallError::Failed(format!("no {what} within {} ms", patience.as_millis()))
 }

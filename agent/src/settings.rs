@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::env;
 use std::net::{AddrParseError, IpAddr, SocketAddr};
-use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -41,13 +40,7 @@ pub enum SettingsError {
 
 #[derive(Debug, Clone)]
 pub struct Places {
-    /// The instance's disk.
-    pub root: PathBuf,
-    pub volumes: PathBuf,
-    /// The image this instance booted.
-    pub image: PathBuf,
-    /// Kafka, Spark and the others.
-    pub components: PathBuf,
+    pub layout: Layout,
     /// `http://ADDRESS:PORT` of the instance metadata service.
     pub imds_endpoint: String,
     /// Whether systemd starts the roles, as units `vp-role@SLOT`.
@@ -61,10 +54,12 @@ impl Places {
             env::var(name).ok().filter(|v| !v.is_empty()).ok_or(SettingsError::Environment(name))
         };
         Ok(Self {
-            root: var("VP_INSTANCE_ROOT")?.into(),
-            volumes: var("VP_VOLUMES")?.into(),
-            image: var("VP_IMAGE")?.into(),
-            components: var("VP_COMPONENTS")?.into(),
+            layout: Layout {
+                root: var("VP_INSTANCE_ROOT")?.into(),
+                volumes: var("VP_VOLUMES")?.into(),
+                image: var("VP_IMAGE")?.into(),
+                components: var("VP_COMPONENTS")?.into(),
+            },
             imds_endpoint: var("AWS_EC2_METADATA_SERVICE_ENDPOINT")?
                 .trim_end_matches('/')
                 .to_owned(),
@@ -112,10 +107,6 @@ pub struct Settings {
     pub buckets: Buckets,
     pub node: Node,
     pub layout: Layout,
-    /// The image this instance booted; `roles/` is in it.
-    pub image: PathBuf,
-    /// Kafka, Spark and the others.
-    pub components: PathBuf,
     /// See [`Places`].
     pub has_role_units: bool,
     /// Identity document and signature, as IMDS serves them.
@@ -160,22 +151,16 @@ impl Settings {
         else {
             return Err(value("aws", "needs endpoint_url and s3_endpoint_url"));
         };
+        let addresses = data.coordinators.iter().map(|c| (c.address, COORDINATOR_PORT));
+        let root = data.trust.root_sha256.parse::<RootHash>();
         let Size { vcpus, memory_mib } = size(&metadata.instance_type);
         let inherited =
             INHERITED.iter().filter_map(|name| Some(((*name).to_owned(), env::var(name).ok()?)));
         Ok(Self {
             cluster: data.cluster,
             region: data.aws.region,
-            coordinators: data
-                .coordinators
-                .iter()
-                .map(|c| SocketAddr::from((c.address, COORDINATOR_PORT)))
-                .collect(),
-            root: data
-                .trust
-                .root_sha256
-                .parse::<RootHash>()
-                .map_err(|error| value("trust", &error.to_string()))?,
+            coordinators: addresses.map(SocketAddr::from).collect(),
+            root: root.map_err(|error| value("trust", &error.to_string()))?,
             lease: Duration::from_millis(data.lease_ms),
             aws: Aws { endpoint_url, s3_endpoint_url, imds_endpoint: places.imds_endpoint },
             buckets: data.buckets,
@@ -187,9 +172,7 @@ impl Settings {
                 vcpus,
                 memory_mib,
             },
-            layout: Layout::new(places.root, places.volumes),
-            image: places.image,
-            components: places.components,
+            layout: places.layout,
             has_role_units: places.has_role_units,
             identity: (metadata.identity_document, metadata.identity_signature),
             environment: inherited.collect(),
@@ -218,10 +201,12 @@ spec:
 
     fn settings(user_data: &str) -> Result<Settings, SettingsError> {
         let places = Places {
-            root: "/r".into(),
-            volumes: "/v".into(),
-            image: "/i".into(),
-            components: "/c".into(),
+            layout: Layout {
+                root: "/r".into(),
+                volumes: "/v".into(),
+                image: "/i".into(),
+                components: "/c".into(),
+            },
             imds_endpoint: "http://127.35.1.20:1338".into(),
             has_role_units: false,
         };

@@ -1,8 +1,7 @@
 //! State shared by the agent's two threads: the control thread writes the report, the session
 //! thread sends it; both use the leases. Locks are held only to copy.
 
-use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use prometheus_client::metrics::counter::Counter;
@@ -21,24 +20,19 @@ pub struct Report {
     pub pairs: BTreeSet<(Slot, u64)>,
     /// Released slots, stored on disk; repeated with each heartbeat.
     pub released: Vec<v1::SlotGeneration>,
-    /// Watchdogs to renew: slot, generation and run folder.
-    pub watchdogs: Vec<(Slot, u64, PathBuf)>,
+    /// Slots with a watchdog to renew, and its generation.
+    pub watchdogs: BTreeMap<Slot, u64>,
     pub measures: v1::NodeMeasures,
-}
-
-#[derive(Default)]
-pub struct Counters {
-    /// Starts of a slot's process after the first, by role.
-    pub restarts: Family<[(&'static str, String); 1], Counter>,
-    /// Liveness probes without a good answer.
-    pub failed_liveness_probes: Counter,
 }
 
 #[derive(Default)]
 pub struct Shared {
     report: Mutex<Report>,
     leases: Mutex<Leases>,
-    pub counters: Counters,
+    /// Starts of a slot's process after the first, by role.
+    pub restarts: Family<[(&'static str, String); 1], Counter>,
+    /// Liveness probes without a good answer.
+    pub failed_liveness_probes: Counter,
     /// The newest desired set; written by the session thread, read by the control thread.
     pub desired: watch::Sender<Option<Arc<v1::Desired>>>,
     pub wake: Arc<Notify>,

@@ -33,8 +33,6 @@ pub struct Unit {
     /// Working folder; also contains the watchdog's socket.
     pub run_dir: PathBuf,
     pub data_dir: PathBuf,
-    /// Not used under systemd, which has the journal.
-    pub log_file: PathBuf,
     pub nice: i32,
     /// Only systemd enforces them.
     pub limits: Limits,
@@ -119,23 +117,10 @@ pub struct Status {
     pub started: Instant,
 }
 
-/// Why a process could not be started.
-#[derive(Debug, thiserror::Error)]
-pub enum SupervisorError {
-    #[error(transparent)]
-    File(#[from] FileError),
-    #[error("cannot run {program}")]
-    Spawn {
-        program: String,
-        #[source]
-        source: std::io::Error,
-    },
-}
-
 /// Runs the roles' processes. Calls return at once; their effect shows in `status` later.
 pub trait Supervisor {
     /// Starts a process for a slot that has none.
-    fn start(&mut self, unit: &Unit) -> Result<(), SupervisorError>;
+    fn start(&mut self, unit: &Unit) -> Result<(), FileError>;
 
     /// Asks the slot's first process to stop.
     fn stop(&mut self, slot: &Slot, signal: Signal, now: Instant);

@@ -3,10 +3,10 @@
 //! end, even if it was adopted.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, OpenOptions};
 use std::io;
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use super::process_tree::{ProcessTree, lives, stat, wants_processor};
-use super::{End, Exit, Status, Supervisor, SupervisorError, Unit, ended};
+use super::{End, Exit, Status, Supervisor, Unit, ended};
 use crate::clock::Instant;
 use crate::durable::{FileError, make_folder, replace};
 use crate::layout::Layout;
@@ -38,9 +38,7 @@ pub struct Record {
     start: u64,
     /// The kernel's boot id: after a reboot the process does not exist any more.
     boot: String,
-    /// CLOCK_BOOTTIME, nanoseconds.
-    started: u64,
-    log_file: PathBuf,
+    started: Instant,
 }
 
 impl Record {
@@ -48,22 +46,6 @@ impl Record {
     /// and kills it.
     pub fn read(bytes: &[u8]) -> Option<Self> {
         serde_json::from_slice(bytes).ok()
-    }
-
-    /// The record of a process that has just started.
-    fn new(unit: &Unit, pid: i32) -> Self {
-        Self {
-            generation: unit.generation,
-            pid,
-            start: stat(pid).map_or(0, |stat| stat.start),
-            boot: boot_id(),
-            started: Instant::now().0,
-            log_file: unit.log_file.clone(),
-        }
-    }
-
-    fn save(&self, layout: &Layout, slot: &Slot) -> Result<(), FileError> {
-        replace(&layout.process_record(slot), &serde_json::to_vec(self).unwrap_or_default())
     }
 }
 
@@ -85,29 +67,23 @@ pub struct Processes {
 impl Processes {
     /// Adopts processes of an earlier agent, and kills processes of slots that have no record.
     /// `wake` is notified when a process ends.
-    pub fn adopt(layout: Layout, wake: Arc<Notify>) -> Result<Self, SupervisorError> {
+    pub fn adopt(layout: Layout, wake: Arc<Notify>) -> Result<Self, FileError> {
         let boot = boot_id();
         let mut processes = Self { layout, wake, children: BTreeMap::new(), exits: Vec::new() };
         let folder = processes.layout.agent().join("processes");
         make_folder(&folder)?;
         for entry in fs::read_dir(&folder).map_err(FileError::of("read", &folder))? {
             let path = entry.map_err(FileError::of("read", &folder))?.path();
-            let slot = path
-                .file_stem()
-                .and_then(|name| Slot::try_from(name.to_string_lossy().into_owned()).ok());
+            let name = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".json"));
+            let slot = name.and_then(|name| Slot::try_from(name.to_owned()).ok());
             let record = fs::read(&path).ok().and_then(|bytes| Record::read(&bytes));
-            if let (Some(slot), Some(record), true) =
-                (slot, record, path.extension().is_some_and(|e| e == "json"))
-            {
-                if record.boot == boot {
-                    tracing::info!(
-                        %slot, pid = record.pid, alive = lives(record.pid, record.start),
-                        "process adopted"
-                    );
-                    processes.watch(&slot, record);
-                } else {
-                    let _ = fs::remove_file(&path);
-                }
+            let (Some(slot), Some(record)) = (slot, record) else { continue };
+            if record.boot == boot {
+                let alive = lives(record.pid, record.start);
+                tracing::info!(%slot, pid = record.pid, alive, "process adopted");
+                processes.watch(&slot, record);
+            } else {
+                let _ = fs::remove_file(&path);
             }
         }
         fail_point!("supervisor::adopted");
@@ -122,19 +98,15 @@ impl Processes {
     /// Kills processes without a record. An agent leaves one if it is killed between starting the
     /// process and recording it.
     fn kill_unrecorded(&self) {
-        let slots = fs::read_dir(self.layout.root().join("slots")).into_iter().flatten().flatten();
-        for slot in slots.filter_map(|entry| {
-            Slot::try_from(entry.file_name().to_string_lossy().into_owned()).ok()
-        }) {
-            if !self.children.contains_key(&slot) {
-                let tree = self.tree(&slot, 0, 0);
-                if !tree.members().is_empty() {
-                    tracing::warn!(
-                        %slot, pids = ?tree.members(),
-                        "killing processes without a record"
-                    );
-                    tree.kill();
-                }
+        let folders = fs::read_dir(self.layout.root.join("slots")).into_iter().flatten().flatten();
+        let slots =
+            folders.flat_map(|folder| folder.file_name().into_string()).flat_map(Slot::try_from);
+        for slot in slots.filter(|slot| !self.children.contains_key(slot)) {
+            let tree = self.tree(&slot, 0, 0);
+            let pids = tree.members();
+            if !pids.is_empty() {
+                tracing::warn!(%slot, ?pids, "killing processes without a record");
+                tree.kill();
             }
         }
     }
@@ -166,11 +138,6 @@ fn reap(pid: i32) -> End {
     }
 }
 
-fn open_log(path: &Path) -> io::Result<File> {
-    // In append mode, so that the file can be truncated while the role writes.
-    OpenOptions::new().create(true).append(true).open(path)
-}
-
 fn rotate(path: &Path) -> io::Result<()> {
     if fs::metadata(path)?.len() > LOG_BYTES {
         // Copied and truncated, not renamed, because the role keeps the file open. Lines written in
@@ -197,23 +164,19 @@ fn command_line(unit: &Unit) -> Vec<String> {
 
 /// The command with its watchdog and its log file.
 fn command(layout: &Layout, unit: &Unit) -> Result<Command, FileError> {
-    let _ = rotate(&unit.log_file);
-    let log = open_log(&unit.log_file).map_err(FileError::of("open", &unit.log_file))?;
-    let error_log = log.try_clone().map_err(FileError::of("open", &unit.log_file))?;
+    let path = layout.log_file(&unit.slot);
+    let _ = rotate(&path);
+    // In append mode, so that the file can be truncated while the role writes.
+    let log = OpenOptions::new().create(true).append(true).open(&path);
+    let log = log.map_err(FileError::of("open", &path))?;
+    let error_log = log.try_clone().map_err(FileError::of("open", &path))?;
     let mut command = unit.prepare(layout, &command_line(unit))?;
     command.stdin(Stdio::null()).stdout(log).stderr(error_log);
     Ok(command)
 }
 
-/// Makes the OOM killer choose the role before the agent. A watchdog does this for its role itself.
-fn prefer_for_oom(unit: &Unit, pid: i32) {
-    if unit.deadline.is_none() {
-        let _ = fs::write(format!("/proc/{pid}/oom_score_adj"), "200");
-    }
-}
-
 impl Supervisor for Processes {
-    fn start(&mut self, unit: &Unit) -> Result<(), SupervisorError> {
+    fn start(&mut self, unit: &Unit) -> Result<(), FileError> {
         fail_point!("supervisor::start");
         let mut command = command(&self.layout, unit)?;
         let nice = if unit.deadline.is_some() { 0 } else { unit.nice };
@@ -226,21 +189,25 @@ impl Supervisor for Processes {
                 Ok(())
             });
         }
-        let program = command.get_program().to_string_lossy().into_owned();
-        let child = command.spawn().map_err(|source| SupervisorError::Spawn { program, source })?;
+        let child =
+            command.spawn().map_err(FileError::of("run", command.get_program().as_ref()))?;
         fail_point!("supervisor::spawned");
         let pid = child.id() as i32;
-        prefer_for_oom(unit, pid);
-        let record = Record::new(unit, pid);
-        let recorded = record.save(&self.layout, &unit.slot);
+        // Makes the OOM killer choose the role before the agent. A watchdog does this itself.
+        if unit.deadline.is_none() {
+            let _ = fs::write(format!("/proc/{pid}/oom_score_adj"), "200");
+        }
+        let (start, started) = (stat(pid).map_or(0, |stat| stat.start), Instant::now());
+        let record = Record { generation: unit.generation, pid, start, boot: boot_id(), started };
+        let bytes = serde_json::to_vec(&record).unwrap_or_default();
+        let recorded = replace(&self.layout.process_record(&unit.slot), &bytes);
         fail_point!("supervisor::recorded");
         self.watch(&unit.slot, record);
-        if let Err(error) = recorded {
+        if recorded.is_err() {
             // The next agent could not adopt a process without a record.
             self.kill(&unit.slot, Instant::now());
-            return Err(error.into());
         }
-        Ok(())
+        recorded
     }
 
     fn stop(&mut self, slot: &Slot, signal: Signal, now: Instant) {
@@ -262,7 +229,7 @@ impl Supervisor for Processes {
     fn status(&mut self, slot: &Slot) -> Status {
         let Some(child) = self.children.get_mut(slot) else { return Status::default() };
         let Record { generation, pid, start, started, .. } = child.record;
-        let status = |process| Status { process, pid, started: Instant(started) };
+        let status = |process| Status { process, pid, started };
         if lives(pid, start) {
             return status(match child.stopping {
                 Some(since) => Process::Stopping { generation, since },
@@ -275,7 +242,7 @@ impl Supervisor for Processes {
             let lease_over = end == End::Exited(EXIT_LEASE_EXPIRED);
             let how = end.to_string();
             let now = Instant::now();
-            let ran = now.since(Instant(started));
+            let ran = now.since(started);
             tracing::info!(%slot, pid, how, asked = child.stopping.is_some(), "process ended");
             if child.stopping.is_none() {
                 self.exits.push(Exit { slot: slot.clone(), at: now, ran, how, lease_over });
@@ -305,8 +272,8 @@ impl Supervisor for Processes {
     }
 
     fn housekeeping(&mut self) {
-        for (slot, child) in &self.children {
-            if let Err(error) = rotate(&child.record.log_file) {
+        for slot in self.children.keys() {
+            if let Err(error) = rotate(&self.layout.log_file(slot)) {
                 tracing::debug!(%slot, %error, "log not rotated");
             }
         }

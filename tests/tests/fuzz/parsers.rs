@@ -7,6 +7,7 @@ use prost::Message;
 use serde::de::DeserializeOwned;
 use vp_agent::catalogue;
 use vp_agent::generations::StoredGenerations;
+use vp_agent::layout::Layout;
 use vp_agent::probes::{Expect, latin1};
 use vp_agent::settings::{Places, Settings};
 use vp_agent::slot::Slot;
@@ -99,10 +100,12 @@ fn agent_message(bytes: &[u8]) -> bool {
 
 fn agent_user_data(bytes: &[u8]) -> bool {
     let places = Places {
-        root: "/r".into(),
-        volumes: "/v".into(),
-        image: "/i".into(),
-        components: "/c".into(),
+        layout: Layout {
+            root: "/r".into(),
+            volumes: "/v".into(),
+            image: "/i".into(),
+            components: "/c".into(),
+        },
         imds_endpoint: "http://127.35.1.20:1338".into(),
         has_role_units: false,
     };
@@ -219,8 +222,8 @@ fn s3_event(bytes: &[u8]) -> bool {
         return false;
     };
     for one in &created {
-        let _ = vp_jobs::event::decode_key(&one.key);
-        let _ = one.payload("us-east-1", "ingest");
+        let _ = vp_jobs::event::decode_key(&one.object.key);
+        let _ = one.payload("ingest");
     }
     !created.is_empty()
 }

@@ -26,7 +26,7 @@ use tokio::time::sleep;
 
 use self::bus::{Service, State};
 use super::process_tree::{of_unit, wants_processor};
-use super::{End, Exit, Status, Supervisor, SupervisorError, Unit, ended};
+use super::{End, Exit, Status, Supervisor, Unit, ended};
 use crate::clock::Instant;
 use crate::durable::{FileError, remove_file, replace_volatile};
 use crate::reconcile::Process;
@@ -94,7 +94,7 @@ pub struct Units {
 
 impl Units {
     /// Adopts the units of an earlier agent. `wake` is notified when a unit has started or ended.
-    pub fn adopt(wake: Arc<Notify>) -> Result<Self, SupervisorError> {
+    pub fn adopt(wake: Arc<Notify>) -> Result<Self, FileError> {
         let mut units = Self { wake, children: BTreeMap::new(), exits: Vec::new() };
         let unreadable = || FileError::of("read", Path::new(RECORDS));
         for entry in fs::read_dir(RECORDS).map_err(unreadable())? {
@@ -120,7 +120,7 @@ impl Units {
 }
 
 impl Supervisor for Units {
-    fn start(&mut self, unit: &Unit) -> Result<(), SupervisorError> {
+    fn start(&mut self, unit: &Unit) -> Result<(), FileError> {
         let record =
             Record { unit: unit.clone(), generation: unit.generation, started: Instant::now() };
         let bytes = serde_json::to_vec(&record).unwrap_or_default();
