@@ -7,19 +7,15 @@ use sha2::{Digest, Sha256};
 
 /// A text is not a valid id.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is not a {kind}: {allowed}")]
-pub struct InvalidId {
-    kind: &'static str,
-    text: String,
-    allowed: &'static str,
-}
+#[error("{0:?} is not a job id: 20 hex digits in lower case")]
+pub struct InvalidId(String);
 
 /// A job: the first 20 hex digits of SHA-256 over bucket, key, entity tag and recipe name.
 ///
 /// The same bytes under the same key with the same recipe are the same job, however often the event
 /// is delivered.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[serde(try_from = "String")]
 pub struct JobId(String);
 
 impl JobId {
@@ -47,16 +43,10 @@ impl FromStr for JobId {
     type Err = InvalidId;
 
     fn from_str(text: &str) -> Result<Self, InvalidId> {
-        if text.len() == 20
-            && text.bytes().all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b))
-        {
+        if text.len() == 20 && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f')) {
             Ok(Self(text.to_owned()))
         } else {
-            Err(InvalidId {
-                kind: "job id",
-                text: text.to_owned(),
-                allowed: "20 hex digits in lower case",
-            })
+            Err(InvalidId(text.to_owned()))
         }
     }
 }
@@ -69,12 +59,6 @@ impl TryFrom<String> for JobId {
     }
 }
 
-impl From<JobId> for String {
-    fn from(id: JobId) -> Self {
-        id.0
-    }
-}
-
 /// The index of a segment in its video, from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SegmentId(pub u32);
@@ -82,18 +66,6 @@ pub struct SegmentId(pub u32);
 impl fmt::Display for SegmentId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:05}", self.0)
-    }
-}
-
-impl FromStr for SegmentId {
-    type Err = InvalidId;
-
-    fn from_str(text: &str) -> Result<Self, InvalidId> {
-        let digits = text.len() == 5 && text.bytes().all(|b| b.is_ascii_digit());
-        match text.parse() {
-            Ok(index) if digits => Ok(Self(index)),
-            _ => Err(InvalidId { kind: "segment", text: text.to_owned(), allowed: "five digits" }),
-        }
     }
 }
 
@@ -127,11 +99,6 @@ mod tests {
 
     #[test]
     fn a_segment_id_is_five_digits() {
-        for id in [SegmentId(0), SegmentId(99_999)] {
-            assert_eq!(id.to_string().parse::<SegmentId>().unwrap(), id);
-        }
-        for text in ["1", "000001", "+0001", "sound", "../00", ""] {
-            assert!(text.parse::<SegmentId>().is_err(), "{text}");
-        }
+        assert_eq!([0, 99_999].map(|index| SegmentId(index).to_string()), ["00000", "99999"]);
     }
 }

@@ -1,6 +1,6 @@
 //! Progress of a job: how many of its segments are converted.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::{ids::SegmentId, keys, plan::Plan};
 
@@ -15,22 +15,10 @@ pub struct Progress {
 impl Progress {
     /// Counts the outputs in a listing of `work/JOB/out/`. Ignores keys that are not in the plan.
     pub fn of<'a>(plan: &Plan, listed: impl IntoIterator<Item = &'a str>) -> Self {
-        let prefix = keys::segment_outputs(&plan.job);
-        let names: BTreeSet<&str> =
-            plan.recipe.outputs.iter().map(|output| output.name.as_str()).collect();
-        let mut found: BTreeMap<SegmentId, BTreeSet<&str>> = BTreeMap::new();
-        for key in listed {
-            let Some((segment, name)) =
-                key.strip_prefix(&prefix).and_then(|rest| rest.split_once('/'))
-            else {
-                continue;
-            };
-            if let (Ok(segment), true) = (segment.parse(), names.contains(name)) {
-                found.entry(segment).or_default().insert(name);
-            }
-        }
+        let listed: BTreeSet<&str> = listed.into_iter().collect();
         let done = plan.segments.iter().filter(|segment| {
-            found.get(&SegmentId(segment.index)).is_some_and(|have| have.len() == names.len())
+            let key = |name| keys::segment_output(&plan.job, SegmentId(segment.index), name);
+            plan.recipe.outputs.iter().all(|output| listed.contains(key(&output.name).as_str()))
         });
         Self {
             done: u32::try_from(done.count()).unwrap_or(u32::MAX),

@@ -1,6 +1,7 @@
 //! Recipes: which outputs a job makes from its video. They are YAML files in `pipeline/recipes/`.
 //! Ingest validates them and writes them to the plan with all defaults. Later steps read the plan.
 
+use std::fmt::Debug;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
@@ -174,12 +175,16 @@ fn at<T>(value: &Spanned<T>) -> u64 {
     value.referenced.line()
 }
 
+/// The error for a value that is not among the allowed ones.
+fn refused<T: Debug>(field: &str, value: &Spanned<T>, allowed: &str) -> Problem {
+    (at(value), format!("{field} is {:?}; allowed: {allowed}", value.value))
+}
+
 fn number(field: &str, value: &Spanned<u32>, allowed: RangeInclusive<u32>) -> Result<u32, Problem> {
     if allowed.contains(&value.value) {
         return Ok(value.value);
     }
-    let (low, high) = allowed.into_inner();
-    Err((at(value), format!("{field} is {}; allowed: {low} to {high}", value.value)))
+    Err(refused(field, value, &format!("{} to {}", allowed.start(), allowed.end())))
 }
 
 fn choice(
@@ -191,10 +196,7 @@ fn choice(
     match value {
         None => Ok(default.to_owned()),
         Some(value) if allowed.contains(&value.value.as_str()) => Ok(value.value.clone()),
-        Some(value) => Err((
-            at(value),
-            format!("{field} is {:?}; allowed: {}", value.value, allowed.join(", ")),
-        )),
+        Some(value) => Err(refused(field, value, &allowed.join(", "))),
     }
 }
 
@@ -226,42 +228,28 @@ impl RawOutput {
     }
 
     fn resolve(self) -> Result<Output, Problem> {
-        let names: Vec<&str> = KINDS.iter().map(|kind| kind.0).collect();
-        let kind = choice("kind", Some(&self.kind), "", &names)?;
+        let kind = self.kind.value.clone();
         let Some(Kind(_, endings, settings)) = KINDS.iter().find(|known| known.0 == kind) else {
-            unreachable!("choice() has found it")
+            let names: Vec<&str> = KINDS.iter().map(|kind| kind.0).collect();
+            return Err(refused("kind", &self.kind, &names.join(", ")));
         };
         let name = &self.name.value;
         let plain = name.len() <= 100
             && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b))
             && !name.starts_with('.');
         if !plain {
-            return Err((
-                at(&self.name),
-                format!(
-                    "output name is {name:?}; \
-                     allowed: letters, digits, dots, dashes and underscores"
-                ),
-            ));
+            let allowed = "letters, digits, dots, dashes and underscores";
+            return Err(refused("output name", &self.name, allowed));
         }
         if !endings.iter().any(|ending| name.ends_with(ending)) {
-            return Err((
-                at(&self.name),
-                format!(
-                    "output name is {name:?}; allowed for {kind}: names ending in {}",
-                    endings.join(" or ")
-                ),
-            ));
-        }
-        if let Some((field, line)) =
-            self.given().into_iter().find(|(field, _)| !settings.contains(field))
-        {
-            return Err((
-                line,
-                format!("{field} does not belong to {kind}; allowed: {}", settings.join(", ")),
-            ));
+            let allowed = format!("allowed for {kind}: names ending in {}", endings.join(" or "));
+            return Err((at(&self.name), format!("output name is {name:?}; {allowed}")));
         }
         let has = |field: &str| settings.contains(&field);
+        if let Some((field, line)) = self.given().into_iter().find(|(field, _)| !has(field)) {
+            let allowed = settings.join(", ");
+            return Err((line, format!("{field} does not belong to {kind}; allowed: {allowed}")));
+        }
         let optional = |field: &str, value: &Option<Spanned<u32>>, allowed| {
             value.as_ref().map(|value| number(field, value, allowed)).transpose()
         };
@@ -336,33 +324,25 @@ impl Recipe {
 
     /// Parses a recipe. `file` is its name in errors.
     pub fn parse(name: &str, file: &str, text: &str) -> Result<Self, RecipeError> {
-        let invalid = |(line, problem): Problem| RecipeError::Invalid {
-            file: file.to_owned(),
-            line,
-            problem,
-        };
+        let invalid = |(line, problem)| RecipeError::Invalid { file: file.into(), line, problem };
         let raw: RawRecipe = serde_saphyr::from_str(text).map_err(|error| {
             let line = error.location().map_or(1, |location| location.line());
-            invalid((line, first_line(&error.without_snippet().to_string())))
+            let text = error.without_snippet().to_string();
+            invalid((line, text.lines().next().unwrap_or_default().to_owned()))
         })?;
         if raw.outputs.value.is_empty() {
-            return Err(invalid((
-                at(&raw.outputs),
-                "outputs is empty; at least one output is needed".to_owned(),
-            )));
+            let problem = "outputs is empty; at least one output is needed".to_owned();
+            return Err(invalid((at(&raw.outputs), problem)));
         }
         let mut outputs: Vec<Output> = Vec::new();
         for output in raw.outputs.value {
             let line = at(&output.name);
             let output = output.resolve().map_err(invalid)?;
             // `hls.m3u8` also creates `hls-720p.m3u8`, so names must differ without their endings.
-            let stem =
-                |output: &Output| output.name.rsplit_once('.').map(|(stem, _)| stem.to_owned());
-            if outputs.iter().any(|other| stem(other) == stem(&output)) {
-                return Err(invalid((
-                    line,
-                    format!("output {:?}: names must differ without their endings", output.name),
-                )));
+            let (name, stem) = (&output.name, Path::new(&output.name).file_stem());
+            if outputs.iter().any(|other| Path::new(&other.name).file_stem() == stem) {
+                let problem = format!("output {name:?}: names must differ without their endings");
+                return Err(invalid((line, problem)));
             }
             outputs.push(output);
         }
@@ -394,20 +374,11 @@ pub fn known(folder: &Path) -> Result<Vec<String>, RecipeError> {
     let mut names = Vec::new();
     for entry in std::fs::read_dir(folder).map_err(unreadable)? {
         let name = entry.map_err(unreadable)?.file_name();
-        if let Some(name) = name
-            .to_str()
-            .and_then(|name| name.strip_suffix(".yaml"))
-            .filter(|name| is_recipe_name(name))
-        {
-            names.push(name.to_owned());
-        }
+        let stem = name.to_str().and_then(|name| name.strip_suffix(".yaml"));
+        names.extend(stem.filter(|stem| is_recipe_name(stem)).map(str::to_owned));
     }
     names.sort();
     Ok(names)
-}
-
-fn first_line(text: &str) -> String {
-    text.lines().next().unwrap_or_default().to_owned()
 }
 
 #[cfg(test)]

@@ -91,16 +91,13 @@ pub struct JobResult {
     /// Generation of the driver that wrote it; 0 if ingest wrote it.
     pub generation: u64,
     /// Why it failed or was cancelled: a sentence for the user.
-    #[serde(default)]
     pub reason: Option<String>,
     /// From 0 to 1; only for a video that is converted as a whole.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub progress: Option<f64>,
     #[serde(default)]
     pub outputs: Vec<Output>,
-    #[serde(default)]
     pub video: Option<VideoFacts>,
-    #[serde(default)]
     pub audio: Option<AudioFacts>,
 }
 
