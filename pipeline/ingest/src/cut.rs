@@ -4,10 +4,10 @@
 
 use std::path::{Path, PathBuf};
 
+use anyhow::Context;
 use vp_jobs::plan::Segment;
 
 use crate::{
-    error::{IngestError, file},
     media,
     probe::{Packet, Source},
 };
@@ -25,14 +25,8 @@ const SEGMENTS: f64 = 12.0;
 /// A segment on the local disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Piece {
-    /// Index in the video, from 0.
-    pub index: u32,
+    pub segment: Segment,
     pub path: PathBuf,
-    /// SHA-256, hex.
-    pub sha256: String,
-    pub bytes: u64,
-    /// Number of its Kafka records.
-    pub parts: u32,
 }
 
 /// Where each segment after the first begins: packet numbers in decoding order.
@@ -59,11 +53,6 @@ fn parts(bytes: u64, reference_bytes: u64) -> u32 {
     }
 }
 
-fn piece(index: u32, path: PathBuf, reference_bytes: u64) -> Result<Piece, IngestError> {
-    let (sha256, bytes) = vp_jobs::hash_file(&path).map_err(file("read a segment"))?;
-    Ok(Piece { index, path, sha256, bytes, parts: parts(bytes, reference_bytes) })
-}
-
 /// Cuts the file `name` into segment files in the same `folder`. The inner error is the reason why
 /// the video cannot be cut.
 ///
@@ -74,7 +63,7 @@ pub async fn cut(
     name: &str,
     source: &Source,
     reference_bytes: u64,
-) -> Result<Result<(Vec<Segment>, Vec<Piece>), String>, IngestError> {
+) -> anyhow::Result<Result<Vec<Piece>, String>> {
     let packets = match &source.packets {
         Ok(packets) => packets,
         Err(reason) => return Ok(Err(reason.clone())),
@@ -97,32 +86,31 @@ pub async fn cut(
         tracing::info!(stderr = %result.err, "ffmpeg refused to cut");
         return Ok(Err("its codec does not allow cutting".to_owned()));
     }
-    let (mut pieces, mut segments): (Vec<Piece>, Vec<Segment>) = Default::default();
+    let mut pieces: Vec<Piece> = Vec::new();
     let bounds: Vec<usize> = std::iter::once(0).chain(points).chain([packets.len()]).collect();
-    for (index, range) in bounds.windows(2).enumerate() {
-        let index = u32::try_from(index).unwrap_or(u32::MAX);
+    for (index, range) in (0..).zip(bounds.windows(2)) {
         let path = folder.join(format!("{index:05}.mp4"));
         if !path.exists() {
             return Ok(Err("ffmpeg cannot cut it at its key frames".to_owned()));
         }
         let held = &packets[range[0]..range[1]];
-        let piece = piece(index, path, reference_bytes)?;
-        segments.push(Segment {
+        let (sha256, bytes) = vp_jobs::hash_file(&path).context("cannot read a segment")?;
+        let segment = Segment {
             index,
-            sha256: piece.sha256.clone(),
-            bytes: piece.bytes,
-            parts: piece.parts,
+            sha256,
+            bytes,
+            parts: parts(bytes, reference_bytes),
             frames: held.len() as u64,
             first_pts: held.iter().map(|packet| packet.pts).min().unwrap_or_default(),
             last_pts: held.iter().map(|packet| packet.pts).max().unwrap_or_default(),
             end_pts: source.end_pts,
-        });
-        pieces.push(piece);
+        };
+        if let Some(before) = pieces.last_mut() {
+            before.segment.end_pts = segment.first_pts;
+        }
+        pieces.push(Piece { segment, path });
     }
-    for index in 1..segments.len() {
-        segments[index - 1].end_pts = segments[index].first_pts;
-    }
-    Ok(Ok((segments, pieces)))
+    Ok(Ok(pieces))
 }
 
 #[cfg(test)]
@@ -132,12 +120,7 @@ mod tests {
     /// Ten frames a second.
     fn packets(seconds: u32, entry_every: u32) -> Vec<Packet> {
         (0..seconds * 10)
-            .map(|n| Packet {
-                pts: i64::from(n),
-                duration: 1,
-                bytes: 1,
-                entry: n % entry_every == 0,
-            })
+            .map(|n| Packet { pts: i64::from(n), duration: 1, entry: n % entry_every == 0 })
             .collect()
     }
 

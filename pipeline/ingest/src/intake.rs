@@ -1,15 +1,14 @@
 //! Handles one upload, from its S3 event to the `end` record in Kafka. Steps that an earlier
 //! invocation completed are skipped.
 
-use std::{
-    path::Path,
-    time::{Duration, Instant},
-};
+use std::{path::Path, time::Instant};
 
+use anyhow::Context;
 use bytes::Bytes;
 use serde::Serialize;
 use sha2::{Digest, Sha256};
-use vp_cloud::s3::{ObjectHead, ObjectStore, StoreError};
+use tempfile::TempDir;
+use vp_cloud::s3::{ObjectStore, StoreError};
 use vp_jobs::{
     JobId, Plan, Recipe, keys,
     plan::VERSION,
@@ -19,7 +18,7 @@ use vp_jobs::{
 
 use crate::{
     cut::{self, Piece},
-    error::{IngestError, file},
+    error::{IngestError, bad},
     probe,
     produce::Kafka,
     settings::Settings,
@@ -64,8 +63,7 @@ impl Ingest {
     /// S3 is unavailable. The caller can retry.
     pub async fn register(&self, bucket: &str, key: &str) -> Result<Outcome, IngestError> {
         let submitted = self.submitted(bucket, key).await?;
-        Ok(submitted
-            .map_or(Outcome::Gone, |(Submitted { job, .. }, _)| Outcome::Registered { job }))
+        Ok(submitted.map_or(Outcome::Gone, |upload| Outcome::Registered { job: upload.job }))
     }
 
     /// Ingests one object. Stops retrying Kafka at `deadline`.
@@ -78,16 +76,18 @@ impl Ingest {
         key: &str,
         deadline: Instant,
     ) -> Result<Outcome, IngestError> {
-        let Some((Submitted { job, recipe, .. }, head)) = self.submitted(bucket, key).await? else {
+        let Some(upload) = self.submitted(bucket, key).await? else {
             return Ok(Outcome::Gone);
         };
+        let job = upload.job.clone();
         if self.is_over(&job).await? {
             return Ok(Outcome::Closed { job });
         }
-        match self.plan(&job, bucket, key, &head, &recipe, deadline).await {
+        match self.plan(&upload, deadline).await {
             Ok(segments) => Ok(Outcome::Planned { job, segments }),
             Err(IngestError::BadInput(reason)) => {
-                self.end_before_plan(job, State::Failed, reason).await
+                self.end_before_plan(&job, State::Failed, &reason).await?;
+                Ok(Outcome::Refused { job, reason })
             }
             Err(error) => Err(error),
         }
@@ -95,11 +95,7 @@ impl Ingest {
 
     /// Writes the record of an upload if there is none. Returns `None` if the object no longer
     /// exists.
-    async fn submitted(
-        &self,
-        bucket: &str,
-        key: &str,
-    ) -> Result<Option<(Submitted, ObjectHead)>, IngestError> {
+    async fn submitted(&self, bucket: &str, key: &str) -> Result<Option<Submitted>, IngestError> {
         let head = match self.store.head(bucket, key).await {
             Ok(head) => head,
             Err(StoreError::NotFound { .. }) => return Ok(None),
@@ -109,7 +105,7 @@ impl Ingest {
         let record = Submitted::now(bucket, key, &head.etag, head.size, recipe);
         let bucket = &self.settings.results_bucket;
         self.store.write_once(bucket, &keys::submitted(&record.job), &record).await?;
-        Ok(Some((record, head)))
+        Ok(Some(record))
     }
 
     async fn read(&self, key: &str) -> Result<Option<Bytes>, IngestError> {
@@ -125,59 +121,31 @@ impl Ingest {
         Ok(result.is_some_and(|result| result.state.is_final()))
     }
 
-    async fn end_before_plan(
-        &self,
-        job: JobId,
-        state: State,
-        reason: String,
-    ) -> Result<Outcome, IngestError> {
-        let result = JobResult::before_plan(job.clone(), state, reason.clone());
-        let bucket = &self.settings.results_bucket;
-        self.store.write_once(bucket, &keys::result(&job), &result).await?;
-        Ok(Outcome::Refused { job, reason })
+    async fn end_before_plan(&self, job: &JobId, state: State, reason: &str) -> anyhow::Result<()> {
+        let result = JobResult::before_plan(job.clone(), state, reason.to_owned());
+        self.store.write_once(&self.settings.results_bucket, &keys::result(job), &result).await?;
+        Ok(())
     }
 
-    async fn plan(
-        &self,
-        job: &JobId,
-        bucket: &str,
-        key: &str,
-        head: &ObjectHead,
-        recipe: &str,
-        deadline: Instant,
-    ) -> Result<usize, IngestError> {
+    /// Returns the number of segments.
+    async fn plan(&self, upload: &Submitted, deadline: Instant) -> Result<usize, IngestError> {
+        let (job, bucket) = (&upload.job, &self.settings.results_bucket);
         let stored = self.read(&keys::plan(job)).await?;
         if let Some(bytes) = &stored {
             let plan = parse(job, bytes)?;
-            if self.all_segments_are_kept(&plan).await? {
+            if self.store.list(bucket, &keys::segments(job)).await?.len() >= plan.segments.len() {
                 // The stream has stored all segments, so Kafka needs none again. Only the `end`
                 // record may be missing.
                 self.end(job, &[], bytes, deadline).await?;
                 return Ok(plan.segments.len());
             }
         } else if self.read(&keys::cancel(job)).await?.is_some() {
-            self.end_before_plan(
-                job.clone(),
-                State::Cancelled,
-                "The job was cancelled before it was planned.".to_owned(),
-            )
-            .await?;
+            let reason = "The job was cancelled before it was planned.";
+            self.end_before_plan(job, State::Cancelled, reason).await?;
             return Ok(0);
         }
-        let recipe = Recipe::load(&self.settings.recipes, recipe).map_err(|error| match error {
-            RecipeError::Unknown { .. } => {
-                IngestError::BadInput(format!("The job cannot be planned: {error}."))
-            }
-            other => other.into(),
-        })?;
-        if head.size == 0 {
-            return Err(IngestError::BadInput("The file is empty.".to_owned()));
-        }
-        let folder = tempfile::Builder::new()
-            .prefix("ingest-")
-            .tempdir()
-            .map_err(file("create a temporary folder"))?;
-        let (plan, pieces) = self.cut(job, bucket, key, head, recipe, folder.path()).await?;
+        let folder = TempDir::with_prefix("ingest-").context("cannot create a temporary folder")?;
+        let (plan, mut pieces) = self.cut(upload, folder.path()).await?;
         // A stored plan is never replaced. If another ffmpeg version cut it, some segments may
         // differ: only the equal ones are sent again.
         let stored = match stored {
@@ -185,11 +153,7 @@ impl Ingest {
             None => {
                 self.kafka.send(job, &pieces, None, deadline).await?;
                 let key = keys::plan(job);
-                let bytes = Bytes::from(
-                    plan.to_bytes()
-                        .map_err(|source| IngestError::Record { key: key.clone(), source })?,
-                );
-                let bucket = &self.settings.results_bucket;
+                let bytes = Bytes::from(plan.to_bytes().context("cannot write the plan")?);
                 let written = self.store.put_if(bucket, &key, None, bytes.clone()).await?;
                 let other = if written { None } else { self.read(&key).await? };
                 let Some(other) = other else {
@@ -199,28 +163,16 @@ impl Ingest {
                 other
             }
         };
-        let wanted = parse(job, &stored)?;
-        let hashes: Vec<&str> =
-            wanted.segments.iter().map(|segment| segment.sha256.as_str()).collect();
-        let equal: Vec<_> = pieces
-            .iter()
-            .filter(|piece| hashes.contains(&piece.sha256.as_str()))
-            .cloned()
-            .collect();
-        if equal.len() < hashes.len() {
+        let wanted = parse(job, &stored)?.segments;
+        pieces.retain(|piece| wanted.iter().any(|one| one.sha256 == piece.segment.sha256));
+        if pieces.len() < wanted.len() {
             tracing::warn!(
-                job = %job, equal = equal.len(), wanted = hashes.len(),
+                job = %job, equal = pieces.len(), wanted = wanted.len(),
                 "segments differ from the stored plan, only equal ones are sent again"
             );
         }
-        self.end(job, &equal, &stored, deadline).await?;
-        Ok(wanted.segments.len())
-    }
-
-    async fn all_segments_are_kept(&self, plan: &Plan) -> Result<bool, IngestError> {
-        let kept =
-            self.store.list(&self.settings.results_bucket, &keys::segments(&plan.job)).await?;
-        Ok(kept.len() >= plan.segments.len())
+        self.end(job, &pieces, &stored, deadline).await?;
+        Ok(wanted.len())
     }
 
     async fn end(
@@ -229,55 +181,55 @@ impl Ingest {
         pieces: &[Piece],
         plan: &[u8],
         deadline: Instant,
-    ) -> Result<(), IngestError> {
+    ) -> anyhow::Result<()> {
         let hash = hex::encode(Sha256::digest(plan));
         self.kafka.send(job, pieces, Some(&hash), deadline).await
     }
 
     async fn cut(
         &self,
-        job: &JobId,
-        bucket: &str,
-        key: &str,
-        head: &ObjectHead,
-        recipe: Recipe,
+        upload: &Submitted,
         folder: &Path,
     ) -> Result<(Plan, Vec<Piece>), IngestError> {
+        let Submitted { job, bucket, key, etag, size, recipe, .. } = upload.clone();
+        let recipe = match Recipe::load(&self.settings.recipes, &recipe) {
+            Err(error @ RecipeError::Unknown { .. }) => {
+                return bad(format!("The job cannot be planned: {error}."));
+            }
+            loaded => loaded.context("recipe")?,
+        };
+        if size == 0 {
+            return bad("The file is empty.");
+        }
         let begun = Instant::now();
         // The upload's key is untrusted. Only its file extension becomes part of a path.
-        let name = format!("source{}", ending(key));
-        self.store.get_to_file(bucket, key, Some(&head.etag), &folder.join(&name)).await?;
-        let fetched = begun.elapsed();
+        let name = format!("source{}", ending(&key));
+        self.store.get_to_file(&bucket, &key, Some(&etag), &folder.join(&name)).await?;
+        let fetch_ms = begun.elapsed().as_millis();
         let source = probe::probe(folder, &name).await?;
         let cut = if recipe.shows_all_frames() {
             cut::cut(folder, &name, &source, self.settings.reference_bytes).await?
         } else {
             Err("the recipe shows only some of its frames".to_owned())
         };
-        let (whole, (segments, pieces)) = match cut {
-            Ok(cut) => (None, cut),
-            Err(reason) => (Some(reason), Default::default()),
+        let (whole, pieces) = match cut {
+            Ok(pieces) => (None, pieces),
+            Err(reason) => (Some(reason), Vec::new()),
         };
-        let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        tracing::info!(
-            job = %job,
-            segments = segments.len(),
-            whole,
-            fetch_ms = ms(fetched),
-            total_ms = ms(begun.elapsed()),
-            "video is planned"
-        );
+        let total_ms = begun.elapsed().as_millis();
+        let segments = pieces.len();
+        tracing::info!(%job, segments, whole, fetch_ms, total_ms, "video is planned");
         let plan = Plan {
             version: VERSION,
-            job: job.clone(),
-            bucket: bucket.to_owned(),
-            key: key.to_owned(),
-            etag: head.etag.clone(),
+            job,
+            bucket,
+            key,
+            etag,
             recipe,
             format: source.format,
             video: source.video,
             whole,
-            segments,
+            segments: pieces.iter().map(|piece| piece.segment.clone()).collect(),
         };
         Ok((plan, pieces))
     }
@@ -297,8 +249,8 @@ fn ending(key: &str) -> String {
     }
 }
 
-fn parse(job: &JobId, bytes: &[u8]) -> Result<Plan, IngestError> {
-    Plan::from_bytes(bytes).map_err(|source| IngestError::Record { key: keys::plan(job), source })
+fn parse(job: &JobId, bytes: &[u8]) -> anyhow::Result<Plan> {
+    Plan::from_bytes(bytes).with_context(|| format!("invalid s3 record {}", keys::plan(job)))
 }
 
 #[cfg(test)]

@@ -1,12 +1,13 @@
 //! The Lambdas `ingest` and `register`. Both handle S3 events of the uploads bucket. The handler in
 //! the function's configuration selects one of them.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use aws_lambda_events::event::s3::S3Event;
 use lambda_runtime::{LambdaEvent, service_fn};
 use vp_cloud::{Session, s3::ObjectStore};
+use vp_config::clock::unix_ms;
 use vp_ingest::{
     intake::{Ingest, Outcome},
     settings::Settings,
@@ -41,8 +42,7 @@ async fn handle(
     only_register: bool,
     event: LambdaEvent<S3Event>,
 ) -> Result<Vec<Outcome>, lambda_runtime::Error> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH)?;
-    let left = Duration::from_millis(event.context.deadline).saturating_sub(now);
+    let left = Duration::from_millis(event.context.deadline.saturating_sub(unix_ms()));
     let deadline = Instant::now() + left.saturating_sub(RESERVE);
     let mut outcomes = Vec::new();
     for record in event.payload.records {

@@ -5,9 +5,8 @@
 
 use std::{path::Path, process::Stdio};
 
+use anyhow::{anyhow, ensure};
 use tokio::process::Command;
-
-use crate::error::IngestError;
 
 /// Allowed container formats (ffmpeg's names): all except playlists.
 const CONTAINERS: &str = "\
@@ -20,7 +19,7 @@ const CONTAINERS: &str = "\
     thp,tiertexseq,tiff_pipe,tmv,truehd,tta,ty,vc1,vc1test,vividas,vivo,vmd,vob,voc,w64,wav,\
     wc3movie,webp_pipe,wsvqa,wtv,wv,xmv,xwma,yop,yuv4mpegpipe";
 
-pub struct Said {
+pub struct Output {
     pub out: String,
     pub err: String,
     /// True if the exit code is 0.
@@ -29,11 +28,7 @@ pub struct Said {
 
 /// Runs a tool in `folder`, and kills it if this future is dropped. `arguments` are separated by
 /// spaces, so none may contain one.
-pub async fn run(
-    program: &'static str,
-    folder: &Path,
-    arguments: &str,
-) -> Result<Said, IngestError> {
+pub async fn run(program: &str, folder: &Path, arguments: &str) -> anyhow::Result<Output> {
     // Input options. `genpts` computes missing timestamps from the decoding order.
     let input = format!(
         "-v error -protocol_whitelist file,pipe -format_whitelist {CONTAINERS} -fflags +genpts"
@@ -43,24 +38,13 @@ pub async fn run(
         .args(arguments.split(' '))
         .current_dir(folder)
         .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
         .kill_on_drop(true)
         .output()
         .await
-        .map_err(|error| {
-            IngestError::Tool(format!("{program} cannot be started: {error}; install ffmpeg"))
-        })?;
+        .map_err(|error| anyhow!("{program} cannot be started: {error}; install ffmpeg"))?;
+    let out = String::from_utf8_lossy(&output.stdout).into_owned();
     let err = String::from_utf8_lossy(&output.stderr).into_owned();
-    if output.status.code().is_none() {
-        return Err(IngestError::Tool(format!("{program} was killed ({})", output.status)));
-    }
-    if err.contains("No space left on device") {
-        return Err(IngestError::Tool(format!("{program}: no space left on the disk")));
-    }
-    Ok(Said {
-        out: String::from_utf8_lossy(&output.stdout).into_owned(),
-        err,
-        ok: output.status.success(),
-    })
+    ensure!(output.status.code().is_some(), "{program} was killed ({})", output.status);
+    ensure!(!err.contains("No space left on device"), "{program}: no space left on the disk");
+    Ok(Output { out, err, ok: output.status.success() })
 }

@@ -7,7 +7,8 @@ use serde_json::Value;
 use tokio::io::AsyncReadExt;
 use vp_jobs::plan::Video;
 
-use crate::{error::IngestError, media};
+use crate::error::{IngestError, bad};
+use crate::media;
 
 /// Videos up to this length are converted as a whole: cutting, sending and joining cost more than
 /// they save.
@@ -25,7 +26,6 @@ pub struct Packet {
     pub pts: i64,
     /// How long it is shown, stream units; 0 if unknown.
     pub duration: i64,
-    pub bytes: u64,
     /// True if a decoder can begin here and needs nothing before it.
     pub entry: bool,
 }
@@ -44,10 +44,6 @@ pub struct Source {
     pub unit_s: f64,
     /// Where the latest frame ends, stream units.
     pub end_pts: i64,
-}
-
-fn bad<T>(sentence: impl Into<String>) -> Result<T, IngestError> {
-    Err(IngestError::BadInput(sentence.into()))
 }
 
 fn ratio(text: &str) -> Option<(i64, i64)> {
@@ -77,7 +73,7 @@ pub async fn probe(folder: &Path, name: &str) -> Result<Source, IngestError> {
     let shown = media::run("ffprobe", folder, &show).await?;
     let header: Value = serde_json::from_str(&shown.out).unwrap_or_default();
     let streams = header["streams"].as_array().cloned().unwrap_or_default();
-    let format = text(&header["format"], "format_name");
+    let format = text(&header["format"], "format_name").to_owned();
     if !shown.ok || streams.is_empty() {
         // ffprobe also reports this for other files that are named like an MP4.
         if shown.err.contains("moov atom not found") && begins_as_mp4(&folder.join(name)).await {
@@ -107,14 +103,7 @@ pub async fn probe(folder: &Path, name: &str) -> Result<Source, IngestError> {
             return bad("The file has neither pictures nor sound.");
         }
         let packets = Err("it has sound but no pictures".to_owned());
-        return Ok(Source {
-            format: format.to_owned(),
-            video: None,
-            stream: 0,
-            packets,
-            unit_s: 1.0,
-            end_pts: 0,
-        });
+        return Ok(Source { format, video: None, stream: 0, packets, unit_s: 1.0, end_pts: 0 });
     };
     if stream["codec_name"].as_str().is_none_or(|codec| codec == "unknown") {
         let tag = text(stream, "codec_tag_string");
@@ -128,7 +117,8 @@ pub async fn probe(folder: &Path, name: &str) -> Result<Source, IngestError> {
     let (num, den) = ratio(text(stream, "time_base")).unwrap_or((1, 1));
     // Exact, because time bases are small.
     let unit_s = num as f64 / den as f64;
-    let listed = packets(folder, name, stream, JOINED.contains(&format).then_some(unit_s)).await?;
+    let joined = JOINED.contains(&format.as_str());
+    let listed = packets(folder, name, stream, joined.then_some(unit_s)).await?;
     let begins_s = text(&header["format"], "start_time").parse::<f64>().unwrap_or_default();
     let (video, end_pts) = describe(stream, &listed.packets, unit_s, begins_s);
     let packets = match listed.obstacle.or_else(|| obstacle(stream, &video)) {
@@ -136,7 +126,7 @@ pub async fn probe(folder: &Path, name: &str) -> Result<Source, IngestError> {
         None => with_entries(folder, name, stream, listed.packets).await?,
     };
     let stream = stream["index"].as_u64().unwrap_or_default();
-    Ok(Source { format: format.to_owned(), video: Some(video), stream, packets, unit_s, end_pts })
+    Ok(Source { format, video: Some(video), stream, packets, unit_s, end_pts })
 }
 
 /// Why a readable video is not cut. `packets` finds the reasons that depend on single frames.
@@ -216,7 +206,7 @@ async fn packets(
     joined_unit_s: Option<f64>,
 ) -> Result<Listed, IngestError> {
     let show = format!(
-        "-select_streams {} -show_entries packet=pts,dts,duration,size,flags \
+        "-select_streams {} -show_entries packet=pts,dts,duration,flags \
          -of compact=p=0 {name}",
         stream["index"]
     );
@@ -250,7 +240,6 @@ async fn packets(
         packets.push(Packet {
             pts: number("pts").or_else(|| number("dts")).unwrap_or_default(),
             duration: number("duration").unwrap_or_default(),
-            bytes: number("size").and_then(|size| u64::try_from(size).ok()).unwrap_or_default(),
             entry: flags.starts_with('K'),
         });
     }
@@ -299,17 +288,13 @@ async fn with_entries(
 /// earlier one after it.
 fn clear_open_groups(packets: &mut [Packet]) {
     let mut latest_before = i64::MIN;
-    let crossing_before: Vec<bool> = packets
-        .iter()
-        .map(|packet| {
-            let crossing = latest_before > packet.pts;
-            latest_before = latest_before.max(packet.pts);
-            crossing
-        })
-        .collect();
+    for packet in packets.iter_mut() {
+        packet.entry &= latest_before <= packet.pts;
+        latest_before = latest_before.max(packet.pts);
+    }
     let mut earliest_after = i64::MAX;
-    for (packet, before) in packets.iter_mut().zip(crossing_before).rev() {
-        packet.entry &= !before && earliest_after > packet.pts;
+    for packet in packets.iter_mut().rev() {
+        packet.entry &= earliest_after > packet.pts;
         earliest_after = earliest_after.min(packet.pts);
     }
 }
@@ -337,7 +322,7 @@ mod tests {
     use super::*;
 
     fn packets(list: &[(i64, bool)]) -> Vec<Packet> {
-        list.iter().map(|&(pts, entry)| Packet { pts, duration: 1, bytes: 1, entry }).collect()
+        list.iter().map(|&(pts, entry)| Packet { pts, duration: 1, entry }).collect()
     }
 
     fn entries(list: &[(i64, bool)]) -> Vec<i64> {

@@ -9,24 +9,24 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures::{StreamExt, stream::FuturesUnordered};
+use anyhow::{Context, bail};
+use futures::{TryStreamExt, stream::FuturesUnordered};
 use rdkafka::{
     ClientConfig,
     admin::{AdminClient, AdminOptions, NewTopic, TopicReplication},
     client::DefaultClientContext,
-    error::{KafkaError, RDKafkaErrorCode},
+    error::RDKafkaErrorCode,
     message::{Header, OwnedHeaders},
     producer::{FutureProducer, FutureRecord},
-    util::Timeout,
 };
 use serde::Deserialize;
+use serde_json::json;
 use tokio::{io::AsyncReadExt, sync::Mutex};
 use vp_cloud::s3::ObjectStore;
-use vp_jobs::{JobId, SegmentId, keys};
+use vp_jobs::{JobId, SegmentId, keys, plan::Segment};
 
 use crate::{
     cut::{PART_BYTES, Piece},
-    error::{IngestError, file},
     settings::Settings,
 };
 
@@ -59,19 +59,17 @@ impl Kafka {
         Self { store, settings, connection: Arc::default() }
     }
 
-    async fn producer(&self) -> Result<FutureProducer, IngestError> {
+    async fn producer(&self) -> anyhow::Result<FutureProducer> {
         let key = vp_config::keys::BROKERS;
         let (bytes, _) = self.store.get(&self.settings.cluster_bucket, key).await?;
-        let Brokers { brokers } = serde_json::from_slice(&bytes)
-            .map_err(|source| IngestError::Record { key: key.to_owned(), source })?;
+        let Brokers { brokers } = serde_json::from_slice(&bytes).context(key)?;
         let mut kept = self.connection.lock().await;
         if let Some((_, producer)) = kept.as_ref().filter(|(of, _)| *of == brokers) {
             return Ok(producer.clone());
         }
         let config = config(&brokers);
         ensure_topic(&config, self.settings.topic_replication).await?;
-        let producer: FutureProducer =
-            config.create().map_err(|error| IngestError::Kafka(error.to_string()))?;
+        let producer: FutureProducer = config.create()?;
         *kept = Some((brokers, producer.clone()));
         Ok(producer)
     }
@@ -93,25 +91,24 @@ impl Kafka {
         pieces: &[Piece],
         plan_sha256: Option<&str>,
         deadline: Instant,
-    ) -> Result<(), IngestError> {
+    ) -> anyhow::Result<()> {
         let mut sent = 0;
         let mut attempt = 0;
         loop {
             let reason = match self.try_send(job, pieces, plan_sha256, &mut sent).await {
                 Ok(()) => return Ok(()),
-                Err(IngestError::Kafka(reason)) => reason,
-                Err(IngestError::Store(error)) => error.to_string(),
-                Err(error) => return Err(error),
+                // A retry does not repair a local file or an invalid list of brokers.
+                Err(error) if error.is::<std::io::Error>() || error.is::<serde_json::Error>() => {
+                    return Err(error);
+                }
+                Err(error) => format!("{error:#}"),
             };
             self.connection.lock().await.take();
             let wait = vp_cloud::s3::backoff(attempt);
             attempt += 1;
             if Instant::now() + wait >= deadline {
-                return Err(IngestError::Kafka(format!(
-                    "not all records were acknowledged in time \
-                     ({sent} of {} segments): {reason}",
-                    pieces.len()
-                )));
+                let done = format!("{sent} of {} segments", pieces.len());
+                bail!("kafka: not all records were acknowledged in time ({done}): {reason}");
             }
             tracing::info!(attempt, %reason, "sending to kafka failed, retrying");
             tokio::time::sleep(wait).await;
@@ -124,10 +121,10 @@ impl Kafka {
         pieces: &[Piece],
         plan_sha256: Option<&str>,
         sent: &mut usize,
-    ) -> Result<(), IngestError> {
+    ) -> anyhow::Result<()> {
         let producer = self.producer().await?;
         for piece in &pieces[*sent..] {
-            if piece.parts == 1 && piece.bytes > self.settings.reference_bytes {
+            if piece.segment.bytes > self.settings.reference_bytes {
                 self.send_reference(&producer, job, piece).await?;
             } else {
                 send_parts(&producer, job, piece).await?;
@@ -135,9 +132,7 @@ impl Kafka {
             *sent += 1;
         }
         if let Some(plan_sha256) = plan_sha256 {
-            let value = serde_json::json!({"job": job, "plan_sha256": plan_sha256})
-                .to_string()
-                .into_bytes();
+            let value = json!({"job": job, "plan_sha256": plan_sha256}).to_string().into_bytes();
             let headers = headers(job, "end", "end", 0, 1, value.len() as u64, plan_sha256);
             record(&producer, format!("{job}/end"), value, headers).await?;
         }
@@ -149,26 +144,20 @@ impl Kafka {
         producer: &FutureProducer,
         job: &JobId,
         piece: &Piece,
-    ) -> Result<(), IngestError> {
-        let segment = SegmentId(piece.index);
+    ) -> anyhow::Result<()> {
+        let Segment { index, bytes, ref sha256, .. } = piece.segment;
+        let segment = SegmentId(index);
         let key = keys::segment(job, segment);
         let bucket = &self.settings.results_bucket;
         let kind = "application/octet-stream";
         // If the object exists, it is complete: ingest or the stream wrote it for the same job.
         // Every reader checks the hash.
         self.store.put_file_if_absent(bucket, &key, &piece.path, kind).await?;
-        let value = serde_json::json!({
-            "bucket": bucket,
-            "key": key,
-            "offset": 0,
-            "length": piece.bytes,
-            "sha256": piece.sha256,
-        })
-        .to_string()
-        .into_bytes();
+        let value =
+            json!({"bucket": bucket, "key": key, "offset": 0, "length": bytes, "sha256": sha256});
         let segment = segment.to_string();
-        let headers = headers(job, "reference", &segment, 0, 1, piece.bytes, &piece.sha256);
-        record(producer, format!("{job}/{segment}"), value, headers).await
+        let headers = headers(job, "reference", &segment, 0, 1, bytes, sha256);
+        record(producer, format!("{job}/{segment}"), value.to_string().into(), headers).await
     }
 }
 
@@ -189,21 +178,18 @@ fn config(brokers: &[String]) -> ClientConfig {
 }
 
 /// Creates the topic if it does not exist.
-async fn ensure_topic(config: &ClientConfig, replication: i32) -> Result<(), IngestError> {
-    let failed = |error: KafkaError| IngestError::Kafka(format!("topic {TOPIC}: {error}"));
-    let admin: AdminClient<DefaultClientContext> = config.create().map_err(failed)?;
+async fn ensure_topic(config: &ClientConfig, replication: i32) -> anyhow::Result<()> {
+    let admin: AdminClient<DefaultClientContext> = config.create().context(TOPIC)?;
     let in_sync = replication.min(2).to_string();
     let topic = NewTopic::new(TOPIC, PARTITIONS, TopicReplication::Fixed(replication))
         .set("min.insync.replicas", &in_sync);
     let options = AdminOptions::new().request_timeout(Some(Duration::from_secs(10)));
-    let answers = admin.create_topics([&topic], &options).await.map_err(failed)?;
+    let answers = admin.create_topics([&topic], &options).await.context(TOPIC)?;
     for answer in answers {
         match answer {
             Ok(_) => tracing::info!(topic = TOPIC, replication, "topic created"),
             Err((_, RDKafkaErrorCode::TopicAlreadyExists)) => {}
-            Err((_, code)) => {
-                return Err(IngestError::Kafka(format!("topic {TOPIC} cannot be created: {code}")));
-            }
+            Err((_, code)) => bail!("topic {TOPIC} cannot be created: {code}"),
         }
     }
     Ok(())
@@ -238,38 +224,26 @@ async fn record(
     key: String,
     value: Vec<u8>,
     headers: OwnedHeaders,
-) -> Result<(), IngestError> {
+) -> anyhow::Result<()> {
     let record = FutureRecord::to(TOPIC).key(&key).payload(&value).headers(headers);
-    producer
-        .send(record, Timeout::After(ACK_WITHIN))
-        .await
-        .map(drop)
-        .map_err(|(error, _)| IngestError::Kafka(error.to_string()))
+    producer.send(record, ACK_WITHIN).await.map_err(|(error, _)| error)?;
+    Ok(())
 }
 
-async fn send_parts(
-    producer: &FutureProducer,
-    job: &JobId,
-    piece: &Piece,
-) -> Result<(), IngestError> {
-    let segment = SegmentId(piece.index).to_string();
-    let mut reader = tokio::fs::File::open(&piece.path).await.map_err(file("open a segment"))?;
+async fn send_parts(producer: &FutureProducer, job: &JobId, piece: &Piece) -> anyhow::Result<()> {
+    let Segment { index, bytes, parts, ref sha256, .. } = piece.segment;
+    let segment = SegmentId(index).to_string();
+    let mut reader = tokio::fs::File::open(&piece.path).await.context("cannot open a segment")?;
     let mut under_way = FuturesUnordered::new();
-    for part in 0..piece.parts {
-        let length = PART_BYTES.min(piece.bytes - u64::from(part) * PART_BYTES);
+    for part in 0..parts {
+        let length = PART_BYTES.min(bytes - u64::from(part) * PART_BYTES);
         let mut value = vec![0; usize::try_from(length).unwrap_or_default()];
-        reader.read_exact(&mut value).await.map_err(file("read a segment"))?;
-        let headers =
-            headers(job, "video", &segment, part, piece.parts, piece.bytes, &piece.sha256);
+        reader.read_exact(&mut value).await.context("cannot read a segment")?;
+        let headers = headers(job, "video", &segment, part, parts, bytes, sha256);
         under_way.push(record(producer, format!("{job}/{segment}"), value, headers));
-        if under_way.len() >= IN_FLIGHT
-            && let Some(acknowledged) = under_way.next().await
-        {
-            acknowledged?;
+        if under_way.len() >= IN_FLIGHT {
+            under_way.try_next().await?;
         }
     }
-    while let Some(acknowledged) = under_way.next().await {
-        acknowledged?;
-    }
-    Ok(())
+    under_way.try_collect().await
 }

@@ -6,44 +6,15 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use anyhow::{Context, ensure};
 use futures::{StreamExt, TryStreamExt};
-use serde::Serialize;
-use vp_cloud::s3::{ObjectStore, StoreError};
+use vp_cloud::s3::ObjectStore;
 use vp_jobs::{
     JobId, keys,
-    records::{Closed, JobResult, Manifest, Source, State, Submitted},
+    records::{Closed, JobResult, Manifest, Output, Source, State, Submitted},
 };
 
 const DELETES_AT_ONCE: usize = 8;
-
-/// Why a job was not closed.
-#[derive(Debug, thiserror::Error)]
-pub enum PublishError {
-    /// S3 refused or did not answer.
-    #[error("object store")]
-    Store(#[from] StoreError),
-    /// An output is missing, or differs from its description in the result.
-    #[error("output {key} has {found} bytes, expected {expected}")]
-    Output {
-        key: String,
-        expected: u64,
-        /// Its size, or `no` if it does not exist.
-        found: String,
-    },
-    /// The record contains the id of another job than its key.
-    #[error("s3 record {key} has the wrong job id {job}")]
-    Foreign { key: String, job: JobId },
-}
-
-/// The effect of an event.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Outcome {
-    Closed(JobId),
-    WasClosed(JobId),
-    /// The job has not ended, or the key is not a job's result.
-    Nothing,
-}
 
 #[derive(Clone, Debug)]
 pub struct Publish {
@@ -56,52 +27,28 @@ impl Publish {
     ///
     /// # Errors
     /// S3 is unavailable, or an output is wrong or missing. A retry can succeed.
-    pub async fn object(&self, key: &str) -> Result<Outcome, PublishError> {
-        let Some((job, "result.json")) = keys::parse_record(key) else {
-            return Ok(Outcome::Nothing);
-        };
+    pub async fn object(&self, key: &str) -> anyhow::Result<()> {
+        let Some((job, "result.json")) = keys::parse_record(key) else { return Ok(()) };
         let (store, bucket) = (&self.store, &self.results_bucket);
-        let Some(result) = store.read::<JobResult>(bucket, key).await? else {
-            return Ok(Outcome::Nothing);
-        };
-        if result.job != job {
-            return Err(PublishError::Foreign { key: key.to_owned(), job: result.job });
-        }
+        let Some(result) = store.read::<JobResult>(bucket, key).await? else { return Ok(()) };
+        ensure!(result.job == job, "s3 record {key} has the wrong job id {}", result.job);
         if !result.state.is_final() {
-            return Ok(Outcome::Nothing);
+            return Ok(());
         }
-        for output in &result.outputs {
-            let found = match store.head(bucket, &output.key).await {
-                Ok(head)
-                    if head.size == output.bytes
-                        && output.key == keys::output(&job, &output.name) =>
-                {
-                    continue;
-                }
-                Ok(head) => head.size.to_string(),
-                Err(StoreError::NotFound { .. }) => "no".to_owned(),
-                Err(error) => return Err(error.into()),
-            };
-            return Err(PublishError::Output {
-                key: output.key.clone(),
-                expected: output.bytes,
-                found,
-            });
+        for Output { name, key, bytes, .. } in &result.outputs {
+            ensure!(*key == keys::output(&job, name), "output {name} has the wrong key {key}");
+            let found = store.head(bucket, key).await?.size;
+            ensure!(found == *bytes, "output {key} has {found} bytes, expected {bytes}");
         }
         if result.state == State::Done {
-            let submitted_key = keys::submitted(&job);
-            let submitted: Submitted =
-                store.read(bucket, &submitted_key).await?.ok_or_else(|| StoreError::NotFound {
-                    place: format!("{bucket}/{submitted_key}"),
-                })?;
+            let record = keys::submitted(&job);
+            let upload = store.read::<Submitted>(bucket, &record).await?;
+            let upload =
+                upload.with_context(|| format!("s3://{bucket}/{record} does not exist"))?;
             let manifest = Manifest {
                 job: job.clone(),
-                source: Source {
-                    bucket: submitted.bucket,
-                    key: submitted.key,
-                    etag: submitted.etag,
-                },
-                recipe: submitted.recipe,
+                source: Source { bucket: upload.bucket, key: upload.key, etag: upload.etag },
+                recipe: upload.recipe,
                 outputs: result.outputs.clone(),
             };
             store.write_once(bucket, &keys::manifest(&job), &manifest).await?;
@@ -112,10 +59,11 @@ impl Publish {
         let written = store.write_once(bucket, &keys::closed(&job), &closed).await?;
         // Also if the job was closed before: that invocation may have died before this line.
         self.clear(&job).await?;
-        Ok(if written { Outcome::Closed(job) } else { Outcome::WasClosed(job) })
+        tracing::info!(key, was_closed = !written, "result is final");
+        Ok(())
     }
 
-    async fn clear(&self, job: &JobId) -> Result<(), PublishError> {
+    async fn clear(&self, job: &JobId) -> anyhow::Result<()> {
         let listed = self.store.list(&self.results_bucket, &keys::work(job)).await?;
         let deletes = futures::stream::iter(listed)
             .map(|found| async move { self.store.delete(&self.results_bucket, &found.key).await });

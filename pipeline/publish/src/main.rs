@@ -4,7 +4,7 @@ use anyhow::Context as _;
 use aws_lambda_events::event::s3::S3Event;
 use lambda_runtime::{LambdaEvent, service_fn};
 use vp_cloud::{Session, s3::ObjectStore};
-use vp_publish::{Outcome, Publish};
+use vp_publish::Publish;
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
@@ -18,17 +18,13 @@ async fn main() -> anyhow::Result<()> {
     let publish =
         Publish { store: ObjectStore::new(&Session::from_environment().await), results_bucket };
     let run = lambda_runtime::run(service_fn(|event: LambdaEvent<S3Event>| {
-        Box::pin(handle(&publish, event))
+        Box::pin(handle(&publish, event.payload))
     }));
     run.await.map_err(|error| anyhow::anyhow!("runtime: {error}"))
 }
 
-async fn handle(
-    publish: &Publish,
-    event: LambdaEvent<S3Event>,
-) -> Result<Vec<Outcome>, lambda_runtime::Error> {
-    let mut outcomes = Vec::new();
-    for record in event.payload.records {
+async fn handle(publish: &Publish, event: S3Event) -> Result<(), lambda_runtime::Error> {
+    for record in event.records {
         let bucket = record.s3.bucket.name.unwrap_or_default();
         let Some(key) = vp_jobs::event::decode_key(&record.s3.object.key.unwrap_or_default())
             .filter(|_| bucket == publish.results_bucket)
@@ -36,17 +32,10 @@ async fn handle(
             tracing::warn!(bucket, "event dropped: wrong bucket, or its key is not UTF-8");
             continue;
         };
-        let outcome =
-            publish.object(&key).await.with_context(|| format!("publish {key}")).map_err(
-                |error| {
-                    tracing::error!(key, error = format!("{error:#}"), "job was not closed");
-                    format!("{error:#}")
-                },
-            )?;
-        if outcome != Outcome::Nothing {
-            tracing::info!(key, ?outcome, "result is final");
+        if let Err(error) = publish.object(&key).await {
+            tracing::error!(key, error = format!("{error:#}"), "job was not closed");
+            return Err(format!("publish {key}: {error:#}").into());
         }
-        outcomes.push(outcome);
     }
-    Ok(outcomes)
+    Ok(())
 }
