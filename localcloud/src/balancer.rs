@@ -19,7 +19,7 @@ use axum::body::{Body, to_bytes};
 use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{HeaderName, StatusCode, header};
 use axum::response::{Html, IntoResponse, Response};
-use futures::future::{join_all, select_ok};
+use futures::future::{join_all, select_ok, try_join_all};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
@@ -80,17 +80,11 @@ pub async fn run(state: &Path) -> anyhow::Result<()> {
         .build()?;
     let (found, ready) = watch::channel(Vec::new());
     let mut tasks = JoinSet::new();
-    let mut listeners = Vec::new();
-    for address in &config.listen {
-        listeners.push(
-            TcpListener::bind(address).await.with_context(|| format!("listen on {address}"))?,
-        );
-    }
+    let listeners = try_join_all(config.listen.iter().map(|at| crate::listen(at))).await?;
     let (running, nodes) = watch::channel(Vec::new());
     tasks.spawn(check(config.clone(), client.clone(), running, found));
     for Forward { listen, port } in config.forwards.clone() {
-        let listener =
-            TcpListener::bind(&listen).await.with_context(|| format!("listen on {listen}"))?;
+        let listener = crate::listen(&listen).await?;
         tasks.spawn(forward_connections(listener, port, nodes.clone()));
     }
     let balancer = Arc::new(Balancer { config, client, ready });
@@ -121,6 +115,9 @@ async fn forward_connections(
             }
         };
         let nodes = nodes.borrow().clone();
+        if nodes.is_empty() {
+            continue; // `select_ok` would panic.
+        }
         tokio::spawn(async move {
             // Tries all nodes at once, because a node that was just lost does not answer.
             let asked = nodes.iter().map(|node| Box::pin(serves(node, port)));
@@ -154,40 +151,24 @@ async fn check(
     let mut nodes: Vec<String> = Vec::new();
     loop {
         // If the control API is down, it checks the nodes of the last list.
-        if let Ok(listed) = launcher.instances().await {
-            let is_node = |group: Option<&String>| group == Some(&config.nodes_group);
-            let serving = listed.into_iter().filter(|one| {
-                one.state == "running" && is_node(one.tags.get("aws:autoscaling:groupName"))
-            });
-            let addresses: Vec<String> = serving.map(|one| one.address).collect();
+        if let Ok(addresses) = launcher.addresses(&config.nodes_group).await {
             nodes = addresses.iter().map(|node| format!("http://{node}:{}", config.port)).collect();
             running.send_replace(addresses);
         }
-        let asked =
-            nodes.iter().map(|node| client.get(format!("{node}/readyz")).timeout(CONNECT).send());
-        let answers = join_all(asked)
-            .await
-            .into_iter()
-            .map(|answer| answer.is_ok_and(|answer| answer.status().is_success()));
-        let mut ready: Vec<String> = nodes
-            .iter()
-            .zip(answers)
-            .filter(|(_, is_ready)| *is_ready)
-            .map(|(node, _)| node.clone())
-            .collect();
+        let asked = nodes.iter().map(|node| async {
+            let answer = client.get(node.clone() + "/readyz").timeout(CONNECT).send().await.ok()?;
+            answer.status().is_success().then(|| node.clone())
+        });
+        let mut ready: Vec<String> = join_all(asked).await.into_iter().flatten().collect();
         if ready.is_empty() {
             // The machine may be busy and answers late. Nodes without the page refuse connections
             // at once.
             ready.clone_from(&nodes);
         }
-        found.send_if_modified(|known| {
-            let changed = *known != ready;
-            if changed {
-                tracing::info!(?ready, "nodes for requests changed");
-                *known = ready;
-            }
-            changed
-        });
+        if *found.borrow() != ready {
+            tracing::info!(?ready, "nodes for requests changed");
+            found.send_replace(ready);
+        }
         tokio::time::sleep(CHECK).await;
     }
 }

@@ -9,10 +9,24 @@ mod network;
 pub mod process;
 pub mod region;
 
+use std::fs::File;
 use std::path::Path;
 
 use anyhow::Context;
 use serde::{Serialize, de::DeserializeOwned};
+use tokio::net::TcpListener;
+
+/// The AWS region that local regions simulate.
+const AWS_REGION: &str = "us-east-1";
+
+async fn listen(address: &str) -> anyhow::Result<TcpListener> {
+    TcpListener::bind(address).await.with_context(|| format!("listen on {address}"))
+}
+
+fn open_log(path: &Path) -> anyhow::Result<File> {
+    let file = File::options().create(true).append(true).open(path);
+    file.with_context(|| format!("opening {}", path.display()))
+}
 
 /// Writes a JSON file durably. It may contain secrets: only its owner can read it.
 fn write_json(path: &Path, value: &impl Serialize) -> anyhow::Result<()> {

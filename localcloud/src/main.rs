@@ -36,9 +36,9 @@ fn main() -> anyhow::Result<()> {
     let Arguments { program, folder } = Arguments::parse();
     // They fork, so no other thread may exist yet.
     match program {
-        Program::InstanceInit => {
-            std::process::exit(keeper::init::spawn_init(&folder).context("instance not started")?)
-        }
+        Program::InstanceInit => std::process::exit(
+            keeper::processes::spawn_init(&folder).context("instance not started")?,
+        ),
         Program::MachineInit => {
             match keeper::machines::enter(&folder).context("machine not started")? {}
         }

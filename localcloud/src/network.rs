@@ -61,11 +61,8 @@ impl Network {
         }
         // The kernel may keep a machine's link for minutes, while a connection still has data to
         // send.
-        for link in std::fs::read_dir(format!("/sys/class/net/{bridge}/brif"))
-            .into_iter()
-            .flatten()
-            .flatten()
-        {
+        let links = std::fs::read_dir(format!("/sys/class/net/{bridge}/brif"));
+        for link in links.into_iter().flatten().flatten() {
             // Ignores errors: the kernel may have just removed the link.
             let _ = ip(&["link", "delete", &link.file_name().to_string_lossy()]).await;
         }

@@ -5,7 +5,6 @@ use std::ffi::OsStr;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
 use std::time::Duration;
 
 use rustix::io::Errno;
@@ -68,11 +67,6 @@ impl Held {
         self.signal(Signal::KILL)
     }
 
-    /// Sends SIGTERM. An ended process is not an error.
-    pub fn ask_to_end(&self) -> io::Result<()> {
-        self.signal(Signal::TERM)
-    }
-
     fn signal(&self, signal: Signal) -> io::Result<()> {
         match pidfd_send_signal(&self.pidfd, signal) {
             Ok(()) | Err(Errno::SRCH) => Ok(()),
@@ -101,7 +95,7 @@ pub async fn kill(process: &RecordedProcess) -> io::Result<bool> {
 /// Asks a recorded process to stop, and kills it after `grace`; true if it was running.
 pub async fn end(process: &RecordedProcess, grace: Duration) -> io::Result<bool> {
     let Some(held) = Held::adopt(process)? else { return Ok(false) };
-    held.ask_to_end()?;
+    held.signal(Signal::TERM)?;
     if tokio::time::timeout(grace, held.ended()).await.is_err() {
         held.kill()?;
         held.ended().await?;
@@ -127,11 +121,6 @@ pub fn find(wanted: impl Fn(&[&OsStr], &[u8]) -> bool) -> Vec<RecordedProcess> {
             (wanted(&arguments, &environment) && alive(&process)).then_some(process)
         })
         .collect()
-}
-
-/// Whether an argument is this path or a path below it.
-pub fn names(arguments: &[&OsStr], path: &Path) -> bool {
-    arguments.iter().any(|argument| Path::new(argument).starts_with(path))
 }
 
 #[cfg(test)]

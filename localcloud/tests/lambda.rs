@@ -14,7 +14,7 @@ use std::{
 
 use tempfile::TempDir;
 use vp_cloud::{Endpoints, Session, s3::ObjectStore};
-use vp_localcloud::lambda::config::{Config, Function, S3};
+use vp_localcloud::lambda::config::{Config, Function};
 use vp_testkit::{
     components,
     processes::{all, variable},
@@ -80,7 +80,9 @@ struct Fixture {
 
 fn start_service(folder: &TempDir) -> Program {
     let mut command = Command::new(env!("CARGO_BIN_EXE_vp-localcloud"));
-    command.arg("lambda").arg(folder.path());
+    command.arg("lambda").arg(folder.path()).env_clear();
+    command.env("AWS_ENDPOINT_URL_S3", format!("http://{}:7070", host()));
+    command.env("AWS_ACCESS_KEY_ID", KEY.0).env("AWS_SECRET_ACCESS_KEY", KEY.1);
     Program::start(command, &folder.path().join("service.log")).unwrap()
 }
 
@@ -95,25 +97,17 @@ impl Fixture {
         let function = Function {
             name: "act".into(),
             program,
-            handler: "act".into(),
             environment: BTreeMap::from([("PATH".into(), path), ("SEEN".into(), seen)]),
             timeout_ms: 2_000,
             concurrency: 1,
             bucket: "shell".into(),
-            prefix: None,
-            suffix: None,
+            prefix: String::new(),
+            suffix: String::new(),
             at_most_once: false,
         };
         let endpoint = format!("http://{host}:7070");
         let config = Config {
-            address: host.to_string(),
-            port: 9001,
-            s3: S3 {
-                endpoint_url: endpoint.clone(),
-                region: "us-east-1".into(),
-                access_key_id: KEY.0.into(),
-                secret_access_key: KEY.1.into(),
-            },
+            address: format!("{host}:9001"),
             functions: vec![function],
             sweep_every_ms: 1_000,
             abort_uploads_after_ms: u64::try_from(ABANDONED_AFTER.as_millis()).unwrap(),

@@ -17,7 +17,7 @@ const ALLOWED: &str = "
     vp-ingest: vp-cloud vp-config vp-jobs
     vp-publish: vp-cloud vp-jobs
     vp-notify: vp-cloud vp-config vp-jobs
-    vp-localcloud: vp-cloud vp-config vp-jobs vp-proto vp-trust
+    vp-localcloud: vp-cloud vp-config vp-jobs vp-trust
     vpctl: vp-cloud vp-cluster vp-config vp-jobs vp-localcloud vp-proto vp-trust
 ";
 

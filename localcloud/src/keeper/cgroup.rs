@@ -8,11 +8,13 @@ use std::path::{Path, PathBuf};
 use tracing::debug;
 use vp_config::instance_type;
 
+use super::launcher::Listed;
+
 const BASE: &str = "/sys/fs/cgroup";
 /// Memory limit as a multiple of the instance type's memory: page cache and the threads of many
 /// small JVMs count against the group.
 const MEMORY_FACTOR: u64 = 2;
-const MAX_PROCESSES: u32 = 8192;
+const MAX_PROCESSES: u64 = 8192;
 
 /// The folders of one instance's group, one for each hierarchy; empty if it has no group.
 #[derive(Debug, Clone)]
@@ -22,17 +24,6 @@ pub struct Cgroup {
 
 fn unified() -> bool {
     Path::new(BASE).join("cgroup.controllers").exists()
-}
-
-fn hierarchies() -> Vec<PathBuf> {
-    if unified() {
-        return vec![PathBuf::from(BASE)];
-    }
-    ["cpu", "memory", "pids"]
-        .iter()
-        .map(|name| Path::new(BASE).join(name))
-        .filter(|path| path.is_dir())
-        .collect()
 }
 
 /// All hierarchies. A machine needs them for its systemd and its containers.
@@ -54,83 +45,63 @@ fn region_name(region: &str) -> String {
 impl Cgroup {
     /// The folders of the instance's group, whether or not they exist.
     pub fn of(region: &str, instance: &str) -> Self {
-        Self {
-            folders: hierarchies()
-                .into_iter()
-                .map(|base| base.join(region_name(region)).join(instance))
-                .collect(),
-        }
-    }
-
-    /// The folders of a machine's group: one in every hierarchy.
-    pub fn of_machine(region: &str, instance: &str) -> Self {
-        Self {
-            folders: all_hierarchies()
-                .into_iter()
-                .map(|base| base.join(region_name(region)).join(instance))
-                .collect(),
-        }
+        let folder = |base: PathBuf| base.join(region_name(region)).join(instance);
+        Self { folders: all_hierarchies().into_iter().map(folder).collect() }
     }
 
     /// Creates the group with its limits, as far as the machine allows.
-    pub fn create(region: &str, instance: &str, instance_type: &str) -> Self {
+    pub fn create(region: &str, instance: &Listed) -> Self {
         if !nix::unistd::geteuid().is_root() {
             return Self { folders: Vec::new() };
         }
-        Self::of(region, instance).make(instance_type)
+        let mut bases = vec![PathBuf::from(BASE)];
+        if !unified() {
+            bases = ["cpu", "memory", "pids"].map(|name| Path::new(BASE).join(name)).into();
+        }
+        let existing = bases.iter().filter(|base| base.is_dir());
+        let folders = existing.map(|base| base.join(region_name(region)).join(&instance.id));
+        Self { folders: folders.collect() }.make(&instance.instance_type)
     }
 
-    /// Creates a machine's group.
-    pub fn create_for_machine(region: &str, instance: &str, instance_type: &str) -> Self {
-        let group = Self::of_machine(region, instance).make(instance_type);
-        for folder in
-            group.folders.iter().filter(|folder| folder.starts_with(Path::new(BASE).join("cpuset")))
-        {
+    /// Creates a machine's group: a folder in every hierarchy.
+    pub fn create_for_machine(region: &str, instance: &Listed) -> Self {
+        let group = Self::of(region, &instance.id).make(&instance.instance_type);
+        let cpuset = Path::new(BASE).join("cpuset");
+        if let Some(folder) = group.folders.iter().find(|folder| folder.starts_with(&cpuset)) {
             // In cgroup v1 no process can join a new cpuset before it has CPUs and memory nodes.
-            for at in folder.parent().into_iter().chain([folder.as_path()]) {
-                for file in ["cpuset.cpus", "cpuset.mems"] {
-                    let above = at.parent().map(|above| above.join(file));
-                    let value = above
-                        .and_then(|above| std::fs::read_to_string(above).ok())
-                        .unwrap_or_default();
-                    set(&at.join(file), value.trim());
-                }
+            for file in ["cpuset.cpus", "cpuset.mems"] {
+                let all = std::fs::read_to_string(cpuset.join(file)).unwrap_or_default();
+                set(&cpuset.join(region_name(region)).join(file), all.trim());
+                set(&folder.join(file), all.trim());
             }
             set(&folder.join("cgroup.clone_children"), "1");
         }
         group
     }
 
-    fn make(self, instance_type: &str) -> Self {
-        let mut group = self;
-        let memory = instance_type::size(instance_type)
-            .map(|size| u64::from(size.memory_mib) * MEMORY_FACTOR * 1024 * 1024);
-        group.folders.retain(|folder| {
-            let made = std::fs::create_dir_all(folder);
+    /// Keeps the folders that can be created. Equal CPU shares are the kernel's default.
+    fn make(mut self, instance_type: &str) -> Self {
+        let mut limits = vec![("pids.max", MAX_PROCESSES)];
+        if let Some(size) = instance_type::size(instance_type) {
+            let bytes = u64::from(size.memory_mib) * MEMORY_FACTOR * 1024 * 1024;
+            limits.extend([("memory.limit_in_bytes", bytes), ("memory.max", bytes)]);
+        }
+        self.folders.retain(|folder| {
+            if let Err(error) = std::fs::create_dir_all(folder) {
+                debug!(folder = %folder.display(), %error, "no control group");
+                return false;
+            }
             if let (true, Some(parent)) = (unified(), folder.parent()) {
                 for at in [Path::new(BASE), parent] {
                     set(&at.join("cgroup.subtree_control"), "+cpu +memory +pids");
                 }
             }
-            if let Err(error) = &made {
-                debug!(folder = %folder.display(), %error, "no control group");
+            for (file, limit) in limits.iter().filter(|(file, _)| folder.join(file).exists()) {
+                set(&folder.join(file), &limit.to_string());
             }
-            made.is_ok()
+            true
         });
-        for folder in &group.folders {
-            for (file, value) in [
-                ("cpu.shares", Some("1024".to_owned())),
-                ("cpu.weight", Some("100".to_owned())),
-                ("memory.limit_in_bytes", memory.map(|bytes| bytes.to_string())),
-                ("memory.max", memory.map(|bytes| bytes.to_string())),
-                ("pids.max", Some(MAX_PROCESSES.to_string())),
-            ] {
-                if let (true, Some(value)) = (folder.join(file).exists(), value) {
-                    set(&folder.join(file), &value);
-                }
-            }
-        }
-        group
+        self
     }
 
     /// The files to which a process writes its pid to join the group.
@@ -144,20 +115,11 @@ impl Cgroup {
         if unified() {
             return Vec::new();
         }
-        let name = |folder: &Path| {
-            folder
-                .strip_prefix(BASE)
-                .ok()?
-                .iter()
-                .next()
-                .map(|name| name.to_string_lossy().into_owned())
-        };
-        let bind = |folder: &PathBuf| {
-            Some(format!("--bind={}:{BASE}/{}", folder.display(), name(folder)?))
-        };
-        std::iter::once(format!("--tmpfs={BASE}"))
-            .chain(self.folders.iter().filter_map(bind))
-            .collect()
+        let binds = self.folders.iter().filter_map(|folder| {
+            let hierarchy = folder.parent()?.parent()?;
+            Some(format!("--bind={}:{}", folder.display(), hierarchy.display()))
+        });
+        std::iter::once(format!("--tmpfs={BASE}")).chain(binds).collect()
     }
 
     /// Every process in the group and in the groups below it.

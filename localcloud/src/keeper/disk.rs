@@ -2,7 +2,6 @@
 //! which records that it was booted.
 
 use std::collections::BTreeSet;
-use std::io::Write;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
@@ -12,7 +11,7 @@ use crate::process::RecordedProcess;
 
 #[derive(Debug, Clone)]
 pub struct Disk {
-    folder: PathBuf,
+    pub folder: PathBuf,
 }
 
 impl Disk {
@@ -21,18 +20,10 @@ impl Disk {
         Self { folder: state.join("instances").join(instance) }
     }
 
-    pub fn at(folder: PathBuf) -> Self {
-        Self { folder }
-    }
-
     /// Disks of all instances that ever existed in the region.
     pub fn all(state: &Path) -> Vec<Self> {
         let entries = std::fs::read_dir(state.join("instances")).into_iter().flatten().flatten();
-        entries.map(|entry| Self::at(entry.path())).collect()
-    }
-
-    pub fn folder(&self) -> &Path {
-        &self.folder
+        entries.map(|entry| Self { folder: entry.path() }).collect()
     }
 
     /// Where the instance keeps its data and logs.
@@ -48,12 +39,6 @@ impl Disk {
     /// Output of the boot program and its children.
     pub fn console(&self) -> PathBuf {
         self.folder.join("console.log")
-    }
-
-    pub fn open_console(&self) -> anyhow::Result<std::fs::File> {
-        let path = self.console();
-        let file = std::fs::File::options().create(true).append(true).open(&path);
-        file.with_context(|| format!("opening {}", path.display()))
     }
 
     fn mark(&self) -> PathBuf {
@@ -81,7 +66,6 @@ impl Disk {
         let write = || -> std::io::Result<bool> {
             let mut file = std::fs::File::create(&fresh)?;
             serde_json::to_writer(&mut file, &process)?;
-            file.flush()?;
             file.sync_data()?;
             // Fails if the link exists, so only one of two concurrent attempts boots.
             let first = match std::fs::hard_link(&fresh, &path) {

@@ -14,11 +14,11 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ring::rand::SystemRandom;
 use ring::signature::{RSA_PKCS1_SHA256, RsaKeyPair};
-use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::config::Config;
 use super::launcher::Listed;
+use crate::AWS_REGION;
 
 /// Port of the metadata service on an instance's own address.
 pub const PORT: u16 = 1338;
@@ -46,32 +46,26 @@ impl Region {
 
 struct Service {
     region: Region,
-    instance: watch::Receiver<Listed>,
+    instance: Listed,
     /// The same for every client; it does not expire.
     token: String,
 }
 
 /// A running metadata service; ends when dropped.
-pub struct Imds {
-    instance: watch::Sender<Listed>,
-    task: JoinHandle<()>,
-}
+pub struct Imds(JoinHandle<()>);
 
 impl Drop for Imds {
     fn drop(&mut self) {
-        self.task.abort();
+        self.0.abort();
     }
 }
 
 impl Imds {
     /// Listens on `address`, which includes the port.
     pub async fn serve(region: Region, instance: Listed, address: &str) -> anyhow::Result<Self> {
-        let listener = tokio::net::TcpListener::bind(address)
-            .await
-            .with_context(|| format!("metadata service on {address}"))?;
-        let (sender, receiver) = watch::channel(instance);
+        let listener = crate::listen(address).await.context("metadata service")?;
         let token = uuid::Uuid::new_v4().to_string();
-        let service = Arc::new(Service { region, instance: receiver, token });
+        let service = Arc::new(Service { region, instance, token });
         let router = Router::new()
             .route("/latest/api/token", put(make_token))
             .route("/latest/{*path}", get(answer))
@@ -81,16 +75,7 @@ impl Imds {
                 tracing::error!(%error, "metadata service ended");
             }
         });
-        Ok(Self { instance: sender, task })
-    }
-
-    /// Updates the instance's data from the control API.
-    pub fn update(&self, instance: Listed) {
-        self.instance.send_if_modified(|known| {
-            let changed = *known != instance;
-            *known = instance;
-            changed
-        });
+        Ok(Self(task))
     }
 }
 
@@ -99,10 +84,7 @@ async fn make_token(State(service): State<Arc<Service>>, headers: HeaderMap) -> 
     if headers.contains_key("x-forwarded-for") {
         return StatusCode::FORBIDDEN.into_response();
     }
-    let ttl = headers
-        .get(TTL)
-        .and_then(|value| value.to_str().ok())
-        .and_then(|text| text.parse::<u64>().ok());
+    let ttl = headers.get(TTL).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
     let Some(ttl) = ttl.filter(|ttl| (1..=MAX_TTL).contains(ttl)) else {
         return StatusCode::BAD_REQUEST.into_response();
     };
@@ -117,39 +99,29 @@ async fn answer(
     if headers.get(TOKEN).is_none_or(|token| token != service.token.as_str()) {
         return StatusCode::UNAUTHORIZED.into_response();
     }
-    let instance = service.instance.borrow().clone();
-    match content(&service, &instance, path.trim_end_matches('/')) {
+    match content(&service.region, &service.instance, path.trim_end_matches('/')) {
         Some(body) => ([(header::CONTENT_TYPE, "text/plain")], body).into_response(),
         None => StatusCode::NOT_FOUND.into_response(),
     }
 }
 
 /// The body at a path below `/latest/`; `None`: 404, as on AWS.
-fn content(service: &Service, instance: &Listed, path: &str) -> Option<Vec<u8>> {
+fn content(region: &Region, instance: &Listed, path: &str) -> Option<Vec<u8>> {
     if path == "user-data" {
         return STANDARD.decode(&instance.user_data).ok().filter(|data| !data.is_empty());
     }
-    if let Some(path) = path.strip_prefix("dynamic/instance-identity") {
-        let document = document(service, instance);
-        return match path.trim_start_matches('/') {
-            "document" => Some(document.into_bytes()),
-            "signature" => sign(&service.region.key, document.as_bytes()).map(String::into_bytes),
-            _ => None,
-        };
-    }
-    let path = path.strip_prefix("meta-data")?.trim_start_matches('/');
-    let config = &service.region.config;
     let text = match path {
-        "instance-id" => instance.id.clone(),
-        "instance-type" => instance.instance_type.clone(),
-        "local-ipv4" => instance.address.clone(),
-        "placement/availability-zone" => instance.zone.clone(),
-        "placement/region" => config.region.clone(),
-        "iam/security-credentials" => config.role.clone(),
-        _ => {
-            let role = path.strip_prefix("iam/security-credentials/")?;
-            (role == config.role).then(|| credentials(config))?
-        }
+        "dynamic/instance-identity/document" => document(instance),
+        "dynamic/instance-identity/signature" => sign(&region.key, document(instance).as_bytes())?,
+        "meta-data/instance-id" => instance.id.clone(),
+        "meta-data/instance-type" => instance.instance_type.clone(),
+        "meta-data/local-ipv4" => instance.address.clone(),
+        "meta-data/placement/availability-zone" => instance.zone.clone(),
+        "meta-data/placement/region" => AWS_REGION.to_owned(),
+        // The name of the instance's role, and below it the role's credentials.
+        "meta-data/iam/security-credentials" => "vp".to_owned(),
+        "meta-data/iam/security-credentials/vp" => credentials(&region.config),
+        _ => return None,
     };
     Some(text.into_bytes())
 }
@@ -171,12 +143,12 @@ fn credentials(config: &Config) -> String {
 }
 
 /// Must return the same bytes for every request, or the signature does not match.
-fn document(service: &Service, instance: &Listed) -> String {
+fn document(instance: &Listed) -> String {
     serde_json::json!({
         "accountId": instance.account,
         "instanceId": instance.id,
         "privateIp": instance.address,
-        "region": service.region.config.region,
+        "region": AWS_REGION,
     })
     .to_string()
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use serde::Deserialize;
+use vp_cloud::ec2::GROUP_TAG;
 
 /// An instance as the control API lists it.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -53,6 +54,13 @@ impl Launcher {
         let request = self.client.get(format!("{}/_keeper/instances", self.endpoint));
         let answer = request.send().await?.error_for_status()?;
         Ok(answer.json::<Answer>().await.context("the list of instances")?.instances)
+    }
+
+    /// The addresses of the running instances of an Auto Scaling group.
+    pub async fn addresses(&self, group: &String) -> anyhow::Result<Vec<String>> {
+        let mut listed = self.instances().await?;
+        listed.retain(|one| one.state == "running" && one.tags.get(GROUP_TAG) == Some(group));
+        Ok(listed.into_iter().map(|one| one.address).collect())
     }
 
     /// Confirms that no process of the instance is left. Then the control API shows it as

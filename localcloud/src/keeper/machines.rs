@@ -23,13 +23,13 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
 use super::cgroup::Cgroup;
-use super::config::{Config, Machines as Settings};
+use super::config::Config;
 use super::disk::Disk;
-use super::init::enter_cgroup;
 use super::launcher::Listed;
 use super::mode::Mode;
+use super::processes::enter_cgroup;
 use crate::network::{Network, ip};
-use crate::process;
+use crate::{AWS_REGION, process};
 
 /// Folder of the image with the overlay's layer above its root file system (`ami/install`).
 pub const LAYER: &str = "system";
@@ -50,26 +50,21 @@ struct Machine {
     root: PathBuf,
     /// Options of that overlay mount.
     overlay: String,
-    /// systemd-nspawn and its arguments.
-    command: Vec<String>,
+    /// Arguments of systemd-nspawn.
+    arguments: Vec<String>,
 }
 
 /// The instances of one region, as machines.
-#[derive(Debug)]
-pub struct Machines {
-    state: PathBuf,
-    config: Config,
-    settings: Settings,
+pub(super) struct Machines<'a> {
+    pub state: &'a Path,
+    pub config: &'a Config,
+    /// The root file system that they boot.
+    pub image: &'a Path,
 }
 
-impl Machines {
-    /// For the region whose state is in `state`.
-    pub fn new(state: PathBuf, config: Config, settings: Settings) -> Self {
-        Self { state, config, settings }
-    }
-
+impl Machines<'_> {
     fn network(&self) -> Network {
-        Network { number: self.settings.network, machines: true }
+        Network { number: self.config.network, machines: true }
     }
 
     /// Writes the files that differ between machines: host name and address of the metadata
@@ -78,16 +73,14 @@ impl Machines {
         std::fs::create_dir_all(upper.join("etc/vp"))?;
         std::fs::write(upper.join("etc/hostname"), format!("{}\n", hostname(instance)))?;
         let endpoint = format!("http://{}", self.metadata(instance));
-        let environment = format!(
-            "AWS_REGION={}\nAWS_EC2_METADATA_SERVICE_ENDPOINT={endpoint}\n",
-            self.config.region
-        );
+        let environment =
+            format!("AWS_REGION={AWS_REGION}\nAWS_EC2_METADATA_SERVICE_ENDPOINT={endpoint}\n");
         std::fs::write(upper.join("etc/vp/environment"), environment)
     }
 
     fn machine(&self, disk: &Disk, instance: &Listed, cgroup: &Cgroup) -> std::io::Result<Machine> {
         let text = |path: &Path| path.to_string_lossy().into_owned();
-        let (root, system) = (disk.folder().join("mount"), disk.folder().join("system"));
+        let (root, system) = (disk.folder.join("mount"), disk.folder.join("system"));
         let (upper, work) = (system.join("upper"), system.join("work"));
         for folder in [&root, &upper, &work] {
             std::fs::create_dir_all(folder)?;
@@ -98,7 +91,6 @@ impl Machines {
         // The agent is not root, and must see whether a volume is there.
         std::fs::set_permissions(&volumes, std::fs::Permissions::from_mode(0o711))?;
         let mut command: Vec<String> = [
-            "systemd-nspawn",
             "--quiet",
             // Without machined or a unit, because the keeper created the control groups.
             "--register=no",
@@ -128,12 +120,12 @@ impl Machines {
             overlay: format!(
                 "lowerdir={}:{},upperdir={},workdir={}",
                 text(&layer),
-                text(&self.settings.image),
+                text(self.image),
                 text(&upper),
                 text(&work)
             ),
             root,
-            command,
+            arguments: command,
         })
     }
 
@@ -148,28 +140,24 @@ impl Machines {
     }
 }
 
-impl Mode for Machines {
+impl Mode for Machines<'_> {
     fn metadata(&self, instance: &Listed) -> String {
         // The host cannot listen on the machine's address. So each instance has its own port on the
         // bridge's address.
         let [.., zone, host] = octets(&instance.address);
-        format!(
-            "{}:{}",
-            self.network().services(),
-            0x4000 + (u16::from(zone) << 8) + u16::from(host)
-        )
+        let port = 0x4000 + u16::from_be_bytes([zone, host]);
+        format!("{}:{port}", self.network().services())
     }
 
     async fn boot(&self, disk: &Disk, instance: &Listed) -> anyhow::Result<()> {
-        let cgroup =
-            Cgroup::create_for_machine(&self.config.name, &instance.id, &instance.instance_type);
+        let cgroup = Cgroup::create_for_machine(&self.config.name, instance);
         let machine = self
             .machine(disk, instance, &cgroup)
-            .with_context(|| format!("preparing {}", disk.folder().display()))?;
-        crate::write_json(&disk.folder().join("machine.json"), &machine)?;
-        let console = disk.open_console()?;
+            .with_context(|| format!("preparing {}", disk.folder.display()))?;
+        crate::write_json(&disk.folder.join("machine.json"), &machine)?;
+        let console = crate::open_log(&disk.console())?;
         let mut command = Command::new(std::env::current_exe()?);
-        command.arg("machine-init").arg(disk.folder());
+        command.arg("machine-init").arg(&disk.folder);
         command.stdin(Stdio::piped()).stdout(console.try_clone()?).stderr(console);
         let mut child = command.spawn().context("starting machine-init")?;
         let mut input = child.stdin.take().context("machine-init has no standard input")?;
@@ -182,11 +170,7 @@ impl Mode for Machines {
                 bail!("{status}; see {}", disk.console().display());
             }
             // On an error `input` is closed, and then machine-init ends.
-            ensure!(
-                Instant::now() <= deadline,
-                "PID 1 did not appear within {} s",
-                SPAWN_TIMEOUT.as_secs()
-            );
+            ensure!(Instant::now() <= deadline, "PID 1 did not appear within {SPAWN_TIMEOUT:?}");
             tokio::time::sleep(POLL).await;
         };
         self.connect(instance, init).await?;
@@ -202,7 +186,7 @@ impl Mode for Machines {
             process::kill(&init).await?;
         }
         // Also kills systemd-nspawn, and a machine whose boot was interrupted.
-        let cgroup = Cgroup::of_machine(&self.config.name, &instance.id);
+        let cgroup = Cgroup::of(&self.config.name, &instance.id);
         for left in cgroup.processes().into_iter().filter_map(process::record) {
             process::kill(&left).await?;
         }
@@ -257,10 +241,8 @@ pub fn enter(folder: &Path) -> anyhow::Result<std::convert::Infallible> {
     let overlay = Some(machine.overlay.as_str());
     mount(Some("overlay"), &machine.root, Some("overlay"), MsFlags::empty(), overlay)
         .context("mounting the image")?;
-    let mut arguments = machine.command.iter();
-    let mut command =
-        std::process::Command::new(arguments.next().map_or("systemd-nspawn", String::as_str));
-    command.args(arguments).env("SYSTEMD_NSPAWN_API_VFS_WRITABLE", "network");
+    let mut command = std::process::Command::new("systemd-nspawn");
+    command.args(machine.arguments).env("SYSTEMD_NSPAWN_API_VFS_WRITABLE", "network");
     // systemd-nspawn's filter refuses system calls that containers on the machine need.
     command.env("SYSTEMD_SECCOMP", "0");
     Err(command.exec()).context("starting systemd-nspawn")

@@ -12,10 +12,9 @@ pub mod cgroup;
 pub mod config;
 pub mod disk;
 pub mod imds;
-pub mod init;
 pub mod launcher;
 pub mod machines;
-pub mod mode;
+mod mode;
 pub mod processes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +22,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
-use nix::fcntl::{Flock, FlockArg};
 use tracing::{info, warn};
 
 use config::Config;
@@ -31,7 +29,7 @@ use disk::Disk;
 use imds::Imds;
 use launcher::{Launcher, Listed};
 use machines::Machines;
-use mode::{InstanceStatus, Mode};
+use mode::Mode;
 use processes::Processes;
 
 /// Interval between two requests to the control API.
@@ -41,12 +39,10 @@ const EVERY: Duration = Duration::from_secs(1);
 pub async fn run(state: &Path) -> anyhow::Result<()> {
     let config: Config = crate::read_json(&state.join("keeper.json"))?;
     let _lock = lock(state)?;
-    let folder = state.to_path_buf();
-    match config.machines.clone() {
-        Some(settings) => {
-            run_with(state, &config, Machines::new(folder, config.clone(), settings)).await
-        }
-        None => run_with(state, &config, Processes::new(folder, config.clone())).await,
+    let config = &config;
+    match &config.machines {
+        Some(image) => run_with(state, config, Machines { state, config, image }).await,
+        None => run_with(state, config, Processes { state, config }).await,
     }
 }
 
@@ -84,11 +80,11 @@ async fn run_with<M: Mode>(state: &Path, config: &Config, mode: M) -> anyhow::Re
 }
 
 /// One instance manager per state folder; the lock ends with the process.
-fn lock(state: &Path) -> anyhow::Result<Flock<std::fs::File>> {
+fn lock(state: &Path) -> anyhow::Result<std::fs::File> {
     let path = state.join("keeper.lock");
     let file = std::fs::File::create(&path).with_context(|| path.display().to_string())?;
-    Flock::lock(file, FlockArg::LockExclusiveNonblock)
-        .map_err(|_| anyhow::anyhow!("another keeper runs on {}", state.display()))
+    file.try_lock().with_context(|| format!("another keeper runs on {}", state.display()))?;
+    Ok(file)
 }
 
 struct Keeper<M> {
@@ -103,36 +99,19 @@ struct Keeper<M> {
 
 impl<M: Mode> Keeper<M> {
     async fn reconcile(&mut self, listed: Vec<Listed>) {
-        let mut ending = Vec::new();
-        for instance in listed {
-            match instance.state.as_str() {
-                "pending" | "running" => {
-                    if let Err(error) = self.update(&instance).await {
-                        warn!(
-                            instance = instance.id,
-                            error = format!("{error:#}"),
-                            "instance not updated"
-                        );
-                    }
-                }
-                "shutting-down" => {
-                    self.services.remove(&instance.id);
-                    ending.push(instance);
-                }
-                _ => {
-                    self.services.remove(&instance.id);
-                }
+        for instance in &listed {
+            if !matches!(instance.state.as_str(), "pending" | "running") {
+                self.services.remove(&instance.id);
+            } else if let Err(error) = self.update(instance).await {
+                warn!(instance = instance.id, error = format!("{error:#}"), "instance not updated");
             }
         }
-        let work = ending.iter().map(|instance| self.terminate(instance));
-        for (instance, result) in ending.iter().zip(futures::future::join_all(work).await) {
-            match result {
-                Ok(()) => info!(instance = instance.id, "instance terminated"),
-                Err(error) => warn!(
-                    instance = instance.id,
-                    error = format!("{error:#}"),
-                    "instance not terminated"
-                ),
+        let ending = listed.iter().filter(|instance| instance.state == "shutting-down");
+        let work = ending.map(async |instance| (&instance.id, self.terminate(instance).await));
+        for (instance, result) in futures::future::join_all(work).await {
+            match result.map_err(|error| format!("{error:#}")) {
+                Ok(()) => info!(instance, "instance terminated"),
+                Err(error) => warn!(instance, error, "instance not terminated"),
             }
         }
     }
@@ -142,37 +121,19 @@ impl<M: Mode> Keeper<M> {
         let disk = Disk::of(&self.state, &instance.id);
         disk.prepare()?;
         disk.link_volumes(&self.state, &instance.volumes)?;
-        match self.services.get(&instance.id) {
-            Some(service) => service.update(instance.clone()),
-            None => {
-                let service = Imds::serve(
-                    self.region.clone(),
-                    instance.clone(),
-                    &self.mode.metadata(instance),
-                )
-                .await?;
-                self.services.insert(instance.id.clone(), service);
-            }
+        let Listed { id, address, zone, .. } = instance;
+        if !self.services.contains_key(id) {
+            let listen = self.mode.metadata(instance);
+            let service = Imds::serve(self.region.clone(), instance.clone(), &listen).await?;
+            self.services.insert(id.clone(), service);
         }
-        match InstanceStatus::of(&disk)? {
-            InstanceStatus::NeverBooted => {
-                self.mode.boot(&disk, instance).await?;
-                info!(
-                    instance = instance.id,
-                    address = instance.address,
-                    zone = instance.zone,
-                    "instance booted"
-                );
-            }
-            InstanceStatus::Living => {}
-            InstanceStatus::Ended => {
-                if self.logged_ends.insert(instance.id.clone()) {
-                    info!(
-                        instance = instance.id,
-                        "instance ended by itself; EC2 still shows it as running"
-                    );
-                }
-            }
+        let Some(init) = disk.init()? else {
+            self.mode.boot(&disk, instance).await?;
+            info!(instance = id, address, zone, "instance booted");
+            return Ok(());
+        };
+        if !crate::process::alive(&init) && self.logged_ends.insert(id.clone()) {
+            info!(instance = id, "instance ended by itself; EC2 still shows it as running");
         }
         Ok(())
     }
@@ -183,7 +144,7 @@ impl<M: Mode> Keeper<M> {
         let disk = Disk::of(&self.state, &instance.id);
         disk.prepare()?;
         // An instance that was never booted must not be booted later.
-        if InstanceStatus::of(&disk)? == InstanceStatus::NeverBooted {
+        if disk.init()?.is_none() {
             disk.mark_never_boot()?;
         }
         self.mode.terminate(&disk, instance).await?;
@@ -251,10 +212,9 @@ mod tests {
         let mode = RecordingMode::default();
         let config = Config {
             name: "test".to_owned(),
-            region: "eu-central-1".to_owned(),
             endpoint_url: control_api(mode.calls.clone()).await,
             components: state.join("components"),
-            role: "test".to_owned(),
+            network: 20,
             access_key_id: "test".to_owned(),
             secret_access_key: "test".to_owned(),
             machines: None,

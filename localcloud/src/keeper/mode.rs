@@ -8,29 +8,6 @@
 
 use super::disk::Disk;
 use super::launcher::Listed;
-use crate::process;
-
-/// State of an instance on this machine.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum InstanceStatus {
-    /// Its disk has no record.
-    NeverBooted,
-    /// Booted, and its PID 1 lives.
-    Living,
-    /// Booted and ended, or it must never be booted.
-    Ended,
-}
-
-impl InstanceStatus {
-    /// Reads the record on the instance's disk.
-    pub fn of(disk: &Disk) -> anyhow::Result<Self> {
-        Ok(match disk.init()? {
-            None => Self::NeverBooted,
-            Some(init) if process::alive(&init) => Self::Living,
-            Some(_) => Self::Ended,
-        })
-    }
-}
 
 /// Implementation of instances.
 ///
@@ -46,20 +23,12 @@ pub trait Mode {
     ///
     /// # Errors
     /// If the disk has the record, the instance stays dead. Otherwise it may be booted again.
-    fn boot(
-        &self,
-        disk: &Disk,
-        instance: &Listed,
-    ) -> impl Future<Output = anyhow::Result<()>> + Send;
+    async fn boot(&self, disk: &Disk, instance: &Listed) -> anyhow::Result<()>;
 
     /// Kills a booted instance and cleans up. Returns only when no process of it is left; may be
     /// called again.
     ///
     /// # Errors
     /// Some of its processes may still run.
-    fn terminate(
-        &self,
-        disk: &Disk,
-        instance: &Listed,
-    ) -> impl Future<Output = anyhow::Result<()>> + Send;
+    async fn terminate(&self, disk: &Disk, instance: &Listed) -> anyhow::Result<()>;
 }

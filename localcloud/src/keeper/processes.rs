@@ -1,39 +1,96 @@
-//! Process mode: an instance has its own namespaces with a PID 1 (`init`), an address in
-//! 127.0.0.0/8 and, with root, a control group. It shares the host's network and root file system.
+//! Process mode: an instance has its own namespaces with a PID 1, an address in 127.0.0.0/8 and,
+//! with root, a control group. It shares the host's network and root file system. PID 1 keeps
+//! running after the image's boot program has ended, and ends only by SIGKILL from outside.
+//!
+//! ```text
+//! keeper: spawns `outer`
+//! outer:  new session, cgroup, unshare; forks PID 1, which waits for "go"
+//! outer:  writes init.json (host pid, start time) durably; sends "go"; ends
+//! PID 1:  mounts /proc; starts the boot program; reaps orphans
+//! ```
 
-use std::path::PathBuf;
+use std::collections::BTreeMap;
+use std::io::{Read, Write};
+use std::os::fd::OwnedFd;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use nix::mount::{MsFlags, mount};
+use nix::sched::{CloneFlags, unshare};
+use nix::sys::wait::{WaitStatus, waitpid};
+use nix::unistd::{ForkResult, Pid, fork, getegid, geteuid, pipe, setsid};
+use serde::{Deserialize, Serialize};
 
 use super::cgroup::Cgroup;
 use super::config::Config;
 use super::disk::Disk;
 use super::launcher::Listed;
-use super::mode::Mode;
-use super::{imds, init};
-use crate::process;
+use super::{imds, mode::Mode};
+use crate::{AWS_REGION, process};
+
+/// Timeout for creating the namespaces and the record.
+const SPAWN_TIMEOUT: Duration = Duration::from_secs(20);
+/// Exit code of `outer` if the instance was booted before.
+const BOOTED_BEFORE: i32 = 3;
+
+/// Arguments of `instance-init`, in `instances/ID/birth.json`.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct InitSpec {
+    /// The image's boot program.
+    boot: PathBuf,
+    /// Its complete environment.
+    environment: BTreeMap<String, String>,
+    /// Files to which the pid is written to join the instance's control group.
+    cgroup_procs_paths: Vec<PathBuf>,
+}
 
 /// The instances of one region, as processes.
-#[derive(Debug)]
-pub struct Processes {
-    state: PathBuf,
-    config: Config,
+pub(super) struct Processes<'a> {
+    pub state: &'a Path,
+    pub config: &'a Config,
 }
 
-impl Processes {
-    /// For the region whose state is in `state`.
-    pub fn new(state: PathBuf, config: Config) -> Self {
-        Self { state, config }
-    }
-}
-
-impl Mode for Processes {
+impl Mode for Processes<'_> {
     fn metadata(&self, instance: &Listed) -> String {
         format!("{}:{}", instance.address, imds::PORT)
     }
 
     async fn boot(&self, disk: &Disk, instance: &Listed) -> anyhow::Result<()> {
-        let cgroup = Cgroup::create(&self.config.name, &instance.id, &instance.instance_type);
-        init::boot(&self.state, &self.config, disk, instance, &self.metadata(instance), &cgroup)
-            .await
+        let image = self.state.join("images").join(&instance.image);
+        let boot = image.join("boot");
+        ensure!(boot.is_file(), "the image has no boot program at {}", boot.display());
+        let environment = [
+            ("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin".to_owned()),
+            ("HOME", disk.root().display().to_string()),
+            ("VP_INSTANCE_ROOT", disk.root().display().to_string()),
+            ("VP_VOLUMES", disk.volumes().display().to_string()),
+            ("VP_IMAGE", image.display().to_string()),
+            ("VP_COMPONENTS", self.config.components.display().to_string()),
+            ("AWS_REGION", AWS_REGION.to_owned()),
+            ("AWS_EC2_METADATA_SERVICE_ENDPOINT", format!("http://{}", self.metadata(instance))),
+        ];
+        let spec = InitSpec {
+            boot,
+            environment: environment.map(|(name, value)| (name.to_owned(), value)).into(),
+            cgroup_procs_paths: Cgroup::create(&self.config.name, instance).cgroup_procs_paths(),
+        };
+        crate::write_json(&disk.folder.join("birth.json"), &spec)?;
+        let console = crate::open_log(&disk.console())?;
+        let mut command = tokio::process::Command::new(std::env::current_exe()?);
+        command.arg("instance-init").arg(&disk.folder).env_clear().current_dir(disk.root());
+        command.stdin(Stdio::null()).stdout(console.try_clone()?).stderr(console);
+        let mut child = command.spawn().context("starting instance-init")?;
+        let ended = tokio::time::timeout(SPAWN_TIMEOUT, child.wait()).await;
+        let status = ended
+            .with_context(|| format!("not started within {} s", SPAWN_TIMEOUT.as_secs()))??;
+        if !status.success() && status.code() != Some(BOOTED_BEFORE) {
+            bail!("{status}; see {}", disk.console().display());
+        }
+        Ok(())
     }
 
     async fn terminate(&self, disk: &Disk, instance: &Listed) -> anyhow::Result<()> {
@@ -43,5 +100,114 @@ impl Mode for Processes {
         }
         Cgroup::of(&self.config.name, &instance.id).remove();
         Ok(())
+    }
+}
+
+/// The program `instance-init FOLDER`: returns the exit code of the outer process; PID 1 never
+/// returns.
+///
+/// Must be called while the process has a single thread.
+///
+/// # Errors
+/// No process of the instance runs then. The error is printed on its console.
+pub fn spawn_init(folder: &Path) -> anyhow::Result<i32> {
+    let spec: InitSpec = crate::read_json(&folder.join("birth.json"))?;
+    // A new session: no terminal, and no signals from the instance manager's process group.
+    setsid().context("starting a session")?;
+    enter_cgroup(&spec.cgroup_procs_paths)?;
+    enter_namespaces()?;
+    let (wait, go) = pipe().context("making a pipe")?;
+    // SAFETY: the process has one thread, so the child may continue like an ordinary program.
+    match unsafe { fork() }.context("starting PID 1")? {
+        ForkResult::Child => {
+            drop(go);
+            be_init(&spec, wait)
+        }
+        ForkResult::Parent { child } => {
+            drop(wait);
+            release(&Disk { folder: folder.to_path_buf() }, child, go)
+        }
+    }
+}
+
+/// Moves this process into a control group, by the group's `cgroup.procs` files.
+pub(super) fn enter_cgroup(files: &[PathBuf]) -> anyhow::Result<()> {
+    files.iter().try_for_each(|file| write(file, std::process::id().to_string()))
+}
+
+fn write(file: &Path, content: String) -> anyhow::Result<()> {
+    std::fs::write(file, content).with_context(|| format!("writing {}", file.display()))
+}
+
+fn enter_namespaces() -> anyhow::Result<()> {
+    let (user, group) = (geteuid(), getegid());
+    if user.is_root() {
+        return unshare(CloneFlags::CLONE_NEWPID | CloneFlags::CLONE_NEWNS)
+            .context("making namespaces");
+    }
+    let all = CloneFlags::CLONE_NEWUSER | CloneFlags::CLONE_NEWPID | CloneFlags::CLONE_NEWNS;
+    unshare(all).context("making namespaces without root (are user namespaces allowed?)")?;
+    write(Path::new("/proc/self/setgroups"), "deny".to_owned())?;
+    write(Path::new("/proc/self/uid_map"), format!("{user} {user} 1"))?;
+    write(Path::new("/proc/self/gid_map"), format!("{group} {group} 1"))
+}
+
+/// Records that the instance was booted, and only then lets PID 1 continue. If that fails, the pipe
+/// closes and PID 1 ends.
+fn release(disk: &Disk, child: Pid, go: OwnedFd) -> anyhow::Result<i32> {
+    let process = process::record(child.as_raw()).context("PID 1 ended at once")?;
+    if !disk.mark_booted(process)? {
+        return Ok(BOOTED_BEFORE);
+    }
+    std::fs::File::from(go).write_all(b"g").context("releasing PID 1")?;
+    Ok(0)
+}
+
+/// PID 1 of the instance.
+fn be_init(spec: &InitSpec, wait: OwnedFd) -> ! {
+    let mut go = [0_u8; 1];
+    if !matches!(std::fs::File::from(wait).read(&mut go), Ok(1)) {
+        std::process::exit(0);
+    }
+    if let Err(error) = prepare_mounts() {
+        println!("instance: /proc could not be mounted: {error}");
+        std::process::exit(1);
+    }
+    let _ = nix::sys::prctl::set_name(c"init");
+    println!("instance: starting {}", spec.boot.display());
+    let mut command = std::process::Command::new(&spec.boot);
+    command.env_clear().envs(&spec.environment).stdin(Stdio::null()).process_group(0);
+    let boot = match command.spawn() {
+        Ok(child) => i32::try_from(child.id()).ok(),
+        Err(error) => {
+            println!("instance: boot program could not be started: {error}");
+            None
+        }
+    };
+    reap(boot)
+}
+
+/// Makes mounts private to this namespace, and mounts a /proc that shows only its processes.
+fn prepare_mounts() -> nix::Result<()> {
+    let none = None::<&str>;
+    mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none)?;
+    let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
+    mount(Some("proc"), "/proc", Some("proc"), flags, none)
+}
+
+/// Reaps orphans as long as the instance lives.
+fn reap(boot: Option<i32>) -> ! {
+    loop {
+        match waitpid(None, None) {
+            Ok(status) if boot.is_some() && status.pid().map(Pid::as_raw) == boot => match status {
+                WaitStatus::Exited(_, code) => {
+                    println!("instance: boot program ended with code {code}")
+                }
+                other => println!("instance: boot program ended: {other:?}"),
+            },
+            Ok(_) | Err(nix::Error::EINTR) => {}
+            // No child is left: wait for SIGKILL.
+            Err(_) => nix::unistd::pause(),
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! Configuration of the Lambda service: functions, and the endpoint of S3.
+//! Configuration of the Lambda service. It finds S3 through the `AWS_*` variables.
 
 use std::{collections::BTreeMap, path::PathBuf};
 
@@ -8,15 +8,11 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
-    /// Address to listen on, e.g. `127.20.0.2`.
+    /// Where it listens, `address:port`.
     pub address: String,
-    /// Port to listen on (9001).
-    pub port: u16,
-    pub s3: S3,
     /// The functions, each with the bucket whose events invoke it.
     pub functions: Vec<Function>,
-    /// Interval of the sweep, which lists the buckets to find lost events, ms. 0: no sweep, so a
-    /// restart of this service loses the events that are in progress.
+    /// Interval of the sweep, which lists the buckets to find lost events, ms.
     pub sweep_every_ms: u64,
     /// Incomplete multipart uploads older than this are aborted, ms (AWS: a lifecycle rule).
     pub abort_uploads_after_ms: u64,
@@ -27,22 +23,11 @@ pub struct Config {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct S3 {
-    pub endpoint_url: String,
-    pub region: String,
-    pub access_key_id: String,
-    pub secret_access_key: String,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct Function {
-    /// Name; part of the Runtime API's address, of the log's name and of the function's ARN.
+    /// Also its handler (`_HANDLER`), for a program that serves several functions.
     pub name: String,
     /// The program, a custom runtime (it asks the Runtime API for events).
     pub program: PathBuf,
-    /// Handler name, for a program that serves several functions (`_HANDLER`).
-    pub handler: String,
     /// Environment of the program, besides what Lambda itself sets.
     pub environment: BTreeMap<String, String>,
     /// Timeout of an invocation, ms (Lambda: at most 900000).
@@ -52,9 +37,9 @@ pub struct Function {
     pub concurrency: usize,
     /// The bucket whose ObjectCreated events invoke the function.
     pub bucket: String,
-    pub prefix: Option<String>,
-    /// Only keys with this suffix.
-    pub suffix: Option<String>,
+    /// Only keys with this prefix and this suffix. Both may be empty.
+    pub prefix: String,
+    pub suffix: String,
     /// An event is tried once and may be lost, and nothing is written to disk for it (AWS:
     /// `MaximumRetryAttempts` 0).
     pub at_most_once: bool,

@@ -3,16 +3,26 @@
 //! The S3 server sends keys unencoded, entity tags in quotes and a bucket ARN with the key.
 //! Functions get the format of AWS: form-encoded keys, tags without quotes, a growing sequencer.
 
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use vp_config::clock::moment;
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Created {
+use crate::AWS_REGION;
+
+/// One version of an object.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Object {
     pub bucket: String,
     /// Key, not encoded.
     pub key: String,
     /// Entity tag, no quotes.
     pub etag: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Created {
+    pub object: Object,
     /// Size, bytes.
     pub size: u64,
     /// How it was created, e.g. `Put`, `CompleteMultipartUpload`.
@@ -27,12 +37,12 @@ pub fn encode_key(key: &str) -> String {
 
 impl Created {
     /// The event for a function, in AWS's format (version 2.1).
-    pub fn payload(&self, region: &str, function: &str) -> Value {
+    pub fn payload(&self, function: &str) -> Value {
         json!({
             "Records": [{
                 "eventVersion": "2.1",
                 "eventSource": "aws:s3",
-                "awsRegion": region,
+                "awsRegion": AWS_REGION,
                 "eventTime": moment(self.at_unix_ms).replace(' ', "T") + "Z",
                 "eventName": format!("ObjectCreated:{}", self.how),
                 "userIdentity": {"principalId": "vp"},
@@ -42,14 +52,14 @@ impl Created {
                     "s3SchemaVersion": "1.0",
                     "configurationId": function,
                     "bucket": {
-                        "name": self.bucket,
+                        "name": self.object.bucket,
                         "ownerIdentity": {"principalId": "vp"},
-                        "arn": format!("arn:aws:s3:::{}", self.bucket),
+                        "arn": format!("arn:aws:s3:::{}", self.object.bucket),
                     },
                     "object": {
-                        "key": encode_key(&self.key),
+                        "key": encode_key(&self.object.key),
                         "size": self.size,
-                        "eTag": self.etag,
+                        "eTag": self.object.etag,
                         "sequencer": format!("{:016X}", self.at_unix_ms),
                     },
                 },
@@ -60,26 +70,21 @@ impl Created {
     /// The created objects in a webhook's body; other events (deletions, the test event) are
     /// ignored.
     pub fn from_webhook(body: &Value, now_unix_ms: u64) -> Result<Vec<Self>, String> {
-        if body.get("Event").and_then(Value::as_str) == Some("s3:TestEvent") {
+        if body["Event"] == "s3:TestEvent" {
             return Ok(Vec::new());
         }
-        let records =
-            body.get("Records").and_then(Value::as_array).ok_or("no Records: not an S3 event")?;
+        let records = body["Records"].as_array().ok_or("no Records: not an S3 event")?;
         let mut created = Vec::new();
         for record in records {
             let text = |pointer: &str| record.pointer(pointer).and_then(Value::as_str);
             let name = text("/eventName").ok_or("a record without eventName")?;
             let Some((_, how)) = name.split_once("ObjectCreated:") else { continue };
-            created.push(Self {
-                bucket: text("/s3/bucket/name")
-                    .ok_or("a record without s3.bucket.name")?
-                    .to_owned(),
-                key: text("/s3/object/key").ok_or("a record without s3.object.key")?.to_owned(),
-                etag: text("/s3/object/eTag").unwrap_or_default().trim_matches('"').to_owned(),
-                size: record.pointer("/s3/object/size").and_then(Value::as_u64).unwrap_or_default(),
-                how: how.to_owned(),
-                at_unix_ms: now_unix_ms,
-            });
+            let bucket = text("/s3/bucket/name").ok_or("a record without s3.bucket.name")?;
+            let key = text("/s3/object/key").ok_or("a record without s3.object.key")?;
+            let etag = text("/s3/object/eTag").unwrap_or_default().trim_matches('"');
+            let size = record["s3"]["object"]["size"].as_u64().unwrap_or_default();
+            let object = Object { bucket: bucket.into(), key: key.into(), etag: etag.into() };
+            created.push(Self { object, size, how: how.to_owned(), at_unix_ms: now_unix_ms });
         }
         Ok(created)
     }
@@ -111,15 +116,13 @@ mod tests {
         assert_eq!(
             created,
             [Created {
-                bucket: "b".into(),
-                key: "a b".into(),
-                etag: "e".into(),
+                object: Object { bucket: "b".into(), key: "a b".into(), etag: "e".into() },
                 size: 3,
                 how: "Put".into(),
                 at_unix_ms: 5
             }]
         );
-        let payload = created[0].payload("us-east-1", "f");
+        let payload = created[0].payload("f");
         assert_eq!(payload.pointer("/Records/0/s3/object/key").unwrap(), "a+b");
         assert_eq!(Created::from_webhook(&json!({"Event": "s3:TestEvent"}), 5).unwrap(), []);
         assert!(Created::from_webhook(&json!({}), 5).is_err());

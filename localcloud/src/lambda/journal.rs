@@ -5,35 +5,14 @@ use std::{
     collections::BTreeMap,
     fs::{self, File, OpenOptions},
     io::{self, Write},
-    path::{Path, PathBuf},
+    path::Path,
     sync::{Mutex, PoisonError},
 };
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use vp_config::files::replace;
 
-/// An event for one function.
-#[derive(Clone, Debug)]
-pub struct Event {
-    /// Request id: the same for all attempts, as in Lambda.
-    pub id: String,
-    pub function: String,
-    /// The function's input.
-    pub payload: Value,
-    pub object: Object,
-    pub failures: u32,
-}
-
-/// One version of an object.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Object {
-    pub bucket: String,
-    /// Key, not encoded.
-    pub key: String,
-    pub etag: String,
-}
+use super::event::Object;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -70,8 +49,6 @@ struct ProcessedObjects {
 }
 
 pub struct Journal {
-    /// Data of the service.
-    pub folder: PathBuf,
     processed: Mutex<ProcessedObjects>,
 }
 
@@ -81,13 +58,9 @@ impl Journal {
     /// # Errors
     /// A file cannot be read or written. An incomplete last line (power failure) is dropped.
     pub fn open(folder: &Path) -> io::Result<Self> {
-        fs::create_dir_all(folder.join("logs"))?;
+        let path = folder.join("processed.jsonl");
         let mut entries = BTreeMap::new();
-        let text = match fs::read_to_string(folder.join("processed.jsonl")) {
-            Ok(text) => text,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
-            Err(error) => return Err(error),
-        };
+        let text = if path.try_exists()? { fs::read_to_string(&path)? } else { String::new() };
         for line in text.lines() {
             match serde_json::from_str::<Line>(line) {
                 Ok(line) => drop(entries.insert((line.function, line.object), line.entry)),
@@ -102,12 +75,9 @@ impl Journal {
             serde_json::to_writer(&mut lines, &line)?;
             lines.push(b'\n');
         }
-        replace(&folder.join("processed.jsonl"), &lines)?;
-        let file = OpenOptions::new().append(true).open(folder.join("processed.jsonl"))?;
-        Ok(Self {
-            folder: folder.to_owned(),
-            processed: Mutex::new(ProcessedObjects { file, entries }),
-        })
+        replace(&path, &lines)?;
+        let file = OpenOptions::new().append(true).open(path)?;
+        Ok(Self { processed: Mutex::new(ProcessedObjects { file, entries }) })
     }
 
     /// Records an object's delivery state for a function.

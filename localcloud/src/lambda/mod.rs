@@ -22,8 +22,8 @@ mod sweep;
 use std::{path::Path, sync::Arc};
 
 use anyhow::Context as _;
-use tokio::{net::TcpListener, signal::unix, task::JoinSet};
-use vp_cloud::{Endpoints, Session, s3::ObjectStore};
+use tokio::{signal::unix, task::JoinSet};
+use vp_cloud::{Session, s3::ObjectStore};
 
 use config::Config;
 use delivery::Delivery;
@@ -33,46 +33,33 @@ use journal::Journal;
 pub async fn run(state: &Path) -> anyhow::Result<()> {
     let config: Config = crate::read_json(&state.join("lambda.json"))?;
     let folder = state.join("lambda");
-    let journal =
-        Journal::open(&folder).with_context(|| format!("journal in {}", folder.display()))?;
-    let s3 = &config.s3;
-    let session = Session::load(Endpoints {
-        region: Some(s3.region.clone()),
-        s3_endpoint_url: Some(s3.endpoint_url.clone()),
-        credentials: Some((s3.access_key_id.clone(), s3.secret_access_key.clone())),
-        ..Endpoints::default()
-    })
-    .await;
-    let address = format!("{}:{}", config.address, config.port);
-    let listener =
-        TcpListener::bind(&address).await.with_context(|| format!("listen on {address}"))?;
-    let config = Arc::new(config);
-    let delivery = Arc::new(Delivery::new(Arc::clone(&config), journal));
+    let doing = || format!("journal in {}", folder.display());
+    std::fs::create_dir_all(folder.join("logs")).with_context(doing)?;
+    let journal = Arc::new(Journal::open(&folder).with_context(doing)?);
+    let store = ObjectStore::new(&Session::from_environment().await);
+    let address = &config.address;
+    let listener = crate::listen(address).await?;
     tracing::info!(address, functions = config.functions.len(), "lambda service started");
 
     let mut tasks = JoinSet::new();
-    tasks.spawn(server::serve(listener, Arc::clone(&delivery)));
-    for (index, function) in config.functions.iter().enumerate() {
+    let mut deliveries = Vec::new();
+    for function in &config.functions {
+        let retries = config.retry_after_ms.clone();
+        let delivery = Arc::new(Delivery::new(function.clone(), journal.clone(), retries));
         for worker in 0..function.concurrency.max(1) {
-            tasks.spawn(process::keep(Arc::clone(&config), index, worker, Arc::clone(&delivery)));
+            tasks.spawn(process::keep(delivery.clone(), worker, address.clone(), folder.clone()));
         }
+        deliveries.push(delivery);
     }
-    if config.sweep_every_ms > 0 {
-        tasks.spawn(sweep::sweep(Arc::clone(&delivery), ObjectStore::new(&session)));
-    }
+    let server = axum::serve(listener, server::router(deliveries.clone()));
+    tasks.spawn(sweep::sweep(config, deliveries, store));
     let mut terminate = unix::signal(unix::SignalKind::terminate())?;
     let mut interrupt = unix::signal(unix::SignalKind::interrupt())?;
     tokio::select! {
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
-        ended = tasks.join_next() => {
-            if let Some(ended) = ended {
-                ended
-                    .context("a task of the lambda service panicked")?
-                    .context("a task of the lambda service ended")?;
-            }
-            anyhow::bail!("a task of the lambda service ended unexpectedly");
-        }
+        served = server => served.context("lambda server")?,
+        ended = tasks.join_next() => anyhow::bail!("a task of the lambda service ended: {ended:?}"),
     }
     // Dropping the tasks kills the function processes.
     tasks.shutdown().await;

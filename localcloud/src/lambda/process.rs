@@ -4,19 +4,17 @@
 //! deadline, the service kills the process and its children. Functions have the same priority as
 //! instances: with nice 10 they got almost no CPU time on kernels without autogrouping.
 
-use std::{os::unix::process::CommandExt, process::Stdio, sync::Arc, time::Duration};
+use std::path::{Path, PathBuf};
+use std::{process::Stdio, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
-use nix::{
-    sys::{
-        prctl,
-        signal::{Signal, killpg},
-    },
-    unistd::{Pid, getppid, setsid},
-};
+use nix::sys::prctl;
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::{Pid, getppid, setsid};
 use tokio::process::{Child, Command};
+use tracing::{info, warn};
 
-use super::{config::Config, delivery::Delivery};
+use super::{config::Function, delivery::Delivery};
 
 /// Delay before a process that ended at once is restarted, doubled each time up to 5 s.
 const FIRST_WAIT: Duration = Duration::from_millis(100);
@@ -37,51 +35,39 @@ impl Drop for Session {
     }
 }
 
-/// Keeps one worker of a function running.
-///
-/// # Errors
-/// The function does not exist. If the program cannot be started, it is retried, because a build
-/// may still be running.
-pub async fn keep(
-    config: Arc<Config>,
-    function: usize,
-    worker: usize,
-    delivery: Arc<Delivery>,
-) -> anyhow::Result<()> {
-    let function = config.functions.get(function).context("no such function")?;
+/// Keeps one worker of a function running; `address` and `folder` are the service's. If the program
+/// cannot be started, it is retried, because a build may still be running.
+pub async fn keep(delivery: Arc<Delivery>, worker: usize, address: String, folder: PathBuf) {
+    let function = &delivery.function;
     let mut wait = FIRST_WAIT;
     loop {
         let begun = std::time::Instant::now();
-        match start(&config, function, worker, &delivery) {
-            Err(error) => tracing::warn!(
-                function = function.name,
-                worker,
-                error = format!("{error:#}"),
-                "function program cannot be started"
-            ),
+        match start(function, worker, &address, &folder) {
+            Err(error) => {
+                let error = format!("{error:#}");
+                warn!(
+                    function = function.name,
+                    worker, error, "function program cannot be started"
+                );
+            }
             Ok(mut child) => {
-                let pid = child.id().and_then(|pid| i32::try_from(pid).ok()).map(Pid::from_raw);
-                let session = Session(pid);
+                let session = Session(child.id().map(|pid| Pid::from_raw(pid.cast_signed())));
                 let (kind, message) = tokio::select! {
                     ended = child.wait() => {
                         let status = ended
                             .map_or_else(|error| error.to_string(), |status| status.to_string());
                         ("Runtime.ExitError", format!("the function's process ended: {status}"))
                     }
-                    () = delivery.overdue(&function.name, worker) => (
-                        "Sandbox.Timedout",
-                        format!(
-                            "Task timed out after {}.{:03} seconds",
-                            function.timeout_ms / 1000,
-                            function.timeout_ms % 1000
-                        ),
-                    ),
+                    () = delivery.overdue(worker) => {
+                        let seconds = Duration::from_millis(function.timeout_ms).as_secs_f64();
+                        ("Sandbox.Timedout", format!("Task timed out after {seconds:.3} seconds"))
+                    }
                 };
                 drop(session);
                 // Reaps the process, which ends at once after SIGKILL.
                 let _ = child.wait().await;
-                tracing::warn!(function = function.name, worker, message, "function process ended");
-                delivery.fail_worker(&function.name, worker, kind, &message);
+                warn!(function = function.name, worker, message, "function process ended");
+                delivery.fail_worker(worker, kind, &message);
             }
         }
         wait =
@@ -90,34 +76,20 @@ pub async fn keep(
     }
 }
 
-fn start(
-    config: &Config,
-    function: &super::config::Function,
-    worker: usize,
-    delivery: &Delivery,
-) -> anyhow::Result<Child> {
-    let folder = &delivery.journal.folder;
-    let log = folder.join("logs").join(format!("{}.log", function.name));
-    let log = std::fs::OpenOptions::new()
-        .create(true)
-        .append(true)
-        .open(&log)
-        .with_context(|| format!("open {}", log.display()))?;
+fn start(function: &Function, worker: usize, api: &str, folder: &Path) -> anyhow::Result<Child> {
+    let log = crate::open_log(&folder.join(format!("logs/{}.log", function.name)))?;
     // Like /tmp of an execution environment: private and empty.
     let temporary = folder.join("tmp").join(format!("{}-{worker}", function.name));
     let _ = std::fs::remove_dir_all(&temporary);
     std::fs::create_dir_all(&temporary).with_context(|| format!("make {}", temporary.display()))?;
-    let mut command = std::process::Command::new(&function.program);
+    let mut command = Command::new(&function.program);
     command
         .env_clear()
         .envs(&function.environment)
         .env("TMPDIR", &temporary)
         // Lambda sets only HOST:PORT. Because of the path, the Rust runtime also needs the scheme.
-        .env(
-            RUNTIME_API,
-            format!("http://{}:{}/{}/{worker}", config.address, config.port, function.name),
-        )
-        .env("_HANDLER", &function.handler)
+        .env(RUNTIME_API, format!("http://{api}/{}/{worker}", function.name))
+        .env("_HANDLER", &function.name)
         .env("AWS_LAMBDA_FUNCTION_NAME", &function.name)
         .env("AWS_LAMBDA_FUNCTION_VERSION", "$LATEST")
         .env("AWS_LAMBDA_FUNCTION_MEMORY_SIZE", "1024")
@@ -125,7 +97,8 @@ fn start(
         .env("AWS_LAMBDA_LOG_STREAM_NAME", format!("local/{worker}"))
         .stdin(Stdio::null())
         .stdout(log.try_clone()?)
-        .stderr(log);
+        .stderr(log)
+        .kill_on_drop(true);
     let service = nix::unistd::getpid();
     // SAFETY: between fork and exec only async-signal-safe system calls are made (setsid, prctl,
     // getppid), without allocation unless one fails.
@@ -139,10 +112,7 @@ fn start(
             Ok(())
         });
     }
-    let child = Command::from(command)
-        .kill_on_drop(true)
-        .spawn()
-        .with_context(|| format!("start {}", function.program.display()))?;
-    tracing::info!(function = function.name, worker, pid = child.id(), "function process started");
+    let child = command.spawn().with_context(|| format!("start {}", function.program.display()))?;
+    info!(function = function.name, worker, pid = child.id(), "function process started");
     Ok(child)
 }

@@ -6,7 +6,18 @@ use std::collections::VecDeque;
 
 use vp_jobs::keys::owner;
 
-use super::journal::Event;
+use super::event::Object;
+
+/// An event for one function.
+#[derive(Clone, Debug)]
+pub struct Event {
+    /// Request id: the same for all attempts, as in Lambda.
+    pub id: String,
+    /// The function's input.
+    pub payload: serde_json::Value,
+    pub object: Object,
+    pub failures: usize,
+}
 
 /// Round robin over owners.
 #[derive(Default)]
@@ -35,29 +46,18 @@ impl FairQueue {
         }
         event
     }
-
-    pub fn is_empty(&self) -> bool {
-        self.owners.is_empty()
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lambda::journal::Object;
 
     fn queue(keys: &[&str]) -> FairQueue {
         let mut queue = FairQueue::default();
         for key in keys {
             let object = Object { bucket: "b".into(), key: (*key).into(), etag: "e".into() };
             let payload = serde_json::Value::Null;
-            queue.push(Event {
-                id: (*key).into(),
-                function: "f".into(),
-                payload,
-                object,
-                failures: 0,
-            });
+            queue.push(Event { id: (*key).into(), payload, object, failures: 0 });
         }
         queue
     }
@@ -73,7 +73,7 @@ mod tests {
             order(&mut waiting, |_| true),
             ["ada/1", "bob/1", "4", "ada/2", "bob/2", "ada/3"]
         );
-        assert!(waiting.is_empty());
+        assert!(waiting.owners.is_empty());
     }
 
     #[test]

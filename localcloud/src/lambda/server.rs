@@ -3,121 +3,109 @@
 
 use std::sync::Arc;
 
-use anyhow::Context as _;
 use axum::{
     Json, Router,
-    body::Body,
+    body::Bytes,
     extract::{DefaultBodyLimit, Path, State},
-    http::{HeaderMap, Response, StatusCode},
-    response::IntoResponse,
+    http::{HeaderMap, StatusCode},
+    response::{IntoResponse, Response},
     routing::{get, post},
 };
 use serde_json::{Value, json};
-use tokio::net::TcpListener;
 use vp_config::clock::unix_ms;
 
 use super::{delivery::Delivery, event::Created};
+use crate::AWS_REGION;
 
 /// Lambda's limit for an answer is 6 MiB.
 const MAX_BODY: usize = 6 << 20;
 
-/// Serves until the process ends.
-pub async fn serve(listener: TcpListener, delivery: Arc<Delivery>) -> anyhow::Result<()> {
-    let invocation = "/{function}/{worker}/2018-06-01/runtime/invocation";
-    let app = Router::new()
-        .route("/events", post(events).get(|| async { "ok" }))
-        .route("/health", get(|| async { "ok" }))
-        .route(&format!("{invocation}/next"), get(next))
-        .route(&format!("{invocation}/{{id}}/response"), post(response))
-        .route(&format!("{invocation}/{{id}}/error"), post(error))
-        .route("/{function}/{worker}/2018-06-01/runtime/init/error", post(init_error))
-        .layer(DefaultBodyLimit::max(MAX_BODY))
-        .with_state(delivery);
-    axum::serve(listener, app).await.context("lambda server")
+pub fn router(deliveries: Vec<Arc<Delivery>>) -> Router {
+    let runtime_api = Router::new()
+        .route("/invocation/next", get(next))
+        .route("/invocation/{id}/response", post(response))
+        .route("/invocation/{id}/error", post(error))
+        .route("/init/error", post(init_error));
+    let mut router = Router::new().route("/events", post(events).get(|| async { "ok" }));
+    for delivery in &deliveries {
+        let path = format!("/{}/{{worker}}/2018-06-01/runtime", delivery.function.name);
+        router = router.nest(&path, runtime_api.clone().with_state(Arc::clone(delivery)));
+    }
+    router.layer(DefaultBodyLimit::max(MAX_BODY)).with_state(deliveries)
 }
 
 async fn events(
-    State(delivery): State<Arc<Delivery>>,
+    State(deliveries): State<Vec<Arc<Delivery>>>,
     Json(body): Json<Value>,
-) -> (StatusCode, String) {
-    match Created::from_webhook(&body, unix_ms()) {
-        Ok(created) => {
-            created.iter().for_each(|created| delivery.accept(created));
-            (StatusCode::OK, String::new())
+) -> Result<(), (StatusCode, String)> {
+    let parsed = Created::from_webhook(&body, unix_ms());
+    for created in parsed.map_err(|reason| (StatusCode::BAD_REQUEST, reason))? {
+        for delivery in deliveries.iter().filter(|delivery| delivery.wants(&created.object)) {
+            delivery.accept(&created);
         }
-        Err(reason) => (StatusCode::BAD_REQUEST, reason),
     }
+    Ok(())
 }
 
-async fn next(
-    State(delivery): State<Arc<Delivery>>,
-    Path((name, worker)): Path<(String, usize)>,
-) -> Response<Body> {
-    let Some(function) = delivery.function_named(&name) else {
-        return (StatusCode::NOT_FOUND, format!("there is no function {name}")).into_response();
-    };
-    let in_flight = delivery.next(function, worker).await;
-    let event = &in_flight.event;
-    let arn = format!("arn:aws:lambda:{}:123456789012:function:{name}", delivery.config.s3.region);
-    let answer = Response::builder()
-        .header("Content-Type", "application/json")
-        .header("Lambda-Runtime-Aws-Request-Id", &event.id)
-        .header("Lambda-Runtime-Deadline-Ms", in_flight.deadline_unix_ms)
-        .header("Lambda-Runtime-Invoked-Function-Arn", arn)
-        .header("Lambda-Runtime-Trace-Id", "Root=1-00000000-000000000000000000000000;Sampled=0")
-        .body(Body::from(event.payload.to_string()));
-    answer.unwrap_or_else(|error| {
-        (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response()
-    })
+async fn next(State(delivery): State<Arc<Delivery>>, Path(worker): Path<usize>) -> Response {
+    let attempt = delivery.next(worker).await;
+    let name = &delivery.function.name;
+    let arn = format!("arn:aws:lambda:{AWS_REGION}:123456789012:function:{name}");
+    let headers = [
+        ("Lambda-Runtime-Aws-Request-Id", attempt.event.id),
+        ("Lambda-Runtime-Deadline-Ms", attempt.deadline_unix_ms.to_string()),
+        ("Lambda-Runtime-Invoked-Function-Arn", arn),
+        ("Lambda-Runtime-Trace-Id", "Root=1-00000000-000000000000000000000000;Sampled=0".into()),
+    ];
+    (headers, Json(attempt.event.payload)).into_response()
 }
 
-fn accepted(known: bool) -> (StatusCode, Json<Value>) {
-    if known {
-        (StatusCode::ACCEPTED, Json(json!({"status": "OK"})))
-    } else {
-        (
-            StatusCode::BAD_REQUEST,
-            Json(json!({"errorMessage": "Invalid request ID", "errorType": "InvalidRequestID"})),
-        )
-    }
+fn accepted() -> Response {
+    (StatusCode::ACCEPTED, Json(json!({"status": "OK"}))).into_response()
+}
+
+fn unknown_request() -> Response {
+    let body = json!({"errorMessage": "Invalid request ID", "errorType": "InvalidRequestID"});
+    (StatusCode::BAD_REQUEST, Json(body)).into_response()
 }
 
 async fn response(
     State(delivery): State<Arc<Delivery>>,
-    Path((name, _, id)): Path<(String, usize, String)>,
-) -> (StatusCode, Json<Value>) {
-    accepted(delivery.succeed(&name, &id))
+    Path((_, id)): Path<(usize, String)>,
+) -> Response {
+    let Some(event) = delivery.take(&id) else { return unknown_request() };
+    delivery.succeeded(&event);
+    accepted()
 }
 
+/// Type and message of the error that a function reports.
 fn reported(headers: &HeaderMap, body: &[u8]) -> (String, String) {
     let body: Value = serde_json::from_slice(body).unwrap_or_default();
-    let text = |field: &str| body.get(field).and_then(Value::as_str).map(str::to_owned);
-    let kind = headers
-        .get("Lambda-Runtime-Function-Error-Type")
-        .and_then(|value| value.to_str().ok())
-        .map(str::to_owned);
-    (
-        text("errorType").or(kind).unwrap_or_else(|| "Unhandled".to_owned()),
-        text("errorMessage").unwrap_or_default(),
-    )
+    let header = || headers.get("Lambda-Runtime-Function-Error-Type")?.to_str().ok();
+    let kind = body["errorType"].as_str().or_else(header).unwrap_or("Unhandled");
+    (kind.to_owned(), body["errorMessage"].as_str().unwrap_or_default().to_owned())
 }
 
 async fn error(
     State(delivery): State<Arc<Delivery>>,
-    Path((name, _, id)): Path<(String, usize, String)>,
+    Path((_, id)): Path<(usize, String)>,
     headers: HeaderMap,
-    body: axum::body::Bytes,
-) -> (StatusCode, Json<Value>) {
+    body: Bytes,
+) -> Response {
+    let Some(event) = delivery.take(&id) else { return unknown_request() };
     let (kind, message) = reported(&headers, &body);
-    accepted(delivery.fail(&name, &id, &kind, &message))
+    delivery.failed(event, &kind, &message);
+    accepted()
 }
 
 async fn init_error(
-    Path((name, worker)): Path<(String, usize)>,
+    State(delivery): State<Arc<Delivery>>,
+    Path(worker): Path<usize>,
     headers: HeaderMap,
-    body: axum::body::Bytes,
-) -> (StatusCode, Json<Value>) {
+    body: Bytes,
+) -> Response {
     let (kind, message) = reported(&headers, &body);
-    tracing::warn!(function = name, worker, kind, message, "function cannot start");
-    accepted(true)
+    let function = &delivery.function.name;
+    tracing::warn!(function, worker, kind, message, "function cannot start");
+    accepted()
 }

@@ -8,13 +8,14 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use vp_cloud::s3::ObjectStore;
+use vp_cloud::s3::{Listed, ObjectStore};
 use vp_config::clock::unix_ms;
 
 use super::{
+    config::{Config, Function},
     delivery::Delivery,
-    event::Created,
-    journal::{DeliveryState, Entry, Object},
+    event::{Created, Object},
+    journal::{DeliveryState, Entry},
 };
 
 /// Younger objects are ignored: their event may still arrive.
@@ -37,61 +38,38 @@ fn is_due(entry: Option<Entry>, modified_unix_ms: u64, now_unix_ms: u64) -> bool
     }
 }
 
-pub async fn sweep(delivery: Arc<Delivery>, store: ObjectStore) -> anyhow::Result<()> {
-    let mut every = tokio::time::interval(Duration::from_millis(delivery.config.sweep_every_ms));
+pub async fn sweep(config: Config, deliveries: Vec<Arc<Delivery>>, store: ObjectStore) {
+    let mut every = tokio::time::interval(Duration::from_millis(config.sweep_every_ms));
     every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         every.tick().await;
-        abort_old_uploads(&delivery, &store).await;
-        for function in delivery.config.functions.iter().filter(|function| !function.at_most_once) {
-            let prefix = function.prefix.as_deref().unwrap_or_default();
-            let listed = match store.list(&function.bucket, prefix).await {
-                Ok(listed) => listed,
+        abort_old_uploads(&config, &store).await;
+        for delivery in deliveries.iter().filter(|delivery| !delivery.function.at_most_once) {
+            let Function { bucket, prefix, .. } = &delivery.function;
+            match store.list(bucket, prefix).await {
+                Ok(listed) => listed.into_iter().for_each(|found| deliver_if_due(delivery, found)),
                 // The bucket may not exist yet, or S3 is restarting.
-                Err(error) => {
-                    tracing::debug!(bucket = function.bucket, %error, "bucket cannot be listed");
-                    continue;
-                }
-            };
-            let now = unix_ms();
-            for found in listed {
-                if function.suffix.as_ref().is_some_and(|suffix| !found.key.ends_with(suffix))
-                    || found.key.ends_with('/')
-                {
-                    continue;
-                }
-                let object = Object {
-                    bucket: function.bucket.clone(),
-                    key: found.key.clone(),
-                    etag: found.etag.clone(),
-                };
-                let entry = delivery.journal.state(&function.name, &object);
-                if !is_due(entry, found.modified_unix_ms, now) {
-                    continue;
-                }
-                tracing::info!(
-                    function = function.name,
-                    key = found.key,
-                    "sweep found an object without a delivered event"
-                );
-                let created = Created {
-                    bucket: object.bucket,
-                    key: found.key,
-                    etag: found.etag,
-                    size: found.size,
-                    how: "Put".to_owned(),
-                    at_unix_ms: now,
-                };
-                delivery.accept_for(function, &created);
+                Err(error) => tracing::debug!(bucket, %error, "bucket cannot be listed"),
             }
         }
     }
 }
 
-async fn abort_old_uploads(delivery: &Delivery, store: &ObjectStore) {
-    let begun_before = unix_ms().saturating_sub(delivery.config.abort_uploads_after_ms);
+fn deliver_if_due(delivery: &Delivery, found: Listed) {
+    let Function { name: function, bucket, .. } = &delivery.function;
+    let object = Object { bucket: bucket.clone(), key: found.key, etag: found.etag };
+    let (key, now) = (&object.key, unix_ms());
+    let due = is_due(delivery.journal.state(function, &object), found.modified_unix_ms, now);
+    if due && delivery.wants(&object) && !key.ends_with('/') {
+        tracing::info!(function, key, "sweep found an object without a delivered event");
+        delivery.accept(&Created { object, size: found.size, how: "Put".into(), at_unix_ms: now });
+    }
+}
+
+async fn abort_old_uploads(config: &Config, store: &ObjectStore) {
+    let begun_before = unix_ms().saturating_sub(config.abort_uploads_after_ms);
     let buckets: BTreeSet<&str> =
-        delivery.config.functions.iter().map(|function| function.bucket.as_str()).collect();
+        config.functions.iter().map(|function| function.bucket.as_str()).collect();
     for bucket in buckets {
         match store.abort_uploads(bucket, "", begun_before).await {
             Ok(keys) => {

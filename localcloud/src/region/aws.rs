@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
-use std::path::Path;
 
 use anyhow::Context;
 use base64::Engine;
@@ -16,7 +15,7 @@ use vp_cloud::s3::ObjectStore;
 use vp_config::ports::COORDINATOR_PORT;
 use vp_config::user_data::{self, Buckets, Coordinator, SpecFile, UserData};
 
-use super::trust::{self, Trust};
+use super::trust::Trust;
 use super::{Network, Record, RegionError, UpOptions, ZONES};
 
 /// The default spec of a region (docs/contracts.md §2).
@@ -55,7 +54,7 @@ fn kubernetes_spec(nodes: u32) -> String {
 pub(super) struct Aws {
     compute: Compute,
     groups: Groups,
-    objects: ObjectStore,
+    pub objects: ObjectStore,
 }
 
 impl Aws {
@@ -70,25 +69,17 @@ impl Aws {
 
     pub(super) async fn buckets(&self, record: &Record) -> anyhow::Result<bool> {
         let mut changed = false;
-        for bucket in record.buckets.values() {
+        let Buckets { uploads, results, cluster } = &record.buckets;
+        for bucket in [cluster, results, uploads] {
             changed |= self.objects.create_bucket(bucket).await.context("making a bucket")?;
         }
         // Browsers upload to S3 and play videos from there, and its address may differ from the
         // page's.
-        for bucket in ["uploads", "results"].iter().filter_map(|name| record.buckets.get(*name)) {
+        for bucket in [uploads, results] {
             let allowed = self.objects.allow_browsers(bucket).await;
             allowed.context("allowing browsers to use a bucket")?;
         }
         Ok(changed)
-    }
-
-    /// The cluster's root and operators' certificates.
-    pub(super) async fn trust(
-        &self,
-        record: &Record,
-        state: &Path,
-    ) -> Result<(Trust, bool), RegionError> {
-        trust::ensure(&self.objects, record, state).await
     }
 
     /// VPC and one subnet per zone. True if something was created.
@@ -121,11 +112,10 @@ impl Aws {
         &self,
         record: &mut Record,
         options: &UpOptions,
-        state: &Path,
         trust: &Trust,
     ) -> Result<bool, RegionError> {
         let image = record.made.get("image").cloned().unwrap_or_default();
-        let key = state.join("identity/public.der");
+        let key = options.state.join("identity/public.der");
         let key = std::fs::read(&key).with_context(|| key.display().to_string())?;
         let spec = vp_config::parse_yaml(&spec(options)).map_err(RegionError::Spec)?;
         let mut wanted = vec![("template-nodes".to_owned(), record.nodes_group.clone(), None)];
@@ -162,34 +152,29 @@ impl Aws {
     ) -> anyhow::Result<bool> {
         let subnet =
             |which: usize| record.made.get(&format!("subnet-{which}")).cloned().unwrap_or_default();
-        let tags = BTreeMap::from([("vp:cluster".to_owned(), record.name.clone())]);
+        let group = |name: &String, desired, max, subnets| NewGroup {
+            name: name.clone(),
+            launch_template: name.clone(),
+            min: 0,
+            max,
+            desired,
+            subnets,
+            tags: BTreeMap::from([("vp:cluster".to_owned(), record.name.clone())]),
+        };
         let mut wanted = Vec::new();
-        for (index, name) in record.coordinator_groups.iter().enumerate() {
-            wanted.push((name.clone(), 1, 1, vec![subnet(index + 1)]));
+        for (which, name) in (1..).zip(&record.coordinator_groups) {
+            wanted.push(group(name, 1, 1, vec![subnet(which)]));
         }
-        wanted.push((
-            record.nodes_group.clone(),
-            options.nodes,
-            250,
-            (1..=ZONES.len()).map(subnet).collect(),
-        ));
+        let all_subnets = (1..=ZONES.len()).map(subnet).collect();
+        wanted.push(group(&record.nodes_group, options.nodes, 250, all_subnets));
         let mut changed = false;
-        for (name, desired, max, subnets) in wanted {
-            let exists = self.groups.exists(&name).await;
+        for group in &wanted {
+            let name = &group.name;
+            let exists = self.groups.exists(name).await;
             if exists.with_context(|| format!("looking for the group {name}"))? {
                 continue;
             }
-            let group = NewGroup {
-                name: name.clone(),
-                launch_template: name.clone(),
-                min: 0,
-                max,
-                desired,
-                subnets,
-                tags: tags.clone(),
-            };
-            let made = self.groups.create(&group).await;
-            made.with_context(|| format!("making the group {name}"))?;
+            self.groups.create(group).await.with_context(|| format!("making the group {name}"))?;
             changed = true;
         }
         Ok(changed)
@@ -213,7 +198,6 @@ fn user_data(
     trust: &Trust,
     coordinator: Option<u8>,
 ) -> UserData {
-    let bucket = |which: &str| record.buckets.get(which).cloned().unwrap_or_default();
     let coordinators =
         (1..).zip(&record.coordinator_groups).zip(ZONES).map(|((which, group), zone)| {
             Coordinator {
@@ -231,15 +215,11 @@ fn user_data(
         coordinator: coordinator.map(u32::from),
         lease_ms: record.lease_ms,
         aws: user_data::Aws {
-            region: record.aws_region.clone(),
+            region: crate::AWS_REGION.to_owned(),
             endpoint_url: Some(record.endpoint_url.clone()),
             s3_endpoint_url: Some(record.s3_endpoint_url.clone()),
         },
-        buckets: Buckets {
-            uploads: bucket("uploads"),
-            results: bucket("results"),
-            cluster: bucket("cluster"),
-        },
+        buckets: record.buckets.clone(),
         identity_public_key: STANDARD.encode(key),
         trust: trust.user_data(coordinator.is_some()),
         spec: spec.clone(),

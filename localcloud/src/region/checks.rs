@@ -8,10 +8,10 @@ use std::process::Stdio;
 
 use anyhow::Context;
 use tokio::io::AsyncWriteExt;
-use vp_config::instance_type;
+use vp_config::instance_type::{self, FAMILIES};
 use vp_config::ports::{ADDRESS_PROOF_PORT, COORDINATOR_PORT, ENROLMENT_PORT};
 
-use super::roles::{self, Needs};
+use super::roles;
 use super::{RegionError, UpOptions, aws};
 use crate::keeper::imds;
 
@@ -30,47 +30,32 @@ const COORDINATOR: &str = "vp-coordinator";
 const LEASE: &str = "lease_ms ";
 
 pub(super) fn options(options: &UpOptions) -> Result<(), RegionError> {
-    let name = &options.name;
-    let letters = name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-');
-    if name.len() < 2
-        || name.len() > 30
-        || !letters
-        || !name.starts_with(|c: char| c.is_ascii_lowercase())
-        || name.ends_with('-')
-    {
-        return Err(RegionError::Invalid(format!(
+    let UpOptions { name, state, instance_type, nodes, .. } = options;
+    let is_name = (2..=30).contains(&name.len())
+        && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-')
+        && name.starts_with(|c: char| c.is_ascii_lowercase())
+        && !name.ends_with('-');
+    let network = options.network.unwrap_or(FIRST_NETWORK);
+    let problem = if !is_name {
+        format!(
             "region name {name:?}: 2 to 30 lowercase letters, digits and hyphens are allowed, \
              beginning with a letter"
-        )));
-    }
-    if !options.state.is_absolute() {
-        return Err(RegionError::Invalid(format!(
-            "state folder {}: give an absolute path",
-            options.state.display()
-        )));
-    }
-    if let Some(number) =
-        options.network.filter(|number| !(FIRST_NETWORK..=LAST_NETWORK).contains(number))
-    {
-        return Err(RegionError::Invalid(format!(
-            "network {number}: {FIRST_NETWORK} to {LAST_NETWORK} are allowed (127.N.0.0/16)"
-        )));
-    }
-    if instance_type::size(&options.instance_type).is_none() {
-        return Err(RegionError::Invalid(format!(
-            "instance type {}: allowed are types of the families {}, for example t3.small",
-            options.instance_type,
-            instance_type::FAMILIES
-        )));
-    }
-    if options.nodes > 200 {
-        return Err(RegionError::Invalid(format!("{} nodes: at most 200", options.nodes)));
-    }
-    // The coordinator's program validates the lease (`spec`).
-    if !options.coordinators && options.lease_ms == 0 {
-        return Err(RegionError::Invalid("lease of 0 ms: at least 1".to_owned()));
-    }
-    Ok(())
+        )
+    } else if !state.is_absolute() {
+        format!("state folder {}: give an absolute path", state.display())
+    } else if !(FIRST_NETWORK..=LAST_NETWORK).contains(&network) {
+        format!("network {network}: {FIRST_NETWORK} to {LAST_NETWORK} are allowed (127.N.0.0/16)")
+    } else if instance_type::size(instance_type).is_none() {
+        format!(
+            "instance type {instance_type}: allowed are types of the families {FAMILIES}, \
+             for example t3.small"
+        )
+    } else if *nodes > 200 {
+        format!("{nodes} nodes: at most 200")
+    } else {
+        return Ok(());
+    };
+    Err(RegionError::Invalid(problem))
 }
 
 /// Validates spec and lease with the coordinator's own program: a coordinator with an invalid one
@@ -82,12 +67,8 @@ pub(super) async fn spec(options: &UpOptions) -> Result<(), RegionError> {
     let program = options.programs.join(COORDINATOR);
     let doing = || format!("checking the spec with {}", program.display());
     let mut command = tokio::process::Command::new(&program);
-    command
-        .arg("check-spec")
-        .arg("--roles")
-        .arg(&options.roles)
-        .arg("--lease-ms")
-        .arg(options.lease_ms.to_string());
+    command.args(["check-spec", "--roles"]).arg(&options.roles);
+    command.args(["--lease-ms", &options.lease_ms.to_string()]);
     command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
     let mut child = command.spawn().with_context(doing)?;
     if let Some(mut input) = child.stdin.take() {
@@ -113,18 +94,10 @@ pub(super) fn machine(options: &UpOptions) -> Result<(), RegionError> {
     let mut missing = missing_programs(options);
     missing.extend(missing_components(options));
     if options.coordinators {
-        for (tool, package) in [
-            ("curl", "curl"),
-            ("java", "openjdk-17-jre-headless"),
-            ("ffmpeg", "ffmpeg"),
-            ("ffprobe", "ffmpeg"),
-        ] {
-            if !on_path(tool) {
-                missing.push(format!(
-                    "tool {tool} is not on the path: apt-get install {package} (or run make setup)"
-                ));
-            }
-        }
+        missing.extend(missing_tool("curl", "curl", "make setup"));
+        missing.extend(missing_tool("java", "openjdk-17-jre-headless", "make setup"));
+        missing.extend(missing_tool("ffmpeg", "ffmpeg", "make setup"));
+        missing.extend(missing_tool("ffprobe", "ffmpeg", "make setup"));
     }
     missing.extend(options.machines.iter().flat_map(|image| missing_for_machines(image)));
     missing.extend(too_little(options, free_disk_mib(&options.state), available_memory_mib()));
@@ -139,13 +112,8 @@ fn missing_for_machines(image: &Path) -> Vec<String> {
             "only root can boot machines: run as root, or with --instances processes".to_owned(),
         );
     }
-    for (tool, package) in [("systemd-nspawn", "systemd-container"), ("ip", "iproute2")] {
-        if !on_path(tool) {
-            missing.push(format!(
-                "tool {tool} is not on the path: apt-get install {package} (or run ami/image)"
-            ));
-        }
-    }
+    missing.extend(missing_tool("systemd-nspawn", "systemd-container", "ami/image"));
+    missing.extend(missing_tool("ip", "iproute2", "ami/image"));
     if !image.join("sbin/init").exists() {
         missing.push(format!("the image is not in {}: run ami/image", image.display()));
     }
@@ -161,13 +129,9 @@ fn missing_programs(options: &UpOptions) -> Vec<String> {
     if options.lambda {
         programs.extend(["vp-ingest", "vp-publish", "vp-notify"]);
     }
-    for program in programs {
-        if !options.programs.join(program).is_file() {
-            missing.push(format!(
-                "program {program} is not in {}: run make build",
-                options.programs.display()
-            ));
-        }
+    let folder = &options.programs;
+    for program in programs.iter().filter(|program| !folder.join(program).is_file()) {
+        missing.push(format!("program {program} is not in {}: run make build", folder.display()));
     }
     for (file, what) in [
         (options.launcher.join("launcher.py"), "the control API's launcher"),
@@ -221,7 +185,7 @@ fn too_little(options: &UpOptions, disk_mib: Option<u64>, memory_mib: Option<u64
 }
 
 /// Every port that a region uses, with its user. It is not known yet on which address.
-fn needed_ports(options: &UpOptions, needs: &Needs) -> BTreeMap<u16, String> {
+fn needed_ports(options: &UpOptions) -> anyhow::Result<BTreeMap<u16, String>> {
     let mut ports: BTreeMap<u16, String> = [
         (CONTROL_API_PORT, "the control API"),
         (S3_PORT, "S3"),
@@ -235,9 +199,11 @@ fn needed_ports(options: &UpOptions, needs: &Needs) -> BTreeMap<u16, String> {
     if options.coordinators {
         ports.insert(ADDRESS_PROOF_PORT, "an agent that enrols".to_owned());
         ports.insert(LOAD_BALANCER_PORT, "the load balancer".to_owned());
+        let needs = roles::needs(&options.roles)
+            .with_context(|| format!("reading the roles in {}", options.roles.display()))?;
         ports.extend(needs.ports.iter().map(|(port, role)| (*port, format!("the role {role}"))));
     }
-    ports
+    Ok(ports)
 }
 
 /// The machine's listening IPv4 sockets, from `/proc/net/tcp`.
@@ -324,13 +290,7 @@ pub(super) fn network(options: &UpOptions) -> Result<u8, RegionError> {
     if options.machines.is_some() {
         return machine_network(options);
     }
-    let needs = if options.coordinators {
-        roles::needs(&options.roles)
-            .with_context(|| format!("reading the roles in {}", options.roles.display()))?
-    } else {
-        Needs::default()
-    };
-    let ports = needed_ports(options, &needs);
+    let ports = needed_ports(options)?;
     let listening = listening().context("/proc/net/tcp")?;
     let conflicts = |number: u8| conflicts(number, &ports, &listening);
     if let Some(number) = options.network {
@@ -348,9 +308,12 @@ pub(super) fn network(options: &UpOptions) -> Result<u8, RegionError> {
     })
 }
 
-fn on_path(tool: &str) -> bool {
-    std::env::var_os("PATH")
-        .is_some_and(|path| std::env::split_paths(&path).any(|folder| folder.join(tool).is_file()))
+fn missing_tool(tool: &str, package: &str, setup: &str) -> Option<String> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    if std::env::split_paths(&path).any(|folder| folder.join(tool).is_file()) {
+        return None;
+    }
+    Some(format!("tool {tool} is not on the path: apt-get install {package} (or run {setup})"))
 }
 
 /// Measured at the nearest existing parent folder.

@@ -10,7 +10,7 @@ use anyhow::Context;
 
 use super::record::MARK;
 use super::services::{CONTROL_API, KEEPER, LAMBDA, LOAD_BALANCER, S3};
-use super::{DownOptions, Progress, Record, RecordedProcess, RegionError, lock};
+use super::{DownOptions, Progress, Record, RecordedProcess, RegionError, Report, lock};
 use crate::keeper::disk::Disk;
 use crate::keeper::{cgroup, config::Config};
 use crate::lambda::process::RUNTIME_API;
@@ -32,7 +32,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 pub async fn down(
     state: &Path,
     options: &DownOptions,
-    progress: &mut (dyn FnMut(Progress) + Send),
+    progress: Report<'_>,
 ) -> Result<(), RegionError> {
     if !state.exists() {
         return Ok(());
@@ -95,15 +95,11 @@ pub async fn down(
     step.done(progress, changed);
 
     step = Step::begin(progress, "control groups");
-    let name = match &record {
-        Some(record) => Some(record.name.clone()),
-        None => crate::read_json(&state.join("keeper.json")).ok().map(|keeper: Config| keeper.name),
-    };
-    if let Some(name) = name {
-        cgroup::remove_region(&name);
-    }
     if let Some(record) = &record {
+        cgroup::remove_region(&record.name);
         record.addresses().remove_bridge().await.context("the bridge cannot be removed")?;
+    } else if let Ok(keeper) = crate::read_json::<Config>(&state.join("keeper.json")) {
+        cgroup::remove_region(&keeper.name);
     }
     step.done(progress, true);
 
@@ -143,7 +139,8 @@ pub(super) fn orphans(state: &Path, name: &str) -> Vec<RecordedProcess> {
             let mut begin = arguments.iter().take(2);
             begin.any(|argument| Path::new(argument).file_name() == Some(OsStr::new(word)))
         };
-        words.iter().all(begins_with) && process::names(arguments, state)
+        let in_region = |argument| Path::new(argument).starts_with(state);
+        words.iter().all(begins_with) && arguments.iter().any(in_region)
     })
 }
 
@@ -164,12 +161,12 @@ pub(super) struct Step {
 }
 
 impl Step {
-    pub(super) fn begin(progress: &mut (dyn FnMut(Progress) + Send), name: &'static str) -> Self {
+    pub(super) fn begin(progress: Report<'_>, name: &'static str) -> Self {
         progress(Progress::Started { step: name });
         Self { name, began: Instant::now() }
     }
 
-    pub(super) fn done(self, progress: &mut (dyn FnMut(Progress) + Send), changed: bool) {
+    pub(super) fn done(self, progress: Report<'_>, changed: bool) {
         progress(Progress::Done { step: self.name, took: self.began.elapsed(), changed });
     }
 }

@@ -2,8 +2,7 @@
 //! where ZooKeeper and the Spark masters run. So the variables list all nodes, and clients try one
 //! after another. The coordinators publish Kafka's brokers in an object in S3.
 
-use std::path::Path;
-
+use serde_json::Value;
 use vp_cloud::Session;
 use vp_cloud::s3::ObjectStore;
 use vp_config::ports::{
@@ -11,35 +10,29 @@ use vp_config::ports::{
 };
 use vp_trust::Rank;
 
-use super::checks::LOAD_BALANCER_PORT;
-use super::{Record, trust};
+use super::{Record, Region};
+use crate::AWS_REGION;
 use crate::balancer::Forward;
 use crate::keeper::launcher::Launcher;
 
 /// Variables whose values change: brokers, ZooKeeper, Spark masters.
 const MOVING: [&str; 3] = ["KAFKA_BOOTSTRAP_SERVERS", "ZOOKEEPER_CONNECT", "SPARK_MASTER_URL"];
 
-pub(super) async fn exports(record: &Record, state: &Path) -> Vec<(String, String)> {
-    let nodes = node_addresses(record).await;
-    let each = |port: u16| {
-        nodes.iter().map(|address| format!("{address}:{port}")).collect::<Vec<_>>().join(",")
-    };
-    let brokers = brokers(record).await.unwrap_or_else(|| each(KAFKA_PORT));
-    let moving = MOVING.into_iter().zip([
-        brokers,
-        each(ZOOKEEPER_PORT),
-        format!("spark://{}", each(SPARK_MASTER_PORT)),
-    ]);
-    fixed(record, state)
-        .into_iter()
-        .chain(moving)
-        .map(|(name, value)| (name.to_owned(), value))
-        .collect()
-}
-
-/// Where the load balancer serves the web page.
-pub(super) fn page_address(record: &Record) -> String {
-    format!("{}:{}", record.addresses().services(), LOAD_BALANCER_PORT)
+impl Region {
+    /// Environment variables with which AWS CLI, kcat, zkCli, spark-submit and vpctl reach the
+    /// region.
+    pub async fn env(&self) -> Vec<(String, String)> {
+        let launcher = Launcher::new(&self.record.endpoint_url);
+        let nodes = launcher.addresses(&self.record.nodes_group).await.unwrap_or_default();
+        let each = |port: u16| {
+            nodes.iter().map(|address| format!("{address}:{port}")).collect::<Vec<_>>().join(",")
+        };
+        let brokers = brokers(&self.record).await.unwrap_or_else(|| each(KAFKA_PORT));
+        let masters = format!("spark://{}", each(SPARK_MASTER_PORT));
+        let mut variables = fixed(self);
+        variables.extend(MOVING.into_iter().zip([brokers, each(ZOOKEEPER_PORT), masters]));
+        variables.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+    }
 }
 
 /// Ports of services that run on Kubernetes, and of its API.
@@ -48,80 +41,72 @@ const KUBERNETES_PORTS: [(u16, u16); 2] =
 
 /// Ports that the load balancer forwards to Kubernetes, which runs only on machines.
 pub(super) fn forwards(record: &Record) -> Vec<Forward> {
-    let services = record.addresses().services();
     let ports = KUBERNETES_PORTS.iter().filter(|_| record.machines);
-    ports.map(|(from, to)| Forward { listen: format!("{services}:{from}"), port: *to }).collect()
+    ports.map(|(from, to)| Forward { listen: record.service_address(*from), port: *to }).collect()
 }
 
-/// Where the load balancer serves Redis, if that runs on Kubernetes.
-pub(super) fn redis_url(record: &Record) -> Option<String> {
-    record.machines.then(|| format!("redis://{}:{REDIS_PORT}", record.addresses().services()))
-}
-
-/// Where the load balancer serves the API of Kubernetes, `address:port`.
-pub(super) fn kubernetes_address(record: &Record) -> Option<String> {
-    record.machines.then(|| format!("{}:{KUBE_APISERVER_PORT}", record.addresses().services()))
-}
-
-fn fixed(record: &Record, state: &Path) -> Vec<(&'static str, String)> {
-    let bucket = |which: &str| record.buckets.get(which).cloned().unwrap_or_default();
+/// What the Lambda service and its functions need: AWS, the buckets, and Redis if the load balancer
+/// serves it.
+pub(super) fn for_lambda(record: &Record) -> Vec<(&'static str, String)> {
     let mut variables = vec![
         ("AWS_ENDPOINT_URL", record.endpoint_url.clone()),
         ("AWS_ENDPOINT_URL_S3", record.s3_endpoint_url.clone()),
         ("AWS_ACCESS_KEY_ID", record.access_key_id.clone()),
         ("AWS_SECRET_ACCESS_KEY", record.secret_access_key.clone()),
-        ("AWS_REGION", record.aws_region.clone()),
-        ("AWS_DEFAULT_REGION", record.aws_region.clone()),
+        ("AWS_REGION", AWS_REGION.to_owned()),
+        ("VP_UPLOADS_BUCKET", record.buckets.uploads.clone()),
+        ("VP_RESULTS_BUCKET", record.buckets.results.clone()),
+        ("VP_CLUSTER_BUCKET", record.buckets.cluster.clone()),
+    ];
+    if record.machines {
+        variables.push(("REDIS_URL", format!("redis://{}", record.service_address(REDIS_PORT))));
+    }
+    variables
+}
+
+fn fixed(region: &Region) -> Vec<(&'static str, String)> {
+    let mut variables = for_lambda(&region.record);
+    variables.extend([
+        ("AWS_DEFAULT_REGION", AWS_REGION.to_owned()),
         ("AWS_EC2_METADATA_DISABLED", "true".to_owned()),
         // Spark's default, 1 GiB, does not fit on a small worker: the application would never
         // start.
         ("SPARK_EXECUTOR_MEMORY", "512m".to_owned()),
-        ("VP_UPLOADS_BUCKET", bucket("uploads")),
-        ("VP_RESULTS_BUCKET", bucket("results")),
-        ("VP_CLUSTER_BUCKET", bucket("cluster")),
-        ("VP_COORDINATORS", record.coordinators.join(",")),
-        ("VP_CERTIFICATE", trust::operator(state, Rank::Admin).display().to_string()),
-        ("VP_WEB_URL", format!("http://{}/", page_address(record))),
-        ("VP_WEB_USER", record.first_user.clone()),
-        ("VP_WEB_PASSWORD", record.web_password.clone()),
-        ("VP_STATE", state.display().to_string()),
-    ];
-    variables.extend(redis_url(record).map(|url| ("REDIS_URL", url)));
+        ("VP_COORDINATORS", region.record.coordinators.join(",")),
+        ("VP_CERTIFICATE", region.operator(Rank::Admin).display().to_string()),
+        ("VP_WEB_URL", region.page_url()),
+        ("VP_WEB_USER", region.record.first_user.clone()),
+        ("VP_WEB_PASSWORD", region.record.web_password.clone()),
+        ("VP_STATE", region.state.display().to_string()),
+    ]);
     variables
-}
-
-async fn node_addresses(record: &Record) -> Vec<String> {
-    let listed = Launcher::new(&record.endpoint_url).instances().await.unwrap_or_default();
-    let nodes = listed.into_iter().filter(|one| {
-        one.state == "running"
-            && one.tags.get("aws:autoscaling:groupName") == Some(&record.nodes_group)
-    });
-    nodes.map(|one| one.address).collect()
 }
 
 /// From the object that the leading coordinator publishes (docs/contracts.md §5).
 async fn brokers(record: &Record) -> Option<String> {
-    let session = Session::load(record.endpoints()).await;
-    let object: serde_json::Value = ObjectStore::new(&session)
-        .read(record.buckets.get("cluster")?, vp_config::keys::BROKERS)
-        .await
-        .ok()??;
-    let names: Vec<&str> =
-        object.get("brokers")?.as_array()?.iter().filter_map(serde_json::Value::as_str).collect();
+    let store = ObjectStore::new(&Session::load(record.endpoints()).await);
+    let object: Value =
+        store.read(&record.buckets.cluster, vp_config::keys::BROKERS).await.ok()??;
+    let names: Vec<&str> = object["brokers"].as_array()?.iter().filter_map(Value::as_str).collect();
     (!names.is_empty()).then(|| names.join(","))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use super::*;
     use crate::region::{UpOptions, up};
 
+    fn names() -> Vec<&'static str> {
+        let options = UpOptions::new("dev", "/tmp/x".into());
+        let region = Region { record: up::new_record(&options, 20), state: options.state };
+        fixed(&region).into_iter().map(|(name, _)| name).chain(MOVING).collect()
+    }
+
     #[test]
     fn every_variable_that_other_programs_need_is_exported() {
-        let state = Path::new("/tmp/x");
-        let record = up::new_record(&UpOptions::new("dev", state.to_path_buf()), 20);
-        let names: Vec<&str> =
-            fixed(&record, state).into_iter().map(|(name, _)| name).chain(MOVING).collect();
+        let names = names();
         let promised = "AWS_ENDPOINT_URL AWS_ENDPOINT_URL_S3 AWS_ACCESS_KEY_ID \
                         AWS_SECRET_ACCESS_KEY AWS_REGION KAFKA_BOOTSTRAP_SERVERS ZOOKEEPER_CONNECT \
                         SPARK_MASTER_URL VP_WEB_URL VP_WEB_USER VP_WEB_PASSWORD VP_UPLOADS_BUCKET \
@@ -134,10 +119,7 @@ mod tests {
 
     #[test]
     fn demo_and_bench_unset_every_exported_variable() {
-        let state = Path::new("/tmp/x");
-        let record = up::new_record(&UpOptions::new("dev", state.to_path_buf()), 20);
-        let names: Vec<&str> =
-            fixed(&record, state).into_iter().map(|(name, _)| name).chain(MOVING).collect();
+        let names = names();
         for script in ["demo", "bench"] {
             let text = std::fs::read_to_string(
                 Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests").join(script),

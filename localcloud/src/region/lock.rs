@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 
-use super::{Progress, RegionError};
+use super::{Progress, RegionError, Report};
 
 /// Delay between two attempts.
 const AGAIN: Duration = Duration::from_millis(100);
@@ -30,7 +30,7 @@ pub(super) struct Lock {
 pub(super) async fn take(
     state: &Path,
     patience: Duration,
-    progress: &mut (dyn FnMut(Progress) + Send),
+    progress: Report<'_>,
 ) -> Result<Option<Lock>, RegionError> {
     if state.is_symlink() {
         let to = std::fs::read_link(state).unwrap_or_default();

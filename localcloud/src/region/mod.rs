@@ -29,11 +29,10 @@ pub use status::{InstanceStatus, RegionStatus, ServiceStatus};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use vp_config::ports::KUBE_APISERVER_PORT;
 use vp_trust::Rank;
 
-/// The AWS region that local regions simulate.
-pub const AWS_REGION: &str = "us-east-1";
-/// Its zones; zone Z (from 1) has the subnet 127.N.Z.0/24.
+/// Zone Z (from 1) has the subnet 127.N.Z.0/24.
 pub const ZONES: [&str; 3] = ["us-east-1a", "us-east-1b", "us-east-1c"];
 
 /// Progress of `up` and `down`; the names of steps are stable.
@@ -49,6 +48,9 @@ pub enum Progress {
         changed: bool,
     },
 }
+
+/// Receives the progress.
+pub type Report<'a> = &'a mut (dyn FnMut(Progress) + Send);
 
 /// Why a command on a region failed, with the next step.
 #[derive(Debug, thiserror::Error)]
@@ -95,26 +97,12 @@ impl Region {
     /// # Errors
     /// `Unready`, `Invalid` and `Spec` before anything is started; otherwise the failed step.
     /// Running it again continues from there.
-    pub async fn up(
-        options: &UpOptions,
-        progress: &mut (dyn FnMut(Progress) + Send),
-    ) -> Result<Self, RegionError> {
+    pub async fn up(options: &UpOptions, progress: Report<'_>) -> Result<Self, RegionError> {
         up::up(options, progress).await
     }
 
     pub fn open(state: &Path) -> Result<Self, RegionError> {
         Ok(Self { record: Record::load(state)?, state: state.to_path_buf() })
-    }
-
-    /// The current state of services and instances.
-    pub async fn status(&self) -> Result<RegionStatus, RegionError> {
-        status::status(&self.record, &self.state).await
-    }
-
-    /// Environment variables with which AWS CLI, kcat, zkCli, spark-submit and vpctl reach the
-    /// region, in a fixed order.
-    pub async fn env(&self) -> Result<Vec<(String, String)>, RegionError> {
-        Ok(env::exports(&self.record, &self.state).await)
     }
 
     /// The record written by `up`: name, network, endpoints, buckets, keys.
@@ -124,12 +112,12 @@ impl Region {
 
     /// Where the web page is served.
     pub fn page_url(&self) -> String {
-        format!("http://{}/", env::page_address(&self.record))
+        format!("http://{}/", self.record.service_address(checks::LOAD_BALANCER_PORT))
     }
 
     /// Where the API of Kubernetes is served, `address:port`; `None`: the region has none.
     pub fn kubernetes_address(&self) -> Option<String> {
-        env::kubernetes_address(&self.record)
+        self.record.machines.then(|| self.record.service_address(KUBE_APISERVER_PORT))
     }
 
     /// Folder of an operator's certificate: `certificate.pem` and `key.pem`.
@@ -144,9 +132,6 @@ impl Region {
     /// The log files of the services (name, path), whether or not they exist yet; instances'
     /// consoles are `instances/ID/console.log`.
     pub fn logs(&self) -> Vec<(String, PathBuf)> {
-        services::SERVICES
-            .iter()
-            .map(|name| ((*name).to_owned(), services::log(&self.state, name)))
-            .collect()
+        services::SERVICES.map(|name| (name.to_owned(), services::log(&self.state, name))).into()
     }
 }

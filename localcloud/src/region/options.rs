@@ -26,14 +26,10 @@ pub struct UpOptions {
     pub programs: PathBuf,
     /// Folder of the image's roles.
     pub roles: PathBuf,
-    /// Folder of the image's streaming job.
-    pub stream: PathBuf,
-    /// Folder of the image's web page and its service.
-    pub web: PathBuf,
+    /// The clone, with the streaming job, the web page and the recipes.
+    pub sources: PathBuf,
     /// Additional address of the load balancer, `address:port`.
     pub listen: Option<String>,
-    /// Folder of the recipes that the Lambda functions and the web page read.
-    pub recipes: PathBuf,
     /// Folder of the image's sources, with `boot`.
     pub image: PathBuf,
     /// Folder of the control API's launcher.
@@ -66,21 +62,17 @@ impl UpOptions {
             spec_yaml: None,
             components: default_components(),
             roles: clone.join("roles"),
-            stream: clone.join("pipeline/stream"),
-            web: clone.join("web"),
             listen: None,
-            recipes: clone.join("pipeline/recipes"),
             image: clone.join("ami"),
             launcher: clone.join("localcloud/aws"),
+            sources: clone,
             programs,
             coordinators: true,
             lambda: true,
             machines: None,
         }
     }
-}
 
-impl UpOptions {
     /// Selects machines or processes as instances. `None`: as recorded, or in a new region machines
     /// if possible. Machines are fewer and larger, because each runs an operating system.
     pub fn set_instances(&mut self, machines: Option<bool>) {
@@ -105,23 +97,17 @@ pub struct DownOptions {
 
 /// `$XDG_STATE_HOME/vp/NAME`, else `~/.local/state/vp/NAME`.
 pub fn state_of(name: &str) -> PathBuf {
-    let base = std::env::var_os("XDG_STATE_HOME")
-        .filter(|v| !v.is_empty())
-        .map(PathBuf::from)
-        .or_else(|| std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".local/state")))
-        .unwrap_or_else(|| PathBuf::from(".vp-state"));
-    base.join("vp").join(name)
+    let base = variable("XDG_STATE_HOME").or_else(|| Some(variable("HOME")?.join(".local/state")));
+    base.unwrap_or_else(|| PathBuf::from(".vp-state")).join("vp").join(name)
 }
 
 /// `$VP_COMPONENTS`, else `${VP_CACHE:-$HOME/.cache/vp}/components`.
 fn default_components() -> PathBuf {
-    if let Some(components) = std::env::var_os("VP_COMPONENTS").filter(|v| !v.is_empty()) {
-        return PathBuf::from(components);
-    }
-    let cache = std::env::var_os("VP_CACHE")
-        .filter(|v| !v.is_empty())
-        .map(PathBuf::from)
-        .or_else(|| std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".cache/vp")))
-        .unwrap_or_else(|| PathBuf::from(".cache/vp"));
-    cache.join("components")
+    let home = variable("HOME").unwrap_or_default();
+    let cache = variable("VP_CACHE").unwrap_or_else(|| home.join(".cache/vp"));
+    variable("VP_COMPONENTS").unwrap_or_else(|| cache.join("components"))
+}
+
+fn variable(name: &str) -> Option<PathBuf> {
+    std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from)
 }

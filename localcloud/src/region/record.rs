@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use serde::{Deserialize, Serialize};
 use vp_cloud::Endpoints;
+use vp_config::user_data::Buckets;
 
 use super::{Network, RegionError};
 use crate::process::RecordedProcess;
@@ -28,7 +29,6 @@ pub struct Record {
     /// Instances are machines, and the network is 10.N.0.0/16.
     pub machines: bool,
     pub lease_ms: u64,
-    pub aws_region: String,
     /// Control API (EC2, Auto Scaling, STS).
     pub endpoint_url: String,
     /// S3.
@@ -39,8 +39,7 @@ pub struct Record {
     pub access_key_id: String,
     /// Secret of `access_key_id`.
     pub secret_access_key: String,
-    /// `uploads`, `results`, `cluster` → name of the bucket.
-    pub buckets: BTreeMap<String, String>,
+    pub buckets: Buckets,
     /// Addresses of the coordinators with their port, in the order of their ids.
     pub coordinators: Vec<String>,
     /// Ids of created resources by kind: `vpc`, `subnet-1`, `image`, `template-nodes`, ….
@@ -59,6 +58,11 @@ impl Record {
         Network { number: self.network, machines: self.machines }
     }
 
+    /// Where a service of the region listens, `address:port`.
+    pub(super) fn service_address(&self, port: u16) -> String {
+        format!("{}:{port}", self.addresses().services())
+    }
+
     pub fn path(state: &Path) -> PathBuf {
         state.join("region.json")
     }
@@ -72,7 +76,7 @@ impl Record {
     /// How the AWS clients reach the region.
     pub fn endpoints(&self) -> Endpoints {
         Endpoints {
-            region: Some(self.aws_region.clone()),
+            region: Some(crate::AWS_REGION.to_owned()),
             endpoint_url: Some(self.endpoint_url.clone()),
             s3_endpoint_url: Some(self.s3_endpoint_url.clone()),
             credentials: Some((self.access_key_id.clone(), self.secret_access_key.clone())),

@@ -1,13 +1,13 @@
 //! Starts the region's services as independent processes and waits until each is ready.
 
-use std::collections::BTreeMap;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use nix::fcntl::{Flock, FlockArg};
 use nix::libc;
+use tokio::process::Command;
 
 use super::RecordedProcess;
 use crate::process;
@@ -25,9 +25,7 @@ const POLL: Duration = Duration::from_millis(30);
 
 pub(super) struct Service {
     pub name: &'static str,
-    pub program: PathBuf,
-    pub arguments: Vec<String>,
-    pub environment: BTreeMap<String, String>,
+    pub command: Command,
     pub ready: Ready,
 }
 
@@ -42,10 +40,7 @@ impl Ready {
     async fn reached(&self) -> bool {
         match self {
             Self::Listens(address) => tokio::net::TcpStream::connect(address).await.is_ok(),
-            Self::Holds(path) => match std::fs::OpenOptions::new().read(true).open(path) {
-                Ok(file) => Flock::lock(file, FlockArg::LockExclusiveNonblock).is_err(),
-                Err(_) => false,
-            },
+            Self::Holds(path) => File::open(path).is_ok_and(|file| file.try_lock().is_err()),
         }
     }
 }
@@ -56,17 +51,16 @@ pub(super) fn log(state: &Path, name: &str) -> PathBuf {
 
 /// Starts a service and waits until it is ready. The service outlives this process, and shares no
 /// terminal, session or file with it.
-pub(super) async fn start(state: &Path, service: &Service) -> anyhow::Result<RecordedProcess> {
+pub(super) async fn start(state: &Path, service: &mut Service) -> anyhow::Result<RecordedProcess> {
     let log = log(state, service.name);
     let started = run(state, service, &log).await;
     started.with_context(|| format!("{} does not start; see {}", service.name, log.display()))
 }
 
-async fn run(state: &Path, service: &Service, log: &Path) -> anyhow::Result<RecordedProcess> {
-    let open = || std::fs::OpenOptions::new().create(true).append(true).open(log);
-    let mut command = tokio::process::Command::new(&service.program);
-    command.args(&service.arguments).env_clear().envs(&service.environment).current_dir(state);
-    command.stdin(Stdio::null()).stdout(open()?).stderr(open()?);
+async fn run(state: &Path, service: &mut Service, log: &Path) -> anyhow::Result<RecordedProcess> {
+    let output = crate::open_log(log)?;
+    let command = service.command.current_dir(state);
+    command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
     // SAFETY: only async-signal-safe calls between fork and exec.
     unsafe {
         command.pre_exec(|| {
@@ -76,7 +70,8 @@ async fn run(state: &Path, service: &Service, log: &Path) -> anyhow::Result<Reco
             Ok(())
         });
     }
-    let mut child = command.spawn().with_context(|| service.program.display().to_string())?;
+    let program = command.as_std().get_program().display().to_string();
+    let mut child = command.spawn().context(program)?;
     let pid = child.id().and_then(|pid| i32::try_from(pid).ok());
     let recorded = pid.and_then(process::record).context("it ended at once")?;
     let started = Instant::now();
@@ -98,9 +93,6 @@ async fn run(state: &Path, service: &Service, log: &Path) -> anyhow::Result<Reco
 /// The last line of a log, for the error message.
 fn log_tail(path: &Path) -> String {
     let text = std::fs::read_to_string(path).unwrap_or_default();
-    text.lines()
-        .rev()
-        .find(|line| !line.trim().is_empty())
-        .map(|line| format!(" ({})", line.trim()))
-        .unwrap_or_default()
+    let last = text.trim_end().lines().next_back();
+    last.map(|line| format!(" ({})", line.trim())).unwrap_or_default()
 }

@@ -1,12 +1,11 @@
 //! The region's current state: services, instances of the control API, and whether each has a
 //! process.
 
-use std::path::Path;
-
 use serde::Serialize;
+use vp_cloud::ec2::GROUP_TAG;
 
-use super::{Record, RegionError, services};
-use crate::keeper::{disk::Disk, launcher};
+use super::{Region, services};
+use crate::keeper::{disk::Disk, launcher::Launcher};
 use crate::process;
 
 #[derive(Debug, Clone, Serialize)]
@@ -53,48 +52,42 @@ pub struct InstanceStatus {
     pub instance_type: String,
 }
 
-pub(super) async fn status(record: &Record, state: &Path) -> Result<RegionStatus, RegionError> {
-    // Some regions have no Lambda service or no load balancer. Then `up` has not written its
-    // configuration.
-    let is_wanted = |name: &str| match name {
-        services::LAMBDA | services::LOAD_BALANCER => state.join(format!("{name}.json")).exists(),
-        _ => true,
-    };
-    let services = services::SERVICES
-        .iter()
-        .filter(|name| is_wanted(name))
-        .map(|name| {
-            let process = record.services.get(*name);
-            ServiceStatus {
-                name: (*name).to_owned(),
-                alive: process.is_some_and(process::alive),
-                pid: process.map(|process| process.pid),
+impl Region {
+    pub async fn status(&self) -> RegionStatus {
+        let Self { record, state } = self;
+        // Some regions have no Lambda service or no load balancer. Then `up` has not written its
+        // configuration.
+        let is_wanted = |name: &str| match name {
+            services::LAMBDA | services::LOAD_BALANCER => {
+                state.join(format!("{name}.json")).exists()
             }
-        })
-        .collect();
-    let listed =
-        launcher::Launcher::new(&record.endpoint_url).instances().await.unwrap_or_default();
-    let instances = listed
-        .into_iter()
-        .filter(|instance| instance.state != "terminated")
-        .map(|instance| {
-            let init = Disk::of(state, &instance.id).init().ok().flatten();
-            InstanceStatus {
-                alive: init.as_ref().is_some_and(process::alive),
-                pid: init.map(|init| init.pid),
-                group: instance.tags.get("aws:autoscaling:groupName").cloned(),
-                id: instance.id,
-                state: instance.state,
-                zone: instance.zone,
-                address: instance.address,
-                instance_type: instance.instance_type,
-            }
-        })
-        .collect();
-    Ok(RegionStatus {
-        name: record.name.clone(),
-        network: record.addresses().to_string(),
-        services,
-        instances,
-    })
+            _ => true,
+        };
+        let services = services::SERVICES.into_iter().filter(|name| is_wanted(name)).map(|name| {
+            let process = record.services.get(name);
+            let alive = process.is_some_and(process::alive);
+            ServiceStatus { name: name.to_owned(), alive, pid: process.map(|process| process.pid) }
+        });
+        let listed = Launcher::new(&record.endpoint_url).instances().await.unwrap_or_default();
+        let instances =
+            listed.into_iter().filter(|one| one.state != "terminated").map(|instance| {
+                let init = Disk::of(state, &instance.id).init().ok().flatten();
+                InstanceStatus {
+                    alive: init.as_ref().is_some_and(process::alive),
+                    pid: init.map(|init| init.pid),
+                    group: instance.tags.get(GROUP_TAG).cloned(),
+                    id: instance.id,
+                    state: instance.state,
+                    zone: instance.zone,
+                    address: instance.address,
+                    instance_type: instance.instance_type,
+                }
+            });
+        RegionStatus {
+            name: record.name.clone(),
+            network: record.addresses().to_string(),
+            services: services.collect(),
+            instances: instances.collect(),
+        }
+    }
 }

@@ -50,7 +50,7 @@ pub(super) async fn ensure(
     state: &Path,
 ) -> Result<(Trust, bool), RegionError> {
     let (sealing_key, mut changed) = sealing_key(&state.join("trust"))?;
-    let bucket = record.buckets.get("cluster").map(String::as_str).unwrap_or_default();
+    let bucket = &record.buckets.cluster;
     let unsealed = |error: AuthorityError| RegionError::Malformed {
         path: PathBuf::from(ROOT),
         reason: vp_config::with_causes(&error),

@@ -3,25 +3,26 @@
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::{DirBuilderExt, symlink};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use tokio::process::Command;
 use vp_config::ports::WEB_PORT;
+use vp_config::user_data::Buckets;
 use vp_jobs::keys;
 
 use super::aws::{self, Aws};
+use super::checks::{self, CONTROL_API_PORT, LAMBDA_PORT, LOAD_BALANCER_PORT, S3_PORT};
 use super::down::{Step, orphans};
 use super::record::MARK;
 use super::services::{self, CONTROL_API, KEEPER, LAMBDA, LOAD_BALANCER, Ready, S3, Service};
-use super::{
-    AWS_REGION, Network, Progress, Record, Region, RegionError, UpOptions, ZONES, checks, env, lock,
-};
-use crate::keeper::config::{Config as KeeperConfig, Machines};
+use super::{Network, Record, Region, RegionError, Report, UpOptions, ZONES, env, lock, trust};
+use crate::keeper::config::Config as KeeperConfig;
 use crate::keeper::machines;
 use crate::lambda::config as lambda;
-use crate::{balancer, process, read_json, write_json};
+use crate::{AWS_REGION, balancer, process, read_json, write_json};
 
 /// Timeout of a function's invocation: Lambda's upper limit.
 const FUNCTION_TIMEOUT_MS: u64 = 900_000;
@@ -35,10 +36,7 @@ const END: Duration = Duration::from_secs(3);
 /// How long to wait for a concurrent `up`: its steps take seconds, on a busy machine a minute.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-pub(super) async fn up(
-    options: &UpOptions,
-    progress: &mut (dyn FnMut(Progress) + Send),
-) -> Result<Region, RegionError> {
+pub(super) async fn up(options: &UpOptions, progress: Report<'_>) -> Result<Region, RegionError> {
     let step = Step::begin(progress, "checks");
     checks::options(options)?;
     checks::machine(options)?;
@@ -53,16 +51,12 @@ pub(super) async fn up(
             state.display()
         )));
     };
-    let mut record = match known(options) {
-        Ok(record) => record,
-        Err(error) => {
-            if lock.fresh {
-                // Removes the new folder. This fails if it is no longer empty.
-                let _ = std::fs::remove_dir(&state);
-            }
-            return Err(error);
+    let mut record = known(options).inspect_err(|_| {
+        if lock.fresh {
+            // Removes the new folder. This fails if it is no longer empty.
+            let _ = std::fs::remove_dir(&state);
         }
-    };
+    })?;
     step.done(progress, false);
 
     if record.machines {
@@ -79,20 +73,20 @@ pub(super) async fn up(
     step.done(progress, lock.fresh);
 
     // One of our own programs, which reads its configuration from `STATE/NAME.json`.
-    let own = |name: &'static str, ready| Service {
-        name,
-        program: options.programs.join("vp-localcloud"),
-        arguments: vec![name.to_owned(), text(&state)],
-        environment: base_environment(&state),
-        ready,
+    let own = |name: &'static str, ready| {
+        let mut command = command(&options.programs.join("vp-localcloud"), &state);
+        command.arg(name).arg(&state);
+        Service { name, command, ready }
     };
-    let mut wanted = vec![control_api(&record, options, &state)];
+    let mut wanted = vec![control_api(&record, options)];
     if options.lambda {
-        let config = lambda_config(&record, options, &state);
+        let config = lambda_config(&record, options);
         write_json(&state.join("lambda.json"), &config)?;
-        wanted.push(own(LAMBDA, Ready::Listens(format!("{}:{}", config.address, config.port))));
+        let mut service = own(LAMBDA, Ready::Listens(config.address));
+        service.command.envs(env::for_lambda(&record));
+        wanted.push(service);
     }
-    wanted.push(s3(&record, options, &state));
+    wanted.push(s3(&record, options));
     wanted.push(own(KEEPER, Ready::Holds(state.join("keeper.lock"))));
     if options.coordinators {
         let path = state.join("load-balancer.json");
@@ -103,9 +97,9 @@ pub(super) async fn up(
             process::end(&process, END).await.context("ending the load balancer")?;
         }
         write_json(&path, &config)?;
-        wanted.push(own(LOAD_BALANCER, Ready::Listens(env::page_address(&record))));
+        wanted.push(own(LOAD_BALANCER, Ready::Listens(record.service_address(LOAD_BALANCER_PORT))));
     }
-    for service in wanted {
+    for mut service in wanted {
         let step = Step::begin(progress, service.name);
         let lives = record.services.get(service.name).is_some_and(process::alive);
         if !lives {
@@ -119,7 +113,7 @@ pub(super) async fn up(
             for orphan in orphans(&state, service.name) {
                 process::kill(&orphan).await.context("ending a service that was not recorded")?;
             }
-            let started = services::start(&state, &service).await?;
+            let started = services::start(&state, &mut service).await?;
             record.services.insert(service.name.to_owned(), started);
             record.save(&state)?;
         }
@@ -128,14 +122,12 @@ pub(super) async fn up(
 
     let aws = Aws::connect(&record).await;
     let step = Step::begin(progress, "buckets");
-    let changed = aws.buckets(&record).await?;
-    step.done(progress, changed);
+    step.done(progress, aws.buckets(&record).await?);
     let step = Step::begin(progress, "trust");
-    let (trust, changed) = aws.trust(&record, &state).await?;
+    let (trust, changed) = trust::ensure(&aws.objects, &record, &state).await?;
     step.done(progress, changed);
     let step = Step::begin(progress, "network");
-    let changed = aws.network(&mut record).await?;
-    step.done(progress, changed);
+    step.done(progress, aws.network(&mut record).await?);
     let step = Step::begin(progress, "image");
     let mut changed = aws.image(&mut record).await?;
     let image = record.made.get("image").map(String::as_str).unwrap_or_default();
@@ -146,12 +138,11 @@ pub(super) async fn up(
     record.save(&state)?;
     step.done(progress, changed);
     let step = Step::begin(progress, "launch templates");
-    let changed = aws.templates(&mut record, options, &state, &trust).await?;
+    let changed = aws.templates(&mut record, options, &trust).await?;
     record.save(&state)?;
     step.done(progress, changed);
     let step = Step::begin(progress, "groups");
-    let changed = aws.groups(&record, options).await?;
-    step.done(progress, changed);
+    step.done(progress, aws.groups(&record, options).await?);
     Ok(Region { record, state })
 }
 
@@ -177,11 +168,7 @@ fn still_fits(record: &Record, options: &UpOptions) -> Result<(), RegionError> {
     }
     if record.machines != options.machines.is_some() {
         let kind = |machines| if machines { "machines" } else { "processes" };
-        return differs(
-            "instances that are",
-            kind(record.machines),
-            kind(options.machines.is_some()),
-        );
+        return differs("instances that are", kind(record.machines), kind(!record.machines));
     }
     match options.network {
         Some(number) if number != record.network => {
@@ -203,16 +190,16 @@ pub(super) fn new_record(options: &UpOptions, network: u8) -> Record {
         network,
         machines: addresses.machines,
         lease_ms: options.lease_ms,
-        aws_region: AWS_REGION.to_owned(),
-        endpoint_url: format!("http://{own}:{}", checks::CONTROL_API_PORT),
-        s3_endpoint_url: format!("http://{own}:{}", checks::S3_PORT),
-        lambda_endpoint_url: format!("http://{own}:{}", checks::LAMBDA_PORT),
+        endpoint_url: format!("http://{own}:{CONTROL_API_PORT}"),
+        s3_endpoint_url: format!("http://{own}:{S3_PORT}"),
+        lambda_endpoint_url: format!("http://{own}:{LAMBDA_PORT}"),
         access_key_id: format!("AKIA{}", random()[..16].to_uppercase()),
         secret_access_key: format!("{}{}", random(), &random()[..8]),
-        buckets: ["uploads", "results", "cluster"]
-            .iter()
-            .map(|which| ((*which).to_owned(), format!("{name}-{which}")))
-            .collect(),
+        buckets: Buckets {
+            uploads: format!("{name}-uploads"),
+            results: format!("{name}-results"),
+            cluster: format!("{name}-cluster"),
+        },
         coordinators: if options.coordinators { aws::coordinators(addresses) } else { Vec::new() },
         made: BTreeMap::new(),
         nodes_group: format!("{name}-nodes"),
@@ -253,9 +240,9 @@ fn image_files(folder: &Path, options: &UpOptions) -> std::io::Result<bool> {
         ("boot", options.image.join("boot")),
         ("bin", options.programs.clone()),
         ("roles", options.roles.clone()),
-        ("stream", options.stream.clone()),
-        ("web", options.web.clone()),
-        ("recipes", options.recipes.clone()),
+        ("stream", options.sources.join("pipeline/stream")),
+        ("web", options.sources.join("web")),
+        ("recipes", options.sources.join("pipeline/recipes")),
     ];
     for (name, target) in files {
         let link = folder.join(name);
@@ -280,7 +267,7 @@ async fn image_layer(folder: &Path, options: &UpOptions) -> anyhow::Result<bool>
         return Ok(false);
     }
     let fresh = folder.join("system.new");
-    let mut install = tokio::process::Command::new(options.image.join("install"));
+    let mut install = Command::new(options.image.join("install"));
     install.arg(&fresh).arg(&options.programs).stdin(Stdio::null());
     let output = install.output().await.context("ami/install")?;
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -291,77 +278,43 @@ async fn image_layer(folder: &Path, options: &UpOptions) -> anyhow::Result<bool>
 
 fn keeper_config(record: &Record, options: &UpOptions) -> KeeperConfig {
     KeeperConfig {
-        machines: options.machines.clone().map(|image| Machines { image, network: record.network }),
+        machines: options.machines.clone(),
+        network: record.network,
         name: record.name.clone(),
-        region: record.aws_region.clone(),
         endpoint_url: record.endpoint_url.clone(),
         components: options.components.clone(),
-        role: "vp".to_owned(),
         access_key_id: record.access_key_id.clone(),
         secret_access_key: record.secret_access_key.clone(),
     }
 }
 
-fn lambda_config(record: &Record, options: &UpOptions, state: &Path) -> lambda::Config {
-    let bucket = |which: &str| record.buckets.get(which).cloned().unwrap_or_default();
-    let mut environment = base_environment(state);
-    environment.extend(
-        [
-            ("VP_RESULTS_BUCKET", bucket("results")),
-            ("VP_CLUSTER_BUCKET", bucket("cluster")),
-            ("VP_UPLOADS_BUCKET", bucket("uploads")),
-            ("VP_RECIPES", options.recipes.display().to_string()),
-            ("AWS_REGION", record.aws_region.clone()),
-            ("AWS_ENDPOINT_URL", record.endpoint_url.clone()),
-            ("AWS_ENDPOINT_URL_S3", record.s3_endpoint_url.clone()),
-            ("AWS_ACCESS_KEY_ID", record.access_key_id.clone()),
-            ("AWS_SECRET_ACCESS_KEY", record.secret_access_key.clone()),
-        ]
-        .map(|(name, value)| (name.to_owned(), value)),
-    );
-    environment.extend(env::redis_url(record).map(|url| ("REDIS_URL".to_owned(), url)));
-    let function = |name: &str,
-                    program: &str,
-                    concurrency,
-                    bucket: String,
-                    prefix: Option<&str>,
-                    suffix: Option<&str>| lambda::Function {
+fn lambda_config(record: &Record, options: &UpOptions) -> lambda::Config {
+    let Buckets { uploads, results, .. } = &record.buckets;
+    let mut variables = base_environment(&options.state);
+    variables.extend(env::for_lambda(record));
+    variables.push(("VP_RECIPES", options.sources.join("pipeline/recipes").display().to_string()));
+    let function = |name: &str, program: &str, bucket: &str| lambda::Function {
         name: name.to_owned(),
         program: options.programs.join(program),
-        handler: name.to_owned(),
-        environment: environment.clone(),
+        environment: variables.iter().cloned().map(|(name, value)| (name.into(), value)).collect(),
         timeout_ms: FUNCTION_TIMEOUT_MS,
-        concurrency,
-        bucket,
-        prefix: prefix.map(str::to_owned),
-        suffix: suffix.map(str::to_owned),
+        concurrency: 1,
+        bucket: bucket.to_owned(),
+        prefix: String::new(),
+        suffix: String::new(),
         at_most_once: false,
     };
-    let notify = lambda::Function {
-        at_most_once: true,
-        ..function("notify", "vp-notify", 1, bucket("results"), None, None)
-    };
     lambda::Config {
-        address: record.addresses().services(),
-        port: checks::LAMBDA_PORT,
-        s3: lambda::S3 {
-            endpoint_url: record.s3_endpoint_url.clone(),
-            region: record.aws_region.clone(),
-            access_key_id: record.access_key_id.clone(),
-            secret_access_key: record.secret_access_key.clone(),
-        },
+        address: record.service_address(LAMBDA_PORT),
         functions: vec![
-            function("register", "vp-ingest", 1, bucket("uploads"), None, None),
-            function("ingest", "vp-ingest", 3, bucket("uploads"), None, None),
-            function(
-                "publish",
-                "vp-publish",
-                1,
-                bucket("results"),
-                Some("jobs/"),
-                Some("/result.json"),
-            ),
-            notify,
+            function("register", "vp-ingest", uploads),
+            lambda::Function { concurrency: 3, ..function("ingest", "vp-ingest", uploads) },
+            lambda::Function {
+                prefix: keys::JOBS.to_owned(),
+                suffix: "/result.json".to_owned(),
+                ..function("publish", "vp-publish", results)
+            },
+            lambda::Function { at_most_once: true, ..function("notify", "vp-notify", results) },
         ],
         sweep_every_ms: 10_000,
         abort_uploads_after_ms: ABORT_UPLOADS_AFTER_MS,
@@ -371,79 +324,57 @@ fn lambda_config(record: &Record, options: &UpOptions, state: &Path) -> lambda::
 
 /// Environment of every service: a path, a home and a folder for temporary files inside the region,
 /// and no access to metadata outside this machine.
-fn base_environment(state: &Path) -> BTreeMap<String, String> {
+fn base_environment(state: &Path) -> Vec<(&'static str, String)> {
     let path = std::env::var("PATH").unwrap_or_else(|_| "/usr/local/bin:/usr/bin:/bin".to_owned());
-    let mut environment = BTreeMap::from([
-        ("PATH".to_owned(), path),
-        ("HOME".to_owned(), state.display().to_string()),
-        ("TMPDIR".to_owned(), state.join("tmp").display().to_string()),
-        ("AWS_EC2_METADATA_DISABLED".to_owned(), "true".to_owned()),
-    ]);
+    let mut environment = vec![
+        ("PATH", path),
+        ("HOME", state.display().to_string()),
+        ("TMPDIR", state.join("tmp").display().to_string()),
+        ("AWS_EC2_METADATA_DISABLED", "true".to_owned()),
+    ];
     for name in ["RUST_LOG", "RUST_BACKTRACE", "LANG"] {
-        environment.extend(std::env::var(name).ok().map(|value| (name.to_owned(), value)));
+        environment.extend(std::env::var(name).ok().map(|value| (name, value)));
     }
     environment
 }
 
-fn text(path: impl Into<PathBuf>) -> String {
-    path.into().to_string_lossy().into_owned()
+fn command(program: &Path, state: &Path) -> Command {
+    let mut command = Command::new(program);
+    command.env_clear().envs(base_environment(state));
+    command
 }
 
-fn control_api(record: &Record, options: &UpOptions, state: &Path) -> Service {
-    let own = record.addresses().services();
-    let mut environment = base_environment(state);
-    environment.insert("PYTHONDONTWRITEBYTECODE".to_owned(), "1".to_owned());
-    Service {
-        name: CONTROL_API,
-        program: options.components.join("moto/bin/python"),
-        arguments: vec![
-            text(options.launcher.join("launcher.py")),
-            "--address".to_owned(),
-            own.clone(),
-            "--port".to_owned(),
-            checks::CONTROL_API_PORT.to_string(),
-            "--network".to_owned(),
-            record.network.to_string(),
-            "--state".to_owned(),
-            text(state),
-        ],
-        environment,
-        ready: Ready::Listens(format!("{own}:{}", checks::CONTROL_API_PORT)),
-    }
+fn control_api(record: &Record, options: &UpOptions) -> Service {
+    let mut command = command(&options.components.join("moto/bin/python"), &options.state);
+    command.env("PYTHONDONTWRITEBYTECODE", "1").arg(options.launcher.join("launcher.py"));
+    command.args(["--address", &record.addresses().services()]);
+    command.args(["--port", &CONTROL_API_PORT.to_string()]);
+    command.args(["--network", &record.network.to_string()]);
+    command.arg("--state").arg(&options.state);
+    let ready = Ready::Listens(record.service_address(CONTROL_API_PORT));
+    Service { name: CONTROL_API, command, ready }
 }
 
-fn s3(record: &Record, options: &UpOptions, state: &Path) -> Service {
-    let address = format!("{}:{}", record.addresses().services(), checks::S3_PORT);
-    let mut arguments = vec![
-        "--port".to_owned(),
-        address.clone(),
-        "--region".to_owned(),
-        record.aws_region.clone(),
-    ];
+fn s3(record: &Record, options: &UpOptions) -> Service {
+    let address = record.service_address(S3_PORT);
+    let mut command = command(&options.components.join("bin/versitygw"), &options.state);
+    command.env("ROOT_ACCESS_KEY", &record.access_key_id);
+    command.env("ROOT_SECRET_KEY", &record.secret_access_key);
+    command.args(["--port", &address, "--region", AWS_REGION]);
     if options.lambda {
-        arguments.extend([
-            "--event-webhook-url".to_owned(),
-            format!("{}/events", record.lambda_endpoint_url),
-        ]);
+        command.args(["--event-webhook-url", &format!("{}/events", record.lambda_endpoint_url)]);
     }
-    arguments.extend(["posix".to_owned(), text(state.join("s3"))]);
-    let mut environment = base_environment(state);
-    environment.insert("ROOT_ACCESS_KEY".to_owned(), record.access_key_id.clone());
-    environment.insert("ROOT_SECRET_KEY".to_owned(), record.secret_access_key.clone());
-    Service {
-        name: S3,
-        program: options.components.join("bin/versitygw"),
-        arguments,
-        environment,
-        ready: Ready::Listens(address),
-    }
+    command.arg("posix").arg(options.state.join("s3"));
+    Service { name: S3, command, ready: Ready::Listens(address) }
 }
 
 fn balancer_config(record: &Record, options: &UpOptions) -> balancer::Config {
+    let page = record.service_address(LOAD_BALANCER_PORT);
+    let Buckets { uploads, results, cluster } = record.buckets.clone();
     balancer::Config {
-        listen: std::iter::once(env::page_address(record)).chain(options.listen.clone()).collect(),
+        listen: std::iter::once(page).chain(options.listen.clone()).collect(),
         s3_endpoint_url: record.s3_endpoint_url.clone(),
-        buckets: record.buckets.values().cloned().collect(),
+        buckets: vec![cluster, results, uploads],
         control_api: record.endpoint_url.clone(),
         nodes_group: record.nodes_group.clone(),
         port: WEB_PORT,

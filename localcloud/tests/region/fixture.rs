@@ -80,7 +80,7 @@ impl Fixture {
     }
 
     pub async fn instances(&self) -> Vec<InstanceStatus> {
-        self.region.status().await.unwrap().instances
+        self.region.status().await.instances
     }
 
     /// Waits until `count` instances run and have booted.

@@ -103,7 +103,7 @@ async fn a_keeper_that_was_killed_and_restarted_adopts_its_instances() {
     let before = fixture.booted(2).await;
     assert!(process::kill(&fixture.keeper()).await.unwrap());
     let region = Region::up(&fixture.options, &mut |_| ()).await.unwrap();
-    assert!(region.status().await.unwrap().healthy());
+    assert!(region.status().await.healthy());
     assert_eq!(pids(&before), pids(&fixture.booted(2).await));
     let processes = sleepers(&fixture.root(&before[0].id));
     fixture.compute.terminate(&before[0].id).await.unwrap();

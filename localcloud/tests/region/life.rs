@@ -42,7 +42,7 @@ async fn a_removed_region_does_not_disturb_another() {
     let removed = one.state().to_path_buf();
     drop(one);
     assert!(!removed.exists() && processes_of(&removed).is_empty());
-    assert!(two.region.status().await.unwrap().healthy());
+    assert!(two.region.status().await.healthy());
     assert!(processes.iter().all(process::alive));
     assert_eq!(two.booted(1).await[0].id, instance);
 }
@@ -58,13 +58,13 @@ async fn a_second_up_changes_nothing_and_repairs_a_lost_service() {
     assert_eq!(again.record(), record);
 
     let store = ObjectStore::new(&Session::load(record.endpoints()).await);
-    let bucket = &record.buckets["uploads"];
+    let bucket = &record.buckets.uploads;
     store.put(bucket, "before", "kept".into(), "text/plain").await.unwrap();
     process::kill(&record.services["s3"]).await.unwrap();
-    assert!(!fixture.region.status().await.unwrap().healthy());
+    assert!(!fixture.region.status().await.healthy());
     let (repaired, changed) = up(&fixture.options).await;
     assert_eq!(changed, ["s3"]);
-    assert!(repaired.status().await.unwrap().healthy());
+    assert!(repaired.status().await.healthy());
     assert_eq!(store.get(bucket, "before").await.unwrap().0, "kept");
     assert_eq!(pids().await, before);
 }
@@ -77,7 +77,7 @@ async fn two_ups_at_once_make_one_region() {
     let (one, two) =
         tokio::join!(Region::up(&options, &mut quiet), Region::up(&options, &mut silent));
     let healthy = match &one {
-        Ok(region) => region.status().await.is_ok_and(|status| status.healthy()),
+        Ok(region) => region.status().await.healthy(),
         Err(_) => false,
     };
     down(&options.state).await.unwrap();
@@ -126,7 +126,7 @@ async fn down_with_the_name_of_another_region_changes_nothing() {
     let refused = vp_localcloud::region::down(fixture.state(), &other, &mut |_| ()).await;
     let refused = refused.unwrap_err().to_string();
     assert!(refused.contains(&format!("{}, not demo", fixture.options.name)), "{refused}");
-    assert!(fixture.region.status().await.unwrap().healthy());
+    assert!(fixture.region.status().await.healthy());
 }
 
 #[tokio::test]
@@ -137,5 +137,5 @@ async fn up_after_an_interrupted_up_replaces_a_service_that_was_not_recorded() {
     record.save(fixture.state()).unwrap();
     let (region, _) = up(&fixture.options).await;
     assert!(!process::alive(&lost));
-    assert!(region.status().await.unwrap().healthy());
+    assert!(region.status().await.healthy());
 }
