@@ -129,7 +129,7 @@ fn check_probe(probe: &Probe) -> Result<(), String> {
                 (None, Some(hex)) => drop(decode_hex(hex)?),
                 _ => {}
             }
-            [&tcp.expect, &tcp.expect]
+            [tcp.send.as_ref().unwrap_or(&tcp.expect), &tcp.expect]
         }
         (None, Some(http), None) => [&http.path, &http.expect],
         (None, None, Some(file)) => [&file.path, &file.expect],

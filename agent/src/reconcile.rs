@@ -127,8 +127,7 @@ pub fn pause(crashes: u32) -> Duration {
 }
 
 /// The steps from the current state to the assignments, in the order of slot names. `observed`
-/// contains every slot that is assigned or known here; a missing one counts as without process and
-/// history.
+/// must contain every slot that is assigned or known here.
 pub fn reconcile(
     desired: &BTreeMap<Slot, Assignment>,
     observed: &BTreeMap<Slot, Observed>,

@@ -192,7 +192,9 @@ impl Cluster {
                     Ok(answer) => return Ok(answer.into_inner()),
                     Err(status) => status,
                 };
-                unanswered |= matches!(status.code(), Code::DeadlineExceeded | Code::Unknown);
+                // Only a broken connection gives a status with a source.
+                unanswered |= std::error::Error::source(&status).is_some()
+                    || matches!(status.code(), Code::DeadlineExceeded | Code::Unknown);
                 reasons.push(format!("{address}: {}", why(&status)));
                 if let Some(leader) = leader_hint(&status) {
                     answered = true;

@@ -37,7 +37,21 @@ impl Context {
         Self { region: Region::open(&state_folder(flags)), flags: flags.clone() }
     }
 
-    /// The local region, if the cluster is in it.
+    /// The local region, unless the user named the coordinators of another cluster.
+    pub fn region_of_cluster(&self) -> Result<&Region, Failure> {
+        let region = self.region()?;
+        let is_local = |address: &String| region.record().coordinators.contains(address);
+        if self.region_is_named() || self.coordinators()?.iter().any(is_local) {
+            return Ok(region);
+        }
+        Err(Failure::Usage(
+            "these coordinators are not those of the local region: set VP_UPLOADS_BUCKET, \
+             VP_RESULTS_BUCKET and VP_CLUSTER_BUCKET, or name their region with --region-name"
+                .to_owned(),
+        ))
+    }
+
+    /// The local region, if there is one.
     pub fn region(&self) -> Result<&Region, Failure> {
         self.region.as_ref().map_err(|error| match error {
             RegionError::Absent(path) => {
@@ -145,7 +159,7 @@ impl Context {
         if names.iter().any(|name| self.exported(name).is_some()) {
             return Ok(Session::from_environment().await);
         }
-        Ok(Session::load(self.region()?.record().endpoints()).await)
+        Ok(Session::load(self.region_of_cluster()?.record().endpoints()).await)
     }
 
     pub async fn ec2(&self) -> Result<Compute, Failure> {
@@ -172,8 +186,8 @@ impl Context {
         let missing = || Failure::NoCluster {
             reason: format!("there is no local region, and no {name} of another cluster"),
         };
-        let region = self.region.as_ref().map_err(|_| missing())?;
-        Ok(select(&region.record().buckets).to_owned())
+        self.region.as_ref().map_err(|_| missing())?;
+        Ok(select(&self.region_of_cluster()?.record().buckets).to_owned())
     }
 }
 

@@ -58,6 +58,7 @@ fn three_members() {
     let mut writers = Writers::start(&region).expect("clients connect");
     let mut scenarios = Scenarios::on(&region);
     scenarios.run("kubectl and redis-cli reach the cluster", clients_reach_kubernetes);
+    scenarios.run("commands for another cluster do not use this region", other_cluster);
     scenarios.run("vpctl shows pods like slots", pods_are_shown);
     scenarios.run("the log of a slot is followed in the journal", units::log_is_followed);
     scenarios.run("polkit allows the agent only its own units", units::agent_is_restricted);
@@ -96,6 +97,17 @@ fn three_members() {
     });
     scenarios.run("everything that other clients wrote is there", |region| writers.verify(region));
     scenarios.finish();
+}
+
+fn other_cluster(region: &Region) -> anyhow::Result<()> {
+    for (command, expected) in [("kubeconfig", "127.0.0.1:1"), ("jobs", "VP_UPLOADS_BUCKET")] {
+        let mut vpctl = std::process::Command::new(vp_tests::region::programs().join("vpctl"));
+        vpctl.env_clear().env("VP_STATE", region.state());
+        let output = vpctl.args(["--coordinators", "127.0.0.1:1", command]).output()?;
+        let errors = String::from_utf8_lossy(&output.stderr);
+        ensure!(!output.status.success() && errors.contains(expected), "{output:?}");
+    }
+    Ok(())
 }
 
 fn clients_reach_kubernetes(region: &Region) -> anyhow::Result<()> {

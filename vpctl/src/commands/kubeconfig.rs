@@ -14,7 +14,7 @@ use crate::terminal::Screen;
 /// Prints the settings as JSON, which kubectl accepts. The address is that of the local region's
 /// load balancer, otherwise that of an API server which is healthy now.
 pub async fn kubeconfig(context: &Context, cluster: &Cluster, screen: &Screen) -> Exit {
-    let address = match context.region().ok().and_then(Region::kubernetes_address) {
+    let address = match context.region_of_cluster().ok().and_then(Region::kubernetes_address) {
         Some(address) => address,
         None => healthy_server(&cluster.status().await?).ok_or_else(|| {
             Failure::not_now(
