@@ -71,7 +71,8 @@ impl Credentials {
         let chain: Result<Vec<_>, _> =
             CertificateDer::pem_slice_iter(&read(&certificate)?).collect();
         let chain = chain.map_err(at(&certificate))?;
-        if let count @ ..2 = chain.len() {
+        let count = chain.len();
+        if count < 2 {
             let reason = format!("it has {count} certificates, expected the own one and the root");
             return Err(CredentialsError { path: certificate, reason });
         }

@@ -193,8 +193,9 @@ impl Cluster {
                     Err(status) => status,
                 };
                 // Only a broken connection gives a status with a source.
-                unanswered |= std::error::Error::source(&status).is_some()
-                    || matches!(status.code(), Code::DeadlineExceeded | Code::Unknown);
+                let broken = std::error::Error::source(&status).is_some();
+                unanswered |=
+                    broken || matches!(status.code(), Code::DeadlineExceeded | Code::Unknown);
                 reasons.push(format!("{address}: {}", why(&status)));
                 if let Some(leader) = leader_hint(&status) {
                     answered = true;
@@ -211,6 +212,7 @@ impl Cluster {
                     | Code::DeadlineExceeded
                     | Code::Cancelled
                     | Code::Unknown => {}
+                    _ if broken => {}
                     _ => return Err(refusal(what, &status)),
                 }
             }

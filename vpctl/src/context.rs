@@ -45,8 +45,8 @@ impl Context {
             return Ok(region);
         }
         Err(Failure::Usage(
-            "these coordinators are not those of the local region: set VP_UPLOADS_BUCKET, \
-             VP_RESULTS_BUCKET and VP_CLUSTER_BUCKET, or name their region with --region-name"
+            "these coordinators are not those of the local region: set the variables of their \
+             cluster (`vpctl --help` lists them), or name their region with --region-name"
                 .to_owned(),
         ))
     }
@@ -156,7 +156,11 @@ impl Context {
     async fn session(&self) -> Result<Session, Failure> {
         let names =
             ["AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3", "VP_UPLOADS_BUCKET", "VP_RESULTS_BUCKET"];
-        if names.iter().any(|name| self.exported(name).is_some()) {
+        // `dev env` may have set the variables, while `--coordinators` names another cluster.
+        let is_local = self.region.as_ref().is_ok_and(|region| {
+            variable("AWS_ENDPOINT_URL_S3") == region.record().endpoints().s3_endpoint_url
+        });
+        if !is_local && names.iter().any(|name| self.exported(name).is_some()) {
             return Ok(Session::from_environment().await);
         }
         Ok(Session::load(self.region_of_cluster()?.record().endpoints()).await)
@@ -186,8 +190,8 @@ impl Context {
         let missing = || Failure::NoCluster {
             reason: format!("there is no local region, and no {name} of another cluster"),
         };
-        self.region.as_ref().map_err(|_| missing())?;
-        Ok(select(&self.region_of_cluster()?.record().buckets).to_owned())
+        let region = self.region.as_ref().map_err(|_| missing())?;
+        Ok(select(&region.record().buckets).to_owned())
     }
 }
 

@@ -47,7 +47,7 @@ impl Coordinators for CoordinatorsApi {
             )));
         }
         self.verify(&request).await.inspect_err(|status| {
-            warn!(coordinator = caller, reason = status.message(), "coordinator join refused");
+            warn!(coordinator = caller, reason = status.message(), "coordinator not verified");
         })?;
         let instance = NodeId(request.instance_id.clone());
         let change = CoordinatorChange::Join {

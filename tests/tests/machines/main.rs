@@ -100,12 +100,11 @@ fn three_members() {
 }
 
 fn other_cluster(region: &Region) -> anyhow::Result<()> {
-    for (command, expected) in [("kubeconfig", "127.0.0.1:1"), ("jobs", "VP_UPLOADS_BUCKET")] {
+    for (command, expected) in [("kubeconfig", "127.0.0.1:1"), ("jobs list", "not those of")] {
         let mut vpctl = std::process::Command::new(vp_tests::region::programs().join("vpctl"));
-        vpctl.env_clear().env("VP_STATE", region.state());
-        let output = vpctl.args(["--coordinators", "127.0.0.1:1", command]).output()?;
-        let errors = String::from_utf8_lossy(&output.stderr);
-        ensure!(!output.status.success() && errors.contains(expected), "{output:?}");
+        vpctl.args(["--coordinators", "127.0.0.1:1"]).args(command.split(' '));
+        let error = region.run_client(&mut vpctl).err().context("the command succeeded")?;
+        ensure!(error.to_string().contains(expected), "{error}");
     }
     Ok(())
 }

@@ -45,6 +45,7 @@ impl ConnectionLimiter {
         let address = rate_limit_prefix(address);
         let mut inner = self.lock();
         let connections = inner.addresses.get(&address).copied().unwrap_or(0);
+        // The limit of handshakes bounds this search: some hundred entries.
         let handshakes = inner.handshakes.values().filter(|(from, _)| *from == address).count();
         if connections >= self.bounds.connections_per_address
             || handshakes >= self.bounds.handshakes_per_address
@@ -55,7 +56,9 @@ impl ConnectionLimiter {
         if inner.handshakes.len() >= self.bounds.handshakes
             || inner.total >= self.bounds.connections
         {
-            oldest = Some(inner.handshakes.values_mut().find_map(|(_, handle)| handle.take())?);
+            // If no handshake can be aborted, the new connection is refused.
+            let handle = inner.handshakes.values_mut().find_map(|(_, handle)| handle.take())?;
+            oldest = Some(handle);
         }
         inner.next += 1;
         inner.total += 1;
@@ -94,7 +97,8 @@ impl Drop for ConnectionPermit {
         let mut inner = self.limiter.lock();
         inner.handshakes.remove(&self.number);
         inner.total -= 1;
-        if let Some(connections @ 2..) = inner.addresses.remove(&self.address) {
+        let connections = inner.addresses.remove(&self.address).unwrap_or(0);
+        if connections > 1 {
             inner.addresses.insert(self.address, connections - 1);
         }
     }

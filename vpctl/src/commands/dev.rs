@@ -206,15 +206,12 @@ fn missing(status: &ClusterStatus) -> String {
 
 async fn down(state: PathBuf, options: DownOptions, screen: &Screen) -> Exit {
     if !state.exists() {
-        screen.line(&format!("no region in {}: nothing to remove", state.display()));
+        report(screen, &format!("no region in {}: nothing to remove", state.display()));
         return Ok(0);
     }
     region::down(&state, &options, &mut show_steps(screen, "nothing to remove")).await?;
-    screen.line(if options.keep {
-        "the region is removed, except its folder"
-    } else {
-        "the region is removed"
-    });
+    let except = if options.keep { ", except its folder" } else { "" };
+    report(screen, &format!("the region is removed{except}"));
     Ok(0)
 }
 
@@ -234,10 +231,13 @@ fn show_steps(screen: &Screen, unchanged: &str) -> impl FnMut(Progress) {
     }
 }
 
-/// Writes to standard output, or to standard error if the output must be JSON.
 fn print_step(screen: &Screen, step: &str, took: Duration, note: &str) {
-    let text = format!("  {step:<20} {:>9}{note}", span(millis(took)));
-    if screen.format == Format::Json { screen.note(&text) } else { screen.line(&text) }
+    report(screen, &format!("  {step:<20} {:>9}{note}", span(millis(took))));
+}
+
+/// Writes to standard output, or to standard error if the output must be JSON.
+fn report(screen: &Screen, text: &str) {
+    if screen.format == Format::Json { screen.note(text) } else { screen.line(text) }
 }
 
 fn status_text(status: &RegionStatus, screen: &Screen) -> String {
