@@ -318,7 +318,7 @@ pub struct SubmitArguments {
     /// Wait for the results
     #[arg(short, long)]
     pub wait: bool,
-    /// Download the results to this folder (one folder for each file)
+    /// Download the results to this folder (one folder for each file); replaces no file
     #[arg(long, value_name = "DIR", requires = "wait")]
     pub output: Option<PathBuf>,
     /// Stop waiting after this many seconds (the jobs continue)
@@ -343,7 +343,7 @@ pub enum JobsCommand {
     Fetch {
         /// Job id (or an unambiguous prefix)
         job: String,
-        /// Folder to write to
+        /// Folder to write to; replaces no file
         #[arg(long, value_name = "DIR", default_value = ".")]
         output: PathBuf,
     },

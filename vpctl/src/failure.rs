@@ -86,7 +86,7 @@ impl Failure {
         let text = match self {
             Self::Usage(_) => "vpctl --help lists the commands",
             Self::NoCluster { .. } => {
-                "start one with `vpctl dev up`, \
+                "start one with `vpctl dev up`, select another one with --region-name NAME, \
                  or give its coordinators with --coordinators HOST:PORT,… or $VP_COORDINATORS"
             }
             Self::NoCertificate { .. } => {

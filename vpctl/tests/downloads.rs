@@ -38,6 +38,12 @@ async fn a_result_is_downloaded_only_if_it_has_the_announced_bytes() {
         let written: Vec<_> = written.map(|path| std::fs::read_to_string(path).unwrap()).collect();
         assert_eq!(written, files);
     }
+    // A download may be repeated, but it replaces no other file.
+    for (content, code, errors) in [("pictures", 0, &[][..]), ("source", 1, &["exists already"])] {
+        std::fs::write(folder.join(NAME), content).unwrap();
+        run(store.vpctl().args(["jobs", "fetch", job.as_str()]).current_dir(&folder), code, errors);
+        assert_eq!(std::fs::read_to_string(folder.join(NAME)).unwrap(), content);
+    }
 }
 
 #[tokio::test]

@@ -135,6 +135,8 @@ fn pods_are_shown(region: &Region) -> anyhow::Result<()> {
     }
     let primary = pods(region)?.into_iter().find(|pod| pod.name.starts_with("redis-1"));
     let node = primary.context("Redis has a primary")?.node;
+    let advice = region.ctl(&["logs", "redis-1"])?.stderr;
+    ensure!(advice.contains("kubectl --namespace default logs deployment/redis-1"), "{advice}");
     let explained = region.json(&["explain", "redis-1"])?;
     ensure!(explained["pods"][0]["instance"] == *node, "{explained}");
     let mut nodes = status["nodes"].as_array().context("nodes are a list")?.iter();

@@ -185,7 +185,6 @@ fn is_gone(region: &Region) -> bool {
 }
 
 fn missing(status: &ClusterStatus) -> String {
-    let healthy = status.slots.iter().filter(|s| s.phase() == Phase::Healthy).count();
     let ready = status.nodes.iter().filter(|n| n.lifecycle() == Lifecycle::Ready).count();
     let unwell: Vec<String> = status
         .slots
@@ -194,6 +193,8 @@ fn missing(status: &ClusterStatus) -> String {
         .filter_map(|s| Some(s.slot.as_ref()?.to_string()))
         .chain(status.pods.iter().filter(|pod| !pod.healthy).map(|pod| pod.app.clone()))
         .collect();
+    let total = status.slots.len() + status.pods.len();
+    let healthy = total - unwell.len();
     let named = unwell[..unwell.len().min(NAMED)].join(" ");
     let unwell = match unwell.len().saturating_sub(NAMED) {
         _ if unwell.is_empty() => String::new(),
@@ -201,7 +202,7 @@ fn missing(status: &ClusterStatus) -> String {
         more => format!("; waiting for {named} and {more} more"),
     };
     let leader = if status.leader_id == 0 { "no leader yet, " } else { "" };
-    format!("{leader}{ready} nodes, {healthy} of {} slots healthy{unwell}", status.slots.len())
+    format!("{leader}nodes: {ready}, healthy: {healthy} of {total}{unwell}")
 }
 
 async fn down(state: PathBuf, options: DownOptions, screen: &Screen) -> Exit {

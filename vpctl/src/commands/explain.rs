@@ -60,6 +60,20 @@ async fn explain_slot(cluster: &Cluster, screen: &Screen, name: &str) -> Exit {
     view::show(screen, &explanation, &explanation_text(&explanation, screen))
 }
 
+/// If a command for slots refused `name` and pods have that name, explains what to use instead.
+pub async fn with_pod_advice(cluster: &Cluster, name: &str, ended: Exit) -> Exit {
+    if matches!(ended, Err(Failure::Usage(_) | Failure::Refused(_)))
+        && let Some(Pod { namespace, app, .. }) = pods_named(cluster, name).await.first()
+    {
+        let next = format!(
+            "`kubectl --namespace {namespace} logs deployment/{app}` shows its log; \
+             its replicas are set in deploy/kubernetes"
+        );
+        return Err(Failure::not_now(format!("{name} runs on Kubernetes"), next));
+    }
+    ended
+}
+
 /// The pods of a service or a deployment, or one pod. None if no coordinator answers.
 async fn pods_named(cluster: &Cluster, name: &str) -> Vec<Pod> {
     let pods = cluster.status().await.unwrap_or_default().pods.into_iter().map(Pod::from);

@@ -164,7 +164,7 @@ impl Healing {
         }
     }
 
-    /// Measures how long each gate blocks.
+    /// Measures how long each gate blocks at least: from the first plan with it to the last one.
     pub fn on_plan(&mut self, at_ms: u64, plan: &PlanReport) {
         for gate in plan.gates.iter().cloned().map(Gate::from) {
             let key = (gate.subject.clone(), gate.blocked_by.clone());

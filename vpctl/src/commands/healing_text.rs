@@ -27,7 +27,7 @@ pub fn text(report: &Report, screen: &Screen) -> String {
         .column("BY", |wait| &wait.blocked_by)
         .column("WAITED", |wait| span(wait.waited_ms))
         .render(screen);
-    text += &screen.section("GATES (part of the times above)", &waits);
+    text += &screen.section("GATES (part of the times above; lower bounds)", &waits);
     text + &screen.section(&screen.paint(Style::Bad, "NOT RESTORED"), &lines("  ", &report.missing))
 }
 
@@ -113,7 +113,7 @@ SLOTS (from STARTED to HEALTHY: the role's own start)
   SLOT     TO   PLACED  STARTED  HEALTHY  PROOF
   kafka-1  i-2  6.3 s   11.4 s   not yet  terminated
 
-GATES (part of the times above)
+GATES (part of the times above; lower bounds)
   BLOCKED  BY                 WAITED
   kafka-1  its session lives  5.0 s
 

@@ -181,6 +181,7 @@ pub async fn newest(pipeline: &Pipeline, limit: usize) -> Result<Vec<JobId>, Fai
 }
 
 /// Downloads the results of a job to `folder`, and verifies their SHA-256. Returns their paths.
+/// It replaces no file with another content: that may be the source video.
 pub async fn download(
     pipeline: &Pipeline,
     job: &JobId,
@@ -190,6 +191,13 @@ pub async fn download(
         let next = format!("`vpctl jobs show {job}` shows how far it is");
         Failure::not_now(format!("job {job} has no manifest yet"), next)
     })?;
+    for output in &manifest.outputs {
+        let path = folder.join(safe_name(&output.name)?);
+        if path.exists() && sha256_of(&path).await? != output.sha256 {
+            let next = format!("use another folder: `vpctl jobs fetch {job} --output DIR`");
+            return Err(Failure::not_now(format!("{} exists already", path.display()), next));
+        }
+    }
     tokio::fs::create_dir_all(folder).await.map_err(Failure::file(folder))?;
     let mut written = Vec::new();
     for output in &manifest.outputs {
@@ -197,10 +205,7 @@ pub async fn download(
         // The file gets its name after the verification, so an existing file is complete.
         let partial = folder.join(format!(".{}.partial", output.name));
         pipeline.store.get_to_file(&pipeline.results, &output.key, None, &partial).await?;
-        let file = partial.clone();
-        let hashed = tokio::task::spawn_blocking(move || vp_jobs::hash_file(&file)).await;
-        let (sha256, _) =
-            hashed.map_err(std::io::Error::other).flatten().map_err(Failure::file(&partial))?;
+        let sha256 = sha256_of(&partial).await?;
         if sha256 != output.sha256 {
             tokio::fs::remove_file(&partial).await.map_err(Failure::file(&partial))?;
             let reason = format!("its SHA-256 is {sha256}, the manifest has {}", output.sha256);
@@ -211,6 +216,12 @@ pub async fn download(
         written.push(path.display().to_string());
     }
     Ok(written)
+}
+
+async fn sha256_of(path: &Path) -> Result<String, Failure> {
+    let file = path.to_owned();
+    let hashed = tokio::task::spawn_blocking(move || vp_jobs::hash_file(&file)).await;
+    Ok(hashed.map_err(std::io::Error::other).flatten().map_err(Failure::file(path))?.0)
 }
 
 /// Refuses a name that would be outside the folder.
