@@ -318,7 +318,7 @@ pub struct SubmitArguments {
     /// Wait for the results
     #[arg(short, long)]
     pub wait: bool,
-    /// Download the results to this folder (one folder for each file); replaces no file
+    /// Folder for the results (subfolders for several videos); replaces no file
     #[arg(long, value_name = "DIR", requires = "wait")]
     pub output: Option<PathBuf>,
     /// Stop waiting after this many seconds (the jobs continue)
