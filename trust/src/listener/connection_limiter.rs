@@ -1,6 +1,6 @@
 //! Limits the handshakes and connections of each address, and of all together.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -17,10 +17,16 @@ pub(super) struct ConnectionLimiter {
 struct Inner {
     next: u64,
     total: usize,
-    /// Connections of each address, handshakes included.
-    addresses: BTreeMap<IpAddr, usize>,
-    /// Handshakes in progress by number, so the oldest is first. An aborted one has no handle.
-    handshakes: BTreeMap<u64, (IpAddr, Option<AbortHandle>)>,
+    addresses: BTreeMap<IpAddr, Count>,
+    /// Handshakes in progress, by number, so the oldest is first.
+    waiting: VecDeque<(u64, AbortHandle)>,
+    handshakes: usize,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Count {
+    connections: usize,
+    handshakes: usize,
 }
 
 /// Permits one connection until it is dropped.
@@ -28,6 +34,7 @@ pub(super) struct ConnectionPermit {
     limiter: Arc<ConnectionLimiter>,
     address: IpAddr,
     number: u64,
+    in_handshake: bool,
 }
 
 impl ConnectionLimiter {
@@ -44,33 +51,31 @@ impl ConnectionLimiter {
     pub(super) fn enter(self: &Arc<Self>, address: IpAddr) -> Option<ConnectionPermit> {
         let address = rate_limit_prefix(address);
         let mut inner = self.lock();
-        let connections = inner.addresses.get(&address).copied().unwrap_or(0);
-        // The limit of handshakes bounds this search: some hundred entries.
-        let handshakes = inner.handshakes.values().filter(|(from, _)| *from == address).count();
-        if connections >= self.bounds.connections_per_address
-            || handshakes >= self.bounds.handshakes_per_address
+        let count = inner.addresses.get(&address).copied().unwrap_or_default();
+        if count.connections >= self.bounds.connections_per_address
+            || count.handshakes >= self.bounds.handshakes_per_address
         {
             return None;
         }
-        let mut oldest = None;
-        if inner.handshakes.len() >= self.bounds.handshakes
-            || inner.total >= self.bounds.connections
-        {
-            // If no handshake can be aborted, the new connection is refused.
-            let handle = inner.handshakes.values_mut().find_map(|(_, handle)| handle.take())?;
-            oldest = Some(handle);
+        let full =
+            inner.handshakes >= self.bounds.handshakes || inner.total >= self.bounds.connections;
+        let oldest = if full { inner.waiting.pop_front() } else { None };
+        if full && oldest.is_none() {
+            return None;
         }
         inner.next += 1;
         inner.total += 1;
+        inner.handshakes += 1;
         let number = inner.next;
-        inner.addresses.insert(address, connections + 1);
-        inner.handshakes.insert(number, (address, None));
+        let entry = inner.addresses.entry(address).or_default();
+        entry.connections += 1;
+        entry.handshakes += 1;
         drop(inner);
-        if let Some(oldest) = oldest {
+        if let Some((_, oldest)) = oldest {
             // Its permit is released when its task ends.
             oldest.abort();
         }
-        Some(ConnectionPermit { limiter: self.clone(), address, number })
+        Some(ConnectionPermit { limiter: self.clone(), address, number, in_handshake: true })
     }
 }
 
@@ -78,28 +83,45 @@ impl ConnectionPermit {
     /// Starts the handshake, and stores the handle to abort it.
     pub(super) fn during(self, start: impl FnOnce(ConnectionPermit) -> AbortHandle) {
         let (limiter, number) = (self.limiter.clone(), self.number);
-        let started = start(self);
+        let handle = start(self);
+        let mut inner = limiter.lock();
         // It may have finished already.
-        if let Some((_, handle)) = limiter.lock().handshakes.get_mut(&number) {
-            *handle = Some(started);
+        if !handle.is_finished() {
+            inner.waiting.push_back((number, handle));
         }
     }
 
     /// Ends the handshake: from now on, new connections cannot abort this one.
-    pub(super) fn handshake_done(self) -> Self {
-        self.limiter.lock().handshakes.remove(&self.number);
+    pub(super) fn handshake_done(mut self) -> Self {
+        self.end_handshake();
         self
+    }
+
+    fn end_handshake(&mut self) {
+        if !std::mem::take(&mut self.in_handshake) {
+            return;
+        }
+        let mut inner = self.limiter.lock();
+        inner.handshakes -= 1;
+        if let Some(count) = inner.addresses.get_mut(&self.address) {
+            count.handshakes -= 1;
+        }
+        if let Ok(at) = inner.waiting.binary_search_by_key(&self.number, |(number, _)| *number) {
+            inner.waiting.remove(at);
+        }
     }
 }
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
+        self.end_handshake();
         let mut inner = self.limiter.lock();
-        inner.handshakes.remove(&self.number);
         inner.total -= 1;
-        let connections = inner.addresses.remove(&self.address).unwrap_or(0);
-        if connections > 1 {
-            inner.addresses.insert(self.address, connections - 1);
+        if let Some(count) = inner.addresses.get_mut(&self.address) {
+            count.connections -= 1;
+            if count.connections == 0 {
+                inner.addresses.remove(&self.address);
+            }
         }
     }
 }
@@ -170,12 +192,13 @@ mod tests {
         let late = start_handshake(&limiter, 9).unwrap();
         settled(&limiter, 4).await;
         assert!(handles[0].is_finished() && !handles[1].is_finished() && !late.is_finished());
-        assert_eq!(limiter.lock().handshakes.len(), 4);
+        assert_eq!(limiter.lock().waiting.len(), 4);
         for handle in handles.iter().chain([&late]) {
             handle.abort();
         }
         settled(&limiter, 0).await;
-        assert!(limiter.lock().handshakes.is_empty());
+        let inner = limiter.lock();
+        assert_eq!((inner.handshakes, inner.waiting.len()), (0, 0));
     }
 
     #[tokio::test]

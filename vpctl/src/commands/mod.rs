@@ -54,15 +54,17 @@ async fn dispatch(arguments: Arguments, context: &Context, screen: &Screen) -> E
         Command::Plan => explain::plan(&cluster()?, screen).await,
         Command::Explain { slot } => explain::explain(&cluster()?, screen, &slot).await,
         Command::Logs { slot, follow, lines } => {
-            let ended = logs::logs(&cluster()?, screen, &slot, follow, lines).await;
-            explain::with_pod_advice(&cluster()?, &slot, ended).await
+            let cluster = cluster()?;
+            let ended = logs::logs(&cluster, screen, &slot, follow, lines).await;
+            explain::with_pod_advice(&cluster, &slot, ended).await
         }
         Command::Drain(options) => drain::drain(&cluster()?, screen, options).await,
         Command::Cordon { node, undo } => mutations::cordon(&cluster()?, screen, &node, undo).await,
         Command::Move(options) => mutations::move_slot(&cluster()?, screen, options).await,
         Command::Scale { role, wanted } => {
-            let ended = mutations::scale(&cluster()?, screen, &role, wanted).await;
-            explain::with_pod_advice(&cluster()?, &role, ended).await
+            let cluster = cluster()?;
+            let ended = mutations::scale(&cluster, screen, &role, wanted).await;
+            explain::with_pod_advice(&cluster, &role, ended).await
         }
         Command::Apply { file } => mutations::apply(&cluster()?, screen, &file).await,
         Command::Brake { command } => mutations::brake(&cluster()?, screen, command).await,

@@ -241,13 +241,12 @@ fn suppressed_by_own_pause(state: &ClusterState, obs: &Observations) -> Vec<Gate
     if remaining_ms == 0 || obs.running_since_ms == 0 {
         return Vec::new();
     }
-    let counts = |node: &Node| matches!(node.lifecycle, Lifecycle::Ready | Lifecycle::Draining);
     let overdue = |seen: Option<&ObservedNode>| {
         obs.now_ms.saturating_sub(last_contact_ms(obs, seen)) > limit_ms
             && silent_ms(obs, seen) <= limit_ms
     };
     let suppressed =
-        state.nodes.iter().filter(|(id, node)| counts(node) && overdue(obs.nodes.get(*id)));
+        state.nodes.iter().filter(|(id, node)| node.is_live() && overdue(obs.nodes.get(*id)));
     suppressed.map(|(id, _)| Gate::new(id, GateReason::LeaderPaused { remaining_ms })).collect()
 }
 
