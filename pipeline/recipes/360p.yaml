@@ -1,3 +1,4 @@
-summary: small MP4, 360p
+# Small MP4, 360p.
+summary: Small video (MP4, 360p)
 outputs:
   - {name: 360p.mp4, kind: transcode, height: 360, audio: {bitrate_kbps: 96}}

@@ -1,3 +1,4 @@
-summary: only the sound, as M4A
+# Only the sound, as M4A.
+summary: Sound only (M4A)
 outputs:
   - {name: audio.m4a, kind: audio, audio: {bitrate_kbps: 160}}

@@ -1,3 +1,4 @@
-summary: the video at its own size without colours
+# The video at its own size without colours.
+summary: Black and white (MP4)
 outputs:
   - {name: grayscale.mp4, kind: transcode, effect: grayscale}

@@ -1,4 +1,5 @@
-summary: for adaptive streaming, HLS in up to four sizes from 1080p to 360p
+# For adaptive streaming, HLS in up to four sizes from 1080p to 360p.
+summary: Streaming (HLS)
 outputs:
   - {name: hls.m3u8, kind: hls, heights: [1080, 720, 480, 360]}
   - {name: poster.jpg, kind: poster, height: 720}

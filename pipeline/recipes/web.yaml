@@ -1,4 +1,5 @@
-summary: for a web site, MP4 up to 1080p with a poster and a contact sheet
+# For a web site, MP4 up to 1080p with a poster and a contact sheet.
+summary: Web video (MP4, 1080p)
 outputs:
   - {name: video.mp4, kind: transcode, height: 1080}
   - {name: poster.jpg, kind: poster, height: 720}

@@ -176,6 +176,16 @@ fn agents_and_coordinators_accept_the_role_of_the_tutorial() {
     assert_eq!(new.after, [RoleName::from("zookeeper")]);
 }
 
+/// A part that is missing in the list would have its own entry on every node in `vpctl status`.
+#[test]
+fn the_roles_that_need_a_machine_are_the_parts_of_kubernetes() {
+    let catalogue = shipped();
+    let roles = catalogue.iter().filter(|(_, role)| role.machine).map(|(name, _)| name.as_str());
+    let mut parts: Vec<&str> = roles.chain(["coredns"]).collect();
+    parts.sort_unstable();
+    assert_eq!(parts, vp_config::kubernetes::PARTS);
+}
+
 #[test]
 fn programs_and_roles_agree_on_ports() {
     let catalogue = shipped();

@@ -13,7 +13,9 @@ const spoken = signal("");
 let last: Map<string, string> | undefined;
 
 function ofJob(job: Job): string {
-  if (isOver(job)) return `${job.file}: ${job.state}`;
+  const reason = job.reason ? `. ${job.reason}` : "";
+  if (isOver(job)) return `${job.file}: ${job.state}${reason}`;
+  if (reason && job.state === "processing") return `${job.file}: no progress${reason}`;
   const tenths = Math.floor(10 * (job.segments ? finished(job) / job.segments.length : (job.progress ?? 0)));
   return tenths ? `${job.file}: ${10 * tenths}% processed` : "";
 }

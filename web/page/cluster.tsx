@@ -1,5 +1,7 @@
 // The cluster as a picture: instances by zone, what runs on them, and what changed lately.
 
+import { boxesOf } from "./cluster-boxes.ts";
+import type { Box } from "./cluster-boxes.ts";
 import { now } from "./live.ts";
 import { count } from "./text.ts";
 import type { Cluster, Instance } from "../service/schema.ts";
@@ -10,6 +12,10 @@ const HEALTH = {
   no_tolerance: { word: "Redundancy lost.", class: "warn" },
   quorum_lost: { word: "Outage.", class: "danger" },
 };
+
+/** The picture names this many reasons and slots that are not ready. The whole list has all. */
+const REASONS = 3;
+const NOT_READY = 4;
 
 /** One sentence for the top of the page. */
 export function ClusterHealth({ cluster }: { cluster: Cluster }) {
@@ -42,34 +48,97 @@ function placeOf({ instance }: Instance): number {
   return place;
 }
 
-/** A new key highlights the slot. Two pods of one deployment have the same name. */
-function keyOf(slots: Instance["slots"], at: number): string {
-  const name = slots[at]?.name;
-  return `${name} ${at - slots.findIndex((slot) => slot.name === name)}`;
-}
-
-function Box({ instance }: { instance: Instance }) {
-  const { name, state, leads, slots } = instance;
+function Instances({ box: { instances, entries } }: { box: Box }) {
+  const [{ instance, name, state, leads }, ...others] = instances;
   const note = state === "running" ? (leads ? " · leader" : "") : ` · ${state}`;
+  const title = others.length ? count(instances.length, "instance") : name;
   return (
-    <li class={state === "failed" ? "failed" : leads ? "leader" : ""} title={instance.instance}>
+    <li
+      class={state === "failed" ? "failed" : leads ? "leader" : ""}
+      title={others.length ? undefined : instance}
+    >
       <small>
-        {state === "failed" ? <s>{name}</s> : name}
+        {state === "failed" ? <s>{title}</s> : title}
         {note}
       </small>
+      {others.length > 0 && (
+        <div class="marks">
+          {instances.map((one) => (
+            <i key={one.instance} title={one.instance} />
+          ))}
+        </div>
+      )}
+      {/* A new key highlights the entry. */}
       {state !== "failed" &&
-        slots.map((slot, at) => (
-          <span key={keyOf(slots, at)} class={slot.healthy ? "" : "soft"}>
-            {slot.name}
-            {!slot.healthy && " (starting)"}
-          </span>
+        entries.map(({ name, healthy }) => (
+          <div key={name} class={healthy ? "entry" : "entry soft"}>
+            <Name name={name} />
+            {!healthy && " (starting)"}
+          </div>
         ))}
     </li>
   );
 }
 
+/** Never broken after a hyphen. */
+function Name({ name }: { name: string }) {
+  return <span class="name">{name}</span>;
+}
+
+function Reasons({ reasons }: { reasons: string[] }) {
+  return reasons.map((reason) => (
+    <p key={reason} class="note">
+      {unbroken(reason)}.
+    </p>
+  ));
+}
+
+function Problems({ cluster: { reasons, zones } }: { cluster: Cluster }) {
+  const notReady = zones
+    .flatMap(({ instances }) => instances)
+    .filter(({ state }) => state !== "failed")
+    .flatMap(({ slots }) => slots.filter(({ healthy }) => !healthy).map(({ name }) => name));
+  const named = notReady.slice(0, NOT_READY).join(", ");
+  const rest = notReady.length > NOT_READY ? ` and ${notReady.length - NOT_READY} more` : "";
+  return (
+    <>
+      <Reasons reasons={reasons.slice(0, REASONS)} />
+      {named && <p class="note">Not ready: {unbroken(`${named}${rest}.`)}</p>}
+    </>
+  );
+}
+
+function described({ name, healthy }: Instance["slots"][0]): string {
+  return healthy ? name : `${name} (not ready)`;
+}
+
+function WholeList({ cluster: { zones, reasons, is_current } }: { cluster: Cluster }) {
+  return (
+    <details class="whole">
+      <summary>All instances and services</summary>
+      {is_current && <Reasons reasons={reasons.slice(REASONS)} />}
+      {zones.map((zone) => (
+        <ul key={zone.name} aria-label={`Services in ${zone.name}`}>
+          {zone.instances.map(({ instance, state, slots }) => (
+            <li key={instance}>
+              <b>{instance}</b> · {zone.name}
+              {state !== "running" && ` · ${state}`}
+              <p>{unbroken(slots.map(described).join(", "))}</p>
+            </li>
+          ))}
+        </ul>
+      ))}
+    </details>
+  );
+}
+
 export function ClusterPicture({ cluster }: { cluster: Cluster }) {
-  const { zones, changes, reasons, health, is_current } = cluster;
+  const { zones, changes, health, is_current } = cluster;
+  const inOrder = (instances: Instance[]) =>
+    instances
+      .map((instance) => ({ instance, place: placeOf(instance) }))
+      .sort((a, b) => a.place - b.place)
+      .map(({ instance }) => instance);
   return (
     <aside aria-label="Cluster">
       <h2>Cluster</h2>
@@ -79,25 +148,23 @@ export function ClusterPicture({ cluster }: { cluster: Cluster }) {
             <li key={name}>
               <b>{name}</b>
               <ul aria-label={`Instances in ${name}`}>
-                {instances
-                  .map((instance) => ({ instance, place: placeOf(instance) }))
-                  .sort((a, b) => a.place - b.place)
-                  .map(({ instance }) => (
-                    <Box key={instance.instance} instance={instance} />
-                  ))}
+                {boxesOf(inOrder(instances)).map((box) => (
+                  <Instances key={box.key} box={box} />
+                ))}
               </ul>
               {more > 0 && `and ${more} more`}
             </li>
           ))}
         </ul>
-        {is_current && health !== "healthy" && <p class="note">{reasons.join(". ")}.</p>}
+        {is_current && health !== "healthy" && <Problems cluster={cluster} />}
+        <WholeList cluster={cluster} />
       </article>
       <h2>Recent changes</h2>
       <article>
         <ul class="moves">
           {changes.map(({ unix_ms, subject, text }) => (
             <li key={`${unix_ms} ${subject}`}>
-              <b>{subject}</b> {unbroken(text)}{" "}
+              <b>{unbroken(subject)}</b> {unbroken(text)}{" "}
               <time dateTime={new Date(unix_ms).toISOString()}>{clock(unix_ms)}</time>
             </li>
           ))}
@@ -107,11 +174,11 @@ export function ClusterPicture({ cluster }: { cluster: Cluster }) {
   );
 }
 
-/** Keeps instance names on one line. Browsers would break them after the hyphen. */
+/** Keeps the names of instances and services in a text on one line. */
 function unbroken(text: string) {
   return text
-    .split(/(i-[0-9a-f]+)/)
-    .map((part, at) => (at % 2 ? <span key={at}>{part}</span> : part));
+    .split(/(\w+(?:-\w+)+[.,;]?)/)
+    .map((part, at) => (at % 2 ? <Name key={at} name={part} /> : part));
 }
 
 /** `14:02`, with the date if it was not today. */

@@ -12,6 +12,7 @@ import { Pictures, Segments } from "./pictures.tsx";
 import { Files } from "./files-list.tsx";
 import { ShareButton, ShareNote } from "./share.tsx";
 import { count, size, span } from "./text.ts";
+import { Warning } from "./warning.tsx";
 import type { Job } from "../service/schema.ts";
 
 const act = (job: Job, action: "cancel" | "retry") => attempt(() => call("POST", `/api/jobs/${job.job}/${action}`));
@@ -50,6 +51,9 @@ function OpenCard({ job }: { job: Job }) {
         </div>
       </div>
       <Progress job={job} />
+      {(job.state === "queued" || job.state === "processing") && (
+        <Warning title="No progress." text={cluster.value?.jobs_blocked ?? job.reason} />
+      )}
       <Player job={job.job} />
     </>
   );
@@ -57,7 +61,7 @@ function OpenCard({ job }: { job: Job }) {
 
 function Progress({ job }: { job: Job }) {
   if (job.segments) return <Segments job={job} segments={job.segments} play={(segment) => playSegment(job, segment)} />;
-  if (job.progress === null) return <div class="bar busy" />;
+  if (job.progress === null) return <div class={job.reason ? "bar" : "bar busy"} />;
   const percent = Math.floor(100 * job.progress);
   return (
     <div class="bar" role="progressbar" aria-label={`Processing of ${job.file}`} aria-valuemin={0} aria-valuemax={100} aria-valuenow={percent}>
@@ -106,12 +110,13 @@ function Status({ job, done }: { job: Job; done: number }) {
       if (!job.segments) return <p>{job.progress === null ? <b>Processing</b> : <b>{Math.floor(job.progress * 100)}% processed</b>}</p>;
       const total = job.segments.length;
       const left = secondsLeft(job);
+      const estimate = left ? `, about ${span(left)} left` : "";
       return (
         <p>
           <b>
             {done} of {count(total, "segment")} done
           </b>
-          {done === total ? ", joining them" : left ? `, about ${span(left)} left` : ""}
+          {!job.reason && (done === total ? ", joining them" : estimate)}
         </p>
       );
     }
@@ -148,10 +153,11 @@ function OverCard({ job }: { job: Job }) {
           {deletion && `. Will be deleted on ${deletion}`}
         </p>
       )}
+      {job.state === "done" && <Warning title="Note:" text={job.reason} />}
       {job.state === "failed" && <p>{job.reason ?? "The video could not be processed."}</p>}
       {job.state === "cancelled" && <p>Cancelled</p>}
       <Player job={job.job} />
-      <Pictures result={result} play={media && media.kind !== "excerpt" ? watch : undefined} />
+      <Pictures result={result} play={media && watch} hasPlayer={playing.value?.job === job.job} />
       <div class="acts">
         {playing.value?.job === job.job && <ClosePlayer file={job.file} />}
         {media && playing.value?.job !== job.job && (

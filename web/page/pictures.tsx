@@ -2,9 +2,10 @@
 // the keyboard.
 
 import { useEffect, useState } from "preact/hooks";
-import { addressOf, find } from "./job.ts";
+import { addressOf, find, playable } from "./job.ts";
 import type { Result } from "./job.ts";
 import { finished } from "./live.ts";
+import { Still } from "./still.tsx";
 import { position } from "./text.ts";
 import type { Job } from "../service/schema.ts";
 
@@ -94,24 +95,29 @@ function Film({ result, play }: { result: Result; play: ((seconds: number) => vo
   );
 }
 
-/** What a result looks like: its frames, or else its poster. */
+/** What a result looks like: its frames, or else a picture of it, or else a frame of its video. */
 export function Pictures({
   result,
   play,
+  hasPlayer,
 }: {
   result: Result;
   play: ((seconds: number) => void) | undefined;
+  /** A player is open. A single picture would only repeat it. */
+  hasPlayer: boolean;
 }) {
-  const poster = find(result, "poster");
-  if (sourceOf(result)) return <Film result={result} play={play} />;
-  return poster ? (
-    <img
-      class="poster"
-      src={addressOf(result, poster)}
-      alt={`A picture of ${result.file}`}
-      onClick={() => play?.(0)}
-    />
-  ) : null;
+  const media = playable(result);
+  // An excerpt does not have the times of the frames.
+  const seek = media?.kind === "excerpt" ? undefined : play;
+  if (sourceOf(result)) return <Film result={result} play={seek} />;
+  if (hasPlayer && media?.kind !== "audio") return null;
+  const label = `A picture of ${result.file}`;
+  const onClick = () => play?.(0);
+  const picture = find(result, "poster", "contact_sheet");
+  if (picture)
+    return <img class="poster" src={addressOf(result, picture)} alt={label} onClick={onClick} />;
+  const video = find(result, "transcode", "excerpt");
+  return video ? <Still source={addressOf(result, video)} label={label} onClick={onClick} /> : null;
 }
 
 function sourceOf(result: Result): { name: string; frames: () => Promise<Frame[]> } | undefined {

@@ -7,6 +7,7 @@ import type { Result } from "./job.ts";
 import { load } from "./media.ts";
 import { Pictures } from "./pictures.tsx";
 import { date, size, span } from "./text.ts";
+import { Warning } from "./warning.tsx";
 import type { SharedVideo } from "../service/schema.ts";
 
 export function Watch({ path }: { path: string }) {
@@ -43,6 +44,7 @@ export function Watch({ path }: { path: string }) {
         {video.duration_s ? `${span(video.duration_s)}. ` : ""}Shared until{" "}
         {date(video.expires_unix_ms)}.
       </p>
+      <Warning title="Note:" text={video.reason} />
       {saved && (
         <a class="button" href={`${addressOf(result, saved)}?download`}>
           Download ({size(saved.bytes)})
@@ -78,7 +80,7 @@ function Media({ result }: { result: Result }) {
       {media && media.kind !== "audio" && (
         <video {...common} playsinline poster={poster && addressOf(result, poster)} />
       )}
-      <Pictures result={result} play={media && media.kind !== "excerpt" ? play : undefined} />
+      <Pictures result={result} play={media && play} hasPlayer={media !== undefined} />
     </>
   );
 }

@@ -22,17 +22,35 @@ export function shortName(instance: string): string {
   return instance.slice(0, 7);
 }
 
+export const KUBERNETES = "kubernetes";
+
+/** `kafka` of `kafka-2`. */
+export function roleOf(slot: string): string {
+  return slot.replace(/-\d+$/, "");
+}
+
 function seconds(ms: number): string {
   return `${(ms / 1000).toFixed(ms < 9950 ? 1 : 0)}\u00a0s`;
 }
 
-/** Newest first. `holders`: healthy slot → its current instance. */
-export function changesOf(events: Event[], holders: Map<string, string>): Change[] {
+/**
+ * Newest first. `holders`: healthy slot → its current instance. `parts`: the roles of Kubernetes,
+ * whose moves away from one instance are one change.
+ */
+export function changesOf(
+  events: Event[],
+  holders: Map<string, string>,
+  parts: ReadonlySet<string> = new Set(),
+): Change[] {
   const failures = new Map<string, Failure>();
   /** Moving slot → the instance that it leaves, and since when. */
   const moves = new Map<string, { from: string; unixMs: number }>();
   const releasing = new Map<string, number>();
   const changes: Change[] = [];
+  /** Instance → the change of the last part of Kubernetes that left it. */
+  const partsLeft = new Map<string, Change>();
+  const partLeft = (from: string, unix_ms: number, text: string) =>
+    partsLeft.set(from, { unix_ms, subject: KUBERNETES, text });
   for (const { unix_ms, subject, event } of events) {
     const { kind, node = "", silent_ms } = event;
     if (kind === "node_lost" || (kind === "node_fenced" && !failures.has(subject))) {
@@ -59,6 +77,11 @@ export function changesOf(events: Event[], holders: Map<string, string>): Change
       const move = moves.get(subject);
       if (!move) continue;
       moves.delete(subject);
+      if (parts.has(roleOf(subject)) && move.from !== node) {
+        const took = seconds(unix_ms - move.unixMs);
+        partLeft(move.from, unix_ms, `moved away from ${shortName(move.from)} in ${took}.`);
+        continue;
+      }
       const how = event.new_disk ? "" : " with its disk";
       const way =
         move.from === node
@@ -73,8 +96,11 @@ export function changesOf(events: Event[], holders: Map<string, string>): Change
     const text = to
       ? `moved from ${shortName(from)} to ${shortName(to)}.`
       : `is moving away from ${shortName(from)}.`;
-    changes.push({ unix_ms: unixMs, subject, text });
+    if (!parts.has(roleOf(subject))) changes.push({ unix_ms: unixMs, subject, text });
+    else if (!to) partLeft(from, unixMs, text);
+    else if (!partsLeft.has(from)) partLeft(from, unixMs, `moved away from ${shortName(from)}.`);
   }
+  changes.push(...partsLeft.values());
   for (const [instance, { unixMs, silentMs, successor }] of failures) {
     const what =
       silentMs === undefined ? "was terminated." : `failed. Detected in ${seconds(silentMs)}.`;

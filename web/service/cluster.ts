@@ -1,6 +1,6 @@
 // The cluster's status for the page. The leading coordinator writes it to the cluster bucket.
 
-import { changesOf, shortName } from "./changes.ts";
+import { changesOf, KUBERNETES, roleOf, shortName } from "./changes.ts";
 import type { Event } from "./changes.ts";
 import { log } from "./log.ts";
 import type { Store } from "./s3.ts";
@@ -19,6 +19,7 @@ export interface Status {
   written_unix_ms: number;
   health: Cluster["health"];
   reasons: string[];
+  jobs_blocked: string | null;
   tolerates: number;
   leader: { number: number; since_unix_ms: number };
   coordinators: { number: number; instance: string | null; zone: string; answers: boolean }[];
@@ -28,6 +29,8 @@ export interface Status {
     lifecycle: "ready" | "draining" | "lost" | "fenced";
     slots: { name: string; healthy: boolean }[];
   }[];
+  /** Roles and pods that are shown as one service. */
+  kubernetes_parts: string[];
   events: Event[];
 }
 
@@ -40,7 +43,8 @@ export function clusterOf(status: Status, nowUnixMs: number): Cluster {
     zones.set(zone, known);
   };
   for (const { number, instance, zone, answers } of status.coordinators) {
-    const slots = [{ name: `coordinator ${number}`, healthy: answers }];
+    const name = `coordinator ${number}`;
+    const slots = [{ name, service: "coordinator", is_part: false, healthy: answers }];
     add(zone, {
       instance: instance ?? `coordinator-${number}`,
       state: answers ? "running" : "failed",
@@ -48,7 +52,17 @@ export function clusterOf(status: Status, nowUnixMs: number): Cluster {
       slots,
     });
   }
-  for (const { instance, zone, lifecycle, slots } of status.nodes) {
+  const parts = new Set(status.kubernetes_parts);
+  // Of a large zone only the first are listed. Those that run the fewest services come last.
+  const isReady = ({ lifecycle }: Status["nodes"][0]) => Number(lifecycle === "ready");
+  const nodes = status.nodes.toSorted(
+    (a, b) => isReady(a) - isReady(b) || b.slots.length - a.slots.length,
+  );
+  for (const { instance, zone, lifecycle, slots: held } of nodes) {
+    const slots = held.map(({ name, healthy }) => {
+      const is_part = parts.has(roleOf(name));
+      return { name, service: is_part ? KUBERNETES : roleOf(name), is_part, healthy };
+    });
     const state =
       lifecycle === "ready" ? "running" : lifecycle === "draining" ? "draining" : "failed";
     add(zone, { instance, state, leads: false, slots });
@@ -61,11 +75,12 @@ export function clusterOf(status: Status, nowUnixMs: number): Cluster {
     subject: `coordinator ${leader.number}`,
     text: "became the leader.",
   };
-  const changes = [...changesOf(status.events, new Map(holders)), election].sort(
+  const changes = [...changesOf(status.events, new Map(holders), parts), election].sort(
     (a, b) => b.unix_ms - a.unix_ms,
   );
   return {
     written_unix_ms,
+    jobs_blocked: status.jobs_blocked,
     is_current: nowUnixMs - written_unix_ms < CURRENT_MS,
     health,
     reasons,

@@ -15,6 +15,7 @@ export interface Submitted {
 /** `result.json` or `closed.json`. Only the latter has the time. */
 export interface Result {
   state: "processing" | "done" | "failed" | "cancelled";
+  /** Why it makes no progress, failed or was cancelled. If it is done: a warning. */
   reason?: string | null;
   outputs?: (Omit<Output, "kind"> & { key: string })[];
   video?: { duration_s: number } | null;

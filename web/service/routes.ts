@@ -83,8 +83,10 @@ export function publicRoutes({ actions }: Services): Route[] {
   const shared = (call: Call<never>) => actions.shared(call.parameter("job"), call.parameter("secret"));
   return [
     route("GET", "/api/shared/:job/:secret", "A shared video. Needs no sign-in.", { answer: SharedVideo }, async (call) => {
-      const { file, duration_s, outputs, contact_sheet, share } = await shared(call as never);
-      return { file, duration_s, outputs, contact_sheet, expires_unix_ms: share?.expires_unix_ms ?? 0 };
+      const { file, duration_s, outputs, contact_sheet, reason, share } =
+        await shared(call as never);
+      const expires_unix_ms = share?.expires_unix_ms ?? 0;
+      return { file, duration_s, outputs, contact_sheet, reason, expires_unix_ms };
     }),
     route("GET", "/api/shared/:job/:secret/files/:file", "An output of a shared video.", { answer: "file" }, async (call) =>
       outputOf(actions, call, await shared(call as never)),

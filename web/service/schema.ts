@@ -30,7 +30,13 @@ export const Job = z.object({
   segment_output: z.string().nullable().describe("the output of a finished segment that can be played"),
   progress: z.number().nullable().describe("0 to 1, of a video that is converted as a whole"),
   cancel_requested: z.boolean(),
-  reason: z.string().nullable().describe("why the job failed"),
+  reason: z
+    .string()
+    .nullable()
+    .describe(
+      "a sentence for the user. processing: why the job makes no progress. " +
+        "done: a warning about the result. failed, cancelled: why",
+    ),
   outputs: z.array(Output),
   share: z
     .object({ path: z.string(), expires_unix_ms: unixMs })
@@ -48,6 +54,7 @@ export const SharedVideo = z.object({
   duration_s: z.number().nullable(),
   outputs: z.array(Output),
   contact_sheet: Job.shape.contact_sheet,
+  reason: z.string().nullable().describe("a warning about the result"),
   expires_unix_ms: unixMs,
 });
 
@@ -99,7 +106,16 @@ export const Instance = z.object({
   name: z.string().describe("the beginning of the id"),
   state: z.enum(["running", "draining", "failed"]),
   leads: z.boolean().describe("the leader of the coordinators runs here"),
-  slots: z.array(z.object({ name: z.string(), healthy: z.boolean() })).describe("what runs here"),
+  slots: z
+    .array(
+      z.object({
+        name: z.string(),
+        service: z.string().describe("the name without its number, or `kubernetes` for its parts"),
+        is_part: z.boolean().describe("it is a part of Kubernetes"),
+        healthy: z.boolean(),
+      }),
+    )
+    .describe("what runs here"),
 });
 
 export const Change = z.object({
@@ -112,7 +128,7 @@ export const Cluster = z.object({
   written_unix_ms: unixMs.describe("when the coordinators wrote this"),
   is_current: z.boolean().describe("false: the coordinators have not written for a while"),
   health: z.enum(["healthy", "degraded", "no_tolerance", "quorum_lost"]),
-  reasons: z.array(z.string()).describe("why it is not healthy"),
+  reasons: z.array(z.string()).describe("why it is not healthy, the most serious first"),
   tolerates: z.number().int().describe("instances that can fail at the same time without downtime"),
   instances: z.number().int().describe("instances that run"),
   zones: z.array(

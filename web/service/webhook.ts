@@ -1,9 +1,9 @@
-// Sends a message to the administrator's address when a job has ended, signed as
-// https://www.standardwebhooks.com specifies.
+// Sends a message to the administrator's address when a job has ended, and when it makes no
+// progress for the first time. Messages are signed as https://www.standardwebhooks.com specifies.
 //
 // `jobs/JOB/webhook.json` has the time of the next attempt. Then each instance of the service tries
 // to replace this object. Only one succeeds, and sends the message. If it dies, another one retries
-// after the pause.
+// after the pause. The message `job.stalled` has its own object, `webhook-stalled.json`.
 
 import { createHmac } from "node:crypto";
 import { lookup } from "node:dns";
@@ -32,7 +32,7 @@ interface Record {
 export class Webhook {
   readonly #store: Store;
   readonly #results: string;
-  /** Job → when to read its record again. */
+  /** Id of a message → when to read its record again. */
   #waiting = new Map<string, number>();
 
   constructor(store: Store, resultsBucket: string) {
@@ -42,23 +42,22 @@ export class Webhook {
 
   /** Sends the messages that are due. */
   async pass(jobs: Job[], settings: WebhookSettings): Promise<void> {
-    const recent = jobs.filter(
-      (job) => isOver(job) && (job.closed_unix_ms ?? 0) > Date.now() - WINDOW_MS,
-    );
-    this.#waiting = new Map(recent.map(({ job }) => [job, this.#waiting.get(job) ?? 0]));
+    const isRecent = (job: Job) => (job.closed_unix_ms ?? 0) > Date.now() - WINDOW_MS;
+    const recent = jobs.filter((job) => isStalled(job) || (isOver(job) && isRecent(job)));
+    this.#waiting = new Map(recent.map(idOf).map((id) => [id, this.#waiting.get(id) ?? 0]));
     for (const job of recent) {
-      if ((this.#waiting.get(job.job) ?? 0) > Date.now()) continue;
+      if ((this.#waiting.get(idOf(job)) ?? 0) > Date.now()) continue;
       const next = await this.#attempt(job, settings).catch((error: unknown) => {
         log.warn("the record of a webhook cannot be read or written", { job: job.job, error });
         return Date.now() + FIRST_PAUSE_MS;
       });
-      this.#waiting.set(job.job, next ?? Infinity);
+      this.#waiting.set(idOf(job), next ?? Infinity);
     }
   }
 
   /** Returns when the next attempt is due, or null when the message has arrived. */
   async #attempt(job: Job, settings: WebhookSettings): Promise<number | null> {
-    const key = `jobs/${job.job}/webhook.json`;
+    const key = `jobs/${job.job}/webhook${isStalled(job) ? "-stalled" : ""}.json`;
     const found = await this.#store.readVersion(this.#results, key);
     const last = found ? (JSON.parse(found.text) as Record) : { attempts: 0, next_unix_ms: 0 };
     if (last.next_unix_ms === null || last.next_unix_ms > Date.now()) return last.next_unix_ms;
@@ -69,7 +68,7 @@ export class Webhook {
       : await this.#store.putIfAbsent(this.#results, key, mine);
     if (!isMine) return next_unix_ms;
     try {
-      await send(settings, job.job, messageOf(job));
+      await send(settings, idOf(job), messageOf(job));
     } catch (error) {
       log.warn("webhook failed", {
         job: job.job,
@@ -102,10 +101,19 @@ const FIELDS = [
   "outputs",
 ] as const satisfies (keyof Job)[];
 
+function isStalled(job: Job): boolean {
+  return job.state === "processing" && job.reason !== null;
+}
+
+/** The id of the message about the job's current state. */
+function idOf(job: Job): string {
+  return isStalled(job) ? `${job.job}-stalled` : job.job;
+}
+
 function messageOf(job: Job): string {
   return JSON.stringify({
-    type: `job.${job.state}`,
-    timestamp: new Date(job.closed_unix_ms ?? 0).toISOString(),
+    type: isStalled(job) ? "job.stalled" : `job.${job.state}`,
+    timestamp: new Date(job.closed_unix_ms ?? Date.now()).toISOString(),
     data: Object.fromEntries(FIELDS.map((field) => [field, job[field]])),
   });
 }

@@ -321,6 +321,48 @@ test("the end of a job is reported once by two instances, signed, and again afte
   assert.deepEqual([JSON.parse(body).type, JSON.parse(body).data.file], ["job.done", "news.mp4"]);
 });
 
+test("API, live events and webhook have the reason of a stall, and a warning", async () => {
+  const clip = await video(on, "cut.mkv", Date.now(), "anna");
+  const got: string[] = [];
+  const receiver = createServer(async (request, answer) => {
+    const { type, data } = JSON.parse(await text(request));
+    got.push(`${request.headers["webhook-id"]} ${type} ${data.reason}`);
+    answer.writeHead(204).end();
+  });
+  const port = await freePort();
+  await new Promise<void>((done) => receiver.listen(port, "127.0.0.1", done));
+  const settings = { url: `http://127.0.0.1:${port}/`, secret: "whsec_AAAA", allow_private: true };
+  const webhook = new Webhook(on.store, buckets.results);
+  const page = await follow(on.url, cookie);
+  const shows = async (state: string, reason: string | null) => {
+    await until(`${state}: ${reason}`, () => {
+      const live = page.jobs.get(clip.id);
+      return live?.state === state && live.reason === reason;
+    });
+    const job = await listed(clip.id);
+    assert.deepEqual([job.state, job.reason], [state, reason]);
+    await webhook.pass([job], settings);
+  };
+  try {
+    // It has no plan yet.
+    await clip.stall("No worker runs.");
+    await shows("processing", "No worker runs.");
+    await clip.plan();
+    await shows("processing", null);
+    await clip.stall("No worker runs again.");
+    await shows("processing", "No worker runs again.");
+    await clip.finish("The file is cut off.");
+    await shows("done", "The file is cut off.");
+  } finally {
+    page.stop();
+    receiver.close();
+  }
+  assert.deepEqual(got, [
+    `${clip.id}-stalled job.stalled No worker runs.`,
+    `${clip.id} job.done The file is cut off.`,
+  ]);
+});
+
 test("a video is deleted when its owner's time is over, and no other one", async () => {
   const day = 24 * 3600 * 1000;
   await on.user("emil");

@@ -1,6 +1,7 @@
 // The page in a real browser, against the service and a real S3 server.
 
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
 import { createHash, randomBytes } from "node:crypto";
 import { appendFile, mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -13,7 +14,7 @@ import { GetObjectCommand } from "@aws-sdk/client-s3";
 import { Provider } from "oidc-provider";
 import { accessibilityFaults, choose, DESKTOP, openBrowser, PHONE, signIn } from "./browser.ts";
 import type { BrowserContext, Page } from "playwright-core";
-import { hls, sound, thumbnails, video } from "./records.ts";
+import { hls, plain, sound, thumbnails, video } from "./records.ts";
 import { buckets, freePort, stand, until } from "./stand.ts";
 import { status } from "./status.ts";
 import type { Status } from "../service/cluster.ts";
@@ -193,7 +194,11 @@ test("a video is watched while it is processed, and afterwards", async () => {
   assert.equal((await download).suggestedFilename(), "Ørsted 360p.mp4");
 });
 
-const plays = (page: Page, tag = "video") => page.waitForFunction((name) => (document.querySelector<HTMLMediaElement>(name)?.currentTime ?? 0) > 0.2, tag);
+const plays = (page: Page, tag = "video") =>
+  page.waitForFunction(
+    (name) => (document.querySelector<HTMLMediaElement>(name)?.currentTime ?? 0) > 0.2,
+    `${tag}[controls]`,
+  );
 
 test("HLS plays in the page and on a shared one, and its player is loaded only then", async () => {
   const clip = await video(on, "keynote.mkv", Date.now(), "anna", hls());
@@ -322,6 +327,103 @@ test("a failure says why, and one click tries again", async () => {
   await card(page, "holiday.mp4").getByText("The video is being read").waitFor();
 });
 
+test("a job says why it makes no progress, and a warning is not shown as a failure", async () => {
+  const clip = await video(on, "cut.mkv", Date.now(), "anna");
+  const page = await open();
+  const cut = card(page, "cut.mkv");
+  await clip.stall("No worker runs.");
+  await cut.getByText("No progress. No worker runs.").waitFor();
+  await clip.plan();
+  await cut.getByText("No progress.").waitFor({ state: "detached" });
+  for (const jobs_blocked of ["No driver.", null]) {
+    const record = JSON.stringify({ ...status(Date.now()), jobs_blocked });
+    await on.put(buckets.cluster, "status.json", record);
+    await cut.getByText("No driver.").waitFor({ state: jobs_blocked ? "visible" : "detached" });
+  }
+  await clip.finish("The file is cut off.");
+  await cut.getByText("Note: The file is cut off.").waitFor();
+  await cut.getByText("Done.").waitFor();
+  assert.equal(await cut.getAttribute("class"), "");
+  assert.deepEqual(await accessibilityFaults(page), []);
+  const shared = await page.request.post(`${on.url}/api/jobs/${clip.id}/share`, {
+    data: { days: 1 },
+  });
+  await page.goto(on.url + (await shared.json()).share.path);
+  await page.getByText("Note: The file is cut off.").waitFor();
+});
+
+test("a result without a picture shows a frame of its video", async () => {
+  const page = await open();
+  const results = { "whole.mp4": plain(), "excerpt.mp4": plain({ seconds: 6 }) };
+  for (const [name, made] of Object.entries(results)) {
+    const clip = await video(on, name, Date.now(), "anna", made);
+    await clip.plan();
+    await clip.finish();
+    const picture = page.getByRole("img", { name: `A picture of ${name}` });
+    // The page may not read the pixels of a video from S3.
+    await until(`the picture of ${name} is red`, async () => {
+      const options = "-v error -i - -s 1x1 -pix_fmt rgb24 -f rawvideo -".split(" ");
+      const input = await picture.screenshot();
+      const [red = 0, green = 0] = execFileSync("ffmpeg", options, { input });
+      return red > 200 && green < 60;
+    });
+    await picture.click();
+    await card(page, name).locator(".player video").waitFor();
+    await picture.waitFor({ state: "detached" });
+  }
+  assert.deepEqual(await accessibilityFaults(page), []);
+});
+
+test("60 workers fit on a screen, no name is broken or cut, and a click lists all", async () => {
+  const large = status(Date.now(), 60);
+  const proxy = large.nodes.at(-1)?.slots.find(({ name }) => name === "kube-proxy-63");
+  Object.assign(proxy ?? {}, { healthy: false });
+  const reasons = ["62 of 63 kube-proxy healthy", "1 of 2 redis pods healthy"];
+  const record = JSON.stringify({ ...large, health: "degraded", reasons });
+  await on.put(buckets.cluster, "status.json", record);
+  for (const viewport of [{ width: 360, height: 740 }, DESKTOP]) {
+    const page = await open(await browser.newContext({ viewport }));
+    const picture = page.getByRole("complementary").getByRole("article").first();
+    await picture.getByText("Not ready: redis-1, kube-proxy-63.").waitFor();
+    const zone = picture.getByRole("list", { name: "Instances in us-east-1c" });
+    assert.deepEqual((await zone.getByRole("listitem").allInnerTexts()).slice(2), [
+      "i-0e159\nspark-worker-63\nkubernetes (starting)",
+      "19 instances\nspark-worker\nkubernetes",
+    ]);
+    const height = (await picture.boundingBox())?.height ?? Infinity;
+    assert.ok(height < viewport.height - 100, `the picture has ${height} pixels`);
+    assert.doesNotMatch(await picture.innerText(), /kubelet|etcd/);
+    await picture.getByText("All instances and services").click();
+    assert.match(await picture.innerText(), /kube-controller-manager-2.*kubelet-63/s);
+    assert.deepEqual(await picture.evaluate(brokenNames), []);
+
+    const menu = page.getByLabel("Recipe");
+    await menu.getByRole("option").first().waitFor({ state: "attached" });
+    const width = (await menu.boundingBox())?.width ?? 0;
+    // Without limits, a menu is as wide as its longest name.
+    await menu.evaluate((one) => Object.assign(one.style, { flex: "none", maxWidth: "none" }));
+    const needed = (await menu.boundingBox())?.width ?? Infinity;
+    assert.ok(needed <= width, `the names of the recipes need ${needed} of ${width} pixels`);
+  }
+});
+
+/** The names with a hyphen that are on two lines, or wider than their element. */
+function brokenNames(root: Element): string[] {
+  const broken: string[] = [];
+  const texts = document.createTreeWalker(root, NodeFilter.SHOW_TEXT);
+  for (let text = texts.nextNode(); text; text = texts.nextNode()) {
+    for (const { 0: name, index } of text.textContent?.matchAll(/\w+(-\w+)+/g) ?? []) {
+      const range = new Range();
+      range.setStart(text, index);
+      range.setEnd(text, index + name.length);
+      const right = text.parentElement?.getBoundingClientRect().right ?? 0;
+      const lines = [...range.getClientRects()];
+      if (lines.length > 1 || lines.some((line) => line.right > right + 0.5)) broken.push(name);
+    }
+  }
+  return broken;
+}
+
 test("a phone and a desktop show the cluster, its changes, and when the last report is old", async () => {
   const write = (changes: Partial<Status>) =>
     on.put(buckets.cluster, "status.json", JSON.stringify({ ...status(Date.now()), ...changes }));
@@ -334,7 +436,7 @@ test("a phone and a desktop show the cluster, its changes, and when the last rep
     assert.deepEqual(await zone.getByRole("listitem").allInnerTexts(), [
       "i-0119f · leader\ncoordinator 2",
       "i-07c41 · failed",
-      "i-0f1a7\nkafka-2\nzookeeper-2\nredis-1 (starting)",
+      "i-0f1a7\nkafka-2\nspark-worker-2\nzookeeper-2\nredis-1 (starting)\nkubernetes",
     ]);
     await card(page, "Ørsted.mov").waitFor();
     assert.deepEqual(await accessibilityFaults(page), []);

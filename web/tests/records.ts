@@ -70,6 +70,12 @@ hls-360p.m3u8
   return { outputs, files: { "hls.m3u8": Buffer.from(master), ...files } };
 }
 
+/** A recipe with one MP4 file and no picture. It is black at first, then red. */
+export function plain(settings: { seconds?: number } = {}): Made {
+  const files = ffmpeg(`color=red:s=320x180:r=5:d=6 -vf fade=in:st=0.5:d=0.5 ${H264} plain.mp4`);
+  return { outputs: [{ kind: "transcode", name: "plain.mp4", ...settings }], files };
+}
+
 export function sound(): Made {
   const files = ffmpeg(`${SOUND} -c:a aac audio.m4a`);
   return { outputs: [{ kind: "audio", name: "audio.m4a" }], files };
@@ -128,7 +134,10 @@ export async function video(
       await on.put(buckets.results, `${folder}/contact-sheet.jpg`, "");
       await on.put(buckets.results, `${folder}/360p.mp4`, segment);
     },
-    finish: async () => {
+    /** Null: it makes progress again. */
+    stall: (reason: string | null) =>
+      record("result", { state: "processing", generation: 1, reason }),
+    finish: async (warning: string | null = null) => {
       const results: object[] = [];
       for (const [name, content] of Object.entries(files)) {
         const key = `results/${id}/${name}`;
@@ -136,7 +145,7 @@ export async function video(
         const content_type = TYPES[path.extname(name)];
         results.push({ name, key, bytes: content.length, sha256: "", content_type });
       }
-      await end({ state: "done", reason: null, outputs: results, video: facts });
+      await end({ state: "done", reason: warning, outputs: results, video: facts });
     },
     fail: (reason: string) => end({ state: "failed", reason, outputs: [] }),
   };

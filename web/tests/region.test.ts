@@ -28,7 +28,9 @@ test("a person uploads a video, watches it, and plays the result, while an insta
   assert.deepEqual(await accessibilityFaults(page), []);
   await vpctl("move", "web-2");
   await card.getByRole("button", { name: "Play clip-10s.mp4" }).click();
-  await page.waitForFunction(() => (document.querySelector("video")?.currentTime ?? 0) > 1);
+  await page.waitForFunction(
+    () => (document.querySelector<HTMLVideoElement>(".player video")?.currentTime ?? 0) > 1,
+  );
 
   await page.getByText(/\d+ instances, 1 can fail without downtime/).waitFor();
   await page.getByText(/i-\w+ · leader/).waitFor();

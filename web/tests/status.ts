@@ -1,4 +1,4 @@
-// The cluster's status as the coordinators write it, after an instance has failed.
+// The status of a region of machines as the coordinators write it, after an instance has failed.
 
 import type { Status } from "../service/cluster.ts";
 
@@ -7,7 +7,19 @@ const NEW = "i-0f1a7730cc5e2b914";
 
 const slots = (...names: string[]) => names.map((name) => ({ name, healthy: true }));
 
-export function status(nowUnixMs: number): Status {
+const ON_EVERY_NODE = ["containerd", "flannel", "kube-proxy", "kubelet"];
+const CONTROL_PLANE = ["kube-apiserver", "kube-controller-manager", "kube-scheduler"];
+
+const numbered = (number: number, ...roles: string[]) => roles.map((role) => `${role}-${number}`);
+const worker = (number: number) => numbered(number, "spark-worker", ...ON_EVERY_NODE);
+/** Slots by name, then pods. */
+const core = (number: number, more: string[], pods: string[]) => {
+  const members = numbered(number, "etcd", "kafka", "zookeeper");
+  return slots(...[...worker(number), ...members, ...more].sort(), ...pods);
+};
+
+/** `workers`: further nodes that run only a Spark worker and Kubernetes. */
+export function status(nowUnixMs: number, workers = 0): Status {
   const at = (secondsAgo: number) => nowUnixMs - 1000 * secondsAgo;
   const event = (secondsAgo: number, subject: string, kind: string, more = {}) => {
     return { unix_ms: at(secondsAgo), subject, event: { kind, ...more } };
@@ -15,6 +27,10 @@ export function status(nowUnixMs: number): Status {
   const node = (instance: string, zone: string, slots: Status["nodes"][0]["slots"]) => {
     return { instance, zone: `us-east-1${zone}`, lifecycle: "ready" as const, slots };
   };
+  const controls = (number: number, only: string) => {
+    return [...numbered(number, "spark-master", ...CONTROL_PLANE), only];
+  };
+  const parts = numbered(2, "etcd", ...ON_EVERY_NODE);
   return {
     written_unix_ms: nowUnixMs,
     health: "healthy",
@@ -28,20 +44,31 @@ export function status(nowUnixMs: number): Status {
       answers: true,
     })),
     nodes: [
-      node("i-0a46b1f8d23c5e790", "a", slots("kafka-1", "zookeeper-1", "web-1")),
+      node("i-0a46b1f8d23c5e790", "a", core(1, controls(1, "stream-1"), ["coredns", "web"])),
       { ...node(LOST, "b", []), lifecycle: "fenced" },
-      node(NEW, "b", [...slots("kafka-2", "zookeeper-2"), { name: "redis-1", healthy: false }]),
-      node("i-0c9d3e6f1b7a28450", "c", slots("kafka-3", "zookeeper-3", "redis-2")),
+      node(NEW, "b", [...core(2, [], []), { name: "redis-1", healthy: false }]),
+      node(
+        "i-0c9d3e6f1b7a28450",
+        "c",
+        core(3, controls(2, "kube-addons-1"), ["coredns", "redis-2", "web"]),
+      ),
+      ...Array.from({ length: workers }, (_, at) => {
+        return node(`i-0e${100 + at}5b7c9d1f3a2`, "abc".charAt(at % 3), slots(...worker(at + 4)));
+      }),
     ],
+    jobs_blocked: null,
+    kubernetes_parts: [...ON_EVERY_NODE, ...CONTROL_PLANE, "coredns", "etcd", "kube-addons"],
     events: [
       event(90, "i-0a46b1f8d23c5e790", "node_joined"),
       event(60, LOST, "node_lost", { silent_ms: 4100 }),
       event(59, LOST, "node_fenced"),
       event(58, "kafka-2", "slot_unassigned", { node: LOST }),
       event(58, "redis-1", "slot_unassigned", { node: LOST }),
+      ...parts.map((part) => event(58, part, "slot_unassigned", { node: LOST })),
       event(46, NEW, "node_joined"),
       event(45, "kafka-2", "slot_assigned", { node: NEW }),
       event(40, "kafka-2", "slot_healthy", { node: NEW, new_disk: false }),
+      ...parts.map((part, at) => event(35 - at, part, "slot_healthy", { node: NEW })),
     ],
   };
 }

@@ -119,11 +119,20 @@ test("missing settings are named all at once, with what to do", () => {
 test("events of the cluster become sentences with durations, newest first", () => {
   const { changes } = clusterOf(status(1e12), 1e12);
   assert.deepEqual(changes.map(({ subject, text }) => `${subject} ${text}`), [
+    "kubernetes moved away from i-07c41 in 33\u00a0s.",
     "kafka-2 moved from i-07c41 to i-0f1a7 with its disk in 24\u00a0s.",
     "i-07c41 failed. Detected in 4.1\u00a0s. Replaced by i-0f1a7 after 14\u00a0s.",
     "redis-1 is moving away from i-07c41.",
     "coordinator 2 became the leader.",
   ]);
+});
+
+test("Kubernetes is still moving while one of its parts is", () => {
+  const { events, nodes, ...rest } = status(1e12);
+  const away = nodes.map((node) => ({ ...node, slots: [] }));
+  const { changes } = clusterOf({ ...rest, nodes: away, events: events.slice(0, -1) }, 1e12);
+  const texts = changes.filter(({ subject }) => subject === "kubernetes").map(({ text }) => text);
+  assert.deepEqual(texts, ["is moving away from i-07c41."]);
 });
 
 test("a slot that moves on demand, hangs or is removed", () => {
@@ -152,4 +161,7 @@ test("failed instances are not counted, and of a large zone only 40 are listed",
   const nodes = Array.from({ length: 5000 }, (_, at) => ({ instance: `i-${at}`, ...node }));
   const zone = clusterOf({ ...status(now), nodes }, now).zones[0];
   assert.deepEqual([zone?.instances.length, zone?.more], [40, 4961]);
+  const large = status(now, 200);
+  const first = clusterOf({ ...large, nodes: large.nodes.toReversed() }, now).zones[0];
+  assert.equal(first?.instances[1]?.name, "i-0a46b", "workers do not displace the other nodes");
 });

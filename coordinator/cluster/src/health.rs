@@ -157,19 +157,15 @@ pub fn tolerates(state: &ClusterState, obs: &Observations, coordinators: Coordin
     services.chain([spare]).min().unwrap_or(0)
 }
 
-/// The health, and a sentence for each reason.
+/// The health, and a sentence for each reason. The most serious is first: a screen shows few.
 pub fn evaluate_health(
     state: &ClusterState,
     obs: &Observations,
     coordinators: Coordinators,
     brake: &Brake,
 ) -> (Health, Vec<String>) {
-    let mut worst = Health::Healthy;
     let mut reasons = Vec::new();
-    let mut report = |health: Health, reason: String| {
-        worst = worst.max(health);
-        reasons.push(reason);
-    };
+    let mut report = |health: Health, reason: String| reasons.push((health, reason));
     let Coordinators { wanted, reachable } = coordinators;
     let quorum = wanted / 2 + 1;
     let counts = format!("{reachable} of {wanted} coordinators are reachable");
@@ -179,6 +175,25 @@ pub fn evaluate_health(
         report(Health::NoTolerance, format!("{counts}; one more failure loses the quorum"));
     } else if reachable < wanted {
         report(Health::Degraded, counts);
+    }
+    for (id, node) in &state.nodes {
+        match node.lifecycle {
+            Lifecycle::Ready => {}
+            Lifecycle::Draining => report(Health::Degraded, format!("node {id} is draining")),
+            Lifecycle::Lost => report(
+                Health::Degraded,
+                format!("node {id} is lost; its instance is being terminated"),
+            ),
+            Lifecycle::Fenced => {
+                report(Health::Degraded, format!("node {id} is terminated; its slots are moving"))
+            }
+        }
+    }
+    if let Some(alarm) = low_disks(state, obs) {
+        report(Health::Degraded, alarm.to_string());
+    }
+    if let Some(reason) = brake.reason() {
+        report(Health::NoTolerance, format!("the brake is on: {reason}"));
     }
     for role in state.spec.roles.keys() {
         let Some(service) = service(state, obs, role) else { continue };
@@ -208,24 +223,8 @@ pub fn evaluate_health(
             report(Health::Degraded, format!("{healthy} of {wanted} {role} pods healthy"));
         }
     }
-    for (id, node) in &state.nodes {
-        match node.lifecycle {
-            Lifecycle::Ready => {}
-            Lifecycle::Draining => report(Health::Degraded, format!("node {id} is draining")),
-            Lifecycle::Lost => report(
-                Health::Degraded,
-                format!("node {id} is lost; its instance is being terminated"),
-            ),
-            Lifecycle::Fenced => {
-                report(Health::Degraded, format!("node {id} is terminated; its slots are moving"))
-            }
-        }
-    }
-    if let Some(alarm) = low_disks(state, obs) {
-        report(Health::Degraded, alarm.to_string());
-    }
-    if let Some(reason) = brake.reason() {
-        report(Health::NoTolerance, format!("the brake is on: {reason}"));
-    }
-    (worst, reasons)
+    // The sort is stable, so a cause such as a lost node stays before its effects on the roles.
+    reasons.sort_by_key(|(health, _)| std::cmp::Reverse(*health));
+    let worst = reasons.first().map_or(Health::Healthy, |(health, _)| *health);
+    (worst, reasons.into_iter().map(|(_, reason)| reason).collect())
 }

@@ -94,6 +94,19 @@ fn the_reasons_name_nodes_that_are_not_ready_and_the_brake() {
     assert!(reasons[0].contains("3 of 5 nodes of the cluster"));
 }
 
+#[test]
+fn the_most_serious_reason_is_first_and_a_node_comes_before_its_roles() {
+    let mut s = Fixture::healthy();
+    s.observed_slot("stream-1").generation = Generation(0);
+    s.drain("i-1");
+    let brake = Brake::On { silent: 3, of: 5, zones: Vec::new() };
+    let (_, reasons) = evaluate_health(&s.state, &s.obs, ALL, &brake);
+    assert_eq!(reasons.len(), 3, "{reasons:?}");
+    for (reason, start) in reasons.iter().zip(["the brake", "node i-1", "0 of 1 stream"]) {
+        assert!(reason.starts_with(start), "{reasons:?}");
+    }
+}
+
 // Alarms. `zookeeper_rules.rs` has the one for too few members, in rule 9.
 
 #[test]

@@ -23,6 +23,9 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 /// How many of the newest events the status contains.
 const EVENTS: usize = 200;
+/// The role of the streaming job's driver. Only a driver that runs can say why a job waits.
+const DRIVER: &str = "stream";
+const NO_DRIVER: &str = "The service that converts videos is not running.";
 
 pub struct StatusRecord {
     pub leader: Arc<Leader>,
@@ -108,14 +111,18 @@ impl StatusRecord {
                 "slots": held.remove(id).unwrap_or_default(),
             })
         });
+        let driver = health::service(&state, &obs, &DRIVER.into());
+        let jobs_blocked = driver.is_none_or(|driver| driver.healthy == 0).then_some(NO_DRIVER);
         let first = state.events.len().saturating_sub(EVENTS);
         json!({
             "health": health.name(),
             "reasons": reasons,
+            "jobs_blocked": jobs_blocked,
             "tolerates": health::tolerates(&state, &obs, counted),
             "leader": {"number": self.leader.settings.me.id, "since_unix_ms": led_since_unix_ms},
             "coordinators": coordinators.collect::<Vec<_>>(),
             "nodes": nodes.collect::<Vec<_>>(),
+            "kubernetes_parts": vp_config::kubernetes::PARTS,
             "events": state.events.range(first..).map(|event| json!(**event)).collect::<Vec<_>>(),
         })
     }

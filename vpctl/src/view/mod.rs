@@ -1,6 +1,8 @@
 //! Prints answers as JSON for programs or as text for people.
 
 pub mod model;
+mod overview;
+mod page;
 pub mod status;
 pub mod table;
 pub mod units;

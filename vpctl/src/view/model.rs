@@ -229,7 +229,7 @@ impl From<v1::ClusterStatus> for Status {
 }
 
 /// Sort key of a slot: `kafka-10` comes after `kafka-9`.
-fn order(slot: &str) -> (&str, u32) {
+pub(super) fn order(slot: &str) -> (&str, u32) {
     slot.rsplit_once('-')
         .and_then(|(role, index)| Some((role, index.parse().ok()?)))
         .unwrap_or((slot, 0))

@@ -1,5 +1,6 @@
 //! Tables: columns padded to their widest cell.
 
+use super::page::{self, COLUMNS};
 use crate::terminal::{Screen, Style};
 
 #[derive(Debug, Clone)]
@@ -20,6 +21,9 @@ impl<T: ToString> From<T> for Cell {
         Self::new(Style::Plain, text)
     }
 }
+
+/// A wrapped column has this width even if the others leave less room.
+const NARROWEST: usize = 16;
 
 /// A table with one row for each `T`. It is built column by column.
 pub struct Table<'a, T> {
@@ -56,17 +60,37 @@ impl<'a, T> Table<'a, T> {
 
     /// The text without trailing blanks; empty if there are no rows.
     pub fn render(&self, screen: &Screen) -> String {
+        super::lines("", self.padded(&self.columns, screen).iter().map(|line| line.trim_end()))
+    }
+
+    /// The heading, and the text of each row. The last column continues on up to `most` lines, so
+    /// that the table fits on the screen.
+    pub fn wrapped(&self, screen: &Screen, most: usize) -> Vec<String> {
+        let Some(((_, last), others)) = self.columns.split_last() else { return Vec::new() };
+        let start = self.indent + others.iter().map(|(width, _)| width + 2).sum::<usize>();
+        let width = COLUMNS.saturating_sub(start).max(NARROWEST);
+        let next_line = format!("\n{}", " ".repeat(start));
+        let rows = self.padded(others, screen).into_iter().zip(last).map(|(row, cell)| {
+            let lines = page::wrapped(&cell.text, width, most);
+            let lines: Vec<_> = lines.iter().map(|line| screen.paint(cell.style, line)).collect();
+            format!("{}\n", (row + &lines.join(&next_line)).trim_end())
+        });
+        rows.collect()
+    }
+
+    /// The heading and each row, with these columns.
+    fn padded(&self, columns: &[(usize, Vec<Cell>)], screen: &Screen) -> Vec<String> {
         if self.rows.is_empty() {
-            return String::new();
+            return Vec::new();
         }
         let mut lines = vec![" ".repeat(self.indent); self.rows.len() + 1];
-        for (width, cells) in &self.columns {
+        for (width, cells) in columns {
             for (line, cell) in lines.iter_mut().zip(cells) {
                 line.push_str(&screen.paint(cell.style, &cell.text));
                 line.push_str(&" ".repeat(width - cell.text.chars().count() + 2));
             }
         }
-        super::lines("", lines.iter().map(|line| line.trim_end()))
+        lines
     }
 }
 

@@ -1,0 +1,269 @@
+//! The status of a region of machines in good and bad times.
+
+use vp_proto::v1;
+
+use super::*;
+use crate::arguments::Format;
+
+const ON_EVERY_NODE: [&str; 5] = ["containerd", "flannel", "kube-proxy", "kubelet", "spark-worker"];
+/// The other roles of the default spec, and the nodes of their slots.
+const PLACES: [(&str, &[usize]); 9] = [
+    ("etcd", &[0, 1, 2]),
+    ("kafka", &[0, 1, 2]),
+    ("zookeeper", &[0, 1, 2]),
+    ("kube-apiserver", &[0, 1]),
+    ("kube-controller-manager", &[1, 2]),
+    ("kube-scheduler", &[1, 2]),
+    ("spark-master", &[0, 1]),
+    ("kube-addons", &[1]),
+    ("stream", &[1]),
+];
+const PODS: [(&str, usize); 6] =
+    [("coredns", 0), ("coredns", 1), ("redis-1", 1), ("redis-2", 2), ("web", 1), ("web", 2)];
+
+fn instance(node: usize) -> String {
+    format!("i-0{node:03}b1f8d23c5e790")
+}
+
+fn zone(node: usize) -> String {
+    format!("us-east-1{}", ["a", "b", "c"][node % 3])
+}
+
+/// Three nodes with the default spec, and `workers` more. The nodes in `lost` have just been lost:
+/// slots with a quorum wait there, the others have no node.
+fn region(workers: usize, lost: &[usize]) -> v1::ClusterStatus {
+    let mut raw = v1::ClusterStatus {
+        cluster: "demo".to_owned(),
+        revision: 412,
+        term: 3,
+        leader_id: 1,
+        health: if lost.is_empty() { v1::Health::Healthy } else { v1::Health::NoTolerance }.into(),
+        ..Default::default()
+    };
+    raw.coordinators.extend((0..3).map(|at| v1::CoordinatorStatus {
+        id: at as u64 + 1,
+        address: format!("10.120.{}.10:7400", at + 1),
+        zone: zone(at),
+        instance_id: instance(900 + at),
+        leader: at == 0,
+        reachable: true,
+        ..Default::default()
+    }));
+    let all: Vec<usize> = (0..3 + workers).collect();
+    raw.nodes.extend(all.iter().map(|at| node(*at, lost.contains(at))));
+    for (role, places) in ON_EVERY_NODE.map(|role| (role, &all[..])).into_iter().chain(PLACES) {
+        let has_quorum = ["etcd", "kafka", "zookeeper"].contains(&role);
+        for (index, at) in (1..).zip(places) {
+            let id = v1::SlotRef { role: role.to_owned(), index };
+            let mut slot = v1::SlotStatus { slot: Some(id.clone()), ..Default::default() };
+            if !lost.contains(at) {
+                slot.set_phase(v1::Phase::Healthy);
+            }
+            if has_quorum || !lost.contains(at) {
+                slot.instance_id = instance(*at);
+                raw.nodes[*at].slots.push(id);
+            } else {
+                raw.moves.push(format!("{id} waits for a node"));
+            }
+            raw.slots.push(slot);
+        }
+        add_service(&mut raw, role, places, lost, 1 + u32::from(has_quorum));
+    }
+    for service in ["coredns", "redis", "web"] {
+        let pods = PODS.iter().filter(|(app, _)| role_of(app) == service);
+        raw.pods.extend(pods.clone().map(|(app, at)| v1::PodStatus {
+            name: format!("{app}-6d4b75cb6d-x7k2{at}"),
+            service: service.to_owned(),
+            app: (*app).to_owned(),
+            instance_id: instance(*at),
+            healthy: !lost.contains(at),
+            ..Default::default()
+        }));
+        add_service(&mut raw, service, &pods.map(|(_, at)| *at).collect::<Vec<_>>(), lost, 1);
+    }
+    let of_nodes = lost.iter().map(|at| format!("node {} is lost", instance(*at)));
+    raw.reasons.extend(of_nodes.map(|text| text + "; its instance is being terminated"));
+    raw.reasons.sort_by_key(|text| (!text.ends_with("stops it"), !text.starts_with("node")));
+    raw
+}
+
+fn node(at: usize, is_lost: bool) -> v1::NodeStatus {
+    v1::NodeStatus {
+        instance_id: instance(at),
+        address: format!("10.120.{}.{}", at % 3 + 1, 100 + at / 3),
+        zone: zone(at),
+        lifecycle: if is_lost { v1::Lifecycle::Lost } else { v1::Lifecycle::Ready }.into(),
+        silent_ms: if is_lost { 6_500 } else { 40 },
+        seen: true,
+        measures: Some(v1::NodeMeasures {
+            cpu_used_permille: if at < 3 { 121 } else { 1_000 },
+            memory_used_bytes: 3 << 30,
+            memory_total_bytes: 8 << 30,
+            ..Default::default()
+        }),
+        ..Default::default()
+    }
+}
+
+fn add_service(raw: &mut v1::ClusterStatus, role: &str, on: &[usize], lost: &[usize], needed: u32) {
+    let wanted = on.len() as u32;
+    let healthy = on.iter().filter(|at| !lost.contains(at)).count() as u32;
+    let consequence = match (healthy, needed) {
+        (2, 2) => "; one more failure stops it",
+        _ if healthy < needed => "; it does not serve",
+        _ => "",
+    };
+    if healthy < wanted {
+        raw.reasons.push(format!("{healthy} of {wanted} {role} healthy{consequence}"));
+    }
+    raw.services.push(v1::ServiceStatus {
+        role: role.to_owned(),
+        wanted,
+        healthy,
+        tolerates: healthy.saturating_sub(needed),
+        serving: healthy >= needed,
+        ..Default::default()
+    });
+}
+
+/// The text of `vpctl status`. It must fit on the screen.
+#[track_caller]
+fn shown(raw: v1::ClusterStatus) -> String {
+    let text = status::screen(&Status::from(raw), &Screen::plain());
+    println!("{text}");
+    assert!(text.lines().count() < 40, "{text}");
+    assert!(text.lines().all(|line| line.chars().count() <= 100), "{text}");
+    text
+}
+
+#[test]
+fn a_healthy_cluster_has_one_entry_for_kubernetes_and_one_for_its_workers() {
+    let golden = "\
+demo  HEALTHY  revision 412, term 3, leader coordinator 1
+
+COORDINATORS  3 of 3 reachable
+
+NODES  63 of 63 ready
+  ZONE        INSTANCE             STATE  CPU    MEMORY  RUNS
+  us-east-1a  i-0000b1f8d23c5e790  ready  13 %   38 %    kafka-1 spark-master-1 spark-worker-1
+                                                         zookeeper-1 kubernetes
+  us-east-1b  i-0001b1f8d23c5e790  ready  13 %   38 %    kafka-2 spark-master-2 spark-worker-2
+                                                         stream-1 zookeeper-2 redis-1 web kubernetes
+  us-east-1c  i-0002b1f8d23c5e790  ready  13 %   38 %    kafka-3 spark-worker-3 zookeeper-3 redis-2
+                                                         web kubernetes
+  3 zones     60 nodes             ready  100 %  38 %    spark-worker kubernetes
+
+SERVICES  8 of 8 serving
+  SERVICE       STATE    HEALTHY     TOLERATES
+  kafka         serving  3 of 3      1 failure
+  redis         serving  2 of 2      1 failure
+  spark-master  serving  2 of 2      1 failure
+  spark-worker  serving  63 of 63    62 failures
+  stream        serving  1 of 1      moves
+  web           serving  2 of 2      1 failure
+  zookeeper     serving  3 of 3      1 failure
+  kubernetes    serving  264 of 264  1 failure
+";
+    assert_eq!(shown(region(60, &[])), golden);
+}
+
+#[test]
+fn a_lost_instance_is_shown_with_what_ran_on_it() {
+    let golden = "\
+demo  NO TOLERANCE LEFT  revision 412, term 3, leader coordinator 1
+  2 of 3 etcd healthy; one more failure stops it
+  2 of 3 kafka healthy; one more failure stops it
+  2 of 3 zookeeper healthy; one more failure stops it
+  node i-0001b1f8d23c5e790 is lost; its instance is being terminated
+  and 14 more; -o wide shows all
+
+COORDINATORS  3 of 3 reachable
+
+NODES  2 of 3 ready
+  ZONE        INSTANCE             STATE  CPU   MEMORY  RUNS
+  us-east-1a  i-0000b1f8d23c5e790  ready  13 %  38 %    kafka-1 spark-master-1 spark-worker-1
+                                                        zookeeper-1 kubernetes
+  us-east-1b  i-0001b1f8d23c5e790  lost                 (no heartbeat for 6.5 s) kafka-2 zookeeper-2
+                                                        redis-1 web kubernetes
+  us-east-1c  i-0002b1f8d23c5e790  ready  13 %  38 %    kafka-3 spark-worker-3 zookeeper-3 redis-2
+                                                        web kubernetes
+
+SERVICES  7 of 8 serving
+  SERVICE       STATE        HEALTHY   TOLERATES   DETAILS
+  kafka         serving      2 of 3    no failure  kafka-2: on a lost node
+  redis         serving      1 of 2    no failure  redis-1: not ready
+  spark-master  serving      1 of 2    no failure  spark-master-2: waiting for a node
+  spark-worker  serving      2 of 3    1 failure   spark-worker-2: waiting for a node
+  stream        not serving  0 of 1    -           stream-1: waiting for a node
+  web           serving      1 of 2    no failure  web: not ready
+  zookeeper     serving      2 of 3    no failure  zookeeper-2: on a lost node
+  kubernetes    serving      14 of 24  no failure  containerd-2 flannel-2 kube-addons-1 and 5 more:
+                                                   waiting for a node; etcd-2: on a lost node;
+                                                   coredns: not ready
+";
+    assert_eq!(shown(region(0, &[1])), golden);
+}
+
+#[test]
+fn problems_are_shown_before_what_is_healthy_if_not_everything_fits() {
+    let lost: Vec<usize> = (1..63).step_by(3).collect();
+    let mut raw = region(60, &lost);
+    raw.coordinators[1].reachable = false;
+    let log = "java.lang.OutOfMemoryError: Java heap space | ".repeat(20);
+    let alarm = |index| format!("spark-worker-{index}: it hangs; its last log lines: {log}");
+    raw.alarms.extend((1..30).map(alarm));
+    let text = shown(raw);
+    for wanted in [
+        "2 of 3 etcd healthy; one more failure stops it",
+        "coordinator 2 is unreachable",
+        &instance(1),
+        "20 nodes",
+        "40 nodes",
+        "kafka-2: on a lost node",
+        "zookeeper-2: on a lost node",
+        "etcd-2: on a lost",
+        "not serving",
+        "ALARMS  29\n  spark-worker-1: it hangs",
+        "more; -o wide shows all",
+    ] {
+        assert!(text.contains(wanted), "{wanted}\n{text}");
+    }
+}
+
+#[test]
+fn a_part_of_kubernetes_is_named_when_it_is_not_healthy() {
+    let mut raw = region(60, &[]);
+    let slot = &mut raw.slots[7];
+    slot.set_phase(v1::Phase::Backoff);
+    slot.message = "exited with 1".to_owned();
+    raw.moves.push(format!("kafka-3 is leaving {}", instance(2)));
+    let text = shown(raw);
+    assert!(text.contains("containerd-8: backoff (exited with 1)"), "{text}");
+    assert!(text.contains("kafka-3: moving"), "{text}");
+}
+
+#[test]
+fn the_wide_format_has_every_node_slot_and_pod() {
+    let status = Status::from(region(60, &[1]));
+    let mut wide = Screen::plain();
+    wide.format = Format::Wide;
+    let text = status::screen(&status, &wide);
+    let nodes = status.nodes.iter().map(|node| &node.instance);
+    let slots = status.slots.iter().map(|slot| &slot.slot);
+    let pods = status.pods.iter().map(|pod| &pod.name);
+    for wanted in nodes.chain(slots).chain(pods).chain(&status.reasons).chain(&status.moves) {
+        assert!(text.contains(wanted), "{wanted}");
+    }
+    assert!(text.lines().all(|line| line == line.trim_end()), "{text}");
+    assert!(!text.contains('\u{1b}'));
+}
+
+#[test]
+fn the_list_of_nodes_has_all_of_them_in_100_columns() {
+    let status = Status::from(region(60, &[1]));
+    let text = status::nodes(&status.nodes, &Screen::plain());
+    println!("{text}");
+    assert!(text.lines().all(|line| line.chars().count() <= 100), "{text}");
+    assert!(status.nodes.iter().all(|node| text.contains(&node.address)), "{text}");
+    assert!(text.contains("spark-worker-63 kubernetes") && !text.contains("kubelet"), "{text}");
+}
