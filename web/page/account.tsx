@@ -1,10 +1,13 @@
-// The user's account, shown in the menu: used space, how long videos are kept, tokens.
+// The user's account, shown in the menu: used space, how long videos are kept, password, tokens.
 
 import { signal } from "@preact/signals";
 import { useEffect, useState } from "preact/hooks";
 import { call } from "./api.ts";
-import { attempt, copyText } from "./notices.ts";
+import { now } from "./live.ts";
+import { attempt, copyText, sentenceOf } from "./notices.ts";
+import { PasswordForm } from "./password.tsx";
 import { count, date, size } from "./text.ts";
+import { discardAll } from "./uploads.ts";
 import type { Job, MadeToken, Me, Token } from "../service/schema.ts";
 
 const DAY_MS = 24 * 3600 * 1000;
@@ -26,6 +29,8 @@ export function deletedOn(job: Job, now: number): string | undefined {
 
 export function Account() {
   useEffect(() => void attempt(loadMe), []);
+  const [passwordChanges, setPasswordChanges] = useState(0);
+  const unfinished = me.value?.unfinished_uploads ?? 0;
   const {
     used_bytes: used,
     quota_bytes: quota,
@@ -38,7 +43,22 @@ export function Account() {
         {quota === null ? "" : ` of ${size(quota)}`}.
         {days === null ? "" : ` Each is deleted ${count(days, "day")} after it is done.`}
       </p>
-      <Tokens />
+      {unfinished > 0 && (
+        <p>
+          This includes {count(unfinished, "unfinished upload")}.{" "}
+          <button
+            type="button"
+            class="small"
+            onClick={() => attempt(() => discardAll().then(loadMe))}
+          >
+            Discard unfinished uploads
+          </button>
+        </p>
+      )}
+      {me.value?.has_password && (
+        <PasswordForm changed={() => setPasswordChanges(passwordChanges + 1)} />
+      )}
+      <Tokens key={passwordChanges} />
     </>
   );
 }
@@ -51,12 +71,7 @@ function Tokens() {
   const act = (work: () => Promise<unknown>) =>
     work().then(
       () => setProblem(undefined),
-      (error: unknown) =>
-        setProblem(
-          error instanceof TypeError
-            ? "The service cannot be reached."
-            : String((error as Error).message),
-        ),
+      (error: unknown) => setProblem(sentenceOf(error)),
     );
   const load = async () => setTokens(await call<Token[]>("GET", "/api/tokens"));
   useEffect(() => void act(load), []);
@@ -87,7 +102,11 @@ function Tokens() {
           {tokens.map((token) => (
             <li key={token.id}>
               <span>
-                {token.name} <small>made on {date(token.created_unix_ms)}</small>
+                {token.name}{" "}
+                <small>
+                  {token.expires_unix_ms > now() ? "valid until " : "expired on "}
+                  {date(token.expires_unix_ms)}
+                </small>
               </span>
               <button
                 type="button"

@@ -5,11 +5,12 @@ import { deletedOn } from "./account.tsx";
 import { call } from "./api.ts";
 import { addressOf, find, isOver, main, playable, resultOf } from "./job.ts";
 import type { Result } from "./job.ts";
-import { finished, now, secondsLeft } from "./live.ts";
+import { cluster, finished, now, secondsLeft } from "./live.ts";
 import { attempt, copyText, tell } from "./notices.ts";
 import { ClosePlayer, Player, playing } from "./player.tsx";
 import { Pictures, Segments } from "./pictures.tsx";
 import { Files } from "./files-list.tsx";
+import { isOwn } from "./session.tsx";
 import { ShareButton, ShareNote } from "./share.tsx";
 import { count, size, span } from "./text.ts";
 import { Warning } from "./warning.tsx";
@@ -43,7 +44,7 @@ function OpenCard({ job }: { job: Job }) {
               Watch
             </button>
           )}
-          {job.cancel_requested || (
+          {isOwn(job) && !job.cancel_requested && (
             <button type="button" onClick={() => act(job, "cancel")} aria-label={`Cancel ${job.file}`}>
               Cancel
             </button>
@@ -170,8 +171,8 @@ function OverCard({ job }: { job: Job }) {
             Download ({size(saved.bytes)})
           </a>
         )}
-        {job.state === "done" && <ShareButton job={job} />}
-        {job.state !== "done" && (
+        {isOwn(job) && job.state === "done" && <ShareButton job={job} />}
+        {isOwn(job) && job.state !== "done" && (
           <button type="button" onClick={() => act(job, "retry")} aria-label={`Try again: ${job.file}`}>
             Try again
           </button>
@@ -181,7 +182,7 @@ function OverCard({ job }: { job: Job }) {
             Copy error details
           </button>
         )}
-        <Delete job={job} />
+        {isOwn(job) && <Delete job={job} />}
       </div>
       <ShareNote job={job} />
       {job.outputs.length > 1 && <Files result={result} />}

@@ -33,6 +33,11 @@ function take(snapshot: Snapshot): void {
   jobs.value = new Map(snapshot.jobs.map((job) => [job.job, job]));
 }
 
+export function show(job: Job): void {
+  measure(job);
+  jobs.value = new Map(jobs.value).set(job.job, job);
+}
+
 function measure(job: Job): void {
   if (job.segments === null) {
     pace.delete(job.job);
@@ -77,11 +82,7 @@ export function connect(): void {
     take(JSON.parse(event.data));
     connection.value = "live";
   });
-  stream.addEventListener("job", (event) => {
-    const job: Job = JSON.parse(event.data);
-    measure(job);
-    jobs.value = new Map(jobs.value).set(job.job, job);
-  });
+  stream.addEventListener("job", (event) => show(JSON.parse(event.data)));
   stream.addEventListener("cluster", (event) => {
     cluster.value = JSON.parse(event.data);
   });

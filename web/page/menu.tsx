@@ -56,7 +56,7 @@ export function Menu({ upload }: { upload: () => void }) {
           Signed in as <b>{user.value}</b>
         </p>
         <button type="button" onClick={() => attempt(signOut)}>
-          Sign out
+          Sign out everywhere
         </button>
       </div>
       {isMenuOpen.value && <Account />}

@@ -13,8 +13,14 @@ export async function attempt(work: () => Promise<unknown>): Promise<void> {
   try {
     await work();
   } catch (error) {
-    tell(error instanceof TypeError ? "The service cannot be reached. Check the network and try again." : error instanceof Error ? error.message : String(error));
+    tell(sentenceOf(error));
   }
+}
+
+export function sentenceOf(error: unknown): string {
+  const unreachable = "The service cannot be reached. Check the network and try again.";
+  if (error instanceof TypeError) return unreachable;
+  return error instanceof Error ? error.message : String(error);
 }
 
 /** Browsers have `navigator.clipboard` only on https and localhost. */

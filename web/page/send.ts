@@ -20,7 +20,7 @@ export interface Progress {
   /** Bytes that have arrived. */
   arrived: (bytes: number) => void;
   /** Called with true when the network or the server fails, with false when a call succeeds. */
-  waiting: (isWaiting: boolean) => void;
+  waiting: (isWaiting: boolean, cause?: unknown) => void;
 }
 
 export async function sendParts(file: File, upload: string, partBytes: number, progress: Progress, signal: AbortSignal): Promise<void> {
@@ -70,7 +70,7 @@ export async function persist<T>(step: () => Promise<T>, progress: Pick<Progress
       signal.throwIfAborted();
       const isTemporary = error instanceof Unreachable || error instanceof TypeError || (error instanceof Refused && error.isTemporary);
       if (!isTemporary) throw error;
-      progress.waiting(true);
+      progress.waiting(true, error);
       await online(pause, signal);
     }
   }

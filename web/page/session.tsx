@@ -16,6 +16,8 @@ const provider = signal<string | null>(null);
 const REFUSED: Record<string, string> = {
   "name-taken": "Another user has your name here. Ask your administrator.",
   "name-unusable": "Your name cannot be a user name here. Ask your administrator.",
+  "not-admitted": "You have no access to this page. Ask your administrator.",
+  "user-removed": "Your account was removed. Ask your administrator.",
   "provider-away": "The sign-in service does not answer. Try again in a minute.",
 };
 
@@ -44,6 +46,9 @@ async function begin(token: string | undefined): Promise<User | undefined> {
   if (user) return { user };
   return token ? call<User>("POST", "/api/session", { token }) : undefined;
 }
+
+/** Everybody sees the videos of `shared`, but only an owner can change a video. */
+export const isOwn = (job: { owner: string }): boolean => job.owner === user.value;
 
 export async function signOut(): Promise<void> {
   await call("DELETE", "/api/session");

@@ -1,6 +1,7 @@
 // Shares a finished video: a link for everybody, until it expires or the owner stops sharing.
 
 import { call } from "./api.ts";
+import { show } from "./live.ts";
 import { attempt, copyText, tell } from "./notices.ts";
 import { date } from "./text.ts";
 import type { Job } from "../service/schema.ts";
@@ -14,7 +15,13 @@ async function copyLink(path: string): Promise<void> {
 
 async function share(job: Job): Promise<void> {
   const shared = await call<Job>("POST", `/api/jobs/${job.job}/share`, { days: DAYS });
+  // The stream of events may come from another instance of the service, which learns it later.
+  show(shared);
   if (shared.share) await copyLink(shared.share.path);
+}
+
+async function stopSharing(job: Job): Promise<void> {
+  show(await call<Job>("DELETE", `/api/jobs/${job.job}/share`));
 }
 
 export function ShareButton({ job }: { job: Job }) {
@@ -31,7 +38,12 @@ export function ShareNote({ job }: { job: Job }) {
   return (
     <p class="note">
       Anybody with the link can watch this video until {date(job.share.expires_unix_ms)}.{" "}
-      <button type="button" class="small" onClick={() => attempt(() => call("DELETE", `/api/jobs/${job.job}/share`))} aria-label={`Stop sharing ${job.file}`}>
+      <button
+        type="button"
+        class="small"
+        onClick={() => attempt(() => stopSharing(job))}
+        aria-label={`Stop sharing ${job.file}`}
+      >
         Stop sharing
       </button>
     </p>

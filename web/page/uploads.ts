@@ -160,6 +160,16 @@ export function remove(id: string): void {
   next();
 }
 
+/** Ends all uploads of the user, also those that other browsers began. */
+export async function discardAll(): Promise<void> {
+  for (const { id, job } of uploads.value) {
+    if (job) continue;
+    entries.get(id)?.stop?.abort();
+    forget(id);
+  }
+  await call("DELETE", "/api/uploads");
+}
+
 /** Removes an upload from the page and from the browser's database. */
 export function forget(id: string): void {
   entries.delete(id);
@@ -168,8 +178,11 @@ export function forget(id: string): void {
 }
 
 function next(): void {
-  const running = uploads.value.filter((one) => entries.get(one.id)?.stop).length;
-  for (const one of uploads.value.filter(({ state }) => state === "queued").slice(0, Math.max(0, ACTIVE - running))) {
+  const runs = (id: string) => entries.get(id)?.stop;
+  const running = uploads.value.filter(({ id }) => runs(id)).length;
+  // An upload that waits for the user's other jobs is queued, and runs already.
+  const queued = uploads.value.filter(({ id, state }) => state === "queued" && !runs(id));
+  for (const one of queued.slice(0, Math.max(0, ACTIVE - running))) {
     const entry = entries.get(one.id);
     if (entry && !entry.stop) void start(entry);
   }
@@ -209,8 +222,9 @@ async function oneTab<T>(id: string, signal: AbortSignal, work: () => Promise<T>
 async function send(entry: Entry, signal: AbortSignal): Promise<string> {
   const upload = entry.saved;
   const { id, name, bytes, type, recipe } = upload;
-  const waiting = (isWaiting: boolean) => {
-    const state = isWaiting ? "offline" : "sending";
+  const waiting = (isWaiting: boolean, cause?: unknown) => {
+    const isBehindOthers = cause instanceof Refused && cause.code === "too-many-jobs";
+    const state = isBehindOthers ? "queued" : isWaiting ? "offline" : "sending";
     if (!signal.aborted && view(id)?.state !== state) update(id, { state, ...(isWaiting ? { speed: undefined } : {}) });
   };
   waiting(false);
@@ -237,7 +251,9 @@ async function send(entry: Entry, signal: AbortSignal): Promise<string> {
   await sendParts(entry.file, upload.upload, upload.partBytes ?? 0, { arrived, waiting }, signal);
   update(id, { state: "finishing", arrived: bytes });
   // The answer can get lost. A second call returns the same job.
-  const { job } = await persist(() => call<JobName>("POST", `/api/uploads/${upload.upload}/complete`, { bytes }, signal, COMPLETE_MS), { waiting: () => undefined }, signal);
+  const path = `/api/uploads/${upload.upload}/complete`;
+  const complete = () => call<JobName>("POST", path, undefined, signal, COMPLETE_MS);
+  const { job } = await persist(complete, { waiting: () => undefined }, signal);
   return job;
 }
 

@@ -1,162 +1,222 @@
-// Sign-in and sessions. Users, one-time tokens and the key of the session cookies are objects in
-// the cluster's bucket (docs/contracts.md §5), so that all instances of the service share them.
+// Sign-in and sessions. Users and one-time tokens are objects in the cluster's bucket
+// (docs/contracts.md §5), so that all instances of the service share them.
 
-import { argon2, createHash, createHmac, randomBytes, timingSafeEqual } from "node:crypto";
-import type { Argon2Parameters } from "node:crypto";
-import { promisify } from "node:util";
+import { createHash } from "node:crypto";
 import { isOwner, SHARED } from "./ids.ts";
 import { Limiter } from "./limiter.ts";
+import { log } from "./log.ts";
+import { hashed, isPassword, NOBODY } from "./passwords.ts";
 import { Refusal } from "./refusal.ts";
 import type { Store } from "./s3.ts";
+import type { Signer } from "./signer.ts";
 
-export const SESSION_DAYS = 30;
-/** A deleted user stays signed in for at most this long. */
+const PASSWORD_SECONDS = 30 * 24 * 3600;
+/** The provider is asked only at a sign-in. So a block there takes effect after this time. */
+const PROVIDER_SECONDS = 24 * 3600;
+/** A change of a user takes effect in all instances of the service after this time. */
 const CACHE_MS = 30_000;
-/** Wrong passwords allowed per user: this many at once, then per minute. */
+/** Wrong passwords allowed per user and address: this many at once, then per minute. */
 const MAX_FAILURES = 10;
-
-const hash = promisify(argon2) as (algorithm: "argon2id", parameters: Argon2Parameters) => Promise<Buffer>;
-/** Checked for unknown users, so that the answer takes equally long. */
-const NOBODY = `$argon2id$v=19$m=19456,t=2,p=1$${"A".repeat(22)}$${"A".repeat(43)}`;
 
 interface User {
   /** PHC string. */
   password?: string;
   /** For a user of the OpenID provider: the provider's address and its id for the person. */
   oidc?: string;
-  /** How much the user's videos and their results may take. */
+  /** How much the user's videos and their results may take. Missing: the default. */
   quota_bytes?: number | null;
   /** A video is deleted this many days after its job ended. */
   keep_days?: number | null;
+  /** Sessions end when this number changes. */
+  sign_outs?: number;
+  /** The record of a removed user stays, so that nobody else gets the name and the videos. */
+  removed?: { delete_videos: boolean };
+}
+
+export interface Session {
+  user: string;
+  cookie: string;
+  seconds: number;
+}
+
+export interface Limits {
+  /** Null: no limit. Undefined: the default. */
+  quotaBytes: number | null | undefined;
+  /** Null: no limit. */
+  keepDays: number | null;
 }
 
 export class Accounts {
   readonly #store: Store;
-  readonly #bucket: string;
+  readonly #buckets: { cluster: string; uploads: string };
+  readonly #signer: Signer;
   readonly #users = new Map<string, { user: User | undefined; until: number }>();
   readonly #attempts = new Limiter(MAX_FAILURES, MAX_FAILURES / 60);
-  #key: Promise<string> | undefined;
 
-  constructor(store: Store, clusterBucket: string) {
+  constructor(store: Store, buckets: { cluster: string; uploads: string }, signer: Signer) {
     this.#store = store;
-    this.#bucket = clusterBucket;
+    this.#buckets = buckets;
+    this.#signer = signer;
   }
 
-  /** Returns the value of a session cookie. */
-  async signIn(user: string, password: string): Promise<string> {
-    this.#attempts.take(user);
-    const known = (await this.#read(user, true))?.password;
-    const isRight = await isPassword(known ?? NOBODY, password);
-    if (!known || !isRight) throw new Refusal(403, "wrong-password", "User name or password is wrong.");
-    this.#attempts.giveBack(user);
-    return this.#cookie(user, known);
+  async signIn(name: string, password: string, address: string): Promise<Session> {
+    const user = await this.#withPassword(name, password, address);
+    if (!user) throw new Refusal(403, "wrong-password", "User name or password is wrong.");
+    return this.#session(name, user, PASSWORD_SECONDS);
+  }
+
+  /** Ends all sessions of the user, and returns a new one. */
+  async changePassword(name: string, old: string, next: string, address: string): Promise<Session> {
+    const wrong = new Refusal(403, "wrong-password", "The current password is wrong.");
+    const checked = await this.#withPassword(name, old, address);
+    if (!checked) throw wrong;
+    const password = await hashed(next);
+    const user = await this.#change(name, (user) => {
+      // An administrator may have set another password meanwhile.
+      if (user.password !== checked.password) throw wrong;
+      return { ...user, password };
+    });
+    return this.#session(name, user, PASSWORD_SECONDS);
+  }
+
+  /** Ends all sessions of the user. Otherwise a copy of the cookie would stay valid. */
+  async signOut(name: string): Promise<void> {
+    await this.#change(name, (user) => ({ ...user, sign_outs: (user.sign_outs ?? 0) + 1 }));
+  }
+
+  async #withPassword(name: string, password: string, address: string): Promise<User | undefined> {
+    // With a limit for the name alone, anybody could lock the user out.
+    const attempt = `${address} ${name}`;
+    this.#attempts.take(attempt);
+    const user = await this.#active(name, true);
+    const isRight = await isPassword(user?.password ?? NOBODY, password);
+    if (!user?.password || !isRight) return undefined;
+    this.#attempts.giveBack(attempt);
+    return user;
   }
 
   /**
    * Signs in a person whom the OpenID provider has identified. The first sign-in creates the user.
+   * The person keeps it, so a new name at the provider gives no new quota and undoes no removal.
    */
-  async signInAs(name: string, identity: string): Promise<string> {
-    if (!isOwner(name) || name === SHARED) {
-      throw new Refusal(403, "name-unusable", `"${name}" cannot be a user name here. Ask your administrator.`);
-    }
-    await this.#store.putIfAbsent(this.#bucket, userKey(name), JSON.stringify({ oidc: identity }));
+  async signInAs(wanted: string, identity: string): Promise<Session> {
+    const { cluster } = this.#buckets;
+    const key = `web/identities/${sha256(identity)}.json`;
+    const known = await this.#store.read(cluster, key);
+    const name = known ? (JSON.parse(known) as { user: string }).user : wanted;
+    if (!known) await this.#create(name, identity);
     const user = await this.#read(name, true);
     // Otherwise a person who can choose a name at the provider could take over another user's
     // videos.
     if (user?.oidc !== identity) {
-      throw new Refusal(403, "name-taken", `Another user is called "${name}" here. Ask your administrator.`);
+      log.info("sign-in refused, the name is taken", { user: name, identity });
+      throw new Refusal(403, "name-taken", "Another user has your name. Ask your administrator.");
     }
-    return this.#cookie(name, secretOf(user) ?? "");
+    if (!known && !(await this.#store.putIfAbsent(cluster, key, JSON.stringify({ user: name })))) {
+      throw new Refusal(409, "provider-refused", "Another sign-in was faster. Try again.");
+    }
+    if (user.removed) {
+      throw new Refusal(403, "user-removed", "Your account was removed. Ask your administrator.");
+    }
+    return this.#session(name, user, PROVIDER_SECONDS);
+  }
+
+  /** Does nothing if the name is taken. */
+  async #create(name: string, oidc: string): Promise<void> {
+    if (!isOwner(name) || name === SHARED) {
+      const problem = `"${name}" cannot be a user name here. Ask your administrator.`;
+      throw new Refusal(403, "name-unusable", problem);
+    }
+    // An S3 client can upload videos for an owner who has no record.
+    if ((await this.#store.list(this.#buckets.uploads, `${name}/`)).length) return;
+    await this.#store.putIfAbsent(this.#buckets.cluster, userKey(name), JSON.stringify({ oidc }));
   }
 
   /** Signs in with the token in the address that `vpctl dev up` prints. It works once. */
-  async signInOnce(token: string): Promise<string> {
-    const key = `web/tokens/${createHash("sha256").update(token).digest("hex")}`;
-    const text = await this.#store.read(this.#bucket, `${key}.json`);
-    const { user = "", expires_unix_ms = 0 } = text ? (JSON.parse(text) as { user?: string; expires_unix_ms?: number }) : {};
-    const secret = expires_unix_ms > Date.now() ? secretOf(await this.#read(user, true)) : undefined;
+  async signInOnce(token: string): Promise<Session> {
+    const { cluster } = this.#buckets;
+    const key = `web/tokens/${sha256(token)}`;
+    const text = (await this.#store.read(cluster, `${key}.json`)) ?? "{}";
+    const { user: name = "", expires_unix_ms = 0 } = JSON.parse(text);
+    const user = expires_unix_ms > Date.now() ? await this.#active(name, true) : undefined;
     // If several visitors use the token, only one can create this object.
-    if (!secret || !(await this.#store.putIfAbsent(this.#bucket, `${key}.used`, "{}"))) {
-      throw new Refusal(403, "token-used", "This address was used already, or has expired. Sign in with a password, or get a new address with `vpctl dev up`.");
+    if (!user || !(await this.#store.putIfAbsent(cluster, `${key}.used`, "{}"))) {
+      const next = "Sign in with a password, or get a new address with `vpctl dev up`.";
+      const problem = "This address was used already, or has expired.";
+      throw new Refusal(403, "token-used", `${problem} ${next}`);
     }
-    return this.#cookie(user, secret);
+    return this.#session(name, user, PASSWORD_SECONDS);
   }
 
   /** The user of a session cookie, if it is valid. */
   async user(cookie: string | undefined): Promise<string | undefined> {
-    const [user, expires, signature] = cookie?.split("~") ?? [];
-    if (!user || !expires || !signature || Number(expires) < Date.now()) return undefined;
-    const secret = secretOf(await this.#read(user));
-    if (!secret) return undefined;
-    const wanted = Buffer.from(await this.#sign(user, expires, secret));
-    const found = Buffer.from(signature);
-    return found.length === wanted.length && timingSafeEqual(found, wanted) ? user : undefined;
+    const [name, expires, signature] = cookie?.split("~") ?? [];
+    if (!name || !expires || !signature || Number(expires) < Date.now()) return undefined;
+    // Another instance may have made the cookie after a change that is not in the cache yet.
+    for (const isFresh of [false, true]) {
+      const user = await this.#active(name, isFresh);
+      if (!user) continue;
+      if (await this.#signer.isSigned(signed(name, expires, user), signature)) return name;
+    }
+    return undefined;
   }
 
-  async #cookie(user: string, secret: string): Promise<string> {
-    const expires = String(Date.now() + SESSION_DAYS * 24 * 3600 * 1000);
-    return `${user}~${expires}~${await this.#sign(user, expires, secret)}`;
+  async #session(name: string, user: User, seconds: number): Promise<Session> {
+    const expires = String(Date.now() + seconds * 1000);
+    const signature = await this.#signer.sign(signed(name, expires, user));
+    return { user: name, cookie: `${name}~${expires}~${signature}`, seconds };
   }
 
-  /** The signature covers the password's hash, so a new password ends all sessions. */
-  async #sign(user: string, expires: string, secret: string): Promise<string> {
-    this.#key ??= this.#readKey().catch((error) => {
-      this.#key = undefined;
-      throw error;
-    });
-    return createHmac("sha256", await this.#key).update(`${user}\0${expires}\0${secret}`).digest("base64url");
-  }
-
-  /** The first instance of the service makes the key, the others read it. */
-  async #readKey(): Promise<string> {
-    await this.#store.putIfAbsent(this.#bucket, "web/session-key", randomBytes(32).toString("base64url"));
-    const key = await this.#store.read(this.#bucket, "web/session-key");
-    if (!key) throw new Error("the session key cannot be read back");
-    return key;
-  }
-
-  /** What an administrator has set for an owner. Null: no limit. */
-  async limits(name: string): Promise<{ quotaBytes: number | null; keepDays: number | null }> {
+  /** What an administrator has set for an owner. */
+  async limits(name: string): Promise<Limits> {
     const user = await this.#read(name);
-    return { quotaBytes: user?.quota_bytes ?? null, keepDays: user?.keep_days ?? null };
+    const keepDays = user?.removed?.delete_videos ? 0 : (user?.keep_days ?? null);
+    return { quotaBytes: user?.quota_bytes, keepDays };
   }
 
-  async exists(name: string): Promise<boolean> {
-    return secretOf(await this.#read(name)) !== undefined;
+  async canSignIn(name: string): Promise<boolean> {
+    return (await this.#active(name)) !== undefined;
+  }
+
+  async hasPassword(name: string): Promise<boolean> {
+    return (await this.#active(name))?.password !== undefined;
+  }
+
+  async isRemoved(name: string): Promise<boolean> {
+    return (await this.#read(name))?.removed !== undefined;
+  }
+
+  /** The record of a user who can sign in. */
+  async #active(name: string, isFresh = false): Promise<User | undefined> {
+    const user = await this.#read(name, isFresh);
+    return user && !user.removed && (user.password ?? user.oidc) ? user : undefined;
   }
 
   async #read(name: string, isFresh = false): Promise<User | undefined> {
     const cached = this.#users.get(name);
     if (cached && cached.until > Date.now() && !isFresh) return cached.user;
-    const text = isOwner(name) ? await this.#store.read(this.#bucket, userKey(name)) : undefined;
+    const text = isOwner(name) && (await this.#store.read(this.#buckets.cluster, userKey(name)));
     const user = text ? (JSON.parse(text) as User) : undefined;
     if (this.#users.size > 10_000) this.#users.clear();
     this.#users.set(name, { user, until: Date.now() + CACHE_MS });
     return user;
   }
+
+  async #change(name: string, change: (user: User) => User): Promise<User> {
+    const user = await this.#store.update<User>(this.#buckets.cluster, userKey(name), (user) => {
+      if (!user) throw new Refusal(401, "signed-out", "Your account no longer exists.");
+      return change(user);
+    });
+    this.#users.delete(name);
+    return user;
+  }
 }
 
 const userKey = (name: string) => `web/users/${name}.json`;
+const sha256 = (text: string) => createHash("sha256").update(text).digest("hex");
 
-/** Sessions end when this value changes. */
-function secretOf(user: User | undefined): string | undefined {
-  return user?.password ?? user?.oidc;
-}
-
-/** `stored` is a PHC string: $argon2id$v=19$m=19456,t=2,p=1$SALT$HASH. */
-async function isPassword(stored: string, password: string): Promise<boolean> {
-  const [, algorithm, , parameters, salt = "", wanted = ""] = stored.split("$");
-  const cost = new Map(parameters?.split(",").map((one) => one.split("=") as [string, string]));
-  const number = (name: string) => Number(cost.get(name));
-  if (algorithm !== "argon2id") throw new Error(`a stored password is hashed with ${algorithm}, not with argon2id`);
-  const expected = Buffer.from(wanted, "base64");
-  const found = await hash("argon2id", {
-    message: Buffer.from(password.normalize("NFKC")),
-    nonce: Buffer.from(salt, "base64"),
-    memory: number("m"),
-    passes: number("t"),
-    parallelism: number("p"),
-    tagLength: expected.length,
-  });
-  return timingSafeEqual(found, expected);
+/** What a cookie's signature covers. A change of any field ends the session. */
+function signed(name: string, expires: string, user: User): string[] {
+  const { password = "", oidc = "", sign_outs = 0 } = user;
+  return ["session", name, expires, password, oidc, String(sign_outs)];
 }

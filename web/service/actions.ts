@@ -1,9 +1,13 @@
 // Actions on a job: cancel, retry, delete, share, open a file.
 
 import { randomBytes, randomUUID } from "node:crypto";
-import { isJobId, isVisible, keyName } from "./ids.ts";
+import path from "node:path";
+import type { Accounts } from "./accounts.ts";
+import { isJobId, isVisible, keyName, shareKey } from "./ids.ts";
+import { isCurrent, isOver } from "./job.ts";
 import type { Share } from "./job.ts";
 import type { JobIndex } from "./job-index.ts";
+import type { Quota } from "./quota.ts";
 import { Refusal } from "./refusal.ts";
 import type { Origin, Store } from "./s3.ts";
 import type { Job } from "./schema.ts";
@@ -24,48 +28,107 @@ export interface TextFile {
 }
 const IS_TEXT = /\.(m3u8|vtt)$/;
 
+/**
+ * Workers write the outputs and their records. With the recorded type, a worker could have HTML
+ * and scripts served from the page's origin.
+ */
+const CONTENT_TYPES = new Map([
+  [".mp4", "video/mp4"],
+  [".m4s", "video/mp4"],
+  [".m4a", "audio/mp4"],
+  [".jpg", "image/jpeg"],
+  [".jpeg", "image/jpeg"],
+  [".m3u8", "application/vnd.apple.mpegurl"],
+  [".vtt", "text/vtt"],
+]);
+
+interface Needs {
+  store: Store;
+  index: JobIndex;
+  accounts: Accounts;
+  quota: Quota;
+  buckets: { uploads: string; results: string; cluster: string };
+}
+
 export class Actions {
   readonly #store: Store;
   readonly #index: JobIndex;
-  readonly #buckets: { uploads: string; results: string };
+  readonly #accounts: Accounts;
+  readonly #quota: Quota;
+  readonly #buckets: Needs["buckets"];
 
-  constructor(store: Store, index: JobIndex, buckets: { uploads: string; results: string }) {
+  constructor({ store, index, accounts, quota, buckets }: Needs) {
     this.#store = store;
     this.#index = index;
+    this.#accounts = accounts;
+    this.#quota = quota;
     this.#buckets = buckets;
   }
 
-  /** A job that the owner can see. Other jobs are refused as unknown. */
-  async job(owner: string, id: string): Promise<Job> {
-    if (!this.#index.job(id)) await this.#index.refresh();
+  /** A job that the user can see, as S3 has it now. Other jobs are refused as unknown. */
+  async job(user: string, id: string): Promise<Job> {
+    await this.#index.refreshJob(id);
+    return this.#visible(user, id);
+  }
+
+  /** The same for the many calls of a player: the outputs of a job that is done do not change. */
+  async played(user: string, id: string): Promise<Job> {
+    return this.#index.job(id)?.state === "done" ? this.#visible(user, id) : this.job(user, id);
+  }
+
+  #visible(user: string, id: string): Job {
     const job = this.#index.job(id);
-    if (!job || !isVisible(job, owner)) throw new Refusal(404, "job-unknown", "This video does not exist. Perhaps it was deleted.");
-    return job;
+    if (job && isVisible(job, user)) return job;
+    throw new Refusal(404, "job-unknown", "This video does not exist. Perhaps it was deleted.");
+  }
+
+  /** A job that the user may change. */
+  async #own(user: string, id: string): Promise<Job> {
+    const job = await this.job(user, id);
+    if (job.owner === user) return job;
+    throw new Refusal(403, "not-owner", "This is not your video. Ask your administrator.");
+  }
+
+  /** The key of the job's original, unless it is gone or an S3 client has used the key again. */
+  async #original(id: string): Promise<{ key: string; bytes: number } | undefined> {
+    const source = this.#index.source(id);
+    const head = source && (await this.#store.head(this.#buckets.uploads, source.key));
+    if (!head || head.etag !== source.etag) return undefined;
+    // The same bytes with another recipe are another job.
+    const isSame = (head.metadata["vp-recipe"] || source.recipe) === source.recipe;
+    return isSame ? { key: source.key, bytes: head.bytes } : undefined;
   }
 
   async cancel(owner: string, id: string): Promise<void> {
-    const job = await this.job(owner, id);
+    const job = await this.#own(owner, id);
     if (isOver(job)) throw new Refusal(409, "job-over", "This video is finished already. There is nothing to cancel.");
     const record = JSON.stringify({ job: id, requested_unix_ms: Date.now() });
     await this.#store.putIfAbsent(this.#buckets.results, `jobs/${id}/cancel.json`, record);
+    await this.#index.refreshJob(id);
   }
 
   /** Starts a new job with a copy of the source. Returns its id. */
   async retry(owner: string, id: string): Promise<string> {
-    const job = await this.job(owner, id);
+    const job = await this.#own(owner, id);
     if (!isOver(job)) throw new Refusal(409, "job-open", "This video is still being processed. Cancel it first, or wait.");
-    const source = this.#index.source(id);
-    const key = `${owner}/${randomUUID()}/${keyName(source?.key.split("/").at(-1) ?? job.file)}`;
-    const etag = source && (await this.#store.copy(this.#buckets.uploads, source.key, key));
-    if (!etag) throw new Refusal(410, "source-gone", "The original file no longer exists on the server. Upload it again.");
-    return this.#index.register(key, etag, job.bytes, job.recipe);
+    const problem = "The original file no longer exists on the server. Upload it again.";
+    const original = await this.#original(id);
+    if (!original) throw new Refusal(410, "source-gone", problem);
+    const key = `${owner}/${randomUUID()}/${keyName(path.posix.basename(original.key))}`;
+    await this.#quota.reserve(owner, { key, bytes: original.bytes, upload_id: null });
+    try {
+      const etag = await this.#store.copy(this.#buckets.uploads, original.key, key);
+      if (!etag) throw new Refusal(410, "source-gone", problem);
+      return await this.#index.register(key, etag, original.bytes, job.recipe);
+    } finally {
+      await this.#quota.release(owner, key);
+    }
   }
 
   async delete(owner: string, id: string): Promise<void> {
-    const job = await this.job(owner, id);
+    const job = await this.#own(owner, id);
     if (!isOver(job)) throw new Refusal(409, "job-open", "This video is still being processed. Cancel it first.");
     await this.remove(id);
-    await this.#index.refresh();
   }
 
   /**
@@ -73,42 +136,51 @@ export class Actions {
    * because it deletes `submitted.json` last.
    */
   async remove(id: string): Promise<void> {
-    const { uploads, results } = this.#buckets;
-    const source = this.#index.source(id);
-    if (source) await this.#store.delete(uploads, [source.key]);
+    const { uploads, results, cluster } = this.#buckets;
+    const original = await this.#original(id);
+    if (original) await this.#store.delete(uploads, [original.key]);
+    await this.#store.delete(cluster, [shareKey(id)]);
     for (const prefix of [`results/${id}/`, `work/${id}/`, `jobs/${id}/`]) {
       const keys = (await this.#store.list(results, prefix)).map((one) => one.key);
       const last = keys.filter((key) => key.endsWith("/submitted.json"));
       await this.#store.delete(results, keys.filter((key) => !last.includes(key)));
       await this.#store.delete(results, last);
     }
+    await this.#index.refreshJob(id);
   }
 
   /** Creates a link with which anybody can watch the video. An earlier link stops working. */
   async share(owner: string, id: string, days: number): Promise<Job> {
-    const job = await this.job(owner, id);
+    const job = await this.#own(owner, id);
     if (job.state !== "done") throw new Refusal(409, "job-open", "A video can be shared when it is done.");
-    const record = { secret: randomBytes(SECRET_BYTES).toString("base64url"), expires_unix_ms: Date.now() + days * DAY_MS };
-    await this.#store.put(this.#buckets.results, `jobs/${id}/share.json`, JSON.stringify(record));
-    await this.#index.refresh();
+    const record: Share = {
+      secret: randomBytes(SECRET_BYTES).toString("base64url"),
+      expires_unix_ms: Date.now() + days * DAY_MS,
+      submitted_unix_ms: job.submitted_unix_ms,
+    };
+    await this.#store.put(this.#buckets.cluster, shareKey(id), JSON.stringify(record));
     return this.job(owner, id);
   }
 
-  async stopSharing(owner: string, id: string): Promise<void> {
-    await this.job(owner, id);
-    await this.#store.delete(this.#buckets.results, [`jobs/${id}/share.json`]);
-    await this.#index.refresh();
+  async stopSharing(owner: string, id: string): Promise<Job> {
+    await this.#own(owner, id);
+    await this.#store.delete(this.#buckets.cluster, [shareKey(id)]);
+    return this.job(owner, id);
   }
 
   /** The video behind a shared address. */
   async shared(id: string, secret: string): Promise<Job> {
     // Read for each file, because the owner can stop sharing at any moment.
-    const text = isJobId(id) ? await this.#store.read(this.#buckets.results, `jobs/${id}/share.json`) : undefined;
-    const share = text === undefined ? undefined : (JSON.parse(text) as Share);
-    if (share && share.secret === secret && share.expires_unix_ms > Date.now()) {
-      if (this.#index.job(id)?.state !== "done") await this.#index.refresh();
+    const text = isJobId(id) && (await this.#store.read(this.#buckets.cluster, shareKey(id)));
+    const share = text ? (JSON.parse(text) as Share) : undefined;
+    if (share && share.secret === secret) {
+      const known = this.#index.job(id);
+      if (known?.state !== "done" || !isCurrent(share, known)) await this.#index.refreshJob(id);
       const job = this.#index.job(id);
-      if (job) return { ...job, share: { path: `/watch/${id}/${secret}`, expires_unix_ms: share.expires_unix_ms } };
+      if (job && isCurrent(share, job) && !(await this.#accounts.isRemoved(job.owner))) {
+        const { expires_unix_ms } = share;
+        return { ...job, share: { path: `/watch/${id}/${secret}`, expires_unix_ms } };
+      }
     }
     throw new Refusal(404, "not-shared", "This video is not shared any more. Ask its owner for a new link.");
   }
@@ -117,19 +189,22 @@ export class Actions {
   async output(job: Job, name: string, download: boolean, origin: Origin): Promise<string | TextFile> {
     const id = job.job;
     const output = job.outputs.find((one) => one.name === name);
-    if (!output) throw new Refusal(404, "file-unknown", "This video has no such file.");
+    if (!output || !isFileName(name)) {
+      throw new Refusal(404, "file-unknown", "This video has no such file.");
+    }
+    const contentType = CONTENT_TYPES.get(path.extname(name)) ?? "application/octet-stream";
     if (IS_TEXT.test(name) && !download) {
       const text = await this.#store.read(this.#buckets.results, `results/${id}/${name}`);
-      if (text !== undefined) return { text, contentType: output.content_type };
+      if (text !== undefined) return { text, contentType };
     }
-    const as = { contentType: output.content_type, ...(download ? { downloadAs: downloadName(job.file, name) } : {}) };
+    const as = { contentType, ...(download ? { downloadAs: downloadName(job.file, name) } : {}) };
     return this.#store.signGet(this.#buckets.results, `results/${id}/${name}`, as, download ? DOWNLOAD_SECONDS : PLAY_SECONDS, origin);
   }
 
   /** A URL of a finished segment, while the rest is still being processed. */
   async segment(owner: string, id: string, segment: string, origin: Origin): Promise<string> {
     const job = await this.job(owner, id);
-    if (job.segments?.[Number(segment)] !== "1" || !job.segment_output) {
+    if (job.segments?.[Number(segment)] !== "1" || !isFileName(job.segment_output ?? "")) {
       throw new Refusal(404, "segment-unknown", "This part is not finished yet, or the whole video is finished already.");
     }
     const key = `work/${id}/out/${segment.padStart(5, "0")}/${job.segment_output}`;
@@ -141,8 +216,9 @@ export class Actions {
 const SECRET_BYTES = 16;
 const DAY_MS = 24 * 3600 * 1000;
 
-export function isOver(job: Job): boolean {
-  return job.state === "done" || job.state === "failed" || job.state === "cancelled";
+/** A name from a worker's record must not lead to another folder. */
+function isFileName(name: string): boolean {
+  return /^(?!\.\.?$)[^/\\]+$/.test(name);
 }
 
 /** `holiday.mov` and `360p.mp4` make `holiday 360p.mp4`. */

@@ -1,5 +1,6 @@
 // HTTP: security headers, the page's files, the routes of the API, live events.
 
+import type { BlockList } from "node:net";
 import { Hono } from "hono";
 import { bodyLimit } from "hono/body-limit";
 import type { Context } from "hono";
@@ -9,11 +10,12 @@ import { eventStream } from "./events.ts";
 import type { JobIndex } from "./job-index.ts";
 import { log } from "./log.ts";
 import { openapi } from "./openapi.ts";
+import { findClient, isSecure, originOf } from "./proxies.ts";
 import { Refusal } from "./refusal.ts";
 import { publicRoutes, routes } from "./routes.ts";
 import type { Services } from "./routes.ts";
 import type { Fault } from "./schema.ts";
-import { limitCalls, MAX_BODY, originOf, readBody, signInRoutes, tokenOf, userOf } from "./session.ts";
+import { limitCalls, MAX_BODY, readBody, signInRoutes, tokenOf, userOf } from "./session.ts";
 import type { Doors } from "./session.ts";
 
 export interface AppOptions extends Services, Doors {
@@ -24,6 +26,8 @@ export interface AppOptions extends Services, Doors {
    * page's own address.
    */
   s3Origins: string[] | "same";
+  /** The addresses of load balancers. */
+  proxies: BlockList;
   /** False while the service is stopping. */
   isReady: () => boolean;
 }
@@ -46,6 +50,7 @@ export function createApp(options: AppOptions): Hono {
     "frame-ancestors 'none'",
   ].join("; ");
 
+  app.use(findClient(options.proxies));
   app.use(async (context, next) => {
     if (isCrossSite(context.req.raw)) throw new Refusal(403, "cross-site", "This request came from another web site.");
     await next();
@@ -53,6 +58,7 @@ export function createApp(options: AppOptions): Hono {
     context.header("x-content-type-options", "nosniff");
     context.header("referrer-policy", "no-referrer");
     context.header("cross-origin-opener-policy", "same-origin");
+    if (isSecure(context)) context.header("strict-transport-security", "max-age=31536000");
     if (!context.res.headers.has("cache-control")) context.header("cache-control", "no-store");
   });
 
@@ -89,8 +95,8 @@ export function createApp(options: AppOptions): Hono {
   const description = openapi(table);
   app.get("/api/openapi.json", (context) => context.json(description));
   signInRoutes(app, options);
-  app.get("/api/events", async (context) =>
-    eventStream(index, options.cluster, await userOf(context, options)),
+  app.get("/api/events", (context) =>
+    eventStream(index, options.cluster, () => userOf(context, options)),
   );
   for (const route of table) {
     app.on(route.method, [route.path], async (context) => {

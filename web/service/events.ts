@@ -5,15 +5,18 @@
 import { isVisible } from "./ids.ts";
 import type { ClusterWatch } from "./cluster.ts";
 import type { JobIndex } from "./job-index.ts";
+import { Refusal } from "./refusal.ts";
 
 /** After 30 s without an event, the page reconnects (page/live.ts). */
 const KEEP_ALIVE_MS = 10_000;
 
+/** `authenticate` returns the user. The stream ends when it throws a refusal. */
 export async function eventStream(
   index: JobIndex,
   cluster: ClusterWatch,
-  owner: string,
+  authenticate: () => Promise<string>,
 ): Promise<Response> {
+  const owner = await authenticate();
   const encoder = new TextEncoder();
   // Before the first pass the state would be empty, and the page would show that there are no
   // videos.
@@ -31,8 +34,18 @@ export async function eventStream(
           send("gone", change.gone);
         }
       });
-      const timer = setInterval(() => send("alive", null), KEEP_ALIVE_MS);
+      let isOpen = true;
+      const timer = setInterval(() => {
+        send("alive", null);
+        authenticate().catch((error: unknown) => {
+          // While S3 does not answer, the stream has no news to protect.
+          if (!isOpen || !(error instanceof Refusal)) return;
+          end();
+          controller.close();
+        });
+      }, KEEP_ALIVE_MS);
       end = () => {
+        isOpen = false;
         stop();
         stopCluster();
         clearInterval(timer);

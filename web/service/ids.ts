@@ -15,6 +15,9 @@ export function isJobId(text: string): boolean {
   return JOB.test(text);
 }
 
+export const SHARES = "web/shares/";
+export const shareKey = (job: string) => `${SHARES}${job}.json`;
+
 /** An upload's key is OWNER/UUID/FILE. */
 export function ownerOf(key: string): string {
   const slash = key.indexOf("/");

@@ -1,20 +1,24 @@
 // A cache of closed jobs in Redis. A service that starts reads a thousand jobs with one request,
 // while S3 needs several requests per job. Without Redis the start is only slower.
+// Entries are signed, because every process in the cluster can write to Redis.
 
 import { log } from "./log.ts";
 import type { Client } from "./redis.ts";
+import type { Signer } from "./signer.ts";
 
 /** Change the number when the format of the entries changes. */
-const PREFIX = "closed-job-1:";
+const PREFIX = "closed-job-2:";
 const AT_ONCE = 1000;
 
 export class JobCache<Entry extends object> {
   readonly #client: Client;
+  readonly #signer: Signer;
   /** Resolves when the first connection is open or has failed. */
   readonly #tried: Promise<unknown>;
   #isFailing = false;
 
-  constructor(client: Client) {
+  constructor(client: Client, signer: Signer) {
+    this.#signer = signer;
     this.#client = client;
     this.#tried = new Promise((done) => client.once("ready", done).once("error", done));
   }
@@ -42,7 +46,11 @@ export class JobCache<Entry extends object> {
       for (let from = 0; from < ids.length; from += AT_ONCE) {
         const asked = ids.slice(from, from + AT_ONCE);
         const texts = await this.#client.mGet(asked.map((id) => PREFIX + id));
-        asked.forEach((id, at) => texts[at] && found.set(id, JSON.parse(texts[at])));
+        for (const [at, id] of asked.entries()) {
+          const [, signature = "", text = ""] = /^(\S+) (.*)$/s.exec(texts[at] ?? "") ?? [];
+          const isOwn = text && (await this.#signer.isSigned([PREFIX, id, text], signature));
+          if (isOwn) found.set(id, JSON.parse(text));
+        }
       }
     } catch {
       // The client's event "error" reports it.
@@ -51,7 +59,11 @@ export class JobCache<Entry extends object> {
   }
 
   write(id: string, entry: Entry): void {
-    this.#client.set(PREFIX + id, JSON.stringify(entry)).catch(() => undefined);
+    const text = JSON.stringify(entry);
+    this.#signer
+      .sign([PREFIX, id, text])
+      .then((signature) => this.#client.set(PREFIX + id, `${signature} ${text}`))
+      .catch(() => undefined);
   }
 
   delete(id: string): void {

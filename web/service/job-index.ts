@@ -1,8 +1,8 @@
 // All jobs, read from S3. One pass lists the records and reads only those that are new or changed.
 
-import { jobOf, readPlan, submittedNow } from "./job.ts";
+import { isCurrent, jobOf, readPlan, submittedNow } from "./job.ts";
 import type { Plan, Result, Share, Submitted } from "./job.ts";
-import { isJobId, isVisible } from "./ids.ts";
+import { isJobId, isVisible, jobId, shareKey, SHARES } from "./ids.ts";
 import type { JobCache } from "./job-cache.ts";
 import { log } from "./log.ts";
 import type { Listed, Store } from "./s3.ts";
@@ -17,7 +17,7 @@ const PAUSE_MS = 700;
  */
 const PAUSE_WITH_FEED_MS = 10_000;
 
-const SHARE = "share.json";
+type Buckets = { uploads: string; results: string; cluster: string };
 
 export interface Entry {
   /** Record name → ETag of the version that was read. */
@@ -38,12 +38,19 @@ export type Listener = (change: Change) => void;
 
 export class JobIndex {
   readonly #store: Store;
-  readonly #buckets: { uploads: string; results: string };
+  readonly #buckets: Buckets;
   readonly #cache: JobCache<Entry> | undefined;
   readonly #entries = new Map<string, Entry>();
   readonly #jobs = new Map<string, Job>();
   readonly #listeners = new Set<Listener>();
-  #pass: Promise<void> | undefined;
+  /** By key. */
+  readonly #shares = new Map<string, { etag: string; share: Share }>();
+  /** The last of the reads that run or wait. */
+  #queue: Promise<unknown> = Promise.resolve();
+  /** A pass over all jobs that has not begun yet. */
+  #nextPass: Promise<void> | undefined;
+  /** Until then the last pass is recent enough, as `performance.now()`. */
+  #freshUntil = 0;
   #timer: NodeJS.Timeout | undefined;
   #failing = false;
   #isRead = false;
@@ -55,7 +62,7 @@ export class JobIndex {
 
   constructor(
     store: Store,
-    buckets: { uploads: string; results: string },
+    buckets: Buckets,
     cache?: JobCache<Entry>,
   ) {
     this.#cache = cache;
@@ -73,18 +80,12 @@ export class JobIndex {
     return [...this.#jobs.values()];
   }
 
-  /** Bytes of a user's videos and their results. */
-  usedBy(owner: string): number {
-    const own = this.all().filter((job) => job.owner === owner);
-    return own.reduce((sum, job) => sum + job.bytes + job.outputs.reduce((results, output) => results + output.bytes, 0), 0);
-  }
-
   job(id: string): Job | undefined {
     return this.#jobs.get(id);
   }
 
   /** The uploaded object of a job. */
-  source(id: string): { bucket: string; key: string } | undefined {
+  source(id: string): Submitted | undefined {
     return this.#entries.get(id)?.submitted;
   }
 
@@ -95,9 +96,10 @@ export class JobIndex {
     return () => this.#listeners.delete(listener);
   }
 
-  /** Waits until the jobs are up to date. Nothing updates them while nobody watches. */
+  /** Waits until the jobs are as recent as for an open page. Callers cause no more passes. */
   async ready(): Promise<void> {
-    if (!this.#isRead || !this.#isWatching) await this.refresh();
+    const isRecent = this.#isWatching || performance.now() < this.#freshUntil;
+    if (!this.#isRead || !isRecent) await this.refresh();
   }
 
   /**
@@ -106,6 +108,7 @@ export class JobIndex {
   async register(key: string, etag: string, bytes: number, recipe: string): Promise<string> {
     const record = submittedNow(this.#buckets.uploads, key, etag, bytes, recipe);
     await this.#store.putIfAbsent(this.#buckets.results, `jobs/${record.job}/submitted.json`, JSON.stringify(record));
+    await this.refreshJob(record.job);
     return record.job;
   }
 
@@ -113,30 +116,41 @@ export class JobIndex {
    * Reads S3 now. Callers during a pass wait for the next one, because the current one may have
    * missed their change.
    */
-  async refresh(): Promise<void> {
-    if (this.#pass) await this.#pass.catch(() => undefined);
-    return (this.#pass ??= this.#only(this.#read()));
+  refresh(): Promise<void> {
+    return (this.#nextPass ??= this.#enqueue(async () => {
+      this.#nextPass = undefined;
+      const [began, hadFeed] = [performance.now(), this.#hasFeed];
+      await this.#read();
+      if (hadFeed === this.#hasFeed) this.#freshUntil = performance.now() + this.#pauseAfter(began);
+    }));
   }
 
-  /** Only one pass runs at a time. Two could overwrite new states with old ones. */
-  #only(pass: Promise<void>): Promise<void> {
-    return pass.finally(() => {
-      this.#pass = undefined;
+  /** Reads one job from S3 now. */
+  async refreshJob(id: string): Promise<void> {
+    if (!isJobId(id)) return;
+    await this.#enqueue(async () => {
+      await this.#readShares(shareKey(id));
+      await this.#listJob(id);
     });
+  }
+
+  /** Only one read runs at a time. Two could overwrite new states with old ones. */
+  #enqueue(read: () => Promise<void>): Promise<void> {
+    const done = this.#queue.then(read);
+    this.#queue = done.catch(() => undefined);
+    return done;
   }
 
   async #readChanged(): Promise<void> {
     this.#isReadingChanged = true;
     while (this.#changed.size) {
-      while (this.#pass) await this.#pass.catch(() => undefined);
-      const ids = [...this.#changed];
-      this.#changed.clear();
-      const read = async (id: string) => {
-        await this.#readJob(id, await this.#store.list(this.#buckets.results, `jobs/${id}/`));
-      };
-      this.#pass = this.#only(each(ids, read));
+      const read = this.#enqueue(() => {
+        const ids = [...this.#changed];
+        this.#changed.clear();
+        return each(ids, (id) => this.#listJob(id));
+      });
       // After a failure, the next pass over all jobs reads them.
-      await this.#pass.catch((error) => log.warn("changed jobs could not be read", { error }));
+      await read.catch((error) => log.warn("changed jobs could not be read", { error }));
     }
     this.#isReadingChanged = false;
   }
@@ -145,13 +159,12 @@ export class JobIndex {
   setFeed(hasFeed: boolean): void {
     this.#hasFeed = hasFeed;
     // The feed missed objects before it began or after it ended.
+    this.#freshUntil = 0;
     if (this.#isWatching) this.#schedule(0);
   }
 
   /** There are new objects in the results bucket. Reads their jobs. */
   created(keys: string[]): void {
-    // When somebody begins to watch, a pass reads all jobs.
-    if (!this.#isWatching) return;
     for (const key of keys) {
       const id = /^(?:jobs|work)\/([^/]+)\//.exec(key)?.[1] ?? "";
       if (isJobId(id)) this.#changed.add(id);
@@ -165,7 +178,9 @@ export class JobIndex {
   }
 
   #keep(id: string, entry: Entry): void {
-    if (entry.closed && entry.job) this.#cache?.write(id, { ...entry, job: undefined });
+    // Others can read Redis, and both fields have the secret of a link.
+    const kept = { ...entry, job: undefined, share: undefined };
+    if (entry.closed && entry.job) this.#cache?.write(id, kept);
   }
 
   stop(): void {
@@ -186,13 +201,17 @@ export class JobIndex {
         if (!this.#failing) log.warn("S3 does not answer, the page shows old states", { error });
         this.#failing = true;
       }
-      const shortest = this.#hasFeed ? PAUSE_WITH_FEED_MS : PAUSE_MS;
-      if (this.#listeners.size) this.#schedule(Math.max(shortest, 3 * (performance.now() - began)));
+      if (this.#listeners.size) this.#schedule(this.#pauseAfter(began));
       else this.#isWatching = false;
     }, pause);
   }
 
+  #pauseAfter(began: number): number {
+    return Math.max(this.#hasFeed ? PAUSE_WITH_FEED_MS : PAUSE_MS, 3 * (performance.now() - began));
+  }
+
   async #read(): Promise<void> {
+    await this.#readShares(SHARES);
     const records = Map.groupBy(await this.#store.list(this.#buckets.results, "jobs/"), (one) => one.key.split("/")[1] ?? "");
     const ids = [...records.keys()].filter(isJobId);
     const unknown = ids.filter((id) => !this.#entries.has(id));
@@ -200,14 +219,32 @@ export class JobIndex {
     kept?.forEach((entry, id) => this.#entries.set(id, entry));
     await each(ids, (id) => this.#readJob(id, records.get(id) ?? []));
     const known = new Set(ids);
-    for (const id of this.#jobs.keys()) {
-      if (known.has(id)) continue;
-      this.#jobs.delete(id);
-      this.#entries.delete(id);
-      this.#cache?.delete(id);
-      this.#report({ gone: id });
-    }
+    for (const id of this.#entries.keys()) if (!known.has(id)) this.#forget(id);
     this.#isRead = true;
+  }
+
+  #forget(id: string): void {
+    if (this.#entries.delete(id)) this.#cache?.delete(id);
+    if (this.#jobs.delete(id)) this.#report({ gone: id });
+  }
+
+  async #readShares(prefix: string): Promise<void> {
+    const listed = await this.#store.list(this.#buckets.cluster, prefix);
+    const keys = new Set(listed.map(({ key }) => key));
+    for (const key of this.#shares.keys()) {
+      if (key.startsWith(prefix) && !keys.has(key)) this.#shares.delete(key);
+    }
+    await each(listed, async ({ key, etag }) => {
+      if (this.#shares.get(key)?.etag === etag) return;
+      const text = await this.#store.read(this.#buckets.cluster, key);
+      if (text) this.#shares.set(key, { etag, share: JSON.parse(text) });
+    });
+  }
+
+  async #listJob(id: string): Promise<void> {
+    const listed = await this.#store.list(this.#buckets.results, `jobs/${id}/`);
+    if (listed.length) await this.#readJob(id, listed);
+    else this.#forget(id);
   }
 
   async #readJob(id: string, listed: Listed[]): Promise<void> {
@@ -217,43 +254,40 @@ export class JobIndex {
     // `closed.json` has everything that `result.json` has.
     if (names.has("closed.json")) names.delete("result.json");
     const changed = [...names].filter(([name, one]) => entry.read[name] !== one.etag);
-    const isUnshared = entry.share && !names.has(SHARE);
-    if (entry.closed && entry.job && !changed.length && !isUnshared) return;
     for (const [name, one] of changed) {
-      if (await this.#readRecord(entry, name, one.key)) entry.read[name] = one.etag;
-    }
-    if (isUnshared) {
-      delete entry.share;
-      delete entry.read[SHARE];
+      if (await this.#readRecord(id, entry, name, one.key)) entry.read[name] = one.etag;
     }
     if (!entry.submitted) return;
+    const found = this.#shares.get(shareKey(id))?.share;
+    const share = found && isCurrent(found, entry.submitted) ? found : undefined;
+    if (entry.closed && entry.job && !changed.length && share === entry.share) return;
+    entry.share = share;
     entry.metadata ??= (await this.#store.head(this.#buckets.uploads, entry.submitted.key))?.metadata ?? {};
     const isOpen = entry.plan && !entry.closed && (!entry.result || entry.result.state === "processing");
     const prefix = `work/${id}/out/`;
     const outputs = isOpen ? (await this.#store.list(this.#buckets.results, prefix)).map((one) => one.key.slice(prefix.length)) : [];
-    const { submitted, metadata, plan, result, closed, cancelRequested, share } = entry;
+    const { submitted, metadata, plan, result, closed, cancelRequested } = entry;
     entry.job = jobOf(id, { submitted, metadata, plan, result, closed, cancelRequested, share, segmentOutputs: outputs });
     this.#update(entry.job);
-    if (changed.length || isUnshared) this.#keep(id, entry);
+    if (changed.length) this.#keep(id, entry);
   }
 
-  async #readRecord(entry: Entry, name: string, key: string): Promise<boolean> {
+  async #readRecord(id: string, entry: Entry, name: string, key: string): Promise<boolean> {
     if (name === "cancel.json") {
       entry.cancelRequested = true;
       return true;
     }
-    if (!["submitted.json", "plan.json", "result.json", "closed.json", SHARE].includes(name)) return true;
+    if (!["submitted.json", "plan.json", "result.json", "closed.json"].includes(name)) return true;
     const text = await this.#store.read(this.#buckets.results, key);
     if (text === undefined) return false;
     try {
       const record = JSON.parse(text);
-      if (name === "submitted.json") entry.submitted = record;
+      if (name === "submitted.json") entry.submitted = checked(id, record);
       else if (name === "plan.json") entry.plan = readPlan(record);
       else if (name === "result.json") entry.result = record;
-      else if (name === "closed.json") entry.closed = record;
-      else entry.share = record;
+      else entry.closed = record;
     } catch (error) {
-      log.warn("a job record is not valid JSON", { key, error });
+      log.warn("a job record is not valid", { key, error });
     }
     return true;
   }
@@ -268,6 +302,12 @@ export class JobIndex {
   #report(change: Change): void {
     for (const listener of this.#listeners) listener(change);
   }
+}
+
+/** The key names the owner. The job id covers the key, so a changed record gives no other owner. */
+function checked(id: string, record: Submitted): Submitted {
+  if (jobId(record.bucket, record.key, record.etag, record.recipe) === id) return record;
+  throw new Error("it names the upload of another job");
 }
 
 function newestFirst(a: Job, b: Job): number {

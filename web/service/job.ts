@@ -24,11 +24,21 @@ export interface Result {
   progress?: unknown;
 }
 
-/** `share.json`. */
+/** `web/shares/JOB.json`. Workers can write the results bucket, so it is in the cluster's. */
 export interface Share {
   /** Part of the link. Anybody who has it can watch the video. */
   secret: string;
   expires_unix_ms: number;
+  /** Of the job. A video that is deleted and uploaded again can get the same job id. */
+  submitted_unix_ms: number;
+}
+
+export function isCurrent(share: Share, job: { submitted_unix_ms: number }): boolean {
+  return share.expires_unix_ms > Date.now() && share.submitted_unix_ms === job.submitted_unix_ms;
+}
+
+export function isOver(job: Job): boolean {
+  return job.state === "done" || job.state === "failed" || job.state === "cancelled";
 }
 
 /** What the page needs of `plan.json`, which can have megabytes. */
@@ -90,8 +100,9 @@ export function jobOf(id: string, records: Records): Job {
   const result = closed ?? records.result;
   const sheet = plan?.contactSheet;
   const duration = result?.video?.duration_s ?? plan?.durationS ?? result?.audio?.duration_s;
-  const isOver = closed !== undefined;
-  const share = records.share && records.share.expires_unix_ms > Date.now() ? records.share : undefined;
+  const isClosed = closed !== undefined;
+  const isDone = records.result?.state === "done";
+  const { share } = records;
   return {
     job: id,
     owner: ownerOf(submitted.key),
@@ -102,10 +113,10 @@ export function jobOf(id: string, records: Records): Job {
     submitted_unix_ms: submitted.submitted_unix_ms,
     closed_unix_ms: closed?.closed_unix_ms ?? null,
     duration_s: duration ?? null,
-    segments: plan?.segments && !isOver ? segmentsOf(plan, records.segmentOutputs, records.result?.state === "done") : null,
+    segments: plan?.segments && !isClosed ? segmentsOf(plan, records.segmentOutputs, isDone) : null,
     segment_output: plan?.playable ?? null,
     progress: typeof result?.progress === "number" ? result.progress : null,
-    cancel_requested: records.cancelRequested && !isOver,
+    cancel_requested: records.cancelRequested && !isClosed,
     reason: result?.reason ?? null,
     outputs: (result?.outputs ?? []).map(({ name, bytes, sha256, content_type }) => {
       return { name, kind: plan?.outputs[name] ?? null, bytes, sha256, content_type };

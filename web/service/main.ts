@@ -13,12 +13,14 @@ import { JobCache } from "./job-cache.ts";
 import { JobIndex } from "./job-index.ts";
 import type { Entry } from "./job-index.ts";
 import { log } from "./log.ts";
+import { Quota } from "./quota.ts";
 import { readRecipes } from "./recipes.ts";
 import { newClient } from "./redis.ts";
 import { Store } from "./s3.ts";
 import { readSettings, SettingsError } from "./settings.ts";
 import type { Settings } from "./settings.ts";
 import { SharedSettings } from "./shared-settings.ts";
+import { Signer } from "./signer.ts";
 import { Tokens } from "./tokens.ts";
 import { Uploads } from "./uploads.ts";
 
@@ -36,8 +38,9 @@ const settings = settingsOrExit();
 const { buckets } = settings;
 const store = new Store({ region: settings.awsRegion, endpoint: settings.s3Endpoint });
 const { redisPrimary, redisReplicas, hostsFile } = settings;
+const signer = new Signer(store, buckets.cluster);
 const cache = redisPrimary
-  ? new JobCache<Entry>(newClient(redisPrimary, hostsFile, 1000))
+  ? new JobCache<Entry>(newClient(redisPrimary, hostsFile, 1000), signer)
   : undefined;
 const index = new JobIndex(store, buckets, cache);
 const cluster = new ClusterWatch(store, buckets.cluster);
@@ -47,19 +50,22 @@ const feed = new Feed({ servers: [...redisReplicas, redisPrimary ?? ""], hostsFi
   created: (keys) => index.created(keys),
   lost: () => index.setFeed(false),
 });
-const actions = new Actions(store, index, buckets);
-const accounts = new Accounts(store, buckets.cluster);
+const accounts = new Accounts(store, buckets, signer);
 const sharedSettings = new SharedSettings(store, buckets.cluster);
+const quota = new Quota({ store, index, accounts, settings: sharedSettings, buckets });
+const actions = new Actions({ store, index, accounts, quota, buckets });
 let isStopping = false;
 
 const app = createApp({
   index,
-  uploads: new Uploads(store, index, buckets.uploads),
+  uploads: new Uploads(store, index, quota, buckets.uploads),
   actions,
   cluster,
   recipes: await readRecipes(settings.recipes),
   assets: await buildAssets(path.join(import.meta.dirname, "../page")),
   accounts,
+  quota,
+  proxies: settings.proxies,
   tokens: new Tokens(store, buckets.cluster),
   settings: sharedSettings,
   s3Origins: settings.isS3SameOrigin ? "same" : await Promise.all([store.originOf(buckets.uploads), store.originOf(buckets.results)]),

@@ -49,7 +49,7 @@ export async function begin(settings: OidcSettings, origin: string): Promise<Beg
   ];
   const url = client.buildAuthorizationUrl(provider, {
     redirect_uri: origin + CALLBACK,
-    scope: "openid profile email",
+    scope: settings.scope,
     code_challenge: await client.calculatePKCECodeChallenge(verifier),
     code_challenge_method: "S256",
     state,
@@ -64,26 +64,52 @@ export async function finish(
   url: URL,
   secrets: string,
 ): Promise<{ name: string; identity: string }> {
-  const [pkceCodeVerifier, expectedState, expectedNonce] = secrets.split("~");
-  try {
-    const provider = await providerOf(settings);
-    const tokens = await client.authorizationCodeGrant(provider, url, {
-      pkceCodeVerifier,
-      expectedState,
-      expectedNonce,
-    });
-    const claims = tokens.claims();
-    if (!claims) throw new Error("the provider sent no id token");
-    // Many providers send the name only as user info.
-    const more =
-      claims[settings.user_claim] ??
-      (await client.fetchUserInfo(provider, tokens.access_token, claims.sub))[settings.user_claim];
-    if (typeof more !== "string")
-      throw new Error(`the provider sent no text as ${settings.user_claim}`);
-    // A mail address becomes a name: anna@example.org is anna-example.org.
-    return { name: more.replace(/[^A-Za-z0-9._-]/g, "-"), identity: `${claims.iss} ${claims.sub}` };
-  } catch (error) {
+  const { name, identity, sources } = await identify(settings, url, secrets).catch((error) => {
     log.warn("a sign-in through the OpenID provider failed", { error });
     throw new Refusal(403, "provider-refused", "The sign-in was not completed.");
+  });
+  if (!sources.some((claims) => isAdmitted(settings, claims))) {
+    log.info("sign-in refused, no admitted group or domain", { user: name, identity });
+    throw new Refusal(403, "not-admitted", "You have no access here. Ask your administrator.");
   }
+  // A mail address becomes a name: anna@example.org is anna-example.org.
+  return { name: name.replace(/[^A-Za-z0-9._-]/g, "-"), identity };
+}
+
+type Claims = Record<string, unknown>;
+
+async function identify(settings: OidcSettings, url: URL, secrets: string) {
+  const [pkceCodeVerifier, expectedState, expectedNonce] = secrets.split("~");
+  const provider = await providerOf(settings);
+  const tokens = await client.authorizationCodeGrant(provider, url, {
+    pkceCodeVerifier,
+    expectedState,
+    expectedNonce,
+  });
+  const claims = tokens.claims();
+  if (!claims) throw new Error("the provider sent no id token");
+  const sources: Claims[] = [claims];
+  // Many providers send name, groups and mail address only as user info.
+  const isComplete = settings.user_claim in claims && isAdmitted(settings, claims);
+  if (!isComplete && provider.serverMetadata().userinfo_endpoint) {
+    sources.push(await client.fetchUserInfo(provider, tokens.access_token, claims.sub));
+  }
+  const name = sources.map((one) => one[settings.user_claim]).find(Boolean);
+  if (typeof name !== "string") {
+    throw new Error(`the provider sent no text as ${settings.user_claim}`);
+  }
+  return { name, identity: `${claims.iss} ${claims.sub}`, sources };
+}
+
+/** Anybody can have an account at a public provider, so an account alone is not enough. */
+export function isAdmitted(
+  { groups, groups_claim, domains }: Pick<OidcSettings, "groups" | "groups_claim" | "domains">,
+  claims: Claims,
+): boolean {
+  const own = [claims[groups_claim]].flat();
+  if (groups.some((group) => own.includes(group))) return true;
+  const { email, email_verified } = claims;
+  // Amazon Cognito sends a text.
+  if (typeof email !== "string" || String(email_verified) !== "true") return false;
+  return domains.some((domain) => email.toLowerCase().endsWith(`@${domain.toLowerCase()}`));
 }

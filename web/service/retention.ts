@@ -1,8 +1,8 @@
 // Deletes videos after the number of days that is set for their owner.
 
 import type { Accounts } from "./accounts.ts";
-import { isOver } from "./actions.ts";
 import type { Actions } from "./actions.ts";
+import { isOver } from "./job.ts";
 import { log } from "./log.ts";
 import type { Job } from "./schema.ts";
 

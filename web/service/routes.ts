@@ -5,6 +5,7 @@ import type { Accounts } from "./accounts.ts";
 import type { Actions, TextFile } from "./actions.ts";
 import type { ClusterWatch } from "./cluster.ts";
 import type { JobIndex } from "./job-index.ts";
+import type { Quota } from "./quota.ts";
 import { Refusal } from "./refusal.ts";
 import type { Origin } from "./s3.ts";
 import {
@@ -57,6 +58,7 @@ export interface Services {
   recipes: Recipe[];
   cluster: ClusterWatch;
   accounts: Accounts;
+  quota: Quota;
   tokens: Tokens;
 }
 
@@ -94,24 +96,12 @@ export function publicRoutes({ actions }: Services): Route[] {
   ];
 }
 
-/** Refuses an upload above the quota before it begins. */
-async function checkQuota({ accounts, index }: Services, owner: string, bytes: number): Promise<void> {
-  const { quotaBytes: quota } = await accounts.limits(owner);
-  if (quota === null) return;
-  await index.ready();
-  const left = Math.max(0, quota - index.usedBy(owner));
-  if (bytes <= left) return;
-  const gigabytes = (value: number) => `${(value / 1e9).toFixed(1)} GB`;
-  const problem = `This video has ${gigabytes(bytes)}, and ${gigabytes(left)} of your ${gigabytes(quota)} are left.`;
-  throw new Refusal(413, "over-quota", `${problem} Delete videos that you no longer need.`);
-}
-
 /** A token cannot make tokens. So a stolen token is useless once it is deleted. */
 function tokenRoutes({ tokens }: Services): Route[] {
   return [
     route("GET", "/api/tokens", "Your tokens for scripts.", { answer: z.array(Token) }, ({ owner }) => tokens.list(owner)),
     route("POST", "/api/tokens", "Makes a token for scripts.", { body: NewToken, answer: MadeToken }, (call) =>
-      tokens.make(call.owner, call.body.name),
+      tokens.make(call.owner, call.body.name, call.body.days),
     ),
     route("DELETE", "/api/tokens/:token", "Deletes a token by its id.", { answer: Nothing }, async (call) => {
       await tokens.end(call.owner, call.parameter("token"));
@@ -121,13 +111,19 @@ function tokenRoutes({ tokens }: Services): Route[] {
 }
 
 export function routes(services: Services): Route[] {
-  const { index, uploads, actions, recipes, cluster, accounts } = services;
+  const { index, uploads, actions, recipes, cluster, accounts, quota } = services;
   return [
     ...tokenRoutes(services),
     route("GET", "/api/me", "Who is signed in, and what an administrator has set for them.", { answer: Me }, async (call) => {
-      const { quotaBytes, keepDays } = await accounts.limits(call.owner);
-      await index.ready();
-      return { user: call.owner, used_bytes: index.usedBy(call.owner), quota_bytes: quotaBytes, keep_days: keepDays };
+      const { bytes, unfinished } = await quota.usage(call.owner);
+      return {
+        user: call.owner,
+        used_bytes: bytes,
+        unfinished_uploads: unfinished.filter((one) => one.upload_id).length,
+        has_password: await accounts.hasPassword(call.owner),
+        quota_bytes: await quota.bytesAllowed(call.owner),
+        keep_days: (await accounts.limits(call.owner)).keepDays,
+      };
     }),
     route("GET", "/api/recipes", "The recipes for converting a video. The first one is the default.", { answer: z.array(Recipe) }, async () => recipes),
     route(
@@ -141,8 +137,11 @@ export function routes(services: Services): Route[] {
       if (!recipes.some((one) => one.name === body.recipe)) {
         throw new Refusal(400, "recipe-unknown", `There is no recipe "${body.recipe}". Choose one of: ${recipes.map((one) => one.name).join(", ")}.`);
       }
-      await checkQuota(services, owner, body.bytes);
       return uploads.begin(owner, body);
+    }),
+    route("DELETE", "/api/uploads", "Ends all your uploads.", { answer: Nothing }, async (call) => {
+      await uploads.abortAll(call.owner);
+      return {};
     }),
     route("GET", "/api/uploads/:upload", "The parts that have arrived.", { answer: UploadedParts }, ({ owner, parameter }) =>
       uploads.parts(owner, parameter("upload")),
@@ -154,15 +153,15 @@ export function routes(services: Services): Route[] {
       "POST",
       "/api/uploads/:upload/complete",
       "Makes a job of the uploaded parts. A repeated call returns the same job.",
-      { body: z.object({ bytes: z.number().int() }), answer: JobName },
-      async ({ owner, parameter, body }) => ({ job: await uploads.complete(owner, parameter("upload"), body.bytes) }),
+      { answer: JobName },
+      async ({ owner, parameter }) => ({ job: await uploads.complete(owner, parameter("upload")) }),
     ),
     route("DELETE", "/api/uploads/:upload", "Ends an upload and deletes its parts.", { answer: Nothing }, async ({ owner, parameter }) => {
       await uploads.abort(owner, parameter("upload"));
       return {};
     }),
     route("GET", "/api/jobs", "All jobs, newest first.", { answer: Snapshot }, async ({ owner }) => {
-      await index.refresh();
+      await index.ready();
       return { now_unix_ms: Date.now(), jobs: index.visibleTo(owner) };
     }),
     route("GET", "/api/jobs/:job", "One job.", { answer: Job }, ({ owner, parameter }) => actions.job(owner, parameter("job"))),
@@ -178,15 +177,14 @@ export function routes(services: Services): Route[] {
       return {};
     }),
     route("GET", "/api/jobs/:job/files/:file", "An output. With ?download it is saved, not displayed.", { answer: "file" }, async (call) =>
-      outputOf(actions, call, await actions.job(call.owner, call.parameter("job"))),
+      outputOf(actions, call, await actions.played(call.owner, call.parameter("job"))),
     ),
     route("POST", "/api/jobs/:job/share", "Makes a page on which anybody with its address can watch the video.", { body: Days, answer: Job }, (call) =>
       actions.share(call.owner, call.parameter("job"), call.body.days),
     ),
-    route("DELETE", "/api/jobs/:job/share", "Stops sharing.", { answer: Nothing }, async (call) => {
-      await actions.stopSharing(call.owner, call.parameter("job"));
-      return {};
-    }),
+    route("DELETE", "/api/jobs/:job/share", "Stops sharing.", { answer: Job }, (call) =>
+      actions.stopSharing(call.owner, call.parameter("job")),
+    ),
     route("GET", "/api/jobs/:job/segments/:segment", "A finished segment of a video that is being processed.", { answer: "file" }, (call) =>
       actions.segment(call.owner, call.parameter("job"), call.parameter("segment"), call.s3),
     ),

@@ -1,5 +1,6 @@
 // The S3 client. Only this file imports the AWS SDK.
 
+import { setTimeout as pause } from "node:timers/promises";
 import {
   AbortMultipartUploadCommand,
   CompleteMultipartUploadCommand,
@@ -49,6 +50,7 @@ export interface Presentation {
 /** One request of S3 copies at most this much. */
 const COPY_LIMIT = 5 * 1024 ** 3;
 const COPY_PART = 1024 ** 3;
+const UPDATE_ATTEMPTS = 20;
 
 export interface StoreOptions {
   region: string;
@@ -142,6 +144,23 @@ export class Store {
     return this.#putIf(bucket, key, body, { IfMatch: `"${etag}"` });
   }
 
+  /** Changes a JSON object. Calls `change` again if somebody else has written it meanwhile. */
+  async update<T>(
+    bucket: string,
+    key: string,
+    change: (old: T | undefined) => T | Promise<T>,
+  ): Promise<T> {
+    for (let attempt = 1; attempt <= UPDATE_ATTEMPTS; attempt++) {
+      const old = await this.readVersion(bucket, key);
+      const value = await change(old && JSON.parse(old.text));
+      const text = JSON.stringify(value);
+      const condition = old ? { IfMatch: `"${old.etag}"` } : { IfNoneMatch: "*" as const };
+      if (await this.#putIf(bucket, key, text, condition)) return value;
+      await pause(Math.random() * 20 * attempt);
+    }
+    throw new Error(`${key} was changed by others in each of ${UPDATE_ATTEMPTS} attempts`);
+  }
+
   async #putIf(bucket: string, key: string, body: string, condition: { IfMatch: string } | { IfNoneMatch: "*" }): Promise<boolean> {
     try {
       await this.#client.send(new PutObjectCommand({ Bucket: bucket, Key: key, Body: body, ContentType: "application/json", ...condition }));
@@ -174,12 +193,27 @@ export class Store {
   }
 
   /**
-   * A URL to which the browser sends one part. S3 refuses bytes with another checksum than the
-   * signed one.
+   * A URL to which the browser sends one part. S3 refuses a body with another length or checksum
+   * than the signed ones.
    */
-  async signPart(bucket: string, key: string, uploadId: string, part: { number: number; crc32: string }, seconds: number, origin: Origin): Promise<string> {
-    const command = new UploadPartCommand({ Bucket: bucket, Key: key, UploadId: uploadId, PartNumber: part.number, ChecksumCRC32: part.crc32 });
-    return getSignedUrl(this.#signer(origin), command, { expiresIn: seconds, unhoistableHeaders: new Set(["x-amz-checksum-crc32"]) });
+  async signPart(
+    bucket: string,
+    key: string,
+    uploadId: string,
+    part: { number: number; bytes: number; crc32: string },
+    seconds: number,
+    origin: Origin,
+  ): Promise<string> {
+    const command = new UploadPartCommand({
+      Bucket: bucket,
+      Key: key,
+      UploadId: uploadId,
+      PartNumber: part.number,
+      ContentLength: part.bytes,
+      ChecksumCRC32: part.crc32,
+    });
+    const unhoistableHeaders = new Set(["x-amz-checksum-crc32"]);
+    return getSignedUrl(this.#signer(origin), command, { expiresIn: seconds, unhoistableHeaders });
   }
 
   /** The parts that S3 has, or undefined if there is no such upload (any more). */

@@ -62,14 +62,24 @@ export const Recipe = z.object({ name: z.string(), summary: z.string() });
 
 export const Me = z.object({
   user: z.string(),
-  used_bytes: z.number().describe("bytes of the user's videos and their results"),
+  used_bytes: z.number().describe("bytes of the user's videos, results and unfinished uploads"),
+  unfinished_uploads: z.number().int(),
+  has_password: z.boolean().describe("false: the user signs in only through the OpenID provider"),
   quota_bytes: z.number().nullable().describe("null: no limit"),
   keep_days: z.number().nullable().describe("a video is deleted this many days after its job ended. Null: never"),
 });
 
-export const NewToken = z.object({ name: z.string().trim().min(1).max(100).describe("what the token is for") });
+export const NewToken = z.object({
+  name: z.string().trim().min(1).max(100).describe("what the token is for"),
+  days: z.number().int().min(1).max(90).default(90).describe("how long it is valid"),
+});
 
-export const Token = z.object({ id: z.string(), name: z.string(), created_unix_ms: unixMs });
+export const Token = z.object({
+  id: z.string(),
+  name: z.string(),
+  created_unix_ms: unixMs,
+  expires_unix_ms: unixMs,
+});
 
 export const MadeToken = Token.extend({ token: z.string().describe("shown only now. Send it as `Authorization: Bearer TOKEN`") });
 
@@ -126,6 +136,7 @@ export const Change = z.object({
 
 export const Cluster = z.object({
   written_unix_ms: unixMs.describe("when the coordinators wrote this"),
+  jobs_blocked: z.string().nullable().describe("why no job makes progress; null: jobs can"),
   is_current: z.boolean().describe("false: the coordinators have not written for a while"),
   health: z.enum(["healthy", "degraded", "no_tolerance", "quorum_lost"]),
   reasons: z.array(z.string()).describe("why it is not healthy, the most serious first"),

@@ -1,19 +1,18 @@
 // The user, body and addresses of a request, and the sign-in routes.
 
-import { getConnInfo } from "@hono/node-server/conninfo";
 import type { Context, Hono } from "hono";
 import { deleteCookie, getCookie, setCookie } from "hono/cookie";
 import { z } from "zod";
-import { SESSION_DAYS } from "./accounts.ts";
-import type { Accounts } from "./accounts.ts";
+import type { Accounts, Session } from "./accounts.ts";
 import { Limiter } from "./limiter.ts";
 import * as oidc from "./oidc.ts";
+import { addressOf, isSecure, originOf } from "./proxies.ts";
 import { Refusal } from "./refusal.ts";
 import type { SharedSettings } from "./shared-settings.ts";
 import type { Tokens } from "./tokens.ts";
 
 const SIGNED_OUT = "You are signed out. Sign in again: running uploads continue.";
-const NO_TOKEN = "This token is not valid. Make a new one in the menu of the page.";
+const NO_TOKEN = "This token is not valid, or has expired. Make a new one in the menu of the page.";
 export const MAX_BODY = 64 * 1024;
 /** Time that a person has to sign in on the provider's page. */
 const PROVIDER_SECONDS = 600;
@@ -22,6 +21,11 @@ const SignIn = z.union([
   z.object({ user: z.string().max(100), password: z.string().max(1000) }),
   z.object({ token: z.string().max(200) }),
 ]);
+
+const NewPassword = z.object({
+  current: z.string().max(1000),
+  password: z.string().min(8, "A password has at least 8 characters.").max(1000),
+});
 
 /** What is needed to identify a user. */
 export interface Doors {
@@ -34,20 +38,6 @@ export interface Doors {
 const calls = new Limiter(2000, 100);
 /** Failed sign-ins from one address. */
 const signIns = new Limiter(30, 0.5);
-
-/** The page's address in the browser. A load balancer reports https in a header. */
-export function originOf(context: Context): string {
-  const isSecure = context.req.header("x-forwarded-proto") === "https";
-  return `${isSecure ? "https" : "http"}://${context.req.header("host")}`;
-}
-
-/** The client's address. A load balancer adds it at the end of the header. */
-function addressOf(context: Context): string {
-  return (
-    context.req.header("x-forwarded-for")?.split(",").at(-1)?.trim() ||
-    (getConnInfo(context).remote.address ?? "")
-  );
-}
 
 export function limitCalls(context: Context): void {
   calls.take(addressOf(context));
@@ -71,7 +61,7 @@ export async function userOf(
     return user;
   }
   const user = await tokens.user(token);
-  if (!user || !(await accounts.exists(user))) throw new Refusal(401, "token-invalid", NO_TOKEN);
+  if (!user || !(await accounts.canSignIn(user))) throw new Refusal(401, "token-invalid", NO_TOKEN);
   if (isPersonal)
     throw new Refusal(403, "token-not-enough", "A token cannot do this. Sign in on the page.");
   return user;
@@ -79,29 +69,32 @@ export async function userOf(
 
 /** Browsers accept the prefix `__Host-` only with https. */
 function cookieOf(context: Context, name = "vp"): string {
-  return originOf(context).startsWith("https:") ? `__Host-${name}` : name;
+  return isSecure(context) ? `__Host-${name}` : name;
 }
 
 function keep(context: Context, name: string, value: string, seconds: number): void {
-  const secure = originOf(context).startsWith("https:");
   setCookie(context, cookieOf(context, name), value, {
     path: "/",
     httpOnly: true,
     sameSite: "Lax",
-    secure,
+    secure: isSecure(context),
     maxAge: seconds,
   });
+}
+
+function keepSession(context: Context, { cookie, seconds }: Session): void {
+  keep(context, "vp", cookie, seconds);
 }
 
 function forget(context: Context, name: string): void {
   deleteCookie(context, cookieOf(context, name), {
     path: "/",
-    secure: originOf(context).startsWith("https:"),
+    secure: isSecure(context),
   });
 }
 
 export function signInRoutes(app: Hono, doors: Doors): void {
-  const { accounts, settings } = doors;
+  const { accounts, tokens, settings } = doors;
   app.get("/api/session", async (context) => {
     const user = (await accounts.user(getCookie(context, cookieOf(context)))) ?? null;
     return context.json({ user, provider: (await settings.read()).oidc?.name ?? null });
@@ -110,16 +103,27 @@ export function signInRoutes(app: Hono, doors: Doors): void {
     const address = addressOf(context);
     signIns.take(address);
     const body = (await readBody(context, SignIn)) as z.infer<typeof SignIn>;
-    const value =
+    const session =
       "token" in body
         ? await accounts.signInOnce(body.token)
-        : await accounts.signIn(body.user, body.password);
+        : await accounts.signIn(body.user, body.password, address);
     signIns.giveBack(address);
-    keep(context, "vp", value, SESSION_DAYS * 24 * 3600);
-    return context.json({ user: value.split("~")[0] });
+    keepSession(context, session);
+    return context.json({ user: session.user });
   });
-  app.delete("/api/session", (context) => {
+  app.delete("/api/session", async (context) => {
+    const user = await accounts.user(getCookie(context, cookieOf(context)));
+    if (user) await accounts.signOut(user);
     forget(context, "vp");
+    return context.json({});
+  });
+  app.post("/api/session/password", async (context) => {
+    const user = await userOf(context, doors, true);
+    const body = (await readBody(context, NewPassword)) as z.infer<typeof NewPassword>;
+    const address = addressOf(context);
+    keepSession(context, await accounts.changePassword(user, body.current, body.password, address));
+    // Whoever knew the old password may have made tokens.
+    await tokens.endAll(user);
     return context.json({});
   });
   app.get("/api/session/oidc", (context) =>
@@ -138,12 +142,7 @@ export function signInRoutes(app: Hono, doors: Doors): void {
         getCookie(context, cookieOf(context, "vp-oidc")) ?? "",
       );
       forget(context, "vp-oidc");
-      keep(
-        context,
-        "vp",
-        await accounts.signInAs(person.name, person.identity),
-        SESSION_DAYS * 24 * 3600,
-      );
+      keepSession(context, await accounts.signInAs(person.name, person.identity));
       return "/";
     }),
   );

@@ -1,5 +1,8 @@
 // The service's configuration: environment variables, checked once at start.
 
+import type { BlockList } from "node:net";
+import { DEFAULT_PROXIES, networks } from "./proxies.ts";
+
 export interface Settings {
   /** Address and port on which the service listens. */
   host: string;
@@ -12,6 +15,8 @@ export interface Settings {
    * endpoint.
    */
   isS3SameOrigin: boolean;
+  /** The addresses of load balancers. */
+  proxies: BlockList;
   awsRegion: string;
   /** HOST:PORT of the Redis server that accepts writes. If undefined, the service reads only S3. */
   redisPrimary: string | undefined;
@@ -42,6 +47,7 @@ export function readSettings(environment: NodeJS.ProcessEnv): Settings {
     buckets: { uploads: required("VP_UPLOADS_BUCKET"), results: required("VP_RESULTS_BUCKET"), cluster: required("VP_CLUSTER_BUCKET") },
     s3Endpoint: environment["AWS_ENDPOINT_URL_S3"] || undefined,
     isS3SameOrigin: environment["VP_WEB_S3"] === "same-origin",
+    proxies: proxiesOf(environment["VP_WEB_PROXIES"] ?? DEFAULT_PROXIES),
     awsRegion: environment["AWS_REGION"] || "us-east-1",
     redisPrimary: environment["VP_REDIS_PRIMARY"] || undefined,
     redisReplicas: (environment["VP_REDIS_REPLICAS"] ?? "").split(",").filter(Boolean),
@@ -52,4 +58,13 @@ export function readSettings(environment: NodeJS.ProcessEnv): Settings {
     throw new SettingsError(`missing environment variables: ${missing.join(", ")}. For a local region run: eval "$(bin/vpctl dev env)"`);
   }
   return settings;
+}
+
+function proxiesOf(text: string): BlockList {
+  try {
+    return networks(text);
+  } catch {
+    const expected = "expected networks, for example 10.0.1.0/24,10.0.2.0/24";
+    throw new SettingsError(`VP_WEB_PROXIES is "${text}"; ${expected}`);
+  }
 }

@@ -29,9 +29,28 @@ const Oidc = z.strictObject({
   name: z.string().min(1).default("your organisation"),
   /** The provider's claim that becomes the user name. */
   user_claim: z.string().min(1).default("preferred_username"),
+  /** Members of these groups may sign in. With no group and no domain, nobody may. */
+  groups: z.array(z.string().min(1)).default([]),
+  groups_claim: z.string().min(1).default("groups"),
+  /** People with a verified mail address in one of these domains may sign in. */
+  domains: z.array(z.string().min(1)).default([]),
+  /** Some providers send the groups only for a scope of their own. */
+  scope: z.string().min(1).default("openid profile email"),
 });
 
-const Settings = z.strictObject({ webhook: Webhook.optional(), oidc: Oidc.optional() });
+/** For each user. */
+const Limits = z.strictObject({
+  /** For users without a quota of their own. 0: no limit. */
+  quota_gb: z.int().min(0).default(100),
+  open_uploads: z.int().min(1).default(20),
+  open_jobs: z.int().min(1).default(100),
+});
+
+const Settings = z.strictObject({
+  webhook: Webhook.optional(),
+  oidc: Oidc.optional(),
+  limits: Limits.prefault({}),
+});
 
 export type WebhookSettings = z.infer<typeof Webhook>;
 export type OidcSettings = z.infer<typeof Oidc>;
@@ -40,7 +59,7 @@ type Settings = z.infer<typeof Settings>;
 export class SharedSettings {
   readonly #store: Store;
   readonly #bucket: string;
-  #settings: Settings = {};
+  #settings = Settings.parse({});
   #text: string | undefined;
   #until = 0;
 

@@ -10,20 +10,21 @@ const SECRET_BYTES = 24;
 const MAX_TOKENS = 50;
 /** A deleted token still works for at most this long. */
 const CACHE_MS = 30_000;
+const DAY_MS = 24 * 3600 * 1000;
 
 const idOf = (secret: string) => createHash("sha256").update(secret).digest("hex");
 
 export class Tokens {
   readonly #store: Store;
   readonly #bucket: string;
-  readonly #known = new Map<string, { isValid: boolean; until: number }>();
+  readonly #known = new Map<string, { expires: number; until: number }>();
 
   constructor(store: Store, clusterBucket: string) {
     this.#store = store;
     this.#bucket = clusterBucket;
   }
 
-  async make(user: string, name: string): Promise<MadeToken> {
+  async make(user: string, name: string, days: number): Promise<MadeToken> {
     const listed = await this.#store.list(this.#bucket, keyOf(user, ""));
     if (listed.length >= MAX_TOKENS) {
       throw new Refusal(
@@ -33,7 +34,8 @@ export class Tokens {
       );
     }
     const secret = randomBytes(SECRET_BYTES).toString("base64url");
-    const record = { name, created_unix_ms: Date.now() };
+    const now = Date.now();
+    const record = { name, created_unix_ms: now, expires_unix_ms: now + days * DAY_MS };
     await this.#store.put(this.#bucket, keyOf(user, idOf(secret)), JSON.stringify(record));
     return { id: idOf(secret), ...record, token: `${user}~${secret}` };
   }
@@ -60,6 +62,12 @@ export class Tokens {
     this.#known.delete(keyOf(user, id));
   }
 
+  async endAll(user: string): Promise<void> {
+    const keys = (await this.#store.list(this.#bucket, keyOf(user, ""))).map(({ key }) => key);
+    await this.#store.delete(this.#bucket, keys);
+    for (const key of keys) this.#known.delete(key);
+  }
+
   /** The user whose token this is. */
   async user(token: string): Promise<string | undefined> {
     const [user = "", secret = "", ...rest] = token.split("~");
@@ -67,14 +75,12 @@ export class Tokens {
     const key = keyOf(user, idOf(secret));
     let known = this.#known.get(key);
     if (!known || known.until < Date.now()) {
-      known = {
-        isValid: (await this.#store.head(this.#bucket, key)) !== undefined,
-        until: Date.now() + CACHE_MS,
-      };
+      const record = JSON.parse((await this.#store.read(this.#bucket, key)) ?? "{}");
+      known = { expires: record.expires_unix_ms ?? 0, until: Date.now() + CACHE_MS };
       if (this.#known.size > 10_000) this.#known.clear();
       this.#known.set(key, known);
     }
-    return known.isValid ? user : undefined;
+    return known.expires > Date.now() ? user : undefined;
   }
 }
 

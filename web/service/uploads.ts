@@ -1,10 +1,12 @@
 // The browser sends files directly to S3. The service begins and completes uploads and signs a URL
-// for each part. It has no state of its own: an upload's name contains its key and S3's upload id.
+// for each part. An upload's name contains its key and S3's upload id. Its size is in its
+// reservation (quota.ts).
 
 import { randomUUID } from "node:crypto";
 import { keyName, ownerOf } from "./ids.ts";
 import { DEFAULT_RECIPE, recipeOf, uploadMetadata } from "./job.ts";
 import type { JobIndex } from "./job-index.ts";
+import type { Quota, Reservation } from "./quota.ts";
 import { Refusal } from "./refusal.ts";
 import type { Origin, Part, Store } from "./s3.ts";
 import type { PartUrl, Upload, UploadedParts } from "./schema.ts";
@@ -30,11 +32,13 @@ const GONE = "This upload no longer exists on the server. Choose the file again 
 export class Uploads {
   readonly #store: Store;
   readonly #index: JobIndex;
+  readonly #quota: Quota;
   readonly #bucket: string;
 
-  constructor(store: Store, index: JobIndex, bucket: string) {
+  constructor(store: Store, index: JobIndex, quota: Quota, bucket: string) {
     this.#store = store;
     this.#index = index;
+    this.#quota = quota;
     this.#bucket = bucket;
   }
 
@@ -44,6 +48,12 @@ export class Uploads {
     const key = `${owner}/${randomUUID()}/${keyName(file.name)}`;
     const type = /^(video|audio|image)\/[\w.+-]+$/.test(file.type) ? file.type : "application/octet-stream";
     const uploadId = await this.#store.beginUpload(this.#bucket, key, type, uploadMetadata(shortened(file.name), file.recipe || DEFAULT_RECIPE));
+    try {
+      await this.#quota.reserve(owner, { key, bytes: file.bytes, upload_id: uploadId });
+    } catch (error) {
+      await this.#store.abortUpload(this.#bucket, key, uploadId);
+      throw error;
+    }
     return { upload: nameOf({ key, uploadId }), part_bytes: partBytes(file.bytes) };
   }
 
@@ -55,26 +65,65 @@ export class Uploads {
 
   async signPart(owner: string, upload: string, part: { number: number; crc32: string }, origin: Origin): Promise<PartUrl> {
     const { key, uploadId } = placeOf(owner, upload);
-    return { url: await this.#store.signPart(this.#bucket, key, uploadId, part, URL_SECONDS, origin) };
+    const total = await this.#reserved(owner, key);
+    const bytes = Math.min(partBytes(total), total - (part.number - 1) * partBytes(total));
+    if (bytes <= 0) {
+      const problem = `An upload of ${total} bytes has no part ${part.number}.`;
+      throw new Refusal(400, "part-unknown", `${problem} Begin a new one with the right size.`);
+    }
+    const sized = { ...part, bytes };
+    const url = await this.#store.signPart(this.#bucket, key, uploadId, sized, URL_SECONDS, origin);
+    return { url };
   }
 
   async abort(owner: string, upload: string): Promise<void> {
     const { key, uploadId } = placeOf(owner, upload);
-    await this.#store.abortUpload(this.#bucket, key, uploadId);
+    // With a forged id, the parts would stay and lose their reservation.
+    await this.#abort(owner, (one) => one.key === key && one.upload_id === uploadId);
+  }
+
+  /** Also ends uploads that no browser remembers any more. */
+  abortAll(owner: string): Promise<void> {
+    return this.#abort(owner, () => true);
+  }
+
+  async #abort(owner: string, isMeant: (one: Reservation) => boolean): Promise<void> {
+    for (const one of (await this.#quota.reservations(owner)).filter(isMeant)) {
+      // A copy cannot be stopped, so it keeps its reservation.
+      if (one.upload_id === null) continue;
+      await this.#store.abortUpload(this.#bucket, one.key, one.upload_id);
+      await this.#quota.release(owner, one.key);
+    }
   }
 
   /** Returns the job id. A repeated call returns the same id. */
-  async complete(owner: string, upload: string, bytes: number): Promise<string> {
+  async complete(owner: string, upload: string): Promise<string> {
     const place = placeOf(owner, upload);
     const parts = await this.#parts(place);
     if (parts) {
+      const bytes = await this.#reserved(owner, place.key);
       const received = parts.reduce((sum, part) => sum + part.bytes, 0);
-      if (received !== bytes) throw new Refusal(409, "parts-missing", `${received} of ${bytes} bytes have arrived. The upload continues.`);
+      const arrived = `${received} of ${bytes} bytes have arrived.`;
+      if (received > bytes) {
+        await this.abort(owner, upload);
+        throw new Refusal(413, "too-large", `${arrived} Begin a new upload with the right size.`);
+      }
+      if (received < bytes) {
+        throw new Refusal(409, "parts-missing", `${arrived} The upload continues.`);
+      }
       await this.#store.completeUpload(this.#bucket, place.key, place.uploadId, parts);
     }
     const head = await this.#store.head(this.#bucket, place.key);
     if (!head) throw new Refusal(410, "upload-gone", GONE);
+    await this.#quota.release(owner, place.key);
     return this.#index.register(place.key, head.etag, head.bytes, recipeOf(head.metadata));
+  }
+
+  /** The size that was declared and checked at the beginning. */
+  async #reserved(owner: string, key: string): Promise<number> {
+    const found = (await this.#quota.reservations(owner)).find((one) => one.key === key);
+    if (!found) throw new Refusal(410, "upload-gone", GONE);
+    return found.bytes;
   }
 
   #parts({ key, uploadId }: Place): Promise<Part[] | undefined> {

@@ -11,7 +11,7 @@ import * as http from "node:http";
 import * as https from "node:https";
 import { BlockList, isIP } from "node:net";
 import type { LookupFunction } from "node:net";
-import { isOver } from "./actions.ts";
+import { isOver } from "./job.ts";
 import { log } from "./log.ts";
 import type { Store } from "./s3.ts";
 import type { Job } from "./schema.ts";

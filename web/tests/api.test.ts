@@ -6,14 +6,11 @@ import { createServer } from "node:http";
 import type { IncomingHttpHeaders } from "node:http";
 import { text } from "node:stream/consumers";
 import { after, test } from "node:test";
-import { crc32 } from "node:zlib";
+import { GetObjectCommand } from "@aws-sdk/client-s3";
+import { checksum, client } from "./client.ts";
 import { hls, video } from "./records.ts";
 import { buckets, follow, freePort, stand, until } from "./stand.ts";
 import { status } from "./status.ts";
-import { Accounts } from "../service/accounts.ts";
-import { Actions } from "../service/actions.ts";
-import { JobIndex } from "../service/job-index.ts";
-import { deleteExpired } from "../service/retention.ts";
 import type { Cluster, Job, Token } from "../service/schema.ts";
 import { Webhook } from "../service/webhook.ts";
 
@@ -21,25 +18,10 @@ const on = await stand();
 after(() => on.stop());
 const cookie = await on.user("anna");
 
-/** The body of a redirect is its address. */
-async function ask(method: string, path: string, body?: object, headers: Record<string, string> = {}): Promise<{ status: number; body: any }> {
-  const answer = await fetch(on.url + path, { method, redirect: "manual", headers: { cookie, ...headers }, ...(body ? { body: JSON.stringify(body) } : {}) });
-  return { status: answer.status, body: await answer.json().catch(() => answer.headers.get("location")) };
-}
+const { ask, send } = client(on.url, cookie);
 
-/** A job as S3 has it now: the service reads all records before it lists the jobs. */
-const listed = async (id: string): Promise<Job> => (await ask("GET", "/api/jobs")).body.jobs.find(({ job }: Job) => job === id);
-
-const checksum = (bytes: Uint8Array) => {
-  const value = Buffer.alloc(4);
-  value.writeUInt32BE(crc32(bytes));
-  return value.toString("base64");
-};
-
-async function send(upload: string, number: number, bytes: Uint8Array<ArrayBuffer>, sum = checksum(bytes)): Promise<number> {
-  const { body } = await ask("POST", `/api/uploads/${upload}/parts`, { number, crc32: sum });
-  return (await fetch(body.url, { method: "PUT", body: bytes, headers: { "x-amz-checksum-crc32": sum } })).status;
-}
+/** A job as S3 has it now. */
+const listed = async (id: string): Promise<Job> => (await ask("GET", `/api/jobs/${id}`)).body;
 
 test("a file that arrives in parts becomes a job, once", async () => {
   const begun = await ask("POST", "/api/uploads", { name: "🎬 Ørsted.mov", bytes: 9 * 1024 ** 2, recipe: "360p" });
@@ -49,7 +31,7 @@ test("a file that arrives in parts becomes a job, once", async () => {
   const last = Buffer.concat(Array(16).fill(bytes));
   assert.equal(await send(upload, 2, last), 200);
 
-  const early = await ask("POST", `/api/uploads/${upload}/complete`, { bytes: 9 * 1024 ** 2 });
+  const early = await ask("POST", `/api/uploads/${upload}/complete`);
   assert.deepEqual([early.status, early.body.code], [409, "parts-missing"]);
   // One bit differs from what the browser read.
   const damaged = Buffer.from(first);
@@ -58,8 +40,8 @@ test("a file that arrives in parts becomes a job, once", async () => {
   assert.equal(await send(upload, 1, first), 200);
   assert.deepEqual((await ask("GET", `/api/uploads/${upload}`)).body.parts, [{ number: 1, bytes: part_bytes }, { number: 2, bytes: last.length }]);
 
-  const done = await ask("POST", `/api/uploads/${upload}/complete`, { bytes: 9 * 1024 ** 2 });
-  const again = await ask("POST", `/api/uploads/${upload}/complete`, { bytes: 9 * 1024 ** 2 });
+  const done = await ask("POST", `/api/uploads/${upload}/complete`);
+  const again = await ask("POST", `/api/uploads/${upload}/complete`);
   assert.equal(done.status, 200);
   assert.deepEqual(again, done);
   const job = (await ask("GET", `/api/jobs/${done.body.job}`)).body as Job;
@@ -134,7 +116,7 @@ test("results are displayed or saved as what they are", async () => {
 });
 
 test("a failed job is tried again as a new one, an open one is cancelled", async () => {
-  const clip = await video(on, "broken.mp4", Date.now());
+  const clip = await video(on, "broken.mp4", Date.now(), "anna");
   assert.equal((await ask("POST", `/api/jobs/${clip.id}/retry`)).body.code, "job-open");
   assert.equal((await ask("POST", `/api/jobs/${clip.id}/cancel`)).status, 200);
   assert.ok((await listed(clip.id)).cancel_requested);
@@ -158,6 +140,52 @@ test("a deleted video leaves nothing behind", async () => {
   assert.equal((await ask("GET", `/api/jobs/${clip.id}`)).status, 404);
   assert.deepEqual(await on.store.list(buckets.uploads, clip.key), []);
   assert.ok((await on.store.list(buckets.results, "")).every(({ key }) => !key.includes(clip.id)));
+});
+
+test("an old job does not delete or copy a new original with the same key", async () => {
+  for (const isSameContent of [false, true]) {
+    const clip = await video(on, "camera.mp4", Date.now(), "anna");
+    await clip.fail("It is not a video.");
+    const old = await on.s3.send(new GetObjectCommand({ Bucket: buckets.uploads, Key: clip.key }));
+    const content = await old.Body!.transformToByteArray();
+    const Metadata = { "vp-recipe": isSameContent ? "hls" : "web" };
+    await on.put(buckets.uploads, clip.key, isSameContent ? content : "new", { Metadata });
+    assert.equal((await ask("POST", `/api/jobs/${clip.id}/retry`)).body.code, "source-gone");
+    assert.equal((await ask("DELETE", `/api/jobs/${clip.id}`)).status, 200);
+    assert.ok(await on.store.head(buckets.uploads, clip.key));
+  }
+});
+
+test("a worker's records choose no content type, folder, link or owner", async () => {
+  const clip = await video(on, "evil.mp4", Date.now(), "anna");
+  const write = (id: string, name: string, record: object) =>
+    on.put(buckets.results, `jobs/${id}/${name}.json`, JSON.stringify(record));
+  const types = { "a.vtt": "text/vtt", "a.mp4": "video/mp4", "a.html": "application/octet-stream" };
+  const names = [...Object.keys(types), "../b.vtt"];
+  const outputs = names.map((name) => ({ name, bytes: 8, sha256: "", content_type: "text/html" }));
+  await write(clip.id, "closed", { state: "done", outputs });
+  const files = `/api/jobs/${clip.id}/files/`;
+  for (const [name, type] of Object.entries(types)) {
+    await on.put(buckets.results, `results/${clip.id}/${name}`, "<script>");
+    const answer = await fetch(on.url + files + name, { headers: { cookie } });
+    assert.equal(answer.headers.get("content-type"), type);
+  }
+  assert.equal((await ask("GET", `${files}..%2Fb.vtt`)).body.code, "file-unknown");
+
+  const key = `jobs/${clip.id}/submitted.json`;
+  const submitted = JSON.parse((await on.store.read(buckets.results, key))!);
+  await write(clip.id, "share", { ...submitted, secret: "known", expires_unix_ms: 9e12 });
+  assert.equal((await ask("GET", `/api/shared/${clip.id}/known`)).status, 404);
+  await write(clip.id, "submitted", { ...submitted, key: "mallory/1/evil.mp4" });
+  assert.equal((await listed(clip.id)).owner, "anna");
+});
+
+test("many calls for the list cause no more passes over S3 than an open page", async (t) => {
+  const { index } = on.parts();
+  index.setFeed(true);
+  const list = t.mock.method(on.store, "list");
+  for (let call = 0; call < 5; call++) await index.ready();
+  assert.equal(list.mock.calls.filter((call) => call.arguments[1] === "jobs/").length, 1);
 });
 
 test("a playlist names its files relative to itself, and only its media come from S3", async () => {
@@ -223,6 +251,7 @@ test("users see their own videos and those without an owner", async () => {
   const [own, other, shared] = [await video(on, "mine.mp4", 1, "anna"), await video(on, "theirs.mp4", 2, "bert"), await video(on, "ours.mp4", 3, "shared")];
   const bert = { cookie: await on.user("bert") };
   const seen = async (headers: Record<string, string>) => (await ask("GET", "/api/jobs", undefined, headers)).body.jobs.map((job: Job) => job.job);
+  await until("the list has them", async () => (await seen({})).includes(shared.id));
   assert.deepEqual((await seen({})).filter((id: string) => [own.id, other.id, shared.id].includes(id)), [shared.id, own.id]);
   assert.deepEqual((await seen(bert)).filter((id: string) => [own.id, other.id, shared.id].includes(id)), [shared.id, other.id]);
   for (const path of ["", "/files/360p.mp4", "/segments/0"]) assert.equal((await ask("GET", `/api/jobs/${own.id}${path}`, undefined, bert)).status, 404, path);
@@ -233,8 +262,8 @@ test("a video above the quota is refused before its first byte", async () => {
   const dora = { cookie: await on.user("dora", 100e6) };
   const begin = (bytes: number) => ask("POST", "/api/uploads", { name: "a.mp4", bytes, recipe: "web" }, dora);
   await video(on, "first.mp4", Date.now(), "dora");
-  assert.equal((await begin(90e6)).status, 200);
   const refused = await begin(100e6);
+  assert.equal((await begin(90e6)).status, 200);
   assert.deepEqual([refused.status, refused.body.code], [413, "over-quota"]);
   assert.match(refused.body.error, /^This video has 0\.1 GB, and 0\.1 GB of your 0\.1 GB are left\. Delete/);
 });
@@ -372,9 +401,8 @@ test("a video is deleted when its owner's time is over, and no other one", async
   for (const clip of [old, fresh, other]) await clip.finish();
   const user = JSON.parse((await on.store.read(buckets.cluster, "web/users/emil.json"))!);
   await on.put(buckets.cluster, "web/users/emil.json", JSON.stringify({ ...user, keep_days: 7 }));
-  const index = new JobIndex(on.store, buckets);
-  await index.refresh();
-  await deleteExpired(index.all(), new Accounts(on.store, buckets.cluster), new Actions(on.store, index, buckets));
+  const { index, deleteExpired } = on.parts();
+  await deleteExpired();
   await index.refresh();
   const left = new Set(index.all().map(({ job }) => job));
   assert.deepEqual([old, fresh, open, other].map(({ id }) => left.has(id)), [false, true, true, true]);

@@ -161,6 +161,18 @@ test("a file that is dropped before the page knows the recipes is uploaded", asy
   await card(page, "dropped.mp4").getByText("The video is being read").waitFor();
 });
 
+test("an upload waits while its user has too many open jobs", async () => {
+  const page = await open();
+  const json = { code: "too-many-jobs", error: "Wait until one is done." };
+  await page.route("**/api/uploads", (route) => route.fulfill({ status: 429, json }));
+  const refused = page.waitForResponse("**/api/uploads");
+  await dropFile(page, "later.mp4");
+  await refused;
+  await card(page, "later.mp4").getByText("waiting for the files before it").waitFor();
+  await page.unroute("**/api/uploads");
+  await card(page, "later.mp4").getByText("The video is being read").waitFor();
+});
+
 test("a video is watched while it is processed, and afterwards", async () => {
   const clip = await video(on, "Ørsted.mov", Date.now());
   const page = await open();
@@ -192,6 +204,9 @@ test("a video is watched while it is processed, and afterwards", async () => {
   const download = page.waitForEvent("download");
   await page.getByRole("link", { name: "Download Ørsted.mov" }).click();
   assert.equal((await download).suggestedFilename(), "Ørsted 360p.mp4");
+  // Its owner is `shared`.
+  const changes = card(page, "Ørsted.mov").getByRole("button", { name: /^(Delete|Copy link)/ });
+  assert.equal(await changes.count(), 0);
 });
 
 const plays = (page: Page, tag = "video") =>
@@ -256,17 +271,48 @@ test("the menu makes a token that works, and ends it", async () => {
   assert.equal(await status(), 401);
 });
 
+test("the menu discards unfinished uploads, changes the password and signs out", async () => {
+  const headers = { cookie: await on.user("paul") };
+  const body = JSON.stringify({ name: "lost.mp4", bytes: 5e9, recipe: "web" });
+  await fetch(`${on.url}/api/uploads`, { method: "POST", headers, body });
+  const page = await (await browser.newContext({ viewport: PHONE })).newPage();
+  await page.goto(on.url);
+  await signIn(page, "paul", "paul");
+  await page.getByRole("button", { name: "paul" }).click();
+  await page.getByText("Change password").click();
+  await page.getByLabel("Current password").fill("paul");
+  await page.getByLabel("New password, at least").fill("12 m² of film");
+  await page.getByRole("button", { name: "Discard unfinished uploads" }).waitFor();
+  for (const [again, outcome] of [["12 m of film", /differ/], ["12 m² of film", /is changed/]]) {
+    await page.getByLabel("New password again").fill(again as string);
+    await page.getByRole("button", { name: "Save password" }).click();
+    await page.getByText(outcome!).waitFor();
+  }
+  assert.deepEqual(await accessibilityFaults(page), []);
+  await page.getByRole("button", { name: "Discard unfinished uploads" }).click();
+  await page.getByText("Your videos use 0 bytes of 100 GB.").waitFor();
+  await page.getByRole("button", { name: "Sign out everywhere" }).click();
+  await page.getByRole("heading", { name: "Sign in to vp" }).waitFor();
+  await signIn(page, "paul", "12 m² of film");
+  await page.getByRole("button", { name: "paul" }).waitFor();
+});
+
 test("a person signs in through an OpenID provider, and nobody gets another user's name that way", async () => {
   const port = await freePort();
   const issuer = `http://127.0.0.1:${port}`;
   const provider = new Provider(issuer, {
     clients: [{ client_id: "vp", client_secret: "a secret", redirect_uris: [`${on.url}/api/session/oidc/callback`] }],
-    claims: { profile: ["preferred_username"] },
-    findAccount: (_: unknown, id: string) => ({ accountId: id, claims: () => ({ sub: id, preferred_username: id }) }),
+    claims: { profile: ["preferred_username", "groups"] },
+    findAccount: (_: unknown, id: string) => ({
+      accountId: id,
+      claims: () => ({ sub: id, preferred_username: id, groups: id === "guest" ? [] : ["video"] }),
+    }),
     cookies: { keys: ["only for this test"] },
   });
   const server = provider.listen(port, "127.0.0.1");
-  await on.put(buckets.cluster, "web/settings.json", JSON.stringify({ oidc: { issuer, client_id: "vp", client_secret: "a secret", name: "Example Ltd" } }));
+  const client = { issuer, client_id: "vp", client_secret: "a secret" };
+  const oidc = { ...client, name: "Example Ltd", groups: ["video"] };
+  await on.put(buckets.cluster, "web/settings.json", JSON.stringify({ oidc }));
   await on.restart();
   const signInAs = async (name: string) => {
     const page = await browser.newPage();
@@ -282,6 +328,7 @@ test("a person signs in through an OpenID provider, and nobody gets another user
     await (await signInAs("olga")).getByRole("button", { name: "olga" }).waitFor();
     // She is known now.
     await (await signInAs("olga")).getByRole("button", { name: "olga" }).waitFor();
+    await (await signInAs("guest")).getByText("You have no access to this page.").waitFor();
     const page = await signInAs("anna");
     await page.getByText("Another user has your name here.").waitFor();
     assert.deepEqual(await accessibilityFaults(page), []);
@@ -319,7 +366,7 @@ test("a connection that stays open and silent is replaced", async () => {
 });
 
 test("a failure says why, and one click tries again", async () => {
-  const clip = await video(on, "holiday.mp4", Date.now());
+  const clip = await video(on, "holiday.mp4", Date.now(), "anna");
   await clip.fail("This MP4 file is incomplete: its index is missing.");
   const page = await open();
   await card(page, "holiday.mp4").getByText("its index is missing").waitFor();

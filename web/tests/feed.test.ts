@@ -6,8 +6,9 @@ import type { ChildProcess } from "node:child_process";
 import path from "node:path";
 import { after, test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
+import { client } from "./client.ts";
 import { video } from "./records.ts";
-import { components, end, follow, freePort, stand, until } from "./stand.ts";
+import { buckets, components, end, follow, freePort, stand, until } from "./stand.ts";
 import { STREAM } from "../service/feed.ts";
 import { newClient } from "../service/redis.ts";
 import type { Client } from "../service/redis.ts";
@@ -63,7 +64,9 @@ async function waitForFeed(): Promise<void> {
     const next = before.indexOf("0");
     await clip.segment(next);
     await pause(2000);
-    if (segments() !== before) return false;
+    const listed = await client(on.url, cookie).ask("GET", "/api/jobs");
+    // The list comes from the index too, so this call reads nothing from S3.
+    if (segments() !== before || listed.body.jobs[0].segments !== before) return false;
     await report(`work/${clip.id}/out/${String(next).padStart(5, "0")}/360p.mp4`);
     return shows(next, 1000);
   });
@@ -82,27 +85,35 @@ test("segments show within a second of their events, and also without Redis", as
 });
 
 test("closed jobs are kept in Redis for the next service, also after Redis lost them", async () => {
-  const done = await video(on, "done.mp4", Date.now());
+  const done = await video(on, "dône.mp4", Date.now(), "anna");
   await done.plan();
   await done.finish();
-  const jobs = async () => {
-    const answer = await fetch(`${on.url}/api/jobs`, { headers: { cookie } });
-    return ((await answer.json()) as Snapshot).jobs;
-  };
-  const names = async () => (await jobs()).map(({ file }) => file).sort();
-  assert.deepEqual(await names(), ["done.mp4", "live.mp4"]);
-  const key = `closed-job-1:${done.id}`;
+  const call = async (method: string, path: string, body?: object) =>
+    (await client(on.url, cookie).ask(method, `/api/jobs${path}`, body)).body;
+  const find = async () =>
+    ((await call("GET", "")) as Snapshot).jobs.find(({ job }) => job === done.id);
+  const { share } = await call("POST", `/${done.id}/share`, { days: 1 });
+  const key = `closed-job-2:${done.id}`;
   const kept = () => ask((client) => client.get(key)).catch(() => undefined);
   const entry = (await until("the job is kept", kept)) ?? "";
   await end(primary, "SIGKILL");
   primary = startRedis(VP_REDIS_PRIMARY);
   assert.equal(await until("the job is kept again", kept, 10_000), entry);
+  assert.ok(!entry.includes(share.path.split("/").at(-1)), "Redis has the secret of the link");
 
-  // Another name shows that the next service has it from Redis.
-  await ask((client) => client.set(key, entry.replaceAll("done.mp4", "kept.mp4")));
+  // Only the original's metadata had this name. So the next service has it from Redis.
+  await on.store.delete(buckets.uploads, [done.key]);
   await on.restart();
-  await until("the next service uses it", async () => (await names())[0] === "kept.mp4");
+  assert.equal((await find())?.file, "dône.mp4");
   // A changed record on S3 replaces what is kept.
   await done.fail("It was changed.");
-  assert.equal((await jobs()).find(({ job }) => job === done.id)?.reason, "It was changed.");
+  assert.equal((await call("GET", `/${done.id}`)).reason, "It was changed.");
+
+  const changed = await until("the change is kept", async () => {
+    const text = await kept();
+    return text?.includes("It was changed.") && text;
+  });
+  await ask((client) => client.set(key, changed.replaceAll("anna/", "mallory/")));
+  await on.restart();
+  assert.equal((await find())?.owner, "anna");
 });

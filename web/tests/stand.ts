@@ -2,7 +2,6 @@
 
 import { spawn } from "node:child_process";
 import type { ChildProcess } from "node:child_process";
-import { argon2Sync, randomBytes } from "node:crypto";
 import { mkdir, mkdtemp, rm } from "node:fs/promises";
 import { createServer } from "node:net";
 import type { AddressInfo } from "node:net";
@@ -10,8 +9,16 @@ import { homedir, tmpdir } from "node:os";
 import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { CreateBucketCommand, PutBucketCorsCommand, PutObjectCommand, S3Client } from "@aws-sdk/client-s3";
+import { Accounts } from "../service/accounts.ts";
+import { Actions } from "../service/actions.ts";
+import { JobIndex } from "../service/job-index.ts";
+import { hashed } from "../service/passwords.ts";
+import { Quota } from "../service/quota.ts";
+import { deleteExpired } from "../service/retention.ts";
 import { Store } from "../service/s3.ts";
 import type { Job, Snapshot } from "../service/schema.ts";
+import { SharedSettings } from "../service/shared-settings.ts";
+import { Signer } from "../service/signer.ts";
 
 export const components = process.env["VP_COMPONENTS"] ?? path.join(process.env["VP_CACHE"] ?? path.join(homedir(), ".cache/vp"), "components");
 export const buckets = { uploads: "test-uploads", results: "test-results", cluster: "test-cluster" };
@@ -35,12 +42,18 @@ export async function until<T>(what: string, condition: () => Promise<T | undefi
 
 const answers = (url: string) => until(`${url} answers`, () => fetch(url).then(() => true, () => false), 60_000);
 
-/** As `vpctl user add` writes it. */
-function passwordHash(password: string): string {
-  const nonce = randomBytes(16);
-  const hash = argon2Sync("argon2id", { message: Buffer.from(password), nonce, memory: 19456, passes: 2, parallelism: 1, tagLength: 32 });
-  const text = (bytes: Buffer) => bytes.toString("base64").replaceAll("=", "");
-  return `$argon2id$v=19$m=19456,t=2,p=1$${text(nonce)}$${text(hash)}`;
+/** Parts of another instance of the service, with empty caches. */
+function parts(store: Store) {
+  const index = new JobIndex(store, buckets);
+  const accounts = new Accounts(store, buckets, new Signer(store, buckets.cluster));
+  const settings = new SharedSettings(store, buckets.cluster);
+  const quota = new Quota({ store, index, accounts, settings, buckets });
+  const actions = new Actions({ store, index, accounts, quota, buckets });
+  return {
+    index,
+    accounts,
+    deleteExpired: () => index.refresh().then(() => deleteExpired(index.all(), accounts, actions)),
+  };
 }
 
 /** Ends a process and waits until it is gone. */
@@ -69,14 +82,15 @@ export async function follow(url: string, cookie: string) {
       }
     }
   };
-  void read().catch(() => undefined);
-  return { last, jobs, stop: () => stop.abort() };
+  let hasEnded = false;
+  void read().then(() => (hasEnded = true), () => undefined);
+  return { last, jobs, hasEnded: () => hasEnded, stop: () => stop.abort() };
 }
 
 export type Stand = Awaited<ReturnType<typeof stand>>;
 
-/** `more`: further environment variables of the service. */
-export async function stand(more: Record<string, string> = {}) {
+/** `more`: further environment variables of the service. `settings`: those of the page. */
+export async function stand(more: Record<string, string> = {}, settings: object = {}) {
   const folder = await mkdtemp(path.join(tmpdir(), "vp-web-"));
   await mkdir(path.join(folder, "s3"));
   const s3Url = `http://127.0.0.1:${await freePort()}`;
@@ -91,6 +105,9 @@ export async function stand(more: Record<string, string> = {}) {
   for (const Bucket of Object.values(buckets)) await s3.send(new CreateBucketCommand({ Bucket }));
   const CORSRules = [{ AllowedOrigins: ["*"], AllowedMethods: ["PUT", "GET", "HEAD"], AllowedHeaders: ["*"], MaxAgeSeconds: 3600 }];
   for (const Bucket of [buckets.uploads, buckets.results]) await s3.send(new PutBucketCorsCommand({ Bucket, CORSConfiguration: { CORSRules } }));
+
+  const store = new Store({ region: "us-east-1", endpoint: s3Url });
+  await store.put(buckets.cluster, "web/settings.json", JSON.stringify(settings));
 
   const listen = `127.0.0.1:${await freePort()}`;
   const url = `http://${listen}`;
@@ -123,12 +140,14 @@ export async function stand(more: Record<string, string> = {}) {
     url,
     s3,
     /** S3 as the service reaches it. */
-    store: new Store({ region: "us-east-1", endpoint: s3Url }),
+    store,
+    parts: () => parts(store),
     s3Url,
     put,
     /** Creates a user. The password is the name. Returns the session cookie. */
-    user: async (name: string, quota_bytes?: number) => {
-      await put(buckets.cluster, `web/users/${name}.json`, JSON.stringify({ password: passwordHash(name), quota_bytes }));
+    user: async (name: string, quota_bytes?: number | null) => {
+      const user = JSON.stringify({ password: await hashed(name), quota_bytes });
+      await put(buckets.cluster, `web/users/${name}.json`, user);
       const answer = await fetch(`${url}/api/session`, { method: "POST", body: JSON.stringify({ user: name, password: name }) });
       return answer.headers.getSetCookie()[0]?.split(";")[0] ?? "";
     },

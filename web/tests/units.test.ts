@@ -10,6 +10,7 @@ import { clusterOf } from "../service/cluster.ts";
 import { encodedName, fileName, isOwner, jobId, keyName, ownerOf } from "../service/ids.ts";
 import { jobOf, readPlan, segmentsOf } from "../service/job.ts";
 import { Limiter } from "../service/limiter.ts";
+import { isAdmitted } from "../service/oidc.ts";
 import { attachment } from "../service/s3.ts";
 import { readSettings } from "../service/settings.ts";
 import { partBytes } from "../service/uploads.ts";
@@ -114,6 +115,25 @@ test("private addresses are known in every form", () => {
 test("missing settings are named all at once, with what to do", () => {
   assert.throws(() => readSettings({}), /VP_UPLOADS_BUCKET, VP_RESULTS_BUCKET, VP_CLUSTER_BUCKET, VP_RECIPES.*vpctl dev env/);
   assert.throws(() => readSettings({ VP_WEB_LISTEN: "8080" }), /ADDRESS:PORT/);
+  assert.throws(() => readSettings({ VP_WEB_PROXIES: "10.0.0.1" }), /expected networks/);
+});
+
+test("OpenID admits a group or a verified domain, and nobody without such a setting", () => {
+  const settings = { groups: ["video"], groups_claim: "roles", domains: ["example.org"] };
+  const cases = [
+    [{ roles: ["staff", "video"] }, true],
+    [{ roles: "video" }, true],
+    [{ roles: "video-guests", groups: ["video"] }, false],
+    [{ email: "ada@Example.org", email_verified: true }, true],
+    [{ email: "ada@example.org", email_verified: "false" }, false],
+    [{ email: "ada@example.org" }, false],
+    [{ email: "ada@not-example.org", email_verified: true }, false],
+    [{ email: "ada@example.org.test", email_verified: true }, false],
+  ] as const;
+  for (const [claims, wanted] of cases) {
+    assert.equal(isAdmitted(settings, claims), wanted, JSON.stringify(claims));
+    assert.ok(!isAdmitted({ ...settings, groups: [], domains: [] }, claims));
+  }
 });
 
 test("events of the cluster become sentences with durations, newest first", () => {

@@ -1,0 +1,54 @@
+// The form in the menu that changes the user's password.
+
+import { useState } from "preact/hooks";
+import { call } from "./api.ts";
+import { connect } from "./live.ts";
+import { sentenceOf } from "./notices.ts";
+import { user } from "./session.tsx";
+
+/** `changed` is called after the change, which has deleted the user's tokens. */
+export function PasswordForm({ changed }: { changed: () => void }) {
+  const [outcome, setOutcome] = useState<{ done?: string; problem?: string }>({});
+  const submit = async (event: SubmitEvent) => {
+    event.preventDefault();
+    const form = event.currentTarget as HTMLFormElement;
+    const { current, password, repeated } = Object.fromEntries(new FormData(form));
+    if (password !== repeated) return setOutcome({ problem: "The two new passwords differ." });
+    try {
+      await call("POST", "/api/session/password", { current, password });
+    } catch (error) {
+      return setOutcome({ problem: sentenceOf(error) });
+    }
+    // The stream of events belongs to the old session.
+    connect();
+    form.reset();
+    setOutcome({ done: "Your password is changed." });
+    changed();
+  };
+  const fresh = { autocomplete: "new-password", minLength: 8, required: true };
+  return (
+    <details class="password">
+      <summary>Change password</summary>
+      <form onSubmit={submit}>
+        <p>This signs you out on other devices and deletes your tokens.</p>
+        {/* Password managers need the name. */}
+        <input hidden readOnly autocomplete="username" value={user.value} />
+        <label>
+          Current password
+          <input name="current" type="password" autocomplete="current-password" required />
+        </label>
+        <label>
+          New password, at least 8 characters
+          <input name="password" type="password" {...fresh} />
+        </label>
+        <label>
+          New password again
+          <input name="repeated" type="password" {...fresh} />
+        </label>
+        <p role="alert">{outcome.problem}</p>
+        <p role="status">{outcome.done}</p>
+        <button>Save password</button>
+      </form>
+    </details>
+  );
+}

@@ -1,0 +1,42 @@
+// Password hashes, as vpctl/src/commands/user.rs also makes them.
+
+import { argon2, randomBytes, timingSafeEqual } from "node:crypto";
+import type { Argon2Parameters } from "node:crypto";
+import { promisify } from "node:util";
+
+type Hash = (algorithm: "argon2id", parameters: Argon2Parameters) => Promise<Buffer>;
+const hash = promisify(argon2) as Hash;
+
+const COST = "m=19456,t=2,p=1";
+/** Checked for unknown users, so that the answer takes equally long. */
+export const NOBODY = `$argon2id$v=19$${COST}$${"A".repeat(22)}$${"A".repeat(43)}`;
+
+/** Returns a PHC string: $argon2id$v=19$COST$SALT$HASH. */
+export async function hashed(password: string): Promise<string> {
+  const salt = randomBytes(16);
+  const text = (bytes: Buffer) => bytes.toString("base64").replaceAll("=", "");
+  return `$argon2id$v=19$${COST}$${text(salt)}$${text(await digest(password, COST, salt, 32))}`;
+}
+
+export async function isPassword(stored: string, password: string): Promise<boolean> {
+  const [, algorithm, , cost = "", salt = "", wanted = ""] = stored.split("$");
+  if (algorithm !== "argon2id") {
+    throw new Error(`a stored password is hashed with ${algorithm}, not with argon2id`);
+  }
+  const expected = Buffer.from(wanted, "base64");
+  const found = await digest(password, cost, Buffer.from(salt, "base64"), expected.length);
+  return timingSafeEqual(found, expected);
+}
+
+function digest(password: string, cost: string, nonce: Buffer, tagLength: number): Promise<Buffer> {
+  const costs = new Map(cost.split(",").map((one) => one.split("=") as [string, string]));
+  return hash("argon2id", {
+    // Keyboards send the same character in different forms (NIST SP 800-63B, 5.1.1.2).
+    message: Buffer.from(password.normalize("NFKC")),
+    nonce,
+    memory: Number(costs.get("m")),
+    passes: Number(costs.get("t")),
+    parallelism: Number(costs.get("p")),
+    tagLength,
+  });
+}

@@ -1,0 +1,133 @@
+// What a user may store and start. Each upload and each retry reserves its bytes first.
+//
+// All reservations of a user are one object, which is replaced with a conditional write. So calls
+// at the same time cannot exceed a limit together, also not in different instances of the service.
+
+import type { Accounts } from "./accounts.ts";
+import { isOver } from "./job.ts";
+import type { JobIndex } from "./job-index.ts";
+import { Refusal } from "./refusal.ts";
+import type { Store } from "./s3.ts";
+import type { SharedSettings } from "./shared-settings.ts";
+
+/** As the lifecycle rule that aborts uploads (docs/contracts.md §5). */
+const RESERVED_MS = 3 * 24 * 3600 * 1000;
+const RETRY_AFTER_S = 15;
+
+export interface Reservation {
+  /** In the uploads bucket. */
+  key: string;
+  bytes: number;
+  /** S3's id of the multipart upload. Null: a copy for a retry. */
+  upload_id: string | null;
+  expires_unix_ms: number;
+}
+
+interface Stored {
+  /** Gives each version another ETag, also if it has the same reservations as an earlier one. */
+  version: number;
+  reservations: Reservation[];
+}
+
+interface Usage {
+  /** Of originals, results and unfinished uploads. */
+  bytes: number;
+  unfinished: Reservation[];
+  openJobs: number;
+}
+
+interface Needs {
+  store: Store;
+  index: JobIndex;
+  accounts: Accounts;
+  settings: SharedSettings;
+  buckets: { cluster: string; uploads: string };
+}
+
+export class Quota {
+  readonly #needs: Needs;
+
+  constructor(needs: Needs) {
+    this.#needs = needs;
+  }
+
+  /** Null: no limit. */
+  async bytesAllowed(owner: string): Promise<number | null> {
+    const { quotaBytes } = await this.#needs.accounts.limits(owner);
+    if (quotaBytes !== undefined) return quotaBytes;
+    return (await this.#needs.settings.read()).limits.quota_gb * 1e9 || null;
+  }
+
+  async usage(owner: string): Promise<Usage> {
+    return this.#usage(owner, await this.reservations(owner));
+  }
+
+  async reservations(owner: string): Promise<Reservation[]> {
+    const text = await this.#needs.store.read(this.#needs.buckets.cluster, keyOf(owner));
+    return current(text ? JSON.parse(text) : undefined);
+  }
+
+  /** Throws a refusal if the owner would exceed a limit. */
+  async reserve(owner: string, wanted: Omit<Reservation, "expires_unix_ms">): Promise<void> {
+    const { limits } = await this.#needs.settings.read();
+    const quota = await this.bytesAllowed(owner);
+    await this.#change(owner, async (reservations) => {
+      const { bytes, unfinished, openJobs } = await this.#usage(owner, reservations);
+      if (quota !== null && bytes + wanted.bytes > quota) {
+        throw overQuota(wanted.bytes, Math.max(0, quota - bytes), quota, unfinished.length > 0);
+      }
+      if (unfinished.length >= limits.open_uploads) {
+        const problem = `You have ${unfinished.length} unfinished uploads.`;
+        const next = "Finish one, or discard them in the menu.";
+        throw new Refusal(409, "too-many-uploads", `${problem} ${next}`);
+      }
+      // Each reservation becomes a job without another check.
+      if (openJobs + unfinished.length >= limits.open_jobs) {
+        const problem = `You have ${limits.open_jobs} videos in progress. Wait until one is done.`;
+        throw new Refusal(429, "too-many-jobs", problem, RETRY_AFTER_S);
+      }
+      return [...unfinished, { ...wanted, expires_unix_ms: Date.now() + RESERVED_MS }];
+    });
+  }
+
+  /** Call it after the object exists, or after its upload was aborted. */
+  async release(owner: string, key: string): Promise<void> {
+    await this.#change(owner, async (all) => all.filter((one) => one.key !== key));
+  }
+
+  /** `reservations` must be read first: then an upload that ends meanwhile is counted once. */
+  async #usage(owner: string, reservations: Reservation[]): Promise<Usage> {
+    const { store, index, buckets } = this.#needs;
+    // The index may not have the newest originals yet.
+    const originals = await store.list(buckets.uploads, `${owner}/`);
+    await index.ready();
+    const jobs = index.all().filter((job) => job.owner === owner);
+    const stored = new Set(originals.map(({ key }) => key));
+    const over = new Set(jobs.filter(isOver).map(({ job }) => index.source(job)?.key));
+    const unfinished = reservations.filter(({ key }) => !stored.has(key));
+    const counted = [...originals, ...unfinished, ...jobs.flatMap((job) => job.outputs)];
+    const bytes = counted.reduce((sum, one) => sum + one.bytes, 0);
+    return { bytes, unfinished, openJobs: stored.difference(over).size };
+  }
+
+  #change(owner: string, change: (all: Reservation[]) => Promise<Reservation[]>) {
+    const { store, buckets } = this.#needs;
+    return store.update<Stored>(buckets.cluster, keyOf(owner), async (old) => ({
+      version: (old?.version ?? 0) + 1,
+      reservations: await change(current(old)),
+    }));
+  }
+}
+
+const keyOf = (owner: string) => `web/reservations/${owner}.json`;
+
+function current(stored: Stored | undefined): Reservation[] {
+  return (stored?.reservations ?? []).filter((one) => one.expires_unix_ms > Date.now());
+}
+
+function overQuota(bytes: number, left: number, quota: number, hasUnfinished: boolean): Refusal {
+  const [wanted, free, all] = [bytes, left, quota].map((one) => `${(one / 1e9).toFixed(1)} GB`);
+  const problem = `This video has ${wanted}, and ${free} of your ${all} are left.`;
+  const more = hasUnfinished ? ", or discard unfinished uploads in the menu" : "";
+  return new Refusal(413, "over-quota", `${problem} Delete videos that you no longer need${more}.`);
+}
