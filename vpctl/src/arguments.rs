@@ -370,10 +370,13 @@ pub enum JobsCommand {
 #[derive(Debug, Subcommand)]
 pub enum UserCommand {
     /// Add a user or set a new password; prints the password
+    ///
+    /// A new password ends the user's sessions and deletes the tokens
     Add {
         /// Letters, digits, - and _; also the owner of the user's videos
         name: String,
-        /// Storage limit for videos and results in gigabytes [default: no limit]
+        /// Storage limit for videos and results in gigabytes; 0: no limit [default: 100, or
+        /// `limits.quota_gb` of the page's settings]
         #[arg(long, value_name = "GB")]
         quota_gb: Option<u64>,
         /// Delete each video this many days after it is done [default: never]
@@ -383,16 +386,20 @@ pub enum UserCommand {
         #[arg(long)]
         password_stdin: bool,
     },
-    /// Change a user's storage limit and retention; the password stays
+    /// Change a user's storage limit, retention or OpenID identity; the password stays
     Set {
         /// Name of the user, or `shared` for videos without an owner
         name: String,
         /// Storage limit for videos and results in gigabytes; 0: no limit
-        #[arg(long, value_name = "GB", required_unless_present = "keep_days")]
+        #[arg(long, value_name = "GB", required_unless_present_any = ["keep_days", "openid"])]
         quota_gb: Option<u64>,
         /// Delete each video this many days after it is done; 0: never
         #[arg(long, value_name = "DAYS")]
         keep_days: Option<u64>,
+        /// Let this person at the OpenID provider sign in as the user; the page logs the identity
+        /// of a refused sign-in
+        #[arg(long, value_name = "'ISSUER SUBJECT'")]
+        openid: Option<String>,
     },
     /// Create an API token for scripts, with the rights of this user
     ///
@@ -403,11 +410,25 @@ pub enum UserCommand {
         /// Purpose of the token
         #[arg(long = "for", value_name = "TEXT", default_value = "vpctl")]
         purpose: String,
+        /// Days until the token expires
+        #[arg(long, default_value_t = 90, value_parser = clap::value_parser!(u64).range(1..=365))]
+        days: u64,
     },
     /// List the users
     List,
-    /// Remove a user; the videos are kept
-    Remove { name: String },
+    /// Remove a user: ends sessions, tokens and links; nobody else can get the name
+    Remove {
+        /// Name of the user
+        name: String,
+        /// Also delete the user's videos
+        #[arg(long)]
+        delete_videos: bool,
+    },
+    /// Undo a removal: the user can sign in again and has the remaining videos and links
+    Restore {
+        /// Name of the user
+        name: String,
+    },
 }
 
 #[derive(Debug, Args)]

@@ -67,4 +67,30 @@ async fn a_job_can_be_repeated_only_after_its_end() {
     let repeated: Value = serde_json::from_str(&jobs(&["retry", job.as_str()], 0, &[])).unwrap();
     assert_eq!(repeated["retry_of"], job.as_str());
     assert_ne!(repeated["job"], job.as_str());
+
+    // An S3 client uses the key again. The new video belongs to another job.
+    objects.put("uploads", key, "other pictures".into(), "video/mp4").await.unwrap();
+    jobs(&["retry", job.as_str()], 1, &["deleted or replaced"]);
+    jobs(&["delete", job.as_str()], 0, &[]);
+    assert!(objects.find("results", &keys::submitted(job)).await.unwrap().is_none());
+    assert!(objects.find("uploads", key).await.unwrap().is_some());
+
+    let copy: JobId = repeated["job"].as_str().unwrap().parse().unwrap();
+    let result = json!({"job": copy, "state": "cancelled", "generation": 1, "closed_unix_ms": 2});
+    objects.write_once("results", &keys::closed(&copy), &result).await.unwrap();
+    jobs(&["delete", copy.as_str()], 0, &[]);
+    assert!(objects.find("uploads", repeated["key"].as_str().unwrap()).await.unwrap().is_none());
+}
+
+#[tokio::test]
+async fn a_job_says_that_no_driver_runs() {
+    let store = Store::start().await;
+    let job = &JobId::of("uploads", "clip.mp4", "e", "default");
+    let claim = json!({"job": job, "state": "processing", "generation": 1});
+    store.objects.write_once("results", &keys::result(job), &claim).await.unwrap();
+    let show = || run(store.vpctl().args(["jobs", "show", job.as_str()]), 0, &[]);
+    assert!(!show().contains("waiting"));
+    let status = json!({"jobs_blocked": "No driver."});
+    store.objects.write_once("cluster", "status.json", &status).await.unwrap();
+    assert!(show().contains("waiting  No driver."), "{}", show());
 }

@@ -7,6 +7,7 @@ mod conversations;
 mod downloads;
 mod store;
 mod uploads;
+mod users;
 mod words;
 
 /// Runs `vpctl` and returns what it prints. Checks its exit code, and that its errors contain these

@@ -30,7 +30,7 @@ impl Store {
             credentials: Some((KEY.0.to_owned(), KEY.1.to_owned())),
         };
         let objects = ObjectStore::new(&Session::load(endpoints).await);
-        for bucket in ["uploads", "results"] {
+        for bucket in ["uploads", "results", "cluster"] {
             objects.create_bucket(bucket).await.unwrap();
         }
         Self { _server: server, endpoint, objects, folder }
@@ -45,6 +45,7 @@ impl Store {
             .env("AWS_SECRET_ACCESS_KEY", KEY.1)
             .env("VP_UPLOADS_BUCKET", "uploads")
             .env("VP_RESULTS_BUCKET", "results")
+            .env("VP_CLUSTER_BUCKET", "cluster")
             .env_remove("VP_STATE");
         command
     }

@@ -5,8 +5,8 @@ use indicatif::MultiProgress;
 use serde_json::json;
 use vp_cloud::s3::StoreError;
 use vp_config::clock::{moment, unix_ms};
-use vp_jobs::keys;
 use vp_jobs::records::{Output, Submitted};
+use vp_jobs::{JobId, keys};
 
 use super::results::{self, Job};
 use super::watch_job::until_over;
@@ -69,7 +69,7 @@ fn deleted(job: &Job) -> Option<(String, String)> {
     Some((what, format!("`vpctl jobs retry {}` creates it again", job.job)))
 }
 
-/// Why a job has no result.
+/// Why a job has no result, or a warning about its result.
 fn reason(job: &Job) -> Option<String> {
     deleted(job).map(|(what, next)| format!("{what}: {next}")).or_else(|| job.reason.clone())
 }
@@ -115,7 +115,12 @@ fn show_text(job: &Job, screen: &Screen) -> String {
     row("job", Some(job.job.clone()));
     let cancelling = if job.cancel_requested { ", cancellation requested" } else { "" };
     row("state", Some(format!("{}{cancelling}", job.state)));
-    row("reason", reason(job));
+    let label = match job.state.as_str() {
+        "done" if job.outputs_deleted.is_empty() => "warning",
+        "queued" | "processing" => "waiting",
+        _ => "reason",
+    };
+    row(label, reason(job));
     row("owner", job.owner.clone());
     row("source", job.bucket.as_ref().zip(job.key.as_ref()).map(|(b, k)| format!("s3://{b}/{k}")));
     row("size", job.bytes.map(size));
@@ -152,13 +157,27 @@ async fn cancel(pipeline: &Pipeline, screen: &Screen, name: &str) -> Exit {
     view::show(screen, &answer, &text)
 }
 
+/// The job's upload, unless it is gone or an S3 client has used its key for another job.
+async fn original(pipeline: &Pipeline, id: &JobId) -> Result<Option<Submitted>, Failure> {
+    let record = pipeline.store.read::<Submitted>(&pipeline.results, &keys::submitted(id)).await?;
+    let Some(upload) = record else { return Ok(None) };
+    let head = match pipeline.store.head(&upload.bucket, &upload.key).await {
+        Ok(head) => head,
+        Err(StoreError::NotFound { .. }) => return Ok(None),
+        Err(error) => return Err(error.into()),
+    };
+    // The same bytes with another recipe are another job.
+    let has_recipe = head.metadata.get("vp-recipe").is_none_or(|name| *name == upload.recipe);
+    Ok((head.etag == upload.etag && has_recipe).then_some(upload))
+}
+
 /// Deletes the uploaded video, the results and the records, like the web page
 /// (web/service/actions.ts).
 async fn delete(pipeline: &Pipeline, screen: &Screen, name: &str) -> Exit {
     let (id, job) = results::named(pipeline, name).await?;
     job.require_over(format!("cancel it first: `vpctl jobs cancel {id}`"))?;
-    if let (Some(bucket), Some(key)) = (&job.bucket, &job.key) {
-        pipeline.store.delete(bucket, key).await?;
+    if let Some(Submitted { bucket, key, .. }) = original(pipeline, &id).await? {
+        pipeline.store.delete(&bucket, &key).await?;
     }
     let mut found = Vec::new();
     for prefix in [keys::output(&id, ""), keys::work(&id), format!("{}{id}/", keys::JOBS)] {
@@ -181,22 +200,16 @@ async fn delete(pipeline: &Pipeline, screen: &Screen, name: &str) -> Exit {
 async fn retry(pipeline: &Pipeline, screen: &Screen, name: &str, wait: bool) -> Exit {
     let (id, old) = results::named(pipeline, name).await?;
     old.require_over(format!("wait for it, or `vpctl jobs cancel {id}` first"))?;
-    let (Some(bucket), Some(key), Some(recipe)) = (&old.bucket, &old.key, &old.recipe) else {
-        let reason = "its record does not name its video";
-        return Err(Failure::malformed(format!("job {id}"), reason));
-    };
-    let file = key.rsplit('/').next().unwrap_or(key);
-    let fresh = format!("{}/{}/{file}", keys::owner(key), uuid::Uuid::new_v4());
-    let copied = pipeline.store.copy(bucket, key, &pipeline.uploads, &fresh).await;
-    let etag = copied.map_err(|error| match error {
-        StoreError::NotFound { place } => Failure::not_now(
-            format!("the video of job {id} was deleted too (s3://{place})"),
+    let Some(Submitted { bucket, key, size, recipe, .. }) = original(pipeline, &id).await? else {
+        return Err(Failure::not_now(
+            format!("the video of job {id} was deleted or replaced"),
             "upload it again: `vpctl submit FILE`",
-        ),
-        other => other.into(),
-    })?;
-    let bytes = old.bytes.unwrap_or_default();
-    let submitted = Submitted::now(&pipeline.uploads, &fresh, &etag, bytes, recipe);
+        ));
+    };
+    let file = key.rsplit('/').next().unwrap_or(&key);
+    let fresh = format!("{}/{}/{file}", keys::owner(&key), uuid::Uuid::new_v4());
+    let etag = pipeline.store.copy(&bucket, &key, &pipeline.uploads, &fresh).await?;
+    let submitted = Submitted::now(&pipeline.uploads, &fresh, &etag, size, &recipe);
     let new = results::register(pipeline, &submitted).await;
     if !wait {
         let answer = json!({"job": new, "retry_of": id, "key": fresh});
@@ -244,6 +257,16 @@ JOB                   STATE       SEGMENTS  AGE    OWNER  FILE      SIZE     REC
 it is not a video
 ";
         assert_eq!(text, golden);
+    }
+
+    #[test]
+    fn a_reason_is_shown_as_what_it_means_in_the_state_of_the_job() {
+        for (state, label) in [("done", "warning"), ("processing", "waiting"), ("failed", "reason")]
+        {
+            let job = Job { reason: Some("Why.".to_owned()), ..job(state) };
+            let text = show_text(&job, &Screen::plain());
+            assert!(text.contains(&format!("\n{label:9}  Why.\n")), "{text}");
+        }
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! `page-settings`: shows or replaces the web page's settings (web/service/shared-settings.ts,
 //! docs/contracts.md §5).
 
+use std::num::NonZeroU32;
 use std::path::Path;
 
 use serde::Deserialize;
@@ -18,6 +19,16 @@ const KEY: &str = "web/settings.json";
 struct Settings {
     webhook: Option<Webhook>,
     oidc: Option<Oidc>,
+    limits: Option<Limits>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[expect(dead_code, reason = "only read to check the file")]
+struct Limits {
+    quota_gb: Option<u32>,
+    open_uploads: Option<NonZeroU32>,
+    open_jobs: Option<NonZeroU32>,
 }
 
 #[derive(Deserialize)]
@@ -39,6 +50,12 @@ struct Oidc {
     client_secret: String,
     name: Option<String>,
     user_claim: Option<String>,
+    #[serde(default)]
+    groups: Vec<String>,
+    groups_claim: Option<String>,
+    #[serde(default)]
+    domains: Vec<String>,
+    scope: Option<String>,
 }
 
 /// Prints the settings, or replaces them with those in `file`.
@@ -62,6 +79,9 @@ fn check(text: &str) -> Result<(), String> {
     if settings.webhook.is_some_and(|webhook| is_weak(&webhook.secret)) {
         return Err("webhook.secret: create one with: echo whsec_$(openssl rand -base64 32)".into());
     }
+    if settings.oidc.is_some_and(|oidc| oidc.groups.is_empty() && oidc.domains.is_empty()) {
+        return Err("oidc: nobody could sign in; name `groups` or mail `domains` that may".into());
+    }
     Ok(())
 }
 
@@ -79,7 +99,17 @@ mod tests {
         assert!(
             check(r#"{"webhok": {}}"#)
                 .expect_err("misspelt")
-                .contains("expected `webhook` or `oidc`")
+                .contains("expected one of `webhook`, `oidc`, `limits`")
         );
+    }
+
+    #[test]
+    fn openid_needs_a_group_or_a_domain() {
+        let client = r#""issuer": "https://id.example", "client_id": "a", "client_secret": "b""#;
+        let settings = |more: &str| format!(r#"{{"oidc": {{{client}{more}}}}}"#);
+        assert!(check(&settings("")).expect_err("admits nobody").contains("`groups`"));
+        for more in [r#", "groups": ["video"]"#, r#", "domains": ["example.org"]"#] {
+            assert_eq!(check(&settings(more)), Ok(()));
+        }
     }
 }

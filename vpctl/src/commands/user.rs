@@ -3,6 +3,7 @@
 use argon2::Argon2;
 use argon2::password_hash::PasswordHasher;
 use argon2::password_hash::phc::PasswordHash;
+use icu_normalizer::ComposingNormalizerBorrowed;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use vp_cloud::s3::ObjectStore;
@@ -18,20 +19,30 @@ use crate::view;
 const USERS: &str = "web/users/";
 /// Tokens for scripts, by user and hash (web/service/tokens.ts).
 const TOKENS: &str = "web/api-tokens/";
+/// The user of each person at the OpenID provider, by hash (web/service/accounts.ts).
+const IDENTITIES: &str = "web/identities/";
 const JSON: &str = "application/json";
+const DAY_MS: u64 = 24 * 3600 * 1000;
 /// Lifetime of the sign-in token that `dev up` prints.
-const TOKEN_MS: u64 = 24 * 3600 * 1000;
+const TOKEN_MS: u64 = DAY_MS;
 
 pub async fn user(context: &Context, screen: &Screen, command: UserCommand) -> Exit {
     let (store, bucket) = context.cluster_bucket().await?;
+    let users = Users { store, bucket };
     match command {
         UserCommand::Add { name, quota_gb, keep_days, password_stdin } => {
             let given = if password_stdin { Some(password_from_stdin()?) } else { None };
             let password = given.clone().unwrap_or_else(random);
-            let mut user = read(&store, &bucket, &name).await?.unwrap_or_else(|| json!({}));
-            user["password"] = json!(hashed(&password)?);
-            limit(&mut user, quota_gb, keep_days);
-            store.put(&bucket, &key(&name)?, user.to_string().into(), JSON).await?;
+            let hash = hashed(&password)?;
+            let add = |found: Option<Value>| {
+                let mut user = not_removed(&name, found.unwrap_or_else(|| json!({})))?;
+                user["password"] = json!(hash);
+                limit(&mut user, quota_gb, keep_days);
+                Ok(user)
+            };
+            users.change(&name, add).await?;
+            // Whoever knew the old password may have made tokens.
+            users.delete_tokens(&name).await?;
             let generated = given.is_none().then_some(&password);
             let text = match generated {
                 Some(password) => format!("user {name}, password {password}\n"),
@@ -39,13 +50,8 @@ pub async fn user(context: &Context, screen: &Screen, command: UserCommand) -> E
             };
             view::show(screen, &json!({"user": name, "password": generated}), &text)
         }
-        UserCommand::Set { name, quota_gb, keep_days } => {
-            let found = read(&store, &bucket, &name).await?;
-            // `shared` is not a real user, so it has no record before its first limit is set.
-            let nobody = (name == SHARED).then(|| json!({}));
-            let mut user = found.or(nobody).ok_or_else(|| unknown(&name))?;
-            limit(&mut user, quota_gb, keep_days);
-            store.put(&bucket, &key(&name)?, user.to_string().into(), JSON).await?;
+        UserCommand::Set { name, quota_gb, keep_days, openid } => {
+            let user = users.set(&name, quota_gb, keep_days, openid.as_deref()).await?;
             let answer = json!({
                 "user": name,
                 "quota_bytes": user["quota_bytes"],
@@ -54,35 +60,144 @@ pub async fn user(context: &Context, screen: &Screen, command: UserCommand) -> E
             let text = format!("user {name} is changed; this takes effect within 30 s\n");
             view::show(screen, &answer, &text)
         }
-        UserCommand::Token { name, purpose } => {
-            read(&store, &bucket, &name).await?.ok_or_else(|| unknown(&name))?;
-            let secret = random();
-            let record = json!({"name": purpose, "created_unix_ms": unix_ms()});
-            let key = format!("{TOKENS}{name}/{}", hex::encode(Sha256::digest(&secret)));
-            store.put(&bucket, &key, record.to_string().into(), JSON).await?;
-            let token = format!("{name}~{secret}");
-            view::show(screen, &json!({"user": name, "token": token}), &format!("{token}\n"))
+        UserCommand::Token { name, purpose, days } => {
+            let expires = unix_ms() + days * DAY_MS;
+            let token = users.token(&name, &purpose, expires).await?;
+            let answer = json!({"user": name, "token": token, "expires_unix_ms": expires});
+            view::show(screen, &answer, &format!("{token}\n"))
         }
-        UserCommand::List => {
-            let listed = store.list(&bucket, USERS).await?;
-            let names: Vec<&str> = listed
-                .iter()
-                .filter_map(|one| one.key.strip_prefix(USERS)?.strip_suffix(".json"))
-                .collect();
-            view::show(screen, &names, &view::lines("", &names))
-        }
-        UserCommand::Remove { name } => {
-            read(&store, &bucket, &name).await?.ok_or_else(|| unknown(&name))?;
-            // Deletes the tokens before the user, so that a new user of this name cannot get them.
-            for token in store.list(&bucket, &format!("{TOKENS}{name}/")).await? {
-                store.delete(&bucket, &token.key).await?;
-            }
-            store.delete(&bucket, &key(&name)?).await?;
-            let text =
-                format!("user {name} is removed and signed out within 30 s; the videos stay\n");
+        UserCommand::List => list(&users, screen).await,
+        UserCommand::Remove { name, delete_videos } => {
+            users.remove(&name, delete_videos).await?;
+            let videos = if delete_videos {
+                "the page deletes each video within about 10 minutes after its job has ended"
+            } else {
+                "the videos stay, `--delete-videos` deletes them"
+            };
+            let text = format!("user {name} is removed and signed out within a minute; {videos}\n");
             view::show(screen, &json!({"user": name}), &text)
         }
+        UserCommand::Restore { name } => {
+            let restore = |found: Option<Value>| {
+                let mut user = found.ok_or_else(|| unknown(&name))?;
+                if let Some(fields) = user.as_object_mut() {
+                    fields.remove("removed");
+                }
+                Ok(user)
+            };
+            users.change(&name, restore).await?;
+            view::show(screen, &json!({"user": name}), &format!("user {name} can sign in again\n"))
+        }
     }
+}
+
+async fn list(users: &Users, screen: &Screen) -> Exit {
+    let (mut answer, mut text) = (Vec::new(), String::new());
+    for one in users.store.list(&users.bucket, USERS).await? {
+        let name = one.key.strip_prefix(USERS).and_then(|file| file.strip_suffix(".json"));
+        let Some(name) = name else { continue };
+        let removed = users.read(name).await?.get("removed").is_some();
+        answer.push(json!({"user": name, "removed": removed}));
+        text.extend([name, if removed { "  (removed)\n" } else { "\n" }]);
+    }
+    view::show(screen, &answer, &text)
+}
+
+struct Users {
+    store: ObjectStore,
+    bucket: String,
+}
+
+impl Users {
+    async fn read(&self, name: &str) -> Result<Value, Failure> {
+        self.store.read(&self.bucket, &key(name)?).await?.ok_or_else(|| unknown(name))
+    }
+
+    /// The page changes the record too. So this writes only over the version that it has read.
+    async fn change(
+        &self,
+        name: &str,
+        change: impl Fn(Option<Value>) -> Result<Value, Failure>,
+    ) -> Result<Value, Failure> {
+        let key = key(name)?;
+        loop {
+            let (text, etag) = self.store.find(&self.bucket, &key).await?.unzip();
+            let found = text.map(|text| serde_json::from_slice(&text).map(Value::Object));
+            let found = found.transpose().map_err(|error| Failure::malformed(&key, error))?;
+            let user = change(found)?;
+            let body = user.to_string().into();
+            if self.store.put_if(&self.bucket, &key, etag.as_deref(), body).await? {
+                return Ok(user);
+            }
+        }
+    }
+
+    async fn set(
+        &self,
+        name: &str,
+        quota_gb: Option<u64>,
+        keep_days: Option<u64>,
+        identity: Option<&str>,
+    ) -> Result<Value, Failure> {
+        let set = |found: Option<Value>| {
+            // `shared` is not a real user, so it has no record before its first limit is set.
+            let nobody = (name == SHARED).then(|| json!({}));
+            let mut user = found.or(nobody).ok_or_else(|| unknown(name))?;
+            limit(&mut user, quota_gb, keep_days);
+            if let Some(identity) = identity {
+                user["oidc"] = json!(identity);
+            }
+            Ok(user)
+        };
+        let user = self.change(name, set).await?;
+        if let Some(identity) = identity {
+            let key = format!("{IDENTITIES}{}.json", hex::encode(Sha256::digest(identity)));
+            let record = json!({"user": name}).to_string();
+            self.store.put(&self.bucket, &key, record.into(), JSON).await?;
+        }
+        Ok(user)
+    }
+
+    async fn token(&self, name: &str, purpose: &str, expires: u64) -> Result<String, Failure> {
+        not_removed(name, self.read(name).await?)?;
+        let secret = random();
+        let record =
+            json!({"name": purpose, "created_unix_ms": unix_ms(), "expires_unix_ms": expires});
+        let key = format!("{TOKENS}{name}/{}", hex::encode(Sha256::digest(&secret)));
+        self.store.put(&self.bucket, &key, record.to_string().into(), JSON).await?;
+        Ok(format!("{name}~{secret}"))
+    }
+
+    /// Keeps the record. Otherwise the next person with this name would get the videos.
+    async fn remove(&self, name: &str, delete_videos: bool) -> Result<(), Failure> {
+        let remove = |found: Option<Value>| {
+            let mut user = found.ok_or_else(|| unknown(name))?;
+            let delete_videos = delete_videos || user["removed"]["delete_videos"] == true;
+            user["removed"] = json!({"delete_videos": delete_videos});
+            // Old cookies stay invalid after `restore`.
+            user["sign_outs"] = json!(user["sign_outs"].as_u64().unwrap_or(0) + 1);
+            Ok(user)
+        };
+        self.change(name, remove).await?;
+        self.delete_tokens(name).await
+    }
+
+    async fn delete_tokens(&self, name: &str) -> Result<(), Failure> {
+        for token in self.store.list(&self.bucket, &format!("{TOKENS}{name}/")).await? {
+            self.store.delete(&self.bucket, &token.key).await?;
+        }
+        Ok(())
+    }
+}
+
+fn not_removed(name: &str, user: Value) -> Result<Value, Failure> {
+    if user.get("removed").is_none() {
+        return Ok(user);
+    }
+    Err(Failure::not_now(
+        format!("user {name} was removed, and the name stays reserved"),
+        format!("choose another name; for the same person, run `vpctl user restore {name}`"),
+    ))
 }
 
 /// Creates the user if it does not exist, and returns a token that signs in one visitor.
@@ -111,15 +226,13 @@ fn key(name: &str) -> Result<String, Failure> {
     Ok(format!("{USERS}{name}.json"))
 }
 
-async fn read(store: &ObjectStore, bucket: &str, name: &str) -> Result<Option<Value>, Failure> {
-    Ok(store.read(bucket, &key(name)?).await?)
-}
-
 fn unknown(name: &str) -> Failure {
     Failure::missing("user", name, "vpctl user list")
 }
 
+/// Normalises the password as the page does (web/service/passwords.ts).
 fn hashed(password: &str) -> Result<String, Failure> {
+    let password = ComposingNormalizerBorrowed::new_nfkc().normalize(password);
     let hashed: Result<PasswordHash, _> = Argon2::default().hash_password(password.as_bytes());
     hashed
         .map(|hash| hash.to_string())
@@ -153,6 +266,8 @@ fn random() -> String {
 
 #[cfg(test)]
 mod tests {
+    use argon2::password_hash::PasswordVerifier;
+
     use super::*;
 
     #[test]
@@ -163,11 +278,14 @@ mod tests {
         }
     }
 
-    /// The format that the page's service reads (web/service/accounts.ts).
+    /// The format that the page's service reads (web/service/passwords.ts). Its test has the same
+    /// password.
     #[test]
-    fn a_password_is_stored_as_an_argon2id_hash_in_phc_format() {
-        let text = hashed("correct horse").expect("a hash");
+    fn a_password_is_normalised_and_stored_as_an_argon2id_hash_in_phc_format() {
+        let text = hashed("12 m² cafe\u{301}").expect("a hash");
         assert!(text.starts_with("$argon2id$v=19$m=19456,t=2,p=1$"), "{text}");
+        let hash = PasswordHash::new(&text).expect("a PHC string");
+        Argon2::default().verify_password("12 m2 café".as_bytes(), &hash).expect("NFKC");
     }
 
     #[test]

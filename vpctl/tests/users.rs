@@ -1,0 +1,47 @@
+//! `vpctl user` with a real S3 server. web/tests/accounts.test.ts checks what the page does with
+//! these records.
+
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+use vp_config::clock::unix_ms;
+
+use crate::{run, store::Store};
+
+#[tokio::test]
+async fn a_removed_user_keeps_the_name_and_tokens_end_with_the_password() {
+    let store = Store::start().await;
+    let user = |arguments: &[&str], code, errors: &[&str]| {
+        run(store.vpctl().args(["-o", "json", "user"]).args(arguments), code, errors)
+    };
+    let read = async |key: &str| -> Value {
+        store.objects.read("cluster", key).await.unwrap().expect("the record exists")
+    };
+    let tokens = async || store.objects.list("cluster", "web/api-tokens/ada/").await.unwrap();
+
+    user(&["add", "ada", "--keep-days", "7"], 0, &[]);
+    user(&["token", "ada", "--days", "2"], 0, &[]);
+    let expires = read(&tokens().await[0].key).await["expires_unix_ms"].as_u64().unwrap();
+    assert_eq!((expires - unix_ms()).div_ceil(24 * 3600 * 1000), 2);
+    user(&["add", "ada"], 0, &[]);
+    assert!(tokens().await.is_empty());
+
+    user(&["token", "ada"], 0, &[]);
+    user(&["remove", "ada", "--delete-videos"], 0, &[]);
+    assert!(tokens().await.is_empty());
+    let record = read("web/users/ada.json").await;
+    assert_eq!(record["removed"], json!({"delete_videos": true}));
+    assert_eq!((&record["keep_days"], &record["sign_outs"]), (&json!(7), &json!(1)));
+    let listed: Value = serde_json::from_str(&user(&["list"], 0, &[])).unwrap();
+    assert_eq!(listed, json!([{"user": "ada", "removed": true}]));
+    for command in ["add", "token"] {
+        user(&[command, "ada"], 1, &["vpctl user restore ada"]);
+    }
+
+    user(&["restore", "ada"], 0, &[]);
+    let identity = "https://id.example 42";
+    user(&["set", "ada", "--openid", identity], 0, &[]);
+    let record = read("web/users/ada.json").await;
+    assert_eq!((record.get("removed"), &record["oidc"]), (None, &json!(identity)));
+    let key = format!("web/identities/{}.json", hex::encode(Sha256::digest(identity)));
+    assert_eq!(read(&key).await, json!({"user": "ada"}));
+}
