@@ -19,7 +19,8 @@ use crate::catalogue::{Catalogue, parse_signal};
 use crate::clock::Instant;
 use crate::durable::{FileError, make_folder, replace_volatile, update_volatile};
 use crate::generations::{Generations, GenerationsError};
-use crate::liveness::{Hang, is_hung, last_lines};
+use crate::liveness::{self, Hang, is_hung};
+use crate::logs::last_lines;
 use crate::observations::{Facts, SlotState, claim, observation, steady_after};
 use crate::probes::{Probes, Watches};
 use crate::reconcile::{Action, Observed, Process, Step, Waiting};
@@ -27,9 +28,9 @@ use crate::render::{Context, Renderer, SlotContext};
 use crate::settings::Settings;
 use crate::shared::{Report, Shared};
 use crate::slot::Slot;
-use crate::supervisor::{Limits, Supervisor, Unit};
+use crate::supervisor::{End, Limits, Supervisor, Unit};
 use crate::translate::{Wanted, wanted};
-use crate::{hosts, machine};
+use crate::{exits, hosts, machine};
 
 #[derive(Default)]
 struct Local {
@@ -40,6 +41,7 @@ struct Local {
     watches: Option<Watches>,
     /// The last time that this generation's process was killed because it did not respond.
     hang: Option<Hang>,
+    last_exit: Option<v1::Exit>,
     generation: u64,
 }
 
@@ -47,6 +49,12 @@ impl Local {
     /// Crashes in a row.
     fn crashes(&self) -> u32 {
         self.crashed.map_or(0, |(_, crashes)| crashes)
+    }
+
+    /// Remembers an end that the coordinators did not ask for, for the reports.
+    fn note_end(&mut self, settings: &Settings, slot: &Slot, end: &End) {
+        self.failure = end.to_string();
+        self.last_exit = Some(exits::report(settings, slot, end, self.last_exit.as_ref()));
     }
 }
 
@@ -168,10 +176,8 @@ impl<S: Supervisor> Executor<S> {
     fn note_exits(&mut self, observed: &mut BTreeMap<Slot, Observed>) {
         for exit in self.supervisor.exits() {
             let local = self.locals.entry(exit.slot.clone()).or_default();
-            local.failure = exit.how;
-            if exit.lease_over {
-                local.failure = "killed because its lease expired".into();
-            } else {
+            local.note_end(&self.settings, &exit.slot, &exit.end);
+            if exit.end != End::LeaseExpired {
                 let was_steady =
                     exit.ran >= steady_after(start_timeout(&self.catalogue, &exit.slot));
                 let before = if was_steady { 0 } else { local.crashes() };
@@ -212,7 +218,7 @@ impl<S: Supervisor> Executor<S> {
                         let failure = with_causes(&*error);
                         tracing::warn!(%slot, generation, error = failure, "role not started");
                         let local = self.locals.entry(slot.clone()).or_default();
-                        local.failure = failure;
+                        local.note_end(&self.settings, slot, &End::NotStarted(failure));
                         local.crashed = Some((now, local.crashes().saturating_add(1)));
                     }
                 }
@@ -230,10 +236,15 @@ impl<S: Supervisor> Executor<S> {
             Action::Kill => {
                 fail_point!("executor::kill");
                 tracing::info!(%slot, "role killed");
+                // Only an expired lease kills a process that was not asked to stop before.
+                let process = self.supervisor.status(slot).process;
                 self.supervisor.kill(slot, now);
+                if matches!(process, Process::Running { .. }) {
+                    local.note_end(&self.settings, slot, &End::LeaseExpired);
+                }
             }
             Action::KillHung => {
-                let log = last_lines(&self.settings, slot);
+                let log = last_lines(&self.settings, slot, liveness::LOG_LINES);
                 let hang = Hang::after(local.hang.as_ref(), now, log);
                 tracing::warn!(%slot, hangs = hang.count, "role does not respond: killed");
                 local.failure = "killed because it did not respond".into();
@@ -336,6 +347,7 @@ impl<S: Supervisor> Executor<S> {
                 ends: local.crashes(),
                 start_timeout: start_timeout(&self.catalogue, slot),
                 hang: local.hang.as_ref(),
+                last_exit: local.last_exit.as_ref(),
             };
             let slot_report = observation(&facts, now);
             match claim {

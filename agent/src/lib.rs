@@ -17,6 +17,7 @@ pub mod control;
 pub mod disk;
 pub mod durable;
 pub mod executor;
+mod exits;
 pub mod generations;
 pub mod heartbeat;
 pub mod hosts;

@@ -19,10 +19,7 @@ use std::time::Duration;
 use vp_config::role::Liveness;
 
 use crate::clock::Instant;
-use crate::logs;
 use crate::probes::Health;
-use crate::settings::Settings;
-use crate::slot::Slot;
 
 /// Hangs with less time than this between them are counted together.
 pub const WINDOW: Duration = Duration::from_secs(600);
@@ -33,11 +30,8 @@ pub const BUSY_FACTOR: u32 = 10;
 const FIRST_PAUSE: Duration = Duration::from_secs(10);
 const LONGEST_PAUSE: Duration = Duration::from_secs(300);
 
-/// Lines of the role's log that are reported with a hang, and the length of each in characters.
-const LOG_LINES: usize = 3;
-const LINE_CHARACTERS: usize = 160;
-/// How many bytes at the end of the log are searched for these lines.
-const LOG_TAIL: u64 = 16 * 1024;
+/// Lines of the role's log that are reported with a hang.
+pub const LOG_LINES: usize = 3;
 
 /// A process that was killed because it did not respond.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,17 +83,6 @@ pub fn is_hung(
     startup_over
         && health.unanswered >= deadline
         && (health.unanswered >= deadline * BUSY_FACTOR || !wants_processor())
-}
-
-/// The last lines of a log, for an alarm. Empty if the log cannot be read.
-pub fn last_lines(settings: &Settings, slot: &Slot) -> String {
-    let (bytes, _) = logs::part(settings, slot, None, LOG_TAIL).unwrap_or_default();
-    let text = String::from_utf8_lossy(&bytes);
-    let lines = text.lines().rev().map(str::trim).filter(|line| !line.is_empty()).take(LOG_LINES);
-    let mut lines: Vec<String> =
-        lines.map(|line| line.chars().take(LINE_CHARACTERS).collect()).collect();
-    lines.reverse();
-    lines.join("\n")
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Reads parts of the slots' logs: for operators, and for alarms. A log is in the journal on
+//! Reads parts of the slots' logs: for operators, exits and hangs. A log is in the journal on
 //! machines, and in a file on other instances.
 
 use std::fs::File;
@@ -15,6 +15,9 @@ use crate::supervisor::systemd::{role_unit, watchdog_unit};
 
 /// Size limit of a part, so that messages stay small.
 const PART_BYTES: u64 = 64 * 1024;
+/// How many bytes at the end of a log are searched for its last lines.
+const TAIL_BYTES: u64 = 16 * 1024;
+const LINE_CHARACTERS: usize = 200;
 
 /// Reads what an operator asked for; an error is part of the answer.
 pub fn read(settings: &Settings, request: &ReadLog) -> LogPart {
@@ -47,6 +50,17 @@ pub fn part(
     Ok((data, next.to_string()))
 }
 
+/// The last `count` lines of a log, shortened. Empty if the log cannot be read.
+pub fn last_lines(settings: &Settings, slot: &Slot, count: usize) -> String {
+    let (bytes, _) = part(settings, slot, None, TAIL_BYTES).unwrap_or_default();
+    let text = String::from_utf8_lossy(&bytes);
+    let lines = text.lines().rev().map(str::trim).filter(|line| !line.is_empty()).take(count);
+    let mut lines: Vec<String> =
+        lines.map(|line| line.chars().take(LINE_CHARACTERS).collect()).collect();
+    lines.reverse();
+    lines.join("\n")
+}
+
 /// One line of `journalctl --output=json`.
 #[derive(Deserialize)]
 struct Entry {
@@ -65,7 +79,7 @@ enum Message {
 }
 
 fn journal_part(slot: &Slot, after: Option<&str>, bytes: usize) -> io::Result<(Vec<u8>, String)> {
-    // The control loop reads the log of a role that hangs, and the cause may be a slow disk.
+    // The control loop reads the log of a role that failed, and the cause may be a slow disk.
     let mut journalctl = Command::new("timeout")
         .args(["3", "journalctl", "--output=json", "--output-fields=MESSAGE", "--all"])
         .args(["--unit", &role_unit(slot), "--unit", &watchdog_unit(slot)])

@@ -48,7 +48,7 @@ fn main() -> Result<()> {
     #[cfg(feature = "failpoints")]
     let _points = fail::FailScenario::setup();
     match Arguments::parse().command {
-        Some(Command::Watchdog(options)) => std::process::exit(watchdog::run(&options)?),
+        Some(Command::Watchdog(options)) => watchdog::exit_as(&watchdog::run(&options)?),
         Some(Command::Role { slot }) => {
             let layout = Places::from_environment()?.layout;
             match programs::role(&layout, &Slot::try_from(slot)?)? {}

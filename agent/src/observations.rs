@@ -43,6 +43,7 @@ pub struct Facts<'a> {
     pub start_timeout: Duration,
     /// The last time its process was killed for not responding.
     pub hang: Option<&'a Hang>,
+    pub last_exit: Option<&'a v1::Exit>,
 }
 
 impl Waiting {
@@ -112,6 +113,7 @@ pub fn observation(facts: &Facts<'_>, now: Instant) -> SlotObservation {
             .hang
             .filter(|hang| hang.is_recent(now))
             .map(|hang| v1::Hang { at_ms: hang.at.0 / 1_000_000, log: hang.log.clone() }),
+        last_exit: facts.last_exit.cloned(),
     }
 }
 
@@ -157,6 +159,7 @@ mod tests {
             ends: 7,
             start_timeout: Duration::from_secs(60),
             hang: None,
+            last_exit: None,
         };
         observation(&facts, now)
     }

@@ -35,6 +35,7 @@ use nix::unistd::{Pid, getpid, getppid};
 use sd_notify::NotifyState;
 
 use crate::clock::Instant;
+use crate::supervisor::End;
 use crate::supervisor::process_tree::{ProcessTree, SLOT_ENV, of_unit, pidfd, stat};
 
 /// The running program, even if its file was replaced by an upgrade: the watchdog has the same
@@ -44,7 +45,11 @@ pub const SELF_EXE: &str = "/proc/self/exe";
 /// The socket's name in the slot's run folder.
 pub const SOCKET: &str = "watchdog.sock";
 
+/// The exit code of a watchdog that runs beside its role.
 pub const EXIT_LEASE_EXPIRED: i32 = 124;
+/// A watchdog that is its role's parent passes on every exit code. So it reports the end of the
+/// lease by ending with this signal.
+pub const SIGNAL_LEASE_EXPIRED: Signal = Signal::SIGALRM;
 
 /// Longest renewal that is accepted: a damaged message must not disable the watchdog.
 const MAX_RENEWAL: Duration = Duration::from_secs(120);
@@ -85,15 +90,15 @@ fn system<E: Into<io::Error>>(what: &'static str) -> impl FnOnce(E) -> WatchdogE
     move |error| WatchdogError::System(what, error.into())
 }
 
-/// Runs the role until it ends or its lease expires. Returns the exit code.
-pub fn run(options: &Options) -> Result<i32, WatchdogError> {
+/// Runs the role until it ends or its lease expires.
+pub fn run(options: &Options) -> Result<End, WatchdogError> {
     vp_config::process::protect();
     let signals = block_endings()?;
     let signals = SignalFd::with_flags(&signals, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)
         .map_err(system("watch signals"))?;
     let mut lease = LeaseTimer::start(options.generation, options.deadline)?;
     if Instant::now() >= options.deadline {
-        return Ok(EXIT_LEASE_EXPIRED);
+        return Ok(End::LeaseExpired);
     }
     let me = getpid();
     let tree = ProcessTree {
@@ -113,6 +118,23 @@ pub fn run(options: &Options) -> Result<i32, WatchdogError> {
     let _ = child.map(|mut child: Child| child.wait());
     let _ = fs::remove_file(SOCKET);
     outcome
+}
+
+/// Ends this process as its role has ended, so that the agent learns the exit code or signal.
+pub fn exit_as(end: &End) -> ! {
+    let signal = match end {
+        End::Exited(code) => std::process::exit(*code),
+        End::Killed(signal) => *signal,
+        End::LeaseExpired => SIGNAL_LEASE_EXPIRED,
+        End::NotStarted(_) | End::Unknown => std::process::exit(1),
+    };
+    // A core dump of the watchdog would replace that of the role.
+    let _ = prctl::set_dumpable(false);
+    // SAFETY: the default action runs no code of this process.
+    unsafe { libc::signal(signal as i32, libc::SIG_DFL) };
+    let _ = SigSet::from(signal).thread_unblock();
+    let _ = kill(getpid(), signal);
+    std::process::exit(128 + signal as i32)
 }
 
 /// Waits until the lease expires, then kills all processes of the systemd unit `role`. The working
@@ -221,7 +243,7 @@ fn watch(
     reaper: &Child,
     signals: &SignalFd,
     lease: &mut LeaseTimer,
-) -> Result<i32, WatchdogError> {
+) -> Result<End, WatchdogError> {
     let pid = Pid::from_raw(child.id() as i32);
     let role = pidfd(pid.as_raw()).map_err(system("watch the role"))?;
     let beside = pidfd(reaper.id() as i32).map_err(system("watch its reaper"))?;
@@ -238,7 +260,7 @@ fn watch(
         // This does not reap the reaper process, so its pid cannot be reused yet.
         let alone = fds[4].any() == Some(true);
         if lease.has_expired()? {
-            return Ok(EXIT_LEASE_EXPIRED);
+            return Ok(End::LeaseExpired);
         }
         while let Ok(Some(signal)) = signals.read_signal() {
             if let Ok(signal) = Signal::try_from(signal.ssi_signo as i32) {
@@ -246,7 +268,12 @@ fn watch(
             }
         }
         if let Some(status) = child.try_wait().map_err(system("wait for the role"))? {
-            return Ok(status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0)));
+            let number = status.signal().unwrap_or(0);
+            return Ok(match Signal::try_from(number) {
+                Ok(signal) if signal != SIGNAL_LEASE_EXPIRED => End::Killed(signal),
+                // For a signal, the code that a shell would report.
+                _ => End::Exited(status.code().unwrap_or(128 + number)),
+            });
         }
         if alone {
             return Err(WatchdogError::Alone);

@@ -3,6 +3,7 @@
 
 mod certificate;
 mod cluster;
+mod exits;
 mod lease;
 mod liveness_checks;
 mod roles;

@@ -23,6 +23,7 @@ pub struct Slot {
     pub volume: Option<String>,
     pub phase: String,
     pub message: String,
+    pub pid: Option<i32>,
     #[serde(default)]
     pub facts: BTreeMap<String, String>,
 }
@@ -62,6 +63,18 @@ impl Region {
     /// The instance that has a slot.
     pub fn holder(&self, name: &str) -> anyhow::Result<String> {
         self.slot(name)?.instance.with_context(|| format!("{name} has no holder"))
+    }
+
+    /// Waits for an event `slot_exited` of a slot with this field `end`. Returns the log lines that
+    /// `vpctl explain` shows for the last exit.
+    pub fn wait_exit(&self, slot: &str, end: &Value) -> anyhow::Result<Vec<String>> {
+        wait_until(&format!("{slot} has an exit with {end}"), Duration::from_secs(30), || {
+            let mut explained = self.json(&["explain", slot])?;
+            let mut history = explained["history"].as_array().context("no history")?.iter();
+            let last = history.rfind(|event| event["kind"] == "slot_exited");
+            ensure!(last.is_some_and(|event| event["fields"]["end"] == *end), "{explained}");
+            Ok(Some(serde_json::from_value(explained["last_exit"]["log"].take())?))
+        })
     }
 
     /// The generation of each slot. It changes when the slot moves.

@@ -85,17 +85,18 @@ pub struct Exit {
     pub at: Instant,
     /// How long it ran, as far as known.
     pub ran: std::time::Duration,
-    /// Exit code or signal, for people.
-    pub how: String,
-    /// Its watchdog killed it because its lease expired: this does not count as a crash.
-    pub lease_over: bool,
+    pub end: End,
 }
 
 /// How a process ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum End {
     Exited(i32),
     Killed(Signal),
+    /// This does not count as a crash.
+    LeaseExpired,
+    /// With the error.
+    NotStarted(String),
     Unknown,
 }
 
@@ -104,6 +105,8 @@ impl fmt::Display for End {
         match self {
             Self::Exited(code) => write!(f, "exited with code {code}"),
             Self::Killed(signal) => write!(f, "killed by {signal}"),
+            Self::LeaseExpired => f.write_str("killed because its lease expired"),
+            Self::NotStarted(error) => write!(f, "not started: {error}"),
             Self::Unknown => f.write_str("ended; its exit code is not known"),
         }
     }

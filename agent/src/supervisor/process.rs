@@ -25,7 +25,7 @@ use crate::durable::{FileError, make_folder, replace};
 use crate::layout::Layout;
 use crate::reconcile::Process;
 use crate::slot::Slot;
-use crate::watchdog::{EXIT_LEASE_EXPIRED, SELF_EXE};
+use crate::watchdog::{SELF_EXE, SIGNAL_LEASE_EXPIRED};
 
 /// A larger log is rotated; one old file is kept.
 const LOG_BYTES: u64 = 16 * 1024 * 1024;
@@ -55,6 +55,8 @@ struct Child {
     stopping: Option<Instant>,
     /// Its end was reported; the rest of its process tree is being killed.
     ended: bool,
+    /// This agent started it, and its first process is a watchdog.
+    is_watchdog: bool,
 }
 
 pub struct Processes {
@@ -81,7 +83,7 @@ impl Processes {
             if record.boot == boot {
                 let alive = lives(record.pid, record.start);
                 tracing::info!(%slot, pid = record.pid, alive, "process adopted");
-                processes.watch(&slot, record);
+                processes.watch(&slot, record, false);
             } else {
                 let _ = fs::remove_file(&path);
             }
@@ -111,14 +113,14 @@ impl Processes {
         }
     }
 
-    fn watch(&mut self, slot: &Slot, record: Record) {
+    fn watch(&mut self, slot: &Slot, record: Record, is_watchdog: bool) {
         let tree = self.tree(slot, record.pid, record.start);
         let (ended, wake) = (ended(record.pid), self.wake.clone());
         tokio::spawn(async move {
             ended.await;
             wake.notify_one();
         });
-        let child = Child { record, tree, stopping: None, ended: false };
+        let child = Child { record, tree, stopping: None, ended: false, is_watchdog };
         self.children.insert(slot.clone(), child);
     }
 }
@@ -130,11 +132,13 @@ fn boot_id() -> String {
 }
 
 /// How a child process ended. An adopted process is not a child, so this is unknown.
-fn reap(pid: i32) -> End {
+/// `None`: its first thread has ended, but others have not yet.
+fn reap(pid: i32) -> Option<End> {
     match waitpid(Pid::from_raw(pid), Some(WaitPidFlag::WNOHANG)) {
-        Ok(WaitStatus::Exited(_, code)) => End::Exited(code),
-        Ok(WaitStatus::Signaled(_, signal, _)) => End::Killed(signal),
-        _ => End::Unknown,
+        Ok(WaitStatus::StillAlive) => None,
+        Ok(WaitStatus::Exited(_, code)) => Some(End::Exited(code)),
+        Ok(WaitStatus::Signaled(_, signal, _)) => Some(End::Killed(signal)),
+        _ => Some(End::Unknown),
     }
 }
 
@@ -202,7 +206,7 @@ impl Supervisor for Processes {
         let bytes = serde_json::to_vec(&record).unwrap_or_default();
         let recorded = replace(&self.layout.process_record(&unit.slot), &bytes);
         fail_point!("supervisor::recorded");
-        self.watch(&unit.slot, record);
+        self.watch(&unit.slot, record, unit.deadline.is_some());
         if recorded.is_err() {
             // The next agent could not adopt a process without a record.
             self.kill(&unit.slot, Instant::now());
@@ -223,6 +227,10 @@ impl Supervisor for Processes {
         if let Some(child) = self.children.get_mut(slot) {
             child.stopping.get_or_insert(now);
             child.tree.kill();
+            // The tree lacks a process whose first thread has ended.
+            if stat(child.record.pid).is_some_and(|stat| stat.start == child.record.start) {
+                let _ = kill(Pid::from_raw(child.record.pid), Signal::SIGKILL);
+            }
         }
     }
 
@@ -230,22 +238,25 @@ impl Supervisor for Processes {
         let Some(child) = self.children.get_mut(slot) else { return Status::default() };
         let Record { generation, pid, start, started, .. } = child.record;
         let status = |process| Status { process, pid, started };
+        let alive = status(match child.stopping {
+            Some(since) => Process::Stopping { generation, since },
+            None => Process::Running { generation },
+        });
         if lives(pid, start) {
-            return status(match child.stopping {
-                Some(since) => Process::Stopping { generation, since },
-                None => Process::Running { generation },
-            });
+            return alive;
         }
         if !child.ended {
+            let end = match reap(pid) {
+                None => return alive,
+                Some(End::Killed(SIGNAL_LEASE_EXPIRED)) if child.is_watchdog => End::LeaseExpired,
+                Some(end) => end,
+            };
             child.ended = true;
-            let end = reap(pid);
-            let lease_over = end == End::Exited(EXIT_LEASE_EXPIRED);
-            let how = end.to_string();
             let now = Instant::now();
             let ran = now.since(started);
-            tracing::info!(%slot, pid, how, asked = child.stopping.is_some(), "process ended");
+            tracing::info!(%slot, pid, %end, asked = child.stopping.is_some(), "process ended");
             if child.stopping.is_none() {
-                self.exits.push(Exit { slot: slot.clone(), at: now, ran, how, lease_over });
+                self.exits.push(Exit { slot: slot.clone(), at: now, ran, end });
             }
         }
         if !child.tree.members().is_empty() {

@@ -32,6 +32,7 @@
 //! - `model` has the types. A `Gate` describes something that is wanted and blocked.
 //! - `failure_detector::hangs` records processes that run but do not respond. Their agent starts
 //!   them again. If that does not help, `planner` moves the slot.
+//! - `exits` records processes that ended although nobody stopped them.
 //! - `coordinators` replaces failed coordinators.
 //! - `tests/fixture/invariant.rs` contains the properties that tests and the simulator check after
 //!   each command.
@@ -43,6 +44,7 @@ pub mod alarms;
 pub mod apply;
 pub mod coordinators;
 pub mod ensembles;
+pub mod exits;
 pub mod failure_detector;
 pub mod health;
 mod model;

@@ -7,6 +7,7 @@ mod fixture;
 mod apply;
 mod brake;
 mod coordinators;
+mod exits;
 mod failure_detector;
 mod gates;
 mod hangs;

@@ -377,6 +377,14 @@ fn bounded(mut report: v1::SlotObservation) -> v1::SlotObservation {
     if let Some(hang) = &mut report.hang {
         hang.log = clip(&hang.log, limits::TEXT_CHARACTERS);
     }
+    if let Some(exit) = &mut report.last_exit {
+        let lines = exit.log.lines().take(limits::EXIT_LOG_LINES);
+        let lines: Vec<_> = lines.map(|line| clip(line, limits::TEXT_CHARACTERS)).collect();
+        exit.log = lines.join("\n");
+        if let Some(v1::exit::End::Signal(text) | v1::exit::End::NotStarted(text)) = &mut exit.end {
+            *text = clip(text, limits::TEXT_CHARACTERS);
+        }
+    }
     let facts = std::mem::take(&mut report.facts).into_iter().collect::<BTreeMap<_, _>>();
     let short = |text: &str| clip(text, limits::FACT_CHARACTERS);
     report.facts =
@@ -401,9 +409,11 @@ mod tests {
         let report = bounded(v1::SlotObservation {
             message: long.clone(),
             facts,
+            last_exit: Some(v1::Exit { log: "line\n".repeat(1000), ..v1::Exit::default() }),
             ..v1::SlotObservation::default()
         });
         assert_eq!(report.message.chars().count(), limits::TEXT_CHARACTERS);
+        assert_eq!(report.last_exit.unwrap().log.lines().count(), limits::EXIT_LOG_LINES);
         assert_eq!(report.facts.len(), limits::FACTS);
         let texts = report.facts.iter().flat_map(|(name, value)| [name, value]);
         assert!(texts.into_iter().all(|text| text.chars().count() == limits::FACT_CHARACTERS));

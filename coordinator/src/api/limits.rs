@@ -68,6 +68,8 @@ pub const HELLO_WITHIN: Duration = Duration::from_secs(5);
 pub const SLOTS: usize = 256;
 /// Length limit of a slot's waiting or failure text, characters.
 pub const TEXT_CHARACTERS: usize = 512;
+/// Log lines that are kept of a process that has exited. Agents send as many.
+pub const EXIT_LOG_LINES: usize = 15;
 /// Facts per slot: a probe has a handful of named groups.
 pub const FACTS: usize = 16;
 /// Length limit of a fact's name or value, characters.

@@ -5,6 +5,7 @@ pub mod admission;
 pub mod agents;
 pub mod coordinators;
 pub mod enrolment;
+mod explain;
 pub mod group;
 pub mod identity;
 pub mod limits;

@@ -16,7 +16,7 @@ use vp_proto::v1::{self, operators_server::Operators};
 use vp_trust::{Caller, Who};
 
 use super::{
-    Reply, group,
+    Reply, explain, group,
     mutations::{self, Mutation},
     not_done, rejected,
 };
@@ -125,7 +125,8 @@ impl Operators for OperatorsApi {
         let history = state.events.iter().filter(|event| event.subject == name);
         let view = self.slot(&state, &id, slot);
         Ok(Response::new(v1::Explanation {
-            sentences: sentences(&state, &id, slot, &view, &gates),
+            sentences: explain::sentences(&state, &id, slot, &view, &gates),
+            last_exit: explain::last_exit(&self.leader.observations(), &id, slot),
             slot: Some(view),
             gates: gates.iter().map(wire_gate).collect(),
             history: history.map(|event| wire_event(event)).collect(),
@@ -409,60 +410,6 @@ fn brake_status(state: &ClusterState, obs: &Observations) -> v1::BrakeStatus {
         }),
         gates: detected.gates.iter().map(wire_gate).collect(),
     }
-}
-
-fn sentences(
-    state: &ClusterState,
-    id: &SlotId,
-    slot: &Slot,
-    view: &v1::SlotStatus,
-    gates: &[Gate],
-) -> Vec<String> {
-    let mut lines = Vec::new();
-    match state.holder(slot) {
-        Some((node_id, node)) => {
-            let doing =
-                if node.lifecycle == Lifecycle::Ready { "" } else { ", which is not ready" };
-            lines.push(format!(
-                "{id} is held by {node_id} ({}, {}){doing}, at generation {}.",
-                node.address, node.zone, slot.generation
-            ));
-            lines.push(format!(
-                "Its process is {}{}.",
-                view.phase().as_str_name().trim_start_matches("PHASE_").to_lowercase(),
-                if view.message.is_empty() { String::new() } else { format!(": {}", view.message) }
-            ));
-        }
-        None => lines.push(format!("{id} has no holder.")),
-    }
-    for (node, hangs) in &slot.hangs {
-        lines.push(format!(
-            "Its process on {node} stopped responding and was killed, {} times.",
-            hangs.count
-        ));
-    }
-    if let Some(requested) = &slot.requested_move {
-        let to =
-            requested.to.as_ref().map_or("the best node available".to_owned(), ToString::to_string);
-        lines.push(format!("An operator requested its move from {}, to {to}.", requested.from));
-    }
-    if let Some(proof) = &slot.proof {
-        lines.push(format!("It was taken from its last holder because {proof}."));
-    }
-    if let Some(volume) = &slot.volume {
-        lines.push(format!(
-            "Its volume is {} in {}, which binds it to that zone.",
-            volume.id, volume.zone
-        ));
-    }
-    for gate in gates {
-        lines.push(format!(
-            "It is blocked: {}. It waits until {}.",
-            gate.reason,
-            gate.reason.unblocked_when()
-        ));
-    }
-    lines
 }
 
 fn wire_health(health: Health) -> v1::Health {

@@ -7,7 +7,7 @@ use fail::fail_point;
 use tokio::sync::watch;
 use tracing::{info, warn};
 use vp_cluster::{
-    Alarm, CLUSTER, ClusterState, Command, EventKind, Gate, Observations, alarms,
+    Alarm, CLUSTER, ClusterState, Command, EventKind, Gate, Observations, alarms, exits,
     failure_detector::{self, Brake, hangs},
     health::{self, Coordinators, Health},
     planner,
@@ -174,7 +174,7 @@ impl Control {
         accepted
     }
 
-    /// Publishes the result of this round for operators, and records alarms that started or ended
+    /// Publishes the result of this round for operators, and records exits, recoveries and alarms
     /// as events.
     async fn record_changes(
         &self,
@@ -189,6 +189,10 @@ impl Control {
         };
         let was = self.report.send_replace(found.clone());
         self.note_brake(&was.brake, &found.brake).await;
+        let exits = exits::new_exits(state, obs, &mut self.leader.external.lock().exit_limits);
+        for command in exits {
+            self.propose(command).await;
+        }
         let healed = recovery_events::recovered_slots(
             state,
             obs,

@@ -7,7 +7,8 @@ use std::{
 };
 
 use vp_cluster::{
-    AlarmKind, ExternalText, Gate, MemberId, NodeId, Observations, recovery_events::SlotStarts,
+    AlarmKind, ExternalText, Gate, MemberId, NodeId, Observations, exits::ExitLimits,
+    recovery_events::SlotStarts,
 };
 
 /// EC2 calls fail or are throttled now and then: only a failure that lasts is an alarm.
@@ -31,6 +32,7 @@ pub struct ExternalSnapshot {
     pub nodes: usize,
     pub joined_ms: u64,
     pub slot_starts: SlotStarts,
+    pub exit_limits: ExitLimits,
     /// Coordinators that answered the last time they were asked; `None`: not asked yet.
     pub answering: Option<Vec<MemberId>>,
     /// What the change of the coordinators' group waits for.

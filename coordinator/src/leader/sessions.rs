@@ -13,8 +13,9 @@ use tokio::{
     time::timeout,
 };
 use vp_cluster::{
-    ClusterState, Generation, NodeId, Observations, ObservedHang, ObservedNode, ObservedSlot,
-    Phase, Session, SlotId, failure_detector::pause_detector::PauseDetector,
+    ClusterState, End, Exit, ExternalText, Generation, NodeId, Observations, ObservedHang,
+    ObservedNode, ObservedSlot, Phase, Session, SlotId,
+    failure_detector::pause_detector::PauseDetector,
 };
 use vp_proto::v1;
 
@@ -335,6 +336,7 @@ impl SessionTable {
                             .hang
                             .as_ref()
                             .map(|hang| ObservedHang { at_ms: hang.at_ms, log: hang.log.clone() }),
+                        last_exit: last_exit(node, report),
                     };
                     obs.slots.insert(slot.clone(), seen);
                 }
@@ -361,6 +363,24 @@ impl SessionTable {
             measures: entry.measures,
         }
     }
+}
+
+fn last_exit(node: &NodeId, report: &v1::SlotObservation) -> Option<Exit> {
+    let exit = report.last_exit.as_ref()?;
+    Some(Exit {
+        node: node.clone(),
+        generation: Generation(report.generation),
+        number: exit.number,
+        unix_ms: exit.unix_ms,
+        end: match &exit.end {
+            Some(v1::exit::End::Code(code)) => End::Code(*code),
+            Some(v1::exit::End::Signal(name)) => End::Signal(ExternalText::new(name)),
+            Some(v1::exit::End::LeaseExpired(_)) => End::LeaseExpired,
+            Some(v1::exit::End::NotStarted(error)) => End::NotStarted(ExternalText::new(error)),
+            None => End::Unknown,
+        },
+        log: exit.log.lines().map(ExternalText::new).collect(),
+    })
 }
 
 fn phase(phase: v1::Phase) -> Phase {

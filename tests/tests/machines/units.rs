@@ -3,6 +3,7 @@
 use std::{fs, process::Command};
 
 use anyhow::{Context, ensure};
+use serde_json::json;
 use vp_testkit::{processes::Process, program::Program};
 use vp_tests::{Region, region::programs, wait_until};
 
@@ -15,7 +16,7 @@ fn machine_of(region: &Region, slot: &str) -> anyhow::Result<Machine> {
     Machine::of(region, &region.holder(slot)?)
 }
 
-/// Also shows that the agent restarts a role that was killed.
+/// Also shows that the agent restarts a role that was killed, and that its end is an event.
 pub fn log_is_followed(region: &Region) -> anyhow::Result<()> {
     for command in [&["logs"][..], &["dev", "logs"]] {
         let logs = region.ctl(&[command, &["kafka-1", "-n", "5"]].concat())?;
@@ -38,7 +39,14 @@ pub fn log_is_followed(region: &Region) -> anyhow::Result<()> {
     wait_for("")?;
     machine_of(region, "kube-proxy-1")?.run("pkill -KILL --exact kube-proxy")?;
     wait_for("Started vp-role@kube-proxy-1")?;
-    wait_for("status=9/KILL")
+    wait_for("status=9/KILL")?;
+    let log = region.wait_exit("kube-proxy-1", &json!({"signal": "SIGKILL"}))?;
+    ensure!(log.len() > 3, "{log:?}");
+    // For systemd this end is no failure, like exit code 0.
+    wait_until("the new process gets SIGHUP", seconds(30), || {
+        machine_of(region, "kube-proxy-1")?.run("pkill -HUP --exact kube-proxy").map(Some)
+    })?;
+    region.wait_exit("kube-proxy-1", &json!({"signal": "SIGHUP"})).map(drop)
 }
 
 pub fn agent_is_restricted(region: &Region) -> anyhow::Result<()> {

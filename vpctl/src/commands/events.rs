@@ -82,7 +82,7 @@ pub fn line(event: &Event, screen: &Screen) -> String {
 fn style(kind: &str) -> Style {
     match kind {
         "node_lost" | "node_fenced" | "join_refused" | "volume_lost" | "volume_abandoned"
-        | "alarm_raised" | "brake_on" => Style::Bad,
+        | "alarm_raised" | "brake_on" | "slot_exited" | "slot_hung" => Style::Bad,
         "coordinator_fenced" | "coordinator_terminated" | "state_diverged" | "state_mismatch" => {
             Style::Bad
         }

@@ -1,13 +1,14 @@
 //! `plan` and `explain`: the coordinator's planned actions, what it waits for, and why.
 
 use serde_json::json;
+use vp_config::clock::moment;
 use vp_proto::v1::{ExplainRequest, SlotRef};
 
 use super::events;
 use crate::cluster::{Api, Cluster};
 use crate::failure::{Exit, Failure};
 use crate::terminal::{Screen, Style};
-use crate::view::model::{Explanation, Gate, Plan, Pod};
+use crate::view::model::{Explanation, Gate, LastExit, Plan, Pod};
 use crate::view::table::Table;
 use crate::view::{self, lines, status};
 
@@ -93,6 +94,10 @@ fn explanation_text(explanation: &Explanation, screen: &Screen) -> String {
     }
     text += &lines("  ", &explanation.sentences);
     text += &gates(&explanation.gates, screen);
+    if let Some(LastExit { unix_ms, instance, end, log }) = &explanation.last_exit {
+        let exit = format!("  {}  its process on {instance} {end}\n", moment(*unix_ms));
+        text += &screen.section("LAST EXIT", &(exit + &lines("  | ", log)));
+    }
     let history = explanation.history.iter().map(|event| events::line(event, screen));
     text + &screen.section("HISTORY", &lines("  ", history))
 }
@@ -123,6 +128,20 @@ mod tests {
         for wrong in ["kafka", "kafka-", "-1", "kafka-x", ""] {
             assert_eq!(slot_ref(wrong).expect_err(wrong).exit_code(), 64, "{wrong}");
         }
+    }
+
+    #[test]
+    fn the_last_exit_is_printed_with_the_log_lines_before_it() {
+        let last_exit = Some(v1::LastExit {
+            unix_ms: 1_795_464_904_123,
+            instance_id: "i-1".to_owned(),
+            end: "exited with code 1".to_owned(),
+            log: vec!["one".to_owned(), "two".to_owned()],
+        });
+        let explanation = Explanation::from(v1::Explanation { last_exit, ..Default::default() });
+        let golden = "\nLAST EXIT\n  2026-11-23 20:15:04.123  its process on i-1 exited with \
+                      code 1\n  | one\n  | two\n";
+        assert_eq!(explanation_text(&explanation, &Screen::plain()), golden);
     }
 
     #[test]

@@ -166,6 +166,16 @@ pub struct Explanation {
     pub sentences: Vec<String>,
     pub gates: Vec<Gate>,
     pub history: Vec<Event>,
+    pub last_exit: Option<LastExit>,
+}
+
+#[derive(Debug, Clone, Serialize)]
+pub struct LastExit {
+    pub unix_ms: u64,
+    pub instance: String,
+    /// As text. The event `slot_exited` has it as a field.
+    pub end: String,
+    pub log: Vec<String>,
 }
 
 fn some(text: String) -> Option<String> {
@@ -401,6 +411,10 @@ impl From<v1::Explanation> for Explanation {
             sentences: raw.sentences,
             gates: converted(raw.gates),
             history: converted(raw.history),
+            last_exit: raw.last_exit.map(|exit| {
+                let v1::LastExit { unix_ms, instance_id: instance, end, log } = exit;
+                LastExit { unix_ms, instance, end, log }
+            }),
         }
     }
 }

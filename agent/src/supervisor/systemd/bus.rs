@@ -20,6 +20,8 @@ trait Manager {
 trait Unit {
     fn restart(&self, mode: &str) -> Result<OwnedObjectPath>;
     fn stop(&self, mode: &str) -> Result<OwnedObjectPath>;
+    #[zbus(name = "Ref")]
+    fn add_reference(&self) -> Result<()>;
     fn kill(&self, whom: &str, signal: i32) -> Result<()>;
     fn set_properties(&self, runtime: bool, properties: &[(&str, Variant<'_>)]) -> Result<()>;
     #[zbus(property)]
@@ -69,6 +71,12 @@ impl Service {
         })
     }
 
+    /// systemd unloads a unit that ends without a failure, and forgets its exit code. This prevents
+    /// that until the connection is closed.
+    pub async fn keep_loaded(&self) -> Result<()> {
+        self.unit.add_reference().await
+    }
+
     /// Valid until the next boot.
     pub async fn set_limits(&self, limits: Limits, nice: i32) -> Result<()> {
         // Niceness counts only within a control group. This is the same share between groups: the
@@ -107,7 +115,7 @@ impl Service {
         })
     }
 
-    /// How the first process ended. systemd forgets this if it was no failure.
+    /// How the first process ended.
     pub async fn end(&self) -> Result<End> {
         let status = self.process.exec_main_status().await?;
         Ok(match self.process.exec_main_code().await? {

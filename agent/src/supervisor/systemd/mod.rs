@@ -75,7 +75,7 @@ enum Progress {
     /// `pid` is 0 until the unit has started.
     Running { pid: i32 },
     /// No process is left.
-    Ended { how: String, lease_over: bool },
+    Ended(End),
 }
 
 struct Child {
@@ -153,12 +153,12 @@ impl Supervisor for Units {
                 };
                 Status { process, pid, started }
             }
-            Progress::Ended { how, lease_over } => {
-                tracing::info!(%slot, how, asked = stopping.is_some(), "unit ended");
+            Progress::Ended(end) => {
+                tracing::info!(%slot, %end, asked = stopping.is_some(), "unit ended");
                 self.children.remove(slot);
                 if stopping.is_none() {
                     let (slot, at) = (slot.clone(), Instant::now());
-                    self.exits.push(Exit { slot, at, ran: at.since(started), how, lease_over });
+                    self.exits.push(Exit { slot, at, ran: at.since(started), end });
                 }
                 Status::default()
             }
@@ -189,12 +189,13 @@ struct Task {
 impl Task {
     /// `unit`: what to start; `None` if an earlier agent started it.
     async fn run(mut self, unit: Option<Unit>) {
-        let failure = match unit {
-            Some(unit) => self.start(&unit).await.err(),
+        // Kept until the end, so that systemd remembers an exit right after the start.
+        let started = match unit {
+            Some(unit) => Some(self.start(&unit).await),
             None => None,
         };
         // Also after a failure: systemd may have executed a call whose answer was lost.
-        let (end, lease_over) = loop {
+        let end = loop {
             match self.follow().await {
                 Ok(ended) => break ended,
                 Err(error) => tracing::warn!(slot = %self.slot, %error, "call to systemd failed"),
@@ -202,31 +203,35 @@ impl Task {
             sleep(RETRY).await;
         };
         // After a failed start, the watchdog's exit code may be that of an earlier run.
-        let lease_over = lease_over && failure.is_none();
-        let how = failure.map_or(end.to_string(), |error| format!("not started: {error}"));
-        self.report(Progress::Ended { how, lease_over });
+        self.report(Progress::Ended(match &started {
+            Some(Err(error)) => End::NotStarted(error.to_string()),
+            _ => end,
+        }));
     }
 
     /// The role and its watchdog, on a new connection.
     async fn connect(&self) -> zbus::Result<(Service, Service)> {
         let bus = zbus::connection::Builder::system().method_timeout(CALL_TIMEOUT).build().await?;
         let role = Service::load(&bus, role_unit(&self.slot)).await?;
+        if let Err(error) = role.keep_loaded().await {
+            tracing::info!(slot = %self.slot, %error, "an exit with code 0 will be unknown");
+        }
         Ok((role, Service::load(&bus, watchdog_unit(&self.slot)).await?))
     }
 
-    async fn start(&self, unit: &Unit) -> zbus::Result<()> {
+    async fn start(&self, unit: &Unit) -> zbus::Result<Service> {
         let (role, watchdog) = self.connect().await?;
         role.set_limits(unit.limits, unit.nice).await?;
         if unit.deadline.is_some() {
             // The role's unit is ordered after it.
             watchdog.restart().await?;
         }
-        role.restart().await
+        role.restart().await?;
+        Ok(role)
     }
 
-    /// Waits until both units have ended. Returns how the role ended, and whether its lease
-    /// expired.
-    async fn follow(&mut self) -> zbus::Result<(End, bool)> {
+    /// Waits until both units have ended. Returns how the role ended.
+    async fn follow(&mut self) -> zbus::Result<End> {
         let (role, watchdog) = self.connect().await?;
         self.wait_for_end(&role).await?;
         if let Err(error) = remove_file(&record_path(&self.slot)) {
@@ -238,7 +243,10 @@ impl Task {
             watchdog.stop().await?;
             sleep(POLL).await;
         }
-        Ok((role.end().await?, watchdog.end().await? == End::Exited(EXIT_LEASE_EXPIRED)))
+        if watchdog.end().await? == End::Exited(EXIT_LEASE_EXPIRED) {
+            return Ok(End::LeaseExpired);
+        }
+        role.end().await
     }
 
     /// Forwards signals until no process of the role is left.

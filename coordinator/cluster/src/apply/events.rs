@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::model::{ClusterState, EVENT_RING, Event, EventKind, Revision};
+use crate::model::{ClusterState, EVENT_RING, EXIT_EVENTS, Event, EventKind, Revision};
 
 pub(crate) struct Events {
     revision: Revision,
@@ -16,6 +16,13 @@ impl Events {
     }
 
     pub(crate) fn commit(self, state: &mut ClusterState) {
+        let is_exit = |event: &Arc<Event>| matches!(event.kind, EventKind::SlotExited { .. });
+        if self.list.iter().any(is_exit)
+            && state.events.iter().filter(|event| is_exit(event)).count() >= EXIT_EVENTS
+            && let Some(oldest) = state.events.iter().position(is_exit)
+        {
+            state.events.remove(oldest);
+        }
         state.events.extend(self.list);
         while state.events.len() > EVENT_RING {
             state.events.pop_front();

@@ -94,6 +94,7 @@ fn change(
         Command::SlotInitialized { slot, generation } => {
             slots::initialized(state, slot, *generation, events)
         }
+        Command::SlotExited { slot, exit } => slots::exited(state, slot, exit, events),
         Command::SlotHung { slot, generation, at_ms } => {
             slots::hung(state, slot, *generation, *at_ms, events)
         }

@@ -8,8 +8,8 @@ use super::{
     lookup::{slot_at, slot_mut},
 };
 use crate::model::{
-    ClusterState, EventKind, Generation, Lifecycle, Move, NodeId, Proof, Rejection, RoleName, Slot,
-    SlotId, Volume, VolumeId, Zone,
+    ClusterState, EventKind, Exit, Generation, Lifecycle, Move, NodeId, Proof, Rejection, RoleName,
+    Slot, SlotId, Volume, VolumeId, Zone,
 };
 
 pub fn request_move(
@@ -195,6 +195,21 @@ pub fn initialized(
     };
     found.initialized = true;
     events.record(id, EventKind::SlotHealthy { node: holder, generation, new_disk: true });
+    Ok(())
+}
+
+/// A process ended although nobody stopped it. A repeated proposal changes nothing.
+pub fn exited(
+    state: &mut ClusterState,
+    id: &SlotId,
+    exit: &Exit,
+    events: &mut Events,
+) -> Result<(), Rejection> {
+    let found = slot_mut(state, id)?;
+    if found.last_exit.as_ref() != Some(exit) {
+        events.record(id, exit.event(found.last_exit.as_ref()));
+        found.last_exit = Some(exit.clone());
+    }
     Ok(())
 }
 

@@ -8,6 +8,7 @@ use thiserror::Error;
 use super::{
     coordinators::CoordinatorChange,
     event::EventKind,
+    exit::Exit,
     ids::{Generation, NodeId, Revision, RoleName, Session, SlotId, VolumeId, Zone},
     node::Proof,
     spec::Spec,
@@ -63,6 +64,8 @@ pub enum Command {
     VolumeLost { slot: SlotId, volume: VolumeId },
     /// The slot is healthy on this disk for the first time.
     SlotInitialized { slot: SlotId, generation: Generation },
+    /// The slot's process ended although nobody stopped it.
+    SlotExited { slot: SlotId, exit: Exit },
     /// The agent killed the slot's process because it did not respond, and starts it again. `at_ms`
     /// is the time since the node booted.
     SlotHung { slot: SlotId, generation: Generation, at_ms: u64 },

@@ -15,6 +15,7 @@ use thiserror::Error;
 
 use super::{
     alarm::AlarmKind,
+    exit::End,
     ids::{Generation, MemberId, NodeId, Revision, Session, VolumeId, Zone},
     join_refusal::JoinRefusal,
     node::Proof,
@@ -98,6 +99,14 @@ pub enum EventKind {
         generation: Generation,
         /// It has never been healthy on this disk before.
         new_disk: bool,
+    },
+    /// The slot's process ended although nobody stopped it. Its node starts it again.
+    #[error("its process on {node} {end}{}", skipped_exits(.skipped))]
+    SlotExited {
+        node: NodeId,
+        end: End,
+        /// Exits before this one that have no event of their own.
+        skipped: u32,
     },
     /// The slot's process did not respond, and its node killed it.
     #[error("its process on {node} did not respond and was killed; {then}")]
@@ -231,6 +240,13 @@ fn who_confirmed(confirmed_by: &Option<String>) -> String {
 
 fn text_if(condition: &bool, text: &'static str) -> &'static str {
     if *condition { text } else { "" }
+}
+
+fn skipped_exits(skipped: &u32) -> String {
+    match skipped {
+        0 => String::new(),
+        _ => format!("; earlier exits without an event: {skipped}"),
+    }
 }
 
 fn kept_volume(volume: &Option<VolumeId>, zone: &Option<Zone>) -> String {

@@ -3,7 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::ids::{Generation, NodeId, RoleName, SlotId, VolumeId, Zone};
+use super::{
+    exit::Exit,
+    ids::{Generation, NodeId, RoleName, SlotId, VolumeId, Zone},
+};
 
 /// The state that EC2 reports of an instance. After an error or a timeout, and for an unknown id,
 /// it is `Unknown`, which is never proof.
@@ -58,6 +61,7 @@ pub struct ObservedSlot {
     pub consecutive_exits: u32,
     /// The last time that its process was killed because it did not respond.
     pub hang: Option<ObservedHang>,
+    pub last_exit: Option<Exit>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

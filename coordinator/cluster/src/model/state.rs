@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     coordinators::Coordinators,
     event::{AfterHang, Event},
+    exit::Exit,
     ids::{Generation, NodeId, Revision, RoleName, Session, SlotId, VolumeId, Zone},
     node::{Node, Proof},
     requests::Requests,
@@ -18,6 +19,8 @@ use super::{
 
 /// How many events the state keeps; older ones are dropped, first in first out.
 pub const EVENT_RING: usize = 512;
+/// At most so many of them are exits of processes, so that crash loops leave room for the others.
+pub const EXIT_EVENTS: usize = 128;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Volume {
@@ -47,6 +50,9 @@ pub struct Slot {
     /// On which nodes its process did not respond lately (`failure_detector::hangs`).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub hangs: BTreeMap<NodeId, Hangs>,
+    /// The last recorded exit of its process. It stays when the slot moves.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_exit: Option<Exit>,
 }
 
 /// So many hangs on one node show that another start there does not help.

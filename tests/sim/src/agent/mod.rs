@@ -314,6 +314,7 @@ impl World {
                 ends: agent.crashes.get(slot).map_or(0, |(_, count)| *count),
                 start_timeout: Duration::from_secs(60),
                 hang: None,
+                last_exit: None,
             };
             let observation = observation(&facts, now);
             match claimed {

@@ -1,0 +1,52 @@
+//! An end of a slot's process that nobody asked for.
+
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use super::{
+    event::EventKind,
+    external_text::ExternalText,
+    ids::{Generation, NodeId},
+};
+
+/// How a process ended: a part of an event, so the rules of [`EventKind`] hold here too.
+#[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum End {
+    #[error("exited with code {0}")]
+    Code(u32),
+    /// By name, for example `SIGKILL`.
+    #[error("was killed by {0}")]
+    Signal(ExternalText),
+    #[error("was killed because its lease expired")]
+    LeaseExpired,
+    #[error("could not be started: {0}")]
+    NotStarted(ExternalText),
+    #[error("ended with an unknown exit code")]
+    Unknown,
+}
+
+/// An exit, as the agent reports it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Exit {
+    pub node: NodeId,
+    pub generation: Generation,
+    /// The agent counts the exits of a generation from 1, and again from 1 after its own restart.
+    pub number: u32,
+    /// Wall clock of the node, ms since the epoch. It also tells exits with equal numbers apart.
+    pub unix_ms: u64,
+    pub end: End,
+    /// The last lines of the slot's log at that time.
+    pub log: Vec<ExternalText>,
+}
+
+impl Exit {
+    /// The event of this exit. `recorded` is the slot's last exit that has an event.
+    pub fn event(&self, recorded: Option<&Self>) -> EventKind {
+        let same_count =
+            |old: &&Self| old.generation == self.generation && old.number < self.number;
+        let known = recorded.filter(same_count).map_or(0, |old| old.number);
+        let skipped = (self.number - known).saturating_sub(1);
+        EventKind::SlotExited { node: self.node.clone(), end: self.end.clone(), skipped }
+    }
+}
