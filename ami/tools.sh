@@ -51,7 +51,9 @@ check_tools() {
         tool clippy 0.1 "$(version 'clippy [0-9.]+' cargo clippy --version)" "rustup component add clippy."
     elif [ "$1" != chaos ]; then
         tool go 1.25 "$(version 'go[0-9.]+' go version)" "Get it from https://go.dev/dl and put its bin folder on the PATH."
-        tool java 17 "$(version 'version "[0-9.]+' java -version)" "Debian 12: apt-get install openjdk-17-jdk-headless."
+        local jdk="Debian 12: apt-get install openjdk-17-jdk-headless."
+        tool java 17 "$(version 'version "[0-9.]+' java -version)" "$jdk"
+        tool javac 17 "$(version 'javac [0-9.]+' javac -version)" "$jdk"
         # install_packages installs it if it is missing.
         ! command -v mvn >/dev/null || tool mvn 3.8 "$(version 'Apache Maven [0-9.]+' mvn --version)" "Debian 12: apt-get install maven."
     fi

@@ -1,6 +1,6 @@
 # A Spark standalone master. ZooKeeper elects the one that serves, and stores its state for the
-# standby. A serving master that loses its connection to ZooKeeper exits with status 0, as Spark is
-# designed. The agent restarts it as a standby.
+# standby. A serving master whose ZooKeeper session ends exits with status 0, as Spark is designed.
+# The agent restarts it as a standby.
 summary: "a Spark standalone master with ZooKeeper recovery"
 fencing: disposable
 after: [zookeeper]
@@ -18,13 +18,18 @@ environment:
 command:
   - "{{ java }}"
   - "-cp"
-  - "{{ components }}/spark/home/jars/*"
+  - "{{ components }}/spark/home/jars/*:{{ components }}/spark-roles"
   - "-Xmx{{ [[192, node.memory_mib // 10] | max, 1024] | min }}m"
   - "-XX:+UseSerialGC"
   - "-XX:TieredStopAtLevel=1"
   - "-XX:+ExitOnOutOfMemoryError"
   - "-Djava.net.preferIPv4Stack=true"
-  - "-Dspark.deploy.recoveryMode=ZOOKEEPER"
+  # Recovery.java says why the mode is not ZOOKEEPER.
+  - "-Dspark.deploy.recoveryMode=CUSTOM"
+  - "-Dspark.deploy.recoveryMode.factory=vp.Recovery"
+  # A new master serves when all workers and applications have answered, or after this time. A
+  # worker often dies together with the old master.
+  - "-Dspark.deploy.recoveryTimeout=4s"
   # Slot names, not addresses: the client looks them up at each reconnect, so it finds servers that
   # moved.
   - "-Dspark.deploy.zookeeper.url={{ members.zookeeper | map(attribute='name') | join(':2181,') }}:2181"

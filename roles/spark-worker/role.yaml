@@ -27,7 +27,7 @@ environment:
 command:
   - "{{ java }}"
   - "-cp"
-  - "{{ components }}/spark/home/jars/*"
+  - "{{ components }}/spark/home/jars/*:{{ components }}/spark-roles"
   - "-Xmx{{ [[160, node.memory_mib // 16] | max, 512] | min }}m"
   - "-XX:+UseSerialGC"
   - "-XX:TieredStopAtLevel=1"
@@ -43,7 +43,10 @@ command:
   - "-Dspark.worker.cleanup.enabled=true"
   - "-Dspark.worker.cleanup.interval=300"
   - "-Dspark.worker.cleanup.appDataTtl=3600"
-  - "org.apache.spark.deploy.worker.Worker"
+  # CheckedWorker.java compares these pages. The name of a role resolves to all its slots.
+  - "-Dvp.check.worker=http://{{ node.address }}:{{ ports.web }}/json/"
+  - "-Dvp.check.masters=http://spark-master:8080/json/"
+  - "vp.CheckedWorker"
   - "--host"
   - "{{ node.address }}"
   - "--port"

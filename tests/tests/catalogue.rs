@@ -19,7 +19,7 @@ use vp_tests::example::{self, ROLE};
 
 const ROLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../roles");
 
-fn shipped() -> Catalogue {
+pub fn shipped() -> Catalogue {
     catalogue::load(Path::new(ROLES)).unwrap()
 }
 
@@ -86,7 +86,7 @@ fn render_with(
     Renderer::new(&context, &role.ports).role(role).unwrap()
 }
 
-fn render(catalogue: &Catalogue, role: &str) -> Rendered {
+pub fn render(catalogue: &Catalogue, role: &str) -> Rendered {
     render_with(catalogue, role, 2, 2048, "true")
 }
 

@@ -8,3 +8,4 @@ mod first_starts;
 mod forgotten;
 mod lost_quorum;
 mod more_coordinators;
+mod spark_worker;

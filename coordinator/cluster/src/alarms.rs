@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// So many exits in a row are a crash loop. Fewer are normal: a Spark master exits when its
-/// ZooKeeper connection breaks, a broker while ZooKeeper has no quorum. The fifth exit follows at
+/// ZooKeeper session has ended, a broker while ZooKeeper has no quorum. The fifth exit follows at
 /// least 15 s after the first, because the agent doubles its pause before each start.
 pub const CRASH_LOOP_EXITS: u32 = 5;
 

@@ -12,7 +12,7 @@ use anyhow::{Context, ensure};
 use vp_testkit::processes::{Process, Signal, all, command_line, variable};
 use vp_tests::{Region, jobs::Hashes, slots::Slot, wait_until};
 
-use crate::{JOB_LIMIT, pipeline::LONG, seconds};
+use crate::{JOB_LIMIT, pipeline::LONG, seconds, spark::Masters};
 
 const ROLES: [&str; 5] = ["zookeeper", "kafka", "stream", "spark-master", "spark-worker"];
 const LEASE: Duration = Duration::from_millis(4000);
@@ -54,20 +54,27 @@ pub fn instances_killed(region: &Region, undisturbed: &Hashes) -> anyhow::Result
         ensure!(progress <= 60, "the job is at {progress} %");
         let slots = region.slots()?;
         let covered = |instance: &str| roles_on(&slots, instance).intersection(&left).count();
-        let victim = region.nodes()?.into_iter().max_by_key(|node| covered(&node.id));
+        let masters = Masters::of(region)?;
+        // Among equal instances, the one with the standby master: then no other master is left.
+        let rank = |instance: &str| (covered(instance), masters.has_standby_on(instance));
+        let victim = region.nodes()?.into_iter().max_by_key(|node| rank(&node.id));
         let victim = victim.context("there are no nodes")?.id;
 
         let killed = Instant::now();
         if rounds == 0 {
             region.kill_silently(&victim)?;
-            let terminated = region.wait_terminated(&victim, killed, seconds(20))?;
-            // The last heartbeat was sent at most a quarter of a lease before the failure.
-            ensure!(terminated >= LEASE * 3 / 4, "terminated after {terminated:?}");
         } else {
             region.kill_instance(&victim)?;
         }
-        let uploaded = region.submit("clip-10s.mp4", "360p")?;
-        let placed = region.wait_healed(&victim, killed, HEALED)?;
+        let (uploaded, placed) = masters.survive(region, (&victim, killed), || {
+            if rounds == 0 {
+                let terminated = region.wait_terminated(&victim, killed, seconds(20))?;
+                // The last heartbeat was sent at most a quarter of a lease before the failure.
+                ensure!(terminated >= LEASE * 3 / 4, "terminated after {terminated:?}");
+            }
+            let uploaded = region.submit("clip-10s.mp4", "360p")?;
+            Ok((uploaded, region.wait_healed(&victim, killed, HEALED)?))
+        })?;
         let healed = killed.elapsed();
         let lost = roles_on(&slots, &victim);
         println!(

@@ -9,6 +9,7 @@ mod clients;
 mod failures;
 mod operations;
 mod pipeline;
+mod spark;
 
 use std::{env, sync::Arc, time::Duration};
 
@@ -74,6 +75,10 @@ fn scenarios() {
         pipeline::uploads_of_two_owners,
     );
 
+    scenarios.run(
+        "ZooKeeper's leader crashes: it is an event, and Spark keeps its master",
+        spark::zookeeper_leader_crashed,
+    );
     scenarios.run("instances are killed during jobs", |region| {
         failures::instances_killed(region, &undisturbed)
     });
