@@ -79,7 +79,13 @@ def main():
 
     batch = [-1]
     scala = spark.sparkContext._jsc.sc()
-    processor = Processor(spark.sparkContext, given.store, given.generation, lambda: scala.defaultParallelism(), log)
+    profile = scala.resourceProfileManager().defaultResourceProfile()
+
+    def cores():
+        # Not `defaultParallelism`: it is 2 when there is no worker.
+        return scala.maxNumConcurrentTasks(profile)
+
+    processor = Processor(spark.sparkContext, given.store, given.generation, cores, log)
 
     def on_batch(number, ended, counts):
         batch[0] = number
@@ -130,7 +136,8 @@ def main():
         if scala.isStopped():
             log("spark application has ended")
             return 1
-        progress.write(given.progress, given.generation, batch[0], len(processor.jobs))
+        open_jobs, alarm = len(processor.jobs), processor.alarm()
+        progress.write(given.progress, given.generation, batch[0], open_jobs, alarm)
         processor.wake.wait(0.5)
     log("stopping")
     return 0

@@ -44,7 +44,8 @@ probe:
   file:
     path: "{{ run_dir }}/progress.json"
     max_age_ms: 15000
-    expect: "\"generation\": {{ slot.generation }},"
+    # The driver reports jobs without progress in the fact `alarm`.
+    expect: '"generation": {{ slot.generation }},.*"alarm": "(?<alarm>[^"]*)"'
 liveness:
   startup_deadline_ms: 300000
   deadline_ms: 30000

@@ -62,6 +62,19 @@ pub(crate) fn read(region: &Region, topic: &str, partitions: i32) -> anyhow::Res
     Ok(records)
 }
 
+/// Deletes all records of a topic, as Kafka does when they exceed its limits.
+pub fn delete_records(region: &Region, topic: &str, partitions: i32) -> anyhow::Result<()> {
+    let admin: AdminClient<DefaultClientContext> = client(region)?.create()?;
+    let mut ends = TopicPartitionList::new();
+    for partition in 0..partitions {
+        ends.add_partition_offset(topic, partition, Offset::End)?;
+    }
+    let options = AdminOptions::new().operation_timeout(Some(PATIENCE));
+    region.block_on(admin.delete_records(&ends, &options))?;
+    ensure!(read(region, topic, partitions)?.is_empty(), "{topic} still has records");
+    Ok(())
+}
+
 /// A topic with one partition.
 pub struct Topic<'a> {
     pub region: &'a Region,

@@ -29,6 +29,8 @@ pub struct Pipeline {
     pub store: ObjectStore,
     pub uploads: String,
     pub results: String,
+    /// The coordinators' bucket, if it is known. It has the cluster's status.
+    pub cluster: Option<String>,
 }
 
 impl Context {
@@ -174,7 +176,8 @@ impl Context {
     pub async fn pipeline(&self) -> Result<Pipeline, Failure> {
         let uploads = self.bucket("VP_UPLOADS_BUCKET", |local| &local.uploads)?;
         let results = self.bucket("VP_RESULTS_BUCKET", |local| &local.results)?;
-        Ok(Pipeline { store: ObjectStore::new(&self.session().await?), uploads, results })
+        let cluster = self.bucket("VP_CLUSTER_BUCKET", |local| &local.cluster).ok();
+        Ok(Pipeline { store: ObjectStore::new(&self.session().await?), uploads, results, cluster })
     }
 
     /// Client of S3, with the coordinators' bucket.

@@ -11,7 +11,7 @@ use vp_cloud::{
 use vp_config::keys::BROKERS;
 
 /// Size of a new volume.
-const VOLUME_GIB: i32 = 20;
+pub const VOLUME_GIB: i32 = 20;
 
 /// The only field of the published list that is read here.
 #[derive(serde::Deserialize)]

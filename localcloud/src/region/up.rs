@@ -293,6 +293,9 @@ fn lambda_config(record: &Record, options: &UpOptions) -> lambda::Config {
     let mut variables = base_environment(&options.state);
     variables.extend(env::for_lambda(record));
     variables.push(("VP_RECIPES", options.sources.join("pipeline/recipes").display().to_string()));
+    for name in ["VP_MAX_DURATION_S", "VP_MAX_PIXELS", "VP_MAX_OUTPUT_BYTES", "VP_MAX_PROBE_S"] {
+        variables.extend(std::env::var(name).ok().map(|value| (name, value)));
+    }
     let function = |name: &str, program: &str, bucket: &str| lambda::Function {
         name: name.to_owned(),
         program: options.programs.join(program),

@@ -1,7 +1,10 @@
 //! Handles one upload, from its S3 event to the `end` record in Kafka. Steps that an earlier
 //! invocation completed are skipped.
 
-use std::{path::Path, time::Instant};
+use std::{
+    path::Path,
+    time::{Duration, Instant},
+};
 
 use anyhow::Context;
 use bytes::Bytes;
@@ -19,7 +22,7 @@ use vp_jobs::{
 use crate::{
     cut::{self, Piece},
     error::{IngestError, bad},
-    probe,
+    length, limits, probe,
     produce::Kafka,
     settings::Settings,
 };
@@ -123,8 +126,19 @@ impl Ingest {
 
     async fn end_before_plan(&self, job: &JobId, state: State, reason: &str) -> anyhow::Result<()> {
         let result = JobResult::before_plan(job.clone(), state, reason.to_owned());
-        self.store.write_once(&self.settings.results_bucket, &keys::result(job), &result).await?;
-        Ok(())
+        let body = Bytes::from(serde_json::to_vec(&result)?);
+        let (bucket, key) = (&self.settings.results_bucket, keys::result(job));
+        // The driver claims a job that has had no plan for long, to say what it waits for.
+        loop {
+            let stored = self.store.find(bucket, &key).await?;
+            let is_final = stored.as_ref().is_some_and(|(bytes, _)| {
+                serde_json::from_slice::<JobResult>(bytes).is_ok_and(|old| old.state.is_final())
+            });
+            let etag = stored.as_ref().map(|(_, etag)| etag.as_str());
+            if is_final || self.store.put_if(bucket, &key, etag, body.clone()).await? {
+                return Ok(());
+            }
+        }
     }
 
     /// Returns the number of segments.
@@ -206,7 +220,12 @@ impl Ingest {
         let name = format!("source{}", ending(&key));
         self.store.get_to_file(&bucket, &key, Some(&etag), &folder.join(&name)).await?;
         let fetch_ms = begun.elapsed().as_millis();
-        let source = probe::probe(folder, &name).await?;
+        let limits = self.settings.limits;
+        let readable_bytes = length::remove_incomplete_fragment(&folder.join(&name));
+        let readable_bytes = readable_bytes.context("cannot read the upload")?;
+        let timeout = Duration::from_secs(limits.probe_s);
+        let source = probe::probe(folder, &name, timeout, readable_bytes.is_some()).await?;
+        limits::check(&source, &recipe, &limits)?;
         let cut = if recipe.shows_all_frames() {
             cut::cut(folder, &name, &source, self.settings.reference_bytes).await?
         } else {
@@ -230,6 +249,9 @@ impl Ingest {
             video: source.video,
             whole,
             segments: pieces.iter().map(|piece| piece.segment.clone()).collect(),
+            warning: source.warning,
+            readable_bytes,
+            limits,
         };
         Ok((plan, pieces))
     }

@@ -1,7 +1,7 @@
 //! Ingest: an uploaded video becomes segments on Kafka and a plan on S3.
 //!
 //! ```text
-//! S3 event -> intake (job, records) -> probe (streams, frames) -> cut (MP4 segments)
+//! S3 event -> intake (job, records) -> probe (streams, frames) -> limits -> cut (MP4 segments)
 //!          -> produce (Kafka) -> plan.json -> `end` record (Kafka)
 //! ```
 //!
@@ -12,6 +12,8 @@
 pub mod cut;
 pub mod error;
 pub mod intake;
+pub mod length;
+pub mod limits;
 pub mod media;
 pub mod probe;
 pub mod produce;

@@ -1,23 +1,19 @@
 //! Finds out what the upload is, and whether it can be cut exactly. If it is unusable, the error is
 //! a sentence for the person who uploaded it.
 
-use std::{collections::BTreeSet, path::Path};
+use std::{collections::BTreeSet, path::Path, time::Duration};
 
 use serde_json::Value;
 use tokio::io::AsyncReadExt;
 use vp_jobs::plan::Video;
 
 use crate::error::{IngestError, bad};
+use crate::length::{ENDS_EARLY, Timeline, in_words, ratio, unit_s};
 use crate::media;
 
 /// Videos up to this length are converted as a whole: cutting, sending and joining cost more than
 /// they save.
 const SHORT_S: f64 = 30.0;
-/// Container formats that can hold several recordings in a row. If the timestamps restart, ffmpeg
-/// continues without a gap.
-const JOINED: &[&str] = &["mpegts", "mpeg", "ogg"];
-/// Normal steps between timestamps, seconds. Outside this range, ffmpeg assumes a new recording.
-const STEPS_S: std::ops::RangeInclusive<f64> = -0.1..=10.0;
 
 /// One video packet in decoding order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,12 +40,32 @@ pub struct Source {
     pub unit_s: f64,
     /// Where the latest frame ends, stream units.
     pub end_pts: i64,
+    /// Length of the longest video or audio stream, seconds.
+    pub length_s: f64,
+    /// A sentence for the user if a part of the file is missing.
+    pub warning: Option<String>,
 }
 
-fn ratio(text: &str) -> Option<(i64, i64)> {
-    let (num, den) = text.split_once('/')?;
-    let (num, den) = (num.parse().ok()?, den.parse().ok()?);
-    (num > 0 && den > 0).then_some((num, den))
+/// The file to examine, and the time for each pass over it.
+struct Input<'a> {
+    folder: &'a Path,
+    name: &'a str,
+    timeout: Duration,
+    /// Its incomplete end was removed.
+    is_shortened: bool,
+}
+
+impl Input<'_> {
+    async fn read(&self, program: &str, arguments: &str) -> Result<media::Output, IngestError> {
+        let run = media::run(program, self.folder, arguments);
+        let Ok(output) = tokio::time::timeout(self.timeout, run).await else {
+            return bad(format!(
+                "The file cannot be examined within the limit of {}: it is damaged or too large.",
+                in_words(self.timeout.as_secs_f64())
+            ));
+        };
+        Ok(output?)
+    }
 }
 
 fn text<'a>(value: &'a Value, name: &str) -> &'a str {
@@ -67,10 +83,17 @@ async fn begins_as_mp4(path: &Path) -> bool {
     read.await.is_ok() && [b"ftyp", b"mdat", b"moov", b"free", b"skip", b"wide"].contains(&&kind)
 }
 
-/// Examines the file `name` in `folder`.
-pub async fn probe(folder: &Path, name: &str) -> Result<Source, IngestError> {
+/// Examines the file `name` in `folder`. Each pass over it may take `timeout`. `is_shortened`: its
+/// incomplete end was removed.
+pub async fn probe(
+    folder: &Path,
+    name: &str,
+    timeout: Duration,
+    is_shortened: bool,
+) -> Result<Source, IngestError> {
+    let input = Input { folder, name, timeout, is_shortened };
     let show = format!("-show_streams -show_format -of json {name}");
-    let shown = media::run("ffprobe", folder, &show).await?;
+    let shown = input.read("ffprobe", &show).await?;
     let header: Value = serde_json::from_str(&shown.out).unwrap_or_default();
     let streams = header["streams"].as_array().cloned().unwrap_or_default();
     let format = text(&header["format"], "format_name").to_owned();
@@ -102,8 +125,17 @@ pub async fn probe(folder: &Path, name: &str) -> Result<Source, IngestError> {
         if of_kind("audio").next().is_none() {
             return bad("The file has neither pictures nor sound.");
         }
-        let packets = Err("it has sound but no pictures".to_owned());
-        return Ok(Source { format, video: None, stream: 0, packets, unit_s: 1.0, end_pts: 0 });
+        let Listed { length_s, warning, .. } = packets(&input, &header, None).await?;
+        return Ok(Source {
+            format,
+            video: None,
+            stream: 0,
+            packets: Err("it has sound but no pictures".to_owned()),
+            unit_s: 1.0,
+            end_pts: 0,
+            length_s,
+            warning,
+        });
     };
     if stream["codec_name"].as_str().is_none_or(|codec| codec == "unknown") {
         let tag = text(stream, "codec_tag_string");
@@ -114,19 +146,19 @@ pub async fn probe(folder: &Path, name: &str) -> Result<Source, IngestError> {
     if stream["width"].as_u64().unwrap_or_default() == 0 || stream["pix_fmt"].as_str().is_none() {
         return bad("The video holds no picture that can be decoded: it is damaged or empty.");
     }
-    let (num, den) = ratio(text(stream, "time_base")).unwrap_or((1, 1));
-    // Exact, because time bases are small.
-    let unit_s = num as f64 / den as f64;
-    let joined = JOINED.contains(&format.as_str());
-    let listed = packets(folder, name, stream, joined.then_some(unit_s)).await?;
+    let (index, unit_s) = (stream["index"].as_u64().unwrap_or_default(), unit_s(stream));
+    let listed = packets(&input, &header, Some(index)).await?;
+    if listed.packets.is_empty() {
+        return bad("The video holds no frames.");
+    }
     let begins_s = text(&header["format"], "start_time").parse::<f64>().unwrap_or_default();
     let (video, end_pts) = describe(stream, &listed.packets, unit_s, begins_s);
     let packets = match listed.obstacle.or_else(|| obstacle(stream, &video)) {
         Some(reason) => Err(reason.to_owned()),
-        None => with_entries(folder, name, stream, listed.packets).await?,
+        None => with_entries(&input, stream, listed.packets).await?,
     };
-    let stream = stream["index"].as_u64().unwrap_or_default();
-    Ok(Source { format, video: Some(video), stream, packets, unit_s, end_pts })
+    let (video, length_s, warning) = (Some(video), listed.length_s, listed.warning);
+    Ok(Source { format, video, stream: index, packets, unit_s, end_pts, length_s, warning })
 }
 
 /// Why a readable video is not cut. `packets` finds the reasons that depend on single frames.
@@ -194,85 +226,81 @@ fn timing<'a>(packets: &[Packet], unit_s: f64, rates: [&'a str; 2]) -> (Option<&
 }
 
 struct Listed {
+    /// Of the video stream.
     packets: Vec<Packet>,
     obstacle: Option<&'static str>,
+    length_s: f64,
+    warning: Option<String>,
 }
 
-/// `joined_unit_s`: length of a stream unit, only for the formats in `JOINED`.
+/// Reads the packets of all streams. `video`: the index of the video stream.
 async fn packets(
-    folder: &Path,
-    name: &str,
-    stream: &Value,
-    joined_unit_s: Option<f64>,
+    input: &Input<'_>,
+    header: &Value,
+    video: Option<u64>,
 ) -> Result<Listed, IngestError> {
-    let show = format!(
-        "-select_streams {} -show_entries packet=pts,dts,duration,flags \
-         -of compact=p=0 {name}",
-        stream["index"]
-    );
-    let result = media::run("ffprobe", folder, &show).await?;
-    let (mut packets, mut obstacle, mut damaged, mut decoded_before) =
-        (Vec::new(), None, 0_u64, None);
-    for line in result.out.lines().filter(|line| line.contains("pts=")) {
-        let field = |wanted: &str| {
-            line.split('|').find_map(|pair| pair.trim().strip_prefix(wanted)?.strip_prefix('='))
+    let entries = "packet=stream_index,pts,dts,duration,flags";
+    let show = format!("-show_entries {entries} -of csv=p=0 {}", input.name);
+    let result = input.read("ffprobe", &show).await?;
+    let units_s: Vec<f64> =
+        header["streams"].as_array().into_iter().flatten().map(unit_s).collect();
+    let mut timeline = Timeline::new(text(&header["format"], "format_name"));
+    let (mut packets, mut obstacle) = (Vec::new(), None);
+    for line in result.out.lines() {
+        let fields: Vec<&str> = line.split(',').collect();
+        let [index, pts, dts, duration, flags, ..] = fields[..] else { continue };
+        // A stream may appear that the header does not have.
+        let Some(&unit_s) = index.parse().ok().and_then(|at: usize| units_s.get(at)) else {
+            continue;
         };
-        let number = |wanted: &str| field(wanted).and_then(|text| text.parse::<i64>().ok());
-        let flags = field("flags").unwrap_or_default();
-        if flags.contains('D') {
+        let index = index.parse().unwrap_or_default();
+        let [pts, dts, duration] = [pts, dts, duration].map(|text| text.parse::<i64>().ok());
+        let (duration, hidden) = (duration.unwrap_or_default(), flags.contains('D'));
+        if !hidden {
+            let seconds = |units: i64| units as f64 * unit_s;
+            timeline.add(index, pts.map(seconds), dts.map(seconds), seconds(duration));
+        }
+        if Some(index) != video {
+            continue;
+        }
+        if hidden {
             obstacle = obstacle.or(Some("an edit list hides some of its frames"));
             continue;
         }
         if flags.contains('C') {
-            damaged += 1;
             obstacle = obstacle.or(Some("some of its frames are damaged"));
         }
-        let decoded = number("dts");
-        if let (Some(unit_s), Some(before), Some(now)) = (joined_unit_s, decoded_before, decoded)
-            && !STEPS_S.contains(&((now - before) as f64 * unit_s))
-        {
+        if timeline.jumps(index) {
             obstacle = obstacle.or(Some("its clock jumps"));
         }
-        decoded_before = decoded.or(decoded_before);
-        if number("pts").is_none() {
+        if pts.is_none() {
             obstacle = obstacle.or(Some("its frames have no time stamps"));
         }
-        packets.push(Packet {
-            pts: number("pts").or_else(|| number("dts")).unwrap_or_default(),
-            duration: number("duration").unwrap_or_default(),
-            entry: flags.starts_with('K'),
-        });
+        let pts = pts.or(dts).unwrap_or_default();
+        packets.push(Packet { pts, duration, entry: flags.starts_with('K') });
     }
-    if packets.is_empty() {
-        return bad("The video holds no frames.");
-    }
-    let announced = text(stream, "nb_frames").parse::<u64>().unwrap_or_default();
-    let readable = packets.len() as u64 - damaged;
-    // Only an MP4 has the exact number of frames. Other formats estimate it, and their recordings
-    // may end anywhere.
-    if result.err.contains("partial file") && readable + readable / 50 < announced {
-        return bad(format!(
-            "The file is cut off: only {readable} of its {announced} frames are there. \
-             Upload it again."
-        ));
+    let ends_early = ENDS_EARLY.iter().any(|words| result.err.contains(words));
+    let warning = timeline.truncation(header, ends_early || input.is_shortened);
+    if warning.is_some() {
+        // Its last frame is incomplete, so the last segment would fail.
+        obstacle = obstacle.or(Some("it is cut off"));
     }
     let stamps: BTreeSet<i64> = packets.iter().map(|packet| packet.pts).collect();
     if stamps.len() < packets.len() {
         obstacle = obstacle.or(Some("some frames have the same time stamp"));
     }
-    Ok(Listed { packets, obstacle })
+    Ok(Listed { packets, obstacle, length_s: timeline.length_s(header), warning })
 }
 
 /// Keeps `entry` only where the video can be cut: at the beginning of a closed group of pictures.
 async fn with_entries(
-    folder: &Path,
-    name: &str,
+    input: &Input<'_>,
     stream: &Value,
     mut packets: Vec<Packet>,
 ) -> Result<Result<Vec<Packet>, String>, IngestError> {
     let codec = text(stream, "codec_name");
     if matches!(codec, "h264" | "hevc") {
-        let idr = idr_pts(folder, name, &stream["index"], codec).await?;
+        let idr = idr_pts(input, &stream["index"], codec).await?;
         for packet in &mut packets {
             packet.entry &= idr.contains(&packet.pts);
         }
@@ -302,17 +330,17 @@ fn clear_open_groups(packets: &mut [Packet]) {
 /// Presentation times of the packets with an IDR picture. Containers also mark recovery points and
 /// open groups as key frames. Only an IDR picture guarantees that nothing before it is needed.
 async fn idr_pts(
-    folder: &Path,
-    name: &str,
+    input: &Input<'_>,
     stream: &Value,
     codec: &str,
 ) -> Result<BTreeSet<i64>, IngestError> {
+    let name = input.name;
     let units = if codec == "h264" { "5" } else { "19-20" };
     let arguments = format!(
         "-nostdin -copyts -i {name} -map 0:{stream} -c copy -bsf:v filter_units=pass_types={units} \
          -avoid_negative_ts disabled -f framecrc -",
     );
-    let result = media::run("ffmpeg", folder, &arguments).await?;
+    let result = input.read("ffmpeg", &arguments).await?;
     let lines = result.out.lines().filter(|line| !line.starts_with('#'));
     Ok(lines.filter_map(|line| line.split(',').nth(2)?.trim().parse().ok()).collect())
 }

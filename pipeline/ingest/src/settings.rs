@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use vp_jobs::plan::Limits;
+
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub results_bucket: String,
@@ -12,6 +14,7 @@ pub struct Settings {
     pub reference_bytes: u64,
     /// Replication factor, if ingest creates the topic.
     pub topic_replication: i32,
+    pub limits: Limits,
 }
 
 fn needed(name: &str) -> Result<String, String> {
@@ -30,18 +33,25 @@ fn number<T: std::str::FromStr>(name: &str, default: T) -> Result<T, String> {
 
 impl Settings {
     /// Reads `VP_RESULTS_BUCKET`, `VP_CLUSTER_BUCKET`, `VP_RECIPES`, and if set
-    /// `VP_REFERENCE_BYTES`, `VP_TOPIC_REPLICATION`.
+    /// `VP_REFERENCE_BYTES`, `VP_TOPIC_REPLICATION` and the limits `VP_MAX_…` (`docs/video.md`).
     pub fn from_environment() -> Result<Self, String> {
         let recipes = PathBuf::from(needed("VP_RECIPES")?);
         if !recipes.is_dir() {
             return Err(format!("VP_RECIPES={} is not a folder", recipes.display()));
         }
+        let default = Limits::default();
         Ok(Self {
             results_bucket: needed("VP_RESULTS_BUCKET")?,
             cluster_bucket: needed("VP_CLUSTER_BUCKET")?,
             recipes,
             reference_bytes: number("VP_REFERENCE_BYTES", 32 << 20)?,
             topic_replication: number("VP_TOPIC_REPLICATION", 3)?,
+            limits: Limits {
+                duration_s: number("VP_MAX_DURATION_S", default.duration_s)?,
+                pixels: number("VP_MAX_PIXELS", default.pixels)?,
+                output_bytes: number("VP_MAX_OUTPUT_BYTES", default.output_bytes)?,
+                probe_s: number("VP_MAX_PROBE_S", default.probe_s)?,
+            },
         })
     }
 }

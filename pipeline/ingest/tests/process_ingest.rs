@@ -26,6 +26,7 @@ use vp_ingest::{
 };
 use vp_jobs::{
     JobId, Plan, SegmentId, keys,
+    plan::Limits,
     records::{JobResult, State},
 };
 use vp_testkit::{
@@ -220,6 +221,61 @@ async fn check_that_a_large_file_needs_little_memory(
     assert!(most < bytes / 2, "{used} KiB more, ffmpeg {tools} KiB, for a file of {bytes} bytes");
 }
 
+/// Each limit refuses `gops.mp4` if it is low enough, also after the driver has claimed the job.
+async fn check_limits(folder: &Path, store: &ObjectStore, settings: &Settings) {
+    let default = Limits::default();
+    for (limits, sentence) in [
+        (Limits { duration_s: 39, ..default }, "it lasts 40 s, and the limit is 39 s"),
+        (Limits { pixels: 3000, ..default }, "it has 64 × 48 pixels"),
+        (Limits { output_bytes: 100_000, ..default }, "The result would be too large"),
+        (Limits { probe_s: 0, ..default }, "cannot be examined within the limit of 0 s"),
+    ] {
+        let ingest = Ingest::new(store.clone(), Settings { limits, ..settings.clone() });
+        upload(store, sentence, &folder.join("gops.mp4")).await;
+        let registered = ingest.register("uploads", sentence).await.unwrap();
+        let Outcome::Registered { job } = registered else { panic!("{registered:?}") };
+        let claim = JobResult::before_plan(job.clone(), State::Processing, "waiting".to_owned());
+        store.write_once("results", &keys::result(&job), &claim).await.unwrap();
+        ingest.object("uploads", sentence, Instant::now()).await.unwrap();
+        let result = store.read::<JobResult>("results", &keys::result(&job)).await.unwrap();
+        let JobResult { state, reason, .. } = result.unwrap();
+        assert!(
+            state == State::Failed && reason.as_ref().unwrap().contains(sentence),
+            "{reason:?}"
+        );
+    }
+}
+
+/// A file is planned with a warning if its end is missing, and without one if it is complete.
+async fn check_truncated_files(folder: &Path, store: &ObjectStore, ingest: &Ingest) {
+    let declared = "it should last 40 s, but only";
+    for (name, arguments, sentence) in [
+        ("index-first.mp4", "-c copy -movflags +faststart", declared),
+        ("fragments.mp4", "-c copy -movflags +frag_keyframe+empty_moov", "cut off"),
+        ("clip.mkv", "-c copy", declared),
+        ("clip.webm", "-c:v libvpx -deadline realtime -cpu-used 8 -an", declared),
+        ("clip.avi", "-c copy", declared),
+        ("clip.flv", "-c copy", declared),
+        ("song.flac", "-vn", declared),
+    ] {
+        let bytes = fs::read(ffmpeg(folder, &format!("-i gops.mp4 {arguments}"), name)).unwrap();
+        let mut parts = vec![(&bytes[..], None), (&bytes[..bytes.len() * 6 / 10], Some(true))];
+        // Inside the index of a fragment, and inside its data.
+        if let Some(at) = bytes.windows(4).rposition(|name| name == b"moof") {
+            parts.extend([(&bytes[..at + 90], Some(true)), (&bytes[..at + 9000], Some(true))]);
+        }
+        for (part, wanted) in parts {
+            store.put("uploads", name, part.to_vec().into(), "video/mp4").await.unwrap();
+            let deadline = Instant::now() + Duration::from_secs(60);
+            let outcome = ingest.object("uploads", name, deadline).await.unwrap();
+            let Outcome::Planned { job, .. } = outcome else { panic!("{name}: {outcome:?}") };
+            let warning = plan_of(store, &job).await.warning;
+            let found = warning.as_ref().map(|warning| warning.contains(sentence));
+            assert_eq!(found, wanted, "{name}: {warning:?}");
+        }
+    }
+}
+
 /// Each upload's key, the arguments with which ffmpeg makes it, and why it is converted as a whole.
 /// `LONG` and `SOUND` stand for inputs of 40 s.
 const CASES: &[(&str, &str, Option<&str>)] = &[
@@ -291,8 +347,9 @@ async fn segments_have_every_frame_and_files_that_are_no_videos_are_refused_with
         recipes: Path::new(env!("CARGO_MANIFEST_DIR")).join("../recipes"),
         reference_bytes: 32 << 20,
         topic_replication: 1,
+        limits: Limits::default(),
     };
-    let ingest = Ingest::new(store.clone(), settings);
+    let ingest = Ingest::new(store.clone(), settings.clone());
 
     let deadline = || Instant::now() + Duration::from_secs(60);
     let mut plans = Vec::new();
@@ -304,6 +361,7 @@ async fn segments_have_every_frame_and_files_that_are_no_videos_are_refused_with
         assert_eq!((plan.segments.len(), plan.whole.as_deref()), (segments, whole), "{key}");
         let fits = if whole.is_some() { segments == 0 } else { segments >= 4 };
         assert!(fits, "{key}: {segments} segments");
+        assert_eq!(plan.warning, None, "{key}");
         plans.push(plan);
     }
     let (first, _) = topic();
@@ -333,13 +391,19 @@ async fn segments_have_every_frame_and_files_that_are_no_videos_are_refused_with
 
     let text = b"this is not a video at all".repeat(100);
     let slow = fs::read(at.join("gops.mp4")).unwrap();
-    let fast = "-i gops.mp4 -c copy -movflags +faststart";
-    let fast = fs::read(ffmpeg(at, fast, "fast.mp4")).unwrap();
-    let refused: [(&str, &[u8], &str); 4] = [
+    let year = "-f lavfi -i color=size=64x36:rate=1:duration=365 \
+                -vf settb=1/1000,setpts=N*86400/TB -fps_mode passthrough -enc_time_base 1:1000";
+    let year = fs::read(ffmpeg(at, year, "year.mkv")).unwrap();
+    // ffmpeg would fill the gaps in the sound with silence.
+    let gaps = "-f lavfi -i color=size=64x36:duration=1 -f lavfi -i sine=duration=1 \
+                -af asetpts=N*10/TB -c:a pcm_s16le -max_interleave_delta 0";
+    let gaps = fs::read(ffmpeg(at, gaps, "gaps.mkv")).unwrap();
+    let refused: [(&str, &[u8], &str); 5] = [
         ("empty.mp4", b"", "The file is empty."),
         ("text.mp4", &text, "not a video that can be read"),
         ("cut-off.mp4", &slow[..slow.len() / 2], "index is missing"),
-        ("cut-off-fast.mp4", &fast[..fast.len() / 2], "Upload it again"),
+        ("year.mkv", &year, "it lasts 364 days, and the limit is 48 h"),
+        ("gaps.mkv", &gaps, "too long"),
     ];
     for (key, bytes, sentence) in refused {
         store.put("uploads", key, bytes.to_vec().into(), "video/mp4").await.unwrap();
@@ -353,6 +417,8 @@ async fn segments_have_every_frame_and_files_that_are_no_videos_are_refused_with
         assert_eq!(again, Outcome::Closed { job });
     }
     assert_eq!(ingest.object("uploads", "nothing", deadline()).await.unwrap(), Outcome::Gone);
+    check_limits(at, &store, &settings).await;
+    check_truncated_files(at, &store, &ingest).await;
 
     // Twenty writers with one entity tag: one wins. The stream's fence depends on this.
     for round in 0..10 {

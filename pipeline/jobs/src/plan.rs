@@ -32,6 +32,38 @@ pub struct Plan {
     pub whole: Option<String>,
     /// The video's segments in order. Their frames sum to `video.frames`. Empty if `whole` is set.
     pub segments: Vec<Segment>,
+    /// What the user must know about the result: a sentence. It becomes the result's `reason`.
+    pub warning: Option<String>,
+    /// Set if ffmpeg can read the source only without its incomplete end: the bytes before that.
+    pub readable_bytes: Option<u64>,
+    pub limits: Limits,
+}
+
+/// The most work that one job may cause. Ingest checks the source. Workers check what only the
+/// conversion shows: a picture that grows midway, and the real length and size of the outputs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Limits {
+    /// Length of the longest video or audio stream.
+    pub duration_s: u64,
+    /// Width times height of a picture of the source.
+    pub pixels: u64,
+    /// Size of all outputs together.
+    pub output_bytes: u64,
+    /// Time for one pass of ffprobe over the file.
+    pub probe_s: u64,
+}
+
+impl Default for Limits {
+    /// Two days of 1080p30 fit, and so does the picture of a 12K camera.
+    fn default() -> Self {
+        Self {
+            duration_s: 48 * 3600,
+            pixels: 100_000_000,
+            output_bytes: 300_000_000_000,
+            probe_s: 300,
+        }
+    }
 }
 
 /// The source's video stream.

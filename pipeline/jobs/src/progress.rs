@@ -63,6 +63,9 @@ mod tests {
             video: None,
             whole: None,
             segments: vec![segment(0), segment(1)],
+            warning: None,
+            readable_bytes: None,
+            limits: plan::Limits::default(),
         };
         let key = |segment, name| keys::segment_output(&job, SegmentId(segment), name);
         let listed = [

@@ -90,7 +90,8 @@ pub struct JobResult {
     pub state: State,
     /// Generation of the driver that wrote it; 0 if ingest wrote it.
     pub generation: u64,
-    /// Why it failed or was cancelled: a sentence for the user.
+    /// A sentence for the user: why the job failed, was cancelled or makes no progress. For a job
+    /// that is done, it is a warning.
     pub reason: Option<String>,
     /// From 0 to 1; only for a video that is converted as a whole.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -12,6 +12,7 @@ import tempfile
 
 VIDEO = {"codec": "h264", "preset": "ultrafast", "crf": 18, "threads": 1}
 AUDIO = {"codec": "aac", "bitrate_kbps": 96}
+LIMITS = {"duration_s": 86400, "pixels": 10**8, "output_bytes": 10**10, "probe_s": 60}
 OUTPUTS = [
     {"name": "360p.mp4", "kind": "transcode", "height": 360, "effect": "none", "video": VIDEO, "audio": AUDIO},
     {"name": "contact-sheet.jpg", "kind": "contact_sheet", "columns": 4, "rows": 4, "tile_width": 160},
@@ -50,6 +51,7 @@ def plan(clip, name="clip.mp4", outputs=OUTPUTS):
     job = hashlib.sha256("\0".join(("uploads", name, etag, "test")).encode()).hexdigest()[:20]
     recipe = {"name": "test", "summary": "", "outputs": outputs}
     whole = {"version": 1, "job": job, "bucket": "uploads", "key": name, "etag": etag, "recipe": recipe, "format": probe(clip)["format"]["format_name"]}
+    whole |= {"warning": None, "limits": LIMITS}
     return {**whole, "video": None, "whole": "a test", "segments": []}
 
 
@@ -60,8 +62,10 @@ def cut(clip, name="clip.mp4", outputs=OUTPUTS):
     stamps = iter(sorted(packet["pts"] for packet in packets(clip)))
     data, segments = {}, []
     with tempfile.TemporaryDirectory() as folder:
-        split = ["-f", "segment", "-segment_format", "mp4", "-reset_timestamps", "1", "-segment_time", "2"]
-        ffmpeg("-i", clip, "-map", "0:v:0", "-c", "copy", *split, os.path.join(folder, "%05d.mp4"))
+        exact = ["-map_metadata", "-1", "-fflags", "+bitexact", "-flags", "+bitexact"]
+        split = ["-f", "segment", "-segment_format", "mp4", "-reset_timestamps", "1"]
+        split += ["-segment_time", "2", os.path.join(folder, "%05d.mp4")]
+        ffmpeg("-i", clip, "-map", "0:v:0", "-c", "copy", *exact, *split)
         for index, path in enumerate(sorted(glob.glob(os.path.join(folder, "*.mp4")))):
             with open(path, "rb") as file:
                 body = data[f"{index:05d}"] = file.read()

@@ -128,6 +128,7 @@ class Region:
         # In one request: the entity tag of a multipart upload is no MD5 of the content.
         with open(clip, "rb") as body:
             self.client.put_object(Bucket=plan["bucket"], Key=plan["key"], Body=body)
+        self.client.put_object(Bucket="results", Key=f"jobs/{job}/submitted.json", Body=b"{}")
         self.produce(record for segment, body in segments.items() for record in records(job, segment, body, 200_000))
         self.client.put_object(Bucket="results", Key=f"jobs/{job}/plan.json", Body=json.dumps(plan))
         headers = [("version", b"1"), ("kind", b"end"), ("job", job.encode())]

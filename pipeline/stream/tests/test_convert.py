@@ -2,8 +2,11 @@
 makes every source.
 """
 
+import contextlib
 import os
 import struct
+import threading
+import time
 from array import array
 from pathlib import Path
 
@@ -11,7 +14,7 @@ import pytest
 
 from cutting import AUDIO, OUTPUTS, VIDEO, MemoryStore, call, cut, ffmpeg, packets, plan, probe, video_stream
 from vpstream import work
-from vpstream.errors import BadVideo
+from vpstream.errors import BadVideo, Cancelled
 
 # With the priority that conversions have in a cluster, they would wait for all other suites.
 work.ffmpeg.NICE = work.ffmpeg.NICE_NEAR = 0
@@ -30,7 +33,7 @@ class Folder(MemoryStore):
         self.clip, self.made = clip, made
         made.mkdir()
 
-    def download(self, key, path, bucket=None, etag=None):
+    def download(self, key, path, check, bucket=None, etag=None):
         if bucket:
             os.symlink(self.clip, path)
         elif key in self.objects:
@@ -46,9 +49,10 @@ class Folder(MemoryStore):
             (self.made / key.rpartition("/")[2]).write_bytes(body)
 
 
-def converted(clip, folder, outputs=(FILM,)):
+def converted(clip, folder, outputs=(FILM,), **limits):
     """Results of the whole-file path."""
     raw = plan(clip, clip.name, list(outputs))
+    raw["limits"] = raw["limits"] | limits
     store = Folder(clip, folder / "made")
     return work.convert_whole(store, raw, raw["job"], 1), store.made
 
@@ -419,3 +423,93 @@ def test_a_song_is_converted_as_a_film_without_pictures(tmp_path):
     result, made = converted(tmp_path / "song.mp3", tmp_path, [FILM, OUTPUTS[1]])
     assert [output["name"] for output in result["outputs"]] == ["film.mp4"] and result["video"] is None
     assert result["audio"] and len(probe(made / "film.mp4")["streams"]) == 1
+
+
+def test_the_sound_of_a_video_is_converted_without_its_pictures(tmp_path):
+    ffmpeg(*PICTURES, *TONE, *X264, tmp_path / "clip.mp4")
+    result, made = converted(tmp_path / "clip.mp4", tmp_path, [SOUND])
+    assert [stream["codec_type"] for stream in probe(made / "sound.m4a")["streams"]] == ["audio"]
+    assert result["video"] is None
+
+
+def test_lost_segments_are_cut_again_with_the_same_bytes(tmp_path):
+    clip = tmp_path / "clip.mp4"
+    ffmpeg(*lavfi("testsrc2=size=320x180:rate=25:duration=8"), *X264, "-g", "25", "-bf", "2", clip)
+    raw, data = cut(clip)
+    wanted = {f"work/{raw['job']}/in/{name}": body for name, body in data.items()}
+    store = Folder(clip, tmp_path / "made", list(wanted.items())[1:2])
+    work.cut_again(store, raw, raw["job"])
+    assert store.objects == wanted and len(wanted) >= 3
+
+
+def children():
+    return Path(f"/proc/self/task/{os.getpid()}/children").read_text().split()
+
+
+@pytest.mark.parametrize("task", ["whole", "segment", "sound"])
+def test_ffmpeg_ends_within_seconds_when_its_job_is_cancelled(tmp_path, monkeypatch, task):
+    clip = tmp_path / "clip.mp4"
+    ffmpeg(*lavfi("testsrc2=size=320x180:rate=25:duration=4"), *TONE, *X264, "-g", "25", clip)
+    raw, data = cut(clip)
+    job = raw["job"]
+    store = Folder(clip, tmp_path / "made", {f"work/{job}/in/00000": data["00000"]})
+    # ffmpeg reads the clip so slowly that it needs minutes.
+    monkeypatch.setattr(work.convert, "FFMPEG", [*work.convert.FFMPEG, "-readrate", "0.01"])
+    cancelled_at, ended = [], threading.Event()
+
+    def cancel_when_ffmpeg_runs():
+        while not cancelled_at and not ended.wait(0.05):
+            for pid in children():
+                with contextlib.suppress(OSError):
+                    if Path(f"/proc/{pid}/comm").read_text() == "ffmpeg\n":
+                        store.put(f"jobs/{job}/cancel.json", b"{}")
+                        cancelled_at.append(time.monotonic())
+
+    threading.Thread(target=cancel_when_ffmpeg_runs).start()
+    tasks = {"whole": (work.convert_whole, 1), "segment": (work.process_segment, "00000")}
+    run, *arguments = tasks.get(task, (work.process_sound,))
+    try:
+        with pytest.raises(Cancelled):
+            run(store, raw, job, *arguments)
+    finally:
+        ended.set()
+    assert time.monotonic() - cancelled_at[0] < 5 and not children()
+
+
+@pytest.mark.parametrize(("limits", "sentence"), [
+    ({"output_bytes": 1000}, "result is too large"),
+    ({"duration_s": 1}, "too long"),
+    ({"probe_s": 0}, "cannot be examined"),
+])  # fmt: skip
+def test_a_worker_enforces_the_limits_of_the_plan(tmp_path, limits, sentence):
+    ffmpeg(*lavfi("testsrc2=size=64x36:rate=1:duration=20"), *X264, tmp_path / "clip.mp4")
+    with pytest.raises(BadVideo, match=sentence):
+        converted(tmp_path / "clip.mp4", tmp_path, **limits)
+
+
+def test_a_picture_that_grows_beyond_the_limit_midway_is_refused(tmp_path):
+    ffmpeg(*lavfi("testsrc2=size=64x36:rate=25:duration=8"), *X264, tmp_path / "a.h264")
+    ffmpeg(*lavfi("color=size=1920x1080:rate=25:duration=0.2"), *X264, tmp_path / "b.h264")
+    clip = tmp_path / "clip.h264"
+    clip.write_bytes((tmp_path / "a.h264").read_bytes() + (tmp_path / "b.h264").read_bytes())
+    with pytest.raises(BadVideo, match="picture is too large"):
+        converted(clip, tmp_path, pixels=64 * 36)
+
+
+@pytest.mark.parametrize("name", ["clip.mp4", "clip.mkv", "clip.avi", "clip.flv"])
+def test_the_readable_part_of_a_truncated_file_is_converted(tmp_path, name):
+    index_first = ["-movflags", "+faststart"] if name == "clip.mp4" else []
+    ffmpeg(*PICTURES, *TONE, *X264, "-g", "5", "-c:a", "aac", *index_first, tmp_path / name)
+    os.truncate(tmp_path / name, (tmp_path / name).stat().st_size * 6 // 10)
+    _, made = converted(tmp_path / name, tmp_path, [FILM, OUTPUTS[1]])
+    assert len(frames(made / "film.mp4")) == len(frames(tmp_path / name)) in range(20, 40)
+
+
+def test_the_complete_fragments_of_a_truncated_file_are_converted(tmp_path):
+    clip = tmp_path / "clip.mp4"
+    ffmpeg(*PICTURES, *X264, "-g", "10", "-movflags", "+frag_keyframe+empty_moov", clip)
+    raw, last = plan(clip, clip.name, [FILM]), clip.read_bytes().rfind(b"moof") - 4
+    os.truncate(clip, last + 70)
+    store = Folder(clip, tmp_path / "made")
+    result = work.convert_whole(store, raw | {"readable_bytes": last}, raw["job"], 1)
+    assert result["video"]["frames"] == 40

@@ -34,6 +34,7 @@ def test_a_suspended_driver_is_replaced_publishes_nothing_later_and_the_bytes_st
     plan = region.submit(clip, "a.mp4")
     alone = until("the first job", lambda: region.ended(plan["job"]), 240)
     assert alone["video"]["frames"] == plan["video"]["frames"]
+    assert not region.logged(1, "cut done"), "the segments did not come through Kafka"
     assert sum(line["count"] for line in region.logged(1, "malformed records skipped")) == 3
 
     # The driver is suspended between 20 % and 60 % of a second job.

@@ -11,9 +11,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from cutting import OUTPUTS, MemoryStore
+from cutting import LIMITS, OUTPUTS, MemoryStore
 from vpstream import processor
-from vpstream.errors import BadVideo, Crashed, Exhausted, Fenced, Interrupted
+from vpstream.errors import BadVideo, Cancelled, Crashed, Exhausted, Fenced, Interrupted
 from vpstream.work import SOUND, out_key
 
 JOB, SONG = "0123456789abcdef0123", "e" * 20
@@ -30,7 +30,9 @@ def plan_of(segments, job=JOB, duration_s=10.0):
     video = {"frames": 10 * segments, "time_base": "1/10", "start_pts": 0, "delay_s": 0.0, "duration_s": duration_s, "average_frame_rate": "10/1", "variable": False}
     video["stream"] = stream
     recipe = {"name": "test", "summary": "", "outputs": OUTPUTS}
-    return {"version": 1, "job": job, "bucket": "b", "key": "k", "etag": "e", "recipe": recipe, "format": "mov", "video": video, "whole": None, "segments": parts}
+    plan = {"version": 1, "job": job, "bucket": "b", "key": "k", "etag": "e", "recipe": recipe}
+    plan |= {"format": "mov", "video": video, "whole": None, "segments": parts}
+    return plan | {"warning": None, "limits": LIMITS}
 
 
 def stored(job, plan):
@@ -64,12 +66,13 @@ def scene(monkeypatch):
     return made, store
 
 
-def run_until(made, condition):
-    for now in range(1, 400):
+def run_until(made, condition, start=1):
+    """Returns the time."""
+    for now in range(start, start + 400):
         with contextlib.suppress(Interrupted):
             made.step(float(now))
         if condition():
-            return
+            return now
         made.wake.wait(0.05)
         made.wake.clear()
     raise AssertionError(f"it never happened: {made.lines}")
@@ -90,8 +93,8 @@ def test_no_task_runs_for_a_segment_that_is_incomplete(scene):
     made, store = scene
     kept = store.objects.pop(f"work/{JOB}/in/00001")
     run_until(made, lambda: [line for line, _ in made.lines].count("segment done") == 2)
-    for now in range(100, 110):
-        made.step(float(now))
+    for _ in range(10):
+        made.step(made.listed_at + 1)
     assert result(store)["state"] == "processing" and not any(line == "task failed" for line, _ in made.lines)
     store.objects[f"work/{JOB}/in/00001"] = kept
     made.hint([])
@@ -229,3 +232,83 @@ def test_a_higher_generation_stops_the_processor(scene):
     with pytest.raises(Fenced):
         made.step(1.0)
     assert not any("/out/" in key for key in store.objects)
+
+
+def test_segments_that_never_arrive_are_cut_from_the_original(scene, monkeypatch):
+    made, store = scene
+    lost = {key: store.objects.pop(key) for key in store.keys(f"work/{JOB}/in/")}
+    monkeypatch.setattr(processor, "cut_again", lambda *_: store.objects.update(lost) or {})
+    now = run_until(made, lambda: result(store).get("state") == "done")
+    assert result(store)["outputs"] == [{"name": "360p.mp4"}] and now > processor.SEGMENT_WAIT_S
+
+
+def test_a_job_without_workers_says_so_and_is_an_alarm_until_they_are_back(scene, monkeypatch):
+    made, store = scene
+    made.cores = lambda: 0
+    now = run_until(made, lambda: result(store).get("reason"))
+    assert (result(store)["reason"], made.alarm()) == ("No worker is running.", "")
+    now = run_until(made, made.alarm, now)
+    assert made.alarm() == f"no progress of job {JOB}: No worker is running."
+    finish = threading.Event()
+    monkeypatch.setattr(processor, "join_job", lambda *_: finish.wait(20) and {})
+    made.cores = lambda: 2
+    now = run_until(made, lambda: not result(store)["reason"], now)
+    assert (result(store)["state"], made.alarm()) == ("processing", "")
+    finish.set()
+    run_until(made, lambda: result(store)["state"] == "done", now)
+
+
+def test_a_task_that_always_fails_is_an_alarm(scene, monkeypatch):
+    made, store = scene
+    monkeypatch.setattr(processor, "process_sound", failing(Interrupted("away"), []))
+    run_until(made, made.alarm)
+    assert "fails again and again" in made.alarm() and result(store)["reason"] in made.alarm()
+
+
+def test_waiting_behind_other_jobs_is_said_but_is_no_alarm(scene, monkeypatch):
+    made, store = scene
+    finish, made.cores = threading.Event(), lambda: 1
+    store.objects = stored(JOB, plan_of(0)) | stored(SONG, plan_of(0, SONG))
+    monkeypatch.setattr(processor, "convert_whole", lambda *_: finish.wait(20) and {})
+    for now in range(0, 600, 5):
+        made.step(float(now))
+    reasons = {result(store, job)["reason"] for job in (JOB, SONG)}
+    assert (reasons, made.alarm()) == ({None, "The workers are busy with other jobs."}, "")
+    finish.set()
+
+
+@pytest.mark.parametrize("end", ["failed", "cancelled", "done"])
+def test_an_upload_that_gets_no_plan_does_not_stay_open_for_ever(scene, end):
+    made, store = scene
+    store.objects = {f"jobs/{JOB}/submitted.json": b"{}"}
+    for now in (0, 60):
+        made.step(float(now))
+    assert (result(store)["reason"], made.alarm()) == ("The upload has not been examined yet.", "")
+    made.step(900.0)
+    assert JOB in made.alarm()
+    late = {"cancelled": {f"jobs/{JOB}/cancel.json": b"{}"}, "done": stored(JOB, plan_of(1))}
+    store.objects |= late.get(end, {})
+    start = processor.UNPLANNED_LIMIT_S if end == "failed" else 960
+    run_until(made, lambda: result(store)["state"] == end, start)
+    assert made.alarm() == "" and bool(result(store)["reason"]) == (end != "done")
+
+
+def test_a_task_that_sees_the_cancellation_first_ends_the_job(scene, monkeypatch):
+    made, store = scene
+    monkeypatch.setattr(processor, "process_sound", failing(Cancelled(), []))
+    run_until(made, lambda: result(store).get("state") == "cancelled")
+
+
+def test_the_warning_of_the_plan_is_the_reason_of_the_result(scene):
+    made, store = scene
+    store.objects |= stored(JOB, plan_of(0) | {"warning": "The file is cut off."})
+    run_until(made, lambda: result(store).get("state") == "done")
+    assert result(store)["reason"] == "The file is cut off."
+
+
+def test_a_deleted_job_can_be_submitted_again(scene):
+    made, store = scene
+    now = run_until(made, lambda: result(store).get("state") == "done")
+    store.objects = stored(JOB, plan_of(3))
+    made.hint([JOB])
+    run_until(made, lambda: result(store).get("state") == "done", now)

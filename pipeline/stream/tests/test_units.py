@@ -15,6 +15,7 @@ from vpstream.errors import Fenced, Interrupted
 from vpstream.records import End, Malformed, Piece, Reference, decode
 
 JOB = "0123456789abcdef0123"
+OPEN = {f"jobs/{JOB}/submitted.json": b"{}"}
 SHA = "a" * 64
 
 
@@ -59,7 +60,7 @@ def test_random_bytes_are_malformed():
 
 @pytest.mark.parametrize("seed", range(8))
 def test_segments_split_over_batches_in_any_order_come_together(seed):
-    rng, store, wanted, sent = random.Random(seed), MemoryStore(), {}, []
+    rng, store, wanted, sent = random.Random(seed), MemoryStore(OPEN), {}, []
     for index in range(6):
         body = rng.randbytes(rng.randint(1, 5000))
         wanted[f"work/{JOB}/in/{index:05d}"] = body
@@ -78,19 +79,27 @@ def test_segments_split_over_batches_in_any_order_come_together(seed):
 
 def test_a_segment_with_another_hash_is_never_completed():
     key, value, fields = next(records(JOB, "00000", b"honest", 100))
-    store = MemoryStore()
+    store = MemoryStore(OPEN)
     assert segments.take(store, [(key, b"forged", fields)])[1]["malformed"] == 1
     two = list(records(JOB, "00001", b"honestly", 4))
     assert segments.take(store, [two[0]])[1]["malformed"] == 0
     assert segments.take(store, [(two[1][0], b"xxxx", two[1][2])])[1]["malformed"] == 1
-    assert store.objects == {}, "its parts were kept, so the same segment sent again could not be completed"
+    assert store.objects == OPEN, "its parts were kept, so the same segment sent again could not be completed"
     segments.take(store, two)
-    assert store.objects == {f"work/{JOB}/in/00001": b"honestly"}
+    assert store.objects == {**OPEN, f"work/{JOB}/in/00001": b"honestly"}
+
+
+@pytest.mark.parametrize("kept", [{}, {**OPEN, f"jobs/{JOB}/closed.json": b"{}"}])
+def test_late_records_of_a_deleted_or_closed_job_leave_nothing(kept):
+    store = MemoryStore(kept)
+    half = next(records(JOB, "00001", b"honestly", 4))
+    segments.take(store, [*records(JOB, "00000", b"honest", 100), half])
+    assert store.objects == kept
 
 
 def test_a_reference_must_name_an_existing_segment_of_its_own_job():
     own = f"work/{JOB}/in/00000"
-    store = MemoryStore({own: b"SEGMENT", "film": b"xx"})
+    store = MemoryStore({**OPEN, own: b"SEGMENT", "film": b"xx"})
 
     def counted(**other):
         body = {"bucket": "results", "key": own, "offset": 0, "length": 7, "sha256": SHA, **other}

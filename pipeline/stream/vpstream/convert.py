@@ -11,6 +11,7 @@ of ffmpeg.
 
 from dataclasses import dataclass
 from fractions import Fraction
+from itertools import accumulate
 from os.path import join as join_path
 
 from .source import HDR, assumed_matrix
@@ -163,6 +164,8 @@ class Stills:
     size: tuple
     columns: int
     rows: int
+    # Pixels around each picture. Only a contact sheet has them: cues of thumbnails assume none.
+    border: int = 0
 
     def between(self, start, end):
         """Indices of the pictures in a part of the video."""
@@ -185,7 +188,7 @@ def stills(picture, output, length_s):
         return Stills(max(1, round(length_s / output["every_s"] + 0.49)), 0.0, output["every_s"], size, output["columns"], output["rows"])
     count = min(max(picture.frames, 1), output["columns"] * output["rows"])
     columns = min(output["columns"], count)
-    return Stills(count, length_s / count / 2, length_s / count, size, columns, -(-count // columns))
+    return Stills(count, length_s / count / 2, length_s / count, size, columns, -(-count // columns), 4)
 
 
 def sampled(picture, wanted, first):
@@ -197,7 +200,7 @@ def sampled(picture, wanted, first):
 
 def laid_out(wanted):
     """Filters and options that put stills into sheets."""
-    border = "" if wanted.sheets > 1 or wanted.count == 1 else ":padding=4:margin=4"
+    border = f":padding={wanted.border}:margin={wanted.border}"
     tile = [f"tile={wanted.columns}x{wanted.rows}{border}"] if wanted.columns * wanted.rows > 1 else []
     return tile, ["-frames:v", str(wanted.sheets), "-c:v", "mjpeg", "-q:v", "3", "-threads:v", "1", *EXACT, "-f", "image2", *(["-update", "1"] if wanted.sheets == 1 else [])]
 
@@ -215,6 +218,17 @@ def moving(output):
 def possible(source, output):
     """Whether the file has the streams that the output needs. A film of a song has only sound."""
     return bool(source.picture or source.sound and output.get("audio") and output["kind"] != "hls") and bool(source.sound or output["kind"] != "audio")
+
+
+def cut(path, container, index, parts, folder):
+    """Cuts the original into the plan's segments. The options are those of `ingest` (cut.rs), so
+    the segments have the same bytes.
+    """
+    starts = ",".join(map(str, accumulate(part.frames for part in parts[:-1])))
+    command = [*FFMPEG, "-fflags", "+genpts", *opened(path, container), "-map", f"0:{index}"]
+    command += ["-c", "copy", "-map_metadata", "-1", "-fflags", "+bitexact", "-flags", "+bitexact"]
+    command += ["-f", "segment", "-segment_format", "mp4", "-reset_timestamps", "1"]
+    return [*command, "-segment_frames", starts, join_path(folder, "%05d.mp4")]
 
 
 def mp4(picture, target):

@@ -17,5 +17,9 @@ class Interrupted(Exception):
     """S3 or a worker failed. The task is retried until it succeeds."""
 
 
+class Cancelled(Exception):
+    """The user has cancelled the job, so the task ends."""
+
+
 class Fenced(Exception):
     """A driver with a higher generation exists, so this one must not publish any more."""

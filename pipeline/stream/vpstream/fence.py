@@ -23,12 +23,15 @@ def decide(record, generation, has_object):
     return "mine" if record["generation"] == generation else "claim"
 
 
-def claim(store, job, generation):
-    """Claims an open job. Returns the ETag of our claim, or None when the job is over. Raises
-    Fenced.
+def claim(store, job, generation, reason=None, progress=None):
+    """Claims an open job, or updates our claim. Returns its ETag, or None when the job is over.
+    Raises Fenced.
+
+    `reason`: why the job makes no progress. `progress`: of a whole conversion, from 0 to 1.
     """
     key = f"jobs/{job}/result.json"
-    wanted = {"job": job, "state": "processing", "generation": generation, "reason": None, "outputs": []}
+    wanted = {"job": job, "state": "processing", "generation": generation, "outputs": []}
+    wanted |= {"reason": reason, "progress": progress}
     while True:
         record, etag = store.get_json(key)
         verdict = decide(record, generation, etag is not None)
@@ -36,17 +39,9 @@ def claim(store, job, generation):
             raise Fenced(f"job {job} is claimed by generation {record['generation']}")
         if verdict == "over":
             return None
-        if verdict == "mine":
+        if record == wanted:
             return etag
         store.swap(key, wanted, etag)  # the loop reads the claim again, because the answer may have been lost
-
-
-def report(store, job, etag, generation, progress):
-    """Writes a job's progress into our claim. Returns its new ETag, or the old one if another
-    driver has changed the claim.
-    """
-    record = {"job": job, "state": "processing", "generation": generation, "reason": None, "outputs": [], "progress": progress}
-    return store.swap(f"jobs/{job}/result.json", record, etag) or etag
 
 
 def publish(store, job, etag, result):

@@ -1,7 +1,8 @@
-"""Runs ffmpeg: reports its position, stops it when it makes no progress, and classifies its
-failures.
+"""Runs ffmpeg and ffprobe: stops them when they take too long or their `Guard` raises, and
+classifies their failures.
 """
 
+import contextlib
 import ctypes
 import os
 import selectors
@@ -11,6 +12,7 @@ import tempfile
 import time
 
 from .errors import BadVideo, Crashed, Exhausted
+from .guard import CHECK_EVERY_S
 
 # Decoding one picture can take long, but not this long.
 STALLED_S = 300
@@ -20,58 +22,98 @@ NICE = 15
 # weights 110 and 36).
 NICE_NEAR = 10
 CRASHES = {signal.SIGSEGV, signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGILL}
+# Decoders compare the limit with the size of their buffers, whose sides are rounded up.
+PADDING_PIXELS = 1 << 20
 MACHINE = ("No space left on device", "Cannot allocate memory", "Input/output error")
 _libc = ctypes.CDLL(None)
 
 
-def run(command, nice=NICE, report=lambda seconds: None):
-    """Runs ffmpeg and returns the number of frames of the first video track. Raises BadVideo,
-    Crashed or Exhausted.
-
-    Calls `report` with the position every few seconds. If `report` raises, ffmpeg is killed.
-    """
+@contextlib.contextmanager
+def _started(command, nice, errors):
+    """A process that is killed when the block ends."""
 
     def child():
         os.setpriority(os.PRIO_PROCESS, 0, max(nice, os.getpriority(os.PRIO_PROCESS, 0)))
         _libc.prctl(1, signal.SIGKILL)  # PR_SET_PDEATHSIG: a killed task leaves no ffmpeg behind
 
+    streams = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": errors}
+    with subprocess.Popen(command, preexec_fn=child, **streams) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def _output(process):
+    """Yields what the process prints until it ends, and b"" regularly while it prints nothing."""
+    with selectors.DefaultSelector() as selector:
+        selector.register(process.stdout, selectors.EVENT_READ)
+        while True:
+            if not selector.select(CHECK_EVERY_S / 2):
+                yield b""
+            elif data := os.read(process.stdout.fileno(), 65536):
+                yield data
+            else:
+                process.wait()
+                return
+
+
+def probe(arguments, guard):
+    """Returns what ffprobe prints. Raises BadVideo after the job's limit `probe_s`."""
+    limit_s, printed = guard.limits.probe_s, []
+    deadline = time.monotonic() + limit_s
+    with _started(["ffprobe", "-v", "error", *arguments], 0, subprocess.DEVNULL) as process:
+        for data in _output(process):
+            printed.append(data)
+            guard.check()
+            if time.monotonic() > deadline:
+                raise BadVideo(f"The file cannot be examined within the limit of {limit_s} s.")
+    return b"".join(printed).decode("utf-8", "replace")
+
+
+def run(command, guard, nice=NICE, report=lambda seconds: None):
+    """Runs ffmpeg and returns the number of frames of the first video track. Raises BadVideo,
+    Cancelled, Crashed or Exhausted.
+
+    Calls `report` with the position every few seconds. If `report` raises, ffmpeg is killed.
+    """
     with tempfile.TemporaryFile() as errors:
-        command = [command[0], "-progress", "pipe:1", *command[1:]]
-        with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=errors, preexec_fn=child) as process:
-            try:
-                frames = _follow(process, report)
-            except BaseException:
-                process.kill()
-                raise
+        # It applies to the first input, which has the pictures.
+        limit = ["-max_pixels", str(min(guard.limits.pixels + PADDING_PIXELS, 2**31 - 1))]
+        command = [command[0], "-progress", "pipe:1", *limit, *command[1:]]
+        with _started(command, nice, errors) as process:
+            frames = _follow(process, guard, report)
         errors.seek(max(0, errors.tell() - 4000))
         message = errors.read().decode("utf-8", "replace").strip()
     if -process.returncode in CRASHES:
         raise Crashed(f"ffmpeg crashes on this file (signal {-process.returncode}).")
     if process.returncode < 0 or process.returncode and any(words in message for words in MACHINE):
         raise Exhausted(f"ffmpeg ended with code {process.returncode}: {message[-500:]}")
+    # ffmpeg skips such pictures and may still succeed.
+    if "exceeds specified max pixel count" in message:
+        raise BadVideo(f"The picture is too large: the limit is {guard.limits.pixels} pixels.")
     if process.returncode:
         raise BadVideo(f"ffmpeg cannot convert this file: {(message.splitlines() or ['it gives no reason'])[-1]}")
     return frames
 
 
-def _follow(process, report):
+def _follow(process, guard, report):
     """Reads what `-progress` writes: blocks of key=value lines."""
-    selector = selectors.DefaultSelector()
-    selector.register(process.stdout, selectors.EVENT_READ)
     rest, values, before = b"", {}, None
     changed = reported = time.monotonic()
-    while True:
-        data = os.read(process.stdout.fileno(), 65536) if selector.select(REPORT_EVERY_S) else None
-        if data == b"":
-            process.wait()
-            return int(values.get("frame", 0))
-        *lines, rest = (rest + (data or b"")).split(b"\n")
+    for data in _output(process):
+        *lines, rest = (rest + data).split(b"\n")
         values.update(line.decode().split("=", 1) for line in lines if b"=" in line)
-        now, position = time.monotonic(), tuple(values.get(name) for name in ("out_time_us", "frame", "total_size"))
+        now = time.monotonic()
+        position = tuple(values.get(name) for name in ("out_time_us", "frame", "total_size"))
+        position_s = int(position[0]) / 1e6 if (position[0] or "N/A") != "N/A" else 0.0
+        guard.check(position_s)
         if position != before:
             before, changed = position, now
         if now - changed > STALLED_S:
-            raise BadVideo(f"ffmpeg made no progress for {STALLED_S // 60} minutes, at {values.get('out_time', 'the beginning')}.")
+            where = values.get("out_time", "the beginning")
+            raise BadVideo(f"ffmpeg made no progress for {STALLED_S // 60} minutes, at {where}.")
         if now - reported >= REPORT_EVERY_S:
             reported = now
-            report(int(position[0]) / 1e6 if (position[0] or "N/A") != "N/A" else 0.0)
+            report(position_s)
+    return int(values.get("frame", 0))

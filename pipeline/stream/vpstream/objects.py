@@ -2,6 +2,7 @@
 as `Interrupted`.
 """
 
+import contextlib
 import json
 import os
 from dataclasses import dataclass
@@ -66,9 +67,9 @@ class Store:
         except (BotoCoreError, Boto3Error) as error:
             raise Interrupted(f"s3 {name} {arguments.get('Key', '')}: {error}") from error
 
-    def _read(self, answer, key):
+    def _read(self, answer, key, size=None):
         try:
-            return answer["Body"].read()
+            return answer["Body"].read(size)
         except Exception as error:  # a lost connection raises several types of errors
             raise Interrupted(f"s3 read {key}: {error}") from error
 
@@ -87,18 +88,18 @@ class Store:
         except ValueError:
             return None, answer["ETag"]
 
-    def download(self, key, path, bucket=None, etag=None):
-        """Downloads an object into a file. False if it does not exist, or has another ETag."""
+    def download(self, key, path, check, bucket=None, etag=None):
+        """Downloads an object into a file. False if it does not exist, or has another ETag. Calls
+        `check` after each block; it may raise.
+        """
         condition = {"IfMatch": etag} if etag else {}
         answer = self._call("get_object", {404, 412}, Bucket=bucket or self.results, Key=key, **condition)
         if answer is None:
             return False
-        try:
-            with open(path, "wb") as out:
-                for chunk in answer["Body"].iter_chunks(1 << 20):
-                    out.write(chunk)
-        except Exception as error:
-            raise Interrupted(f"s3 read {key}: {error}") from error
+        with open(path, "wb") as out, contextlib.closing(answer["Body"]):
+            while block := self._read(answer, key, 1 << 20):
+                out.write(block)
+                check()
         return True
 
     def exists(self, key):

@@ -22,11 +22,22 @@ class Part:
 
 
 @dataclass(frozen=True)
+class Limits:
+    """The most work that the job may cause: `vp_jobs::plan::Limits`."""
+
+    duration_s: int
+    pixels: int
+    output_bytes: int
+    probe_s: int
+
+
+@dataclass(frozen=True)
 class Plan:
     """If the file is converted as a whole, `parts` is empty and `picture` is None. Then the worker
     examines the file.
 
-    `delay_s`: time from the beginning of the file to the first frame.
+    `delay_s`: time from the beginning of the file to the first frame. `warning`: a sentence for the
+    user about the result. `readable_bytes`: ffmpeg must not see the rest of the file.
     """
 
     job: str
@@ -38,6 +49,9 @@ class Plan:
     parts: tuple
     picture: source.Picture | None
     delay_s: float
+    warning: str | None
+    limits: Limits
+    readable_bytes: int | None
 
     @property
     def owner(self):
@@ -64,7 +78,10 @@ def read(raw, job):
             parts = tuple(_part(segment, base, start) for segment in raw["segments"])
             timing = source.Timing(Fraction(video["average_frame_rate"]), not video["variable"], video["frames"], video["duration_s"], parts[-1].last_frame_s)
             picture, delay_s = source.picture(video["stream"], timing), video["delay_s"]
-        return Plan(job, raw["bucket"], str(raw["key"]), raw["etag"], raw["format"], tuple(raw["recipe"]["outputs"]), parts, picture, delay_s)
+        upload = (raw["bucket"], str(raw["key"]), raw["etag"], raw["format"])
+        outputs, limits = tuple(raw["recipe"]["outputs"]), Limits(**raw["limits"])
+        checks = (raw["warning"], limits, raw.get("readable_bytes"))
+        return Plan(job, *upload, outputs, parts, picture, delay_s, *checks)
     except (KeyError, TypeError, ValueError, ZeroDivisionError, AttributeError) as error:
         raise BadVideo(f"The job's plan cannot be used: {error!r}.") from error
 

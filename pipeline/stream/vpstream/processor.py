@@ -10,24 +10,44 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from . import fence
+from . import fence, stalls
 from .errors import BadVideo, Fenced, Interrupted
 from .objects import to_json
 from .plan import read
 from .scheduler import choose
 from .segments import in_key
-from .work import JOIN, SOUND, WHOLE, attempt, convert_whole, join_job, missing, process_segment, process_sound
+from .stalls import Stall
+from .work import (
+    CUT,
+    JOIN,
+    SOUND,
+    WHOLE,
+    attempt,
+    convert_whole,
+    cut_again,
+    join_job,
+    missing,
+    process_segment,
+    process_sound,
+)
 
 LIST_EVERY_S = 5.0
 # An upload has no plan until `ingest` has read it. Then an `end` record arrives. This check is for
 # the case that it was lost.
 UNPLANNED_EVERY_S = 60.0
+# Lambda drops an event after six hours. Then no plan will come.
+UNPLANNED_LIMIT_S = 6 * 3600
+# Kafka has all segments before the plan is written. If none of the missing ones arrives for this
+# time, it has deleted them or is unavailable, and they are cut from the original again.
+SEGMENT_WAIT_S = 30.0
 FENCE_EVERY_S = 2.0
 MOST_TASKS = 64
 # After so many failures of a task, the video is converted as a whole, or the job fails.
 TRIES = {"failed": 1, "crashed": 2, "broken": 3, "exhausted": 6}
 # Whole files up to this length are converted fast, so they may take the last free worker.
 SHORT_S = 60
+CANCELLED = ("cancelled", "The job was cancelled.")
+NEVER_PLANNED = ("failed", "The upload could not be examined within six hours. Try it again.")
 SENTENCES = {
     "exhausted": "The workers have too little memory or disk space for this video: {}.",
     "broken": "A defect of the streaming job stopped this video, please report it: {}.",
@@ -46,9 +66,14 @@ class Job:
     tasks.
     """
 
-    def __init__(self, name, raw, plan, etag, todo):
-        self.name, self.raw, self.plan, self.etag = name, raw, plan, etag
-        self.todo = todo
+    def __init__(self, name, raw, etag, now):
+        self.name, self.raw, self.plan, self.etag = name, raw, None, etag
+        self.todo = []
+        # Since when no task has ended or advanced, and since when no segment has arrived.
+        self.idle_since = self.no_input_since = now
+        self.failures_in_a_row = 0
+        # What the claim says now.
+        self.reason = self.progress = None
         self.inputs = set()
         self.running = set()
         self.retry_at = {}
@@ -67,10 +92,10 @@ class Job:
     def ready(self, now):
         """Tasks that can run now."""
         tasks = self.todo or ([] if self.running else [JOIN])
-        return [task for task in tasks if task not in self.running and self.retry_at.get(task, 0) <= now and (task in (WHOLE, SOUND, JOIN) or task in self.inputs)]
+        return [task for task in tasks if task not in self.running and self.retry_at.get(task, 0) <= now and (task in (WHOLE, SOUND, JOIN, CUT) or task in self.inputs)]
 
     def waits_for_segments(self):
-        return not set(self.todo) - {WHOLE, SOUND} <= self.inputs
+        return not set(self.todo) - {WHOLE, SOUND, CUT} <= self.inputs
 
 
 class Processor:
@@ -81,7 +106,12 @@ class Processor:
     def __init__(self, context, store, generation, cores, log):
         self.context, self.store, self.generation, self.cores, self.log = context, store, generation, cores, log
         self.jobs, self.over, self.hints = {}, set(), set()
+        # Uploads without a plan: job → (when it was first seen, when to look again).
         self.unplanned = {}
+        # Jobs whose lack of progress is an alarm: job → Stall.
+        self.stalled = {}
+        # Whether there are workers, and since when this is so.
+        self.has_workers, self.workers_changed_at = None, 0.0
         self.last, self.turn = {}, 0
         self.pool = ThreadPoolExecutor(max_workers=MOST_TASKS, thread_name_prefix="task")
         self.finished = []
@@ -110,43 +140,56 @@ class Processor:
         self._discover(now)
         self._launch(now)
 
+    def alarm(self):
+        """One line about the jobs that have made no progress for too long, or ""."""
+        return stalls.alarm(self.stalled)
+
     def _discover(self, now):
         with self.lock:
             names, self.hints = self.hints, set()
             arrivals, self.arrivals = self.arrivals, False
+        # A deleted job gets the same id again if its file is uploaded under the same key.
+        self.over -= names
         if now - self.listed_at >= LIST_EVERY_S:
-            names = names | {name for name in self.store.folders("jobs/") if self.unplanned.get(name, now) <= now}
+            listed = self.store.folders("jobs/")
+            self.over &= listed
+            for deleted in self.unplanned.keys() - listed:
+                self._forget(deleted)
+            names |= {name for name in listed if self.unplanned.get(name, (now, now))[1] <= now}
             self.listed_at = now
             arrivals = True
+        cores = self.cores()
+        if bool(cores) != self.has_workers:
+            self.has_workers, self.workers_changed_at = bool(cores), now
         for job in list(self.jobs.values()):
             if arrivals and job.plan and job.waits_for_segments():
-                self._list_inputs(job)
-            if self.listed_at == now and WHOLE in job.running:
-                self._report(job)
+                self._await_segments(job, cores, now)
             if self.listed_at == now and self.store.exists(f"jobs/{job.name}/cancel.json"):
-                job.failure = job.failure or ("cancelled", "The job was cancelled.")
+                job.failure = job.failure or CANCELLED
+            if self.listed_at == now and not job.failure:
+                self._report(job, cores, now)
         for name in sorted(names - self.over - set(self.jobs)):
             try:
-                self._open(name)
+                self._open(name, now)
             except Interrupted:
                 with self.lock:
                     self.hints.add(name)
                 raise
 
-    def _open(self, name):
+    def _open(self, name, now):
         if self.store.exists(f"jobs/{name}/closed.json"):
-            self.over.add(name)
+            self._close(name)
             return
         raw, etag = self.store.get_json(f"jobs/{name}/plan.json")
         if etag is None:
-            self.unplanned[name] = self.listed_at + UNPLANNED_EVERY_S
+            self._await_plan(name, now)
             return
-        self.unplanned.pop(name, None)
         claim = fence.claim(self.store, name, self.generation)
         if claim is None:
-            self.over.add(name)
+            self._close(name)
             return
-        job = Job(name, raw, None, claim, [])
+        self._forget(name)
+        job = Job(name, raw, claim, now)
         try:
             job.plan = read(raw, name)
             if job.plan.parts and not self.store.exists(f"work/{name}/whole.json"):
@@ -157,22 +200,66 @@ class Processor:
         except BadVideo as error:
             job.failure = ("failed", str(error))
         if self.store.exists(f"jobs/{name}/cancel.json"):
-            job.failure = ("cancelled", "The job was cancelled.")
+            job.failure = CANCELLED
         self.jobs[name] = job  # last, because a job that was read only in part would seem to have no tasks left
         if job.failure:
             return
         self.log("job opened", job=name, segments=len(job.plan.parts), todo=len(job.todo))
+
+    def _await_plan(self, name, now):
+        """Says that an upload has no plan yet. Ends its job if it is cancelled or none will come.
+        """
+        seen_at = self.unplanned.get(name, (now,))[0]
+        self.unplanned[name] = (seen_at, now + UNPLANNED_EVERY_S)
+        reason = Stall.UNPLANNED.reason(now - seen_at)
+        if not reason or not self.store.exists(f"jobs/{name}/submitted.json"):
+            return
+        claim = fence.claim(self.store, name, self.generation, reason)
+        if claim is None:
+            self._close(name)
+        elif self.store.exists(f"jobs/{name}/cancel.json"):
+            self._finish(Job(name, None, claim, now), *CANCELLED, {})
+        elif now - seen_at >= UNPLANNED_LIMIT_S:
+            self._finish(Job(name, None, claim, now), *NEVER_PLANNED, {})
+        elif Stall.UNPLANNED.is_alarm(now - seen_at):
+            self.stalled[name] = Stall.UNPLANNED
 
     def _list_inputs(self, job):
         """Finds the complete segments of a job on S3."""
         prefix = in_key(job.name, "")
         job.inputs = {key[len(prefix) :] for key in self.store.keys(prefix)}
 
-    def _report(self, job):
-        """Copies the progress of a whole conversion from progress.json to result.json."""
-        at, _ = self.store.get_json(f"work/{job.name}/progress.json")
-        if at and at["duration_s"]:
-            job.etag = fence.report(self.store, job.name, job.etag, self.generation, round(min(1.0, at["position_s"] / at["duration_s"]), 3))
+    def _await_segments(self, job, cores, now):
+        """Notes the segments that have arrived. Adds the task CUT if no more arrive."""
+        before = job.inputs
+        self._list_inputs(job)
+        # The workers read from Kafka, so nothing can arrive without one.
+        if job.inputs != before or not cores or CUT in job.todo:
+            job.no_input_since = now
+        elif now - job.no_input_since >= SEGMENT_WAIT_S:
+            job.todo.insert(0, CUT)
+            self.log("segments are missing, cutting the original again", job=job.name)
+
+    def _report(self, job, cores, now):
+        """Writes into result.json how far a whole conversion is, and why a job is stalled."""
+        progress = job.progress
+        if WHOLE in job.running:
+            at, _ = self.store.get_json(f"work/{job.name}/progress.json")
+            if at and at["duration_s"]:
+                progress = round(min(1.0, at["position_s"] / at["duration_s"]), 4)
+        if progress != job.progress:
+            job.idle_since, job.failures_in_a_row = now, 0
+        stall = stalls.cause(cores, job.failures_in_a_row, bool(job.running))
+        waited_s = now - max(job.idle_since, self.workers_changed_at)
+        self.stalled.pop(job.name, None)
+        if stall.is_alarm(waited_s):
+            self.stalled[job.name] = stall
+        # A job that waits for its segments does not wait for other jobs.
+        is_held_up = stall != Stall.QUEUED or job.ready(now)
+        reason = stall.reason(waited_s) if is_held_up else None
+        if (reason, progress) != (job.reason, job.progress):
+            claim = fence.claim(self.store, job.name, self.generation, reason, progress)
+            job.etag, job.reason, job.progress = claim or job.etag, reason, progress
 
     def _launch(self, now):
         running = {job.name: len(job.running) for job in self.jobs.values()}
@@ -183,6 +270,9 @@ class Processor:
             if job.failure:
                 if not job.running:
                     self._finish(job, job.failure[0], job.failure[1], {})
+                elif not self.cores():
+                    # Running tasks end themselves (guard.py). These wait in Spark for a worker.
+                    self.context.cancelJobGroup(job.name)
                 continue
             tasks = job.ready(now)
             if tasks and job.is_long:
@@ -198,6 +288,8 @@ class Processor:
             job = self.jobs[name]
             self.turn += 1
             self.last[name] = self.last[job.plan.owner] = self.turn
+            if not job.running and not job.failures_in_a_row:
+                job.idle_since = now
             job.running.add(task)
             self.pool.submit(self._task, job, task)
 
@@ -206,10 +298,11 @@ class Processor:
         begun = time.monotonic()
         name, given = job.name, (self.store, job.raw, job.name)
         calls = {JOIN: (join_job, *given, self.generation), WHOLE: (convert_whole, *given, self.generation), SOUND: (process_sound, *given)}
+        calls[CUT] = (cut_again, *given)
         call = calls.get(task, (process_segment, *given, task))
         try:
             self.context.setLocalProperty("spark.scheduler.pool", name)
-            self.context.setJobDescription(f"{name} {task}")
+            self.context.setJobGroup(name, f"{name} {task}")
             outcome = self.context.parallelize([0], 1).map(lambda _: attempt(*call)).collect()[0]
         except Exception as error:  # a worker or the JVM is lost: the task is retried
             text = str(error)
@@ -236,19 +329,25 @@ class Processor:
         if state == "fenced":
             raise Fenced(value)
         if state == "done" and task in (JOIN, WHOLE) and not job.failure:
-            self._finish(job, "done", None, value)
+            self._finish(job, "done", job.plan.warning, value)
             return
         job.running.discard(task)
+        if state == "cancelled":
+            job.failure = job.failure or CANCELLED
         if job.failure:
             return  # it was cancelled meanwhile, and `_launch` publishes that
         if task not in (job.todo or [JOIN]):
             return  # a segment, but the job is converted as a whole now
         if state == "done":
-            if task in job.todo:
-                job.todo.remove(task)
-                times = {name: round(seconds, 3) for name, seconds in {**value, "all_s": spent}.items()}
-                self.log("sound done" if task == SOUND else "segment done", job=job.name, segment=task, **times)
+            job.idle_since, job.failures_in_a_row = now, 0
+            job.todo.remove(task)
+            times = {name: round(seconds, 3) for name, seconds in {**value, "all_s": spent}.items()}
+            what = task if task in (SOUND, CUT) else "segment"
+            self.log(f"{what} done", job=job.name, segment=task, **times)
+            if task == CUT:
+                self.hint([])
             return
+        job.failures_in_a_row += 1
         tries = job.tries[task, state] = job.tries.get((task, state), 0) + 1
         self.log("task failed", job=job.name, task=task, state=state, tries=tries, cause=value)
         if tries < TRIES.get(state, tries + 1):
@@ -269,7 +368,13 @@ class Processor:
         result = {"job": job.name, "state": state, "generation": self.generation, "reason": reason}
         result |= {"outputs": [], "video": None, "audio": None} | value
         fence.publish(self.store, job.name, job.etag, result)
-        self.over.add(job.name)
-        self.jobs.pop(job.name, None)
-        self.last.pop(job.name, None)
+        self._close(job.name)
         self.log("job ended", job=job.name, state=state, reason=reason)
+
+    def _close(self, name):
+        self.over.add(name)
+        self._forget(name)
+
+    def _forget(self, name):
+        for table in (self.jobs, self.last, self.unplanned, self.stalled):
+            table.pop(name, None)

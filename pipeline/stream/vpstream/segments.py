@@ -29,11 +29,12 @@ def take(store, rows):
     record, counts).
     """
     counts = {"records": 0, "malformed": 0, "segments": 0, "parts": 0}
-    ended, open_pieces = set(), {}
+    ended, open_pieces, jobs = set(), {}, set()
     for key, value, headers in rows:
         counts["records"] += 1
         try:
             record = decode(key, value, headers)
+            jobs.add(record.job)
             if isinstance(record, End):
                 ended.add(record.job)
             elif isinstance(record, Piece):
@@ -54,7 +55,19 @@ def take(store, rows):
             counts["parts"] += len(group)
         except Malformed:
             counts["malformed"] += 1
+    for job in jobs:
+        _discard_if_over(store, job)
     return sorted(ended), counts
+
+
+def _discard_if_over(store, job):
+    """Deletes what arrived for a job that is closed or deleted. `publish` deletes `work/JOB/` after
+    it has closed the job, so a check after the writes misses nothing.
+    """
+    records = store.keys(f"jobs/{job}/")
+    if not records or f"jobs/{job}/closed.json" in records:
+        for key in store.keys(f"work/{job}/"):
+            store.delete(key)
 
 
 def _whole(store, piece, data):

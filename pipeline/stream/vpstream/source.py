@@ -1,10 +1,10 @@
 """Reads with ffprobe what a viewer sees and hears of a video file."""
 
 import json
-import subprocess
 from dataclasses import dataclass, field, replace
 from fractions import Fraction
 
+from . import ffmpeg
 from .errors import BadVideo
 
 # Text subtitles: an MP4 can hold them. Bitmap subtitles (Blu-ray, DVD, DVB) are left out.
@@ -80,11 +80,11 @@ class Source:
     duration_s: float
 
 
-def read(path, container):
+def read(path, container, guard):
     """Describes a file, which is read only as this container. Raises BadVideo if ffmpeg can decode
     neither pictures nor sound.
     """
-    header = json.loads(_ffprobe(path, container, "-show_streams", "-show_format", "-of", "json") or "{}")
+    header = json.loads(_ffprobe(path, container, guard, "-show_streams", "-show_format", "-of", "json") or "{}")
     streams = [stream for stream in header.get("streams", ()) if stream.get("codec_name")]
     videos = [stream for stream in streams if stream["codec_type"] == "video" and stream.get("width") and stream.get("pix_fmt")]
     video = _chosen(videos, lambda stream: not stream["disposition"]["attached_pic"], lambda stream: stream["disposition"]["default"])
@@ -97,7 +97,7 @@ def read(path, container):
     length_s = float(header["format"].get("duration") or 0)
     if not video:
         return Source(container, None, sound, subtitles, length_s)
-    times, joined = _frame_times(path, container, video["index"])
+    times, joined = _frame_times(path, container, guard, video["index"])
     timing = _timing(times, _rates(video), joined)
     if times and times[0][0] is not None:
         timing = replace(timing, start_s=max(0.0, times[0][0] - float(header["format"].get("start_time") or 0)))
@@ -108,9 +108,9 @@ def read(path, container):
     return Source(container, picture(video, timing), sound, subtitles, timing.duration_s)
 
 
-def _ffprobe(path, container, *arguments):
+def _ffprobe(path, container, guard, *arguments):
     opened = ["-protocol_whitelist", "file,pipe", "-format_whitelist", container]
-    return subprocess.run(["ffprobe", "-v", "error", *opened, *arguments, path], capture_output=True, text=True, check=False).stdout
+    return ffmpeg.probe([*opened, *arguments, path], guard)
 
 
 def _chosen(streams, *preferences):
@@ -118,11 +118,12 @@ def _chosen(streams, *preferences):
     return max(streams, key=lambda stream: [bool(prefers(stream)) for prefers in preferences], default=None)
 
 
-def _frame_times(path, container, index):
+def _frame_times(path, container, guard, index):
     """([(time, duration)] of the shown frames in order, whether the time stamps restart). Times are
     None if the file has none.
     """
-    listed = _ffprobe(path, container, "-select_streams", str(index), "-show_entries", "packet=pts_time,dts_time,duration_time,flags", "-of", "csv=p=0")
+    entries = ["-show_entries", "packet=pts_time,dts_time,duration_time,flags", "-of", "csv=p=0"]
+    listed = _ffprobe(path, container, guard, "-select_streams", str(index), *entries)
     rows = [line.split(",") for line in listed.splitlines() if line.count(",") >= 3]
     shown = [[None if value == "N/A" else float(value) for value in row[:3]] for row in rows if "D" not in row[3]]
     column = 0 if all(row[0] is not None for row in shown) else 1

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use vp_config::keys::STATUS;
 use vp_jobs::records::{Closed, JobResult, Manifest, Output, State, Submitted};
 use vp_jobs::{JobId, Plan, Progress, keys};
 
@@ -102,6 +103,9 @@ pub async fn read(pipeline: &Pipeline, job: &JobId) -> Result<Job, Failure> {
     } else if plan.is_some() {
         view.state = "queued".to_owned();
     }
+    if matches!(view.state.as_str(), "queued" | "processing") {
+        view.reason = why_jobs_are_blocked(pipeline).await.or(view.reason);
+    }
     if let Some(plan) = plan.filter(|plan| !plan.segments.is_empty()) {
         let listed = pipeline.store.list(&pipeline.results, &keys::segment_outputs(job)).await?;
         let progress = Progress::of(&plan, listed.iter().map(|l| l.key.as_str()));
@@ -109,6 +113,13 @@ pub async fn read(pipeline: &Pipeline, job: &JobId) -> Result<Job, Failure> {
         view.segments_total = Some(u64::from(progress.total));
     }
     Ok(view)
+}
+
+/// What the coordinators say about all open jobs. A user may lack the right to read it.
+async fn why_jobs_are_blocked(pipeline: &Pipeline) -> Option<String> {
+    let bucket = pipeline.cluster.as_ref()?;
+    let status: serde_json::Value = pipeline.store.read(bucket, STATUS).await.ok()??;
+    status["jobs_blocked"].as_str().map(str::to_owned)
 }
 
 fn state_word(state: State) -> &'static str {

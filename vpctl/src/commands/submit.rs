@@ -201,7 +201,13 @@ impl Batch<'_> {
 
     fn print_result(&self, name: &str, job: &Job, submission: &Submission) {
         let style = if job.state == "done" { Style::Good } else { Style::Bad };
-        let reason = job.reason.as_deref().map(|r| format!(": {r}")).unwrap_or_default();
+        let reason = match &job.reason {
+            Some(warning) if job.state == "done" => {
+                format!("\n  {}  {warning}", self.screen.paint(Style::Warn, "warning"))
+            }
+            Some(reason) => format!(": {reason}"),
+            None => String::new(),
+        };
         let mut text = format!(
             "{}  {name}  in {}  job {}{reason}",
             self.screen.paint(style, &job.state),

@@ -51,10 +51,14 @@ pub async fn until_over(
     }
 }
 
-/// The job's state, with the percentage for a video that is converted as a whole.
+/// The job's state, with the reason why it makes no progress, or with the percentage for a video
+/// that is converted as a whole.
 fn state(view: &Job) -> String {
-    match view.progress {
-        Some(progress) if !view.is_over() => format!("{}, {:.0} %", view.state, progress * 100.0),
-        _ => view.state.clone(),
+    match (view.state.as_str(), &view.reason, view.progress) {
+        ("queued" | "processing", Some(reason), _) => {
+            format!("waiting ({})", reason.trim_end_matches('.'))
+        }
+        ("processing", None, Some(progress)) => format!("processing, {:.0} %", progress * 100.0),
+        (state, ..) => state.to_owned(),
     }
 }

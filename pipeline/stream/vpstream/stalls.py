@@ -1,0 +1,48 @@
+"""Says why a job makes no progress. Pure: no I/O, no clock."""
+
+from dataclasses import dataclass
+from enum import Enum
+
+
+@dataclass(frozen=True)
+class Rule:
+    """The user sees `sentence` after `shown_s` without progress. After `alarm_s` it is an alarm."""
+
+    sentence: str
+    shown_s: float
+    alarm_s: float | None
+
+
+class Stall(Enum):
+    NO_WORKER = Rule("No worker is running.", 5, 30)
+    FAILING = Rule("A task fails again and again, and is being repeated.", 30, 60)
+    # Not an alarm: the job that occupies the workers has its own.
+    QUEUED = Rule("The workers are busy with other jobs.", 30, None)
+    # Longer than any segment takes. ffmpeg itself is stopped after five minutes without progress.
+    SLOW = Rule("A task takes unusually long.", 1800, 1800)
+    # The alarm comes after the longest time that a Lambda can run.
+    UNPLANNED = Rule("The upload has not been examined yet.", 60, 900)
+
+    def reason(self, waited_s):
+        return self.value.sentence if waited_s >= self.value.shown_s else None
+
+    def is_alarm(self, waited_s):
+        return self.value.alarm_s is not None and waited_s >= self.value.alarm_s
+
+
+def cause(cores, failures_in_a_row, running):
+    """What holds up a planned job. `running`: whether it has a running task."""
+    if not cores:
+        return Stall.NO_WORKER
+    if failures_in_a_row >= 3:
+        return Stall.FAILING
+    return Stall.SLOW if running else Stall.QUEUED
+
+
+def alarm(stalled):
+    """One line for operators, or "". `stalled`: job → Stall."""
+    if not stalled:
+        return ""
+    job = min(stalled)
+    others = f" and {len(stalled) - 1} more" if len(stalled) > 1 else ""
+    return f"no progress of job {job}{others}: {stalled[job].value.sentence}"
