@@ -9,12 +9,13 @@ use vp_agent::{
     render::{Context, Member, Rendered, Renderer, SlotContext},
     settings::{Aws, Node},
 };
-use vp_cluster::{Fencing, RoleName};
+use vp_cluster::{Fencing, RoleName, health::LOW_DISK_BYTES};
 use vp_config::ports::{
     KAFKA_PORT, KUBE_APISERVER_PORT, REDIS_NODE_PORT, REDIS_PORT, SPARK_MASTER_PORT, WEB_PORT,
     ZOOKEEPER_PORT,
 };
 use vp_config::user_data::Buckets;
+use vp_coordinator::controllers::region::VOLUME_GIB;
 use vp_tests::example::{self, ROLE};
 
 const ROLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../roles");
@@ -123,6 +124,25 @@ fn kafka_and_the_streaming_job_find_other_roles_by_the_names_of_their_slots() {
     assert_eq!(environment["VP_KAFKA_BROKER_NAMES"], "kafka-1:9092,kafka-2:9092,kafka-3:9092");
     let master = &environment["VP_SPARK_MASTER"];
     assert!(master.starts_with("spark://spark-master-1:7077"), "{master}");
+}
+
+#[test]
+fn videos_cannot_fill_the_volume_of_a_broker_and_leave_it_after_a_day() {
+    let properties = &render(&shipped(), "kafka").files["server.properties"];
+    let setting = |name: &str| -> u64 {
+        let value = properties.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
+        value.unwrap_or_else(|| panic!("{name} is not set")).parse().unwrap()
+    };
+    // Kafka deletes a file only if the others still have `log.retention.bytes`.
+    let partition = setting("log.retention.bytes") + 2 * setting("log.segment.bytes");
+    let until_deleted_s = (setting("log.retention.check.interval.ms")
+        + setting("log.segment.delete.delay.ms"))
+        / 1000;
+    // An EBS volume of the type gp3 writes 125 MiB/s.
+    let most = setting("num.partitions") * partition + until_deleted_s * (125 << 20);
+    let volume = u64::try_from(VOLUME_GIB).unwrap() << 30;
+    assert!(most + LOW_DISK_BYTES < volume, "{most} bytes");
+    assert!(setting("log.retention.hours") + setting("log.roll.hours") <= 25);
 }
 
 #[test]

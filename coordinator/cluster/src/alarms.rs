@@ -46,7 +46,9 @@ pub fn active_alarms(state: &ClusterState, obs: &Observations) -> Vec<Alarm> {
         Some(Alarm { subject: name.to_string(), kind })
     });
     let slots = state.slots.iter().filter_map(|(id, slot)| {
-        let kind = hang_loop(obs, id, slot).or_else(|| crash_loop(obs, id, slot))?;
+        let kind = hang_loop(obs, id, slot)
+            .or_else(|| crash_loop(obs, id, slot))
+            .or_else(|| health::reported_alarm(obs, id, slot))?;
         Some(Alarm { subject: id.to_string(), kind })
     });
     roles.chain(slots).chain(health::low_disks(state, obs)).collect()

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use crate::{
     failure_detector::Brake,
     model::{
-        Alarm, AlarmKind, CLUSTER, ClusterState, Fencing, Lifecycle, Membership, NodeId,
-        Observations, ObservedPod, Phase, RoleName, Slot, SlotId,
+        Alarm, AlarmKind, CLUSTER, ClusterState, ExternalText, Fencing, Lifecycle, Membership,
+        NodeId, Observations, ObservedPod, Phase, RoleName, Slot, SlotId,
     },
 };
 
@@ -138,6 +138,12 @@ pub fn low_disks(state: &ClusterState, obs: &Observations) -> Option<Alarm> {
     Some(Alarm { subject: CLUSTER.to_owned(), kind })
 }
 
+/// The problem that a slot reports in the fact `alarm` of its probe.
+pub fn reported_alarm(obs: &Observations, id: &SlotId, slot: &Slot) -> Option<AlarmKind> {
+    let text = obs.slot(id, slot.generation)?.facts.get("alarm")?;
+    (!text.is_empty()).then(|| AlarmKind::Reported { text: ExternalText::new(text) })
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Coordinators {
     pub wanted: usize,
@@ -187,6 +193,11 @@ pub fn evaluate_health(
             Lifecycle::Fenced => {
                 report(Health::Degraded, format!("node {id} is terminated; its slots are moving"))
             }
+        }
+    }
+    for (id, slot) in &state.slots {
+        if let Some(alarm) = reported_alarm(obs, id, slot) {
+            report(Health::Degraded, format!("{id}: {alarm}"));
         }
     }
     if let Some(alarm) = low_disks(state, obs) {

@@ -133,6 +133,17 @@ fn a_nearly_full_disk_is_an_alarm_and_the_cluster_is_degraded() {
     assert_eq!((s.alarms(), health(&s, ALL).0), (vec![alarm], Health::Degraded));
 }
 
+#[test]
+fn a_problem_that_a_slot_reports_is_an_alarm_and_the_cluster_is_degraded() {
+    let mut s = Fixture::healthy();
+    s.observed_slot("stream-1").facts.insert("alarm".to_owned(), String::new());
+    assert_eq!((s.alarms(), health(&s, ALL).0), (vec![], Health::Healthy));
+    s.observed_slot("stream-1").facts.insert("alarm".to_owned(), "a job is stalled".to_owned());
+    let alarms: Vec<String> = s.alarms().iter().map(ToString::to_string).collect();
+    assert_eq!(alarms, ["stream-1: a job is stalled"]);
+    assert_eq!(evaluate_health(&s.state, &s.obs, ALL, &Brake::Off), (Health::Degraded, alarms));
+}
+
 /// The alarms after this time.
 fn alarms_after(s: &mut Fixture, ms: u64) -> Vec<Alarm> {
     s.obs.now_ms += ms;

@@ -332,6 +332,7 @@ impl SessionTable {
                         generation,
                         phase: phase(report.phase()),
                         consecutive_exits: report.consecutive_exits,
+                        facts: report.facts.clone().into_iter().collect(),
                         hang: report
                             .hang
                             .as_ref()

@@ -9,6 +9,7 @@ mod clients;
 mod failures;
 mod operations;
 mod pipeline;
+mod recipes;
 mod spark;
 
 use std::{env, sync::Arc, time::Duration};
@@ -70,6 +71,8 @@ fn scenarios() {
     scenarios.run("any S3 client makes a job, and only one", clients::s3);
     scenarios.run("another application runs on the cluster's Spark", clients::spark);
     scenarios.run("vpctl reports a failed job", pipeline::failed_job);
+    scenarios.run("every shipped recipe shows the video", recipes::all);
+    scenarios.run("a job waits for workers and outlives its records", pipeline::stalled_job);
     scenarios.run_full(
         "an upload does not wait for the uploads of another owner",
         pipeline::uploads_of_two_owners,

@@ -48,6 +48,10 @@ pub enum AlarmKind {
         /// The last lines that it logged.
         log: Vec<ExternalText>,
     },
+    /// A slot's process reports a problem through its probe, for example jobs without progress.
+    Reported {
+        text: ExternalText,
+    },
     Ec2Unavailable {
         seconds: u64,
         error: ExternalText,
@@ -98,6 +102,7 @@ impl fmt::Display for AlarmKind {
                 f,
                 "its process has exited {exits} times in a row on {node}; 'vpctl explain' says how"
             ),
+            Self::Reported { text } => text.fmt(f),
             Self::LowDisk { node, free_mib, others } => {
                 write!(f, "the disk of {node} has only {free_mib} MiB free")?;
                 if *others > 0 {

@@ -62,6 +62,8 @@ pub struct ObservedSlot {
     /// The last time that its process was killed because it did not respond.
     pub hang: Option<ObservedHang>,
     pub last_exit: Option<Exit>,
+    /// What its probe has found, by the names of the groups in the probe's pattern.
+    pub facts: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
