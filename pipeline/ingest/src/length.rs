@@ -15,10 +15,13 @@ const DECLARE_LENGTH: &[&str] = &["mov", "matroska", "avi", "flv", "mxf", "flac"
 pub const ENDS_EARLY: &[&str] = &["partial file", "File ended prematurely"];
 /// Headers are rounded, and include the delays of encoders.
 const TOLERANCE_S: f64 = 1.0;
+/// The number of frames that ffmpeg declares in an AVI that it writes to a pipe.
+const AVI_UNKNOWN_FRAMES: &str = "1073741824";
 
 /// The times of one stream's packets, seconds.
 #[derive(Clone, Copy)]
 struct Extent {
+    packets: u64,
     first_s: f64,
     /// The time of the packet that was added last.
     previous_s: f64,
@@ -45,6 +48,7 @@ impl Timeline {
         // ffmpeg finds restarts by the decoding times, which are in order.
         let Some(time_s) = (if self.joined { dts_s } else { pts_s.or(dts_s) }) else { return };
         let extent = self.streams.entry(stream).or_insert(Extent {
+            packets: 0,
             first_s: time_s,
             previous_s: time_s,
             end_s: time_s,
@@ -59,6 +63,7 @@ impl Timeline {
         extent.first_s = extent.first_s.min(time_s);
         extent.end_s = extent.end_s.max(time_s + duration_s);
         extent.previous_s = time_s;
+        extent.packets += 1;
     }
 
     /// Whether the timestamps of a stream restart.
@@ -79,7 +84,7 @@ impl Timeline {
         let steps = self.media(header).map(|extent| extent.longest_step_s);
         let tolerance_s = steps.fold(TOLERANCE_S, f64::max);
         let end_s = self.streams.values().map(|extent| extent.end_s).fold(0.0, f64::max);
-        let declared_s = declared_s(header).filter(|declared_s| declared_s - end_s > tolerance_s);
+        let declared_s = declared_s(header, self).filter(|at_s| at_s - end_s > tolerance_s);
         let readable = in_words(self.length_s(header));
         let facts = match declared_s.map(in_words) {
             Some(declared) => format!("it should last {declared}, but only {readable} can be read"),
@@ -87,6 +92,12 @@ impl Timeline {
             None => return None,
         };
         Some(format!("The file is cut off: {facts}. The result has only that part."))
+    }
+
+    /// Whether a stream has all the packets that the header counts.
+    fn is_complete(&self, stream: &Value) -> bool {
+        let extent = stream["index"].as_u64().and_then(|index| self.streams.get(&index));
+        extent.is_some_and(|extent| stream["nb_frames"] == extent.packets.to_string())
     }
 
     fn media<'a>(&'a self, header: &'a Value) -> impl Iterator<Item = &'a Extent> {
@@ -132,13 +143,20 @@ fn number(value: &Value) -> Option<f64> {
     value.as_str()?.parse().ok()
 }
 
-/// The length that the file's header declares, seconds.
-fn declared_s(header: &Value) -> Option<f64> {
+/// The length that the file's header declares, seconds. Complete streams do not count.
+fn declared_s(header: &Value, timeline: &Timeline) -> Option<f64> {
     let format = header["format"]["format_name"].as_str()?.split(',').next()?;
     if !DECLARE_LENGTH.contains(&format) {
         return None;
     }
+    if media_streams(header).any(|stream| stream["nb_frames"] == AVI_UNKNOWN_FRAMES) {
+        return None;
+    }
     let of_stream = |stream: &Value| {
+        // In an MP4 with B-frames, ffprobe does not report how long the last frame is shown.
+        if timeline.is_complete(stream) {
+            return Some(0.0);
+        }
         if format == "avi" && stream["codec_type"] == "video" {
             // ffprobe scales the duration of an AVI to the size of the file, but not this count.
             return Some(number(&stream["nb_frames"])? * unit_s(stream));
@@ -202,6 +220,20 @@ mod tests {
             let found = timeline(format, &times, 1.0).length_s(&header(format, "0"));
             assert!((found - length_s).abs() < 1e-6, "{format}: {found}");
         }
+    }
+
+    #[test]
+    fn a_complete_file_has_no_warning_although_its_header_declares_more() {
+        let frames = timeline("mov", &[0.0, 0.04, 0.08], 0.04);
+        let warns = |format: &str, count: &str| {
+            let mut header = header(format, "10");
+            let stream = &mut header["streams"][0];
+            (stream["duration"], stream["nb_frames"]) = (json!("10"), json!(count));
+            frames.truncation(&header, false).is_some()
+        };
+        assert!(!warns("mov,mp4", "3"), "a screen recording that ends with a still picture");
+        assert!(!warns("avi", "1073741824"), "an AVI from a pipe");
+        assert!(warns("mov,mp4", "250") && warns("avi", "250"));
     }
 
     #[test]
