@@ -28,6 +28,8 @@ use crate::{
 };
 
 const DEFAULT_RECIPE: &str = "web";
+/// The limit for ffprobe applies to each part of this size, because a pass reads the whole file.
+const PROBE_BYTES: u64 = 10_000_000_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case", tag = "outcome")]
@@ -160,6 +162,10 @@ impl Ingest {
         }
         let folder = TempDir::with_prefix("ingest-").context("cannot create a temporary folder")?;
         let (plan, mut pieces) = self.cut(upload, folder.path()).await?;
+        // The job may have been cancelled and deleted meanwhile.
+        if self.read(&keys::submitted(job)).await?.is_none() {
+            return Ok(0);
+        }
         // A stored plan is never replaced. If another ffmpeg version cut it, some segments may
         // differ: only the equal ones are sent again.
         let stored = match stored {
@@ -220,7 +226,8 @@ impl Ingest {
         let name = format!("source{}", ending(&key));
         self.store.get_to_file(&bucket, &key, Some(&etag), &folder.join(&name)).await?;
         let fetch_ms = begun.elapsed().as_millis();
-        let limits = self.settings.limits;
+        let mut limits = self.settings.limits;
+        limits.probe_s = limits.probe_s.saturating_mul(size.div_ceil(PROBE_BYTES));
         let readable_bytes = length::remove_incomplete_fragment(&folder.join(&name));
         let readable_bytes = readable_bytes.context("cannot read the upload")?;
         let timeout = Duration::from_secs(limits.probe_s);

@@ -77,6 +77,16 @@ impl Timeline {
         lengths.fold(0.0, f64::max)
     }
 
+    /// The gap in the sound that needs the most memory: its length in seconds, and its samples in
+    /// all channels. ffmpeg fills a gap with silence, all at once.
+    pub fn largest_sound_gap(&self, header: &Value) -> (f64, f64) {
+        let gaps = media_streams(header).filter_map(|stream| {
+            let gap_s = self.streams.get(&stream["index"].as_u64()?)?.longest_step_s;
+            Some((gap_s, gap_s * number(&stream["sample_rate"])? * stream["channels"].as_f64()?))
+        });
+        gaps.max_by(|one, other| one.1.total_cmp(&other.1)).unwrap_or_default()
+    }
+
     /// A sentence for the user if a part of the file is missing. `ends_early`: the file is known
     /// to end inside one of its parts.
     pub fn truncation(&self, header: &Value, ends_early: bool) -> Option<String> {
@@ -97,7 +107,8 @@ impl Timeline {
     /// Whether a stream has all the packets that the header counts.
     fn is_complete(&self, stream: &Value) -> bool {
         let extent = stream["index"].as_u64().and_then(|index| self.streams.get(&index));
-        extent.is_some_and(|extent| stream["nb_frames"] == extent.packets.to_string())
+        let declared = stream["nb_frames"].as_str().and_then(|count| count.parse().ok());
+        extent.is_some_and(|extent| declared == Some(extent.packets))
     }
 
     fn media<'a>(&'a self, header: &'a Value) -> impl Iterator<Item = &'a Extent> {

@@ -15,6 +15,9 @@ use crate::media;
 /// they save.
 const SHORT_S: f64 = 30.0;
 
+/// The most silence that is filled in at once, samples: 1 GB of memory, or 43 minutes of stereo.
+const MAX_GAP_SAMPLES: f64 = 250e6;
+
 /// One video packet in decoding order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Packet {
@@ -278,6 +281,14 @@ async fn packets(
         }
         let pts = pts.or(dts).unwrap_or_default();
         packets.push(Packet { pts, duration, entry: flags.starts_with('K') });
+    }
+    let (gap_s, samples) = timeline.largest_sound_gap(header);
+    if samples > MAX_GAP_SAMPLES {
+        return bad(format!(
+            "The sound has a gap of {}, which is too long to be filled with silence. Upload the \
+             parts before and after it separately.",
+            in_words(gap_s)
+        ));
     }
     let ends_early = ENDS_EARLY.iter().any(|words| result.err.contains(words));
     let warning = timeline.truncation(header, ends_early || input.is_shortened);

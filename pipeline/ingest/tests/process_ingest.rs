@@ -396,14 +396,14 @@ async fn segments_have_every_frame_and_files_that_are_no_videos_are_refused_with
     let year = fs::read(ffmpeg(at, year, "year.mkv")).unwrap();
     // ffmpeg would fill the gaps in the sound with silence.
     let gaps = "-f lavfi -i color=size=64x36:duration=1 -f lavfi -i sine=duration=1 \
-                -af asetpts=N*10/TB -c:a pcm_s16le -max_interleave_delta 0";
+                -af asetpts=PTS+gt(T\\,0.5)*10000/TB -c:a pcm_s16le -max_interleave_delta 0";
     let gaps = fs::read(ffmpeg(at, gaps, "gaps.mkv")).unwrap();
     let refused: [(&str, &[u8], &str); 5] = [
         ("empty.mp4", b"", "The file is empty."),
         ("text.mp4", &text, "not a video that can be read"),
         ("cut-off.mp4", &slow[..slow.len() / 2], "index is missing"),
         ("year.mkv", &year, "it lasts 364 days, and the limit is 48 h"),
-        ("gaps.mkv", &gaps, "too long"),
+        ("gaps.mkv", &gaps, "a gap of 2 h 46 min"),
     ];
     for (key, bytes, sentence) in refused {
         store.put("uploads", key, bytes.to_vec().into(), "video/mp4").await.unwrap();

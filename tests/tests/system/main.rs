@@ -25,7 +25,7 @@ const SPEC: &str = "roles:
   zookeeper: {min: 3, pref: 3, max: 5}
   kafka: {min: 3, pref: 3, max: 4}
   spark-master: {pref: 2}
-  spark-worker: {pref: 3}
+  spark-worker: {min: 0, pref: 3}
   stream: {pref: 1}
   web: {pref: 2}
   redis: {pref: 2}

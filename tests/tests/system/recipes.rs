@@ -144,17 +144,20 @@ impl Clip {
     }
 }
 
-/// In a row through the middle of the second line of blocks, only the borders between a bright and
-/// a dark block are bright.
+/// In the rows through the middle of the blocks, only borders between a bright and a dark block are
+/// bright. The filter misses many of them: it drops an edge that lies exactly between two pixels.
 fn check_edges(file: &Path, seconds: &[usize]) -> anyhow::Result<()> {
-    let rows = ffmpeg("", file, "-map 0:v:0 -vf format=gray,crop=160:1:0:15 -f rawvideo -")?;
-    ensure!(rows.len() == 160 * seconds.len(), "{} frames", rows.len() / 160);
-    for (row, second) in rows.chunks(160).zip(seconds) {
-        let edges =
-            (1..16).map(|block| row[block * 10 - 2..][..4].iter().any(|value| *value > 128));
+    let frames = ffmpeg("", file, "-map 0:v:0 -vf format=gray -f rawvideo -")?;
+    ensure!(frames.len() == 160 * 90 * seconds.len(), "{} frames", frames.len() / (160 * 90));
+    for (frame, second) in frames.chunks(160 * 90).zip(seconds) {
+        let has_edge = |block: &usize| {
+            let left = (block / 16 * 10 + 5) * 160 + block % 16 * 10;
+            frame[left - 2..left + 2].iter().any(|value| *value > 128)
+        };
+        let edges: Vec<_> = (0..BLOCKS).filter(|block| block % 16 > 0).filter(has_edge).collect();
         let blocks = pattern(*second);
-        let wanted = blocks[16..32].windows(2).map(|pair| pair[0] != pair[1]);
-        ensure!(edges.eq(wanted), "second {second} has other edges: {row:?}");
+        let are_borders = edges.iter().all(|block| blocks[*block] != blocks[block - 1]);
+        ensure!(edges.len() >= 5 && are_borders, "second {second} has edges left of {edges:?}");
     }
     Ok(())
 }
