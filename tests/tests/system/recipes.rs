@@ -94,7 +94,8 @@ impl Clip {
         }
         let shown = self.seconds_shown(file, "null")?;
         ensure!(shown == wanted, "its frames show the seconds {shown:?}");
-        let red = ffmpeg("", file, "-frames:v 1 -vf extractplanes=v,scale=1:1 -f rawvideo -")?[0];
+        // Four values of brightness, then blue and red.
+        let red = ffmpeg("", file, "-frames:v 1 -vf scale=2:2,format=yuv420p -f rawvideo -")?[5];
         ensure!((red.abs_diff(128) <= 1) == (effect == "grayscale"), "its red is {red}");
         Ok(())
     }
@@ -173,6 +174,7 @@ pub fn all(region: &Region) -> anyhow::Result<()> {
     }
     ensure!(!jobs.is_empty(), "there are no recipes");
     let (store, bucket) = (region.store(), region.bucket("results"));
+    let mut wrong = Vec::new();
     for (job, clip, recipe) in jobs {
         region.wait_job(&job, JOB_LIMIT)?;
         let (plan, _) = region.block_on(store.get(&bucket, &format!("jobs/{job}/plan.json")))?;
@@ -181,9 +183,14 @@ pub fn all(region: &Region) -> anyhow::Result<()> {
         let folder = region.scratch().join(&job);
         region.json(&["jobs", "fetch", &job, "--output", &folder.to_string_lossy()])?;
         for output in &recipe.outputs {
-            let what = || format!("{} of {}, {} s", output.name, recipe.name, clip.seconds);
-            clip.check(&folder.join(&output.name), output).with_context(what)?;
+            if let Err(error) = clip.check(&folder.join(&output.name), output) {
+                wrong.push(format!(
+                    "{} of {}, {} s: {error}",
+                    output.name, recipe.name, clip.seconds
+                ));
+            }
         }
     }
+    ensure!(wrong.is_empty(), "{}", wrong.join("\n"));
     Ok(())
 }
