@@ -1,12 +1,23 @@
-//! Client of Auto Scaling: creates groups, and terminates instances that their group then replaces.
+//! Client of Auto Scaling: creates groups, reads them, sets their size and terminates instances.
 
 use std::collections::BTreeMap;
 
 use aws_config::SdkConfig;
 use aws_sdk_autoscaling::Client;
-use aws_sdk_autoscaling::types::{LaunchTemplateSpecification, Tag};
+use aws_sdk_autoscaling::types::{
+    self, Activity, LaunchTemplateSpecification, LifecycleHookSpecification,
+    ScalingActivityStatusCode, Tag,
+};
 
 use crate::error::{CloudError, translate};
+
+/// The lifecycle hook that delays the termination of a node until it has left.
+pub const LEAVE_HOOK: &str = "vp-leave";
+/// After this time the termination continues anyway.
+const LEAVE_TIMEOUT_S: i32 = 120;
+
+/// Maximum number of group names or instance ids in one call.
+const NAMES_PER_CALL: usize = 50;
 
 /// Client of Auto Scaling groups.
 #[derive(Debug, Clone)]
@@ -25,6 +36,49 @@ pub struct NewGroup {
     pub subnets: Vec<String>,
     /// Tags of the group and of every instance that it launches.
     pub tags: BTreeMap<String, String>,
+    /// Whether the leader chooses which instances leave. Then new instances are protected from
+    /// scale-in, `AZRebalance` is suspended, and the group has the hook [`LEAVE_HOOK`].
+    pub managed: bool,
+}
+
+/// A group as AWS reports it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AutoScalingGroup {
+    pub name: String,
+    pub desired: u32,
+    pub max_size: u32,
+    /// Whether somebody has suspended the process `Launch`.
+    pub launch_suspended: bool,
+    pub instances: Vec<GroupInstance>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GroupInstance {
+    pub id: String,
+    pub lifecycle: GroupLifecycle,
+    /// Whether it is protected from scale-in.
+    pub protected: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum GroupLifecycle {
+    Pending,
+    InService,
+    /// The termination waits for the lifecycle hook.
+    TerminatingWait,
+    Terminating,
+}
+
+impl GroupLifecycle {
+    /// An instance in any other state, such as `Standby`, still runs: it counts as in service.
+    fn read(state: &str) -> Self {
+        match state {
+            "Terminating:Wait" => Self::TerminatingWait,
+            _ if state.starts_with("Terminat") => Self::Terminating,
+            _ if state.starts_with("Pending") => Self::Pending,
+            _ => Self::InService,
+        }
+    }
 }
 
 impl Groups {
@@ -49,6 +103,11 @@ impl Groups {
             let tag = Tag::builder().key(key).value(value).propagate_at_launch(true);
             tag.resource_type("auto-scaling-group").resource_id(&wanted.name).build()
         };
+        let hook = LifecycleHookSpecification::builder()
+            .lifecycle_hook_name(LEAVE_HOOK)
+            .lifecycle_transition("autoscaling:EC2_INSTANCE_TERMINATING")
+            .heartbeat_timeout(LEAVE_TIMEOUT_S)
+            .default_result("CONTINUE");
         let call = self
             .client
             .create_auto_scaling_group()
@@ -58,15 +117,78 @@ impl Groups {
             .max_size(signed(wanted.max))
             .desired_capacity(signed(wanted.desired))
             .vpc_zone_identifier(wanted.subnets.join(","))
+            .new_instances_protected_from_scale_in(wanted.managed)
+            .set_lifecycle_hook_specification_list(wanted.managed.then(|| vec![hook.build()]))
             .set_tags(Some(wanted.tags.iter().map(tag).collect()));
         match call.send().await.map_err(|e| translate("CreateAutoScalingGroup", e)) {
-            Err(error) if error.code().is_some_and(|c| c.starts_with("AlreadyExists")) => Ok(()),
+            Err(error) if error.code().is_some_and(|c| c.starts_with("AlreadyExists")) => {}
+            answer => answer.map(drop)?,
+        }
+        if wanted.managed {
+            let call = self.client.suspend_processes().auto_scaling_group_name(&wanted.name);
+            let call = call.scaling_processes("AZRebalance").send();
+            call.await.map_err(|e| translate("SuspendProcesses", e))?;
+        }
+        Ok(())
+    }
+
+    /// The groups with these names, in any order, without those that do not exist.
+    pub async fn describe(&self, names: &[String]) -> Result<Vec<AutoScalingGroup>, CloudError> {
+        let mut found = Vec::with_capacity(names.len());
+        for part in names.chunks(NAMES_PER_CALL) {
+            let call = self.client.describe_auto_scaling_groups();
+            let call = call.set_auto_scaling_group_names(Some(part.to_vec()));
+            let groups = call.into_paginator().items().send().try_collect().await;
+            let groups = groups.map_err(|e| translate("DescribeAutoScalingGroups", e))?;
+            found.extend(groups.iter().filter_map(read_group));
+        }
+        Ok(found)
+    }
+
+    /// AWS's error text, if the group's newest launch failed.
+    pub async fn last_error(&self, name: &str) -> Result<Option<String>, CloudError> {
+        let call = self.client.describe_scaling_activities().auto_scaling_group_name(name).send();
+        let answer = call.await.map_err(|e| translate("DescribeScalingActivities", e))?;
+        Ok(launch_error(answer.activities()))
+    }
+
+    /// Sets the desired capacity and its limit in one call.
+    pub async fn set_capacity(
+        &self,
+        name: &str,
+        desired: u32,
+        max_size: u32,
+    ) -> Result<(), CloudError> {
+        let call = self.client.update_auto_scaling_group().auto_scaling_group_name(name);
+        // With a higher minimum, which somebody may have set, AWS would refuse the capacity.
+        let call = call.min_size(0).desired_capacity(signed(desired)).max_size(signed(max_size));
+        call.send().await.map(drop).map_err(|e| translate("UpdateAutoScalingGroup", e))
+    }
+
+    /// Protects instances from scale-in.
+    pub async fn protect(&self, name: &str, instances: &[String]) -> Result<(), CloudError> {
+        for part in instances.chunks(NAMES_PER_CALL) {
+            let call = self.client.set_instance_protection().auto_scaling_group_name(name);
+            let call = call.set_instance_ids(Some(part.to_vec())).protected_from_scale_in(true);
+            call.send().await.map_err(|e| translate("SetInstanceProtection", e))?;
+        }
+        Ok(())
+    }
+
+    /// Lets a termination continue that waits for [`LEAVE_HOOK`]. Succeeds if none waits.
+    pub async fn complete_termination(&self, name: &str, instance: &str) -> Result<(), CloudError> {
+        let call = self.client.complete_lifecycle_action().auto_scaling_group_name(name);
+        let call = call.lifecycle_hook_name(LEAVE_HOOK).instance_id(instance);
+        let answer = call.lifecycle_action_result("CONTINUE").send().await;
+        match answer.map_err(|e| translate("CompleteLifecycleAction", e)) {
+            // Only the message distinguishes this from other validation errors.
+            Err(error) if error.to_string().contains("No active Lifecycle Action") => Ok(()),
             answer => answer.map(drop),
         }
     }
 
-    /// Starts the termination of an instance. Its group launches a replacement. For an instance
-    /// without a group use `Compute::terminate`.
+    /// Starts the termination of an instance. The desired capacity stays: the group launches a
+    /// replacement if it then has too few. Without a group use `Compute::terminate`.
     pub async fn terminate_in_group(&self, instance: &str) -> Result<(), CloudError> {
         let call = self.client.terminate_instance_in_auto_scaling_group();
         let call = call.instance_id(instance).should_decrement_desired_capacity(false).send();
@@ -76,4 +198,66 @@ impl Groups {
 
 fn signed(value: u32) -> i32 {
     i32::try_from(value).unwrap_or(i32::MAX)
+}
+
+fn unsigned(value: Option<i32>) -> u32 {
+    value.and_then(|value| u32::try_from(value).ok()).unwrap_or(0)
+}
+
+fn read_group(raw: &types::AutoScalingGroup) -> Option<AutoScalingGroup> {
+    let instance = |raw: &types::Instance| {
+        Some(GroupInstance {
+            id: raw.instance_id()?.to_owned(),
+            lifecycle: GroupLifecycle::read(raw.lifecycle_state().map_or("", |s| s.as_str())),
+            protected: raw.protected_from_scale_in().unwrap_or(false),
+        })
+    };
+    let suspended = raw.suspended_processes();
+    Some(AutoScalingGroup {
+        name: raw.auto_scaling_group_name()?.to_owned(),
+        desired: unsigned(raw.desired_capacity()),
+        max_size: unsigned(raw.max_size()),
+        launch_suspended: suspended.iter().any(|p| p.process_name() == Some("Launch")),
+        instances: raw.instances().iter().filter_map(instance).collect(),
+    })
+}
+
+/// AWS lists the newest activities first. Only the description shows that one is a launch.
+fn launch_error(activities: &[Activity]) -> Option<String> {
+    let is_launch = |a: &&Activity| a.description().is_some_and(|d| d.starts_with("Launching"));
+    let newest = activities.iter().find(is_launch)?;
+    let failed = matches!(
+        newest.status_code(),
+        Some(ScalingActivityStatusCode::Failed | ScalingActivityStatusCode::Cancelled)
+    );
+    failed.then(|| newest.status_message().unwrap_or("the launch failed").to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_newest_launch_gives_an_error() {
+        let activity = |description: &str, status: &str| {
+            let activity = Activity::builder().description(description).status_code(status.into());
+            activity.status_message("no capacity").build()
+        };
+        let failed = activity("Launching a new EC2 instance.  Status Reason: ...", "Failed");
+        let launched = activity("Launching a new EC2 instance: i-1", "Successful");
+        let terminated = activity("Terminating EC2 instance: i-2", "Successful");
+        let error = launch_error(&[terminated, failed.clone(), launched.clone()]);
+        assert_eq!(error.as_deref(), Some("no capacity"));
+        assert_eq!(launch_error(&[launched, failed]), None);
+    }
+
+    #[test]
+    fn only_a_termination_that_waits_can_be_completed() {
+        let read = GroupLifecycle::read;
+        assert_eq!(read("Terminating:Wait"), GroupLifecycle::TerminatingWait);
+        assert_eq!(read("Terminating:Proceed"), GroupLifecycle::Terminating);
+        assert_eq!(read("Terminated"), GroupLifecycle::Terminating);
+        assert_eq!(read("Pending:Wait"), GroupLifecycle::Pending);
+        assert_eq!(read("Standby"), GroupLifecycle::InService);
+    }
 }

@@ -9,6 +9,9 @@ pub use aws_sdk_ec2::types::VolumeState;
 use aws_sdk_ec2::types::{self, Filter, ResourceType, Tag, TagSpecification, VolumeType};
 
 use crate::error::{CloudError, required_id, translate};
+pub use launch::{InstanceType, Launch};
+
+mod launch;
 
 /// Tag that Auto Scaling adds to the instances of a group.
 pub const GROUP_TAG: &str = "aws:autoscaling:groupName";
@@ -75,6 +78,8 @@ pub struct Instance {
     pub zone: String,
     /// E.g. `t3.small`.
     pub kind: String,
+    /// The id of its image.
+    pub image: String,
     /// Its Auto Scaling group.
     pub group: Option<String>,
 }
@@ -232,6 +237,7 @@ fn read_instance(raw: &types::Instance) -> Option<Instance> {
         address: raw.private_ip_address().filter(|a| !a.is_empty()).map(str::to_owned),
         zone: zone.unwrap_or_default().to_owned(),
         kind: raw.instance_type().map(|t| t.as_str().to_owned()).unwrap_or_default(),
+        image: raw.image_id().unwrap_or_default().to_owned(),
         group: group.and_then(|tag| tag.value.clone()),
     })
 }

@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 
 use aws_sdk_ec2::types::{
-    ArchitectureValues, InstanceType, LaunchTemplateTagSpecificationRequest,
-    RequestLaunchTemplateData, ResourceType, Tag,
+    ArchitectureValues, InstanceType, LaunchTemplateInstanceMarketOptionsRequest,
+    LaunchTemplateTagSpecificationRequest, MarketType, RequestLaunchTemplateData, ResourceType,
+    Tag,
 };
 
 use crate::ec2::{Compute, filter, tagged};
@@ -17,6 +18,8 @@ pub struct LaunchTemplate {
     pub image: String,
     /// E.g. `t3.small`.
     pub kind: String,
+    /// Whether it launches spot instances.
+    pub spot: bool,
     pub user_data_base64: String,
     /// Tags of every instance that is launched.
     pub tags: BTreeMap<String, String>,
@@ -101,7 +104,9 @@ fn template_data(wanted: &LaunchTemplate) -> RequestLaunchTemplateData {
     let instances = LaunchTemplateTagSpecificationRequest::builder()
         .resource_type(ResourceType::Instance)
         .set_tags(Some(tags));
+    let spot = LaunchTemplateInstanceMarketOptionsRequest::builder().market_type(MarketType::Spot);
     RequestLaunchTemplateData::builder()
+        .set_instance_market_options(wanted.spot.then(|| spot.build()))
         .image_id(&wanted.image)
         .instance_type(InstanceType::from(wanted.kind.as_str()))
         .user_data(&wanted.user_data_base64)

@@ -1,7 +1,7 @@
 //! Sizes of EC2 instance types (EC2 User Guide).
 
 /// The families that [`size`] knows.
-pub const FAMILIES: &str = "t3, t3a, c5, c6i, m5, m6i, r6i";
+pub const FAMILIES: &str = "t3, t3a, c5, c6i, c7a, c7i, m5, m6i, m7a, m7i, r6i";
 
 /// The size of an instance, for templates and the planner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,8 +26,8 @@ pub fn size(instance_type: &str) -> Option<Size> {
         ("t3" | "t3a", "small") => 2048,
         ("t3" | "t3a", "medium") => 4096,
         ("t3" | "t3a", "large" | "xlarge" | "2xlarge") => vcpus * 4096,
-        ("c5" | "c6i", "large" | "xlarge" | "2xlarge" | "4xlarge") => vcpus * 2048,
-        ("m5" | "m6i", "large" | "xlarge" | "2xlarge" | "4xlarge") => vcpus * 4096,
+        ("c5" | "c6i" | "c7a" | "c7i", "large" | "xlarge" | "2xlarge" | "4xlarge") => vcpus * 2048,
+        ("m5" | "m6i" | "m7a" | "m7i", "large" | "xlarge" | "2xlarge" | "4xlarge") => vcpus * 4096,
         ("r6i", "large" | "xlarge" | "2xlarge" | "4xlarge") => vcpus * 8192,
         _ => return None,
     };

@@ -27,6 +27,12 @@ pub struct Role {
     #[serde(default)]
     pub summary: String,
     pub fencing: Fencing,
+    /// The node group in which the role runs.
+    #[serde(default)]
+    pub group: Group,
+    /// Whether the role has one slot on every node of its group, instead of a count in the spec.
+    #[serde(default)]
+    pub per_node: bool,
     /// Only for exclusive roles: everything that the role writes to refuses lower generations.
     #[serde(default)]
     pub fenced_sinks: bool,
@@ -97,6 +103,27 @@ fn default_start_timeout_ms() -> u64 {
     60_000
 }
 
+/// A group of nodes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Group {
+    /// Has a fixed size, and runs everything that has state.
+    #[default]
+    Core,
+    /// Grows and shrinks with the work.
+    Workers,
+}
+
+impl Group {
+    /// The name in the spec and in `role.yaml`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Core => "core",
+            Self::Workers => "workers",
+        }
+    }
+}
+
 /// What happens if two copies of a role run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -157,15 +184,16 @@ pub struct CertificateSubject {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Stop {
-    /// Without `SIG`: TERM, INT, QUIT, HUP.
+    /// Without `SIG`: TERM, INT, QUIT, HUP, PWR.
     pub signal: String,
-    /// A process that still runs after this time is killed.
-    pub timeout_ms: u64,
+    /// A process that still runs after this time is killed. `None`: it may finish its work
+    /// for as long as it passes its liveness check.
+    pub timeout_ms: Option<u64>,
 }
 
 impl Default for Stop {
     fn default() -> Self {
-        Self { signal: "TERM".to_owned(), timeout_ms: 5_000 }
+        Self { signal: "TERM".to_owned(), timeout_ms: Some(5_000) }
     }
 }
 

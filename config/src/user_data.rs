@@ -5,6 +5,8 @@ use std::net::Ipv4Addr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::role::Group;
+
 /// Has no `Debug`, because it contains a secret.
 #[derive(Clone, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
@@ -12,8 +14,8 @@ pub struct UserData {
     pub cluster: String,
     /// `agent` or `coordinator`.
     pub run: String,
-    /// The Auto Scaling group whose instances may join as nodes.
-    pub group: String,
+    /// The Auto Scaling groups whose instances may join as nodes.
+    pub groups: Vec<AutoScalingGroup>,
     pub coordinators: Vec<Coordinator>,
     /// Only for a coordinator: its own id.
     pub coordinator: Option<u32>,
@@ -27,6 +29,17 @@ pub struct UserData {
     /// For coordinators: the desired state at the first start.
     #[serde(default)]
     pub spec: SpecFile,
+}
+
+/// An Auto Scaling group of nodes. Its launch template has the same name.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct AutoScalingGroup {
+    pub name: String,
+    /// The node group of its instances.
+    pub group: Group,
+    /// Its only zone; `None`: it spans all zones.
+    pub zone: Option<String>,
 }
 
 /// A coordinator. When its instance is replaced, the next one has the same id and address.
@@ -80,6 +93,9 @@ fn default_certificate_lifetime_s() -> u64 {
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct SpecFile {
+    /// `core` and `workers`. vp does not manage the size of a group that is absent.
+    #[serde(default)]
+    pub groups: BTreeMap<String, GroupFile>,
     #[serde(default)]
     pub roles: BTreeMap<String, Count>,
     /// How long a slot waits for a node in its volume's zone.
@@ -97,13 +113,33 @@ pub struct SpecFile {
     pub ssh_path: Option<String>,
 }
 
-/// How many slots a role has.
+/// The instances of a node group.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct GroupFile {
+    /// The instance type, e.g. `t3.small`.
+    #[serde(rename = "type")]
+    pub kind: Option<String>,
+    pub min: u32,
+    pub max: u32,
+    /// Whether the launch template asks for spot instances. Only read when it is created.
+    #[serde(default)]
+    pub spot: bool,
+    /// The group gets enough cores to finish the waiting work in this time.
+    pub target_s: Option<u32>,
+    /// Nodes leave when they were not needed for this time.
+    pub idle_s: Option<u32>,
+    /// How long an instance may take to join, and a job to finish a task.
+    pub timeout_s: Option<u32>,
+}
+
+/// How many slots a role has. A per-node role has no counts.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Count {
     /// 1 by default.
     pub min: Option<u32>,
-    pub pref: u32,
+    pub pref: Option<u32>,
     /// `pref` by default.
     pub max: Option<u32>,
 }

@@ -1,0 +1,99 @@
+//! What a group launches: launch templates, instance types and images.
+
+use aws_sdk_ec2::types::{self, RequestLaunchTemplateData};
+
+use super::Compute;
+use crate::error::{CloudError, translate};
+
+/// The part of a launch template that a resize changes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Launch {
+    pub instance_type: String,
+    pub image: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct InstanceType {
+    pub vcpus: u32,
+    pub memory_mib: u32,
+    /// E.g. `x86_64`, `arm64`.
+    pub architectures: Vec<String>,
+}
+
+impl Compute {
+    /// What the latest version of a launch template launches.
+    pub async fn launch_template(&self, name: &str) -> Result<Launch, CloudError> {
+        Ok(self.latest_version(name).await?.1)
+    }
+
+    /// Adds a version that differs from the latest one only in `wanted`. Does nothing if it would
+    /// not differ.
+    pub async fn change_launch_template(
+        &self,
+        name: &str,
+        wanted: &Launch,
+    ) -> Result<(), CloudError> {
+        let (version, latest) = self.latest_version(name).await?;
+        if latest == *wanted {
+            return Ok(());
+        }
+        let data = RequestLaunchTemplateData::builder()
+            .instance_type(wanted.instance_type.as_str().into())
+            .image_id(&wanted.image);
+        let call = self.client.create_launch_template_version().launch_template_name(name);
+        let call = call.source_version(version.to_string()).launch_template_data(data.build());
+        call.send().await.map(drop).map_err(|e| translate("CreateLaunchTemplateVersion", e))
+    }
+
+    async fn latest_version(&self, name: &str) -> Result<(i64, Launch), CloudError> {
+        let operation = "DescribeLaunchTemplateVersions";
+        let call = self.client.describe_launch_template_versions().launch_template_name(name);
+        let answer = call.versions("$Latest").send().await.map_err(|e| translate(operation, e))?;
+        let latest = answer.launch_template_versions().first().and_then(|version| {
+            let data = version.launch_template_data()?;
+            let instance_type = data.instance_type()?.as_str().to_owned();
+            let image = data.image_id()?.to_owned();
+            Some((version.version_number()?, Launch { instance_type, image }))
+        });
+        latest.ok_or_else(|| CloudError::NotFound {
+            operation,
+            code: String::new(),
+            reason: format!("{name} has no version with an instance type and an image"),
+        })
+    }
+
+    /// `None`: EC2 does not offer this type in the region.
+    pub async fn instance_type(&self, name: &str) -> Result<Option<InstanceType>, CloudError> {
+        let call = self.client.describe_instance_types().instance_types(name.into()).send();
+        match call.await.map_err(|e| translate("DescribeInstanceTypes", e)) {
+            Err(error) if has_code(&error, "InvalidInstanceType") => Ok(None),
+            answer => Ok(answer?.instance_types().first().and_then(read_type)),
+        }
+    }
+
+    /// E.g. `x86_64`. `None`: there is no such image.
+    pub async fn image_architecture(&self, id: &str) -> Result<Option<String>, CloudError> {
+        let call = self.client.describe_images().image_ids(id).send();
+        match call.await.map_err(|e| translate("DescribeImages", e)) {
+            Err(error) if has_code(&error, "InvalidAMIID") => Ok(None),
+            answer => {
+                let images = answer?.images.unwrap_or_default();
+                Ok(images.first().and_then(|i| i.architecture()).map(|a| a.as_str().to_owned()))
+            }
+        }
+    }
+}
+
+/// Also matches more exact codes, such as `InvalidAMIID.Malformed`.
+fn has_code(error: &CloudError, prefix: &str) -> bool {
+    error.code().is_some_and(|code| code.starts_with(prefix))
+}
+
+fn read_type(raw: &types::InstanceTypeInfo) -> Option<InstanceType> {
+    let architectures = raw.processor_info()?.supported_architectures();
+    Some(InstanceType {
+        vcpus: raw.v_cpu_info()?.default_v_cpus()?.try_into().ok()?,
+        memory_mib: raw.memory_info()?.size_in_mib()?.try_into().ok()?,
+        architectures: architectures.iter().map(|a| a.as_str().to_owned()).collect(),
+    })
+}
