@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::{
     failure_detector::hangs,
+    groups,
     health::{self, is_healthy},
     model::{
         Alarm, AlarmKind, ClusterState, ExternalText, Observations, RoleName, RoleSpec, Slot,
@@ -51,7 +52,8 @@ pub fn active_alarms(state: &ClusterState, obs: &Observations) -> Vec<Alarm> {
             .or_else(|| health::reported_alarm(obs, id, slot))?;
         Some(Alarm { subject: id.to_string(), kind })
     });
-    roles.chain(slots).chain(health::low_disks(state, obs)).collect()
+    let others = groups::alarms(state, obs).into_iter().chain(health::low_disks(state, obs));
+    roles.chain(slots).chain(others).collect()
 }
 
 /// Disposable roles have no such alarm: their slots move as soon as a lease has expired.

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use crate::{
     failure_detector::Brake,
     model::{
-        Alarm, AlarmKind, CLUSTER, ClusterState, ExternalText, Fencing, Lifecycle, Membership,
-        NodeId, Observations, ObservedPod, Phase, RoleName, Slot, SlotId,
+        Alarm, AlarmKind, CLUSTER, ClusterState, ExternalText, Fencing, Group, Lifecycle,
+        Membership, NodeId, Observations, ObservedPod, Phase, RoleName, Slot, SlotId,
     },
 };
 
@@ -69,8 +69,15 @@ pub fn serving(state: &ClusterState, obs: &Observations, role: &RoleName) -> boo
 /// The health of one role. None: there is no such role.
 pub fn service(state: &ClusterState, obs: &Observations, role: &RoleName) -> Option<Service> {
     let spec = state.spec.roles.get(role)?;
-    let wanted = spec.pref as usize;
     let healthy = state.slots_of(role).filter(|(id, slot)| is_healthy(obs, id, slot)).count();
+    let wanted = match state.spec.groups.get(&spec.group) {
+        // A worker that boots or leaves is normal. Only too few or failed ones are not.
+        Some(workers) if spec.group == Group::Workers => {
+            let served = |(id, slot): &(&SlotId, &Slot)| slot.initialized && !state.is_surplus(id);
+            state.slots_of(role).filter(served).count().max(healthy).max(workers.min as usize)
+        }
+        _ => state.wanted(role) as usize,
+    };
     // The majority of an ensemble is counted over its voters: new members do not vote yet, dead
     // ones do.
     let (counted, needed) = match voters(state, obs, role) {
@@ -185,6 +192,7 @@ pub fn evaluate_health(
     for (id, node) in &state.nodes {
         match node.lifecycle {
             Lifecycle::Ready => {}
+            _ if node.group == Group::Workers && node.leaving.is_some() => {}
             Lifecycle::Draining => report(Health::Degraded, format!("node {id} is draining")),
             Lifecycle::Lost => report(
                 Health::Degraded,
@@ -195,6 +203,10 @@ pub fn evaluate_health(
             }
         }
     }
+    let nodes = state.nodes_of(Group::Core).count();
+    if let Some(core) = state.groups.get(&Group::Core).filter(|core| nodes < core.size as usize) {
+        report(Health::Degraded, format!("core has {nodes} of {} nodes", core.size));
+    }
     for (id, slot) in &state.slots {
         if let Some(alarm) = reported_alarm(obs, id, slot) {
             report(Health::Degraded, format!("{id}: {alarm}"));
@@ -204,7 +216,9 @@ pub fn evaluate_health(
         report(Health::Degraded, alarm.to_string());
     }
     if let Some(reason) = brake.reason() {
-        report(Health::NoTolerance, format!("the brake is on: {reason}"));
+        let is_core = matches!(brake, Brake::On { group: Group::Core, .. });
+        let health = if is_core { Health::NoTolerance } else { Health::Degraded };
+        report(health, format!("the brake is on: {reason}"));
     }
     for role in state.spec.roles.keys() {
         let Some(service) = service(state, obs, role) else { continue };

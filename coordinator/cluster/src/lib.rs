@@ -33,6 +33,7 @@
 //! - `failure_detector::hangs` records processes that run but do not respond. Their agent starts
 //!   them again. If that does not help, `planner` moves the slot.
 //! - `exits` records processes that ended although nobody stopped them.
+//! - `groups` decides how many nodes each group has, and which ones leave.
 //! - `coordinators` replaces failed coordinators.
 //! - `tests/fixture/invariant.rs` contains the properties that tests and the simulator check after
 //!   each command.
@@ -46,6 +47,7 @@ pub mod coordinators;
 pub mod ensembles;
 pub mod exits;
 pub mod failure_detector;
+pub mod groups;
 pub mod health;
 mod model;
 pub mod planner;

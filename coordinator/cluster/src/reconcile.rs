@@ -5,6 +5,7 @@
 use crate::{
     ensembles::{kafka, start_gates, zookeeper},
     failure_detector::{self, Brake, hangs},
+    groups,
     model::{
         ClusterState, Command, Gate, Membership, Observations, Phase, Plan, RoleName, RoleSpec,
         SlotId,
@@ -14,7 +15,8 @@ use crate::{
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReconcileResult {
-    /// The first of these that is not empty: detected failures, [`facts`], the plan.
+    /// The first of these that is not empty: detected failures, [`facts`], the plan, changes of
+    /// the groups.
     pub commands: Vec<Command>,
     /// Always filled, even if it is not in `commands`.
     pub plan: Plan,
@@ -26,7 +28,9 @@ pub struct ReconcileResult {
 pub fn reconcile(state: &ClusterState, obs: &Observations) -> ReconcileResult {
     let detected = failure_detector::detect_failures(state, obs);
     let (plan, mut gates) = planner::plan(state, obs);
+    let scaling = groups::decide(state, obs);
     gates.extend(detected.gates);
+    gates.extend(scaling.gates);
     gates.extend(ensembles(state).filter_map(|role| zookeeper::blocked_change(state, obs, role)));
     gates.extend(kafka::blocked_move(state, obs));
     let waiting = state.slots.keys().filter(|id| !is_started(state, obs, id));
@@ -35,7 +39,7 @@ pub fn reconcile(state: &ClusterState, obs: &Observations) -> ReconcileResult {
     gates.dedup();
     let plan_command =
         if plan.actions.is_empty() { Vec::new() } else { vec![Command::Plan(plan.clone())] };
-    let commands = [detected.commands, facts(state, obs), plan_command]
+    let commands = [detected.commands, facts(state, obs), plan_command, scaling.commands]
         .into_iter()
         .find(|commands| !commands.is_empty());
     ReconcileResult { commands: commands.unwrap_or_default(), plan, brake: detected.brake, gates }

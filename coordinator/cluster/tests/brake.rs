@@ -1,7 +1,7 @@
 //! The brake by zone and cluster, and its release by an operator.
 use crate::fixture::{Fixture, LEASE_MS, UNIX_MS, node_in, spec};
 use vp_cluster::{
-    BrakeHistory, Command, Ec2State, EventKind, GateReason, NodeId, Observations,
+    BrakeHistory, Command, Ec2State, EventKind, GateReason, Group, NodeId, Observations,
     ObservedCoordinator, Session,
     failure_detector::{
         Brake, detect_failures, expired_after_ms, record_brake, silent_nodes, suspected_after_ms,
@@ -80,7 +80,8 @@ fn the_brake_stays_on_for_a_detection_time_after_the_first_nodes_have_returned()
     assert_eq!(pass_after(&mut s, 1, &[]), (vec!["i-1".to_owned(), "i-2".to_owned()], false));
     // A zone has a time of its own.
     let mut s = Fixture::with_silent("abbbbaaacccc", 2);
-    s.obs.brake_history.zones_exceeded_ms.insert("a".into(), s.obs.now_ms);
+    let history = s.obs.brake_history.entry(Group::Core).or_default();
+    history.zones_exceeded_ms.insert("a".into(), s.obs.now_ms);
     assert_eq!(detect(&s), (vec!["i-2".to_owned()], true));
 }
 
@@ -90,7 +91,11 @@ fn a_new_leader_gives_the_last_node_to_connect_a_detection_time_of_its_own() {
     s.obs.nodes.clear();
     s.obs.leading_since_ms = s.obs.now_ms;
     pass_after(&mut s, suspected_after_ms(LEASE_MS), &[]);
-    assert_eq!(s.obs.brake_history, BrakeHistory::default(), "they may still connect");
+    assert_eq!(
+        s.obs.brake_history[&Group::Core],
+        BrakeHistory::default(),
+        "they may still connect"
+    );
     pass_after(&mut s, expired_after_ms(LEASE_MS) - suspected_after_ms(LEASE_MS), &[]);
     let alive = ["i-1", "i-2", "i-3", "i-4"];
     assert_eq!(pass_after(&mut s, 1, &alive), (vec![], true));

@@ -1,5 +1,7 @@
 //! The group of coordinators: member ids that are never reused, replacement after proof, and the
 //! order of membership changes.
+mod resize;
+
 use std::collections::BTreeSet;
 
 use crate::fixture::{apply_next, coordinators as slots, entry};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::fixture::{Fixture, spec};
 use vp_cluster::{
-    Command, Ec2State, NodeId,
+    Command, Ec2State, Group, NodeId,
     failure_detector::{
         EVICTION_WINDOW_MS, detect_failures, pause_detector::PauseDetector, record_lost_nodes,
         to_terminate,
@@ -113,7 +113,8 @@ fn at_most_five_nodes_are_declared_lost_within_a_minute() {
         (&[59_999, 1, 2, 3, 4][..], 0),
         (&[60_000, 60_001, 70_000, 80_000, 99_000][..], 4),
     ] {
-        let lost = |age_ms: &u64| (NodeId(format!("lost-{age_ms}")), 100_000 - *age_ms);
+        let lost =
+            |age_ms: &u64| (NodeId(format!("lost-{age_ms}")), (Group::Core, 100_000 - *age_ms));
         s.obs.declared_lost_ms = ages_ms.iter().map(lost).collect();
         assert_eq!(s.newly_lost().len(), more, "{ages_ms:?}");
     }
@@ -123,7 +124,8 @@ fn at_most_five_nodes_are_declared_lost_within_a_minute() {
 fn the_rate_limit_counts_nodes_for_a_minute_and_those_that_a_new_leader_finds_lost() {
     let mut s = Fixture::with_silent("abcab", 1);
     s.lose("i-1");
-    let (found, removed) = ((NodeId::from("i-1"), 60_999), (NodeId::from("i-9"), 1_000));
+    let (found, removed) =
+        ((NodeId::from("i-1"), (Group::Core, 60_999)), (NodeId::from("i-9"), (Group::Core, 1_000)));
     let mut lost = BTreeMap::from([removed.clone()]);
     record_lost_nodes(&s.state, &mut lost, 1_000 + EVICTION_WINDOW_MS - 1);
     assert_eq!(lost, [found.clone(), removed].into());

@@ -1,7 +1,7 @@
 //! Health, how many more failures each service tolerates, and alarms.
 use crate::fixture::{Fixture, slot, spec};
 use vp_cluster::{
-    Alarm, AlarmKind, CLUSTER, Generation, ObservedPod, ObservedWorkload, Phase,
+    Alarm, AlarmKind, CLUSTER, Generation, Group, ObservedPod, ObservedWorkload, Phase,
     alarms::{ALARM_DELAY_MS, CRASH_LOOP_EXITS, FIRST_START_ALARM_DELAY_MS, record_unhealthy},
     failure_detector::Brake,
     health::{
@@ -88,10 +88,10 @@ fn the_reasons_name_nodes_that_are_not_ready_and_the_brake() {
     let (health, reasons) = evaluate_health(&s.state, &s.obs, ALL, &Brake::Off);
     assert_eq!((health, reasons.len()), (Health::Degraded, 3), "{reasons:?}");
     let s = Fixture::healthy();
-    let brake = Brake::On { silent: 3, of: 5, zones: Vec::new() };
+    let brake = Brake::On { group: Group::Core, silent: 3, of: 5, zones: Vec::new() };
     let (health, reasons) = evaluate_health(&s.state, &s.obs, ALL, &brake);
     assert_eq!(health, Health::NoTolerance);
-    assert!(reasons[0].contains("3 of 5 nodes of the cluster"));
+    assert!(reasons[0].contains("3 of 5 nodes of core"));
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn the_most_serious_reason_is_first_and_a_node_comes_before_its_roles() {
     let mut s = Fixture::healthy();
     s.observed_slot("stream-1").generation = Generation(0);
     s.drain("i-1");
-    let brake = Brake::On { silent: 3, of: 5, zones: Vec::new() };
+    let brake = Brake::On { group: Group::Core, silent: 3, of: 5, zones: Vec::new() };
     let (_, reasons) = evaluate_health(&s.state, &s.obs, ALL, &brake);
     assert_eq!(reasons.len(), 3, "{reasons:?}");
     for (reason, start) in reasons.iter().zip(["the brake", "node i-1", "0 of 1 stream"]) {

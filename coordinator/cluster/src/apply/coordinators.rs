@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::events::Events;
 use crate::model::{
-    COORDINATORS, ClusterState, CoordinatorChange, CoordinatorSlot, Coordinators, EventKind,
+    COORDINATORS, ClusterState, CoordinatorChange, CoordinatorSlot, Coordinators, EventKind, Group,
     Member, MemberId, MemberState, NodeId, Rejection, Revision, SpecError, coordinator_subject,
 };
 
@@ -24,8 +24,11 @@ pub(crate) fn change(
     change: &CoordinatorChange,
     events: &mut Events,
 ) -> Result<(), Rejection> {
+    let is_resizing = state.is_resizing(Group::Coordinators);
     let group = &mut state.coordinators;
     match change {
+        CoordinatorChange::Leaves { member } if is_resizing => leave(group, *member, events),
+        CoordinatorChange::Leaves { .. } => Err(Rejection::NoResize(Group::Coordinators)),
         CoordinatorChange::SetSlots { slots } => set_slots(group, slots, events),
         CoordinatorChange::Identified { member, instance, max_apply_version } => {
             let found = known(group, *member)?;
@@ -74,6 +77,19 @@ pub(crate) fn change(
             Ok(())
         }
     }
+}
+
+/// A new leader may not have seen that its predecessor chose a member, so it is checked here.
+fn leave(group: &mut Coordinators, id: MemberId, events: &mut Events) -> Result<(), Rejection> {
+    let stays = |one: &Member| one.state == MemberState::Voter && !one.fenced && !one.leaving;
+    let is_complete = group.members.len() >= 3 && group.members.values().all(stays);
+    let member = known(group, id)?;
+    if !is_complete {
+        return Err(Rejection::MemberNeeded { member: id });
+    }
+    member.leaving = true;
+    events.record(coordinator_subject(member.slot), EventKind::CoordinatorLeaving { member: id });
+    Ok(())
 }
 
 fn set_slots(
@@ -137,6 +153,7 @@ fn join(
         instance: Some(instance.clone()),
         state: MemberState::Joining,
         fenced: false,
+        leaving: false,
         max_apply_version,
         diverged_at: None,
     };

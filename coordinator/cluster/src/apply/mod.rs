@@ -3,6 +3,7 @@
 
 pub mod coordinators;
 mod events;
+mod groups;
 mod lookup;
 mod nodes;
 mod plan;
@@ -53,7 +54,9 @@ fn change(
             node,
             address,
             zone,
+            group,
             instance_type,
+            image,
             memory_mib,
             cpu_millis,
             agent_version,
@@ -61,13 +64,31 @@ fn change(
             let machine = nodes::Machine {
                 address,
                 zone,
+                group: *group,
                 instance_type,
+                image,
                 memory_mib: *memory_mib,
                 cpu_millis: *cpu_millis,
                 agent_version,
             };
             nodes::register(state, node, &machine, events)
         }
+        Command::SetGroupBounds { group, min, max } => {
+            groups::set_bounds(state, *group, (*min, *max), events)
+        }
+        Command::SetGroupSize { group, size, work_s, tasks } => {
+            groups::set_size(state, *group, *size, (*work_s, *tasks), events)
+        }
+        Command::NodeLeaves { node, why } => groups::leave(state, node, *why, events),
+        Command::DrainReplaced { node } => groups::drain_replaced(state, node, events),
+        Command::JoinFailed { group, instance } => {
+            groups::join_failed(state, *group, instance, events)
+        }
+        Command::StartResize { group, from, to } => {
+            groups::start_resize(state, *group, (from, to), events)
+        }
+        Command::HaltResize { group, why } => groups::halt(state, *group, why, events),
+        Command::FinishResize { group } => groups::finish_resize(state, *group, events),
         Command::NodeLost { node, session, silent_ms } => {
             nodes::lost(state, node, *session, *silent_ms, events)
         }

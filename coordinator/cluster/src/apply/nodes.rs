@@ -2,17 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use super::{events::Events, lookup::node_mut};
+use super::{events::Events, groups::node_failed, lookup::node_mut, spec::create_slots};
 use crate::model::{
-    BrakeRelease, CLUSTER, ClusterState, EventKind, Lifecycle, Node, NodeId, Rejection, Session,
-    Zone,
+    BrakeRelease, CLUSTER, ClusterState, EventKind, Group, Lifecycle, Node, NodeId, Rejection,
+    Session, Zone,
 };
 
 /// What an instance reports when it registers.
 pub struct Machine<'a> {
     pub address: &'a str,
     pub zone: &'a Zone,
+    pub group: Group,
     pub instance_type: &'a str,
+    pub image: &'a str,
     pub memory_mib: u32,
     pub cpu_millis: u32,
     pub agent_version: &'a str,
@@ -27,12 +29,15 @@ pub fn register(
     let mut new = Node {
         address: machine.address.to_owned(),
         zone: machine.zone.clone(),
+        group: machine.group,
         instance_type: machine.instance_type.to_owned(),
+        image: machine.image.to_owned(),
         memory_mib: machine.memory_mib,
         cpu_millis: machine.cpu_millis,
         session: Session(state.revision.0),
         lifecycle: Lifecycle::Ready,
         cordoned: false,
+        leaving: None,
         agent_version: machine.agent_version.to_owned(),
         confirmed_terminated_by: None,
     };
@@ -46,12 +51,17 @@ pub fn register(
         // An instance with a new session keeps its slots, so an agent restart moves nothing.
         new.lifecycle = old.lifecycle;
         new.cordoned = old.cordoned;
+        (new.group, new.leaving) = (old.group, old.leaving);
         events.record(id, EventKind::NodeRejoined { session: new.session });
     } else {
         let Node { address, zone, instance_type, .. } = new.clone();
         events.record(id, EventKind::NodeJoined { address, zone, instance_type });
+        if let Some(group) = state.groups.get_mut(&new.group) {
+            group.join_failed = false;
+        }
     }
     state.nodes.insert(id.clone(), new);
+    create_slots(state);
     remove_from_brake_release(state, id);
     Ok(())
 }
@@ -71,7 +81,7 @@ pub fn lost(
     }
     found.lifecycle = Lifecycle::Lost;
     events.record(node, EventKind::NodeLost { silent_ms });
-    Ok(())
+    node_failed(state, node, events)
 }
 
 pub fn fenced(
@@ -83,10 +93,11 @@ pub fn fenced(
     if found.lifecycle == Lifecycle::Fenced {
         return Err(Rejection::NodeState { node: node.clone(), lifecycle: found.lifecycle });
     }
+    let was_live = found.is_live();
     found.lifecycle = Lifecycle::Fenced;
     events.record(node, EventKind::NodeFenced { confirmed_by: None });
     remove_from_brake_release(state, node);
-    Ok(())
+    if was_live { node_failed(state, node, events) } else { Ok(()) }
 }
 
 /// Like [`fenced`], but confirmed by an admin, because EC2 lists a terminated instance only for
@@ -118,6 +129,9 @@ pub fn drain(
     events: &mut Events,
 ) -> Result<(), Rejection> {
     let found = node_mut(state, node)?;
+    if found.leaving.is_some() && !draining {
+        return Err(Rejection::NodeLeaves { node: node.clone() });
+    }
     found.lifecycle = match (found.lifecycle, draining) {
         (Lifecycle::Ready | Lifecycle::Draining, true) => Lifecycle::Draining,
         (Lifecycle::Ready | Lifecycle::Draining, false) => Lifecycle::Ready,
@@ -127,6 +141,7 @@ pub fn drain(
         node,
         if draining { EventKind::NodeDrainStarted } else { EventKind::NodeDrainCancelled },
     );
+    create_slots(state);
     Ok(())
 }
 

@@ -118,9 +118,13 @@ fn grant(
     member_id: u32,
     events: &mut Events,
 ) -> Result<(), Rejection> {
-    state.role(slot).ok_or_else(|| Rejection::NoSuchSlot(slot.clone()))?;
+    let group = state.role(slot).ok_or_else(|| Rejection::NoSuchSlot(slot.clone()))?.group;
+    let is_foreign = slot_mut(state, slot)?.node.as_ref().is_some_and(|own| own != node);
     let revision = state.revision;
     let target = node_mut(state, node)?;
+    if target.group != group || is_foreign {
+        return Err(Rejection::WrongNode { slot: slot.clone(), node: node.clone() });
+    }
     if target.lifecycle != Lifecycle::Ready {
         return Err(Rejection::NodeState { node: node.clone(), lifecycle: target.lifecycle });
     }

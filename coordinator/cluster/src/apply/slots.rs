@@ -26,6 +26,9 @@ pub fn request_move(
     if matches!(node.lifecycle, Lifecycle::Lost | Lifecycle::Fenced) {
         return Err(Rejection::NodeState { node: from.clone(), lifecycle: node.lifecycle });
     }
+    if slot.node.is_some() {
+        return Err(Rejection::SlotPerNode { slot: id.clone() });
+    }
     if slot.releasing {
         return Err(Rejection::Releasing { slot: id.clone() });
     }
@@ -57,6 +60,9 @@ fn can_take(
     let target = state.nodes.get(to).ok_or_else(|| Rejection::NoSuchNode(to.clone()))?;
     if to == from {
         return Err(Rejection::AlreadyThere { slot: id.clone(), node: to.clone() });
+    }
+    if state.role(id).is_some_and(|role| role.group != target.group) {
+        return Err(Rejection::WrongNode { slot: id.clone(), node: to.clone() });
     }
     if target.lifecycle != Lifecycle::Ready || target.cordoned {
         return Err(Rejection::NodeUnavailable { node: to.clone() });

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use super::{events::Events, plan::LAST_MEMBER_ID};
 use crate::model::{
-    CLUSTER, ClusterState, EventKind, Membership, Rejection, RoleName, RoleSpec, SlotId, Spec,
-    SpecError,
+    CLUSTER, ClusterState, EventKind, Fencing, Group, GroupSpec, Lifecycle, Membership, Rejection,
+    RoleName, RoleSpec, Slot, SlotId, Spec, SpecError,
 };
 
 /// The most slots of one role. It limits how much one command can enlarge the state.
@@ -15,25 +15,69 @@ pub const MAX_SLOTS: u32 = 1000;
 const MAX_VOTERS: u32 = LAST_MEMBER_ID / 2;
 
 pub fn set(state: &mut ClusterState, spec: &Spec, events: &mut Events) -> Result<(), Rejection> {
+    replace(state, spec.clone())?;
+    let slots = spec.roles.keys().map(|name| u64::from(state.wanted(name))).sum();
+    events.record(CLUSTER, EventKind::SpecChanged { slots });
+    Ok(())
+}
+
+pub(super) fn replace(state: &mut ClusterState, spec: Spec) -> Result<(), SpecError> {
     if spec.policy.max_evictions_per_minute == 0 {
-        return Err(SpecError::NoEvictions.into());
+        return Err(SpecError::NoEvictions);
     }
     for (name, role) in &spec.roles {
-        check_role(spec, name, role)?;
+        check_role(&spec, name, role)?;
         check_fixed_fields(state, name, role)?;
     }
     if let Some(gone) = state.slots.keys().find(|slot| !spec.roles.contains_key(&slot.role)) {
-        return Err(SpecError::RoleHasSlots(gone.role.clone()).into());
+        return Err(SpecError::RoleHasSlots(gone.role.clone()));
     }
-    state.spec = spec.clone();
+    for (group, old) in &state.spec.groups {
+        if spec.groups.get(group).is_none_or(|new| new.instance_type != old.instance_type) {
+            let instance_type = old.instance_type.clone();
+            return Err(SpecError::GroupChanged { group: *group, instance_type });
+        }
+    }
+    let size = |(group, settings)| Ok((group, checked_size(state, &spec, group, settings)?));
+    let groups = spec.groups.iter().map(|(group, settings)| (*group, settings));
+    for (group, size) in groups.map(size).collect::<Result<Vec<_>, SpecError>>()? {
+        state.groups.entry(group).or_default().size = size;
+    }
+    state.spec = spec;
     create_slots(state);
-    events.record(
-        CLUSTER,
-        EventKind::SpecChanged {
-            slots: spec.roles.values().map(|role| u64::from(role.pref)).sum(),
-        },
-    );
     Ok(())
+}
+
+/// The size of a group under a new spec.
+fn checked_size(
+    state: &ClusterState,
+    spec: &Spec,
+    group: Group,
+    settings: &GroupSpec,
+) -> Result<u32, SpecError> {
+    let GroupSpec { min, max, .. } = *settings;
+    if group == Group::Coordinators {
+        return Err(SpecError::CoordinatorsAsGroup);
+    }
+    if min > max || max > MAX_SLOTS {
+        return Err(SpecError::GroupBounds { group, min, max, limit: MAX_SLOTS });
+    }
+    if settings.target_s == 0 || settings.timeout_s == 0 {
+        return Err(SpecError::GroupTimes(group));
+    }
+    let old = state.groups.get(&group).map_or(0, |old| old.size);
+    let nodes = old.clamp(min, max);
+    for (name, role) in spec.roles.iter().filter(|(_, role)| role.group == group) {
+        // vp cannot remove a member from a fixed quorum.
+        let slots = if role.has_fixed_quorum() { role.pref } else { role.min };
+        if role.slots_on(nodes) < slots {
+            return Err(SpecError::CoreTooSmall { role: name.clone(), slots, nodes });
+        }
+    }
+    if nodes < old && (nodes as usize) < settings.zones.len() {
+        return Err(SpecError::ZoneWithoutNode(settings.zones.len()));
+    }
+    Ok(nodes)
 }
 
 /// Changes the number of slots of one role. The planner removes surplus slots, the highest first.
@@ -46,27 +90,55 @@ pub fn scale(
     let Some(role) = state.spec.roles.get(name) else {
         return Err(SpecError::NoSuchRole(name.clone()).into());
     };
+    if role.per_node {
+        return Err(SpecError::PerNode(name.clone()).into());
+    }
     if role.pref == pref {
         return Err(SpecError::Unchanged { role: name.clone(), pref }.into());
     }
     let was = role.pref;
-    let changed = RoleSpec { pref, ..role.clone() };
-    check_role(&state.spec, name, &changed)?;
-    state.spec.roles.insert(name.clone(), changed);
-    create_slots(state);
+    let mut spec = state.spec.clone();
+    spec.roles.insert(name.clone(), RoleSpec { pref, ..role.clone() });
+    replace(state, spec)?;
     events.record(name, EventKind::RoleScaled { from: was, to: pref });
     Ok(())
 }
 
-fn create_slots(state: &mut ClusterState) {
+/// Creates the slots that are wanted and missing.
+pub(super) fn create_slots(state: &mut ClusterState) {
+    let mut missing = Vec::new();
     for (name, role) in &state.spec.roles {
-        for index in 1..=role.pref {
-            state.slots.entry(SlotId { role: name.clone(), index }).or_default();
+        let id = |index| SlotId { role: name.clone(), index };
+        let free = (1..).map(id).filter(|id| !state.slots.contains_key(id));
+        if !role.per_node {
+            let wanted = state.wanted(name);
+            missing.extend(free.take_while(|id| id.index <= wanted).map(|id| (id, None)));
+            continue;
         }
+        let served: BTreeSet<_> = state.slots_of(name).flat_map(|(_, slot)| &slot.node).collect();
+        let nodes = state
+            .nodes_of(role.group)
+            .filter(|(id, node)| node.lifecycle == Lifecycle::Ready && !served.contains(id));
+        missing.extend(nodes.zip(free).map(|((node, _), id)| (id, Some(node.clone()))));
     }
+    state
+        .slots
+        .extend(missing.into_iter().map(|(id, node)| (id, Slot { node, ..Slot::default() })));
 }
 
 fn check_role(spec: &Spec, name: &RoleName, role: &RoleSpec) -> Result<(), SpecError> {
+    let fits_group = match role.group {
+        _ if role.per_node && (role.volume || role.fencing != Fencing::Disposable) => false,
+        Group::Core => true,
+        Group::Workers => role.per_node,
+        Group::Coordinators => false,
+    };
+    if !fits_group {
+        return Err(SpecError::WrongGroup(name.clone()));
+    }
+    if role.per_node && role.max > 0 {
+        return Err(SpecError::PerNode(name.clone()));
+    }
     if role.min > role.pref || role.pref > role.max {
         return Err(SpecError::Bounds {
             role: name.clone(),
@@ -104,7 +176,9 @@ fn check_fixed_fields(
     let Some(now) = state.spec.roles.get(name) else { return Ok(()) };
     let same = (now.fencing, now.fenced_sinks, now.volume, now.membership)
         == (role.fencing, role.fenced_sinks, role.volume, role.membership);
-    if !same && state.slots_of(name).any(|(_, slot)| slot.generation.0 > 0) {
+    let is_used = state.slots_of(name).any(|(_, slot)| slot.generation.0 > 0);
+    let same_nodes = (now.group, now.per_node) == (role.group, role.per_node);
+    if (!same && is_used) || (!same_nodes && state.slots_of(name).next().is_some()) {
         return Err(SpecError::FixedFields(name.clone()));
     }
     Ok(())

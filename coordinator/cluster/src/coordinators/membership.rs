@@ -246,7 +246,7 @@ fn active(seen: &ObservedGroup, id: MemberId) -> bool {
     id == seen.leader || seen.peers.get(&id).is_some_and(|peer| peer.active)
 }
 
-fn caught_up(seen: &ObservedGroup, id: MemberId) -> bool {
+pub(super) fn caught_up(seen: &ObservedGroup, id: MemberId) -> bool {
     seen.peers.get(&id).is_some_and(|peer| peer.active && peer.behind <= CAUGHT_UP_ENTRIES)
 }
 

@@ -2,4 +2,5 @@
 //! snapshot.
 
 pub mod membership;
+pub mod resize;
 pub mod restore;

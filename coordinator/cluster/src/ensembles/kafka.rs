@@ -1,16 +1,17 @@
 //! Moves Kafka's partitions away from brokers that leave: those with a retired id, and surplus
-//! ones. It works in small steps with a limited rate. A broker that moves with its disk keeps its
-//! partitions.
+//! ones. While no broker leaves, it gives each broker an even share (`kafka_balance`). It works in
+//! small steps with a limited rate. A broker that moves with its disk keeps its partitions.
 //!
 //! The rules are in `docs/roles/kafka.md`.
 
 use std::collections::BTreeMap;
 
+use super::kafka_balance;
 use crate::{
     health::is_healthy,
     model::{
-        ClusterState, Command, Gate, GateReason, Membership, Observations, ObservedKafka,
-        ObservedPartition, Partition, Slot, SlotId, Zone,
+        ClusterState, Command, Gate, GateReason, Group, Lifecycle, Membership, Node, Observations,
+        ObservedKafka, ObservedPartition, Partition, Slot, SlotId, Zone,
     },
 };
 
@@ -28,7 +29,35 @@ pub struct Reassignment {
 
 /// The next step, if the previous one has ended.
 pub fn next(state: &ClusterState, obs: &Observations) -> Option<Reassignment> {
-    due(state, obs)?.ok()
+    match due(state, obs) {
+        Some(step) => step.ok(),
+        None => balance(state, obs),
+    }
+}
+
+/// Rule 8: a step towards even shares. It is never urgent, so it waits for every other change.
+fn balance(state: &ClusterState, obs: &Observations) -> Option<Reassignment> {
+    let kafka = obs.kafka.as_ref()?;
+    let leaves = |node: &Node| {
+        node.group == Group::Core && (node.lifecycle != Lifecycle::Ready || node.leaving.is_some())
+    };
+    let is_replicated = kafka.offline + kafka.under_replicated == 0;
+    if kafka.reassigning || !is_replicated || state.nodes.values().any(leaves) {
+        return None;
+    }
+    let mut zones = BTreeMap::new();
+    for (id, slot) in state.slots.iter().filter(|(id, _)| is_broker(state, id)) {
+        let stays =
+            !state.is_surplus(id) && slot.retired_member.is_none() && slot.requested_move.is_none();
+        let serves = is_healthy(obs, id, slot) && kafka.registered.contains_key(&slot.member_id);
+        if !(stays && serves) {
+            return None;
+        }
+        zones.insert(slot.member_id, &state.holder(slot)?.1.zone);
+    }
+    let partitions = kafka_balance::moves(kafka, &zones, MOVES_AT_ONCE);
+    (!partitions.is_empty())
+        .then_some(Reassignment { partitions, throttle_bytes_per_s: THROTTLE_BYTES_PER_S })
 }
 
 /// Why partitions cannot be moved away from a broker that leaves.

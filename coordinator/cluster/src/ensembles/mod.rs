@@ -2,5 +2,6 @@
 //! the slots.
 
 pub mod kafka;
+mod kafka_balance;
 pub mod start_gates;
 pub mod zookeeper;

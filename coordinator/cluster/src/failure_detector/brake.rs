@@ -1,9 +1,9 @@
 //! The brake stops the leader from declaring nodes lost when many stop sending heartbeats together.
 //! The cause is then more likely on the coordinators' side. Silent nodes (suspect, expired or lost)
-//! are counted for the cluster and for each zone:
+//! are counted for each group alone, in all zones together and in each:
 //!
 //! ```text
-//! most nodes of the cluster      on for the whole cluster
+//! most nodes of the group        on for the whole group
 //! most nodes of a zone           on for that zone
 //! all nodes of a zone            the zone is lost, if its coordinators do not answer either and no
 //!                                other zone is over the limit; otherwise on for that zone
@@ -15,10 +15,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::lease_timing::expired_after_ms;
-use crate::model::{BrakeHistory, NodeId, Observations, Zone, place};
+use crate::model::{BrakeHistory, Group, NodeId, Observations, Zone, place};
 
-/// The brake is on when at least this many nodes, and more than [`BRAKE_PERCENT`] of the cluster or
-/// of a zone, are silent.
+/// The brake is on when at least this many nodes, and more than [`BRAKE_PERCENT`] of a group or
+/// of its nodes in a zone, are silent.
 pub const BRAKE_NODES: usize = 3;
 pub const BRAKE_PERCENT: usize = 55;
 
@@ -29,9 +29,10 @@ pub enum Brake {
     /// In these zones a node is declared lost or terminated only if an operator confirmed that it
     /// is down.
     On {
+        group: Group,
         silent: usize,
         of: usize,
-        /// Empty: the whole cluster.
+        /// Empty: the whole group.
         zones: Vec<Zone>,
     },
 }
@@ -39,14 +40,15 @@ pub enum Brake {
 impl Brake {
     /// Why it is on, as text. None while it is off.
     pub fn reason(&self) -> Option<String> {
-        let Self::On { silent, of, zones } = self else { return None };
-        Some(format!("{silent} of {of} nodes of {} became suspect together", place(zones)))
+        let Self::On { group, silent, of, zones } = self else { return None };
+        Some(format!("{silent} of {of} nodes of {} became suspect together", place(group, zones)))
     }
 }
 
 /// The silent nodes of each zone. Nodes that an operator confirmed as down are not counted.
 #[derive(Debug, Default)]
 pub(crate) struct ZoneCounts<'a> {
+    group: Group,
     zones: BTreeMap<&'a Zone, ZoneCount<'a>>,
 }
 
@@ -91,6 +93,10 @@ impl BlockedZones<'_> {
 }
 
 impl<'a> ZoneCounts<'a> {
+    pub fn of(group: Group) -> Self {
+        Self { group, zones: BTreeMap::new() }
+    }
+
     pub fn count(&mut self, node: &'a NodeId, zone: &'a Zone, silent: bool) {
         let count = self.zones.entry(zone).or_default();
         count.of += 1;
@@ -110,15 +116,14 @@ impl<'a> ZoneCounts<'a> {
     pub fn brake(&self, obs: &Observations) -> (BlockedZones<'a>, Brake) {
         let (silent, of) = self.sum(self.zones.keys());
         let mut blocked = self.blocked_now(obs);
-        if blocked.everywhere
-            || (silent > 0 && in_cooldown(obs.brake_history.cluster_exceeded_ms, obs))
-        {
-            let brake = Brake::On { silent, of, zones: Vec::new() };
+        let (group, empty) = (self.group, BrakeHistory::default());
+        let history = obs.brake_history.get(&group).unwrap_or(&empty);
+        if blocked.everywhere || (silent > 0 && in_cooldown(history.cluster_exceeded_ms, obs)) {
+            let brake = Brake::On { group, silent, of, zones: Vec::new() };
             return (BlockedZones { everywhere: true, ..BlockedZones::default() }, brake);
         }
         for (zone, count) in &self.zones {
-            let cooling_down =
-                in_cooldown(obs.brake_history.zones_exceeded_ms.get(zone).copied(), obs);
+            let cooling_down = in_cooldown(history.zones_exceeded_ms.get(zone).copied(), obs);
             if cooling_down && !count.silent.is_empty() && !blocked.lost.contains(zone) {
                 blocked.zones.insert(*zone);
             }
@@ -128,7 +133,7 @@ impl<'a> ZoneCounts<'a> {
         }
         let (silent, of) = self.sum(blocked.zones.iter());
         let zones = blocked.zones.iter().copied().cloned().collect();
-        (blocked, Brake::On { silent, of, zones })
+        (blocked, Brake::On { group, silent, of, zones })
     }
 
     /// Where the limits are exceeded now.

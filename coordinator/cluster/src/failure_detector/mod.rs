@@ -21,13 +21,15 @@ pub use brake::{BRAKE_NODES, BRAKE_PERCENT, Brake};
 pub use lease_timing::{DRIFT_PERMILLE, MARGIN_MS, expired_after_ms, suspected_after_ms};
 
 use crate::model::{
-    BrakeHistory, ClusterState, Command, Ec2State, Gate, GateReason, Lifecycle, Node, NodeId,
-    Observations, ObservedNode, RoleSpec, Session,
+    BrakeHistory, ClusterState, Command, Ec2State, Gate, GateReason, Group, Lifecycle, Node,
+    NodeId, Observations, ObservedNode, RoleSpec, Session,
 };
 use brake::{BlockedZones, ZoneCounts};
 
 /// The window for `Policy::max_evictions_per_minute`, ms.
 pub const EVICTION_WINDOW_MS: u64 = 60_000;
+/// A node that has left is being terminated, so for this time its silence is no failure, ms.
+const TERMINATION_MS: u64 = 600_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FailureDetection {
@@ -52,10 +54,22 @@ fn last_contact_ms(obs: &Observations, seen: Option<&ObservedNode>) -> u64 {
     heartbeat.max(acknowledged).max(obs.leading_since_ms)
 }
 
+/// Each group is counted alone, so that many silent workers do not delay the repair of `core`.
 pub fn detect_failures(state: &ClusterState, obs: &Observations) -> FailureDetection {
+    let [mut found, workers] = Group::OF_NODES.map(|group| detect_in_group(state, obs, group));
+    found.commands.extend(workers.commands);
+    found.gates.extend(workers.gates);
+    found.gates.extend(suppressed_by_own_pause(state, obs));
+    if found.brake == Brake::Off {
+        found.brake = workers.brake;
+    }
+    found
+}
+
+fn detect_in_group(state: &ClusterState, obs: &Observations, group: Group) -> FailureDetection {
     let mut found = FailureDetection { commands: Vec::new(), brake: Brake::Off, gates: Vec::new() };
     let LivenessSummary { zone_counts, confirmed_down, terminated, recovered } =
-        classify_nodes(state, obs, NeverSeenPolicy::Alive);
+        classify_nodes(state, obs, group, NeverSeenPolicy::Alive);
     found
         .commands
         .extend(terminated.into_iter().map(|node| Command::NodeFenced { node: node.clone() }));
@@ -63,8 +77,8 @@ pub fn detect_failures(state: &ClusterState, obs: &Observations) -> FailureDetec
         .commands
         .extend(recovered.into_iter().map(|node| Command::NodeRecovered { node: node.clone() }));
     let (blocked, brake) = zone_counts.brake(obs);
-    let mut rate_limiter = EvictionRateLimiter::of(state, obs);
-    let mut evacuation = ZoneEvacuation::of(state, &blocked);
+    let mut rate_limiter = EvictionRateLimiter::of(state, obs, group);
+    let mut evacuation = ZoneEvacuation::of(state, group, &blocked);
     let confirmed = confirmed_down.into_iter().map(|node| (None, node));
     let counted = zone_counts.silent().map(|(zone, node)| (Some(zone), node));
     for (zone, id) in confirmed.chain(counted) {
@@ -90,7 +104,6 @@ pub fn detect_failures(state: &ClusterState, obs: &Observations) -> FailureDetec
             Some(reason) => found.gates.push(Gate::new(id, reason)),
         }
     }
-    found.gates.extend(suppressed_by_own_pause(state, obs));
     found.brake = brake;
     found
 }
@@ -99,7 +112,16 @@ pub fn detect_failures(state: &ClusterState, obs: &Observations) -> FailureDetec
 /// that an operator confirmed as down are terminated. A leader that is new or was paused waits for
 /// a full detection time first, because until then it does not know how many nodes are suspect.
 pub fn to_terminate<'a>(state: &'a ClusterState, obs: &Observations) -> Vec<&'a NodeId> {
-    let (blocked, _) = classify_nodes(state, obs, NeverSeenPolicy::Alive).zone_counts.brake(obs);
+    Group::OF_NODES.into_iter().flat_map(|group| to_terminate_in(state, obs, group)).collect()
+}
+
+fn to_terminate_in<'a>(
+    state: &'a ClusterState,
+    obs: &Observations,
+    group: Group,
+) -> Vec<&'a NodeId> {
+    let summary = classify_nodes(state, obs, group, NeverSeenPolicy::Alive);
+    let (blocked, _) = summary.zone_counts.brake(obs);
     let watched_ms = obs.now_ms.saturating_sub(obs.leading_since_ms.max(obs.running_since_ms));
     let knows = watched_ms > expired_after_ms(obs.lease_ms);
     let ending = |id: &NodeId| {
@@ -110,39 +132,48 @@ pub fn to_terminate<'a>(state: &'a ClusterState, obs: &Observations) -> Vec<&'a 
     let allowed = |id: &NodeId, node: &Node| {
         is_confirmed_down(state, id, node) || (knows && !blocked.contains(&node.zone))
     };
-    let lost = state.nodes.iter().filter(|(_, node)| node.lifecycle == Lifecycle::Lost);
+    let lost = state.nodes_of(group).filter(|(_, node)| node.lifecycle == Lifecycle::Lost);
     lost.filter(|(id, node)| !ending(id) && allowed(id, node)).map(|(id, _)| id).collect()
 }
 
 /// The nodes that a release of the brake would name: suspect, expired or lost, and not terminated.
 pub fn silent_nodes(state: &ClusterState, obs: &Observations) -> BTreeMap<NodeId, Session> {
-    let summary = classify_nodes(state, obs, NeverSeenPolicy::Alive);
-    let silent = summary
-        .confirmed_down
-        .into_iter()
-        .chain(summary.zone_counts.silent().map(|(_, node)| node));
-    silent.map(|id| (id.clone(), state.nodes[id].session)).collect()
+    let mut silent = Vec::new();
+    for group in Group::OF_NODES {
+        let summary = classify_nodes(state, obs, group, NeverSeenPolicy::Alive);
+        silent.extend(summary.confirmed_down);
+        silent.extend(summary.zone_counts.silent().map(|(_, node)| node));
+    }
+    silent.into_iter().map(|id| (id.clone(), state.nodes[id].session)).collect()
 }
 
 /// Records when nodes were declared lost. A new leader counts the lost nodes that it finds as
 /// declared now, so a leader change does not reset the limit.
 pub fn record_lost_nodes(
     state: &ClusterState,
-    declared_lost_ms: &mut BTreeMap<NodeId, u64>,
+    declared_lost_ms: &mut BTreeMap<NodeId, (Group, u64)>,
     now_ms: u64,
 ) {
-    for (id, _) in state.nodes.iter().filter(|(_, node)| node.lifecycle == Lifecycle::Lost) {
-        declared_lost_ms.entry(id.clone()).or_insert(now_ms);
+    for (id, node) in state.nodes.iter().filter(|(_, node)| node.lifecycle == Lifecycle::Lost) {
+        declared_lost_ms.entry(id.clone()).or_insert((node.group, now_ms));
     }
     let lost =
         |id: &NodeId| state.nodes.get(id).is_some_and(|node| node.lifecycle == Lifecycle::Lost);
-    declared_lost_ms.retain(|id, at| now_ms.saturating_sub(*at) < EVICTION_WINDOW_MS || lost(id));
+    declared_lost_ms
+        .retain(|id, (_, at)| now_ms.saturating_sub(*at) < EVICTION_WINDOW_MS || lost(id));
 }
 
 /// Records where the brake's limits are exceeded. Nodes that a new leader has not heard from count
 /// too: otherwise the last one to reconnect would be evicted as a single failure.
-pub fn record_brake(state: &ClusterState, obs: &Observations, history: &mut BrakeHistory) {
-    classify_nodes(state, obs, NeverSeenPolicy::Suspect).zone_counts.record(obs, history);
+pub fn record_brake(
+    state: &ClusterState,
+    obs: &Observations,
+    history: &mut BTreeMap<Group, BrakeHistory>,
+) {
+    for group in Group::OF_NODES {
+        let summary = classify_nodes(state, obs, group, NeverSeenPolicy::Suspect);
+        summary.zone_counts.record(obs, history.entry(group).or_default());
+    }
 }
 
 /// Only this state is proof. `ShuttingDown`, an unknown instance and an error are not.
@@ -197,18 +228,24 @@ fn liveness_of(
 fn classify_nodes<'a>(
     state: &'a ClusterState,
     obs: &Observations,
+    group: Group,
     never_seen: NeverSeenPolicy,
 ) -> LivenessSummary<'a> {
     let mut found = LivenessSummary {
-        zone_counts: ZoneCounts::default(),
+        zone_counts: ZoneCounts::of(group),
         confirmed_down: Vec::new(),
         terminated: Vec::new(),
         recovered: Vec::new(),
     };
-    for (id, node) in state.nodes.iter().filter(|(_, node)| node.lifecycle != Lifecycle::Fenced) {
+    let holders = state.holders();
+    for (id, node) in state.nodes_of(group).filter(|(_, node)| node.lifecycle != Lifecycle::Fenced)
+    {
         let seen = obs.nodes.get(id);
         if seen.is_some_and(|seen| is_terminated(seen.instance)) {
             found.terminated.push(id);
+            continue;
+        }
+        if node.has_left(holders.contains(id)) && silent_ms(obs, seen) < TERMINATION_MS {
             continue;
         }
         let liveness = liveness_of(obs, node, seen, never_seen);
@@ -258,9 +295,10 @@ struct EvictionRateLimiter {
 }
 
 impl EvictionRateLimiter {
-    fn of(state: &ClusterState, obs: &Observations) -> Self {
+    fn of(state: &ClusterState, obs: &Observations, group: Group) -> Self {
         let per_minute = state.spec.policy.max_evictions_per_minute;
-        let ages = obs.declared_lost_ms.values().map(|at| obs.now_ms.saturating_sub(*at));
+        let of_group = obs.declared_lost_ms.values().filter(|(of, _)| *of == group);
+        let ages = of_group.map(|(_, at)| obs.now_ms.saturating_sub(*at));
         let (recent, oldest_ms) = ages
             .filter(|age_ms| *age_ms < EVICTION_WINDOW_MS)
             .fold((0, 0), |(recent, oldest_ms), age_ms| (recent + 1, oldest_ms.max(age_ms)));
@@ -288,14 +326,13 @@ struct ZoneEvacuation<'a> {
 }
 
 impl<'a> ZoneEvacuation<'a> {
-    fn of(state: &'a ClusterState, blocked: &BlockedZones<'_>) -> Self {
+    fn of(state: &'a ClusterState, group: Group, blocked: &BlockedZones<'_>) -> Self {
         let mut current = BTreeMap::new();
         if blocked.lost.is_empty() {
             return Self { current };
         }
         let lost: BTreeSet<&NodeId> = state
-            .nodes
-            .iter()
+            .nodes_of(group)
             .filter(|(_, node)| node.lifecycle == Lifecycle::Lost)
             .map(|(id, _)| id)
             .collect();

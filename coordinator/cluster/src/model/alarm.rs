@@ -52,6 +52,10 @@ pub enum AlarmKind {
     Reported {
         text: ExternalText,
     },
+    /// A group cannot get the nodes that it should have.
+    GroupBlocked {
+        gate: ExternalText,
+    },
     Ec2Unavailable {
         seconds: u64,
         error: ExternalText,
@@ -102,6 +106,7 @@ impl fmt::Display for AlarmKind {
                 f,
                 "its process has exited {exits} times in a row on {node}; 'vpctl explain' says how"
             ),
+            Self::GroupBlocked { gate } => write!(f, "{gate}; 'vpctl plan' says more"),
             Self::Reported { text } => text.fmt(f),
             Self::LowDisk { node, free_mib, others } => {
                 write!(f, "the disk of {node} has only {free_mib} MiB free")?;

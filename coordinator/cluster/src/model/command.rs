@@ -9,6 +9,7 @@ use super::{
     coordinators::CoordinatorChange,
     event::EventKind,
     exit::Exit,
+    group::{Group, Halt, Launch, Leave},
     ids::{Generation, NodeId, Revision, RoleName, Session, SlotId, VolumeId, Zone},
     node::Proof,
     spec::Spec,
@@ -18,61 +19,163 @@ use super::{
 #[serde(rename_all = "snake_case")]
 pub enum Command {
     /// Replaces the spec. Missing slots are created.
-    SetSpec { spec: Spec },
+    SetSpec {
+        spec: Spec,
+    },
     /// A verified instance joins, or returns with a new session.
     RegisterNode {
         node: NodeId,
         address: String,
         zone: Zone,
+        group: Group,
         instance_type: String,
+        image: String,
         memory_mib: u32,
         cpu_millis: u32,
         agent_version: String,
     },
     /// All leases of the node have expired. Applies to this session only.
-    NodeLost { node: NodeId, session: Session, silent_ms: u64 },
+    NodeLost {
+        node: NodeId,
+        session: Session,
+        silent_ms: u64,
+    },
     /// EC2 reports the instance as terminated, so nothing runs on it.
-    NodeFenced { node: NodeId },
+    NodeFenced {
+        node: NodeId,
+    },
     /// The same, confirmed by an admin because EC2 no longer lists the instance. Applies to this
     /// session only.
-    ConfirmNodeTerminated { node: NodeId, session: Session, by: String },
+    ConfirmNodeTerminated {
+        node: NodeId,
+        session: Session,
+        by: String,
+    },
     /// A draining node gets no new slots, and its slots move to other nodes.
-    SetDraining { node: NodeId, draining: bool },
+    SetDraining {
+        node: NodeId,
+        draining: bool,
+    },
     /// A cordoned node gets no new slots and keeps those it has.
-    SetCordoned { node: NodeId, cordoned: bool },
+    SetCordoned {
+        node: NodeId,
+        cordoned: bool,
+    },
     /// An operator requests that a slot moves: to this node, or else to the best one. With
     /// `empty_disk` it moves without its volume, which binds it to a zone.
-    MoveSlot { slot: SlotId, to: Option<NodeId>, empty_disk: bool },
+    MoveSlot {
+        slot: SlotId,
+        to: Option<NodeId>,
+        empty_disk: bool,
+    },
     /// Cancels a requested move. If the holder was already asked to stop the slot, the slot goes to
     /// the best node.
-    CancelMove { slot: SlotId },
+    CancelMove {
+        slot: SlotId,
+    },
     /// Sets the number of slots of a role, within its min and max.
-    Scale { role: RoleName, pref: u32 },
+    Scale {
+        role: RoleName,
+        pref: u32,
+    },
+    /// Sets the bounds of a group. Its size follows them.
+    SetGroupBounds {
+        group: Group,
+        min: u32,
+        max: u32,
+    },
+    /// The leader changes the number of workers, because of this work.
+    SetGroupSize {
+        group: Group,
+        size: u32,
+        work_s: u64,
+        tasks: u32,
+    },
+    /// The node is drained, at once or when its replacement is ready, and then terminated.
+    NodeLeaves {
+        node: NodeId,
+        why: Leave,
+    },
+    /// The replacement of a leaving node is ready, so its drain starts.
+    DrainReplaced {
+        node: NodeId,
+    },
+    /// An instance of the group has not registered in time.
+    JoinFailed {
+        group: Group,
+        instance: NodeId,
+    },
+    /// The group's instances are to be replaced. `from` is what its launch template has now.
+    StartResize {
+        group: Group,
+        from: Launch,
+        to: Launch,
+    },
+    HaltResize {
+        group: Group,
+        why: Halt,
+    },
+    /// All instances are replaced and healthy.
+    FinishResize {
+        group: Group,
+    },
     /// An operator confirms that these nodes are down. The brake no longer protects them.
-    ReleaseBrake { by: String, nodes: BTreeMap<NodeId, Session> },
+    ReleaseBrake {
+        by: String,
+        nodes: BTreeMap<NodeId, Session>,
+    },
     /// A node that a release of the brake names sends heartbeats again, so it is removed from the
     /// release.
-    NodeRecovered { node: NodeId },
+    NodeRecovered {
+        node: NodeId,
+    },
     /// The planner's actions. Rejected if the state has changed since the plan was made.
     Plan(Plan),
     /// The agent reports that the slot's processes are gone.
-    SlotReleased { slot: SlotId, generation: Generation, node: NodeId },
+    SlotReleased {
+        slot: SlotId,
+        generation: Generation,
+        node: NodeId,
+    },
     /// EC2 has created a volume for the slot.
-    VolumeCreated { slot: SlotId, generation: Generation, volume: VolumeId, zone: Zone },
+    VolumeCreated {
+        slot: SlotId,
+        generation: Generation,
+        volume: VolumeId,
+        zone: Zone,
+    },
     /// The volume does not exist any more. The role's rules for an empty disk apply at the next
     /// assignment.
-    VolumeLost { slot: SlotId, volume: VolumeId },
+    VolumeLost {
+        slot: SlotId,
+        volume: VolumeId,
+    },
     /// The slot is healthy on this disk for the first time.
-    SlotInitialized { slot: SlotId, generation: Generation },
+    SlotInitialized {
+        slot: SlotId,
+        generation: Generation,
+    },
     /// The slot's process ended although nobody stopped it.
-    SlotExited { slot: SlotId, exit: Exit },
+    SlotExited {
+        slot: SlotId,
+        exit: Exit,
+    },
     /// The agent killed the slot's process because it did not respond, and starts it again. `at_ms`
     /// is the time since the node booted.
-    SlotHung { slot: SlotId, generation: Generation, at_ms: u64 },
+    SlotHung {
+        slot: SlotId,
+        generation: Generation,
+        at_ms: u64,
+    },
     /// The slot has not hung for ten minutes.
-    HangsExpired { slot: SlotId },
+    HangsExpired {
+        slot: SlotId,
+    },
     /// Records the initial members of a quorum. This is decided once.
-    EnsembleBootstrapped { role: RoleName, members: BTreeMap<SlotId, u32> },
+    EnsembleBootstrapped {
+        role: RoleName,
+        members: BTreeMap<SlotId, u32>,
+    },
     /// Records the members of a quorum that has served. ZooKeeper's are read from the ensemble.
     /// Those of a fixed quorum are always its initial members.
     EnsembleConfigRead {
@@ -84,13 +187,21 @@ pub enum Command {
         addresses: BTreeMap<u32, String>,
     },
     /// The role's own quorum has removed the slot's previous member.
-    MemberRemoved { slot: SlotId, member_id: u32 },
+    MemberRemoved {
+        slot: SlotId,
+        member_id: u32,
+    },
     /// Changes the record of the coordinators.
     Coordinators(CoordinatorChange),
     /// Every coordinator supports this version, and it comes into force.
-    RaiseApplyVersion { to: u32 },
+    RaiseApplyVersion {
+        to: u32,
+    },
     /// Records an event that changes nothing else, for example a refused join or an alarm.
-    RecordEvent { subject: String, event: EventKind },
+    RecordEvent {
+        subject: String,
+        event: EventKind,
+    },
 }
 
 impl Command {

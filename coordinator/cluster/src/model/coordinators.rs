@@ -36,6 +36,9 @@ pub struct Member {
     pub state: MemberState,
     /// EC2 reports its instance as terminated.
     pub fenced: bool,
+    /// A resize replaces it. At most one member leaves.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub leaving: bool,
     /// The newest `apply_version` that its program supports.
     pub max_apply_version: u32,
     /// It has stopped, because a majority had another state at this index.
@@ -59,6 +62,8 @@ pub enum CoordinatorChange {
     SetSlots { slots: BTreeMap<u32, CoordinatorSlot> },
     /// A member reported its instance and program version.
     Identified { member: MemberId, instance: NodeId, max_apply_version: u32 },
+    /// A resize has chosen the member, so its instance may be terminated.
+    Leaves { member: MemberId },
     /// EC2 reports the member's instance as terminated.
     Fenced { member: MemberId },
     /// A verified instance with an empty disk gets a member id.
@@ -78,6 +83,7 @@ impl Coordinators {
             instance: None,
             state: MemberState::Voter,
             fenced: false,
+            leaving: false,
             max_apply_version,
             diverged_at: None,
         };
@@ -94,6 +100,11 @@ impl Coordinators {
         let mine = self.members.iter().filter(|(_, member)| member.slot == slot);
         mine.max_by_key(|(id, member)| (member.state == MemberState::Voter, **id))
             .map(|(id, member)| (*id, member))
+    }
+
+    /// The member that a resize replaces. It is removed when its successor votes.
+    pub fn leaving(&self) -> Option<(MemberId, &Member)> {
+        self.members.iter().find(|(_, member)| member.leaving).map(|(id, member)| (*id, member))
     }
 
     /// The newest member that runs on an instance.

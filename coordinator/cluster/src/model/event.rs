@@ -16,6 +16,7 @@ use thiserror::Error;
 use super::{
     alarm::AlarmKind,
     exit::End,
+    group::{Group, Halt, Launch, Leave},
     ids::{Generation, MemberId, NodeId, Revision, Session, VolumeId, Zone},
     join_refusal::JoinRefusal,
     node::Proof,
@@ -70,6 +71,10 @@ pub enum EventKind {
     NodeDrainStarted,
     #[error("it keeps the slots it has")]
     NodeDrainCancelled,
+    #[error("{why}")]
+    NodeLeaving { why: Leave },
+    #[error("AWS may take the spot instance back soon; it stays until AWS says so")]
+    RebalanceAdvised,
     #[error("it gets no new slots")]
     NodeCordoned,
     #[error("it gets new slots again")]
@@ -151,6 +156,20 @@ pub enum EventKind {
     #[error("{}", new_brokers(.partitions))]
     PartitionsReassigned { partitions: BTreeMap<String, Vec<u32>> },
 
+    // The subject is a group.
+    #[error("from {from} to {to} nodes, for {work_s} s of work in {tasks} tasks")]
+    GroupScaled { from: u32, to: u32, work_s: u64, tasks: u32 },
+    #[error("{min} to {max} nodes; its size is {size}")]
+    GroupBoundsChanged { min: u32, max: u32, size: u32 },
+    #[error("{instance} has not joined in time; until one joins, one at a time is launched")]
+    JoinFailed { instance: NodeId },
+    #[error("from {from} to {to}")]
+    ResizeStarted { from: Launch, to: Launch },
+    #[error("{why}")]
+    ResizeHalted { why: Halt },
+    #[error("all its instances are replaced")]
+    ResizeFinished,
+
     // The subject is whom the alarm is about.
     #[error("{0}")]
     AlarmRaised(AlarmKind),
@@ -163,12 +182,13 @@ pub enum EventKind {
     SpecChanged { slots: u64 },
     #[error(
         "{silent} of {of} nodes of {} are silent: no further node there is declared lost",
-        place(.zones)
+        place(.group, .zones)
     )]
     BrakeOn {
+        group: Group,
         silent: u64,
         of: u64,
-        /// Empty: the whole cluster.
+        /// Empty: the whole group.
         zones: Vec<Zone>,
     },
     #[error("nodes without heartbeats are declared lost again")]
@@ -193,6 +213,8 @@ pub enum EventKind {
          it as running; its group starts a successor"
     )]
     CoordinatorTerminated { member: MemberId, instance: NodeId, silent_s: u64 },
+    #[error("member {member} is replaced, because the coordinators get another type or image")]
+    CoordinatorLeaving { member: MemberId },
     #[error("member {member} has another state than the majority at index {index}; it stops")]
     StateDiverged { member: MemberId, index: Revision },
     #[error("member {member} has the state of the majority again")]
@@ -278,10 +300,10 @@ fn new_brokers(partitions: &BTreeMap<String, Vec<u32>>) -> String {
 }
 
 /// Where the brake is on.
-pub(crate) fn place(zones: &[Zone]) -> String {
-    if zones.is_empty() { "the cluster".to_owned() } else { joined(zones) }
+pub(crate) fn place(group: &Group, zones: &[Zone]) -> String {
+    if zones.is_empty() { group.to_string() } else { format!("{group} in {}", joined(zones)) }
 }
 
-fn joined(items: impl IntoIterator<Item = impl Display>) -> String {
+pub(crate) fn joined(items: impl IntoIterator<Item = impl Display>) -> String {
     items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// Text from outside, such as an error of EC2 or the claim of an unknown caller. It is cut, because
 /// the log keeps it and a caller could make it as long as it likes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ExternalText(String);
 
 impl ExternalText {

@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::{
+    external_text::ExternalText,
+    group::{Halt, Launch},
     ids::{MemberId, NodeId, RoleName, SlotId, VolumeId, Zone},
     rejection::Rejection,
     spec::Fencing,
@@ -143,6 +145,45 @@ pub enum GateReason {
     #[error("no other healthy broker can take the partitions of broker {broker}")]
     NoBrokerForPartitions { broker: u32 },
 
+    // A group does not get the nodes that it should have.
+    #[error("its work needs {nodes} nodes, and its max is {max}")]
+    AtMaximum { nodes: u32, max: u32 },
+    #[error("the waiting work is unknown, so its size stays")]
+    DemandUnknown,
+    #[error("its Auto Scaling group cannot be read")]
+    AutoScalingUnknown,
+    /// A launch or a call has failed.
+    #[error("AWS says: {error}")]
+    AwsRefuses { error: ExternalText },
+    #[error("launches of the Auto Scaling group {name} are suspended")]
+    LaunchSuspended { name: String },
+    #[error("its latest instance did not join, so only one at a time is launched")]
+    JoinFailed,
+    #[error("core has too few nodes for {pref} slots, so it has {wanted}")]
+    CoreTooSmall { wanted: u32, pref: u32 },
+
+    // The next node of a group is not replaced.
+    #[error("its launch template does not make {to}")]
+    TemplateDiffers { to: Launch },
+    #[error("the resize has halted: {why}")]
+    ResizeHalted { why: Halt },
+    #[error("nodes are missing, joining or silent, so no other one is replaced")]
+    GroupIncomplete,
+    /// `name`: a slot or a pod.
+    #[error("{name} is not healthy, so no further node is replaced")]
+    ServiceUnhealthy { name: String },
+
+    // A node that leaves is not terminated.
+    #[error("it leaves, but its replacement is not ready")]
+    ReplacementNotReady,
+    #[error("it leaves, but it still runs {tasks} tasks")]
+    TasksRunning { tasks: u32 },
+    #[error("it leaves, but it still holds {slot}")]
+    SlotRemains { slot: SlotId },
+    /// A per-node slot stops last. `name`: a slot or a pod.
+    #[error("{name} still runs on its node")]
+    NodeInUse { name: String },
+
     // The group of coordinators is not changed.
     #[error("member {member} is terminated")]
     ReplacementMissing { member: MemberId },
@@ -154,6 +195,12 @@ pub enum GateReason {
     NoSuccessor,
     #[error("only {active} of {voters} voters would be reachable after the change")]
     NoMajorityAfterChange { active: usize, voters: usize },
+    #[error("coordinator {slot} does not vote or answer, so no other one is replaced")]
+    CoordinatorUnready { slot: u32 },
+    #[error("their voters are being changed, so no other one is replaced")]
+    CoordinatorsChanging,
+    #[error("coordinator {slot} is being replaced")]
+    SuccessorNotVoting { slot: u32 },
 
     /// A bug: the planner made a plan that `apply` refuses.
     #[error("its plan was rejected: {0}")]
@@ -243,6 +290,23 @@ impl GateReason {
             Self::NoBrokerForPartitions { .. } => {
                 "more brokers are healthy than a partition has replicas".to_owned()
             }
+            Self::AtMaximum { .. } => "'vpctl scale workers --max N' allows more".to_owned(),
+            Self::DemandUnknown => "the driver is healthy and reports it".to_owned(),
+            Self::AutoScalingUnknown => "AWS answers".to_owned(),
+            Self::AwsRefuses { .. } => "a later attempt succeeds".to_owned(),
+            Self::LaunchSuspended { .. } => "somebody resumes the process Launch".to_owned(),
+            Self::JoinFailed => "one joins; check its image and its user data".to_owned(),
+            Self::CoreTooSmall { pref, .. } => format!("'vpctl scale core {pref}' adds nodes"),
+            Self::TemplateDiffers { .. } => "'vpctl resize' has changed the template".to_owned(),
+            Self::ResizeHalted { .. } => {
+                "'vpctl resize' tries again, or goes back with --undo".to_owned()
+            }
+            Self::GroupIncomplete => "the group has its size".to_owned(),
+            Self::ServiceUnhealthy { name } => format!("{name} is healthy"),
+            Self::ReplacementNotReady => "a new node has joined and is healthy".to_owned(),
+            Self::TasksRunning { .. } => "they have ended".to_owned(),
+            Self::SlotRemains { slot } => format!("{slot} has stopped"),
+            Self::NodeInUse { name } => format!("{name} has left the node"),
             Self::ReplacementMissing { .. } => {
                 "the instance that its group starts has joined".to_owned()
             }
@@ -251,6 +315,9 @@ impl GateReason {
             Self::NoSuccessor | Self::NoMajorityAfterChange { .. } => {
                 "more coordinators are reachable".to_owned()
             }
+            Self::CoordinatorUnready { .. } => "it votes and answers".to_owned(),
+            Self::CoordinatorsChanging => "exactly the wanted coordinators vote".to_owned(),
+            Self::SuccessorNotVoting { .. } => "its new instance has joined and votes".to_owned(),
             Self::PlanRejected(_) => "this bug is fixed; please report it".to_owned(),
         }
     }

@@ -3,7 +3,10 @@
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::ids::{NodeId, Session, Zone};
+use super::{
+    group::{Group, Leave},
+    ids::{NodeId, Session, Zone},
+};
 
 /// A node's lifecycle state. A node that was removed is no longer in the cluster state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -34,13 +37,17 @@ impl std::fmt::Display for Lifecycle {
 pub struct Node {
     pub address: String,
     pub zone: Zone,
+    pub group: Group,
     pub instance_type: String,
+    pub image: String,
     /// Memory of the machine, MiB.
     pub memory_mib: u32,
     pub cpu_millis: u32,
     pub session: Session,
     pub lifecycle: Lifecycle,
     pub cordoned: bool,
+    /// Its instance is terminated when it is drained.
+    pub leaving: Option<Leave>,
     pub agent_version: String,
     /// Set only if an admin confirmed the termination.
     pub confirmed_terminated_by: Option<String>,
@@ -50,6 +57,21 @@ impl Node {
     /// Neither lost nor fenced: the leader renews its leases.
     pub fn is_live(&self) -> bool {
         matches!(self.lifecycle, Lifecycle::Ready | Lifecycle::Draining)
+    }
+
+    /// Whether it counts for the size of its group.
+    pub fn stays(&self) -> bool {
+        self.is_live() && self.leaving.is_none()
+    }
+
+    /// Whether it is drained for good, so that its instance can be terminated.
+    pub fn has_left(&self, holds_slots: bool) -> bool {
+        self.leaving.is_some() && self.lifecycle == Lifecycle::Draining && !holds_slots
+    }
+
+    /// None: any zone.
+    pub fn is_in(&self, zone: Option<&Zone>) -> bool {
+        zone.is_none_or(|zone| self.zone == *zone)
     }
 
     /// The proof that nothing runs on this node. None unless it is fenced.

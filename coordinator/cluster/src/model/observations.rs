@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     exit::Exit,
+    group::{Group, Notice, ObservedAutoScalingGroup, ScalingHistory},
     ids::{Generation, NodeId, RoleName, SlotId, VolumeId, Zone},
 };
 
@@ -29,6 +30,7 @@ pub struct ObservedNode {
     pub instance: Ec2State,
     /// Free bytes on the file system of the roles. None: not measured.
     pub disk_free_bytes: Option<u64>,
+    pub notice: Option<Notice>,
 }
 
 /// The phase of a slot's process, as its holder reported it.
@@ -189,9 +191,12 @@ pub struct Observations {
     pub running_since_ms: u64,
     pub lease_ms: u64,
     /// When nodes were declared lost (`failure_detector::record_lost_nodes`).
-    pub declared_lost_ms: BTreeMap<NodeId, u64>,
+    pub declared_lost_ms: BTreeMap<NodeId, (Group, u64)>,
     pub coordinators: Vec<ObservedCoordinator>,
-    pub brake_history: BrakeHistory,
+    pub brake_history: BTreeMap<Group, BrakeHistory>,
+    /// By name.
+    pub auto_scaling: BTreeMap<String, ObservedAutoScalingGroup>,
+    pub scaling: ScalingHistory,
     /// Nodes joined a moment ago, and more may follow. New slots wait for them, so that a role is
     /// spread over all zones.
     pub nodes_joining: bool,

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::{
+    group::Group,
     ids::{Generation, MemberId, NodeId, Revision, RoleName, Session, SlotId, VolumeId, Zone},
     node::Lifecycle,
 };
@@ -51,7 +52,27 @@ pub enum Rejection {
     #[error("no release of the brake names {node}")]
     NotInBrakeRelease { node: NodeId },
 
+    // Groups.
+    #[error("the spec has no group {0}")]
+    NoSuchGroup(Group),
+    #[error("{group} cannot change its size to {size}")]
+    SizeNotAllowed { group: Group, size: u32 },
+    #[error("{node} need not leave now")]
+    NodeStays { node: NodeId },
+    #[error("{node} leaves its group: that cannot be undone")]
+    NodeLeaves { node: NodeId },
+    #[error("no resize of {0} is at that step")]
+    NoResize(Group),
+    #[error(
+        "the type is too small: it has {memory_mib} MiB, and a node of {group} needs {needs_mib}"
+    )]
+    TypeTooSmall { group: Group, needs_mib: u32, memory_mib: u32 },
+
     // Slots.
+    #[error("{slot} cannot run on {node}: it belongs to another group or node")]
+    WrongNode { slot: SlotId, node: NodeId },
+    #[error("{slot} belongs to its node, so it does not move")]
+    SlotPerNode { slot: SlotId },
     #[error("there is no slot {0}: see 'vpctl roles'")]
     NoSuchSlot(SlotId),
     #[error("{slot} is at generation {current}, not {given}")]
@@ -125,6 +146,8 @@ pub enum Rejection {
     OtherInstance { member: MemberId },
     #[error("coordinator member {member} is fenced already")]
     MemberFenced { member: MemberId },
+    #[error("coordinator member {member} may leave only while at least three vote and all stay")]
+    MemberNeeded { member: MemberId },
 
     #[error("the spec cannot be used: {0}")]
     BadSpec(SpecError),
@@ -160,8 +183,27 @@ pub enum SpecError {
     UnknownDependency { role: RoleName, needed: RoleName },
     #[error("{0} starts after itself, so it could never start")]
     DependencyCycle(RoleName),
-    #[error("{0}: fencing, volume and membership cannot change after a slot was assigned")]
+    #[error("{0}: fencing, volume, membership and group cannot change after a slot was assigned")]
     FixedFields(RoleName),
+    #[error("{0} runs once on each node of its group: scale the group instead")]
+    PerNode(RoleName),
+    #[error(
+        "{0}: a per-node role must be disposable and have no volume, and a role of workers must be \
+         per-node"
+    )]
+    WrongGroup(RoleName),
+    #[error("{group}: min {min} <= max {max} <= {limit} does not hold")]
+    GroupBounds { group: Group, min: u32, max: u32, limit: u32 },
+    #[error("{0}: target_s and timeout_s must be at least 1")]
+    GroupTimes(Group),
+    #[error("{group} has the type {instance_type}: keep it, or change it with 'vpctl resize'")]
+    GroupChanged { group: Group, instance_type: String },
+    #[error("the coordinators are no node group: see 'vpctl coordinators'")]
+    CoordinatorsAsGroup,
+    #[error("{role} needs {slots} slots, for which {nodes} nodes of core are too few")]
+    CoreTooSmall { role: RoleName, slots: u32, nodes: u32 },
+    #[error("core must keep a node in each of its {0} zones, because volumes stay in their zone")]
+    ZoneWithoutNode(usize),
     #[error("{0} coordinators: use 1, 3, 5 or 7, numbered from 1")]
     CoordinatorCount(usize),
     #[error("two coordinators have the same address")]

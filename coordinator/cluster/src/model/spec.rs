@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::ids::RoleName;
+use super::{
+    group::{Group, GroupSpec},
+    ids::RoleName,
+};
 
 /// What two running copies of a slot would do, and so what is needed to move it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -59,12 +62,24 @@ pub struct RoleSpec {
     pub spread_zones: bool,
     /// Memory that a slot needs, MiB.
     pub memory_mib: u32,
+    /// The nodes that may hold its slots.
+    pub group: Group,
+    /// It has one slot on each ready node of its group. `min`, `pref` and `max` are 0.
+    pub per_node: bool,
 }
 
 impl RoleSpec {
     /// The role's own quorum has one member for each slot, and a member keeps its disk.
     pub fn has_fixed_quorum(&self) -> bool {
         self.fencing == Fencing::Quorum && self.volume && self.membership == Membership::None
+    }
+
+    /// The number of its slots if `core` has this size: a node holds at most one. ZooKeeper has an
+    /// odd number.
+    pub fn slots_on(&self, nodes: u32) -> u32 {
+        let slots = self.pref.min(nodes);
+        let is_even = self.membership == Membership::ZooKeeper && slots.is_multiple_of(2);
+        slots.saturating_sub(u32::from(is_even))
     }
 
     /// Whether slots of this role may move as soon as the lease of their node has expired.
@@ -81,6 +96,8 @@ impl RoleSpec {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Spec {
     pub roles: BTreeMap<RoleName, RoleSpec>,
+    /// The groups whose size the leader manages.
+    pub groups: BTreeMap<Group, GroupSpec>,
     /// How long a slot waits for a node in the zone of its volume, ms. Then the role's rules for an
     /// empty disk apply.
     pub volume_wait_ms: u64,
@@ -90,7 +107,7 @@ pub struct Spec {
 /// Limits of automatic actions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Policy {
-    /// At most this many nodes are declared lost within a minute.
+    /// At most this many nodes of a group are declared lost within a minute.
     pub max_evictions_per_minute: u32,
 }
 

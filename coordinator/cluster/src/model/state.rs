@@ -11,8 +11,9 @@ use super::{
     coordinators::Coordinators,
     event::{AfterHang, Event},
     exit::Exit,
+    group::{Group, GroupState, ResizeStatus},
     ids::{Generation, NodeId, Revision, RoleName, Session, SlotId, VolumeId, Zone},
-    node::{Node, Proof},
+    node::{Lifecycle, Node, Proof},
     requests::Requests,
     spec::{RoleSpec, Spec},
 };
@@ -30,6 +31,9 @@ pub struct Volume {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Slot {
+    /// Only for a per-node role: the one node that may hold it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<NodeId>,
     pub holder: Option<NodeId>,
     pub generation: Generation,
     /// The holder was asked to stop the slot.
@@ -63,7 +67,13 @@ impl Slot {
     pub fn after_hang(&self) -> AfterHang {
         let here = self.holder.as_ref().and_then(|holder| self.hangs.get(holder));
         match self.hangs.len() {
-            1 if here.is_some_and(|here| here.count >= HANGS_THAT_MOVE) => AfterHang::Move,
+            1 if here.is_some_and(|here| here.count >= HANGS_THAT_MOVE) => {
+                if self.node.is_some() {
+                    AfterHang::Stay
+                } else {
+                    AfterHang::Move
+                }
+            }
             0 | 1 => AfterHang::Restart,
             _ => AfterHang::Stay,
         }
@@ -122,6 +132,7 @@ pub struct ClusterState {
     pub apply_version: u32,
     pub coordinators: Coordinators,
     pub spec: Spec,
+    pub groups: BTreeMap<Group, GroupState>,
     pub nodes: BTreeMap<NodeId, Node>,
     pub slots: BTreeMap<SlotId, Slot>,
     pub ensembles: BTreeMap<RoleName, Ensemble>,
@@ -159,6 +170,7 @@ impl ClusterState {
         Self {
             revision: self.revision,
             spec: self.spec.clone(),
+            groups: self.groups.clone(),
             nodes: self.nodes.clone(),
             slots: self.slots.clone(),
             ensembles: self.ensembles.clone(),
@@ -189,9 +201,57 @@ impl ClusterState {
         self.slots.range(first..).take_while(move |(id, _)| id.role == *role)
     }
 
-    /// Whether the slot is to be removed, because fewer slots of its role are wanted.
-    pub fn is_surplus(&self, slot: &SlotId) -> bool {
-        self.role(slot).is_some_and(|role| slot.index > role.pref)
+    /// The number of slots that a role should have now.
+    pub fn wanted(&self, name: &RoleName) -> u32 {
+        let Some(role) = self.spec.roles.get(name) else { return 0 };
+        if role.per_node {
+            let ready =
+                self.nodes_of(role.group).filter(|(_, node)| node.lifecycle == Lifecycle::Ready);
+            return u32::try_from(ready.count()).unwrap_or(u32::MAX);
+        }
+        self.groups.get(&role.group).map_or(role.pref, |group| role.slots_on(group.size))
+    }
+
+    /// Whether the slot is to be removed: fewer slots of its role are wanted, or it belongs to a
+    /// node that is not ready.
+    pub fn is_surplus(&self, id: &SlotId) -> bool {
+        match self.slots.get(id).and_then(|slot| slot.node.as_ref()) {
+            Some(own) => self.nodes.get(own).is_none_or(|own| own.lifecycle != Lifecycle::Ready),
+            None => self.role(id).is_some() && id.index > self.wanted(&id.role),
+        }
+    }
+
+    pub fn nodes_of(&self, group: Group) -> impl Iterator<Item = (&NodeId, &Node)> {
+        self.nodes.iter().filter(move |(_, node)| node.group == group)
+    }
+
+    /// The nodes that count for the size of a group, in one zone or in all.
+    pub fn staying(&self, group: Group, zone: Option<&Zone>) -> Vec<(&NodeId, &Node)> {
+        self.nodes_of(group).filter(|(_, node)| node.stays() && node.is_in(zone)).collect()
+    }
+
+    /// `GroupSpec::shares` of the group's size. Empty if the group is not managed.
+    pub fn shares(&self, group: Group) -> Vec<(Option<&Zone>, u32)> {
+        let managed = self.spec.groups.get(&group).zip(self.groups.get(&group));
+        managed.map(|(spec, now)| spec.shares(now.size)).unwrap_or_default()
+    }
+
+    pub fn is_resizing(&self, group: Group) -> bool {
+        let resize = self.groups.get(&group).and_then(|group| group.resize.as_ref());
+        resize.is_some_and(|resize| resize.status == ResizeStatus::Running)
+    }
+
+    /// Whether a node lacks the type or the image of its group's latest resize.
+    pub fn is_outdated(&self, node: &Node) -> bool {
+        let resize = self.groups.get(&node.group).and_then(|group| group.resize.as_ref());
+        resize.is_some_and(|resize| {
+            (&resize.to.instance_type, &resize.to.image) != (&node.instance_type, &node.image)
+        })
+    }
+
+    /// The nodes that hold a slot.
+    pub fn holders(&self) -> BTreeSet<&NodeId> {
+        self.slots.values().filter_map(|slot| slot.holder.as_ref()).collect()
     }
 
     pub fn held_by<'a>(&'a self, node: &'a NodeId) -> impl Iterator<Item = (&'a SlotId, &'a Slot)> {

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::model::{
-    ClusterState, GateReason, Lifecycle, Node, NodeId, RoleName, RoleSpec, Slot, SlotId, Zone,
+    ClusterState, GateReason, Group, Lifecycle, Node, NodeId, RoleName, RoleSpec, Slot, SlotId,
+    Zone,
 };
 
 /// The score of a node for a slot. The lowest is best, and the order of the fields is the priority.
@@ -11,6 +12,8 @@ use crate::model::{
 struct Score {
     /// Members of the same role in the node's zone.
     same_role_in_zone: usize,
+    /// A resize will replace the node, so the slot would move again.
+    is_outdated: bool,
     /// Share of the node's memory that is assigned, per thousand.
     used_permille: u64,
     slots_held: usize,
@@ -18,13 +21,17 @@ struct Score {
 
 struct NodeCapacity<'a> {
     node: &'a Node,
+    is_outdated: bool,
     used_mib: u64,
     roles: Vec<&'a RoleName>,
 }
 
 impl NodeCapacity<'_> {
     fn takes_slots(&self) -> bool {
-        self.node.lifecycle == Lifecycle::Ready && !self.node.cordoned
+        // Workers hold only per-node slots, which are not placed by capacity.
+        self.node.group == Group::Core
+            && self.node.lifecycle == Lifecycle::Ready
+            && !self.node.cordoned
     }
 }
 
@@ -58,7 +65,12 @@ pub(crate) struct Capacity<'a> {
 
 impl<'a> Capacity<'a> {
     pub fn of(state: &'a ClusterState) -> Self {
-        let unused = |node| NodeCapacity { node, used_mib: 0, roles: Vec::new() };
+        let unused = |node| NodeCapacity {
+            node,
+            is_outdated: state.is_outdated(node),
+            used_mib: 0,
+            roles: Vec::new(),
+        };
         let nodes = state.nodes.iter().map(|(id, node)| (id, unused(node))).collect();
         let mut capacity = Self { nodes };
         for (id, slot) in &state.slots {
@@ -131,6 +143,7 @@ impl<'a> Capacity<'a> {
         };
         let score = |found: &NodeCapacity<'_>| Score {
             same_role_in_zone: same_role_in_zone(&found.node.zone),
+            is_outdated: found.is_outdated,
             used_permille: found.used_mib.saturating_mul(1000)
                 / u64::from(found.node.memory_mib.max(1)),
             slots_held: found.roles.len(),

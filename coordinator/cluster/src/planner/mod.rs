@@ -68,6 +68,7 @@ pub fn plan(state: &ClusterState, obs: &Observations) -> (Plan, Vec<Gate>) {
 fn plan_once(state: &ClusterState, obs: &Observations) -> (Vec<Action>, Vec<Gate>) {
     let mut builder = PlanBuilder::of(state, obs);
     builder.unassign();
+    builder.assign_per_node();
     builder.assign();
     builder.release();
     builder.remove_slots();
@@ -109,9 +110,23 @@ impl<'a> PlanBuilder<'a> {
         }
     }
 
-    /// Assigns slots without a holder.
+    /// Assigns per-node slots to their nodes. They come first, because they can go nowhere else.
+    fn assign_per_node(&mut self) {
+        for (id, slot) in self.state.slots.iter().filter(|(_, slot)| slot.holder.is_none()) {
+            if let (Some(node), Some((name, role))) =
+                (&slot.node, self.state.spec.roles.get_key_value(&id.role))
+                && !self.state.is_surplus(id)
+            {
+                self.capacity.take(name, role, node);
+                let (slot, node) = (id.clone(), node.clone());
+                self.actions.push(Action::Assign { slot, node, member_id: id.index });
+            }
+        }
+    }
+
+    /// Assigns the other slots without a holder.
     fn assign(&mut self) {
-        for (id, slot) in &self.state.slots {
+        for (id, slot) in self.state.slots.iter().filter(|(_, slot)| slot.node.is_none()) {
             let vacant = slot.holder.is_none() || self.unassigned.contains(id);
             let Some((role_name, role)) = self
                 .state

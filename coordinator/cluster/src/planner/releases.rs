@@ -9,6 +9,7 @@
 //! | move | `Slot::requested_move` | release, (abandon the volume,) assign | `vpctl move --undo` |
 //! | hang | `Slot::hangs` | release, assign elsewhere | ten minutes without a hang |
 //! | scale in | slots above `pref` | leave the role's quorum, release, remove | `vpctl scale` |
+//! | per-node | the node is not ready | release after all others, remove | `vpctl drain --undo` |
 //! | scale out | slots without a holder | assign, observe, vote (`ensembles`) | `vpctl scale` |
 //! | lost disk | a held slot without its volume | release, assign with an empty disk | - |
 //! | spread | zones differ by two members or more | release, assign; only slots without data | - |
@@ -23,6 +24,9 @@ use crate::{
         Observations, Phase, RoleName, Slot, SlotId,
     },
 };
+
+/// The role whose nodes run pods.
+const KUBELET: &str = "kubelet";
 
 /// Slots to release now, and what blocks the others. Of a quorum, only one member moves at a time,
 /// and only while the others are healthy. The `unassigned` slots lose their holder in this plan.
@@ -135,11 +139,26 @@ impl<'a> ReleasePlanner<'a, '_> {
 
     /// Releases a surplus slot when its own quorum does not need it any more.
     fn release_surplus(&mut self, id: &'a SlotId, slot: &'a Slot) {
-        match scale_in_blocker(self.state, self.obs, id, slot).or_else(|| self.blocked_by(id, slot))
-        {
+        let blocker = match &slot.node {
+            Some(node) => self.still_on(node).map(|name| GateReason::NodeInUse { name }),
+            None => scale_in_blocker(self.state, self.obs, id, slot),
+        };
+        match blocker.or_else(|| self.blocked_by(id, slot)) {
             Some(reason) => self.gates.push(Gate::new(id, reason)),
             None => self.releases.push(id),
         }
+    }
+
+    /// A slot or a pod that may need the per-node slots of its node, such as the kubelet.
+    fn still_on(&self, node: &NodeId) -> Option<String> {
+        let slot = self.state.held_by(node).find(|(_, slot)| slot.node.is_none());
+        let mut pods = self.obs.workloads.values().flat_map(|workload| &workload.pods);
+        let pod = pods.find(|pod| pod.node.as_ref() == Some(node));
+        // A new leader knows no pods until it has read them.
+        let unread = self.obs.workloads_read_ms.is_none()
+            && self.state.held_by(node).any(|(id, _)| id.role.0 == KUBELET);
+        let pod = pod.map(|pod| pod.name.clone()).or_else(|| unread.then(|| "a pod".to_owned()));
+        slot.map(|(id, _)| id.to_string()).or(pod)
     }
 
     fn blocked_by(&self, id: &'a SlotId, slot: &Slot) -> Option<GateReason> {
@@ -258,6 +277,10 @@ pub(super) fn scale_in_blocker(
             let Some(kafka) = &obs.kafka else { return Some(GateReason::KafkaUnreadable) };
             // docs/roles/kafka.md, rule 6.
             let (broker, partitions) = (slot.member_id, kafka.held_by(slot.member_id));
+            // A step that began while the broker was wanted may still give it replicas.
+            if partitions == 0 && kafka.reassigning {
+                return Some(GateReason::PartitionsMoving { broker });
+            }
             (partitions > 0).then_some(GateReason::BrokerHasReplicas { broker, partitions })
         }
     }

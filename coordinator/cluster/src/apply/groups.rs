@@ -1,0 +1,189 @@
+//! Commands about node groups: their size, nodes that leave, and resizes.
+//!
+//! A new leader may decide on a state that lacks the last commands of the previous one. So each
+//! command is checked again here, and a repeated one changes nothing.
+
+use super::{events::Events, lookup::node_mut, spec};
+use crate::model::{
+    ClusterState, EventKind, Group, GroupState, Halt, Launch, Leave, Lifecycle, NodeId, Rejection,
+    Resize, ResizeStatus,
+};
+
+fn group_mut(state: &mut ClusterState, group: Group) -> Result<&mut GroupState, Rejection> {
+    state.groups.get_mut(&group).ok_or(Rejection::NoSuchGroup(group))
+}
+
+pub fn set_bounds(
+    state: &mut ClusterState,
+    group: Group,
+    (min, max): (u32, u32),
+    events: &mut Events,
+) -> Result<(), Rejection> {
+    let mut wanted = state.spec.clone();
+    let settings = wanted.groups.get_mut(&group).ok_or(Rejection::NoSuchGroup(group))?;
+    (settings.min, settings.max) = (min, max);
+    spec::replace(state, wanted)?;
+    let size = group_mut(state, group)?.size;
+    events.record(group, EventKind::GroupBoundsChanged { min, max, size });
+    Ok(())
+}
+
+/// `work_s` and `tasks`: the demand, for the event.
+pub fn set_size(
+    state: &mut ClusterState,
+    group: Group,
+    to: u32,
+    (work_s, tasks): (u64, u32),
+    events: &mut Events,
+) -> Result<(), Rejection> {
+    let settings = state.spec.groups.get(&group).ok_or(Rejection::NoSuchGroup(group))?;
+    let is_allowed = group == Group::Workers && (settings.min..=settings.max).contains(&to);
+    let size = &mut group_mut(state, group)?.size;
+    if !is_allowed || *size == to {
+        return Err(Rejection::SizeNotAllowed { group, size: to });
+    }
+    let from = std::mem::replace(size, to);
+    events.record(group, EventKind::GroupScaled { from, to, work_s, tasks });
+    Ok(())
+}
+
+pub fn leave(
+    state: &mut ClusterState,
+    id: &NodeId,
+    why: Leave,
+    events: &mut Events,
+) -> Result<(), Rejection> {
+    let node = state.nodes.get(id).ok_or_else(|| Rejection::NoSuchNode(id.clone()))?;
+    if !node.is_live() {
+        return Err(Rejection::NodeState { node: id.clone(), lifecycle: node.lifecycle });
+    }
+    let is_first = || state.nodes_of(node.group).all(|(_, other)| other.leaving.is_none());
+    let is_allowed = match why {
+        Leave::ScaleIn => state.shares(node.group).into_iter().any(|(zone, share)| {
+            node.stays()
+                && node.is_in(zone)
+                && state.staying(node.group, zone).len() > share as usize
+        }),
+        Leave::Resize => state.is_resizing(node.group) && state.is_outdated(node) && is_first(),
+        Leave::Maintenance => is_first(),
+        Leave::Spot | Leave::Terminating => node.leaving < Some(why),
+    };
+    if !is_allowed {
+        return Err(Rejection::NodeStays { node: id.clone() });
+    }
+    let node = node_mut(state, id)?;
+    node.leaving = Some(why);
+    if !why.awaits_replacement() {
+        node.lifecycle = Lifecycle::Draining;
+    }
+    events.record(id, EventKind::NodeLeaving { why });
+    Ok(())
+}
+
+pub fn drain_replaced(
+    state: &mut ClusterState,
+    id: &NodeId,
+    events: &mut Events,
+) -> Result<(), Rejection> {
+    let node = node_mut(state, id)?;
+    if node.leaving.is_none() || node.lifecycle != Lifecycle::Ready {
+        return Err(Rejection::NodeStays { node: id.clone() });
+    }
+    node.lifecycle = Lifecycle::Draining;
+    events.record(id, EventKind::NodeDrainStarted);
+    Ok(())
+}
+
+pub fn join_failed(
+    state: &mut ClusterState,
+    group: Group,
+    instance: &NodeId,
+    events: &mut Events,
+) -> Result<(), Rejection> {
+    if state.nodes.contains_key(instance) {
+        return Err(Rejection::NodeStays { node: instance.clone() });
+    }
+    group_mut(state, group)?.join_failed = true;
+    events.record(group, EventKind::JoinFailed { instance: instance.clone() });
+    if state.is_resizing(group) {
+        halt(state, group, &Halt::NotJoined { instance: instance.clone() }, events)?;
+    }
+    Ok(())
+}
+
+/// Halts a resize if this node, which was lost or terminated, is one of its new instances.
+pub fn node_failed(
+    state: &mut ClusterState,
+    id: &NodeId,
+    events: &mut Events,
+) -> Result<(), Rejection> {
+    let node = state.nodes.get(id).ok_or_else(|| Rejection::NoSuchNode(id.clone()))?;
+    if node.leaving.is_some() || !state.is_resizing(node.group) || state.is_outdated(node) {
+        return Ok(());
+    }
+    halt(state, node.group, &Halt::NodeFailed { instance: id.clone() }, events)
+}
+
+/// Starts a resize, continues one that has halted, or changes its target.
+pub fn start_resize(
+    state: &mut ClusterState,
+    group: Group,
+    (from, to): (&Launch, &Launch),
+    events: &mut Events,
+) -> Result<(), Rejection> {
+    match state.spec.groups.get_mut(&group) {
+        Some(settings) => settings.instance_type.clone_from(&to.instance_type),
+        None if group == Group::Coordinators => {}
+        None => return Err(Rejection::NoSuchGroup(group)),
+    }
+    let found = state.groups.entry(group).or_default();
+    // Until a resize is done, not all instances have had its target.
+    let earlier = found.resize.take().filter(|old| old.status != ResizeStatus::Done || from == to);
+    let from = earlier.map_or_else(|| from.clone(), |old| old.from);
+    events.record(group, EventKind::ResizeStarted { from: from.clone(), to: to.clone() });
+    found.resize = Some(Resize { from, to: to.clone(), status: ResizeStatus::Running });
+    found.join_failed = false;
+    keep_undrained_nodes(state, group);
+    Ok(())
+}
+
+pub fn halt(
+    state: &mut ClusterState,
+    group: Group,
+    why: &Halt,
+    events: &mut Events,
+) -> Result<(), Rejection> {
+    end_resize(state, group, ResizeStatus::Halted(why.clone()))?;
+    keep_undrained_nodes(state, group);
+    events.record(group, EventKind::ResizeHalted { why: why.clone() });
+    Ok(())
+}
+
+pub fn finish_resize(
+    state: &mut ClusterState,
+    group: Group,
+    events: &mut Events,
+) -> Result<(), Rejection> {
+    if state.nodes_of(group).any(|(_, node)| state.is_outdated(node)) {
+        return Err(Rejection::NoResize(group));
+    }
+    end_resize(state, group, ResizeStatus::Done)?;
+    events.record(group, EventKind::ResizeFinished);
+    Ok(())
+}
+
+fn end_resize(state: &mut ClusterState, group: Group, end: ResizeStatus) -> Result<(), Rejection> {
+    let resize = group_mut(state, group)?.resize.as_mut();
+    let running = resize.filter(|resize| resize.status == ResizeStatus::Running);
+    running.ok_or(Rejection::NoResize(group))?.status = end;
+    Ok(())
+}
+
+/// A node that a resize has chosen stays if its drain has not started.
+fn keep_undrained_nodes(state: &mut ClusterState, group: Group) {
+    for node in state.nodes.values_mut().filter(|node| node.group == group) {
+        if node.leaving == Some(Leave::Resize) && node.lifecycle == Lifecycle::Ready {
+            node.leaving = None;
+        }
+    }
+}

@@ -1,0 +1,214 @@
+//! Decides the next step of a resize of the coordinators. A coordinator's successor gets its
+//! address, so the two cannot overlap: the old instance is terminated first, and `membership` then
+//! replaces it as after any termination.
+//!
+//! ```text
+//! all vote and answer -> one outdated member leaves (recorded in Raft) -> it is terminated
+//!          ^                                                                  |
+//!          +------------- its successor votes, which removes the record <-----+
+//! ```
+
+use std::collections::BTreeMap;
+
+use super::membership::{ObservedGroup, caught_up};
+use crate::{
+    groups::GroupReport,
+    model::{
+        Alarm, AlarmKind, ClusterState, Command, CoordinatorChange, ExternalText, Gate, GateReason,
+        Group, Halt, Launch, Member, MemberId, MemberState, NodeId, ObservedAutoScalingGroup,
+        Resize, ResizeStatus,
+    },
+};
+
+/// A successor that does not vote this long after the termination halts the resize, ms.
+pub const TIMEOUT_MS: u64 = 300_000;
+/// The least memory of a coordinator's instance type, MiB.
+pub const MIN_MEMORY_MIB: u32 = 1024;
+
+type AutoScaling = BTreeMap<String, ObservedAutoScalingGroup>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    Propose(Command),
+    TransferLeadership(MemberId),
+    Terminate(NodeId),
+}
+
+fn latest(state: &ClusterState) -> Option<&Resize> {
+    state.groups.get(&Group::Coordinators)?.resize.as_ref()
+}
+
+/// The terminated member whose successor a running resize waits for, and the target of the resize.
+pub fn awaited(state: &ClusterState) -> Option<(MemberId, &Launch)> {
+    let resize = latest(state).filter(|resize| resize.status == ResizeStatus::Running)?;
+    let (id, member) = state.coordinators.leaving()?;
+    member.fenced.then_some((id, &resize.to))
+}
+
+/// The next step, or what blocks it. `waited_ms`: for how long [`awaited`] has been the same.
+pub fn next(
+    state: &ClusterState,
+    auto_scaling: &AutoScaling,
+    seen: &ObservedGroup,
+    waited_ms: u64,
+) -> (Option<Step>, Vec<Gate>) {
+    let Some(resize) = latest(state) else { return (None, Vec::new()) };
+    let decided = match &resize.status {
+        ResizeStatus::Done => return (None, Vec::new()),
+        ResizeStatus::Halted(why) => Err(GateReason::ResizeHalted { why: why.clone() }),
+        ResizeStatus::Running => {
+            Running { state, auto_scaling, seen, to: &resize.to }.decide(waited_ms)
+        }
+    };
+    match decided {
+        Ok(step) => (Some(step), Vec::new()),
+        Err(reason) => (None, vec![Gate::new(Group::Coordinators, reason)]),
+    }
+}
+
+struct Running<'a> {
+    state: &'a ClusterState,
+    auto_scaling: &'a AutoScaling,
+    seen: &'a ObservedGroup,
+    to: &'a Launch,
+}
+
+impl Running<'_> {
+    fn decide(&self, waited_ms: u64) -> Result<Step, GateReason> {
+        let group = Group::Coordinators;
+        let leaving = self.state.coordinators.leaving();
+        if let Some((_, member)) = leaving
+            && member.fenced
+            && waited_ms >= TIMEOUT_MS
+        {
+            let why = Halt::NoVoter { slot: member.slot };
+            return Ok(Step::Propose(Command::HaltResize { group, why }));
+        }
+        self.check_templates()?;
+        let voters = self.ready_voters(leaving.map(|(_, member)| member.slot))?;
+        if let Some((id, member)) = leaving {
+            return self.remove(id, member, &voters);
+        }
+        let outdated = voters.iter().filter(|(_, launch)| *launch != self.to).map(|(id, _)| *id);
+        // The newest first: after an undo, it is the one that may be faulty.
+        match outdated.max_by_key(|id| (*id != self.seen.leader, *id)) {
+            None => Ok(Step::Propose(Command::FinishResize { group })),
+            Some(id) if id == self.seen.leader => self.transfer(&voters),
+            Some(member) => {
+                Ok(Step::Propose(Command::Coordinators(CoordinatorChange::Leaves { member })))
+            }
+        }
+    }
+
+    fn check_templates(&self) -> Result<(), GateReason> {
+        for slot in self.state.coordinators.slots.values() {
+            let seen = self.auto_scaling.get(&slot.group).ok_or(GateReason::AutoScalingUnknown)?;
+            if let Some(error) = &seen.error {
+                return Err(GateReason::AwsRefuses { error: ExternalText::new(error) });
+            }
+            if seen.template.as_ref() != Some(self.to) {
+                return Err(GateReason::TemplateDiffers { to: self.to.clone() });
+            }
+            if seen.launch_suspended {
+                return Err(GateReason::LaunchSuspended { name: slot.group.clone() });
+            }
+        }
+        Ok(())
+    }
+
+    /// The voters of all wanted coordinators but `except`, if each is ready.
+    fn ready_voters(&self, except: Option<u32>) -> Result<Vec<(MemberId, &Launch)>, GateReason> {
+        let (group, seen) = (&self.state.coordinators, self.seen);
+        let ready = |slot: u32| {
+            let (id, member) = group.of_slot(slot)?;
+            let answers = id == seen.leader || caught_up(seen, id);
+            let is_sound = !member.fenced && member.diverged_at.is_none();
+            let launch = launch(self.state, self.auto_scaling, member)?;
+            (seen.voters.contains(&id) && answers && is_sound).then_some((id, launch))
+        };
+        let slots = group.slots.keys().copied().filter(|slot| Some(*slot) != except);
+        let voters = slots.map(|slot| ready(slot).ok_or(GateReason::CoordinatorUnready { slot }));
+        let voters = voters.collect::<Result<_, _>>()?;
+        if seen.joint || seen.voters.len() != group.slots.len() {
+            return Err(GateReason::CoordinatorsChanging);
+        }
+        Ok(voters)
+    }
+
+    fn remove(
+        &self,
+        id: MemberId,
+        member: &Member,
+        others: &[(MemberId, &Launch)],
+    ) -> Result<Step, GateReason> {
+        if id == self.seen.leader {
+            return self.transfer(others);
+        }
+        let group = &self.state.coordinators;
+        let seen = group.slots.get(&member.slot).and_then(|at| self.auto_scaling.get(&at.group));
+        let mut running = seen.into_iter().flat_map(ObservedAutoScalingGroup::active);
+        let due = running.find(|(instance, found)| match group.of_instance(instance) {
+            Some((owner, _)) => owner == id && !member.fenced,
+            // A successor that never joined, from before the target was changed.
+            None => member.fenced && found.launch.as_ref().is_some_and(|launch| launch != self.to),
+        });
+        due.map(|(instance, _)| Step::Terminate(instance.clone()))
+            .ok_or(GateReason::SuccessorNotVoting { slot: member.slot })
+    }
+
+    /// Prefers a member that is replaced already, so that the leader changes only once.
+    fn transfer(&self, voters: &[(MemberId, &Launch)]) -> Result<Step, GateReason> {
+        let others = voters.iter().filter(|(id, _)| *id != self.seen.leader);
+        let best = others.min_by_key(|(id, launch)| (*launch != self.to, *id));
+        best.map(|(id, _)| Step::TransferLeadership(*id)).ok_or(GateReason::NoSuccessor)
+    }
+}
+
+/// The type and image of a member's instance. None: unknown, or it is being terminated.
+fn launch<'a>(
+    state: &ClusterState,
+    auto_scaling: &'a AutoScaling,
+    member: &Member,
+) -> Option<&'a Launch> {
+    let seen = auto_scaling.get(&state.coordinators.slots.get(&member.slot)?.group)?;
+    let instance = seen.instances.get(member.instance.as_ref()?)?;
+    instance.launch.as_ref().filter(|_| instance.is_active())
+}
+
+/// A resize halts only after [`TIMEOUT_MS`], so that is an alarm at once.
+pub fn alarm(state: &ClusterState) -> Option<Alarm> {
+    let ResizeStatus::Halted(why) = &latest(state)?.status else { return None };
+    let gate = ExternalText::new(GateReason::ResizeHalted { why: why.clone() });
+    Some(Alarm { subject: Group::Coordinators.to_string(), kind: AlarmKind::GroupBlocked { gate } })
+}
+
+/// The coordinators in the form of a node group's report. `gates`: those of `membership::next` and
+/// of [`next`].
+pub fn report(state: &ClusterState, auto_scaling: &AutoScaling, gates: Vec<Gate>) -> GroupReport {
+    let (group, resize) = (&state.coordinators, latest(state));
+    let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+    let members = group.slots.keys().filter_map(|slot| Some(group.of_slot(*slot)?.1));
+    let staying: Vec<&Member> = members
+        .filter(|member| member.state == MemberState::Voter && !member.fenced && !member.leaving)
+        .collect();
+    let launches = || staying.iter().filter_map(|member| launch(state, auto_scaling, member));
+    let wanted = resize.map(|resize| &resize.to).or_else(|| launches().next());
+    let (size, ready) = (count(group.slots.len()), count(staying.len()));
+    let leaving = u32::from(group.leaving().is_some_and(|(_, member)| !member.fenced));
+    GroupReport {
+        group: Group::Coordinators,
+        instance_type: wanted.map(|launch| launch.instance_type.clone()).unwrap_or_default(),
+        min: size,
+        max: size,
+        size,
+        ready,
+        booting: size.saturating_sub(ready + leaving),
+        leaving,
+        demand: None,
+        signal_age_ms: None,
+        resize: resize.cloned(),
+        replaced: count(launches().filter(|launch| Some(*launch) == wanted).count()),
+        gates,
+        is_alarm: alarm(state).is_some(),
+    }
+}

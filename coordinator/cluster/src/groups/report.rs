@@ -1,0 +1,122 @@
+//! What operators see of a group: its numbers, their explanation, and its alarm.
+
+use super::{Demand, Managed, demand, leaving::unready, managed};
+use crate::model::{
+    Alarm, AlarmKind, ClusterState, ExternalText, Gate, GateReason, Group, Observations, Resize,
+};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupReport {
+    pub group: Group,
+    pub instance_type: String,
+    pub min: u32,
+    pub max: u32,
+    pub size: u32,
+    /// Nodes that stay, and whose per-node slots are healthy.
+    pub ready: u32,
+    /// The rest of `size`: requested from AWS or started.
+    pub booting: u32,
+    pub leaving: u32,
+    /// Only for workers.
+    pub demand: Option<Demand>,
+    pub signal_age_ms: Option<u64>,
+    pub resize: Option<Resize>,
+    /// Nodes that stay and have the type and image of the latest resize.
+    pub replaced: u32,
+    pub gates: Vec<Gate>,
+    pub is_alarm: bool,
+}
+
+fn count<T>(items: impl Iterator<Item = T>) -> u32 {
+    u32::try_from(items.count()).unwrap_or(u32::MAX)
+}
+
+/// A report for each managed node group.
+pub fn report(state: &ClusterState, obs: &Observations) -> Vec<GroupReport> {
+    let unready = unready(state, obs);
+    let report = |managed: Managed<'_>| {
+        let Managed { group, spec, now, .. } = managed;
+        let staying = state.staying(group, None);
+        let ready = count(staying.iter().filter(|(id, _)| !unready.contains(id)));
+        let gates = managed.decide().gates;
+        let signal_ms = obs.scaling.signal_ms.filter(|_| group == Group::Workers);
+        GroupReport {
+            group,
+            instance_type: spec.instance_type.clone(),
+            min: spec.min,
+            max: spec.max,
+            size: now.size,
+            ready,
+            booting: now.size.saturating_sub(ready),
+            leaving: count(state.nodes_of(group).filter(|(_, node)| node.leaving.is_some())),
+            demand: demand(state, obs).filter(|_| group == Group::Workers),
+            signal_age_ms: signal_ms.map(|at_ms| obs.now_ms.saturating_sub(at_ms)),
+            resize: now.resize.clone(),
+            replaced: count(staying.iter().filter(|(_, node)| !state.is_outdated(node))),
+            is_alarm: managed.overdue(&gates).is_some(),
+            gates,
+        }
+    };
+    managed(state, obs).map(report).collect()
+}
+
+/// Sentences with the numbers behind the size of a group.
+pub fn explain(state: &ClusterState, obs: &Observations, group: Group) -> Vec<String> {
+    let Some(managed) = managed(state, obs).find(|managed| managed.group == group) else {
+        return Vec::new();
+    };
+    let Managed { spec, now, .. } = managed;
+    let mut sentences = vec![format!("its size is {}, of {} to {}", now.size, spec.min, spec.max)];
+    if group != Group::Workers {
+        return sentences;
+    }
+    let Some(Demand { work_s, tasks, cores, vcpus, nodes, wanted, stuck }) = demand(state, obs)
+    else {
+        let age_s = obs.scaling.signal_ms.map(|at_ms| obs.now_ms.saturating_sub(at_ms) / 1000);
+        sentences.push(match age_s {
+            Some(age_s) => format!("the driver's last report is {age_s} s old, so the size stays"),
+            None => "the driver has not reported its work, so the size stays".to_owned(),
+        });
+        return sentences;
+    };
+    sentences.push(format!(
+        "{work_s} s of work in {tasks} tasks / {} s = {cores} cores = {nodes} nodes of {vcpus} \
+         vCPUs; {wanted} wanted",
+        spec.target_s
+    ));
+    sentences.extend(stuck.map(|job| format!("job {job} finishes no task, so it counts as one")));
+    if wanted < now.size {
+        let left_s = managed.idle_ms().saturating_sub(managed.quiet_for_ms(now.size)) / 1000;
+        sentences.push(format!("it shrinks in {left_s} s unless more work arrives"));
+    }
+    sentences
+}
+
+/// Whether a gate that lasts needs an operator. The maximum is their own choice, and a task may
+/// take hours.
+pub(super) fn is_problem(reason: &GateReason) -> bool {
+    !matches!(reason, GateReason::AtMaximum { .. } | GateReason::TasksRunning { .. })
+}
+
+/// One alarm for each group that has been blocked for `timeout_s`.
+pub fn alarms(state: &ClusterState, obs: &Observations) -> Vec<Alarm> {
+    let alarm = |managed: Managed<'_>| {
+        let gates = managed.decide().gates;
+        let Gate { subject, reason } = managed.overdue(&gates)?;
+        let name = managed.group.to_string();
+        let text =
+            if *subject == name { reason.to_string() } else { format!("{subject}: {reason}") };
+        Some(Alarm {
+            subject: name,
+            kind: AlarmKind::GroupBlocked { gate: ExternalText::new(text) },
+        })
+    };
+    managed(state, obs).filter_map(alarm).collect()
+}
+
+impl Managed<'_> {
+    fn overdue(self, gates: &[Gate]) -> Option<&Gate> {
+        let since_ms = |gate: &Gate| self.obs.scaling.blocked_since_ms.get(&gate.subject);
+        gates.iter().find(|gate| is_problem(&gate.reason) && self.is_overdue(since_ms(gate)))
+    }
+}

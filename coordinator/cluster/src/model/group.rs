@@ -1,0 +1,222 @@
+//! Node groups: their settings, their replicated state, and what the leader observes of them.
+
+use std::{collections::BTreeMap, str::FromStr};
+
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use super::ids::{NodeId, Session, Zone};
+
+/// Instances of one type and purpose. `thiserror` only makes `Display`.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Error, Serialize, Deserialize,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum Group {
+    /// Has a fixed size, and runs everything except the Spark workers.
+    #[default]
+    #[error("core")]
+    Core,
+    /// Follows the work that waits.
+    #[error("workers")]
+    Workers,
+    /// Not nodes, so they have no `GroupSpec`. They can only be resized.
+    #[error("coordinators")]
+    Coordinators,
+}
+
+impl Group {
+    pub const OF_NODES: [Self; 2] = [Self::Core, Self::Workers];
+}
+
+#[derive(Debug, PartialEq, Eq, Error)]
+#[error("'{0}' is not a group: expected core, workers or coordinators")]
+pub struct NotAGroup(String);
+
+impl FromStr for Group {
+    type Err = NotAGroup;
+    fn from_str(text: &str) -> Result<Self, NotAGroup> {
+        let mut all = [Self::Core, Self::Workers, Self::Coordinators].into_iter();
+        all.find(|group| group.to_string() == text).ok_or_else(|| NotAGroup(text.to_owned()))
+    }
+}
+
+/// The settings of a node group. `docs/scaling.md` explains them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupSpec {
+    /// Only a resize changes it.
+    pub instance_type: String,
+    pub min: u32,
+    pub max: u32,
+    /// Each of these zones has an Auto Scaling group. Empty: one spans all zones.
+    pub zones: Vec<Zone>,
+    /// The group gets enough cores to finish the waiting work in this time.
+    pub target_s: u32,
+    /// It shrinks when it has needed fewer nodes for this time.
+    pub idle_s: u32,
+    /// An instance must join within this time. A gate that lasts longer is an alarm.
+    pub timeout_s: u32,
+}
+
+impl GroupSpec {
+    /// About the time in which an instance boots and takes its first task.
+    pub const DEFAULT_TARGET_S: u32 = 60;
+    pub const DEFAULT_IDLE_S: u32 = 120;
+    pub const DEFAULT_TIMEOUT_S: u32 = 300;
+
+    /// The group's Auto Scaling groups, each by its zone, and how many of `size` nodes each has.
+    pub fn shares(&self, size: u32) -> Vec<(Option<&Zone>, u32)> {
+        let count = u32::try_from(self.zones.len()).unwrap_or(u32::MAX);
+        if count == 0 {
+            return vec![(None, size)];
+        }
+        let share = |(index, zone)| (Some(zone), size / count + u32::from(index < size % count));
+        (0..).zip(&self.zones).map(share).collect()
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupState {
+    /// The number of nodes that stay, from `min` to `max`.
+    pub size: u32,
+    /// The latest instance did not join. Until one does, only one at a time is launched.
+    pub join_failed: bool,
+    /// The latest resize.
+    pub resize: Option<Resize>,
+}
+
+/// What a launch template makes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Error, Serialize, Deserialize)]
+#[error("{instance_type} with {image}")]
+pub struct Launch {
+    pub instance_type: String,
+    pub image: String,
+}
+
+/// The replacement of a group's instances by ones of another type or image.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Resize {
+    /// What all instances had last. `--undo` goes back to it.
+    pub from: Launch,
+    pub to: Launch,
+    pub status: ResizeStatus,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ResizeStatus {
+    Running,
+    Halted(Halt),
+    Done,
+}
+
+/// The failure at which a resize has halted.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Error, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Halt {
+    #[error("the new instance {instance} did not join")]
+    NotJoined { instance: NodeId },
+    #[error("the new instance {instance} failed")]
+    NodeFailed { instance: NodeId },
+    #[error("the new instance of coordinator {slot} did not become a voter")]
+    NoVoter { slot: u32 },
+}
+
+/// Why a live node leaves. A later variant replaces an earlier one, because it is more urgent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Error, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Leave {
+    #[error("its group gets another type or image")]
+    Resize,
+    #[error("AWS has scheduled maintenance")]
+    Maintenance,
+    #[error("its group has more nodes than it needs")]
+    ScaleIn,
+    #[error("AWS takes the spot instance back")]
+    Spot,
+    #[error("its Auto Scaling group terminates it")]
+    Terminating,
+}
+
+impl Leave {
+    /// Whether the drain starts only when another node is ready to take its place.
+    pub fn awaits_replacement(self) -> bool {
+        matches!(self, Self::Resize | Self::Maintenance)
+    }
+}
+
+/// What the metadata service of an instance announces.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Notice {
+    /// A spot interruption has become more likely.
+    Rebalance,
+    Maintenance,
+    Spot,
+    Terminating,
+}
+
+/// An Auto Scaling group, as AWS last reported it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ObservedAutoScalingGroup {
+    pub group: Group,
+    /// None: it spans all zones.
+    pub zone: Option<Zone>,
+    pub desired: u32,
+    pub max_size: u32,
+    pub launch_suspended: bool,
+    /// What its launch template makes, and the vCPUs of that type. None: not read yet.
+    pub template: Option<Launch>,
+    pub vcpus: Option<u32>,
+    pub instances: BTreeMap<NodeId, ObservedInstance>,
+    /// AWS's text, if the latest launch or the leader's latest call has failed.
+    pub error: Option<String>,
+}
+
+impl ObservedAutoScalingGroup {
+    /// The instances that count for the desired capacity.
+    pub fn active(&self) -> impl Iterator<Item = (&NodeId, &ObservedInstance)> {
+        self.instances.iter().filter(|(_, instance)| instance.is_active())
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ObservedInstance {
+    pub lifecycle: InstanceLifecycle,
+    /// AWS does not choose it when the desired capacity falls.
+    pub protected: bool,
+    /// Needed only of coordinators, because the state has that of each node.
+    pub launch: Option<Launch>,
+}
+
+impl ObservedInstance {
+    pub fn is_active(&self) -> bool {
+        matches!(self.lifecycle, InstanceLifecycle::Pending | InstanceLifecycle::InService)
+    }
+}
+
+/// The state of an instance in its Auto Scaling group.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum InstanceLifecycle {
+    #[default]
+    Pending,
+    InService,
+    /// It still runs, until the lifecycle hook is completed.
+    TerminatingWait,
+    Terminating,
+}
+
+/// The leader's timers for scaling (`groups::record`). A new leader starts them again.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ScalingHistory {
+    /// When the driver's report was last current, and since when it has been without a break.
+    pub signal_ms: Option<u64>,
+    pub signal_since_ms: Option<u64>,
+    /// When each number of workers was last wanted.
+    pub wanted_ms: BTreeMap<u32, u64>,
+    /// Since when these instances run without having joined.
+    pub unjoined_since_ms: BTreeMap<NodeId, u64>,
+    /// The newest session in each group, and when this leader first saw it.
+    pub last_join: BTreeMap<Group, (Session, u64)>,
+    /// Since when the subjects of the groups' gates have been blocked.
+    pub blocked_since_ms: BTreeMap<String, u64>,
+}
