@@ -39,7 +39,7 @@ const HOP_BY_HOP_HEADERS: [HeaderName; 5] =
     [header::CONNECTION, header::TRANSFER_ENCODING, header::TE, header::UPGRADE, header::TRAILER];
 
 /// Content of `STATE/load-balancer.json`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Config {
     /// Addresses to listen on, `address:port`.
     pub listen: Vec<String>,
@@ -48,7 +48,8 @@ pub struct Config {
     pub buckets: Vec<String>,
     /// Endpoint that lists the instances.
     pub control_api: String,
-    pub nodes_group: String,
+    /// Auto Scaling groups whose instances may get requests.
+    pub groups: Vec<String>,
     /// Port of the page on its node.
     pub port: u16,
     pub forwards: Vec<Forward>,
@@ -65,6 +66,8 @@ pub struct Forward {
 struct Balancer {
     config: Config,
     client: reqwest::Client,
+    /// Opens a connection for each request.
+    unpooled: reqwest::Client,
     /// Base URLs of the nodes that get requests.
     ready: watch::Receiver<Vec<String>>,
 }
@@ -72,22 +75,17 @@ struct Balancer {
 /// Serves the region in `state` until one of its tasks fails.
 pub async fn run(state: &Path) -> anyhow::Result<()> {
     let config: Config = crate::read_json(&state.join("load-balancer.json"))?;
-    let no_redirects = reqwest::redirect::Policy::none();
-    let client = reqwest::Client::builder()
-        .no_proxy()
-        .redirect(no_redirects)
-        .connect_timeout(CONNECT)
-        .build()?;
+    let client = client_builder().build()?;
     let (found, ready) = watch::channel(Vec::new());
     let mut tasks = JoinSet::new();
     let listeners = try_join_all(config.listen.iter().map(|at| crate::listen(at))).await?;
     let (running, nodes) = watch::channel(Vec::new());
-    tasks.spawn(check(config.clone(), client.clone(), running, found));
+    tasks.spawn(check(config.clone(), client, running, found));
     for Forward { listen, port } in config.forwards.clone() {
         let listener = crate::listen(&listen).await?;
         tasks.spawn(forward_connections(listener, port, nodes.clone()));
     }
-    let balancer = Arc::new(Balancer { config, client, ready });
+    let balancer = Arc::new(Balancer::new(config, ready)?);
     for listener in listeners {
         let app = axum::Router::new()
             .fallback(forward)
@@ -97,6 +95,11 @@ pub async fn run(state: &Path) -> anyhow::Result<()> {
     }
     tracing::info!(listen = ?balancer.config.listen, "load balancer started");
     tasks.join_next().await.context("no address to listen on")?.context("a task panicked")?
+}
+
+fn client_builder() -> reqwest::ClientBuilder {
+    let no_redirects = reqwest::redirect::Policy::none();
+    reqwest::Client::builder().no_proxy().redirect(no_redirects).connect_timeout(CONNECT)
 }
 
 async fn forward_connections(
@@ -151,7 +154,7 @@ async fn check(
     let mut nodes: Vec<String> = Vec::new();
     loop {
         // If the control API is down, it checks the nodes of the last list.
-        if let Ok(addresses) = launcher.addresses(&config.nodes_group).await {
+        if let Ok(addresses) = launcher.addresses(&config.groups).await {
             nodes = addresses.iter().map(|node| format!("http://{node}:{}", config.port)).collect();
             running.send_replace(addresses);
         }
@@ -194,6 +197,11 @@ async fn forward(
 }
 
 impl Balancer {
+    fn new(config: Config, ready: watch::Receiver<Vec<String>>) -> reqwest::Result<Self> {
+        let unpooled = client_builder().pool_max_idle_per_host(0).build()?;
+        Ok(Self { config, client: client_builder().build()?, unpooled, ready })
+    }
+
     async fn to_page(&self, request: Request) -> Response {
         let (parts, body) = request.into_parts();
         let Ok(body) = to_bytes(body, MAX_REQUEST).await else {
@@ -229,7 +237,10 @@ impl Balancer {
         let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
         let mut headers = parts.headers.clone();
         HOP_BY_HOP_HEADERS.iter().for_each(|name| drop(headers.remove(name)));
-        let request = self.client.request(parts.method.clone(), format!("{base}{path}"));
+        // A server that stops closes its idle connections. A request that is lost on one of them
+        // cannot be repeated if it changes data.
+        let client = if parts.method.is_safe() { &self.client } else { &self.unpooled };
+        let request = client.request(parts.method.clone(), format!("{base}{path}"));
         let answer = request.headers(headers).body(body).send().await?;
         let mut response = Response::new(Body::empty());
         *response.status_mut() = answer.status();
@@ -243,4 +254,40 @@ impl Balancer {
 fn unavailable(what: &str, error: &reqwest::Error) -> Response {
     tracing::warn!(what, %error, "a request failed");
     (StatusCode::BAD_GATEWAY, format!("{what} does not answer\n")).into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Answers the first request of each connection. It closes the connection when the next one
+    /// arrives, as a server does that stops at this moment.
+    async fn answer_once(listener: TcpListener) {
+        loop {
+            let (mut connection, _) = listener.accept().await.unwrap();
+            tokio::spawn(async move {
+                let mut head = Vec::new();
+                while !head.ends_with(b"\r\n\r\n") {
+                    head.push(connection.read_u8().await.unwrap());
+                }
+                connection.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
+                let _ = connection.read_u8().await;
+            });
+        }
+    }
+
+    #[tokio::test]
+    async fn no_request_is_lost_to_a_node_that_has_left_or_closes_its_idle_connections() {
+        let bind = async || TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (left, stopping) = (bind().await, bind().await);
+        let urls = [&left, &stopping].map(|node| format!("http://{}", node.local_addr().unwrap()));
+        drop(left);
+        tokio::spawn(answer_once(stopping));
+        let (_found, ready) = watch::channel(urls.to_vec());
+        let balancer = Balancer::new(Config::default(), ready).unwrap();
+        for method in ["GET", "POST", "POST", "GET", "DELETE"] {
+            let request = Request::builder().method(method).body(Body::empty()).unwrap();
+            assert_eq!(balancer.to_page(request).await.status(), 204, "{method}");
+        }
+    }
 }

@@ -2,10 +2,10 @@
 Call `apply` before the first request.
 """
 
-from . import groups, hooks, lifecycle, refresh, subnets, templates, volumes
+from . import groups, hooks, images, lifecycle, refresh, subnets, templates, volumes
 
 
 def apply() -> None:
     """Patches moto's classes in this process."""
-    for correction in (subnets, lifecycle, volumes, templates, groups, hooks, refresh):
+    for correction in (subnets, lifecycle, volumes, images, templates, groups, hooks, refresh):
         correction.apply()

@@ -8,10 +8,12 @@ confirms a termination, and for each description.
 import datetime
 import uuid
 
-from moto.autoscaling.exceptions import AutoscalingClientError, ValidationError
+from moto.autoscaling.exceptions import AutoscalingClientError
 from moto.autoscaling.models import FakeAutoScalingGroup
 from moto.autoscaling.responses import AutoScalingResponse
 from moto.core.responses import ActionResult
+
+from . import groups
 
 
 class InstanceRefreshInProgress(AutoscalingClientError):
@@ -61,11 +63,7 @@ class Refresh:
 
 
 def _group(response):
-    name = response._get_param("AutoScalingGroupName")
-    group = response.autoscaling_backend.autoscaling_groups.get(name)
-    if group is None:
-        raise ValidationError(f"AutoScalingGroup name not found - {name}")
-    return group
+    return groups.named(response.autoscaling_backend, response._get_param("AutoScalingGroupName"))
 
 
 def _active(group):

@@ -46,26 +46,37 @@ class Region:
 
     def confirm(self, instance_id: str) -> int:
         """The keeper reports that no process of the instance is left."""
-        request = urllib.request.Request(f"{self.url}/_keeper/instances/{instance_id}/terminated", method="POST")
+        return self.post(instance_id, "terminated")
+
+    def post(self, instance_id: str, what: str) -> int:
+        url = f"{self.url}/_keeper/instances/{instance_id}/{what}"
+        request = urllib.request.Request(url, method="POST")
         try:
             with urllib.request.urlopen(request) as answer:
                 return answer.status
         except urllib.error.HTTPError as error:
             return error.code
 
-    def group(self, size: int, zones: int = 3) -> "Group":
-        return Group(self, size, zones)
+    def wait_for(self, instance_id: str, state: str) -> None:
+        deadline = time.monotonic() + 30
+        while self.instances()[instance_id]["state"] != state:
+            assert time.monotonic() < deadline, f"{instance_id} is not {state}"
+            time.sleep(0.1)
+
+    def group(self, size: int, zones: int = 3, prefix: int = 24, **settings) -> "Group":
+        return Group(self, size, zones, prefix, settings)
 
 
 class Group:
     """An Auto Scaling group with its own subnets."""
 
-    def __init__(self, region: Region, size: int, zones: int):
+    def __init__(self, region: Region, size: int, zones: int, prefix: int, settings: dict):
         self.name = f"group-{next(SERIAL)}"
+        self.by_name = {"AutoScalingGroupName": self.name}
         self.ec2, self.autoscaling = region.client("ec2"), region.client("autoscaling")
         vpc = self.ec2.create_vpc(CidrBlock=f"127.{region.network}.0.0/16")["Vpc"]["VpcId"]
         self.subnets = [
-            self.ec2.create_subnet(VpcId=vpc, CidrBlock=f"127.{region.network}.{number}.0/24", AvailabilityZone=f"us-east-1{zone}")["Subnet"]["SubnetId"]
+            self.ec2.create_subnet(VpcId=vpc, CidrBlock=f"127.{region.network}.{number}.0/{prefix}", AvailabilityZone=f"us-east-1{zone}")["Subnet"]["SubnetId"]
             for number, zone in enumerate("abc"[:zones], 1)
         ]
         self.image = self.ec2.register_image(Name=self.name, RootDeviceName="/dev/xvda")["ImageId"]
@@ -84,15 +95,19 @@ class Group:
             DesiredCapacity=size,
             LaunchTemplate={"LaunchTemplateId": self.template, "Version": "$Latest"},
             VPCZoneIdentifier=",".join(self.subnets),
+            **settings,
         )
 
     def resize(self, size: int) -> None:
         self.autoscaling.set_desired_capacity(AutoScalingGroupName=self.name, DesiredCapacity=size)
 
+    def described(self) -> dict:
+        described = self.autoscaling.describe_auto_scaling_groups(AutoScalingGroupNames=[self.name])
+        return described["AutoScalingGroups"][0]
+
     def members(self) -> list:
         """Ids of the group's instances, from Auto Scaling."""
-        described = self.autoscaling.describe_auto_scaling_groups(AutoScalingGroupNames=[self.name])
-        return [one["InstanceId"] for one in described["AutoScalingGroups"][0]["Instances"]]
+        return [one["InstanceId"] for one in self.described()["Instances"]]
 
     def describe(self, *ids: str) -> list:
         """DescribeInstances for these ids, or for the group."""

@@ -14,6 +14,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ring::rand::SystemRandom;
 use ring::signature::{RSA_PKCS1_SHA256, RsaKeyPair};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::config::Config;
@@ -46,17 +47,20 @@ impl Region {
 
 struct Service {
     region: Region,
-    instance: Listed,
+    instance: watch::Receiver<Listed>,
     /// The same for every client; it does not expire.
     token: String,
 }
 
 /// A running metadata service; ends when dropped.
-pub struct Imds(JoinHandle<()>);
+pub struct Imds {
+    task: JoinHandle<()>,
+    instance: watch::Sender<Listed>,
+}
 
 impl Drop for Imds {
     fn drop(&mut self) {
-        self.0.abort();
+        self.task.abort();
     }
 }
 
@@ -65,7 +69,8 @@ impl Imds {
     pub async fn serve(region: Region, instance: Listed, address: &str) -> anyhow::Result<Self> {
         let listener = crate::listen(address).await.context("metadata service")?;
         let token = uuid::Uuid::new_v4().to_string();
-        let service = Arc::new(Service { region, instance, token });
+        let instance = watch::Sender::new(instance);
+        let service = Arc::new(Service { region, instance: instance.subscribe(), token });
         let router = Router::new()
             .route("/latest/api/token", put(make_token))
             .route("/latest/{*path}", get(answer))
@@ -75,7 +80,12 @@ impl Imds {
                 tracing::error!(%error, "metadata service ended");
             }
         });
-        Ok(Self(task))
+        Ok(Self { task, instance })
+    }
+
+    /// Serves these data from now on.
+    pub fn update(&self, instance: &Listed) {
+        self.instance.send_replace(instance.clone());
     }
 }
 
@@ -99,7 +109,8 @@ async fn answer(
     if headers.get(TOKEN).is_none_or(|token| token != service.token.as_str()) {
         return StatusCode::UNAUTHORIZED.into_response();
     }
-    match content(&service.region, &service.instance, path.trim_end_matches('/')) {
+    let found = content(&service.region, &service.instance.borrow(), path.trim_end_matches('/'));
+    match found {
         Some(body) => ([(header::CONTENT_TYPE, "text/plain")], body).into_response(),
         None => StatusCode::NOT_FOUND.into_response(),
     }
@@ -121,7 +132,7 @@ fn content(region: &Region, instance: &Listed, path: &str) -> Option<Vec<u8>> {
         // The name of the instance's role, and below it the role's credentials.
         "meta-data/iam/security-credentials" => "vp".to_owned(),
         "meta-data/iam/security-credentials/vp" => credentials(&region.config),
-        _ => return None,
+        _ => instance.notices.get(path)?.clone(),
     };
     Some(text.into_bytes())
 }

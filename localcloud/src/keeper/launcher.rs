@@ -1,11 +1,15 @@
 //! Additional endpoints of the control API for the instance manager (docs/contracts.md §1).
 
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
 use serde::Deserialize;
 use vp_cloud::ec2::GROUP_TAG;
+
+/// Folder in the state folder with the files of every image that has no folder of its own.
+pub const DEFAULT_IMAGE: &str = "images/default";
 
 /// An instance as the control API lists it.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -24,6 +28,16 @@ pub struct Listed {
     pub tags: BTreeMap<String, String>,
     /// Ids of attached volumes, without the root device.
     pub volumes: Vec<String>,
+    /// Metadata that change while the instance runs: path below `/latest/` → content.
+    pub notices: BTreeMap<String, String>,
+}
+
+impl Listed {
+    /// The files of its image. The control API registers images without content.
+    pub fn image_folder(&self, state: &Path) -> PathBuf {
+        let own = state.join("images").join(&self.image);
+        if own.exists() { own } else { state.join(DEFAULT_IMAGE) }
+    }
 }
 
 #[derive(Deserialize)]
@@ -56,11 +70,20 @@ impl Launcher {
         Ok(answer.json::<Answer>().await.context("the list of instances")?.instances)
     }
 
-    /// The addresses of the running instances of an Auto Scaling group.
-    pub async fn addresses(&self, group: &String) -> anyhow::Result<Vec<String>> {
+    /// The addresses of the running instances of Auto Scaling groups.
+    pub async fn addresses(&self, groups: &[String]) -> anyhow::Result<Vec<String>> {
         let mut listed = self.instances().await?;
-        listed.retain(|one| one.state == "running" && one.tags.get(GROUP_TAG) == Some(group));
+        let is_member = |one: &Listed| one.tags.get(GROUP_TAG).is_some_and(|g| groups.contains(g));
+        listed.retain(|one| one.state == "running" && is_member(one));
         Ok(listed.into_iter().map(|one| one.address).collect())
+    }
+
+    /// Gives an instance a spot notice. The control API terminates it `after` this time.
+    pub async fn interrupt(&self, instance: &str, after: Duration) -> anyhow::Result<()> {
+        let (endpoint, seconds) = (&self.endpoint, after.as_secs());
+        let url = format!("{endpoint}/_keeper/instances/{instance}/spot?seconds={seconds}");
+        self.client.post(url).send().await?.error_for_status()?;
+        Ok(())
     }
 
     /// Confirms that no process of the instance is left. Then the control API shows it as

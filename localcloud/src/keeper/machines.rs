@@ -86,7 +86,7 @@ impl Machines<'_> {
             std::fs::create_dir_all(folder)?;
         }
         self.write_settings(&upper, instance)?;
-        let layer = self.state.join("images").join(&instance.image).join(LAYER);
+        let layer = instance.image_folder(self.state).join(LAYER);
         let volumes = self.state.join("volumes");
         // The agent is not root, and must see whether a volume is there.
         std::fs::set_permissions(&volumes, std::fs::Permissions::from_mode(0o711))?;

@@ -122,7 +122,9 @@ impl<M: Mode> Keeper<M> {
         disk.prepare()?;
         disk.link_volumes(&self.state, &instance.volumes)?;
         let Listed { id, address, zone, .. } = instance;
-        if !self.services.contains_key(id) {
+        if let Some(service) = self.services.get(id) {
+            service.update(instance);
+        } else {
             let listen = self.mode.metadata(instance);
             let service = Imds::serve(self.region.clone(), instance.clone(), &listen).await?;
             self.services.insert(id.clone(), service);
@@ -247,6 +249,7 @@ mod tests {
             user_data: String::new(),
             tags: BTreeMap::new(),
             volumes: Vec::new(),
+            notices: BTreeMap::new(),
         }]
     }
 

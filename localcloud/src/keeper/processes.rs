@@ -60,7 +60,7 @@ impl Mode for Processes<'_> {
     }
 
     async fn boot(&self, disk: &Disk, instance: &Listed) -> anyhow::Result<()> {
-        let image = self.state.join("images").join(&instance.image);
+        let image = instance.image_folder(self.state);
         let boot = image.join("boot");
         ensure!(boot.is_file(), "the image has no boot program at {}", boot.display());
         let environment = [

@@ -13,43 +13,11 @@ use vp_cloud::ec2::Compute;
 use vp_cloud::provision::LaunchTemplate;
 use vp_cloud::s3::ObjectStore;
 use vp_config::ports::COORDINATOR_PORT;
-use vp_config::user_data::{self, Buckets, Coordinator, SpecFile, UserData};
+use vp_config::role::Group;
+use vp_config::user_data::{self, AutoScalingGroup, Buckets, Coordinator, SpecFile, UserData};
 
 use super::trust::Trust;
-use super::{Network, Record, RegionError, UpOptions, ZONES};
-
-/// The default spec of a region (docs/contracts.md §2).
-const DEFAULT_SPEC: &str = "roles:
-  zookeeper: {min: 3, pref: 3, max: 5}
-  kafka: {pref: 3}
-  spark-master: {pref: 2}
-  spark-worker: {pref: 3}
-  stream: {pref: 1}
-  web: {pref: 2}
-  redis: {pref: 2}
-volume_wait_ms: 60000
-";
-
-/// The part of the default spec that runs on Kubernetes if instances are machines.
-const PAGE: &str = "  web: {pref: 2}\n  redis: {pref: 2}\n";
-
-/// The roles that replace [`PAGE`] if instances are machines: Kubernetes, which runs the page. Some
-/// roles run on every node, so they have as many slots as there are nodes.
-fn kubernetes_spec(nodes: u32) -> String {
-    let roles = [
-        ("kube-apiserver", 2),
-        ("kube-controller-manager", 2),
-        ("kube-scheduler", 2),
-        ("kube-addons", 1),
-        ("containerd", nodes),
-        ("flannel", nodes),
-        ("kubelet", nodes),
-        ("kube-proxy", nodes),
-    ];
-    let counts = roles.map(|(role, slots)| format!("  {role}: {{pref: {slots}, max: 250}}\n"));
-    // A lower `pref` would not remove members from etcd (docs/roles/etcd.md, rule 5).
-    format!("  etcd: {{min: 3, pref: 3, max: 3}}\n{}", counts.concat())
-}
+use super::{Network, Record, RegionError, UpOptions, ZONES, spec};
 
 pub(super) struct Aws {
     compute: Compute,
@@ -107,30 +75,36 @@ impl Aws {
         Ok(note(&mut record.made, "image", image.context("registering the image")?))
     }
 
-    /// One launch template for the nodes and one for each coordinator.
+    /// One launch template for each group. Existing ones stay, because a resize changes them.
     pub(super) async fn templates(
         &self,
         record: &mut Record,
         options: &UpOptions,
+        spec: &SpecFile,
         trust: &Trust,
     ) -> Result<bool, RegionError> {
         let image = record.made.get("image").cloned().unwrap_or_default();
         let key = options.state.join("identity/public.der");
         let key = std::fs::read(&key).with_context(|| key.display().to_string())?;
-        let spec = vp_config::parse_yaml(&spec(options)).map_err(RegionError::Spec)?;
-        let mut wanted = vec![("template-nodes".to_owned(), record.nodes_group.clone(), None)];
-        for (which, group) in (1..).zip(&record.coordinator_groups) {
-            wanted.push((format!("template-coordinator-{which}"), group.clone(), Some(which)));
+        let mut wanted = Vec::new();
+        for one in node_groups(record) {
+            let file = spec::group(spec, one.group);
+            wanted.push((one.name, file.kind.unwrap_or_default(), file.spot, None));
+        }
+        for (which, name) in (1..).zip(&record.coordinator_groups) {
+            let kind = spec::default_type(options, Group::Core);
+            wanted.push((name.clone(), kind, false, Some(which)));
         }
         let mut changed = false;
-        for (what, name, coordinator) in wanted {
-            let user_data = user_data(record, &spec, &key, trust, coordinator);
+        for (name, kind, spot, coordinator) in wanted {
+            let user_data = user_data(record, spec, &key, trust, coordinator);
             let user_data = serde_saphyr::to_string(&user_data)
                 .map_err(|error| RegionError::Spec(error.to_string()))?;
             let template = LaunchTemplate {
                 name: name.clone(),
                 image: image.clone(),
-                kind: options.instance_type.clone(),
+                kind,
+                spot,
                 user_data_base64: STANDARD.encode(user_data),
                 tags: BTreeMap::from([
                     ("vp:cluster".to_owned(), record.name.clone()),
@@ -139,17 +113,13 @@ impl Aws {
             };
             let id = self.compute.ensure_launch_template(&template).await;
             let id = id.with_context(|| format!("making the launch template {name}"))?;
-            changed |= note(&mut record.made, &what, id);
+            changed |= note(&mut record.made, &format!("template-{name}"), id);
         }
         Ok(changed)
     }
 
-    /// The groups; coordinators first, each pinned to its zone.
-    pub(super) async fn groups(
-        &self,
-        record: &Record,
-        options: &UpOptions,
-    ) -> anyhow::Result<bool> {
+    /// The groups, coordinators first. Existing ones stay, because the leader sets their size.
+    pub(super) async fn groups(&self, record: &Record, spec: &SpecFile) -> anyhow::Result<bool> {
         let subnet =
             |which: usize| record.made.get(&format!("subnet-{which}")).cloned().unwrap_or_default();
         let group = |name: &String, desired, max, subnets| NewGroup {
@@ -159,14 +129,21 @@ impl Aws {
             max,
             desired,
             subnets,
+            managed: !record.coordinator_groups.contains(name),
             tags: BTreeMap::from([("vp:cluster".to_owned(), record.name.clone())]),
         };
         let mut wanted = Vec::new();
         for (which, name) in (1..).zip(&record.coordinator_groups) {
             wanted.push(group(name, 1, 1, vec![subnet(which)]));
         }
+        // One more instance may start while a node leaves.
+        let shares = spec::shares(spec::group(spec, Group::Core).min);
+        for ((which, name), share) in (1..).zip(&record.core_groups).zip(shares) {
+            wanted.push(group(name, share, share + 1, vec![subnet(which)]));
+        }
+        let workers = spec::group(spec, Group::Workers);
         let all_subnets = (1..=ZONES.len()).map(subnet).collect();
-        wanted.push(group(&record.nodes_group, options.nodes, 250, all_subnets));
+        wanted.push(group(&record.workers_group, workers.min, workers.max + 1, all_subnets));
         let mut changed = false;
         for group in &wanted {
             let name = &group.name;
@@ -210,7 +187,7 @@ fn user_data(
     UserData {
         cluster: record.name.clone(),
         run: if coordinator.is_some() { "coordinator" } else { "agent" }.to_owned(),
-        group: record.nodes_group.clone(),
+        groups: node_groups(record),
         coordinators: coordinators.collect(),
         coordinator: coordinator.map(u32::from),
         lease_ms: record.lease_ms,
@@ -226,15 +203,16 @@ fn user_data(
     }
 }
 
-/// The spec for these options, as text.
-pub(super) fn spec(options: &UpOptions) -> String {
-    match &options.spec_yaml {
-        Some(text) => text.clone(),
-        None if options.machines.is_some() => {
-            DEFAULT_SPEC.replace(PAGE, &kubernetes_spec(options.nodes))
-        }
-        None => DEFAULT_SPEC.to_owned(),
-    }
+/// The Auto Scaling groups of the nodes.
+fn node_groups(record: &Record) -> Vec<AutoScalingGroup> {
+    let group = |name: &String, group, zone: Option<&str>| AutoScalingGroup {
+        name: name.clone(),
+        group,
+        zone: zone.map(str::to_owned),
+    };
+    let core = record.core_groups.iter().zip(ZONES);
+    let core = core.map(|(name, zone)| group(name, Group::Core, Some(zone)));
+    core.chain([group(&record.workers_group, Group::Workers, None)]).collect()
 }
 
 /// The fixed address of the coordinator with this id.
@@ -259,16 +237,12 @@ mod tests {
 
     #[test]
     fn user_data_can_be_read_back() {
-        let record = new_record(&UpOptions::new("dev", "/tmp/x".into()), 20);
+        let options = UpOptions::new("dev", "/tmp/x".into());
+        let record = new_record(&options, 20);
         let trust =
             Trust { root: RootHash::of(b"root"), sealing_key: SealingKey::generate().unwrap() };
-        let written = user_data(
-            &record,
-            &vp_config::parse_yaml(DEFAULT_SPEC).unwrap(),
-            &[7; 270],
-            &trust,
-            Some(2),
-        );
+        let written =
+            user_data(&record, &spec::spec(&options).unwrap(), &[7; 270], &trust, Some(2));
         let text = serde_saphyr::to_string(&written).unwrap();
         let read: UserData = vp_config::parse_yaml(&text).unwrap();
         assert_eq!(serde_json::to_value(read).unwrap(), serde_json::to_value(written).unwrap());

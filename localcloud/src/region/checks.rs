@@ -8,11 +8,12 @@ use std::process::Stdio;
 
 use anyhow::Context;
 use tokio::io::AsyncWriteExt;
-use vp_config::instance_type::{self, FAMILIES};
 use vp_config::ports::{ADDRESS_PROOF_PORT, COORDINATOR_PORT, ENROLMENT_PORT};
+use vp_config::user_data::SpecFile;
 
 use super::roles;
-use super::{RegionError, UpOptions, aws};
+use super::spec::check_type;
+use super::{RegionError, UpOptions};
 use crate::keeper::imds;
 
 const FIRST_NETWORK: u8 = 20;
@@ -30,7 +31,7 @@ const COORDINATOR: &str = "vp-coordinator";
 const LEASE: &str = "lease_ms ";
 
 pub(super) fn options(options: &UpOptions) -> Result<(), RegionError> {
-    let UpOptions { name, state, instance_type, nodes, .. } = options;
+    let UpOptions { name, state, instance_type, .. } = options;
     let is_name = (2..=30).contains(&name.len())
         && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-')
         && name.starts_with(|c: char| c.is_ascii_lowercase())
@@ -45,27 +46,21 @@ pub(super) fn options(options: &UpOptions) -> Result<(), RegionError> {
         format!("state folder {}: give an absolute path", state.display())
     } else if !(FIRST_NETWORK..=LAST_NETWORK).contains(&network) {
         format!("network {network}: {FIRST_NETWORK} to {LAST_NETWORK} are allowed (127.N.0.0/16)")
-    } else if instance_type::size(instance_type).is_none() {
-        format!(
-            "instance type {instance_type}: allowed are types of the families {FAMILIES}, \
-             for example t3.small"
-        )
-    } else if *nodes > 200 {
-        format!("{nodes} nodes: at most 200")
     } else {
-        return Ok(());
+        return instance_type.as_deref().map_or(Ok(()), check_type);
     };
     Err(RegionError::Invalid(problem))
 }
 
 /// Validates spec and lease with the coordinator's own program: a coordinator with an invalid one
 /// would fail at every start.
-pub(super) async fn spec(options: &UpOptions) -> Result<(), RegionError> {
+pub(super) async fn spec(options: &UpOptions, spec: &SpecFile) -> Result<(), RegionError> {
     if !options.coordinators {
         return Ok(());
     }
     let program = options.programs.join(COORDINATOR);
     let doing = || format!("checking the spec with {}", program.display());
+    let text = serde_saphyr::to_string(spec).with_context(doing)?;
     let mut command = tokio::process::Command::new(&program);
     command.args(["check-spec", "--roles"]).arg(&options.roles);
     command.args(["--lease-ms", &options.lease_ms.to_string()]);
@@ -73,7 +68,7 @@ pub(super) async fn spec(options: &UpOptions) -> Result<(), RegionError> {
     let mut child = command.spawn().with_context(doing)?;
     if let Some(mut input) = child.stdin.take() {
         // This fails if the program ends early. Its output then has the reason.
-        let _ = input.write_all(aws::spec(options).as_bytes()).await;
+        let _ = input.write_all(text.as_bytes()).await;
     }
     let output = child.wait_with_output().await.with_context(doing)?;
     let reported = String::from_utf8_lossy(&output.stderr).trim().to_owned();
@@ -413,7 +408,7 @@ mod tests {
     fn errors_about_names_and_types_show_what_is_allowed() {
         let with = |name: &str, instance_type: &str| {
             let mut wanted = UpOptions::new(name, "/tmp/x".into());
-            wanted.instance_type = instance_type.to_owned();
+            wanted.instance_type = Some(instance_type.to_owned());
             options(&wanted).map_err(|error| error.to_string())
         };
         assert!(with("dev", "t3.small").is_ok());
@@ -445,7 +440,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let refuse = |script: &'static str| {
             let wanted = with_coordinator(folder.path(), script);
-            async move { spec(&wanted).await.unwrap_err() }
+            async move { spec(&wanted, &SpecFile::default()).await.unwrap_err() }
         };
         let wrong = refuse("echo 'line 2, column 3: unknown field' >&2; exit 1").await;
         assert!(

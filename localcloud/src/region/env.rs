@@ -1,6 +1,6 @@
 //! Environment variables with which other programs reach the region. Only the coordinators know
-//! where ZooKeeper and the Spark masters run. So the variables list all nodes, and clients try one
-//! after another. The coordinators publish Kafka's brokers in an object in S3.
+//! where ZooKeeper and the Spark masters run. So the variables list all core nodes, and clients try
+//! one after another. The coordinators publish Kafka's brokers in an object in S3.
 
 use serde_json::Value;
 use vp_cloud::Session;
@@ -23,7 +23,7 @@ impl Region {
     /// region.
     pub async fn env(&self) -> Vec<(String, String)> {
         let launcher = Launcher::new(&self.record.endpoint_url);
-        let nodes = launcher.addresses(&self.record.nodes_group).await.unwrap_or_default();
+        let nodes = launcher.addresses(&self.record.core_groups).await.unwrap_or_default();
         let each = |port: u16| {
             nodes.iter().map(|address| format!("{address}:{port}")).collect::<Vec<_>>().join(",")
         };

@@ -15,6 +15,7 @@ mod options;
 mod record;
 mod roles;
 mod services;
+mod spec;
 mod status;
 mod trust;
 mod up;
@@ -31,6 +32,11 @@ use std::time::Duration;
 
 use vp_config::ports::KUBE_APISERVER_PORT;
 use vp_trust::Rank;
+
+use crate::keeper::launcher::Launcher;
+
+/// Time between a spot notice and the termination.
+pub const SPOT_NOTICE: Duration = Duration::from_secs(120);
 
 /// Zone Z (from 1) has the subnet 127.N.Z.0/24.
 pub const ZONES: [&str; 3] = ["us-east-1a", "us-east-1b", "us-east-1c"];
@@ -123,6 +129,12 @@ impl Region {
     /// Folder of an operator's certificate: `certificate.pem` and `key.pem`.
     pub fn operator(&self, rank: Rank) -> PathBuf {
         trust::operator(&self.state, rank)
+    }
+
+    /// Gives an instance a spot notice. The control API terminates it after [`SPOT_NOTICE`].
+    pub async fn interrupt(&self, instance: &str) -> Result<(), RegionError> {
+        let launcher = Launcher::new(&self.record.endpoint_url);
+        Ok(launcher.interrupt(instance, SPOT_NOTICE).await?)
     }
 
     pub fn state(&self) -> &Path {

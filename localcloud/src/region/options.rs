@@ -12,10 +12,12 @@ pub struct UpOptions {
     pub state: PathBuf,
     /// N of 127.N.0.0/16, 20 to 254; by default the recorded one, otherwise the first free one.
     pub network: Option<u8>,
-    /// Instances in the nodes group, over three zones.
-    pub nodes: u32,
-    /// EC2 instance type of nodes and coordinators.
-    pub instance_type: String,
+    /// Size of the group `core`; `None`: as in the spec.
+    pub nodes: Option<u32>,
+    /// `min` and `max` of the group `workers`; `None`: as in the spec.
+    pub workers: Option<(u32, u32)>,
+    /// EC2 instance type of the coordinators, and of groups for which the spec names none.
+    pub instance_type: Option<String>,
     /// Lease in milliseconds.
     pub lease_ms: u64,
     /// YAML of a `spec` (docs/contracts.md §2) instead of the default one.
@@ -44,8 +46,8 @@ pub struct UpOptions {
 }
 
 impl UpOptions {
-    /// The default region: 3 coordinators, 5 t3.small over three zones, lease 4 s; programs next to
-    /// the running executable, sources one folder up.
+    /// The default region: 3 coordinators, the default spec, lease 4 s; programs next to the
+    /// running executable, sources one folder up.
     pub fn new(name: &str, state: PathBuf) -> Self {
         let programs = std::env::current_exe()
             .ok()
@@ -56,8 +58,9 @@ impl UpOptions {
             name: name.to_owned(),
             state,
             network: None,
-            nodes: 5,
-            instance_type: "t3.small".to_owned(),
+            nodes: None,
+            workers: None,
+            instance_type: None,
             lease_ms: 4000,
             spec_yaml: None,
             components: default_components(),
@@ -74,15 +77,13 @@ impl UpOptions {
     }
 
     /// Selects machines or processes as instances. `None`: as recorded, or in a new region machines
-    /// if possible. Machines are fewer and larger, because each runs an operating system.
+    /// if possible.
     pub fn set_instances(&mut self, machines: Option<bool>) {
         let image = self.components.parent().unwrap_or(&self.components).join("image/root");
         let possible = || nix::unistd::geteuid().is_root() && image.join("sbin/init").exists();
         let recorded = || Record::load(&self.state).ok().map(|record| record.machines);
         if machines.or_else(recorded).unwrap_or_else(possible) {
             self.machines = Some(image);
-            self.nodes = 3;
-            self.instance_type = "t3.large".to_owned();
         }
     }
 }

@@ -42,10 +42,12 @@ pub struct Record {
     pub buckets: Buckets,
     /// Addresses of the coordinators with their port, in the order of their ids.
     pub coordinators: Vec<String>,
-    /// Ids of created resources by kind: `vpc`, `subnet-1`, `image`, `template-nodes`, ….
+    /// Ids of created resources by kind: `vpc`, `subnet-1`, `image`, `template-NAME`, ….
     pub made: BTreeMap<String, String>,
-    /// Auto Scaling Group whose instances are nodes.
-    pub nodes_group: String,
+    /// Auto Scaling Groups of the node group `core`, in the order of the zones.
+    pub core_groups: Vec<String>,
+    /// Auto Scaling Group of the node group `workers`.
+    pub workers_group: String,
     /// Auto Scaling Groups of the coordinators, in the order of their ids.
     pub coordinator_groups: Vec<String>,
     /// Service → process.

@@ -20,6 +20,7 @@ use super::record::MARK;
 use super::services::{self, CONTROL_API, KEEPER, LAMBDA, LOAD_BALANCER, Ready, S3, Service};
 use super::{Network, Record, Region, RegionError, Report, UpOptions, ZONES, env, lock, trust};
 use crate::keeper::config::Config as KeeperConfig;
+use crate::keeper::launcher::DEFAULT_IMAGE;
 use crate::keeper::machines;
 use crate::lambda::config as lambda;
 use crate::{AWS_REGION, balancer, process, read_json, write_json};
@@ -39,8 +40,9 @@ const PATIENCE: Duration = Duration::from_secs(120);
 pub(super) async fn up(options: &UpOptions, progress: Report<'_>) -> Result<Region, RegionError> {
     let step = Step::begin(progress, "checks");
     checks::options(options)?;
+    let spec = super::spec::spec(options)?;
     checks::machine(options)?;
-    checks::spec(options).await?;
+    checks::spec(options, &spec).await?;
     let state = options.state.clone();
     if !Record::is_ours(&state) {
         return Err(RegionError::Foreign(state));
@@ -130,19 +132,18 @@ pub(super) async fn up(options: &UpOptions, progress: Report<'_>) -> Result<Regi
     step.done(progress, aws.network(&mut record).await?);
     let step = Step::begin(progress, "image");
     let mut changed = aws.image(&mut record).await?;
-    let image = record.made.get("image").map(String::as_str).unwrap_or_default();
-    let image = state.join("images").join(image);
+    let image = state.join(DEFAULT_IMAGE);
     changed |= image_files(&image, options)
         .with_context(|| format!("making the image in {}", image.display()))?;
     changed |= options.machines.is_some() && image_layer(&image, options).await?;
     record.save(&state)?;
     step.done(progress, changed);
     let step = Step::begin(progress, "launch templates");
-    let changed = aws.templates(&mut record, options, &trust).await?;
+    let changed = aws.templates(&mut record, options, &spec, &trust).await?;
     record.save(&state)?;
     step.done(progress, changed);
     let step = Step::begin(progress, "groups");
-    step.done(progress, aws.groups(&record, options).await?);
+    step.done(progress, aws.groups(&record, &spec).await?);
     Ok(Region { record, state })
 }
 
@@ -202,7 +203,8 @@ pub(super) fn new_record(options: &UpOptions, network: u8) -> Record {
         },
         coordinators: if options.coordinators { aws::coordinators(addresses) } else { Vec::new() },
         made: BTreeMap::new(),
-        nodes_group: format!("{name}-nodes"),
+        core_groups: (1..=ZONES.len()).map(|which| format!("{name}-core-{which}")).collect(),
+        workers_group: format!("{name}-workers"),
         coordinator_groups: if options.coordinators {
             (1..=ZONES.len()).map(|which| format!("{name}-coordinator-{which}")).collect()
         } else {
@@ -379,7 +381,7 @@ fn balancer_config(record: &Record, options: &UpOptions) -> balancer::Config {
         s3_endpoint_url: record.s3_endpoint_url.clone(),
         buckets: vec![cluster, results, uploads],
         control_api: record.endpoint_url.clone(),
-        nodes_group: record.nodes_group.clone(),
+        groups: record.core_groups.clone(),
         port: WEB_PORT,
         forwards: env::forwards(record),
     }

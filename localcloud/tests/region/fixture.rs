@@ -42,7 +42,8 @@ pub fn options(folder: &Path, network: &Network, nodes: u32) -> UpOptions {
     let sources = Path::new(env!("CARGO_MANIFEST_DIR"));
     UpOptions {
         network: Some(network.number()),
-        nodes,
+        nodes: Some(nodes),
+        spec_yaml: Some("groups: {workers: {min: 0, max: 2, spot: true}}".to_owned()),
         programs: Path::new(env!("CARGO_BIN_EXE_vp-localcloud")).parent().unwrap().to_path_buf(),
         launcher: sources.join("aws"),
         image,

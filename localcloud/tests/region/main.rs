@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test's unwrap is its assertion, in its helpers too")]
 
 mod fixture;
+mod groups;
 mod keeper;
 mod life;
 mod metadata;

@@ -55,6 +55,12 @@ async fn metadata_needs_a_token_and_its_identity_document_is_signed() {
     for path in ["meta-data/iam/security-credentials/other", "meta-data/spot/instance-action"] {
         assert_eq!(get(path, &token).await.0, 404, "{path}");
     }
+    fixture.region.interrupt(&one.id).await.unwrap();
+    let notice = until("the spot notice is served", async || {
+        let (status, body) = get("meta-data/spot/instance-action", &token).await;
+        (status == 200).then_some(body)
+    });
+    assert!(notice.await.contains("terminate"));
 
     let document = get("dynamic/instance-identity/document", &token).await.1;
     let signature = get("dynamic/instance-identity/signature", &token).await.1;

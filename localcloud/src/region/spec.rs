@@ -1,0 +1,132 @@
+//! The spec with which a region starts (docs/contracts.md §2).
+
+use vp_config::instance_type::{self, FAMILIES};
+use vp_config::role::Group;
+use vp_config::user_data::{GroupFile, SpecFile};
+
+use super::{RegionError, UpOptions, ZONES};
+
+const ROLES: &str = "roles:
+  zookeeper: {min: 3, pref: 3, max: 5}
+  kafka: {min: 3, pref: 3}
+  spark-master: {pref: 2}
+  spark-worker: {}
+  stream: {pref: 1}
+";
+
+/// The web page, if instances are processes.
+const PAGE: &str = "  web: {pref: 2}\n  redis: {pref: 2}\n";
+
+/// Runs the page if instances are machines. A lower `pref` would not remove members from etcd
+/// (docs/roles/etcd.md, rule 5).
+const KUBERNETES: &str = "  etcd: {min: 3, pref: 3, max: 3}
+  kube-apiserver: {pref: 2, max: 250}
+  kube-controller-manager: {pref: 2, max: 250}
+  kube-scheduler: {pref: 2, max: 250}
+  kube-addons: {pref: 1, max: 250}
+  containerd: {}
+  flannel: {}
+  kubelet: {}
+  kube-proxy: {}
+";
+
+const MAX_NODES: u32 = 200;
+
+/// The given or the default spec, completed from the options: it has both groups, with their types.
+pub(super) fn spec(options: &UpOptions) -> Result<SpecFile, RegionError> {
+    let page = if options.machines.is_some() { KUBERNETES } else { PAGE };
+    let text = options.spec_yaml.clone().unwrap_or_else(|| format!("{ROLES}{page}"));
+    let mut spec: SpecFile = vp_config::parse_yaml(&text).map_err(RegionError::Spec)?;
+    let core = options.nodes.map(|nodes| (nodes, nodes));
+    for (group, bounds) in [(Group::Core, core), (Group::Workers, options.workers)] {
+        let name = group.as_str();
+        let file = spec.groups.entry(name.to_owned()).or_insert_with(|| default_group(group));
+        (file.min, file.max) = bounds.unwrap_or((file.min, file.max));
+        check_type(file.kind.get_or_insert_with(|| default_type(options, group)))?;
+        if file.max > MAX_NODES {
+            let problem = format!("{} nodes in {name}: at most {MAX_NODES}", file.max);
+            return Err(RegionError::Invalid(problem));
+        }
+    }
+    Ok(spec)
+}
+
+/// A group of a spec that [`spec`] returned.
+pub(super) fn group(spec: &SpecFile, group: Group) -> GroupFile {
+    spec.groups.get(group.as_str()).cloned().unwrap_or_default()
+}
+
+/// Local instances start in seconds, so the times are shorter than on AWS.
+fn default_group(group: Group) -> GroupFile {
+    match group {
+        Group::Core => GroupFile { min: 3, max: 3, ..GroupFile::default() },
+        Group::Workers => GroupFile {
+            min: 1,
+            max: 4,
+            target_s: Some(15),
+            idle_s: Some(30),
+            ..GroupFile::default()
+        },
+    }
+}
+
+/// The type of a group for which the spec names none. Kubernetes needs larger nodes.
+pub(super) fn default_type(options: &UpOptions, group: Group) -> String {
+    let is_large = options.machines.is_some() && group == Group::Core;
+    let default = if is_large { "t3.large" } else { "t3.small" };
+    options.instance_type.as_deref().unwrap_or(default).to_owned()
+}
+
+pub(super) fn check_type(name: &str) -> Result<(), RegionError> {
+    instance_type::size(name).map(drop).ok_or_else(|| {
+        RegionError::Invalid(format!(
+            "instance type {name}: allowed are types of the families {FAMILIES}, \
+             for example t3.small"
+        ))
+    })
+}
+
+/// How many of `size` instances each zone gets. The first zones get the remainder.
+pub(super) fn shares(size: u32) -> impl Iterator<Item = u32> {
+    let zones = ZONES.len() as u32;
+    (0..zones).map(move |zone| size / zones + u32::from(zone < size % zones))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn groups(options: &UpOptions) -> [String; 2] {
+        let spec = spec(options).unwrap();
+        [Group::Core, Group::Workers].map(|name| {
+            let file = group(&spec, name);
+            format!("{} {}..{}", file.kind.unwrap(), file.min, file.max)
+        })
+    }
+
+    #[test]
+    fn options_set_the_sizes_and_only_the_types_that_the_spec_omits() {
+        let mut options = UpOptions::new("dev", "/tmp/x".into());
+        assert_eq!(groups(&options), ["t3.small 3..3", "t3.small 1..4"]);
+        options.machines = Some("/tmp/image".into());
+        assert_eq!(groups(&options), ["t3.large 3..3", "t3.small 1..4"]);
+        options.spec_yaml = Some("groups: {workers: {type: c5.large, min: 0, max: 9}}".to_owned());
+        options.instance_type = Some("t3.medium".to_owned());
+        assert_eq!(groups(&options), ["t3.medium 3..3", "c5.large 0..9"]);
+        (options.nodes, options.workers) = (Some(5), Some((2, 2)));
+        assert_eq!(groups(&options), ["t3.medium 5..5", "c5.large 2..2"]);
+    }
+
+    #[test]
+    fn a_type_of_unknown_size_is_refused_also_in_the_spec() {
+        let mut options = UpOptions::new("dev", "/tmp/x".into());
+        options.spec_yaml = Some("groups: {core: {type: t9.huge, min: 3, max: 3}}".to_owned());
+        assert!(spec(&options).unwrap_err().to_string().contains("t9.huge"));
+    }
+
+    #[test]
+    fn the_first_zones_get_the_remainder() {
+        assert_eq!(shares(5).collect::<Vec<_>>(), [2, 2, 1]);
+        assert_eq!(shares(1).collect::<Vec<_>>(), [1, 0, 0]);
+    }
+}
