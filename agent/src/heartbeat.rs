@@ -58,8 +58,9 @@ impl HeartbeatState {
         self.sent = now;
         // Recorded before the heartbeat is sent: a deadline may be too early, never too late.
         shared.leases().sent(sequence, now, report.pairs);
+        let notice = (*shared.notice.borrow()).into();
         let heartbeat =
-            Heartbeat { sequence, slots: report.slots, measures: Some(report.measures) };
+            Heartbeat { sequence, slots: report.slots, measures: Some(report.measures), notice };
         let released = report
             .released
             .into_iter()

@@ -27,6 +27,7 @@ pub mod liveness;
 pub mod logs;
 pub mod machine;
 pub mod metrics;
+pub mod notices;
 pub mod observations;
 pub mod probes;
 pub mod reconcile;

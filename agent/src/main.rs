@@ -10,7 +10,7 @@ use vp_agent::shared::Shared;
 use vp_agent::slot::Slot;
 use vp_agent::supervisor::systemd::programs;
 use vp_agent::watchdog::{self, Options};
-use vp_agent::{control, metrics, session};
+use vp_agent::{control, metrics, notices, session};
 use vp_config::{imds, process};
 
 /// The daemon on every instance of a vp cluster. Settings come from the environment, the instance
@@ -86,6 +86,9 @@ async fn agent() -> Result<()> {
 
     let shared = Arc::new(Shared::default());
     tokio::spawn(metrics::run(settings.node.address, shared.clone()));
+    let (endpoint, for_notices) = (settings.aws.imds_endpoint.clone(), shared.clone());
+    let notices = move || notices::run(&endpoint, &for_notices);
+    std::thread::Builder::new().name("notices".into()).spawn(notices)?;
     let (over, session_over) = tokio::sync::oneshot::channel::<()>();
     let (for_session, session_shared) = (settings.clone(), shared.clone());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

@@ -186,7 +186,7 @@ mod tests {
 
     const GOOD: &str = r#"cluster: dev
 run: agent
-group: dev-nodes
+groups: [{name: dev-core-1, group: core, zone: us-east-1a}]
 coordinators:
   - {id: 1, address: 127.35.1.10, zone: us-east-1a, group: dev-coordinator-1}
 lease_ms: 4000

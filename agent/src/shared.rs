@@ -35,6 +35,8 @@ pub struct Shared {
     pub failed_liveness_probes: Counter,
     /// The newest desired set; written by the session thread, read by the control thread.
     pub desired: watch::Sender<Option<Arc<v1::Desired>>>,
+    /// What the metadata service announces for this instance.
+    pub notice: watch::Sender<v1::Notice>,
     pub wake: Arc<Notify>,
     /// Wakes the session thread: the report changed.
     pub reported: Notify,

@@ -6,4 +6,5 @@ mod cluster;
 mod exits;
 mod lease;
 mod liveness_checks;
+mod notices;
 mod roles;

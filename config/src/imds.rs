@@ -33,31 +33,60 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Reads all metadata from the service at `endpoint`, `http://ADDRESS:PORT`.
 pub fn read(endpoint: &str) -> Result<Metadata, ImdsError> {
-    let started = Instant::now();
+    let (client, started) = (Client::new(endpoint), Instant::now());
     loop {
-        match read_once(endpoint.trim_end_matches('/')) {
+        match read_once(&client) {
             Err(_) if started.elapsed() < RETRY_TIME => sleep(RETRY_DELAY),
             result => return result,
         }
     }
 }
 
-fn read_once(endpoint: &str) -> Result<Metadata, ImdsError> {
-    let client: ureq::Agent =
-        ureq::Agent::config_builder().proxy(None).timeout_global(Some(TIMEOUT)).build().into();
-    let text = |path, answer: Result<ureq::http::Response<ureq::Body>, ureq::Error>| {
-        answer
-            .and_then(|answer| answer.into_body().read_to_string())
-            .map_err(|source| ImdsError { path, source: Box::new(source) })
-    };
-    let path = "/latest/api/token";
-    let request = client.put(format!("{endpoint}{path}"));
-    let token =
-        text(path, request.header("X-aws-ec2-metadata-token-ttl-seconds", "300").send_empty())?;
-    let get = |path| {
-        let request = client.get(format!("{endpoint}{path}"));
-        text(path, request.header("X-aws-ec2-metadata-token", &token).call())
-    };
+/// Makes single requests, without retries.
+pub struct Client {
+    http: ureq::Agent,
+    endpoint: String,
+}
+
+impl Client {
+    pub fn new(endpoint: &str) -> Self {
+        let config = ureq::Agent::config_builder().proxy(None).timeout_global(Some(TIMEOUT));
+        Self { http: config.build().into(), endpoint: endpoint.trim_end_matches('/').to_owned() }
+    }
+
+    /// A token for five minutes.
+    pub fn token(&self) -> Result<String, ImdsError> {
+        let path = "/latest/api/token";
+        let request = self.http.put(format!("{}{path}", self.endpoint));
+        text(path, request.header("X-aws-ec2-metadata-token-ttl-seconds", "300").send_empty())
+    }
+
+    fn get(&self, token: &str, path: &'static str) -> Result<String, ImdsError> {
+        let request = self.http.get(format!("{}{path}", self.endpoint));
+        text(path, request.header("X-aws-ec2-metadata-token", token).call())
+    }
+
+    /// A value that may be absent.
+    pub fn find(&self, token: &str, path: &'static str) -> Result<Option<String>, ImdsError> {
+        match self.get(token, path) {
+            Err(error) if matches!(*error.source, ureq::Error::StatusCode(404)) => Ok(None),
+            answer => answer.map(Some),
+        }
+    }
+}
+
+fn text(
+    path: &'static str,
+    answer: Result<ureq::http::Response<ureq::Body>, ureq::Error>,
+) -> Result<String, ImdsError> {
+    answer
+        .and_then(|answer| answer.into_body().read_to_string())
+        .map_err(|source| ImdsError { path, source: Box::new(source) })
+}
+
+fn read_once(client: &Client) -> Result<Metadata, ImdsError> {
+    let token = client.token()?;
+    let get = |path| client.get(&token, path);
     Ok(Metadata {
         instance_id: get("/latest/meta-data/instance-id")?,
         address: get("/latest/meta-data/local-ipv4")?,

@@ -17,7 +17,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use axum::http::Uri;
+use axum::http::{StatusCode, Uri};
 use rustls::ServerConfig;
 use tempfile::TempDir;
 use tokio::{
@@ -83,6 +83,7 @@ pub struct Reports {
     /// One for each session.
     pub hellos: Vec<Hello>,
     pub heartbeats: u64,
+    pub notice: i32,
     pub slots: BTreeMap<String, SlotObservation>,
     pub measures: NodeMeasures,
     pub released: Vec<(String, u64)>,
@@ -164,6 +165,7 @@ impl Coordinator {
                 let named =
                     |report: SlotObservation| (report.slot.as_ref().unwrap().to_string(), report);
                 reports.heartbeats += 1;
+                reports.notice = heartbeat.notice;
                 reports.slots = heartbeat.slots.into_iter().map(named).collect();
                 reports.measures = heartbeat.measures.unwrap();
                 let is_silent = self.is_silent.load(Relaxed);
@@ -270,7 +272,7 @@ impl Node {
             format!("{{id: {host}, address: {}, zone: a, group: c}}", self.address_of(host))
         });
         let user_data = format!(
-            "cluster: {CLUSTER}\nrun: agent\ngroup: t\ncoordinators: [{}]\nlease_ms: {LEASE_MS}\n\
+            "cluster: {CLUSTER}\nrun: agent\ngroups: []\ncoordinators: [{}]\nlease_ms: {LEASE_MS}\n\
              aws: {{region: us-east-1, endpoint_url: 'http://a', s3_endpoint_url: 'http://b'}}\n\
              buckets: {{uploads: u, results: r, cluster: c}}\nidentity_public_key: QQ==\n\
              trust: {{root_sha256: '{}'}}\n",
@@ -286,8 +288,11 @@ impl Node {
             ("/latest/user-data", user_data),
             ("/latest/dynamic/instance-identity/document", "{}".to_owned()),
             ("/latest/dynamic/instance-identity/signature", "c2ln".to_owned()),
+            ("/latest/meta-data/events/recommendations/rebalance", "{}".to_owned()),
         ]);
-        let answer = move |path: Uri| std::future::ready(values[path.path()].clone());
+        let answer = move |path: Uri| {
+            std::future::ready(values.get(path.path()).cloned().ok_or(StatusCode::NOT_FOUND))
+        };
         let router = axum::Router::new().fallback(answer);
         let listener = self.runtime.block_on(TcpListener::bind((self.address(), 1338))).unwrap();
         self.runtime.spawn(async move { axum::serve(listener, router).await.unwrap() });
