@@ -26,7 +26,7 @@ pub enum CatalogueError {
 
 /// Parses a signal's name without `SIG`. `None`: `role.yaml` does not allow this signal.
 pub fn parse_signal(name: &str) -> Option<Signal> {
-    matches!(name, "TERM" | "INT" | "QUIT" | "HUP")
+    matches!(name, "TERM" | "INT" | "QUIT" | "HUP" | "PWR")
         .then(|| format!("SIG{name}").parse().ok())
         .flatten()
 }
@@ -68,8 +68,11 @@ pub fn parse(text: &str, folder: &Path) -> Result<Role, String> {
     if parse_signal(&role.stop.signal).is_none() {
         return Err(at(
             "stop",
-            format!("signal {:?} is not one of TERM, INT, QUIT, HUP", role.stop.signal),
+            format!("signal {:?} is not one of TERM, INT, QUIT, HUP, PWR", role.stop.signal),
         ));
+    }
+    if role.stop.timeout_ms.is_none() && role.liveness.is_none() {
+        return Err(at("stop", "has no timeout_ms; set one, or add a liveness check".into()));
     }
     if !(0..=19).contains(&role.nice) {
         return Err(at("nice", format!("{} is not between 0 and 19", role.nice)));

@@ -2,7 +2,6 @@
 //! on the newest desired set and the current state. If the disk is full, the agent continues and
 //! retries its writes (`disk`).
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -191,7 +190,7 @@ impl<S: Supervisor> Control<S> {
         let Executor { settings, shared, .. } = &self.executor;
         report.measures = self.sampler.measures(&settings.layout);
         self.disk.annotate(&mut report.slots);
-        let changed = phases(&report.slots) != phases(&shared.report().slots);
+        let changed = has_news(&shared.report().slots, &report.slots);
         *shared.report() = report;
         if changed {
             shared.reported.notify_one();
@@ -199,15 +198,17 @@ impl<S: Supervisor> Control<S> {
     }
 }
 
-/// The part of the report whose changes are sent at once, in an early heartbeat: not the messages.
-fn phases(slots: &[v1::SlotObservation]) -> BTreeMap<String, (u64, i32)> {
-    let name =
-        |o: &v1::SlotObservation| o.slot.as_ref().map(ToString::to_string).unwrap_or_default();
-    slots.iter().map(|o| (name(o), (o.generation, o.phase))).collect()
+/// Whether a change is sent at once, in an early heartbeat. That of a message is not.
+fn has_news(before: &[v1::SlotObservation], now: &[v1::SlotObservation]) -> bool {
+    let differ = |(a, b): (&v1::SlotObservation, &v1::SlotObservation)| {
+        (&a.slot, a.generation, a.phase, &a.facts) != (&b.slot, b.generation, b.phase, &b.facts)
+    };
+    before.len() != now.len() || before.iter().zip(now).any(differ)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
     use std::fs;
     use std::path::PathBuf;
 
@@ -216,6 +217,16 @@ mod tests {
     use crate::settings::{Aws, Node};
     use crate::slot::Slot;
     use crate::supervisor::{Exit, Status, Unit};
+
+    #[test]
+    fn a_changed_fact_is_sent_at_once_and_a_changed_message_is_not() {
+        let report = |tasks: &str, message: &str| {
+            let facts = [("tasks".to_owned(), tasks.to_owned())].into();
+            [v1::SlotObservation { facts, message: message.into(), ..Default::default() }]
+        };
+        assert!(has_news(&report("0", "a"), &report("5", "a")));
+        assert!(!has_news(&report("0", "a"), &report("0", "b")));
+    }
 
     /// A supervisor without any process.
     struct Nowhere;

@@ -136,9 +136,16 @@ impl<S: Supervisor> Executor<S> {
             let volume = assignment.and_then(|a| a.volume.as_deref());
             let lease = assignment.and_then(|a| self.shared.leases().deadline(&slot, a.generation));
             let running = matches!(status.process, Process::Running { .. });
-            if !running {
+            let stop = role.map(|role| role.stop.clone()).unwrap_or_default();
+            let stop_timeout = stop.timeout_ms.map(Duration::from_millis);
+            // Only its liveness check limits how long such a process takes to stop.
+            let finishing =
+                stop_timeout.is_none() && matches!(status.process, Process::Stopping { .. });
+            if !running && !finishing {
                 local.watches = None;
-            } else if let (None, Some(role), Some(_)) = (&local.watches, role, assignment) {
+            } else if let (None, Some(role)) = (&local.watches, role)
+                && (finishing || assignment.is_some())
+            {
                 // An adopted process without probes yet.
                 let renderer = self::renderer(&self.settings, &self.catalogue, wanted, &slot, role);
                 match Probes::new(role, &renderer, self.settings.node.address) {
@@ -163,9 +170,7 @@ impl<S: Supervisor> Executor<S> {
                     is_hung(liveness, &watch.health(), ran, wants_processor)
                 }),
                 hang_pause_ends: local.hang.as_ref().map(Hang::pause_ends),
-                stop_timeout: Duration::from_millis(
-                    role.map_or(5_000, |role| role.stop.timeout_ms),
-                ),
+                stop_timeout,
             };
             observed.insert(slot, seen);
         }
@@ -371,9 +376,11 @@ impl<S: Supervisor> Executor<S> {
 
     /// Whether to observe again soon, because no event will announce the next change.
     pub fn needs_fast_poll(&self, observed: &BTreeMap<Slot, Observed>) -> bool {
-        let ending = observed
-            .values()
-            .any(|seen| matches!(seen.process, Process::Stopping { .. } | Process::Orphans));
+        let ending = observed.values().any(|seen| match seen.process {
+            Process::Stopping { .. } => seen.stop_timeout.is_some(),
+            Process::Orphans => true,
+            Process::None | Process::Running { .. } => false,
+        });
         let soon =
             |local: &Local| matches!(local.waiting, Some(Waiting::Volume(_) | Waiting::Backoff(_)));
         ending || self.locals.values().any(soon)

@@ -68,8 +68,8 @@ pub struct Observed {
     pub hung: bool,
     /// End of the backoff after it was killed for not responding.
     pub hang_pause_ends: Option<Instant>,
-    /// How long it may take to stop before the agent kills it.
-    pub stop_timeout: Duration,
+    /// How long it may take to stop before the agent kills it. `None`: until it is `hung`.
+    pub stop_timeout: Option<Duration>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -187,7 +187,8 @@ fn end(seen: &Observed, now: Instant) -> Option<Action> {
         Process::None => None,
         Process::Running { .. } => Some(Action::Stop),
         Process::Stopping { since, .. } => {
-            (now.since(since) >= seen.stop_timeout).then_some(Action::Kill)
+            let is_over = seen.stop_timeout.map_or(seen.hung, |limit| now.since(since) >= limit);
+            is_over.then_some(Action::Kill)
         }
         Process::Orphans => Some(Action::Kill),
     }

@@ -208,8 +208,8 @@ fn wait(fds: &mut [PollFd]) -> Result<(), WatchdogError> {
 
 /// Blocks the signals that ask a process to end, so that a signalfd can receive them.
 fn block_endings() -> Result<SigSet, WatchdogError> {
-    let signals =
-        SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGHUP]);
+    use Signal::{SIGHUP, SIGINT, SIGPWR, SIGQUIT, SIGTERM};
+    let signals = SigSet::from_iter([SIGTERM, SIGINT, SIGQUIT, SIGHUP, SIGPWR]);
     signals.thread_block().map_err(system("block signals"))?;
     Ok(signals)
 }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use vp_config::ports::METRICS_PORT;
-use vp_proto::v1::Phase;
+use vp_proto::v1::{Assignment, Phase};
 use vp_testkit::processes::{Signal, alive, signal};
 
 use crate::cluster::{Node, assignment};
@@ -78,6 +78,25 @@ fn a_stopped_process_is_killed_and_restarted() {
     node.eventually("a heartbeat was acknowledged", || (heartbeat_age() < 1.0).then_some(()));
     node.coordinator.acknowledge(false);
     node.eventually("no heartbeat is acknowledged", || (heartbeat_age() > 2.0).then_some(()));
+}
+
+#[test]
+fn a_process_without_a_stop_timeout_is_killed_only_when_it_hangs() {
+    let role = WRITER.replace("exclusive", "disposable").replace("while", "trap : PWR; while")
+        + "stop: {signal: PWR, timeout_ms: null}\n";
+    let mut node = Node::new(&[("writer", &role)]);
+    node.want(vec![assignment("writer", 7, "disposable")]);
+    let pid = node.reported("writer-1", Phase::Healthy).pid;
+    node.want(vec![Assignment { stop: true, ..assignment("writer", 7, "disposable") }]);
+    node.reported("writer-1", Phase::Stopping);
+    let asked = Instant::now();
+    node.eventually("longer than the default timeout", || {
+        (asked.elapsed() > Duration::from_millis(5500)).then_some(())
+    });
+    assert!(alive(pid));
+    signal(pid, Signal::SIGSTOP);
+    node.reported("writer-1", Phase::Stopped);
+    assert!(!alive(pid));
 }
 
 #[test]

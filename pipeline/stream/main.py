@@ -16,10 +16,13 @@ from pyspark import SparkContext
 
 from vpstream import cluster, fence, heartbeat, intake, progress, settings
 from vpstream.errors import Fenced, Interrupted
+from vpstream.executors import Executors
 from vpstream.processor import Processor
 
 QUERY_RESTARTS = 5
 QUERY_WINDOW_S = 300.0
+# No event announces a new worker.
+PASS_EVERY_S = 0.25
 
 
 def log(message, **fields):
@@ -79,13 +82,11 @@ def main():
 
     batch = [-1]
     scala = spark.sparkContext._jsc.sc()
-    profile = scala.resourceProfileManager().defaultResourceProfile()
-
-    def cores():
-        # Not `defaultParallelism`: it is 2 when there is no worker.
-        return scala.maxNumConcurrentTasks(profile)
-
-    processor = Processor(spark.sparkContext, given.store, given.generation, cores, log)
+    executors = Executors(scala)
+    processor = Processor(
+        spark.sparkContext, given.store, given.generation, lambda: executors.cores, log,
+        given.timeout_s,
+    )  # fmt: skip
 
     def on_batch(number, ended, counts):
         batch[0] = number
@@ -124,6 +125,7 @@ def main():
     threading.Thread(target=guarded, name="intake", daemon=True).start()
     while not stopping.is_set():
         processor.wake.clear()
+        executors.refresh()
         try:
             processor.step(time.monotonic())
         except Interrupted as error:
@@ -137,8 +139,9 @@ def main():
             log("spark application has ended")
             return 1
         open_jobs, alarm = len(processor.jobs), processor.alarm()
-        progress.write(given.progress, given.generation, batch[0], open_jobs, alarm)
-        processor.wake.wait(0.5)
+        facts = (alarm, processor.demand(time.monotonic()), executors.busy)
+        progress.write(given.progress, given.generation, batch[0], open_jobs, *facts)
+        processor.wake.wait(PASS_EVERY_S)
     log("stopping")
     return 0
 

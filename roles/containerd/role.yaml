@@ -2,6 +2,7 @@
 summary: "containerd: the containers of one node"
 machine: true
 fencing: disposable
+per_node: true
 spread: zone
 resources: {memory_mib: 50}
 ports: {metrics: 1339}

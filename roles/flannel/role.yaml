@@ -3,6 +3,7 @@
 summary: "flannel: the pods' network on one node"
 machine: true
 fencing: disposable
+per_node: true
 # The kubelet registers the node. The controller manager assigns a subnet to it.
 after: [kube-controller-manager, kubelet]
 spread: zone

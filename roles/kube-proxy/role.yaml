@@ -2,6 +2,7 @@
 summary: "kube-proxy: Kubernetes' services on one node"
 machine: true
 fencing: disposable
+per_node: true
 after: [kube-apiserver]
 spread: zone
 resources: {memory_mib: 50}

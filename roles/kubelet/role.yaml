@@ -2,6 +2,7 @@
 summary: "kubelet: one node of Kubernetes"
 machine: true
 fencing: disposable
+per_node: true
 after: [containerd, kube-apiserver]
 spread: zone
 resources: {memory_mib: 110}

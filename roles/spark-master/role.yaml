@@ -40,10 +40,9 @@ command:
   - "-Dspark.dead.worker.persistence=3"
   - "-Dspark.deploy.maxExecutorRetries=-1"
   - "-Dspark.ui.killEnabled=true"
-  # An application fills one worker after another, and gets the cores of one worker unless it
-  # requests more. So other applications find free cores beside the streaming job.
-  - "-Dspark.deploy.spreadOutApps=false"
-  - "-Dspark.deploy.defaultCores={{ node.vcpus }}"
+  # Each worker has one core that the streaming job cannot use. An application that requests no
+  # more never keeps the job from a worker.
+  - "-Dspark.deploy.defaultCores=1"
   - "-Dspark.decommission.enabled=true"
   - "org.apache.spark.deploy.master.Master"
   - "--host"

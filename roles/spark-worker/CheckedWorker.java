@@ -16,6 +16,8 @@ import org.apache.spark.deploy.worker.Worker;
  *
  * <p>A worker that misses a change of master only calls the old one, for about ten minutes. A
  * worker also keeps the executors of an application that the new master has not recovered.
+ *
+ * <p>It also exits after it was decommissioned: see {@link Leaving}.
  */
 public final class CheckedWorker {
     /** EX_TEMPFAIL of sysexits.h. Spark does not use it. */
@@ -31,6 +33,7 @@ public final class CheckedWorker {
     public static void main(String[] arguments) throws IOException {
         URL worker = new URL(System.getProperty("vp.check.worker"));
         URL masters = new URL(System.getProperty("vp.check.masters"));
+        Leaving.install();
         Thread check = new Thread(() -> exitOnDisagreement(worker, masters), "master-check");
         check.setDaemon(true);
         check.start();
@@ -47,7 +50,8 @@ public final class CheckedWorker {
             }
             Optional<String> reason = read(worker, worker.getHost())
                     .flatMap(own -> askMasters(own, masters));
-            inARow = reason.isPresent() ? inARow + 1 : 0;
+            // A new master does not know a decommissioned worker, whose tasks must still finish.
+            inARow = reason.isPresent() && !Leaving.hasBegun() ? inARow + 1 : 0;
             if (inARow == CHECKS_IN_A_ROW) {
                 System.err.println("The worker exits to register again: " + reason.get());
                 // Without shutdown hooks, so that the reason is the last line of the log. The agent

@@ -1,18 +1,20 @@
-# A Spark standalone worker. It offers all cores of the instance and three eighths of its memory.
-# The rest is for other roles.
+# A Spark standalone worker. It has its instance alone.
 summary: "a Spark standalone worker, sized by the instance it runs on"
 fencing: disposable
+group: workers
+per_node: true
 after: [spark-master]
-spread: zone
-resources: {memory_mib: 950, max_memory_percent: 80}
+# Enough for one executor with two tasks.
+resources: {memory_mib: 1400, max_memory_percent: 90}
 ports: {worker: 7078, web: 8081}
 environment:
   # By default the AWS libraries try the metadata service once, for one second. That is too short on
   # a busy machine.
   AWS_METADATA_SERVICE_TIMEOUT: "5"
   AWS_METADATA_SERVICE_NUM_ATTEMPTS: "3"
-  # Executors inherit this environment, so they use this machine's hosts file too.
-  JDK_JAVA_OPTIONS: "{{ java_flags }}"
+  # Executors inherit this environment. So they use this machine's hosts file, and those of every
+  # application can be decommissioned.
+  JDK_JAVA_OPTIONS: "{{ java_flags }} -Dspark.decommission.enabled=true"
   MALLOC_ARENA_MAX: "2"
   SPARK_HOME: "{{ components }}/spark/home"
   # Needed to start executors. Normally bin/spark-class sets it.
@@ -33,11 +35,6 @@ command:
   - "-XX:TieredStopAtLevel=1"
   - "-XX:+ExitOnOutOfMemoryError"
   - "-Djava.net.preferIPv4Stack=true"
-  # When the worker is decommissioned, it starts no new tasks and moves its blocks to other workers.
-  - "-Dspark.decommission.enabled=true"
-  - "-Dspark.storage.decommission.enabled=true"
-  - "-Dspark.storage.decommission.rddBlocks.enabled=true"
-  - "-Dspark.storage.decommission.shuffleBlocks.enabled=true"
   - "-Dspark.worker.preferConfiguredMasterAddress=true"
   - "-Dspark.worker.timeout=12"
   - "-Dspark.worker.cleanup.enabled=true"
@@ -53,19 +50,21 @@ command:
   - "{{ ports.worker }}"
   - "--webui-port"
   - "{{ ports.web }}"
+  # An executor of the streaming job has two cores. There is one for every two vCPUs, if it gets
+  # 3 GiB with its two ffmpegs. The odd core is always left for other applications.
   - "--cores"
-  - "{{ node.vcpus }}"
+  - "{{ 2 * ([1, [node.vcpus // 2, node.memory_mib // 3072] | min] | max) + 1 }}"
+  # At least the heaps of one executor of the streaming job and of one with Spark's default.
   - "--memory"
-  - "{{ [512, node.memory_mib * 3 // 8] | max }}m"
+  - "{{ [512 + 1024, node.memory_mib * 3 // 4] | max }}m"
   - "--work-dir"
   - "{{ run_dir }}/work"
   - "spark://{{ members['spark-master'] | map(attribute='name') | join(':7077,') }}:7077"
-# Spark repeats interrupted tasks on other workers. To decommission a worker before, send SIGPWR to
-# its JVM.
-stop: {signal: TERM, timeout_ms: 5000}
+# SIGPWR decommissions the worker. It exits when its tasks have ended (CheckedWorker.java).
+stop: {signal: PWR, timeout_ms: null}
 start_timeout_ms: 60000
 probe:
-  every_ms: 2000
+  every_ms: 1000
   timeout_ms: 2000
   # The worker is healthy when it is registered at a master. Until then the master's address is
   # empty.

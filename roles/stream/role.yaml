@@ -18,9 +18,8 @@ environment:
   VP_SPARK_MASTER_UIS: "{% for m in members['spark-master'] %}{{ m.address }}:8080{% if not loop.last %},{% endif %}{% endfor %}"
   # Names, so that an executor finds the brokers even after all of them have moved.
   VP_KAFKA_BROKER_NAMES: "{% for m in members['kafka'] %}{{ m.name }}:9092{% if not loop.last %},{% endif %}{% endfor %}"
-  # Leaves one worker free for other applications if there are three or more: the job fills one
-  # worker after another.
-  VP_SPARK_CORES_MAX: "{{ [members['spark-worker'] | length - 1, 2] | max * node.vcpus }}"
+  # `timeout_s` of the group `workers`.
+  VP_TIMEOUT_S: "{{ params.timeout_s | default(300) }}"
   VP_SPARK_JARS: "{{ components }}/spark/jars"
   VP_RUN_DIR: "{{ run_dir }}"
   VP_RESULTS_BUCKET: "{{ buckets.results }}"
@@ -39,13 +38,17 @@ stop: {signal: TERM, timeout_ms: 3000}
 nice: 10
 start_timeout_ms: 90000
 probe:
-  every_ms: 1000
+  # Often, because the leader adds workers when it sees the facts.
+  every_ms: 250
   timeout_ms: 2000
   file:
     path: "{{ run_dir }}/progress.json"
     max_age_ms: 15000
-    # The driver reports jobs without progress in the fact `alarm`.
-    expect: '"generation": {{ slot.generation }},.*"alarm": "(?<alarm>[^"]*)"'
+    # docs/roles/stream.md explains the facts.
+    expect: >-
+      "generation": {{ slot.generation }},.*"alarm": "(?<alarm>[^"]*)",
+      "work_s": "(?<work_s>[0-9]*)", "tasks": "(?<tasks>[0-9]*)",
+      "stuck": "(?<stuck>[^"]*)", "busy": "(?<busy>[^"]*)"
 liveness:
   startup_deadline_ms: 300000
   deadline_ms: 30000

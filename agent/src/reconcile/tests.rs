@@ -43,7 +43,7 @@ fn idle(accepted: u64) -> Observed {
         crashed: None,
         hung: false,
         hang_pause_ends: None,
-        stop_timeout: STOP_TIMEOUT,
+        stop_timeout: Some(STOP_TIMEOUT),
     }
 }
 
@@ -85,6 +85,7 @@ fn each_situation_has_its_step() {
     let crashed = |ms| Observed { crashed: Some((before(ms), 1)), ..idle(7) };
     let paused = |until| Observed { hang_pause_ends: Some(until), ..idle(7) };
     let hung = || Observed { hung: true, ..leased(later(1), running(7)) };
+    let finishing = |hung| Observed { stop_timeout: None, hung, ..stopping(7, 900_000) };
     let orphans = || Observed { process: Process::Orphans, ..idle(7) };
     let given_back = |accepted| Observed { released: 7, ..idle(accepted) };
     let start_leased = Some(Action::Start { generation: 7, deadline: Some(later(3000)) });
@@ -132,6 +133,8 @@ fn each_situation_has_its_step() {
         ("the old process has ended", Some(quorum(8)), idle(8), started(8)),
         ("stopping, within its timeout", None, stopping(7, 4999), None),
         ("stopping, past its timeout", None, stopping(7, 5000), kill.clone()),
+        ("stopping without a timeout", Some(to_stop(7)), finishing(false), None),
+        ("it hangs while it stops", Some(to_stop(7)), finishing(true), kill.clone()),
         (
             "assigned again while it stops",
             Some(quorum(8)),

@@ -1,5 +1,5 @@
-"""A small real cluster on addresses 127.N.0.x: versitygw, ZooKeeper, one Kafka broker, Spark with
-one worker. Its files are in one folder.
+"""A small real cluster on addresses 127.N.0.x: versitygw, ZooKeeper, one Kafka broker, a Spark
+master, and the workers that a test starts. Its files are in one folder.
 """
 
 import contextlib
@@ -70,20 +70,37 @@ class Region:
         settings = ["broker.id=1", f"zookeeper.connect={net}.3:2181", f"listeners=PLAINTEXT://{net}.4:9092", f"log.dirs={self.path('kafka')}"]
         settings += ["offsets.topic.replication.factor=1", "transaction.state.log.replication.factor=1", "transaction.state.log.min.isr=1"]
         self.java("kafka", "kafka.Kafka", [*settings, "auto.create.topics.enable=false"])
-        master, worker = f"{net}.5", f"{net}.6"
+        master = f"{net}.5"
         (spark,) = glob.glob(f"{self.parts}/spark/lib/python*/site-packages/pyspark/bin/spark-class")
         command = [spark, "org.apache.spark.deploy.master.Master", "--host", master, "--port", "7077", "--webui-port", "8080"]
-        self.spawn("master", *command, SPARK_LOCAL_IP=master, SPARK_PUBLIC_DNS=master, SPARK_DAEMON_MEMORY="256m")
+        env = {"SPARK_DAEMON_MEMORY": "256m", "SPARK_MASTER_OPTS": "-Dspark.deploy.defaultCores=1"}
+        self.spawn("master", *command, SPARK_LOCAL_IP=master, SPARK_PUBLIC_DNS=master, **env)
         until("the Spark master listens", lambda: self.listens(5, 7077))
-        command = [spark, "org.apache.spark.deploy.worker.Worker", "--host", worker, "--webui-port", "8081", "--cores", "2", "--memory", "1g"]
-        command += ["--work-dir", self.path("worker"), f"spark://{master}:7077"]
-        self.spawn("worker", *command, SPARK_LOCAL_IP=worker, SPARK_DAEMON_MEMORY="192m")
         until("S3 listens", lambda: self.listens(2, 7070))
         keys = {"aws_access_key_id": "local", "aws_secret_access_key": "local-secret", "region_name": "us-east-1"}
         self.client = boto3.client("s3", endpoint_url=f"http://{net}.2:7070", config=Config(s3={"addressing_style": "path"}), **keys)
         for bucket in ("uploads", "results", "cluster"):
             self.client.create_bucket(Bucket=bucket)
         self.client.put_object(Bucket="cluster", Key="kafka/brokers.json", Body=json.dumps({"brokers": [f"{net}.4:9092"], "revision": 1}))
+
+    def worker(self, host):
+        """Starts a worker on 127.N.0.host, as roles/spark-worker does on two vCPUs."""
+        address, home = f"{self.net}.{host}", f"{self.parts}/spark/home"
+        command = ["java", "-Xmx160m", "-cp", f"{home}/jars/*:{self.parts}/spark-roles"]
+        command += ["-XX:TieredStopAtLevel=1", f"-Dvp.check.worker=http://{address}:8081/json/"]
+        command += [f"-Dvp.check.masters=http://{self.net}.5:8080/json/", "vp.CheckedWorker"]
+        command += ["--host", address, "--webui-port", "8081", "--cores", "3", "--memory", "1536m"]
+        command += ["--work-dir", self.path(f"worker-{host}"), f"spark://{self.net}.5:7077"]
+        options = self.env["JDK_JAVA_OPTIONS"] + " -Dspark.decommission.enabled=true"
+        env = {"SPARK_HOME": home, "SPARK_SCALA_VERSION": "2.13", "SPARK_LOCAL_IP": address}
+        return self.spawn(f"worker-{host}", *command, JDK_JAVA_OPTIONS=options, **env)
+
+    def facts(self, generation):
+        """What the agent's probe would read. Empty until the driver has written it."""
+        path = os.path.join(self.path(f"run-{generation}"), "progress.json")
+        with contextlib.suppress(FileNotFoundError), open(path) as file:
+            return json.load(file)
+        return {}
 
     def driver(self, generation):
         """Starts the streaming job's driver on 127.N.0.(10 + generation)."""

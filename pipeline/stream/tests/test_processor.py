@@ -13,10 +13,12 @@ import pytest
 
 from cutting import LIMITS, OUTPUTS, MemoryStore
 from vpstream import processor
+from vpstream.demand import Demand
 from vpstream.errors import BadVideo, Cancelled, Crashed, Exhausted, Fenced, Interrupted
 from vpstream.work import SOUND, out_key
 
 JOB, SONG = "0123456789abcdef0123", "e" * 20
+TIMEOUT_S = 100
 
 
 def run_at_once(values, _):
@@ -61,7 +63,11 @@ def scene(monkeypatch):
     monkeypatch.setattr(processor, "join_job", lambda store, raw, job, generation: {"outputs": [{"name": "360p.mp4"}]})
     monkeypatch.setattr(processor, "convert_whole", lambda store, raw, job, generation: {"outputs": [{"name": "whole.mp4"}]})
     lines = []
-    made = processor.Processor(Mock(parallelize=run_at_once), store, 5, lambda: 2, lambda message, **fields: lines.append((message, fields)))
+
+    def log(message, **fields):
+        lines.append((message, fields))
+
+    made = processor.Processor(Mock(parallelize=run_at_once), store, 5, lambda: 2, log, TIMEOUT_S)
     made.lines = lines
     return made, store
 
@@ -94,28 +100,95 @@ def test_no_task_runs_for_a_segment_that_is_incomplete(scene):
     kept = store.objects.pop(f"work/{JOB}/in/00001")
     run_until(made, lambda: [line for line, _ in made.lines].count("segment done") == 2)
     for _ in range(10):
-        made.step(made.listed_at + 1)
+        made.step(made.checked_at + 1)
     assert result(store)["state"] == "processing" and not any(line == "task failed" for line, _ in made.lines)
     store.objects[f"work/{JOB}/in/00001"] = kept
     made.hint([])
     run_until(made, lambda: result(store).get("state") == "done")
 
 
-def test_a_missing_plan_is_rarely_asked_for_until_its_end_record_arrives(scene, monkeypatch):
+def test_without_workers_an_upload_and_its_plan_are_seen_within_a_second(scene):
     made, store = scene
-    waits = "1" * 20
-    plan = json.dumps(plan_of(1, waits)).encode()
-    store.objects[f"jobs/{waits}/submitted.json"] = b"{}"
+    made.cores, store.objects = lambda: 0, {"jobs/deleted/cancel.json": b"{}"}
+    assert made.demand(0.0) is None, "it has not read the open jobs yet"
+    made.step(0.0)
+    assert made.demand(0.0) == Demand(0, 0, "")
+    store.objects[f"jobs/{JOB}/submitted.json"] = b"{}"
+    made.step(1.0)
+    assert made.demand(1.0) == Demand(1, 1, "")
+    store.objects |= stored(JOB, plan_of(3))
+    made.step(2.0)
+    assert made.demand(2.0) == Demand(4, 4, "")
+    made.step(1000.0)
+    assert made.demand(1000.0) == Demand(4, 4, ""), "a job without workers is not stuck"
+
+
+def test_a_batch_of_uploads_is_asked_for_its_plans_in_turns(scene, monkeypatch):
+    made, store = scene
+    store.objects = {f"jobs/{number:020}/submitted.json": b"{}" for number in range(30)}
+    made.step(0.0)
     asked, real = [], store.get_json
     monkeypatch.setattr(store, "get_json", lambda key: asked.append(key) or real(key))
-    for now in range(0, 50, 5):
-        made.step(float(now))
-    assert asked.count(f"jobs/{waits}/plan.json") == 1
-    # Its `end` record is a hint that the plan is there.
-    store.objects[f"jobs/{waits}/plan.json"] = plan
-    made.hint([waits])
-    made.step(51.0)
-    assert waits in made.jobs
+    for now in (1.0, 2.0, 3.0):
+        made.step(now)
+    assert len(asked) == len(set(asked)) == 30
+    # An `end` record is a hint that the plan is there.
+    last = f"{29:020}"
+    store.objects |= stored(last, plan_of(1, last))
+    made.hint([last])
+    made.step(3.1)
+    assert last in made.jobs
+
+
+def test_the_work_is_unknown_until_all_jobs_are_read_after_a_failure_of_s3(scene, monkeypatch):
+    made, store = scene
+    made.cores = lambda: 0
+    store.objects |= stored(SONG, plan_of(0, SONG))
+    with monkeypatch.context() as broken:
+        broken.setattr(store, "get_json", failing(Interrupted("away"), []))
+        with pytest.raises(Interrupted):
+            made.step(0.0)
+    assert made.demand(0.0) is None
+    made.step(0.1)
+    assert made.demand(0.1).tasks == 5
+
+
+def test_the_estimate_follows_the_measured_segments_and_limits_each_task(scene):
+    made, store = scene
+    made.cores = lambda: 0
+    made.step(0.0)
+    job = made.jobs[JOB]
+    made._settle(job, "00000", ("done", {"total_s": 20.0}), 21.0, 1.0)
+    assert made.demand(1.0) == Demand(1 + 2 * 20, 3, "")
+    made._settle(job, "00001", ("done", {"total_s": 9000.0}), 9001.0, 2.0)
+    assert made.demand(2.0) == Demand(1 + 300, 2, "")
+
+
+def test_a_job_whose_tasks_always_fail_counts_as_one_task(scene, monkeypatch):
+    made, _ = scene
+    for task in ("process_sound", "process_segment"):
+        monkeypatch.setattr(processor, task, failing(Interrupted("away"), []))
+    now = run_until(made, lambda: made.jobs[JOB].failures_in_a_row > 3)
+    assert made.demand(now) == Demand(4, 4, "")
+    assert made.demand(now + TIMEOUT_S) == Demand(1, 1, JOB)
+
+
+def test_every_core_gets_a_task_as_soon_as_it_is_there(scene, monkeypatch):
+    made, store = scene
+    store.objects |= stored(JOB, plan_of(150))
+    finish, begun = threading.Event(), []
+
+    def work(given, *arguments):
+        if given is store:  # not a late task of another test
+            begun.append(arguments)
+            finish.wait(20)
+
+    for task in ("process_sound", "process_segment"):
+        monkeypatch.setattr(processor, task, work)
+    run_until(made, lambda: len(begun) == 2)
+    made.cores = lambda: 128
+    run_until(made, lambda: len(begun) == 128)
+    finish.set()
 
 
 def test_a_result_is_published_after_s3_was_unreachable(scene, monkeypatch):
@@ -246,9 +319,10 @@ def test_a_job_without_workers_says_so_and_is_an_alarm_until_they_are_back(scene
     made, store = scene
     made.cores = lambda: 0
     now = run_until(made, lambda: result(store).get("reason"))
-    assert (result(store)["reason"], made.alarm()) == ("No worker is running.", "")
+    assert (result(store)["reason"], made.alarm()) == ("Waiting for a worker to start.", "")
     now = run_until(made, made.alarm, now)
-    assert made.alarm() == f"no progress of job {JOB}: No worker is running."
+    assert made.alarm() == f"no progress of job {JOB}: Waiting for a worker to start."
+    assert now > TIMEOUT_S
     finish = threading.Event()
     monkeypatch.setattr(processor, "join_job", lambda *_: finish.wait(20) and {})
     made.cores = lambda: 2
@@ -274,6 +348,7 @@ def test_waiting_behind_other_jobs_is_said_but_is_no_alarm(scene, monkeypatch):
         made.step(float(now))
     reasons = {result(store, job)["reason"] for job in (JOB, SONG)}
     assert (reasons, made.alarm()) == ({None, "The workers are busy with other jobs."}, "")
+    assert made.demand(600.0).stuck == JOB and not made._is_stuck(made.jobs[SONG], 600.0)
     finish.set()
 
 

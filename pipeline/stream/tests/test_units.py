@@ -10,7 +10,7 @@ import pytest
 from botocore.exceptions import NoCredentialsError
 
 from cutting import MemoryStore, records
-from vpstream import fence, heartbeat, objects, plan, processor, scheduler, segments
+from vpstream import fence, heartbeat, objects, plan, progress, scheduler, segments
 from vpstream.errors import Fenced, Interrupted
 from vpstream.records import End, Malformed, Piece, Reference, decode
 
@@ -135,8 +135,14 @@ def test_a_long_film_does_not_wait_behind_short_clips_that_never_end(cores, clip
     assert picks / turn >= 1 / scheduler.FAR_EVERY - 0.01
 
 
-def test_a_core_is_left_to_the_intake_where_there_are_several():
-    assert [processor.room(cores) for cores in (0, 1, 3, 4, 16)] == [0, 1, 3, 3, 15]
+def test_the_fact_busy_is_cut_between_workers_and_unknown_work_is_empty(tmp_path):
+    path, busy = tmp_path / "progress.json", {f"10.0.{n // 200}.{n % 200}": 16 for n in range(900)}
+    progress.write(str(path), 1, 0, 0, "", None, busy)
+    state = json.loads(path.read_text())
+    assert 4000 < len(state["busy"]) <= progress.FACT_LENGTH
+    assert all(entry.endswith("=16") for entry in state["busy"].split(","))
+    keys = ("alarm", "work_s", "tasks", "stuck")
+    assert list(state.items())[-5:-1] == [(key, "") for key in keys]
 
 
 BACKLOG = {f"a{number}": ["0", "join"] for number in range(100)}

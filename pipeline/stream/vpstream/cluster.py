@@ -114,7 +114,10 @@ def session(settings, package):
         "spark.driver.bindAddress": settings.address,
         "spark.driver.memory": f"{settings.driver_memory_mib}m",
         "spark.executor.memory": f"{settings.executor_memory_mib}m",
-        "spark.cores.max": str(settings.cores_max),
+        # No limit. Without this setting the master's default for applications would apply.
+        "spark.cores.max": str(2**30),
+        # roles/spark-worker/role.yaml counts on this number.
+        "spark.executor.cores": "2",
         "spark.driver.extraJavaOptions": JAVA_OPTIONS,
         "spark.executor.extraJavaOptions": JAVA_OPTIONS,
         "spark.driver.extraClassPath": jars,
@@ -132,7 +135,7 @@ def session(settings, package):
         "spark.executor.heartbeatInterval": "3s",
         "spark.network.timeout": "30s",
         "spark.network.timeoutInterval": "10s",
-        "spark.storage.decommission.enabled": "true",
+        # Without the migration of blocks: the job has none, and an executor would exit later.
         "spark.decommission.enabled": "true",
         "spark.sql.shuffle.partitions": "2",
         "spark.sql.adaptive.enabled": "false",

@@ -6,11 +6,12 @@
 All state is on S3, so a new driver continues where the old one stopped.
 """
 
+import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from . import fence, stalls
+from . import demand, fence, stalls
 from .errors import BadVideo, Fenced, Interrupted
 from .objects import to_json
 from .plan import read
@@ -31,17 +32,23 @@ from .work import (
     process_sound,
 )
 
-LIST_EVERY_S = 5.0
-# An upload has no plan until `ingest` has read it. Then an `end` record arrives. This check is for
-# the case that it was lost.
-UNPLANNED_EVERY_S = 60.0
+# Workers read the `end` record that announces a plan. There may be none, or none with a free core,
+# so the driver also looks on S3: once a second, less often if the list has several pages.
+LIST_EVERY_S = 1.0
+PAGE = 1000
+# How often it looks for cancellations and reports progress.
+CHECK_EVERY_S = 5.0
+# An upload has no plan until `ingest` has read it. At each listing the driver looks for so many
+# plans, so that a large batch of uploads does not delay the tasks.
+UNPLANNED_AT_ONCE = 10
+# When the Lambda's time is over, a plan is unlikely.
+OVERDUE_EVERY_S = 60.0
 # Lambda drops an event after six hours. Then no plan will come.
 UNPLANNED_LIMIT_S = 6 * 3600
 # Kafka has all segments before the plan is written. If none of the missing ones arrives for this
 # time, it has deleted them or is unavailable, and they are cut from the original again.
 SEGMENT_WAIT_S = 30.0
 FENCE_EVERY_S = 2.0
-MOST_TASKS = 64
 # After so many failures of a task, the video is converted as a whole, or the job fails.
 TRIES = {"failed": 1, "crashed": 2, "broken": 3, "exhausted": 6}
 # Whole files up to this length are converted fast, so they may take the last free worker.
@@ -52,13 +59,6 @@ SENTENCES = {
     "exhausted": "The workers have too little memory or disk space for this video: {}.",
     "broken": "A defect of the streaming job stopped this video, please report it: {}.",
 }
-
-
-def room(cores):
-    """How many tasks may run at once. Of four or more cores, one is left to the intake: its batches
-    would wait seconds for a segment.
-    """
-    return cores - 1 if cores >= 4 else cores
 
 
 class Job:
@@ -72,6 +72,8 @@ class Job:
         # Since when no task has ended or advanced, and since when no segment has arrived.
         self.idle_since = self.no_input_since = now
         self.failures_in_a_row = 0
+        # Of the finished segments: the time of their tasks, and their length.
+        self.spent_s = self.converted_s = 0.0
         # What the claim says now.
         self.reason = self.progress = None
         self.inputs = set()
@@ -100,24 +102,33 @@ class Job:
 
 class Processor:
     """One thread calls `step`. Each task runs in its own thread, which submits one Spark job.
-    `cores()`: cores of all workers.
+    `cores()`: how many tasks can run at once. `timeout_s`: see `Settings`.
+
+    No core is reserved for the intake. Its tasks wait inside Spark and those of the jobs wait here,
+    so the intake gets the next core that becomes free.
     """
 
-    def __init__(self, context, store, generation, cores, log):
+    def __init__(self, context, store, generation, cores, log, timeout_s):
         self.context, self.store, self.generation, self.cores, self.log = context, store, generation, cores, log
+        self.timeout_s = timeout_s
         self.jobs, self.over, self.hints = {}, set(), set()
         # Uploads without a plan: job → (when it was first seen, when to look again).
         self.unplanned = {}
+        # Those of them that are more than the remains of a deleted job.
+        self.submitted = set()
+        # Whether the last pass has read all open jobs.
+        self.knows_all = False
         # Jobs whose lack of progress is an alarm: job → Stall.
         self.stalled = {}
         # Whether there are workers, and since when this is so.
         self.has_workers, self.workers_changed_at = None, 0.0
         self.last, self.turn = {}, 0
-        self.pool = ThreadPoolExecutor(max_workers=MOST_TASKS, thread_name_prefix="task")
+        # It starts a thread only if none is idle.
+        self.pool = ThreadPoolExecutor(max_workers=sys.maxsize, thread_name_prefix="task")
         self.finished = []
         self.wake = threading.Event()
         self.lock = threading.Lock()
-        self.listed_at = self.fenced_at = -1e9
+        self.list_at = self.checked_at = self.fenced_at = -1e9
         self.arrivals = False
 
     def hint(self, jobs):
@@ -133,12 +144,31 @@ class Processor:
         """One pass. `now` is in monotonic seconds. Raises Fenced, or Interrupted if S3 fails: then
         call it again.
         """
+        if not self.knows_all:
+            self.list_at = now
+        self.knows_all = False
         if now - self.fenced_at >= FENCE_EVERY_S:
             fence.check(self.store, self.generation)
             self.fenced_at = now
         self._collect(now)
         self._discover(now)
         self._launch(now)
+        self.knows_all = True
+
+    def demand(self, now):
+        """The work that waits, or None if the last pass has failed."""
+        if not self.knows_all:
+            return None
+        stuck = {job.name for job in self.jobs.values() if self._is_stuck(job, now)}
+        return demand.total(self.jobs.values(), stuck, len(self.submitted))
+
+    def _is_stuck(self, job, now):
+        # A job that only waits for its turn needs more workers.
+        has_tried = job.running or job.failures_in_a_row
+        return self.has_workers and has_tried and self._waited_s(job, now) >= self.timeout_s
+
+    def _waited_s(self, job, now):
+        return now - max(job.idle_since, self.workers_changed_at)
 
     def alarm(self):
         """One line about the jobs that have made no progress for too long, or ""."""
@@ -150,23 +180,20 @@ class Processor:
             arrivals, self.arrivals = self.arrivals, False
         # A deleted job gets the same id again if its file is uploaded under the same key.
         self.over -= names
-        if now - self.listed_at >= LIST_EVERY_S:
-            listed = self.store.folders("jobs/")
-            self.over &= listed
-            for deleted in self.unplanned.keys() - listed:
-                self._forget(deleted)
-            names |= {name for name in listed if self.unplanned.get(name, (now, now))[1] <= now}
-            self.listed_at = now
-            arrivals = True
+        if now >= self.list_at:
+            names |= self._list(now)
+        is_check = now - self.checked_at >= CHECK_EVERY_S
+        if is_check:
+            self.checked_at, arrivals = now, True
         cores = self.cores()
         if bool(cores) != self.has_workers:
             self.has_workers, self.workers_changed_at = bool(cores), now
         for job in list(self.jobs.values()):
             if arrivals and job.plan and job.waits_for_segments():
                 self._await_segments(job, cores, now)
-            if self.listed_at == now and self.store.exists(f"jobs/{job.name}/cancel.json"):
+            if is_check and self.store.exists(f"jobs/{job.name}/cancel.json"):
                 job.failure = job.failure or CANCELLED
-            if self.listed_at == now and not job.failure:
+            if (is_check or not cores and not job.running) and not job.failure:
                 self._report(job, cores, now)
         for name in sorted(names - self.over - set(self.jobs)):
             try:
@@ -175,6 +202,16 @@ class Processor:
                 with self.lock:
                     self.hints.add(name)
                 raise
+
+    def _list(self, now):
+        """The jobs on S3, without the uploads whose plan is not looked for now."""
+        listed = self.store.folders("jobs/")
+        self.list_at = now + min(LIST_EVERY_S * (1 + len(listed) // PAGE), CHECK_EVERY_S)
+        self.over &= listed
+        for deleted in self.unplanned.keys() - listed:
+            self._forget(deleted)
+        due = sorted((at, name) for name, (_, at) in self.unplanned.items() if at <= now)
+        return listed - self.unplanned.keys() | {name for _, name in due[:UNPLANNED_AT_ONCE]}
 
     def _open(self, name, now):
         if self.store.exists(f"jobs/{name}/closed.json"):
@@ -210,9 +247,14 @@ class Processor:
         """Says that an upload has no plan yet. Ends its job if it is cancelled or none will come.
         """
         seen_at = self.unplanned.get(name, (now,))[0]
-        self.unplanned[name] = (seen_at, now + UNPLANNED_EVERY_S)
+        is_overdue = Stall.UNPLANNED.is_alarm(now - seen_at)
+        if self.store.exists(f"jobs/{name}/submitted.json"):
+            self.submitted.add(name)
+        else:
+            self.submitted.discard(name)
+        self.unplanned[name] = (seen_at, now + (OVERDUE_EVERY_S if is_overdue else LIST_EVERY_S))
         reason = Stall.UNPLANNED.reason(now - seen_at)
-        if not reason or not self.store.exists(f"jobs/{name}/submitted.json"):
+        if not reason or name not in self.submitted:
             return
         claim = fence.claim(self.store, name, self.generation, reason)
         if claim is None:
@@ -221,7 +263,7 @@ class Processor:
             self._finish(Job(name, None, claim, now), *CANCELLED, {})
         elif now - seen_at >= UNPLANNED_LIMIT_S:
             self._finish(Job(name, None, claim, now), *NEVER_PLANNED, {})
-        elif Stall.UNPLANNED.is_alarm(now - seen_at):
+        elif is_overdue:
             self.stalled[name] = Stall.UNPLANNED
 
     def _list_inputs(self, job):
@@ -250,9 +292,9 @@ class Processor:
         if progress != job.progress:
             job.idle_since, job.failures_in_a_row = now, 0
         stall = stalls.cause(cores, job.failures_in_a_row, bool(job.running))
-        waited_s = now - max(job.idle_since, self.workers_changed_at)
+        waited_s = self._waited_s(job, now)
         self.stalled.pop(job.name, None)
-        if stall.is_alarm(waited_s):
+        if stall.is_alarm(waited_s) or stall == Stall.NO_WORKER and waited_s >= self.timeout_s:
             self.stalled[job.name] = stall
         # A job that waits for its segments does not wait for other jobs.
         is_held_up = stall != Stall.QUEUED or job.ready(now)
@@ -281,7 +323,7 @@ class Processor:
                     continue
             if tasks:
                 waiting[job.name] = tasks
-        free = min(room(self.cores()), MOST_TASKS) - sum(running.values())
+        free = self.cores() - sum(running.values())
         left = {job.name: len(job.todo) + 1 for job in self.jobs.values()}
         owners = {job.name: job.plan.owner for job in self.jobs.values() if job.plan}
         for name, task in choose(waiting, running, self.last, max(0, free), left, owners):
@@ -344,6 +386,9 @@ class Processor:
             times = {name: round(seconds, 3) for name, seconds in {**value, "all_s": spent}.items()}
             what = task if task in (SOUND, CUT) else "segment"
             self.log(f"{what} done", job=job.name, segment=task, **times)
+            if what == "segment":
+                job.spent_s += value["total_s"]
+                job.converted_s += job.plan.parts[int(task)].length_s
             if task == CUT:
                 self.hint([])
             return
@@ -378,3 +423,4 @@ class Processor:
     def _forget(self, name):
         for table in (self.jobs, self.last, self.unplanned, self.stalled):
             table.pop(name, None)
+        self.submitted.discard(name)

@@ -13,6 +13,7 @@ from .objects import Store
 class Settings:
     """`brokers`: addresses; if empty, the driver reads them from the cluster bucket.
     `broker_names`: names that the JVMs use instead. `jars`: a folder.
+    `timeout_s`: how long a worker may take to start, and a job to finish a task.
     """
 
     generation: int
@@ -27,7 +28,7 @@ class Settings:
     python: str
     run_dir: str
     progress: str
-    cores_max: int
+    timeout_s: int
     executor_memory_mib: int
     driver_memory_mib: int
     offsets_per_trigger: int
@@ -58,14 +59,14 @@ def parse(arguments, env=os.environ):
     option("--region", "AWS_REGION", "us-east-1")
     option("--results", "VP_RESULTS_BUCKET")
     option("--cluster-bucket", "VP_CLUSTER_BUCKET")
-    option("--cores-max", "VP_SPARK_CORES_MAX", "16", int)
+    option("--timeout-s", "VP_TIMEOUT_S", "300", int)
     option("--executor-memory-mib", "VP_SPARK_EXECUTOR_MEMORY_MIB", "512", int)
     option("--driver-memory-mib", "VP_SPARK_DRIVER_MEMORY_MIB", "512", int)
     option("--offsets-per-trigger", "VP_OFFSETS_PER_TRIGGER", "64", int)
     given = parser.parse_args(arguments)
     if not 0 < given.generation < 2**63:
         parser.error("--generation must be a positive number")
-    for name in ("cores_max", "replication", "executor_memory_mib", "driver_memory_mib", "offsets_per_trigger"):
+    for name in ("timeout_s", "replication", "executor_memory_mib", "driver_memory_mib", "offsets_per_trigger"):
         if getattr(given, name) < 1:
             parser.error(f"--{name.replace('_', '-')} must be at least 1")
     if not os.path.isdir(given.run_dir):
@@ -75,7 +76,7 @@ def parse(arguments, env=os.environ):
     holder = "".join(letter for letter in given.holder if letter.isalnum() or letter in "-._")
     return Settings(
         given.generation, holder, given.master, tuple(filter(None, given.master_uis.split(","))), given.address, given.brokers,
-        given.broker_names, given.replication, given.jars, given.python, given.run_dir, os.path.join(given.run_dir, "progress.json"), given.cores_max,
+        given.broker_names, given.replication, given.jars, given.python, given.run_dir, os.path.join(given.run_dir, "progress.json"), given.timeout_s,
         given.executor_memory_mib, given.driver_memory_mib, given.offsets_per_trigger, not env.get("AWS_ACCESS_KEY_ID"),
         Store(given.s3_endpoint, given.region, given.results, given.cluster_bucket),
     )  # fmt: skip

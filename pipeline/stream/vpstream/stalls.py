@@ -14,7 +14,8 @@ class Rule:
 
 
 class Stall(Enum):
-    NO_WORKER = Rule("No worker is running.", 5, 30)
+    # The processor raises the alarm, after the time that a worker may take to start.
+    NO_WORKER = Rule("Waiting for a worker to start.", 2, None)
     FAILING = Rule("A task fails again and again, and is being repeated.", 30, 60)
     # Not an alarm: the job that occupies the workers has its own.
     QUEUED = Rule("The workers are busy with other jobs.", 30, None)

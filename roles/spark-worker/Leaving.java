@@ -1,0 +1,94 @@
+package vp;
+
+import java.io.IOException;
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.atomic.AtomicBoolean;
+import org.apache.spark.util.SignalUtils;
+
+/**
+ * Ends the worker after SIGPWR, as soon as its executors have ended.
+ *
+ * <p>Spark handles the same signal: the worker starts no more executors, and the master tells the
+ * drivers. Each executor then gets no more tasks, and exits after its last one. But Spark's worker
+ * would run on for ever.
+ */
+final class Leaving {
+    private static final long POLL_MS = 100;
+    /** Seldom, because a second signal kills an executor that still handles the first. */
+    private static final int POLLS_PER_REMINDER = 50;
+    /** An executor that used no processor time during so many reminders hangs. */
+    private static final int REMINDERS_UNTIL_HUNG = Integer.getInteger("vp.leave.reminders", 12);
+    private static final AtomicBoolean BEGUN = new AtomicBoolean();
+
+    /** An executor's processor time, and at how many reminders in a row it was the same. */
+    private record Usage(Duration time, int unchanged) {}
+
+    private Leaving() {}
+
+    static void install() {
+        SignalUtils.register("PWR", () -> {
+            if (!BEGUN.getAndSet(true)) {
+                new Thread(Leaving::exitWhenEmpty, "leaving").start();
+            }
+            return true;
+        });
+    }
+
+    static boolean hasBegun() {
+        return BEGUN.get();
+    }
+
+    private static void exitWhenEmpty() {
+        Map<ProcessHandle, Usage> usages = new HashMap<>();
+        try {
+            for (long polls = 1; ; polls++) {
+                Thread.sleep(POLL_MS);
+                List<ProcessHandle> executors = ProcessHandle.current().children().toList();
+                if (executors.isEmpty()) {
+                    break;
+                }
+                if (polls % POLLS_PER_REMINDER == 0) {
+                    for (ProcessHandle executor : executors) {
+                        killIfHung(executor, usages);
+                        remind(executor);
+                    }
+                }
+            }
+            System.err.println("The worker is decommissioned and has no executors: it exits.");
+        } catch (InterruptedException stopped) {
+            System.err.println("The worker exits before its executors have ended.");
+        }
+        // Without shutdown hooks: nothing limits their time.
+        Runtime.getRuntime().halt(0);
+    }
+
+    /** Nobody else would: the master has forgotten the executors of a decommissioned worker. */
+    private static void killIfHung(ProcessHandle executor, Map<ProcessHandle, Usage> usages) {
+        executor.info().totalCpuDuration().ifPresent(time -> {
+            Usage before = usages.get(executor);
+            boolean isSame = before != null && before.time().equals(time);
+            Usage now = new Usage(time, isSame ? before.unchanged() + 1 : 0);
+            usages.put(executor, now);
+            if (now.unchanged() >= REMINDERS_UNTIL_HUNG) {
+                System.err.println("Executor process " + executor.pid() + " hangs: it is killed.");
+                executor.destroyForcibly();
+            }
+        });
+    }
+
+    /**
+     * Decommissions an executor directly. Its driver has heard nothing if no master served, or if
+     * the executor was still starting.
+     */
+    private static void remind(ProcessHandle executor) throws InterruptedException {
+        try {
+            String command = "kill -s PWR " + executor.pid();
+            new ProcessBuilder("/bin/sh", "-c", command).inheritIO().start().waitFor();
+        } catch (IOException error) {
+            System.err.println("Cannot signal executor process " + executor.pid() + ": " + error);
+        }
+    }
+}
