@@ -4,7 +4,7 @@ import { boxesOf } from "./cluster-boxes.ts";
 import type { Box } from "./cluster-boxes.ts";
 import { now } from "./live.ts";
 import { count } from "./text.ts";
-import type { Cluster, Instance } from "../service/schema.ts";
+import type { Cluster, Instance, Workers } from "../service/schema.ts";
 
 const HEALTH = {
   healthy: { word: "All systems operational.", class: "" },
@@ -54,7 +54,7 @@ function Instances({ box: { instances, entries } }: { box: Box }) {
   const title = others.length ? count(instances.length, "instance") : name;
   return (
     <li
-      class={state === "failed" ? "failed" : leads ? "leader" : ""}
+      class={leads && state !== "failed" ? "leader" : state}
       title={others.length ? undefined : instance}
     >
       <small>
@@ -73,10 +73,31 @@ function Instances({ box: { instances, entries } }: { box: Box }) {
         entries.map(({ name, healthy }) => (
           <div key={name} class={healthy ? "entry" : "entry soft"}>
             <Name name={name} />
-            {!healthy && " (starting)"}
+            {!healthy && (state === "leaving" ? " (stopping)" : " (starting)")}
           </div>
         ))}
     </li>
+  );
+}
+
+/** A booting worker has no box yet, because its zone is not known. */
+function WorkerCount({ workers }: { workers: Workers }) {
+  const { min, max } = workers;
+  const states = (["ready", "booting", "leaving"] as const).filter((state) => workers[state] > 0);
+  const marks = states.flatMap((state) => Array<string>(workers[state]).fill(state));
+  const counts = states.map((state) => `${workers[state]} ${state}`).join(", ");
+  return (
+    <div class="workers">
+      <p class="note">
+        <b>Workers:</b> {counts || "none"}
+        {min < max && ` (up to ${max})`}
+      </p>
+      <div class="marks">
+        {marks.map((state, at) => (
+          <i key={at} class={state} />
+        ))}
+      </div>
+    </div>
   );
 }
 
@@ -96,7 +117,7 @@ function Reasons({ reasons }: { reasons: string[] }) {
 function Problems({ cluster: { reasons, zones } }: { cluster: Cluster }) {
   const notReady = zones
     .flatMap(({ instances }) => instances)
-    .filter(({ state }) => state !== "failed")
+    .filter(({ state }) => state !== "failed" && state !== "leaving")
     .flatMap(({ slots }) => slots.filter(({ healthy }) => !healthy).map(({ name }) => name));
   const named = notReady.slice(0, NOT_READY).join(", ");
   const rest = notReady.length > NOT_READY ? ` and ${notReady.length - NOT_READY} more` : "";
@@ -133,7 +154,7 @@ function WholeList({ cluster: { zones, reasons, is_current } }: { cluster: Clust
 }
 
 export function ClusterPicture({ cluster }: { cluster: Cluster }) {
-  const { zones, changes, health, is_current } = cluster;
+  const { zones, workers, changes, health, is_current } = cluster;
   const inOrder = (instances: Instance[]) =>
     instances
       .map((instance) => ({ instance, place: placeOf(instance) }))
@@ -156,6 +177,7 @@ export function ClusterPicture({ cluster }: { cluster: Cluster }) {
             </li>
           ))}
         </ul>
+        {workers && <WorkerCount workers={workers} />}
         {is_current && health !== "healthy" && <Problems cluster={cluster} />}
         <WholeList cluster={cluster} />
       </article>

@@ -18,6 +18,9 @@ import type { Job } from "../service/schema.ts";
 
 const act = (job: Job, action: "cancel" | "retry") => attempt(() => call("POST", `/api/jobs/${job.job}/${action}`));
 
+/** The driver's reason while the cluster grows from zero workers. That is no fault. */
+const WORKER_STARTS = "Waiting for a worker to start.";
+
 export function JobCard({ job }: { job: Job }) {
   const shown = isOver(job) ? <OverCard job={job} /> : <OpenCard job={job} />;
   return (
@@ -52,17 +55,22 @@ function OpenCard({ job }: { job: Job }) {
         </div>
       </div>
       <Progress job={job} />
-      {(job.state === "queued" || job.state === "processing") && (
-        <Warning title="No progress." text={cluster.value?.jobs_blocked ?? job.reason} />
-      )}
+      {(job.state === "queued" || job.state === "processing") && <WhyItWaits job={job} />}
       <Player job={job.job} />
     </>
   );
 }
 
+function WhyItWaits({ job }: { job: Job }) {
+  const reason = cluster.value?.jobs_blocked ?? job.reason;
+  if (reason === WORKER_STARTS) return <p class="note">{reason}</p>;
+  return <Warning title="No progress." text={reason} />;
+}
+
 function Progress({ job }: { job: Job }) {
   if (job.segments) return <Segments job={job} segments={job.segments} play={(segment) => playSegment(job, segment)} />;
-  if (job.progress === null) return <div class={job.reason ? "bar" : "bar busy"} />;
+  const isStalled = job.reason && job.reason !== WORKER_STARTS;
+  if (job.progress === null) return <div class={isStalled ? "bar" : "bar busy"} />;
   const percent = Math.floor(100 * job.progress);
   return (
     <div class="bar" role="progressbar" aria-label={`Processing of ${job.file}`} aria-valuemin={0} aria-valuemax={100} aria-valuenow={percent}>

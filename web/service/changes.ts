@@ -5,9 +5,24 @@ import type { Change } from "./schema.ts";
 
 export interface Event {
   unix_ms: number;
-  /** An instance or a slot. */
+  /** An instance, a slot or a group. */
   subject: string;
-  event: { kind: string; node?: string; silent_ms?: number; new_disk?: boolean; then?: string };
+  event: {
+    kind: string;
+    node?: string;
+    silent_ms?: number;
+    new_disk?: boolean;
+    then?: string;
+    why?: unknown;
+    from?: number | Launch;
+    to?: number | Launch;
+    size?: number;
+  };
+}
+
+interface Launch {
+  instance_type: string;
+  image: string;
 }
 
 interface Failure {
@@ -24,6 +39,16 @@ export function shortName(instance: string): string {
 
 export const KUBERNETES = "kubernetes";
 
+/** Each worker has one slot of this role. It ends with its instance, and never moves. */
+const WORKER = "spark-worker";
+
+/** Why AWS makes an instance leave. Other reasons are part of a change of its group. */
+const NOTICES: Record<string, string> = {
+  maintenance: "leaves before maintenance by AWS.",
+  spot: "leaves, because AWS takes the spot instance back.",
+  terminating: "leaves, because AWS terminates it.",
+};
+
 /** `kafka` of `kafka-2`. */
 export function roleOf(slot: string): string {
   return slot.replace(/-\d+$/, "");
@@ -33,15 +58,40 @@ function seconds(ms: number): string {
   return `${(ms / 1000).toFixed(ms < 9950 ? 1 : 0)}\u00a0s`;
 }
 
+/** The text for a planned change of a group or an instance. */
+function plannedText({ kind, why, from, to, size }: Event["event"]): string | undefined {
+  if (kind === "group_scaled") {
+    const way = Number(to) > Number(from) ? "out" : "in";
+    return `scaled ${way} from ${from} to ${to} ${to === 1 ? "instance" : "instances"}.`;
+  }
+  if (kind === "group_bounds_changed") return `got new limits. The size is ${size}.`;
+  if (kind === "resize_started" && typeof from === "object" && typeof to === "object") {
+    const isSameType = from.instance_type === to.instance_type;
+    if (isSameType && from.image === to.image) return "began to undo a change.";
+    const target = isSameType ? "a new image" : to.instance_type;
+    return `began to change to ${target}, one instance at a time.`;
+  }
+  if (kind === "resize_halted") return "stopped changing, because a new instance failed.";
+  if (kind === "resize_finished") return "finished changing: all instances are replaced.";
+  return kind === "node_leaving" ? NOTICES[String(why)] : undefined;
+}
+
 /**
  * Newest first. `holders`: healthy slot → its current instance. `parts`: the roles of Kubernetes,
- * whose moves away from one instance are one change.
+ * whose moves away from one instance are one change. `core`: the instances of that group.
  */
 export function changesOf(
   events: Event[],
   holders: Map<string, string>,
   parts: ReadonlySet<string> = new Set(),
+  core: ReadonlySet<string> = new Set(),
 ): Change[] {
+  /** Instances that leave. Their end is no failure. */
+  const leavers = new Set<string>();
+  /** They leave when their replacement is ready. If a resize halts before, they stay. */
+  const chosen = new Set<string>();
+  /** Workers that were added and have not joined yet. They replace nobody. */
+  let awaited = 0;
   const failures = new Map<string, Failure>();
   /** Moving slot → the instance that it leaves, and since when. */
   const moves = new Map<string, { from: string; unixMs: number }>();
@@ -53,8 +103,20 @@ export function changesOf(
     partsLeft.set(from, { unix_ms, subject: KUBERNETES, text });
   for (const { unix_ms, subject, event } of events) {
     const { kind, node = "", silent_ms } = event;
-    if (kind === "node_lost" || (kind === "node_fenced" && !failures.has(subject))) {
-      failures.set(subject, { unixMs: unix_ms, silentMs: silent_ms });
+    const planned = plannedText(event);
+    const name = kind === "node_leaving" ? shortName(subject) : subject;
+    if (planned) changes.push({ unix_ms, subject: name, text: planned });
+    if (roleOf(subject) === WORKER && kind !== "slot_hung") continue;
+    if (kind === "group_scaled") {
+      awaited = Math.max(0, awaited + Number(event.to) - Number(event.from));
+    } else if (kind === "node_leaving") {
+      (event.why === "resize" || event.why === "maintenance" ? chosen : leavers).add(subject);
+    } else if (kind === "node_drain_started") {
+      if (chosen.has(subject)) leavers.add(subject);
+    } else if (kind === "node_lost" || (kind === "node_fenced" && !failures.has(subject))) {
+      if (!leavers.has(subject)) failures.set(subject, { unixMs: unix_ms, silentMs: silent_ms });
+    } else if (kind === "node_joined" && awaited > 0 && !core.has(subject)) {
+      awaited -= 1;
     } else if (kind === "node_joined") {
       // The Auto Scaling group starts one new instance for each that it lost.
       const failure = [...failures.values()].find(({ successor }) => !successor);

@@ -4,7 +4,7 @@ import { changesOf, KUBERNETES, roleOf, shortName } from "./changes.ts";
 import type { Event } from "./changes.ts";
 import { log } from "./log.ts";
 import type { Store } from "./s3.ts";
-import type { Cluster, Instance } from "./schema.ts";
+import type { Cluster, Instance, Workers } from "./schema.ts";
 
 /** Pause between two reads while somebody watches. */
 const EVERY_MS = 1000;
@@ -23,15 +23,33 @@ export interface Status {
   tolerates: number;
   leader: { number: number; since_unix_ms: number };
   coordinators: { number: number; instance: string | null; zone: string; answers: boolean }[];
+  groups: { workers?: Workers & { size: number } };
   nodes: {
     instance: string;
     zone: string;
     lifecycle: "ready" | "draining" | "lost" | "fenced";
+    group: "core" | "workers";
+    /** Why it leaves. Null: it stays. */
+    leaving: string | null;
     slots: { name: string; healthy: boolean }[];
   }[];
   /** Roles and pods that are shown as one service. */
   kubernetes_parts: string[];
   events: Event[];
+}
+
+/** Undefined: it has left as planned. */
+function stateOf({ lifecycle, leaving, slots }: Status["nodes"][0]): Instance["state"] | undefined {
+  if (lifecycle === "lost" || lifecycle === "fenced")
+    return leaving && !slots.length ? undefined : "failed";
+  if (leaving) return "leaving";
+  return lifecycle === "ready" ? "running" : "draining";
+}
+
+function workersOf({ groups: { workers } }: Status): Workers | null {
+  if (!workers) return null;
+  const { ready, booting, leaving, min, max } = workers;
+  return { ready, booting, leaving, min, max };
 }
 
 export function clusterOf(status: Status, nowUnixMs: number): Cluster {
@@ -58,14 +76,14 @@ export function clusterOf(status: Status, nowUnixMs: number): Cluster {
   const nodes = status.nodes.toSorted(
     (a, b) => isReady(a) - isReady(b) || b.slots.length - a.slots.length,
   );
-  for (const { instance, zone, lifecycle, slots: held } of nodes) {
+  for (const node of nodes) {
+    const { instance, zone, slots: held } = node;
     const slots = held.map(({ name, healthy }) => {
       const is_part = parts.has(roleOf(name));
       return { name, service: is_part ? KUBERNETES : roleOf(name), is_part, healthy };
     });
-    const state =
-      lifecycle === "ready" ? "running" : lifecycle === "draining" ? "draining" : "failed";
-    add(zone, { instance, state, leads: false, slots });
+    const state = stateOf(node);
+    if (state) add(zone, { instance, state, leads: false, slots });
   }
   const holders = status.nodes.flatMap(({ instance, slots }) =>
     slots.filter(({ healthy }) => healthy).map(({ name }) => [name, instance] as const),
@@ -75,7 +93,8 @@ export function clusterOf(status: Status, nowUnixMs: number): Cluster {
     subject: `coordinator ${leader.number}`,
     text: "became the leader.",
   };
-  const changes = [...changesOf(status.events, new Map(holders), parts), election].sort(
+  const core = new Set(nodes.filter(({ group }) => group === "core").map((one) => one.instance));
+  const changes = [...changesOf(status.events, new Map(holders), parts, core), election].sort(
     (a, b) => b.unix_ms - a.unix_ms,
   );
   return {
@@ -86,6 +105,7 @@ export function clusterOf(status: Status, nowUnixMs: number): Cluster {
     reasons,
     tolerates,
     instances: [...zones.values()].flat().filter(({ state }) => state !== "failed").length,
+    workers: workersOf(status),
     zones: [...zones]
       .sort()
       .map(([name, all]) => ({

@@ -88,10 +88,17 @@ const server = serve({ fetch: app.fetch, hostname: settings.host, port: settings
 cache?.connect(() => index.fillCache());
 if (redisPrimary) void feed.run();
 
+/** The load balancer needs this time to see that the service is not ready. */
+const STOP_DELAY_MS = 2000;
+
 function stop(signal: string): void {
   if (isStopping) return;
   isStopping = true;
   log.info("stopping", { signal });
+  setTimeout(close, signal === "SIGTERM" ? STOP_DELAY_MS : 0);
+}
+
+function close(): void {
   stopBackground();
   feed.stop();
   cache?.stop();

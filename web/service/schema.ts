@@ -114,7 +114,7 @@ export const JobName = z.object({ job: z.string() });
 export const Instance = z.object({
   instance: z.string().describe("id in EC2"),
   name: z.string().describe("the beginning of the id"),
-  state: z.enum(["running", "draining", "failed"]),
+  state: z.enum(["running", "draining", "leaving", "failed"]),
   leads: z.boolean().describe("the leader of the coordinators runs here"),
   slots: z
     .array(
@@ -130,8 +130,16 @@ export const Instance = z.object({
 
 export const Change = z.object({
   unix_ms: unixMs,
-  subject: z.string().describe("a slot, an instance or a coordinator"),
+  subject: z.string().describe("a slot, an instance, a group or a coordinator"),
   text: z.string().describe("the rest of the sentence"),
+});
+
+const Workers = z.object({
+  ready: z.number().int(),
+  booting: z.number().int().describe("requested or started, and not ready yet"),
+  leaving: z.number().int().describe("they finish their tasks first"),
+  min: z.number().int(),
+  max: z.number().int(),
 });
 
 export const Cluster = z.object({
@@ -142,6 +150,7 @@ export const Cluster = z.object({
   reasons: z.array(z.string()).describe("why it is not healthy, the most serious first"),
   tolerates: z.number().int().describe("instances that can fail at the same time without downtime"),
   instances: z.number().int().describe("instances that run"),
+  workers: Workers.nullable().describe("null: vp does not manage their number"),
   zones: z.array(
     z.object({
       name: z.string(),
@@ -170,5 +179,6 @@ export type PartUrl = z.infer<typeof PartUrl>;
 export type JobName = z.infer<typeof JobName>;
 export type Instance = z.infer<typeof Instance>;
 export type Change = z.infer<typeof Change>;
+export type Workers = z.infer<typeof Workers>;
 export type Cluster = z.infer<typeof Cluster>;
 export type Fault = z.infer<typeof Fault>;

@@ -417,3 +417,10 @@ test("a token signs in one visitor", async () => {
   const answers = await Promise.all(["good", "good", "old", "none"].map((token) => ask("POST", "/api/session", { token })));
   assert.deepEqual(answers.map(({ status }) => status).sort(), [200, 403, 403, 403]);
 });
+
+test("a service that stops tells the load balancer, and still answers requests", async () => {
+  on.signal("SIGTERM");
+  await until("it is not ready", async () => (await fetch(`${on.url}/readyz`)).status === 503);
+  assert.notEqual(await on.user("late"), "");
+  await on.restart();
+});

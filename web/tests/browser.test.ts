@@ -16,7 +16,7 @@ import { accessibilityFaults, choose, DESKTOP, openBrowser, PHONE, signIn } from
 import type { BrowserContext, Page } from "playwright-core";
 import { hls, plain, sound, thumbnails, video } from "./records.ts";
 import { buckets, freePort, stand, until } from "./stand.ts";
-import { status } from "./status.ts";
+import { scaling, status } from "./status.ts";
 import type { Status } from "../service/cluster.ts";
 
 const MIB = 1024 ** 2;
@@ -378,6 +378,13 @@ test("a job says why it makes no progress, and a warning is not shown as a failu
   const clip = await video(on, "cut.mkv", Date.now(), "anna");
   const page = await open();
   const cut = card(page, "cut.mkv");
+  await on.put(buckets.cluster, "status.json", JSON.stringify(scaling(Date.now())));
+  await clip.stall("Waiting for a worker to start.");
+  await cut.getByText("Waiting for a worker to start.").waitFor();
+  assert.equal(await cut.locator(".warning").count(), 0);
+  await page.getByText("Workers: 2 ready, 3 booting, 1 leaving (up to 8)").waitFor();
+  await page.getByText("spark-worker-6 (stopping)").waitFor();
+  assert.deepEqual(await accessibilityFaults(page), []);
   await clip.stall("No worker runs.");
   await cut.getByText("No progress. No worker runs.").waitFor();
   await clip.plan();

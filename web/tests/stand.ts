@@ -153,13 +153,13 @@ export async function stand(more: Record<string, string> = {}, settings: object 
     },
     /** Ends the service and starts it again at the same address. */
     restart: async () => {
-      await end(service);
+      await end(service, "SIGINT");
       service = await start();
     },
     /** SIGSTOP leaves its connections open and silent, as those of an instance that died. */
     signal: (signal: NodeJS.Signals) => void service.kill(signal),
     stop: async () => {
-      await end(service);
+      await end(service, "SIGINT");
       await end(gateway, "SIGKILL");
       s3.destroy();
       await rm(folder, { recursive: true });

@@ -25,7 +25,9 @@ export function status(nowUnixMs: number, workers = 0): Status {
     return { unix_ms: at(secondsAgo), subject, event: { kind, ...more } };
   };
   const node = (instance: string, zone: string, slots: Status["nodes"][0]["slots"]) => {
-    return { instance, zone: `us-east-1${zone}`, lifecycle: "ready" as const, slots };
+    const group = instance.startsWith("i-0e") ? ("workers" as const) : ("core" as const);
+    const lifecycle = "ready" as const;
+    return { instance, zone: `us-east-1${zone}`, lifecycle, group, leaving: null, slots };
   };
   const controls = (number: number, only: string) => {
     return [...numbered(number, "spark-master", ...CONTROL_PLANE), only];
@@ -43,6 +45,9 @@ export function status(nowUnixMs: number, workers = 0): Status {
       zone: `us-east-1${zone}`,
       answers: true,
     })),
+    groups: {
+      workers: { size: workers, ready: workers, booting: 0, leaving: 0, min: 0, max: 64 },
+    },
     nodes: [
       node("i-0a46b1f8d23c5e790", "a", core(1, controls(1, "stream-1"), ["coredns", "web"])),
       { ...node(LOST, "b", []), lifecycle: "fenced" },
@@ -70,5 +75,31 @@ export function status(nowUnixMs: number, workers = 0): Status {
       event(40, "kafka-2", "slot_healthy", { node: NEW, new_disk: false }),
       ...parts.map((part, at) => event(35 - at, part, "slot_healthy", { node: NEW })),
     ],
+  };
+}
+
+/** The same region later: it has scaled out and in again, and now out once more. */
+export function scaling(nowUnixMs: number): Status {
+  const region = status(nowUnixMs, 4);
+  const [, , leaving, left] = region.nodes.filter(({ group }) => group === "workers");
+  if (!leaving || !left) throw new Error("the region has no workers");
+  const stopping = [{ name: "spark-worker-6", healthy: false }];
+  Object.assign(leaving, { lifecycle: "draining", leaving: "scale_in", slots: stopping });
+  Object.assign(left, { lifecycle: "fenced", leaving: "scale_in", slots: [] });
+  const events: [string, Status["events"][0]["event"]][] = [
+    ["workers", { kind: "group_scaled", from: 1, to: 4 }],
+    ["workers", { kind: "group_scaled", from: 4, to: 2 }],
+    [leaving.instance, { kind: "node_leaving", why: "scale_in" }],
+    [left.instance, { kind: "node_leaving", why: "scale_in" }],
+    ["spark-worker-7", { kind: "slot_released", node: left.instance }],
+    [left.instance, { kind: "node_fenced" }],
+    ["workers", { kind: "group_scaled", from: 2, to: 5 }],
+  ];
+  return {
+    ...region,
+    groups: { workers: { size: 5, ready: 2, booting: 3, leaving: 1, min: 1, max: 8 } },
+    events: events.map(([subject, event], at) => {
+      return { unix_ms: nowUnixMs - 1000 * (events.length - at), subject, event };
+    }),
   };
 }

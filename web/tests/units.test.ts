@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { crc32 as nodeCrc32 } from "node:zlib";
 import { test } from "node:test";
-import { status } from "./status.ts";
+import { scaling, status } from "./status.ts";
 import { downloadName } from "../service/actions.ts";
 import { changesOf } from "../service/changes.ts";
 import { clusterOf } from "../service/cluster.ts";
@@ -173,12 +173,47 @@ test("a slot that moves on demand, hangs or is removed", () => {
   ]);
 });
 
+test("a worker that leaves is no failure, and its slot does not move", () => {
+  const { zones, changes, workers } = clusterOf(scaling(1e12), 1e12);
+  assert.deepEqual(workers, { ready: 2, booting: 3, leaving: 1, min: 1, max: 8 });
+  const shown = zones.flatMap((zone) => zone.instances).filter(({ name }) => /^i-0e/.test(name));
+  assert.deepEqual(shown.map(({ state }) => state), ["running", "running", "leaving"]);
+  assert.deepEqual(changes.map(({ subject, text }) => `${subject} ${text}`), [
+    "workers scaled out from 2 to 5 instances.",
+    "workers scaled in from 4 to 2 instances.",
+    "workers scaled out from 1 to 4 instances.",
+    "coordinator 2 became the leader.",
+  ]);
+});
+
+test("a resize and a spot notice are changes, and an added worker replaces nobody", () => {
+  const launch = (instance_type: string) => ({ instance_type, image: "ami-1" });
+  const happened = [
+    ["i-aaaaaaaa", { kind: "node_fenced" }],
+    ["workers", { kind: "group_scaled", from: 0, to: 2 }],
+    ["i-bbbbbbbb", { kind: "node_joined" }],
+    ["i-cccccccc", { kind: "node_joined" }],
+    ["i-bbbbbbbb", { kind: "node_leaving", why: "spot" }],
+    ["i-bbbbbbbb", { kind: "node_lost", silent_ms: 4000 }],
+    ["core", { kind: "resize_started", from: launch("t3.small"), to: launch("t3.large") }],
+    ["core", { kind: "resize_finished" }],
+  ] as const;
+  const events = happened.map(([subject, event], at) => ({ unix_ms: 1000 * at, subject, event }));
+  const changes = changesOf(events, new Map(), new Set(), new Set(["i-cccccccc"]));
+  assert.deepEqual(changes.map(({ subject, text }) => `${subject} ${text}`), [
+    "core finished changing: all instances are replaced.",
+    "core began to change to t3.large, one instance at a time.",
+    "i-bbbbb leaves, because AWS takes the spot instance back.",
+    "workers scaled out from 0 to 2 instances.",
+    "i-aaaaa was terminated. Replaced by i-ccccc after 3.0\u00a0s.",
+  ]);
+});
+
 test("failed instances are not counted, and of a large zone only 40 are listed", () => {
   const now = 1e12;
   assert.equal(clusterOf(status(now), now).instances, 6);
   assert.equal(clusterOf(status(now), now + 60_000).is_current, false);
-  const node = { zone: "us-east-1a", lifecycle: "ready" as const, slots: [] };
-  const nodes = Array.from({ length: 5000 }, (_, at) => ({ instance: `i-${at}`, ...node }));
+  const nodes = status(now, 15_000).nodes.filter(({ zone }) => zone === "us-east-1a").slice(1);
   const zone = clusterOf({ ...status(now), nodes }, now).zones[0];
   assert.deepEqual([zone?.instances.length, zone?.more], [40, 4961]);
   const large = status(now, 200);
