@@ -22,7 +22,7 @@ help: ## list the targets
 	@echo "Local regions are in ~/.local/state/vp."
 
 demo: SETUP_FOR := demo
-demo: image ## start a region, convert a video, convert it again and terminate an instance meanwhile
+demo: image ## start a region, convert videos while workers come and go and an instance is terminated
 	@tests/demo
 
 test: SETUP_FOR := test
@@ -40,6 +40,7 @@ lint: setup ## check formats, code style, links and dependencies
 sim: SETUP_FOR := test
 sim: setup ## simulate clusters with random failures; SEEDS=20000 SECONDS=600
 	@tests/sim/run --seeds $(SEEDS) --seconds $(SECONDS)
+	@tests/sim/run --seed 1 --workers 200
 
 mutants: SETUP_FOR := test
 mutants: setup ## insert known bugs into a copy of the code; fails if no test notices one of them
@@ -55,7 +56,7 @@ chaos: setup ## inject faults into real coordinators and agents, for up to an ho
 	@tests/core/chaos $(CHAOS)
 
 bench: SETUP_FOR := test
-bench: build ## measure recovery, the agent and video conversion
+bench: build ## measure recovery, the agent, video conversion and scaling
 	@cargo build --locked --quiet --release -p vp-agent
 	@tests/bench
 

@@ -125,6 +125,13 @@ impl Region {
         Ok(Answer { code: output.status.code().unwrap_or(-1), stdout, stderr })
     }
 
+    /// Calls `vpctl`, which must exit with 0.
+    pub fn must_succeed(&self, arguments: &[&str]) -> anyhow::Result<()> {
+        let answer = self.ctl(arguments)?;
+        ensure!(answer.code == 0, "{arguments:?}: {answer:?}");
+        Ok(())
+    }
+
     /// What `vpctl` answers. Its exit code may say that the cluster is not healthy.
     pub fn json(&self, arguments: &[&str]) -> anyhow::Result<Value> {
         self.ctl(arguments)?.json().with_context(|| format!("vpctl {}", arguments.join(" ")))

@@ -47,7 +47,9 @@ pub struct Instance {
     pub pid: Option<i32>,
     pub zone: String,
     pub address: Option<String>,
+    /// Its Auto Scaling group.
     pub group: Option<String>,
+    pub instance_type: String,
 }
 
 impl Region {
@@ -101,11 +103,7 @@ impl Region {
 
     /// The live instances on which agents run.
     pub fn nodes(&self) -> anyhow::Result<Vec<Instance>> {
-        let mut instances = self.instances()?;
-        instances.retain(|one| {
-            one.alive && one.group.as_deref().is_some_and(|group| group.ends_with("-nodes"))
-        });
-        Ok(instances)
+        Ok([self.members("core")?, self.members("workers")?].concat())
     }
 
     /// The coordinator that leads, or one that follows.

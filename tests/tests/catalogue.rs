@@ -127,6 +127,22 @@ fn kafka_and_the_streaming_job_find_other_roles_by_the_names_of_their_slots() {
 }
 
 #[test]
+fn the_probe_of_the_driver_reads_the_signal_and_an_unknown_one() {
+    let pattern = shipped()["stream"].probe.file.clone().unwrap().expect;
+    let expect = vp_agent::probes::Expect::new(&pattern.replace("{{ slot.generation }}", "4"));
+    let expect = expect.unwrap();
+    for values in [["90", "7", "7f3", "10.0.0.1=2,10.0.0.2=1"], [""; 4]] {
+        let [work_s, tasks, stuck, busy] = values;
+        let file = format!(
+            "{{\"generation\": 4, \"alarm\": \"\", \"work_s\": \"{work_s}\", \
+             \"tasks\": \"{tasks}\", \"stuck\": \"{stuck}\", \"busy\": \"{busy}\"}}"
+        );
+        let facts = expect.facts(&file).unwrap();
+        assert_eq!(["work_s", "tasks", "stuck", "busy"].map(|name| facts[name].as_str()), values);
+    }
+}
+
+#[test]
 fn videos_cannot_fill_the_volume_of_a_broker_and_leave_it_after_a_day() {
     let properties = &render(&shipped(), "kafka").files["server.properties"];
     let setting = |name: &str| -> u64 {
@@ -163,8 +179,11 @@ fn a_role_uses_more_of_a_bigger_instance() {
     for (role, vcpus, memory_mib, expected) in [
         ("kafka", 2, 2048, "-Xmx341m"),
         ("kafka", 2, 8192, "-Xmx1365m"),
-        ("spark-worker", 2, 2048, "--cores 2 --memory 768m"),
-        ("spark-worker", 8, 32_768, "--cores 8 --memory 12288m"),
+        // Two cores for each executor of the streaming job, and one for other applications.
+        ("spark-worker", 1, 2048, "--cores 3 --memory 1536m"),
+        ("spark-worker", 2, 2048, "--cores 3 --memory 1536m"),
+        ("spark-worker", 16, 31_000, "--cores 17 --memory 23250m"),
+        ("spark-worker", 16, 8192, "--cores 5 --memory 6144m"),
     ] {
         let command = render_with(&catalogue, role, vcpus, memory_mib, "true").command.join(" ");
         assert!(command.contains(&format!(" {expected} ")), "{expected}: {command}");

@@ -189,7 +189,8 @@ impl Coordinators {
         };
         let endpoint = region.endpoint();
         format!(
-            "cluster: {CLUSTER}\n{run}\ngroup: {NODES_GROUP}\ncoordinators:\n{}\
+            "cluster: {CLUSTER}\n{run}\n\
+             groups: [{{name: {NODES_GROUP}, group: core}}]\ncoordinators:\n{}\
              lease_ms: {LEASE_MS}\naws: {{region: us-east-1, endpoint_url: \"{endpoint}\", \
              s3_endpoint_url: \"{endpoint}\"}}\n\
              buckets: {{uploads: core-uploads, results: core-results, cluster: {BUCKET}}}\n\

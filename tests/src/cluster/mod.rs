@@ -212,7 +212,7 @@ impl Session {
     pub async fn heartbeat(&mut self, slots: Vec<SlotObservation>) -> anyhow::Result<Ack> {
         sleep(Duration::from_millis(50)).await;
         self.sequence += 1;
-        let heartbeat = Heartbeat { sequence: self.sequence, slots, measures: None };
+        let heartbeat = Heartbeat { sequence: self.sequence, slots, ..Heartbeat::default() };
         self.requests.send(AgentMessage { body: Some(Body::Heartbeat(heartbeat)) }).await?;
         let acknowledged = async {
             loop {

@@ -90,6 +90,7 @@ fn agent_generations(bytes: &[u8]) -> bool {
 fn agent_message(bytes: &[u8]) -> bool {
     let Ok(message) = v1::AgentMessage::decode(bytes) else { return false };
     if let Some(v1::agent_message::Body::Heartbeat(heartbeat)) = message.body {
+        let _ = heartbeat.notice();
         for report in heartbeat.slots {
             let _ = report.slot.as_ref().map(|slot| slot.to_string().parse::<vp_cluster::SlotId>());
             let _ = report.phase();
@@ -182,6 +183,9 @@ fn operator_request(bytes: &[u8]) -> bool {
         protobuf::<v1::CordonRequest>,
         protobuf::<v1::MoveRequest>,
         protobuf::<v1::ScaleRequest>,
+        protobuf::<v1::ScaleGroupRequest>,
+        protobuf::<v1::ResizeRequest>,
+        protobuf::<v1::ExplainGroupRequest>,
         protobuf::<v1::ApplyRequest>,
         protobuf::<v1::ReleaseBrakeRequest>,
         protobuf::<v1::ConfirmTerminatedRequest>,

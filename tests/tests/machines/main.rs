@@ -4,6 +4,7 @@
 mod failures;
 mod kubernetes;
 mod machine;
+mod resize;
 mod units;
 mod visitor;
 
@@ -24,6 +25,9 @@ use vp_tests::{Region, scenarios::Scenarios, slots::Slot, wait_until, writers::W
 /// Enough for pods to start elsewhere on busy processors. `tests/bench` measures the time.
 const MOVED: Duration = Duration::from_secs(60);
 
+/// More workers would only compete for the same processors.
+const OPTIONS: [&str; 4] = ["--instances", "machines", "--workers", "1"];
+
 fn seconds(count: u64) -> Duration {
     Duration::from_secs(count)
 }
@@ -43,7 +47,7 @@ fn machines_run_kubernetes_and_what_they_ran_comes_up_elsewhere_when_one_dies() 
 /// With one slot of each role of the control plane, the API is away until they have moved.
 fn one_member() -> anyhow::Result<()> {
     let spec = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/one-control-plane-member.yaml");
-    let region = Region::up("single", &["--instances", "machines", "--spec", spec])?;
+    let region = Region::up("single", &[&OPTIONS[..], &["--spec", spec]].concat())?;
     let map = WrittenBefore::create(&region, "one-member")?;
     let dead = region.holder("etcd-1")?;
     region.kill_instance(&dead)?;
@@ -53,7 +57,7 @@ fn one_member() -> anyhow::Result<()> {
 }
 
 fn three_members() {
-    let region = Region::up("machines", &["--instances", "machines"]).expect("a region starts");
+    let region = Region::up("machines", &OPTIONS).expect("a region starts");
     let region = Arc::new(region);
     let mut writers = Writers::start(&region).expect("clients connect");
     let mut scenarios = Scenarios::on(&region);
@@ -92,6 +96,7 @@ fn three_members() {
         "fifty instances are terminated one after another",
         failures::fifty_instances_terminated,
     );
+    scenarios.run_full("every core node is resized under load", resize::core_under_load);
     scenarios.run_full("the volume of a broker is full for a while", |region| {
         failures::volume_full(region, &writers)
     });
@@ -110,10 +115,11 @@ fn other_cluster(region: &Region) -> anyhow::Result<()> {
 }
 
 fn clients_reach_kubernetes(region: &Region) -> anyhow::Result<()> {
-    let nodes: Vec<String> = region.nodes()?.into_iter().map(|node| node.id).collect();
-    wait_until("every instance is a node of Kubernetes", seconds(60), || {
+    let nodes: Vec<String> = region.members("core")?.into_iter().map(|node| node.id).collect();
+    wait_until("the core nodes are the nodes of Kubernetes", seconds(60), || {
         let ready = ready_nodes(region)?;
-        ensure!(nodes.iter().all(|node| ready.contains(node)), "{ready:?} of {nodes:?}");
+        let is_same = ready.len() == nodes.len() && nodes.iter().all(|node| ready.contains(node));
+        ensure!(is_same, "{ready:?} of {nodes:?}");
         Ok(Some(()))
     })?;
     pods_are_ready(region, seconds(60))?;

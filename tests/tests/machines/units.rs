@@ -66,18 +66,22 @@ pub fn agent_is_restricted(region: &Region) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A t3.large has 2 processors and 8 GiB.
+/// Core nodes are t3.large with 8 GiB, and workers t3.small with 2 GiB. Both have 2 processors.
 pub fn roles_are_limited(region: &Region) -> anyhow::Result<()> {
-    for (slot, mib) in [("kafka-1", 4096_u64), ("spark-worker-1", 6553)] {
-        let machine = machine_of(region, slot)?;
-        // The kernel's own values, in cgroup v1 or v2.
-        let limits = machine.run(&format!(
-            "find /sys/fs/cgroup -path '*/vp.slice/vp-role@{slot}.service/*' \
-             | grep -E '(memory.max|memory.limit_in_bytes|cpu.max|cfs_quota_us)$' | xargs cat"
-        ))?;
-        for expected in [mib << 20, 200_000] {
-            ensure!(limits.contains(&expected.to_string()), "{slot}: {limits}");
-        }
+    ensure_limits(region, "kafka-1", 4096)?;
+    let worker = region.slots()?.into_iter().find(|slot| slot.role == "spark-worker");
+    ensure_limits(region, &worker.context("there is no worker")?.name, 1843)
+}
+
+/// The slot may use this memory and two processors.
+pub fn ensure_limits(region: &Region, slot: &str, mib: u64) -> anyhow::Result<()> {
+    // The kernel's own values, in cgroup v1 or v2.
+    let limits = machine_of(region, slot)?.run(&format!(
+        "find /sys/fs/cgroup -path '*/vp.slice/vp-role@{slot}.service/*' \
+         | grep -E '(memory.max|memory.limit_in_bytes|cpu.max|cfs_quota_us)$' | xargs cat"
+    ))?;
+    for expected in [mib << 20, 200_000] {
+        ensure!(limits.contains(&expected.to_string()), "{slot}: {limits}");
     }
     Ok(())
 }

@@ -20,7 +20,8 @@ spark = SparkSession.builder.getOrCreate()
 print("sum", spark.sparkContext.parallelize(range(1000), 4).map(lambda number: number * number).sum())
 "#;
 
-/// Another Spark application must finish while the streaming job runs.
+/// Another Spark application must finish while the streaming job runs. It gets the core of a
+/// worker that the job cannot use.
 pub fn spark(region: &Region) -> anyhow::Result<()> {
     let (spark, folder) = (components().join("spark"), region.scratch());
     fs::write(folder.join("application.py"), APPLICATION)?;
@@ -43,7 +44,7 @@ const UPLOAD: &str = r#"
 import boto3, os, sys
 s3, ec2 = boto3.client("s3"), boto3.client("ec2")
 running = ec2.describe_instances(Filters=[{"Name": "instance-state-name", "Values": ["running"]}])["Reservations"]
-assert sum(len(one["Instances"]) for one in running) == 8, running
+assert sum(len(one["Instances"]) for one in running) == 10, running
 key, path = sys.argv[1:]
 with open(path, "rb") as body:
     answer = s3.put_object(Bucket=os.environ["VP_UPLOADS_BUCKET"], Key=key, Body=body, Metadata={"vp-recipe": "contact-sheet"})

@@ -12,9 +12,10 @@ use anyhow::{Context, ensure};
 use vp_testkit::processes::{Process, Signal, all, command_line, variable};
 use vp_tests::{Region, jobs::Hashes, slots::Slot, wait_until};
 
-use crate::{JOB_LIMIT, pipeline::LONG, seconds, spark::Masters};
+use crate::{CORE, JOB_LIMIT, WORKERS, pipeline::LONG, seconds, spark::Masters};
 
-const ROLES: [&str; 5] = ["zookeeper", "kafka", "stream", "spark-master", "spark-worker"];
+/// The roles of the group `core`.
+const ROLES: [&str; 4] = ["zookeeper", "kafka", "stream", "spark-master"];
 const LEASE: Duration = Duration::from_millis(4000);
 /// From the failure until the slots are on other instances. It contains the lease.
 const PLACED: Duration = Duration::from_secs(10);
@@ -42,8 +43,9 @@ fn ensure_kept(region: &Region, old: &Slot, healed: Duration) -> anyhow::Result<
     Ok(())
 }
 
-/// Kills two instances or more during jobs, until each role has lost one. EC2 does not know that
-/// the first one is dead. Another video is uploaded before the cluster is healthy again.
+/// Kills two core nodes or more during jobs, until each role has lost one. EC2 does not know that
+/// the first one is dead. A worker dies with the second one. Another video is uploaded before the
+/// cluster is healthy again.
 pub fn instances_killed(region: &Region, undisturbed: &Hashes) -> anyhow::Result<()> {
     ensure!(!undisturbed.is_empty(), "there is no undisturbed job to compare with");
     let mut left: BTreeSet<&str> = ROLES.into();
@@ -57,8 +59,12 @@ pub fn instances_killed(region: &Region, undisturbed: &Hashes) -> anyhow::Result
         let masters = Masters::of(region)?;
         // Among equal instances, the one with the standby master: then no other master is left.
         let rank = |instance: &str| (covered(instance), masters.has_standby_on(instance));
-        let victim = region.nodes()?.into_iter().max_by_key(|node| rank(&node.id));
+        let victim = region.members("core")?.into_iter().max_by_key(|node| rank(&node.id));
         let victim = victim.context("there are no nodes")?.id;
+        if rounds == 1 {
+            let worker = region.members("workers")?.pop().context("there are no workers")?;
+            region.kill_instance(&worker.id)?;
+        }
 
         let killed = Instant::now();
         if rounds == 0 {
@@ -89,12 +95,8 @@ pub fn instances_killed(region: &Region, undisturbed: &Hashes) -> anyhow::Result
         let hashes = region.wait_job(&job, JOB_LIMIT)?;
         ensure!(hashes == *undisturbed, "{undisturbed:?} became {hashes:?}");
         region.wait_job(&uploaded, JOB_LIMIT)?;
-        wait_until("the replacement has joined", seconds(60), || {
-            let nodes = region.json(&["nodes"])?;
-            let nodes = nodes.as_array().context("no list of nodes")?;
-            let ready = nodes.iter().filter(|node| node["lifecycle"] == "ready").count();
-            Ok((ready == 5).then_some(()))
-        })?;
+        region.wait_size("core", CORE, seconds(60))?;
+        region.wait_size("workers", WORKERS, seconds(60))?;
         left.retain(|role| !lost.contains(role));
         rounds += 1;
     }

@@ -10,6 +10,7 @@ mod failures;
 mod operations;
 mod pipeline;
 mod recipes;
+mod scaling;
 mod spark;
 
 use std::{env, sync::Arc, time::Duration};
@@ -20,18 +21,26 @@ use vp_tests::{
     scenarios::Scenarios, writers::Writers,
 };
 
-/// The default spec with a fourth broker allowed, and with the role of `docs/adding-a-role.md`.
-const SPEC: &str = "roles:
+/// The default roles with a fourth broker allowed, and the role of `docs/adding-a-role.md`. The
+/// number of workers is fixed, except in `scaling`. There a little work is enough to add workers.
+const SPEC: &str = "groups:
+  core: {min: 5, max: 5}
+  workers: {min: 2, max: 2, target_s: 2, idle_s: 5, timeout_s: 120}
+roles:
   zookeeper: {min: 3, pref: 3, max: 5}
   kafka: {min: 3, pref: 3, max: 4}
   spark-master: {pref: 2}
-  spark-worker: {min: 0, pref: 3}
+  spark-worker: {}
   stream: {pref: 1}
   web: {pref: 2}
   redis: {pref: 2}
   status-page: {pref: 1}
 volume_wait_ms: 60000
 ";
+
+/// The sizes of the groups in the spec.
+const CORE: usize = 5;
+const WORKERS: usize = 2;
 
 /// Enough for any job on busy processors.
 const JOB_LIMIT: Duration = Duration::from_secs(300);
@@ -72,7 +81,14 @@ fn scenarios() {
     scenarios.run("another application runs on the cluster's Spark", clients::spark);
     scenarios.run("vpctl reports a failed job", pipeline::failed_job);
     scenarios.run("every shipped recipe shows the video", recipes::all);
-    scenarios.run("a job waits for workers and outlives its records", pipeline::stalled_job);
+    scenarios.run("workers are resized, leave, and start for a job without records", |region| {
+        scaling::life_of_workers(region, &undisturbed)
+    });
+    scenarios.run_full("a job without workers is an alarm", scaling::job_without_workers);
+    scenarios.run_full("a burst of videos gets more workers for a while", scaling::burst);
+    scenarios.run_full("a worker gets a spot notice during a job", |region| {
+        scaling::spot_notice(region, &undisturbed)
+    });
     scenarios.run_full(
         "an upload does not wait for the uploads of another owner",
         pipeline::uploads_of_two_owners,
@@ -102,6 +118,8 @@ fn scenarios() {
         "ZooKeeper members and a broker move without their disks",
         operations::moved_without_disks,
     );
+    scenarios.run_full("ZooKeeper follows the size of core", scaling::core_scaled);
+    scenarios.run_full("the coordinators are resized", scaling::coordinators_resized);
 
     scenarios.run("the streaming job never ran on two instances at once", |_| {
         let (checks, holders) = (observer.checks(), observer.holders().len());

@@ -38,7 +38,7 @@ fn must_succeed(region: &Region, words: &[&str]) -> anyhow::Result<()> {
 }
 
 /// Waits until ZooKeeper and Kafka themselves list as many members, and everything is healthy.
-fn wait_members(region: &Region, zookeeper: usize, kafka: usize) -> anyhow::Result<()> {
+pub fn wait_members(region: &Region, zookeeper: usize, kafka: usize) -> anyhow::Result<()> {
     wait_until(&format!("{zookeeper} ZooKeeper members, {kafka} brokers"), 2 * LIMIT, || {
         let slots = region.slots()?;
         let expected =
@@ -56,11 +56,14 @@ fn wait_members(region: &Region, zookeeper: usize, kafka: usize) -> anyhow::Resu
 }
 
 /// Adds members to ZooKeeper and Kafka at the same time, then removes them at the same time. The
-/// fourth broker may stop only after its partitions were copied to other brokers.
+/// fourth broker gets a share of the partitions, and may stop only after it has handed them over.
 pub fn scaled(region: &Region) -> anyhow::Result<()> {
     must_succeed(region, &["scale", "zookeeper", "5"])?;
     must_succeed(region, &["scale", "kafka", "4"])?;
     wait_members(region, 5, 4)?;
+    wait_until("the fourth broker has a share of the videos", LIMIT, || {
+        Ok(brokers_with_videos(region)?.contains(&4).then_some(()))
+    })?;
     let topic = Topic { region, name: "on-the-fourth" };
     topic.create(&[4, 1, 2])?;
     // 8 MB: their copy takes a while.
@@ -68,6 +71,8 @@ pub fn scaled(region: &Region) -> anyhow::Result<()> {
     must_succeed(region, &["scale", "zookeeper", "3"])?;
     must_succeed(region, &["scale", "kafka", "3"])?;
     wait_members(region, 3, 3)?;
+    let with_videos = brokers_with_videos(region)?;
+    ensure!(with_videos == [1, 2, 3].into(), "the videos are on {with_videos:?}");
     let (copies, records) = (topic.copies()?, topic.count()?);
     ensure!(copies == [1, 2, 3].into() && records == 2_000, "{records} records on {copies:?}");
     let events = region.ctl(&["events", "--after", "0"])?;
@@ -78,6 +83,18 @@ pub fn scaled(region: &Region) -> anyhow::Result<()> {
         ensure!(found && !settings.contains("throttled"), "{settings}");
         Ok(Some(()))
     })
+}
+
+/// The brokers that have a replica of the topic for videos. One that still copies does not count.
+fn brokers_with_videos(region: &Region) -> anyhow::Result<BTreeSet<u64>> {
+    let record = Topic { region, name: "video-segments" }.record("brokers")?;
+    let copying = record["adding_replicas"].as_object();
+    let partitions = record["partitions"].as_object().context("the topic has no partitions")?;
+    let complete = partitions
+        .iter()
+        .filter(|(number, _)| copying.is_none_or(|all| !all.contains_key(*number)));
+    let replicas = complete.filter_map(|(_, replicas)| replicas.as_array()).flatten();
+    Ok(replicas.filter_map(serde_json::Value::as_u64).collect())
 }
 
 fn move_without_disk(region: &Region, name: &str) -> anyhow::Result<()> {
@@ -114,7 +131,7 @@ pub fn moved_without_disks(region: &Region) -> anyhow::Result<()> {
 }
 
 pub fn node_drained(region: &Region) -> anyhow::Result<()> {
-    let (slots, nodes) = (region.slots()?, region.nodes()?);
+    let (slots, nodes) = (region.slots()?, region.members("core")?);
     let held =
         |node: &Instance| slots.iter().filter(|slot| slot.is_on(&node.id)).collect::<Vec<_>>();
     // Volumes stay in their zone, so it needs another node.

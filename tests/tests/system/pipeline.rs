@@ -4,15 +4,9 @@ use std::{fs, path::Path, process::Command};
 
 use anyhow::{Context, ensure};
 use serde_json::Value;
-use vp_tests::{
-    Region,
-    jobs::Hashes,
-    region::sample,
-    topics::{Topic, delete_records},
-    wait_until,
-};
+use vp_tests::{Region, jobs::Hashes, region::sample, topics::Topic, wait_until};
 
-use crate::{JOB_LIMIT, recipes::Clip, seconds};
+use crate::{JOB_LIMIT, seconds};
 
 /// The job that failures interrupt: long enough for them, with little work.
 pub const LONG: (&str, &str) = ("clip-90s.mp4", "360p");
@@ -72,39 +66,6 @@ pub fn failed_job(region: &Region) -> anyhow::Result<()> {
     ensure!(answer.code == 1 && job["state"] == "failed", "{answer:?}");
     ensure!(reason.contains("no-such-recipe") && reason.contains("contact-sheet"), "{reason}");
     Ok(())
-}
-
-/// Without workers, a job says why it waits and raises an alarm. Meanwhile Kafka loses its records.
-/// When the workers are back, the result has the bytes of an undisturbed job.
-pub fn stalled_job(region: &Region) -> anyhow::Result<()> {
-    let clip = Clip::make(region.scratch(), 40)?.path.to_string_lossy().into_owned();
-    let undisturbed = region.wait_job(&region.submit(&clip, "360p")?, JOB_LIMIT)?;
-    region.json(&["scale", "spark-worker", "0"])?;
-    let stalled = submit_without_workers(region, &clip);
-    region.json(&["scale", "spark-worker", "3"])?;
-    let hashes = region.wait_job(&stalled?, JOB_LIMIT)?;
-    ensure!(hashes == undisturbed, "{undisturbed:?} became {hashes:?}");
-    region.wait_healthy(seconds(60))
-}
-
-fn submit_without_workers(region: &Region, clip: &str) -> anyhow::Result<String> {
-    wait_until("the workers have stopped", seconds(60), || {
-        Ok(region.slots()?.iter().all(|slot| slot.role != "spark-worker").then_some(()))
-    })?;
-    let job = region.submit(clip, "360p")?;
-    wait_until("the job says why it waits", seconds(90), || {
-        let shown = region.json(&["jobs", "show", &job])?;
-        ensure!(shown["reason"] == "No worker is running.", "{shown}");
-        Ok(Some(()))
-    })?;
-    delete_records(region, "video-segments", 6)?;
-    wait_until("the job is an alarm", seconds(90), || {
-        let status = region.status()?;
-        ensure!(status["alarms"].to_string().contains(&job), "{}", status["alarms"]);
-        ensure!(status["health"] == "degraded", "{}", status["health"]);
-        Ok(Some(()))
-    })?;
-    Ok(job)
 }
 
 /// Two minutes of work on two processors.

@@ -38,13 +38,13 @@ fn pattern(second: usize) -> Vec<bool> {
 }
 
 /// A reddish video with a tone. It shows another pattern of blocks in each second.
-pub struct Clip {
-    pub path: PathBuf,
+struct Clip {
+    path: PathBuf,
     seconds: usize,
 }
 
 impl Clip {
-    pub fn make(folder: &Path, seconds: usize) -> anyhow::Result<Self> {
+    fn make(folder: &Path, seconds: usize) -> anyhow::Result<Self> {
         let blocks = (0..seconds).flat_map(pattern).map(|bright| if bright { 230 } else { 25 });
         let raw = folder.join("blocks.raw");
         fs::write(&raw, blocks.collect::<Vec<u8>>())?;
