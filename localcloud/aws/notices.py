@@ -15,7 +15,8 @@ def _now():
 
 def give(instance_id: str, kind: str, seconds: int) -> None:
     """A repeated notice keeps its first time."""
-    _given.setdefault(instance_id, {}).setdefault(kind, _now() + datetime.timedelta(seconds=seconds))
+    at = _now() + datetime.timedelta(seconds=seconds)
+    _given.setdefault(instance_id, {}).setdefault(kind, at)
 
 
 def interrupt_due(scaling) -> None:

@@ -95,7 +95,8 @@ def test_a_failed_launch_is_the_newest_activity(region):
     group = region.group(0, zones=1, prefix=27)
     group.resize(12)
     assert len(group.members()) == 11, "the subnet has the addresses .20 to .30"
-    failed, before, *_ = group.autoscaling.describe_scaling_activities(**group.by_name)["Activities"]
+    described = group.autoscaling.describe_scaling_activities(**group.by_name)
+    failed, before, *_ = described["Activities"]
     assert (failed["StatusCode"], before["StatusCode"]) == ("Failed", "Successful")
     assert "no free address" in failed["StatusMessage"]
     group.resize(0)

@@ -76,12 +76,22 @@ pub async fn dev(flags: &ContextArguments, screen: &Screen, command: DevCommand)
     }
 }
 
+/// Parses `MIN..MAX`, or one number for both.
+pub fn bounds(text: &str) -> Result<(u32, u32), String> {
+    let (min, max) = text.split_once("..").unwrap_or((text, text));
+    match (min.parse(), max.parse()) {
+        (Ok(min), Ok(max)) if min <= max => Ok((min, max)),
+        _ => Err("give a number, or MIN..MAX such as 1..4".to_owned()),
+    }
+}
+
 fn up_options(flags: &ContextArguments, given: &UpArguments) -> Result<UpOptions, Failure> {
     let mut options = UpOptions::new(&region_name(flags), state_folder(flags));
     options.network = given.network;
     options.set_instances(given.instances.map(|kind| kind == InstanceKind::Machines));
-    options.nodes = given.nodes.unwrap_or(options.nodes);
-    options.instance_type = given.instance_type.clone().unwrap_or(options.instance_type);
+    options.nodes = given.nodes;
+    options.workers = given.workers;
+    options.instance_type.clone_from(&given.instance_type);
     options.lease_ms = given.lease_ms;
     options.listen = given.listen.map(|address| address.to_string());
     if let Some(path) = &given.spec {
@@ -146,9 +156,7 @@ async fn until_healthy(region: &Region, screen: &Screen, timeout: Duration) -> E
     let bar = spinner("cluster");
     loop {
         let (healthy, text) = match cluster.status().await {
-            Ok(status) => {
-                (status.health() == Health::Healthy && !status.slots.is_empty(), missing(&status))
-            }
+            Ok(status) => (has_started(&status), missing(&status)),
             Err(_) => (false, "coordinators are starting".to_owned()),
         };
         if healthy {
@@ -176,6 +184,17 @@ async fn until_healthy(region: &Region, screen: &Screen, timeout: Duration) -> E
     }
 }
 
+fn has_started(status: &ClusterStatus) -> bool {
+    status.health() == Health::Healthy
+        && !status.slots.is_empty()
+        && incomplete_groups(status).next().is_none()
+}
+
+/// Groups with fewer nodes than their `min`. A node that has not joined has no slot that is missed.
+fn incomplete_groups(status: &ClusterStatus) -> impl Iterator<Item = &str> {
+    status.groups.iter().filter(|group| group.ready < group.min).map(|group| group.name.as_str())
+}
+
 /// Whether the region was removed or replaced by another one.
 fn is_gone(region: &Region) -> bool {
     match Region::open(region.state()) {
@@ -201,8 +220,14 @@ fn missing(status: &ClusterStatus) -> String {
         0 => format!("; waiting for {named}"),
         more => format!("; waiting for {named} and {more} more"),
     };
+    let groups: Vec<_> = incomplete_groups(status).collect();
+    let groups = if groups.is_empty() {
+        String::new()
+    } else {
+        format!(" (too few in {})", groups.join(" and "))
+    };
     let leader = if status.leader_id == 0 { "no leader yet, " } else { "" };
-    format!("{leader}nodes: {ready}, healthy: {healthy} of {total}{unwell}")
+    format!("{leader}nodes: {ready}{groups}, healthy: {healthy} of {total}{unwell}")
 }
 
 async fn down(state: PathBuf, options: DownOptions, screen: &Screen) -> Exit {
@@ -275,6 +300,13 @@ fn status_text(status: &RegionStatus, screen: &Screen) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn bounds_are_one_number_or_a_range() {
+        assert_eq!(bounds("2"), Ok((2, 2)));
+        assert_eq!(bounds("0..4"), Ok((0, 4)));
+        assert!(["4..1", "1..", "many"].iter().all(|text| bounds(text).is_err()));
+    }
 
     #[test]
     fn exports_survive_a_shell() {

@@ -45,7 +45,7 @@ pub async fn drill(
         ));
     }
     let slots = target.slots.keys().cloned().collect::<Vec<_>>().join(" ");
-    let slots = if slots.is_empty() { "no slots" } else { &slots };
+    let slots = if slots.is_empty() { "no slots that move" } else { &slots };
     screen.note(&format!("drill on {}: {slots}", target.what));
     let started = if options.silent {
         kill_silently(context, &target.instance).await?

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use vp_cluster::EventKind;
+use vp_config::role::Group;
 use vp_proto::v1::{
     ClusterStatus, CoordinatorStatus, Event, Lifecycle, NodeStatus, Phase, PlanReport,
 };
@@ -23,16 +24,21 @@ pub struct Target {
     /// Slot → generation at which the instance held it.
     pub slots: BTreeMap<String, u64>,
     coordinator: Option<u64>,
+    /// The node group whose size must be restored.
+    group: String,
 }
 
 impl Target {
-    /// A node and the slots it holds.
+    /// A node and its slots, without those of per-node roles, which do not move.
     pub fn node(node: &NodeStatus, status: &ClusterStatus) -> Self {
+        let moves = |role: &str| !status.services.iter().any(|s| s.per_node && s.role == role);
         let held = status.slots.iter().filter(|s| s.instance_id == node.instance_id);
-        let slots =
-            held.filter_map(|s| Some((s.slot.as_ref()?.to_string(), s.generation))).collect();
+        let held = held.filter_map(|s| Some((s.slot.as_ref()?, s.generation)));
+        let slots = held.filter(|(slot, _)| moves(&slot.role));
+        let slots = slots.map(|(slot, generation)| (slot.to_string(), generation)).collect();
+        let group = node.group.clone();
         let what = format!("{} ({}, {})", node.instance_id, node.zone, node.address);
-        Self { instance: node.instance_id.clone(), what, slots, coordinator: None }
+        Self { instance: node.instance_id.clone(), what, slots, coordinator: None, group }
     }
 
     /// The instance of a coordinator; it holds no slot.
@@ -44,6 +50,7 @@ impl Target {
             what,
             slots: BTreeMap::new(),
             coordinator: Some(one.id),
+            group: Group::Core.as_str().to_owned(),
         }
     }
 }
@@ -112,8 +119,8 @@ pub struct Healing {
     missing: Vec<String>,
 }
 
-fn ready(status: &ClusterStatus) -> usize {
-    status.nodes.iter().filter(|n| n.lifecycle() == Lifecycle::Ready).count()
+fn ready(status: &ClusterStatus, group: &str) -> usize {
+    status.nodes.iter().filter(|n| n.group == group && n.lifecycle() == Lifecycle::Ready).count()
 }
 
 fn reachable(status: &ClusterStatus) -> usize {
@@ -127,10 +134,10 @@ impl Healing {
         Self {
             slots: target.slots.keys().map(|s| (s.clone(), blank(s))).collect(),
             leader_was_target: target.coordinator.is_some_and(|id| id == before.leader_id),
+            ready_before: ready(before, &target.group),
             target,
             silent,
             health_before: health_code(before.health()),
-            ready_before: ready(before),
             reachable_before: reachable(before),
             ..Self::default()
         }
@@ -276,17 +283,19 @@ impl Healing {
                 _ => {}
             }
         }
-        let (coordinators, nodes) = (reachable(status), ready(status));
+        let (coordinators, nodes) = (reachable(status), ready(status, &self.target.group));
         if coordinators < self.reachable_before {
             missing.push(format!(
                 "{coordinators} of {} coordinators are reachable",
                 self.reachable_before
             ));
         }
-        if nodes < self.ready_before {
+        // The group may have shrunk meanwhile.
+        let group = status.groups.iter().find(|group| group.name == self.target.group);
+        let wanted = self.ready_before.min(group.map_or(usize::MAX, |group| group.size as usize));
+        if nodes < wanted {
             missing.push(format!(
-                "{nodes} of {} nodes are ready: the replacement has not joined",
-                self.ready_before
+                "{nodes} of {wanted} nodes are ready: the replacement has not joined"
             ));
         }
         if health_code(status.health()) > self.health_before {

@@ -1,7 +1,7 @@
 //! Tests of a drill's measurements on small clusters.
 
 use vp_cluster::Proof;
-use vp_proto::v1::{Health, SlotRef, SlotStatus};
+use vp_proto::v1::{GroupStatus, Health, ServiceStatus, SlotRef, SlotStatus};
 
 use super::*;
 
@@ -190,4 +190,19 @@ fn a_lost_node_without_proof_is_not_restored_even_when_its_replacement_has_joine
         ),
     );
     assert_eq!(healing.report().restored_ms, Some(5_000));
+}
+
+#[test]
+fn a_drill_waits_neither_for_per_node_slots_nor_for_nodes_that_are_no_longer_wanted() {
+    let nodes = [("i-1", Lifecycle::Ready), ("i-2", Lifecycle::Ready)];
+    let mut before = cluster(Health::Healthy, &nodes, vec![slot(1, 10, "i-1", Phase::Healthy)]);
+    before.services =
+        vec![ServiceStatus { role: "kafka".to_owned(), per_node: true, ..Default::default() }];
+    let mut healing = Healing::new(Target::node(&before.nodes[0], &before), &before, false);
+    for (size, is_over) in [(2, false), (1, true)] {
+        let mut after = cluster(Health::Healthy, &nodes[1..], Vec::new());
+        after.groups = vec![GroupStatus { size, ..Default::default() }];
+        healing.on_status(100, &after);
+        assert_eq!(healing.is_over(), is_over);
+    }
 }

@@ -59,7 +59,7 @@ fn stages(report: &Report, screen: &Screen) -> String {
         .render(screen)
 }
 
-fn time_or(ms: Option<u64>, missing: &str) -> Cell {
+pub fn time_or(ms: Option<u64>, missing: &str) -> Cell {
     ms.map_or_else(|| Cell::new(Style::Bad, missing), |ms| span(ms).into())
 }
 
