@@ -1,8 +1,12 @@
 //! The command line: commands, options and their help.
 
+mod groups;
+
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
+
+pub use self::groups::{GROUPS, NODE_GROUPS, ResizeArguments, ScaleArguments};
 
 const AFTER: &str = "\
 vpctl takes the first cluster that it finds:
@@ -108,7 +112,7 @@ pub enum Command {
         #[arg(short, long)]
         watch: bool,
     },
-    /// List instances with their state and slots
+    /// List nodes by group, with their state and slots
     Nodes,
     /// List services and their slots with holder and generation
     Roles,
@@ -123,9 +127,10 @@ pub enum Command {
     },
     /// Show the coordinator's planned actions and what it waits for
     Plan,
-    /// Explain why a slot is where it is and what it waits for
+    /// Explain why a slot is where it is, or why a group has its size
     Explain {
-        /// Role and index, e.g. kafka-2; or a service that runs as pods, e.g. web
+        /// A slot (kafka-2), a group (workers, core, coordinators) or a service in pods (web)
+        #[arg(value_name = "NAME")]
         slot: String,
     },
     /// Show the log of a slot's process
@@ -151,14 +156,10 @@ pub enum Command {
     },
     /// Move one slot to another instance
     Move(MoveArguments),
-    /// Set the number of replicas of a role, within its min and max
-    Scale {
-        /// Role, e.g. zookeeper
-        role: String,
-        /// Number of replicas
-        #[arg(value_name = "COUNT")]
-        wanted: u32,
-    },
+    /// Set the number of nodes of a group, or of replicas of a role
+    Scale(ScaleArguments),
+    /// Change a group's instance type or image; replaces one instance at a time
+    Resize(ResizeArguments),
     /// Apply a cluster spec
     Apply {
         /// The spec (YAML), as for `vpctl dev up --spec`
@@ -445,6 +446,9 @@ pub struct DrillArguments {
     /// Kill it with SIGKILL, without a call to EC2 (only in a local region)
     #[arg(long)]
     pub silent: bool,
+    /// Give a worker a spot notice instead (only in a local region)
+    #[arg(long, conflicts_with_all = ["role", "coordinator", "silent"])]
+    pub spot: bool,
     /// Run even if the cluster tolerates no failure
     #[arg(long)]
     pub force: bool,
@@ -496,10 +500,13 @@ pub struct UpArguments {
     /// Kind of instances [default: machines as root after ami/image, else processes]
     #[arg(long, value_name = "KIND")]
     pub instances: Option<InstanceKind>,
-    /// Instances in the nodes group [default: 3 machines or 5 processes]
+    /// Size of the group core [default: as in the spec, else 3]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=60))]
     pub nodes: Option<u32>,
-    /// EC2 instance type [default: t3.large for machines, t3.small for processes]
+    /// Size of the group workers [default: as in the spec, else 1..4]
+    #[arg(long, value_name = "MIN[..MAX]", value_parser = crate::commands::dev::bounds)]
+    pub workers: Option<(u32, u32)>,
+    /// Type where the spec names none [default: t3.small; core machines: t3.large]
     #[arg(long, value_name = "TYPE")]
     pub instance_type: Option<String>,
     /// Lease, milliseconds

@@ -29,8 +29,17 @@ const SEARCH: Duration = Duration::from_secs(8);
 const ROUND: Duration = Duration::from_millis(250);
 
 /// Calls that change something. Without an answer, their outcome is unknown.
-const MUTATIONS: [&str; 8] =
-    ["drain", "cordon", "move", "scale", "apply", "brake release", "gone", "coordinators"];
+const MUTATIONS: [&str; 9] = [
+    "drain",
+    "cordon",
+    "move",
+    "scale",
+    "resize",
+    "apply",
+    "brake release",
+    "gone",
+    "coordinators",
+];
 
 /// Client of one coordinator. Its methods are the calls for [`Cluster::at_leader`].
 pub type Api = OperatorsClient<Channel>;

@@ -15,6 +15,8 @@ use vp_trust::{Authority, Bounds, Listener, Rank, tls};
 
 use crate::run;
 
+mod groups;
+
 type Answer<T> = Result<Response<T>, Status>;
 
 /// A coordinator. It leads if `leader` is `None`, otherwise it redirects. It loses its leadership
@@ -22,6 +24,8 @@ type Answer<T> = Result<Response<T>, Status>;
 #[derive(Clone, Default)]
 struct Scripted {
     status: ClusterStatus,
+    /// The answers to `status` after a resize, in turn. The last one is repeated.
+    after_resize: Arc<Mutex<Vec<ClusterStatus>>>,
     leader: Option<String>,
     calls: Arc<Mutex<Vec<String>>>,
 }
@@ -46,7 +50,13 @@ impl Scripted {
 #[tonic::async_trait]
 impl Operators for Scripted {
     async fn status(&self, _: Request<StatusRequest>) -> Answer<ClusterStatus> {
-        Ok(Response::new(self.status.clone()))
+        let resizes = self.calls.lock().unwrap().iter().any(|call| call.starts_with("resize"));
+        let mut later = self.after_resize.lock().unwrap();
+        Ok(Response::new(match later.len() {
+            1 if resizes => later[0].clone(),
+            2.. if resizes => later.remove(0),
+            _ => self.status.clone(),
+        }))
     }
 
     async fn plan(&self, _: Request<PlanRequest>) -> Answer<PlanReport> {
@@ -110,6 +120,29 @@ impl Operators for Scripted {
     async fn scale(&self, request: Request<ScaleRequest>) -> Answer<Accepted> {
         let request = request.into_inner();
         self.accept(format!("scale {} {}", request.role, request.wanted))
+    }
+
+    async fn scale_group(&self, request: Request<ScaleGroupRequest>) -> Answer<Accepted> {
+        let ScaleGroupRequest { group, min, max, .. } = request.into_inner();
+        self.accept(format!("scale {group} {min:?} {max:?}"))
+    }
+
+    async fn resize(&self, request: Request<ResizeRequest>) -> Answer<ResizeAccepted> {
+        let ResizeRequest { group, instance_type, image, undo, .. } = request.into_inner();
+        if instance_type == "t3.nano" {
+            return Err(Status::failed_precondition("t3.nano is too small"));
+        }
+        self.record(format!("resize {group} {instance_type:?} {image:?} {undo}"))?;
+        let (to, launch_templates) =
+            (groups::launch("t3.large"), vec!["core-a".into(), "core-b".into()]);
+        Ok(Response::new(ResizeAccepted { revision: 12, to, launch_templates }))
+    }
+
+    async fn explain_group(&self, ask: Request<ExplainGroupRequest>) -> Answer<GroupExplanation> {
+        self.record(format!("explain {}", ask.into_inner().group))?;
+        let group = self.status.groups.first().cloned();
+        let sentences = vec!["Its size is fixed.".into()];
+        Ok(Response::new(GroupExplanation { group, sentences, history: Vec::new() }))
     }
 
     async fn apply(&self, request: Request<ApplyRequest>) -> Answer<Accepted> {
@@ -324,6 +357,9 @@ async fn orders_reach_the_leader_as_they_were_given() {
         ("move kafka-2 --to i-0c --empty-disk", "move kafka-2 to \"i-0cde\" true false"),
         ("move kafka-2 --undo", "move kafka-2 to \"\" false true"),
         ("scale zookeeper 5", "scale zookeeper 5"),
+        ("scale core 5", "scale core Some(5) Some(5)"),
+        ("scale workers --min 0 --max 8", "scale workers Some(0) Some(8)"),
+        ("scale workers --max 2", "scale workers None Some(2)"),
         (apply, "apply roles: {}"),
         ("brake release --by ada", "release brake by ada"),
         ("gone i-0ab --by ada", "i-0ab is gone, says ada"),

@@ -86,8 +86,9 @@ fn style(kind: &str) -> Style {
         "coordinator_fenced" | "coordinator_terminated" | "state_diverged" | "state_mismatch" => {
             Style::Bad
         }
+        "join_failed" | "resize_halted" => Style::Bad,
         "node_joined" | "node_rejoined" | "node_recovered" | "slot_healthy" | "alarm_cleared"
-        | "brake_off" => Style::Good,
+        | "brake_off" | "resize_finished" => Style::Good,
         _ => Style::Plain,
     }
 }

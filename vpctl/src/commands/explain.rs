@@ -2,13 +2,15 @@
 
 use serde_json::json;
 use vp_config::clock::moment;
-use vp_proto::v1::{ExplainRequest, SlotRef};
+use vp_proto::v1::{ExplainGroupRequest, ExplainRequest, SlotRef};
 
 use super::events;
+use crate::arguments::GROUPS;
 use crate::cluster::{Api, Cluster};
 use crate::failure::{Exit, Failure};
 use crate::terminal::{Screen, Style};
-use crate::view::model::{Explanation, Gate, LastExit, Plan, Pod};
+use crate::view::groups::{self, GroupExplanation};
+use crate::view::model::{Event, Explanation, Gate, LastExit, Plan, Pod};
 use crate::view::table::Table;
 use crate::view::{self, lines, status};
 
@@ -36,8 +38,11 @@ fn gates(gates: &[Gate], screen: &Screen) -> String {
     screen.section("WAITING", &table.render(screen))
 }
 
-/// Prints the explanation of one slot, or of the pods with this name.
+/// Prints the explanation of a group, of one slot, or of the pods with this name.
 pub async fn explain(cluster: &Cluster, screen: &Screen, name: &str) -> Exit {
+    if GROUPS.contains(&name) {
+        return explain_group(cluster, screen, name).await;
+    }
     let no_slot = match explain_slot(cluster, screen, name).await {
         Err(failure @ (Failure::Usage(_) | Failure::Refused(_))) => failure,
         ended => return ended,
@@ -53,6 +58,24 @@ pub async fn explain(cluster: &Cluster, screen: &Screen, name: &str) -> Exit {
         status::pods(&pods, screen)
     );
     view::show(screen, &json!({"pods": pods}), &text)
+}
+
+async fn explain_group(cluster: &Cluster, screen: &Screen, name: &str) -> Exit {
+    let request = ExplainGroupRequest { group: name.to_owned() };
+    let raw = cluster.at_leader("explain", Api::explain_group, request).await?;
+    let explanation = GroupExplanation::from(raw);
+    let GroupExplanation { group, sentences, history: events } = &explanation;
+    let text = [
+        groups::texts(std::slice::from_ref(group), true, screen).concat(),
+        if sentences.is_empty() { String::new() } else { format!("\n{}", lines("  ", sentences)) },
+        gates(&group.gates, screen),
+        history(events, screen),
+    ];
+    view::show(screen, &explanation, &text.concat())
+}
+
+fn history(events: &[Event], screen: &Screen) -> String {
+    screen.section("HISTORY", &lines("  ", events.iter().map(|event| events::line(event, screen))))
 }
 
 async fn explain_slot(cluster: &Cluster, screen: &Screen, name: &str) -> Exit {
@@ -98,8 +121,7 @@ fn explanation_text(explanation: &Explanation, screen: &Screen) -> String {
         let exit = format!("  {}  its process on {instance} {end}\n", moment(*unix_ms));
         text += &screen.section("LAST EXIT", &(exit + &lines("  | ", log)));
     }
-    let history = explanation.history.iter().map(|event| events::line(event, screen));
-    text + &screen.section("HISTORY", &lines("  ", history))
+    text + &history(&explanation.history, screen)
 }
 
 /// `spark-worker-2` is role `spark-worker`, index 2.

@@ -1,10 +1,11 @@
 //! The commands, one module each, and their dispatch.
 
 mod coordinators;
-mod dev;
+pub mod dev;
 mod dev_logs;
 mod drain;
 mod drill;
+mod drill_spot;
 mod events;
 mod explain;
 mod get;
@@ -15,6 +16,7 @@ mod kubeconfig;
 mod logs;
 mod mutations;
 mod page_settings;
+mod resize;
 mod results;
 mod snapshot;
 mod submit;
@@ -61,11 +63,8 @@ async fn dispatch(arguments: Arguments, context: &Context, screen: &Screen) -> E
         Command::Drain(options) => drain::drain(&cluster()?, screen, options).await,
         Command::Cordon { node, undo } => mutations::cordon(&cluster()?, screen, &node, undo).await,
         Command::Move(options) => mutations::move_slot(&cluster()?, screen, options).await,
-        Command::Scale { role, wanted } => {
-            let cluster = cluster()?;
-            let ended = mutations::scale(&cluster, screen, &role, wanted).await;
-            explain::with_pod_advice(&cluster, &role, ended).await
-        }
+        Command::Scale(options) => mutations::scale(&cluster()?, screen, options).await,
+        Command::Resize(options) => resize::resize(context, &cluster()?, screen, options).await,
         Command::Apply { file } => mutations::apply(&cluster()?, screen, &file).await,
         Command::Brake { command } => mutations::brake(&cluster()?, screen, command).await,
         Command::Gone { instance, by } => mutations::gone(&cluster()?, screen, &instance, by).await,
@@ -84,6 +83,9 @@ async fn dispatch(arguments: Arguments, context: &Context, screen: &Screen) -> E
         }
         Command::User { command } => user::user(context, screen, command).await,
         Command::Kubeconfig => kubeconfig::kubeconfig(context, &cluster()?, screen).await,
+        Command::Drill(options) if options.spot => {
+            drill_spot::drill(context, &cluster()?, screen, &options).await
+        }
         Command::Drill(options) => drill::drill(context, &cluster()?, screen, options).await,
         Command::Dev { command } => dev::dev(&flags, screen, command).await,
         Command::Completion { shell } => {

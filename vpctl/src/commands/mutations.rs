@@ -6,11 +6,11 @@ use std::path::Path;
 use serde_json::json;
 use vp_proto::v1::{
     Accepted, ApplyRequest, ClusterStatus, ConfirmTerminatedRequest, CordonRequest, MoveRequest,
-    ReleaseBrakeRequest, ScaleRequest, ShowBrakeRequest,
+    ReleaseBrakeRequest, ScaleGroupRequest, ScaleRequest, ShowBrakeRequest,
 };
 
-use super::explain::slot_ref;
-use crate::arguments::{BrakeCommand, MoveArguments};
+use super::explain::{slot_ref, with_pod_advice};
+use crate::arguments::{BrakeCommand, MoveArguments, NODE_GROUPS, ScaleArguments};
 use crate::cluster::{Api, Cluster, request_id};
 use crate::failure::{Exit, Failure};
 use crate::terminal::{Screen, Style};
@@ -46,11 +46,27 @@ pub async fn move_slot(cluster: &Cluster, screen: &Screen, options: MoveArgument
     print_accepted(screen, "move", &name, accepted)
 }
 
-/// Sets the number of replicas of a role.
-pub async fn scale(cluster: &Cluster, screen: &Screen, role: &str, wanted: u32) -> Exit {
-    let request = ScaleRequest { role: role.to_owned(), wanted, request_id: request_id() };
-    let accepted = cluster.at_leader("scale", Api::scale, request).await?;
-    print_accepted(screen, "scale", role, accepted)
+/// Sets the bounds of a group, or the number of replicas of a role.
+pub async fn scale(cluster: &Cluster, screen: &Screen, options: ScaleArguments) -> Exit {
+    let ScaleArguments { name, count, min, max } = options;
+    if name == "coordinators" {
+        let text = "`vpctl coordinators add` and `remove` change the number of coordinators";
+        return Err(Failure::Usage(text.to_owned()));
+    }
+    if NODE_GROUPS.contains(&name.as_str()) {
+        let (min, max) = (count.or(min), count.or(max));
+        let request = ScaleGroupRequest { group: name.clone(), min, max, request_id: request_id() };
+        let accepted = cluster.at_leader("scale", Api::scale_group, request).await?;
+        return print_accepted(screen, "scale", &name, accepted);
+    }
+    let Some(wanted) = count else {
+        let text = format!("--min and --max are for workers; a role takes a number: {name} COUNT");
+        return Err(Failure::Usage(text));
+    };
+    let request = ScaleRequest { role: name.clone(), wanted, request_id: request_id() };
+    let accepted = cluster.at_leader("scale", Api::scale, request).await;
+    let ended = accepted.and_then(|accepted| print_accepted(screen, "scale", &name, accepted));
+    with_pod_advice(cluster, &name, ended).await
 }
 
 /// Applies a spec file.

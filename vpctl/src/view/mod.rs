@@ -1,5 +1,6 @@
 //! Prints answers as JSON for programs or as text for people.
 
+pub mod groups;
 pub mod model;
 mod overview;
 mod page;

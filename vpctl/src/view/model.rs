@@ -8,6 +8,7 @@ use serde_json::{Map, Value};
 use vp_cluster::{EventKind, GateReason};
 use vp_proto::v1::{self, Health};
 
+use super::groups::Group;
 use crate::failure::{EXIT_DEGRADED, EXIT_NO_TOLERANCE, EXIT_QUORUM_LOST};
 
 /// `vpctl status`.
@@ -22,6 +23,7 @@ pub struct Status {
     /// Number of the leading coordinator.
     pub leader: Option<u64>,
     pub coordinators: Vec<Coordinator>,
+    pub groups: Vec<Group>,
     pub nodes: Vec<Node>,
     pub services: Vec<Service>,
     pub slots: Vec<Slot>,
@@ -56,6 +58,10 @@ pub struct Node {
     pub address: String,
     pub zone: String,
     pub instance_type: String,
+    /// core, workers
+    pub group: String,
+    /// Why it leaves, for example `scale_in`; null if it stays.
+    pub leaving: Option<String>,
     /// ready, draining, lost, fenced
     pub lifecycle: String,
     pub cordoned: bool,
@@ -182,7 +188,7 @@ fn some(text: String) -> Option<String> {
     (!text.is_empty()).then_some(text)
 }
 
-fn converted<T>(raw: Vec<impl Into<T>>) -> Vec<T> {
+pub(super) fn converted<T>(raw: Vec<impl Into<T>>) -> Vec<T> {
     raw.into_iter().map(Into::into).collect()
 }
 
@@ -216,6 +222,7 @@ impl From<v1::ClusterStatus> for Status {
             term: raw.term,
             leader: (raw.leader_id != 0).then_some(raw.leader_id),
             coordinators: converted(raw.coordinators),
+            groups: converted(raw.groups),
             nodes: converted(raw.nodes),
             services: raw.services.into_iter().map(|one| Service::of(one, has_reports)).collect(),
             slots: converted(raw.slots),
@@ -232,9 +239,16 @@ impl From<v1::ClusterStatus> for Status {
         }
         status.services.sort_by(|a, b| a.role.cmp(&b.role));
         status.coordinators.sort_by_key(|c| c.id);
-        status.nodes.sort_by(|a, b| (&a.zone, &a.instance).cmp(&(&b.zone, &b.instance)));
+        status.nodes.sort_by_cached_key(|n| (n.group.clone(), n.zone.clone(), n.instance.clone()));
         status.slots.sort_by(|a, b| order(&a.slot).cmp(&order(&b.slot)));
         status
+    }
+}
+
+impl Status {
+    /// Only the leader receives reports from agents.
+    pub(super) fn has_reports(&self) -> bool {
+        self.health != "unknown"
     }
 }
 
@@ -273,6 +287,8 @@ impl From<v1::NodeStatus> for Node {
             address: raw.address,
             zone: raw.zone,
             instance_type: raw.instance_type,
+            group: raw.group,
+            leaving: some(raw.leaving),
             cordoned: raw.cordoned,
             session: raw.session,
             silent_ms: raw.seen.then_some(raw.silent_ms),

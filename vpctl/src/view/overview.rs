@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use vp_config::kubernetes;
 
+use super::groups;
 use super::model::{Node, Service, Status};
 use super::page::{self, COLUMNS, Entry, Section};
 use super::status::{self, Titles};
@@ -32,6 +33,7 @@ pub fn screen(status: &Status, screen: &Screen) -> String {
             kept: 0,
         },
         coordinators(status, screen),
+        groups(status, screen),
         nodes(titles.nodes(&status.nodes), &status.nodes, screen),
         services(status, screen),
     ];
@@ -73,6 +75,17 @@ fn coordinators(status: &Status, screen: &Screen) -> Section {
     }
 }
 
+fn groups(status: &Status, screen: &Screen) -> Section {
+    let texts = groups::texts(&status.groups, status.has_reports(), screen);
+    if texts.is_empty() {
+        return Section::default();
+    }
+    let head = format!("\n{}\n", screen.paint(Style::Bold, "GROUPS"));
+    let entries: Vec<_> =
+        texts.into_iter().map(|text| Entry { text, is_important: true }).collect();
+    Section { head, kept: entries.len(), entries, omitted: 0 }
+}
+
 /// `kafka` of `kafka-2`. The name of a pod may have no number.
 fn role_of(name: &str) -> &str {
     super::model::order(name).0
@@ -92,6 +105,10 @@ fn running<'a>(node: &'a Node, named: fn(&'a str) -> &'a str) -> Vec<&'a str> {
 /// The most important fact about a node, as one word.
 fn state(node: &Node) -> (Style, &str) {
     match node.lifecycle.as_str() {
+        // The termination of an empty node that leaves is no failure.
+        _ if node.leaving.is_some() && (!is_gone(node) || node.slots.is_empty()) => {
+            (Style::Plain, "leaving")
+        }
         "ready" if status::silent_ms(node).is_some() => (Style::Warn, "silent"),
         "ready" if node.cordoned => (Style::Warn, "cordoned"),
         "ready" => (Style::Good, "ready"),
@@ -108,14 +125,25 @@ fn is_gone(node: &Node) -> bool {
 fn details(node: &Node) -> String {
     let silent = status::silent_ms(node).map(|ms| format!("(no heartbeat for {})", span(ms)));
     let cordoned = (node.cordoned && state(node).1 == "silent").then_some("(cordoned)");
-    let notes = silent.as_deref().into_iter().chain(cordoned);
+    let leaving = status::why_it_leaves(node).map(|why| format!("({why})"));
+    let notes = leaving.as_deref().into_iter().chain(silent.as_deref()).chain(cordoned);
     notes.chain(running(node, |name| name)).collect::<Vec<_>>().join(" ")
 }
 
-/// `vpctl nodes`: every node, with its address.
+/// `vpctl nodes`: every node, with its address. Groups are headings, because no column is free.
 pub fn all_nodes(nodes: &[Node], screen: &Screen) -> String {
     let rows: Vec<Vec<&Node>> = nodes.iter().map(|node| vec![node]).collect();
-    node_table(&rows, true).wrapped(screen, usize::MAX).concat()
+    let mut rows = node_table(&rows, true).wrapped(screen, usize::MAX).into_iter();
+    let mut text = rows.next().unwrap_or_default();
+    let mut group_above = "";
+    for (node, row) in nodes.iter().zip(rows) {
+        if node.group != group_above {
+            group_above = &node.group;
+            text += &format!("{}\n", screen.paint(Style::Bold, group_above));
+        }
+        text += &row;
+    }
+    text
 }
 
 fn nodes(title: String, nodes: &[Node], screen: &Screen) -> Section {
@@ -214,14 +242,18 @@ fn problems(status: &Status, service: &str) -> String {
     let is_lost = |instance: &String| {
         status.nodes.iter().any(|node| node.instance == *instance && is_gone(node))
     };
+    let leaves = |instance: &String| {
+        status.nodes.iter().any(|node| node.instance == *instance && node.leaving.is_some())
+    };
     // A follower knows no phases.
-    let has_reports = status.health != "unknown";
+    let has_reports = status.has_reports();
     let slots = status.slots.iter().filter(|slot| belongs(&slot.role)).filter_map(|slot| {
         let prefix = format!("{} ", slot.slot);
         let moves = status.moves.iter().any(|text| text.starts_with(&prefix));
         let state = match &slot.instance {
             None => "waiting for a node".to_owned(),
             Some(instance) if is_lost(instance) => "on a lost node".to_owned(),
+            Some(instance) if moves && leaves(instance) => "its node leaves".to_owned(),
             Some(_) if moves => "moving".to_owned(),
             Some(_) if slot.phase == "healthy" || !has_reports => return None,
             Some(_) => with_message(&slot.phase, &slot.message),

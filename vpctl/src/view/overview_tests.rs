@@ -230,6 +230,93 @@ fn problems_are_shown_before_what_is_healthy_if_not_everything_fits() {
     }
 }
 
+fn group(name: &str, instance_type: &str, min: u32, max: u32, ready: u32) -> v1::GroupStatus {
+    let (name, instance_type) = (name.to_owned(), instance_type.to_owned());
+    v1::GroupStatus { name, instance_type, min, max, ready, ..Default::default() }
+}
+
+/// The first three nodes are `core`. The last node leaves.
+fn with_groups(mut raw: v1::ClusterStatus) -> v1::ClusterStatus {
+    for (at, node) in raw.nodes.iter_mut().enumerate() {
+        node.group = if at < 3 { "core" } else { "workers" }.to_owned();
+    }
+    let last = raw.nodes.last_mut().unwrap();
+    last.leaving = "scale_in".to_owned();
+    last.set_lifecycle(v1::Lifecycle::Draining);
+    let mut workers = group("workers", "c7a.4xlarge", 1, 8, 4);
+    (workers.booting, workers.leaving, workers.demand) = (2, 1, Some(v1::Demand::default()));
+    raw.groups = vec![group("core", "m7a.large", 3, 3, 3), workers];
+    raw
+}
+
+fn resize(phase: v1::ResizePhase, halt: &str) -> v1::ResizeStatus {
+    let launch =
+        |kind: &str| Some(v1::Launch { instance_type: kind.into(), image: "ami-1".into() });
+    let (from, to) = (launch("t3.large"), launch("m7a.large"));
+    v1::ResizeStatus { from, to, phase: phase.into(), halt: halt.to_owned(), replaced: 1, of: 3 }
+}
+
+#[test]
+fn each_group_has_a_line_and_notes_about_a_resize_and_an_unknown_signal() {
+    let mut raw = with_groups(region(5, &[]));
+    raw.groups[0].resize = Some(resize(v1::ResizePhase::Done, ""));
+    let calm = "
+GROUPS
+  core     3 ready  (fixed at 3, m7a.large)
+  workers  4 ready, 2 booting, 1 leaving  (1..8, c7a.4xlarge)
+
+";
+    let text = shown(raw.clone());
+    assert!(text.contains(calm), "{text}");
+    let row = text.lines().find(|line| line.contains(&instance(7))).unwrap();
+    assert!(row.contains("leaving") && row.contains("(scale-in)"), "{text}");
+
+    raw.groups[0].resize = Some(resize(v1::ResizePhase::Running, ""));
+    (raw.groups[1].demand, raw.groups[1].signal_age_ms) = (None, Some(42_000));
+    let busy = "
+  core     3 ready  (fixed at 3, m7a.large)
+           resize to m7a.large: 1 of 3 replaced
+  workers  4 ready, 2 booting, 1 leaving  (1..8, c7a.4xlarge)
+           the waiting work is unknown: the driver's last report is 42.0 s old
+";
+    assert!(shown(raw.clone()).contains(busy));
+    raw.set_health(v1::Health::Unspecified);
+    assert!(!shown(raw).contains("waiting work"), "a follower receives no signal");
+}
+
+#[test]
+fn all_groups_are_shown_if_not_everything_fits() {
+    let lost: Vec<usize> = (1..62).step_by(3).collect();
+    let mut raw = with_groups(region(60, &lost));
+    raw.groups.push(group("coordinators", "t3.small", 3, 3, 3));
+    raw.groups[0].resize = Some(resize(v1::ResizePhase::Halted, &"it did not join; ".repeat(30)));
+    raw.groups[1].demand = None;
+    raw.alarms.extend((1..30).map(|index| format!("spark-worker-{index}: it hangs")));
+    let text = shown(raw);
+    for wanted in [
+        "resize to m7a.large has halted, 1 of 3 replaced: it did not join",
+        "the driver has not reported yet",
+        "coordinators  3 ready",
+    ] {
+        assert!(text.contains(wanted), "{wanted}\n{text}");
+    }
+}
+
+#[test]
+fn the_list_of_nodes_shows_groups_and_who_leaves() {
+    let status = Status::from(with_groups(region(2, &[])));
+    let mut screen = Screen::plain();
+    let text = status::nodes(&status.nodes, &screen);
+    assert!(text.lines().all(|line| line.chars().count() <= 100), "{text}");
+    let (core, workers) = text.split_once("\nworkers\n").unwrap();
+    assert!(core.contains("\ncore\n") && core.contains(&instance(2)), "{text}");
+    assert!(workers.contains(&instance(3)) && workers.contains("(scale-in)"), "{text}");
+    screen.format = Format::Wide;
+    let wide = status::nodes(&status.nodes, &screen);
+    let last = wide.lines().last().unwrap();
+    assert!(last.starts_with("  workers") && last.contains("leaving (scale-in)"), "{wide}");
+}
+
 #[test]
 fn a_part_of_kubernetes_is_named_when_it_is_not_healthy() {
     let mut raw = region(60, &[]);

@@ -4,7 +4,7 @@
 use super::model::{Coordinator, Node, Pod, Service, Slot, Status};
 use super::table::{Cell, Table};
 use super::units::{size, span};
-use super::{lines, overview};
+use super::{groups, lines, overview};
 use crate::arguments::Format;
 use crate::terminal::{Screen, Style};
 
@@ -15,11 +15,13 @@ pub fn screen(status: &Status, screen: &Screen) -> String {
     }
     let titles = Titles { screen };
     let list = |items: &[String], style| lines("  ", items.iter().map(|i| screen.paint(style, i)));
+    let groups = groups::texts(&status.groups, status.has_reports(), screen);
     [
         headline(status, screen),
         lines("  ", &status.reasons),
         titles.coordinators(&status.coordinators),
         coordinators(&status.coordinators, screen),
+        screen.section("GROUPS", &groups.concat()),
         titles.nodes(&status.nodes),
         nodes(&status.nodes, screen),
         titles.services(&status.services),
@@ -106,15 +108,17 @@ pub(super) fn coordinator_state(one: &Coordinator) -> (Style, &'static str) {
     }
 }
 
-/// Nodes, by zone.
+/// Nodes, by group and zone.
 pub fn nodes(nodes: &[Node], screen: &Screen) -> String {
     if screen.format != Format::Wide {
         return overview::all_nodes(nodes, screen);
     }
     let mut zone_above = None;
     let table = Table::indented(nodes)
+        .column("GROUP", |node| &node.group)
         .column("ZONE", |node| {
-            let repeats = zone_above.replace(&node.zone) == Some(&node.zone);
+            let place = (&node.group, &node.zone);
+            let repeats = zone_above.replace(place) == Some(place);
             if repeats { "" } else { node.zone.as_str() }
         })
         .column("INSTANCE", |node| &node.instance)
@@ -143,6 +147,11 @@ pub(super) fn silent_ms(node: &Node) -> Option<u64> {
     node.silent_ms.filter(|ms| *ms >= 2_000)
 }
 
+/// `scale-in` of `scale_in`.
+pub(super) fn why_it_leaves(node: &Node) -> Option<String> {
+    node.leaving.as_ref().map(|code| code.replace('_', "-"))
+}
+
 fn lifecycle(node: &Node) -> Cell {
     let style = match node.lifecycle.as_str() {
         "ready" => Style::Good,
@@ -151,9 +160,10 @@ fn lifecycle(node: &Node) -> Cell {
     };
     let silent = silent_ms(node).map(|ms| format!(", silent {}", span(ms)));
     let cordoned = if node.cordoned && node.lifecycle != "draining" { ", cordoned" } else { "" };
+    let leaving = why_it_leaves(node).map(|why| format!(", leaving ({why})")).unwrap_or_default();
     Cell::new(
         if silent.is_some() && style == Style::Good { Style::Warn } else { style },
-        format!("{}{cordoned}{}", node.lifecycle, silent.unwrap_or_default()),
+        format!("{}{leaving}{cordoned}{}", node.lifecycle, silent.unwrap_or_default()),
     )
 }
 
