@@ -72,7 +72,9 @@ fn ends_with((zones, topics, replicas, leaders): (&str, &[u32], &[usize], &[usiz
 table! { ends_with:
     a_fourth_broker_shares_the_replicas_of_its_zone =>
         ("abca", &[12], &[6, 12, 12, 6], &[3; 4]),
-    twice_the_brokers_have_half_the_replicas_each => ("abcabc", &[6, 48], &[27; 6], &[9; 6]),
+    // Brokers 1 and 4 share no partition, so neither can give a leadership to the other.
+    twice_the_brokers_have_half_the_replicas_each =>
+        ("abcabc", &[6, 48], &[27; 6], &[10, 9, 9, 8, 9, 9]),
     a_broker_in_the_only_zone_takes_replicas_from_all => ("aaaa", &[12], &[9; 4], &[3; 4]),
     a_broker_in_a_new_zone_gets_a_replica_of_each_partition =>
         ("aabc", &[12], &[6, 6, 12, 12], &[3; 4]),

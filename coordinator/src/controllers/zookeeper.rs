@@ -8,7 +8,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use tokio::time::timeout;
 use tracing::{info, warn};
 use vp_cluster::{
-    ClusterState, EventKind, Membership, ObservedEnsemble, RoleName,
+    ClusterState, EventKind, Membership, Observations, ObservedEnsemble, RoleName,
     ensembles::{
         kafka::{self, Reassignment},
         zookeeper::{self, Reconfig},
@@ -128,7 +128,7 @@ impl ZooKeeperController {
             self.reconfigure(client, &change).await;
         }
         let moved = match kafka::next(&state, &obs) {
-            Some(step) => self.reassign(client, &step).await,
+            Some(step) => self.reassign(client, &step, &obs).await,
             None if !reassigning => kafka_records::lift_throttle(client, &throttled).await,
             None => Ok(()),
         };
@@ -137,7 +137,20 @@ impl ZooKeeperController {
         Ok(())
     }
 
-    async fn reassign(&self, client: &Client, step: &Reassignment) -> anyhow::Result<()> {
+    async fn reassign(
+        &self,
+        client: &Client,
+        step: &Reassignment,
+        obs: &Observations,
+    ) -> anyhow::Result<()> {
+        // From now on the planner stops no surplus broker. One that has become surplus meanwhile
+        // may be stopping already, and a move to it would never end.
+        if let Some(seen) = &mut self.leader.external.lock().observed.kafka {
+            seen.reassigning = true;
+        }
+        if kafka::next(&self.leader.state(), obs).as_ref() != Some(step) {
+            return Ok(());
+        }
         kafka_records::reassign(client, step).await?;
         info!(partitions = step.partitions.len(), "partitions reassigned");
         let partitions = step
