@@ -25,7 +25,8 @@ liveness:
   deadline_ms: 30000
   # Does not depend on S3.
   probe: {every_ms: 2000, timeout_ms: 10000, http: {port: 8088, path: /healthz, expect: "^ok"}}
-stop: {signal: TERM, timeout_ms: 3000}
+# On TERM it reports that it is not ready, and answers requests for 2 s more.
+stop: {signal: TERM, timeout_ms: 5000}
 start_timeout_ms: 60000
 probe:
   every_ms: 1000

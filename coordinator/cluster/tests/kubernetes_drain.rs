@@ -11,7 +11,7 @@ fn draining() -> Fixture {
     spec.roles = [
         ("etcd".into(), role(3, Fencing::Quorum, Membership::None, true)),
         ("kube-apiserver".into(), disposable(2)),
-        ("kubelet".into(), RoleSpec { per_node: true, ..disposable(1) }),
+        ("kubelet".into(), RoleSpec { per_node: true, min: 0, max: 0, ..disposable(0) }),
     ]
     .into();
     let mut s = Fixture::of(spec, "abc");

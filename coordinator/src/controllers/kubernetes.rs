@@ -5,6 +5,7 @@
 //!   Without proof of the termination it deletes nothing, because the pods may still run.
 //! - Deletes the leases of Kubernetes' controllers that led on such an instance, so that other
 //!   copies take over at once.
+//! - Cordons draining nodes and evicts their pods (`evictions`).
 //! - Reads the health of the services that run as pods.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -14,7 +15,7 @@ use k8s_openapi::api::{
     core::v1::{Node, Pod},
 };
 use kube::{
-    Api, Client, Config,
+    Api, Client, Config, ResourceExt,
     api::{DeleteParams, DynamicObject, ListParams, Patch, PatchParams, Preconditions},
     config::{KubeConfigOptions, Kubeconfig},
     core::{ApiResource, GroupVersionKind},
@@ -29,7 +30,7 @@ use vp_config::{
     kubernetes::{API_SERVER, kubeconfig},
 };
 
-use super::workloads;
+use super::{evictions, workloads};
 use crate::{leader::Leader, trust::Trust};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -66,7 +67,9 @@ impl KubernetesController {
             let state = self.leader.state();
             if !self.leader.leads() || !state.spec.roles.contains_key(&API_SERVER.into()) {
                 (connection, deleting) = (None, BTreeSet::new());
-                self.leader.external.lock().observed.workloads.clear();
+                let observed = &mut self.leader.external.lock().observed;
+                observed.workloads.clear();
+                observed.workloads_read_ms = None;
                 continue;
             }
             let healthy = healthy_servers(&state, &self.leader.observations());
@@ -101,11 +104,8 @@ impl KubernetesController {
             self.trust.authority.role("vp-coordinator", "system:masters", &[], unix_ms() / 1000)?;
         let settings =
             kubeconfig(&format!("{server}:{KUBE_APISERVER_PORT}"), &certificate.to_pem());
-        let settings: Kubeconfig = serde_json::from_value(settings)?;
-        let config =
-            Config::from_custom_kubeconfig(settings, &KubeConfigOptions::default()).await?;
         Ok(Connection {
-            client: Client::try_from(config)?,
+            client: client(serde_json::from_value(settings)?).await?,
             server: server.to_owned(),
             published: Vec::new(),
         })
@@ -123,9 +123,8 @@ impl KubernetesController {
             connection.published = healthy;
         }
         let nodes = Api::<Node>::all(connection.client.clone());
-        let listed = nodes.list_metadata(&ListParams::default()).await?;
-        let names: Vec<String> =
-            listed.items.into_iter().filter_map(|node| node.metadata.name).collect();
+        let listed = nodes.list(&ListParams::default()).await?.items;
+        let names: Vec<String> = listed.iter().map(ResourceExt::name_any).collect();
         if gone(&self.leader.state(), &names).next().is_some() {
             // Checks that this coordinator still leads: a former leader does not know the newest
             // nodes.
@@ -137,12 +136,22 @@ impl KubernetesController {
             info!(%node, "node and its pods deleted from Kubernetes: the instance is gone");
             deleting.remove(&node);
         }
-        let workloads = workloads::read(&connection.client).await?;
+        let state = self.leader.state();
+        evictions::reconcile(&connection.client, &state, &listed).await?;
+        let workloads = workloads::read(&connection.client, &state, unix_ms()).await?;
         let now_ms = self.leader.sessions.now_ms();
         let observed = &mut self.leader.external.lock().observed;
         (observed.workloads, observed.workloads_read_ms) = (workloads, Some(now_ms));
         Ok(())
     }
+}
+
+pub async fn client(settings: Kubeconfig) -> anyhow::Result<Client> {
+    let mut config =
+        Config::from_custom_kubeconfig(settings, &KubeConfigOptions::default()).await?;
+    // The library would repeat a refused eviction until the whole round has timed out.
+    config.default_retry = false;
+    Ok(Client::try_from(config)?)
 }
 
 /// The addresses of the healthy API servers. A server that still starts accepts connections but
@@ -270,7 +279,9 @@ mod tests {
                 node: node.into(),
                 address: "10.20.1.20".to_owned(),
                 zone: "a".into(),
+                group: vp_cluster::Group::Core,
                 instance_type: "t".to_owned(),
+                image: "ami-1".to_owned(),
                 memory_mib: 100,
                 cpu_millis: 1000,
                 agent_version: "1".to_owned(),

@@ -1,15 +1,21 @@
-//! Reads the services that run as pods, for `vpctl status` and the web page.
+//! Reads the services that run as pods, for `vpctl status`, the web page and the planner.
 
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::{apps::v1::Deployment, core::v1::Pod};
 use kube::{Api, Client, ResourceExt, api::ListParams};
-use vp_cluster::{ExternalText, NodeId, ObservedPod, ObservedWorkload, RoleName};
+use vp_cluster::{
+    ClusterState, ExternalText, Lifecycle, NodeId, ObservedPod, ObservedWorkload, RoleName,
+};
 
 /// Deployments and pods with this label count for the cluster's health. Its value is the service.
 const LABEL: &str = "vp/service";
 
-pub async fn read(client: &Client) -> kube::Result<BTreeMap<RoleName, ObservedWorkload>> {
+pub async fn read(
+    client: &Client,
+    state: &ClusterState,
+    unix_ms: u64,
+) -> kube::Result<BTreeMap<RoleName, ObservedWorkload>> {
     let labelled = ListParams::default().labels(LABEL);
     let mut workloads = BTreeMap::<RoleName, ObservedWorkload>::new();
     for deployment in Api::<Deployment>::all(client.clone()).list(&labelled).await? {
@@ -19,12 +25,22 @@ pub async fn read(client: &Client) -> kube::Result<BTreeMap<RoleName, ObservedWo
     }
     for pod in Api::<Pod>::all(client.clone()).list(&labelled).await? {
         if let Some(workload) = workloads.get_mut(&RoleName(label(&pod, LABEL)))
-            && pod.metadata.deletion_timestamp.is_none()
+            && counts(&pod, state, unix_ms)
         {
             workload.pods.push(observed(pod));
         }
     }
     Ok(workloads)
+}
+
+/// A pod that ends still answers requests, so a draining node must wait for it. The wait ends with
+/// the pod's grace period: without a working kubelet the pod would be listed for ever.
+fn counts(pod: &Pod, state: &ClusterState, unix_ms: u64) -> bool {
+    let Some(deadline) = &pod.metadata.deletion_timestamp else { return true };
+    let name = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref());
+    let node = name.and_then(|name| state.nodes.get(&NodeId::from(name)));
+    node.is_some_and(|node| node.lifecycle == Lifecycle::Draining)
+        && u64::try_from(deadline.0.as_millisecond()).is_ok_and(|end_ms| unix_ms < end_ms)
 }
 
 fn label(object: &impl ResourceExt, name: &str) -> String {
@@ -34,10 +50,14 @@ fn label(object: &impl ResourceExt, name: &str) -> String {
 fn observed(mut pod: Pod) -> ObservedPod {
     let status = pod.status.take().unwrap_or_default();
     let conditions = status.conditions.unwrap_or_default();
-    let ready = conditions.iter().any(|one| one.type_ == "Ready" && one.status == "True");
+    let ends = pod.metadata.deletion_timestamp.is_some();
+    let ready = !ends && conditions.iter().any(|one| one.type_ == "Ready" && one.status == "True");
     let mut containers = status.container_statuses.into_iter().flatten();
     let waiting = containers.find_map(|container| container.state?.waiting?.reason);
-    let message = waiting.or_else(|| conditions.into_iter().find_map(|one| one.message));
+    let message = ends
+        .then(|| "Terminating".to_owned())
+        .or(waiting)
+        .or_else(|| conditions.into_iter().find_map(|one| one.message));
     ObservedPod {
         name: pod.name_any(),
         namespace: pod.namespace().unwrap_or_default(),
