@@ -2,16 +2,17 @@
 //! start order, placement, certificates. The agent reads the rest of the same files.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
 };
 
 use vp_cluster::{
-    ClusterState, Command, Fencing, Membership, Policy, Rejection, RoleName, RoleSpec, Spec,
+    ClusterState, Command, Fencing, Group, GroupSpec, Membership, Policy, Rejection, RoleName,
+    RoleSpec, Spec, Zone,
 };
 use vp_config::{
     role::{self, Role, Spread},
-    user_data::{Count, SpecFile},
+    user_data::{AutoScalingGroup, Count, SpecFile},
 };
 
 #[derive(Debug, thiserror::Error)]
@@ -31,21 +32,53 @@ pub enum CatalogueError {
          name at least one, for example roles: {{zookeeper: {{pref: 3}}}}"
     )]
     Empty,
+    #[error("{0}: pref is missing; it is the number of slots")]
+    NoCount(String),
+    #[error("{0} runs once on each node of its group, so it has no counts: write '{0}: {{}}'")]
+    PerNodeCount(String),
+    #[error("the spec contains the group '{0}'; there are only core and workers")]
+    UnknownGroup(String),
+    #[error("{0}: type is missing, for example t3.small")]
+    NoType(Group),
+    #[error("{0} needs one Auto Scaling group in the user data, or one for each of its zones")]
+    AutoScalingGroups(Group),
     #[error(transparent)]
     Unusable(#[from] Rejection),
 }
 
-/// Combines a spec file with the catalogue into the replicated spec.
+pub fn group(group: role::Group) -> Group {
+    match group {
+        role::Group::Core => Group::Core,
+        role::Group::Workers => Group::Workers,
+    }
+}
+
+/// Like [`changed_spec`], for a cluster that does not exist yet. Its groups have no zones.
 pub fn spec(folder: &Path, wanted: &SpecFile) -> Result<Spec, CatalogueError> {
+    let auto_scaling = [role::Group::Core, role::Group::Workers].map(|group| AutoScalingGroup {
+        name: String::new(),
+        group,
+        zone: None,
+    });
+    changed_spec(folder, wanted, &auto_scaling, &Spec::default())
+}
+
+/// Combines a spec file with the catalogue into the replicated spec. A group or a type that the
+/// file omits stays as it is `now`.
+pub fn changed_spec(
+    folder: &Path,
+    wanted: &SpecFile,
+    auto_scaling: &[AutoScalingGroup],
+    now: &Spec,
+) -> Result<Spec, CatalogueError> {
     let known = read(folder)?;
     let mut counts: BTreeMap<String, Count> = wanted.roles.clone();
     let flat =
         (wanted.zookeeper_min_nodes, wanted.zookeeper_pref_nodes, wanted.zookeeper_max_nodes);
     if flat != (None, None, None) {
-        let count =
-            counts.entry("zookeeper".to_owned()).or_insert(Count { min: None, pref: 3, max: None });
+        let count = counts.entry("zookeeper".to_owned()).or_default();
         count.min = flat.0.or(count.min);
-        count.pref = flat.1.unwrap_or(count.pref);
+        count.pref = flat.1.or(count.pref).or(Some(3));
         count.max = flat.2.or(count.max);
     }
     if counts.is_empty() {
@@ -73,10 +106,24 @@ pub fn spec(folder: &Path, wanted: &SpecFile) -> Result<Spec, CatalogueError> {
                 reason: "resources are missing".to_owned(),
             });
         };
+        let has_keys = !(file.certificates.is_empty() && file.shared_keys.is_empty());
+        if file.group == role::Group::Workers && has_keys {
+            return Err(CatalogueError::Bad {
+                path: folder.join(name).join("role.yaml"),
+                reason: "workers get no certificates or shared keys: use the group core".to_owned(),
+            });
+        }
+        let pref = match (file.per_node, count) {
+            (true, Count { min: None, pref: None, max: None }) => 0,
+            (true, _) => return Err(CatalogueError::PerNodeCount(name.clone())),
+            (false, _) => count.pref.ok_or_else(|| CatalogueError::NoCount(name.clone()))?,
+        };
         let role = RoleSpec {
-            min: count.min.unwrap_or(count.pref.min(1)),
-            pref: count.pref,
-            max: count.max.unwrap_or(count.pref),
+            min: count.min.unwrap_or(pref.min(1)),
+            pref,
+            max: count.max.unwrap_or(pref),
+            group: group(file.group),
+            per_node: file.per_node,
             fencing: match file.fencing {
                 role::Fencing::Exclusive => Fencing::Exclusive,
                 role::Fencing::Quorum => Fencing::Quorum,
@@ -105,7 +152,39 @@ pub fn spec(folder: &Path, wanted: &SpecFile) -> Result<Spec, CatalogueError> {
         wanted.max_evictions_per_minute.map_or_else(Policy::default, |max_evictions_per_minute| {
             Policy { max_evictions_per_minute }
         });
-    Ok(Spec { roles, volume_wait_ms: wanted.volume_wait_ms, policy })
+    let groups = groups(wanted, auto_scaling, now)?;
+    Ok(Spec { roles, groups, volume_wait_ms: wanted.volume_wait_ms, policy })
+}
+
+fn groups(
+    wanted: &SpecFile,
+    auto_scaling: &[AutoScalingGroup],
+    now: &Spec,
+) -> Result<BTreeMap<Group, GroupSpec>, CatalogueError> {
+    let mut groups = now.groups.clone();
+    for (name, file) in &wanted.groups {
+        let named = Group::OF_NODES.into_iter().find(|group| group.to_string() == *name);
+        let named = named.ok_or_else(|| CatalogueError::UnknownGroup(name.clone()))?;
+        let kept = now.groups.get(&named).map(|now| &now.instance_type);
+        let instance_type = file.kind.as_ref().or(kept).ok_or(CatalogueError::NoType(named))?;
+        let own: Vec<_> = auto_scaling.iter().filter(|one| group(one.group) == named).collect();
+        let zones: BTreeSet<Zone> =
+            own.iter().filter_map(|one| one.zone.clone().map(Zone)).collect();
+        if own.len() != zones.len().max(1) {
+            return Err(CatalogueError::AutoScalingGroups(named));
+        }
+        let spec = GroupSpec {
+            instance_type: instance_type.clone(),
+            min: file.min,
+            max: file.max,
+            zones: zones.into_iter().collect(),
+            target_s: file.target_s.unwrap_or(GroupSpec::DEFAULT_TARGET_S),
+            idle_s: file.idle_s.unwrap_or(GroupSpec::DEFAULT_IDLE_S),
+            timeout_s: file.timeout_s.unwrap_or(GroupSpec::DEFAULT_TIMEOUT_S),
+        };
+        groups.insert(named, spec);
+    }
+    Ok(groups)
 }
 
 /// Checks whether a new cluster can start with this spec.
@@ -156,7 +235,7 @@ mod tests {
         SpecFile {
             roles: names
                 .iter()
-                .map(|name| ((*name).to_owned(), Count { min: None, pref: 3, max: None }))
+                .map(|name| ((*name).to_owned(), Count { pref: Some(3), ..Count::default() }))
                 .collect(),
             ..SpecFile::default()
         }
@@ -200,6 +279,35 @@ mod tests {
     }
 
     #[test]
+    fn a_group_has_the_zones_of_the_user_data_and_keeps_what_a_file_omits() {
+        let folder = catalogue(&[("zookeeper", ZOOKEEPER)]);
+        let auto_scaling: Vec<AutoScalingGroup> = vp_config::parse_yaml(
+            "[{name: a, group: core, zone: a}, {name: b, group: core, zone: b}, \
+              {name: w, group: workers}]",
+        )
+        .unwrap();
+        let changed = |groups: &str, auto_scaling: &[AutoScalingGroup], now: &Spec| {
+            let text = format!("{{zookeeper_pref_nodes: 3, groups: {{{groups}}}}}");
+            changed_spec(folder.path(), &vp_config::parse_yaml(&text).unwrap(), auto_scaling, now)
+        };
+        let both = "core: {type: c, min: 3, max: 3}, workers: {type: w, min: 0, max: 4}";
+        let first = changed(both, &auto_scaling, &Spec::default()).unwrap();
+        assert_eq!(first.groups[&Group::Core].zones, ["a".into(), "b".into()]);
+        let second = changed("workers: {min: 1, max: 9}", &auto_scaling, &first).unwrap();
+        assert_eq!(second.groups[&Group::Core], first.groups[&Group::Core]);
+        let workers = &second.groups[&Group::Workers];
+        assert_eq!((workers.instance_type.as_str(), workers.max, workers.zones.len()), ("w", 9, 0));
+        for (groups, message) in [
+            ("core: {min: 3, max: 3}", "type is missing"),
+            ("edge: {type: c, min: 3, max: 3}", "only core and workers"),
+            (both, "workers needs one Auto Scaling group"),
+        ] {
+            let refused = changed(groups, &auto_scaling[..2], &Spec::default()).unwrap_err();
+            assert!(refused.to_string().contains(message), "{refused}");
+        }
+    }
+
+    #[test]
     fn a_wrong_file_is_refused_by_its_path_and_an_unknown_role_with_what_there_is() {
         for (text, message) in [
             ("fencing: gentle\nresources: {memory_mib: 1}\n", "gentle"),
@@ -208,6 +316,10 @@ mod tests {
                 "expected one of none, zookeeper, kafka",
             ),
             ("fencing: quorum\n", "resources"),
+            (
+                "fencing: disposable\ngroup: workers\nshared_keys: [k]\nresources: {memory_mib: 1}",
+                "workers get no certificates or shared keys",
+            ),
             ("fencing: [", "role.yaml"),
         ] {
             let refused = spec(catalogue(&[("odd", text)]).path(), &wanted(&["odd"]))

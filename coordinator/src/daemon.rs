@@ -39,6 +39,7 @@ use crate::{
     },
     catalogue,
     controllers::{
+        autoscaling::AutoScalingController,
         divergence,
         ec2::Ec2Controller,
         kubernetes::KubernetesController,
@@ -175,7 +176,9 @@ async fn serve(
     };
     let region =
         region::Aws { compute, groups, store: bucket.store.clone(), bucket: bucket.name.clone() };
-    let ec2 = Ec2Controller { leader: leader.clone(), region: Arc::new(region) };
+    let region = Arc::new(region);
+    let ec2 = Ec2Controller { leader: leader.clone(), region: region.clone() };
+    let auto_scaling = AutoScalingController { leader: leader.clone(), region };
     let metrics = Metrics { leader: leader.clone(), report: latest_report };
     let connections = membership::follow(network.clone(), leader.member, leader.state.clone());
     let raft = leader.raft.clone();
@@ -202,6 +205,7 @@ async fn serve(
             bail!("the pause detector ended")
         }
         () = run_as_task(ec2.run()) => bail!("the EC2 controller ended"),
+        () = run_as_task(auto_scaling.run()) => bail!("the Auto Scaling controller ended"),
         () = run_as_task(status.run()) => bail!("the task that writes the status ended"),
         () = run_as_task(metrics.run()) => bail!("the metrics ended"),
         () = run_as_task(zookeeper.run()) => bail!("the ZooKeeper controller ended"),
@@ -251,15 +255,16 @@ fn servers(
             .context("identity_public_key in the user data is not base64")?,
         cluster: data.cluster.clone(),
         region: data.aws.region.clone(),
-        group: data.group.clone(),
-        compute,
+        groups: data.groups.iter().map(|group| group.name.clone()).collect(),
+        compute: compute.clone(),
     };
     let agents = AgentsServer::new(AgentsApi::new(leader.clone(), verifier.clone()));
     let coordinators = CoordinatorsServer::new(CoordinatorsApi {
         leader: leader.clone(),
         verifier: verifier.clone(),
     });
-    let operators = OperatorsServer::new(OperatorsApi::new(leader.clone(), trust.clone(), report));
+    let operators =
+        OperatorsServer::new(OperatorsApi::new(leader.clone(), trust.clone(), compute, report));
     let verifier = Verifier { compute: enrolment_compute, ..verifier };
     let enrolments =
         EnrolmentServer::new(EnrolmentApi::new(leader.clone(), trust.clone(), verifier));

@@ -145,7 +145,7 @@ mod tests {
     const GOOD: &str = "\
 cluster: dev
 run: coordinator
-group: dev-nodes
+groups: [{name: dev-core-a, group: core, zone: us-east-1a}]
 coordinators:
   - {id: 1, address: 127.37.1.10, zone: us-east-1a, group: dev-coordinator-1}
   - {id: 2, address: 127.37.2.10, zone: us-east-1b, group: dev-coordinator-2}
@@ -178,7 +178,10 @@ spec:
             (data.coordinators.len(), data.lease_ms, data.spec.volume_wait_ms),
             (3, 4000, 60_000)
         );
-        assert_eq!((data.spec.roles["kafka"].pref, data.spec.zookeeper_pref_nodes), (3, Some(5)));
+        assert_eq!(
+            (data.spec.roles["kafka"].pref, data.spec.zookeeper_pref_nodes),
+            (Some(3), Some(5))
+        );
     }
 
     #[test]
@@ -214,7 +217,7 @@ spec:
             ),
             ("127.37.2.10", "somewhere", "address"),
             ("kafka: {pref: 3}", "kafka: {perf: 3}", "perf"),
-            ("kafka: {pref: 3}", "kafka: {min: 3}", "pref"),
+            ("group: core", "group: edge", "edge"),
             ("cluster: dev\n", "", "cluster"),
             ("root_sha256: 00", "root_sha256: 0", "not a SHA-256"),
             ("sealing_key: AA", "sealing_key: A", "key-encryption key"),

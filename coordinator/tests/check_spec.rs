@@ -55,6 +55,8 @@ fn an_invalid_spec_ends_with_1_and_one_line_that_says_what_is_wrong() {
         ),
         ("volume_wait_ms", "volume_wait", "line 4, column 1: unknown field `volume_wait`"),
         ("60000", "[", "line "),
+        ("{pref: 3}", "{min: 3}", "kafka: pref is missing"),
+        ("kafka", "spark-worker", "spark-worker runs once on each node of its group"),
         ("kafka", "kafak", "'kafak', which the catalogue in "),
         ("min: 3", "min: 4", "zookeeper: min 4 <= pref 3 <= max 5 does not hold"),
         ("pref: 3, max", "pref: 4, max", "zookeeper: 4 voters tolerate no more"),

@@ -2,9 +2,11 @@
 //! subject.
 #![allow(clippy::unwrap_used, reason = "a test's unwrap is its assertion, in its helpers too")]
 
+mod autoscaling;
 mod bootstrap;
 mod check_spec;
 mod damage;
+mod drained_pods;
 mod group_size;
 mod ledger;
 mod lost_writes;
@@ -12,4 +14,5 @@ mod membership;
 mod nodes;
 mod raft;
 mod reads;
+mod region;
 mod volumes;

@@ -1,225 +1,19 @@
 //! A coordinator that leads alone in a simulated region: it detaches a volume, queries EC2,
 //! registers nodes, assigns slots, and reports the results of failed commands.
 
-use std::{
-    cell::Cell,
-    collections::BTreeMap,
-    path::Path,
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
-    },
-};
+use std::{cell::Cell, collections::BTreeMap, sync::atomic::Ordering::Relaxed};
 
-use tempfile::TempDir;
-use tokio::{sync::watch, task::JoinHandle};
 use tonic::Code;
-use vp_cloud::{
-    ec2::{Instance, InstanceState, Volume, VolumeState},
-    error::CloudError,
-    s3::StoreError,
-};
-use vp_cluster::{
-    ClusterState, Lifecycle, MemberId, Node, NodeId, ObservedVolume, Rejection, Session, Slot,
-    SlotId, VolumeId,
-};
-use vp_config::imds::Metadata;
+use vp_cluster::{ClusterState, Lifecycle, NodeId, ObservedVolume, Rejection, Session, VolumeId};
 use vp_coordinator::{
     api::{self, agents},
-    catalogue,
-    controllers::{
-        ec2::{self, Ec2Controller},
-        region::Region,
-    },
-    leader::{
-        CommandError, Leader,
-        control::{self, ClusterReport, Control},
-        role_files::RoleFiles,
-        sessions::{HeartbeatResult, SessionTable},
-    },
-    raft::{NodeError, RequestError},
-    settings::{self, Settings},
-    state_machine::ClusterMachine,
+    controllers::ec2,
+    leader::{CommandError, control, sessions::HeartbeatResult},
+    raft::RequestError,
 };
 use vp_proto::v1;
 
-use crate::ledger::{config, lead, open_disk};
-
-/// EC2 with a volume that is attached to `i-1`. Every instance runs.
-struct Ec2 {
-    leader: Arc<Leader>,
-    /// Each instance from which the volume was detached, and what the leader knew of the volume at
-    /// that time.
-    detached: Mutex<Vec<(String, Option<ObservedVolume>)>>,
-    /// The instances that were described.
-    described: Mutex<Vec<String>>,
-    fails: AtomicBool,
-    /// It does not list `i-2`.
-    has_forgotten: AtomicBool,
-    /// The volume is deleted.
-    is_deleted: AtomicBool,
-}
-
-impl Ec2 {
-    fn answer(&self, operation: &'static str) -> Result<(), CloudError> {
-        let reason = "injected fault".to_owned();
-        let fails = self.fails.load(Relaxed);
-        if fails { Err(CloudError::Unreachable { operation, reason }) } else { Ok(()) }
-    }
-}
-
-#[tonic::async_trait]
-impl Region for Ec2 {
-    async fn describe_instances(&self, ids: &[String]) -> Result<Vec<Instance>, CloudError> {
-        self.described.lock().unwrap().extend_from_slice(ids);
-        self.answer("DescribeInstances")?;
-        let is_listed = |id: &&String| *id != "i-2" || !self.has_forgotten.load(Relaxed);
-        Ok(ids.iter().filter(is_listed).map(|id| running(id)).collect())
-    }
-
-    async fn terminate_in_group(&self, _: &str) -> Result<(), CloudError> {
-        unreachable!()
-    }
-
-    async fn describe_volumes(&self, _: &[String]) -> Result<Vec<Volume>, CloudError> {
-        self.answer("DescribeVolumes")?;
-        let is_deleted = self.is_deleted.load(Relaxed);
-        Ok(vec![Volume {
-            id: "vol-1".to_owned(),
-            state: if is_deleted { VolumeState::Deleted } else { VolumeState::InUse },
-            attached_to: Some("i-1".to_owned()),
-            settled: true,
-        }])
-    }
-
-    async fn create_volume(
-        &self,
-        _: &str,
-        _: &BTreeMap<String, String>,
-        _: &str,
-    ) -> Result<String, CloudError> {
-        unreachable!()
-    }
-
-    async fn attach_volume(&self, _: &str, _: &str, _: &str) -> Result<(), CloudError> {
-        unreachable!()
-    }
-
-    async fn detach_volume(&self, volume: &str, instance: &str) -> Result<(), CloudError> {
-        let external = self.leader.external.lock();
-        let observed = external.observed.volumes.get(&VolumeId::from(volume)).cloned();
-        self.detached.lock().unwrap().push((instance.to_owned(), observed));
-        Ok(())
-    }
-
-    async fn publish_brokers(&self, _: u64, _: String) -> Result<(), StoreError> {
-        Ok(())
-    }
-}
-
-fn running(id: &str) -> Instance {
-    Instance {
-        id: id.to_owned(),
-        state: InstanceState::Running,
-        address: None,
-        zone: "z1".to_owned(),
-        kind: "t3.small".to_owned(),
-        group: None,
-    }
-}
-
-fn minimal_settings() -> Settings {
-    let user_data = format!(
-        "cluster: test\nrun: coordinator\ngroup: nodes\ncoordinator: 1\nlease_ms: 4000\n\
-         coordinators: [{{id: 1, address: 10.0.1.10, zone: z1, group: c1}}]\naws: {{region: r}}\n\
-         buckets: {{uploads: u, results: r, cluster: c}}\nidentity_public_key: none\n\
-         trust: {{root_sha256: {}, sealing_key: {}=}}\n",
-        "0".repeat(64),
-        "A".repeat(43)
-    );
-    let metadata = Metadata { user_data, ..Metadata::default() };
-    Settings::new(metadata, Path::new(""), Path::new("")).unwrap()
-}
-
-fn state_with(nodes: &[&str]) -> ClusterState {
-    let node = Node {
-        address: "10.0.1.20".to_owned(),
-        zone: "z1".into(),
-        instance_type: "t3.small".to_owned(),
-        memory_mib: 2048,
-        cpu_millis: 2000,
-        session: Session(1),
-        lifecycle: Lifecycle::Ready,
-        cordoned: false,
-        agent_version: "0".to_owned(),
-        confirmed_terminated_by: None,
-    };
-    let nodes = nodes.iter().map(|id| (NodeId::from(*id), node.clone())).collect();
-    ClusterState { nodes, ..ClusterState::default() }
-}
-
-/// The only slot of Kafka has a volume and no holder.
-fn state_with_kafka(nodes: &[&str]) -> ClusterState {
-    let roles = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../roles"));
-    let spec = settings::spec("roles: {kafka: {pref: 1}}").unwrap();
-    let volume = vp_cluster::Volume { id: "vol-1".into(), zone: "z1".into() };
-    let slot = Slot { volume: Some(volume), ..Slot::default() };
-    ClusterState {
-        spec: catalogue::spec(roles, &spec).unwrap(),
-        slots: [(SlotId::new("kafka", 1), slot)].into(),
-        ..state_with(nodes)
-    }
-}
-
-struct Coordinator {
-    leader: Arc<Leader>,
-    /// The clock of its session table.
-    now_ms: Arc<AtomicU64>,
-    ended: JoinHandle<Result<(), NodeError>>,
-    _folder: TempDir,
-}
-
-impl Coordinator {
-    async fn start(state: ClusterState) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let (machine, states, _) = ClusterMachine::new();
-        let state = serde_json::to_vec(&state).unwrap();
-        let (raft, ended) = lead(open_disk(folder.path(), 1), state, config(1), machine).await;
-        let now_ms = Arc::new(AtomicU64::new(1_000));
-        let clock = now_ms.clone();
-        let leader = Leader {
-            sessions: SessionTable::on(Box::new(move || clock.load(Relaxed))),
-            ..Leader::new(minimal_settings(), "test#1".to_owned(), MemberId(1), raft, states)
-        };
-        Self { leader: Arc::new(leader), now_ms, ended, _folder: folder }
-    }
-
-    fn control(&self) -> Control {
-        Control {
-            leader: self.leader.clone(),
-            zookeeper_digest: String::new(),
-            role_files: RoleFiles::default(),
-            report: watch::channel(ClusterReport::default()).0,
-        }
-    }
-
-    fn ec2(&self) -> (Arc<Ec2>, Ec2Controller) {
-        let region = Arc::new(Ec2 {
-            leader: self.leader.clone(),
-            detached: Mutex::default(),
-            described: Mutex::default(),
-            fails: AtomicBool::new(false),
-            has_forgotten: AtomicBool::new(false),
-            is_deleted: AtomicBool::new(false),
-        });
-        (region.clone(), Ec2Controller { leader: self.leader.clone(), region })
-    }
-
-    async fn stop(self) {
-        self.leader.raft.stop();
-        self.ended.await.unwrap().unwrap();
-    }
-}
+use crate::region::{Coordinator, running, state_with, state_with_kafka};
 
 /// Between the check for users and EC2's detach, the slot may be assigned to the same node again.
 /// If the volume were still in the observations, the process would start and lose its disk. If the
@@ -367,5 +161,14 @@ async fn ec2_is_queried_every_second_while_a_node_is_silent_or_ec2_fails_and_els
         let is_unlisted = coordinator.leader.external.lock().unlisted.contains(&nodes[1]);
         assert_eq!(is_unlisted, has_forgotten);
     }
+    coordinator.stop().await;
+}
+
+#[tokio::test]
+async fn what_ec2_reported_of_a_removed_node_is_forgotten() {
+    let coordinator = Coordinator::start(state_with(&[])).await;
+    coordinator.leader.external.lock().observed.nodes.entry("i-1".into()).or_default();
+    coordinator.ec2().1.run_once(ec2::LoopState::default()).await;
+    assert!(coordinator.leader.observations().nodes.is_empty());
     coordinator.stop().await;
 }

@@ -18,6 +18,7 @@ const OPERATORS: &[(&str, Rank)] = &[
     ("Status", Rank::Viewer),
     ("Plan", Rank::Viewer),
     ("Explain", Rank::Viewer),
+    ("ExplainGroup", Rank::Viewer),
     ("Events", Rank::Viewer),
     ("ShowBrake", Rank::Viewer),
     // Programs may log confidential data.
@@ -26,6 +27,8 @@ const OPERATORS: &[(&str, Rank)] = &[
     ("Cordon", Rank::Operator),
     ("MoveSlot", Rank::Operator),
     ("Scale", Rank::Operator),
+    ("ScaleGroup", Rank::Operator),
+    ("Resize", Rank::Admin),
     ("Apply", Rank::Admin),
     ("ReleaseBrake", Rank::Operator),
     ("ConfirmTerminated", Rank::Admin),
@@ -195,6 +198,9 @@ mod tests {
         };
         let table = [
             least(Rank::Viewer, &["Status", "Plan", "Explain", "Events", "ShowBrake"]),
+            least(Rank::Viewer, &["ExplainGroup"]),
+            least(Rank::Operator, &["ScaleGroup"]),
+            least(Rank::Admin, &["Resize"]),
             least(
                 Rank::Operator,
                 &["Logs", "Drain", "Cordon", "MoveSlot", "Scale", "ReleaseBrake"],

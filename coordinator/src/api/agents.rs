@@ -36,10 +36,13 @@ use super::{
     limits::{self, InstanceRateLimiter, TokenBucket},
     not_leader, refused,
 };
-use crate::leader::{
-    CommandError, Leader,
-    desired_state::slot_ref,
-    sessions::{HeartbeatResult, SessionHandle},
+use crate::{
+    catalogue,
+    leader::{
+        CommandError, Leader,
+        desired_state::slot_ref,
+        sessions::{HeartbeatResult, SessionHandle},
+    },
 };
 
 /// Answers queued for one agent; an agent that does not read them is disconnected.
@@ -165,11 +168,17 @@ async fn register(
     hello: &v1::Hello,
     instance: &Instance,
 ) -> Result<Session, Status> {
+    let mut groups = leader.settings.user_data.groups.iter();
+    let Some(own) = groups.find(|one| instance.group.as_ref() == Some(&one.name)) else {
+        return Err(Status::permission_denied(format!("{id} is in no group of this cluster")));
+    };
     let command = Command::RegisterNode {
         node: id.clone(),
         address: hello.address.clone(),
         zone: Zone(instance.zone.clone()),
+        group: catalogue::group(own.group),
         instance_type: instance.kind.clone(),
+        image: instance.image.clone(),
         memory_mib: hello.memory_mib,
         cpu_millis: hello.cpu_millis,
         agent_version: clip(&hello.agent_version, 40),
@@ -263,6 +272,7 @@ impl AgentSession {
             )));
             return false;
         }
+        let notice = heartbeat.notice();
         let mut reports = BTreeMap::new();
         let mut pairs = Vec::new();
         for report in heartbeat.slots {
@@ -283,6 +293,9 @@ impl AgentSession {
             HeartbeatResult::Replaced => return false,
             HeartbeatResult::Changed => self.leader.wake.notify_one(),
             HeartbeatResult::Unchanged => {}
+        }
+        if self.leader.sessions.record_notice(&self.node, notice) {
+            self.leader.wake.notify_one();
         }
         // A quorum must confirm that this member still leads before any lease is renewed.
         let confirmed = self.leader.raft.read_index().await.is_ok();
@@ -386,9 +399,10 @@ fn bounded(mut report: v1::SlotObservation) -> v1::SlotObservation {
         }
     }
     let facts = std::mem::take(&mut report.facts).into_iter().collect::<BTreeMap<_, _>>();
-    let short = |text: &str| clip(text, limits::FACT_CHARACTERS);
-    report.facts =
-        facts.iter().take(limits::FACTS).map(|(name, value)| (short(name), short(value))).collect();
+    let short = |(name, value): (&String, &String)| {
+        (clip(name, limits::FACT_NAME_CHARACTERS), clip(value, limits::FACT_VALUE_CHARACTERS))
+    };
+    report.facts = facts.iter().take(limits::FACTS).map(short).collect();
     report
 }
 
@@ -415,8 +429,10 @@ mod tests {
         assert_eq!(report.message.chars().count(), limits::TEXT_CHARACTERS);
         assert_eq!(report.last_exit.unwrap().log.lines().count(), limits::EXIT_LOG_LINES);
         assert_eq!(report.facts.len(), limits::FACTS);
-        let texts = report.facts.iter().flat_map(|(name, value)| [name, value]);
-        assert!(texts.into_iter().all(|text| text.chars().count() == limits::FACT_CHARACTERS));
+        for (name, value) in &report.facts {
+            assert_eq!(name.chars().count(), limits::FACT_NAME_CHARACTERS);
+            assert_eq!(value.chars().count(), limits::FACT_VALUE_CHARACTERS);
+        }
     }
 
     #[test]

@@ -89,7 +89,7 @@ impl CoordinatorsApi {
                 request.coordinator
             )));
         };
-        let verifier = Verifier { group: slot.group.clone(), ..self.verifier.clone() };
+        let verifier = Verifier { groups: vec![slot.group.clone()], ..self.verifier.clone() };
         let claim = EnrollmentClaim {
             cluster: &request.cluster,
             instance_id: &request.instance_id,

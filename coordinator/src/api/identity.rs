@@ -37,7 +37,8 @@ pub struct Verifier {
     pub public_key: Vec<u8>,
     pub cluster: String,
     pub region: String,
-    pub group: String,
+    /// The Auto Scaling groups whose instances are admitted.
+    pub groups: Vec<String>,
     pub compute: Compute,
 }
 
@@ -85,7 +86,7 @@ impl Verifier {
         Ok(())
     }
 
-    /// Checks with EC2 that the instance runs, belongs to the group and has this address.
+    /// Checks with EC2 that the instance runs, belongs to one of the groups and has this address.
     pub async fn look_up(&self, instance_id: &str, address: &str) -> Result<Instance, JoinRefusal> {
         let asked = self.compute.describe_instance(instance_id).await;
         let instance = asked.map_err(|error| match error {
@@ -99,9 +100,9 @@ impl Verifier {
         if !matches!(instance.state, InstanceState::Running | InstanceState::Pending) {
             return Err(JoinRefusal::NotRunning { state: instance.state.as_str().to_owned() });
         }
-        if instance.group.as_deref() != Some(&self.group) {
+        if !instance.group.as_ref().is_some_and(|group| self.groups.contains(group)) {
             let found = ExternalText::new(instance.group.as_deref().unwrap_or("no group"));
-            return Err(JoinRefusal::OtherGroup { found, ours: self.group.clone() });
+            return Err(JoinRefusal::OtherGroup { found, ours: self.groups.join(", ") });
         }
         if instance.address.as_deref() != Some(address) {
             return Err(JoinRefusal::OtherAddress {

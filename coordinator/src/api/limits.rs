@@ -72,8 +72,10 @@ pub const TEXT_CHARACTERS: usize = 512;
 pub const EXIT_LOG_LINES: usize = 15;
 /// Facts per slot: a probe has a handful of named groups.
 pub const FACTS: usize = 16;
-/// Length limit of a fact's name or value, characters.
-pub const FACT_CHARACTERS: usize = 128;
+/// Length limit of a fact's name, characters.
+pub const FACT_NAME_CHARACTERS: usize = 128;
+/// Length limit of a fact's value, characters: the driver lists 200 busy workers in one.
+pub const FACT_VALUE_CHARACTERS: usize = 4096;
 
 /// Messages from one agent: a heartbeat every quarter of a lease, and up to four more in that time
 /// when something changes. With each it sends one message per released slot that is not confirmed

@@ -12,7 +12,7 @@ use prometheus_client::{
 };
 use serde::Serialize;
 use tokio::sync::watch;
-use vp_cluster::{Lifecycle, health};
+use vp_cluster::{Lifecycle, groups, health};
 use vp_config::ports::METRICS_PORT;
 
 use crate::leader::{Leader, control::ClusterReport, counters::Counters};
@@ -98,11 +98,37 @@ impl Metrics {
             "Agents with an open session",
             ConstGauge::new(self.leader.sessions.connected() as i64),
         );
+        collect_groups(registry, &groups::report(&state, &obs));
         registry.register("vp_nodes", "Nodes, by lifecycle", nodes);
         registry.register("vp_slots", "Wanted slots, by role and health", slots);
         registry.register("vp_gates", "Gates that block an action, by reason", gates);
         registry.register("vp_alarms", "Active alarms, by kind", alarms);
     }
+}
+
+/// While the demand is unknown, its gauges have no sample: 0 would mean that nothing waits.
+fn collect_groups(registry: &mut Registry, reports: &[groups::GroupReport]) {
+    let [size, wanted, work, tasks] = std::array::from_fn(|_| Gauges::<1>::default());
+    let nodes = Gauges::<2>::default();
+    for report in reports {
+        let group = [("group", report.group.to_string())];
+        size.get_or_create(&group).set(report.size.into());
+        for (state, count) in
+            [("ready", report.ready), ("booting", report.booting), ("leaving", report.leaving)]
+        {
+            nodes.get_or_create(&[group[0].clone(), ("state", state.to_owned())]).set(count.into());
+        }
+        if let Some(demand) = &report.demand {
+            wanted.get_or_create(&group).set(demand.wanted.into());
+            work.get_or_create(&group).set(i64::try_from(demand.work_s).unwrap_or(i64::MAX));
+            tasks.get_or_create(&group).set(demand.tasks.into());
+        }
+    }
+    registry.register("vp_group_size", "Nodes that the leader has decided on", size);
+    registry.register("vp_group_wanted_size", "Nodes that the waiting work needs", wanted);
+    registry.register("vp_group_nodes", "Nodes, by group and state", nodes);
+    registry.register("vp_waiting_work_seconds", "Estimated CPU time of unfinished tasks", work);
+    registry.register("vp_waiting_tasks", "Unfinished tasks", tasks);
 }
 
 /// The code of a gate or an alarm, as `vpctl` shows it in JSON.

@@ -12,6 +12,8 @@ pub mod limits;
 pub mod metrics;
 mod mutations;
 pub mod operators;
+mod scaling;
+mod wire;
 
 use tonic::{Code, Request, Response, Status, metadata::MetadataValue};
 use vp_cluster::{JoinRefusal, MemberId, NodeId, Rejection};

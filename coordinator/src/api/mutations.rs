@@ -1,21 +1,24 @@
 //! Operators' changes as commands: each request becomes one log entry, and the procedures of
 //! `vp_cluster` carry it out.
 
-use std::{collections::BTreeSet, path::Path, str::FromStr};
+use std::{collections::BTreeSet, str::FromStr};
 
 use tonic::Status;
 use vp_cluster::{
     ClusterState, Command, CoordinatorChange, Lifecycle, NodeId, Observations, RoleName, SlotId,
-    failure_detector,
+    Spec, failure_detector,
 };
 use vp_proto::v1;
 
-use crate::{catalogue, settings};
+use crate::{
+    catalogue,
+    settings::{self, Settings},
+};
 
 /// Longest operator name written to the log, characters.
 const MAX_OPERATOR_CHARS: usize = 80;
 /// Longest other name, bytes (Auto Scaling Groups allow 255).
-const MAX_NAME_BYTES: usize = 255;
+pub const MAX_NAME_BYTES: usize = 255;
 
 /// A command, and the message returned when it is accepted.
 #[derive(Debug)]
@@ -107,13 +110,17 @@ pub fn scale(request: v1::ScaleRequest) -> Result<Mutation, Status> {
     Ok(Mutation::new(request_id, Command::Scale { role: RoleName(role), pref: wanted }, note))
 }
 
-pub fn apply(roles: &Path, request: &v1::ApplyRequest) -> Result<Mutation, Status> {
+pub fn apply(
+    settings: &Settings,
+    now: &Spec,
+    request: &v1::ApplyRequest,
+) -> Result<Mutation, Status> {
     let wanted = settings::spec(&request.yaml)
         .map_err(|error| Status::invalid_argument(error.to_string()))?;
-    let spec = catalogue::spec(roles, &wanted)
+    let spec = catalogue::changed_spec(&settings.roles, &wanted, &settings.user_data.groups, now)
         .map_err(|error| Status::invalid_argument(error.to_string()))?;
-    let wanted: Vec<String> =
-        spec.roles.iter().map(|(name, role)| format!("{} {name}", role.pref)).collect();
+    let counted = spec.roles.iter().filter(|(_, role)| !role.per_node);
+    let wanted: Vec<String> = counted.map(|(name, role)| format!("{} {name}", role.pref)).collect();
     let note = format!("replicas set: {}; see 'vpctl plan'", wanted.join(", "));
     Ok(Mutation::new(request.request_id.clone(), Command::SetSpec { spec }, note))
 }

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
+use vp_cloud::ec2::Compute;
 use vp_cluster::{
-    Answer, BRAKE_OFF_WHEN, ClusterState, Event, Fencing, Gate, Lifecycle, NodeId, Observations,
-    Slot, SlotId,
+    Answer, BRAKE_OFF_WHEN, ClusterState, Fencing, NodeId, Observations, Slot, SlotId,
     failure_detector::{self, Brake},
+    groups,
     health::{self, Coordinators, Health},
     reconcile::{self, ReconcileResult},
 };
@@ -18,7 +19,8 @@ use vp_trust::{Caller, Who};
 use super::{
     Reply, explain, group,
     mutations::{self, Mutation},
-    not_done, rejected,
+    not_done, rejected, scaling,
+    wire::{wire_event, wire_gate, wire_health, wire_leave, wire_lifecycle},
 };
 use crate::{
     leader::{
@@ -36,6 +38,7 @@ const OUTBOX: usize = 64;
 pub struct OperatorsApi {
     leader: Arc<Leader>,
     others: group::Others,
+    compute: Compute,
     report: watch::Receiver<ClusterReport>,
 }
 
@@ -96,6 +99,7 @@ impl Operators for OperatorsApi {
             services: services(&state, &obs),
             slots: state.slots.iter().map(|(id, slot)| self.slot(&state, id, slot)).collect(),
             pods: pods(&state, &obs),
+            groups: scaling::statuses(&self.leader, &state, &obs),
             moves: moves.collect(),
             alarms,
             answered_by: u64::from(self.leader.settings.me.id),
@@ -105,12 +109,13 @@ impl Operators for OperatorsApi {
 
     async fn plan(&self, _: Request<v1::PlanRequest>) -> Reply<v1::PlanReport> {
         let state = self.current().await?;
-        let ReconcileResult { plan, mut gates, .. } =
-            reconcile::reconcile(&state, &self.leader.observations());
+        let obs = self.leader.observations();
+        let ReconcileResult { plan, mut gates, .. } = reconcile::reconcile(&state, &obs);
+        let calls = groups::calls(&state, &obs).into_iter().map(|call| call.to_string());
         gates.extend(self.leader.external.lock().coordinator_gates.iter().cloned());
         Ok(Response::new(v1::PlanReport {
             revision: plan.based_on.0,
-            actions: plan.actions.iter().map(ToString::to_string).collect(),
+            actions: plan.actions.iter().map(ToString::to_string).chain(calls).collect(),
             gates: gates.iter().map(wire_gate).collect(),
         }))
     }
@@ -197,7 +202,27 @@ impl Operators for OperatorsApi {
     }
 
     async fn apply(&self, request: Request<v1::ApplyRequest>) -> Reply<v1::Accepted> {
-        self.mutate(mutations::apply(&self.leader.settings.roles, &request.into_inner())).await
+        let request = request.into_inner();
+        let state = self.current().await?;
+        self.mutate(mutations::apply(&self.leader.settings, &state.spec, &request)).await
+    }
+
+    async fn scale_group(&self, request: Request<v1::ScaleGroupRequest>) -> Reply<v1::Accepted> {
+        let state = self.current().await?;
+        self.mutate(scaling::scale(&state, request.get_ref())).await
+    }
+
+    async fn resize(&self, request: Request<v1::ResizeRequest>) -> Reply<v1::ResizeAccepted> {
+        let accepted = scaling::resize(&self.leader, &self.compute, request.into_inner());
+        Box::pin(accepted).await.map(Response::new)
+    }
+
+    async fn explain_group(
+        &self,
+        request: Request<v1::ExplainGroupRequest>,
+    ) -> Reply<v1::GroupExplanation> {
+        let state = self.current().await?;
+        scaling::explain(&self.leader, &state, &request.get_ref().group).map(Response::new)
     }
 
     async fn show_brake(&self, _: Request<v1::ShowBrakeRequest>) -> Reply<v1::BrakeStatus> {
@@ -261,9 +286,10 @@ impl OperatorsApi {
     pub fn new(
         leader: Arc<Leader>,
         trust: Arc<Trust>,
+        compute: Compute,
         report: watch::Receiver<ClusterReport>,
     ) -> Self {
-        Self { leader, others: group::Others::new(trust), report }
+        Self { leader, others: group::Others::new(trust), compute, report }
     }
 
     /// A state that contains every acknowledged change.
@@ -315,6 +341,8 @@ impl OperatorsApi {
             measures: view.measures,
             slots: state.held_by(id).map(|(slot, _)| slot_ref(slot)).collect(),
             agent_version: node.agent_version.clone(),
+            group: node.group.to_string(),
+            leaving: wire_leave(node.leaving),
         }
     }
 
@@ -363,6 +391,7 @@ fn services(state: &ClusterState, obs: &Observations) -> Vec<v1::ServiceStatus> 
     let workloads = health::workloads(state, obs).map(|service| (service, Fencing::Disposable));
     let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
     let services = roles.chain(workloads).map(|(service, fencing)| v1::ServiceStatus {
+        per_node: state.spec.roles.get(&service.role).is_some_and(|role| role.per_node),
         role: service.role.0,
         wanted: count(service.wanted),
         placed: count(service.placed),
@@ -410,35 +439,4 @@ fn brake_status(state: &ClusterState, obs: &Observations) -> v1::BrakeStatus {
         }),
         gates: detected.gates.iter().map(wire_gate).collect(),
     }
-}
-
-fn wire_health(health: Health) -> v1::Health {
-    match health {
-        Health::Healthy => v1::Health::Healthy,
-        Health::Degraded => v1::Health::Degraded,
-        Health::NoTolerance => v1::Health::NoTolerance,
-        Health::QuorumLost => v1::Health::QuorumLost,
-    }
-}
-
-fn wire_lifecycle(lifecycle: Lifecycle) -> v1::Lifecycle {
-    match lifecycle {
-        Lifecycle::Ready => v1::Lifecycle::Ready,
-        Lifecycle::Draining => v1::Lifecycle::Draining,
-        Lifecycle::Lost => v1::Lifecycle::Lost,
-        Lifecycle::Fenced => v1::Lifecycle::Fenced,
-    }
-}
-
-fn wire_gate(gate: &Gate) -> v1::Gate {
-    // A reason consists of plain values: serialization cannot fail.
-    let reason = serde_json::to_value(&gate.reason).unwrap_or_default();
-    v1::Gate { subject: gate.subject.clone(), ..v1::Gate::default() }.with_json(reason)
-}
-
-fn wire_event(event: &Event) -> v1::Event {
-    // An event consists of plain values: serialization cannot fail.
-    let kind = serde_json::to_value(&event.kind).unwrap_or_default();
-    let (revision, subject) = (event.revision.0, event.subject.clone());
-    v1::Event { revision, unix_ms: event.unix_ms, subject, ..v1::Event::default() }.with_json(kind)
 }

@@ -112,6 +112,7 @@ impl Ec2Controller {
     }
 
     async fn describe_instances(&self, state: &ClusterState) {
+        self.leader.external.lock().observed.nodes.retain(|id, _| state.nodes.contains_key(id));
         if state.nodes.is_empty() {
             return;
         }

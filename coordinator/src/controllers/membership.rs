@@ -1,7 +1,8 @@
 //! Maintains the coordinators' group: which members answer, whose instance is terminated, which
 //! membership change comes next. Each round takes one step that
 //! `vp_cluster::coordinators::membership` decides. Another leader can continue at any time.
-//! `api::coordinators` assigns member ids.
+//! `api::coordinators` assigns member ids. `vp_cluster::coordinators::resize` decides which member
+//! a resize replaces.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,10 +16,14 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 use vp_cloud::{autoscaling::Groups, ec2::Compute};
 use vp_cluster::{
-    ClusterState, Command, CoordinatorChange, Ec2State, EventKind, Member, MemberId, NodeId,
+    ClusterState, Command, CoordinatorChange, Ec2State, EventKind, ExternalText, Gate, GateReason,
+    Launch, Member, MemberId, NodeId,
     apply::version,
     coordinator_subject,
-    coordinators::membership::{self, ObservedGroup, ObservedPeer, Step},
+    coordinators::{
+        membership::{self, ObservedGroup, ObservedPeer, Step},
+        resize,
+    },
 };
 use vp_config::ports::COORDINATOR_PORT;
 
@@ -64,6 +69,10 @@ struct LoopState {
     looked: Option<Instant>,
     asked: Option<Instant>,
     terminated: Option<(MemberId, Instant)>,
+    /// `resize::awaited`, and since when.
+    awaited: Option<((MemberId, Launch), Instant)>,
+    /// The latest termination that a resize requested, when, and AWS's error.
+    replaced: Option<(NodeId, Instant, Option<String>)>,
 }
 
 impl LoopState {
@@ -77,6 +86,8 @@ impl LoopState {
             looked: None,
             asked: None,
             terminated: None,
+            awaited: None,
+            replaced: None,
         }
     }
 
@@ -89,6 +100,17 @@ impl LoopState {
         let last_answer =
             self.answered.get(&id).or_else(|| self.first.get(&id)).unwrap_or(&self.since);
         last_answer.max(&self.since).elapsed()
+    }
+
+    /// For how long the resize has been waiting for the same successor, ms.
+    fn waited_ms(&mut self, state: &ClusterState) -> u64 {
+        let before = self.awaited.take();
+        let Some((member, to)) = resize::awaited(state) else { return 0 };
+        let awaited = (member, to.clone());
+        let since = before.filter(|(before, _)| *before == awaited);
+        let since = since.map_or_else(Instant::now, |(_, since)| since);
+        self.awaited = Some((awaited, since));
+        u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
     /// Records which members answered since the last quorum check.
@@ -133,9 +155,13 @@ impl MembershipController {
         }
         let state = self.leader.state();
         let seen = seen(self.leader.member, &group, loop_state);
-        let (step, gates) = membership::next(&state.coordinators, &seen);
+        let (step, mut gates) = membership::next(&state.coordinators, &seen);
         if let Some(gone) = membership::to_terminate(&state.coordinators, &seen) {
             self.terminate(gone, &state, loop_state).await;
+        }
+        // A step of the group comes first: it changes what the resize has seen.
+        if step.is_none() {
+            gates.extend(self.resize(&state, &seen, loop_state).await);
         }
         self.leader.external.lock().coordinator_gates = gates;
         if let Some(step) = step {
@@ -144,6 +170,57 @@ impl MembershipController {
         if let Some(to) = version::next_apply_version(&self.leader.state()) {
             self.propose(Command::RaiseApplyVersion { to }).await;
         }
+    }
+
+    /// Takes the next step of a resize. Returns what blocks it.
+    async fn resize(
+        &self,
+        state: &ClusterState,
+        seen: &ObservedGroup,
+        loop_state: &mut LoopState,
+    ) -> Vec<Gate> {
+        let waited_ms = loop_state.waited_ms(state);
+        let (step, mut gates) = {
+            let external = self.leader.external.lock();
+            resize::next(state, &external.observed.auto_scaling, seen, waited_ms)
+        };
+        match step {
+            None => {}
+            Some(resize::Step::Propose(command)) => {
+                loop_state.awaited = None;
+                self.propose(command).await;
+            }
+            Some(resize::Step::TransferLeadership(to)) => {
+                self.execute(Step::TransferLeadership(to)).await;
+            }
+            Some(resize::Step::Terminate(instance)) => {
+                if let Some(error) = self.replace(instance, loop_state).await {
+                    let reason = GateReason::AwsRefuses { error: ExternalText::new(error) };
+                    gates.push(Gate::new(vp_cluster::Group::Coordinators, reason));
+                }
+            }
+        }
+        gates
+    }
+
+    /// Terminates an instance for a resize. Returns the error of the latest attempt.
+    async fn replace(&self, instance: NodeId, loop_state: &mut LoopState) -> Option<String> {
+        if let Some((last, when, error)) = &loop_state.replaced
+            && *last == instance
+            && when.elapsed() < TERMINATE_AGAIN
+        {
+            return error.clone();
+        }
+        // A former leader that was paused has an old view of who answers.
+        self.leader.raft.read_index().await.ok()?;
+        let error = self.groups.terminate_in_group(&instance.0).await.err();
+        match &error {
+            None => info!(%instance, "outdated coordinator's instance terminated"),
+            Some(error) => warn!(%instance, %error, "outdated coordinator not terminated yet"),
+        }
+        let error = error.map(|error| error.to_string());
+        loop_state.replaced = Some((instance, Instant::now(), error.clone()));
+        error
     }
 
     /// Asks every member for its instance and program version. If a member does not answer, its

@@ -2,12 +2,14 @@
 //! servers or coordinators, and takes the next step. They keep nothing that another leader would
 //! need.
 
+pub mod autoscaling;
 pub mod divergence;
 pub mod ec2;
+pub mod evictions;
 pub mod kafka_records;
 pub mod kubernetes;
 pub mod membership;
 pub mod region;
 pub mod status_record;
-mod workloads;
+pub mod workloads;
 pub mod zookeeper;

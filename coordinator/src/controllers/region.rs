@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use vp_cloud::{
-    autoscaling::Groups,
-    ec2::{Compute, Instance, Volume},
+    autoscaling::{AutoScalingGroup, Groups},
+    ec2::{Compute, Instance, InstanceType, Launch, Volume},
     error::CloudError,
     s3::{ObjectStore, StoreError},
 };
@@ -24,8 +24,22 @@ struct Published {
 pub trait Region: Send + Sync + 'static {
     /// The instances among `ids` that EC2 knows.
     async fn describe_instances(&self, ids: &[String]) -> Result<Vec<Instance>, CloudError>;
-    /// Terminates an instance through its group, which then starts a replacement.
+    /// Terminates an instance through its group. The group's desired capacity stays.
     async fn terminate_in_group(&self, instance: &str) -> Result<(), CloudError>;
+    /// The Auto Scaling groups among `names` that exist.
+    async fn describe_groups(&self, names: &[String]) -> Result<Vec<AutoScalingGroup>, CloudError>;
+    /// AWS's error text, if the group's newest launch failed.
+    async fn last_error(&self, group: &str) -> Result<Option<String>, CloudError>;
+    /// Sets a group's desired capacity and its limit.
+    async fn set_capacity(&self, group: &str, desired: u32, max: u32) -> Result<(), CloudError>;
+    /// Protects instances from scale-in.
+    async fn protect(&self, group: &str, instances: &[String]) -> Result<(), CloudError>;
+    /// Lets a termination continue that waits for the lifecycle hook.
+    async fn complete_termination(&self, group: &str, instance: &str) -> Result<(), CloudError>;
+    /// What the latest version of a launch template launches.
+    async fn launch_template(&self, name: &str) -> Result<Launch, CloudError>;
+    /// `None`: EC2 does not offer this type.
+    async fn instance_type(&self, name: &str) -> Result<Option<InstanceType>, CloudError>;
     /// The volumes among `ids` that EC2 knows.
     async fn describe_volumes(&self, ids: &[String]) -> Result<Vec<Volume>, CloudError>;
     /// Creates a volume, or returns the one that was created with the same token.
@@ -63,6 +77,34 @@ impl Region for Aws {
 
     async fn terminate_in_group(&self, instance: &str) -> Result<(), CloudError> {
         self.groups.terminate_in_group(instance).await
+    }
+
+    async fn describe_groups(&self, names: &[String]) -> Result<Vec<AutoScalingGroup>, CloudError> {
+        self.groups.describe(names).await
+    }
+
+    async fn last_error(&self, group: &str) -> Result<Option<String>, CloudError> {
+        self.groups.last_error(group).await
+    }
+
+    async fn set_capacity(&self, group: &str, desired: u32, max: u32) -> Result<(), CloudError> {
+        self.groups.set_capacity(group, desired, max).await
+    }
+
+    async fn protect(&self, group: &str, instances: &[String]) -> Result<(), CloudError> {
+        self.groups.protect(group, instances).await
+    }
+
+    async fn complete_termination(&self, group: &str, instance: &str) -> Result<(), CloudError> {
+        self.groups.complete_termination(group, instance).await
+    }
+
+    async fn launch_template(&self, name: &str) -> Result<Launch, CloudError> {
+        self.compute.launch_template(name).await
+    }
+
+    async fn instance_type(&self, name: &str) -> Result<Option<InstanceType>, CloudError> {
+        self.compute.instance_type(name).await
     }
 
     async fn describe_volumes(&self, ids: &[String]) -> Result<Vec<Volume>, CloudError> {

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tracing::warn;
 use vp_cloud::s3::ObjectStore;
 use vp_cluster::{
-    NodeId, Phase,
+    NodeId, Phase, groups,
     health::{self, Coordinators},
 };
 
@@ -108,8 +108,21 @@ impl StatusRecord {
                 "address": node.address,
                 "zone": node.zone.0,
                 "lifecycle": node.lifecycle.to_string(),
+                "group": node.group,
+                "leaving": node.leaving,
                 "slots": held.remove(id).unwrap_or_default(),
             })
+        });
+        let groups = groups::report(&state, &obs).into_iter().map(|report| {
+            let numbers = json!({
+                "size": report.size,
+                "ready": report.ready,
+                "booting": report.booting,
+                "leaving": report.leaving,
+                "min": report.min,
+                "max": report.max,
+            });
+            (report.group.to_string(), numbers)
         });
         let driver = health::service(&state, &obs, &DRIVER.into());
         let jobs_blocked = driver.is_none_or(|driver| driver.healthy == 0).then_some(NO_DRIVER);
@@ -121,6 +134,7 @@ impl StatusRecord {
             "tolerates": health::tolerates(&state, &obs, counted),
             "leader": {"number": self.leader.settings.me.id, "since_unix_ms": led_since_unix_ms},
             "coordinators": coordinators.collect::<Vec<_>>(),
+            "groups": groups.collect::<BTreeMap<_, _>>(),
             "nodes": nodes.collect::<Vec<_>>(),
             "kubernetes_parts": vp_config::kubernetes::PARTS,
             "events": state.events.range(first..).map(|event| json!(**event)).collect::<Vec<_>>(),

@@ -7,8 +7,11 @@ use fail::fail_point;
 use tokio::sync::watch;
 use tracing::{info, warn};
 use vp_cluster::{
-    Alarm, CLUSTER, ClusterState, Command, EventKind, Gate, Observations, alarms, exits,
+    Alarm, CLUSTER, ClusterState, Command, EventKind, Gate, Group, Observations, Spec, alarms,
+    coordinators::resize,
+    exits,
     failure_detector::{self, Brake, hangs},
+    groups,
     health::{self, Coordinators, Health},
     planner,
     reconcile::{self, ReconcileResult},
@@ -129,6 +132,7 @@ impl Control {
                 let observed = &mut self.leader.external.lock().observed;
                 failure_detector::record_brake(&state, &obs, &mut observed.brake_history);
                 alarms::record_unhealthy(&state, &obs, &mut observed.unhealthy_since_ms);
+                groups::record(&state, &obs, &mut observed.scaling);
             }
             passes += 1;
             // Changes first, then events about them: an event in between would change the state
@@ -225,12 +229,17 @@ impl Control {
         }
         let cloud = self.leader.external.ec2_alarm(self.leader.sessions.now_ms());
         let cloud = cloud.map(|kind| Alarm { subject: EC2.to_owned(), kind });
-        alarms::active_alarms(state, obs).into_iter().chain(cloud).collect()
+        alarms::active_alarms(state, obs)
+            .into_iter()
+            .chain(cloud)
+            .chain(resize::alarm(state))
+            .collect()
     }
 
     /// Applies the bootstrap spec, once in the cluster's life.
     async fn bootstrap(&self) -> bool {
-        match catalogue::spec(&self.leader.settings.roles, &self.leader.settings.user_data.spec) {
+        let (roles, data) = (&self.leader.settings.roles, &self.leader.settings.user_data);
+        match catalogue::changed_spec(roles, &data.spec, &data.groups, &Spec::default()) {
             Ok(spec) => self.propose(Command::SetSpec { spec }).await,
             Err(error) => {
                 warn!(%error, "invalid bootstrap spec");
@@ -242,14 +251,16 @@ impl Control {
 
     async fn note_brake(&self, was: &Brake, brake: &Brake) {
         match (was, brake) {
-            (Brake::Off, Brake::On { silent, of, zones }) => {
+            (Brake::On { group: before, .. }, Brake::On { group, .. }) if before == group => {}
+            (_, Brake::On { group, silent, of, zones }) => {
                 let (silent, of, zones) = (*silent as u64, *of as u64, zones.clone());
-                self.leader.record_event(CLUSTER, EventKind::BrakeOn { silent, of, zones }).await;
+                let event = EventKind::BrakeOn { group: *group, silent, of, zones };
+                self.leader.record_event(CLUSTER, event).await;
             }
             (Brake::On { .. }, Brake::Off) => {
                 self.leader.record_event(CLUSTER, EventKind::BrakeOff).await
             }
-            _ => {}
+            (Brake::Off, Brake::Off) => {}
         }
     }
 
@@ -274,11 +285,12 @@ impl Control {
         let mut seen = self.leader.external.lock();
         failure_detector::record_lost_nodes(state, &mut seen.observed.declared_lost_ms, now_ms);
         hangs::record_hangs(state, &mut seen.observed.since_hang, now_ms);
-        // When the number of nodes last grew.
-        if state.nodes.len() > seen.nodes {
+        // Only the slots of core are spread over zones, so workers that join delay nothing.
+        let nodes = state.nodes_of(Group::Core).count();
+        if nodes > seen.nodes {
             seen.joined_ms = now_ms;
         }
-        seen.nodes = state.nodes.len();
+        seen.nodes = nodes;
         // Since when slots have been waiting for a node in their volume's zone.
         let since = &mut seen.observed.waiting_for_disk_since_ms;
         since.retain(|slot, _| waiting.contains(slot));

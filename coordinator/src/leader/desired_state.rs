@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use vp_cluster::{
-    ClusterState, Fencing, Membership, NodeId, Observations, SlotId,
+    ClusterState, Fencing, Group, GroupSpec, Membership, NodeId, Observations, SlotId,
     ensembles::{
         start_gates,
         zookeeper::{self, JoinMode},
@@ -25,9 +25,10 @@ pub fn wire_fencing(fencing: Fencing) -> v1::Fencing {
 }
 
 /// Every placed slot with its address: the `members` of templates and the content of hosts files.
+/// Workers are left out: nobody calls them by name, and each change would be sent to all nodes.
 pub fn members(state: &ClusterState) -> Vec<v1::Member> {
     let placed = state.slots.iter().filter_map(|(id, slot)| {
-        let (node_id, node) = state.holder(slot)?;
+        let (node_id, node) = state.holder(slot).filter(|(_, node)| node.group == Group::Core)?;
         Some(v1::Member {
             slot: Some(slot_ref(id)),
             generation: slot.generation.0,
@@ -74,7 +75,8 @@ pub fn compute(
             params: match role.membership {
                 Membership::ZooKeeper => zookeeper_params(state, obs, id, zookeeper_digest),
                 Membership::None if role.has_fixed_quorum() => quorum_params(state, id),
-                _ => HashMap::new(),
+                _ if role.fencing == Fencing::Quorum => HashMap::new(),
+                _ => timeout_params(state),
             },
             start: gate.is_none() && !slot.releasing,
             waiting_on: gate.map_or(String::new(), |gate| gate.reason.to_string()),
@@ -84,6 +86,13 @@ pub fn compute(
         assignments.entry(holder.clone()).or_default().push(assignment);
     }
     DesiredState { term, revision: state.revision.0, assignments, members: members(state) }
+}
+
+/// `timeout_s`: after this time the driver counts a job without progress as stuck.
+fn timeout_params(state: &ClusterState) -> HashMap<String, String> {
+    let workers = state.spec.groups.get(&Group::Workers);
+    let timeout_s = workers.map_or(GroupSpec::DEFAULT_TIMEOUT_S, |workers| workers.timeout_s);
+    HashMap::from([("timeout_s".to_owned(), timeout_s.to_string())])
 }
 
 /// `join`: whether an empty disk may create the quorum, or must join the one that exists.
@@ -145,6 +154,8 @@ mod tests {
             after: Vec::new(),
             spread_zones: false,
             memory_mib: 10,
+            group: Group::Core,
+            per_node: false,
         };
         let roles = [
             ("zookeeper".into(), role(Fencing::Quorum, Membership::ZooKeeper, true)),
@@ -156,7 +167,9 @@ mod tests {
             node: "i-1".into(),
             address: "127.37.1.20".to_owned(),
             zone: "a".into(),
+            group: Group::Core,
             instance_type: "t".to_owned(),
+            image: "ami-1".to_owned(),
             memory_mib: 100,
             cpu_millis: 1000,
             agent_version: "1".to_owned(),
@@ -206,10 +219,18 @@ mod tests {
     }
 
     #[test]
+    fn the_slots_of_workers_are_not_members() {
+        let (mut state, _) = placed();
+        state.nodes.get_mut(&NodeId::from("i-1")).unwrap().group = Group::Workers;
+        assert_eq!(members(&state), []);
+    }
+
+    #[test]
     fn a_slot_starts_only_when_its_gate_is_open_and_says_what_it_waits_for() {
         let (mut state, obs) = placed();
         let worker = assignment(&state, &obs, "worker");
-        assert!(worker.start && worker.waiting_on.is_empty() && worker.params.is_empty());
+        assert!(worker.start && worker.waiting_on.is_empty());
+        assert_eq!(worker.params["timeout_s"], "300");
         let zookeeper = assignment(&state, &obs, "zookeeper");
         assert!(!zookeeper.start);
         assert_eq!(zookeeper.waiting_on, "its volume is being created");

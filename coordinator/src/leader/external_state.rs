@@ -28,7 +28,7 @@ pub struct ExternalSnapshot {
     pub unlisted: BTreeSet<NodeId>,
     /// Since when EC2 has not answered, and the last error; `None`: the last call succeeded.
     pub ec2_failing_since: Option<(u64, String)>,
-    /// Number of nodes in the last round, and when it last grew.
+    /// Number of core nodes in the last round, and when it last grew.
     pub nodes: usize,
     pub joined_ms: u64,
     pub slot_starts: SlotStarts,

@@ -13,7 +13,7 @@ use tokio::{
     time::timeout,
 };
 use vp_cluster::{
-    ClusterState, End, Exit, ExternalText, Generation, NodeId, Observations, ObservedHang,
+    ClusterState, End, Exit, ExternalText, Generation, NodeId, Notice, Observations, ObservedHang,
     ObservedNode, ObservedSlot, Phase, Session, SlotId,
     failure_detector::pause_detector::PauseDetector,
 };
@@ -37,6 +37,7 @@ struct Entry {
     fenced: bool,
     slots: BTreeMap<SlotId, v1::SlotObservation>,
     measures: Option<v1::NodeMeasures>,
+    notice: Option<Notice>,
     desired: watch::Sender<Option<v1::Desired>>,
     log_reads: mpsc::Sender<v1::ReadLog>,
 }
@@ -45,6 +46,7 @@ impl Entry {
     fn observe(&self, seen: &mut ObservedNode) {
         seen.last_heartbeat_ms = Some(self.last_heartbeat_ms);
         seen.last_ack_ms = self.last_ack_ms;
+        seen.notice = self.notice;
         let measured = self.measures.filter(|measures| measures.disk_total_bytes > 0);
         seen.disk_free_bytes = measured.map(|measures| measures.disk_free_bytes);
     }
@@ -154,8 +156,9 @@ impl SessionTable {
         }
         let (desired, receiver) = watch::channel(None);
         let (log_reads, requested) = mpsc::channel(LOG_READS);
-        let (slots, measures) =
-            inner.entries.remove(node).map(|old| (old.slots, old.measures)).unwrap_or_default();
+        let old = inner.entries.remove(node);
+        let (slots, measures, notice) =
+            old.map(|old| (old.slots, old.measures, old.notice)).unwrap_or_default();
         let entry = Entry {
             session,
             stream,
@@ -165,6 +168,7 @@ impl SessionTable {
             fenced: false,
             slots,
             measures,
+            notice,
             desired,
             log_reads,
         };
@@ -235,6 +239,20 @@ impl SessionTable {
         entry.slots = slots;
         entry.measures = measures.or(entry.measures.take());
         if changed { HeartbeatResult::Changed } else { HeartbeatResult::Unchanged }
+    }
+
+    /// Records the notice in a node's heartbeat. Returns whether it differs from the last one.
+    pub fn record_notice(&self, node: &NodeId, notice: v1::Notice) -> bool {
+        let notice = match notice {
+            v1::Notice::Unspecified => None,
+            v1::Notice::Rebalance => Some(Notice::Rebalance),
+            v1::Notice::Maintenance => Some(Notice::Maintenance),
+            v1::Notice::Spot => Some(Notice::Spot),
+            v1::Notice::Terminating => Some(Notice::Terminating),
+        };
+        let mut inner = self.lock();
+        let entry = inner.entries.get_mut(node);
+        entry.is_some_and(|entry| std::mem::replace(&mut entry.notice, notice) != notice)
     }
 
     /// Must be called before an acknowledgement. Returns false if the session is fenced or

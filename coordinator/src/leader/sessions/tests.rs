@@ -37,6 +37,17 @@ fn acknowledged(registry: &SessionTable) -> Option<u64> {
 }
 
 #[test]
+fn a_notice_is_observed_also_after_a_new_stream() {
+    let registry = SessionTable::default();
+    registry.open(&node(), Session(1)).unwrap();
+    assert!(registry.record_notice(&node(), v1::Notice::Spot));
+    assert!(!registry.record_notice(&node(), v1::Notice::Spot));
+    registry.open(&node(), Session(1)).unwrap();
+    let obs = observed(&registry, &ClusterState::default());
+    assert_eq!(obs.nodes[&node()].notice, Some(Notice::Spot));
+}
+
+#[test]
 fn a_later_stream_replaces_the_earlier_one() {
     let registry = SessionTable::default();
     let first = registry.open(&node(), Session(1)).unwrap();

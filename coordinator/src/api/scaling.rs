@@ -1,0 +1,278 @@
+//! The operators' view and changes of the groups: their size, instance type and image.
+
+use tonic::Status;
+use vp_cloud::{
+    ec2::{Compute, InstanceType},
+    error::CloudError,
+};
+use vp_cluster::{
+    ClusterState, Command, Group, Launch, Observations, Rejection, Resize, ResizeStatus,
+    coordinators::resize,
+    groups::{self, GroupReport},
+};
+use vp_proto::v1;
+
+use super::{
+    mutations::{MAX_NAME_BYTES, Mutation},
+    not_done, rejected,
+    wire::{wire_event, wire_gate},
+};
+use crate::{controllers::autoscaling::places, leader::Leader};
+
+fn named(name: &str) -> Result<Group, Status> {
+    name.parse::<Group>().map_err(|error| Status::not_found(error.to_string()))
+}
+
+/// The node groups, then the coordinators. Empty if the spec has no groups.
+pub fn statuses(leader: &Leader, state: &ClusterState, obs: &Observations) -> Vec<v1::GroupStatus> {
+    let mut reports = groups::report(state, obs);
+    if !reports.is_empty() {
+        let gates = leader.external.lock().coordinator_gates.clone();
+        reports.push(resize::report(state, &obs.auto_scaling, gates));
+    }
+    reports.into_iter().map(wire_group).collect()
+}
+
+pub fn explain(
+    leader: &Leader,
+    state: &ClusterState,
+    name: &str,
+) -> Result<v1::GroupExplanation, Status> {
+    let (group, obs) = (named(name)?, leader.observations());
+    let status = statuses(leader, state, &obs).into_iter().find(|status| status.name == name);
+    let status = status.ok_or_else(|| rejected(&Rejection::NoSuchGroup(group)))?;
+    let sentences = match group {
+        Group::Coordinators => vec![format!("{} of {} vote and stay", status.ready, status.size)],
+        _ => groups::explain(state, &obs, group),
+    };
+    let history = state.events.iter().filter(|event| event.subject == name);
+    Ok(v1::GroupExplanation {
+        group: Some(status),
+        sentences,
+        history: history.map(|event| wire_event(event)).collect(),
+    })
+}
+
+pub fn scale(state: &ClusterState, request: &v1::ScaleGroupRequest) -> Result<Mutation, Status> {
+    let group = named(&request.group)?;
+    if group == Group::Coordinators {
+        return Err(rejected(&vp_cluster::SpecError::CoordinatorsAsGroup.into()));
+    }
+    let now = state.spec.groups.get(&group);
+    let now = now.ok_or_else(|| rejected(&Rejection::NoSuchGroup(group)))?;
+    let (min, max) = (request.min.unwrap_or(now.min), request.max.unwrap_or(now.max));
+    let nodes = if min == max { min.to_string() } else { format!("{min} to {max}") };
+    let note = format!("{group} set to {nodes} nodes; see 'vpctl explain {group}'");
+    Ok(Mutation::new(request.request_id.clone(), Command::SetGroupBounds { group, min, max }, note))
+}
+
+/// Checks a resize with EC2 and records it. The caller then changes the launch templates.
+pub async fn resize(
+    leader: &Leader,
+    compute: &Compute,
+    request: v1::ResizeRequest,
+) -> Result<v1::ResizeAccepted, Status> {
+    let group = named(&request.group)?;
+    let state = leader.current().await.map_err(|error| not_done(leader, error))?;
+    let places = places(leader, &state).into_iter().filter(|(_, (of, _))| *of == group);
+    let launch_templates: Vec<String> = places.map(|(name, _)| name).collect();
+    let is_managed = match group {
+        Group::Coordinators => !state.spec.groups.is_empty(),
+        _ => state.spec.groups.contains_key(&group),
+    };
+    let Some(template) = launch_templates.first().filter(|_| is_managed) else {
+        return Err(rejected(&Rejection::NoSuchGroup(group)));
+    };
+    let latest = state.groups.get(&group).and_then(|group| group.resize.as_ref());
+    // A repeated request must not be computed again: a second undo would go forward.
+    if let Some(answer) = state.requests.answer(&request.request_id) {
+        if let Some(rejection) = &answer.rejection {
+            return Err(rejected(rejection));
+        }
+        let to = latest.map(|latest| wire_launch(&latest.to));
+        return Ok(v1::ResizeAccepted { revision: answer.revision.0, to, launch_templates });
+    }
+    let from = compute.launch_template(template).await.map_err(unanswered)?;
+    let from = Launch { instance_type: from.instance_type, image: from.image };
+    let to = target(&request, &from, latest)?;
+    let offer = Offer {
+        old_type: compute.instance_type(&from.instance_type).await.map_err(unanswered)?,
+        new_type: compute.instance_type(&to.instance_type).await.map_err(unanswered)?,
+        architecture: compute.image_architecture(&to.image).await.map_err(unanswered)?,
+    };
+    check(&state, group, &to, offer)?;
+    let request_id = Some(request.request_id).filter(|id| !id.is_empty());
+    let command = Command::StartResize { group, from, to: to.clone() };
+    let outcome = leader.propose_once(request_id, command).await;
+    leader.wake.notify_one();
+    let revision = outcome.map_err(|error| not_done(leader, error))?;
+    Ok(v1::ResizeAccepted { revision, to: Some(wire_launch(&to)), launch_templates })
+}
+
+fn unanswered(error: CloudError) -> Status {
+    Status::failed_precondition(format!("nothing has changed, because a call failed: {error}"))
+}
+
+/// What the request does not name stays as in an unfinished resize, or else as in the template.
+fn target(
+    request: &v1::ResizeRequest,
+    template: &Launch,
+    latest: Option<&Resize>,
+) -> Result<Launch, Status> {
+    let v1::ResizeRequest { group, instance_type, image, undo, .. } = request;
+    if *undo != (instance_type.is_empty() && image.is_empty()) {
+        return Err(Status::invalid_argument("name a type, an image or both, or only undo"));
+    }
+    if instance_type.len().max(image.len()) > MAX_NAME_BYTES {
+        return Err(Status::invalid_argument(format!("a name has at most {MAX_NAME_BYTES} bytes")));
+    }
+    if *undo {
+        let never = || Status::failed_precondition(format!("{group} has no resize to undo"));
+        return latest.map(|latest| latest.from.clone()).ok_or_else(never);
+    }
+    let unfinished = latest.filter(|latest| latest.status != ResizeStatus::Done);
+    let mut to = unfinished.map_or(template, |latest| &latest.to).clone();
+    for (field, given) in [(&mut to.instance_type, instance_type), (&mut to.image, image)] {
+        if !given.is_empty() {
+            field.clone_from(given);
+        }
+    }
+    Ok(to)
+}
+
+/// EC2's answers about a resize. `None`: it does not know the name.
+struct Offer {
+    old_type: Option<InstanceType>,
+    new_type: Option<InstanceType>,
+    /// Of the new image.
+    architecture: Option<String>,
+}
+
+fn check(state: &ClusterState, group: Group, to: &Launch, offer: Offer) -> Result<(), Status> {
+    let Launch { instance_type, image } = to;
+    let refuse = |reason: String| Err(Status::failed_precondition(reason));
+    let Some(new_type) = offer.new_type else {
+        return refuse(format!("the type {instance_type} is unknown in this region"));
+    };
+    let Some(architecture) = offer.architecture else {
+        return refuse(format!("the image {image} is unknown in this region"));
+    };
+    if !new_type.architectures.contains(&architecture) {
+        return refuse(format!(
+            "{instance_type} has another architecture ({}) than the image {image}: \
+             choose a type for {architecture}",
+            new_type.architectures.join(", ")
+        ));
+    }
+    if let Some(old) = offer.old_type.filter(|old| !old.architectures.contains(&architecture)) {
+        return refuse(format!(
+            "{image} has another architecture ({architecture}) than {group}: \
+             choose a type and an image for {}",
+            old.architectures.join(" or ")
+        ));
+    }
+    let memory_mib = new_type.memory_mib;
+    if group != Group::Coordinators {
+        return groups::check_resize(state, group, memory_mib).map_err(|error| rejected(&error));
+    }
+    if memory_mib < resize::MIN_MEMORY_MIB {
+        let needs_mib = resize::MIN_MEMORY_MIB;
+        return Err(rejected(&Rejection::TypeTooSmall { group, needs_mib, memory_mib }));
+    }
+    if state.coordinators.slots.len() < 3 {
+        return refuse("the only coordinator cannot be replaced: add two more first".to_owned());
+    }
+    Ok(())
+}
+
+fn wire_launch(launch: &Launch) -> v1::Launch {
+    v1::Launch { instance_type: launch.instance_type.clone(), image: launch.image.clone() }
+}
+
+fn wire_group(report: GroupReport) -> v1::GroupStatus {
+    let resize = report.resize.map(|Resize { from, to, status }| {
+        let (phase, halt) = match status {
+            ResizeStatus::Running => (v1::ResizePhase::Running, String::new()),
+            ResizeStatus::Halted(why) => (v1::ResizePhase::Halted, why.to_string()),
+            ResizeStatus::Done => (v1::ResizePhase::Done, String::new()),
+        };
+        v1::ResizeStatus {
+            from: Some(wire_launch(&from)),
+            to: Some(wire_launch(&to)),
+            phase: phase.into(),
+            halt,
+            replaced: report.replaced,
+            of: report.size,
+        }
+    });
+    v1::GroupStatus {
+        name: report.group.to_string(),
+        instance_type: report.instance_type,
+        min: report.min,
+        max: report.max,
+        size: report.size,
+        ready: report.ready,
+        booting: report.booting,
+        leaving: report.leaving,
+        demand: report.demand.map(|demand| v1::Demand {
+            work_s: demand.work_s,
+            tasks: demand.tasks,
+            cores: demand.cores,
+            wanted: demand.wanted,
+        }),
+        signal_age_ms: report.signal_age_ms,
+        resize,
+        gates: report.gates.iter().map(wire_gate).collect(),
+        is_alarm: report.is_alarm,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn launch(instance_type: &str, image: &str) -> Launch {
+        Launch { instance_type: instance_type.to_owned(), image: image.to_owned() }
+    }
+
+    #[test]
+    fn a_request_changes_only_what_it_names() {
+        let (template, from, to) = (launch("t", "i"), launch("a", "1"), launch("b", "2"));
+        let resize = |status| Some(Resize { from: from.clone(), to: to.clone(), status });
+        for (instance_type, image, undo, latest, expected) in [
+            ("c", "", false, None, Some(launch("c", "i"))),
+            ("", "3", false, resize(ResizeStatus::Done), Some(launch("t", "3"))),
+            ("", "3", false, resize(ResizeStatus::Running), Some(launch("b", "3"))),
+            ("", "", true, resize(ResizeStatus::Running), Some(from.clone())),
+            ("", "", true, None, None),
+            ("", "", false, None, None),
+            ("c", "", true, resize(ResizeStatus::Done), None),
+        ] {
+            let (instance_type, image) = (instance_type.to_owned(), image.to_owned());
+            let request = v1::ResizeRequest { instance_type, image, undo, ..Default::default() };
+            assert_eq!(target(&request, &template, latest.as_ref()).ok(), expected, "{request:?}");
+        }
+    }
+
+    #[test]
+    fn an_unknown_name_another_architecture_and_too_little_memory_are_refused() {
+        let kind = |memory_mib, architecture: &str| {
+            let architectures = vec![architecture.to_owned()];
+            Some(InstanceType { vcpus: 2, memory_mib, architectures })
+        };
+        for (new_type, architecture, expected) in [
+            (None, Some("x86_64"), "the type b is unknown"),
+            (kind(2048, "x86_64"), None, "the image 2 is unknown"),
+            (kind(2048, "arm64"), Some("x86_64"), "b has another architecture (arm64)"),
+            (kind(2048, "arm64"), Some("arm64"), "2 has another architecture (arm64)"),
+            (kind(512, "x86_64"), Some("x86_64"), "too small"),
+            (kind(1024, "x86_64"), Some("x86_64"), "the only coordinator"),
+        ] {
+            let architecture = architecture.map(str::to_owned);
+            let offer = Offer { old_type: kind(2048, "x86_64"), new_type, architecture };
+            let state = ClusterState::default();
+            let refused = check(&state, Group::Coordinators, &launch("b", "2"), offer).unwrap_err();
+            assert!(refused.message().contains(expected), "{refused}");
+        }
+    }
+}

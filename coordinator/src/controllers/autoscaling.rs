@@ -1,0 +1,339 @@
+//! Reconciles the Auto Scaling groups with the cluster state: reads them and their launch
+//! templates, and makes the calls that `vp_cluster::groups::calls` decides. Every call may be
+//! repeated.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use tracing::{info, warn};
+use vp_cloud::{
+    autoscaling::{AutoScalingGroup, GroupLifecycle},
+    error::CloudError,
+};
+use vp_cluster::{
+    ClusterState, Group, InstanceLifecycle, Launch, NodeId, ObservedAutoScalingGroup,
+    ObservedInstance, Zone,
+    groups::{self, Call},
+};
+
+use super::region::Region;
+use crate::{catalogue, leader::Leader};
+
+/// Interval of the rounds; most of them find nothing to do.
+pub const INTERVAL: Duration = Duration::from_millis(200);
+/// Interval of describing the groups, ms.
+const DESCRIBE_INTERVAL_MS: u64 = 5000;
+/// The same while something is changing.
+const CHANGING_INTERVAL_MS: u64 = 1000;
+/// Interval of reading a launch template, except during a resize, ms.
+const TEMPLATE_INTERVAL_MS: u64 = 30_000;
+/// Pause of a group's calls after a failed one, ms. It doubles with each further failure.
+const FIRST_PAUSE_MS: u64 = 1000;
+const LONGEST_PAUSE_MS: u64 = 8000;
+/// More calls wait for the next round, so that the groups are described in between.
+const CALLS_PER_ROUND: usize = 32;
+
+type Observed = BTreeMap<String, ObservedAutoScalingGroup>;
+
+pub struct AutoScalingController {
+    pub leader: Arc<Leader>,
+    pub region: Arc<dyn Region>,
+}
+
+/// Memory of one term; times are ms on the session table's clock.
+#[derive(Default)]
+pub struct LoopState {
+    described_ms: Option<u64>,
+    /// Whether the latest attempt to describe the groups succeeded.
+    is_current: bool,
+    /// When each launch template was read.
+    template_ms: BTreeMap<String, u64>,
+    /// By instance type.
+    vcpus: BTreeMap<String, u32>,
+    /// The groups whose latest call failed.
+    failures: BTreeMap<String, Failure>,
+}
+
+struct Failure {
+    error: String,
+    at_ms: u64,
+    pause_ms: u64,
+}
+
+impl LoopState {
+    /// A failed call may have had an effect, so its group is described again before the next one.
+    fn is_paused(&self, name: &str) -> bool {
+        let failure = self.failures.get(name);
+        failure.is_some_and(|failure| self.described_ms < Some(failure.at_ms + failure.pause_ms))
+    }
+}
+
+impl AutoScalingController {
+    /// Runs for ever; does nothing while another coordinator leads.
+    pub async fn run(self) {
+        let mut loop_state = LoopState::default();
+        loop {
+            loop_state = self.run_once(loop_state).await;
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+
+    /// One round, if this coordinator leads; takes and returns the loop state.
+    pub async fn run_once(&self, mut loop_state: LoopState) -> LoopState {
+        let state = self.leader.state();
+        if !self.leader.leads() || state.spec.groups.is_empty() {
+            return LoopState::default();
+        }
+        let now_ms = self.leader.sessions.now_ms();
+        let is_changing = !loop_state.is_current || self.is_changing(&state);
+        let interval_ms = if is_changing { CHANGING_INTERVAL_MS } else { DESCRIBE_INTERVAL_MS };
+        if loop_state.described_ms.is_none_or(|last| now_ms.saturating_sub(last) >= interval_ms) {
+            loop_state.described_ms = Some(now_ms);
+            self.observe(&state, &mut loop_state).await;
+        }
+        if loop_state.is_current {
+            self.make_calls(&mut loop_state).await;
+        }
+        loop_state
+    }
+
+    /// Counts the call if it failed, and gives AWS's text.
+    fn counted<T>(&self, result: Result<T, CloudError>) -> Result<T, String> {
+        result.map_err(|error| {
+            self.leader.counters.ec2_errors.inc();
+            error.to_string()
+        })
+    }
+
+    /// Whether AWS's next answer may differ from the last one, or a decision waits for it.
+    fn is_changing(&self, state: &ClusterState) -> bool {
+        let external = self.leader.external.lock();
+        let observed = &external.observed.auto_scaling;
+        let is_settled = |seen: &ObservedAutoScalingGroup| {
+            let serves = |(id, instance): (&NodeId, &ObservedInstance)| {
+                instance.lifecycle == InstanceLifecycle::InService
+                    && (seen.group == Group::Coordinators || state.nodes.contains_key(id))
+            };
+            seen.error.is_none()
+                && seen.instances.len() == seen.desired as usize
+                && seen.instances.iter().all(serves)
+                && !state.is_resizing(seen.group)
+        };
+        observed.is_empty()
+            || !observed.values().all(is_settled)
+            || !state.nodes.values().all(|node| node.stays())
+    }
+
+    async fn observe(&self, state: &ClusterState, loop_state: &mut LoopState) {
+        let places = places(&self.leader, state);
+        let names: Vec<String> = places.keys().cloned().collect();
+        let before = self.leader.external.lock().observed.auto_scaling.clone();
+        let described = self.counted(self.region.describe_groups(&names).await);
+        loop_state.is_current = described.is_ok();
+        let mut observed = Observed::new();
+        match described {
+            Ok(found) => {
+                for found in found {
+                    let Some(place) = places.get(&found.name) else { continue };
+                    let mut seen = translate(&found, place, before.get(&found.name));
+                    let details = self.add_details(state, &found.name, &mut seen, loop_state).await;
+                    let failure = loop_state.failures.get(&found.name);
+                    seen.error = failure.map(|failure| failure.error.clone()).or(details.err());
+                    observed.insert(found.name, seen);
+                }
+            }
+            // A failed call proves nothing, so the earlier observations stay.
+            Err(error) => {
+                warn!(error, "Auto Scaling groups not described");
+                observed.clone_from(&before);
+                for seen in observed.values_mut() {
+                    seen.error = Some(error.clone());
+                }
+            }
+        }
+        let changed = observed != before;
+        self.leader.external.lock().observed.auto_scaling = observed;
+        if changed {
+            self.leader.wake.notify_one();
+        }
+    }
+
+    /// Adds what needs further calls. The error is that of a call or of the group's latest launch.
+    async fn add_details(
+        &self,
+        state: &ClusterState,
+        name: &str,
+        seen: &mut ObservedAutoScalingGroup,
+        loop_state: &mut LoopState,
+    ) -> Result<(), String> {
+        self.read_template(state, name, seen, loop_state).await?;
+        if let Some(Launch { instance_type, .. }) = &seen.template {
+            if !loop_state.vcpus.contains_key(instance_type) {
+                let found = self.counted(self.region.instance_type(instance_type).await)?;
+                let found = found.ok_or_else(|| format!("there is no type {instance_type}"))?;
+                loop_state.vcpus.insert(instance_type.clone(), found.vcpus);
+            }
+            seen.vcpus = loop_state.vcpus.get(instance_type).copied();
+        }
+        let unknown = seen.active().filter(|(_, instance)| instance.launch.is_none());
+        let unknown: Vec<String> = unknown.map(|(id, _)| id.0.clone()).collect();
+        if seen.group == Group::Coordinators && !unknown.is_empty() {
+            for found in self.counted(self.region.describe_instances(&unknown).await)? {
+                if let Some(instance) = seen.instances.get_mut(&NodeId(found.id)) {
+                    instance.launch =
+                        Some(Launch { instance_type: found.kind, image: found.image });
+                }
+            }
+        }
+        if seen.active().count() >= seen.desired as usize {
+            return Ok(());
+        }
+        self.counted(self.region.last_error(name).await)?.map_or(Ok(()), Err)
+    }
+
+    async fn read_template(
+        &self,
+        state: &ClusterState,
+        name: &str,
+        seen: &mut ObservedAutoScalingGroup,
+        loop_state: &mut LoopState,
+    ) -> Result<(), String> {
+        let resize = state.groups.get(&seen.group).and_then(|group| group.resize.as_ref());
+        let interval_ms = match resize.filter(|_| state.is_resizing(seen.group)) {
+            Some(resize) if seen.template.as_ref() != Some(&resize.to) => 0,
+            Some(_) => DESCRIBE_INTERVAL_MS,
+            None => TEMPLATE_INTERVAL_MS,
+        };
+        let now_ms = self.leader.sessions.now_ms();
+        let read_ms = loop_state.template_ms.get(name).filter(|_| seen.template.is_some());
+        if read_ms.is_none_or(|read_ms| now_ms.saturating_sub(*read_ms) >= interval_ms) {
+            let found = self.counted(self.region.launch_template(name).await)?;
+            seen.template = Some(Launch { instance_type: found.instance_type, image: found.image });
+            loop_state.template_ms.insert(name.to_owned(), now_ms);
+        }
+        Ok(())
+    }
+
+    async fn make_calls(&self, loop_state: &mut LoopState) {
+        for _ in 0..CALLS_PER_ROUND {
+            // A former leader that was paused has an old state. So each call is decided again
+            // after a quorum has confirmed this one.
+            if self.next_call(loop_state).is_none() || self.leader.raft.read_index().await.is_err()
+            {
+                return;
+            }
+            let Some(call) = self.next_call(loop_state) else { return };
+            let result = self.counted(self.call(&call).await);
+            match &result {
+                Ok(()) => {
+                    info!(group = call.name(), %call, "Auto Scaling called");
+                    loop_state.failures.remove(call.name());
+                }
+                Err(error) => {
+                    warn!(group = call.name(), %call, error, "call to Auto Scaling failed");
+                    let earlier = loop_state.failures.get(call.name());
+                    let pause_ms = earlier.map_or(FIRST_PAUSE_MS, |earlier| 2 * earlier.pause_ms);
+                    let failure = Failure {
+                        error: error.clone(),
+                        at_ms: self.leader.sessions.now_ms(),
+                        pause_ms: pause_ms.min(LONGEST_PAUSE_MS),
+                    };
+                    loop_state.failures.insert(call.name().to_owned(), failure);
+                }
+            }
+            let mut external = self.leader.external.lock();
+            if let Some(seen) = external.observed.auto_scaling.get_mut(call.name()) {
+                match result {
+                    Ok(()) => record_effect(&call, seen),
+                    Err(error) => seen.error = Some(error),
+                }
+            }
+            drop(external);
+            self.leader.wake.notify_one();
+        }
+    }
+
+    /// Also forgets the failures of groups that need no call any more.
+    fn next_call(&self, loop_state: &mut LoopState) -> Option<Call> {
+        let calls = groups::calls(&self.leader.state(), &self.leader.observations());
+        loop_state.failures.retain(|name, _| calls.iter().any(|call| call.name() == name));
+        calls.into_iter().find(|call| !loop_state.is_paused(call.name()))
+    }
+
+    async fn call(&self, call: &Call) -> Result<(), CloudError> {
+        match call {
+            Call::Protect { name, instances } => {
+                let ids: Vec<String> = instances.iter().map(|id| id.0.clone()).collect();
+                self.region.protect(name, &ids).await
+            }
+            Call::SetCapacity { name, desired, max_size } => {
+                self.region.set_capacity(name, *desired, *max_size).await
+            }
+            Call::Terminate { instance, .. } => self.region.terminate_in_group(&instance.0).await,
+            Call::CompleteTermination { name, instance } => {
+                self.region.complete_termination(name, &instance.0).await
+            }
+        }
+    }
+}
+
+/// All Auto Scaling groups of the cluster by name, each with its group and its only zone. Their
+/// launch templates have the same names.
+pub fn places(leader: &Leader, state: &ClusterState) -> BTreeMap<String, (Group, Option<Zone>)> {
+    let nodes =
+        leader.settings.user_data.groups.iter().map(|one| {
+            (one.name.clone(), (catalogue::group(one.group), one.zone.clone().map(Zone)))
+        });
+    let slots = state.coordinators.slots.values();
+    let coordinators =
+        slots.map(|slot| (slot.group.clone(), (Group::Coordinators, Some(slot.zone.clone()))));
+    nodes.chain(coordinators).collect()
+}
+
+/// What the answer does not contain is taken from the observation `before`.
+fn translate(
+    found: &AutoScalingGroup,
+    (group, zone): &(Group, Option<Zone>),
+    before: Option<&ObservedAutoScalingGroup>,
+) -> ObservedAutoScalingGroup {
+    let instances = found.instances.iter().map(|instance| {
+        let id = NodeId(instance.id.clone());
+        let launch = before.and_then(|before| before.instances.get(&id)?.launch.clone());
+        let lifecycle = match instance.lifecycle {
+            GroupLifecycle::Pending => InstanceLifecycle::Pending,
+            GroupLifecycle::InService => InstanceLifecycle::InService,
+            GroupLifecycle::TerminatingWait => InstanceLifecycle::TerminatingWait,
+            GroupLifecycle::Terminating => InstanceLifecycle::Terminating,
+        };
+        (id, ObservedInstance { lifecycle, protected: instance.protected, launch })
+    });
+    ObservedAutoScalingGroup {
+        group: *group,
+        zone: zone.clone(),
+        desired: found.desired,
+        max_size: found.max_size,
+        launch_suspended: found.launch_suspended,
+        template: before.and_then(|before| before.template.clone()),
+        vcpus: before.and_then(|before| before.vcpus),
+        instances: instances.collect(),
+        error: None,
+    }
+}
+
+/// Updates the observation after a successful call, so that the call is not due again.
+fn record_effect(call: &Call, seen: &mut ObservedAutoScalingGroup) {
+    match call {
+        Call::Protect { instances, .. } => {
+            for (id, instance) in &mut seen.instances {
+                instance.protected |= instances.contains(id);
+            }
+        }
+        Call::SetCapacity { desired, max_size, .. } => {
+            (seen.desired, seen.max_size) = (*desired, *max_size);
+        }
+        Call::Terminate { instance, .. } | Call::CompleteTermination { instance, .. } => {
+            if let Some(instance) = seen.instances.get_mut(instance) {
+                instance.lifecycle = InstanceLifecycle::Terminating;
+            }
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! The Auto Scaling controller of a coordinator that leads alone: which calls it makes, and when.
+
+use std::sync::{Arc, atomic::Ordering::Relaxed};
+
+use vp_cloud::autoscaling::{AutoScalingGroup, GroupInstance, GroupLifecycle};
+use vp_cluster::{
+    ClusterState, Group, GroupSpec, GroupState, Leave, Lifecycle, NodeId, ObservedAutoScalingGroup,
+};
+use vp_coordinator::controllers::autoscaling::{AutoScalingController, LoopState};
+
+use crate::region::{Coordinator, Ec2, state_with};
+
+/// A group of size 1 with the worker `i-1`. With `leaver`, also `i-2`, which is drained.
+fn workers(leaver: bool) -> ClusterState {
+    let mut state = state_with(if leaver { &["i-1", "i-2"] } else { &["i-1"] });
+    let spec = GroupSpec {
+        instance_type: "t3.small".to_owned(),
+        min: 1,
+        max: 4,
+        zones: Vec::new(),
+        target_s: 60,
+        idle_s: 120,
+        timeout_s: 300,
+    };
+    state.spec.groups.insert(Group::Workers, spec);
+    state.groups.insert(Group::Workers, GroupState { size: 1, ..GroupState::default() });
+    state.nodes.values_mut().for_each(|node| node.group = Group::Workers);
+    if let Some(node) = state.nodes.get_mut(&NodeId::from("i-2")) {
+        (node.leaving, node.lifecycle) = (Some(Leave::ScaleIn), Lifecycle::Draining);
+    }
+    state
+}
+
+struct Test {
+    coordinator: Coordinator,
+    region: Arc<Ec2>,
+    memory: LoopState,
+}
+
+impl Test {
+    /// The Auto Scaling group has exactly the nodes of `state`. Calls do not change it.
+    async fn start(state: ClusterState) -> Self {
+        let instance = |id: &NodeId| GroupInstance {
+            id: id.0.clone(),
+            lifecycle: GroupLifecycle::InService,
+            protected: true,
+        };
+        let group = AutoScalingGroup {
+            name: "workers".to_owned(),
+            desired: state.nodes.len().try_into().unwrap(),
+            max_size: 5,
+            launch_suspended: false,
+            instances: state.nodes.keys().map(instance).collect(),
+        };
+        let coordinator = Coordinator::start(state).await;
+        let region = coordinator.ec2().0;
+        region.groups.lock().unwrap().push(group);
+        Self { coordinator, region, memory: LoopState::default() }
+    }
+
+    /// The calls of a round at this time.
+    async fn round(&mut self, now_ms: u64) -> String {
+        self.coordinator.now_ms.store(now_ms, Relaxed);
+        let (leader, region) = (self.coordinator.leader.clone(), self.region.clone());
+        let controller = AutoScalingController { leader, region };
+        self.memory = controller.run_once(std::mem::take(&mut self.memory)).await;
+        std::mem::take(&mut *self.region.calls.lock().unwrap()).join(", ")
+    }
+
+    fn seen(&self) -> ObservedAutoScalingGroup {
+        self.coordinator.leader.observations().auto_scaling["workers"].clone()
+    }
+}
+
+#[tokio::test]
+async fn nothing_is_called_without_groups_in_the_spec() {
+    let mut test = Test::start(state_with(&["i-1"])).await;
+    assert_eq!(test.round(1000).await, "");
+    test.coordinator.stop().await;
+}
+
+#[tokio::test]
+async fn groups_are_described_every_five_seconds_and_every_second_while_an_instance_is_missing() {
+    let mut test = Test::start(workers(false)).await;
+    assert_eq!(test.round(1000).await, "describe");
+    assert_eq!((test.seen().vcpus, test.seen().error), (Some(2), None));
+    test.region.groups.lock().unwrap()[0].instances.clear();
+    for (now_ms, calls) in [(5900, ""), (6000, "describe"), (6900, ""), (7000, "describe")] {
+        assert_eq!(test.round(now_ms).await, calls, "at {now_ms} ms");
+    }
+    assert_eq!(test.seen().error.as_deref(), Some("no capacity"));
+    test.coordinator.stop().await;
+}
+
+#[tokio::test]
+async fn a_failed_call_stops_the_later_ones_and_is_repeated_after_growing_pauses() {
+    let mut test = Test::start(workers(true)).await;
+    *test.region.denied.lock().unwrap() = Some("capacity");
+    let attempt = "describe, capacity 1 of 5";
+    for (now_ms, calls) in
+        [(1000, attempt), (1200, ""), (2000, attempt), (3000, "describe"), (4000, attempt)]
+    {
+        assert_eq!(test.round(now_ms).await, calls, "at {now_ms} ms");
+        assert_eq!(test.seen().error.as_deref(), Some("Call: denied: no policy"));
+    }
+    *test.region.denied.lock().unwrap() = Some("describe");
+    assert_eq!(test.round(8000).await, "describe", "the failed call may have had an effect");
+    *test.region.denied.lock().unwrap() = None;
+    assert_eq!(test.round(9000).await, "describe, capacity 1 of 5, terminate i-2");
+    assert_eq!(test.round(9200).await, "", "the observation has the effect of the calls");
+    test.coordinator.stop().await;
+}
