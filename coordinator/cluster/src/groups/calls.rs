@@ -4,14 +4,14 @@
 //! removed in two steps: the capacity is lowered, then its instance is terminated without
 //! decrement. With a decrement, a repeated call would remove a second instance.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use thiserror::Error;
 
-use super::{Managed, managed};
+use super::{Managed, managed, report::count};
 use crate::model::{
     ClusterState, InstanceLifecycle, Lifecycle, Node, NodeId, Observations,
-    ObservedAutoScalingGroup, joined,
+    ObservedAutoScalingGroup, Zone, joined,
 };
 
 /// `name` is the Auto Scaling group. `thiserror` only makes `Display`.
@@ -62,7 +62,8 @@ impl<'a> Managed<'a> {
     /// their replacements, and launches nothing when they end.
     pub(super) fn capacities(self) -> Vec<Capacity<'a>> {
         let holders = self.state.holders();
-        let mut spare = self.spec.max.saturating_add(1).saturating_sub(self.now.size);
+        let spare = self.spec.max.saturating_add(1).saturating_sub(self.now.size);
+        let mut beyond_share = self.beyond_share(&holders);
         let shares = self.spec.shares(self.now.size).into_iter();
         let mut capacities = Vec::new();
         for ((zone, share), (_, most)) in shares.zip(self.spec.shares(self.spec.max)) {
@@ -78,14 +79,34 @@ impl<'a> Managed<'a> {
                 instance.lifecycle == InstanceLifecycle::InService
                     && self.state.nodes.get(*id).is_none_or(|node| node.leaving.is_none())
             });
-            let extra = if others.count() < share as usize { spare.min(leaving) } else { 0 };
-            spare -= extra;
+            let elsewhere = beyond_share.iter().filter(|(other, _)| **other != zone);
+            let free = spare.saturating_sub(elsewhere.map(|(_, instances)| instances).sum());
+            let extra = if others.count() < share as usize { free.min(leaving) } else { 0 };
+            beyond_share.entry(zone).and_modify(|instances| *instances = extra.max(*instances));
             let max_size = most.saturating_add(1);
             let limit = if self.now.join_failed { staying + leaving + 1 } else { max_size };
             let desired = (share + extra).min(limit).min(max_size);
             capacities.push(Capacity { name, seen, desired, max_size });
         }
         capacities
+    }
+
+    /// How many instances each Auto Scaling group may have beyond its share. AWS limits each one
+    /// alone, so only this keeps their sum within `max` + 1.
+    fn beyond_share(self, holders: &BTreeSet<&NodeId>) -> BTreeMap<Option<&'a Zone>, u32> {
+        let of_zone = |(zone, share): (Option<&'a Zone>, u32)| {
+            let (_, seen) = self.auto_scaling().find(|(_, seen)| seen.zone.as_ref() == zone)?;
+            // AWS's answer may be older than a node.
+            let unlisted = self.state.nodes_of(self.group).filter(|(id, node)| {
+                node.is_live() && node.is_in(zone) && !seen.instances.contains_key(*id)
+            });
+            let instances = count(seen.active()) + count(unlisted);
+            // The replacement of such a node may not be listed yet.
+            let nodes = seen.active().filter_map(|(id, _)| self.state.nodes.get_key_value(id));
+            let left = count(nodes.filter(|(id, node)| node.has_left(holders.contains(id))));
+            Some((zone, instances.max(seen.desired).saturating_sub(share).max(left)))
+        };
+        self.spec.shares(self.now.size).into_iter().filter_map(of_zone).collect()
     }
 
     pub(super) fn calls_for(self, capacity: &Capacity<'_>) -> Vec<Call> {
