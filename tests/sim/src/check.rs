@@ -4,12 +4,15 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 use raft::eraftpb::ConfState;
 use tokio::sync::watch;
 use vp_cloud::ec2::InstanceState;
-use vp_cluster::{Answer, ClusterState, Command, NodeId, Proof, Slot, SlotId, apply, planner};
+use vp_cluster::{
+    Answer, ClusterState, Command, Group, NodeId, Proof, Slot, SlotId, apply, planner,
+};
 use vp_config::role::Fencing;
 use vp_coordinator::{
     raft::Machine as StateMachine,
@@ -40,6 +43,8 @@ pub struct Records {
     pub violations: Vec<(&'static str, String)>,
     /// The highest index that was acknowledged to a client.
     pub acknowledged: u64,
+    /// The most CPU time that a control loop has used without waiting.
+    pub longest_pass: Duration,
 }
 
 /// A command that was applied for the first time.
@@ -48,6 +53,8 @@ struct Transition {
     is_rejected: bool,
     before: BTreeMap<SlotId, Slot>,
     after: BTreeMap<SlotId, Slot>,
+    /// The size of `workers` before it.
+    size: u32,
 }
 
 impl History {
@@ -95,6 +102,7 @@ impl StateMachine for Recorder {
             history.transitions.push(Transition {
                 command: entry.command,
                 is_rejected: answer.is_ok_and(|answer| answer.rejection.is_some()),
+                size: before.groups.get(&Group::Workers).map_or(0, |workers| workers.size),
                 before: before.slots,
                 after: state.slots.clone(),
             });
@@ -175,6 +183,7 @@ impl World {
     }
 
     fn check_transition(&mut self, transition: &Transition) {
+        self.check_scaling(&transition.command, transition.size);
         match &transition.command {
             Command::NodeFenced { node } if !self.is_terminated(node) => {
                 self.violation("a false proof", format!("{node} is fenced, but not terminated"));
@@ -188,8 +197,8 @@ impl World {
             };
             if new.holder != old.holder || new.generation != old.generation {
                 self.outcome.moves += 1;
-                // Two workers do no harm.
-                if id.role.0 != "worker" {
+                // Two copies of these do no harm.
+                if !["worker", "proxy"].contains(&id.role.0.as_str()) {
                     self.check_move(id, holder, old.generation.0, new.proof.as_ref());
                 }
             }
@@ -305,6 +314,7 @@ impl World {
         };
         let slots = state.slots.iter().filter(is_unhealthy);
         let mut names: Vec<String> = slots.map(|(id, _)| id.to_string()).collect();
+        names.extend(self.unsettled());
         if state.slots.is_empty() {
             names.push("no slots".to_owned());
         }

@@ -3,11 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use vp_cluster::{Command, Lifecycle, NodeId, failure_detector};
+use vp_cluster::{Command, Group, Launch, Lifecycle, NodeId, failure_detector};
+use vp_proto::v1::Notice;
 
 use crate::{
     clock::{MS, SECOND, Time},
     network::{Blocked, Machine},
+    scaling::plan::TYPES,
     scenario::{Fault, Kind},
     world::World,
 };
@@ -22,6 +24,13 @@ impl World {
             end = end.max(begin + duration + SECOND);
             self.queue.push(begin, move |world| world.inject(fault, duration));
         }
+        for (at, tasks) in self.plan.load.clone() {
+            end = end.max(self.now + at + SECOND);
+            self.queue.push(self.now + at, move |world| {
+                world.trace(|| format!("{tasks} tasks wait"));
+                world.scaling.tasks = tasks;
+            });
+        }
         self.queue.push(end, Self::stop_faults);
         end
     }
@@ -30,6 +39,9 @@ impl World {
         self.trace(|| "no more faults".to_owned());
         self.checks.braked.clear();
         self.network.heal();
+        if self.plan.kind == Kind::Scaling {
+            return;
+        }
         for machine in self.hosts.keys().copied().collect::<Vec<_>>() {
             self.drain(machine, false);
         }
@@ -156,6 +168,18 @@ impl World {
             Fault::Drain => {
                 self.drain(victim, true);
                 self.queue.push(end, move |world| world.drain(victim, false));
+            }
+            Fault::Spot => self.announce(victim, Notice::Spot),
+            Fault::Maintenance => self.announce(victim, Notice::Maintenance),
+            Fault::NoCapacity => self.scaling.no_capacity_until = end,
+            Fault::NeverJoins => self.scaling.broken_until = end,
+            Fault::DriverBlind => self.scaling.blind_until = end,
+            Fault::ByHand => self.change_by_hand(victim),
+            Fault::ResizeCore | Fault::ResizeWorkers => {
+                let group = if fault == Fault::ResizeCore { Group::Core } else { Group::Workers };
+                let instance_type = self.random.pick(&TYPES).0.to_owned();
+                let image = format!("ami-{}", self.random.range(1, 4));
+                self.start_resize(group, Launch { instance_type, image });
             }
         }
     }

@@ -5,9 +5,10 @@
 //! scenario     the cluster and the faults of a seed
 //! faults       injects them
 //! world        the event loop
-//! coordinator  the real Raft task, control loop, EC2 controller and sessions, run by `tasks`
+//! coordinator  the real Raft task, control loop, AWS controllers and sessions, run by `tasks`
 //! agent        the real reconcile, leases, generations and reports
 //! process      the roles' processes, with their watchdogs
+//! scaling      node groups: Auto Scaling, the driver's load, resizes, and their rules
 //! check        the rules; the first broken one ends the run
 //! ```
 //!
@@ -28,9 +29,10 @@ pub mod network;
 pub mod process;
 pub mod region;
 pub mod runs;
+pub mod scaling;
 pub mod scenario;
 pub mod tasks;
 pub mod world;
 
 pub use runs::run_seeds;
-pub use world::run;
+pub use world::{run, run_large};

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 
 use tokio::sync::oneshot;
 use vp_cloud::{
-    ec2::{self, Instance, InstanceState, VolumeState},
+    autoscaling::AutoScalingGroup,
+    ec2::{self, Instance, InstanceState, InstanceType, Launch, VolumeState},
     error::CloudError,
     s3::StoreError,
 };
@@ -16,6 +17,7 @@ use crate::{
     agent::{Host, machine},
     clock::{MS, MachineClock, SECOND, Time},
     network::Machine,
+    scaling::plan::TYPES,
     tasks::Effects,
     world::World,
 };
@@ -78,8 +80,7 @@ impl Region for SimRegion {
     async fn describe_instances(&self, ids: &[String]) -> Result<Vec<Instance>, CloudError> {
         let ids = ids.to_vec();
         let describe = move |world: &mut World| {
-            let (age, until) = world.ec2.stale;
-            let at = if world.now < until { world.now.saturating_sub(age) } else { world.now };
+            let at = world.described_at();
             let hosts = ids.iter().filter_map(|id| world.host(id));
             Ok(hosts.filter_map(|host| host.description(at)).collect())
         };
@@ -90,10 +91,70 @@ impl Region for SimRegion {
         let instance = instance.to_owned();
         let terminate = move |world: &mut World| {
             world.check_brake(&instance);
-            world.terminate(&instance);
+            world.check_termination(&instance);
+            world.terminate_in_group(&instance);
             Ok(())
         };
         self.call("TerminateInstanceInAutoScalingGroup", terminate).await
+    }
+
+    async fn describe_groups(&self, names: &[String]) -> Result<Vec<AutoScalingGroup>, CloudError> {
+        let names = names.to_vec();
+        let describe = move |world: &mut World| {
+            let at = world.described_at();
+            Ok(names.iter().filter_map(|name| world.describe_group(name, at)).collect())
+        };
+        self.call("DescribeAutoScalingGroups", describe).await
+    }
+
+    async fn last_error(&self, group: &str) -> Result<Option<String>, CloudError> {
+        let group = group.to_owned();
+        let read = move |world: &mut World| Ok(world.auto_scaling(&group)?.error.clone());
+        self.call("DescribeScalingActivities", read).await
+    }
+
+    async fn set_capacity(&self, group: &str, desired: u32, max: u32) -> Result<(), CloudError> {
+        let group = group.to_owned();
+        let set = move |world: &mut World| world.set_capacity(&group, desired, max);
+        self.call("UpdateAutoScalingGroup", set).await
+    }
+
+    async fn protect(&self, _: &str, instances: &[String]) -> Result<(), CloudError> {
+        let machines: Vec<Machine> = instances.iter().filter_map(|id| machine(id)).collect();
+        let protect = move |world: &mut World| {
+            for host in world.hosts.values_mut().filter(|host| machines.contains(&host.number)) {
+                host.is_protected = true;
+            }
+            Ok(())
+        };
+        self.call("SetInstanceProtection", protect).await
+    }
+
+    async fn complete_termination(&self, _: &str, instance: &str) -> Result<(), CloudError> {
+        let instance = instance.to_owned();
+        let complete = move |world: &mut World| {
+            world.complete_termination(&instance);
+            Ok(())
+        };
+        self.call("CompleteLifecycleAction", complete).await
+    }
+
+    async fn launch_template(&self, name: &str) -> Result<Launch, CloudError> {
+        let name = name.to_owned();
+        let read = move |world: &mut World| {
+            let template = world.auto_scaling(&name)?.template.clone();
+            Ok(Launch { instance_type: template.instance_type, image: template.image })
+        };
+        self.call("DescribeLaunchTemplateVersions", read).await
+    }
+
+    async fn instance_type(&self, name: &str) -> Result<Option<InstanceType>, CloudError> {
+        let found = TYPES.iter().find(|(known, _)| *known == name).map(|(_, vcpus)| InstanceType {
+            vcpus: *vcpus,
+            memory_mib: 2000,
+            architectures: vec!["x86_64".to_owned()],
+        });
+        self.call("DescribeInstanceTypes", move |_| Ok(found)).await
     }
 
     async fn describe_volumes(&self, ids: &[String]) -> Result<Vec<ec2::Volume>, CloudError> {
@@ -139,6 +200,12 @@ impl Region for SimRegion {
 }
 
 impl World {
+    /// The time whose instances an answer shows.
+    fn described_at(&self) -> Time {
+        let (age, until) = self.ec2.stale;
+        if self.now < until { self.now.saturating_sub(age) } else { self.now }
+    }
+
     fn describe_volume(&self, id: String) -> Option<ec2::Volume> {
         let volume = self.volumes.get(&id)?;
         Some(ec2::Volume {
@@ -190,8 +257,11 @@ impl World {
         });
     }
 
-    /// The group starts an instance in the zone that has the fewest, if some are missing.
+    /// An unmanaged group starts an instance in the zone that has the fewest, if some are missing.
     pub fn boot(&mut self) {
+        if !self.scaling.groups.is_empty() {
+            return;
+        }
         let is_used =
             |host: &&Host| matches!(host.state(), InstanceState::Pending | InstanceState::Running);
         let used: Vec<Machine> =
@@ -200,6 +270,12 @@ impl World {
         let zones = (1..=3).filter(|zone| *zone != lost || self.now >= until);
         let zone = zones.min_by_key(|zone| used.iter().filter(|other| *other == zone).count());
         let Some(zone) = zone.filter(|_| used.len() < self.plan.nodes) else { return };
+        self.launch(zone, 0);
+        self.queue.push(self.now + 200 * MS, Self::boot);
+    }
+
+    /// Starts an instance. Its agent starts `boot` after EC2 shows it as running.
+    pub fn launch(&mut self, zone: Machine, boot: Time) -> Machine {
         let number = 100 + self.hosts.len() as Machine;
         self.trace(|| format!("instance {number} is pending in zone {zone}"));
         self.clocks.insert(number, MachineClock::new(self.now, &mut self.random));
@@ -210,10 +286,10 @@ impl World {
             if let Some(host) = host.filter(|host| host.state() == InstanceState::Pending) {
                 host.states.push((world.now, InstanceState::Running));
                 host.is_alive = true;
-                world.start_agent(number);
+                world.queue.push(world.now + boot, move |world| world.start_agent(number));
             }
         });
-        self.queue.push(self.now + 200 * MS, Self::boot);
+        number
     }
 
     /// EC2 shows an instance as terminated only after its machine has ended.
@@ -252,7 +328,7 @@ impl World {
         pids.into_iter().for_each(|pid| self.end_process(pid));
         // The group replaces dead instances as well, but too late to rely on.
         self.queue.push(self.now + 60 * SECOND, move |world| {
-            world.terminate(&format!("i-{machine}"));
+            world.terminate_in_group(&format!("i-{machine}"));
         });
     }
 }

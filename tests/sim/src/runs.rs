@@ -3,10 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     panic::catch_unwind,
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::{Mutex, PoisonError},
     thread,
     time::{Duration, Instant},
 };
@@ -22,6 +19,8 @@ pub struct Total {
     pub seeds: u64,
     pub elections: u64,
     pub moves: u64,
+    pub leaves: u64,
+    pub resizes: u64,
     pub faults: BTreeSet<Fault>,
     /// By seed.
     pub violations: BTreeMap<u64, String>,
@@ -36,22 +35,26 @@ fn run_caught(seed: u64) -> Outcome {
     })
 }
 
-/// Runs the seeds below `seeds`. Starts none after the time limit. With `until_violation`, also
-/// starts none after the first violation.
-pub fn run_seeds(seeds: u64, limit: Duration, until_violation: bool) -> Total {
-    let (begin, next, total) = (Instant::now(), AtomicU64::new(0), Mutex::new(Total::default()));
+/// Starts no seed after the time limit. With `until_violation`, also starts none after the first
+/// violation.
+pub fn run_seeds(
+    seeds: impl Iterator<Item = u64> + Send,
+    limit: Duration,
+    until_violation: bool,
+) -> Total {
+    let (begin, seeds, total) = (Instant::now(), Mutex::new(seeds), Mutex::new(Total::default()));
     let lock = || total.lock().unwrap_or_else(PoisonError::into_inner);
     let work = || {
         while begin.elapsed() < limit && (!until_violation || lock().violations.is_empty()) {
-            let seed = next.fetch_add(1, Ordering::Relaxed);
-            if seed >= seeds {
-                return;
-            }
+            let next = seeds.lock().unwrap_or_else(PoisonError::into_inner).next();
+            let Some(seed) = next else { return };
             let outcome = run_caught(seed);
             let mut total = lock();
             total.seeds += 1;
             total.elections += outcome.elections;
             total.moves += outcome.moves;
+            total.leaves += outcome.leaves;
+            total.resizes += outcome.resizes;
             total.faults.extend(outcome.faults);
             total.violations.extend(outcome.violation.map(|violation| (seed, violation)));
         }
@@ -66,12 +69,13 @@ pub fn run_seeds(seeds: u64, limit: Duration, until_violation: bool) -> Total {
 
 impl std::fmt::Display for Total {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { seeds, elections, moves, faults, violations } = self;
+        let Self { seeds, elections, moves, leaves, resizes, faults, violations } = self;
         let (faults, broken) = (faults.len(), violations.len());
         writeln!(
             f,
             "{seeds} seeds: {elections} elections, {moves} moves, {faults} kinds of faults"
         )?;
+        writeln!(f, "{leaves} nodes left their group, {resizes} resizes")?;
         writeln!(f, "{broken} violations")?;
         for (seed, violation) in violations.iter().take(10) {
             writeln!(f, "  seed {seed}: {violation}")?;

@@ -2,11 +2,22 @@
 
 use std::time::Duration;
 
-use vp_cluster::{Fencing, Membership, RoleSpec, Spec, failure_detector};
+use vp_cluster::{Fencing, Group, Membership, RoleSpec, Spec, failure_detector};
 use vp_coordinator::raft::Config;
 use vp_testkit::random::Random;
 
-use crate::clock::{MS, SECOND, Time};
+use crate::{
+    clock::{MS, SECOND, Time},
+    scaling,
+};
+
+/// One seed of this many has node groups. Such a run takes longer than the others.
+const SCALING_EVERY: u64 = 25;
+
+/// The seeds with node groups.
+pub fn scaling_seed(number: u64) -> u64 {
+    (number + 1) * SCALING_EVERY - 1
+}
 
 /// A kind of fault. `faults` injects them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,6 +53,19 @@ pub enum Fault {
     /// Most nodes send no heartbeats, so the brake must be on.
     MassSilence,
     Drain,
+    /// An instance gets a spot notice, and is terminated two minutes later.
+    Spot,
+    Maintenance,
+    /// Launches fail.
+    NoCapacity,
+    /// New instances run, but their agents never start.
+    NeverJoins,
+    /// The driver does not know its work.
+    DriverBlind,
+    /// Somebody changes a capacity and removes a protection.
+    ByHand,
+    ResizeCore,
+    ResizeWorkers,
 }
 
 /// What happens in a run.
@@ -56,6 +80,8 @@ pub enum Kind {
     /// Faults at the worst moments for leases.
     Leases,
     Drains,
+    /// The leader manages node groups.
+    Scaling,
 }
 
 /// The frequent ones are listed more than once.
@@ -84,15 +110,23 @@ const MIXED: &[Fault] = &[
 pub struct Plan {
     pub kind: Kind,
     pub lease_ms: u64,
+    /// Only if the spec has no groups.
     pub nodes: usize,
     pub spec: Spec,
     pub raft: Config,
     /// When each begins after the cluster is healthy, and how long it lasts.
     pub faults: Vec<(Time, Fault, Time)>,
+    /// From when on, after the cluster is healthy, how many tasks wait.
+    pub load: Vec<(Time, u32)>,
+    /// After the faults, the load lasts until this many workers are healthy.
+    pub must_reach: u32,
 }
 
 impl Plan {
-    pub fn new(random: &mut Random) -> Self {
+    pub fn new(seed: u64, random: &mut Random) -> Self {
+        if seed % SCALING_EVERY == scaling_seed(0) {
+            return Self::scaling(random);
+        }
         let kind = match random.below(100) {
             0..52 => Kind::Mixed,
             52..64 => Kind::ShortFailures,
@@ -101,6 +135,10 @@ impl Plan {
             82..92 => Kind::Leases,
             _ => Kind::Drains,
         };
+        Self::of_kind(kind, random)
+    }
+
+    pub fn of_kind(kind: Kind, random: &mut Random) -> Self {
         let leases_ms: &[u64] = match kind {
             // Long enough for a heartbeat, an election with a split vote, and a new session.
             Kind::ShortFailures => &[8000, 10_000],
@@ -127,6 +165,8 @@ impl Plan {
                 ..Config::default()
             },
             faults: faults(kind, lease_ms, random),
+            load: Vec::new(),
+            must_reach: 0,
         }
     }
 }
@@ -169,6 +209,7 @@ fn faults(kind: Kind, lease_ms: u64, random: &mut Random) -> Vec<(Time, Fault, T
                 ]);
                 (fault, duration, duration + random.range(4 * SECOND, 8 * SECOND))
             }
+            Kind::Scaling => return scaling::plan::faults(random),
             Kind::Drains => {
                 let kinds = [Fault::Drain, Fault::Drain, Fault::KillCoordinator, Fault::KillRole];
                 let duration = random.range(5 * SECOND, 25 * SECOND);
@@ -181,7 +222,7 @@ fn faults(kind: Kind, lease_ms: u64, random: &mut Random) -> Vec<(Time, Fault, T
     faults
 }
 
-fn role(pref: u32, fencing: Fencing, membership: Membership, volume: bool) -> RoleSpec {
+pub fn role(pref: u32, fencing: Fencing, membership: Membership, volume: bool) -> RoleSpec {
     RoleSpec {
         min: 1,
         pref,
@@ -193,6 +234,8 @@ fn role(pref: u32, fencing: Fencing, membership: Membership, volume: bool) -> Ro
         after: Vec::new(),
         spread_zones: true,
         memory_mib: 200,
+        group: Group::Core,
+        per_node: false,
     }
 }
 

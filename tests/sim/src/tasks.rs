@@ -2,13 +2,17 @@
 //! are polled decides everything.
 
 use std::{
-    pin::Pin,
+    future::poll_fn,
+    pin::{Pin, pin},
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
     task::{Context, Wake, Waker},
+    time::Duration,
 };
+
+use nix::time::ClockId;
 
 use crate::world::World;
 
@@ -48,6 +52,19 @@ impl Tasks {
         });
         has_run
     }
+}
+
+/// Runs a future, and reports the CPU time of each poll. It has no effect on the run.
+pub async fn timed<T>(future: impl Future<Output = T>, report: impl Fn(Duration)) -> T {
+    let used = || ClockId::CLOCK_THREAD_CPUTIME_ID.now().map(Duration::from).unwrap_or_default();
+    let mut future = pin!(future);
+    poll_fn(|context| {
+        let before = used();
+        let polled = future.as_mut().poll(context);
+        report(used().saturating_sub(before));
+        polled
+    })
+    .await
 }
 
 type Effect = Box<dyn FnOnce(&mut World) + Send>;

@@ -1,6 +1,9 @@
 //! The simulated cluster of one seed, and its event loop.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use vp_cluster::{Command, EventKind};
 use vp_testkit::random::{Random, mix};
@@ -13,7 +16,8 @@ use crate::{
     network::{Machine, Network, Stream},
     process::{Ensembles, Process},
     region::{Ec2Faults, Volume},
-    scenario::{Fault, Plan},
+    scaling::{Scaling, auto_scaling},
+    scenario::{Fault, Kind, Plan},
 };
 
 type Event = Box<dyn FnOnce(&mut World)>;
@@ -32,6 +36,9 @@ pub struct Outcome {
     pub hash: u64,
     pub elections: u64,
     pub moves: u64,
+    /// Nodes that were chosen to leave their group, and finished resizes.
+    pub leaves: u64,
+    pub resizes: u64,
     pub faults: BTreeSet<Fault>,
     /// The first broken rule, and how it was broken.
     pub violation: Option<String>,
@@ -56,6 +63,7 @@ pub struct World {
     pub ensembles: Ensembles,
     pub volumes: BTreeMap<String, Volume>,
     pub ec2: Ec2Faults,
+    pub scaling: Scaling,
     pub history: History,
     pub checks: Checks,
     pub outcome: Outcome,
@@ -78,9 +86,8 @@ impl Queue {
 }
 
 impl World {
-    fn new(seed: u64, is_traced: bool) -> Self {
-        let mut random = Random::new(seed);
-        let plan = Plan::new(&mut random);
+    fn new(plan: Plan, mut random: Random, is_traced: bool) -> Self {
+        let groups = auto_scaling::of_spec(&plan.spec).into_iter().collect();
         let network = Network::new(random.fork(1));
         let clocks = (1..=3).map(|id| (id, MachineClock::new(0, &mut random))).collect();
         Self {
@@ -100,6 +107,7 @@ impl World {
             ensembles: Ensembles::default(),
             volumes: BTreeMap::new(),
             ec2: Ec2Faults::default(),
+            scaling: Scaling { groups, ..Scaling::default() },
             history: History::default(),
             checks: Checks::default(),
             outcome: Outcome::default(),
@@ -112,18 +120,40 @@ impl World {
             let start = self.random.below(2 * SECOND);
             self.queue.push(start, move |world| world.start_coordinator(id));
         }
-        for event in [Self::boot, Self::client, Self::check] {
+        let has_groups = self.plan.kind == Kind::Scaling;
+        let launch = if has_groups { Self::run_auto_scaling } else { Self::boot };
+        for event in [launch, Self::client, Self::check] {
             self.queue.push(SECOND, event);
+        }
+        if has_groups {
+            self.queue.push(SECOND, Self::operate);
         }
         self.run_until_healthy(90 * SECOND, "the cluster does not start");
         let end = self.schedule_faults();
         self.run_until(|world| world.now > end);
-        self.run_until_healthy(180 * SECOND, "the cluster does not recover");
+        // A resize replaces one node at a time, and a spot instance stays for two minutes.
+        let limit = if has_groups { 900 * SECOND } else { 180 * SECOND };
+        self.end_load(limit);
+        self.run_until_healthy(limit, "the cluster does not recover");
         let acknowledged = self.history.lock().acknowledged;
         if self.leader().is_some_and(|leader| leader.state().revision.0 < acknowledged) {
             self.violation("an acknowledged write is lost", format!("entry {acknowledged}"));
         }
         self.outcome
+    }
+
+    fn end_load(&mut self, limit: Time) {
+        let (end, wanted) = (self.now + limit, self.plan.must_reach);
+        while self.outcome.violation.is_none() && wanted > 0 && self.healthy_workers() < wanted {
+            let next = self.now + SECOND;
+            self.run_until(|world| world.now > next);
+            if self.now > end {
+                let how = format!("{} of {wanted} workers", self.healthy_workers());
+                self.violation("the group does not grow", how);
+            }
+        }
+        self.trace(|| "no more load".to_owned());
+        (self.scaling.tasks, self.scaling.is_over) = (0, true);
     }
 
     /// Handles events until `done`, or until a rule is broken.
@@ -200,5 +230,17 @@ impl World {
 
 /// Runs one seed. With `is_traced`, it prints every event.
 pub fn run(seed: u64, is_traced: bool) -> Outcome {
-    World::new(seed, is_traced).run()
+    let mut random = Random::new(seed);
+    World::new(Plan::new(seed, &mut random), random, is_traced).run()
+}
+
+/// Runs a cluster in which `workers` join and leave, with the faults of the seed. Also returns the
+/// CPU time of the leader's longest pass.
+pub fn run_large(seed: u64, workers: u32, is_traced: bool) -> (Outcome, Duration) {
+    let mut random = Random::new(seed);
+    let world = World::new(Plan::large(workers, &mut random), random, is_traced);
+    let history = world.history.clone();
+    let outcome = world.run();
+    let longest = history.lock().longest_pass;
+    (outcome, longest)
 }

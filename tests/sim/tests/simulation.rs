@@ -2,23 +2,32 @@
 
 use std::time::Duration;
 
-use vp_sim::{run, run_seeds};
+use vp_sim::{run, run_large, run_seeds, scenario::scaling_seed};
 
 const SEEDS: u64 = 200;
 
 #[test]
 fn no_seed_breaks_a_rule() {
-    let total = run_seeds(SEEDS, Duration::from_secs(600), false);
+    let total = run_seeds(0..SEEDS, Duration::from_secs(600), false);
     println!("{total}");
     assert!(total.violations.is_empty());
     assert_eq!(total.seeds, SEEDS);
     // A simulation in which nothing happens would not break a rule either.
     assert!(total.elections > SEEDS && total.moves > 0 && total.faults.len() > 10);
+    assert!(total.leaves > 10 && total.resizes > 0);
+}
+
+/// `make sim` does the same with 200.
+#[test]
+fn many_workers_join_and_leave() {
+    let (outcome, _) = run_large(1, 12, false);
+    assert_eq!(outcome.violation, None);
+    assert!(outcome.leaves >= 11);
 }
 
 #[test]
 fn the_same_seed_gives_the_same_run() {
-    for seed in [1, 2, 3, 11, 12] {
+    for seed in [1, 2, 3, 11, 12, scaling_seed(0)] {
         assert_eq!(run(seed, false), run(seed, false), "seed {seed}");
     }
     assert_ne!(run(1, false), run(2, false));

@@ -23,6 +23,7 @@ use vp_agent::{
     translate::{Wanted, wanted},
 };
 use vp_cloud::ec2::{Instance, InstanceState};
+use vp_cluster::Launch;
 use vp_config::role::Fencing;
 use vp_proto::v1;
 
@@ -30,8 +31,12 @@ use crate::{
     clock::{MS, SECOND, Time},
     network::{End, Machine, Packet, StreamId},
     process::Process,
+    scaling::plan::first_launch,
     world::World,
 };
+
+/// The Auto Scaling group of the nodes, if the leader does not manage it.
+pub const UNMANAGED: &str = "nodes";
 
 /// An instance. What it has stored survives its agent.
 pub struct Host {
@@ -40,6 +45,14 @@ pub struct Host {
     /// Its states in EC2, each with the time at which it began.
     pub states: Vec<(Time, InstanceState)>,
     pub is_alive: bool,
+    /// The name of its Auto Scaling group.
+    pub group: String,
+    pub launch: Launch,
+    pub is_protected: bool,
+    /// Since when its termination waits for the lifecycle hook.
+    pub hook_since: Option<Time>,
+    pub notice: v1::Notice,
+    pub never_joins: bool,
     pub agent: Option<Agent>,
     stored_generations: Vec<u8>,
     stored_desired: Option<Arc<v1::Desired>>,
@@ -84,6 +97,12 @@ impl Host {
             zone,
             states: vec![(now, InstanceState::Pending)],
             is_alive: false,
+            group: UNMANAGED.to_owned(),
+            launch: first_launch(),
+            is_protected: true,
+            hook_since: None,
+            notice: v1::Notice::Unspecified,
+            never_joins: false,
             agent: None,
             stored_generations: Vec::new(),
             stored_desired: None,
@@ -95,19 +114,24 @@ impl Host {
     }
 
     pub fn address(&self) -> String {
-        format!("10.0.{}.{}", self.zone, self.number - 80)
+        let number = self.number - 80;
+        format!("10.{}.{}.{}", number / 256, self.zone, number % 256)
+    }
+
+    pub fn state_at(&self, at: Time) -> Option<InstanceState> {
+        self.states.iter().rfind(|(since, _)| *since <= at).map(|(_, state)| *state)
     }
 
     /// As EC2 described it at a time.
     pub fn description(&self, at: Time) -> Option<Instance> {
-        let (_, state) = self.states.iter().rfind(|(since, _)| *since <= at)?;
         Some(Instance {
             id: format!("i-{}", self.number),
-            state: *state,
+            state: self.state_at(at)?,
             address: Some(self.address()),
             zone: format!("z{}", self.zone),
-            kind: "sim".to_owned(),
-            group: None,
+            kind: self.launch.instance_type.clone(),
+            image: self.launch.image.clone(),
+            group: Some(self.group.clone()),
         })
     }
 }
@@ -118,7 +142,7 @@ impl World {
     }
 
     pub fn start_agent(&mut self, machine: Machine) {
-        let host = self.hosts.get_mut(&machine);
+        let host = self.hosts.get_mut(&machine).filter(|host| !host.never_joins);
         let Some(host) = host.filter(|host| host.is_alive && host.agent.is_none()) else { return };
         let memory = StoredGenerations::decode(&host.stored_generations).unwrap_or_default();
         let target = self.random.range(1, 4) as Machine;
@@ -228,7 +252,7 @@ impl World {
                 crashed: agent.crashes.get(slot).copied(),
                 hung: false,
                 hang_pause_ends: None,
-                stop_timeout: Duration::from_secs(2),
+                stop_timeout: (!self.finishes_tasks(slot.role())).then_some(Duration::from_secs(2)),
             }
         };
         slots.into_iter().map(|slot| (slot.clone(), observe(slot))).collect()
@@ -266,7 +290,9 @@ impl World {
                 let Some(process) = self.processes.get_mut(&pid) else { return };
                 let generation = process.generation;
                 process.status.process = reconcile::Process::Stopping { generation, since: now };
-                let end = self.now + self.random.range(20 * MS, 1500 * MS);
+                let has_tasks = self.finishes_tasks(step.slot.role());
+                let longest = if has_tasks { 25 * SECOND } else { 1500 * MS };
+                let end = self.now + self.random.range(20 * MS, longest);
                 self.queue.push(end, move |world| world.end_process(pid));
             }
             // An exclusive process is only killed because its lease has expired.

@@ -60,8 +60,9 @@ impl World {
 
     pub(super) fn send_heartbeat(&mut self, machine: Machine) {
         let now = self.clocks[&machine].instant(self.now);
-        let agent = self.hosts.get_mut(&machine).and_then(|host| host.agent.as_mut());
-        let Some(agent) = agent else { return };
+        let Some(host) = self.hosts.get_mut(&machine) else { return };
+        let Some(agent) = &mut host.agent else { return };
+        agent.shared.notice.send_replace(host.notice);
         let (Some(stream), Some(heartbeats)) = (agent.stream, &mut agent.heartbeats) else {
             return;
         };

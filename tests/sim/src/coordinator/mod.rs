@@ -1,4 +1,4 @@
-//! A coordinator: the real Raft task, control loop, EC2 controller and agents' sessions over a
+//! A coordinator: the real Raft task, control loop, AWS controllers and agents' sessions over a
 //! simulated disk, network, clock and EC2. Threads and the runtime are replaced: the simulation
 //! decides when a tick passes and which future is polled.
 
@@ -17,6 +17,7 @@ use std::{
 };
 
 use raft::eraftpb::Message;
+use serde_json::json;
 use tokio::sync::{Notify, mpsc, watch};
 use vp_cluster::{
     Command, CoordinatorSlot, MemberId, Spec, Zone, apply,
@@ -25,7 +26,10 @@ use vp_cluster::{
 use vp_config::{imds::Metadata, with_causes};
 use vp_coordinator::{
     bootstrap::saved_snapshot::initial,
-    controllers::ec2::{self, Ec2Controller},
+    controllers::{
+        autoscaling::{self, AutoScalingController},
+        ec2::{self, Ec2Controller},
+    },
     leader::{
         Leader,
         control::{self, ClusterReport, Control},
@@ -39,13 +43,15 @@ use vp_coordinator::{
 use vp_proto::v1::agent_message::Body;
 
 use crate::{
+    agent::UNMANAGED,
     check::{History, Recorder},
     clock::{MS, SECOND, Time},
     disk::{Disk, SimStore},
     network::{End, Machine, Packet, StreamId},
     region::SimRegion,
+    scaling::auto_scaling,
     scenario::Plan,
-    tasks::{Effects, Tasks},
+    tasks::{Effects, Tasks, timed},
     world::World,
 };
 
@@ -75,6 +81,7 @@ pub struct Process {
     clocks: Arc<[AtomicU64; 2]>,
     tick_due: bool,
     ec2_due: Arc<Notify>,
+    auto_scaling_due: Arc<Notify>,
     /// The messages of each open stream.
     sessions: BTreeMap<StreamId, mpsc::UnboundedSender<Body>>,
 }
@@ -97,9 +104,16 @@ impl Outbox for Effects {
     }
 }
 
-fn settings(id: Machine, lease_ms: u64) -> Settings {
+fn settings(id: Machine, plan: &Plan) -> Settings {
+    let managed = auto_scaling::of_spec(&plan.spec).into_iter().map(|(name, found)| {
+        let zone = found.zone.map(|zone| format!("z{zone}"));
+        json!({"name": name, "group": found.group, "zone": zone})
+    });
+    let unmanaged = json!({"name": UNMANAGED, "group": "core"});
+    let (groups, lease_ms) = (json!(managed.chain([unmanaged]).collect::<Vec<_>>()), plan.lease_ms);
     let user_data = format!(
-        "{{cluster: sim, run: coordinator, group: nodes, coordinator: {id}, lease_ms: {lease_ms}, \
+        "{{cluster: sim, run: coordinator, coordinator: {id}, lease_ms: {lease_ms}, \
+         groups: {groups}, \
          coordinators: [{{id: {id}, address: 10.0.{id}.10, zone: z{id}, group: c{id}}}], \
          aws: {{region: sim}}, buckets: {{uploads: u, results: r, cluster: c}}, \
          identity_public_key: none, trust: {{root_sha256: {}, sealing_key: {}=}}}}",
@@ -146,7 +160,7 @@ impl Process {
             let clocks = clocks.clone();
             Box::new(move || clocks[clock].load(Ordering::Relaxed)) as Clock
         });
-        let (settings, cluster) = (settings(id, plan.lease_ms), "sim#1".to_owned());
+        let (settings, cluster) = (settings(id, plan), "sim#1".to_owned());
         let leader = Arc::new(Leader {
             sessions: SessionTable::on(monotonic),
             unix_ms: wall,
@@ -159,15 +173,22 @@ impl Process {
             role_files: RoleFiles::default(),
             report: watch::channel(ClusterReport::default()).0,
         };
+        let history = history.clone();
         tasks.spawn(async move {
             let mut state = control::LoopState::default();
+            // The loop waits only for proposals. So the last poll of a round has a whole pass:
+            // the observations, `reconcile`, and the desired sets.
+            let record = |used: Duration| {
+                let mut history = history.lock();
+                history.longest_pass = history.longest_pass.max(used);
+            };
             loop {
-                state = control.run_once(state).await;
+                state = timed(control.run_once(state), record).await;
                 control.leader.wake.notified().await;
             }
         });
         let region = Arc::new(SimRegion { coordinator: id, effects: effects.clone() });
-        let controller = Ec2Controller { leader: leader.clone(), region };
+        let controller = Ec2Controller { leader: leader.clone(), region: region.clone() };
         let ec2_due = Arc::new(Notify::new());
         let is_due = ec2_due.clone();
         tasks.spawn(async move {
@@ -177,8 +198,27 @@ impl Process {
                 state = controller.run_once(state).await;
             }
         });
-        let sessions = BTreeMap::new();
-        Ok(Self { task, leader, tasks, effects, clocks, tick_due: false, ec2_due, sessions })
+        let controller = AutoScalingController { leader: leader.clone(), region };
+        let auto_scaling_due = Arc::new(Notify::new());
+        let is_due = auto_scaling_due.clone();
+        tasks.spawn(async move {
+            let mut state = autoscaling::LoopState::default();
+            loop {
+                is_due.notified().await;
+                state = controller.run_once(state).await;
+            }
+        });
+        Ok(Self {
+            task,
+            leader,
+            tasks,
+            effects,
+            clocks,
+            tick_due: false,
+            ec2_due,
+            auto_scaling_due,
+            sessions: BTreeMap::new(),
+        })
     }
 }
 
@@ -238,6 +278,7 @@ impl World {
         let Some(process) = self.process(id) else { return };
         process.leader.wake.notify_one();
         process.ec2_due.notify_one();
+        process.auto_scaling_due.notify_one();
     }
 
     /// The process ends. Without power, unsynced writes are lost as well.

@@ -64,6 +64,9 @@ async fn serve(
 
 impl World {
     pub fn coordinator_receives(&mut self, id: Machine, stream: StreamId, packet: Packet) {
+        if let Packet::FromAgent(message) = &packet {
+            self.note_signal(message);
+        }
         let Some(coordinator) = self.coordinators.get_mut(&id) else { return };
         let Some(process) = &mut coordinator.process else {
             // The kernel refuses the connection. Without power, nothing answers.

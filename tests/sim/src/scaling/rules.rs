@@ -1,0 +1,94 @@
+//! The rules of scaling. They compare the leader's decisions with what is true in the simulation.
+
+use vp_cluster::{Command, Group, Lifecycle, NodeId, ResizeStatus};
+use vp_proto::v1::agent_message::Body;
+
+use crate::{
+    clock::{MS, SECOND, Time},
+    world::World,
+};
+
+/// How long a decision may take until it is committed: the longest partition, and an election.
+const COMMIT: Time = 18 * SECOND;
+
+impl World {
+    /// Its pending instances and those in service.
+    fn instances(&self, group: Group) -> usize {
+        let names = self.scaling.groups.iter().filter(|(_, found)| found.group == group);
+        names.map(|(name, _)| self.active(name).count()).sum()
+    }
+
+    /// An instance was launched.
+    pub fn check_instances(&mut self, group: Group) {
+        let (instances, max) = (self.instances(group), self.plan.spec.groups[&group].max);
+        if instances > max as usize + 1 {
+            self.violation("more than max + 1 instances", format!("{instances} in {group}"));
+        }
+    }
+
+    /// The leader terminates an instance.
+    pub fn check_termination(&mut self, instance: &str) {
+        let (state, id) = (self.state(), NodeId(instance.to_owned()));
+        let is_live = state.nodes.get(&id).is_some_and(|node| node.is_live());
+        if let Some((slot, _)) = state.held_by(&id).next().filter(|_| is_live) {
+            self.violation("a live node with a slot is terminated", format!("{id} with {slot}"));
+        }
+    }
+
+    /// A coordinator receives a message of an agent.
+    pub fn note_signal(&mut self, message: &Body) {
+        let Body::Heartbeat(heartbeat) = message else { return };
+        let mut work = heartbeat.slots.iter().filter_map(|slot| slot.facts.get("work_s"));
+        if work.any(|work| !work.is_empty()) {
+            self.scaling.signal_received = self.now;
+        }
+    }
+
+    /// A command was applied. Before it, the size of `workers` was `size_before`.
+    pub fn check_scaling(&mut self, command: &Command, size_before: u32) {
+        match command {
+            Command::SetGroupSize { size, .. } if *size < size_before => {
+                let age = self.now - self.scaling.signal_received;
+                if age > self.plan.lease_ms * MS + COMMIT {
+                    let how = format!("to {size}, {} s after the last report", age / SECOND);
+                    self.violation("the size falls while the signal is unknown", how);
+                }
+            }
+            Command::NodeLeaves { .. } => self.outcome.leaves += 1,
+            Command::FinishResize { .. } => self.outcome.resizes += 1,
+            _ => {}
+        }
+    }
+
+    /// The workers that run and are healthy.
+    pub fn healthy_workers(&self) -> u32 {
+        let workers = self.processes.values().filter(|process| process.slot.role() == "worker");
+        workers.filter(|process| process.is_healthy()).count() as u32
+    }
+
+    /// Without load and faults each group has `min` nodes that stay, and no other instance. Returns
+    /// what differs.
+    pub fn unsettled(&self) -> Vec<String> {
+        let (state, mut found) = (self.state(), Vec::new());
+        for (group, spec) in &self.plan.spec.groups {
+            let Some(now) = state.groups.get(group) else { return vec![format!("no {group}")] };
+            let (nodes, instances) = (state.nodes_of(*group).count(), self.instances(*group));
+            if [now.size as usize, nodes, instances] != [spec.min as usize; 3] {
+                let size = now.size;
+                found.push(format!("{group}: size {size}, {nodes} nodes, {instances} instances"));
+            }
+            if now.resize.as_ref().is_some_and(|resize| resize.status != ResizeStatus::Done) {
+                found.push(format!("{group}: {:?}", now.resize));
+            }
+            for (id, node) in state.nodes_of(*group) {
+                let is_due = self.host(&id.0).is_some_and(|host| {
+                    !host.is_alive || now.resize.as_ref().is_some_and(|it| it.to != host.launch)
+                });
+                if node.lifecycle != Lifecycle::Ready || node.leaving.is_some() || is_due {
+                    found.push(format!("{id}: {}, leaving: {:?}", node.lifecycle, node.leaving));
+                }
+            }
+        }
+        found
+    }
+}
