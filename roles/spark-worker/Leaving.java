@@ -24,7 +24,11 @@ final class Leaving {
     private static final AtomicBoolean BEGUN = new AtomicBoolean();
 
     /** An executor's processor time, and at how many reminders in a row it was the same. */
-    private record Usage(Duration time, int unchanged) {}
+    private record Usage(Duration time, int unchanged) {
+        boolean isHung() {
+            return unchanged >= REMINDERS_UNTIL_HUNG;
+        }
+    }
 
     private Leaving() {}
 
@@ -46,7 +50,10 @@ final class Leaving {
         try {
             for (long polls = 1; ; polls++) {
                 Thread.sleep(POLL_MS);
-                List<ProcessHandle> executors = ProcessHandle.current().children().toList();
+                // It does not wait for a killed one, which may take long to disappear.
+                List<ProcessHandle> executors = ProcessHandle.current().children()
+                        .filter(child -> !usages.containsKey(child) || !usages.get(child).isHung())
+                        .toList();
                 if (executors.isEmpty()) {
                     break;
                 }
@@ -72,7 +79,7 @@ final class Leaving {
             boolean isSame = before != null && before.time().equals(time);
             Usage now = new Usage(time, isSame ? before.unchanged() + 1 : 0);
             usages.put(executor, now);
-            if (now.unchanged() >= REMINDERS_UNTIL_HUNG) {
+            if (now.isHung()) {
                 System.err.println("Executor process " + executor.pid() + " hangs: it is killed.");
                 executor.destroyForcibly();
             }

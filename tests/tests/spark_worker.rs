@@ -1,5 +1,5 @@
-//! The shipped Spark worker exits when the serving master disagrees with it, and only then. The
-//! test serves the master's page.
+//! The shipped Spark worker exits when the serving master disagrees with it, or when it has left.
+//! The test serves the master's page.
 
 use std::{
     fs,
@@ -12,6 +12,7 @@ use std::{
 use anyhow::ensure;
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use vp_testkit::processes::{Signal, signal};
 use vp_testkit::{address, components, next_subnet, program::Program};
 use vp_tests::{get, wait_until};
 
@@ -30,7 +31,8 @@ struct Worker {
 
 impl Worker {
     /// Returns when the worker runs. The name `spark-master` does not exist yet.
-    fn start() -> Self {
+    /// `before`: shell commands, whose processes become children of the worker.
+    fn start(before: &str) -> Self {
         let (folder, subnet) = (tempfile::tempdir().unwrap(), next_subnet());
         let (own, at) = (address(subnet, 20).to_string(), folder.path().display().to_string());
         fs::write(folder.path().join("hosts"), "").unwrap();
@@ -42,7 +44,8 @@ impl Worker {
                 .replace("/r/work", &format!("{at}/work"))
         };
         let role = render(&shipped(), "spark-worker");
-        let mut java = Command::new("java");
+        let mut java = Command::new("sh");
+        java.args(["-c", &format!("{before} exec java \"$@\""), "sh", "-Dvp.leave.reminders=1"]);
         java.arg("-Dvp.check.every_ms=20").args(role.command[1..].iter().map(here));
         java.envs(role.environment.iter().map(|(name, value)| (name, here(value))));
         java.env("SPARK_LOCAL_DIRS", &at).env("SPARK_LOCAL_HOSTNAME", &own);
@@ -93,7 +96,7 @@ impl Worker {
 
 #[test]
 fn a_worker_exits_only_if_a_serving_master_does_not_list_it_as_alive_for_a_while() {
-    let mut worker = Worker::start();
+    let mut worker = Worker::start("");
     let dead = worker.page("DEAD", 0);
     for (page, checks) in [
         (json!({"status": "STANDBY", "workers": []}).to_string(), PATIENCE + 1),
@@ -110,8 +113,18 @@ fn a_worker_exits_only_if_a_serving_master_does_not_list_it_as_alive_for_a_while
 }
 
 #[test]
+fn a_worker_that_leaves_ignores_the_master_and_kills_an_executor_that_hangs() {
+    let mut worker = Worker::start("(trap '' PWR; exec sleep 120) &");
+    signal(worker.program.pid().as_raw(), Signal::SIGPWR);
+    let status = worker.answer(&worker.page("DEAD", 0).to_string(), usize::MAX);
+    let log = fs::read_to_string(worker.folder.path().join("log")).unwrap();
+    assert_eq!(status.as_deref(), Some("exit status: 0"), "{log}");
+    assert!(log.contains("hangs: it is killed"), "{log}");
+}
+
+#[test]
 fn a_worker_exits_if_the_master_counts_other_executors() {
-    let mut worker = Worker::start();
+    let mut worker = Worker::start("");
     let page = worker.page("ALIVE", 2);
     worker.ensure_exits(&page, "its executors use 0 cores, the master counts 2");
 }

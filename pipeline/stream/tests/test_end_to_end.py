@@ -61,8 +61,6 @@ def test_workers_come_and_go_a_suspended_driver_is_replaced_and_the_bytes_stay(r
     # The driver is suspended between 20 % and 60 % of a second job.
     ffmpeg("-i", f"{CLIPS}/clip-90s.mp4", "-t", "60", "-c", "copy", tmp_path / "long.mp4")
     plan = region.submit(tmp_path / "long.mp4", "b.mp4")
-    arguments = (f"spark://{region.net}.5:7077", str(tmp_path))
-    region.spawn("other", region.python, "-c", OTHER, *arguments, SPARK_LOCAL_IP=f"{region.net}.8")
     job, segments = plan["job"], len(plan["segments"])
 
     def done():
@@ -76,22 +74,27 @@ def test_workers_come_and_go_a_suspended_driver_is_replaced_and_the_bytes_stay(r
     second = region.driver(2)
     short = until("the short job", lambda: region.ended(short_job), 300)
     assert not region.ended(job), "the short clip waited behind the long one"
-
-    # The worker leaves while it runs tasks of both applications. A new one takes the rest.
-    until("the other application runs beside the job", (tmp_path / "starts").exists)
-    until("the job runs there", lambda: region.facts(2)["busy"] == f"{region.net}.6=2")
-    leaver.send_signal(signal.SIGPWR)
-    added = region.worker(7)
+    arguments = (f"spark://{region.net}.5:7077", str(tmp_path))
+    region.spawn("other", region.python, "-c", OTHER, *arguments, SPARK_LOCAL_IP=f"{region.net}.8")
     os.killpg(first.pid, signal.SIGCONT)
     assert first.wait(120) == 3
-    until("only the new worker runs it", lambda: region.facts(2)["busy"] == f"{region.net}.7=2")
+    long = until("the long job", lambda: region.ended(job), 600)
+    assert json.loads(region.object("stream/checkpoints/2/seeded.json")) == {"from": 1}
+
+    # The worker leaves while it runs tasks of both applications. A new one takes the rest.
+    until("the other application runs beside the driver", (tmp_path / "starts").exists)
+    moved_job = region.submit(clip, "d.mp4")["job"]
+    until("the sound is done", lambda: region.logged(2, "sound done")[-1]["job"] == moved_job)
+    until("segments run", lambda: region.facts(2)["busy"].startswith(f"{region.net}.6="))
+    leaver.send_signal(signal.SIGPWR)
+    added = region.worker(7)
+    until("the new worker has work", lambda: f"{region.net}.7=" in region.facts(2)["busy"])
+    moved = until("the job of two workers", lambda: region.ended(moved_job))
     assert leaver.poll() is None
     (tmp_path / "end").touch()
     assert leaver.wait(60) == 0
     until("the other application has its result", (tmp_path / "done").exists)
     assert (tmp_path / "starts").read_text() == "x"
-    long = until("the long job", lambda: region.ended(job), 600)
-    assert json.loads(region.object("stream/checkpoints/2/seeded.json")) == {"from": 1}
     assert "Lost task" not in (tmp_path / "driver-2.log").read_text(errors="replace")
     assert not region.logged(2, "task failed")
     until("no work is left", lambda: region.facts(2)["tasks"] == "0")
@@ -100,8 +103,9 @@ def test_workers_come_and_go_a_suspended_driver_is_replaced_and_the_bytes_stay(r
     os.killpg(second.pid, signal.SIGTERM)
     assert second.wait(60) == 0
 
-    for result, generation in ((alone, 1), (short, 2), (long, 2)):
+    for result, generation in ((alone, 1), (short, 2), (long, 2), (moved, 2)):
         assert (result["state"], result["generation"]) == ("done", generation), result["reason"]
         for output in result["outputs"]:
             assert hashlib.sha256(region.object(output["key"])).hexdigest() == output["sha256"]
-    assert [output["sha256"] for output in short["outputs"]] == [output["sha256"] for output in alone["outputs"]]
+    hashes = [[output["sha256"] for output in one["outputs"]] for one in (alone, short, moved)]
+    assert hashes[0] == hashes[1] == hashes[2]
