@@ -334,7 +334,10 @@ def pictures(picture, path, outputs, folder, start_s, length_s):
             if inside:
                 first = wanted.first + inside[0] * wanted.step - start_s
                 chains.append(sampled(picture, wanted, first))
-                targets += ["-map", f"[v{len(chains) - 1}]", "-frames:v", str(len(inside)), "-c:v", "rawvideo", "-f", "rawvideo", target]
+                targets += ["-map", f"[v{len(chains) - 1}]", "-frames:v", str(len(inside))]
+                # At a constant rate, ffmpeg would repeat a first still that does not begin at 0.
+                targets += ["-fps_mode", "passthrough"]
+                targets += ["-c:v", "rawvideo", "-f", "rawvideo", target]
     return [*decoded(picture, ["-i", path], chains), *targets] if targets else None
 
 
