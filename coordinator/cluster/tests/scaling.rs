@@ -327,6 +327,26 @@ fn maintenance_waits_for_the_replacement_and_a_lifecycle_hook_for_the_drain() {
 }
 
 #[test]
+fn a_worker_that_an_operator_has_drained_leaves_before_an_idle_one() {
+    let mut w = with_workers(2);
+    let drained = w.nodes(Group::Workers)[1].clone();
+    w.s.drain(&drained.0);
+    w.need(1);
+    w.pass(IDLE_S + LEAVE_S);
+    assert_eq!(w.terminated, [drained]);
+}
+
+#[test]
+fn a_node_that_has_left_and_still_runs_is_an_alarm() {
+    let mut w = with_workers(2);
+    let detached = w.nodes(Group::Workers)[0].clone();
+    w.workers_group().instances.remove(&detached);
+    w.s.observed_node(&detached.0).notice = Some(Notice::Spot);
+    w.pass(TIMEOUT_S + LEAVE_S);
+    assert!(w.s.alarms()[0].to_string().contains("its instance is not terminated"));
+}
+
+#[test]
 fn changes_by_hand_are_set_back_or_shown() {
     let mut w = with_workers(2);
     let group = w.workers_group();

@@ -24,7 +24,7 @@ struct Published {
 pub trait Region: Send + Sync + 'static {
     /// The instances among `ids` that EC2 knows.
     async fn describe_instances(&self, ids: &[String]) -> Result<Vec<Instance>, CloudError>;
-    /// Terminates an instance through its group. The group's desired capacity stays.
+    /// Terminates an instance at once. The desired capacity of its group stays.
     async fn terminate_in_group(&self, instance: &str) -> Result<(), CloudError>;
     /// The Auto Scaling groups among `names` that exist.
     async fn describe_groups(&self, names: &[String]) -> Result<Vec<AutoScalingGroup>, CloudError>;
@@ -76,7 +76,9 @@ impl Region for Aws {
     }
 
     async fn terminate_in_group(&self, instance: &str) -> Result<(), CloudError> {
-        self.groups.terminate_in_group(instance).await
+        let in_group = self.groups.terminate_in_group(instance).await;
+        // The group would first wait for its lifecycle hook, and with it the proof of fencing.
+        self.compute.terminate(instance).await.and(in_group)
     }
 
     async fn describe_groups(&self, names: &[String]) -> Result<Vec<AutoScalingGroup>, CloudError> {

@@ -36,10 +36,11 @@ pub fn check_resize(state: &ClusterState, group: Group, memory_mib: u32) -> Resu
     Ok(())
 }
 
-/// The nodes whose per-node slots are not all healthy.
+/// The nodes that are drained, or whose per-node slots are not all healthy.
 pub(super) fn unready<'a>(state: &'a ClusterState, obs: &Observations) -> BTreeSet<&'a NodeId> {
     let unhealthy = state.slots.iter().filter(|(id, slot)| !is_healthy(obs, id, slot));
-    unhealthy.filter_map(|(_, slot)| slot.node.as_ref()).collect()
+    let drained = state.nodes.iter().filter(|(_, node)| node.lifecycle != Lifecycle::Ready);
+    unhealthy.filter_map(|(_, slot)| slot.node.as_ref()).chain(drained.map(|(id, _)| id)).collect()
 }
 
 impl<'a> Managed<'a> {
@@ -98,10 +99,10 @@ impl<'a> Managed<'a> {
                 }
                 GateReason::ReplacementNotReady
             } else {
-                let Some((slot, _)) = state.held_by(id).next() else { continue };
-                match tasks.get(node.address.as_str()) {
-                    Some(tasks) => GateReason::TasksRunning { tasks: *tasks },
-                    None => GateReason::SlotRemains { slot: slot.clone() },
+                match (state.held_by(id).next(), tasks.get(node.address.as_str())) {
+                    (None, _) => GateReason::NotTerminated,
+                    (_, Some(tasks)) => GateReason::TasksRunning { tasks: *tasks },
+                    (Some((slot, _)), None) => GateReason::SlotRemains { slot: slot.clone() },
                 }
             };
             decision.gates.push(Gate::new(id, reason));

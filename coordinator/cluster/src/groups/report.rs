@@ -2,7 +2,8 @@
 
 use super::{Demand, Managed, demand, leaving::unready, managed};
 use crate::model::{
-    Alarm, AlarmKind, ClusterState, ExternalText, Gate, GateReason, Group, Observations, Resize,
+    Alarm, AlarmKind, ClusterState, ExternalText, Gate, GateReason, Group, Lifecycle, Observations,
+    Resize,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,7 +15,7 @@ pub struct GroupReport {
     pub size: u32,
     /// Nodes that stay, and whose per-node slots are healthy.
     pub ready: u32,
-    /// The rest of `size`: requested from AWS or started.
+    /// Requested from AWS or started, and not ready yet.
     pub booting: u32,
     pub leaving: u32,
     /// Only for workers.
@@ -38,6 +39,7 @@ pub fn report(state: &ClusterState, obs: &Observations) -> Vec<GroupReport> {
         let Managed { group, spec, now, .. } = managed;
         let staying = state.staying(group, None);
         let ready = count(staying.iter().filter(|(id, _)| !unready.contains(id)));
+        let drained = count(staying.iter().filter(|(_, node)| node.lifecycle != Lifecycle::Ready));
         let gates = managed.decide().gates;
         let signal_ms = obs.scaling.signal_ms.filter(|_| group == Group::Workers);
         GroupReport {
@@ -47,7 +49,7 @@ pub fn report(state: &ClusterState, obs: &Observations) -> Vec<GroupReport> {
             max: spec.max,
             size: now.size,
             ready,
-            booting: now.size.saturating_sub(ready),
+            booting: now.size.saturating_sub(ready + drained),
             leaving: count(state.nodes_of(group).filter(|(_, node)| node.leaving.is_some())),
             demand: demand(state, obs).filter(|_| group == Group::Workers),
             signal_age_ms: signal_ms.map(|at_ms| obs.now_ms.saturating_sub(at_ms)),

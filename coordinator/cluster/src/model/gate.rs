@@ -180,6 +180,8 @@ pub enum GateReason {
     TasksRunning { tasks: u32 },
     #[error("it leaves, but it still holds {slot}")]
     SlotRemains { slot: SlotId },
+    #[error("it has left, but its instance is not terminated")]
+    NotTerminated,
     /// A per-node slot stops last. `name`: a slot or a pod.
     #[error("{name} still runs on its node")]
     NodeInUse { name: String },
@@ -304,6 +306,7 @@ impl GateReason {
             Self::GroupIncomplete => "the group has its size".to_owned(),
             Self::ServiceUnhealthy { name } => format!("{name} is healthy"),
             Self::ReplacementNotReady => "a new node has joined and is healthy".to_owned(),
+            Self::NotTerminated => "EC2 reports it as terminated".to_owned(),
             Self::TasksRunning { .. } => "they have ended".to_owned(),
             Self::SlotRemains { slot } => format!("{slot} has stopped"),
             Self::NodeInUse { name } => format!("{name} has left the node"),
