@@ -25,9 +25,11 @@ test("an upload that old pods began is completed by new ones", { timeout: 240_00
   const page = await browser.newPage({ viewport: DESKTOP });
   await page.goto(VP_WEB_URL);
   await signIn(page, VP_WEB_USER, VP_WEB_PASSWORD);
-  for (const name of ["etcd-1", "redis-1", "redis-2", "web"]) {
+  for (const name of ["kubernetes", "redis-1", "redis-2", "web"]) {
     await page.getByLabel("Instances in").getByText(name, { exact: true }).first().waitFor();
   }
+  await page.getByText("All instances and services").click();
+  await page.getByLabel("Services in").getByText("etcd-1").first().waitFor();
 
   let replaced: Promise<void> | undefined;
   await page.route(/partNumber=/, async (route) => {

@@ -70,7 +70,8 @@ pub fn agent_is_restricted(region: &Region) -> anyhow::Result<()> {
 pub fn roles_are_limited(region: &Region) -> anyhow::Result<()> {
     ensure_limits(region, "kafka-1", 4096)?;
     let worker = region.slots()?.into_iter().find(|slot| slot.role == "spark-worker");
-    ensure_limits(region, &worker.context("there is no worker")?.name, 1843)
+    // Twice its reservation, because that is more than its share of so small an instance.
+    ensure_limits(region, &worker.context("there is no worker")?.name, 2800)
 }
 
 /// The slot may use this memory and two processors.
