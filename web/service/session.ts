@@ -122,7 +122,7 @@ export function signInRoutes(app: Hono, doors: Doors): void {
     const body = (await readBody(context, NewPassword)) as z.infer<typeof NewPassword>;
     const address = addressOf(context);
     keepSession(context, await accounts.changePassword(user, body.current, body.password, address));
-    // Whoever knew the old password may have made tokens.
+    // A person who knew the old password may have created tokens.
     await tokens.endAll(user);
     return context.json({});
   });

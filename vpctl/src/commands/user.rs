@@ -41,7 +41,7 @@ pub async fn user(context: &Context, screen: &Screen, command: UserCommand) -> E
                 Ok(user)
             };
             users.change(&name, add).await?;
-            // Whoever knew the old password may have made tokens.
+            // A person who knew the old password may have created tokens.
             users.delete_tokens(&name).await?;
             let generated = given.is_none().then_some(&password);
             let text = match generated {
