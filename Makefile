@@ -59,6 +59,7 @@ bench: SETUP_FOR := test
 bench: build ## measure recovery, the agent, video conversion and scaling
 	@cargo build --locked --quiet --release -p vp-agent
 	@tests/bench
+	@tests/sim/run --seed 1 --workers 200
 
 build: setup programs ## compile the programs into bin/
 

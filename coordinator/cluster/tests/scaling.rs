@@ -273,6 +273,71 @@ fn a_resize_waits_for_its_template_and_halts_at_a_failed_join() {
 }
 
 #[test]
+fn an_undo_replaces_workers_that_are_all_unhealthy() {
+    let mut w = World::new(spec_with_groups(0));
+    w.workers_fail_on = Some("bad");
+    w.resize(Group::Workers, "bad");
+    w.need(3);
+    w.pass(BOOT_S + LEAVE_S);
+    assert_eq!(types(&w, Group::Workers), ["bad"; 3]);
+    w.resize(Group::Workers, "small");
+    w.pass(3 * (BOOT_S + LEAVE_S));
+    assert_eq!(types(&w, Group::Workers), ["small"; 3], "{}", w.gates());
+}
+
+#[test]
+fn an_undo_does_not_wait_for_an_instance_that_never_joins() {
+    let mut w = World::new(spec_with_groups(1));
+    let old = w.nodes(Group::Core);
+    w.boots = false;
+    w.resize(Group::Core, "bad");
+    w.pass(2 * BOOT_S);
+    w.resize(Group::Core, "small");
+    w.pass(LEAVE_S);
+    assert_eq!(*resize_status(&w, Group::Core), ResizeStatus::Done, "{}", w.gates());
+    assert_eq!((w.nodes(Group::Core), w.instances(Group::Core)), (old, 3));
+}
+
+#[test]
+fn an_undo_ends_a_drain_whose_slots_do_not_fit_on_the_new_node() {
+    let mut w = World::new(spec_with_groups(1));
+    let old = w.nodes(Group::Core);
+    w.resize(Group::Core, "tiny");
+    while w.nodes(Group::Core) == old {
+        w.pass(1);
+    }
+    let new = w.nodes(Group::Core).pop().expect("the new node");
+    w.s.node_mut(&new.0).memory_mib = 50;
+    w.pass(TIMEOUT_S);
+    assert!(w.terminated.is_empty());
+    w.resize(Group::Core, "small");
+    w.pass(3 * LEAVE_S);
+    assert_eq!(*resize_status(&w, Group::Core), ResizeStatus::Done, "{}", w.gates());
+    assert_eq!((w.nodes(Group::Core), health(&w).0), (old, Health::Healthy));
+}
+
+#[test]
+fn a_drained_worker_does_not_block_a_resize() {
+    let mut w = with_workers(2);
+    let drained = w.nodes(Group::Workers)[1].clone();
+    w.s.drain(&drained.0);
+    w.resize(Group::Workers, "large");
+    w.pass(2 * (BOOT_S + LEAVE_S));
+    assert_eq!(types(&w, Group::Workers), ["large"; 2], "{}", w.gates());
+}
+
+#[test]
+fn core_does_not_shrink_if_a_volume_would_have_no_node_in_its_zone() {
+    let mut w = World::new(spec_with_groups(1));
+    let bounds = |size| Command::SetGroupBounds { group: Group::Core, min: size, max: size };
+    w.s.ok(bounds(6));
+    for slot in ["kafka-1", "kafka-2"] {
+        w.s.slot_mut(slot).volume.as_mut().expect("a volume").zone = "c".into();
+    }
+    w.s.refuses(bounds(5), "BadSpec(NoNodeForVolume");
+}
+
+#[test]
 fn a_type_must_have_room_for_the_fullest_node() {
     let w = World::new(spec_with_groups(1));
     let fits = |group, memory_mib| groups::check_resize(&w.s.state, group, memory_mib).is_ok();

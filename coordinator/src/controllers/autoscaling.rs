@@ -174,9 +174,14 @@ impl AutoScalingController {
             }
             seen.vcpus = loop_state.vcpus.get(instance_type).copied();
         }
-        let unknown = seen.active().filter(|(_, instance)| instance.launch.is_none());
+        // A node reports its type and image itself.
+        let is_needed = |id: &NodeId| {
+            seen.group == Group::Coordinators
+                || (state.is_resizing(seen.group) && !state.nodes.contains_key(id))
+        };
+        let unknown = seen.active().filter(|(id, found)| found.launch.is_none() && is_needed(id));
         let unknown: Vec<String> = unknown.map(|(id, _)| id.0.clone()).collect();
-        if seen.group == Group::Coordinators && !unknown.is_empty() {
+        if !unknown.is_empty() {
             for found in self.counted(self.region.describe_instances(&unknown).await)? {
                 if let Some(instance) = seen.instances.get_mut(&NodeId(found.id)) {
                     instance.launch =

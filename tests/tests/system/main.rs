@@ -85,6 +85,7 @@ fn scenarios() {
         scaling::life_of_workers(region, &undisturbed)
     });
     scenarios.run_full("a job without workers is an alarm", scaling::job_without_workers);
+    scenarios.run_full("workers get a new image, and it is undone", scaling::new_image_undone);
     scenarios.run_full("a burst of videos gets more workers for a while", scaling::burst);
     scenarios.run_full("a worker gets a spot notice during a job", |region| {
         scaling::spot_notice(region, &undisturbed)

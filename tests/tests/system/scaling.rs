@@ -35,7 +35,8 @@ impl DriverLog {
             let bad = ["Lost task", "task failed", "spark session started"];
             ensure!(!bad.iter().any(|words| line.contains(words)), "{line}");
             let record: Value = serde_json::from_str(line).unwrap_or_default();
-            if record["message"] == "segment done" {
+            // The last task of a job, or its only one, is logged as the end of the job.
+            if record["message"] == "segment done" || record["message"] == "job ended" {
                 let task = (record["job"].to_string(), record["segment"].to_string());
                 ensure!(done.insert(task), "done twice: {line}");
             }
@@ -167,6 +168,29 @@ pub fn spot_notice(region: &Region, undisturbed: &Hashes) -> anyhow::Result<()> 
     let stayed = now.iter().filter(|one| old.iter().any(|before| before.id == one.id));
     ensure!(stayed.count() == WORKERS - 1, "{old:?} became {now:?}");
     log.ensure_each_task_ran_once()
+}
+
+/// The workers get another image, and `--undo` gives them the first one again.
+pub fn new_image_undone(region: &Region) -> anyhow::Result<()> {
+    let ec2 = region.ec2();
+    let images = || {
+        let ids: Vec<_> = region.members("workers")?.into_iter().map(|one| one.id).collect();
+        let instances = region.block_on(ec2.describe_instances(&ids))?;
+        anyhow::Ok(instances.into_iter().map(|one| one.image).collect::<Vec<_>>())
+    };
+    let first = images()?;
+    let refused = region.ctl(&["resize", "workers", "--image", "ami-00000000"])?;
+    ensure!(refused.code == 1 && refused.stderr.contains("ami-00000000"), "{refused:?}");
+
+    let second = region.block_on(ec2.ensure_image("second", "the same files"))?;
+    region.must_succeed(&["resize", "workers", "--image", &second])?;
+    region.wait_size("workers", WORKERS, LIMIT)?;
+    ensure!(images()? == [second.as_str(); WORKERS], "{:?} is not {second}", images()?);
+
+    region.must_succeed(&["resize", "workers", "--undo"])?;
+    region.wait_size("workers", WORKERS, LIMIT)?;
+    ensure!(images()? == first, "{:?} is not {first:?}", images()?);
+    Ok(())
 }
 
 /// All coordinators are replaced, and no slot moves.

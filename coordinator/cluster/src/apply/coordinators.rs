@@ -10,10 +10,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::events::Events;
+use super::{events::Events, groups};
 use crate::model::{
     COORDINATORS, ClusterState, CoordinatorChange, CoordinatorSlot, Coordinators, EventKind, Group,
-    Member, MemberId, MemberState, NodeId, Rejection, Revision, SpecError, coordinator_subject,
+    Halt, Member, MemberId, MemberState, NodeId, Rejection, Revision, SpecError,
+    coordinator_subject,
 };
 
 /// More coordinators make writes slower and add no useful safety.
@@ -46,6 +47,7 @@ pub(crate) fn change(
             }
             found.fenced = true;
             let (slot, joining) = (found.slot, found.state == MemberState::Joining);
+            let failed = found.instance.clone().filter(|_| is_resizing && !found.leaving);
             if joining {
                 group.members.remove(member);
             }
@@ -53,7 +55,9 @@ pub(crate) fn change(
                 coordinator_subject(slot),
                 EventKind::CoordinatorFenced { member: *member },
             );
-            Ok(())
+            failed.map_or(Ok(()), |instance| {
+                groups::halt(state, Group::Coordinators, &Halt::NodeFailed { instance }, events)
+            })
         }
         CoordinatorChange::Join { slot, instance, max_apply_version } => {
             join(group, *slot, instance, *max_apply_version, events)

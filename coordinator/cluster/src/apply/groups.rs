@@ -144,6 +144,7 @@ pub fn start_resize(
     found.resize = Some(Resize { from, to: to.clone(), status: ResizeStatus::Running });
     found.join_failed = false;
     keep_undrained_nodes(state, group);
+    cancel_needless_drains(state, group, events);
     Ok(())
 }
 
@@ -177,6 +178,22 @@ fn end_resize(state: &mut ClusterState, group: Group, end: ResizeStatus) -> Resu
     let running = resize.filter(|resize| resize.status == ResizeStatus::Running);
     running.ok_or(Rejection::NoResize(group))?.status = end;
     Ok(())
+}
+
+/// After an undo, a node stays if it has the old type and still holds a slot that must move. Such a
+/// drain may never end, for example because the slot does not fit on the new type.
+fn cancel_needless_drains(state: &mut ClusterState, group: Group, events: &mut Events) {
+    let needless = state.nodes_of(group).filter(|(id, node)| {
+        (node.leaving, node.lifecycle) == (Some(Leave::Resize), Lifecycle::Draining)
+            && !state.is_outdated(node)
+            && state.held_by(id).any(|(_, slot)| slot.node.is_none())
+    });
+    let needless: Vec<NodeId> = needless.map(|(id, _)| id.clone()).collect();
+    for (id, node) in state.nodes.iter_mut().filter(|(id, _)| needless.contains(id)) {
+        (node.leaving, node.lifecycle) = (None, Lifecycle::Ready);
+        events.record(id, EventKind::NodeDrainCancelled);
+    }
+    spec::create_slots(state);
 }
 
 /// A node that a resize has chosen stays if its drain has not started.

@@ -77,7 +77,32 @@ fn checked_size(
     if nodes < old && (nodes as usize) < settings.zones.len() {
         return Err(SpecError::ZoneWithoutNode(settings.zones.len()));
     }
+    if nodes < old {
+        check_volumes_fit(state, spec, settings, nodes)?;
+    }
     Ok(nodes)
+}
+
+/// A volume stays in its zone, and a node holds at most one slot of a role.
+fn check_volumes_fit(
+    state: &ClusterState,
+    spec: &Spec,
+    settings: &GroupSpec,
+    nodes: u32,
+) -> Result<(), SpecError> {
+    for (zone, share) in settings.shares(nodes) {
+        let Some(zone) = zone else { continue };
+        for (name, role) in &spec.roles {
+            let mut kept = state.slots_of(name).filter(|(id, slot)| {
+                id.index <= role.slots_on(nodes)
+                    && slot.volume.as_ref().is_some_and(|volume| volume.zone == *zone)
+            });
+            if let Some((slot, _)) = kept.nth(share as usize) {
+                return Err(SpecError::NoNodeForVolume { slot: slot.clone(), zone: zone.clone() });
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Changes the number of slots of one role. The planner removes surplus slots, the highest first.

@@ -38,10 +38,18 @@ fn latest(state: &ClusterState) -> Option<&Resize> {
     state.groups.get(&Group::Coordinators)?.resize.as_ref()
 }
 
+/// The member that needs a successor: the one that the resize chose, or one that failed.
+fn replaced(state: &ClusterState) -> Option<(MemberId, &Member)> {
+    let group = &state.coordinators;
+    let has_failed = |member: &Member| member.fenced && group.slots.contains_key(&member.slot);
+    let mut members = group.members.iter().map(|(id, member)| (*id, member));
+    group.leaving().or_else(|| members.find(|(_, member)| has_failed(member)))
+}
+
 /// The terminated member whose successor a running resize waits for, and the target of the resize.
 pub fn awaited(state: &ClusterState) -> Option<(MemberId, &Launch)> {
     let resize = latest(state).filter(|resize| resize.status == ResizeStatus::Running)?;
-    let (id, member) = state.coordinators.leaving()?;
+    let (id, member) = replaced(state)?;
     member.fenced.then_some((id, &resize.to))
 }
 
@@ -76,7 +84,7 @@ struct Running<'a> {
 impl Running<'_> {
     fn decide(&self, waited_ms: u64) -> Result<Step, GateReason> {
         let group = Group::Coordinators;
-        let leaving = self.state.coordinators.leaving();
+        let leaving = replaced(self.state);
         if let Some((_, member)) = leaving
             && member.fenced
             && waited_ms >= TIMEOUT_MS

@@ -136,6 +136,7 @@ impl<'a> Managed<'a> {
         for (id, _) in seen.active() {
             let is_due = match self.state.nodes.get(id) {
                 Some(node) => has_left(id, node),
+                None if self.is_obsolete(id) => true,
                 None => self.now.join_failed && self.has_failed_to_join(id),
             };
             if is_due {

@@ -93,7 +93,7 @@ impl<'a> Managed<'a> {
         let leaves = |(_, node): &(&NodeId, &Node)| node.is_live() && node.leaving.is_some();
         for (id, node) in state.nodes_of(self.group).filter(leaves) {
             let reason = if node.lifecycle == Lifecycle::Ready {
-                if self.is_replaced(node) {
+                if self.is_replaced(node) || self.is_unusable_worker(id) {
                     decision.commands.push(Command::DrainReplaced { node: id.clone() });
                     continue;
                 }
@@ -117,6 +117,11 @@ impl<'a> Managed<'a> {
             let ready = staying.filter(|(id, _)| !unready.contains(id) && self.is_heard(id));
             node.is_in(zone) && ready.count() >= share as usize
         })
+    }
+
+    /// Such a node has no data and gets no tasks, so nothing is lost if it leaves first.
+    fn is_unusable_worker(self, id: &NodeId) -> bool {
+        self.group == Group::Workers && unready(self.state, self.obs).contains(id)
     }
 
     fn is_heard(self, id: &NodeId) -> bool {
@@ -144,10 +149,14 @@ impl<'a> Managed<'a> {
             state.slots.iter().filter(|(id, slot)| slot.volume.is_some() && !state.is_surplus(id));
         let with_data: Vec<&NodeId> =
             with_data.filter_map(|(_, slot)| slot.holder.as_ref()).collect();
+        // After an undo, the node that was to replace another one is the surplus.
+        let outdated_first = state.is_resizing(self.group)
+            && staying.iter().all(|(id, node)| state.is_outdated(node) || !unready.contains(id));
         staying.sort_by_cached_key(|(id, node)| {
+            let is_current = !state.is_outdated(node);
             let volumes = with_data.iter().filter(|holder| *holder == id).count();
             let tasks = tasks.get(node.address.as_str()).copied();
-            (volumes, tasks, !unready.contains(id), !state.is_outdated(node))
+            (tasks, outdated_first && is_current, volumes, !unready.contains(id), is_current)
         });
         let leave =
             |(id, _): (&NodeId, _)| Command::NodeLeaves { node: id.clone(), why: Leave::ScaleIn };
@@ -163,7 +172,7 @@ impl<'a> Managed<'a> {
             _ => (resize.is_some() && self.state.is_outdated(node)).then_some(Leave::Resize),
         };
         let nodes = || self.state.nodes_of(self.group);
-        let due: Vec<_> = nodes().filter_map(|(id, node)| Some((id, why(id, node)?))).collect();
+        let mut due: Vec<_> = nodes().filter_map(|(id, node)| Some((id, why(id, node)?))).collect();
         if (due.is_empty() && resize.is_none()) || nodes().any(|(_, node)| node.leaving.is_some()) {
             return;
         }
@@ -175,9 +184,14 @@ impl<'a> Managed<'a> {
         }
         let unhealthy = self.unhealthy();
         // The node may be the cause, for example because its type is too small.
-        let is_safe = |id: &NodeId| unhealthy.iter().all(|(_, node)| *node == Some(id));
-        match (due.into_iter().find(|(id, _)| is_safe(id)), unhealthy.first()) {
-            (Some((id, why)), _) => {
+        let is_alone = |id: &NodeId| unhealthy.iter().all(|(_, node)| *node == Some(id));
+        // An image may break all workers. An unhealthy replacement still blocks the next one.
+        due.sort_by_cached_key(|(id, _)| !self.is_unusable_worker(id));
+        let is_due = |id: &NodeId| due.iter().any(|(other, _)| *other == id);
+        let only_due_fail = unhealthy.iter().all(|(_, node)| node.is_some_and(is_due));
+        let is_safe = |id: &NodeId| is_alone(id) || (only_due_fail && self.is_unusable_worker(id));
+        match (due.iter().find(|(id, _)| is_safe(id)), unhealthy.first()) {
+            (Some(&(id, why)), _) => {
                 decision.commands.push(Command::NodeLeaves { node: id.clone(), why });
             }
             (None, Some((name, _))) => {

@@ -129,6 +129,19 @@ impl<'a> Managed<'a> {
     fn has_failed_to_join(self, id: &NodeId) -> bool {
         !self.state.nodes.contains_key(id)
             && self.is_overdue(self.obs.scaling.unjoined_since_ms.get(id))
+            && !self.is_obsolete(id)
+    }
+
+    /// Whether an instance was launched before the running resize changed its launch template.
+    fn is_obsolete(self, id: &NodeId) -> bool {
+        let resize = self.now.resize.as_ref().filter(|_| self.state.is_resizing(self.group));
+        resize.is_some_and(|resize| {
+            self.auto_scaling().any(|(_, seen)| {
+                let launch = seen.instances.get(id).and_then(|instance| instance.launch.as_ref());
+                seen.template.as_ref() == Some(&resize.to)
+                    && launch.is_some_and(|launch| *launch != resize.to)
+            })
+        })
     }
 
     fn block(self, decision: &mut Decision, reason: GateReason) {

@@ -116,7 +116,7 @@ pub enum ResizeStatus {
 pub enum Halt {
     #[error("the new instance {instance} did not join")]
     NotJoined { instance: NodeId },
-    #[error("the new instance {instance} failed")]
+    #[error("the instance {instance} failed")]
     NodeFailed { instance: NodeId },
     #[error("the new instance of coordinator {slot} did not become a voter")]
     NoVoter { slot: u32 },

@@ -204,6 +204,11 @@ pub enum SpecError {
     CoreTooSmall { role: RoleName, slots: u32, nodes: u32 },
     #[error("core must keep a node in each of its {0} zones, because volumes stay in their zone")]
     ZoneWithoutNode(usize),
+    #[error(
+        "{zone} would have no node for the volume of {slot}; first give the slot a node in \
+         another zone with `vpctl move {slot} --to NODE --empty-disk`"
+    )]
+    NoNodeForVolume { slot: SlotId, zone: Zone },
     #[error("{0} coordinators: use 1, 3, 5 or 7, numbered from 1")]
     CoordinatorCount(usize),
     #[error("two coordinators have the same address")]

@@ -159,3 +159,16 @@ fn a_successor_that_never_votes_halts_the_resize_and_an_undo_replaces_only_it() 
     assert_eq!(resizing.next(0), Ok(None));
     assert_eq!((resizing.status(), resizing.group.members()), (ResizeStatus::Done, ids([1, 2, 4])));
 }
+
+#[test]
+fn a_successor_that_fails_later_halts_the_resize_and_an_undo_replaces_its_successor() {
+    let mut resizing = Resizing::start();
+    resizing.terminate(3);
+    resizing.join(3, "i-new-3");
+    resizing.group.terminated(4);
+    let why = Halt::NodeFailed { instance: "i-new-3".into() };
+    assert_eq!(resizing.next(0), Err(GateReason::ResizeHalted { why }));
+    resizing.launch(3, "i-never-joins");
+    resizing.resize("small");
+    assert_eq!(resizing.next(0), Ok(Some(Step::Terminate("i-never-joins".into()))));
+}
