@@ -16,7 +16,9 @@ function ofJob(job: Job): string {
   const reason = job.reason ? `. ${job.reason}` : "";
   if (isOver(job)) return `${job.file}: ${job.state}${reason}`;
   if (reason && job.state === "processing") return `${job.file}: no progress${reason}`;
-  const tenths = Math.floor(10 * (job.segments ? finished(job) / job.segments.length : (job.progress ?? 0)));
+  const tenths = Math.floor(
+    10 * (job.segments ? finished(job) / job.segments.length : (job.progress ?? 0)),
+  );
   return tenths ? `${job.file}: ${10 * tenths}% processed` : "";
 }
 
@@ -27,7 +29,9 @@ effect(() => {
     now.set(id, tenths ? `${name}: ${10 * tenths}% uploaded` : "");
   }
   for (const job of jobs.value.values()) now.set(job.job, ofJob(job));
-  const news = [...now].filter(([id, text]) => text && last && last.get(id) !== text).map(([, text]) => text);
+  const news = [...now]
+    .filter(([id, text]) => text && last && last.get(id) !== text)
+    .map(([, text]) => text);
   if (news.length) spoken.value = news.join(". ");
   if (connection.value !== "loading") last = now;
 });

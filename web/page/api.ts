@@ -12,7 +12,9 @@ export class Refused extends Error {
   readonly code: string;
 
   constructor(status: number, fault: Partial<Fault>) {
-    super(fault.error ?? "The service answered something unexpected. The page tries again by itself.");
+    super(
+      fault.error ?? "The service answered something unexpected. The page tries again by itself.",
+    );
     this.status = status;
     this.code = fault.code ?? "";
   }
@@ -24,14 +26,24 @@ export class Refused extends Error {
 }
 
 /** Throws a TypeError for each network failure, as `fetch` does, and also for a timeout. */
-export async function call<Answer>(method: "GET" | "POST" | "DELETE", path: string, body?: object, signal?: AbortSignal, timeoutMs = 30_000): Promise<Answer> {
+export async function call<Answer>(
+  method: "GET" | "POST" | "DELETE",
+  path: string,
+  body?: object,
+  signal?: AbortSignal,
+  timeoutMs = 30_000,
+): Promise<Answer> {
   const timeout = AbortSignal.timeout(timeoutMs);
   const response = await fetch(path, {
     method,
-    ...(body ? { body: JSON.stringify(body), headers: { "content-type": "application/json" } } : {}),
+    ...(body
+      ? { body: JSON.stringify(body), headers: { "content-type": "application/json" } }
+      : {}),
     signal: signal ? AbortSignal.any([signal, timeout]) : timeout,
   }).catch((error: unknown) => {
-    throw timeout.aborted && !signal?.aborted ? new TypeError("The server does not answer.", { cause: error }) : error;
+    throw timeout.aborted && !signal?.aborted
+      ? new TypeError("The server does not answer.", { cause: error })
+      : error;
   });
   const answer: unknown = await response.json().catch(() => ({}));
   if (response.status === 401) signedOut.value ??= (answer as Fault).error;

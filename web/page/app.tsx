@@ -27,11 +27,19 @@ const search = signal("");
 const FIRST = 30;
 const shown = signal(FIRST);
 
-const openJobs = computed(() => [...jobs.value.values()].filter((job) => !isOver(job)).sort((a, b) => a.submitted_unix_ms - b.submitted_unix_ms));
-const overJobs = computed(() => [...jobs.value.values()].filter(isOver).sort((a, b) => endOf(b) - endOf(a)));
+const openJobs = computed(() =>
+  [...jobs.value.values()]
+    .filter((job) => !isOver(job))
+    .sort((a, b) => a.submitted_unix_ms - b.submitted_unix_ms),
+);
+const overJobs = computed(() =>
+  [...jobs.value.values()].filter(isOver).sort((a, b) => endOf(b) - endOf(a)),
+);
 const found = computed(() => {
   const words = search.value.toLowerCase().split(/\s+/);
-  return overJobs.value.filter((job) => words.every((word) => job.file.toLowerCase().includes(word)));
+  return overJobs.value.filter((job) =>
+    words.every((word) => job.file.toLowerCase().includes(word)),
+  );
 });
 
 function endOf(job: Job): number {
@@ -50,7 +58,8 @@ export const chooseVideos = (): Promise<void> => attempt(async () => add(await c
 export async function loadRecipes(): Promise<void> {
   recipes.value = await call<Recipe[]>("GET", "/api/recipes");
   const last = localStorage.getItem("recipe");
-  recipe.value = recipes.value.find((one) => one.name === last)?.name ?? recipes.value[0]?.name ?? "";
+  recipe.value =
+    recipes.value.find((one) => one.name === last)?.name ?? recipes.value[0]?.name ?? "";
 }
 
 export function App() {
@@ -93,7 +102,8 @@ function Header() {
       <ClusterHealth cluster={cluster.value} />
     ) : (
       <>
-        <b>{active ? `${count(active, "video")} in progress.` : "Ready."}</b> <span>{active ? "You can close this page at any time" : "Nothing in progress"}</span>
+        <b>{active ? `${count(active, "video")} in progress.` : "Ready."}</b>{" "}
+        <span>{active ? "You can close this page at any time" : "Nothing in progress"}</span>
       </>
     ),
   };
@@ -133,7 +143,11 @@ function Drop({ isFirst }: { isFirst: boolean }) {
       void attempt(async () => {
         const picked = await files;
         if (picked.length) await add(picked);
-        else tell("No videos were found in what you dropped. If it was a folder, open it and choose the videos in it.");
+        else
+          tell(
+            "No videos were found in what you dropped. " +
+              "If it was a folder, open it and choose the videos in it.",
+          );
       });
     };
     addEventListener("dragover", over, { signal: end.signal });
@@ -141,10 +155,15 @@ function Drop({ isFirst }: { isFirst: boolean }) {
     return () => end.abort();
   }, []);
   return (
-    <section class={`drop ${isOver.value ? "over" : ""} ${isFirst ? "large" : ""}`} aria-label="Upload">
+    <section
+      class={`drop ${isOver.value ? "over" : ""} ${isFirst ? "large" : ""}`}
+      aria-label="Upload"
+    >
       <div>
         <b>{isOver.value ? "Drop to upload" : "Drop videos anywhere"}</b>
-        <small>Up to 200 GB per file. If you close this page, uploads resume when you come back.</small>
+        <small>
+          Up to 200 GB per file. If you close this page, uploads resume when you come back.
+        </small>
       </div>
       <select
         aria-label="Recipe"
@@ -237,7 +256,9 @@ function Finished() {
           onInput={(event) => (search.value = event.currentTarget.value)}
         />
       )}
-      {search.value && !list.length && <p class="none">No finished video has "{search.value}" in its name.</p>}
+      {search.value && !list.length && (
+        <p class="none">No finished video has "{search.value}" in its name.</p>
+      )}
       {[...days].map(([name, group]) => (
         <section key={name} aria-label={name}>
           <h2>{name}</h2>
@@ -261,5 +282,9 @@ function showInTitle(): void {
   const bytes = sending.reduce((sum, one) => sum + one.bytes, 0);
   const arrived = sending.reduce((sum, one) => sum + one.arrived, 0);
   const processing = openJobs.value.length;
-  document.title = sending.length ? `${Math.floor((100 * arrived) / bytes)}% uploaded – vp` : processing ? `${count(processing, "video")} in progress – vp` : "vp";
+  document.title = sending.length
+    ? `${Math.floor((100 * arrived) / bytes)}% uploaded – vp`
+    : processing
+      ? `${count(processing, "video")} in progress – vp`
+      : "vp";
 }

@@ -17,8 +17,11 @@ export async function crc32(bytes: Uint8Array): Promise<string> {
     // A hidden page draws nothing, and its timers wait up to a second.
     if (from && !document.hidden) await new Promise((resume) => setTimeout(resume));
     const end = Math.min(from + SLICE, bytes.length);
-    for (let at = from; at < end; at++) crc = (crc >>> 8) ^ (TABLE[(crc ^ (bytes[at] as number)) & 0xff] as number);
+    for (let at = from; at < end; at++)
+      crc = (crc >>> 8) ^ (TABLE[(crc ^ (bytes[at] as number)) & 0xff] as number);
   }
   const value = ~crc >>> 0;
-  return btoa(String.fromCharCode(value >>> 24, (value >>> 16) & 0xff, (value >>> 8) & 0xff, value & 0xff));
+  return btoa(
+    String.fromCharCode(value >>> 24, (value >>> 16) & 0xff, (value >>> 8) & 0xff, value & 0xff),
+  );
 }

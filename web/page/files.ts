@@ -7,16 +7,20 @@ export interface Picked {
 }
 
 const EXTENSIONS =
-  "mp4 m4v mov mkv webm avi mts m2ts ts wmv asf mpg mpeg vob 3gp 3g2 mxf flv f4v ogv ogm dv rm rmvb divx gif m4a mp3 wav flac aac ogg opus";
+  "mp4 m4v mov mkv webm avi mts m2ts ts wmv asf mpg mpeg vob 3gp 3g2 mxf " +
+  "flv f4v ogv ogm dv rm rmvb divx gif m4a mp3 wav flac aac ogg opus";
 const VIDEO_NAME = new RegExp(`\\.(${EXTENSIONS.replaceAll(" ", "|")})$`, "i");
-const OTHER_TYPE = /^(text|font|model)\/|^image\/(?!gif)|^application\/(pdf|zip|json|xml|msword|rtf|x-7z|x-tar|gzip|vnd\.(ms|openxml|oasis))/;
+const OTHER_TYPE =
+  /^(text|font|model)\/|^image\/(?!gif)|^application\/(pdf|zip|json|xml|msword|rtf|x-7z|x-tar|gzip|vnd\.(ms|openxml|oasis))/;
 
 /** Opens the system's dialog. Resolves with nothing if the person closes it. */
 export async function choose(): Promise<Picked[]> {
   if (!window.showOpenFilePicker) return chooseByInput();
   try {
     const handles = await window.showOpenFilePicker({ multiple: true });
-    return await Promise.all(handles.map(async (handle) => ({ file: await handle.getFile(), handle })));
+    return await Promise.all(
+      handles.map(async (handle) => ({ file: await handle.getFile(), handle })),
+    );
   } catch (error) {
     if (error instanceof DOMException && error.name === "AbortError") return [];
     throw error;
@@ -41,7 +45,11 @@ function chooseByInput(): Promise<Picked[]> {
  */
 export async function dropped(transfer: DataTransfer): Promise<Picked[]> {
   const items = [...transfer.items].filter((item) => item.kind === "file");
-  const found = items.map((item) => ({ file: item.getAsFile(), entry: item.webkitGetAsEntry?.(), handle: item.getAsFileSystemHandle?.() }));
+  const found = items.map((item) => ({
+    file: item.getAsFile(),
+    entry: item.webkitGetAsEntry?.(),
+    handle: item.getAsFileSystemHandle?.(),
+  }));
   const picked = await Promise.all(
     found.map(async ({ file, entry, handle }): Promise<Picked[]> => {
       const opened = await handle?.catch(() => null);
@@ -58,7 +66,8 @@ async function folder(directory: FileSystemDirectoryHandle): Promise<Picked[]> {
   const picked: Picked[] = [];
   for await (const one of directory.values()) {
     if (one instanceof FileSystemDirectoryHandle) picked.push(...(await folder(one)));
-    else if (one instanceof FileSystemFileHandle && VIDEO_NAME.test(one.name)) picked.push({ file: await one.getFile(), handle: one });
+    else if (one instanceof FileSystemFileHandle && VIDEO_NAME.test(one.name))
+      picked.push({ file: await one.getFile(), handle: one });
   }
   return picked;
 }
@@ -69,7 +78,9 @@ async function folder(directory: FileSystemDirectoryHandle): Promise<Picked[]> {
  */
 export function objection(file: File): string | undefined {
   if (file.size === 0) return `"${file.name}" is empty. Check the file and choose it again.`;
-  if (file.size > 200e9) return `"${file.name}" is larger than 200 GB. Split it, or make a smaller copy.`;
-  if (OTHER_TYPE.test(file.type) && !VIDEO_NAME.test(file.name)) return `"${file.name}" is not a video.`;
+  if (file.size > 200e9)
+    return `"${file.name}" is larger than 200 GB. Split it, or make a smaller copy.`;
+  if (OTHER_TYPE.test(file.type) && !VIDEO_NAME.test(file.name))
+    return `"${file.name}" is not a video.`;
   return undefined;
 }

@@ -16,7 +16,8 @@ import { count, size, span } from "./text.ts";
 import { Warning } from "./warning.tsx";
 import type { Job } from "../service/schema.ts";
 
-const act = (job: Job, action: "cancel" | "retry") => attempt(() => call("POST", `/api/jobs/${job.job}/${action}`));
+const act = (job: Job, action: "cancel" | "retry") =>
+  attempt(() => call("POST", `/api/jobs/${job.job}/${action}`));
 
 /** The driver's reason while the cluster grows from zero workers. That is no fault. */
 const WORKER_STARTS = "Waiting for a worker to start.";
@@ -43,12 +44,20 @@ function OpenCard({ job }: { job: Job }) {
         <div class="acts">
           {isPlaying && <ClosePlayer file={job.file} />}
           {done > 0 && job.segment_output && !isPlaying && (
-            <button type="button" onClick={() => playSegment(job, job.segments?.indexOf("1") ?? 0)} aria-label={`Watch finished parts of ${job.file}`}>
+            <button
+              type="button"
+              onClick={() => playSegment(job, job.segments?.indexOf("1") ?? 0)}
+              aria-label={`Watch finished parts of ${job.file}`}
+            >
               Watch
             </button>
           )}
           {isOwn(job) && !job.cancel_requested && (
-            <button type="button" onClick={() => act(job, "cancel")} aria-label={`Cancel ${job.file}`}>
+            <button
+              type="button"
+              onClick={() => act(job, "cancel")}
+              aria-label={`Cancel ${job.file}`}
+            >
               Cancel
             </button>
           )}
@@ -68,12 +77,22 @@ function WhyItWaits({ job }: { job: Job }) {
 }
 
 function Progress({ job }: { job: Job }) {
-  if (job.segments) return <Segments job={job} segments={job.segments} play={(segment) => playSegment(job, segment)} />;
+  if (job.segments)
+    return (
+      <Segments job={job} segments={job.segments} play={(segment) => playSegment(job, segment)} />
+    );
   const isStalled = job.reason && job.reason !== WORKER_STARTS;
   if (job.progress === null) return <div class={isStalled ? "bar" : "bar busy"} />;
   const percent = Math.floor(100 * job.progress);
   return (
-    <div class="bar" role="progressbar" aria-label={`Processing of ${job.file}`} aria-valuemin={0} aria-valuemax={100} aria-valuenow={percent}>
+    <div
+      class="bar"
+      role="progressbar"
+      aria-label={`Processing of ${job.file}`}
+      aria-valuemin={0}
+      aria-valuemax={100}
+      aria-valuenow={percent}
+    >
       <i style={{ width: `${percent}%` }} />
     </div>
   );
@@ -87,7 +106,9 @@ function playSegment(job: Job, segment: number): void {
     title: `Part ${segment + 1} of ${job.file}`,
     source: `/api/jobs/${job.job}/segments/${segment}`,
     seconds: 0,
-    note: `Part ${segment + 1} of ${job.segments?.length}. The sound comes with the finished video.`,
+    note:
+      `Part ${segment + 1} of ${job.segments?.length}. ` +
+      "The sound comes with the finished video.",
     ...(next > 0 ? { next: () => playSegment(job, next) } : {}),
   };
 }
@@ -100,13 +121,18 @@ function Status({ job, done }: { job: Job; done: number }) {
     case "uploaded":
       return (
         <p>
-          <b>Uploaded.</b> {waited > 60 ? `Other videos are read first. Waiting time so far: ${span(waited)}` : "The video is being read"}
+          <b>Uploaded.</b>{" "}
+          {waited > 60
+            ? `Other videos are read first. Waiting time so far: ${span(waited)}`
+            : "The video is being read"}
         </p>
       );
     case "queued":
       return (
         <p>
-          <b>Ready to process.</b> {job.segments ? `${count(job.segments.length, "segment")}, waiting` : "Waiting"} for a free worker
+          <b>Ready to process.</b>{" "}
+          {job.segments ? `${count(job.segments.length, "segment")}, waiting` : "Waiting"} for a
+          free worker
         </p>
       );
     case "closing":
@@ -116,7 +142,16 @@ function Status({ job, done }: { job: Job; done: number }) {
         </p>
       );
     default: {
-      if (!job.segments) return <p>{job.progress === null ? <b>Processing</b> : <b>{Math.floor(job.progress * 100)}% processed</b>}</p>;
+      if (!job.segments)
+        return (
+          <p>
+            {job.progress === null ? (
+              <b>Processing</b>
+            ) : (
+              <b>{Math.floor(job.progress * 100)}% processed</b>
+            )}
+          </p>
+        );
       const total = job.segments.length;
       const left = secondsLeft(job);
       const estimate = left ? `, about ${span(left)} left` : "";
@@ -149,7 +184,14 @@ function OverCard({ job }: { job: Job }) {
   const watch = (seconds: number) => {
     if (!media) return;
     const picture = poster && addressOf(result, poster);
-    playing.value = { job: job.job, title: job.file, source: addressOf(result, media), seconds, isSound: media.kind === "audio", poster: picture };
+    playing.value = {
+      job: job.job,
+      title: job.file,
+      source: addressOf(result, media),
+      seconds,
+      isSound: media.kind === "audio",
+      poster: picture,
+    };
   };
   const deletion = deletedOn(job, now());
   const took = job.closed_unix_ms ? (job.closed_unix_ms - job.submitted_unix_ms) / 1000 : undefined;
@@ -158,7 +200,13 @@ function OverCard({ job }: { job: Job }) {
       <h3>{job.file}</h3>
       {job.state === "done" && (
         <p>
-          <b>Done.</b> {[job.duration_s && contents(result, job.duration_s), took && `processed in ${span(took)}`].filter(Boolean).join(", ")}
+          <b>Done.</b>{" "}
+          {[
+            job.duration_s && contents(result, job.duration_s),
+            took && `processed in ${span(took)}`,
+          ]
+            .filter(Boolean)
+            .join(", ")}
           {deletion && `. Will be deleted on ${deletion}`}
         </p>
       )}
@@ -170,23 +218,40 @@ function OverCard({ job }: { job: Job }) {
       <div class="acts">
         {playing.value?.job === job.job && <ClosePlayer file={job.file} />}
         {media && playing.value?.job !== job.job && (
-          <button type="button" class="first" onClick={() => watch(0)} aria-label={`Play ${job.file}`}>
+          <button
+            type="button"
+            class="first"
+            onClick={() => watch(0)}
+            aria-label={`Play ${job.file}`}
+          >
             Play
           </button>
         )}
         {saved && (
-          <a class="button" href={`${addressOf(result, saved)}?download`} aria-label={`Download ${job.file}, ${size(saved.bytes)}`}>
+          <a
+            class="button"
+            href={`${addressOf(result, saved)}?download`}
+            aria-label={`Download ${job.file}, ${size(saved.bytes)}`}
+          >
             Download ({size(saved.bytes)})
           </a>
         )}
         {isOwn(job) && job.state === "done" && <ShareButton job={job} />}
         {isOwn(job) && job.state !== "done" && (
-          <button type="button" onClick={() => act(job, "retry")} aria-label={`Try again: ${job.file}`}>
+          <button
+            type="button"
+            onClick={() => act(job, "retry")}
+            aria-label={`Try again: ${job.file}`}
+          >
             Try again
           </button>
         )}
         {job.state === "failed" && (
-          <button type="button" onClick={() => attempt(() => copyDetails(job))} aria-label={`Copy error details of ${job.file}`}>
+          <button
+            type="button"
+            onClick={() => attempt(() => copyDetails(job))}
+            aria-label={`Copy error details of ${job.file}`}
+          >
             Copy error details
           </button>
         )}
@@ -203,7 +268,12 @@ function Delete({ job }: { job: Job }) {
   const [isAsking, ask] = useState(false);
   if (!isAsking) {
     return (
-      <button type="button" class="last" onClick={() => ask(true)} aria-label={`Delete ${job.file}`}>
+      <button
+        type="button"
+        class="last"
+        onClick={() => ask(true)}
+        aria-label={`Delete ${job.file}`}
+      >
         Delete
       </button>
     );
@@ -211,7 +281,11 @@ function Delete({ job }: { job: Job }) {
   return (
     <span class="last ask" role="group" aria-label={`Delete ${job.file}?`}>
       Delete the original and all results?
-      <button type="button" class="danger" onClick={() => attempt(() => call("DELETE", `/api/jobs/${job.job}`))}>
+      <button
+        type="button"
+        class="danger"
+        onClick={() => attempt(() => call("DELETE", `/api/jobs/${job.job}`))}
+      >
         Delete for ever
       </button>
       <button type="button" ref={(button) => button?.focus()} onClick={() => ask(false)}>
@@ -222,7 +296,12 @@ function Delete({ job }: { job: Job }) {
 }
 
 async function copyDetails(job: Job): Promise<void> {
-  const lines = [`file: ${job.file} (${job.bytes} bytes)`, `recipe: ${job.recipe}`, `job: ${job.job}`, `reason: ${job.reason}`];
+  const lines = [
+    `file: ${job.file} (${job.bytes} bytes)`,
+    `recipe: ${job.recipe}`,
+    `job: ${job.job}`,
+    `reason: ${job.reason}`,
+  ];
   await copyText(lines.join("\n"));
   tell("The error details are in the clipboard.");
 }
@@ -231,6 +310,12 @@ async function copyDetails(job: Job): Promise<void> {
 function contents(result: Result, seconds: number): string {
   const media = playable(result);
   const height = /^\d+p\b/.exec(media?.name ?? "")?.[0];
-  const what = { audio: "sound", excerpt: "video, shown in a short preview", transcode: height ? `${height} video` : "video", hls: "video in several sizes" };
-  return `${span(seconds)} of ${what[media?.kind as keyof typeof what] ?? "video, shown in pictures"}`;
+  const what = {
+    audio: "sound",
+    excerpt: "video, shown in a short preview",
+    transcode: height ? `${height} video` : "video",
+    hls: "video in several sizes",
+  };
+  const content = what[media?.kind as keyof typeof what] ?? "video, shown in pictures";
+  return `${span(seconds)} of ${content}`;
 }

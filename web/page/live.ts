@@ -60,7 +60,12 @@ export function secondsLeft(job: Job): number | undefined {
   const [first, last] = [samples?.[0], samples?.at(-1)];
   if (!first || !last || last.done - first.done < 2) return undefined;
   const eachMs = (last.at - first.at) / (last.done - first.done);
-  return Math.max(1, ((job.segments?.length ?? 0) - last.done) * eachMs - (performance.now() - last.at)) / 1000;
+  return (
+    Math.max(
+      1,
+      ((job.segments?.length ?? 0) - last.done) * eachMs - (performance.now() - last.at),
+    ) / 1000
+  );
 }
 
 export function connect(): void {
@@ -76,7 +81,8 @@ export function connect(): void {
     return;
   }
   stream = new EventSource("/api/events");
-  for (const event of ["state", "job", "cluster", "gone", "alive"]) stream.addEventListener(event, expectMore);
+  for (const event of ["state", "job", "cluster", "gone", "alive"])
+    stream.addEventListener(event, expectMore);
   expectMore();
   stream.addEventListener("state", (event) => {
     take(JSON.parse(event.data));

@@ -17,6 +17,7 @@ if (location.pathname.startsWith("/watch/")) {
   render(<App />, root);
   const user = await session();
   connect();
-  for (const load of [loadRecipes, loadMe]) void persist(load, { waiting: () => undefined }, new AbortController().signal);
+  for (const load of [loadRecipes, loadMe])
+    void persist(load, { waiting: () => undefined }, new AbortController().signal);
   void restore(user);
 }

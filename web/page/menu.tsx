@@ -32,7 +32,9 @@ export function Menu({ upload }: { upload: () => void }) {
   }, [isMenuOpen.value]);
   useEffect(() => {
     const pressed = (event: KeyboardEvent) => {
-      const isTyping = event.target instanceof Element && event.target.closest("input, select, textarea, video, dialog");
+      const isTyping =
+        event.target instanceof Element &&
+        event.target.closest("input, select, textarea, video, dialog");
       if (!isOn.value || isTyping || event.ctrlKey || event.metaKey || event.altKey) return;
       const actions: Record<string, () => void> = {
         u: upload,

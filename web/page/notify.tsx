@@ -11,7 +11,11 @@ const permission = signal<NotificationPermission>(isPossible ? Notification.perm
 export function NotifyMe() {
   if (permission.value !== "default") return null;
   return (
-    <button type="button" class="small" onClick={async () => (permission.value = await Notification.requestPermission())}>
+    <button
+      type="button"
+      class="small"
+      onClick={async () => (permission.value = await Notification.requestPermission())}
+    >
       Notify me when a video is ready
     </button>
   );
@@ -23,9 +27,15 @@ let open = new Set<string>();
 effect(() => {
   const all = [...jobs.value.values()];
   for (const job of all) {
-    if (!open.has(job.job) || !isOver(job) || !document.hidden || permission.peek() !== "granted") continue;
-    const text = { done: "is ready", failed: "could not be processed", cancelled: "was cancelled" }[job.state as "done" | "failed" | "cancelled"];
-    const notification = new Notification(`${job.file} ${text}`, { body: job.reason ?? "", tag: job.job });
+    if (!open.has(job.job) || !isOver(job) || !document.hidden || permission.peek() !== "granted")
+      continue;
+    const text = { done: "is ready", failed: "could not be processed", cancelled: "was cancelled" }[
+      job.state as "done" | "failed" | "cancelled"
+    ];
+    const notification = new Notification(`${job.file} ${text}`, {
+      body: job.reason ?? "",
+      tag: job.job,
+    });
     notification.onclick = () => window.focus();
   }
   open = new Set(all.filter((job) => !isOver(job)).map((job) => job.job));

@@ -32,7 +32,10 @@ function open(): Promise<IDBDatabase> {
   return database;
 }
 
-async function run<T>(mode: IDBTransactionMode, work: (store: IDBObjectStore) => IDBRequest<T>): Promise<T | undefined> {
+async function run<T>(
+  mode: IDBTransactionMode,
+  work: (store: IDBObjectStore) => IDBRequest<T>,
+): Promise<T | undefined> {
   try {
     const store = (await open()).transaction(STORE, mode).objectStore(STORE);
     return await new Promise((done, fail) => {
@@ -48,7 +51,8 @@ async function run<T>(mode: IDBTransactionMode, work: (store: IDBObjectStore) =>
 }
 
 export const saved = {
-  all: async (): Promise<SavedUpload[]> => (await run<SavedUpload[]>("readonly", (store) => store.getAll())) ?? [],
+  all: async (): Promise<SavedUpload[]> =>
+    (await run<SavedUpload[]>("readonly", (store) => store.getAll())) ?? [],
   put: (upload: SavedUpload) => run("readwrite", (store) => store.put(upload)),
   delete: (id: string) => run("readwrite", (store) => store.delete(id)),
 };

@@ -23,15 +23,31 @@ export interface Progress {
   waiting: (isWaiting: boolean, cause?: unknown) => void;
 }
 
-export async function sendParts(file: File, upload: string, partBytes: number, progress: Progress, signal: AbortSignal): Promise<void> {
+export async function sendParts(
+  file: File,
+  upload: string,
+  partBytes: number,
+  progress: Progress,
+  signal: AbortSignal,
+): Promise<void> {
   const path = `/api/uploads/${upload}`;
   const sizeOf = (number: number) => Math.min(partBytes, file.size - (number - 1) * partBytes);
-  const { parts } = await persist(() => call<UploadedParts>("GET", path, undefined, signal), progress, signal);
-  const done = new Set(parts.filter((part) => part.bytes === sizeOf(part.number)).map((part) => part.number));
-  const missing = Array.from({ length: Math.ceil(file.size / partBytes) }, (_, index) => index + 1).filter((number) => !done.has(number));
+  const { parts } = await persist(
+    () => call<UploadedParts>("GET", path, undefined, signal),
+    progress,
+    signal,
+  );
+  const done = new Set(
+    parts.filter((part) => part.bytes === sizeOf(part.number)).map((part) => part.number),
+  );
+  const missing = Array.from(
+    { length: Math.ceil(file.size / partBytes) },
+    (_, index) => index + 1,
+  ).filter((number) => !done.has(number));
   const onTheWay = new Map<number, number>();
   let arrived = [...done].reduce((sum, number) => sum + sizeOf(number), 0);
-  const report = () => progress.arrived(arrived + [...onTheWay.values()].reduce((sum, bytes) => sum + bytes, 0));
+  const report = () =>
+    progress.arrived(arrived + [...onTheWay.values()].reduce((sum, bytes) => sum + bytes, 0));
   report();
 
   const rest = missing[Symbol.iterator]();
@@ -43,7 +59,12 @@ export async function sendParts(file: File, upload: string, partBytes: number, p
       const body = new Blob([bytes]);
       await persist(
         async () => {
-          const { url } = await call<PartUrl>("POST", `${path}/parts`, { number, crc32: checksum }, signal);
+          const { url } = await call<PartUrl>(
+            "POST",
+            `${path}/parts`,
+            { number, crc32: checksum },
+            signal,
+          );
           await put(url, body, checksum, signal, (loaded) => {
             onTheWay.set(number, loaded);
             report();
@@ -60,7 +81,11 @@ export async function sendParts(file: File, upload: string, partBytes: number, p
 }
 
 /** Repeats a step until it succeeds or the service refuses it for good. */
-export async function persist<T>(step: () => Promise<T>, progress: Pick<Progress, "waiting">, signal: AbortSignal): Promise<T> {
+export async function persist<T>(
+  step: () => Promise<T>,
+  progress: Pick<Progress, "waiting">,
+  signal: AbortSignal,
+): Promise<T> {
   for (let pause = 500; ; pause = Math.min(2 * pause, MAX_PAUSE_MS)) {
     try {
       const result = await step();
@@ -68,7 +93,10 @@ export async function persist<T>(step: () => Promise<T>, progress: Pick<Progress
       return result;
     } catch (error) {
       signal.throwIfAborted();
-      const isTemporary = error instanceof Unreachable || error instanceof TypeError || (error instanceof Refused && error.isTemporary);
+      const isTemporary =
+        error instanceof Unreachable ||
+        error instanceof TypeError ||
+        (error instanceof Refused && error.isTemporary);
       if (!isTemporary) throw error;
       progress.waiting(true, error);
       await online(pause, signal);
@@ -87,7 +115,9 @@ function online(pause: number, signal: AbortSignal): Promise<void> {
     };
     const timer = setTimeout(() => finish(done), pause);
     addEventListener("online", () => finish(done), { signal: end.signal });
-    signal.addEventListener("abort", () => finish(() => fail(signal.reason)), { signal: end.signal });
+    signal.addEventListener("abort", () => finish(() => fail(signal.reason)), {
+      signal: end.signal,
+    });
   });
 }
 
@@ -100,7 +130,13 @@ async function read(file: File, from: number, length: number): Promise<Uint8Arra
 }
 
 /** `fetch` does not report the progress of a request, so this is an XMLHttpRequest. */
-function put(url: string, body: Blob, checksum: string, signal: AbortSignal, loaded: (bytes: number) => void): Promise<void> {
+function put(
+  url: string,
+  body: Blob,
+  checksum: string,
+  signal: AbortSignal,
+  loaded: (bytes: number) => void,
+): Promise<void> {
   return new Promise((done, fail) => {
     const request = new XMLHttpRequest();
     let timer = setTimeout(() => request.abort(), STALL_MS);

@@ -29,11 +29,16 @@ export async function session(): Promise<string> {
   const refused = /^#refused=([\w-]+)$/.exec(location.hash)?.[1];
   if (token ?? refused) history.replaceState(null, "", location.pathname);
   const never = new AbortController().signal;
-  const known = await persist(() => begin(token), { waiting: () => undefined }, never).catch((error: unknown) => {
-    signedOut.value = error instanceof Error ? error.message : "";
-  });
+  const known = await persist(() => begin(token), { waiting: () => undefined }, never).catch(
+    (error: unknown) => {
+      signedOut.value = error instanceof Error ? error.message : "";
+    },
+  );
   if (known) user.value = known.user;
-  else signedOut.value ??= refused ? (REFUSED[refused] ?? "The sign-in was not completed. Try again.") : "";
+  else
+    signedOut.value ??= refused
+      ? (REFUSED[refused] ?? "The sign-in was not completed. Try again.")
+      : "";
   return filled(user);
 }
 
@@ -41,7 +46,10 @@ type User = { user: string };
 
 /** Uses the token only if nobody is signed in. */
 async function begin(token: string | undefined): Promise<User | undefined> {
-  const { user, provider: name } = await call<{ user: string | null; provider: string | null }>("GET", "/api/session");
+  const { user, provider: name } = await call<{ user: string | null; provider: string | null }>(
+    "GET",
+    "/api/session",
+  );
   provider.value = name;
   if (user) return { user };
   return token ? call<User>("POST", "/api/session", { token }) : undefined;
@@ -62,13 +70,20 @@ export function SignIn() {
     event.preventDefault();
     const form = new FormData(event.currentTarget as HTMLFormElement);
     try {
-      const known = await call<User>("POST", "/api/session", { user: String(form.get("user")).trim(), password: String(form.get("password")) });
+      const known = await call<User>("POST", "/api/session", {
+        user: String(form.get("user")).trim(),
+        password: String(form.get("password")),
+      });
       // The page has the videos and uploads of the previous user, so another user needs a new page.
       if (user.value && user.value !== known.user) return location.reload();
       user.value = known.user;
       signedOut.value = undefined;
     } catch (error) {
-      setProblem(error instanceof Refused ? error.message : "The service cannot be reached. Check the network and try again.");
+      setProblem(
+        error instanceof Refused
+          ? error.message
+          : "The service cannot be reached. Check the network and try again.",
+      );
     }
   };
   return (
@@ -78,7 +93,13 @@ export function SignIn() {
         <p role="alert">{problem ?? signedOut.value}</p>
         <label>
           User name
-          <input name="user" autocomplete="username" autocapitalize="none" required defaultValue={user.value} />
+          <input
+            name="user"
+            autocomplete="username"
+            autocapitalize="none"
+            required
+            defaultValue={user.value}
+          />
         </label>
         <label>
           Password

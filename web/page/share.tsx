@@ -27,7 +27,11 @@ async function stopSharing(job: Job): Promise<void> {
 export function ShareButton({ job }: { job: Job }) {
   const { share: shared } = job;
   return (
-    <button type="button" onClick={() => attempt(() => (shared ? copyLink(shared.path) : share(job)))} aria-label={`Copy link to ${job.file}`}>
+    <button
+      type="button"
+      onClick={() => attempt(() => (shared ? copyLink(shared.path) : share(job)))}
+      aria-label={`Copy link to ${job.file}`}
+    >
       Copy link
     </button>
   );

@@ -11,15 +11,33 @@ export function size(bytes: number): string {
 /** `40 s`, `1 min 12 s`, `42 min`, `1 h 5 min`. */
 export function span(seconds: number): string {
   const s = Math.max(1, Math.round(seconds));
-  const parts = s < 60 ? [[s, "s"]] : s < 600 ? [[Math.floor(s / 60), "min"], [s % 60, "s"]] : s < 3600 ? [[Math.round(s / 60), "min"]] : [[Math.floor(s / 3600), "h"], [Math.round((s % 3600) / 60), "min"]];
-  return parts.filter(([value], at) => at === 0 || value !== 0).map(([value, unit]) => `${value}\u00a0${unit}`).join(" ");
+  const parts =
+    s < 60
+      ? [[s, "s"]]
+      : s < 600
+        ? [
+            [Math.floor(s / 60), "min"],
+            [s % 60, "s"],
+          ]
+        : s < 3600
+          ? [[Math.round(s / 60), "min"]]
+          : [
+              [Math.floor(s / 3600), "h"],
+              [Math.round((s % 3600) / 60), "min"],
+            ];
+  return parts
+    .filter(([value], at) => at === 0 || value !== 0)
+    .map(([value, unit]) => `${value}\u00a0${unit}`)
+    .join(" ");
 }
 
 /** A position in a video: `0:42`, `1:02:03`. */
 export function position(seconds: number): string {
   const s = Math.floor(seconds);
   const two = (value: number) => String(value).padStart(2, "0");
-  return s < 3600 ? `${Math.floor(s / 60)}:${two(s % 60)}` : `${Math.floor(s / 3600)}:${two(Math.floor(s / 60) % 60)}:${two(s % 60)}`;
+  return s < 3600
+    ? `${Math.floor(s / 60)}:${two(s % 60)}`
+    : `${Math.floor(s / 3600)}:${two(Math.floor(s / 60) % 60)}:${two(s % 60)}`;
 }
 
 export function count(number: number, one: string, many = `${one}s`): string {
@@ -38,5 +56,9 @@ export function day(unixMs: number, nowUnixMs: number): string {
   if (unixMs >= new Date(midnight).setDate(new Date(midnight).getDate() - 1)) return "Yesterday";
   const date = new Date(unixMs);
   const isThisYear = date.getFullYear() === new Date(nowUnixMs).getFullYear();
-  return date.toLocaleDateString("en-GB", { day: "numeric", month: "long", ...(isThisYear ? {} : { year: "numeric" }) });
+  return date.toLocaleDateString("en-GB", {
+    day: "numeric",
+    month: "long",
+    ...(isThisYear ? {} : { year: "numeric" }),
+  });
 }

@@ -19,7 +19,11 @@ export function UploadCard({ upload }: { upload: UploadView }) {
         <div class="acts">
           <Action upload={upload} />
           {state !== "finishing" && (
-            <button type="button" onClick={() => remove(id)} aria-label={`${isFailed ? "Dismiss" : "Cancel"} ${name}`}>
+            <button
+              type="button"
+              onClick={() => remove(id)}
+              aria-label={`${isFailed ? "Dismiss" : "Cancel"} ${name}`}
+            >
               {isFailed ? "Dismiss" : "Cancel"}
             </button>
           )}
@@ -84,7 +88,8 @@ function Progress({ upload, percent }: { upload: UploadView; percent: number }) 
     case "needs-file":
       return (
         <p>
-          <b>Interrupted.</b> {error ?? `${sofar}.`} Choose or drop the same file again, and the upload continues.
+          <b>Interrupted.</b> {error ?? `${sofar}.`} Choose or drop the same file again, and the
+          upload continues.
         </p>
       );
     case "other-tab":
@@ -104,7 +109,12 @@ function Action({ upload: { id, name, state } }: { upload: UploadView }) {
   }
   if (state === "paused" || state === "needs-permission") {
     return (
-      <button type="button" class="first" onClick={() => attempt(() => resume(id))} aria-label={`Resume ${name}`}>
+      <button
+        type="button"
+        class="first"
+        onClick={() => attempt(() => resume(id))}
+        aria-label={`Resume ${name}`}
+      >
         Resume
       </button>
     );

@@ -70,7 +70,20 @@ function view(id: string): UploadView | undefined {
 function add(upload: SavedUpload, file: File | undefined, state: UploadState): void {
   entries.set(upload.id, { saved: upload, file, stop: undefined, samples: [] });
   const { id, name, bytes, startedUnixMs } = upload;
-  uploads.value = [...uploads.value, { id, name, bytes, startedUnixMs, state, arrived: 0, speed: undefined, error: undefined, job: undefined }];
+  uploads.value = [
+    ...uploads.value,
+    {
+      id,
+      name,
+      bytes,
+      startedUnixMs,
+      state,
+      arrived: 0,
+      speed: undefined,
+      error: undefined,
+      job: undefined,
+    },
+  ];
 }
 
 /** Starts an upload for each file, or resumes the file's earlier upload. */
@@ -79,7 +92,11 @@ export async function upload(picked: Picked[], recipe: string): Promise<void> {
   const owner = await filled(user);
   for (const { file, handle } of picked) {
     const known = [...entries.values()].find(
-      ({ saved: one }) => one.name === file.name && one.bytes === file.size && one.modified === file.lastModified && view(one.id)?.state !== "failed",
+      ({ saved: one }) =>
+        one.name === file.name &&
+        one.bytes === file.size &&
+        one.modified === file.lastModified &&
+        view(one.id)?.state !== "failed",
     );
     if (known) {
       if (!known.file) {
@@ -114,7 +131,17 @@ export async function restore(owner: string): Promise<void> {
     const permission = await one.handle?.queryPermission({ mode: "read" });
     // The user may have added the file meanwhile.
     if (entries.has(one.id)) continue;
-    add(one, undefined, one.isPaused ? "paused" : permission === "granted" ? "queued" : permission ? "needs-permission" : "needs-file");
+    add(
+      one,
+      undefined,
+      one.isPaused
+        ? "paused"
+        : permission === "granted"
+          ? "queued"
+          : permission
+            ? "needs-permission"
+            : "needs-file",
+    );
     void showArrived(one);
   }
   next();
@@ -123,8 +150,11 @@ export async function restore(owner: string): Promise<void> {
 /** Shows how much of an interrupted upload has arrived. */
 async function showArrived({ id, upload }: SavedUpload): Promise<void> {
   if (!upload) return;
-  const answer = await call<{ parts: { bytes: number }[] }>("GET", `/api/uploads/${upload}`).catch(() => undefined);
-  if (answer && !view(id)?.arrived) update(id, { arrived: answer.parts.reduce((sum, part) => sum + part.bytes, 0) });
+  const answer = await call<{ parts: { bytes: number }[] }>("GET", `/api/uploads/${upload}`).catch(
+    () => undefined,
+  );
+  if (answer && !view(id)?.arrived)
+    update(id, { arrived: answer.parts.reduce((sum, part) => sum + part.bytes, 0) });
 }
 
 export function pause(id: string): void {
@@ -144,7 +174,8 @@ export async function resume(id: string): Promise<void> {
   const entry = entries.get(id);
   if (!entry) return;
   const { handle } = entry.saved;
-  if (!entry.file && handle && (await handle.requestPermission({ mode: "read" })) !== "granted") return;
+  if (!entry.file && handle && (await handle.requestPermission({ mode: "read" })) !== "granted")
+    return;
   entry.saved.isPaused = false;
   void saved.put(entry.saved);
   update(id, { state: entry.file || handle ? "queued" : "needs-file", error: undefined });
@@ -156,7 +187,8 @@ export function remove(id: string): void {
   if (!entry) return;
   forget(id);
   entry.stop?.abort();
-  if (entry.saved.upload) void call("DELETE", `/api/uploads/${entry.saved.upload}`).catch(() => undefined);
+  if (entry.saved.upload)
+    void call("DELETE", `/api/uploads/${entry.saved.upload}`).catch(() => undefined);
   next();
 }
 
@@ -209,7 +241,11 @@ async function start(entry: Entry): Promise<void> {
 async function oneTab<T>(id: string, signal: AbortSignal, work: () => Promise<T>): Promise<T> {
   // Browsers have locks only on https and localhost.
   if (!navigator.locks) return work();
-  const isFree = await navigator.locks.request(`upload-${id}`, { ifAvailable: true }, async (lock) => lock !== null);
+  const isFree = await navigator.locks.request(
+    `upload-${id}`,
+    { ifAvailable: true },
+    async (lock) => lock !== null,
+  );
   if (!isFree) update(id, { state: "other-tab" });
   return navigator.locks.request(`upload-${id}`, { signal }, async () => {
     const isOver = !isFree && !(await saved.all()).some((one) => one.id === id);
@@ -225,12 +261,17 @@ async function send(entry: Entry, signal: AbortSignal): Promise<string> {
   const waiting = (isWaiting: boolean, cause?: unknown) => {
     const isBehindOthers = cause instanceof Refused && cause.code === "too-many-jobs";
     const state = isBehindOthers ? "queued" : isWaiting ? "offline" : "sending";
-    if (!signal.aborted && view(id)?.state !== state) update(id, { state, ...(isWaiting ? { speed: undefined } : {}) });
+    if (!signal.aborted && view(id)?.state !== state)
+      update(id, { state, ...(isWaiting ? { speed: undefined } : {}) });
   };
   waiting(false);
   entry.file ??= await reopen(upload);
   if (!upload.upload) {
-    const begun = await persist(() => call<Begun>("POST", "/api/uploads", { name, bytes, type, recipe }, signal), { waiting }, signal);
+    const begun = await persist(
+      () => call<Begun>("POST", "/api/uploads", { name, bytes, type, recipe }, signal),
+      { waiting },
+      signal,
+    );
     upload.upload = begun.upload;
     upload.partBytes = begun.part_bytes;
     await saved.put(upload);
@@ -245,7 +286,10 @@ async function send(entry: Entry, signal: AbortSignal): Promise<string> {
     while (samples.length > 2 && now - (samples[0]?.at ?? now) > SPEED_MS) samples.shift();
     const first = samples[0];
     const seconds = first ? (now - first.at) / 1000 : 0;
-    update(id, { arrived: sent, speed: first && seconds > 1 ? (sent - first.bytes) / seconds : undefined });
+    update(id, {
+      arrived: sent,
+      speed: first && seconds > 1 ? (sent - first.bytes) / seconds : undefined,
+    });
   };
   entry.samples = [];
   await sendParts(entry.file, upload.upload, upload.partBytes ?? 0, { arrived, waiting }, signal);
@@ -259,7 +303,8 @@ async function send(entry: Entry, signal: AbortSignal): Promise<string> {
 
 async function reopen({ handle, bytes, modified }: SavedUpload): Promise<File> {
   const file = await handle?.getFile().catch(() => undefined);
-  if (!file || file.size !== bytes || file.lastModified !== modified) throw new FileGone("the file has changed");
+  if (!file || file.size !== bytes || file.lastModified !== modified)
+    throw new FileGone("the file has changed");
   return file;
 }
 
@@ -269,24 +314,39 @@ async function fail(entry: Entry, error: unknown): Promise<void> {
     entry.file = undefined;
     delete entry.saved.handle;
     await saved.put(entry.saved);
-    update(id, { state: "needs-file", speed: undefined, error: "The file was changed, moved or deleted since the upload began." });
+    update(id, {
+      state: "needs-file",
+      speed: undefined,
+      error: "The file was changed, moved or deleted since the upload began.",
+    });
     return;
   }
   console.error("an upload failed", error);
   void saved.delete(id);
-  update(id, { state: "failed", speed: undefined, error: error instanceof Refused ? error.message : "The browser could not send this file. Choose it again." });
+  update(id, {
+    state: "failed",
+    speed: undefined,
+    error:
+      error instanceof Refused
+        ? error.message
+        : "The browser could not send this file. Choose it again.",
+  });
 }
 
 /** `crypto.randomUUID` exists only on https and localhost. */
 function randomId(): string {
-  return [...crypto.getRandomValues(new Uint8Array(16))].map((byte) => byte.toString(16).padStart(2, "0")).join("");
+  return [...crypto.getRandomValues(new Uint8Array(16))]
+    .map((byte) => byte.toString(16).padStart(2, "0"))
+    .join("");
 }
 
 let screenLock: Promise<WakeLockSentinel> | undefined;
 
 /** A phone that turns its screen off stops sending. */
 async function keepScreenOn(): Promise<void> {
-  const isSending = uploads.value.some(({ state }) => state === "sending" || state === "offline" || state === "queued");
+  const isSending = uploads.value.some(
+    ({ state }) => state === "sending" || state === "offline" || state === "queued",
+  );
   if (!navigator.wakeLock) return;
   if (isSending && !screenLock && !document.hidden) {
     const lock = navigator.wakeLock.request("screen");

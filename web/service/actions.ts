@@ -101,7 +101,12 @@ export class Actions {
 
   async cancel(owner: string, id: string): Promise<void> {
     const job = await this.#own(owner, id);
-    if (isOver(job)) throw new Refusal(409, "job-over", "This video is finished already. There is nothing to cancel.");
+    if (isOver(job))
+      throw new Refusal(
+        409,
+        "job-over",
+        "This video is finished already. There is nothing to cancel.",
+      );
     const record = JSON.stringify({ job: id, requested_unix_ms: Date.now() });
     await this.#store.putIfAbsent(this.#buckets.results, `jobs/${id}/cancel.json`, record);
     await this.#index.refreshJob(id);
@@ -110,7 +115,12 @@ export class Actions {
   /** Starts a new job with a copy of the source. Returns its id. */
   async retry(owner: string, id: string): Promise<string> {
     const job = await this.#own(owner, id);
-    if (!isOver(job)) throw new Refusal(409, "job-open", "This video is still being processed. Cancel it first, or wait.");
+    if (!isOver(job))
+      throw new Refusal(
+        409,
+        "job-open",
+        "This video is still being processed. Cancel it first, or wait.",
+      );
     const problem = "The original file no longer exists on the server. Upload it again.";
     const original = await this.#original(id);
     if (!original) throw new Refusal(410, "source-gone", problem);
@@ -127,7 +137,8 @@ export class Actions {
 
   async delete(owner: string, id: string): Promise<void> {
     const job = await this.#own(owner, id);
-    if (!isOver(job)) throw new Refusal(409, "job-open", "This video is still being processed. Cancel it first.");
+    if (!isOver(job))
+      throw new Refusal(409, "job-open", "This video is still being processed. Cancel it first.");
     await this.remove(id);
   }
 
@@ -143,7 +154,10 @@ export class Actions {
     for (const prefix of [`results/${id}/`, `work/${id}/`, `jobs/${id}/`]) {
       const keys = (await this.#store.list(results, prefix)).map((one) => one.key);
       const last = keys.filter((key) => key.endsWith("/submitted.json"));
-      await this.#store.delete(results, keys.filter((key) => !last.includes(key)));
+      await this.#store.delete(
+        results,
+        keys.filter((key) => !last.includes(key)),
+      );
       await this.#store.delete(results, last);
     }
     await this.#index.refreshJob(id);
@@ -152,7 +166,8 @@ export class Actions {
   /** Creates a link with which anybody can watch the video. An earlier link stops working. */
   async share(owner: string, id: string, days: number): Promise<Job> {
     const job = await this.#own(owner, id);
-    if (job.state !== "done") throw new Refusal(409, "job-open", "A video can be shared when it is done.");
+    if (job.state !== "done")
+      throw new Refusal(409, "job-open", "A video can be shared when it is done.");
     const record: Share = {
       secret: randomBytes(SECRET_BYTES).toString("base64url"),
       expires_unix_ms: Date.now() + days * DAY_MS,
@@ -182,11 +197,20 @@ export class Actions {
         return { ...job, share: { path: `/watch/${id}/${secret}`, expires_unix_ms } };
       }
     }
-    throw new Refusal(404, "not-shared", "This video is not shared any more. Ask its owner for a new link.");
+    throw new Refusal(
+      404,
+      "not-shared",
+      "This video is not shared any more. Ask its owner for a new link.",
+    );
   }
 
   /** One output, to display or to download: its URL, or its text. */
-  async output(job: Job, name: string, download: boolean, origin: Origin): Promise<string | TextFile> {
+  async output(
+    job: Job,
+    name: string,
+    download: boolean,
+    origin: Origin,
+  ): Promise<string | TextFile> {
     const id = job.job;
     const output = job.outputs.find((one) => one.name === name);
     if (!output || !isFileName(name)) {
@@ -198,17 +222,33 @@ export class Actions {
       if (text !== undefined) return { text, contentType };
     }
     const as = { contentType, ...(download ? { downloadAs: downloadName(job.file, name) } : {}) };
-    return this.#store.signGet(this.#buckets.results, `results/${id}/${name}`, as, download ? DOWNLOAD_SECONDS : PLAY_SECONDS, origin);
+    return this.#store.signGet(
+      this.#buckets.results,
+      `results/${id}/${name}`,
+      as,
+      download ? DOWNLOAD_SECONDS : PLAY_SECONDS,
+      origin,
+    );
   }
 
   /** A URL of a finished segment, while the rest is still being processed. */
   async segment(owner: string, id: string, segment: string, origin: Origin): Promise<string> {
     const job = await this.job(owner, id);
     if (job.segments?.[Number(segment)] !== "1" || !isFileName(job.segment_output ?? "")) {
-      throw new Refusal(404, "segment-unknown", "This part is not finished yet, or the whole video is finished already.");
+      throw new Refusal(
+        404,
+        "segment-unknown",
+        "This part is not finished yet, or the whole video is finished already.",
+      );
     }
     const key = `work/${id}/out/${segment.padStart(5, "0")}/${job.segment_output}`;
-    return this.#store.signGet(this.#buckets.results, key, { contentType: "video/mp4" }, DOWNLOAD_SECONDS, origin);
+    return this.#store.signGet(
+      this.#buckets.results,
+      key,
+      { contentType: "video/mp4" },
+      DOWNLOAD_SECONDS,
+      origin,
+    );
   }
 }
 

@@ -52,7 +52,8 @@ export function createApp(options: AppOptions): Hono {
 
   app.use(findClient(options.proxies));
   app.use(async (context, next) => {
-    if (isCrossSite(context.req.raw)) throw new Refusal(403, "cross-site", "This request came from another web site.");
+    if (isCrossSite(context.req.raw))
+      throw new Refusal(403, "cross-site", "This request came from another web site.");
     await next();
     context.header("content-security-policy", policy);
     context.header("x-content-type-options", "nosniff");
@@ -67,7 +68,11 @@ export function createApp(options: AppOptions): Hono {
     await next();
   });
   const onError = () => {
-    throw new Refusal(413, "too-large", `The body of a call can have at most ${MAX_BODY} bytes. Send files to S3 in parts.`);
+    throw new Refusal(
+      413,
+      "too-large",
+      `The body of a call can have at most ${MAX_BODY} bytes. Send files to S3 in parts.`,
+    );
   };
   app.use("/api/*", bodyLimit({ maxSize: MAX_BODY, onError }));
 
@@ -77,18 +82,30 @@ export function createApp(options: AppOptions): Hono {
       return context.json({ code: error.code, error: error.message } satisfies Fault, error.status);
     }
     log.error("a request failed", { method: context.req.method, path: context.req.path, error });
-    return context.json({ code: "unavailable", error: "The storage does not answer. The page tries again by itself." } satisfies Fault, 503);
+    return context.json(
+      {
+        code: "unavailable",
+        error: "The storage does not answer. The page tries again by itself.",
+      } satisfies Fault,
+      503,
+    );
   });
-  app.notFound((context) => context.json({ code: "not-found", error: "There is no such page." } satisfies Fault, 404));
+  app.notFound((context) =>
+    context.json({ code: "not-found", error: "There is no such page." } satisfies Fault, 404),
+  );
 
   app.get("/", (context) => serve(context, assets.html, "no-cache"));
   app.get("/watch/:job/:secret", (context) => serve(context, assets.html, "no-cache"));
   app.get("/assets/:file", (context) => {
     const asset = assets.files.get(context.req.param("file"));
-    return asset ? serve(context, asset, "public, max-age=31536000, immutable") : context.notFound();
+    return asset
+      ? serve(context, asset, "public, max-age=31536000, immutable")
+      : context.notFound();
   });
   app.get("/healthz", (context) => context.text("ok\n"));
-  app.get("/readyz", (context) => (options.isReady() ? context.text("ok\n") : context.text("stopping\n", 503)));
+  app.get("/readyz", (context) =>
+    options.isReady() ? context.text("ok\n") : context.text("stopping\n", 503),
+  );
 
   const open = publicRoutes(options);
   const table = [...routes(options), ...open];
@@ -121,7 +138,8 @@ export function createApp(options: AppOptions): Hono {
  * Browsers send the origin of a request. Other programs do not, but they have no cookies to misuse.
  */
 function isCrossSite(request: Request): boolean {
-  if (request.method === "GET" || request.method === "HEAD" || tokenOf(request) !== undefined) return false;
+  if (request.method === "GET" || request.method === "HEAD" || tokenOf(request) !== undefined)
+    return false;
   const site = request.headers.get("sec-fetch-site");
   if (site) return site !== "same-origin" && site !== "none";
   const origin = request.headers.get("origin");

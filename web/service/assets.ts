@@ -46,15 +46,24 @@ export async function buildAssets(folder: string): Promise<Assets> {
     jsxImportSource: "preact",
     legalComments: "none",
   });
-  const files = new Map(built.outputFiles.map((file) => [path.basename(file.path), asset(file.path, file.contents)]));
+  const files = new Map(
+    built.outputFiles.map((file) => [path.basename(file.path), asset(file.path, file.contents)]),
+  );
   files.set("icon.svg", asset("icon.svg", await readFile(path.join(folder, "icon.svg"))));
   const named = (start: string) => [...files.keys()].find((name) => name.startsWith(start)) ?? "";
-  const html = (await readFile(path.join(folder, "index.html"), "utf8")).replace("main.js", named("main-")).replace("style.css", named("style-"));
+  const html = (await readFile(path.join(folder, "index.html"), "utf8"))
+    .replace("main.js", named("main-"))
+    .replace("style.css", named("style-"));
   return { html: asset("index.html", Buffer.from(html)), files };
 }
 
 function asset(name: string, content: Uint8Array): Asset {
   const copy = (bytes: Uint8Array) => new Uint8Array(bytes);
   const type = TYPES[path.extname(name)] ?? "application/octet-stream";
-  return { type, body: copy(content), gzip: copy(gzipSync(content)), brotli: copy(brotliCompressSync(content, QUICK)) };
+  return {
+    type,
+    body: copy(content),
+    gzip: copy(gzipSync(content)),
+    brotli: copy(brotliCompressSync(content, QUICK)),
+  };
 }

@@ -106,13 +106,11 @@ export function clusterOf(status: Status, nowUnixMs: number): Cluster {
     tolerates,
     instances: [...zones.values()].flat().filter(({ state }) => state !== "failed").length,
     workers: workersOf(status),
-    zones: [...zones]
-      .sort()
-      .map(([name, all]) => ({
-        name,
-        instances: all.slice(0, SHOWN),
-        more: Math.max(0, all.length - SHOWN),
-      })),
+    zones: [...zones].sort().map(([name, all]) => ({
+      name,
+      instances: all.slice(0, SHOWN),
+      more: Math.max(0, all.length - SHOWN),
+    })),
     changes: changes.slice(0, CHANGES),
   };
 }

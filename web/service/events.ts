@@ -24,7 +24,8 @@ export async function eventStream(
   let end = (): void => undefined;
   const stream = new ReadableStream<Uint8Array>({
     start(controller) {
-      const send = (event: string, data: unknown) => controller.enqueue(encoder.encode(`event: ${event}\ndata: ${JSON.stringify(data)}\n\n`));
+      const send = (event: string, data: unknown) =>
+        controller.enqueue(encoder.encode(`event: ${event}\ndata: ${JSON.stringify(data)}\n\n`));
       const own = new Set(index.visibleTo(owner).map((job) => job.job));
       const stop = index.watch((change) => {
         if ("job" in change && isVisible(change.job, owner)) {
@@ -55,5 +56,11 @@ export async function eventStream(
     },
     cancel: () => end(),
   });
-  return new Response(stream, { headers: { "content-type": "text/event-stream", "cache-control": "no-store", "x-accel-buffering": "no" } });
+  return new Response(stream, {
+    headers: {
+      "content-type": "text/event-stream",
+      "cache-control": "no-store",
+      "x-accel-buffering": "no",
+    },
+  });
 }

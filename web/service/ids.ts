@@ -8,7 +8,10 @@ export const SHARED = "shared";
 const JOB = /^[0-9a-f]{20}$/;
 
 export function jobId(bucket: string, key: string, etag: string, recipe: string): string {
-  return createHash("sha256").update([bucket, key, etag, recipe].join("\0")).digest("hex").slice(0, 20);
+  return createHash("sha256")
+    .update([bucket, key, etag, recipe].join("\0"))
+    .digest("hex")
+    .slice(0, 20);
 }
 
 export function isJobId(text: string): boolean {
@@ -35,13 +38,19 @@ export function isOwner(name: string): boolean {
 
 /** The file's name as part of a key. Keeps only characters that all S3 clients encode alike. */
 export function keyName(name: string): string {
-  const kept = [...name].map((c) => (/[A-Za-z0-9._-]/.test(c) ? c : "_")).slice(-150).join("");
+  const kept = [...name]
+    .map((c) => (/[A-Za-z0-9._-]/.test(c) ? c : "_"))
+    .slice(-150)
+    .join("");
   return /[^.]/.test(kept) ? kept : "video";
 }
 
 /** The original name, for the object's metadata. The key has only `keyName`. */
 export function encodedName(name: string): string {
-  return encodeURIComponent(name.toWellFormed()).replace(/[!'()*~]/g, (c) => `%${c.charCodeAt(0).toString(16).toUpperCase()}`);
+  return encodeURIComponent(name.toWellFormed()).replace(
+    /[!'()*~]/g,
+    (c) => `%${c.charCodeAt(0).toString(16).toUpperCase()}`,
+  );
 }
 
 /** The original name of the file. */

@@ -60,11 +60,7 @@ export class JobIndex {
   readonly #changed = new Set<string>();
   #isReadingChanged = false;
 
-  constructor(
-    store: Store,
-    buckets: Buckets,
-    cache?: JobCache<Entry>,
-  ) {
+  constructor(store: Store, buckets: Buckets, cache?: JobCache<Entry>) {
     this.#cache = cache;
     this.#store = store;
     this.#buckets = buckets;
@@ -72,7 +68,9 @@ export class JobIndex {
 
   /** Jobs that a user can see, newest first, as they were at the last pass. */
   visibleTo(user: string): Job[] {
-    return this.all().filter((job) => isVisible(job, user)).sort(newestFirst);
+    return this.all()
+      .filter((job) => isVisible(job, user))
+      .sort(newestFirst);
   }
 
   /** Of all users. */
@@ -107,7 +105,11 @@ export class JobIndex {
    */
   async register(key: string, etag: string, bytes: number, recipe: string): Promise<string> {
     const record = submittedNow(this.#buckets.uploads, key, etag, bytes, recipe);
-    await this.#store.putIfAbsent(this.#buckets.results, `jobs/${record.job}/submitted.json`, JSON.stringify(record));
+    await this.#store.putIfAbsent(
+      this.#buckets.results,
+      `jobs/${record.job}/submitted.json`,
+      JSON.stringify(record),
+    );
     await this.refreshJob(record.job);
     return record.job;
   }
@@ -212,7 +214,10 @@ export class JobIndex {
 
   async #read(): Promise<void> {
     await this.#readShares(SHARES);
-    const records = Map.groupBy(await this.#store.list(this.#buckets.results, "jobs/"), (one) => one.key.split("/")[1] ?? "");
+    const records = Map.groupBy(
+      await this.#store.list(this.#buckets.results, "jobs/"),
+      (one) => one.key.split("/")[1] ?? "",
+    );
     const ids = [...records.keys()].filter(isJobId);
     const unknown = ids.filter((id) => !this.#entries.has(id));
     const kept = unknown.length ? await this.#cache?.read(unknown) : undefined;
@@ -262,12 +267,27 @@ export class JobIndex {
     const share = found && isCurrent(found, entry.submitted) ? found : undefined;
     if (entry.closed && entry.job && !changed.length && share === entry.share) return;
     entry.share = share;
-    entry.metadata ??= (await this.#store.head(this.#buckets.uploads, entry.submitted.key))?.metadata ?? {};
-    const isOpen = entry.plan && !entry.closed && (!entry.result || entry.result.state === "processing");
+    entry.metadata ??=
+      (await this.#store.head(this.#buckets.uploads, entry.submitted.key))?.metadata ?? {};
+    const isOpen =
+      entry.plan && !entry.closed && (!entry.result || entry.result.state === "processing");
     const prefix = `work/${id}/out/`;
-    const outputs = isOpen ? (await this.#store.list(this.#buckets.results, prefix)).map((one) => one.key.slice(prefix.length)) : [];
+    const outputs = isOpen
+      ? (await this.#store.list(this.#buckets.results, prefix)).map((one) =>
+          one.key.slice(prefix.length),
+        )
+      : [];
     const { submitted, metadata, plan, result, closed, cancelRequested } = entry;
-    entry.job = jobOf(id, { submitted, metadata, plan, result, closed, cancelRequested, share, segmentOutputs: outputs });
+    entry.job = jobOf(id, {
+      submitted,
+      metadata,
+      plan,
+      result,
+      closed,
+      cancelRequested,
+      share,
+      segmentOutputs: outputs,
+    });
     this.#update(entry.job);
     if (changed.length) this.#keep(id, entry);
   }

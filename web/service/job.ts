@@ -73,7 +73,9 @@ export function readPlan(raw: RawPlan): Plan {
     durationS: raw.video?.duration_s ?? null,
     outputs: Object.fromEntries(outputs.map((output) => [output.name, kindOf(output)])),
     playable: outputs.find((output) => output.kind === "transcode")?.name ?? null,
-    contactSheet: sheet ? { name: sheet.name, columns: sheet.columns ?? 1, rows: sheet.rows ?? 1 } : null,
+    contactSheet: sheet
+      ? { name: sheet.name, columns: sheet.columns ?? 1, rows: sheet.rows ?? 1 }
+      : null,
   };
 }
 
@@ -121,7 +123,9 @@ export function jobOf(id: string, records: Records): Job {
     outputs: (result?.outputs ?? []).map(({ name, bytes, sha256, content_type }) => {
       return { name, kind: plan?.outputs[name] ?? null, bytes, sha256, content_type };
     }),
-    share: share ? { path: `/watch/${id}/${share.secret}`, expires_unix_ms: share.expires_unix_ms } : null,
+    share: share
+      ? { path: `/watch/${id}/${share.secret}`, expires_unix_ms: share.expires_unix_ms }
+      : null,
     // A shorter video may have fewer frames than the sheet has tiles.
     contact_sheet: sheet && duration && duration >= 1 ? sheet : null,
   };
@@ -142,9 +146,12 @@ export function segmentsOf(plan: Plan, listed: string[], allDone: boolean): stri
   const found = new Map<number, number>();
   for (const key of listed) {
     const match = /^(\d{5})\/(.+)$/.exec(key);
-    if (match?.[1] && wanted.has(match[2] ?? "")) found.set(Number(match[1]), (found.get(Number(match[1])) ?? 0) + 1);
+    if (match?.[1] && wanted.has(match[2] ?? ""))
+      found.set(Number(match[1]), (found.get(Number(match[1])) ?? 0) + 1);
   }
-  return Array.from({ length: plan.segments }, (_, index) => (found.get(index) === wanted.size ? "1" : "0")).join("");
+  return Array.from({ length: plan.segments }, (_, index) =>
+    found.get(index) === wanted.size ? "1" : "0",
+  ).join("");
 }
 
 export const DEFAULT_RECIPE = "web";
@@ -158,6 +165,20 @@ export function uploadMetadata(name: string, recipe: string): Record<string, str
 }
 
 /** The record that makes an upload visible as a job. Each uploading program writes it. */
-export function submittedNow(bucket: string, key: string, etag: string, size: number, recipe: string): Submitted & { job: string } {
-  return { job: jobId(bucket, key, etag, recipe), bucket, key, etag, size, recipe, submitted_unix_ms: Date.now() };
+export function submittedNow(
+  bucket: string,
+  key: string,
+  etag: string,
+  size: number,
+  recipe: string,
+): Submitted & { job: string } {
+  return {
+    job: jobId(bucket, key, etag, recipe),
+    bucket,
+    key,
+    etag,
+    size,
+    recipe,
+    submitted_unix_ms: Date.now(),
+  };
 }

@@ -4,8 +4,15 @@ type Level = "info" | "warn" | "error";
 
 function write(level: Level, message: string, fields: Record<string, unknown> = {}): void {
   const { error, ...rest } = fields;
-  const cause = error instanceof Error ? { error: error.message, stack: error.stack } : error === undefined ? {} : { error: String(error) };
-  process.stdout.write(`${JSON.stringify({ time: new Date().toISOString(), level, message, ...rest, ...cause })}\n`);
+  const cause =
+    error instanceof Error
+      ? { error: error.message, stack: error.stack }
+      : error === undefined
+        ? {}
+        : { error: String(error) };
+  process.stdout.write(
+    `${JSON.stringify({ time: new Date().toISOString(), level, message, ...rest, ...cause })}\n`,
+  );
 }
 
 export const log = {

@@ -45,11 +45,14 @@ const cache = redisPrimary
 const index = new JobIndex(store, buckets, cache);
 const cluster = new ClusterWatch(store, buckets.cluster);
 // Tries the replicas first, then the primary.
-const feed = new Feed({ servers: [...redisReplicas, redisPrimary ?? ""], hostsFile }, {
-  connected: () => index.setFeed(true),
-  created: (keys) => index.created(keys),
-  lost: () => index.setFeed(false),
-});
+const feed = new Feed(
+  { servers: [...redisReplicas, redisPrimary ?? ""], hostsFile },
+  {
+    connected: () => index.setFeed(true),
+    created: (keys) => index.created(keys),
+    lost: () => index.setFeed(false),
+  },
+);
 const accounts = new Accounts(store, buckets, signer);
 const sharedSettings = new SharedSettings(store, buckets.cluster);
 const quota = new Quota({ store, index, accounts, settings: sharedSettings, buckets });
@@ -68,7 +71,9 @@ const app = createApp({
   proxies: settings.proxies,
   tokens: new Tokens(store, buckets.cluster),
   settings: sharedSettings,
-  s3Origins: settings.isS3SameOrigin ? "same" : await Promise.all([store.originOf(buckets.uploads), store.originOf(buckets.results)]),
+  s3Origins: settings.isS3SameOrigin
+    ? "same"
+    : await Promise.all([store.originOf(buckets.uploads), store.originOf(buckets.results)]),
   isReady: () => !isStopping,
 });
 
@@ -81,9 +86,12 @@ const stopBackground = startBackground({
   results: buckets.results,
 });
 
-const server = serve({ fetch: app.fetch, hostname: settings.host, port: settings.port }, ({ port }) => {
-  log.info("serving", { url: `http://${settings.host}:${port}/` });
-});
+const server = serve(
+  { fetch: app.fetch, hostname: settings.host, port: settings.port },
+  ({ port }) => {
+    log.info("serving", { url: `http://${settings.host}:${port}/` });
+  },
+);
 
 cache?.connect(() => index.fillCache());
 if (redisPrimary) void feed.run();

@@ -7,12 +7,21 @@ import { DEFAULT_RECIPE } from "./job.ts";
 import type { Recipe } from "./schema.ts";
 
 export async function readRecipes(folder: string): Promise<Recipe[]> {
-  const names = (await readdir(folder)).flatMap((file) => /^([a-z0-9][a-z0-9-]*)\.yaml$/.exec(file)?.[1] ?? []);
+  const names = (await readdir(folder)).flatMap(
+    (file) => /^([a-z0-9][a-z0-9-]*)\.yaml$/.exec(file)?.[1] ?? [],
+  );
   const recipes = await Promise.all(
-    names.map(async (name) => ({ name, summary: summaryOf(await readFile(path.join(folder, `${name}.yaml`), "utf8")) ?? name })),
+    names.map(async (name) => ({
+      name,
+      summary: summaryOf(await readFile(path.join(folder, `${name}.yaml`), "utf8")) ?? name,
+    })),
   );
   // The default one first.
-  return recipes.sort((a, b) => Number(b.name === DEFAULT_RECIPE) - Number(a.name === DEFAULT_RECIPE) || a.name.localeCompare(b.name));
+  return recipes.sort(
+    (a, b) =>
+      Number(b.name === DEFAULT_RECIPE) - Number(a.name === DEFAULT_RECIPE) ||
+      a.name.localeCompare(b.name),
+  );
 }
 
 /** `summary` is a plain or quoted text on one line. */

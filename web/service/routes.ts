@@ -68,7 +68,9 @@ function route<Body extends z.ZodType = z.ZodUndefined, Answer extends z.ZodType
   path: string,
   summary: string,
   types: { body?: Body; answer: Answer },
-  run: (call: Call<z.infer<Body>>) => Promise<Answer extends z.ZodType ? z.infer<Answer> : string | TextFile>,
+  run: (
+    call: Call<z.infer<Body>>,
+  ) => Promise<Answer extends z.ZodType ? z.infer<Answer> : string | TextFile>,
 ): Route {
   return { method, path, summary, body: types.body, answer: types.answer, run };
 }
@@ -76,22 +78,38 @@ function route<Body extends z.ZodType = z.ZodUndefined, Answer extends z.ZodType
 const Nothing = z.object({});
 const Days = z.object({ days: z.number().int().min(1).max(365) });
 
-function outputOf(actions: Actions, call: Pick<Call<never>, "parameter" | "query" | "s3">, job: Job): Promise<string | TextFile> {
+function outputOf(
+  actions: Actions,
+  call: Pick<Call<never>, "parameter" | "query" | "s3">,
+  job: Job,
+): Promise<string | TextFile> {
   return actions.output(job, call.parameter("file"), call.query("download") !== undefined, call.s3);
 }
 
 /** For everybody who has the address of a shared video. */
 export function publicRoutes({ actions }: Services): Route[] {
-  const shared = (call: Call<never>) => actions.shared(call.parameter("job"), call.parameter("secret"));
+  const shared = (call: Call<never>) =>
+    actions.shared(call.parameter("job"), call.parameter("secret"));
   return [
-    route("GET", "/api/shared/:job/:secret", "A shared video. Needs no sign-in.", { answer: SharedVideo }, async (call) => {
-      const { file, duration_s, outputs, contact_sheet, reason, share } =
-        await shared(call as never);
-      const expires_unix_ms = share?.expires_unix_ms ?? 0;
-      return { file, duration_s, outputs, contact_sheet, reason, expires_unix_ms };
-    }),
-    route("GET", "/api/shared/:job/:secret/files/:file", "An output of a shared video.", { answer: "file" }, async (call) =>
-      outputOf(actions, call, await shared(call as never)),
+    route(
+      "GET",
+      "/api/shared/:job/:secret",
+      "A shared video. Needs no sign-in.",
+      { answer: SharedVideo },
+      async (call) => {
+        const { file, duration_s, outputs, contact_sheet, reason, share } = await shared(
+          call as never,
+        );
+        const expires_unix_ms = share?.expires_unix_ms ?? 0;
+        return { file, duration_s, outputs, contact_sheet, reason, expires_unix_ms };
+      },
+    ),
+    route(
+      "GET",
+      "/api/shared/:job/:secret/files/:file",
+      "An output of a shared video.",
+      { answer: "file" },
+      async (call) => outputOf(actions, call, await shared(call as never)),
     ),
   ];
 }
@@ -99,14 +117,30 @@ export function publicRoutes({ actions }: Services): Route[] {
 /** A token cannot make tokens. So a stolen token is useless once it is deleted. */
 function tokenRoutes({ tokens }: Services): Route[] {
   return [
-    route("GET", "/api/tokens", "Your tokens for scripts.", { answer: z.array(Token) }, ({ owner }) => tokens.list(owner)),
-    route("POST", "/api/tokens", "Makes a token for scripts.", { body: NewToken, answer: MadeToken }, (call) =>
-      tokens.make(call.owner, call.body.name, call.body.days),
+    route(
+      "GET",
+      "/api/tokens",
+      "Your tokens for scripts.",
+      { answer: z.array(Token) },
+      ({ owner }) => tokens.list(owner),
     ),
-    route("DELETE", "/api/tokens/:token", "Deletes a token by its id.", { answer: Nothing }, async (call) => {
-      await tokens.end(call.owner, call.parameter("token"));
-      return {};
-    }),
+    route(
+      "POST",
+      "/api/tokens",
+      "Makes a token for scripts.",
+      { body: NewToken, answer: MadeToken },
+      (call) => tokens.make(call.owner, call.body.name, call.body.days),
+    ),
+    route(
+      "DELETE",
+      "/api/tokens/:token",
+      "Deletes a token by its id.",
+      { answer: Nothing },
+      async (call) => {
+        await tokens.end(call.owner, call.parameter("token"));
+        return {};
+      },
+    ),
   ].map((one) => ({ ...one, isPersonal: true }));
 }
 
@@ -114,18 +148,30 @@ export function routes(services: Services): Route[] {
   const { index, uploads, actions, recipes, cluster, accounts, quota } = services;
   return [
     ...tokenRoutes(services),
-    route("GET", "/api/me", "Who is signed in, and what an administrator has set for them.", { answer: Me }, async (call) => {
-      const { bytes, unfinished } = await quota.usage(call.owner);
-      return {
-        user: call.owner,
-        used_bytes: bytes,
-        unfinished_uploads: unfinished.filter((one) => one.upload_id).length,
-        has_password: await accounts.hasPassword(call.owner),
-        quota_bytes: await quota.bytesAllowed(call.owner),
-        keep_days: (await accounts.limits(call.owner)).keepDays,
-      };
-    }),
-    route("GET", "/api/recipes", "The recipes for converting a video. The first one is the default.", { answer: z.array(Recipe) }, async () => recipes),
+    route(
+      "GET",
+      "/api/me",
+      "Who is signed in, and what an administrator has set for them.",
+      { answer: Me },
+      async (call) => {
+        const { bytes, unfinished } = await quota.usage(call.owner);
+        return {
+          user: call.owner,
+          used_bytes: bytes,
+          unfinished_uploads: unfinished.filter((one) => one.upload_id).length,
+          has_password: await accounts.hasPassword(call.owner),
+          quota_bytes: await quota.bytesAllowed(call.owner),
+          keep_days: (await accounts.limits(call.owner)).keepDays,
+        };
+      },
+    ),
+    route(
+      "GET",
+      "/api/recipes",
+      "The recipes for converting a video. The first one is the default.",
+      { answer: z.array(Recipe) },
+      async () => recipes,
+    ),
     route(
       "GET",
       "/api/cluster",
@@ -133,21 +179,40 @@ export function routes(services: Services): Route[] {
       { answer: Cluster.nullable() },
       () => cluster.read(),
     ),
-    route("POST", "/api/uploads", "Begins an upload.", { body: NewUpload, answer: Upload }, async ({ owner, body }) => {
-      if (!recipes.some((one) => one.name === body.recipe)) {
-        throw new Refusal(400, "recipe-unknown", `There is no recipe "${body.recipe}". Choose one of: ${recipes.map((one) => one.name).join(", ")}.`);
-      }
-      return uploads.begin(owner, body);
-    }),
+    route(
+      "POST",
+      "/api/uploads",
+      "Begins an upload.",
+      { body: NewUpload, answer: Upload },
+      async ({ owner, body }) => {
+        if (!recipes.some((one) => one.name === body.recipe)) {
+          throw new Refusal(
+            400,
+            "recipe-unknown",
+            `There is no recipe "${body.recipe}". ` +
+              `Choose one of: ${recipes.map((one) => one.name).join(", ")}.`,
+          );
+        }
+        return uploads.begin(owner, body);
+      },
+    ),
     route("DELETE", "/api/uploads", "Ends all your uploads.", { answer: Nothing }, async (call) => {
       await uploads.abortAll(call.owner);
       return {};
     }),
-    route("GET", "/api/uploads/:upload", "The parts that have arrived.", { answer: UploadedParts }, ({ owner, parameter }) =>
-      uploads.parts(owner, parameter("upload")),
+    route(
+      "GET",
+      "/api/uploads/:upload",
+      "The parts that have arrived.",
+      { answer: UploadedParts },
+      ({ owner, parameter }) => uploads.parts(owner, parameter("upload")),
     ),
-    route("POST", "/api/uploads/:upload/parts", "A URL for one part, valid for 15 minutes.", { body: PartRequest, answer: PartUrl }, (call) =>
-      uploads.signPart(call.owner, call.parameter("upload"), call.body, call.s3),
+    route(
+      "POST",
+      "/api/uploads/:upload/parts",
+      "A URL for one part, valid for 15 minutes.",
+      { body: PartRequest, answer: PartUrl },
+      (call) => uploads.signPart(call.owner, call.parameter("upload"), call.body, call.s3),
     ),
     route(
       "POST",
@@ -156,37 +221,83 @@ export function routes(services: Services): Route[] {
       { answer: JobName },
       async ({ owner, parameter }) => ({ job: await uploads.complete(owner, parameter("upload")) }),
     ),
-    route("DELETE", "/api/uploads/:upload", "Ends an upload and deletes its parts.", { answer: Nothing }, async ({ owner, parameter }) => {
-      await uploads.abort(owner, parameter("upload"));
-      return {};
-    }),
-    route("GET", "/api/jobs", "All jobs, newest first.", { answer: Snapshot }, async ({ owner }) => {
-      await index.ready();
-      return { now_unix_ms: Date.now(), jobs: index.visibleTo(owner) };
-    }),
-    route("GET", "/api/jobs/:job", "One job.", { answer: Job }, ({ owner, parameter }) => actions.job(owner, parameter("job"))),
-    route("POST", "/api/jobs/:job/cancel", "Stops a job.", { answer: Nothing }, async ({ owner, parameter }) => {
-      await actions.cancel(owner, parameter("job"));
-      return {};
-    }),
-    route("POST", "/api/jobs/:job/retry", "Processes the same file again, as a new job.", { answer: JobName }, async ({ owner, parameter }) => ({
-      job: await actions.retry(owner, parameter("job")),
-    })),
-    route("DELETE", "/api/jobs/:job", "Deletes a finished job: the original, the results and the records.", { answer: Nothing }, async (call) => {
-      await actions.delete(call.owner, call.parameter("job"));
-      return {};
-    }),
-    route("GET", "/api/jobs/:job/files/:file", "An output. With ?download it is saved, not displayed.", { answer: "file" }, async (call) =>
-      outputOf(actions, call, await actions.played(call.owner, call.parameter("job"))),
+    route(
+      "DELETE",
+      "/api/uploads/:upload",
+      "Ends an upload and deletes its parts.",
+      { answer: Nothing },
+      async ({ owner, parameter }) => {
+        await uploads.abort(owner, parameter("upload"));
+        return {};
+      },
     ),
-    route("POST", "/api/jobs/:job/share", "Makes a page on which anybody with its address can watch the video.", { body: Days, answer: Job }, (call) =>
-      actions.share(call.owner, call.parameter("job"), call.body.days),
+    route(
+      "GET",
+      "/api/jobs",
+      "All jobs, newest first.",
+      { answer: Snapshot },
+      async ({ owner }) => {
+        await index.ready();
+        return { now_unix_ms: Date.now(), jobs: index.visibleTo(owner) };
+      },
+    ),
+    route("GET", "/api/jobs/:job", "One job.", { answer: Job }, ({ owner, parameter }) =>
+      actions.job(owner, parameter("job")),
+    ),
+    route(
+      "POST",
+      "/api/jobs/:job/cancel",
+      "Stops a job.",
+      { answer: Nothing },
+      async ({ owner, parameter }) => {
+        await actions.cancel(owner, parameter("job"));
+        return {};
+      },
+    ),
+    route(
+      "POST",
+      "/api/jobs/:job/retry",
+      "Processes the same file again, as a new job.",
+      { answer: JobName },
+      async ({ owner, parameter }) => ({
+        job: await actions.retry(owner, parameter("job")),
+      }),
+    ),
+    route(
+      "DELETE",
+      "/api/jobs/:job",
+      "Deletes a finished job: the original, the results and the records.",
+      { answer: Nothing },
+      async (call) => {
+        await actions.delete(call.owner, call.parameter("job"));
+        return {};
+      },
+    ),
+    route(
+      "GET",
+      "/api/jobs/:job/files/:file",
+      "An output. With ?download it is saved, not displayed.",
+      { answer: "file" },
+      async (call) =>
+        outputOf(actions, call, await actions.played(call.owner, call.parameter("job"))),
+    ),
+    route(
+      "POST",
+      "/api/jobs/:job/share",
+      "Makes a page on which anybody with its address can watch the video.",
+      { body: Days, answer: Job },
+      (call) => actions.share(call.owner, call.parameter("job"), call.body.days),
     ),
     route("DELETE", "/api/jobs/:job/share", "Stops sharing.", { answer: Job }, (call) =>
       actions.stopSharing(call.owner, call.parameter("job")),
     ),
-    route("GET", "/api/jobs/:job/segments/:segment", "A finished segment of a video that is being processed.", { answer: "file" }, (call) =>
-      actions.segment(call.owner, call.parameter("job"), call.parameter("segment"), call.s3),
+    route(
+      "GET",
+      "/api/jobs/:job/segments/:segment",
+      "A finished segment of a video that is being processed.",
+      { answer: "file" },
+      (call) =>
+        actions.segment(call.owner, call.parameter("job"), call.parameter("segment"), call.s3),
     ),
   ];
 }

@@ -97,17 +97,26 @@ export class Store {
 
   /** The origin from which browsers load the objects of a bucket. */
   async originOf(bucket: string): Promise<string> {
-    return new URL(await getSignedUrl(this.#client, new GetObjectCommand({ Bucket: bucket, Key: "x" }))).origin;
+    return new URL(
+      await getSignedUrl(this.#client, new GetObjectCommand({ Bucket: bucket, Key: "x" })),
+    ).origin;
   }
 
   async list(bucket: string, prefix: string): Promise<Listed[]> {
     const found: Listed[] = [];
     let token: string | undefined;
     do {
-      const page = await this.#client.send(new ListObjectsV2Command({ Bucket: bucket, Prefix: prefix, ContinuationToken: token }));
+      const page = await this.#client.send(
+        new ListObjectsV2Command({ Bucket: bucket, Prefix: prefix, ContinuationToken: token }),
+      );
       for (const one of page.Contents ?? []) {
         if (one.Key === undefined) continue;
-        found.push({ key: one.Key, etag: unquoted(one.ETag), bytes: one.Size ?? 0, modifiedUnixMs: one.LastModified?.getTime() ?? 0 });
+        found.push({
+          key: one.Key,
+          etag: unquoted(one.ETag),
+          bytes: one.Size ?? 0,
+          modifiedUnixMs: one.LastModified?.getTime() ?? 0,
+        });
       }
       token = page.IsTruncated ? page.NextContinuationToken : undefined;
     } while (token);
@@ -120,17 +129,27 @@ export class Store {
   }
 
   /** The object's text and the ETag of this version. */
-  async readVersion(bucket: string, key: string): Promise<{ text: string; etag: string } | undefined> {
+  async readVersion(
+    bucket: string,
+    key: string,
+  ): Promise<{ text: string; etag: string } | undefined> {
     return orAbsent(async () => {
       const answer = await this.#client.send(new GetObjectCommand({ Bucket: bucket, Key: key }));
-      return { text: (await answer.Body?.transformToString("utf-8")) ?? "", etag: unquoted(answer.ETag) };
+      return {
+        text: (await answer.Body?.transformToString("utf-8")) ?? "",
+        etag: unquoted(answer.ETag),
+      };
     });
   }
 
   async head(bucket: string, key: string): Promise<Head | undefined> {
     return orAbsent(async () => {
       const answer = await this.#client.send(new HeadObjectCommand({ Bucket: bucket, Key: key }));
-      return { etag: unquoted(answer.ETag), bytes: answer.ContentLength ?? 0, metadata: answer.Metadata ?? {} };
+      return {
+        etag: unquoted(answer.ETag),
+        bytes: answer.ContentLength ?? 0,
+        metadata: answer.Metadata ?? {},
+      };
     });
   }
 
@@ -161,9 +180,22 @@ export class Store {
     throw new Error(`${key} was changed by others in each of ${UPDATE_ATTEMPTS} attempts`);
   }
 
-  async #putIf(bucket: string, key: string, body: string, condition: { IfMatch: string } | { IfNoneMatch: "*" }): Promise<boolean> {
+  async #putIf(
+    bucket: string,
+    key: string,
+    body: string,
+    condition: { IfMatch: string } | { IfNoneMatch: "*" },
+  ): Promise<boolean> {
     try {
-      await this.#client.send(new PutObjectCommand({ Bucket: bucket, Key: key, Body: body, ContentType: "application/json", ...condition }));
+      await this.#client.send(
+        new PutObjectCommand({
+          Bucket: bucket,
+          Key: key,
+          Body: body,
+          ContentType: "application/json",
+          ...condition,
+        }),
+      );
       return true;
     } catch (error) {
       // 409: somebody else writes it at this moment. 404: there is no version to replace.
@@ -173,20 +205,40 @@ export class Store {
   }
 
   async put(bucket: string, key: string, body: string): Promise<void> {
-    await this.#client.send(new PutObjectCommand({ Bucket: bucket, Key: key, Body: body, ContentType: "application/json" }));
+    await this.#client.send(
+      new PutObjectCommand({
+        Bucket: bucket,
+        Key: key,
+        Body: body,
+        ContentType: "application/json",
+      }),
+    );
   }
 
   async delete(bucket: string, keys: string[]): Promise<void> {
     for (let from = 0; from < keys.length; from += 1000) {
       const Objects = keys.slice(from, from + 1000).map((Key) => ({ Key }));
-      const answer = await this.#client.send(new DeleteObjectsCommand({ Bucket: bucket, Delete: { Objects, Quiet: true } }));
+      const answer = await this.#client.send(
+        new DeleteObjectsCommand({ Bucket: bucket, Delete: { Objects, Quiet: true } }),
+      );
       const failed = answer.Errors?.[0];
       if (failed) throw new Error(`S3 did not delete ${failed.Key}: ${failed.Message}`);
     }
   }
 
-  async beginUpload(bucket: string, key: string, contentType: string, metadata: Record<string, string>): Promise<string> {
-    const wanted = { Bucket: bucket, Key: key, ContentType: contentType, Metadata: metadata, ChecksumAlgorithm: "CRC32" as const };
+  async beginUpload(
+    bucket: string,
+    key: string,
+    contentType: string,
+    metadata: Record<string, string>,
+  ): Promise<string> {
+    const wanted = {
+      Bucket: bucket,
+      Key: key,
+      ContentType: contentType,
+      Metadata: metadata,
+      ChecksumAlgorithm: "CRC32" as const,
+    };
     const answer = await this.#client.send(new CreateMultipartUploadCommand(wanted));
     if (!answer.UploadId) throw new Error("S3 returned no upload id");
     return answer.UploadId;
@@ -222,9 +274,21 @@ export class Store {
       const parts: Part[] = [];
       let marker: string | undefined;
       do {
-        const page = await this.#client.send(new ListPartsCommand({ Bucket: bucket, Key: key, UploadId: uploadId, PartNumberMarker: marker }));
+        const page = await this.#client.send(
+          new ListPartsCommand({
+            Bucket: bucket,
+            Key: key,
+            UploadId: uploadId,
+            PartNumberMarker: marker,
+          }),
+        );
         for (const part of page.Parts ?? []) {
-          parts.push({ number: part.PartNumber ?? 0, bytes: part.Size ?? 0, etag: part.ETag ?? "", crc32: part.ChecksumCRC32 });
+          parts.push({
+            number: part.PartNumber ?? 0,
+            bytes: part.Size ?? 0,
+            etag: part.ETag ?? "",
+            crc32: part.ChecksumCRC32,
+          });
         }
         marker = page.IsTruncated ? page.NextPartNumberMarker : undefined;
       } while (marker);
@@ -233,14 +297,32 @@ export class Store {
   }
 
   /** False: there is no such upload (any more). */
-  async completeUpload(bucket: string, key: string, uploadId: string, parts: Part[]): Promise<boolean> {
-    const Parts = parts.map((part) => ({ PartNumber: part.number, ETag: part.etag, ChecksumCRC32: part.crc32 }));
-    const command = new CompleteMultipartUploadCommand({ Bucket: bucket, Key: key, UploadId: uploadId, MultipartUpload: { Parts } });
+  async completeUpload(
+    bucket: string,
+    key: string,
+    uploadId: string,
+    parts: Part[],
+  ): Promise<boolean> {
+    const Parts = parts.map((part) => ({
+      PartNumber: part.number,
+      ETag: part.etag,
+      ChecksumCRC32: part.crc32,
+    }));
+    const command = new CompleteMultipartUploadCommand({
+      Bucket: bucket,
+      Key: key,
+      UploadId: uploadId,
+      MultipartUpload: { Parts },
+    });
     return (await orAbsent(() => this.#client.send(command))) !== undefined;
   }
 
   async abortUpload(bucket: string, key: string, uploadId: string): Promise<void> {
-    await orAbsent(() => this.#client.send(new AbortMultipartUploadCommand({ Bucket: bucket, Key: key, UploadId: uploadId })));
+    await orAbsent(() =>
+      this.#client.send(
+        new AbortMultipartUploadCommand({ Bucket: bucket, Key: key, UploadId: uploadId }),
+      ),
+    );
   }
 
   /**
@@ -252,19 +334,39 @@ export class Store {
     if (!source) return undefined;
     const CopySource = `${bucket}/${from.split("/").map(encodeURIComponent).join("/")}`;
     if (source.bytes <= COPY_LIMIT) {
-      const answer = await this.#client.send(new CopyObjectCommand({ Bucket: bucket, Key: to, CopySource }));
+      const answer = await this.#client.send(
+        new CopyObjectCommand({ Bucket: bucket, Key: to, CopySource }),
+      );
       return unquoted(answer.CopyObjectResult?.ETag);
     }
-    const begun = await this.#client.send(new CreateMultipartUploadCommand({ Bucket: bucket, Key: to, Metadata: source.metadata }));
+    const begun = await this.#client.send(
+      new CreateMultipartUploadCommand({ Bucket: bucket, Key: to, Metadata: source.metadata }),
+    );
     const UploadId = begun.UploadId ?? "";
     const Parts: { PartNumber: number; ETag: string | undefined }[] = [];
     for (let from = 0; from < source.bytes; from += COPY_PART) {
       const CopySourceRange = `bytes=${from}-${Math.min(from + COPY_PART, source.bytes) - 1}`;
       const PartNumber = Parts.length + 1;
-      const part = await this.#client.send(new UploadPartCopyCommand({ Bucket: bucket, Key: to, UploadId, PartNumber, CopySource, CopySourceRange }));
+      const part = await this.#client.send(
+        new UploadPartCopyCommand({
+          Bucket: bucket,
+          Key: to,
+          UploadId,
+          PartNumber,
+          CopySource,
+          CopySourceRange,
+        }),
+      );
       Parts.push({ PartNumber, ETag: part.CopyPartResult?.ETag });
     }
-    const done = await this.#client.send(new CompleteMultipartUploadCommand({ Bucket: bucket, Key: to, UploadId, MultipartUpload: { Parts } }));
+    const done = await this.#client.send(
+      new CompleteMultipartUploadCommand({
+        Bucket: bucket,
+        Key: to,
+        UploadId,
+        MultipartUpload: { Parts },
+      }),
+    );
     return unquoted(done.ETag);
   }
 
@@ -272,7 +374,13 @@ export class Store {
    * A URL from which the browser gets one object. Type and disposition are signed: the browser
    * never guesses.
    */
-  async signGet(bucket: string, key: string, as: Presentation, seconds: number, origin: Origin): Promise<string> {
+  async signGet(
+    bucket: string,
+    key: string,
+    as: Presentation,
+    seconds: number,
+    origin: Origin,
+  ): Promise<string> {
     const disposition = as.downloadAs === undefined ? "inline" : attachment(as.downloadAs);
     const command = new GetObjectCommand({
       Bucket: bucket,
@@ -287,7 +395,10 @@ export class Store {
 /** RFC 6266: a plain name for old clients, and the real one. */
 export function attachment(name: string): string {
   const plain = name.replace(/[^\x20-\x7e]|["\\%;]/g, "_");
-  const encoded = encodeURIComponent(name).replace(/['()*!]/g, (c) => `%${c.charCodeAt(0).toString(16).toUpperCase()}`);
+  const encoded = encodeURIComponent(name).replace(
+    /['()*!]/g,
+    (c) => `%${c.charCodeAt(0).toString(16).toUpperCase()}`,
+  );
   return `attachment; filename="${plain}"; filename*=UTF-8''${encoded}`;
 }
 

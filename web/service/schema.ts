@@ -4,17 +4,36 @@ import { z } from "zod";
 
 const unixMs = z.number().int().describe("Unix time in milliseconds");
 
-export const OutputKind = z.enum(["transcode", "excerpt", "hls", "audio", "poster", "contact_sheet", "thumbnails"]);
+export const OutputKind = z.enum([
+  "transcode",
+  "excerpt",
+  "hls",
+  "audio",
+  "poster",
+  "contact_sheet",
+  "thumbnails",
+]);
 
 export const Output = z.object({
   name: z.string(),
-  kind: OutputKind.nullable().describe("the recipe's kind; an excerpt is a transcode of some seconds. Null: a file that belongs to another output"),
+  kind: OutputKind.nullable().describe(
+    "the recipe's kind; an excerpt is a transcode of some seconds. " +
+      "Null: a file that belongs to another output",
+  ),
   bytes: z.number(),
   sha256: z.string(),
   content_type: z.string(),
 });
 
-export const JobState = z.enum(["uploaded", "queued", "processing", "closing", "done", "failed", "cancelled"]);
+export const JobState = z.enum([
+  "uploaded",
+  "queued",
+  "processing",
+  "closing",
+  "done",
+  "failed",
+  "cancelled",
+]);
 
 export const Job = z.object({
   job: z.string().describe("20 hex digits"),
@@ -26,8 +45,17 @@ export const Job = z.object({
   submitted_unix_ms: unixMs,
   closed_unix_ms: unixMs.nullable(),
   duration_s: z.number().nullable().describe("length of the video"),
-  segments: z.string().nullable().describe("one digit for each segment: 1 is finished. Null until the video is cut, and when it is converted as a whole"),
-  segment_output: z.string().nullable().describe("the output of a finished segment that can be played"),
+  segments: z
+    .string()
+    .nullable()
+    .describe(
+      "one digit for each segment: 1 is finished. " +
+        "Null until the video is cut, and when it is converted as a whole",
+    ),
+  segment_output: z
+    .string()
+    .nullable()
+    .describe("the output of a finished segment that can be played"),
   progress: z.number().nullable().describe("0 to 1, of a video that is converted as a whole"),
   cancel_requested: z.boolean(),
   reason: z
@@ -66,7 +94,10 @@ export const Me = z.object({
   unfinished_uploads: z.number().int(),
   has_password: z.boolean().describe("false: the user signs in only through the OpenID provider"),
   quota_bytes: z.number().nullable().describe("null: no limit"),
-  keep_days: z.number().nullable().describe("a video is deleted this many days after its job ended. Null: never"),
+  keep_days: z
+    .number()
+    .nullable()
+    .describe("a video is deleted this many days after its job ended. Null: never"),
 });
 
 export const NewToken = z.object({
@@ -81,7 +112,9 @@ export const Token = z.object({
   expires_unix_ms: unixMs,
 });
 
-export const MadeToken = Token.extend({ token: z.string().describe("shown only now. Send it as `Authorization: Bearer TOKEN`") });
+export const MadeToken = Token.extend({
+  token: z.string().describe("shown only now. Send it as `Authorization: Bearer TOKEN`"),
+});
 
 export const Snapshot = z.object({
   now_unix_ms: unixMs.describe("the service's clock"),
@@ -100,14 +133,23 @@ export const Upload = z.object({
   part_bytes: z.number().describe("size of every part but the last"),
 });
 
-export const UploadedParts = z.object({ parts: z.array(z.object({ number: z.number(), bytes: z.number() })) });
+export const UploadedParts = z.object({
+  parts: z.array(z.object({ number: z.number(), bytes: z.number() })),
+});
 
 export const PartRequest = z.object({
   number: z.number().int().min(1).max(10_000),
-  crc32: z.string().regex(/^[A-Za-z0-9+/]{6}==$/).describe("CRC-32 of the part, four bytes in Base64"),
+  crc32: z
+    .string()
+    .regex(/^[A-Za-z0-9+/]{6}==$/)
+    .describe("CRC-32 of the part, four bytes in Base64"),
 });
 
-export const PartUrl = z.object({ url: z.string().describe("send the part here with PUT, and its CRC-32 in the header x-amz-checksum-crc32") });
+export const PartUrl = z.object({
+  url: z
+    .string()
+    .describe("send the part here with PUT, and its CRC-32 in the header x-amz-checksum-crc32"),
+});
 
 export const JobName = z.object({ job: z.string() });
 
@@ -161,7 +203,10 @@ export const Cluster = z.object({
   changes: z.array(Change).describe("newest first"),
 });
 
-export const Fault = z.object({ code: z.string(), error: z.string().describe("a sentence for a person") });
+export const Fault = z.object({
+  code: z.string(),
+  error: z.string().describe("a sentence for a person"),
+});
 
 export type OutputKind = z.infer<typeof OutputKind>;
 export type Me = z.infer<typeof Me>;

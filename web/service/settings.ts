@@ -40,11 +40,18 @@ export function readSettings(environment: NodeJS.ProcessEnv): Settings {
   const listen = environment["VP_WEB_LISTEN"] ?? "127.0.0.1:8088";
   const match = /^\[?([0-9a-zA-Z.:-]+?)\]?:(\d{1,5})$/.exec(listen);
   const port = Number(match?.[2]);
-  if (!match?.[1] || port > 65535) throw new SettingsError(`VP_WEB_LISTEN is "${listen}"; expected ADDRESS:PORT, for example 127.0.0.1:8088`);
+  if (!match?.[1] || port > 65535)
+    throw new SettingsError(
+      `VP_WEB_LISTEN is "${listen}"; expected ADDRESS:PORT, for example 127.0.0.1:8088`,
+    );
   const settings: Settings = {
     host: match[1],
     port,
-    buckets: { uploads: required("VP_UPLOADS_BUCKET"), results: required("VP_RESULTS_BUCKET"), cluster: required("VP_CLUSTER_BUCKET") },
+    buckets: {
+      uploads: required("VP_UPLOADS_BUCKET"),
+      results: required("VP_RESULTS_BUCKET"),
+      cluster: required("VP_CLUSTER_BUCKET"),
+    },
     s3Endpoint: environment["AWS_ENDPOINT_URL_S3"] || undefined,
     isS3SameOrigin: environment["VP_WEB_S3"] === "same-origin",
     proxies: proxiesOf(environment["VP_WEB_PROXIES"] ?? DEFAULT_PROXIES),
@@ -55,7 +62,10 @@ export function readSettings(environment: NodeJS.ProcessEnv): Settings {
     recipes: required("VP_RECIPES"),
   };
   if (missing.length) {
-    throw new SettingsError(`missing environment variables: ${missing.join(", ")}. For a local region run: eval "$(bin/vpctl dev env)"`);
+    throw new SettingsError(
+      `missing environment variables: ${missing.join(", ")}. ` +
+        `For a local region run: eval "$(bin/vpctl dev env)"`,
+    );
   }
   return settings;
 }

@@ -21,7 +21,9 @@ export class Signer {
       this.#key = undefined;
       throw error;
     });
-    return createHmac("sha256", await this.#key).update(fields.join("\0")).digest("base64url");
+    return createHmac("sha256", await this.#key)
+      .update(fields.join("\0"))
+      .digest("base64url");
   }
 
   async isSigned(fields: string[], signature: string): Promise<boolean> {

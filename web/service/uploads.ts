@@ -27,7 +27,8 @@ interface Place {
   uploadId: string;
 }
 
-const GONE = "This upload no longer exists on the server. Choose the file again to upload it from the start.";
+const GONE =
+  "This upload no longer exists on the server. Choose the file again to upload it from the start.";
 
 export class Uploads {
   readonly #store: Store;
@@ -42,12 +43,32 @@ export class Uploads {
     this.#bucket = bucket;
   }
 
-  async begin(owner: string, file: { name: string; bytes: number; type: string; recipe: string }): Promise<Upload> {
-    if (file.bytes === 0) throw new Refusal(400, "empty-file", "This file is empty. Check the file and choose it again.");
-    if (file.bytes > MAX_BYTES) throw new Refusal(413, "too-large", "This file is larger than 200 GB. Split it, or make a smaller copy.");
+  async begin(
+    owner: string,
+    file: { name: string; bytes: number; type: string; recipe: string },
+  ): Promise<Upload> {
+    if (file.bytes === 0)
+      throw new Refusal(
+        400,
+        "empty-file",
+        "This file is empty. Check the file and choose it again.",
+      );
+    if (file.bytes > MAX_BYTES)
+      throw new Refusal(
+        413,
+        "too-large",
+        "This file is larger than 200 GB. Split it, or make a smaller copy.",
+      );
     const key = `${owner}/${randomUUID()}/${keyName(file.name)}`;
-    const type = /^(video|audio|image)\/[\w.+-]+$/.test(file.type) ? file.type : "application/octet-stream";
-    const uploadId = await this.#store.beginUpload(this.#bucket, key, type, uploadMetadata(shortened(file.name), file.recipe || DEFAULT_RECIPE));
+    const type = /^(video|audio|image)\/[\w.+-]+$/.test(file.type)
+      ? file.type
+      : "application/octet-stream";
+    const uploadId = await this.#store.beginUpload(
+      this.#bucket,
+      key,
+      type,
+      uploadMetadata(shortened(file.name), file.recipe || DEFAULT_RECIPE),
+    );
     try {
       await this.#quota.reserve(owner, { key, bytes: file.bytes, upload_id: uploadId });
     } catch (error) {
@@ -63,7 +84,12 @@ export class Uploads {
     return { parts: parts.map(({ number, bytes }) => ({ number, bytes })) };
   }
 
-  async signPart(owner: string, upload: string, part: { number: number; crc32: string }, origin: Origin): Promise<PartUrl> {
+  async signPart(
+    owner: string,
+    upload: string,
+    part: { number: number; crc32: string },
+    origin: Origin,
+  ): Promise<PartUrl> {
     const { key, uploadId } = placeOf(owner, upload);
     const total = await this.#reserved(owner, key);
     const bytes = Math.min(partBytes(total), total - (part.number - 1) * partBytes(total));
@@ -138,7 +164,13 @@ function nameOf(place: Place): string {
 /** The name comes from the client, so only the owner's own keys are accepted. */
 function placeOf(owner: string, upload: string): Place {
   const [key, uploadId, ...rest] = Buffer.from(upload, "base64url").toString().split("\n");
-  const isOwn = key && uploadId && !rest.length && /^[\w.-]+(\/[\w.-]+){2}$/.test(key) && key.startsWith(`${owner}/`) && ownerOf(key) === owner;
+  const isOwn =
+    key &&
+    uploadId &&
+    !rest.length &&
+    /^[\w.-]+(\/[\w.-]+){2}$/.test(key) &&
+    key.startsWith(`${owner}/`) &&
+    ownerOf(key) === owner;
   if (!isOwn) throw new Refusal(404, "upload-unknown", GONE);
   return { key, uploadId };
 }
@@ -146,6 +178,7 @@ function placeOf(owner: string, upload: string): Place {
 /** S3 accepts 2 KB of metadata. A longer name keeps its end, because of the extension. */
 function shortened(name: string): string {
   let kept = [...name];
-  while (encodeURIComponent(kept.join("").toWellFormed()).length > 1500) kept = kept.slice(Math.ceil(kept.length / 10));
+  while (encodeURIComponent(kept.join("").toWellFormed()).length > 1500)
+    kept = kept.slice(Math.ceil(kept.length / 10));
   return kept.join("");
 }

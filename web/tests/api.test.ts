@@ -24,7 +24,11 @@ const { ask, send } = client(on.url, cookie);
 const listed = async (id: string): Promise<Job> => (await ask("GET", `/api/jobs/${id}`)).body;
 
 test("a file that arrives in parts becomes a job, once", async () => {
-  const begun = await ask("POST", "/api/uploads", { name: "🎬 Ørsted.mov", bytes: 9 * 1024 ** 2, recipe: "360p" });
+  const begun = await ask("POST", "/api/uploads", {
+    name: "🎬 Ørsted.mov",
+    bytes: 9 * 1024 ** 2,
+    recipe: "360p",
+  });
   const { upload, part_bytes } = begun.body;
   const bytes = crypto.getRandomValues(new Uint8Array(65536));
   const first = Buffer.concat(Array(part_bytes / 65536).fill(bytes));
@@ -38,14 +42,20 @@ test("a file that arrives in parts becomes a job, once", async () => {
   damaged[77]! ^= 1;
   assert.equal(await send(upload, 1, damaged, checksum(first)), 400);
   assert.equal(await send(upload, 1, first), 200);
-  assert.deepEqual((await ask("GET", `/api/uploads/${upload}`)).body.parts, [{ number: 1, bytes: part_bytes }, { number: 2, bytes: last.length }]);
+  assert.deepEqual((await ask("GET", `/api/uploads/${upload}`)).body.parts, [
+    { number: 1, bytes: part_bytes },
+    { number: 2, bytes: last.length },
+  ]);
 
   const done = await ask("POST", `/api/uploads/${upload}/complete`);
   const again = await ask("POST", `/api/uploads/${upload}/complete`);
   assert.equal(done.status, 200);
   assert.deepEqual(again, done);
   const job = (await ask("GET", `/api/jobs/${done.body.job}`)).body as Job;
-  assert.deepEqual([job.state, job.file, job.recipe, job.bytes], ["uploaded", "🎬 Ørsted.mov", "360p", 9 * 1024 ** 2]);
+  assert.deepEqual(
+    [job.state, job.file, job.recipe, job.bytes],
+    ["uploaded", "🎬 Ørsted.mov", "360p", 9 * 1024 ** 2],
+  );
 });
 
 test("what cannot become a job is refused with a sentence", async () => {
@@ -63,19 +73,30 @@ test("what cannot become a job is refused with a sentence", async () => {
 });
 
 test("an upload that was cancelled or never began is not found", async () => {
-  const { upload } = (await ask("POST", "/api/uploads", { name: "a.mp4", bytes: 5, recipe: "web" })).body;
+  const { upload } = (await ask("POST", "/api/uploads", { name: "a.mp4", bytes: 5, recipe: "web" }))
+    .body;
   assert.equal((await ask("DELETE", `/api/uploads/${upload}`)).status, 200);
   assert.equal((await ask("GET", `/api/uploads/${upload}`)).status, 410);
   const foreign = Buffer.from(`somebody/${crypto.randomUUID()}/a.mp4\n123`).toString("base64url");
   for (const wrong of [foreign, "x", Buffer.from("anna/../x/a\n1").toString("base64url")]) {
-    assert.equal((await ask("POST", `/api/uploads/${wrong}/parts`, { number: 1, crc32: "AAAAAA==" })).status, 404, wrong);
+    assert.equal(
+      (await ask("POST", `/api/uploads/${wrong}/parts`, { number: 1, crc32: "AAAAAA==" })).status,
+      404,
+      wrong,
+    );
   }
 });
 
 test("requests from another web site are refused", async () => {
   const body = { name: "a.mp4", bytes: 5, recipe: "web" };
-  assert.equal((await ask("POST", "/api/uploads", body, { "sec-fetch-site": "cross-site" })).status, 403);
-  assert.equal((await ask("POST", "/api/uploads", body, { origin: "http://elsewhere.example" })).status, 403);
+  assert.equal(
+    (await ask("POST", "/api/uploads", body, { "sec-fetch-site": "cross-site" })).status,
+    403,
+  );
+  assert.equal(
+    (await ask("POST", "/api/uploads", body, { origin: "http://elsewhere.example" })).status,
+    403,
+  );
   assert.equal((await ask("POST", "/api/uploads", body, { origin: on.url })).status, 200);
 });
 
@@ -96,7 +117,11 @@ test("an open page gets the state, then every change within a second", async () 
   await clip.finish();
   await until("the end", () => job()?.state === "done");
   await on.put(buckets.cluster, "status.json", JSON.stringify(status(Date.now())));
-  await until("the cluster", () => (page.last["cluster"] as Cluster | undefined)?.instances === 6, 2000);
+  await until(
+    "the cluster",
+    () => (page.last["cluster"] as Cluster | undefined)?.instances === 6,
+    2000,
+  );
   page.stop();
 });
 
@@ -107,9 +132,17 @@ test("results are displayed or saved as what they are", async () => {
   const shown = await ask("GET", `/api/jobs/${clip.id}/files/360p.mp4`);
   assert.equal(shown.status, 303);
   const file = await fetch(shown.body, { headers: { range: "bytes=0-99" } });
-  assert.deepEqual([file.status, file.headers.get("content-type"), file.headers.get("content-disposition")], [206, "video/mp4", "inline"]);
-  const saved = await fetch((await ask("GET", `/api/jobs/${clip.id}/files/360p.mp4?download`)).body);
-  assert.match(saved.headers.get("content-disposition") ?? "", /^attachment; .*%C3%98rsted%20360p\.mp4$/);
+  assert.deepEqual(
+    [file.status, file.headers.get("content-type"), file.headers.get("content-disposition")],
+    [206, "video/mp4", "inline"],
+  );
+  const saved = await fetch(
+    (await ask("GET", `/api/jobs/${clip.id}/files/360p.mp4?download`)).body,
+  );
+  assert.match(
+    saved.headers.get("content-disposition") ?? "",
+    /^attachment; .*%C3%98rsted%20360p\.mp4$/,
+  );
   for (const name of ["../../jobs/x", "..%2F..%2Fjobs", "manifest.json"]) {
     assert.equal((await ask("GET", `/api/jobs/${clip.id}/files/${name}`)).status, 404, name);
   }
@@ -193,20 +226,32 @@ test("a playlist names its files relative to itself, and only its media come fro
   await clip.plan();
   await clip.finish();
   const path = `/api/jobs/${clip.id}/files/`;
-  const master = await fetch(`${on.url}${path}hls.m3u8`, { headers: { cookie }, redirect: "error" });
+  const master = await fetch(`${on.url}${path}hls.m3u8`, {
+    headers: { cookie },
+    redirect: "error",
+  });
   assert.equal(master.headers.get("content-type"), "application/vnd.apple.mpegurl");
   assert.match(await master.text(), /^hls-360p\.m3u8$/m);
-  assert.match(await (await fetch(`${on.url}${path}hls-360p.m3u8`, { headers: { cookie } })).text(), /URI="hls-360p\.m4s"/);
+  assert.match(
+    await (await fetch(`${on.url}${path}hls-360p.m3u8`, { headers: { cookie } })).text(),
+    /URI="hls-360p\.m4s"/,
+  );
   assert.equal((await ask("GET", `${path}hls-360p.m4s`)).status, 303);
   const saved = await fetch((await ask("GET", `${path}hls.m3u8?download`)).body);
   assert.match(saved.headers.get("content-disposition") ?? "", /^attachment/);
   const job = (await ask("GET", `/api/jobs/${clip.id}`)).body as Job;
-  assert.deepEqual(Object.fromEntries(job.outputs.map(({ name, kind }) => [name, kind]))["hls.m3u8"], "hls");
+  assert.deepEqual(
+    Object.fromEntries(job.outputs.map(({ name, kind }) => [name, kind]))["hls.m3u8"],
+    "hls",
+  );
 });
 
 test("a shared video can be watched without signing in, until its owner stops it", async () => {
   const clip = await video(on, "wedding.mov", Date.now(), "anna");
-  assert.equal((await ask("POST", `/api/jobs/${clip.id}/share`, { days: 30 })).body.code, "job-open");
+  assert.equal(
+    (await ask("POST", `/api/jobs/${clip.id}/share`, { days: 30 })).body.code,
+    "job-open",
+  );
   await clip.plan();
   await clip.finish();
   assert.equal((await listed(clip.id)).state, "done");
@@ -214,9 +259,15 @@ test("a shared video can be watched without signing in, until its owner stops it
   const path = share!.path.replace("/watch/", "/api/shared/");
   const nobody = { cookie: "" };
   assert.equal((await ask("GET", path, undefined, nobody)).body.file, "wedding.mov");
-  assert.equal((await fetch((await ask("GET", `${path}/files/360p.mp4`, undefined, nobody)).body)).status, 200);
+  assert.equal(
+    (await fetch((await ask("GET", `${path}/files/360p.mp4`, undefined, nobody)).body)).status,
+    200,
+  );
   assert.equal((await ask("GET", `${path}x`, undefined, nobody)).status, 404);
-  assert.equal((await ask("GET", `/api/shared/${clip.id}/undefined`, undefined, nobody)).status, 404);
+  assert.equal(
+    (await ask("GET", `/api/shared/${clip.id}/undefined`, undefined, nobody)).status,
+    404,
+  );
   assert.equal((await ask("DELETE", `/api/jobs/${clip.id}/share`)).status, 200);
   assert.equal((await ask("GET", path, undefined, nobody)).status, 404);
   assert.equal((await ask("GET", `${path}/files/360p.mp4`, undefined, nobody)).status, 404);
@@ -230,14 +281,20 @@ test("the page has a strict policy, and the API describes itself", async () => {
   assert.doesNotMatch(policy, /unsafe|\*/);
   const api = (await ask("GET", "/api/openapi.json")).body;
   assert.deepEqual(Object.keys(api.paths["/api/uploads/{upload}"]), ["get", "delete"]);
-  assert.equal(api.paths["/api/uploads"].post.requestBody.content["application/json"].schema.properties.bytes.type, "integer");
+  assert.equal(
+    api.paths["/api/uploads"].post.requestBody.content["application/json"].schema.properties.bytes
+      .type,
+    "integer",
+  );
 });
 
 test("the first view is small", async () => {
   const html = await (await fetch(on.url)).text();
   const files = [...html.matchAll(/\/assets\/[\w.-]+\.(?:js|css)/g)].map(([path]) => path);
   assert.equal(files.length, 2);
-  const sizes = await Promise.all(files.map(async (path) => Number((await fetch(on.url + path)).headers.get("content-length"))));
+  const sizes = await Promise.all(
+    files.map(async (path) => Number((await fetch(on.url + path)).headers.get("content-length"))),
+  );
   assert.ok(sizes.every((size) => size > 0) && sizes[0]! + sizes[1]! < 60_000, String(sizes));
 });
 
@@ -248,44 +305,79 @@ test("a job record that is damaged does not hide the others", async () => {
 });
 
 test("users see their own videos and those without an owner", async () => {
-  const [own, other, shared] = [await video(on, "mine.mp4", 1, "anna"), await video(on, "theirs.mp4", 2, "bert"), await video(on, "ours.mp4", 3, "shared")];
+  const [own, other, shared] = [
+    await video(on, "mine.mp4", 1, "anna"),
+    await video(on, "theirs.mp4", 2, "bert"),
+    await video(on, "ours.mp4", 3, "shared"),
+  ];
   const bert = { cookie: await on.user("bert") };
-  const seen = async (headers: Record<string, string>) => (await ask("GET", "/api/jobs", undefined, headers)).body.jobs.map((job: Job) => job.job);
+  const seen = async (headers: Record<string, string>) =>
+    (await ask("GET", "/api/jobs", undefined, headers)).body.jobs.map((job: Job) => job.job);
   await until("the list has them", async () => (await seen({})).includes(shared.id));
-  assert.deepEqual((await seen({})).filter((id: string) => [own.id, other.id, shared.id].includes(id)), [shared.id, own.id]);
-  assert.deepEqual((await seen(bert)).filter((id: string) => [own.id, other.id, shared.id].includes(id)), [shared.id, other.id]);
-  for (const path of ["", "/files/360p.mp4", "/segments/0"]) assert.equal((await ask("GET", `/api/jobs/${own.id}${path}`, undefined, bert)).status, 404, path);
+  assert.deepEqual(
+    (await seen({})).filter((id: string) => [own.id, other.id, shared.id].includes(id)),
+    [shared.id, own.id],
+  );
+  assert.deepEqual(
+    (await seen(bert)).filter((id: string) => [own.id, other.id, shared.id].includes(id)),
+    [shared.id, other.id],
+  );
+  for (const path of ["", "/files/360p.mp4", "/segments/0"])
+    assert.equal(
+      (await ask("GET", `/api/jobs/${own.id}${path}`, undefined, bert)).status,
+      404,
+      path,
+    );
   assert.equal((await ask("POST", `/api/jobs/${own.id}/cancel`, undefined, bert)).status, 404);
 });
 
 test("a video above the quota is refused before its first byte", async () => {
   const dora = { cookie: await on.user("dora", 100e6) };
-  const begin = (bytes: number) => ask("POST", "/api/uploads", { name: "a.mp4", bytes, recipe: "web" }, dora);
+  const begin = (bytes: number) =>
+    ask("POST", "/api/uploads", { name: "a.mp4", bytes, recipe: "web" }, dora);
   await video(on, "first.mp4", Date.now(), "dora");
   const refused = await begin(100e6);
   assert.equal((await begin(90e6)).status, 200);
   assert.deepEqual([refused.status, refused.body.code], [413, "over-quota"]);
-  assert.match(refused.body.error, /^This video has 0\.1 GB, and 0\.1 GB of your 0\.1 GB are left\. Delete/);
+  assert.match(
+    refused.body.error,
+    /^This video has 0\.1 GB, and 0\.1 GB of your 0\.1 GB are left\. Delete/,
+  );
 });
 
 test("without a session, or with a changed one, nothing is answered", async () => {
-  const wrong = ["", "vp=anna~9999999999999~AAAA", cookie.replace("anna", "bert"), `${cookie}x`, cookie.replace(/~\d+~/, "~9999999999999~")];
+  const wrong = [
+    "",
+    "vp=anna~9999999999999~AAAA",
+    cookie.replace("anna", "bert"),
+    `${cookie}x`,
+    cookie.replace(/~\d+~/, "~9999999999999~"),
+  ];
   for (const value of wrong) {
     for (const path of ["/api/jobs", "/api/events", "/api/recipes", "/api/cluster"]) {
-      assert.equal((await ask("GET", path, undefined, { cookie: value })).status, 401, `${path} ${value}`);
+      assert.equal(
+        (await ask("GET", path, undefined, { cookie: value })).status,
+        401,
+        `${path} ${value}`,
+      );
     }
   }
 });
 
 test("passwords are checked, and guessing is slow", async () => {
   await on.user("carl");
-  const signIn = async (user: string, password: string) => (await ask("POST", "/api/session", { user, password })).status;
+  const signIn = async (user: string, password: string) =>
+    (await ask("POST", "/api/session", { user, password })).status;
   assert.equal(await signIn("carl", "carl"), 200);
-  for (const user of ["carl", "nobody", "../users/anna", "shared"]) assert.equal(await signIn(user, "wrong"), 403, user);
+  for (const user of ["carl", "nobody", "../users/anna", "shared"])
+    assert.equal(await signIn(user, "wrong"), 403, user);
   const guesses = Array.from({ length: 12 }, () => signIn("carl", "wrong"));
   // A refusal comes while the passwords before it are still being checked.
   await Promise.any(guesses.map(async (guess) => assert.equal(await guess, 429)));
-  const refused = await fetch(`${on.url}/api/session`, { method: "POST", body: JSON.stringify({ user: "carl", password: "carl" }) });
+  const refused = await fetch(`${on.url}/api/session`, {
+    method: "POST",
+    body: JSON.stringify({ user: "carl", password: "carl" }),
+  });
   assert.equal(refused.status, 429);
   assert.ok(Number(refused.headers.get("retry-after")) > 0);
   assert.match((await refused.json()).error, /^Too many attempts\. Wait \d+ s and try again\.$/);
@@ -297,7 +389,8 @@ test("a script uses the API with a token, until the token is ended", async () =>
   const { id, token } = (await ask("POST", "/api/tokens", { name: "backup" })).body;
   // What a browser would add if another web site sent the request.
   const script = { cookie: "", authorization: `Bearer ${token}`, "sec-fetch-site": "cross-site" };
-  const begin = (headers: Record<string, string>) => ask("POST", "/api/uploads", { name: "a.mp4", bytes: 5, recipe: "web" }, headers);
+  const begin = (headers: Record<string, string>) =>
+    ask("POST", "/api/uploads", { name: "a.mp4", bytes: 5, recipe: "web" }, headers);
   assert.equal((await begin(script)).status, 200);
   assert.equal((await ask("GET", "/api/me", undefined, script)).body.user, "anna");
   assert.equal((await ask("GET", "/api/tokens", undefined, script)).body.code, "token-not-enough");
@@ -305,7 +398,10 @@ test("a script uses the API with a token, until the token is ended", async () =>
   for (const wrong of ["anna~x", token.replace("anna", "bert"), "../anna~x"]) {
     assert.equal((await begin({ authorization: `Bearer ${wrong}` })).status, 401, wrong);
   }
-  assert.deepEqual((await ask("GET", "/api/tokens")).body.map((one: Token) => [one.id, one.name]), [[id, "backup"]]);
+  assert.deepEqual(
+    (await ask("GET", "/api/tokens")).body.map((one: Token) => [one.id, one.name]),
+    [[id, "backup"]],
+  );
   const kept = await on.store.list(buckets.cluster, "web/api-tokens/");
   assert.ok(kept.length && !kept.some(({ key }) => key.includes(token.split("~")[1])));
   assert.equal((await ask("DELETE", `/api/tokens/${id}`)).status, 200);
@@ -325,9 +421,23 @@ test("the end of a job is reported once by two instances, signed, and again afte
   const port = await freePort();
   await new Promise<void>((done) => receiver.listen(port, "127.0.0.1", done));
   const key = Buffer.alloc(24, 7);
-  const settings = { url: `http://localhost:${port}/hook`, secret: `whsec_${key.toString("base64")}`, allow_private: true };
-  const pass = (more = {}) => Promise.all([1, 2].map(() => new Webhook(on.store, buckets.results).pass([job], { ...settings, ...more })));
-  const endPause = () => on.put(buckets.results, `jobs/${clip.id}/webhook.json`, JSON.stringify({ attempts: 1, next_unix_ms: 0 }));
+  const settings = {
+    url: `http://localhost:${port}/hook`,
+    secret: `whsec_${key.toString("base64")}`,
+    allow_private: true,
+  };
+  const pass = (more = {}) =>
+    Promise.all(
+      [1, 2].map(() =>
+        new Webhook(on.store, buckets.results).pass([job], { ...settings, ...more }),
+      ),
+    );
+  const endPause = () =>
+    on.put(
+      buckets.results,
+      `jobs/${clip.id}/webhook.json`,
+      JSON.stringify({ attempts: 1, next_unix_ms: 0 }),
+    );
   try {
     await pass();
     await pass();
@@ -345,7 +455,10 @@ test("the end of a job is reported once by two instances, signed, and again afte
   }
   const { headers, body } = got[1]!;
   const signed = `${headers["webhook-id"]}.${headers["webhook-timestamp"]}.${body}`;
-  assert.equal(headers["webhook-signature"], `v1,${createHmac("sha256", key).update(signed).digest("base64")}`);
+  assert.equal(
+    headers["webhook-signature"],
+    `v1,${createHmac("sha256", key).update(signed).digest("base64")}`,
+  );
   assert.ok(Math.abs(Number(headers["webhook-timestamp"]) - Date.now() / 1000) < 60);
   assert.deepEqual([JSON.parse(body).type, JSON.parse(body).data.file], ["job.done", "news.mp4"]);
 });
@@ -395,7 +508,10 @@ test("API, live events and webhook have the reason of a stall, and a warning", a
 test("a video is deleted when its owner's time is over, and no other one", async () => {
   const day = 24 * 3600 * 1000;
   await on.user("emil");
-  const [old, fresh] = [await video(on, "old.mp4", Date.now() - 8 * day, "emil"), await video(on, "fresh.mp4", Date.now() - 6 * day, "emil")];
+  const [old, fresh] = [
+    await video(on, "old.mp4", Date.now() - 8 * day, "emil"),
+    await video(on, "fresh.mp4", Date.now() - 6 * day, "emil"),
+  ];
   const open = await video(on, "open.mp4", Date.now() - 9 * day, "emil");
   const other = await video(on, "other.mp4", Date.now() - 99 * day, "anna");
   for (const clip of [old, fresh, other]) await clip.finish();
@@ -405,16 +521,25 @@ test("a video is deleted when its owner's time is over, and no other one", async
   await deleteExpired();
   await index.refresh();
   const left = new Set(index.all().map(({ job }) => job));
-  assert.deepEqual([old, fresh, open, other].map(({ id }) => left.has(id)), [false, true, true, true]);
+  assert.deepEqual(
+    [old, fresh, open, other].map(({ id }) => left.has(id)),
+    [false, true, true, true],
+  );
   assert.equal(await on.store.head(buckets.uploads, old.key), undefined);
 });
 
 test("a token signs in one visitor", async () => {
   const give = (token: string, expires_unix_ms: number) =>
-    on.put(buckets.cluster, `web/tokens/${createHash("sha256").update(token).digest("hex")}.json`, JSON.stringify({ user: "anna", expires_unix_ms }));
+    on.put(
+      buckets.cluster,
+      `web/tokens/${createHash("sha256").update(token).digest("hex")}.json`,
+      JSON.stringify({ user: "anna", expires_unix_ms }),
+    );
   await give("good", Date.now() + 60_000);
   await give("old", Date.now() - 1);
-  const answers = await Promise.all(["good", "good", "old", "none"].map((token) => ask("POST", "/api/session", { token })));
+  const answers = await Promise.all(
+    ["good", "good", "old", "none"].map((token) => ask("POST", "/api/session", { token })),
+  );
   assert.deepEqual(answers.map(({ status }) => status).sort(), [200, 403, 403, 403]);
 });
 

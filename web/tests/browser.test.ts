@@ -52,11 +52,15 @@ const dropFile = (page: Page, name: string) =>
   page.waitForFunction((name) => {
     const dataTransfer = new DataTransfer();
     dataTransfer.items.add(new File(["a video"], name, { type: "video/mp4" }));
-    const isAccepted = (type: string) => !document.body.dispatchEvent(new DragEvent(type, { dataTransfer, bubbles: true, cancelable: true }));
+    const isAccepted = (type: string) =>
+      !document.body.dispatchEvent(
+        new DragEvent(type, { dataTransfer, bubbles: true, cancelable: true }),
+      );
     return isAccepted("dragover") && isAccepted("drop");
   }, name);
 
-const card = (page: Page, name: string) => page.locator("article", { has: page.getByRole("heading", { name, exact: true }) });
+const card = (page: Page, name: string) =>
+  page.locator("article", { has: page.getByRole("heading", { name, exact: true }) });
 
 /** The hash of an uploaded file, as S3 has it. */
 async function storedHash(name: string): Promise<string> {
@@ -68,46 +72,56 @@ async function storedHash(name: string): Promise<string> {
   return hash.digest("hex");
 }
 
-const percent = async (page: Page, name: string) => Number(await page.getByRole("progressbar", { name: `Upload of ${name}` }).getAttribute("aria-valuenow"));
-const reaches = (page: Page, name: string, wanted: number) => until(`${name} is at ${wanted}%`, async () => (await percent(page, name)) >= wanted, 600_000);
+const percent = async (page: Page, name: string) =>
+  Number(
+    await page
+      .getByRole("progressbar", { name: `Upload of ${name}` })
+      .getAttribute("aria-valuenow"),
+  );
+const reaches = (page: Page, name: string, wanted: number) =>
+  until(`${name} is at ${wanted}%`, async () => (await percent(page, name)) >= wanted, 600_000);
 
-test("a large file arrives unchanged although the network, the service, the session and the tab end", { timeout: 1_200_000 }, async () => {
-  const file = path.join(folder, "large.mp4");
-  const wanted = createHash("sha256");
-  const block = randomBytes(MIB);
-  for (let at = 0; at < LARGE; at += MIB) {
-    block.writeDoubleBE(at);
-    wanted.update(block);
-    await appendFile(file, block);
-  }
-  const page = await open();
-  const upload = card(page, "large.mp4");
-  await choose(page, file);
-  await reaches(page, "large.mp4", 10);
-  await page.context().setOffline(true);
-  await upload.getByText("Waiting for the network.").waitFor();
-  await page.context().setOffline(false);
-  await reaches(page, "large.mp4", 25);
-  await on.restart();
+test(
+  "a large file arrives unchanged although the network, the service, the session and the tab end",
+  { timeout: 1_200_000 },
+  async () => {
+    const file = path.join(folder, "large.mp4");
+    const wanted = createHash("sha256");
+    const block = randomBytes(MIB);
+    for (let at = 0; at < LARGE; at += MIB) {
+      block.writeDoubleBE(at);
+      wanted.update(block);
+      await appendFile(file, block);
+    }
+    const page = await open();
+    const upload = card(page, "large.mp4");
+    await choose(page, file);
+    await reaches(page, "large.mp4", 10);
+    await page.context().setOffline(true);
+    await upload.getByText("Waiting for the network.").waitFor();
+    await page.context().setOffline(false);
+    await reaches(page, "large.mp4", 25);
+    await on.restart();
 
-  await reaches(page, "large.mp4", 40);
-  await page.context().clearCookies();
-  const name = page.getByLabel("User name");
-  await name.waitFor();
-  assert.deepEqual(await accessibilityFaults(page), []);
-  assert.equal(await name.inputValue(), "anna");
-  await signIn(page, "anna", "wrong");
-  await page.getByText("User name or password is wrong.").waitFor();
-  await signIn(page, "anna", "anna");
+    await reaches(page, "large.mp4", 40);
+    await page.context().clearCookies();
+    const name = page.getByLabel("User name");
+    await name.waitFor();
+    assert.deepEqual(await accessibilityFaults(page), []);
+    assert.equal(await name.inputValue(), "anna");
+    await signIn(page, "anna", "wrong");
+    await page.getByText("User name or password is wrong.").waitFor();
+    await signIn(page, "anna", "anna");
 
-  await reaches(page, "large.mp4", 60);
-  await page.reload();
-  await upload.getByText(/Interrupted\. \d+% uploaded/).waitFor();
-  assert.ok((await percent(page, "large.mp4")) >= 50, "the parts that had arrived are kept");
-  await choose(page, file);
-  await upload.getByText("The video is being read").waitFor({ timeout: 600_000 });
-  assert.equal(await storedHash("large.mp4"), wanted.digest("hex"));
-});
+    await reaches(page, "large.mp4", 60);
+    await page.reload();
+    await upload.getByText(/Interrupted\. \d+% uploaded/).waitFor();
+    assert.ok((await percent(page, "large.mp4")) >= 50, "the parts that had arrived are kept");
+    await choose(page, file);
+    await upload.getByText("The video is being read").waitFor({ timeout: 600_000 });
+    assert.equal(await storedHash("large.mp4"), wanted.digest("hex"));
+  },
+);
 
 test("an upload continues by itself after a reload where the browser gives file handles", async () => {
   const page = await open();
@@ -126,7 +140,9 @@ test("an upload continues by itself after a reload where the browser gives file 
   const before = await percent(page, "again.mp4");
   assert.ok(before < 100);
   await page.reload();
-  await card(page, "again.mp4").getByText(/Paused\. \d+% uploaded/).waitFor();
+  await card(page, "again.mp4")
+    .getByText(/Paused\. \d+% uploaded/)
+    .waitFor();
   await page.getByRole("button", { name: "Resume again.mp4" }).click();
   await reaches(page, "again.mp4", before + 1);
   await page.reload();
@@ -137,14 +153,21 @@ test("an upload continues by itself after a reload where the browser gives file 
 });
 
 test("files that are not videos get a sentence, and the others are uploaded", async () => {
-  const files = { "report.pdf": "%PDF", "empty.mp4": "", "Ünï 🎬 (1).mp4": "not really a video", [`${"long".repeat(60)}.mkv`]: "x" };
-  for (const [name, content] of Object.entries(files)) await writeFile(path.join(folder, name), content);
+  const files = {
+    "report.pdf": "%PDF",
+    "empty.mp4": "",
+    "Ünï 🎬 (1).mp4": "not really a video",
+    [`${"long".repeat(60)}.mkv`]: "x",
+  };
+  for (const [name, content] of Object.entries(files))
+    await writeFile(path.join(folder, name), content);
   const page = await open();
   await choose(page, ...Object.keys(files).map((name) => path.join(folder, name)));
   const alert = page.getByRole("alert");
   await alert.getByText('"report.pdf" is not a video.').waitFor();
   await alert.getByText('"empty.mp4" is empty. Check the file and choose it again.').waitFor();
-  for (const name of Object.keys(files).slice(2)) await card(page, name).getByText("The video is being read").waitFor();
+  for (const name of Object.keys(files).slice(2))
+    await card(page, name).getByText("The video is being read").waitFor();
   assert.deepEqual(await accessibilityFaults(page), []);
 });
 
@@ -198,7 +221,9 @@ test("a video is watched while it is processed, and afterwards", async () => {
   await card(page, "Ørsted.mov").getByText("Done.").waitFor();
   await page.getByRole("button", { name: "Close the player of Ørsted.mov" }).click();
   await page.getByTitle("Play from 0:28").click();
-  await page.waitForFunction(() => Math.abs((document.querySelector("video")?.currentTime ?? 0) - 29) < 2);
+  await page.waitForFunction(
+    () => Math.abs((document.querySelector("video")?.currentTime ?? 0) - 29) < 2,
+  );
   await plays(page);
 
   const download = page.waitForEvent("download");
@@ -221,11 +246,17 @@ test("HLS plays in the page and on a shared one, and its player is loaded only t
   await clip.finish();
   const page = await open();
   const scripts: string[] = [];
-  page.on("request", (request) => request.resourceType() === "script" && scripts.push(request.url()));
+  page.on(
+    "request",
+    (request) => request.resourceType() === "script" && scripts.push(request.url()),
+  );
   await page.getByRole("button", { name: "Play keynote.mkv" }).click();
   await plays(page);
   assert.equal(scripts.length, 1);
-  assert.equal(await page.evaluate(() => Math.round(document.querySelector("video")?.duration ?? 0)), 48);
+  assert.equal(
+    await page.evaluate(() => Math.round(document.querySelector("video")?.duration ?? 0)),
+    48,
+  );
   await card(page, "keynote.mkv").getByText("All 5 files").click();
   await card(page, "keynote.mkv").getByRole("link", { name: "hls-360p.m4s" }).waitFor();
   assert.deepEqual(await accessibilityFaults(page), []);
@@ -243,7 +274,10 @@ test("HLS plays in the page and on a shared one, and its player is loaded only t
 });
 
 test("sound plays, and thumbnails show their frames", async () => {
-  for (const [name, made] of [["song.flac", sound()], ["lecture.mp4", thumbnails()]] as const) {
+  for (const [name, made] of [
+    ["song.flac", sound()],
+    ["lecture.mp4", thumbnails()],
+  ] as const) {
     const clip = await video(on, name, Date.now(), "anna", made);
     await clip.plan();
     await clip.finish();
@@ -264,7 +298,8 @@ test("the menu makes a token that works, and ends it", async () => {
   await page.getByRole("button", { name: "Make token" }).click();
   const token = await page.locator(".made code").textContent();
   assert.deepEqual(await accessibilityFaults(page), []);
-  const status = async () => (await fetch(`${on.url}/api/jobs`, { headers: { authorization: `Bearer ${token}` } })).status;
+  const status = async () =>
+    (await fetch(`${on.url}/api/jobs`, { headers: { authorization: `Bearer ${token}` } })).status;
   assert.equal(await status(), 200);
   await page.getByRole("button", { name: "Delete the token backup script" }).click();
   await page.getByText("backup script").waitFor({ state: "detached" });
@@ -283,7 +318,10 @@ test("the menu discards unfinished uploads, changes the password and signs out",
   await page.getByLabel("Current password").fill("paul");
   await page.getByLabel("New password, at least").fill("12 m² of film");
   await page.getByRole("button", { name: "Discard unfinished uploads" }).waitFor();
-  for (const [again, outcome] of [["12 m of film", /differ/], ["12 m² of film", /is changed/]]) {
+  for (const [again, outcome] of [
+    ["12 m of film", /differ/],
+    ["12 m² of film", /is changed/],
+  ]) {
     await page.getByLabel("New password again").fill(again as string);
     await page.getByRole("button", { name: "Save password" }).click();
     await page.getByText(outcome!).waitFor();
@@ -301,7 +339,13 @@ test("a person signs in through an OpenID provider, and nobody gets another user
   const port = await freePort();
   const issuer = `http://127.0.0.1:${port}`;
   const provider = new Provider(issuer, {
-    clients: [{ client_id: "vp", client_secret: "a secret", redirect_uris: [`${on.url}/api/session/oidc/callback`] }],
+    clients: [
+      {
+        client_id: "vp",
+        client_secret: "a secret",
+        redirect_uris: [`${on.url}/api/session/oidc/callback`],
+      },
+    ],
     claims: { profile: ["preferred_username", "groups"] },
     findAccount: (_: unknown, id: string) => ({
       accountId: id,
@@ -482,9 +526,14 @@ test("a phone and a desktop show the cluster, its changes, and when the last rep
   const write = (changes: Partial<Status>) =>
     on.put(buckets.cluster, "status.json", JSON.stringify({ ...status(Date.now()), ...changes }));
   // The other tests check the desktop in light colours.
-  for (const [viewport, colorScheme] of [[PHONE, "light"], [DESKTOP, "dark"]] as const) {
+  for (const [viewport, colorScheme] of [
+    [PHONE, "light"],
+    [DESKTOP, "dark"],
+  ] as const) {
     await write({});
-    const page = await open(await browser.newContext({ viewport, colorScheme, reducedMotion: "reduce" }));
+    const page = await open(
+      await browser.newContext({ viewport, colorScheme, reducedMotion: "reduce" }),
+    );
     await page.getByText("6 instances, 1 can fail without downtime").waitFor();
     const zone = page.getByRole("list", { name: "Instances in us-east-1b" });
     assert.deepEqual(await zone.getByRole("listitem").allInnerTexts(), [
@@ -498,7 +547,11 @@ test("a phone and a desktop show the cluster, its changes, and when the last rep
     assert.ok(overflow <= 0, `the page is ${overflow} pixels too wide`);
     if (viewport === PHONE) continue;
 
-    await write({ health: "no_tolerance", tolerates: 0, reasons: ["2 of 3 kafka healthy: one more loss stops it"] });
+    await write({
+      health: "no_tolerance",
+      tolerates: 0,
+      reasons: ["2 of 3 kafka healthy: one more loss stops it"],
+    });
     await page.getByText("6 instances, none can fail without downtime").waitFor();
     await page.getByText("2 of 3 kafka healthy: one more loss stops it.").waitFor();
     await write({ written_unix_ms: Date.now() - 125_000 });

@@ -10,8 +10,19 @@ export const DESKTOP = { width: 1280, height: 860 };
 
 export function openBrowser(): Promise<Browser> {
   // Chromium looks up hosts of its maker at every start.
-  const quiet = ["--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.*, EXCLUDE 10.*", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync"];
-  return chromium.launch({ executablePath: process.env["CHROMIUM"] ?? "/usr/bin/chromium", args: quiet });
+  const quiet = [
+    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.*, EXCLUDE 10.*",
+    "--disable-gpu",
+    "--disable-quic",
+    "--no-first-run",
+    "--disable-background-networking",
+    "--disable-component-update",
+    "--disable-sync",
+  ];
+  return chromium.launch({
+    executablePath: process.env["CHROMIUM"] ?? "/usr/bin/chromium",
+    args: quiet,
+  });
 }
 
 export async function signIn(page: Page, user: string, password: string): Promise<void> {
@@ -35,7 +46,13 @@ export async function accessibilityFaults(page: Page): Promise<string[]> {
   // `evaluate` is not subject to the page's Content Security Policy.
   await page.evaluate(axe);
   return page.evaluate(async () => {
-    const checker = (globalThis as unknown as { axe: { run: () => Promise<{ violations: { id: string; nodes: { html: string }[] }[] }> } }).axe;
-    return (await checker.run()).violations.flatMap(({ id, nodes }) => nodes.map((node) => `${id}: ${node.html}`));
+    const checker = (
+      globalThis as unknown as {
+        axe: { run: () => Promise<{ violations: { id: string; nodes: { html: string }[] }[] }> };
+      }
+    ).axe;
+    return (await checker.run()).violations.flatMap(({ id, nodes }) =>
+      nodes.map((node) => `${id}: ${node.html}`),
+    );
   });
 }

@@ -10,36 +10,54 @@ import { accessibilityFaults, choose, DESKTOP, openBrowser, signIn } from "./bro
 import { STREAM } from "../service/feed.ts";
 import { newClient } from "../service/redis.ts";
 
-const { VP_WEB_URL = "", VP_WEB_USER = "", VP_WEB_PASSWORD = "", VP_COMPONENTS = "", VP_STATE = "", VPCTL = "../bin/vpctl" } = process.env;
+const {
+  VP_WEB_URL = "",
+  VP_WEB_USER = "",
+  VP_WEB_PASSWORD = "",
+  VP_COMPONENTS = "",
+  VP_STATE = "",
+  VPCTL = "../bin/vpctl",
+} = process.env;
 const vpctl = (...words: string[]) => promisify(execFile)(VPCTL, ["--state", VP_STATE, ...words]);
 
 const browser = await openBrowser();
 after(() => browser.close());
 
-test("a person uploads a video, watches it, and plays the result, while an instance of the page moves", { timeout: 300_000 }, async () => {
-  const page = await browser.newPage({ viewport: DESKTOP });
-  await page.goto(VP_WEB_URL);
-  await signIn(page, VP_WEB_USER, VP_WEB_PASSWORD);
-  await choose(page, path.join(VP_COMPONENTS, "samples/clip-10s.mp4"));
-  await vpctl("move", "web-1");
+test(
+  "a person uploads a video, watches it, and plays the result, while an instance of the page moves",
+  { timeout: 300_000 },
+  async () => {
+    const page = await browser.newPage({ viewport: DESKTOP });
+    await page.goto(VP_WEB_URL);
+    await signIn(page, VP_WEB_USER, VP_WEB_PASSWORD);
+    await choose(page, path.join(VP_COMPONENTS, "samples/clip-10s.mp4"));
+    await vpctl("move", "web-1");
 
-  const card = page.locator("article", { has: page.getByRole("heading", { name: "clip-10s.mp4" }) }).first();
-  await card.getByText("Done. 10 s of video").waitFor({ timeout: 240_000 });
-  assert.deepEqual(await accessibilityFaults(page), []);
-  await vpctl("move", "web-2");
-  await card.getByRole("button", { name: "Play clip-10s.mp4" }).click();
-  await page.waitForFunction(
-    () => (document.querySelector<HTMLVideoElement>(".player video")?.currentTime ?? 0) > 1,
-  );
+    const card = page
+      .locator("article", { has: page.getByRole("heading", { name: "clip-10s.mp4" }) })
+      .first();
+    await card.getByText("Done. 10 s of video").waitFor({ timeout: 240_000 });
+    assert.deepEqual(await accessibilityFaults(page), []);
+    await vpctl("move", "web-2");
+    await card.getByRole("button", { name: "Play clip-10s.mp4" }).click();
+    await page.waitForFunction(
+      () => (document.querySelector<HTMLVideoElement>(".player video")?.currentTime ?? 0) > 1,
+    );
 
-  await page.getByText(/\d+ instances, 1 can fail without downtime/).waitFor();
-  await page.getByText(/i-\w+ · leader/).waitFor();
-  await page.getByText(/moved from i-\w+ to i-\w+ in \d/).first().waitFor();
-});
+    await page.getByText(/\d+ instances, 1 can fail without downtime/).waitFor();
+    await page.getByText(/i-\w+ · leader/).waitFor();
+    await page
+      .getByText(/moved from i-\w+ to i-\w+ in \d/)
+      .first()
+      .waitFor();
+  },
+);
 
 test("each new object is reported through Redis", async () => {
   // The exit code says whether the cluster is healthy, and an instance of the page may still start.
-  const { nodes, slots } = JSON.parse((await vpctl("status", "-o", "json").catch((error) => error)).stdout);
+  const { nodes, slots } = JSON.parse(
+    (await vpctl("status", "-o", "json").catch((error) => error)).stdout,
+  );
   const holder = slots.find(({ slot }: { slot: string }) => slot === "redis-1").instance;
   const { address } = nodes.find(({ instance }: { instance: string }) => instance === holder);
   const client = newClient(`${address}:6379`, undefined, false);
@@ -47,8 +65,15 @@ test("each new object is reported through Redis", async () => {
   const entries = (await client.xRange(STREAM, "-", "+")) ?? [];
   const keys = entries.map(({ message }) => message["key"] ?? "");
   client.destroy();
-  const kinds = [/^jobs\/\w+\/plan\.json$/, /^results\/\w+\/manifest\.json$/, /^jobs\/\w+\/closed\.json$/];
+  const kinds = [
+    /^jobs\/\w+\/plan\.json$/,
+    /^results\/\w+\/manifest\.json$/,
+    /^jobs\/\w+\/closed\.json$/,
+  ];
   for (const kind of kinds) {
-    assert.ok(keys.some((key) => kind.test(key)), `${kind} of ${keys.length} keys`);
+    assert.ok(
+      keys.some((key) => kind.test(key)),
+      `${kind} of ${keys.length} keys`,
+    );
   }
 });

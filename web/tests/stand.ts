@@ -8,7 +8,12 @@ import type { AddressInfo } from "node:net";
 import { homedir, tmpdir } from "node:os";
 import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
-import { CreateBucketCommand, PutBucketCorsCommand, PutObjectCommand, S3Client } from "@aws-sdk/client-s3";
+import {
+  CreateBucketCommand,
+  PutBucketCorsCommand,
+  PutObjectCommand,
+  S3Client,
+} from "@aws-sdk/client-s3";
 import { Accounts } from "../service/accounts.ts";
 import { Actions } from "../service/actions.ts";
 import { JobIndex } from "../service/job-index.ts";
@@ -20,8 +25,14 @@ import type { Job, Snapshot } from "../service/schema.ts";
 import { SharedSettings } from "../service/shared-settings.ts";
 import { Signer } from "../service/signer.ts";
 
-export const components = process.env["VP_COMPONENTS"] ?? path.join(process.env["VP_CACHE"] ?? path.join(homedir(), ".cache/vp"), "components");
-export const buckets = { uploads: "test-uploads", results: "test-results", cluster: "test-cluster" };
+export const components =
+  process.env["VP_COMPONENTS"] ??
+  path.join(process.env["VP_CACHE"] ?? path.join(homedir(), ".cache/vp"), "components");
+export const buckets = {
+  uploads: "test-uploads",
+  results: "test-results",
+  cluster: "test-cluster",
+};
 
 export async function freePort(): Promise<number> {
   const server = createServer();
@@ -32,7 +43,11 @@ export async function freePort(): Promise<number> {
 }
 
 /** Waits for a condition and returns its first true value. */
-export async function until<T>(what: string, condition: () => Promise<T | undefined | false> | T | undefined | false, ms = 20_000): Promise<T> {
+export async function until<T>(
+  what: string,
+  condition: () => Promise<T | undefined | false> | T | undefined | false,
+  ms = 20_000,
+): Promise<T> {
   for (const end = Date.now() + ms; Date.now() < end; await pause(50)) {
     const value = await condition();
     if (value) return value;
@@ -40,7 +55,16 @@ export async function until<T>(what: string, condition: () => Promise<T | undefi
   throw new Error(`not within ${ms} ms: ${what}`);
 }
 
-const answers = (url: string) => until(`${url} answers`, () => fetch(url).then(() => true, () => false), 60_000);
+const answers = (url: string) =>
+  until(
+    `${url} answers`,
+    () =>
+      fetch(url).then(
+        () => true,
+        () => false,
+      ),
+    60_000,
+  );
 
 /** Parts of another instance of the service, with empty caches. */
 function parts(store: Store) {
@@ -77,13 +101,21 @@ export async function follow(url: string, cookie: string) {
       for (const event of events) {
         const [, name = "", data = ""] = /^event: (\w+)\ndata: (.*)$/s.exec(event) ?? [];
         last[name] = JSON.parse(data);
-        const changed = name === "state" ? (last[name] as Snapshot).jobs : name === "job" ? [last[name] as Job] : [];
+        const changed =
+          name === "state"
+            ? (last[name] as Snapshot).jobs
+            : name === "job"
+              ? [last[name] as Job]
+              : [];
         for (const job of changed) jobs.set(job.job, job);
       }
     }
   };
   let hasEnded = false;
-  void read().then(() => (hasEnded = true), () => undefined);
+  void read().then(
+    () => (hasEnded = true),
+    () => undefined,
+  );
   return { last, jobs, hasEnded: () => hasEnded, stop: () => stop.abort() };
 }
 
@@ -96,15 +128,31 @@ export async function stand(more: Record<string, string> = {}, settings: object 
   const s3Url = `http://127.0.0.1:${await freePort()}`;
   const keys = { AWS_ACCESS_KEY_ID: "test", AWS_SECRET_ACCESS_KEY: "test-secret" };
   Object.assign(process.env, keys);
-  const gateway = spawn(path.join(components, "bin/versitygw"), ["--port", new URL(s3Url).host, "--region", "us-east-1", "posix", path.join(folder, "s3")], {
-    env: { PATH: process.env["PATH"], ROOT_ACCESS_KEY: keys.AWS_ACCESS_KEY_ID, ROOT_SECRET_KEY: keys.AWS_SECRET_ACCESS_KEY },
-    stdio: ["ignore", "ignore", "inherit"],
-  });
+  const gateway = spawn(
+    path.join(components, "bin/versitygw"),
+    ["--port", new URL(s3Url).host, "--region", "us-east-1", "posix", path.join(folder, "s3")],
+    {
+      env: {
+        PATH: process.env["PATH"],
+        ROOT_ACCESS_KEY: keys.AWS_ACCESS_KEY_ID,
+        ROOT_SECRET_KEY: keys.AWS_SECRET_ACCESS_KEY,
+      },
+      stdio: ["ignore", "ignore", "inherit"],
+    },
+  );
   await answers(s3Url);
   const s3 = new S3Client({ region: "us-east-1", endpoint: s3Url, forcePathStyle: true });
   for (const Bucket of Object.values(buckets)) await s3.send(new CreateBucketCommand({ Bucket }));
-  const CORSRules = [{ AllowedOrigins: ["*"], AllowedMethods: ["PUT", "GET", "HEAD"], AllowedHeaders: ["*"], MaxAgeSeconds: 3600 }];
-  for (const Bucket of [buckets.uploads, buckets.results]) await s3.send(new PutBucketCorsCommand({ Bucket, CORSConfiguration: { CORSRules } }));
+  const CORSRules = [
+    {
+      AllowedOrigins: ["*"],
+      AllowedMethods: ["PUT", "GET", "HEAD"],
+      AllowedHeaders: ["*"],
+      MaxAgeSeconds: 3600,
+    },
+  ];
+  for (const Bucket of [buckets.uploads, buckets.results])
+    await s3.send(new PutBucketCorsCommand({ Bucket, CORSConfiguration: { CORSRules } }));
 
   const store = new Store({ region: "us-east-1", endpoint: s3Url });
   await store.put(buckets.cluster, "web/settings.json", JSON.stringify(settings));
@@ -112,28 +160,39 @@ export async function stand(more: Record<string, string> = {}, settings: object 
   const listen = `127.0.0.1:${await freePort()}`;
   const url = `http://${listen}`;
   const start = async () => {
-    const service = spawn(process.execPath, [path.join(import.meta.dirname, "../service/main.ts")], {
-      env: {
-        PATH: process.env["PATH"],
-        ...keys,
-        VP_WEB_LISTEN: listen,
-        VP_UPLOADS_BUCKET: buckets.uploads,
-        VP_RESULTS_BUCKET: buckets.results,
-        VP_CLUSTER_BUCKET: buckets.cluster,
-        VP_RECIPES: path.join(import.meta.dirname, "../../pipeline/recipes"),
-        AWS_ENDPOINT_URL_S3: s3Url,
-        AWS_REGION: "us-east-1",
-        ...more,
+    const service = spawn(
+      process.execPath,
+      [path.join(import.meta.dirname, "../service/main.ts")],
+      {
+        env: {
+          PATH: process.env["PATH"],
+          ...keys,
+          VP_WEB_LISTEN: listen,
+          VP_UPLOADS_BUCKET: buckets.uploads,
+          VP_RESULTS_BUCKET: buckets.results,
+          VP_CLUSTER_BUCKET: buckets.cluster,
+          VP_RECIPES: path.join(import.meta.dirname, "../../pipeline/recipes"),
+          AWS_ENDPOINT_URL_S3: s3Url,
+          AWS_REGION: "us-east-1",
+          ...more,
+        },
+        stdio: ["ignore", process.env["VERBOSE"] ? "inherit" : "ignore", "inherit"],
       },
-      stdio: ["ignore", process.env["VERBOSE"] ? "inherit" : "ignore", "inherit"],
-    });
+    );
     await answers(`${url}/healthz`);
     return service;
   };
   let service = await start();
   /** Writes an object and returns its entity tag. */
-  const put = async (Bucket: string, Key: string, Body: string | Uint8Array, more: { Metadata?: Record<string, string> } = {}) => {
-    const answer = await s3.send(new PutObjectCommand({ Bucket, Key, Body, ContentLength: Buffer.byteLength(Body), ...more }));
+  const put = async (
+    Bucket: string,
+    Key: string,
+    Body: string | Uint8Array,
+    more: { Metadata?: Record<string, string> } = {},
+  ) => {
+    const answer = await s3.send(
+      new PutObjectCommand({ Bucket, Key, Body, ContentLength: Buffer.byteLength(Body), ...more }),
+    );
     return answer.ETag?.replaceAll('"', "") ?? "";
   };
   return {
@@ -148,7 +207,10 @@ export async function stand(more: Record<string, string> = {}, settings: object 
     user: async (name: string, quota_bytes?: number | null) => {
       const user = JSON.stringify({ password: await hashed(name), quota_bytes });
       await put(buckets.cluster, `web/users/${name}.json`, user);
-      const answer = await fetch(`${url}/api/session`, { method: "POST", body: JSON.stringify({ user: name, password: name }) });
+      const answer = await fetch(`${url}/api/session`, {
+        method: "POST",
+        body: JSON.stringify({ user: name, password: name }),
+      });
       return answer.headers.getSetCookie()[0]?.split(";")[0] ?? "";
     },
     /** Ends the service and starts it again at the same address. */

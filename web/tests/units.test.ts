@@ -26,10 +26,17 @@ test("a job id is the one that the pipeline computes", () => {
 
 test("the owner is the first part of the key, and keys without one are shared", () => {
   // The same examples as in pipeline/jobs/src/keys.rs.
-  const cases = { "ada/1/clip.mp4": "ada", "ada/clip.mp4": "ada", "clip.mp4": "shared", "/clip.mp4": "shared", "": "shared" };
+  const cases = {
+    "ada/1/clip.mp4": "ada",
+    "ada/clip.mp4": "ada",
+    "clip.mp4": "shared",
+    "/clip.mp4": "shared",
+    "": "shared",
+  };
   for (const [key, owner] of Object.entries(cases)) assert.equal(ownerOf(key), owner, key);
   for (const name of ["ada", "ada.l-1_x"]) assert.ok(isOwner(name), name);
-  for (const name of ["", "..", "a/b", "a b", "ä", "a.", "x".repeat(65)]) assert.ok(!isOwner(name), name);
+  for (const name of ["", "..", "a/b", "a b", "ä", "a.", "x".repeat(65)])
+    assert.ok(!isOwner(name), name);
 });
 
 test("any file name becomes a key without surprises, and comes back as it was", () => {
@@ -58,32 +65,86 @@ test("a file of any size has at most 10,000 parts of at least 5 MiB", () => {
 });
 
 test("a segment is finished when it has every output of the recipe", () => {
-  const plan = readPlan({ segments: [{}, {}, {}], recipe: { outputs: [{ kind: "transcode", name: "a.mp4" }, { kind: "contact_sheet", name: "b.jpg" }] } });
-  const listed = ["00000/a.mp4", "00000/b.jpg", "00001/a.mp4", "00001/other", "00009/a.mp4", "audio/a.mp4", "00002/b.jpg", "00002/a.mp4"];
+  const plan = readPlan({
+    segments: [{}, {}, {}],
+    recipe: {
+      outputs: [
+        { kind: "transcode", name: "a.mp4" },
+        { kind: "contact_sheet", name: "b.jpg" },
+      ],
+    },
+  });
+  const listed = [
+    "00000/a.mp4",
+    "00000/b.jpg",
+    "00001/a.mp4",
+    "00001/other",
+    "00009/a.mp4",
+    "audio/a.mp4",
+    "00002/b.jpg",
+    "00002/a.mp4",
+  ];
   assert.equal(segmentsOf(plan, listed, false), "101");
   assert.equal(segmentsOf(plan, [], true), "111");
 });
 
 test("records with fields that this version does not know are read", () => {
-  const submitted = { bucket: "b", key: "clip.mp4", etag: "e", size: 3, recipe: "web", submitted_unix_ms: 5, surprise: 1 };
-  const none = { metadata: {}, plan: undefined, closed: undefined, cancelRequested: false, share: undefined, segmentOutputs: [] };
-  const job = jobOf("2656fe45f6c897d66411", { ...none, submitted, result: { state: "processing", progress: 0.25 } });
-  assert.deepEqual([job.state, job.progress, job.segments, job.owner], ["processing", 0.25, null, "shared"]);
+  const submitted = {
+    bucket: "b",
+    key: "clip.mp4",
+    etag: "e",
+    size: 3,
+    recipe: "web",
+    submitted_unix_ms: 5,
+    surprise: 1,
+  };
+  const none = {
+    metadata: {},
+    plan: undefined,
+    closed: undefined,
+    cancelRequested: false,
+    share: undefined,
+    segmentOutputs: [],
+  };
+  const job = jobOf("2656fe45f6c897d66411", {
+    ...none,
+    submitted,
+    result: { state: "processing", progress: 0.25 },
+  });
+  assert.deepEqual(
+    [job.state, job.progress, job.segments, job.owner],
+    ["processing", 0.25, null, "shared"],
+  );
   assert.equal(jobOf("x", { ...none, submitted, result: undefined }).state, "uploaded");
 });
 
 test("a download keeps the name of the video in every alphabet", () => {
   assert.equal(downloadName("Ferien.mov", "360p.mp4"), "Ferien 360p.mp4");
-  assert.equal(attachment('a"b\r\n;ü.mp4'), `attachment; filename="a_b____.mp4"; filename*=UTF-8''a%22b%0D%0A%3B%C3%BC.mp4`);
+  assert.equal(
+    attachment('a"b\r\n;ü.mp4'),
+    `attachment; filename="a_b____.mp4"; filename*=UTF-8''a%22b%0D%0A%3B%C3%BC.mp4`,
+  );
 });
 
 test("numbers read as people write them", () => {
-  assert.deepEqual([0, 999, 2.14e9, 96.4e6, 3.4e3].map(size), ["0\u00a0bytes", "999\u00a0bytes", "2.1\u00a0GB", "96\u00a0MB", "3.4\u00a0kB"]);
-  assert.deepEqual([0.2, 40, 72, 60, 2520, 3900].map((s) => span(s).replaceAll("\u00a0", " ")), ["1 s", "40 s", "1 min 12 s", "1 min", "42 min", "1 h 5 min"]);
+  assert.deepEqual([0, 999, 2.14e9, 96.4e6, 3.4e3].map(size), [
+    "0\u00a0bytes",
+    "999\u00a0bytes",
+    "2.1\u00a0GB",
+    "96\u00a0MB",
+    "3.4\u00a0kB",
+  ]);
+  assert.deepEqual(
+    [0.2, 40, 72, 60, 2520, 3900].map((s) => span(s).replaceAll("\u00a0", " ")),
+    ["1 s", "40 s", "1 min 12 s", "1 min", "42 min", "1 h 5 min"],
+  );
   assert.deepEqual([42, 3723].map(position), ["0:42", "1:02:03"]);
   const noon = new Date(2026, 2, 1, 12).getTime();
   const hours = (count: number) => noon - count * 3_600_000;
-  assert.deepEqual([hours(1), hours(13), hours(50), hours(24 * 100)].map((at) => day(at, noon)), ["Earlier today", "Yesterday", "27 February", "21 November 2025"]);
+  assert.deepEqual(
+    [hours(1), hours(13), hours(50), hours(24 * 100)].map((at) => day(at, noon)),
+    ["Earlier today", "Yesterday", "27 February", "21 November 2025"],
+  );
 });
 
 test("the page's checksum is the one that S3 computes", async () => {
@@ -106,14 +167,27 @@ test("who calls too often has to wait, and nobody else", () => {
 });
 
 test("private addresses are known in every form", () => {
-  for (const address of ["127.0.0.1", "10.1.2.3", "169.254.1.1", "192.168.1.1", "::1", "fe80::1", "::ffff:10.0.0.1", "fd00::1"]) {
+  for (const address of [
+    "127.0.0.1",
+    "10.1.2.3",
+    "169.254.1.1",
+    "192.168.1.1",
+    "::1",
+    "fe80::1",
+    "::ffff:10.0.0.1",
+    "fd00::1",
+  ]) {
     assert.ok(isPrivate(address), address);
   }
-  for (const address of ["93.184.215.14", "2606:4700::1111"]) assert.ok(!isPrivate(address), address);
+  for (const address of ["93.184.215.14", "2606:4700::1111"])
+    assert.ok(!isPrivate(address), address);
 });
 
 test("missing settings are named all at once, with what to do", () => {
-  assert.throws(() => readSettings({}), /VP_UPLOADS_BUCKET, VP_RESULTS_BUCKET, VP_CLUSTER_BUCKET, VP_RECIPES.*vpctl dev env/);
+  assert.throws(
+    () => readSettings({}),
+    /VP_UPLOADS_BUCKET, VP_RESULTS_BUCKET, VP_CLUSTER_BUCKET, VP_RECIPES.*vpctl dev env/,
+  );
   assert.throws(() => readSettings({ VP_WEB_LISTEN: "8080" }), /ADDRESS:PORT/);
   assert.throws(() => readSettings({ VP_WEB_PROXIES: "10.0.0.1" }), /expected networks/);
 });
@@ -138,13 +212,16 @@ test("OpenID admits a group or a verified domain, and nobody without such a sett
 
 test("events of the cluster become sentences with durations, newest first", () => {
   const { changes } = clusterOf(status(1e12), 1e12);
-  assert.deepEqual(changes.map(({ subject, text }) => `${subject} ${text}`), [
-    "kubernetes moved away from i-07c41 in 33\u00a0s.",
-    "kafka-2 moved from i-07c41 to i-0f1a7 with its disk in 24\u00a0s.",
-    "i-07c41 failed. Detected in 4.1\u00a0s. Replaced by i-0f1a7 after 14\u00a0s.",
-    "redis-1 is moving away from i-07c41.",
-    "coordinator 2 became the leader.",
-  ]);
+  assert.deepEqual(
+    changes.map(({ subject, text }) => `${subject} ${text}`),
+    [
+      "kubernetes moved away from i-07c41 in 33\u00a0s.",
+      "kafka-2 moved from i-07c41 to i-0f1a7 with its disk in 24\u00a0s.",
+      "i-07c41 failed. Detected in 4.1\u00a0s. Replaced by i-0f1a7 after 14\u00a0s.",
+      "redis-1 is moving away from i-07c41.",
+      "coordinator 2 became the leader.",
+    ],
+  );
 });
 
 test("Kubernetes is still moving while one of its parts is", () => {
@@ -159,31 +236,44 @@ test("a slot that moves on demand, hangs or is removed", () => {
   const events = [
     { unix_ms: 1000, subject: "web-1", event: { kind: "slot_releasing" } },
     { unix_ms: 1500, subject: "web-1", event: { kind: "slot_released", node: "i-aaaaaaaa" } },
-    { unix_ms: 3000, subject: "web-1", event: { kind: "slot_healthy", node: "i-bbbbbbbb", new_disk: true } },
+    {
+      unix_ms: 3000,
+      subject: "web-1",
+      event: { kind: "slot_healthy", node: "i-bbbbbbbb", new_disk: true },
+    },
     { unix_ms: 4000, subject: "kafka-4", event: { kind: "slot_released", node: "i-aaaaaaaa" } },
     { unix_ms: 4001, subject: "kafka-4", event: { kind: "slot_removed" } },
     { unix_ms: 5000, subject: "stream-1", event: { kind: "slot_hung", node: "i-aaaaaaaa" } },
     { unix_ms: 6000, subject: "redis-1", event: { kind: "slot_unassigned", node: "i-aaaaaaaa" } },
   ];
   const changes = changesOf(events, new Map([["redis-1", "i-cccccccc"]]));
-  assert.deepEqual(changes.map(({ subject, text }) => `${subject} ${text}`), [
-    "redis-1 moved from i-aaaaa to i-ccccc.",
-    "stream-1 did not respond and was restarted.",
-    "web-1 moved from i-aaaaa to i-bbbbb in 2.0\u00a0s.",
-  ]);
+  assert.deepEqual(
+    changes.map(({ subject, text }) => `${subject} ${text}`),
+    [
+      "redis-1 moved from i-aaaaa to i-ccccc.",
+      "stream-1 did not respond and was restarted.",
+      "web-1 moved from i-aaaaa to i-bbbbb in 2.0\u00a0s.",
+    ],
+  );
 });
 
 test("a worker that leaves is no failure, and its slot does not move", () => {
   const { zones, changes, workers } = clusterOf(scaling(1e12), 1e12);
   assert.deepEqual(workers, { ready: 2, booting: 3, leaving: 1, min: 1, max: 8 });
   const shown = zones.flatMap((zone) => zone.instances).filter(({ name }) => /^i-0e/.test(name));
-  assert.deepEqual(shown.map(({ state }) => state), ["running", "running", "leaving"]);
-  assert.deepEqual(changes.map(({ subject, text }) => `${subject} ${text}`), [
-    "workers scaled out from 2 to 5 instances.",
-    "workers scaled in from 4 to 2 instances.",
-    "workers scaled out from 1 to 4 instances.",
-    "coordinator 2 became the leader.",
-  ]);
+  assert.deepEqual(
+    shown.map(({ state }) => state),
+    ["running", "running", "leaving"],
+  );
+  assert.deepEqual(
+    changes.map(({ subject, text }) => `${subject} ${text}`),
+    [
+      "workers scaled out from 2 to 5 instances.",
+      "workers scaled in from 4 to 2 instances.",
+      "workers scaled out from 1 to 4 instances.",
+      "coordinator 2 became the leader.",
+    ],
+  );
 });
 
 test("a resize and a spot notice are changes, and an added worker replaces nobody", () => {
@@ -200,20 +290,25 @@ test("a resize and a spot notice are changes, and an added worker replaces nobod
   ] as const;
   const events = happened.map(([subject, event], at) => ({ unix_ms: 1000 * at, subject, event }));
   const changes = changesOf(events, new Map(), new Set(), new Set(["i-cccccccc"]));
-  assert.deepEqual(changes.map(({ subject, text }) => `${subject} ${text}`), [
-    "core finished changing: all instances are replaced.",
-    "core began to change to t3.large, one instance at a time.",
-    "i-bbbbb leaves, because AWS takes the spot instance back.",
-    "workers scaled out from 0 to 2 instances.",
-    "i-aaaaa was terminated. Replaced by i-ccccc after 3.0\u00a0s.",
-  ]);
+  assert.deepEqual(
+    changes.map(({ subject, text }) => `${subject} ${text}`),
+    [
+      "core finished changing: all instances are replaced.",
+      "core began to change to t3.large, one instance at a time.",
+      "i-bbbbb leaves, because AWS takes the spot instance back.",
+      "workers scaled out from 0 to 2 instances.",
+      "i-aaaaa was terminated. Replaced by i-ccccc after 3.0\u00a0s.",
+    ],
+  );
 });
 
 test("failed instances are not counted, and of a large zone only 40 are listed", () => {
   const now = 1e12;
   assert.equal(clusterOf(status(now), now).instances, 6);
   assert.equal(clusterOf(status(now), now + 60_000).is_current, false);
-  const nodes = status(now, 15_000).nodes.filter(({ zone }) => zone === "us-east-1a").slice(1);
+  const nodes = status(now, 15_000)
+    .nodes.filter(({ zone }) => zone === "us-east-1a")
+    .slice(1);
   const zone = clusterOf({ ...status(now), nodes }, now).zones[0];
   assert.deepEqual([zone?.instances.length, zone?.more], [40, 4961]);
   const large = status(now, 200);
