@@ -53,7 +53,9 @@ always() {
     # A new shell, because callers use `||`: then bash ignores errexit in this function and in its
     # subshells.
     set +e
-    bash -euo pipefail -c "$(declare -p clone cache components pins; declare -f)"$'\n'"$command" >"$log" 2>&1 </dev/null
+    bash -euo pipefail -O inherit_errexit \
+        -c "$(declare -p clone cache components pins; declare -f)"$'\n'"$command" \
+        >"$log" 2>&1 </dev/null
     local status=$?
     kill $(descendants $beating) $beating 2>/dev/null || true
     wait $beating 2>/dev/null || true

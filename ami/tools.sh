@@ -8,7 +8,7 @@ packages_of() {
     echo "gcc gcc" "g++ g++" "make make" "pkg-config pkg-config" "curl curl" "protobuf-compiler protoc" "zlib1g-dev /usr/include/zlib.h" |
         xargs -n 2
     [[ $1 = lint || $1 = chaos ]] || echo "ffmpeg ffmpeg" "maven mvn" | xargs -n 2
-    [[ $1 != demo && $1 != test ]] || echo "npm npm"
+    [[ $1 = chaos || $1 = image ]] || echo "npm npm"
     [ "$1" != test ] || echo "chromium chromium"
     [ "$1" != image ] || echo "mmdebstrap mmdebstrap" "systemd-container systemd-nspawn" "iproute2 ip" | xargs -n 2
 }
@@ -50,7 +50,10 @@ check_tools() {
         tool rustfmt 1.0 "$(version 'rustfmt [0-9.]+' rustfmt --version)" "rustup component add rustfmt."
         tool clippy 0.1 "$(version 'clippy [0-9.]+' cargo clippy --version)" "rustup component add clippy."
     elif [ "$1" != chaos ]; then
-        tool go 1.25 "$(version 'go[0-9.]+' go version)" "Get it from https://go.dev/dl and put its bin folder on the PATH."
+        # Only root builds Kubernetes, whose go.mod needs the newer one.
+        local go=1.25
+        [ "$(id -u)" != 0 ] || go=1.26.8
+        tool go $go "$(version 'go[0-9.]+' go version)" "Get it from https://go.dev/dl and put its bin folder on the PATH."
         local jdk="Debian 12: apt-get install openjdk-17-jdk-headless."
         tool java 17 "$(version 'version "[0-9.]+' java -version)" "$jdk"
         tool javac 17 "$(version 'javac [0-9.]+' javac -version)" "$jdk"
