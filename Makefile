@@ -4,7 +4,7 @@ export VP_CACHE ?= $(HOME)/.cache/vp
 export VP_COMPONENTS := $(VP_CACHE)/components
 export CARGO_TARGET_DIR := $(VP_CACHE)/target
 
-PROGRAMS := vpctl vp-agent vp-coordinator vp-localcloud vp-ingest vp-publish vp-notify
+PROGRAMS := vpctl vp-agent vp-coordinator vp-localcloud vp-ingest vp-publish vp-notify vp-sandbox
 # `make setup` alone installs everything. The other targets install only what they need.
 SETUP_FOR ?= $(if $(filter build programs image,$(MAKECMDGOALS)),demo,lint test)
 TIERS ?= unit process region

@@ -40,6 +40,8 @@ command:
   - "-Dspark.dead.worker.persistence=3"
   - "-Dspark.deploy.maxExecutorRetries=-1"
   - "-Dspark.ui.killEnabled=true"
+  # It would run any program for anybody who can connect.
+  - "-Dspark.master.rest.enabled=false"
   # Each worker has one core that the streaming job cannot use. An application that requests no
   # more never keeps the job from a worker.
   - "-Dspark.deploy.defaultCores=1"

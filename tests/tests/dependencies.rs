@@ -14,7 +14,8 @@ const ALLOWED: &str = "
     vp-agent: vp-config vp-proto vp-trust
     vp-coordinator: vp-cloud vp-cluster vp-config vp-proto vp-trust
     vp-jobs:
-    vp-ingest: vp-cloud vp-config vp-jobs
+    vp-sandbox:
+    vp-ingest: vp-cloud vp-config vp-jobs vp-sandbox
     vp-publish: vp-cloud vp-jobs
     vp-notify: vp-cloud vp-config vp-jobs
     vp-localcloud: vp-cloud vp-config vp-jobs vp-trust

@@ -1,7 +1,8 @@
 //! Runs ffmpeg and ffprobe on untrusted files.
 //!
 //! A playlist or a reference movie could make them open other files or hosts. So protocols and
-//! container formats are limited to a list, and ingest chooses the local file name.
+//! container formats are limited to a list, and ingest chooses the local file name. The sandbox
+//! limits what an exploited decoder can do.
 
 use std::{path::Path, process::Stdio};
 
@@ -33,15 +34,14 @@ pub async fn run(program: &str, folder: &Path, arguments: &str) -> anyhow::Resul
     let input = format!(
         "-v error -protocol_whitelist file,pipe -format_whitelist {CONTAINERS} -fflags +genpts"
     );
-    let output = Command::new(program)
+    let output = Command::from(vp_sandbox::command(program, folder)?)
         .args(input.split(' '))
         .args(arguments.split(' '))
-        .current_dir(folder)
         .stdin(Stdio::null())
         .kill_on_drop(true)
         .output()
         .await
-        .map_err(|error| anyhow!("{program} cannot be started: {error}; install ffmpeg"))?;
+        .map_err(|error| anyhow!("{program} cannot be started: {error}"))?;
     let out = String::from_utf8_lossy(&output.stdout).into_owned();
     let err = String::from_utf8_lossy(&output.stderr).into_owned();
     ensure!(output.status.code().is_some(), "{program} was killed ({})", output.status);

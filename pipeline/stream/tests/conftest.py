@@ -6,6 +6,7 @@ import sys
 
 HERE = os.path.dirname(__file__)
 sys.path[:0] = [HERE, os.path.dirname(HERE), os.path.join(HERE, "../../../tests/kit")]
+os.environ["VP_SANDBOX"] = os.path.abspath(os.path.join(HERE, "../../../bin/vp-sandbox"))
 
 # As after Ctrl-C, pytest then ends its fixtures. Their servers have sessions of their own.
 signal.signal(signal.SIGTERM, signal.default_int_handler)

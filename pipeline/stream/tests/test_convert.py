@@ -4,6 +4,7 @@ makes every source.
 
 import contextlib
 import os
+import shutil
 import struct
 import threading
 import time
@@ -35,7 +36,7 @@ class Folder(MemoryStore):
 
     def download(self, key, path, check, bucket=None, etag=None):
         if bucket:
-            os.symlink(self.clip, path)
+            shutil.copyfile(self.clip, path)
         elif key in self.objects:
             Path(path).write_bytes(self.objects[key])
         return bucket or key in self.objects

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from fractions import Fraction
 from itertools import accumulate
 from os.path import join as join_path
+from os.path import relpath
 
 from .source import HDR, assumed_matrix
 
@@ -347,7 +348,7 @@ def join(picture, output, pieces, sound_path, folder, scratch, delay_s):
     """
     listed = join_path(scratch, "pieces.txt")
     with open(listed, "w", encoding="utf-8") as out:
-        out.writelines(f"file '{path}'\nduration {seconds:.6f}\n" for path, seconds in pieces)
+        out.writelines(f"file '{relpath(path, scratch)}'\nduration {seconds:.6f}\n" for path, seconds in pieces)
     command = [*FFMPEG, "-copyts", "-itsoffset", f"{delay_s:.6f}", "-f", "concat", "-safe", "0", "-i", listed, *(["-i", sound_path] if sound_path else [])]
     if output["kind"] == "transcode":
         streams = ["-map", "0:v", *(["-map", "1:a?", "-map", "1:s?"] if sound_path else [])]

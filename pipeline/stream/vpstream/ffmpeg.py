@@ -1,9 +1,8 @@
-"""Runs ffmpeg and ffprobe: stops them when they take too long or their `Guard` raises, and
-classifies their failures.
+"""Runs ffmpeg and ffprobe in the sandbox (pipeline/sandbox): stops them when they take too long or
+their `Guard` raises, and classifies their failures.
 """
 
 import contextlib
-import ctypes
 import os
 import selectors
 import signal
@@ -25,17 +24,19 @@ CRASHES = {signal.SIGSEGV, signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.
 # Decoders compare the limit with the size of their buffers, whose sides are rounded up.
 PADDING_PIXELS = 1 << 20
 MACHINE = ("No space left on device", "Cannot allocate memory", "Input/output error")
-_libc = ctypes.CDLL(None)
+# Exit codes of the sandbox and of the dynamic linker.
+NOT_STARTED = (126, 127)
 
 
 @contextlib.contextmanager
-def _started(command, nice, errors):
-    """A process that is killed when the block ends."""
+def _started(command, folder, nice, errors):
+    """A process that can use only `folder`. It is killed when the block or this thread ends."""
 
     def child():
         os.setpriority(os.PRIO_PROCESS, 0, max(nice, os.getpriority(os.PRIO_PROCESS, 0)))
-        _libc.prctl(1, signal.SIGKILL)  # PR_SET_PDEATHSIG: a killed task leaves no ffmpeg behind
 
+    relative = [word.removeprefix(os.path.join(folder, "")) for word in command]
+    command = [os.environ["VP_SANDBOX"], folder, *relative]
     streams = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": errors}
     with subprocess.Popen(command, preexec_fn=child, **streams) as process:
         try:
@@ -58,16 +59,34 @@ def _output(process):
                 return
 
 
+def _check_end(program, code, errors):
+    """Returns the end of the file `errors`. Raises Crashed or Exhausted if the program did not end
+    by its own decision about the video.
+    """
+    errors.seek(max(0, errors.tell() - 4000))
+    message = errors.read().decode("utf-8", "replace").strip()
+    if -code in CRASHES:
+        raise Crashed(f"{program} crashes on this file (signal {-code}).")
+    lacks_resources = program == "ffmpeg" and any(words in message for words in MACHINE)
+    if code < 0 or code in NOT_STARTED or (code and lacks_resources):
+        raise Exhausted(f"{program} ended with code {code}: {message[-500:]}")
+    return message
+
+
 def probe(arguments, guard):
-    """Returns what ffprobe prints. Raises BadVideo after the job's limit `probe_s`."""
+    """Returns what ffprobe prints. Raises Crashed, Exhausted, or BadVideo after the job's limit
+    `probe_s`.
+    """
     limit_s, printed = guard.limits.probe_s, []
     deadline = time.monotonic() + limit_s
-    with _started(["ffprobe", "-v", "error", *arguments], 0, subprocess.DEVNULL) as process:
+    command = ["ffprobe", "-v", "error", *arguments]
+    with tempfile.TemporaryFile() as errors, _started(command, guard.folder, 0, errors) as process:
         for data in _output(process):
             printed.append(data)
             guard.check()
             if time.monotonic() > deadline:
                 raise BadVideo(f"The file cannot be examined within the limit of {limit_s} s.")
+        _check_end("ffprobe", process.returncode, errors)
     return b"".join(printed).decode("utf-8", "replace")
 
 
@@ -81,14 +100,9 @@ def run(command, guard, nice=NICE, report=lambda seconds: None):
         # It applies to the first input, which has the pictures.
         limit = ["-max_pixels", str(min(guard.limits.pixels + PADDING_PIXELS, 2**31 - 1))]
         command = [command[0], "-progress", "pipe:1", *limit, *command[1:]]
-        with _started(command, nice, errors) as process:
+        with _started(command, guard.folder, nice, errors) as process:
             frames = _follow(process, guard, report)
-        errors.seek(max(0, errors.tell() - 4000))
-        message = errors.read().decode("utf-8", "replace").strip()
-    if -process.returncode in CRASHES:
-        raise Crashed(f"ffmpeg crashes on this file (signal {-process.returncode}).")
-    if process.returncode < 0 or process.returncode and any(words in message for words in MACHINE):
-        raise Exhausted(f"ffmpeg ended with code {process.returncode}: {message[-500:]}")
+        message = _check_end("ffmpeg", process.returncode, errors)
     # ffmpeg skips such pictures and may still succeed.
     if "exceeds specified max pixel count" in message:
         raise BadVideo(f"The picture is too large: the limit is {guard.limits.pixels} pixels.")

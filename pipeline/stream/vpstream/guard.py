@@ -14,10 +14,11 @@ LENGTH_MARGIN_S = 10
 
 
 class Guard:
-    """Belongs to one task. `made`: the folder for the task's outputs."""
+    """Belongs to one task. `folder`: all that its ffmpeg may use. Outputs go to `made` in it."""
 
-    def __init__(self, store, plan, made):
-        self.store, self.job, self.limits, self.made = store, plan.job, plan.limits, made
+    def __init__(self, store, plan, folder):
+        self.store, self.job, self.limits = store, plan.job, plan.limits
+        self.folder, self.made = folder, os.path.join(folder, "made")
         self.checked_at = -math.inf
 
     def check(self, position_s=0.0):

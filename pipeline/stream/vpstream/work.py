@@ -32,7 +32,7 @@ def scratch(store, plan, prefix):
     """
     parent = os.environ.get("SPARK_LOCAL_DIRS", "").split(",")[0] or None
     with tempfile.TemporaryDirectory(prefix=prefix, dir=parent) as folder:
-        guard = Guard(store, plan, os.path.join(folder, "made"))
+        guard = Guard(store, plan, folder)
         os.mkdir(guard.made)
         guard.check()
         yield folder, guard

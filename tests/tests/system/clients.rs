@@ -1,6 +1,6 @@
 //! Clients that know only the exports of `vpctl dev env`.
 
-use std::{fs, process::Command};
+use std::{fs, net::TcpStream, process::Command};
 
 use anyhow::ensure;
 use vp_jobs::JobId;
@@ -23,6 +23,9 @@ print("sum", spark.sparkContext.parallelize(range(1000), 4).map(lambda number: n
 /// Another Spark application must finish while the streaming job runs. It gets the core of a
 /// worker that the job cannot use.
 pub fn spark(region: &Region) -> anyhow::Result<()> {
+    let master = region.instance(&region.holder("spark-master-1")?)?.address.unwrap_or_default();
+    let listens = |port| TcpStream::connect((master.as_str(), port)).is_ok();
+    ensure!(listens(7077) && !listens(6066), "the master accepts submissions by REST");
     let (spark, folder) = (components().join("spark"), region.scratch());
     fs::write(folder.join("application.py"), APPLICATION)?;
     let mut submit = Command::new("timeout");

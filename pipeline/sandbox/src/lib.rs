@@ -1,0 +1,102 @@
+//! Confines ffmpeg and ffprobe, because a video may exploit a decoder.
+//!
+//! ```text
+//! user          root becomes `nobody`
+//! environment   empty, so it has no credentials
+//! Landlock      it reads the system's programs and libraries, and writes files in one folder
+//! seccomp       only what a decoder needs: no sockets, no new processes, no signals
+//! ```
+//!
+//! No process stays between the caller and the program. So the caller sees the signal that ended
+//! it, and can tell a crash from a bad video. None of this needs privileges or user namespaces.
+
+mod system_calls;
+
+use std::fs::{self, File};
+use std::os::unix::fs::lchown;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{env, io};
+
+use anyhow::Context;
+use landlock::{
+    ABI, Access, AccessFs, CompatLevel, Compatible, PathBeneath, Ruleset, RulesetAttr,
+    RulesetCreated, RulesetCreatedAttr, path_beneath_rules,
+};
+use nix::sys::{prctl, signal::Signal};
+use nix::unistd::{fchdir, geteuid};
+
+/// The user and group id of `nobody`.
+const NOBODY: u32 = 65534;
+/// What the dynamic linker and the libraries read.
+const SYSTEM: [&str; 4] = ["/usr", "/lib", "/lib64", "/etc/ld.so.cache"];
+
+/// A command that runs `program` from `PATH` in the sandbox. It works in `folder`, and must get
+/// paths relative to it, because `nobody` may not search the folders above. It is killed when the
+/// thread that started it ends.
+///
+/// If the caller is root, `folder` and its content are given to `nobody`.
+///
+/// # Errors
+/// The program or the folder is missing, or the kernel has no Landlock.
+pub fn command(program: &str, folder: &Path) -> anyhow::Result<Command> {
+    let path = find(program).with_context(|| format!("{program} is not installed"))?;
+    let opened = File::open(folder).with_context(|| format!("opening {}", folder.display()))?;
+    let mut files = Some(file_rules(&path, &opened).context(
+        "the sandbox needs Landlock: Linux 5.13 or newer, with `landlock` in the boot option `lsm`",
+    )?);
+    let filter = system_calls::filter().context("building the filter of system calls")?;
+    let mut command = Command::new(path);
+    command.env_clear();
+    if geteuid().is_root() {
+        give_to_nobody(folder).with_context(|| format!("giving {} away", folder.display()))?;
+        command.uid(NOBODY).gid(NOBODY);
+    }
+    let confine = move || {
+        fchdir(&opened)?;
+        // After the change of the user, which clears this setting.
+        prctl::set_pdeathsig(Signal::SIGKILL)?;
+        let files = files.take().ok_or(io::ErrorKind::InvalidInput)?;
+        files.restrict_self().map_err(|_| io::Error::last_os_error())?;
+        seccompiler::apply_filter(&filter).map_err(|_| io::Error::last_os_error())
+    };
+    // SAFETY: rules and filter are built before the fork. The closure only makes system calls.
+    unsafe { command.pre_exec(confine) };
+    Ok(command)
+}
+
+fn find(program: &str) -> Option<PathBuf> {
+    let folders = env::var_os("PATH")?;
+    let found = env::split_paths(&folders).map(|folder| folder.join(program));
+    found.filter_map(|path| path.canonicalize().ok()).find(|path| path.is_file())
+}
+
+fn file_rules(program: &Path, folder: &File) -> Result<RulesetCreated, landlock::RulesetError> {
+    // A program outside /usr has its libraries in PREFIX/lib.
+    let libraries = program.ancestors().nth(2).map(|prefix| prefix.join("lib"));
+    let readable = SYSTEM.map(PathBuf::from).into_iter().chain([program.into()]).chain(libraries);
+    // No links and no pipes: the caller reads the outputs with its own rights.
+    let writable = AccessFs::ReadFile
+        | AccessFs::ReadDir
+        | AccessFs::WriteFile
+        | AccessFs::Truncate
+        | AccessFs::MakeReg
+        | AccessFs::RemoveFile;
+    Ruleset::default()
+        .set_compatibility(CompatLevel::HardRequirement)
+        .handle_access(AccessFs::from_all(ABI::V1))?
+        .set_compatibility(CompatLevel::BestEffort)
+        .handle_access(AccessFs::from_all(ABI::V3))?
+        .create()?
+        .add_rules(path_beneath_rules(readable, AccessFs::from_read(ABI::V1)))?
+        .add_rule(PathBeneath::new(folder, writable))
+}
+
+fn give_to_nobody(path: &Path) -> io::Result<()> {
+    lchown(path, Some(NOBODY), Some(NOBODY))?;
+    if path.symlink_metadata()?.is_dir() {
+        fs::read_dir(path)?.try_for_each(|entry| give_to_nobody(&entry?.path()))?;
+    }
+    Ok(())
+}
