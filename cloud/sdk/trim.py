@@ -14,9 +14,13 @@ from pathlib import Path
 
 # Modules that are long lists of items, with an empty line after each item.
 LISTS = ("client", "lens", "operation", "protocol_serde", "serde_util", "types", "types/builders")
-ITEM_NAME = re.compile(r"^(?:pub\S* )?(?:mod |use crate::types::\w+::)(\w+);|^pub\(crate\) fn (\w+)", re.M)
+ITEM_NAME = re.compile(
+    r"^(?:pub\S* )?(?:mod |use crate::types::\w+::)(\w+);|^pub\(crate\) fn (\w+)", re.M
+)
 # The waiters and the enum of all errors refer to hundreds of operations.
-UNUSED = re.compile(r"^(?:pub mod waiters|mod error_meta|pub use error_meta|pub trait Waiters|impl Waiters)", re.M)
+UNUSED = re.compile(
+    r"^(?:pub mod waiters|mod error_meta|pub use error_meta|pub trait Waiters|impl Waiters)", re.M
+)
 # With this line, cargo compiles the SDK again when the list changes.
 DEPENDS_ON_LIST = '\nconst _: &str = env!("VP_EC2_OPERATIONS");\n'
 
@@ -39,8 +43,15 @@ def references(code: str) -> set[str]:
 def trimmed(source: Path, operations: list[str]) -> dict[Path, str]:
     """The content of each file that the operations need."""
     left_out = {*LISTS, "waiters", "error_meta"}
-    files = {file: file.read_text() for file in source.rglob("*.rs") if file.relative_to(source).parts[0].removesuffix(".rs") not in left_out}
-    lists = {module: [(name_of(item), item) for item in items_of(source / f"{module}.rs")] for module in LISTS}
+    files = {
+        file: file.read_text()
+        for file in source.rglob("*.rs")
+        if file.relative_to(source).parts[0].removesuffix(".rs") not in left_out
+    }
+    lists = {
+        module: [(name_of(item), item) for item in items_of(source / f"{module}.rs")]
+        for module in LISTS
+    }
     # Items without a name are always needed.
     needed, new = set(), {None, *operations}
     while new:
@@ -53,7 +64,10 @@ def trimmed(source: Path, operations: list[str]) -> dict[Path, str]:
                 code.append(item)
                 # `types/builders` is a list itself.
                 if name and f"{module}/{name}" not in LISTS:
-                    for file in [*source.glob(f"{module}/{name}.rs"), *source.glob(f"{module}/{name}/**/*.rs")]:
+                    for file in [
+                        *source.glob(f"{module}/{name}.rs"),
+                        *source.glob(f"{module}/{name}/**/*.rs"),
+                    ]:
                         files[file] = file.read_text()
                         code.append(files[file])
         new = references("\n".join(code)) - needed

@@ -19,8 +19,18 @@ def ensure_key(state: pathlib.Path) -> None:
     if private.exists() and public.exists():
         return
     key = rsa.generate_private_key(public_exponent=65537, key_size=2048)
-    _write(private, key.private_bytes(serialization.Encoding.DER, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()))
-    _write(public, key.public_key().public_bytes(serialization.Encoding.DER, serialization.PublicFormat.PKCS1))
+    _write(
+        private,
+        key.private_bytes(
+            serialization.Encoding.DER,
+            serialization.PrivateFormat.PKCS8,
+            serialization.NoEncryption(),
+        ),
+    )
+    _write(
+        public,
+        key.public_key().public_bytes(serialization.Encoding.DER, serialization.PublicFormat.PKCS1),
+    )
 
 
 def _write(path: pathlib.Path, content: bytes) -> None:

@@ -37,7 +37,11 @@ def _describe(instance) -> dict:
         "user_data": str(instance.user_data) if instance.user_data else "",
         "tags": {tag["key"]: tag["value"] for tag in instance.get_tags()},
         "notices": notices.metadata(instance),
-        "volumes": [block.volume_id for device, block in instance.block_device_mapping.items() if device not in (instance.root_device_name, "/dev/sda1")],
+        "volumes": [
+            block.volume_id
+            for device, block in instance.block_device_mapping.items()
+            if device not in (instance.root_device_name, "/dev/sda1")
+        ],
     }
 
 
@@ -56,7 +60,9 @@ def confirm_terminated(instance_id: str) -> tuple[str, dict]:
     if not found:
         return "404 Not Found", {"error": f"no instance {instance_id}"}
     if not lifecycle.confirm(found[0]):
-        return "409 Conflict", {"error": f"{instance_id} is {found[0].state}: nobody requested its termination"}
+        return "409 Conflict", {
+            "error": f"{instance_id} is {found[0].state}: nobody requested its termination"
+        }
     groups.advance(_scaling())
     refresh.advance(_scaling())
     return "200 OK", {"id": instance_id, "state": found[0].state}
@@ -86,5 +92,7 @@ def answer(environ, start_response):
     else:
         status, body = "404 Not Found", {"error": f"unknown endpoint {method} {path}"}
     content = json.dumps(body).encode()
-    start_response(status, [("Content-Type", "application/json"), ("Content-Length", str(len(content)))])
+    start_response(
+        status, [("Content-Type", "application/json"), ("Content-Length", str(len(content)))]
+    )
     return [content]

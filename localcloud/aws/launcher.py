@@ -54,11 +54,21 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--address", required=True, help="address to listen on, e.g. 127.20.0.2")
     parser.add_argument("--port", type=int, default=5000)
-    parser.add_argument("--state", type=pathlib.Path, required=True, help="state folder of the region")
-    parser.add_argument("--network", type=int, required=True, help="N of 127.N.0.0/16 or, with machines, 10.N.0.0/16")
+    parser.add_argument(
+        "--state", type=pathlib.Path, required=True, help="state folder of the region"
+    )
+    parser.add_argument(
+        "--network",
+        type=int,
+        required=True,
+        help="N of 127.N.0.0/16 or, with machines, 10.N.0.0/16",
+    )
     options = parser.parse_args()
     if not options.address.startswith((f"127.{options.network}.", f"10.{options.network}.")):
-        parser.error(f"address {options.address} is not in 127.{options.network}.0.0/16 or 10.{options.network}.0.0/16")
+        parser.error(
+            f"address {options.address} is not in 127.{options.network}.0.0/16 "
+            f"or 10.{options.network}.0.0/16"
+        )
 
     identity.ensure_key(options.state)
     os.environ["MOTO_PORT"] = str(options.port)
@@ -81,7 +91,9 @@ def main() -> None:
             super().log_request(code, size)
 
     application = Application(DomainDispatcherApplication(create_backend_app))
-    server = make_server(options.address, options.port, application, threaded=True, request_handler=Handler)
+    server = make_server(
+        options.address, options.port, application, threaded=True, request_handler=Handler
+    )
     for name in (signal.SIGTERM, signal.SIGINT):
         signal.signal(name, lambda *_: os._exit(0))
     print(f"control api listening address={options.address} port={options.port}", flush=True)

@@ -58,10 +58,18 @@ def main():
     for name in (signal.SIGTERM, signal.SIGINT):
         signal.signal(name, lambda *_: stopping.set())
     heartbeat.start(os.path.join(given.run_dir, "heartbeat"), lambda: SparkContext._jvm)
-    folder = retry(stopping, lambda: fence.take_folder(given.store, given.generation, given.holder), "s3")
+    folder = retry(
+        stopping, lambda: fence.take_folder(given.store, given.generation, given.holder), "s3"
+    )
     log("checkpoint folder ready", generation=given.generation, folder=folder)
-    retry(stopping, lambda: cluster.kill_older(given.master_uis, log) or None, "older application to end")
-    spark = cluster.session(given, cluster.package_zip(os.path.dirname(os.path.abspath(__file__)), given.run_dir))
+    retry(
+        stopping,
+        lambda: cluster.kill_older(given.master_uis, log) or None,
+        "older application to end",
+    )
+    spark = cluster.session(
+        given, cluster.package_zip(os.path.dirname(os.path.abspath(__file__)), given.run_dir)
+    )
     log("spark session started", app=spark.sparkContext.applicationId)
 
     def find_brokers():
@@ -76,7 +84,9 @@ def main():
         addresses = retry(stopping, find_brokers, "kafka")
         try:
             cluster.ensure_topic(spark, addresses, given.replication)
-        except Exception as error:  # py4j wraps all errors of Kafka: too few brokers, no controller, timeouts
+        except (
+            Exception
+        ) as error:  # py4j wraps all errors of Kafka: too few brokers, no controller, timeouts
             raise Interrupted(str(error).strip().splitlines()[0][:300]) from error
         return addresses
 
@@ -84,9 +94,13 @@ def main():
     scala = spark.sparkContext._jsc.sc()
     executors = Executors(scala)
     processor = Processor(
-        spark.sparkContext, given.store, given.generation, lambda: executors.cores, log,
+        spark.sparkContext,
+        given.store,
+        given.generation,
+        lambda: executors.cores,
+        log,
         given.timeout_s,
-    )  # fmt: skip
+    )
 
     def on_batch(number, ended, counts):
         batch[0] = number
@@ -155,6 +169,8 @@ if __name__ == "__main__":
         code = 3
     except SystemExit as error:
         code = error.code if isinstance(error.code, int) else 1
-    except Exception as error:  # the JVM has ended, or there is a bug; the agent restarts the driver
+    except (
+        Exception
+    ) as error:  # the JVM has ended, or there is a bug; the agent restarts the driver
         log("driver failed", cause=f"{type(error).__name__}: {error}"[:2000])
     os._exit(code)  # at once: threads that wait for Spark must not keep a fenced driver alive

@@ -28,4 +28,6 @@ class Network:
 def _has_listener(number: int) -> bool:
     """Whether a process, perhaps of a test that was killed, listens in the network."""
     sockets = [line.split() for line in pathlib.Path("/proc/net/tcp").read_text().splitlines()[1:]]
-    return any(one[3] == "0A" and one[1].split(":")[0].endswith(f"{number:02X}7F") for one in sockets)
+    return any(
+        one[3] == "0A" and one[1].split(":")[0].endswith(f"{number:02X}7F") for one in sockets
+    )

@@ -37,7 +37,9 @@ class Refresh:
         """Terminates the next instance if the last one is terminated. Skips instances that have
         left the group.
         """
-        while self.status == "InProgress" and (self.leaving is None or self.leaving.state == "terminated"):
+        while self.status == "InProgress" and (
+            self.leaving is None or self.leaving.state == "terminated"
+        ):
             members = {state.instance.id for state in self.group.instance_states}
             self.waiting = [one for one in self.waiting if one.id in members]
             if not self.waiting:
@@ -50,7 +52,11 @@ class Refresh:
         self.status, self.ended = status, datetime.datetime.now(datetime.UTC)
 
     def described(self):
-        done = self.count - len(self.waiting) - (self.leaving is not None and self.leaving.state != "terminated")
+        done = (
+            self.count
+            - len(self.waiting)
+            - (self.leaving is not None and self.leaving.state != "terminated")
+        )
         return {
             "InstanceRefreshId": self.id,
             "AutoScalingGroupName": self.group.name,
@@ -80,7 +86,9 @@ def advance(backend) -> None:
 def _start(self):
     group = _group(self)
     if _active(group):
-        raise InstanceRefreshInProgress(f"An Instance Refresh is already in progress for group {group.name}")
+        raise InstanceRefreshInProgress(
+            f"An Instance Refresh is already in progress for group {group.name}"
+        )
     refresh = Refresh(group)
     group.refreshes.insert(0, refresh)
     refresh.advance(self.autoscaling_backend)
@@ -90,14 +98,22 @@ def _start(self):
 def _describe(self):
     group, wanted = _group(self), self._get_param("InstanceRefreshIds") or []
     advance(self.autoscaling_backend)
-    return ActionResult({"InstanceRefreshes": [one.described() for one in group.refreshes if not wanted or one.id in wanted]})
+    return ActionResult(
+        {
+            "InstanceRefreshes": [
+                one.described() for one in group.refreshes if not wanted or one.id in wanted
+            ]
+        }
+    )
 
 
 def _cancel(self):
     group = _group(self)
     refresh = _active(group)
     if refresh is None:
-        raise ActiveInstanceRefreshNotFound(f"No in progress or pending Instance Refresh found for Auto Scaling group {group.name}")
+        raise ActiveInstanceRefreshNotFound(
+            f"No in progress or pending Instance Refresh found for Auto Scaling group {group.name}"
+        )
     refresh.end("Cancelled")
     return ActionResult({"InstanceRefreshId": refresh.id})
 

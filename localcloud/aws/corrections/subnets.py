@@ -14,7 +14,9 @@ class InsufficientFreeAddressesInSubnet(EC2ClientError):
     code = "InsufficientFreeAddressesInSubnet"
 
     def __init__(self, subnet_id: str):
-        super().__init__(self.code, f"The subnet {subnet_id} has no free address left; addresses are not reused.")
+        super().__init__(
+            self.code, f"The subnet {subnet_id} has no free address left; addresses are not reused."
+        )
 
 
 def _next_address(subnet, instance) -> str:

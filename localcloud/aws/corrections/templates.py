@@ -21,13 +21,22 @@ def _create_version_checked(template, data, description):
 def _respond_merged(self):
     source = self._get_param("SourceVersion")
     if source:
-        name, identifier = self._get_param("LaunchTemplateName"), self._get_param("LaunchTemplateId")
+        name, identifier = (
+            self._get_param("LaunchTemplateName"),
+            self._get_param("LaunchTemplateId"),
+        )
         backend = self.ec2_backend
-        template = backend.get_launch_template(identifier) if identifier else backend.get_launch_template_by_name(name)
+        template = (
+            backend.get_launch_template(identifier)
+            if identifier
+            else backend.get_launch_template_by_name(name)
+        )
         asked = self._get_param("LaunchTemplateData", {})
         merged = {**template.get_version(source).data, **asked}
         original = self._get_param
-        self._get_param = lambda key, default=None: merged if key == "LaunchTemplateData" else original(key, default)
+        self._get_param = lambda key, default=None: (
+            merged if key == "LaunchTemplateData" else original(key, default)
+        )
     return _respond(self)
 
 

@@ -27,7 +27,9 @@ class ZoneMismatch(EC2ClientError):
     code = "InvalidVolume.ZoneMismatch"
 
     def __init__(self, volume, instance):
-        super().__init__(self.code, f"The volume {volume.id} is not in the zone of instance {instance.id}.")
+        super().__init__(
+            self.code, f"The volume {volume.id} is not in the zone of instance {instance.id}."
+        )
 
 
 class DeviceInUse(EC2ClientError):

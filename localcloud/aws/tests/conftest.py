@@ -76,7 +76,11 @@ class Group:
         self.ec2, self.autoscaling = region.client("ec2"), region.client("autoscaling")
         vpc = self.ec2.create_vpc(CidrBlock=f"127.{region.network}.0.0/16")["Vpc"]["VpcId"]
         self.subnets = [
-            self.ec2.create_subnet(VpcId=vpc, CidrBlock=f"127.{region.network}.{number}.0/{prefix}", AvailabilityZone=f"us-east-1{zone}")["Subnet"]["SubnetId"]
+            self.ec2.create_subnet(
+                VpcId=vpc,
+                CidrBlock=f"127.{region.network}.{number}.0/{prefix}",
+                AvailabilityZone=f"us-east-1{zone}",
+            )["Subnet"]["SubnetId"]
             for number, zone in enumerate("abc"[:zones], 1)
         ]
         self.image = self.ec2.register_image(Name=self.name, RootDeviceName="/dev/xvda")["ImageId"]
@@ -84,9 +88,13 @@ class Group:
             "ImageId": self.image,
             "InstanceType": "t3.small",
             "UserData": base64.b64encode(b"first").decode(),
-            "TagSpecifications": [{"ResourceType": "instance", "Tags": [{"Key": "vp:cluster", "Value": "dev"}]}],
+            "TagSpecifications": [
+                {"ResourceType": "instance", "Tags": [{"Key": "vp:cluster", "Value": "dev"}]}
+            ],
         }
-        template = self.ec2.create_launch_template(LaunchTemplateName=self.name, LaunchTemplateData=data)
+        template = self.ec2.create_launch_template(
+            LaunchTemplateName=self.name, LaunchTemplateData=data
+        )
         self.template = template["LaunchTemplate"]["LaunchTemplateId"]
         self.autoscaling.create_auto_scaling_group(
             AutoScalingGroupName=self.name,
@@ -112,7 +120,9 @@ class Group:
     def describe(self, *ids: str) -> list:
         """DescribeInstances for these ids, or for the group."""
         described = self.ec2.describe_instances(InstanceIds=list(ids) or self.members())
-        return [one for reservation in described["Reservations"] for one in reservation["Instances"]]
+        return [
+            one for reservation in described["Reservations"] for one in reservation["Instances"]
+        ]
 
     def state(self, instance_id: str) -> str:
         return self.describe(instance_id)[0]["State"]["Name"]
@@ -123,10 +133,24 @@ def region(tmp_path_factory):
     state = tmp_path_factory.mktemp("region")
     network = Network()
     region = Region(network.number)
-    command = [sys.executable, str(LAUNCHER), "--address", f"127.{network.number}.0.2", "--state", str(state), "--network", str(network.number)]
+    command = [
+        sys.executable,
+        str(LAUNCHER),
+        "--address",
+        f"127.{network.number}.0.2",
+        "--state",
+        str(state),
+        "--network",
+        str(network.number),
+    ]
     log = state / "launcher.log"
     with open(log, "wb") as output:
-        process = subprocess.Popen(command, stdout=output, stderr=output, env={**os.environ, "AWS_EC2_METADATA_DISABLED": "true"})
+        process = subprocess.Popen(
+            command,
+            stdout=output,
+            stderr=output,
+            env={**os.environ, "AWS_EC2_METADATA_DISABLED": "true"},
+        )
     try:
         deadline = time.monotonic() + 60
         while True:

@@ -17,7 +17,9 @@ def refusal(call, **arguments) -> str:
 
 def zones(group) -> list:
     """The number of instances in each zone, sorted."""
-    return sorted(Counter(one["Placement"]["AvailabilityZone"] for one in group.describe()).values())
+    return sorted(
+        Counter(one["Placement"]["AvailabilityZone"] for one in group.describe()).values()
+    )
 
 
 def test_an_instance_is_terminated_only_after_the_keeper_confirmed_it(region):
@@ -91,19 +93,29 @@ def test_terminate_in_group_keeps_the_tag_and_decrements_when_asked(region):
     assert len(group.members()) == 3
     terminate(InstanceId=second, ShouldDecrementDesiredCapacity=True)
     assert len(group.members()) == 2
-    assert {"Key": "aws:autoscaling:groupName", "Value": group.name} in group.describe(first)[0]["Tags"]
-    assert refusal(terminate, InstanceId=first, ShouldDecrementDesiredCapacity=True) == "ValidationError"
+    assert {"Key": "aws:autoscaling:groupName", "Value": group.name} in group.describe(first)[0][
+        "Tags"
+    ]
+    assert (
+        refusal(terminate, InstanceId=first, ShouldDecrementDesiredCapacity=True)
+        == "ValidationError"
+    )
 
 
 def test_a_new_template_version_with_user_data_launches(region):
     group = region.group(1)
     (old,) = group.members()
     data = {"UserData": base64.b64encode(b"second").decode()}
-    group.ec2.create_launch_template_version(LaunchTemplateId=group.template, SourceVersion="1", LaunchTemplateData=data)
+    group.ec2.create_launch_template_version(
+        LaunchTemplateId=group.template, SourceVersion="1", LaunchTemplateData=data
+    )
     group.resize(2)
     (new,) = set(group.members()) - {old}
     known = region.instances()
-    assert [base64.b64decode(known[one]["user_data"]) for one in (old, new)] == [b"first", b"second"]
+    assert [base64.b64decode(known[one]["user_data"]) for one in (old, new)] == [
+        b"first",
+        b"second",
+    ]
     assert known[new]["image"] == group.image and known[new]["type"] == "t3.small"
     assert known[new]["tags"]["vp:cluster"] == "dev"
     attribute = group.ec2.describe_instance_attribute(InstanceId=new, Attribute="userData")
@@ -141,7 +153,10 @@ def test_a_volume_is_free_only_after_the_termination_is_confirmed(region):
 def test_a_volume_of_another_zone_or_for_an_ending_instance_is_refused(region):
     group = region.group(1, zones=1)
     (instance,) = group.members()
-    near, far = (group.ec2.create_volume(AvailabilityZone=f"us-east-1{zone}", Size=1)["VolumeId"] for zone in "ab")
+    near, far = (
+        group.ec2.create_volume(AvailabilityZone=f"us-east-1{zone}", Size=1)["VolumeId"]
+        for zone in "ab"
+    )
     place = {"InstanceId": instance, "Device": "/dev/sdf"}
     assert refusal(group.ec2.attach_volume, VolumeId=far, **place) == "InvalidVolume.ZoneMismatch"
     group.ec2.terminate_instances(InstanceIds=[instance])
@@ -153,16 +168,25 @@ def test_an_instance_refresh_replaces_one_after_another(region):
     first = group.members()
     by_name = {"AutoScalingGroupName": group.name}
     refresh = group.autoscaling.start_instance_refresh(**by_name)["InstanceRefreshId"]
-    assert refusal(group.autoscaling.start_instance_refresh, **by_name) == "InstanceRefreshInProgress"
+    assert (
+        refusal(group.autoscaling.start_instance_refresh, **by_name) == "InstanceRefreshInProgress"
+    )
 
     def progress() -> tuple:
-        (one,) = group.autoscaling.describe_instance_refreshes(**by_name, InstanceRefreshIds=[refresh])["InstanceRefreshes"]
+        (one,) = group.autoscaling.describe_instance_refreshes(
+            **by_name, InstanceRefreshIds=[refresh]
+        )["InstanceRefreshes"]
         return one["Status"], one["PercentageComplete"]
 
     for gone, victim in enumerate(first):
         assert progress() == ("InProgress", 50 * gone)
-        assert [one for one in first if group.state(one) == "running"] == first[gone + 1 :], "one at a time"
+        assert [one for one in first if group.state(one) == "running"] == first[gone + 1 :], (
+            "one at a time"
+        )
         assert region.confirm(victim) == 200
     assert progress() == ("Successful", 100)
     assert len(group.members()) == 2 and not set(group.members()) & set(first)
-    assert refusal(group.autoscaling.cancel_instance_refresh, **by_name) == "ActiveInstanceRefreshNotFound"
+    assert (
+        refusal(group.autoscaling.cancel_instance_refresh, **by_name)
+        == "ActiveInstanceRefreshNotFound"
+    )

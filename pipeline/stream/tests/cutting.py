@@ -14,8 +14,21 @@ VIDEO = {"codec": "h264", "preset": "ultrafast", "crf": 18, "threads": 1}
 AUDIO = {"codec": "aac", "bitrate_kbps": 96}
 LIMITS = {"duration_s": 86400, "pixels": 10**8, "output_bytes": 10**10, "probe_s": 60}
 OUTPUTS = [
-    {"name": "360p.mp4", "kind": "transcode", "height": 360, "effect": "none", "video": VIDEO, "audio": AUDIO},
-    {"name": "contact-sheet.jpg", "kind": "contact_sheet", "columns": 4, "rows": 4, "tile_width": 160},
+    {
+        "name": "360p.mp4",
+        "kind": "transcode",
+        "height": 360,
+        "effect": "none",
+        "video": VIDEO,
+        "audio": AUDIO,
+    },
+    {
+        "name": "contact-sheet.jpg",
+        "kind": "contact_sheet",
+        "columns": 4,
+        "rows": 4,
+        "tile_width": 160,
+    },
 ]
 
 
@@ -32,7 +45,19 @@ def ffmpeg(*arguments):
 @functools.cache
 def probe(path):
     """Container, streams and packets of a file."""
-    return json.loads(call("ffprobe", "-v", "error", "-of", "json", "-show_format", "-show_streams", "-show_packets", path))
+    return json.loads(
+        call(
+            "ffprobe",
+            "-v",
+            "error",
+            "-of",
+            "json",
+            "-show_format",
+            "-show_streams",
+            "-show_packets",
+            path,
+        )
+    )
 
 
 def video_stream(path):
@@ -50,7 +75,15 @@ def plan(clip, name="clip.mp4", outputs=OUTPUTS):
         etag = hashlib.md5(file.read()).hexdigest()
     job = hashlib.sha256("\0".join(("uploads", name, etag, "test")).encode()).hexdigest()[:20]
     recipe = {"name": "test", "summary": "", "outputs": outputs}
-    whole = {"version": 1, "job": job, "bucket": "uploads", "key": name, "etag": etag, "recipe": recipe, "format": probe(clip)["format"]["format_name"]}
+    whole = {
+        "version": 1,
+        "job": job,
+        "bucket": "uploads",
+        "key": name,
+        "etag": etag,
+        "recipe": recipe,
+        "format": probe(clip)["format"]["format_name"],
+    }
     whole |= {"warning": None, "limits": LIMITS}
     return {**whole, "video": None, "whole": "a test", "segments": []}
 
@@ -70,14 +103,33 @@ def cut(clip, name="clip.mp4", outputs=OUTPUTS):
             with open(path, "rb") as file:
                 body = data[f"{index:05d}"] = file.read()
             shown = [next(stamps) for _ in packets(path)]
-            described = {"index": index, "sha256": hashlib.sha256(body).hexdigest(), "bytes": len(body), "parts": 1, "frames": len(shown)}
+            described = {
+                "index": index,
+                "sha256": hashlib.sha256(body).hexdigest(),
+                "bytes": len(body),
+                "parts": 1,
+                "frames": len(shown),
+            }
             segments.append({**described, "first_pts": shown[0], "last_pts": shown[-1]})
-    start, end = segments[0]["first_pts"], segments[-1]["last_pts"] + packets(clip)[-1].get("duration", 1)
+    start, end = (
+        segments[0]["first_pts"],
+        segments[-1]["last_pts"] + packets(clip)[-1].get("duration", 1),
+    )
     for segment, after in zip(segments, [*segments[1:], {"first_pts": end}], strict=True):
         segment["end_pts"] = after["first_pts"]
     begins = float(probe(clip)["format"]["start_time"])
-    video = {"frames": len(packets(clip)), "time_base": stream["time_base"], "average_frame_rate": stream["r_frame_rate"], "variable": False}
-    video |= {"start_pts": start, "delay_s": start * numerator / base - begins, "duration_s": (end - start) * numerator / base, "stream": stream}
+    video = {
+        "frames": len(packets(clip)),
+        "time_base": stream["time_base"],
+        "average_frame_rate": stream["r_frame_rate"],
+        "variable": False,
+    }
+    video |= {
+        "start_pts": start,
+        "delay_s": start * numerator / base - begins,
+        "duration_s": (end - start) * numerator / base,
+        "stream": stream,
+    }
     return {**plan(clip, name, outputs), "video": video, "whole": None, "segments": segments}, data
 
 
@@ -86,8 +138,21 @@ def records(job, segment, body, size):
     pieces = [body[at : at + size] for at in range(0, len(body), size)]
     sha = hashlib.sha256(body).hexdigest()
     for part, piece in enumerate(pieces):
-        fields = {"version": 1, "kind": "video", "job": job, "segment": segment, "part": part, "parts": len(pieces), "bytes": len(body), "sha256": sha}
-        yield f"{job}/{segment}".encode(), piece, [(name, str(value).encode()) for name, value in fields.items()]
+        fields = {
+            "version": 1,
+            "kind": "video",
+            "job": job,
+            "segment": segment,
+            "part": part,
+            "parts": len(pieces),
+            "bytes": len(body),
+            "sha256": sha,
+        }
+        yield (
+            f"{job}/{segment}".encode(),
+            piece,
+            [(name, str(value).encode()) for name, value in fields.items()],
+        )
 
 
 class MemoryStore:
@@ -136,4 +201,8 @@ class MemoryStore:
         return {key: len(body) for key, body in self.objects.items() if key.startswith(prefix)}
 
     def folders(self, prefix):
-        return {key[len(prefix) :].split("/")[0] for key in self.objects if key.startswith(prefix) and "/" in key[len(prefix) :]}
+        return {
+            key[len(prefix) :].split("/")[0]
+            for key in self.objects
+            if key.startswith(prefix) and "/" in key[len(prefix) :]
+        }

@@ -36,11 +36,17 @@ class Region:
         self.net, self.parts = f"127.{self.network.number}.0", os.environ["VP_COMPONENTS"]
         self.python = f"{self.parts}/spark/bin/python"
         self.env = {
-            "PATH": os.environ["PATH"], "HOME": self.folder, "AWS_ACCESS_KEY_ID": "local", "AWS_SECRET_ACCESS_KEY": "local-secret",
-            "AWS_REGION": "us-east-1", "AWS_EC2_METADATA_DISABLED": "true", "PYSPARK_PYTHON": self.python,
+            "PATH": os.environ["PATH"],
+            "HOME": self.folder,
+            "AWS_ACCESS_KEY_ID": "local",
+            "AWS_SECRET_ACCESS_KEY": "local-secret",
+            "AWS_REGION": "us-east-1",
+            "AWS_EC2_METADATA_DISABLED": "true",
+            "PYSPARK_PYTHON": self.python,
             "VP_SANDBOX": os.environ["VP_SANDBOX"],
-            "TMPDIR": self.path("tmp"), "JDK_JAVA_OPTIONS": f"-Djava.io.tmpdir={self.path('tmp')} -XX:+PerfDisableSharedMem",
-        }  # fmt: skip
+            "TMPDIR": self.path("tmp"),
+            "JDK_JAVA_OPTIONS": f"-Djava.io.tmpdir={self.path('tmp')} -XX:+PerfDisableSharedMem",
+        }
 
     def path(self, name):
         path = os.path.join(self.folder, name)
@@ -49,7 +55,14 @@ class Region:
 
     def spawn(self, name, *command, **env):
         with open(f"{self.folder}/{name}.log", "ab") as log:
-            process = subprocess.Popen(command, cwd=self.folder, env=self.env | env, stdout=log, stderr=log, start_new_session=True)
+            process = subprocess.Popen(
+                command,
+                cwd=self.folder,
+                env=self.env | env,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+            )
         self.processes.append(process)
         return process
 
@@ -64,25 +77,76 @@ class Region:
 
     def start(self):
         net, gateway = self.net, f"{self.parts}/bin/versitygw"
-        self.spawn("s3", gateway, "--port", f"{net}.2:7070", "--access", "local", "--secret", "local-secret", "--quiet", "posix", self.path("s3"))
-        settings = ["tickTime=1000", f"dataDir={self.path('zk')}", "clientPort=2181", f"clientPortAddress={net}.3", "admin.enableServer=false"]
+        self.spawn(
+            "s3",
+            gateway,
+            "--port",
+            f"{net}.2:7070",
+            "--access",
+            "local",
+            "--secret",
+            "local-secret",
+            "--quiet",
+            "posix",
+            self.path("s3"),
+        )
+        settings = [
+            "tickTime=1000",
+            f"dataDir={self.path('zk')}",
+            "clientPort=2181",
+            f"clientPortAddress={net}.3",
+            "admin.enableServer=false",
+        ]
         self.java("zookeeper", "org.apache.zookeeper.server.ZooKeeperServerMain", settings)
         until("ZooKeeper listens", lambda: self.listens(3, 2181))
-        settings = ["broker.id=1", f"zookeeper.connect={net}.3:2181", f"listeners=PLAINTEXT://{net}.4:9092", f"log.dirs={self.path('kafka')}"]
-        settings += ["offsets.topic.replication.factor=1", "transaction.state.log.replication.factor=1", "transaction.state.log.min.isr=1"]
+        settings = [
+            "broker.id=1",
+            f"zookeeper.connect={net}.3:2181",
+            f"listeners=PLAINTEXT://{net}.4:9092",
+            f"log.dirs={self.path('kafka')}",
+        ]
+        settings += [
+            "offsets.topic.replication.factor=1",
+            "transaction.state.log.replication.factor=1",
+            "transaction.state.log.min.isr=1",
+        ]
         self.java("kafka", "kafka.Kafka", [*settings, "auto.create.topics.enable=false"])
         master = f"{net}.5"
-        (spark,) = glob.glob(f"{self.parts}/spark/lib/python*/site-packages/pyspark/bin/spark-class")
-        command = [spark, "org.apache.spark.deploy.master.Master", "--host", master, "--port", "7077", "--webui-port", "8080"]
+        (spark,) = glob.glob(
+            f"{self.parts}/spark/lib/python*/site-packages/pyspark/bin/spark-class"
+        )
+        command = [
+            spark,
+            "org.apache.spark.deploy.master.Master",
+            "--host",
+            master,
+            "--port",
+            "7077",
+            "--webui-port",
+            "8080",
+        ]
         env = {"SPARK_DAEMON_MEMORY": "256m", "SPARK_MASTER_OPTS": "-Dspark.deploy.defaultCores=1"}
         self.spawn("master", *command, SPARK_LOCAL_IP=master, SPARK_PUBLIC_DNS=master, **env)
         until("the Spark master listens", lambda: self.listens(5, 7077))
         until("S3 listens", lambda: self.listens(2, 7070))
-        keys = {"aws_access_key_id": "local", "aws_secret_access_key": "local-secret", "region_name": "us-east-1"}
-        self.client = boto3.client("s3", endpoint_url=f"http://{net}.2:7070", config=Config(s3={"addressing_style": "path"}), **keys)
+        keys = {
+            "aws_access_key_id": "local",
+            "aws_secret_access_key": "local-secret",
+            "region_name": "us-east-1",
+        }
+        self.client = boto3.client(
+            "s3",
+            endpoint_url=f"http://{net}.2:7070",
+            config=Config(s3={"addressing_style": "path"}),
+            **keys,
+        )
         for bucket in ("uploads", "results", "cluster"):
             self.client.create_bucket(Bucket=bucket)
-        self.client.put_object(Bucket="cluster", Key="kafka/brokers.json", Body=json.dumps({"brokers": [f"{net}.4:9092"], "revision": 1}))
+        self.client.put_object(
+            Bucket="cluster",
+            Key="kafka/brokers.json",
+            Body=json.dumps({"brokers": [f"{net}.4:9092"], "revision": 1}),
+        )
 
     def worker(self, host):
         """Starts a worker on 127.N.0.host, as roles/spark-worker does on two vCPUs."""
@@ -107,11 +171,22 @@ class Region:
         """Starts the streaming job's driver on 127.N.0.(10 + generation)."""
         address = f"{self.net}.{10 + generation}"
         return self.spawn(
-            f"driver-{generation}", self.python, f"{STREAM}/main.py", VP_GENERATION=str(generation), VP_INSTANCE_ID=f"i-{generation}",
-            VP_SPARK_MASTER=f"spark://{self.net}.5:7077", VP_SPARK_MASTER_UIS=f"{self.net}.5:8080", VP_NODE_ADDRESS=address,
-            VP_KAFKA_REPLICATION="1", VP_SPARK_JARS=f"{self.parts}/spark/jars", VP_RUN_DIR=self.path(f"run-{generation}"),
-            AWS_ENDPOINT_URL_S3=f"http://{self.net}.2:7070", VP_RESULTS_BUCKET="results", VP_CLUSTER_BUCKET="cluster", SPARK_LOCAL_IP=address,
-        )  # fmt: skip
+            f"driver-{generation}",
+            self.python,
+            f"{STREAM}/main.py",
+            VP_GENERATION=str(generation),
+            VP_INSTANCE_ID=f"i-{generation}",
+            VP_SPARK_MASTER=f"spark://{self.net}.5:7077",
+            VP_SPARK_MASTER_UIS=f"{self.net}.5:8080",
+            VP_NODE_ADDRESS=address,
+            VP_KAFKA_REPLICATION="1",
+            VP_SPARK_JARS=f"{self.parts}/spark/jars",
+            VP_RUN_DIR=self.path(f"run-{generation}"),
+            AWS_ENDPOINT_URL_S3=f"http://{self.net}.2:7070",
+            VP_RESULTS_BUCKET="results",
+            VP_CLUSTER_BUCKET="cluster",
+            SPARK_LOCAL_IP=address,
+        )
 
     def logged(self, generation, message):
         """A driver's log lines with this message."""
@@ -132,8 +207,13 @@ class Region:
 
     def produce(self, messages):
         """Messages are (key, value, headers)."""
-        producer = KafkaProducer(bootstrap_servers=f"{self.net}.4:9092", acks="all", max_request_size=2_000_000)
-        for sent in [producer.send("video-segments", key=key, value=value, headers=headers) for key, value, headers in messages]:
+        producer = KafkaProducer(
+            bootstrap_servers=f"{self.net}.4:9092", acks="all", max_request_size=2_000_000
+        )
+        for sent in [
+            producer.send("video-segments", key=key, value=value, headers=headers)
+            for key, value, headers in messages
+        ]:
             sent.get(timeout=30)
         producer.close()
 
@@ -147,7 +227,11 @@ class Region:
         with open(clip, "rb") as body:
             self.client.put_object(Bucket=plan["bucket"], Key=plan["key"], Body=body)
         self.client.put_object(Bucket="results", Key=f"jobs/{job}/submitted.json", Body=b"{}")
-        self.produce(record for segment, body in segments.items() for record in records(job, segment, body, 200_000))
+        self.produce(
+            record
+            for segment, body in segments.items()
+            for record in records(job, segment, body, 200_000)
+        )
         self.client.put_object(Bucket="results", Key=f"jobs/{job}/plan.json", Body=json.dumps(plan))
         headers = [("version", b"1"), ("kind", b"end"), ("job", job.encode())]
         self.produce([(f"{job}/end".encode(), json.dumps({"job": job}).encode(), headers)])

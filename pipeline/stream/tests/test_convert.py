@@ -2,108 +2,27 @@
 makes every source.
 """
 
-import contextlib
-import os
-import shutil
 import struct
-import threading
-import time
-from array import array
-from pathlib import Path
 
 import pytest
 
-from cutting import AUDIO, OUTPUTS, VIDEO, MemoryStore, call, cut, ffmpeg, packets, plan, probe, video_stream
-from vpstream import work
-from vpstream.errors import BadVideo, Cancelled
-
-# With the priority that conversions have in a cluster, they would wait for all other suites.
-work.ffmpeg.NICE = work.ffmpeg.NICE_NEAR = 0
-
-SOUND = {"name": "sound.m4a", "kind": "audio", "audio": AUDIO}
-FILM = {"name": "film.mp4", "kind": "transcode", "effect": "none", "video": VIDEO, "audio": AUDIO}
-X264 = ["-c:v", "libx264", "-preset", "ultrafast", "-pix_fmt", "yuv420p"]
-W, H = 32, 18
-
-
-class Folder(MemoryStore):
-    """The store of one test. The upload is a file, and results become files."""
-
-    def __init__(self, clip, made, objects=()):
-        super().__init__(objects)
-        self.clip, self.made = clip, made
-        made.mkdir()
-
-    def download(self, key, path, check, bucket=None, etag=None):
-        if bucket:
-            shutil.copyfile(self.clip, path)
-        elif key in self.objects:
-            Path(path).write_bytes(self.objects[key])
-        return bucket or key in self.objects
-
-    def upload(self, key, path, content_type=""):
-        self.put(key, Path(path).read_bytes())
-
-    def put(self, key, body):
-        self.objects[key] = body
-        if key.startswith("results/"):
-            (self.made / key.rpartition("/")[2]).write_bytes(body)
-
-
-def converted(clip, folder, outputs=(FILM,), **limits):
-    """Results of the whole-file path."""
-    raw = plan(clip, clip.name, list(outputs))
-    raw["limits"] = raw["limits"] | limits
-    store = Folder(clip, folder / "made")
-    return work.convert_whole(store, raw, raw["job"], 1), store.made
-
-
-def decoded(path, *options):
-    return call("ffmpeg", "-nostdin", "-v", "error", "-i", path, *options, "-")
-
-
-def frames(path, filters=()):
-    """Every frame as a player shows it, small and gray."""
-    shown = ",".join([*filters, f"scale={W}:{H}:flags=area:out_range=full", "format=gray"])
-    raw = decoded(path, "-map", "0:v:0", "-vf", shown, "-fps_mode", "passthrough", "-f", "rawvideo")
-    return [raw[at : at + W * H] for at in range(0, len(raw), W * H)]
-
-
-def samples(path, *options):
-    return array("h", decoded(path, "-map", "0:a:0", *options, "-f", "s16le"))
-
-
-def difference(one, other):
-    """Mean distance of two frames, 0 to 255."""
-    return sum(abs(a - b) for a, b in zip(one, other, strict=True)) / len(one)
-
-
-def times(path):
-    """When each frame is shown, from the first one on, and when the last one ends."""
-    stamps = sorted(float(packet["pts_time"]) for packet in packets(path) if "D" not in packet["flags"])
-    stamps = [stamp - stamps[0] for stamp in stamps]
-    return stamps, float(video_stream(path).get("duration") or stamps[-1] + float(packets(path)[-1]["duration_time"]))
-
-
-def lavfi(source, *more):
-    return ["-f", "lavfi", "-i", source, *more]
-
-
-PICTURES = lavfi("testsrc2=size=320x180:rate=25:duration=2")
-TONE = lavfi("sine=duration=2")
-
-
-# Display matrices of a phone that is held upright or upside down, and of its front camera.
-TURNS = {"turned": (0, 1, -1, 0), "upside-down": (-1, 0, 0, -1), "mirrored": (-1, 0, 0, 1)}
-
-
-def turn(path, matrix):
-    """Another display matrix for the first track of an MP4."""
-    data = bytearray(path.read_bytes())
-    a, b, c, d = (value << 16 for value in matrix)
-    struct.pack_into(">9i", data, data.find(b"tkhd") + 4 + 4 + 20 + 16, a, b, 0, c, d, 0, 0, 0, 0x40000000)
-    path.write_bytes(data)
-
+from converting import (
+    FILM,
+    PICTURES,
+    SOUND,
+    TONE,
+    TURNS,
+    X264,
+    converted,
+    decoded,
+    difference,
+    frames,
+    lavfi,
+    samples,
+    times,
+    turn,
+)
+from cutting import OUTPUTS, ffmpeg, packets, probe, video_stream
 
 # ffmpeg's arguments for each source. The result must have the same frames at the same times.
 SOURCES = {
@@ -111,16 +30,40 @@ SOURCES = {
     "turned.mp4": [*PICTURES, *X264],
     "upside-down.mov": [*PICTURES, *X264],
     "mirrored.mp4": [*PICTURES, *X264],
-    "odd-size.webm": [*lavfi("testsrc2=size=161x121:rate=25:duration=1"), "-c:v", "libvpx-vp9", "-deadline", "realtime"],
+    "odd-size.webm": [
+        *lavfi("testsrc2=size=161x121:rate=25:duration=1"),
+        "-c:v",
+        "libvpx-vp9",
+        "-deadline",
+        "realtime",
+    ],
     "anamorphic.mp4": [*PICTURES, "-vf", "setsar=16/11", *X264],
     "no-time-stamps.h264": [*PICTURES, *X264, "-bf", "2"],
     "b-frames.avi": [*PICTURES, *TONE, "-c:v", "libx264", "-bf", "2", "-c:a", "mp3"],
-    "old-camera.avi": [*PICTURES, *TONE, "-c:v", "mjpeg", "-pix_fmt", "yuvj422p", "-c:a", "pcm_s16le"],
+    "old-camera.avi": [
+        *PICTURES,
+        *TONE,
+        "-c:v",
+        "mjpeg",
+        "-pix_fmt",
+        "yuvj422p",
+        "-c:a",
+        "pcm_s16le",
+    ],
     "windows.wmv": [*PICTURES, *TONE, "-c:v", "wmv2", "-c:a", "wmav2"],
     "studio.mov": [*PICTURES, "-c:v", "prores_ks", "-pix_fmt", "yuva444p10le"],
     "late-clock.ts": [*PICTURES, *TONE, *X264, "-output_ts_offset", "95000"],
     "milliseconds.mkv": [*lavfi("testsrc2=size=320x180:rate=30000/1001:duration=2"), *X264],
-    "jitter.mp4": [*PICTURES, "-vf", "settb=1/90000,setpts=(N*3600+mod(N*7\\,5)*300+gt(N\\,20)*90000)", "-fps_mode", "vfr", "-enc_time_base", "1:90000", *X264],
+    "jitter.mp4": [
+        *PICTURES,
+        "-vf",
+        "settb=1/90000,setpts=(N*3600+mod(N*7\\,5)*300+gt(N\\,20)*90000)",
+        "-fps_mode",
+        "vfr",
+        "-enc_time_base",
+        "1:90000",
+        *X264,
+    ],
     "slides.gif": [*lavfi("testsrc2=size=320x180:rate=1/3:duration=9"), "-final_delay", "300"],
 }
 
@@ -136,51 +79,103 @@ def test_the_result_has_the_frames_of_its_source_at_their_times(tmp_path, name):
     wanted, found = frames(clip), frames(made / "film.mp4")
     assert len(found) == len(wanted) == result["video"]["frames"]
     assert max(map(difference, wanted, found)) < 6
-    if name not in ("no-time-stamps.h264", "b-frames.avi"):  # their packets have no presentation times
+    if name not in (
+        "no-time-stamps.h264",
+        "b-frames.avi",
+    ):  # their packets have no presentation times
         (at, ends), (now_at, now_ends) = times(clip), times(made / "film.mp4")
         assert max(abs(a - b) for a, b in zip(at, now_at, strict=True)) < 0.002
         assert abs(ends - now_ends) < 0.05
-    kinds, source = ([stream["codec_type"] for stream in probe(path)["streams"]] for path in (made / "film.mp4", clip))
+    kinds, source = (
+        [stream["codec_type"] for stream in probe(path)["streams"]]
+        for path in (made / "film.mp4", clip)
+    )
     assert kinds == sorted(source, reverse=True)
     stream = video_stream(made / "film.mp4")
     assert "side_data_list" not in stream, "a player would turn it again"
-    assert stream.get("sample_aspect_ratio") == ("16:11" if name == "anamorphic.mp4" else "1:1") or name == "odd-size.webm"
+    assert (
+        stream.get("sample_aspect_ratio") == ("16:11" if name == "anamorphic.mp4" else "1:1")
+        or name == "odd-size.webm"
+    )
 
 
 def test_what_was_trimmed_on_the_phone_does_not_come_back(tmp_path):
-    ffmpeg(*lavfi("testsrc2=size=320x180:rate=25:duration=6"), *lavfi("sine=duration=6"), *X264, "-bf", "2", "-g", "50", tmp_path / "long.mp4")
-    ffmpeg("-ss", "1.4", "-i", tmp_path / "long.mp4", "-t", "3", "-c", "copy", tmp_path / "clip.mp4")
+    ffmpeg(
+        *lavfi("testsrc2=size=320x180:rate=25:duration=6"),
+        *lavfi("sine=duration=6"),
+        *X264,
+        "-bf",
+        "2",
+        "-g",
+        "50",
+        tmp_path / "long.mp4",
+    )
+    ffmpeg(
+        "-ss", "1.4", "-i", tmp_path / "long.mp4", "-t", "3", "-c", "copy", tmp_path / "clip.mp4"
+    )
     _, made = converted(tmp_path / "clip.mp4", tmp_path)
     wanted, found = frames(tmp_path / "clip.mp4"), frames(made / "film.mp4")
     assert len(found) == len(wanted) and difference(wanted[0], found[0]) < 4
 
 
 def test_hidden_frames_of_vp8_are_not_counted(tmp_path):
-    settings = ["-c:v", "libvpx", "-auto-alt-ref", "1", "-lag-in-frames", "16", "-b:v", "100k", "-passlogfile", tmp_path / "log"]
+    settings = [
+        "-c:v",
+        "libvpx",
+        "-auto-alt-ref",
+        "1",
+        "-lag-in-frames",
+        "16",
+        "-b:v",
+        "100k",
+        "-passlogfile",
+        tmp_path / "log",
+    ]
     for number in "12":
-        ffmpeg(*lavfi("testsrc2=size=320x180:rate=25:duration=4"), *settings, "-pass", number, tmp_path / "clip.webm")
+        ffmpeg(
+            *lavfi("testsrc2=size=320x180:rate=25:duration=4"),
+            *settings,
+            "-pass",
+            number,
+            tmp_path / "clip.webm",
+        )
     assert len(packets(tmp_path / "clip.webm")) > 100, "this encoder hides no frames"
     _, made = converted(tmp_path / "clip.webm", tmp_path)
-    assert len(frames(made / "film.mp4")) == 100 and times(made / "film.mp4")[1] == pytest.approx(4, abs=0.01)
+    assert len(frames(made / "film.mp4")) == 100 and times(made / "film.mp4")[1] == pytest.approx(
+        4, abs=0.01
+    )
 
 
 @pytest.mark.parametrize("container", ["ts", "mpg"])
 def test_recordings_joined_end_to_end_play_through(tmp_path, container):
     codecs = X264 if container == "ts" else ["-c:v", "mpeg2video", "-b:v", "2M"]
     for clock in ("3", "200"):
-        ffmpeg(*PICTURES, *TONE, *codecs, "-output_ts_offset", clock, tmp_path / f"{clock}.{container}")
+        ffmpeg(
+            *PICTURES, *TONE, *codecs, "-output_ts_offset", clock, tmp_path / f"{clock}.{container}"
+        )
     for clocks in (["200", "3"], ["3", "200"], ["3", "3"]):
         folder = tmp_path / "-".join(clocks)
         folder.mkdir()
         clip = folder / f"clip.{container}"
-        clip.write_bytes(b"".join((tmp_path / f"{clock}.{container}").read_bytes() for clock in clocks))
+        clip.write_bytes(
+            b"".join((tmp_path / f"{clock}.{container}").read_bytes() for clock in clocks)
+        )
         result, made = converted(clip, folder, [FILM, OUTPUTS[1]])
-        assert len(frames(made / "film.mp4")) == 100 and times(made / "film.mp4")[1] == pytest.approx(4, abs=0.1), clocks
+        assert len(frames(made / "film.mp4")) == 100 and times(made / "film.mp4")[
+            1
+        ] == pytest.approx(4, abs=0.1), clocks
         assert result["video"]["duration_s"] == pytest.approx(4, abs=0.1)
 
 
 def test_a_recording_that_begins_between_key_frames_keeps_its_length(tmp_path):
-    ffmpeg(*lavfi("testsrc2=size=320x180:rate=25:duration=5"), *lavfi("sine=duration=5"), *X264, "-g", "50", tmp_path / "whole.ts")
+    ffmpeg(
+        *lavfi("testsrc2=size=320x180:rate=25:duration=5"),
+        *lavfi("sine=duration=5"),
+        *X264,
+        "-g",
+        "50",
+        tmp_path / "whole.ts",
+    )
     start = int(packets(tmp_path / "whole.ts")[10]["pos"])
     (tmp_path / "clip.ts").write_bytes((tmp_path / "whole.ts").read_bytes()[start:])
     _, made = converted(tmp_path / "clip.ts", tmp_path)
@@ -191,8 +186,17 @@ def test_a_recording_that_begins_between_key_frames_keeps_its_length(tmp_path):
 
 def test_a_recording_whose_size_changes_is_shown_to_its_end(tmp_path):
     for name, size in (("a", "320x180"), ("b", "160x90")):
-        ffmpeg(*lavfi(f"testsrc2=size={size}:rate=25:duration=2"), *TONE, *X264, "-output_ts_offset", "0" if name == "a" else "2", tmp_path / f"{name}.ts")
-    (tmp_path / "clip.ts").write_bytes((tmp_path / "a.ts").read_bytes() + (tmp_path / "b.ts").read_bytes())
+        ffmpeg(
+            *lavfi(f"testsrc2=size={size}:rate=25:duration=2"),
+            *TONE,
+            *X264,
+            "-output_ts_offset",
+            "0" if name == "a" else "2",
+            tmp_path / f"{name}.ts",
+        )
+    (tmp_path / "clip.ts").write_bytes(
+        (tmp_path / "a.ts").read_bytes() + (tmp_path / "b.ts").read_bytes()
+    )
     _, made = converted(tmp_path / "clip.ts", tmp_path, [FILM, OUTPUTS[1]])
     wanted = frames(tmp_path / "clip.ts")
     assert max(map(difference, wanted, frames(made / "film.mp4"))) < 12 and len(wanted) == 100
@@ -209,12 +213,21 @@ def test_a_damaged_frame_does_not_affect_the_others(tmp_path):
         file.seek(int(packet["pos"]) + 4)
         file.write(b"\xff" * (int(packet["size"]) - 4))
     _, made = converted(clip, tmp_path)
-    assert 49 <= len(frames(made / "film.mp4")) <= 50 and times(made / "film.mp4")[1] == pytest.approx(2, abs=0.05)
+    assert 49 <= len(frames(made / "film.mp4")) <= 50 and times(made / "film.mp4")[
+        1
+    ] == pytest.approx(2, abs=0.05)
 
 
 def test_a_song_with_one_picture_shows_it_to_the_end(tmp_path):
     ffmpeg(*PICTURES, "-frames:v", "1", *X264, tmp_path / "still.mp4")
-    ffmpeg("-i", tmp_path / "still.mp4", *lavfi("sine=duration=5"), "-c:v", "copy", tmp_path / "clip.mp4")
+    ffmpeg(
+        "-i",
+        tmp_path / "still.mp4",
+        *lavfi("sine=duration=5"),
+        "-c:v",
+        "copy",
+        tmp_path / "clip.mp4",
+    )
     _, made = converted(tmp_path / "clip.mp4", tmp_path)
     assert times(made / "film.mp4")[1] == pytest.approx(5, abs=0.1)
 
@@ -223,30 +236,73 @@ def colour(path):
     """The first frame in colours, small, shown by its tags or else as players guess."""
     stream = video_stream(path)
     matrix = stream.get("color_space", "bt709" if stream["height"] > 576 else "smpte170m")
-    return decoded(path, "-frames:v", "1", "-vf", f"scale=64:36:flags=area:in_color_matrix={matrix},format=rgb24", "-f", "rawvideo")
+    return decoded(
+        path,
+        "-frames:v",
+        "1",
+        "-vf",
+        f"scale=64:36:flags=area:in_color_matrix={matrix},format=rgb24",
+        "-f",
+        "rawvideo",
+    )
 
 
 BARS = lavfi("smptehdbars=size=1280x720:rate=25:duration=0.2", "-vf")
 
 
 @pytest.mark.parametrize("height", [720, 360])
-@pytest.mark.parametrize("tags", [[], ["-color_range", "pc", "-colorspace", "bt709"]], ids=["untagged", "full range"])
+@pytest.mark.parametrize(
+    "tags", [[], ["-color_range", "pc", "-colorspace", "bt709"]], ids=["untagged", "full range"]
+)
 def test_colours_stay_whatever_the_size(tmp_path, height, tags):
     full = "out_range=pc:" if tags else ""
-    ffmpeg(*BARS, f"scale={full}out_color_matrix=bt709,format=yuv420p", *X264, "-crf", "5", *tags, tmp_path / "clip.mp4")
+    ffmpeg(
+        *BARS,
+        f"scale={full}out_color_matrix=bt709,format=yuv420p",
+        *X264,
+        "-crf",
+        "5",
+        *tags,
+        tmp_path / "clip.mp4",
+    )
     _, made = converted(tmp_path / "clip.mp4", tmp_path, [{**FILM, "height": height}])
     assert difference(colour(tmp_path / "clip.mp4"), colour(made / "film.mp4")) < 3
     stream = video_stream(made / "film.mp4")
-    assert stream["color_range"] == "tv" and {"color_space", "color_primaries", "color_transfer"} < set(stream)
+    assert stream["color_range"] == "tv" and {
+        "color_space",
+        "color_primaries",
+        "color_transfer",
+    } < set(stream)
 
 
 @pytest.mark.parametrize("curve", ["smpte2084", "arib-std-b67"])
 def test_hdr_becomes_sdr_with_the_colours_of_the_scene(tmp_path, curve):
-    ffmpeg(*BARS, "scale=out_color_matrix=bt709,format=yuv420p", *X264, "-crf", "5", "-colorspace", "bt709", tmp_path / "scene.mp4")
+    ffmpeg(
+        *BARS,
+        "scale=out_color_matrix=bt709,format=yuv420p",
+        *X264,
+        "-crf",
+        "5",
+        "-colorspace",
+        "bt709",
+        tmp_path / "scene.mp4",
+    )
     linear = "zscale=tin=709:min=709:pin=709:p=709:t=linear:npl=203,format=gbrpf32le"
     hdr = f"zscale=t={curve}:p=2020:m=2020_ncl:npl=203,format=yuv420p10le"
     parameters = f"log-level=none:crf=8:colorprim=bt2020:transfer={curve}:colormatrix=bt2020nc"
-    ffmpeg("-i", tmp_path / "scene.mp4", "-vf", f"{linear},{hdr}", "-c:v", "libx265", "-preset", "ultrafast", "-x265-params", parameters, tmp_path / "clip.mp4")
+    ffmpeg(
+        "-i",
+        tmp_path / "scene.mp4",
+        "-vf",
+        f"{linear},{hdr}",
+        "-c:v",
+        "libx265",
+        "-preset",
+        "ultrafast",
+        "-x265-params",
+        parameters,
+        tmp_path / "clip.mp4",
+    )
     _, made = converted(tmp_path / "clip.mp4", tmp_path)
     assert difference(colour(tmp_path / "scene.mp4"), colour(made / "film.mp4")) < 12
     assert video_stream(made / "film.mp4")["color_transfer"] == "bt709"
@@ -257,8 +313,13 @@ def test_interlaced_video_has_no_combs(tmp_path, order):
     """A bar moves 8 pixels from field to field: in a frame of both fields, lines differ from their
     neighbours.
     """
-    moving = [*lavfi("color=gray:size=320x180:rate=50:duration=2"), *lavfi("color=white:size=40x180:rate=50:duration=2")]
-    woven = f"[0][1]overlay=x=mod(n*8\\,280),tinterlace=mode=interleave_{order},setfield={order[0]}ff"
+    moving = [
+        *lavfi("color=gray:size=320x180:rate=50:duration=2"),
+        *lavfi("color=white:size=40x180:rate=50:duration=2"),
+    ]
+    woven = (
+        f"[0][1]overlay=x=mod(n*8\\,280),tinterlace=mode=interleave_{order},setfield={order[0]}ff"
+    )
     flags = ["-flags", "+ildct+ilme", "-x264-params", f"{order[0]}ff=1"]
     ffmpeg(*moving, "-filter_complex", woven, "-r", "25", *X264, *flags, tmp_path / "clip.mp4")
     _, made = converted(tmp_path / "clip.mp4", tmp_path)
@@ -271,9 +332,16 @@ def test_interlaced_video_has_no_combs(tmp_path, order):
 
 
 def test_dialogue_of_surround_sound_stays_audible(tmp_path):
-    ffmpeg(*PICTURES, *lavfi("aevalsrc=0|0|0.5*sin(3000*t)|0|0|0:c=5.1:duration=2"), *X264, tmp_path / "clip.mp4")
+    ffmpeg(
+        *PICTURES,
+        *lavfi("aevalsrc=0|0|0.5*sin(3000*t)|0|0|0:c=5.1:duration=2"),
+        *X264,
+        tmp_path / "clip.mp4",
+    )
     _, made = converted(tmp_path / "clip.mp4", tmp_path)
-    peak, before = (max(map(abs, samples(path))) for path in (made / "film.mp4", tmp_path / "clip.mp4"))
+    peak, before = (
+        max(map(abs, samples(path))) for path in (made / "film.mp4", tmp_path / "clip.mp4")
+    )
     assert peak > before * 0.631, "it lost more than 4 dB"
     assert probe(made / "film.mp4")["streams"][1]["channels"] == 2
 
@@ -294,7 +362,9 @@ def test_all_frames_of_an_old_phones_sound_are_heard(tmp_path):
     _, made = converted(tmp_path / "clip.3gp", tmp_path, [SOUND])
     heard = samples(made / "sound.m4a", "-ar", "8000", "-ac", "1")
     blocks = [max(map(abs, heard[at : at + 1600])) for at in range(1600, len(heard) - 1600, 1600)]
-    assert min(blocks) > max(blocks) / 10, "there is silence between the first frames of the packets"
+    assert min(blocks) > max(blocks) / 10, (
+        "there is silence between the first frames of the packets"
+    )
 
 
 @pytest.mark.parametrize("late", ["picture", "sound"])
@@ -302,7 +372,9 @@ def test_sound_stays_with_the_picture(tmp_path, late):
     """After a second of black and silence, white and a tone begin together; one of the two tracks
     begins late.
     """
-    picture = lavfi("color=black:size=320x180:rate=25:duration=1[a];color=white:size=320x180:rate=25:duration=1[b];[a][b]concat")
+    picture = lavfi(
+        "color=black:size=320x180:rate=25:duration=1[a];color=white:size=320x180:rate=25:duration=1[b];[a][b]concat"
+    )
     sound = lavfi("aevalsrc=gte(t\\,1)*sin(3000*t):duration=2")
     ffmpeg(*picture, *sound, *X264, "-c:a", "pcm_s16le", tmp_path / "both.mov")
     both = ["-i", tmp_path / "both.mov"]
@@ -311,7 +383,11 @@ def test_sound_stays_with_the_picture(tmp_path, late):
     ffmpeg(*inputs, "-map", "0:v", "-map", "1:a", *X264, "-c:a", "pcm_s16le", tmp_path / "clip.mov")
     _, made = converted(tmp_path / "clip.mov", tmp_path)
     stamps = sorted(float(packet["pts_time"]) for packet in packets(made / "film.mp4"))
-    bright = next(stamp for stamp, frame in zip(stamps, frames(made / "film.mp4"), strict=True) if frame[0] > 128)
+    bright = next(
+        stamp
+        for stamp, frame in zip(stamps, frames(made / "film.mp4"), strict=True)
+        if frame[0] > 128
+    )
     heard = samples(made / "film.mp4", "-af", "aresample=8000:async=1:first_pts=0", "-ac", "1")
     loud = next(at for at, value in enumerate(heard) if abs(value) > 8000) / 8000
     assert abs(bright - loud) < 0.04 and bright == pytest.approx(1, abs=0.04)
@@ -319,198 +395,18 @@ def test_sound_stays_with_the_picture(tmp_path, late):
 
 def test_text_subtitles_are_kept(tmp_path):
     (tmp_path / "s.srt").write_text("1\n00:00:00,500 --> 00:00:01,500\nGrüße\n")
-    ffmpeg(*PICTURES, *TONE, "-i", tmp_path / "s.srt", *X264, "-c:s", "srt", "-metadata:s:s:0", "language=ger", tmp_path / "clip.mkv")
+    ffmpeg(
+        *PICTURES,
+        *TONE,
+        "-i",
+        tmp_path / "s.srt",
+        *X264,
+        "-c:s",
+        "srt",
+        "-metadata:s:s:0",
+        "language=ger",
+        tmp_path / "clip.mkv",
+    )
     _, made = converted(tmp_path / "clip.mkv", tmp_path)
     stream = probe(made / "film.mp4")["streams"][2]
     assert stream["codec_name"] == "mov_text" and stream["tags"]["language"] == "ger"
-
-
-EVERYTHING = [
-    {**FILM, "height": 1080}, OUTPUTS[1], SOUND, {"name": "poster.jpg", "kind": "poster"},
-    {"name": "hls.m3u8", "kind": "hls", "heights": [1080, 720, 360, 180], "effect": "none", "video": VIDEO, "audio": AUDIO},
-    {"name": "preview.mp4", "kind": "transcode", "height": 180, "effect": "grayscale", "seconds": 3, "start_percent": 30, "video": VIDEO},
-    {"name": "thumbnails.vtt", "kind": "thumbnails", "every_s": 2, "columns": 2, "rows": 2, "tile_width": 80},
-]  # fmt: skip
-
-
-@pytest.fixture(scope="module")
-def both_paths(tmp_path_factory):
-    """Every kind of output of one video, made from the whole file and from segments."""
-    folder = tmp_path_factory.mktemp("both")
-    (folder / "s.srt").write_text("1\n00:00:04,500 --> 00:00:05,500\nGrüße\n")
-    clip = folder / "clip.mp4"
-    inputs = [*lavfi("testsrc2=size=640x360:rate=30000/1001:duration=11"), "-itsoffset", "0.3", *lavfi("sine=duration=10"), "-i", folder / "s.srt"]
-    ffmpeg(*inputs, *X264, "-g", "45", "-bf", "2", "-c:s", "mov_text", clip)
-    turn(clip, TURNS["turned"])
-    whole, made = converted(clip, folder, EVERYTHING)
-    raw, data = cut(clip, outputs=EVERYTHING)
-    job = raw["job"]
-    store = Folder(clip, folder / "joined", {f"work/{job}/in/{name}": body for name, body in data.items()})
-    assert len(data) >= 5
-    for name in data:
-        work.process_segment(store, raw, job, name)
-    work.process_sound(store, raw, job)
-    return whole, made, work.join_job(store, raw, job, 1), store.made
-
-
-def test_segments_give_the_same_results_as_the_whole_file(both_paths):
-    whole, made, joined, of_segments = both_paths
-    assert [output["name"] for output in whole["outputs"]] == [output["name"] for output in joined["outputs"]]
-    assert whole["video"] == joined["video"]
-    for name in ("film.mp4", "preview.mp4", "hls-360p.m3u8"):
-        wanted, found = frames(made / name), frames(of_segments / name)
-        assert len(wanted) == len(found) and max(map(difference, wanted, found)) < 5, name
-        assert times(made / name)[0] == pytest.approx(times(of_segments / name)[0], abs=0.0001)
-    for name in ("poster.jpg", "contact-sheet.jpg", "thumbnails-2.jpg"):
-        assert difference(frames(made / name)[0], frames(of_segments / name)[0]) < 5, name
-    wanted, found = (probe(folder / "film.mp4")["streams"] for folder in (made, of_segments))
-    assert [stream["codec_name"] for stream in found] == ["h264", "aac", "mov_text"]
-    for one, other in zip(wanted, found, strict=True):
-        for moment in ("start_time", "duration"):
-            assert float(one[moment]) == pytest.approx(float(other[moment]), abs=0.002), (one["codec_name"], moment)
-
-
-def test_hls_has_only_the_sizes_of_its_source_and_plays_from_its_master(both_paths):
-    made = both_paths[1]
-    master = (made / "hls.m3u8").read_text()
-    assert [line for line in master.splitlines() if line.endswith("p.m3u8")] == ["hls-360p.m3u8", "hls-180p.m3u8"]
-    assert "RESOLUTION=360x640" in master and 'CODECS="avc1.' in master
-    media = (made / "hls-360p.m3u8").read_text()
-    assert "#EXT-X-MAP:" in media and media.count("#EXTINF:") == 3
-    assert len(probe(made / "hls.m3u8")["streams"]) == 3
-
-
-def test_cues_name_the_thumbnail_of_each_moment(both_paths):
-    cues = (both_paths[1] / "thumbnails.vtt").read_text().split("\n\n")[1:]
-    assert len([cue for cue in cues if cue.strip()]) == 6
-    assert cues[4] == "00:00:08.000 --> 00:00:10.000\nthumbnails-2.jpg#xywh=0,0,80,142"
-
-
-def test_a_preview_is_short_and_silent(both_paths):
-    assert times(both_paths[1] / "preview.mp4")[1] == pytest.approx(3, abs=0.05)
-    assert len(probe(both_paths[1] / "preview.mp4")["streams"]) == 1
-
-
-def test_results_begin_with_their_index_and_repeat_byte_for_byte(tmp_path):
-    ffmpeg(*PICTURES, *TONE, *X264, tmp_path / "clip.mp4")
-    made = []
-    for name in ("a", "b"):
-        (tmp_path / name).mkdir()
-        made.append((converted(tmp_path / "clip.mp4", tmp_path / name)[1] / "film.mp4").read_bytes())
-    assert made[0] == made[1] and made[0].find(b"moov") < made[0].find(b"mdat")
-
-
-def test_a_segment_with_fewer_frames_than_its_source_is_noticed(tmp_path):
-    ffmpeg(*lavfi("testsrc2=size=320x180:rate=25:duration=4"), *X264, "-g", "25", tmp_path / "clip.mp4")
-    raw, data = cut(tmp_path / "clip.mp4")
-    raw["segments"][1]["frames"] += 1
-    store = Folder(tmp_path / "clip.mp4", tmp_path / "made", {f"work/{raw['job']}/in/{name}": body for name, body in data.items()})
-    with pytest.raises(BadVideo, match="gives 50 frames instead of 51"):
-        work.process_segment(store, raw, raw["job"], "00001")
-
-
-@pytest.mark.parametrize(("make", "outputs", "sentence"), [
-    (TONE, [OUTPUTS[1]], "choose the recipe audio"),
-    (PICTURES, [SOUND], "pictures but no sound"),
-])  # fmt: skip
-def test_an_output_without_its_input_is_refused_with_advice(tmp_path, make, outputs, sentence):
-    ffmpeg(*make, tmp_path / "clip.mp4")
-    with pytest.raises(BadVideo, match=sentence):
-        converted(tmp_path / "clip.mp4", tmp_path, outputs)
-
-
-def test_a_song_is_converted_as_a_film_without_pictures(tmp_path):
-    ffmpeg(*TONE, tmp_path / "song.mp3")
-    result, made = converted(tmp_path / "song.mp3", tmp_path, [FILM, OUTPUTS[1]])
-    assert [output["name"] for output in result["outputs"]] == ["film.mp4"] and result["video"] is None
-    assert result["audio"] and len(probe(made / "film.mp4")["streams"]) == 1
-
-
-def test_the_sound_of_a_video_is_converted_without_its_pictures(tmp_path):
-    ffmpeg(*PICTURES, *TONE, *X264, tmp_path / "clip.mp4")
-    result, made = converted(tmp_path / "clip.mp4", tmp_path, [SOUND])
-    assert [stream["codec_type"] for stream in probe(made / "sound.m4a")["streams"]] == ["audio"]
-    assert result["video"] is None
-
-
-def test_lost_segments_are_cut_again_with_the_same_bytes(tmp_path):
-    clip = tmp_path / "clip.mp4"
-    ffmpeg(*lavfi("testsrc2=size=320x180:rate=25:duration=8"), *X264, "-g", "25", "-bf", "2", clip)
-    raw, data = cut(clip)
-    wanted = {f"work/{raw['job']}/in/{name}": body for name, body in data.items()}
-    store = Folder(clip, tmp_path / "made", list(wanted.items())[1:2])
-    work.cut_again(store, raw, raw["job"])
-    assert store.objects == wanted and len(wanted) >= 3
-
-
-def children():
-    return Path(f"/proc/self/task/{os.getpid()}/children").read_text().split()
-
-
-@pytest.mark.parametrize("task", ["whole", "segment", "sound"])
-def test_ffmpeg_ends_within_seconds_when_its_job_is_cancelled(tmp_path, monkeypatch, task):
-    clip = tmp_path / "clip.mp4"
-    ffmpeg(*lavfi("testsrc2=size=320x180:rate=25:duration=4"), *TONE, *X264, "-g", "25", clip)
-    raw, data = cut(clip)
-    job = raw["job"]
-    store = Folder(clip, tmp_path / "made", {f"work/{job}/in/00000": data["00000"]})
-    # ffmpeg reads the clip so slowly that it needs minutes.
-    monkeypatch.setattr(work.convert, "FFMPEG", [*work.convert.FFMPEG, "-readrate", "0.01"])
-    cancelled_at, ended = [], threading.Event()
-
-    def cancel_when_ffmpeg_runs():
-        while not cancelled_at and not ended.wait(0.05):
-            for pid in children():
-                with contextlib.suppress(OSError):
-                    if Path(f"/proc/{pid}/comm").read_text() == "ffmpeg\n":
-                        store.put(f"jobs/{job}/cancel.json", b"{}")
-                        cancelled_at.append(time.monotonic())
-
-    threading.Thread(target=cancel_when_ffmpeg_runs).start()
-    tasks = {"whole": (work.convert_whole, 1), "segment": (work.process_segment, "00000")}
-    run, *arguments = tasks.get(task, (work.process_sound,))
-    try:
-        with pytest.raises(Cancelled):
-            run(store, raw, job, *arguments)
-    finally:
-        ended.set()
-    assert time.monotonic() - cancelled_at[0] < 5 and not children()
-
-
-@pytest.mark.parametrize(("limits", "sentence"), [
-    ({"output_bytes": 1000}, "result is too large"),
-    ({"duration_s": 1}, "too long"),
-    ({"probe_s": 0}, "cannot be examined"),
-])  # fmt: skip
-def test_a_worker_enforces_the_limits_of_the_plan(tmp_path, limits, sentence):
-    ffmpeg(*lavfi("testsrc2=size=64x36:rate=1:duration=20"), *X264, tmp_path / "clip.mp4")
-    with pytest.raises(BadVideo, match=sentence):
-        converted(tmp_path / "clip.mp4", tmp_path, **limits)
-
-
-def test_a_picture_that_grows_beyond_the_limit_midway_is_refused(tmp_path):
-    ffmpeg(*lavfi("testsrc2=size=64x36:rate=25:duration=8"), *X264, tmp_path / "a.h264")
-    ffmpeg(*lavfi("color=size=1920x1080:rate=25:duration=0.2"), *X264, tmp_path / "b.h264")
-    clip = tmp_path / "clip.h264"
-    clip.write_bytes((tmp_path / "a.h264").read_bytes() + (tmp_path / "b.h264").read_bytes())
-    with pytest.raises(BadVideo, match="picture is too large"):
-        converted(clip, tmp_path, pixels=64 * 36)
-
-
-@pytest.mark.parametrize("name", ["clip.mp4", "clip.mkv", "clip.avi", "clip.flv"])
-def test_the_readable_part_of_a_truncated_file_is_converted(tmp_path, name):
-    index_first = ["-movflags", "+faststart"] if name == "clip.mp4" else []
-    ffmpeg(*PICTURES, *TONE, *X264, "-g", "5", "-c:a", "aac", *index_first, tmp_path / name)
-    os.truncate(tmp_path / name, (tmp_path / name).stat().st_size * 6 // 10)
-    _, made = converted(tmp_path / name, tmp_path, [FILM, OUTPUTS[1]])
-    assert len(frames(made / "film.mp4")) == len(frames(tmp_path / name)) in range(20, 40)
-
-
-def test_the_complete_fragments_of_a_truncated_file_are_converted(tmp_path):
-    clip = tmp_path / "clip.mp4"
-    ffmpeg(*PICTURES, *X264, "-g", "10", "-movflags", "+frag_keyframe+empty_moov", clip)
-    raw, last = plan(clip, clip.name, [FILM]), clip.read_bytes().rfind(b"moof") - 4
-    os.truncate(clip, last + 70)
-    store = Folder(clip, tmp_path / "made")
-    result = work.convert_whole(store, raw | {"readable_bytes": last}, raw["job"], 1)
-    assert result["video"]["frames"] == 40

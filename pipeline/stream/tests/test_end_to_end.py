@@ -45,7 +45,13 @@ def test_workers_come_and_go_a_suspended_driver_is_replaced_and_the_bytes_stay(r
     until("the first driver reads the topic", lambda: region.logged(1, "query started"))
     until("it is healthy without workers", lambda: region.facts(1).get("tasks") == "0")
     # Malformed records come first: they are counted and skipped.
-    region.produce([(b"x", b"x", []), (None, b"\xff", [("version", b"1"), ("job", b"../../etc")]), (b"y", b"", [("version", b"\xff")])])
+    region.produce(
+        [
+            (b"x", b"x", []),
+            (None, b"\xff", [("version", b"1"), ("job", b"../../etc")]),
+            (b"y", b"", [("version", b"\xff")]),
+        ]
+    )
     clip = f"{CLIPS}/clip-10s.mp4"
     plan = region.submit(clip, "a.mp4")
     tasks = str(len(plan["segments"]) + 1)

@@ -23,13 +23,35 @@ TIMEOUT_S = 100
 
 def run_at_once(values, _):
     """In place of `SparkContext.parallelize`: the tasks run in the calling thread."""
-    return SimpleNamespace(map=lambda work: SimpleNamespace(collect=lambda: [work(value) for value in values]))
+    return SimpleNamespace(
+        map=lambda work: SimpleNamespace(collect=lambda: [work(value) for value in values])
+    )
 
 
 def plan_of(segments, job=JOB, duration_s=10.0):
-    parts = [{"index": i, "sha256": "x", "bytes": 1, "parts": 1, "frames": 10, "first_pts": 10 * i, "last_pts": 10 * i + 9, "end_pts": 10 * i + 10} for i in range(segments)]
+    parts = [
+        {
+            "index": i,
+            "sha256": "x",
+            "bytes": 1,
+            "parts": 1,
+            "frames": 10,
+            "first_pts": 10 * i,
+            "last_pts": 10 * i + 9,
+            "end_pts": 10 * i + 10,
+        }
+        for i in range(segments)
+    ]
     stream = {"index": 0, "codec_name": "h264", "width": 64, "height": 64, "pix_fmt": "yuv420p"}
-    video = {"frames": 10 * segments, "time_base": "1/10", "start_pts": 0, "delay_s": 0.0, "duration_s": duration_s, "average_frame_rate": "10/1", "variable": False}
+    video = {
+        "frames": 10 * segments,
+        "time_base": "1/10",
+        "start_pts": 0,
+        "delay_s": 0.0,
+        "duration_s": duration_s,
+        "average_frame_rate": "10/1",
+        "variable": False,
+    }
     video["stream"] = stream
     recipe = {"name": "test", "summary": "", "outputs": OUTPUTS}
     plan = {"version": 1, "job": job, "bucket": "b", "key": "k", "etag": "e", "recipe": recipe}
@@ -60,8 +82,16 @@ def scene(monkeypatch):
 
     monkeypatch.setattr(processor, "process_segment", segment)
     monkeypatch.setattr(processor, "process_sound", sound)
-    monkeypatch.setattr(processor, "join_job", lambda store, raw, job, generation: {"outputs": [{"name": "360p.mp4"}]})
-    monkeypatch.setattr(processor, "convert_whole", lambda store, raw, job, generation: {"outputs": [{"name": "whole.mp4"}]})
+    monkeypatch.setattr(
+        processor,
+        "join_job",
+        lambda store, raw, job, generation: {"outputs": [{"name": "360p.mp4"}]},
+    )
+    monkeypatch.setattr(
+        processor,
+        "convert_whole",
+        lambda store, raw, job, generation: {"outputs": [{"name": "whole.mp4"}]},
+    )
     lines = []
 
     def log(message, **fields):
@@ -101,7 +131,9 @@ def test_no_task_runs_for_a_segment_that_is_incomplete(scene):
     run_until(made, lambda: [line for line, _ in made.lines].count("segment done") == 2)
     for _ in range(10):
         made.step(made.checked_at + 1)
-    assert result(store)["state"] == "processing" and not any(line == "task failed" for line, _ in made.lines)
+    assert result(store)["state"] == "processing" and not any(
+        line == "task failed" for line, _ in made.lines
+    )
     store.objects[f"work/{JOB}/in/00001"] = kept
     made.hint([])
     run_until(made, lambda: result(store).get("state") == "done")
@@ -217,10 +249,14 @@ def failing(error, calls):
 @pytest.mark.parametrize("task", ["process_segment", "process_sound", "join_job"])
 def test_a_video_whose_segments_fail_is_converted_as_a_whole(scene, monkeypatch, task):
     made, store = scene
-    monkeypatch.setattr(processor, task, failing(BadVideo("Segment 00001 gives 3 frames instead of 10."), []))
+    monkeypatch.setattr(
+        processor, task, failing(BadVideo("Segment 00001 gives 3 frames instead of 10."), [])
+    )
     run_until(made, lambda: result(store).get("state") == "done")
     assert result(store)["outputs"] == [{"name": "whole.mp4"}]
-    assert store.exists(f"work/{JOB}/whole.json"), "a driver that takes over does not try the segments again"
+    assert store.exists(f"work/{JOB}/whole.json"), (
+        "a driver that takes over does not try the segments again"
+    )
 
 
 def test_a_driver_that_takes_over_goes_on_with_the_whole_file(scene, monkeypatch):
@@ -230,13 +266,26 @@ def test_a_driver_that_takes_over_goes_on_with_the_whole_file(scene, monkeypatch
     run_until(made, lambda: result(store).get("state") == "done")
 
 
-@pytest.mark.parametrize(("error", "tries", "reason"), [
-    (BadVideo("No picture of the video can be decoded."), 1, "No picture of the video can be decoded."),
-    (Crashed("ffmpeg crashes on this file (signal 11)."), 2, "ffmpeg crashes on this file (signal 11)."),
-    (Exhausted("ffmpeg ended with code -9"), 6, "too little memory or disk space"),
-    (KeyError("x"), 3, "please report it: KeyError('x') in test_processor.py:"),
-])  # fmt: skip
-def test_a_whole_file_fails_after_so_many_tries_with_a_sentence(scene, monkeypatch, error, tries, reason):
+@pytest.mark.parametrize(
+    ("error", "tries", "reason"),
+    [
+        (
+            BadVideo("No picture of the video can be decoded."),
+            1,
+            "No picture of the video can be decoded.",
+        ),
+        (
+            Crashed("ffmpeg crashes on this file (signal 11)."),
+            2,
+            "ffmpeg crashes on this file (signal 11).",
+        ),
+        (Exhausted("ffmpeg ended with code -9"), 6, "too little memory or disk space"),
+        (KeyError("x"), 3, "please report it: KeyError('x') in test_processor.py:"),
+    ],
+)
+def test_a_whole_file_fails_after_so_many_tries_with_a_sentence(
+    scene, monkeypatch, error, tries, reason
+):
     made, store = scene
     store.objects |= stored(JOB, plan_of(0))
     calls = []
@@ -252,8 +301,16 @@ def test_long_whole_files_leave_a_worker_to_others_and_say_how_far_they_are(scen
         store.objects |= stored(film, plan_of(0, film, 7200.0))
         store.objects[f"work/{film}/progress.json"] = b'{"position_s": 1800, "duration_s": 7200}'
     store.objects |= stored(SONG, plan_of(0, SONG, 20.0))
-    monkeypatch.setattr(processor, "convert_whole", lambda store, raw, job, _: {"outputs": []} if job == SONG else finish.wait(20) and {"outputs": []})
-    run_until(made, lambda: result(store).get("state") == result(store, SONG).get("state") == "done")
+    monkeypatch.setattr(
+        processor,
+        "convert_whole",
+        lambda store, raw, job, _: (
+            {"outputs": []} if job == SONG else finish.wait(20) and {"outputs": []}
+        ),
+    )
+    run_until(
+        made, lambda: result(store).get("state") == result(store, SONG).get("state") == "done"
+    )
     assert [result(store, film).get("progress") for film in films] in ([0.25, None], [None, 0.25])
     finish.set()
     run_until(made, lambda: all(result(store, film).get("state") == "done" for film in films))
@@ -301,7 +358,9 @@ def test_a_broken_plan_ends_as_a_failed_job_and_closed_jobs_are_left_alone(scene
 
 def test_a_higher_generation_stops_the_processor(scene):
     made, store = scene
-    store.objects[f"jobs/{JOB}/result.json"] = json.dumps({"generation": 6, "state": "processing"}).encode()
+    store.objects[f"jobs/{JOB}/result.json"] = json.dumps(
+        {"generation": 6, "state": "processing"}
+    ).encode()
     with pytest.raises(Fenced):
         made.step(1.0)
     assert not any("/out/" in key for key in store.objects)

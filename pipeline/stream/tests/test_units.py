@@ -20,31 +20,69 @@ SHA = "a" * 64
 
 
 def headers(**changes):
-    fields = {"version": "1", "kind": "video", "job": JOB, "segment": "00000", "part": "0", "parts": "1", "bytes": "3", "sha256": SHA}
-    return [(name, value.encode() if isinstance(value, str) else value) for name, value in {**fields, **changes}.items() if value is not None]
+    fields = {
+        "version": "1",
+        "kind": "video",
+        "job": JOB,
+        "segment": "00000",
+        "part": "0",
+        "parts": "1",
+        "bytes": "3",
+        "sha256": SHA,
+    }
+    return [
+        (name, value.encode() if isinstance(value, str) else value)
+        for name, value in {**fields, **changes}.items()
+        if value is not None
+    ]
 
 
 def test_a_good_record_is_decoded():
-    assert decode(f"{JOB}/00000".encode(), b"abc", headers()) == Piece(JOB, "00000", 0, 1, 3, SHA, b"abc")
-    assert decode(f"{JOB}/end".encode(), json.dumps({"job": JOB}).encode(), headers(kind="end")) == End(JOB)
+    assert decode(f"{JOB}/00000".encode(), b"abc", headers()) == Piece(
+        JOB, "00000", 0, 1, 3, SHA, b"abc"
+    )
+    assert decode(
+        f"{JOB}/end".encode(), json.dumps({"job": JOB}).encode(), headers(kind="end")
+    ) == End(JOB)
     body = {"bucket": "results", "key": "k", "offset": 0, "length": 2, "sha256": SHA}
-    assert decode(f"{JOB}/00000".encode(), json.dumps(body).encode(), headers(kind="reference")) == Reference(JOB, "00000", "results", "k")
+    assert decode(
+        f"{JOB}/00000".encode(), json.dumps(body).encode(), headers(kind="reference")
+    ) == Reference(JOB, "00000", "results", "k")
 
 
 @pytest.mark.parametrize(
     "changes",
     [
-        {"version": "2"}, {"version": None}, {"kind": "x"}, {"kind": "audio"}, {"segment": "../x"}, {"segment": "audio"}, {"job": "../../etc"}, {"job": None},
-        {"part": "1"}, {"part": "-1"}, {"part": "x"}, {"parts": "0"}, {"parts": "99999"}, {"bytes": "1"}, {"bytes": "999999999999"}, {"sha256": "A" * 64},
-        {"job": b"\xff"}, {"segment": "00001"}, {"job": JOB + "\n"}, {"part": "٣"},
+        {"version": "2"},
+        {"version": None},
+        {"kind": "x"},
+        {"kind": "audio"},
+        {"segment": "../x"},
+        {"segment": "audio"},
+        {"job": "../../etc"},
+        {"job": None},
+        {"part": "1"},
+        {"part": "-1"},
+        {"part": "x"},
+        {"parts": "0"},
+        {"parts": "99999"},
+        {"bytes": "1"},
+        {"bytes": "999999999999"},
+        {"sha256": "A" * 64},
+        {"job": b"\xff"},
+        {"segment": "00001"},
+        {"job": JOB + "\n"},
+        {"part": "٣"},
     ],
-)  # fmt: skip
+)
 def test_a_malformed_record_is_refused(changes):
     with pytest.raises(Malformed):
         decode(f"{JOB}/00000".encode(), b"abc", headers(**changes))
 
 
-@pytest.mark.parametrize("value", [b"", b"[]", b"{}", b"\xff", b"[" * 5000, json.dumps({"job": "other"}).encode()])
+@pytest.mark.parametrize(
+    "value", [b"", b"[]", b"{}", b"\xff", b"[" * 5000, json.dumps({"job": "other"}).encode()]
+)
 def test_a_malformed_end_is_refused(value):
     with pytest.raises(Malformed):
         decode(f"{JOB}/end".encode(), value, headers(kind="end"))
@@ -53,7 +91,13 @@ def test_a_malformed_end_is_refused(value):
 def test_random_bytes_are_malformed():
     rng = random.Random(5)
     for _ in range(3000):
-        junk = [(rng.choice(["version", "kind", "job", "segment", "part", "x"]), rng.randbytes(rng.randint(0, 6))) for _ in range(6)]
+        junk = [
+            (
+                rng.choice(["version", "kind", "job", "segment", "part", "x"]),
+                rng.randbytes(rng.randint(0, 6)),
+            )
+            for _ in range(6)
+        ]
         with pytest.raises(Malformed):
             decode(rng.randbytes(5), rng.randbytes(20), junk)
 
@@ -84,7 +128,9 @@ def test_a_segment_with_another_hash_is_never_completed():
     two = list(records(JOB, "00001", b"honestly", 4))
     assert segments.take(store, [two[0]])[1]["malformed"] == 0
     assert segments.take(store, [(two[1][0], b"xxxx", two[1][2])])[1]["malformed"] == 1
-    assert store.objects == OPEN, "its parts were kept, so the same segment sent again could not be completed"
+    assert store.objects == OPEN, (
+        "its parts were kept, so the same segment sent again could not be completed"
+    )
     segments.take(store, two)
     assert store.objects == {**OPEN, f"work/{JOB}/in/00001": b"honestly"}
 
@@ -103,7 +149,9 @@ def test_a_reference_must_name_an_existing_segment_of_its_own_job():
 
     def counted(**other):
         body = {"bucket": "results", "key": own, "offset": 0, "length": 7, "sha256": SHA, **other}
-        return segments.take(store, [(f"{JOB}/00000".encode(), json.dumps(body).encode(), headers(kind="reference"))])[1]
+        return segments.take(
+            store, [(f"{JOB}/00000".encode(), json.dumps(body).encode(), headers(kind="reference"))]
+        )[1]
 
     assert counted() == {"records": 1, "malformed": 0, "segments": 1, "parts": 0}
     assert counted(bucket="secret")["malformed"] == 1
@@ -115,7 +163,12 @@ def test_a_reference_must_name_an_existing_segment_of_its_own_job():
 def test_a_short_clip_does_not_wait_behind_a_long_film():
     waiting = {"long": list(range(100)), "short": [0, 1, 2, 3]}
     # A job near its end has weight 3: it gets three quarters of the cores, and no more.
-    assert scheduler.choose(waiting, {}, {}, 4) == [("short", 0), ("short", 1), ("long", 0), ("short", 2)]
+    assert scheduler.choose(waiting, {}, {}, 4) == [
+        ("short", 0),
+        ("short", 1),
+        ("long", 0),
+        ("short", 2),
+    ]
     assert scheduler.choose(waiting, {"long": 4}, {}, 2) == [("short", 0), ("short", 1)]
     assert scheduler.choose(waiting, {"long": 1, "short": 6}, {}, 1) == [("long", 0)]
 
@@ -124,7 +177,10 @@ def test_a_short_clip_does_not_wait_behind_a_long_film():
 def test_a_long_film_does_not_wait_behind_short_clips_that_never_end(cores, clips):
     running, last, picks, turn = [], {}, 0, 0
     for _ in range(1000):
-        waiting = {"film": list(range(100)), **{f"clip {number}": [0, 1, 2] for number in range(clips)}}
+        waiting = {
+            "film": list(range(100)),
+            **{f"clip {number}": [0, 1, 2] for number in range(clips)},
+        }
         counts = {job: running.count(job) for job in waiting}
         for job, _task in scheduler.choose(waiting, counts, last, cores - len(running)):
             turn += 1
@@ -156,8 +212,20 @@ OF_ADA = dict.fromkeys(BACKLOG, "ada")
         # end.
         ({"clip": [0, 1, 2]}, {"a1": 1}, {"a1": 9, "ada": 9}, 2, [("clip", 0), ("clip", 1)]),
         # Two backlogs get equal shares, whichever came first and however many jobs each has.
-        ({"film": list(range(50))}, {"a1": 1, "a2": 1}, {"a1": 8, "a2": 9, "ada": 9}, 3, [("film", 0), ("film", 1), ("a0", "0")]),
-        ({"film": list(range(50))}, {}, {"film": 8, "bob": 8, "a1": 9, "ada": 9}, 2, [("film", 0), ("a0", "0")]),
+        (
+            {"film": list(range(50))},
+            {"a1": 1, "a2": 1},
+            {"a1": 8, "a2": 9, "ada": 9},
+            3,
+            [("film", 0), ("film", 1), ("a0", "0")],
+        ),
+        (
+            {"film": list(range(50))},
+            {},
+            {"film": 8, "bob": 8, "a1": 9, "ada": 9},
+            2,
+            [("film", 0), ("a0", "0")],
+        ),
     ],
 )
 def test_owners_share_before_jobs_do(others, running, last, free, picked):
@@ -179,17 +247,28 @@ def test_a_film_gets_half_of_the_cores_beside_the_endless_backlog_of_another_own
 
 
 def test_an_owner_is_the_first_part_of_a_key():
-    for key, owner in {"ada/1/clip.mp4": "ada", "ada/clip.mp4": "ada", "clip.mp4": "shared", "/clip.mp4": "shared", "": "shared"}.items():
+    for key, owner in {
+        "ada/1/clip.mp4": "ada",
+        "ada/clip.mp4": "ada",
+        "clip.mp4": "shared",
+        "/clip.mp4": "shared",
+        "": "shared",
+    }.items():
         assert plan.owner(key) == owner
 
 
 @pytest.mark.parametrize(
     ("record", "verdict"),
     [
-        ({"generation": 4, "state": "processing"}, "claim"), ({"generation": 5, "state": "processing"}, "mine"), ({"generation": 6, "state": "processing"}, "higher"),
-        ({"generation": 6, "state": "done"}, "higher"), ({"generation": 4, "state": "done"}, "over"), ({"generation": 0, "state": "failed"}, "over"), ("junk", "claim"),
+        ({"generation": 4, "state": "processing"}, "claim"),
+        ({"generation": 5, "state": "processing"}, "mine"),
+        ({"generation": 6, "state": "processing"}, "higher"),
+        ({"generation": 6, "state": "done"}, "higher"),
+        ({"generation": 4, "state": "done"}, "over"),
+        ({"generation": 0, "state": "failed"}, "over"),
+        ("junk", "claim"),
     ],
-)  # fmt: skip
+)
 def test_a_job_may_be_claimed_from_lower_generations_only(record, verdict):
     assert fence.decide(record, 5, True) == verdict
     assert fence.decide(None, 5, False) == "claim"
@@ -223,13 +302,36 @@ def test_a_result_is_published_although_its_claim_was_deleted():
 
 def test_a_new_generation_is_seeded_from_the_newest_committed_lower_one():
     below = "stream/checkpoints/"
-    store = MemoryStore({f"{below}3/q/offsets/0": b"3", f"{below}3/q/commits/0": b"3", f"{below}3/q/metadata": b"m3"})
-    for name in ("q/offsets/0", "q/offsets/1", "q/offsets/2", "q/commits/0", "q/commits/1", "q/metadata", "q/sources/0/0"):
+    store = MemoryStore(
+        {
+            f"{below}3/q/offsets/0": b"3",
+            f"{below}3/q/commits/0": b"3",
+            f"{below}3/q/metadata": b"m3",
+        }
+    )
+    for name in (
+        "q/offsets/0",
+        "q/offsets/1",
+        "q/offsets/2",
+        "q/commits/0",
+        "q/commits/1",
+        "q/metadata",
+        "q/sources/0/0",
+    ):
         store.objects[f"{below}5/{name}"] = name.encode()
     store.objects[f"{below}6/owner.json"] = b"{}"  # it ended before its first batch
     fence.take_folder(store, 8, "i-1")
     got = {key[len(f"{below}8/") :] for key in store.keys(f"{below}8/")}
-    assert got == {"owner.json", "seeded.json", "q/offsets/0", "q/offsets/1", "q/commits/0", "q/commits/1", "q/metadata", "q/sources/0/0"}
+    assert got == {
+        "owner.json",
+        "seeded.json",
+        "q/offsets/0",
+        "q/offsets/1",
+        "q/commits/0",
+        "q/commits/1",
+        "q/metadata",
+        "q/sources/0/0",
+    }
     before = dict(store.objects)
     fence.take_folder(store, 8, "i-1")
     assert store.objects == before, "a restart in the same generation seeds nothing again"

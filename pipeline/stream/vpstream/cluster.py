@@ -28,10 +28,16 @@ JAVA_OPTIONS = "-XX:+UseSerialGC -XX:TieredStopAtLevel=1"
 def _ask(ui, path, data=None):
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), _NoRedirect)
     try:
-        with opener.open(urllib.request.Request(f"http://{ui}{path}", data=data), timeout=5) as answer:
+        with opener.open(
+            urllib.request.Request(f"http://{ui}{path}", data=data), timeout=5
+        ) as answer:
             return answer.read()
     except urllib.error.HTTPError as error:
-        if error.code in (301, 302, 303):  # the master answers a kill with a redirect to its front page
+        if error.code in (
+            301,
+            302,
+            303,
+        ):  # the master answers a kill with a redirect to its front page
             return b""
         raise
 
@@ -52,7 +58,9 @@ def older_applications(uis):
         except (OSError, ValueError):
             continue
         if state.get("status") == "ALIVE":
-            found += [(ui, app["id"]) for app in state.get("activeapps", ()) if app.get("name") == APP]
+            found += [
+                (ui, app["id"]) for app in state.get("activeapps", ()) if app.get("name") == APP
+            ]
     return found
 
 
@@ -70,7 +78,11 @@ def kill_older(uis, log, within_s=20.0):
         for ui, app in alive:
             log("killing an older application", app=app)
             try:
-                _ask(ui, "/app/kill/", urllib.parse.urlencode({"id": app, "terminate": "true"}).encode())
+                _ask(
+                    ui,
+                    "/app/kill/",
+                    urllib.parse.urlencode({"id": app, "terminate": "true"}).encode(),
+                )
             except OSError:
                 continue
         time.sleep(0.3)
@@ -94,8 +106,15 @@ def class_path(folder):
     def artifact(name):
         return re.sub(r"(_2\.1\d)?-\d[\w.\-]*\.jar$", "", name)
 
-    own = {artifact(name) for name in os.listdir(os.path.join(os.path.dirname(pyspark.__file__), "jars"))}
-    wanted = [name for name in sorted(os.listdir(folder)) if name.endswith(".jar") and artifact(name) not in own]
+    own = {
+        artifact(name)
+        for name in os.listdir(os.path.join(os.path.dirname(pyspark.__file__), "jars"))
+    }
+    wanted = [
+        name
+        for name in sorted(os.listdir(folder))
+        if name.endswith(".jar") and artifact(name) not in own
+    ]
     return ":".join(os.path.join(folder, name) for name in wanted)
 
 
@@ -148,7 +167,9 @@ def session(settings, package):
         "spark.hadoop.fs.s3a.endpoint": settings.store.endpoint,
         "spark.hadoop.fs.s3a.endpoint.region": settings.store.region,
         "spark.hadoop.fs.s3a.path.style.access": "true",
-        "spark.hadoop.fs.s3a.connection.ssl.enabled": str(settings.store.endpoint.startswith("https")).lower(),
+        "spark.hadoop.fs.s3a.connection.ssl.enabled": str(
+            settings.store.endpoint.startswith("https")
+        ).lower(),
         "spark.hadoop.fs.s3a.aws.credentials.provider": provider,
         "spark.hadoop.fs.s3a.change.detection.mode": "none",
         "spark.hadoop.fs.s3a.attempts.maximum": "5",
@@ -165,7 +186,9 @@ def brokers(settings):
         return settings.brokers
     value, _ = settings.store.get_json("kafka/brokers.json", bucket=settings.store.cluster)
     names = value.get("brokers") if isinstance(value, dict) else None
-    if not names or not all(isinstance(name, str) and re.fullmatch(r"[\w.\-]+:\d+", name) for name in names):
+    if not names or not all(
+        isinstance(name, str) and re.fullmatch(r"[\w.\-]+:\d+", name) for name in names
+    ):
         return None
     return ",".join(names)
 
@@ -194,8 +217,12 @@ def ensure_topic(spark, addresses, replication):
         if TOPIC in set(admin.listTopics().names().get()):
             return
         # py4j cannot pass a Short, so Java parses it from text.
-        topic = jvm.org.apache.kafka.clients.admin.NewTopic(TOPIC, PARTITIONS, jvm.java.lang.Short.valueOf(str(replication)))
-        topic.configs(spark._jvm.java.util.HashMap({"min.insync.replicas": str(min(2, replication))}))
+        topic = jvm.org.apache.kafka.clients.admin.NewTopic(
+            TOPIC, PARTITIONS, jvm.java.lang.Short.valueOf(str(replication))
+        )
+        topic.configs(
+            spark._jvm.java.util.HashMap({"min.insync.replicas": str(min(2, replication))})
+        )
         wanted = jvm.java.util.ArrayList()
         wanted.add(topic)
         try:

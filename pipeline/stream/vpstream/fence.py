@@ -41,7 +41,9 @@ def claim(store, job, generation, reason=None, progress=None):
             return None
         if record == wanted:
             return etag
-        store.swap(key, wanted, etag)  # the loop reads the claim again, because the answer may have been lost
+        store.swap(
+            key, wanted, etag
+        )  # the loop reads the claim again, because the answer may have been lost
 
 
 def publish(store, job, etag, result):
@@ -75,7 +77,9 @@ def take_folder(store, generation, holder):
     batch. Returns its key prefix.
     """
     folder = f"{ROOT}{generation}/"
-    store.put_if_absent(folder + "owner.json", b'{"generation":%d,"holder":"%s"}' % (generation, holder.encode()))
+    store.put_if_absent(
+        folder + "owner.json", b'{"generation":%d,"holder":"%s"}' % (generation, holder.encode())
+    )
     check(store, generation)
     if store.exists(folder + "seeded.json"):
         return folder
@@ -99,7 +103,11 @@ def last_committed(keys, below):
     """The newest batch that has both its offsets and its commit, or None."""
     both = [
         int(name)
-        for name in (key[len(below) + len("q/commits/") :] for key in keys if key.startswith(below + "q/commits/"))
+        for name in (
+            key[len(below) + len("q/commits/") :]
+            for key in keys
+            if key.startswith(below + "q/commits/")
+        )
         if name.isdigit() and f"{below}q/offsets/{name}" in keys
     ]
     return max(both, default=None)
@@ -114,6 +122,8 @@ def to_copy(keys, below, batch):
         folder, _, name = key[len(below) :].rpartition("/")
         if folder in ("q/offsets", "q/commits") and name.isdigit() and int(name) <= batch:
             chosen.append(key)
-        elif (folder == "q" and name == "metadata") or (folder.startswith("q/sources/") and not name.startswith(".")):
+        elif (folder == "q" and name == "metadata") or (
+            folder.startswith("q/sources/") and not name.startswith(".")
+        ):
             chosen.append(key)
     return chosen

@@ -107,7 +107,8 @@ def run(command, guard, nice=NICE, report=lambda seconds: None):
     if "exceeds specified max pixel count" in message:
         raise BadVideo(f"The picture is too large: the limit is {guard.limits.pixels} pixels.")
     if process.returncode:
-        raise BadVideo(f"ffmpeg cannot convert this file: {(message.splitlines() or ['it gives no reason'])[-1]}")
+        reason = message.splitlines()[-1] if message else "it gives no reason"
+        raise BadVideo(f"ffmpeg cannot convert this file: {reason}")
     return frames
 
 

@@ -16,13 +16,18 @@ def start(spark, settings, addresses, folder, on_batch):
     store = settings.store
 
     def tasks(rows):
-        ended, counts = take(store, ((row[0], row[1], [(header[0], header[1]) for header in row[2] or ()]) for row in rows))
+        ended, counts = take(
+            store,
+            ((row[0], row[1], [(header[0], header[1]) for header in row[2] or ()]) for row in rows),
+        )
         yield ended, counts
 
     def batch(frame, number):
         spark.sparkContext.setLocalProperty("spark.scheduler.pool", "intake")
         ended, total = set(), {}
-        for jobs, counts in frame.select("key", "value", "headers").rdd.mapPartitions(tasks).collect():
+        for jobs, counts in (
+            frame.select("key", "value", "headers").rdd.mapPartitions(tasks).collect()
+        ):
             ended.update(jobs)
             for name, value in counts.items():
                 total[name] = total.get(name, 0) + value

@@ -93,7 +93,9 @@ class Store:
         `check` after each block; it may raise.
         """
         condition = {"IfMatch": etag} if etag else {}
-        answer = self._call("get_object", {404, 412}, Bucket=bucket or self.results, Key=key, **condition)
+        answer = self._call(
+            "get_object", {404, 412}, Bucket=bucket or self.results, Key=key, **condition
+        )
         if answer is None:
             return False
         with open(path, "wb") as out, contextlib.closing(answer["Body"]):
@@ -108,7 +110,15 @@ class Store:
     def put_if_absent(self, key, body, content_type="application/octet-stream"):
         """True if this call created the object, False if it existed."""
         return (
-            self._call("put_object", {412, 409}, Bucket=self.results, Key=key, Body=body, ContentType=content_type, IfNoneMatch="*")
+            self._call(
+                "put_object",
+                {412, 409},
+                Bucket=self.results,
+                Key=key,
+                Body=body,
+                ContentType=content_type,
+                IfNoneMatch="*",
+            )
             is not None
         )
 
@@ -120,7 +130,14 @@ class Store:
             with open(path, "rb") as body:
                 self.put_if_absent(key, body, content_type)
         elif not self.exists(key):
-            self._call("upload_file", set(), Filename=path, Bucket=self.results, Key=key, ExtraArgs={"ContentType": content_type})
+            self._call(
+                "upload_file",
+                set(),
+                Filename=path,
+                Bucket=self.results,
+                Key=key,
+                ExtraArgs={"ContentType": content_type},
+            )
 
     def put(self, key, body):
         self._call("put_object", set(), Bucket=self.results, Key=key, Body=body)
@@ -131,7 +148,13 @@ class Store:
         """
         condition = {"IfMatch": etag} if etag else {"IfNoneMatch": "*"}
         answer = self._call(
-            "put_object", {412, 409, 404}, Bucket=self.results, Key=key, Body=to_json(value), ContentType="application/json", **condition
+            "put_object",
+            {412, 409, 404},
+            Bucket=self.results,
+            Key=key,
+            Body=to_json(value),
+            ContentType="application/json",
+            **condition,
         )
         return None if answer is None else answer["ETag"]
 
@@ -154,8 +177,13 @@ class Store:
         names, token = set(), None
         while True:
             extra = {"ContinuationToken": token} if token else {}
-            page = self._call("list_objects_v2", set(), Bucket=self.results, Prefix=prefix, Delimiter="/", **extra)
-            names.update(entry["Prefix"][len(prefix) :].rstrip("/") for entry in page.get("CommonPrefixes", ()))
+            page = self._call(
+                "list_objects_v2", set(), Bucket=self.results, Prefix=prefix, Delimiter="/", **extra
+            )
+            names.update(
+                entry["Prefix"][len(prefix) :].rstrip("/")
+                for entry in page.get("CommonPrefixes", ())
+            )
             token = page.get("NextContinuationToken")
             if not page.get("IsTruncated") or not token:
                 return names

@@ -76,7 +76,13 @@ def read(raw, job):
             video = raw["video"]
             base, start = Fraction(video["time_base"]), video["start_pts"]
             parts = tuple(_part(segment, base, start) for segment in raw["segments"])
-            timing = source.Timing(Fraction(video["average_frame_rate"]), not video["variable"], video["frames"], video["duration_s"], parts[-1].last_frame_s)
+            timing = source.Timing(
+                Fraction(video["average_frame_rate"]),
+                not video["variable"],
+                video["frames"],
+                video["duration_s"],
+                parts[-1].last_frame_s,
+            )
             picture, delay_s = source.picture(video["stream"], timing), video["delay_s"]
         upload = (raw["bucket"], str(raw["key"]), raw["etag"], raw["format"])
         outputs, limits = tuple(raw["recipe"]["outputs"]), Limits(**raw["limits"])
@@ -89,4 +95,11 @@ def read(raw, job):
 def _part(segment, base, start):
     first, last, end = (segment[name] for name in ("first_pts", "last_pts", "end_pts"))
     times = [float((stamp - start) * base) for stamp in (first, last, end)]
-    return Part(f"{segment['index']:05d}", segment["sha256"], segment["frames"], times[0], times[2] - times[0], times[2] - times[1])
+    return Part(
+        f"{segment['index']:05d}",
+        segment["sha256"],
+        segment["frames"],
+        times[0],
+        times[2] - times[0],
+        times[2] - times[1],
+    )

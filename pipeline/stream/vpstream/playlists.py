@@ -12,7 +12,11 @@ def write(picture, outputs, folder, length_s):
         if output["kind"] == "hls" and picture:
             _write(folder, output["name"], _master(picture, output, folder))
         if output["kind"] == "thumbnails" and picture:
-            _write(folder, output["name"], _cues(output, convert.stills(picture, output, length_s), length_s))
+            _write(
+                folder,
+                output["name"],
+                _cues(output, convert.stills(picture, output, length_s), length_s),
+            )
 
 
 def _write(folder, name, text):
@@ -23,16 +27,26 @@ def _write(folder, name, text):
 def _master(picture, output, folder):
     """Measures the bandwidths: the encoder keeps the quality constant, not the bit rate."""
     sound = convert.playlist(output, "sound")
-    heard = _rates(os.path.join(folder, sound)) if os.path.exists(os.path.join(folder, sound)) else None
+    heard = (
+        _rates(os.path.join(folder, sound)) if os.path.exists(os.path.join(folder, sound)) else None
+    )
     lines = ["#EXTM3U", "#EXT-X-VERSION:7", "#EXT-X-INDEPENDENT-SEGMENTS"]
     if heard:
-        lines.append(f'#EXT-X-MEDIA:TYPE=AUDIO,GROUP-ID="sound",NAME="sound",DEFAULT=YES,AUTOSELECT=YES,URI="{sound}"')
+        lines.append(
+            f'#EXT-X-MEDIA:TYPE=AUDIO,GROUP-ID="sound",NAME="sound",DEFAULT=YES,AUTOSELECT=YES,URI="{sound}"'
+        )
     for size in convert.sizes(picture, output):
         name = convert.playlist(output, f"{min(size)}p")
         peak, average, codec = _rates(os.path.join(folder, name))
         codecs = codec + (",mp4a.40.2" if heard else "")
-        rates = f"BANDWIDTH={peak + (heard[0] if heard else 0)},AVERAGE-BANDWIDTH={average + (heard[1] if heard else 0)}"
-        facts = f"{rates},RESOLUTION={size[0]}x{size[1]},FRAME-RATE={float(picture.rate):.3f},CODECS=\"{codecs}\""
+        rates = (
+            f"BANDWIDTH={peak + (heard[0] if heard else 0)},"
+            f"AVERAGE-BANDWIDTH={average + (heard[1] if heard else 0)}"
+        )
+        facts = (
+            f"{rates},RESOLUTION={size[0]}x{size[1]},"
+            f'FRAME-RATE={float(picture.rate):.3f},CODECS="{codecs}"'
+        )
         lines += [f"#EXT-X-STREAM-INF:{facts}" + (',AUDIO="sound"' if heard else ""), name]
     return "\n".join(lines) + "\n"
 
@@ -48,7 +62,11 @@ def _rates(path):
         head = file.read(4096)
     at = head.find(b"avcC")
     codec = "avc1." + head[at + 5 : at + 8].hex() if at > 0 else "mp4a.40.2"
-    return round(max(8 * size / time for size, time in zip(sizes, seconds, strict=True))), round(8 * sum(sizes) / sum(seconds)), codec
+    return (
+        round(max(8 * size / time for size, time in zip(sizes, seconds, strict=True))),
+        round(8 * sum(sizes) / sum(seconds)),
+        codec,
+    )
 
 
 def _cues(output, wanted, length_s):
@@ -63,5 +81,9 @@ def _cues(output, wanted, length_s):
         row, column = divmod(place, wanted.columns)
         name = convert.sheet_name(output, wanted).replace("%d", str(sheet + 1))
         end = min(length_s, (index + 1) * wanted.step)
-        lines += [f"{clock(index * wanted.step)} --> {clock(end)}", f"{name}#xywh={column * width},{row * height},{width},{height}", ""]
+        lines += [
+            f"{clock(index * wanted.step)} --> {clock(end)}",
+            f"{name}#xywh={column * width},{row * height},{width},{height}",
+            "",
+        ]
     return "\n".join(lines)

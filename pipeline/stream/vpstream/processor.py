@@ -89,12 +89,21 @@ class Job:
     @property
     def is_long(self):
         """Whether a whole conversion may keep a worker busy for long."""
-        return self.is_whole and ((self.raw.get("video") or {}).get("duration_s") or SHORT_S + 1) > SHORT_S
+        return (
+            self.is_whole
+            and ((self.raw.get("video") or {}).get("duration_s") or SHORT_S + 1) > SHORT_S
+        )
 
     def ready(self, now):
         """Tasks that can run now."""
         tasks = self.todo or ([] if self.running else [JOIN])
-        return [task for task in tasks if task not in self.running and self.retry_at.get(task, 0) <= now and (task in (WHOLE, SOUND, JOIN, CUT) or task in self.inputs)]
+        return [
+            task
+            for task in tasks
+            if task not in self.running
+            and self.retry_at.get(task, 0) <= now
+            and (task in (WHOLE, SOUND, JOIN, CUT) or task in self.inputs)
+        ]
 
     def waits_for_segments(self):
         return not set(self.todo) - {WHOLE, SOUND, CUT} <= self.inputs
@@ -109,7 +118,13 @@ class Processor:
     """
 
     def __init__(self, context, store, generation, cores, log, timeout_s):
-        self.context, self.store, self.generation, self.cores, self.log = context, store, generation, cores, log
+        self.context, self.store, self.generation, self.cores, self.log = (
+            context,
+            store,
+            generation,
+            cores,
+            log,
+        )
         self.timeout_s = timeout_s
         self.jobs, self.over, self.hints = {}, set(), set()
         # Uploads without a plan: job → (when it was first seen, when to look again).
@@ -238,14 +253,15 @@ class Processor:
             job.failure = ("failed", str(error))
         if self.store.exists(f"jobs/{name}/cancel.json"):
             job.failure = CANCELLED
-        self.jobs[name] = job  # last, because a job that was read only in part would seem to have no tasks left
+        self.jobs[name] = (
+            job  # last, because a job that was read only in part would seem to have no tasks left
+        )
         if job.failure:
             return
         self.log("job opened", job=name, segments=len(job.plan.parts), todo=len(job.todo))
 
     def _await_plan(self, name, now):
-        """Says that an upload has no plan yet. Ends its job if it is cancelled or none will come.
-        """
+        """Says that an upload has no plan. Ends its job if it is cancelled or none will come."""
         seen_at = self.unplanned.get(name, (now,))[0]
         is_overdue = Stall.UNPLANNED.is_alarm(now - seen_at)
         if self.store.exists(f"jobs/{name}/submitted.json"):
@@ -306,7 +322,9 @@ class Processor:
     def _launch(self, now):
         running = {job.name: len(job.running) for job in self.jobs.values()}
         # Long whole files leave one worker to the other jobs.
-        long_room = max(1, self.cores() - 1) - sum(job.is_long and bool(job.running) for job in self.jobs.values())
+        long_room = max(1, self.cores() - 1) - sum(
+            job.is_long and bool(job.running) for job in self.jobs.values()
+        )
         waiting = {}
         for job in sorted(self.jobs.values(), key=lambda job: self.last.get(job.name, -1)):
             if job.failure:
@@ -339,7 +357,11 @@ class Processor:
         """Runs one task as one Spark job, in a thread."""
         begun = time.monotonic()
         name, given = job.name, (self.store, job.raw, job.name)
-        calls = {JOIN: (join_job, *given, self.generation), WHOLE: (convert_whole, *given, self.generation), SOUND: (process_sound, *given)}
+        calls = {
+            JOIN: (join_job, *given, self.generation),
+            WHOLE: (convert_whole, *given, self.generation),
+            SOUND: (process_sound, *given),
+        }
         calls[CUT] = (cut_again, *given)
         call = calls.get(task, (process_segment, *given, task))
         try:
@@ -403,9 +425,10 @@ class Processor:
             self._fall_back(job, task, value)
 
     def _fall_back(self, job, task, cause):
-        """Converts the video as a whole, because a task failed. A later driver reads this from S3.
-        """
-        self.store.put_if_absent(f"work/{job.name}/whole.json", to_json({"task": task, "cause": cause}))
+        """Converts the video as a whole, because a task failed. Later drivers read this on S3."""
+        self.store.put_if_absent(
+            f"work/{job.name}/whole.json", to_json({"task": task, "cause": cause})
+        )
         job.todo = [WHOLE]
         self.log("converting the job as a whole", job=job.name, task=task, cause=cause)
 

@@ -1,5 +1,4 @@
-"""The state file that the agent's probe reads, replaced by a rename, so that it is always complete.
-"""
+"""The state file for the agent's probe. A rename replaces it, so it is always complete."""
 
 import json
 import os

@@ -82,9 +82,15 @@ def decode(key, value, headers):
     part = int(_match(NUMBER, names.get("part"), "part"))
     parts = int(_match(NUMBER, names.get("parts"), "parts"))
     total = int(_match(NUMBER, names.get("bytes"), "bytes"))
-    if not 0 <= part < parts <= MAX_PARTS or not len(value) <= total <= MAX_SEGMENT_BYTES or not value:
+    if (
+        not 0 <= part < parts <= MAX_PARTS
+        or not len(value) <= total <= MAX_SEGMENT_BYTES
+        or not value
+    ):
         raise Malformed("part, parts or bytes out of range")
-    return Piece(job, segment, part, parts, total, _match(SHA256, names.get("sha256"), "sha256"), value)
+    return Piece(
+        job, segment, part, parts, total, _match(SHA256, names.get("sha256"), "sha256"), value
+    )
 
 
 def _match(pattern, text, what):

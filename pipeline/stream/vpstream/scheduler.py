@@ -43,11 +43,22 @@ def choose(waiting, running, last, free, left=None, owners=None):
         """The next one of `able`. `names` also has those whose waiting tasks are all picked."""
         near = {name: remaining[name] <= NEAR for name in able}
         latest = max(turn[name] for name in names)
-        overdue = [name for name in able if not near[name] and latest - turn[name] >= FAR_EVERY - 1] if any(near.values()) else []
+        overdue = (
+            [name for name in able if not near[name] and latest - turn[name] >= FAR_EVERY - 1]
+            if any(near.values())
+            else []
+        )
         if overdue:
             return min(overdue, key=lambda name: (turn[name], name))
         # Plus one, so that weights count even if nothing runs.
-        return min(able, key=lambda name: ((counts[name] + 1) / (NEAR_WEIGHT if near[name] else 1), turn[name], name))
+        return min(
+            able,
+            key=lambda name: (
+                (counts[name] + 1) / (NEAR_WEIGHT if near[name] else 1),
+                turn[name],
+                name,
+            ),
+        )
 
     chosen = []
     while len(chosen) < free:
@@ -55,7 +66,10 @@ def choose(waiting, running, last, free, left=None, owners=None):
         if not able:
             break
         owner = first_of({owners[job] for job in waiting}, {owners[job] for job in able})
-        job = first_of([job for job in waiting if owners[job] == owner], [job for job in able if owners[job] == owner])
+        job = first_of(
+            [job for job in waiting if owners[job] == owner],
+            [job for job in able if owners[job] == owner],
+        )
         chosen.append((job, waiting[job][taken[job]]))
         taken[job] += 1
         number += 1

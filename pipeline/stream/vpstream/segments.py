@@ -14,10 +14,10 @@ from .records import End, Malformed, Piece, decode
 
 
 def part_key(piece, part=None):
-    """`work/JOB/parts/SEGMENT/PART-SHA16-of-PARTS`: the hash separates parts of different contents.
-    """
+    """`work/JOB/parts/SEGMENT/PART-SHA16-of-PARTS`: the hash separates different contents."""
     number = piece.part if part is None else part
-    return f"work/{piece.job}/parts/{piece.segment}/{number:05d}-{piece.sha256[:16]}-of-{piece.parts:05d}"
+    name = f"{number:05d}-{piece.sha256[:16]}-of-{piece.parts:05d}"
+    return f"work/{piece.job}/parts/{piece.segment}/{name}"
 
 
 def in_key(job, segment):
@@ -38,11 +38,17 @@ def take(store, rows):
             if isinstance(record, End):
                 ended.add(record.job)
             elif isinstance(record, Piece):
-                group = open_pieces.setdefault((record.job, record.segment, record.sha256, record.parts, record.total), {})
+                group = open_pieces.setdefault(
+                    (record.job, record.segment, record.sha256, record.parts, record.total), {}
+                )
                 group[record.part] = record
                 if len(group) == record.parts:
-                    del open_pieces[(record.job, record.segment, record.sha256, record.parts, record.total)]
-                    _whole(store, record, b"".join(group[part].value for part in range(record.parts)))
+                    del open_pieces[
+                        (record.job, record.segment, record.sha256, record.parts, record.total)
+                    ]
+                    _whole(
+                        store, record, b"".join(group[part].value for part in range(record.parts))
+                    )
                     counts["segments"] += 1
             else:
                 _refer(store, record)

@@ -42,7 +42,9 @@ def parse(arguments, env=os.environ):
 
     def option(flag, variable, default=None, kind=str):
         value = env.get(variable) or default
-        parser.add_argument(flag, default=value, type=kind, required=value is None, help=f"default: ${variable}")
+        parser.add_argument(
+            flag, default=value, type=kind, required=value is None, help=f"default: ${variable}"
+        )
 
     option("--generation", "VP_GENERATION", kind=int)
     option("--holder", "VP_INSTANCE_ID", "unknown")
@@ -66,7 +68,13 @@ def parse(arguments, env=os.environ):
     given = parser.parse_args(arguments)
     if not 0 < given.generation < 2**63:
         parser.error("--generation must be a positive number")
-    for name in ("timeout_s", "replication", "executor_memory_mib", "driver_memory_mib", "offsets_per_trigger"):
+    for name in (
+        "timeout_s",
+        "replication",
+        "executor_memory_mib",
+        "driver_memory_mib",
+        "offsets_per_trigger",
+    ):
         if getattr(given, name) < 1:
             parser.error(f"--{name.replace('_', '-')} must be at least 1")
     if not os.path.isdir(given.run_dir):
@@ -75,8 +83,22 @@ def parse(arguments, env=os.environ):
         parser.error(f"--jars {given.jars!r} is not a folder")
     holder = "".join(letter for letter in given.holder if letter.isalnum() or letter in "-._")
     return Settings(
-        given.generation, holder, given.master, tuple(filter(None, given.master_uis.split(","))), given.address, given.brokers,
-        given.broker_names, given.replication, given.jars, given.python, given.run_dir, os.path.join(given.run_dir, "progress.json"), given.timeout_s,
-        given.executor_memory_mib, given.driver_memory_mib, given.offsets_per_trigger, not env.get("AWS_ACCESS_KEY_ID"),
+        given.generation,
+        holder,
+        given.master,
+        tuple(filter(None, given.master_uis.split(","))),
+        given.address,
+        given.brokers,
+        given.broker_names,
+        given.replication,
+        given.jars,
+        given.python,
+        given.run_dir,
+        os.path.join(given.run_dir, "progress.json"),
+        given.timeout_s,
+        given.executor_memory_mib,
+        given.driver_memory_mib,
+        given.offsets_per_trigger,
+        not env.get("AWS_ACCESS_KEY_ID"),
         Store(given.s3_endpoint, given.region, given.results, given.cluster_bucket),
-    )  # fmt: skip
+    )

@@ -8,9 +8,30 @@ from . import ffmpeg
 from .errors import BadVideo
 
 # Text subtitles: an MP4 can hold them. Bitmap subtitles (Blu-ray, DVD, DVB) are left out.
-TEXT_SUBTITLES = {"ass", "ssa", "subrip", "srt", "webvtt", "mov_text", "text", "microdvd", "subviewer", "ttml"}
+TEXT_SUBTITLES = {
+    "ass",
+    "ssa",
+    "subrip",
+    "srt",
+    "webvtt",
+    "mov_text",
+    "text",
+    "microdvd",
+    "subviewer",
+    "ttml",
+}
 # With these codecs, the header may lack the field order. Then ffmpeg checks each frame.
-MAYBE_INTERLACED = {"mpeg2video", "mpeg4", "dvvideo", "vc1", "wmv3", "mjpeg", "prores", "dnxhd", "h264"}
+MAYBE_INTERLACED = {
+    "mpeg2video",
+    "mpeg4",
+    "dvvideo",
+    "vc1",
+    "wmv3",
+    "mjpeg",
+    "prores",
+    "dnxhd",
+    "h264",
+}
 HDR = {"smpte2084", "arib-std-b67"}
 # Containers in which recordings may be joined end to end. Where the time stamps restart, ffmpeg
 # continues without a gap.
@@ -84,26 +105,60 @@ def read(path, container, guard):
     """Describes a file, which is read only as this container. Raises BadVideo if ffmpeg can decode
     neither pictures nor sound.
     """
-    header = json.loads(_ffprobe(path, container, guard, "-show_streams", "-show_format", "-of", "json") or "{}")
+    header = json.loads(
+        _ffprobe(path, container, guard, "-show_streams", "-show_format", "-of", "json") or "{}"
+    )
     streams = [stream for stream in header.get("streams", ()) if stream.get("codec_name")]
-    videos = [stream for stream in streams if stream["codec_type"] == "video" and stream.get("width") and stream.get("pix_fmt")]
-    video = _chosen(videos, lambda stream: not stream["disposition"]["attached_pic"], lambda stream: stream["disposition"]["default"])
-    audio = _chosen([stream for stream in streams if stream["codec_type"] == "audio" and stream.get("channels")], lambda stream: stream["disposition"]["default"])
+    videos = [
+        stream
+        for stream in streams
+        if stream["codec_type"] == "video" and stream.get("width") and stream.get("pix_fmt")
+    ]
+    video = _chosen(
+        videos,
+        lambda stream: not stream["disposition"]["attached_pic"],
+        lambda stream: stream["disposition"]["default"],
+    )
+    audio = _chosen(
+        [
+            stream
+            for stream in streams
+            if stream["codec_type"] == "audio" and stream.get("channels")
+        ],
+        lambda stream: stream["disposition"]["default"],
+    )
     if not video and not audio:
         raise BadVideo("The file holds neither pictures nor sound that can be decoded.")
-    sound = audio and Sound(audio["index"], audio["codec_name"], audio["channels"], int(audio.get("sample_rate") or 48000))
-    texts = [stream for stream in streams if stream["codec_type"] == "subtitle" and stream["codec_name"] in TEXT_SUBTITLES]
-    subtitles = tuple((stream["index"], stream.get("tags", {}).get("language", "und")) for stream in texts)
+    sound = audio and Sound(
+        audio["index"],
+        audio["codec_name"],
+        audio["channels"],
+        int(audio.get("sample_rate") or 48000),
+    )
+    texts = [
+        stream
+        for stream in streams
+        if stream["codec_type"] == "subtitle" and stream["codec_name"] in TEXT_SUBTITLES
+    ]
+    subtitles = tuple(
+        (stream["index"], stream.get("tags", {}).get("language", "und")) for stream in texts
+    )
     length_s = float(header["format"].get("duration") or 0)
     if not video:
         return Source(container, None, sound, subtitles, length_s)
     times, joined = _frame_times(path, container, guard, video["index"])
     timing = _timing(times, _rates(video), joined)
     if times and times[0][0] is not None:
-        timing = replace(timing, start_s=max(0.0, times[0][0] - float(header["format"].get("start_time") or 0)))
+        timing = replace(
+            timing, start_s=max(0.0, times[0][0] - float(header["format"].get("start_time") or 0))
+        )
     if timing.frames == 1 and sound:
         # A song with one picture, which is shown until the song ends.
-        timing = replace(timing, duration_s=max(timing.duration_s, length_s), last_frame_s=max(timing.last_frame_s, length_s))
+        timing = replace(
+            timing,
+            duration_s=max(timing.duration_s, length_s),
+            last_frame_s=max(timing.last_frame_s, length_s),
+        )
     # Headers of fragmented and growing files can have a wrong length, so use the frames.
     return Source(container, picture(video, timing), sound, subtitles, timing.duration_s)
 
@@ -115,7 +170,9 @@ def _ffprobe(path, container, guard, *arguments):
 
 def _chosen(streams, *preferences):
     """The best stream or None. Earlier preferences count more."""
-    return max(streams, key=lambda stream: [bool(prefers(stream)) for prefers in preferences], default=None)
+    return max(
+        streams, key=lambda stream: [bool(prefers(stream)) for prefers in preferences], default=None
+    )
 
 
 def _frame_times(path, container, guard, index):
@@ -125,7 +182,11 @@ def _frame_times(path, container, guard, index):
     entries = ["-show_entries", "packet=pts_time,dts_time,duration_time,flags", "-of", "csv=p=0"]
     listed = _ffprobe(path, container, guard, "-select_streams", str(index), *entries)
     rows = [line.split(",") for line in listed.splitlines() if line.count(",") >= 3]
-    shown = [[None if value == "N/A" else float(value) for value in row[:3]] for row in rows if "D" not in row[3]]
+    shown = [
+        [None if value == "N/A" else float(value) for value in row[:3]]
+        for row in rows
+        if "D" not in row[3]
+    ]
     column = 0 if all(row[0] is not None for row in shown) else 1
     if any(row[column] is None for row in shown):
         return [(None, 0.0)] * len(shown), False
@@ -133,7 +194,11 @@ def _frame_times(path, container, guard, index):
     for row in shown:
         time, duration = row[column], row[2] or 0.0
         decoded = time if row[1] is None else row[1]
-        if container in JOINED and expected is not None and not -STEP_BACK_S - duration <= decoded + offset - expected <= STEP_AHEAD_S:
+        if (
+            container in JOINED
+            and expected is not None
+            and not -STEP_BACK_S - duration <= decoded + offset - expected <= STEP_AHEAD_S
+        ):
             offset = expected - decoded
         expected = decoded + offset + duration
         times.append((time + offset, duration))
@@ -142,7 +207,11 @@ def _frame_times(path, container, guard, index):
 
 def _rates(stream):
     """Frame rates in the file's header, the more likely one first."""
-    return [rate for rate in map(_ratio, (stream["r_frame_rate"], stream["avg_frame_rate"])) if 0 < rate <= 1000]
+    return [
+        rate
+        for rate in map(_ratio, (stream["r_frame_rate"], stream["avg_frame_rate"]))
+        if 0 < rate <= 1000
+    ]
 
 
 def assumed_matrix(width, height):
@@ -152,8 +221,14 @@ def assumed_matrix(width, height):
 
 def picture(stream, timing):
     """The picture of a video stream, from ffprobe's JSON."""
-    width, height, sar = stream["width"], stream["height"], _ratio(stream.get("sample_aspect_ratio", "1:1").replace(":", "/")) or Fraction(1)
-    turn = next((side["rotation"] for side in stream.get("side_data_list", ()) if "rotation" in side), 0)
+    width, height, sar = (
+        stream["width"],
+        stream["height"],
+        _ratio(stream.get("sample_aspect_ratio", "1:1").replace(":", "/")) or Fraction(1),
+    )
+    turn = next(
+        (side["rotation"] for side in stream.get("side_data_list", ()) if "rotation" in side), 0
+    )
     if round(turn / 90) % 2:
         width, height, sar = height, width, 1 / sar
     order = stream.get("field_order", "unknown")
@@ -170,12 +245,15 @@ def picture(stream, timing):
         height=height,
         sar=sar,
         turned=any("displaymatrix" in side for side in stream.get("side_data_list", ())),
-        rgb=colour("color_space", "") == "gbr" or any(name in stream["pix_fmt"] for name in ("rgb", "bgr", "gbr", "pal8")),
+        rgb=colour("color_space", "") == "gbr"
+        or any(name in stream["pix_fmt"] for name in ("rgb", "bgr", "gbr", "pal8")),
         full_range=stream.get("color_range") == "pc" or stream["pix_fmt"].startswith("yuvj"),
         matrix=colour("color_space", assumed),
         primaries=colour("color_primaries", assumed),
         transfer=colour("color_transfer", "bt709"),
-        interlaced=order in ("tt", "bb", "tb", "bt") or order == "unknown" and stream["codec_name"] in MAYBE_INTERLACED,
+        interlaced=order in ("tt", "bb", "tb", "bt")
+        or order == "unknown"
+        and stream["codec_name"] in MAYBE_INTERLACED,
     )
 
 
@@ -193,11 +271,15 @@ def _timing(times, rates, joined):
         return Timing(rate, True, len(times), float(len(times) / rate), float(1 / rate))
     stamps = [time for time, _ in times]
     duration = stamps[-1] - stamps[0]
-    last = times[-1][1] or (duration / (len(times) - 1) if duration else float(1 / (rates or [Fraction(25)])[0]))
+    last = times[-1][1] or (
+        duration / (len(times) - 1) if duration else float(1 / (rates or [Fraction(25)])[0])
+    )
     duration += last
     for rate in rates if len(times) > 1 and not joined else ():
         # Matroska and FLV round to milliseconds.
-        if all(abs(stamp - stamps[0] - number / rate) < 0.0015 for number, stamp in enumerate(stamps)):
+        if all(
+            abs(stamp - stamps[0] - number / rate) < 0.0015 for number, stamp in enumerate(stamps)
+        ):
             return Timing(rate, True, len(times), duration, last)
     rate = Fraction(len(times) / duration).limit_denominator(1000) if duration > 0 else Fraction(25)
     return Timing(max(rate, Fraction(1, 1000)), False, len(times), duration, last)

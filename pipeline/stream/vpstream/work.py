@@ -20,9 +20,14 @@ from .segments import in_key
 
 WHOLE, SOUND, JOIN, CUT = "whole", "sound", "join", "cut"
 CONTENT_TYPES = {
-    ".mp4": "video/mp4", ".m4a": "audio/mp4", ".m4s": "video/mp4", ".jpg": "image/jpeg", ".jpeg": "image/jpeg",
-    ".m3u8": "application/vnd.apple.mpegurl", ".vtt": "text/vtt",
-}  # fmt: skip
+    ".mp4": "video/mp4",
+    ".m4a": "audio/mp4",
+    ".m4s": "video/mp4",
+    ".jpg": "image/jpeg",
+    ".jpeg": "image/jpeg",
+    ".m3u8": "application/vnd.apple.mpegurl",
+    ".vtt": "text/vtt",
+}
 
 
 @contextlib.contextmanager
@@ -49,7 +54,11 @@ def missing(plan, keys):
     The sound comes first, because it takes long on one core. At the end, the other cores would wait
     for it.
     """
-    parts = [part.name for part in plan.parts if any(out_key(plan.job, part.name, output["name"]) not in keys for output in plan.outputs)]
+    parts = [
+        part.name
+        for part in plan.parts
+        if any(out_key(plan.job, part.name, output["name"]) not in keys for output in plan.outputs)
+    ]
     return [SOUND] * (out_key(plan.job, SOUND, "made.json") not in keys) + parts
 
 
@@ -113,12 +122,21 @@ def process_segment(store, raw_plan, job, segment):
         path, made = os.path.join(folder, "segment"), guard.made
         _download(store, in_key(job, segment), path, guard)
         _verify(part, path)
-        picture = replace(plan.picture, index=0, duration_s=part.length_s, last_frame_s=part.last_frame_s)
+        picture = replace(
+            plan.picture, index=0, duration_s=part.length_s, last_frame_s=part.last_frame_s
+        )
         # ffmpeg reports the frames of the first output, so this must be one that shows all of them.
-        outputs = sorted(plan.outputs, key=lambda output: not convert.moving(output) or bool(output.get("seconds")))
+        outputs = sorted(
+            plan.outputs,
+            key=lambda output: not convert.moving(output) or bool(output.get("seconds")),
+        )
         started = time.monotonic()
-        command = convert.pictures(picture, path, outputs, made, part.start_s, plan.picture.duration_s)
-        frames = ffmpeg.run(command, guard, ffmpeg.NICE_NEAR if len(plan.parts) <= NEAR else ffmpeg.NICE)
+        command = convert.pictures(
+            picture, path, outputs, made, part.start_s, plan.picture.duration_s
+        )
+        frames = ffmpeg.run(
+            command, guard, ffmpeg.NICE_NEAR if len(plan.parts) <= NEAR else ffmpeg.NICE
+        )
         spent = time.monotonic() - started
         if frames != part.frames:
             raise BadVideo(f"Segment {segment} gives {frames} frames instead of {part.frames}.")
@@ -137,7 +155,11 @@ def process_sound(store, raw_plan, job):
     plan = read(raw_plan, job)
     with scratch(store, plan, "vp-sound-") as (folder, guard):
         original, made = _original(store, plan, folder, guard), guard.made
-        wanted = [{**output, "kind": "audio" if output["kind"] == "audio" else "transcode"} for output in plan.outputs if output.get("audio")]
+        wanted = [
+            {**output, "kind": "audio" if output["kind"] == "audio" else "transcode"}
+            for output in plan.outputs
+            if output.get("audio")
+        ]
         heard = replace(source.read(original, plan.container, guard), picture=None)
         sound = _readable_sound(heard, original, folder, guard)
         command = convert.whole(heard, original, wanted, made, sound)
@@ -151,8 +173,7 @@ def process_sound(store, raw_plan, job):
 
 
 def join_job(store, raw_plan, job, generation):
-    """Joins all pieces to the results and uploads them. Returns their description for result.json.
-    """
+    """Joins the pieces and uploads the results. Returns their description for result.json."""
     plan = read(raw_plan, job)
     heard = json.loads(store.get(out_key(job, SOUND, "made.json")) or b"[]")
     with scratch(store, plan, "vp-join-") as (folder, guard):
@@ -175,7 +196,9 @@ def _join_pictures(store, plan, output, sound, folder, guard):
         path = os.path.join(folder, f"piece-{part.name}")
         _download(store, out_key(plan.job, part.name, output["name"]), path, guard)
         if os.path.getsize(path):
-            begin, end = convert.span(output, plan.picture.duration_s, part.start_s, part.start_s + part.length_s)
+            begin, end = convert.span(
+                output, plan.picture.duration_s, part.start_s, part.start_s + part.length_s
+            )
             pieces.append((path, end - begin))
     if convert.moving(output):
         delay_s = 0.0 if output.get("seconds") else plan.delay_s
@@ -203,11 +226,18 @@ def convert_whole(store, raw_plan, job, generation):
         if seen.picture:
             guard.check_length(seen.duration_s)
         if not any(convert.possible(seen, output) for output in plan.outputs):
-            raise BadVideo("The file has sound but no pictures: choose the recipe audio." if seen.sound else "The file has pictures but no sound.")
+            raise BadVideo(
+                "The file has sound but no pictures: choose the recipe audio."
+                if seen.sound
+                else "The file has pictures but no sound."
+            )
 
         def report(position_s):
             fence.check(store, generation)
-            store.put(f"work/{job}/progress.json", json.dumps({"position_s": position_s, "duration_s": seen.duration_s}).encode())
+            store.put(
+                f"work/{job}/progress.json",
+                json.dumps({"position_s": position_s, "duration_s": seen.duration_s}).encode(),
+            )
 
         try:
             frames = _convert(seen, original, plan.outputs, folder, guard, report)
@@ -248,7 +278,9 @@ def _original(store, plan, folder, guard):
     some formats.
     """
     ending = os.path.splitext(plan.key)[1].lower()
-    path = os.path.join(folder, "original" + (ending if ending[1:].isalnum() and ending.isascii() else ""))
+    path = os.path.join(
+        folder, "original" + (ending if ending[1:].isalnum() and ending.isascii() else "")
+    )
     if not store.download(plan.key, path, guard.check, bucket=plan.bucket, etag=plan.etag):
         raise BadVideo("The uploaded file was deleted or replaced before it was converted.")
     if plan.readable_bytes:
@@ -272,6 +304,18 @@ def _publish(store, guard, generation, frames, duration_s, sound):
         digest = _sha256(path)
         content_type = CONTENT_TYPES[os.path.splitext(name)[1]]
         store.upload(key, path, content_type)
-        outputs.append({"name": name, "key": key, "bytes": os.path.getsize(path), "sha256": digest, "content_type": content_type})
+        outputs.append(
+            {
+                "name": name,
+                "key": key,
+                "bytes": os.path.getsize(path),
+                "sha256": digest,
+                "content_type": content_type,
+            }
+        )
     duration_s = round(duration_s, 6)
-    return {"outputs": outputs, "video": {"frames": frames, "duration_s": duration_s} if frames else None, "audio": {"duration_s": duration_s} if sound else None}
+    return {
+        "outputs": outputs,
+        "video": {"frames": frames, "duration_s": duration_s} if frames else None,
+        "audio": {"duration_s": duration_s} if sound else None,
+    }
