@@ -20,6 +20,9 @@ const CONTAINERS: &str = "\
     thp,tiertexseq,tiff_pipe,tmv,truehd,tta,ty,vc1,vc1test,vividas,vivo,vmd,vob,voc,w64,wav,\
     wc3movie,webp_pipe,wsvqa,wtv,wv,xmv,xwma,yop,yuv4mpegpipe";
 
+/// Exit codes of the dynamic linker, and of an ffmpeg that got SIGTERM or SIGINT.
+const NOT_THE_VIDEO: [i32; 2] = [127, 255];
+
 pub struct Output {
     pub out: String,
     pub err: String,
@@ -44,7 +47,8 @@ pub async fn run(program: &str, folder: &Path, arguments: &str) -> anyhow::Resul
         .map_err(|error| anyhow!("{program} cannot be started: {error}"))?;
     let out = String::from_utf8_lossy(&output.stdout).into_owned();
     let err = String::from_utf8_lossy(&output.stderr).into_owned();
-    ensure!(output.status.code().is_some(), "{program} was killed ({})", output.status);
+    let has_decided = output.status.code().is_some_and(|code| !NOT_THE_VIDEO.contains(&code));
+    ensure!(has_decided, "{program} was killed or could not start ({})", output.status);
     ensure!(!err.contains("No space left on device"), "{program}: no space left on the disk");
     Ok(Output { out, err, ok: output.status.success() })
 }

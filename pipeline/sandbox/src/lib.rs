@@ -24,6 +24,8 @@ use landlock::{
     ABI, Access, AccessFs, CompatLevel, Compatible, PathBeneath, Ruleset, RulesetAttr,
     RulesetCreated, RulesetCreatedAttr, path_beneath_rules,
 };
+use nix::errno::Errno;
+use nix::libc::{self, CLOSE_RANGE_CLOEXEC, SYS_close_range};
 use nix::sys::{prctl, signal::Signal};
 use nix::unistd::{fchdir, geteuid};
 
@@ -55,6 +57,8 @@ pub fn command(program: &str, folder: &Path) -> anyhow::Result<Command> {
     }
     let confine = move || {
         fchdir(&opened)?;
+        // SAFETY: this only marks descriptors, so that the program inherits no file or socket.
+        Errno::result(unsafe { libc::syscall(SYS_close_range, 3, u32::MAX, CLOSE_RANGE_CLOEXEC) })?;
         // After the change of the user, which clears this setting.
         prctl::set_pdeathsig(Signal::SIGKILL)?;
         let files = files.take().ok_or(io::ErrorKind::InvalidInput)?;

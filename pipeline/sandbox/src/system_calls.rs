@@ -13,10 +13,10 @@ const ALLOWED: &[c_long] = &[
     libc::SYS_write, libc::SYS_writev, libc::SYS_pwrite64, libc::SYS_lseek, libc::SYS_ftruncate,
     libc::SYS_fstat, libc::SYS_newfstatat, libc::SYS_statx, libc::SYS_faccessat,
     libc::SYS_faccessat2, libc::SYS_getdents64, libc::SYS_getcwd, libc::SYS_readlinkat,
-    libc::SYS_renameat2, libc::SYS_unlinkat, libc::SYS_ppoll, libc::SYS_pselect6,
+    libc::SYS_renameat, libc::SYS_unlinkat, libc::SYS_ppoll, libc::SYS_pselect6,
     // Memory.
     libc::SYS_brk, libc::SYS_mmap, libc::SYS_mprotect, libc::SYS_mremap, libc::SYS_munmap,
-    libc::SYS_madvise,
+    libc::SYS_madvise, libc::SYS_mlock,
     // The process and its threads.
     libc::SYS_execve, libc::SYS_exit, libc::SYS_exit_group, libc::SYS_futex, libc::SYS_rseq,
     libc::SYS_set_robust_list, libc::SYS_set_tid_address, libc::SYS_sched_getaffinity,

@@ -18,6 +18,7 @@ int main(int count, char **words) {
     listener.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
     struct sockaddr *address = (struct sockaddr *)&listener;
 
+    report("inherited", fcntl(7, F_GETFD));
     report("output", open("output", O_CREAT | O_WRONLY, 0600));
     report("tcp", connect(socket(AF_INET, SOCK_STREAM, 0), address, sizeof listener));
     report("udp", socket(AF_INET, SOCK_DGRAM, 0));

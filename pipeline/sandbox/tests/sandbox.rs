@@ -26,8 +26,15 @@ fn machine() -> TempDir {
     root
 }
 
+/// The program inherits descriptor 7.
+fn with_open_file(program: &Path) -> Command {
+    let mut command = Command::new("/bin/sh");
+    command.args(["-c", r#"exec "$0" "$@" 7</dev/null"#]).arg(program);
+    command
+}
+
 fn confined(root: &Path, program: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_vp-sandbox"));
+    let mut command = with_open_file(env!("CARGO_BIN_EXE_vp-sandbox").as_ref());
     command.arg(root.join("task")).arg(program).env("PATH", root.join("bin"));
     command
 }
@@ -51,10 +58,10 @@ fn a_hostile_program_can_only_write_its_output() {
 #[test]
 fn every_attempt_succeeds_without_the_sandbox() {
     let root = machine();
-    let mut command = Command::new(root.path().join("bin/ffmpeg"));
+    let mut command = with_open_file(&root.path().join("bin/ffmpeg"));
     command.current_dir(root.path().join("task"));
-    let all = "output tcp udp unix credentials read write chmod list proc symlink link fifo signal \
-               delete fork";
+    let all = "inherited output tcp udp unix credentials read write chmod list proc symlink link \
+               fifo signal delete fork";
     assert_eq!(successes(command, root.path()).trim_end_matches(" root"), all);
 }
 

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from vpstream import ffmpeg
+from vpstream import ffmpeg, playlists
 from vpstream.errors import BadVideo, Crashed, Exhausted
 
 SILENCE = ["-f", "lavfi", "-i", "anullsrc"]
@@ -50,3 +50,34 @@ def test_a_missing_ffmpeg_is_not_a_bad_video(tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(Exhausted, match="ffmpeg is not installed"):
         ffmpeg.run(["ffmpeg"], guard(tmp_path))
+
+
+def test_an_ffmpeg_that_is_asked_to_stop_is_not_a_bad_video(tmp_path):
+    def stop(position_s):
+        if position_s:
+            for pid in Path(f"/proc/self/task/{os.getpid()}/children").read_text().split():
+                os.kill(int(pid), signal.SIGTERM)
+
+    with pytest.raises(Exhausted, match="code 255"):
+        ffmpeg.run(["ffmpeg", "-nostdin", *SILENCE, "-f", "null", "-"], guard(tmp_path, stop))
+
+
+def test_the_time_limit_holds_for_a_program_that_closes_its_output(tmp_path, monkeypatch):
+    (tmp_path / "ffprobe").symlink_to("/bin/sh")
+    monkeypatch.setenv("PATH", str(tmp_path))
+    limited = guard(tmp_path)
+    limited.limits.probe_s = 1
+    # The shell gets the arguments `-v error`, so it runs this file.
+    (tmp_path / "error").write_text("exec >&-; while :; do :; done")
+    with pytest.raises(BadVideo, match="limit of 1 s"):
+        ffmpeg.probe([], limited)
+
+
+def test_a_playlist_cannot_name_a_file_outside_its_folder(tmp_path):
+    (tmp_path / "secret").write_bytes(b"avcC_KEY")
+    playlist = tmp_path / "made/a.m3u8"
+    playlist.parent.mkdir()
+    segment = "#EXTINF:4.0,\n#EXT-X-BYTERANGE:8@0\n../secret\n"
+    playlist.write_text(f'#EXT-X-MAP:URI="../secret",BYTERANGE="8@0"\n{segment}')
+    with pytest.raises(FileNotFoundError):
+        playlists._rates(str(playlist))

@@ -24,8 +24,8 @@ CRASHES = {signal.SIGSEGV, signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.
 # Decoders compare the limit with the size of their buffers, whose sides are rounded up.
 PADDING_PIXELS = 1 << 20
 MACHINE = ("No space left on device", "Cannot allocate memory", "Input/output error")
-# Exit codes of the sandbox and of the dynamic linker.
-NOT_STARTED = (126, 127)
+# Exit codes of the sandbox, of the dynamic linker, and of an ffmpeg that got SIGTERM or SIGINT.
+NOT_THE_VIDEO = (126, 127, 255)
 
 
 @contextlib.contextmanager
@@ -55,8 +55,12 @@ def _output(process):
             elif data := os.read(process.stdout.fileno(), 65536):
                 yield data
             else:
-                process.wait()
-                return
+                break
+    # A process can close its output and go on.
+    while process.poll() is None:
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            process.wait(CHECK_EVERY_S / 2)
+        yield b""
 
 
 def _check_end(program, code, errors):
@@ -68,7 +72,7 @@ def _check_end(program, code, errors):
     if -code in CRASHES:
         raise Crashed(f"{program} crashes on this file (signal {-code}).")
     lacks_resources = program == "ffmpeg" and any(words in message for words in MACHINE)
-    if code < 0 or code in NOT_STARTED or (code and lacks_resources):
+    if code < 0 or code in NOT_THE_VIDEO or (code and lacks_resources):
         raise Exhausted(f"{program} ended with code {code}: {message[-500:]}")
     return message
 

@@ -58,7 +58,8 @@ def _rates(path):
     seconds = [float(value) for value in re.findall(r"#EXTINF:([\d.]+)", text)]
     sizes = [int(value) for value in re.findall(r"#EXT-X-BYTERANGE:(\d+)@", text)]
     media = re.search(r'#EXT-X-MAP:URI="([^"]+)"', text)[1]
-    with open(os.path.join(os.path.dirname(path), media), "rb") as file:
+    # An exploited ffmpeg could name any path.
+    with open(os.path.join(os.path.dirname(path), os.path.basename(media)), "rb") as file:
         head = file.read(4096)
     at = head.find(b"avcC")
     codec = "avc1." + head[at + 5 : at + 8].hex() if at > 0 else "mp4a.40.2"
