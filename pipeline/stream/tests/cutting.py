@@ -9,6 +9,7 @@ import json
 import os
 import subprocess
 import tempfile
+from pathlib import Path
 
 VIDEO = {"codec": "h264", "preset": "ultrafast", "crf": 18, "threads": 1}
 AUDIO = {"codec": "aac", "bitrate_kbps": 96}
@@ -206,3 +207,8 @@ class MemoryStore:
             for key in self.objects
             if key.startswith(prefix) and "/" in key[len(prefix) :]
         }
+
+
+def children():
+    """The pids of the processes that the main thread has started."""
+    return Path(f"/proc/self/task/{os.getpid()}/children").read_text().split()

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from cutting import children
 from vpstream import ffmpeg, playlists
 from vpstream.errors import BadVideo, Crashed, Exhausted
 
@@ -35,7 +36,7 @@ def test_ffmpeg_writes_only_into_the_folder_of_its_task(tmp_path):
 @pytest.mark.parametrize(("end", "error"), [(signal.SIGSEGV, Crashed), (signal.SIGKILL, Exhausted)])
 def test_a_crash_or_a_kill_is_not_a_bad_video(tmp_path, program, end, error):
     def kill(*_):
-        for pid in Path(f"/proc/self/task/{os.getpid()}/children").read_text().split():
+        for pid in children():
             if Path(f"/proc/{pid}/comm").read_text() == f"{program}\n":
                 os.kill(int(pid), end)
 
@@ -55,7 +56,7 @@ def test_a_missing_ffmpeg_is_not_a_bad_video(tmp_path, monkeypatch):
 def test_an_ffmpeg_that_is_asked_to_stop_is_not_a_bad_video(tmp_path):
     def stop(position_s):
         if position_s:
-            for pid in Path(f"/proc/self/task/{os.getpid()}/children").read_text().split():
+            for pid in children():
                 os.kill(int(pid), signal.SIGTERM)
 
     with pytest.raises(Exhausted, match="code 255"):

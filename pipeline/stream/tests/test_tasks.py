@@ -27,6 +27,7 @@ from cutting import (
     AUDIO,
     OUTPUTS,
     VIDEO,
+    children,
     cut,
     ffmpeg,
     plan,
@@ -206,10 +207,6 @@ def test_lost_segments_are_cut_again_with_the_same_bytes(tmp_path):
     store = Folder(clip, tmp_path / "made", list(wanted.items())[1:2])
     work.cut_again(store, raw, raw["job"])
     assert store.objects == wanted and len(wanted) >= 3
-
-
-def children():
-    return Path(f"/proc/self/task/{os.getpid()}/children").read_text().split()
 
 
 @pytest.mark.parametrize("task", ["whole", "segment", "sound"])
