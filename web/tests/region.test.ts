@@ -1,5 +1,5 @@
 // From an upload to its result on a running region, which `eval "$(vpctl dev env)"` names.
-// `make test` runs this as a scenario of tests/tests/system.
+// `make test` runs this as a scenario of tests/system/tests/system.
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";

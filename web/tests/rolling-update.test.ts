@@ -1,5 +1,5 @@
 // On a running region of machines, which `eval "$(vpctl dev env)"` names.
-// `make test` runs this as a scenario of tests/tests/machines.
+// `make test` runs this as a scenario of tests/system/tests/machines.
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";

@@ -120,7 +120,7 @@ mod tests {
     #[test]
     fn demo_and_bench_unset_every_exported_variable() {
         let names = names();
-        for script in ["demo", "bench"] {
+        for script in ["demo/run", "bench/run"] {
             let text = std::fs::read_to_string(
                 Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests").join(script),
             )

@@ -5,7 +5,7 @@ import signal
 import sys
 
 HERE = os.path.dirname(__file__)
-sys.path[:0] = [HERE, os.path.dirname(HERE), os.path.join(HERE, "../../../tests/kit")]
+sys.path[:0] = [HERE, os.path.dirname(HERE), os.path.join(HERE, "../../../tests/helpers")]
 os.environ["VP_SANDBOX"] = os.path.abspath(os.path.join(HERE, "../../../bin/vp-sandbox"))
 
 # As after Ctrl-C, pytest then ends its fixtures. Their servers have sessions of their own.

@@ -1,0 +1,86 @@
+//! Runs many seeds on all cores.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    panic::catch_unwind,
+    sync::{Mutex, PoisonError},
+    thread,
+    time::{Duration, Instant},
+};
+
+use crate::{
+    scenario::Fault,
+    world::{Outcome, run},
+};
+
+/// The results of many seeds.
+#[derive(Debug, Default)]
+pub struct Total {
+    pub seeds: u64,
+    pub elections: u64,
+    pub moves: u64,
+    pub leaves: u64,
+    pub resizes: u64,
+    pub faults: BTreeSet<Fault>,
+    /// By seed.
+    pub violations: BTreeMap<u64, String>,
+}
+
+/// Runs one seed. A panic counts as a violation.
+fn run_caught(seed: u64) -> Outcome {
+    catch_unwind(|| run(seed, false)).unwrap_or_else(|panic| {
+        let text = panic.downcast_ref::<String>().map(String::as_str);
+        let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or_default();
+        Outcome { violation: Some(format!("a panic: {text}")), ..Outcome::default() }
+    })
+}
+
+/// Starts no seed after the time limit. With `until_violation`, also starts none after the first
+/// violation.
+pub fn run_seeds(
+    seeds: impl Iterator<Item = u64> + Send,
+    limit: Duration,
+    until_violation: bool,
+) -> Total {
+    let (begin, seeds, total) = (Instant::now(), Mutex::new(seeds), Mutex::new(Total::default()));
+    let lock = || total.lock().unwrap_or_else(PoisonError::into_inner);
+    let work = || {
+        while begin.elapsed() < limit && (!until_violation || lock().violations.is_empty()) {
+            let next = seeds.lock().unwrap_or_else(PoisonError::into_inner).next();
+            let Some(seed) = next else { return };
+            let outcome = run_caught(seed);
+            let mut total = lock();
+            total.seeds += 1;
+            total.elections += outcome.elections;
+            total.moves += outcome.moves;
+            total.leaves += outcome.leaves;
+            total.resizes += outcome.resizes;
+            total.faults.extend(outcome.faults);
+            total.violations.extend(outcome.violation.map(|violation| (seed, violation)));
+        }
+    };
+    thread::scope(|scope| {
+        for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(work);
+        }
+    });
+    total.into_inner().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl std::fmt::Display for Total {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { seeds, elections, moves, leaves, resizes, faults, violations } = self;
+        let (faults, broken) = (faults.len(), violations.len());
+        writeln!(
+            f,
+            "{seeds} seeds: {elections} elections, {moves} moves, {faults} kinds of faults"
+        )?;
+        writeln!(f, "{leaves} nodes left their group, {resizes} resizes")?;
+        writeln!(f, "{broken} violations")?;
+        for (seed, violation) in violations.iter().take(10) {
+            writeln!(f, "  seed {seed}: {violation}")?;
+            writeln!(f, "    replay: tests/simulator/run --seed {seed} --trace")?;
+        }
+        Ok(())
+    }
+}

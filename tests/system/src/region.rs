@@ -1,0 +1,240 @@
+//! A local region for one test program. A shell removes it, also if the test program is killed.
+
+use std::{
+    env,
+    os::unix::process::CommandExt,
+    path::{Path, PathBuf},
+    process::{Child, Command, Stdio},
+    sync::OnceLock,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context, bail, ensure};
+use serde_json::Value;
+use vp_cloud::{Session, ec2::Compute, s3::ObjectStore};
+use vp_localcloud::{process, region::Record};
+use vp_testkit::{Network, cache, components, processes::command_line};
+
+use crate::wait_until;
+
+/// What `vpctl` answered.
+#[derive(Debug)]
+pub struct Answer {
+    pub code: i32,
+    pub stdout: String,
+    pub stderr: String,
+}
+
+impl Answer {
+    pub fn json(&self) -> anyhow::Result<Value> {
+        serde_json::from_str(&self.stdout).with_context(|| format!("no JSON: {self:?}"))
+    }
+}
+
+/// Dropping it removes the region, and checks that no process, control group or link is left.
+pub struct Region {
+    name: String,
+    folder: PathBuf,
+    runtime: tokio::runtime::Runtime,
+    session: OnceLock<Session>,
+    cleanup: Child,
+    network: Network,
+}
+
+/// The folder with the built programs.
+pub fn programs() -> PathBuf {
+    env::var_os("VP_BIN")
+        .map_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../../bin"), PathBuf::from)
+}
+
+/// One of the sample videos, for example `clip-90s.mp4`.
+pub fn sample(name: &str) -> PathBuf {
+    components().join("samples").join(name)
+}
+
+impl Region {
+    /// Starts a region with options for `vpctl dev up`, and waits until its cluster is healthy.
+    pub fn up(name: &str, options: &[&str]) -> anyhow::Result<Self> {
+        let vpctl = programs().join("vpctl");
+        ensure!(vpctl.exists(), "{} is missing: make build first", vpctl.display());
+        let network = Network::take()?;
+        let number = network.number().to_string();
+        let name = format!("{name}-{number}");
+        let folder = tempfile::Builder::new().prefix(&format!("vp-{name}-")).tempdir()?.keep();
+        let region = Self {
+            cleanup: cleanup(&vpctl, &name, &folder)?,
+            name,
+            folder,
+            runtime: tokio::runtime::Runtime::new()?,
+            session: OnceLock::new(),
+            network,
+        };
+        let begun = Instant::now();
+        let up = region.ctl(&[&["dev", "up", "--network", &number], options].concat())?;
+        if up.code != 0 {
+            region.save_logs();
+            // Printed as well, because the removal of the region may fail and hide the error.
+            println!("{}", up.stderr);
+            bail!("the region did not start: {up:?}");
+        }
+        println!("region {} is up after {:.1} s", region.name, begun.elapsed().as_secs_f32());
+        Ok(region)
+    }
+
+    /// The state folder (docs/contracts.md §1).
+    pub fn state(&self) -> PathBuf {
+        self.folder.join("state")
+    }
+
+    /// A folder for the test's own files, which is removed with the region.
+    pub fn scratch(&self) -> &Path {
+        &self.folder
+    }
+
+    /// `uploads`, `results` or `cluster`.
+    pub fn bucket(&self, purpose: &str) -> String {
+        format!("{}-{purpose}", self.name)
+    }
+
+    pub fn block_on<F: Future>(&self, future: F) -> F::Output {
+        self.runtime.block_on(future)
+    }
+
+    fn session(&self) -> &Session {
+        self.session.get_or_init(|| {
+            let record = Record::load(&self.state()).unwrap_or_else(|error| panic!("{error}"));
+            self.block_on(Session::load(record.endpoints()))
+        })
+    }
+
+    pub fn ec2(&self) -> Compute {
+        Compute::new(self.session().shared())
+    }
+
+    pub fn store(&self) -> ObjectStore {
+        ObjectStore::new(self.session())
+    }
+
+    /// Calls `vpctl` for this region and waits for its end, whatever its exit code.
+    pub fn ctl(&self, arguments: &[&str]) -> anyhow::Result<Answer> {
+        let mut vpctl = Command::new(programs().join("vpctl"));
+        vpctl.args(["--region-name", &self.name, "-o", "json", "--state"]).arg(self.state());
+        let output = vpctl.args(arguments).stdin(Stdio::null()).output()?;
+        let [stdout, stderr] =
+            [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned());
+        Ok(Answer { code: output.status.code().unwrap_or(-1), stdout, stderr })
+    }
+
+    /// Calls `vpctl`, which must exit with 0.
+    pub fn must_succeed(&self, arguments: &[&str]) -> anyhow::Result<()> {
+        let answer = self.ctl(arguments)?;
+        ensure!(answer.code == 0, "{arguments:?}: {answer:?}");
+        Ok(())
+    }
+
+    /// What `vpctl` answers. Its exit code may say that the cluster is not healthy.
+    pub fn json(&self, arguments: &[&str]) -> anyhow::Result<Value> {
+        self.ctl(arguments)?.json().with_context(|| format!("vpctl {}", arguments.join(" ")))
+    }
+
+    /// `vpctl status` (keys in vpctl/README.md).
+    pub fn status(&self) -> anyhow::Result<Value> {
+        self.json(&["status"])
+    }
+
+    /// A variable that `vpctl dev env` exports for other clients.
+    pub fn env(&self, name: &str) -> anyhow::Result<String> {
+        let env = self.json(&["dev", "env"])?;
+        env[name].as_str().map(str::to_owned).with_context(|| format!("{name} is not exported"))
+    }
+
+    /// Runs a program with the exports of `vpctl dev env`. Returns its output.
+    pub fn run_client(&self, command: &mut Command) -> anyhow::Result<String> {
+        let exports = self.json(&["dev", "env"])?;
+        for (name, value) in exports.as_object().context("no exported variables")? {
+            command.env(name, value.as_str().unwrap_or_default());
+        }
+        let output = command.output()?;
+        let text = String::from_utf8_lossy(&output.stdout).trim().to_owned();
+        let errors = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "{}: {text}\n{errors}", output.status);
+        Ok(text)
+    }
+
+    /// Runs a test file of `web/` against this region.
+    pub fn run_browser_test(&self, file: &str) -> anyhow::Result<()> {
+        let mut node = Command::new(components().join("web/bin/node"));
+        node.args(["--test", file])
+            .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../web"))
+            .env("VP_COMPONENTS", components())
+            .env("VPCTL", programs().join("vpctl"));
+        self.run_client(&mut node).map(drop)
+    }
+
+    pub fn wait_healthy(&self, deadline: Duration) -> anyhow::Result<()> {
+        wait_until("the cluster is healthy", deadline, || {
+            let status = self.status()?;
+            ensure!(status["health"] == "healthy", "{}: {}", status["health"], status["reasons"]);
+            Ok(Some(()))
+        })
+    }
+
+    /// Copies the region's logs to the folder with the logs of all tests.
+    fn save_logs(&self) {
+        let target = cache().join("logs").join(&self.name);
+        let script = r#"rm -rf "$1"; mkdir -p "$1"
+            find . \( -name s3 -o -name volumes -o -name images \) -prune -o -type f \
+                \( -name '*.log' -o -name '*.journal' \) -exec cp --parents -t "$1" {} +"#;
+        let mut copy = Command::new("sh");
+        copy.args(["-c", script, "save-logs"]).arg(&target).current_dir(self.state());
+        let _ = copy.status();
+        println!("logs of region {} are in {}", self.name, target.display());
+    }
+}
+
+impl Drop for Region {
+    fn drop(&mut self) {
+        let failing = std::thread::panicking();
+        if failing {
+            self.save_logs();
+        }
+        // `wait` closes the input of the cleanup shell. The shell then removes the region.
+        let ended = self.cleanup.wait();
+        // A second panic would end the program and hide the first.
+        if failing {
+            return;
+        }
+        let removed = ended.is_ok_and(|status| status.success());
+        assert!(removed, "`vpctl dev down` failed; see {}", self.folder.display());
+        let mut left = processes_of(&self.folder);
+        let groups = ["cpu", "memory", "pids", "."]
+            .map(|hierarchy| format!("/sys/fs/cgroup/{hierarchy}/vp-{}", self.name));
+        left.extend(groups.into_iter().filter(|group| Path::new(group).exists()));
+        let links = std::fs::read_dir("/sys/class/net").into_iter().flatten().flatten();
+        let links = links.map(|link| link.file_name().to_string_lossy().into_owned());
+        let bridge = format!("vp{}", self.network.number());
+        left.extend(links.filter(|link| link.split('-').next() == Some(&bridge)));
+        assert!(left.is_empty(), "left of region {}:\n{}", self.name, left.join("\n"));
+    }
+}
+
+/// Processes that name the folder in their command line or environment.
+fn processes_of(folder: &Path) -> Vec<String> {
+    let name = folder.as_os_str().as_encoded_bytes();
+    let holds = |bytes: &[u8]| bytes.windows(name.len()).any(|window| window == name);
+    let found = process::find(|arguments, environment| {
+        holds(environment) || arguments.iter().any(|one| holds(one.as_encoded_bytes()))
+    });
+    found.iter().map(|one| format!("{}: {}", one.pid, command_line(one.pid))).collect()
+}
+
+/// Starts a shell that removes the region when its input is closed. The kernel closes the input if
+/// this process is killed.
+fn cleanup(vpctl: &Path, name: &str, folder: &Path) -> anyhow::Result<Child> {
+    let script = r#"read -r _
+        "$1" --region-name "$2" --state "$3/state" dev down >/dev/null && rm -rf "$3""#;
+    let mut shell = Command::new("sh");
+    shell.args(["-c", script, "cleanup"]).arg(vpctl).arg(name).arg(folder);
+    // In its own process group, the shell does not get the signal of Ctrl-C.
+    Ok(shell.process_group(0).stdin(Stdio::piped()).spawn()?)
+}

@@ -1,0 +1,104 @@
+//! Attacks on enrolment: false requests, and copied identity documents.
+
+use tonic::Code;
+use vp_chaos::{
+    coordinators::{CLUSTER, NODES_GROUP, zone},
+    region::Instance,
+};
+use vp_coordinator::api::limits::UNAUTHENTICATED_REFUSALS;
+use vp_proto::v1::EnrollRequest;
+use vp_system_tests::cluster::Agent;
+use vp_trust::{Name, Rank, request::KeyAndCsr};
+
+use super::{assert_refused, attack};
+
+#[test]
+fn a_false_request_is_refused_without_a_call_to_ec2_and_causes_few_events() {
+    attack(async |cluster| {
+        let (agent, other) = (Agent::launch(cluster, "i-false"), Agent::launch(cluster, "i-other"));
+        let request = agent.enroll_request(&agent.key());
+        let document = |region, is_forged| {
+            cluster.region.document(&agent.id, agent.address, region, is_forged).unwrap()
+        };
+        let with_document = |(identity_document, identity_signature)| EnrollRequest {
+            identity_document,
+            identity_signature,
+            ..request.clone()
+        };
+        let with_name = |name| EnrollRequest {
+            certificate_request: KeyAndCsr::new(&name).unwrap().der().to_vec(),
+            ..request.clone()
+        };
+        let address = other.address.to_string();
+        for (reason, request) in [
+            ("signature", with_document(document("us-east-1", true))),
+            ("eu-west-1", with_document(document("eu-west-1", false))),
+            ("i-other", with_document(other.identity)),
+            ("i-other", with_name(Name::node(CLUSTER, "i-other"))),
+            ("request is for", with_name(Name::node("prod", "i-false"))),
+            ("request is for", with_name(Name::coordinator(CLUSTER, 1))),
+            ("request is for", with_name(Name::operator(CLUSTER, Rank::Admin, "i-false"))),
+            ("prod", EnrollRequest { cluster: "prod".into(), ..request.clone() }),
+            ("an instance at", EnrollRequest { address, ..request.clone() }),
+        ] {
+            let answer = cluster.enroll(agent.address, request).await;
+            assert_refused(answer, Code::PermissionDenied, reason);
+        }
+        let large = EnrollRequest { identity_document: "x".repeat(1 << 20), ..request.clone() };
+        assert_refused(cluster.enroll(agent.address, large).await, Code::OutOfRange, "");
+
+        for number in 0..30 {
+            let instance_id = format!("i-false{number}");
+            let request = EnrollRequest { instance_id, ..request.clone() };
+            assert!(cluster.enroll(agent.address, request).await.is_err());
+        }
+        assert_eq!(cluster.region.asked("i-false"), 0);
+        let events = cluster.admin.must_succeed(&["-o", "json", "events"]).unwrap();
+        let refused = events.lines().filter(|event| event.contains("join_refused")).count();
+        let most = UNAUTHENTICATED_REFUSALS.burst as usize;
+        assert!((1..=most).contains(&refused), "{events}");
+    });
+}
+
+#[test]
+fn an_instance_that_ec2_does_not_report_as_running_in_the_nodes_group_is_refused() {
+    attack(async |cluster| {
+        let agent = Agent::launch(cluster, "i-dead");
+        let request = agent.enroll_request(&agent.key());
+        let enroll = async |reason| {
+            let answer = cluster.enroll(agent.address, request.clone()).await;
+            assert_refused(answer, Code::PermissionDenied, reason);
+        };
+        for (address, group, state, reason) in [
+            (agent.address, NODES_GROUP, "stopped", "not running"),
+            (agent.address, NODES_GROUP, "terminated", "not running"),
+            (agent.address, "another-group", "running", "another-group"),
+            (cluster.unused_address(1), NODES_GROUP, "running", "EC2 says the address"),
+        ] {
+            let group = group.to_owned();
+            cluster.region.put(&agent.id, Instance { address, zone: zone(1), group, state });
+            enroll(reason).await;
+        }
+        cluster.region.forget(&agent.id);
+        enroll("knows no instance").await;
+        let events = cluster.admin.must_succeed(&["-o", "json", "events"]).unwrap();
+        assert!(events.contains("EC2 says the instance is stopped"), "{events}");
+    });
+}
+
+#[test]
+fn a_copied_identity_document_gives_no_certificate_and_does_not_keep_its_owner_out() {
+    attack(async |cluster| {
+        let victim = Agent::launch(cluster, "i-victim");
+        let copied = victim.enroll_request(&victim.key());
+        // More often than one instance may ask.
+        for _ in 0..20 {
+            let answer = cluster.enroll(cluster.unused_address(1), copied.clone()).await;
+            assert_refused(answer, Code::PermissionDenied, "the call comes from");
+        }
+        // With a forged source address, the victim is called back, and has another key.
+        let answer = victim.enroll_with(cluster, &victim.key(), copied).await;
+        assert_refused(answer, Code::PermissionDenied, "does not have the key of the request");
+        victim.enroll(cluster).await;
+    });
+}

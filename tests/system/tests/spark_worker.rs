@@ -1,0 +1,130 @@
+//! The shipped Spark worker exits when the serving master disagrees with it, or when it has left.
+//! The test serves the master's page.
+
+use std::{
+    fs,
+    io::{BufRead, BufReader, Write},
+    net::TcpListener,
+    process::Command,
+    time::Duration,
+};
+
+use anyhow::ensure;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use vp_system_tests::{get, wait_until};
+use vp_testkit::processes::{Signal, signal};
+use vp_testkit::{address, components, next_subnet, program::Program};
+
+use crate::catalogue::{render, shipped};
+
+/// `CHECKS_IN_A_ROW` of the worker.
+const PATIENCE: usize = 6;
+const LIMIT: Duration = Duration::from_secs(90);
+
+struct Worker {
+    program: Program,
+    id: Value,
+    master: TcpListener,
+    folder: TempDir,
+}
+
+impl Worker {
+    /// Returns when the worker runs. The name `spark-master` does not exist yet.
+    /// `before`: shell commands, whose processes become children of the worker.
+    fn start(before: &str) -> Self {
+        let (folder, subnet) = (tempfile::tempdir().unwrap(), next_subnet());
+        let (own, at) = (address(subnet, 20).to_string(), folder.path().display().to_string());
+        fs::write(folder.path().join("hosts"), "").unwrap();
+        let here = |text: &String| {
+            text.replace("/components", &components().to_string_lossy())
+                .replace("127.36.2.20", &own)
+                .replace("=/h\"", &format!("={at}/hosts\""))
+                .replace("=/t\"", &format!("={at}\""))
+                .replace("/r/work", &format!("{at}/work"))
+        };
+        let role = render(&shipped(), "spark-worker");
+        let mut java = Command::new("sh");
+        java.args(["-c", &format!("{before} exec java \"$@\""), "sh", "-Dvp.leave.reminders=1"]);
+        java.arg("-Dvp.check.every_ms=20").args(role.command[1..].iter().map(here));
+        java.envs(role.environment.iter().map(|(name, value)| (name, here(value))));
+        java.env("SPARK_LOCAL_DIRS", &at).env("SPARK_LOCAL_HOSTNAME", &own);
+        let program = Program::start(java, &folder.path().join("log")).unwrap();
+        let master = TcpListener::bind((address(subnet, 21), 8080)).unwrap();
+        master.set_nonblocking(true).unwrap();
+        let id = wait_until("the worker's page answers", LIMIT, || {
+            let mut page: Value = serde_json::from_str(&get(&format!("{own}:8081"), "/json/")?)?;
+            Ok(Some(page["id"].take()))
+        });
+        Self { program, id: id.unwrap(), master, folder }
+    }
+
+    fn page(&self, state: &str, cores: u32) -> Value {
+        let other = json!({"id": "other", "state": "ALIVE", "coresused": 0});
+        let own = json!({"id": self.id, "state": state, "coresused": cores});
+        json!({"status": "ALIVE", "workers": [other, own]})
+    }
+
+    /// Answers `checks` requests with `page`, or fewer if the worker exits. Returns how it did.
+    fn answer(&mut self, page: &str, mut checks: usize) -> Option<String> {
+        let hosts = format!("{} spark-master\n", self.master.local_addr().unwrap().ip());
+        let path = self.folder.path().join("hosts");
+        if fs::read_to_string(&path).unwrap() != hosts {
+            fs::write(path, hosts).unwrap();
+        }
+        let answered = wait_until("the worker asks the master", LIMIT, || {
+            if let Some(status) = self.program.ended() {
+                return Ok(Some(Some(status)));
+            }
+            let (mut stream, _) = self.master.accept()?;
+            let request = BufReader::new(&stream).lines().map_while(Result::ok);
+            ensure!(request.take_while(|line| !line.is_empty()).count() > 0, "no request");
+            write!(stream, "HTTP/1.0 200 OK\r\n\r\n{page}")?;
+            checks -= 1;
+            Ok((checks == 0).then_some(None))
+        });
+        answered.unwrap()
+    }
+
+    fn ensure_exits(&mut self, page: &Value, reason: &str) {
+        let status = self.answer(&page.to_string(), 5 * PATIENCE);
+        let log = fs::read_to_string(self.folder.path().join("log")).unwrap();
+        assert_eq!(status.as_deref(), Some("exit status: 75"), "{log}");
+        assert!(log.contains(reason), "{log}");
+    }
+}
+
+#[test]
+fn a_worker_exits_only_if_a_serving_master_does_not_list_it_as_alive_for_a_while() {
+    let mut worker = Worker::start("");
+    let dead = worker.page("DEAD", 0);
+    for (page, checks) in [
+        (json!({"status": "STANDBY", "workers": []}).to_string(), PATIENCE + 1),
+        (json!({"status": "RECOVERING", "workers": []}).to_string(), PATIENCE + 1),
+        ("{".to_owned(), PATIENCE + 1),
+        (dead.to_string(), PATIENCE - 1),
+        (worker.page("ALIVE", 0).to_string(), PATIENCE + 1),
+        (dead.to_string(), PATIENCE - 1),
+        (worker.page("DECOMMISSIONED", 0).to_string(), PATIENCE + 1),
+    ] {
+        assert_eq!(worker.answer(&page, checks), None, "{page}");
+    }
+    worker.ensure_exits(&dead, "the master does not list it as alive");
+}
+
+#[test]
+fn a_worker_that_leaves_ignores_the_master_and_kills_an_executor_that_hangs() {
+    let mut worker = Worker::start("(trap '' PWR; exec sleep 120) &");
+    signal(worker.program.pid().as_raw(), Signal::SIGPWR);
+    let status = worker.answer(&worker.page("DEAD", 0).to_string(), usize::MAX);
+    let log = fs::read_to_string(worker.folder.path().join("log")).unwrap();
+    assert_eq!(status.as_deref(), Some("exit status: 0"), "{log}");
+    assert!(log.contains("hangs: it is killed"), "{log}");
+}
+
+#[test]
+fn a_worker_exits_if_the_master_counts_other_executors() {
+    let mut worker = Worker::start("");
+    let page = worker.page("ALIVE", 2);
+    worker.ensure_exits(&page, "its executors use 0 cores, the master counts 2");
+}

@@ -1,0 +1,99 @@
+//! Clients that know only the exports of `vpctl dev env`.
+
+use std::{fs, net::TcpStream, process::Command};
+
+use anyhow::ensure;
+use vp_jobs::JobId;
+use vp_system_tests::{Region, region::sample, wait_until};
+use vp_testkit::components;
+
+use crate::JOB_LIMIT;
+
+/// `web/tests/region.test.ts` moves the page's instances meanwhile.
+pub fn web_page(region: &Region) -> anyhow::Result<()> {
+    region.run_browser_test("tests/region.test.ts")
+}
+
+const APPLICATION: &str = r#"
+from pyspark.sql import SparkSession
+spark = SparkSession.builder.getOrCreate()
+print("sum", spark.sparkContext.parallelize(range(1000), 4).map(lambda number: number * number).sum())
+"#;
+
+/// Another Spark application must finish while the streaming job runs. It gets the core of a
+/// worker that the job cannot use.
+pub fn spark(region: &Region) -> anyhow::Result<()> {
+    let master = region.instance(&region.holder("spark-master-1")?)?.address.unwrap_or_default();
+    let listens = |port| TcpStream::connect((master.as_str(), port)).is_ok();
+    ensure!(listens(7077) && !listens(6066), "the master accepts submissions by REST");
+    let (spark, folder) = (components().join("spark"), region.scratch());
+    fs::write(folder.join("application.py"), APPLICATION)?;
+    let mut submit = Command::new("timeout");
+    submit
+        .arg("120")
+        .arg(spark.join("home/bin/spark-submit"))
+        .args(["--master", &region.env("SPARK_MASTER_URL")?])
+        .arg(folder.join("application.py"))
+        .env("SPARK_LOCAL_IP", "127.0.0.1")
+        .env("JDK_JAVA_OPTIONS", format!("-Djava.io.tmpdir={}", folder.display()))
+        // The workers' Python must be the driver's.
+        .env("PYSPARK_PYTHON", spark.join("bin/python"));
+    let output = region.run_client(&mut submit)?;
+    ensure!(output == "sum 332833500", "{output}");
+    Ok(())
+}
+
+const UPLOAD: &str = r#"
+import boto3, os, sys
+s3, ec2 = boto3.client("s3"), boto3.client("ec2")
+running = ec2.describe_instances(Filters=[{"Name": "instance-state-name", "Values": ["running"]}])["Reservations"]
+assert sum(len(one["Instances"]) for one in running) == 10, running
+key, path = sys.argv[1:]
+with open(path, "rb") as body:
+    answer = s3.put_object(Bucket=os.environ["VP_UPLOADS_BUCKET"], Key=key, Body=body, Metadata={"vp-recipe": "contact-sheet"})
+print(answer["ETag"].strip('"'))
+"#;
+
+/// boto3 uploads a video. Then the events of the upload and of the result come again, and no object
+/// of the job changes.
+pub fn s3(region: &Region) -> anyhow::Result<()> {
+    let key = "ein Video/Grüße + 100 % #1?.mp4";
+    let upload = || {
+        let mut python = Command::new(components().join("moto/bin/python"));
+        python.args(["-c", UPLOAD, key]).arg(sample("clip-10s.mp4")).env_clear();
+        region.run_client(&mut python)
+    };
+    let job = JobId::of(&region.bucket("uploads"), key, &upload()?, "contact-sheet");
+    let outputs = region.wait_job(job.as_str(), JOB_LIMIT)?;
+    ensure!(outputs.keys().eq(["contact-sheet.jpg"]), "{outputs:?}");
+
+    let (store, bucket) = (region.store(), region.bucket("results"));
+    let result = format!("jobs/{job}/result.json");
+    let objects = || -> anyhow::Result<Vec<_>> {
+        let mut listed = region.block_on(store.list(&bucket, ""))?;
+        listed.retain(|one| one.key.contains(job.as_str()) && one.key != result);
+        Ok(listed)
+    };
+    let closed = wait_until("the working files are deleted", JOB_LIMIT, || {
+        let now = objects()?;
+        Ok(now.iter().all(|one| !one.key.starts_with("work/")).then_some(now))
+    })?;
+    // How often Lambda functions have processed objects with this key or entity tag.
+    let processed = |object: &str| -> anyhow::Result<usize> {
+        let journal = fs::read_to_string(region.state().join("lambda/processed.jsonl"))?;
+        let done = journal.lines().filter(|line| line.contains(r#""done""#));
+        Ok(done.filter(|line| line.contains(object)).count())
+    };
+    let before = processed(key)?;
+    upload()?;
+    let (bytes, _) = region.block_on(store.get(&bucket, &result))?;
+    // Its new entity tag identifies this event: `publish` may not have finished the first one yet.
+    let bytes = [&bytes[..], b"\n"].concat().into();
+    let etag = region.block_on(store.put(&bucket, &result, bytes, "application/json"))?;
+    wait_until("register, ingest and publish have processed the events again", JOB_LIMIT, || {
+        Ok((processed(key)? >= before + 2 && processed(&etag)? > 0).then_some(()))
+    })?;
+    let now = objects()?;
+    ensure!(now == closed, "{closed:?} became {now:?}");
+    Ok(())
+}

@@ -1,0 +1,196 @@
+//! Every recipe of `pipeline/recipes/`, on a video that is converted as a whole and on one that is
+//! cut into segments. The results are decoded and compared with the source.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use anyhow::{Context, bail, ensure};
+use sha2::{Digest, Sha256};
+use vp_jobs::{Plan, Recipe, recipe::Output};
+use vp_system_tests::Region;
+
+use crate::JOB_LIMIT;
+
+const RECIPES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../pipeline/recipes");
+/// The picture has 16 × 9 blocks of 10 × 10 pixels.
+const BLOCKS: usize = 16 * 9;
+const FRAMES_A_SECOND: usize = 6;
+const TONE_HZ: usize = 500;
+
+/// What ffmpeg prints. `options` are separated by spaces.
+fn ffmpeg(before: &str, input: &Path, options: &str) -> anyhow::Result<Vec<u8>> {
+    let mut command = Command::new("ffmpeg");
+    command.args(["-nostdin", "-v", "error", "-y"]).args(before.split_whitespace());
+    command.arg("-i").arg(input).args(options.split_whitespace());
+    let output = command.current_dir(input.parent().context("no folder")?).output()?;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success() && errors.is_empty(), "{}: {errors}", input.display());
+    Ok(output.stdout)
+}
+
+/// Whether each block is bright in this second of a clip.
+fn pattern(second: usize) -> Vec<bool> {
+    let bits = Sha256::digest(second.to_string());
+    (0..BLOCKS).map(|block| bits[block / 8] >> (block % 8) & 1 == 1).collect()
+}
+
+/// A reddish video with a tone. It shows another pattern of blocks in each second.
+struct Clip {
+    path: PathBuf,
+    seconds: usize,
+}
+
+impl Clip {
+    fn make(folder: &Path, seconds: usize) -> anyhow::Result<Self> {
+        let blocks = (0..seconds).flat_map(pattern).map(|bright| if bright { 230 } else { 25 });
+        let raw = folder.join("blocks.raw");
+        fs::write(&raw, blocks.collect::<Vec<u8>>())?;
+        let options = format!(
+            "-f lavfi -i sine={TONE_HZ}:duration={seconds} -vf scale=160:90:flags=neighbor,\
+             format=yuv420p,lutyuv=v=140,fps={FRAMES_A_SECOND} -g 12 blocks-{seconds}.mp4"
+        );
+        ffmpeg("-f rawvideo -pix_fmt gray -video_size 16x9 -framerate 1", &raw, &options)?;
+        Ok(Self { path: folder.join(format!("blocks-{seconds}.mp4")), seconds })
+    }
+
+    /// For each frame of a file after these filters: the second of the clip that it shows.
+    fn seconds_shown(&self, file: &Path, filters: &str) -> anyhow::Result<Vec<usize>> {
+        let options = format!(
+            "-map 0:v:0 -vf {filters},scale=16:9:flags=area,format=gray -fps_mode passthrough \
+             -f rawvideo -"
+        );
+        let second_of = |frame: &[u8]| {
+            // A rectangle that is off by a few pixels has gray blocks.
+            let is = |(value, bright): (&u8, bool)| if bright { *value > 190 } else { *value < 65 };
+            let found = (0..self.seconds).find(|at| frame.iter().zip(pattern(*at)).all(is));
+            found.with_context(|| format!("a picture after {filters} is not of the source"))
+        };
+        ffmpeg("", file, &options)?.chunks(BLOCKS).map(second_of).collect()
+    }
+
+    fn check_sound(&self, file: &Path) -> anyhow::Result<()> {
+        let samples = ffmpeg("", file, "-map 0:a:0 -ac 1 -ar 8000 -f s8 -")?;
+        let length_s = samples.len() as f64 / 8000.0;
+        ensure!((length_s - self.seconds as f64).abs() < 0.1, "the sound lasts {length_s} s");
+        let signs: Vec<bool> = samples.iter().map(|sample| sample.cast_signed() > 4).collect();
+        let pitch_hz =
+            signs.windows(2).filter(|pair| pair == &[false, true]).count() / self.seconds;
+        ensure!(pitch_hz.abs_diff(TONE_HZ) < 10, "the sound has {pitch_hz} Hz");
+        Ok(())
+    }
+
+    fn check_video(&self, file: &Path, output: &Output) -> anyhow::Result<()> {
+        let length_s = output.seconds.map_or(self.seconds, |seconds| seconds as usize);
+        let start =
+            self.seconds * FRAMES_A_SECOND * output.start_percent.unwrap_or(0) as usize / 100;
+        let frames = start..start + length_s * FRAMES_A_SECOND;
+        let wanted: Vec<usize> = frames.map(|frame| frame / FRAMES_A_SECOND).collect();
+        let effect = output.effect.as_deref().unwrap_or_default();
+        if effect == "edges" {
+            return check_edges(file, &wanted);
+        }
+        let shown = self.seconds_shown(file, "null")?;
+        ensure!(shown == wanted, "its frames show the seconds {shown:?}");
+        // Four values of brightness, then blue and red.
+        let red = ffmpeg("", file, "-frames:v 1 -vf scale=2:2,format=yuv420p -f rawvideo -")?[5];
+        ensure!((red.abs_diff(128) <= 1) == (effect == "grayscale"), "its red is {red}");
+        Ok(())
+    }
+
+    fn check_contact_sheet(&self, file: &Path, output: &Output) -> anyhow::Result<()> {
+        let (columns, rows) = output.columns.zip(output.rows).context("no layout")?;
+        for tile in 0..columns * rows {
+            let (left, top) = (4 + tile % columns * 164, 4 + tile / columns * 94);
+            let shown = self.seconds_shown(file, &format!("crop=160:90:{left}:{top}"))?;
+            let wanted = self.seconds * (2 * tile + 1) as usize / (2 * columns * rows) as usize;
+            ensure!(shown == [wanted], "tile {tile} shows the second {shown:?}, not {wanted}");
+        }
+        Ok(())
+    }
+
+    fn check_thumbnails(&self, file: &Path, output: &Output) -> anyhow::Result<()> {
+        let text = fs::read_to_string(file)?;
+        let cues: Vec<&str> = text.trim().split("\n\n").skip(1).collect();
+        let starts = (0..self.seconds).step_by(output.every_s.context("no interval")? as usize);
+        ensure!(cues.len() == starts.len(), "{text}");
+        for (cue, start) in cues.iter().zip(starts) {
+            ensure!(cue.starts_with(&format!("00:00:{start:02}.000 --> ")), "{cue}");
+            let picture = cue.lines().nth(1).and_then(|line| line.split_once("#xywh="));
+            let (sheet, rectangle) = picture.with_context(|| cue.to_string())?;
+            let numbers: Vec<&str> = rectangle.split(',').collect();
+            let [left, top, width, height] = numbers[..] else { bail!("{cue}") };
+            let crop = format!("crop={width}:{height}:{left}:{top}");
+            let shown = self.seconds_shown(&file.with_file_name(sheet), &crop)?;
+            ensure!(shown == [start], "{cue} shows the second {shown:?}");
+        }
+        Ok(())
+    }
+
+    fn check(&self, file: &Path, output: &Output) -> anyhow::Result<()> {
+        if output.audio.is_some() {
+            self.check_sound(file)?;
+        }
+        match output.kind.as_str() {
+            "transcode" | "hls" => self.check_video(file, output)?,
+            "audio" => ensure!(self.seconds_shown(file, "null").is_err(), "it has pictures"),
+            "poster" => ensure!(self.seconds_shown(file, "null")? == [self.seconds / 10]),
+            "contact_sheet" => self.check_contact_sheet(file, output)?,
+            "thumbnails" => self.check_thumbnails(file, output)?,
+            kind => bail!("add a check for the kind {kind}"),
+        }
+        Ok(())
+    }
+}
+
+/// In the rows through the middle of the blocks, only borders between a bright and a dark block are
+/// bright. The filter misses many of them: it drops an edge that lies exactly between two pixels.
+fn check_edges(file: &Path, seconds: &[usize]) -> anyhow::Result<()> {
+    let frames = ffmpeg("", file, "-map 0:v:0 -vf format=gray -f rawvideo -")?;
+    ensure!(frames.len() == 160 * 90 * seconds.len(), "{} frames", frames.len() / (160 * 90));
+    for (frame, second) in frames.chunks(160 * 90).zip(seconds) {
+        let has_edge = |block: &usize| {
+            let left = (block / 16 * 10 + 5) * 160 + block % 16 * 10;
+            frame[left - 2..left + 2].iter().any(|value| *value > 128)
+        };
+        let edges: Vec<_> = (0..BLOCKS).filter(|block| block % 16 > 0).filter(has_edge).collect();
+        let blocks = pattern(*second);
+        let are_borders = edges.iter().all(|block| blocks[*block] != blocks[block - 1]);
+        ensure!(edges.len() >= 5 && are_borders, "second {second} has edges left of {edges:?}");
+    }
+    Ok(())
+}
+
+pub fn all(region: &Region) -> anyhow::Result<()> {
+    let clips = [Clip::make(region.scratch(), 10)?, Clip::make(region.scratch(), 40)?];
+    let mut jobs = Vec::new();
+    for name in vp_jobs::recipe::known(Path::new(RECIPES))? {
+        for clip in &clips {
+            let job = region.submit(&clip.path.to_string_lossy(), &name)?;
+            jobs.push((job, clip, Recipe::load(Path::new(RECIPES), &name)?));
+        }
+    }
+    ensure!(!jobs.is_empty(), "there are no recipes");
+    let (store, bucket) = (region.store(), region.bucket("results"));
+    let mut wrong = Vec::new();
+    for (job, clip, recipe) in jobs {
+        region.wait_job(&job, JOB_LIMIT)?;
+        let (plan, _) = region.block_on(store.get(&bucket, &format!("jobs/{job}/plan.json")))?;
+        let is_cut = !Plan::from_bytes(&plan)?.segments.is_empty();
+        ensure!(is_cut == (clip.seconds > 30 && recipe.shows_all_frames()), "{}", recipe.name);
+        let folder = region.scratch().join(&job);
+        region.json(&["jobs", "fetch", &job, "--output", &folder.to_string_lossy()])?;
+        for output in &recipe.outputs {
+            if let Err(error) = clip.check(&folder.join(&output.name), output) {
+                wrong.push(format!(
+                    "{} of {}, {} s: {error}",
+                    output.name, recipe.name, clip.seconds
+                ));
+            }
+        }
+    }
+    ensure!(wrong.is_empty(), "{}", wrong.join("\n"));
+    Ok(())
+}
