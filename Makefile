@@ -31,7 +31,7 @@ help: ## list the targets
 	@echo "After make image: bin/vpctl dev up && bin/vpctl submit VIDEO --wait"
 
 demo: image ## start a region, convert videos, add workers and terminate an instance
-	@tests/demo
+	@tests/demo/run
 
 build: ## compile the programs into bin/, and get Kafka, Spark and the other components
 	@$(call ensure,programs $(COMPONENTS),build)

@@ -497,7 +497,7 @@ pub struct UpArguments {
     /// N of 10.N.0.0/16 or 127.N.0.0/16 [default: the first free from 20]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(20..=254))]
     pub network: Option<u8>,
-    /// Kind of instances [default: machines as root after ami/image, else processes]
+    /// Kind of instances [default: machines as root after make image, else processes]
     #[arg(long, value_name = "KIND")]
     pub instances: Option<InstanceKind>,
     /// Size of the group core [default: as in the spec, else 3]

@@ -9,6 +9,7 @@ use crate::{run, store::Store};
 const NAME: &str = "360p.mp4";
 
 #[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
 async fn a_result_is_downloaded_only_if_it_has_the_announced_bytes() {
     let store = Store::start().await;
     let job = &JobId::of("uploads", "clip.mp4", "e", "default");
@@ -47,6 +48,7 @@ async fn a_result_is_downloaded_only_if_it_has_the_announced_bytes() {
 }
 
 #[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
 async fn a_job_can_be_repeated_only_after_its_end() {
     let store = Store::start().await;
     let (objects, key) = (&store.objects, "ada/1/clip.mp4");
@@ -83,6 +85,7 @@ async fn a_job_can_be_repeated_only_after_its_end() {
 }
 
 #[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
 async fn a_job_says_that_no_driver_runs() {
     let store = Store::start().await;
     let job = &JobId::of("uploads", "clip.mp4", "e", "default");

@@ -1,5 +1,4 @@
-//! A real S3 server with the pipeline's buckets, and `vpctl` with the settings for it. Needs the
-//! components (`make setup`).
+//! A real S3 server with the pipeline's buckets, and `vpctl` with the settings for it.
 
 use std::{net::SocketAddr, process::Command};
 

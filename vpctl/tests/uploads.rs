@@ -28,6 +28,7 @@ fn size(folder: &Path) -> u64 {
 }
 
 #[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
 async fn an_interrupted_upload_leaves_nothing_in_s3() {
     let store = Store::start().await;
     // Parts that were uploaded, wherever the server keeps them.

@@ -8,6 +8,7 @@ use vp_config::clock::unix_ms;
 use crate::{run, store::Store};
 
 #[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
 async fn a_removed_user_keeps_the_name_and_tokens_end_with_the_password() {
     let store = Store::start().await;
     let user = |arguments: &[&str], code, errors: &[&str]| {

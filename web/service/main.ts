@@ -5,7 +5,7 @@ import { serve } from "@hono/node-server";
 import { Accounts } from "./accounts.ts";
 import { Actions } from "./actions.ts";
 import { createApp } from "./app.ts";
-import { buildAssets } from "./assets.ts";
+import { readAssets } from "./assets.ts";
 import { startBackground } from "./background.ts";
 import { ClusterWatch } from "./cluster.ts";
 import { Feed } from "./feed.ts";
@@ -37,16 +37,16 @@ function settingsOrExit(): Settings {
 const settings = settingsOrExit();
 const { buckets } = settings;
 const store = new Store({ region: settings.awsRegion, endpoint: settings.s3Endpoint });
-const { redisPrimary, redisReplicas, hostsFile } = settings;
+const { redisPrimary, redisReplicas, redisAccess } = settings;
 const signer = new Signer(store, buckets.cluster);
 const cache = redisPrimary
-  ? new JobCache<Entry>(newClient(redisPrimary, hostsFile, 1000), signer)
+  ? new JobCache<Entry>(newClient(redisPrimary, redisAccess, 1000), signer)
   : undefined;
 const index = new JobIndex(store, buckets, cache);
 const cluster = new ClusterWatch(store, buckets.cluster);
 // Tries the replicas first, then the primary.
 const feed = new Feed(
-  { servers: [...redisReplicas, redisPrimary ?? ""], hostsFile },
+  { servers: [...redisReplicas, redisPrimary ?? ""], access: redisAccess },
   {
     connected: () => index.setFeed(true),
     created: (keys) => index.created(keys),
@@ -65,7 +65,7 @@ const app = createApp({
   actions,
   cluster,
   recipes: await readRecipes(settings.recipes),
-  assets: await buildAssets(path.join(import.meta.dirname, "../page")),
+  assets: await readAssets(path.join(import.meta.dirname, "page")),
   accounts,
   quota,
   proxies: settings.proxies,

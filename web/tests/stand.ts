@@ -5,7 +5,7 @@ import type { ChildProcess } from "node:child_process";
 import { mkdir, mkdtemp, rm } from "node:fs/promises";
 import { createServer } from "node:net";
 import type { AddressInfo } from "node:net";
-import { homedir, tmpdir } from "node:os";
+import { tmpdir } from "node:os";
 import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import {
@@ -27,7 +27,7 @@ import { Signer } from "../service/signer.ts";
 
 export const components =
   process.env["VP_COMPONENTS"] ??
-  path.join(process.env["VP_CACHE"] ?? path.join(homedir(), ".cache/vp"), "components");
+  path.join(import.meta.dirname, "../../build/components");
 export const buckets = {
   uploads: "test-uploads",
   results: "test-results",
@@ -162,7 +162,7 @@ export async function stand(more: Record<string, string> = {}, settings: object 
   const start = async () => {
     const service = spawn(
       process.execPath,
-      [path.join(import.meta.dirname, "../service/main.ts")],
+      [path.join(components, "web/service.mjs")],
       {
         env: {
           PATH: process.env["PATH"],

@@ -117,7 +117,12 @@ impl Cgroup {
         }
         let binds = self.folders.iter().filter_map(|folder| {
             let hierarchy = folder.parent()?.parent()?;
-            Some(format!("--bind={}:{}", folder.display(), hierarchy.display()))
+            // In these two, systemd-nspawn moves PID 1 into a subgroup. journald fails unless that
+            // is the machine's root.
+            let is_managed = hierarchy.ends_with("systemd") || hierarchy.ends_with("unified");
+            let root = if is_managed { folder.join("payload") } else { folder.clone() };
+            std::fs::create_dir_all(&root).ok()?;
+            Some(format!("--bind={}:{}", root.display(), hierarchy.display()))
         });
         std::iter::once(format!("--tmpfs={BASE}")).chain(binds).collect()
     }

@@ -20,6 +20,6 @@ pub struct Config {
     pub secret_access_key: String,
     /// N of the region's network.
     pub network: u8,
-    /// Instances are machines that boot this root file system (`ami/image`); `None`: processes.
+    /// Instances are machines that boot this root file system (`make image`); `None`: processes.
     pub machines: Option<PathBuf>,
 }

@@ -89,10 +89,10 @@ pub(super) fn machine(options: &UpOptions) -> Result<(), RegionError> {
     let mut missing = missing_programs(options);
     missing.extend(missing_components(options));
     if options.coordinators {
-        missing.extend(missing_tool("curl", "curl", "make setup"));
-        missing.extend(missing_tool("java", "openjdk-17-jre-headless", "make setup"));
-        missing.extend(missing_tool("ffmpeg", "ffmpeg", "make setup"));
-        missing.extend(missing_tool("ffprobe", "ffmpeg", "make setup"));
+        missing.extend(missing_tool("curl", "curl", "make build"));
+        missing.extend(missing_tool("java", "openjdk-17-jre-headless", "make build"));
+        missing.extend(missing_tool("ffmpeg", "ffmpeg", "make build"));
+        missing.extend(missing_tool("ffprobe", "ffmpeg", "make build"));
     }
     missing.extend(options.machines.iter().flat_map(|image| missing_for_machines(image)));
     missing.extend(too_little(options, free_disk_mib(&options.state), available_memory_mib()));
@@ -107,10 +107,10 @@ fn missing_for_machines(image: &Path) -> Vec<String> {
             "only root can boot machines: run as root, or with --instances processes".to_owned(),
         );
     }
-    missing.extend(missing_tool("systemd-nspawn", "systemd-container", "ami/image"));
-    missing.extend(missing_tool("ip", "iproute2", "ami/image"));
+    missing.extend(missing_tool("systemd-nspawn", "systemd-container", "make image"));
+    missing.extend(missing_tool("ip", "iproute2", "make image"));
     if !image.join("sbin/init").exists() {
-        missing.push(format!("the image is not in {}: run ami/image", image.display()));
+        missing.push(format!("the image is not in {}: run make image, which needs micromamba", image.display()));
     }
     missing
 }
@@ -119,7 +119,7 @@ fn missing_programs(options: &UpOptions) -> Vec<String> {
     let mut missing = Vec::new();
     let mut programs = vec!["vp-localcloud"];
     if options.coordinators {
-        programs.extend([COORDINATOR, "vp-agent"]);
+        programs.extend([COORDINATOR, "vp-agent", "vp-sandbox"]);
     }
     if options.lambda {
         programs.extend(["vp-ingest", "vp-publish", "vp-notify"]);
@@ -158,7 +158,7 @@ fn missing_components(options: &UpOptions) -> Vec<String> {
     let absent =
         wanted.into_iter().filter(|component| !options.components.join(component).exists());
     missing.extend(absent.map(|component| {
-        format!("component {component} is not in {}: run make setup", options.components.display())
+        format!("component {component} is not in {}: run make build", options.components.display())
     }));
     missing
 }
@@ -375,7 +375,7 @@ mod tests {
         wanted.components = folder.path().to_path_buf();
         wanted.roles = shipped_roles();
         let error = machine(&wanted).unwrap_err().to_string();
-        for word in ["vp-agent", "make build", "versitygw", "zookeeper/lib", "make setup"] {
+        for word in ["vp-agent", "make build", "versitygw", "zookeeper/lib", "make build"] {
             assert!(error.contains(word), "{word} in {error}");
         }
     }

@@ -40,7 +40,7 @@ pub struct UpOptions {
     pub coordinators: bool,
     /// Lambda service and functions are started.
     pub lambda: bool,
-    /// Instances are systemd-nspawn machines that boot this root file system (`ami/image`), not
+    /// Instances are systemd-nspawn machines that boot this root file system (`make image`), not
     /// processes.
     pub machines: Option<PathBuf>,
 }
@@ -63,7 +63,7 @@ impl UpOptions {
             instance_type: None,
             lease_ms: 4000,
             spec_yaml: None,
-            components: default_components(),
+            components: variable("VP_COMPONENTS").unwrap_or_else(|| clone.join("build/components")),
             roles: clone.join("roles"),
             listen: None,
             image: clone.join("ami"),
@@ -79,7 +79,7 @@ impl UpOptions {
     /// Selects machines or processes as instances. `None`: as recorded, or in a new region machines
     /// if possible.
     pub fn set_instances(&mut self, machines: Option<bool>) {
-        let image = self.components.parent().unwrap_or(&self.components).join("image/root");
+        let image = self.components.parent().unwrap_or(&self.components).join("image");
         let possible = || nix::unistd::geteuid().is_root() && image.join("sbin/init").exists();
         let recorded = || Record::load(&self.state).ok().map(|record| record.machines);
         if machines.or_else(recorded).unwrap_or_else(possible) {
@@ -100,13 +100,6 @@ pub struct DownOptions {
 pub fn state_of(name: &str) -> PathBuf {
     let base = variable("XDG_STATE_HOME").or_else(|| Some(variable("HOME")?.join(".local/state")));
     base.unwrap_or_else(|| PathBuf::from(".vp-state")).join("vp").join(name)
-}
-
-/// `$VP_COMPONENTS`, else `${VP_CACHE:-$HOME/.cache/vp}/components`.
-fn default_components() -> PathBuf {
-    let home = variable("HOME").unwrap_or_default();
-    let cache = variable("VP_CACHE").unwrap_or_else(|| home.join(".cache/vp"));
-    variable("VP_COMPONENTS").unwrap_or_else(|| cache.join("components"))
 }
 
 fn variable(name: &str) -> Option<PathBuf> {

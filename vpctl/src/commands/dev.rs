@@ -132,7 +132,7 @@ async fn up(options: &UpOptions, screen: &Screen, wait: Option<Duration>) -> Exi
     if region.kubernetes_address().is_none() {
         text.push_str(
             "  Its instances are groups of processes, without Kubernetes. \
-             For machines, run `ami/image`, then `vpctl dev up` as root.\n",
+             For machines, run `make image`, then `vpctl dev up` as root.\n",
         );
     }
     view::show(screen, &answer, if code == 0 { &text } else { "" })?;

@@ -1,0 +1,84 @@
+# Rules for the root file system that machines boot, and for the images of their pods.
+# `ami/install` adds the files of this clone. Nothing here mounts or needs a loop device.
+
+IMAGE := build/image build/containers.tar
+
+# mmdebstrap checks the signatures of Debian's archive.
+debian = mmdebstrap --mode=root --skip=chroot/mount --aptopt='Apt::Install-Recommends "false"' \
+	$(foreach folder,doc locale man,--dpkgopt='path-exclude=/usr/share/$(folder)/*')
+PACKAGES := $(shell grep -v '^\#' ami/packages | paste -sd,)
+CONTAINER_PACKAGES := base-files,ca-certificates,dash,libc6
+VP := /usr/lib/vp
+
+# Once a day, asks Debian for the versions. The list changes only if one of them has changed.
+build/debian-versions: ami/packages build/checked/$(shell date +%F)
+	$(debian) --variant=minbase --include=$(PACKAGES),redis-tools,catatonit --simulate --verbose \
+		trixie /dev/null 2>&1 | sed -n 's/^Inst \([^ ]*\) (\([^ ]*\).*/\1 \2/p' | \
+		sort -u >$@.new || { echo "Debian's archive does not answer: no updates"; cp $@ $@.new; }
+	cmp -s $@.new $@ || mv $@.new $@
+build/checked/%:
+	mkdir -p $(@D); touch $@
+
+# Java's package needs the folder of its manual pages. Without /proc, Java needs its library path.
+build/debian: build/debian-versions
+	$(begin)
+	LD_LIBRARY_PATH=/usr/lib/jvm/java-21-openjdk-$$(dpkg --print-architecture)/lib \
+		$(debian) --quiet --variant=minbase --include=$(PACKAGES) \
+		--essential-hook='mkdir -p "$$1/usr/share/man/man1"' trixie $@.new
+	$(finish)
+
+$C/kubernetes: $(PINS)/conda/kubernetes.txt
+	$(begin); $(conda); $(finish)
+
+# Hard links, not copies: the files are large, and nothing changes them.
+build/image: build/debian $(addprefix $C/,zookeeper kafka spark spark-roles kubernetes) \
+		$C/bin/flanneld ami/image.mk
+	$(begin)
+	cp --archive --link build/debian $@.new
+	mkdir -p $@.new$(VP)/components/spark
+	cp --archive --link $C/{zookeeper,kafka,spark-roles} $@.new$(VP)/components/
+	cp --archive --link $C/spark/{packages,home,jars} $@.new$(VP)/components/spark/
+	chroot $@.new python3 -m venv --without-pip $(VP)/components/spark
+	$(call python,$@.new$(VP)/components/spark)
+	chroot $@.new python3 -m compileall -q $(VP)/components/spark/packages
+	chmod --recursive go=u-w $@.new$(VP)
+	ln $C/kubernetes/bin/kube{-apiserver,-controller-manager,-proxy,-scheduler,ctl,let} \
+		$C/bin/flanneld $@.new/usr/local/bin/
+	: "Debian's containerd brings an older runc. This folder is earlier in PATH."
+	ln $C/kubernetes/bin/runc $@.new/usr/local/sbin/
+	cat build/debian-versions $(PINS)/conda/kubernetes.txt $(PINS)/go/*.pin >$@.new$(VP)/versions
+	: "Each machine writes its own at its first boot."
+	cd $@.new/etc && rm -f hostname machine-id resolv.conf && touch machine-id resolv.conf
+	: "Debian gives these folders to polkit's user, which only needs to read them."
+	install --directory --owner=root --mode=755 $@.new/{etc,usr/share}/polkit-1/rules.d
+	systemctl --quiet --root=$@.new mask containerd.service etcd.service \
+		{apt-daily,apt-daily-upgrade,dpkg-db-backup,fstrim}.timer
+	$(finish)
+
+# The Debian files of a container: the package in the target's name, and what it needs.
+build/container-with-%: build/debian-versions
+	$(begin)
+	$(debian) --quiet --variant=extract --include=$(CONTAINER_PACKAGES),$* trixie $@.new
+	rm -rf $@.new/{dev/*,var/cache,var/lib/apt,usr/share/{doc,locale,man}}
+	cat $@.new/usr/share/ca-certificates/*/*.crt >$@.new/etc/ssl/certs/ca-certificates.crt
+	$(finish)
+
+# $(call insert,IMAGE,FROM,TO): adds a layer. The paths are those that the roles name.
+insert = umoci insert --no-history --image $@.new:localhost/vp/$(1):1 $(2) $(3)
+build/containers.tar: $(addprefix build/container-with-,catatonit redis-tools) $C/bin/coredns \
+		$(addprefix $C/,node web redis) $(wildcard pipeline/recipes/*) ami/image.mk
+	$(begin)
+	umoci init --layout $@.new
+	for name in pause coredns redis web; do umoci new --image $@.new:localhost/vp/$$name:1; done
+	$(call insert,pause,build/container-with-catatonit/usr/bin/catatonit,/pause)
+	umoci config --no-history --image $@.new:localhost/vp/pause:1 --config.user 65535:65535 \
+		--config.entrypoint /pause --config.cmd -P
+	$(call insert,coredns,$C/bin/coredns,/coredns)
+	$(call insert,redis,build/container-with-redis-tools,/)
+	$(call insert,redis,$C/redis,$(VP)/components/redis)
+	$(call insert,web,build/container-with-catatonit,/)
+	$(call insert,web,$C/node,$(VP)/components/node)
+	$(call insert,web,$C/web,$(VP)/components/web)
+	$(call insert,web,pipeline/recipes,$(VP)/recipes)
+	umoci gc --layout $@.new
+	rm -f $@; tar --create --file $@ --directory $@.new .; rm -r $@.new
