@@ -1,6 +1,9 @@
 //! Which live nodes leave their group, and when their drain starts.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cell::LazyCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use super::{Decision, Managed, demand::running_tasks};
 use crate::{
@@ -90,10 +93,11 @@ impl<'a> Managed<'a> {
     /// Starts the drain of a node whose replacement is ready, and says what the others wait for.
     fn continue_leaving(self, decision: &mut Decision) {
         let (state, tasks) = (self.state, running_tasks(self.state, self.obs));
+        let unusable = LazyCell::new(|| self.unusable_workers());
         let leaves = |(_, node): &(&NodeId, &Node)| node.is_live() && node.leaving.is_some();
         for (id, node) in state.nodes_of(self.group).filter(leaves) {
             let reason = if node.lifecycle == Lifecycle::Ready {
-                if self.is_replaced(node) || self.is_unusable_worker(id) {
+                if self.is_replaced(node) || unusable.contains(id) {
                     decision.commands.push(Command::DrainReplaced { node: id.clone() });
                     continue;
                 }
@@ -119,9 +123,9 @@ impl<'a> Managed<'a> {
         })
     }
 
-    /// Such a node has no data and gets no tasks, so nothing is lost if it leaves first.
-    fn is_unusable_worker(self, id: &NodeId) -> bool {
-        self.group == Group::Workers && unready(self.state, self.obs).contains(id)
+    /// Such nodes have no data and get no tasks, so nothing is lost if they leave first.
+    fn unusable_workers(self) -> BTreeSet<&'a NodeId> {
+        if self.group == Group::Workers { unready(self.state, self.obs) } else { BTreeSet::new() }
     }
 
     fn is_heard(self, id: &NodeId) -> bool {
@@ -182,14 +186,14 @@ impl<'a> Managed<'a> {
         if !is_complete {
             return self.block(decision, GateReason::GroupIncomplete);
         }
-        let unhealthy = self.unhealthy();
+        let (unhealthy, unusable) = (self.unhealthy(), self.unusable_workers());
         // The node may be the cause, for example because its type is too small.
         let is_alone = |id: &NodeId| unhealthy.iter().all(|(_, node)| *node == Some(id));
         // An image may break all workers. An unhealthy replacement still blocks the next one.
-        due.sort_by_cached_key(|(id, _)| !self.is_unusable_worker(id));
+        due.sort_by_cached_key(|(id, _)| !unusable.contains(id));
         let is_due = |id: &NodeId| due.iter().any(|(other, _)| *other == id);
         let only_due_fail = unhealthy.iter().all(|(_, node)| node.is_some_and(is_due));
-        let is_safe = |id: &NodeId| is_alone(id) || (only_due_fail && self.is_unusable_worker(id));
+        let is_safe = |id: &NodeId| is_alone(id) || (only_due_fail && unusable.contains(id));
         match (due.iter().find(|(id, _)| is_safe(id)), unhealthy.first()) {
             (Some(&(id, why)), _) => {
                 decision.commands.push(Command::NodeLeaves { node: id.clone(), why });
