@@ -283,12 +283,12 @@ impl<S: Supervisor> Executor<S> {
         for folder in [&config, &layout.run_dir(slot), &layout.log_dir(slot)] {
             make_folder(folder)?;
         }
+        fs::set_permissions(&config, fs::Permissions::from_mode(0o700))
+            .map_err(FileError::of("protect", &config))?;
         probes.forget_answers()?;
         for (name, content) in &rendered.files {
             replace_volatile(&config.join(name), content.as_bytes())?;
         }
-        fs::set_permissions(&config, fs::Permissions::from_mode(0o700))
-            .map_err(FileError::of("protect", &config))?;
         self.write_issued_files(slot, wanted)?;
         let mut environment = self.settings.environment.clone();
         fail_point!("executor::rendered");

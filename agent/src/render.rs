@@ -114,6 +114,9 @@ fn describe(error: &minijinja::Error) -> String {
     }
 }
 
+/// With so few vCPUs, a JVM's optimising compiler and parallel collector cost more than they gain.
+const SMALL_VCPUS: u32 = 2;
+
 pub struct Renderer {
     environment: Environment<'static>,
     values: Value,
@@ -124,12 +127,15 @@ impl Renderer {
     pub fn new(context: &Context, ports: &BTreeMap<String, u16>) -> Self {
         // A JVM ignores TMPDIR. The third flag stops it from writing data for `jps` to /tmp, which
         // it would leave there when it is killed. Quotes: a path can contain blanks.
-        let java_flags = format!(
+        let mut java_flags = format!(
             "\"-Djdk.net.hosts.file={}\" \"-Djava.io.tmpdir={}\" -XX:+PerfDisableSharedMem \
              -Dsun.net.inetaddr.ttl=1 -Dsun.net.inetaddr.negative.ttl=0",
             context.hosts_file.display(),
             context.temp_dir.display(),
         );
+        if context.node.vcpus <= SMALL_VCPUS {
+            java_flags += " -XX:+UseSerialGC -XX:TieredStopAtLevel=1";
+        }
         let values = context! {
             ports,
             java_flags,

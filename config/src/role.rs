@@ -7,15 +7,15 @@ use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 
-/// The rule for role names, which are part of folder names and host names.
+/// The rule for role names, which are part of the names of folders, hosts and users.
 pub const NAME_RULE: &str =
-    "a role name has lower-case letters, digits and hyphens, 48 at most; a letter is first";
+    "a role name has lower-case letters, digits and hyphens, 28 at most; a letter is first";
 
 /// Whether the name follows [`NAME_RULE`].
 pub fn is_name(name: &str) -> bool {
     let allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     name.starts_with(|c: char| c.is_ascii_lowercase())
-        && name.len() <= 48
+        && name.len() <= 28
         && !name.ends_with('-')
         && name.chars().all(allowed)
 }
@@ -58,6 +58,10 @@ pub struct Role {
     /// cluster that request NAME get the same key.
     #[serde(default)]
     pub shared_keys: Vec<String>,
+    /// Passwords from the coordinators: `params.NAME_password` in templates. All slots of the
+    /// cluster that request NAME get the same one.
+    #[serde(default)]
+    pub passwords: Vec<String>,
     #[serde(default)]
     pub ports: BTreeMap<String, u16>,
     /// Environment variables; the values are templates.

@@ -1,5 +1,4 @@
-//! The Lambda service with a real S3 server: retries, a killed service, lost events. Needs the
-//! components (`make setup`).
+//! The Lambda service with a real S3 server: retries, a killed service, lost events.
 #![allow(clippy::unwrap_used, reason = "a test's unwrap is its assertion, in its helpers too")]
 
 use std::{
@@ -32,6 +31,7 @@ fn host() -> Ipv4Addr {
 /// attempt adds a line to the file `seen`.
 const FUNCTION: &str = r#"#!/usr/bin/env python3
 import json, os, sys, time, urllib.request
+assert os.geteuid() != 0, "a function is never root"
 api = os.environ["AWS_LAMBDA_RUNTIME_API"] + "/2018-06-01/runtime/invocation"
 def call(path, body=None):
     return urllib.request.urlopen(urllib.request.Request(api + path, data=body))
@@ -54,7 +54,8 @@ while True:
 /// Begins an upload, never completes it, and prints its age in seconds when S3 has aborted it.
 const ABANDON: &str = r#"
 import boto3, sys, time
-s3 = boto3.client("s3", endpoint_url=sys.argv[1], region_name="us-east-1", aws_access_key_id="test", aws_secret_access_key="testtest")
+s3 = boto3.client("s3", endpoint_url=sys.argv[1], region_name="us-east-1",
+                  aws_access_key_id="test", aws_secret_access_key="testtest")
 video = {"Bucket": "shell", "Key": "ada/abandoned.mp4"}
 begun = time.time()
 upload = s3.create_multipart_upload(**video)["UploadId"]
@@ -93,11 +94,14 @@ impl Fixture {
         fs::write(&program, FUNCTION).unwrap();
         fs::set_permissions(&program, PermissionsExt::from_mode(0o755)).unwrap();
         let seen = folder.path().join("seen").display().to_string();
+        fs::write(&seen, "").unwrap();
+        fs::set_permissions(&seen, PermissionsExt::from_mode(0o666)).unwrap();
         let path = std::env::var("PATH").unwrap();
         let function = Function {
             name: "act".into(),
             program,
             environment: BTreeMap::from([("PATH".into(), path), ("SEEN".into(), seen)]),
+            folders: BTreeMap::new(),
             timeout_ms: 2_000,
             concurrency: 1,
             bucket: "shell".into(),
@@ -159,6 +163,7 @@ impl Fixture {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the S3 server and Python: run make test"]
 async fn every_event_is_delivered_with_three_attempts_also_after_the_service_was_killed() {
     let mut lambda = Fixture::start().await;
 

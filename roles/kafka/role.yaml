@@ -19,8 +19,6 @@ command:
   - "{{ components }}/kafka/lib/*"
   - "-Xms{{ [[320, node.memory_mib // 6] | max, 4096] | min }}m"
   - "-Xmx{{ [[320, node.memory_mib // 6] | max, 4096] | min }}m"
-  - "-XX:+UseSerialGC"
-  - "-XX:TieredStopAtLevel=1"
   - "-XX:+ExitOnOutOfMemoryError"
   - "-Djava.net.preferIPv4Stack=true"
   - "-Dlog4j.configuration=file:{{ config_dir }}/log4j.properties"

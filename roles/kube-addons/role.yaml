@@ -6,8 +6,10 @@ after: [kube-apiserver]
 resources: {memory_mib: 50}
 certificates:
   client: {user: kube-addons, group: "system:masters"}
+# For the pods of Redis and of the web page.
+passwords: [redis]
 files:
-  kubeconfig: kubeconfig.j2
+  kubeconfig: ../kubelet/kubeconfig.j2
   start.sh: start.sh.j2
   access.yaml: ../../deploy/kubernetes/access.yaml.j2
   dns.yaml: ../../deploy/kubernetes/dns.yaml.j2

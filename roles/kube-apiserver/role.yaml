@@ -20,7 +20,7 @@ environment:
   HTTP2_READ_IDLE_TIMEOUT_SECONDS: "3"
   HTTP2_PING_TIMEOUT_SECONDS: "2"
 command:
-  - "{{ components }}/kubernetes/bin/kube-apiserver"
+  - kube-apiserver
   - "--etcd-servers=https://{{ members['etcd'] | map(attribute='name') | join(':2379,https://') }}:2379"
   - "--etcd-cafile={{ config_dir }}/root.crt"
   - "--etcd-certfile={{ config_dir }}/client.crt"

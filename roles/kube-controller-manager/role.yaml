@@ -11,9 +11,9 @@ certificates:
   client: {user: "system:kube-controller-manager"}
 shared_keys: [service-accounts]
 environment: {HTTP2_READ_IDLE_TIMEOUT_SECONDS: "3", HTTP2_PING_TIMEOUT_SECONDS: "2"}
-files: {kubeconfig: kubeconfig.j2}
+files: {kubeconfig: ../kubelet/kubeconfig.j2}
 command:
-  - "{{ components }}/kubernetes/bin/kube-controller-manager"
+  - kube-controller-manager
   - "--kubeconfig={{ config_dir }}/kubeconfig"
   - "--bind-address={{ node.address }}"
   - "--cert-dir={{ run_dir }}"

@@ -10,9 +10,9 @@ ports: {health: 10256}
 certificates:
   client: {user: "system:kube-proxy"}
 environment: {HTTP2_READ_IDLE_TIMEOUT_SECONDS: "3", HTTP2_PING_TIMEOUT_SECONDS: "2"}
-files: {kubeconfig: kubeconfig.j2, kube-proxy.yaml: kube-proxy.yaml.j2}
+files: {kubeconfig: ../kubelet/kubeconfig.j2, kube-proxy.yaml: kube-proxy.yaml.j2}
 command:
-  - "{{ components }}/kubernetes/bin/kube-proxy"
+  - kube-proxy
   - "--config={{ config_dir }}/kube-proxy.yaml"
   - "--hostname-override={{ node.instance_id }}"
 nice: 0

@@ -9,9 +9,9 @@ ports: {health: 10259}
 certificates:
   client: {user: "system:kube-scheduler"}
 environment: {HTTP2_READ_IDLE_TIMEOUT_SECONDS: "3", HTTP2_PING_TIMEOUT_SECONDS: "2"}
-files: {kubeconfig: kubeconfig.j2}
+files: {kubeconfig: ../kubelet/kubeconfig.j2}
 command:
-  - "{{ components }}/kubernetes/bin/kube-scheduler"
+  - kube-scheduler
   - "--kubeconfig={{ config_dir }}/kubeconfig"
   - "--bind-address={{ node.address }}"
   - "--cert-dir={{ run_dir }}"

@@ -8,8 +8,7 @@ fencing: disposable
 spread: zone
 resources: {memory_mib: 40}
 ports: {client: 6379}
-environment:
-  LD_LIBRARY_PATH: "{{ components }}/redis/lib"
+passwords: [redis]
 files:
   redis.conf: redis.conf.j2
   start.sh: start.sh.j2
@@ -20,8 +19,15 @@ probe:
   every_ms: 2000
   timeout_ms: 2000
   # A replica is healthy when it is connected to the primary and has all its data.
-  tcp: {port: 6379, send: "INFO replication\r\n", expect: "{{ 'role:master' if slot.index == 1 else 'master_link_status:up' }}"}
+  tcp:
+    port: 6379
+    send: "AUTH {{ params.redis_password }}\r\nINFO replication\r\n"
+    expect: "{{ 'role:master' if slot.index == 1 else 'master_link_status:up' }}"
 liveness:
   startup_deadline_ms: 60000
   deadline_ms: 30000
-  probe: {every_ms: 2000, timeout_ms: 10000, tcp: {port: 6379, send: "PING\r\n", expect: "PONG"}}
+  probe:
+    every_ms: 2000
+    timeout_ms: 10000
+    # The refusal shows that Redis responds.
+    tcp: {port: 6379, send: "PING\r\n", expect: "NOAUTH"}

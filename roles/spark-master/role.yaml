@@ -7,10 +7,13 @@ after: [zookeeper]
 spread: zone
 resources: {memory_mib: 300}
 ports: {master: 7077, web: 8080}
+passwords: [spark]
+files: {spark-defaults.conf: spark-defaults.conf.j2}
 environment:
   JDK_JAVA_OPTIONS: "{{ java_flags }}"
   MALLOC_ARENA_MAX: "2"
   SPARK_HOME: "{{ components }}/spark/home"
+  SPARK_CONF_DIR: "{{ config_dir }}"
   SPARK_LOCAL_IP: "{{ node.address }}"
   SPARK_PUBLIC_DNS: "{{ node.address }}"
   SPARK_NO_DAEMONIZE: "1"
@@ -20,8 +23,6 @@ command:
   - "-cp"
   - "{{ components }}/spark/home/jars/*:{{ components }}/spark-roles"
   - "-Xmx{{ [[192, node.memory_mib // 10] | max, 1024] | min }}m"
-  - "-XX:+UseSerialGC"
-  - "-XX:TieredStopAtLevel=1"
   - "-XX:+ExitOnOutOfMemoryError"
   - "-Djava.net.preferIPv4Stack=true"
   # Recovery.java says why the mode is not ZOOKEEPER.

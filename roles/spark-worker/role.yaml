@@ -7,6 +7,8 @@ after: [spark-master]
 # Enough for one executor with two tasks.
 resources: {memory_mib: 1400, max_memory_percent: 90}
 ports: {worker: 7078, web: 8081}
+passwords: [spark]
+files: {spark-defaults.conf: ../spark-master/spark-defaults.conf.j2}
 environment:
   # By default the AWS libraries try the metadata service once, for one second. That is too short on
   # a busy machine.
@@ -19,6 +21,7 @@ environment:
   SPARK_HOME: "{{ components }}/spark/home"
   # Needed to start executors. Normally bin/spark-class sets it.
   SPARK_SCALA_VERSION: "2.13"
+  SPARK_CONF_DIR: "{{ config_dir }}"
   SPARK_LOCAL_IP: "{{ node.address }}"
   SPARK_PUBLIC_DNS: "{{ node.address }}"
   SPARK_LOCAL_DIRS: "{{ temp_dir }}"
@@ -32,8 +35,6 @@ command:
   - "-cp"
   - "{{ components }}/spark/home/jars/*:{{ components }}/spark-roles"
   - "-Xmx{{ [[160, node.memory_mib // 16] | max, 512] | min }}m"
-  - "-XX:+UseSerialGC"
-  - "-XX:TieredStopAtLevel=1"
   - "-XX:+ExitOnOutOfMemoryError"
   - "-Djava.net.preferIPv4Stack=true"
   - "-Dspark.worker.preferConfiguredMasterAddress=true"

@@ -6,6 +6,8 @@ membership: none
 after: [kafka, spark-master]
 spread: none
 resources: {memory_mib: 700}
+passwords: [spark]
+files: {spark-defaults.conf: ../spark-master/spark-defaults.conf.j2}
 environment:
   # By default the AWS libraries try the metadata service once, for one second. That is too short on
   # a busy machine.
@@ -29,6 +31,7 @@ environment:
   AWS_EC2_METADATA_SERVICE_ENDPOINT: "{{ aws.imds_endpoint }}"
   PYSPARK_PYTHON: "{{ components }}/spark/bin/python"
   PYSPARK_DRIVER_PYTHON: "{{ components }}/spark/bin/python"
+  SPARK_CONF_DIR: "{{ config_dir }}"
   SPARK_LOCAL_IP: "{{ node.address }}"
   # The java launcher reads this variable, so it applies to the JVM of spark-submit too. Executors
   # get theirs from the role spark-worker, with the hosts file of their own node.

@@ -4,6 +4,7 @@ fencing: disposable
 spread: zone
 resources: {memory_mib: 180}
 ports: {page: 8088}
+passwords: [redis]
 environment:
   VP_WEB_LISTEN: "{{ node.address }}:{{ ports.page }}"
   # A local region's load balancer serves the page and S3 at one address. On AWS, browsers connect
@@ -15,11 +16,12 @@ environment:
   VP_CLUSTER_BUCKET: "{{ buckets.cluster }}"
   VP_REDIS_PRIMARY: "redis-1:6379"
   VP_REDIS_REPLICAS: "redis-2:6379"
+  VP_REDIS_PASSWORD: "{{ params.redis_password }}"
   VP_HOSTS_FILE: "{{ hosts_file }}"
   AWS_ENDPOINT_URL_S3: "{{ aws.s3_endpoint_url }}"
   AWS_REGION: "{{ region }}"
   AWS_EC2_METADATA_SERVICE_ENDPOINT: "{{ aws.imds_endpoint }}"
-command: ["{{ components }}/web/bin/node", "{{ image }}/web/service/main.ts"]
+command: ["{{ components }}/node/bin/node", "{{ components }}/web/service.mjs"]
 liveness:
   startup_deadline_ms: 120000
   deadline_ms: 30000

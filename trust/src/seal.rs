@@ -58,6 +58,11 @@ impl SealingKey {
         STANDARD.encode(self.sign(&format!("vp secret: {purpose}")))
     }
 
+    /// Derives the password of a service. It needs no quoting in URLs or configuration files.
+    pub fn derive_password(&self, service: &str) -> String {
+        hex::encode(self.sign(&format!("vp password: {service}")))
+    }
+
     /// Derives a private key for `purpose` (EC, P-256, PEM). It is the same each time, so it need
     /// not be stored.
     pub fn derive_private_key(&self, purpose: &str) -> String {

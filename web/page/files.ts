@@ -10,8 +10,8 @@ const EXTENSIONS =
   "mp4 m4v mov mkv webm avi mts m2ts ts wmv asf mpg mpeg vob 3gp 3g2 mxf " +
   "flv f4v ogv ogm dv rm rmvb divx gif m4a mp3 wav flac aac ogg opus";
 const VIDEO_NAME = new RegExp(`\\.(${EXTENSIONS.replaceAll(" ", "|")})$`, "i");
-const OTHER_TYPE =
-  /^(text|font|model)\/|^image\/(?!gif)|^application\/(pdf|zip|json|xml|msword|rtf|x-7z|x-tar|gzip|vnd\.(ms|openxml|oasis))/;
+const DOCUMENTS = "pdf|zip|json|xml|msword|rtf|x-7z|x-tar|gzip|vnd\\.(ms|openxml|oasis)";
+const OTHER_TYPE = new RegExp(`^(text|font|model)/|^image/(?!gif)|^application/(${DOCUMENTS})`);
 
 /** Opens the system's dialog. Resolves with nothing if the person closes it. */
 export async function choose(): Promise<Picked[]> {

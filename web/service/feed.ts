@@ -5,6 +5,7 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { log } from "./log.ts";
 import { newClient } from "./redis.ts";
+import type { RedisAccess } from "./redis.ts";
 
 /** Object keys in the field `key`, the newest 10,000 (pipeline/notify). */
 export const STREAM = "objects";
@@ -27,7 +28,7 @@ export interface Listener {
 export interface FeedOptions {
   /** HOST:PORT of each server that can be read, the preferred one first. */
   servers: string[];
-  hostsFile: string | undefined;
+  access: RedisAccess;
 }
 
 export class Feed {
@@ -63,7 +64,7 @@ export class Feed {
 
   /** Follows one server. Throws when the connection is lost. */
   async #follow(server: string): Promise<void> {
-    const client = newClient(server, this.#options.hostsFile, false);
+    const client = newClient(server, this.#options.access, false);
     // Without this, a lost connection would end the process. The current request reports the error.
     client.on("error", () => undefined);
     const close = () => client.isOpen && client.destroy();

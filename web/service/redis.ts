@@ -9,15 +9,19 @@ const SILENCE_MS = 3000;
 
 export type Client = ReturnType<typeof newClient>;
 
-/**
- * `hostsFile`: the agent's file with the current address of each slot's name. Without one, the
- * client uses DNS.
- * `againMs`: pause before the client reconnects. False: it does not reconnect.
- */
-export function newClient(server: string, hostsFile: string | undefined, againMs: number | false) {
+export interface RedisAccess {
+  password: string;
+  /** The agent's file with the current address of each slot's name. Without one, DNS is used. */
+  hostsFile?: string | undefined;
+}
+
+/** `againMs`: pause before the client reconnects. False: it does not reconnect. */
+export function newClient(server: string, access: RedisAccess, againMs: number | false) {
+  const { password, hostsFile } = access;
   const [host = "", port] = server.split(":");
   const lookup = hostsFile ? { lookup: lookupIn(hostsFile) } : {};
   return createClient({
+    password,
     socket: {
       host,
       port: Number(port),

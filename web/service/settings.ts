@@ -2,6 +2,7 @@
 
 import type { BlockList } from "node:net";
 import { DEFAULT_PROXIES, networks } from "./proxies.ts";
+import type { RedisAccess } from "./redis.ts";
 
 export interface Settings {
   /** Address and port on which the service listens. */
@@ -22,8 +23,7 @@ export interface Settings {
   redisPrimary: string | undefined;
   /** HOST:PORT of its replicas. */
   redisReplicas: string[];
-  /** File with the current addresses of hosts that are not in DNS. */
-  hostsFile: string | undefined;
+  redisAccess: RedisAccess;
   /** Folder of the recipe files. */
   recipes: string;
 }
@@ -58,7 +58,10 @@ export function readSettings(environment: NodeJS.ProcessEnv): Settings {
     awsRegion: environment["AWS_REGION"] || "us-east-1",
     redisPrimary: environment["VP_REDIS_PRIMARY"] || undefined,
     redisReplicas: (environment["VP_REDIS_REPLICAS"] ?? "").split(",").filter(Boolean),
-    hostsFile: environment["VP_HOSTS_FILE"] || undefined,
+    redisAccess: {
+      password: environment["VP_REDIS_PASSWORD"] ?? "",
+      hostsFile: environment["VP_HOSTS_FILE"] || undefined,
+    },
     recipes: required("VP_RECIPES"),
   };
   if (missing.length) {

@@ -408,7 +408,7 @@ test("a script uses the API with a token, until the token is ended", async () =>
   assert.equal((await begin(script)).status, 401);
 });
 
-test("the end of a job is reported once by two instances, signed, and again after a failure", async () => {
+test("two instances report a job's end once, signed, and again after a failure", async () => {
   const clip = await video(on, "news.mp4", Date.now(), "anna");
   await clip.finish();
   const job = (await ask("GET", `/api/jobs/${clip.id}`)).body as Job;

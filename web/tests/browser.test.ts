@@ -123,7 +123,7 @@ test(
   },
 );
 
-test("an upload continues by itself after a reload where the browser gives file handles", async () => {
+test("with file handles, an upload continues by itself after a reload", async () => {
   const page = await open();
   // The browser's private file system gives the same handles as its dialog.
   await page.evaluate(async () => {
@@ -335,7 +335,7 @@ test("the menu discards unfinished uploads, changes the password and signs out",
   await page.getByRole("button", { name: "paul" }).waitFor();
 });
 
-test("a person signs in through an OpenID provider, and nobody gets another user's name that way", async () => {
+test("a person signs in with OpenID, and nobody gets another user's name that way", async () => {
   const port = await freePort();
   const issuer = `http://127.0.0.1:${port}`;
   const provider = new Provider(issuer, {
@@ -522,7 +522,7 @@ function brokenNames(root: Element): string[] {
   return broken;
 }
 
-test("a phone and a desktop show the cluster, its changes, and when the last report is old", async () => {
+test("phone and desktop show the cluster, its changes, and that a report is old", async () => {
   const write = (changes: Partial<Status>) =>
     on.put(buckets.cluster, "status.json", JSON.stringify({ ...status(Date.now()), ...changes }));
   // The other tests check the desktop in light colours.

@@ -14,6 +14,7 @@ import { newClient } from "../service/redis.ts";
 import type { Client } from "../service/redis.ts";
 import type { Snapshot } from "../service/schema.ts";
 
+const password = "for-tests";
 /** As roles/redis/redis.conf.j2 has it. */
 const OPTIONS =
   "--rdb-del-sync-files yes --repl-diskless-sync-delay 0 --replica-serve-stale-data no".split(" ");
@@ -21,9 +22,9 @@ const OPTIONS =
 function startRedis(address: string, ...more: string[]): ChildProcess {
   const redis = path.join(components, "redis");
   const port = address.split(":")[1] ?? "";
-  const options = ["--port", port, "--save", "", ...OPTIONS, ...more];
-  const env = { LD_LIBRARY_PATH: path.join(redis, "lib") };
-  return spawn(path.join(redis, "bin/redis-server"), options, { env, stdio: "ignore" });
+  const access = ["--requirepass", password, "--masterauth", password];
+  const options = ["--port", port, "--save", "", ...OPTIONS, ...access, ...more];
+  return spawn(path.join(redis, "bin/redis-server"), options, { stdio: "ignore" });
 }
 
 const [VP_REDIS_PRIMARY, VP_REDIS_REPLICAS] = [
@@ -32,7 +33,7 @@ const [VP_REDIS_PRIMARY, VP_REDIS_REPLICAS] = [
 ];
 let primary = startRedis(VP_REDIS_PRIMARY);
 const replica = startRedis(VP_REDIS_REPLICAS, "--replicaof", VP_REDIS_PRIMARY.replace(":", " "));
-const on = await stand({ VP_REDIS_PRIMARY, VP_REDIS_REPLICAS });
+const on = await stand({ VP_REDIS_PRIMARY, VP_REDIS_REPLICAS, VP_REDIS_PASSWORD: password });
 const cookie = await on.user("anna");
 const clip = await video(on, "live.mp4", Date.now());
 await clip.plan();
@@ -44,7 +45,7 @@ after(async () => {
 });
 
 async function ask<T>(call: (client: Client) => Promise<T>): Promise<T> {
-  const client = newClient(VP_REDIS_PRIMARY, undefined, false);
+  const client = newClient(VP_REDIS_PRIMARY, { password }, false);
   client.on("error", () => undefined);
   await client.connect();
   return call(client).finally(() => client.destroy());

@@ -15,6 +15,7 @@ const {
   VP_WEB_USER = "",
   VP_WEB_PASSWORD = "",
   VP_COMPONENTS = "",
+  VP_REDIS_PASSWORD = "",
   VP_STATE = "",
   VPCTL = "../bin/vpctl",
 } = process.env;
@@ -60,7 +61,7 @@ test("each new object is reported through Redis", async () => {
   );
   const holder = slots.find(({ slot }: { slot: string }) => slot === "redis-1").instance;
   const { address } = nodes.find(({ instance }: { instance: string }) => instance === holder);
-  const client = newClient(`${address}:6379`, undefined, false);
+  const client = newClient(`${address}:6379`, { password: VP_REDIS_PASSWORD }, false);
   await client.connect();
   const entries = (await client.xRange(STREAM, "-", "+")) ?? [];
   const keys = entries.map(({ message }) => message["key"] ?? "");

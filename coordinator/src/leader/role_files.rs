@@ -1,5 +1,5 @@
-//! Certificates and keys that a role requests in its `role.yaml`. The leader sends them with the
-//! slot's assignment, and the agent writes them into the slot's config folder.
+//! Certificates, keys and passwords that a role requests in its `role.yaml`. The leader sends them
+//! with the slot's assignment, and the agent writes the files into the slot's config folder.
 //!
 //! Not replicated: every new leader issues its own certificates under the same root, and new ones
 //! every month. The agent replaces the files while the role runs. etcd and Kubernetes read them
@@ -45,7 +45,9 @@ impl RoleFiles {
         trust: Arc<Trust>,
         sealing_key: SealingKey,
     ) -> Self {
-        roles.retain(|_, role| !role.certificates.is_empty() || !role.shared_keys.is_empty());
+        roles.retain(|_, role| {
+            !(role.certificates.is_empty() && role.shared_keys.is_empty() && role.passwords.is_empty())
+        });
         Self { roles, issuer: Some((trust, sealing_key)), issued: Mutex::default() }
     }
 
@@ -107,6 +109,9 @@ fn make(
     }
     for name in &role.shared_keys {
         add(name, "key", sealing_key.derive_private_key(name));
+    }
+    for name in &role.passwords {
+        files.insert(format!("{name}_password"), sealing_key.derive_password(name));
     }
     Ok(files)
 }

@@ -30,6 +30,8 @@ pub struct Function {
     pub program: PathBuf,
     /// Environment of the program, besides what Lambda itself sets.
     pub environment: BTreeMap<String, String>,
+    /// Variables that name folders. The function can read these, but not the folders above.
+    pub folders: BTreeMap<String, PathBuf>,
     /// Timeout of an invocation, ms (Lambda: at most 900000).
     pub timeout_ms: u64,
     /// Number of processes, each with one invocation at a time. With several, one is always free

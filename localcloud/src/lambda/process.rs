@@ -3,14 +3,20 @@
 //! Each process has its own session and ends with this service. If an invocation exceeds its
 //! deadline, the service kills the process and its children. Functions have the same priority as
 //! instances: with nice 10 they got almost no CPU time on kernels without autogrouping.
+//!
+//! If the service is root, functions run as `nobody`. That user may not search root's home, where
+//! clone and region often are. So a function gets its folders as open descriptors.
 
+use std::fs::File;
+use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::{process::Stdio, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
+use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::sys::prctl;
 use nix::sys::signal::{Signal, killpg};
-use nix::unistd::{Pid, getppid, setsid};
+use nix::unistd::{Pid, geteuid, getppid, setsid};
 use tokio::process::{Child, Command};
 use tracing::{info, warn};
 
@@ -19,6 +25,9 @@ use super::{config::Function, delivery::Delivery};
 /// Delay before a process that ended at once is restarted, doubled each time up to 5 s.
 const FIRST_WAIT: Duration = Duration::from_millis(100);
 const LONGEST_WAIT: Duration = Duration::from_secs(5);
+
+/// The user and group id of `nobody`.
+const NOBODY: u32 = 65534;
 
 /// Environment variable with the service's address.
 pub(crate) const RUNTIME_API: &str = "AWS_LAMBDA_RUNTIME_API";
@@ -82,11 +91,26 @@ fn start(function: &Function, worker: usize, api: &str, folder: &Path) -> anyhow
     let temporary = folder.join("tmp").join(format!("{}-{worker}", function.name));
     let _ = std::fs::remove_dir_all(&temporary);
     std::fs::create_dir_all(&temporary).with_context(|| format!("make {}", temporary.display()))?;
-    let mut command = Command::new(&function.program);
+    let mut inherited = Vec::new();
+    let mut inherit = |folder: &Path| {
+        let opened = File::open(folder).with_context(|| format!("open {}", folder.display()))?;
+        let path = PathBuf::from(format!("/proc/self/fd/{}", opened.as_raw_fd()));
+        inherited.push(opened);
+        anyhow::Ok(path)
+    };
+    let program = function.program.canonicalize().context("the program is missing")?;
+    let (parent, name) = program.parent().zip(program.file_name()).context("not a program")?;
+    let mut command = Command::new(inherit(parent)?.join(name));
+    command.env_clear().envs(&function.environment).env("TMPDIR", inherit(&temporary)?);
+    for (variable, folder) in &function.folders {
+        command.env(variable, inherit(folder)?);
+    }
+    if geteuid().is_root() {
+        std::os::unix::fs::chown(&temporary, Some(NOBODY), Some(NOBODY))?;
+        command.uid(NOBODY).gid(NOBODY);
+    }
     command
-        .env_clear()
-        .envs(&function.environment)
-        .env("TMPDIR", &temporary)
+        .current_dir("/")
         // Lambda sets only HOST:PORT. Because of the path, the Rust runtime also needs the scheme.
         .env(RUNTIME_API, format!("http://{api}/{}/{worker}", function.name))
         .env("_HANDLER", &function.name)
@@ -100,10 +124,13 @@ fn start(function: &Function, worker: usize, api: &str, folder: &Path) -> anyhow
         .stderr(log)
         .kill_on_drop(true);
     let service = nix::unistd::getpid();
-    // SAFETY: between fork and exec only async-signal-safe system calls are made (setsid, prctl,
-    // getppid), without allocation unless one fails.
+    // SAFETY: between fork and exec only async-signal-safe system calls are made (fcntl, setsid,
+    // prctl, getppid), without allocation unless one fails.
     unsafe {
         command.pre_exec(move || {
+            for folder in &inherited {
+                fcntl(folder, FcntlArg::F_SETFD(FdFlag::empty()))?;
+            }
             setsid()?;
             prctl::set_pdeathsig(Signal::SIGKILL)?;
             if getppid() != service {

@@ -8,9 +8,9 @@ use vp_cloud::s3::ObjectStore;
 use vp_config::ports::{
     KAFKA_PORT, KUBE_APISERVER_PORT, REDIS_NODE_PORT, REDIS_PORT, SPARK_MASTER_PORT, ZOOKEEPER_PORT,
 };
-use vp_trust::Rank;
+use vp_trust::{Rank, SealingKey};
 
-use super::{Record, Region};
+use super::{Record, Region, trust};
 use crate::AWS_REGION;
 use crate::balancer::Forward;
 use crate::keeper::launcher::Launcher;
@@ -30,6 +30,9 @@ impl Region {
         let brokers = brokers(&self.record).await.unwrap_or_else(|| each(KAFKA_PORT));
         let masters = format!("spark://{}", each(SPARK_MASTER_PORT));
         let mut variables = fixed(self);
+        if let Ok((key, _)) = trust::sealing_key(&self.state) {
+            variables.extend(for_redis(&self.record, &key));
+        }
         variables.extend(MOVING.into_iter().zip([brokers, each(ZOOKEEPER_PORT), masters]));
         variables.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
     }
@@ -45,10 +48,9 @@ pub(super) fn forwards(record: &Record) -> Vec<Forward> {
     ports.map(|(from, to)| Forward { listen: record.service_address(*from), port: *to }).collect()
 }
 
-/// What the Lambda service and its functions need: AWS, the buckets, and Redis if the load balancer
-/// serves it.
+/// What the Lambda service and its functions need: AWS and the buckets.
 pub(super) fn for_lambda(record: &Record) -> Vec<(&'static str, String)> {
-    let mut variables = vec![
+    vec![
         ("AWS_ENDPOINT_URL", record.endpoint_url.clone()),
         ("AWS_ENDPOINT_URL_S3", record.s3_endpoint_url.clone()),
         ("AWS_ACCESS_KEY_ID", record.access_key_id.clone()),
@@ -57,10 +59,15 @@ pub(super) fn for_lambda(record: &Record) -> Vec<(&'static str, String)> {
         ("VP_UPLOADS_BUCKET", record.buckets.uploads.clone()),
         ("VP_RESULTS_BUCKET", record.buckets.results.clone()),
         ("VP_CLUSTER_BUCKET", record.buckets.cluster.clone()),
-    ];
-    if record.machines {
-        variables.push(("REDIS_URL", format!("redis://{}", record.service_address(REDIS_PORT))));
-    }
+    ]
+}
+
+/// The password of Redis, and its address if the load balancer serves it.
+pub(super) fn for_redis(record: &Record, key: &SealingKey) -> Vec<(&'static str, String)> {
+    let password = key.derive_password("redis");
+    let url = format!("redis://default:{password}@{}", record.service_address(REDIS_PORT));
+    let mut variables = vec![("VP_REDIS_PASSWORD", password)];
+    variables.extend(record.machines.then_some(("REDIS_URL", url)));
     variables
 }
 
@@ -72,6 +79,7 @@ fn fixed(region: &Region) -> Vec<(&'static str, String)> {
         // Spark's default, 1 GiB, does not fit on a small worker: the application would never
         // start.
         ("SPARK_EXECUTOR_MEMORY", "512m".to_owned()),
+        ("SPARK_CONF_DIR", region.state.join(trust::SPARK_FOLDER).display().to_string()),
         ("VP_COORDINATORS", region.record.coordinators.join(",")),
         ("VP_CERTIFICATE", region.operator(Rank::Admin).display().to_string()),
         ("VP_WEB_URL", region.page_url()),
@@ -99,9 +107,11 @@ mod tests {
     use crate::region::{UpOptions, up};
 
     fn names() -> Vec<&'static str> {
-        let options = UpOptions::new("dev", "/tmp/x".into());
+        let mut options = UpOptions::new("dev", "/tmp/x".into());
+        options.machines = Some("/tmp/image".into());
         let region = Region { record: up::new_record(&options, 20), state: options.state };
-        fixed(&region).into_iter().map(|(name, _)| name).chain(MOVING).collect()
+        let redis = for_redis(&region.record, &SealingKey::generate().unwrap());
+        fixed(&region).into_iter().chain(redis).map(|(name, _)| name).chain(MOVING).collect()
     }
 
     #[test]

@@ -4,6 +4,7 @@
 //! ```text
 //! trust/seal.key               decrypts the root key; replaces a cloud's key service
 //! trust/operators/RANK/        certificate.pem, key.pem: used by vpctl (admin by default)
+//! trust/spark/                 spark-defaults.conf with Spark's secret: used by spark-submit
 //! ```
 
 use std::os::unix::fs::DirBuilderExt;
@@ -19,6 +20,8 @@ use super::{Record, RegionError};
 
 /// An operator's certificate is valid for a year. It is renewed when it expires within this time.
 const RENEW_S: u64 = 30 * 24 * 3600;
+
+pub(super) const SPARK_FOLDER: &str = "trust/spark";
 
 /// Values for the user data.
 pub(super) struct Trust {
@@ -49,7 +52,8 @@ pub(super) async fn ensure(
     record: &Record,
     state: &Path,
 ) -> Result<(Trust, bool), RegionError> {
-    let (sealing_key, mut changed) = sealing_key(&state.join("trust"))?;
+    let (sealing_key, mut changed) = sealing_key(state)?;
+    write_spark_secret(&state.join(SPARK_FOLDER), &sealing_key).context("storing Spark's secret")?;
     let bucket = &record.buckets.cluster;
     let unsealed = |error: AuthorityError| RegionError::Malformed {
         path: PathBuf::from(ROOT),
@@ -83,7 +87,16 @@ fn ensure_operator(authority: &Authority, rank: Rank, folder: &Path) -> anyhow::
     Ok(true)
 }
 
-fn sealing_key(folder: &Path) -> Result<(SealingKey, bool), RegionError> {
+fn write_spark_secret(folder: &Path, key: &SealingKey) -> std::io::Result<()> {
+    let secret = key.derive_password("spark");
+    let settings = format!("spark.authenticate true\nspark.authenticate.secret {secret}\n");
+    std::fs::create_dir_all(folder)?;
+    vp_config::files::replace(&folder.join("spark-defaults.conf"), settings.as_bytes())
+}
+
+/// The region's key, and whether this call has created it.
+pub(super) fn sealing_key(state: &Path) -> Result<(SealingKey, bool), RegionError> {
+    let folder = state.join("trust");
     let path = folder.join("seal.key");
     let doing = || format!("the key-encryption key {}", path.display());
     match std::fs::read_to_string(&path) {
@@ -123,9 +136,10 @@ mod tests {
         let (first, made) = sealing_key(folder.path()).unwrap();
         let (again, made_again) = sealing_key(folder.path()).unwrap();
         assert_eq!((first.to_base64(), made, made_again), (again.to_base64(), true, false));
-        let mode = std::fs::metadata(folder.path().join("seal.key")).unwrap().permissions().mode();
+        let path = folder.path().join("trust/seal.key");
+        let mode = std::fs::metadata(&path).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
-        std::fs::write(folder.path().join("seal.key"), "half").unwrap();
+        std::fs::write(path, "half").unwrap();
         assert!(
             sealing_key(folder.path()).is_err(),
             "a damaged key is not replaced: the root would be lost with it"

@@ -12,6 +12,7 @@ use tokio::process::Command;
 use vp_config::ports::WEB_PORT;
 use vp_config::user_data::Buckets;
 use vp_jobs::keys;
+use vp_trust::SealingKey;
 
 use super::aws::{self, Aws};
 use super::checks::{self, CONTROL_API_PORT, LAMBDA_PORT, LOAD_BALANCER_PORT, S3_PORT};
@@ -82,7 +83,7 @@ pub(super) async fn up(options: &UpOptions, progress: Report<'_>) -> Result<Regi
     };
     let mut wanted = vec![control_api(&record, options)];
     if options.lambda {
-        let config = lambda_config(&record, options);
+        let config = lambda_config(&record, options, &trust::sealing_key(&state)?.0);
         write_json(&state.join("lambda.json"), &config)?;
         let mut service = own(LAMBDA, Ready::Listens(config.address));
         service.command.envs(env::for_lambda(&record));
@@ -243,7 +244,6 @@ fn image_files(folder: &Path, options: &UpOptions) -> std::io::Result<bool> {
         ("bin", options.programs.clone()),
         ("roles", options.roles.clone()),
         ("stream", options.sources.join("pipeline/stream")),
-        ("web", options.sources.join("web")),
         ("recipes", options.sources.join("pipeline/recipes")),
     ];
     for (name, target) in files {
@@ -290,11 +290,10 @@ fn keeper_config(record: &Record, options: &UpOptions) -> KeeperConfig {
     }
 }
 
-fn lambda_config(record: &Record, options: &UpOptions) -> lambda::Config {
+fn lambda_config(record: &Record, options: &UpOptions, key: &SealingKey) -> lambda::Config {
     let Buckets { uploads, results, .. } = &record.buckets;
     let mut variables = base_environment(&options.state);
     variables.extend(env::for_lambda(record));
-    variables.push(("VP_RECIPES", options.sources.join("pipeline/recipes").display().to_string()));
     for name in ["VP_MAX_DURATION_S", "VP_MAX_PIXELS", "VP_MAX_OUTPUT_BYTES", "VP_MAX_PROBE_S"] {
         variables.extend(std::env::var(name).ok().map(|value| (name, value)));
     }
@@ -302,6 +301,7 @@ fn lambda_config(record: &Record, options: &UpOptions) -> lambda::Config {
         name: name.to_owned(),
         program: options.programs.join(program),
         environment: variables.iter().cloned().map(|(name, value)| (name.into(), value)).collect(),
+        folders: [("VP_RECIPES".into(), options.sources.join("pipeline/recipes"))].into(),
         timeout_ms: FUNCTION_TIMEOUT_MS,
         concurrency: 1,
         bucket: bucket.to_owned(),
@@ -309,6 +309,9 @@ fn lambda_config(record: &Record, options: &UpOptions) -> lambda::Config {
         suffix: String::new(),
         at_most_once: false,
     };
+    let mut notify = function("notify", "vp-notify", results);
+    let redis = env::for_redis(record, key).into_iter();
+    notify.environment.extend(redis.map(|(name, value)| (name.into(), value)));
     lambda::Config {
         address: record.service_address(LAMBDA_PORT),
         functions: vec![
@@ -319,7 +322,7 @@ fn lambda_config(record: &Record, options: &UpOptions) -> lambda::Config {
                 suffix: "/result.json".to_owned(),
                 ..function("publish", "vp-publish", results)
             },
-            lambda::Function { at_most_once: true, ..function("notify", "vp-notify", results) },
+            lambda::Function { at_most_once: true, ..notify },
         ],
         sweep_every_ms: 10_000,
         abort_uploads_after_ms: ABORT_UPLOADS_AFTER_MS,

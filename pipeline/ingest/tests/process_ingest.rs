@@ -1,5 +1,5 @@
 //! Ingest with a real S3 server, ZooKeeper and Kafka: the segments on the topic have every frame of
-//! the uploaded video. Needs the components (`make setup`).
+//! the uploaded video.
 #![allow(clippy::unwrap_used, reason = "a test's unwrap is its assertion, in its helpers too")]
 
 use std::{
@@ -324,6 +324,7 @@ fn make(folder: &Path, key: &str, arguments: &str) -> PathBuf {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs ffmpeg, Kafka and the S3 server: run make test"]
 async fn segments_have_every_frame_and_files_that_are_no_videos_are_refused_with_a_reason() {
     let folder = tempfile::tempdir().unwrap();
     let at = folder.path();

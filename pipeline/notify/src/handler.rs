@@ -72,10 +72,14 @@ impl Notify {
     }
 
     async fn connect(&self) -> anyhow::Result<MultiplexedConnection> {
-        let client = match std::env::var("REDIS_URL") {
-            Ok(url) => redis::Client::open(url)?,
-            Err(_) => redis::Client::open((self.primary().await?, REDIS_PORT))?,
+        let url = match std::env::var("REDIS_URL") {
+            Ok(url) => url,
+            Err(_) => {
+                let password = std::env::var("VP_REDIS_PASSWORD").context("VP_REDIS_PASSWORD")?;
+                format!("redis://default:{password}@{}:{REDIS_PORT}", self.primary().await?)
+            }
         };
+        let client = redis::Client::open(url)?;
         let config = AsyncConnectionConfig::new();
         let config = config.set_connection_timeout(Some(PATIENCE));
         let config = config.set_response_timeout(Some(PATIENCE));

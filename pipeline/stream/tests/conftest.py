@@ -7,6 +7,9 @@ import sys
 HERE = os.path.dirname(__file__)
 sys.path[:0] = [HERE, os.path.dirname(HERE), os.path.join(HERE, "../../../tests/helpers")]
 os.environ["VP_SANDBOX"] = os.path.abspath(os.path.join(HERE, "../../../bin/vp-sandbox"))
+os.environ.setdefault(
+    "VP_COMPONENTS", os.path.abspath(os.path.join(HERE, "../../../build/components"))
+)
 
 # As after Ctrl-C, pytest then ends its fixtures. Their servers have sessions of their own.
 signal.signal(signal.SIGTERM, signal.default_int_handler)

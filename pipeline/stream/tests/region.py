@@ -3,7 +3,6 @@ master, and the workers that a test starts. Its files are in one folder.
 """
 
 import contextlib
-import glob
 import json
 import os
 import signal
@@ -45,7 +44,8 @@ class Region:
             "PYSPARK_PYTHON": self.python,
             "VP_SANDBOX": os.environ["VP_SANDBOX"],
             "TMPDIR": self.path("tmp"),
-            "JDK_JAVA_OPTIONS": f"-Djava.io.tmpdir={self.path('tmp')} -XX:+PerfDisableSharedMem",
+            "JDK_JAVA_OPTIONS": f"-Djava.io.tmpdir={self.path('tmp')} -XX:+PerfDisableSharedMem "
+            "-XX:+UseSerialGC -XX:TieredStopAtLevel=1",
         }
 
     def path(self, name):
@@ -112,9 +112,7 @@ class Region:
         ]
         self.java("kafka", "kafka.Kafka", [*settings, "auto.create.topics.enable=false"])
         master = f"{net}.5"
-        (spark,) = glob.glob(
-            f"{self.parts}/spark/lib/python*/site-packages/pyspark/bin/spark-class"
-        )
+        spark = f"{self.parts}/spark/home/bin/spark-class"
         command = [
             spark,
             "org.apache.spark.deploy.master.Master",

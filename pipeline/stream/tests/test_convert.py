@@ -373,7 +373,8 @@ def test_sound_stays_with_the_picture(tmp_path, late):
     begins late.
     """
     picture = lavfi(
-        "color=black:size=320x180:rate=25:duration=1[a];color=white:size=320x180:rate=25:duration=1[b];[a][b]concat"
+        "color=black:size=320x180:rate=25:duration=1[a];"
+        "color=white:size=320x180:rate=25:duration=1[b];[a][b]concat"
     )
     sound = lavfi("aevalsrc=gte(t\\,1)*sin(3000*t):duration=2")
     ffmpeg(*picture, *sound, *X264, "-c:a", "pcm_s16le", tmp_path / "both.mov")

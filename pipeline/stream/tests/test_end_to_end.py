@@ -12,7 +12,7 @@ import pytest
 from cutting import ffmpeg
 from region import Region, until
 
-CLIPS = os.path.join(os.environ.get("VP_COMPONENTS", ""), "samples")
+CLIPS = os.path.join(os.environ["VP_COMPONENTS"], "samples")
 # Another application. Its one task notes each start, and runs until the test lets it end.
 OTHER = """
 import os, sys, time

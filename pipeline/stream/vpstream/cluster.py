@@ -21,8 +21,6 @@ from pyspark.sql import SparkSession
 APP = "vp-stream"
 TOPIC = "video-segments"
 PARTITIONS = 6
-# ffmpeg does the work, so a JVM that starts fast is better than one with fast code.
-JAVA_OPTIONS = "-XX:+UseSerialGC -XX:TieredStopAtLevel=1"
 
 
 def _ask(ui, path, data=None):
@@ -137,8 +135,6 @@ def session(settings, package):
         "spark.cores.max": str(2**30),
         # roles/spark-worker/role.yaml counts on this number.
         "spark.executor.cores": "2",
-        "spark.driver.extraJavaOptions": JAVA_OPTIONS,
-        "spark.executor.extraJavaOptions": JAVA_OPTIONS,
         "spark.driver.extraClassPath": jars,
         "spark.executor.extraClassPath": jars,
         "spark.submit.pyFiles": package,

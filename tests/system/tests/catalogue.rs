@@ -47,6 +47,8 @@ fn render_with(
         ("join", "founder"),
         ("initialize", initialize),
         ("epoch", "1"),
+        ("redis_password", "r"),
+        ("spark_password", "s"),
         ("super_digest", "super:abc="),
         ("ensemble", "server.1=127.36.1.20:2888:3888:participant;127.36.1.20:2181"),
     ];
@@ -187,6 +189,16 @@ fn a_role_uses_more_of_a_bigger_instance() {
     ] {
         let command = render_with(&catalogue, role, vcpus, memory_mib, "true").command.join(" ");
         assert!(command.contains(&format!(" {expected} ")), "{expected}: {command}");
+    }
+}
+
+#[test]
+fn only_small_instances_start_jvms_without_the_optimising_compiler() {
+    let catalogue = shipped();
+    for role in catalogue.keys() {
+        let rendered = |vcpus| format!("{:?}", render_with(&catalogue, role, vcpus, 8192, "true"));
+        assert!(!rendered(4).contains("TieredStopAtLevel"), "{role}");
+        assert_eq!(rendered(2).contains("TieredStopAtLevel"), rendered(2).contains("JDK_JAVA"));
     }
 }
 

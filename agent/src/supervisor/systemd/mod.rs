@@ -5,12 +5,13 @@
 //!   └─ D-Bus, polkit ─> systemd ─> vp-watchdog@SLOT (exclusive roles only), then vp-role@SLOT
 //! ```
 //!
-//! A role has its own limits and none of the agent's restrictions, and it keeps running when the
-//! agent restarts. The file exists as long as a process of the slot may run, so the next agent
+//! A role has its own limits, user and sandbox, and it keeps running when the agent restarts.
+//! The file exists as long as a process of the slot may run, so the next agent
 //! knows what to adopt. One task for each slot talks to systemd, so the control loop never waits.
 
 mod bus;
 pub mod programs;
+mod user;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -42,7 +43,8 @@ const RETRY: Duration = Duration::from_secs(1);
 const CALL_TIMEOUT: Duration = Duration::from_secs(25);
 
 pub fn role_unit(slot: &Slot) -> String {
-    format!("vp-role@{slot}.service")
+    let template = if user::needs_root(slot) { "vp-root-role" } else { "vp-role" };
+    format!("{template}@{slot}.service")
 }
 
 pub fn watchdog_unit(slot: &Slot) -> String {

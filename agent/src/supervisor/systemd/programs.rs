@@ -5,7 +5,7 @@ use std::os::unix::process::CommandExt;
 
 use anyhow::{Context, Result};
 
-use super::{Record, role_unit};
+use super::{Record, role_unit, user};
 use crate::layout::Layout;
 use crate::slot::Slot;
 use crate::supervisor::Unit;
@@ -13,7 +13,7 @@ use crate::watchdog;
 
 const NOT_ASSIGNED: &str = "only the agent starts this unit";
 
-/// `vp-role@SLOT`: becomes the role's process.
+/// `vp-role@SLOT` and `vp-root-role@SLOT`: starts as root, and becomes the role's process.
 pub fn role(layout: &Layout, slot: &Slot) -> Result<Infallible> {
     let unit: Unit = Record::read(slot).context(NOT_ASSIGNED)?.unit;
     if let Some(deadline) = unit.deadline {
@@ -21,7 +21,11 @@ pub fn role(layout: &Layout, slot: &Slot) -> Result<Infallible> {
         watchdog::renew(&unit.run_dir, unit.generation, deadline)
             .context("an exclusive role does not start without its watchdog")?;
     }
-    Err(unit.prepare(layout, &unit.command)?.exec()).context("cannot run the role's program")
+    let mut command = unit.prepare(layout, &unit.command)?;
+    if !user::needs_root(slot) {
+        user::apply(layout, &unit, &mut command)?;
+    }
+    Err(command.exec()).context("cannot run the role's program")
 }
 
 /// `vp-watchdog@SLOT`: kills the role when its lease expires. Returns the exit code.

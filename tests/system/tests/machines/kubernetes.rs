@@ -26,7 +26,7 @@ pub fn kubectl(region: &Region, arguments: &[&str]) -> anyhow::Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-fn objects(region: &Region, kind: &[&str]) -> anyhow::Result<Vec<Value>> {
+pub fn objects(region: &Region, kind: &[&str]) -> anyhow::Result<Vec<Value>> {
     let arguments = [&["get"], kind, &["--output=json"]].concat();
     let mut list: Value = serde_json::from_str(&kubectl(region, &arguments)?)?;
     Ok(serde_json::from_value(list["items"].take())?)

@@ -33,6 +33,11 @@ impl Machine {
         self.enter(&["--mount", "--net", "--pid", "--uts", "--ipc"], &["/bin/sh", "-ec", script])
     }
 
+    /// The host's path to a file of the machine.
+    pub fn path(&self, inside: &str) -> String {
+        format!("/proc/{}/root{inside}", self.init)
+    }
+
     fn enter(&self, namespaces: &[&str], command: &[&str]) -> anyhow::Result<String> {
         let target = ["--target", &self.init];
         output("nsenter", &[&target, namespaces, &["--"], command].concat())

@@ -4,13 +4,13 @@
 mod failures;
 mod kubernetes;
 mod machine;
+mod privileges;
 mod resize;
 mod units;
 mod visitor;
 
 use std::{
-    io::{Read, Write},
-    net::TcpStream,
+    process::Command,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -33,11 +33,8 @@ fn seconds(count: u64) -> Duration {
 }
 
 #[test]
-fn machines_run_kubernetes_and_what_they_ran_comes_up_elsewhere_when_one_dies() {
-    if !nix::unistd::geteuid().is_root() {
-        println!("skipped: only root can boot machines");
-        return;
-    }
+#[ignore = "needs root and the image: run make test"]
+fn with_machines_kubernetes_runs_and_what_a_dead_one_ran_comes_up_elsewhere() {
     three_members();
     if vp_testkit::is_full() {
         one_member().expect("a control plane of one member recovers");
@@ -67,6 +64,10 @@ fn three_members() {
     scenarios.run("the log of a slot is followed in the journal", units::log_is_followed);
     scenarios.run("polkit allows the agent only its own units", units::agent_is_restricted);
     scenarios.run("roles have limits from the instance type", units::roles_are_limited);
+    scenarios.run("each role has a user, and cannot read other keys", privileges::users_are_separate);
+    scenarios.run("pods are not root and have limits", privileges::pods_are_restricted);
+    scenarios.run("a hostile ffmpeg reaches nothing", privileges::hostile_ffmpeg);
+    scenarios.run("a hostile pod reaches only the API", privileges::hostile_pod);
     scenarios.run("a restart of the agent stops no role", units::agent_restarted);
     scenarios.run("an exclusive role ends with its lease or its watchdog", units::watchdog_kills);
     scenarios.run("a rolling update of the web page fails no request or upload", rolling_update);
@@ -125,12 +126,11 @@ fn clients_reach_kubernetes(region: &Region) -> anyhow::Result<()> {
     })?;
     pods_are_ready(region, seconds(60))?;
     let url = region.env("REDIS_URL")?;
-    let mut redis = TcpStream::connect(url.trim_start_matches("redis://"))?;
-    redis.set_read_timeout(Some(seconds(5)))?;
-    redis.write_all(b"PING\r\n")?;
-    let mut answer = [0; 7];
-    redis.read_exact(&mut answer)?;
-    ensure!(&answer == b"+PONG\r\n", "redis answers {answer:?}");
+    let (_, address) = url.split_once('@').context("the URL has a password")?;
+    for (arguments, expected) in [(["-u", &url], "PONG"), (["-u", &format!("redis://{address}")], "NOAUTH")] {
+        let answer = region.run_client(Command::new("redis-cli").args(arguments).arg("ping"))?;
+        ensure!(answer.starts_with(expected), "Redis answers {answer}");
+    }
     Ok(())
 }
 

@@ -38,7 +38,7 @@ pub fn log_is_followed(region: &Region) -> anyhow::Result<()> {
     };
     wait_for("")?;
     machine_of(region, "kube-proxy-1")?.run("pkill -KILL --exact kube-proxy")?;
-    wait_for("Started vp-role@kube-proxy-1")?;
+    wait_for("Started vp-root-role@kube-proxy-1")?;
     wait_for("status=9/KILL")?;
     let log = region.wait_exit("kube-proxy-1", &json!({"signal": "SIGKILL"}))?;
     ensure!(log.len() > 3, "{log:?}");
@@ -122,7 +122,10 @@ pub fn watchdog_kills(region: &Region) -> anyhow::Result<()> {
     let mut systemd = Paused::default();
     systemd.stop(init.context("the machine runs")?);
     kills("rm /var/lib/vp/slots/stream-1/run/watchdog.sock")?;
-    let alone = machine.run("set -a; . /usr/lib/vp/environment; . /etc/vp/environment; timeout 5 vp-agent role stream-1");
+    let alone = machine.run(
+        "set -a; . /usr/lib/vp/environment; . /etc/vp/environment; \
+         timeout 5 vp-agent role stream-1",
+    );
     ensure!(format!("{alone:?}").contains("does not start without its watchdog"), "{alone:?}");
     drop(systemd);
     kills("systemctl kill --signal=KILL vp-watchdog@stream-1")

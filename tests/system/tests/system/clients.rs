@@ -3,7 +3,9 @@
 use std::{fs, net::TcpStream, process::Command};
 
 use anyhow::ensure;
+use nix::sys::signal::{Signal, killpg};
 use vp_jobs::JobId;
+use vp_testkit::program::Program;
 use vp_system_tests::{Region, region::sample, wait_until};
 use vp_testkit::components;
 
@@ -17,7 +19,8 @@ pub fn web_page(region: &Region) -> anyhow::Result<()> {
 const APPLICATION: &str = r#"
 from pyspark.sql import SparkSession
 spark = SparkSession.builder.getOrCreate()
-print("sum", spark.sparkContext.parallelize(range(1000), 4).map(lambda number: number * number).sum())
+numbers = spark.sparkContext.parallelize(range(1000), 4)
+print("sum", numbers.map(lambda number: number * number).sum())
 "#;
 
 /// Another Spark application must finish while the streaming job runs. It gets the core of a
@@ -28,29 +31,43 @@ pub fn spark(region: &Region) -> anyhow::Result<()> {
     ensure!(listens(7077) && !listens(6066), "the master accepts submissions by REST");
     let (spark, folder) = (components().join("spark"), region.scratch());
     fs::write(folder.join("application.py"), APPLICATION)?;
-    let mut submit = Command::new("timeout");
-    submit
-        .arg("120")
-        .arg(spark.join("home/bin/spark-submit"))
-        .args(["--master", &region.env("SPARK_MASTER_URL")?])
-        .arg(folder.join("application.py"))
-        .env("SPARK_LOCAL_IP", "127.0.0.1")
-        .env("JDK_JAVA_OPTIONS", format!("-Djava.io.tmpdir={}", folder.display()))
-        // The workers' Python must be the driver's.
-        .env("PYSPARK_PYTHON", spark.join("bin/python"));
-    let output = region.run_client(&mut submit)?;
+    let masters = region.env("SPARK_MASTER_URL")?;
+    let submit = || {
+        let mut submit = Command::new("timeout");
+        submit
+            .arg("120")
+            .arg(spark.join("home/bin/spark-submit"))
+            .args(["--master", &masters])
+            .arg(folder.join("application.py"))
+            .env("SPARK_LOCAL_IP", "127.0.0.1")
+            .env("JDK_JAVA_OPTIONS", format!("-Djava.io.tmpdir={}", folder.display()))
+            // The workers' Python must be the driver's.
+            .env("PYSPARK_PYTHON", spark.join("bin/python"));
+        submit
+    };
+    let output = region.run_client(&mut submit())?;
     ensure!(output == "sum 332833500", "{output}");
-    Ok(())
+
+    let log = folder.join("without-secret.log");
+    let stranger = Program::start(submit(), &log)?;
+    let refused = wait_until("the master refuses a client without the secret", JOB_LIMIT, || {
+        Ok(fs::read_to_string(&log)?.contains("Expected SaslMessage").then_some(()))
+    });
+    // `timeout` leads a process group, with the JVM and Python.
+    killpg(stranger.pid(), Signal::SIGKILL)?;
+    refused
 }
 
 const UPLOAD: &str = r#"
 import boto3, os, sys
 s3, ec2 = boto3.client("s3"), boto3.client("ec2")
-running = ec2.describe_instances(Filters=[{"Name": "instance-state-name", "Values": ["running"]}])["Reservations"]
+filters = [{"Name": "instance-state-name", "Values": ["running"]}]
+running = ec2.describe_instances(Filters=filters)["Reservations"]
 assert sum(len(one["Instances"]) for one in running) == 10, running
 key, path = sys.argv[1:]
 with open(path, "rb") as body:
-    answer = s3.put_object(Bucket=os.environ["VP_UPLOADS_BUCKET"], Key=key, Body=body, Metadata={"vp-recipe": "contact-sheet"})
+    answer = s3.put_object(Bucket=os.environ["VP_UPLOADS_BUCKET"], Key=key, Body=body,
+                           Metadata={"vp-recipe": "contact-sheet"})
 print(answer["ETag"].strip('"'))
 "#;
 

@@ -1,0 +1,59 @@
+//! The user of a role on a machine. `ami/install` defines one for each role.
+//!
+//! ```text
+//! data, tmp, log   belong to the role
+//! config           belongs to the agent, which renews keys in it; the role reads it
+//! run              belongs to the agent; the role adds files, but cannot use the watchdog's socket
+//! ```
+
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result};
+use nix::unistd::User;
+
+use crate::durable::FileError;
+use crate::layout::Layout;
+use crate::slot::Slot;
+use crate::supervisor::Unit;
+
+/// These roles change the machine's network and start containers. All others have their own user.
+const ROOT_ROLES: [&str; 4] = ["containerd", "flannel", "kube-proxy", "kubelet"];
+
+pub fn needs_root(slot: &Slot) -> bool {
+    ROOT_ROLES.contains(&slot.role())
+}
+
+/// Gives the slot's folders to the role's user, and lets `command` run as that user.
+pub fn apply(layout: &Layout, unit: &Unit, command: &mut Command) -> Result<()> {
+    let (slot, name) = (&unit.slot, format!("vp-{}", unit.slot.role()));
+    let user = User::from_name(&name)?.with_context(|| format!("the image has no user {name}"))?;
+    let (uid, gid) = (user.uid.as_raw(), user.gid.as_raw());
+    let restrict = |folder: &Path, mode, owned: io::Result<()>| {
+        owned
+            .and_then(|()| fs::set_permissions(folder, Permissions::from_mode(mode)))
+            .map_err(FileError::of("change the owner of", folder))
+    };
+    for folder in [&unit.data_dir, &layout.temp_dir(slot), &layout.log_dir(slot)] {
+        // The user may have had another id on the machine from which a volume comes.
+        let is_owner = folder.metadata().is_ok_and(|found| found.uid() == uid);
+        restrict(folder, 0o700, if is_owner { Ok(()) } else { change_owner(folder, uid, gid) })?;
+    }
+    for (folder, mode) in [(&layout.config_dir(slot), 0o750), (&unit.run_dir, 0o1770)] {
+        restrict(folder, mode, lchown(folder, None, Some(gid)))?;
+    }
+    command.uid(uid).gid(gid);
+    Ok(())
+}
+
+/// Follows no links. A folder comes after its content, so an interrupted change is repeated.
+fn change_owner(path: &Path, uid: u32, gid: u32) -> io::Result<()> {
+    if path.symlink_metadata()?.is_dir() {
+        fs::read_dir(path)?.try_for_each(|entry| change_owner(&entry?.path(), uid, gid))?;
+    }
+    lchown(path, Some(uid), Some(gid))
+}
