@@ -129,14 +129,16 @@ def main():
 
     broken = []
 
-    def guarded():
+    def guarded(work, *arguments):
         try:
-            run_intake()
+            work(*arguments)
         except BaseException as error:  # noqa: BLE001  handed to the main thread, which ends the process
             broken.append(error)
             processor.wake.set()
 
-    threading.Thread(target=guarded, name="intake", daemon=True).start()
+    registration = (cluster.check_registration, given.master_uis, spark.sparkContext.applicationId)
+    for work in ((run_intake,), registration):
+        threading.Thread(target=guarded, args=work, daemon=True).start()
     while not stopping.is_set():
         processor.wake.clear()
         executors.refresh()

@@ -27,9 +27,9 @@ command:
   # Recovery.java says why the mode is not ZOOKEEPER.
   - "-Dspark.deploy.recoveryMode=CUSTOM"
   - "-Dspark.deploy.recoveryMode.factory=vp.Recovery"
-  # A new master serves when all workers and applications have answered, or after this time. A
-  # worker often dies together with the old master.
-  - "-Dspark.deploy.recoveryTimeout=4s"
+  # A new master serves when all workers and applications have answered, or after this time. The
+  # driver may die together with the old master. On a busy machine the others have needed 6 s.
+  - "-Dspark.deploy.recoveryTimeout=10s"
   # Slot names, not addresses: the client looks them up at each reconnect, so it finds servers that
   # moved.
   - "-Dspark.deploy.zookeeper.url={{ members.zookeeper | map(attribute='name') | join(':2181,') }}:2181"

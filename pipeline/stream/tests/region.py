@@ -3,7 +3,6 @@ master, and the workers that a test starts. Its files are in one folder.
 """
 
 import contextlib
-import glob
 import json
 import os
 import signal
@@ -111,23 +110,7 @@ class Region:
             "transaction.state.log.min.isr=1",
         ]
         self.java("kafka", "kafka.Kafka", [*settings, "auto.create.topics.enable=false"])
-        master = f"{net}.5"
-        (spark,) = glob.glob(
-            f"{self.parts}/spark/lib/python*/site-packages/pyspark/bin/spark-class"
-        )
-        command = [
-            spark,
-            "org.apache.spark.deploy.master.Master",
-            "--host",
-            master,
-            "--port",
-            "7077",
-            "--webui-port",
-            "8080",
-        ]
-        env = {"SPARK_DAEMON_MEMORY": "256m", "SPARK_MASTER_OPTS": "-Dspark.deploy.defaultCores=1"}
-        self.spawn("master", *command, SPARK_LOCAL_IP=master, SPARK_PUBLIC_DNS=master, **env)
-        until("the Spark master listens", lambda: self.listens(5, 7077))
+        self.master = self.start_master()
         until("S3 listens", lambda: self.listens(2, 7070))
         keys = {
             "aws_access_key_id": "local",
@@ -159,6 +142,16 @@ class Region:
         options = self.env["JDK_JAVA_OPTIONS"] + " -Dspark.decommission.enabled=true"
         env = {"SPARK_HOME": home, "SPARK_SCALA_VERSION": "2.13", "SPARK_LOCAL_IP": address}
         return self.spawn(f"worker-{host}", *command, JDK_JAVA_OPTIONS=options, **env)
+
+    def start_master(self):
+        """Starts a Spark master that knows no application and no worker."""
+        address, program = f"{self.net}.5", f"{self.parts}/spark/home/bin/spark-class"
+        command = [program, "org.apache.spark.deploy.master.Master", "--host", address]
+        env = {"SPARK_DAEMON_MEMORY": "256m", "SPARK_MASTER_OPTS": "-Dspark.deploy.defaultCores=1"}
+        env |= {"SPARK_LOCAL_IP": address, "SPARK_PUBLIC_DNS": address}
+        master = self.spawn("master", *command, "--port", "7077", "--webui-port", "8080", **env)
+        until("the Spark master listens", lambda: self.listens(5, 7077))
+        return master
 
     def facts(self, generation):
         """What the agent's probe would read. Empty until the driver has written it."""

@@ -106,8 +106,17 @@ def test_workers_come_and_go_a_suspended_driver_is_replaced_and_the_bytes_stay(r
     until("no work is left", lambda: region.facts(2)["tasks"] == "0")
     added.send_signal(signal.SIGPWR)
     assert added.wait(20) == 0, "an idle worker leaves at once"
-    os.killpg(second.pid, signal.SIGTERM)
-    assert second.wait(60) == 0
+
+    # A new master does not know the driver. The driver must exit, so that the agent restarts it.
+    region.master.kill()
+    region.master.wait()
+    region.start_master()
+    assert second.wait(60) == 1
+    assert "does not list" in region.logged(2, "driver failed")[0]["cause"]
+    third = region.driver(3)
+    until("the third driver works", lambda: region.facts(3))
+    os.killpg(third.pid, signal.SIGTERM)
+    assert third.wait(60) == 0
 
     for result, generation in ((alone, 1), (short, 2), (long, 2), (moved, 2)):
         assert (result["state"], result["generation"]) == ("done", generation), result["reason"]

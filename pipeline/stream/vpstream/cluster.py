@@ -21,6 +21,9 @@ from pyspark.sql import SparkSession
 APP = "vp-stream"
 TOPIC = "video-segments"
 PARTITIONS = 6
+CHECK_EVERY_S = 4.0
+# An old master may still say that it serves.
+MISSES_IN_A_ROW = 3
 # ffmpeg does the work, so a JVM that starts fast is better than one with fast code.
 JAVA_OPTIONS = "-XX:+UseSerialGC -XX:TieredStopAtLevel=1"
 
@@ -47,21 +50,35 @@ class _NoRedirect(urllib.request.HTTPRedirectHandler):
         return None
 
 
-def older_applications(uis):
-    """[(ui, id)] of our applications that run at the active master. Skips masters that do not
-    answer.
-    """
-    found = []
+def _serving_masters(uis):
+    """Yields (ui, running applications) of each master that answers and serves."""
     for ui in uis:
         try:
             state = json.loads(_ask(ui, "/json/"))
         except (OSError, ValueError):
             continue
         if state.get("status") == "ALIVE":
-            found += [
-                (ui, app["id"]) for app in state.get("activeapps", ()) if app.get("name") == APP
-            ]
-    return found
+            yield ui, state.get("activeapps", ())
+
+
+def older_applications(uis):
+    """[(ui, id)] of our applications that run at the serving master."""
+    masters = _serving_masters(uis)
+    return [(ui, app["id"]) for ui, apps in masters for app in apps if app.get("name") == APP]
+
+
+def check_registration(uis, app_id):
+    """Runs until the serving master no longer lists the application, then raises.
+
+    A new master removes an application that answers too late, and does not tell it. The
+    application would never get an executor again.
+    """
+    misses = 0
+    while misses < MISSES_IN_A_ROW:
+        time.sleep(CHECK_EVERY_S)
+        listed = [any(app["id"] == app_id for app in apps) for _, apps in _serving_masters(uis)]
+        misses = misses + 1 if listed and not any(listed) else 0
+    raise RuntimeError("the Spark master does not list this application")
 
 
 def kill_older(uis, log, within_s=20.0):

@@ -47,7 +47,8 @@ OVERDUE_EVERY_S = 60.0
 UNPLANNED_LIMIT_S = 6 * 3600
 # Kafka has all segments before the plan is written. If none of the missing ones arrives for this
 # time, it has deleted them or is unavailable, and they are cut from the original again.
-SEGMENT_WAIT_S = 30.0
+# The first batch of a new driver has taken over a minute on a busy machine.
+SEGMENT_WAIT_S = 120.0
 FENCE_EVERY_S = 2.0
 # After so many failures of a task, the video is converted as a whole, or the job fails.
 TRIES = {"failed": 1, "crashed": 2, "broken": 3, "exhausted": 6}
