@@ -46,6 +46,7 @@ fn every_exit_is_reported_with_its_code_and_log_and_counts_as_a_crash() {
 
 /// The threads of a JVM end one after another, and the first one is not the last.
 #[test]
+#[ignore = "needs Python: run make test"]
 fn the_exit_code_is_known_if_the_first_thread_ends_before_the_others() {
     let script = "import ctypes, os, threading; threading.Timer(1.5, os._exit, [7]).start(); \
                   ctypes.CDLL(None).pthread_exit(0)";

@@ -16,8 +16,28 @@ use crate::cluster::{
 /// Then it reports the signal.
 const HOG: &str = r#"summary: Takes all memory.
 fencing: quorum
-command: [python3, -c, "import os, time\ngone = 0\nwhile not gone:\n r, w = os.pipe()\n if os.fork() == 0:\n  much = b'x' * (8 << 20)\n  os.write(w, b'.')\n  while 1: time.sleep(9)\n os.close(w)\n os.read(r, 1)\n os.close(r)\n gone, how = os.waitpid(-1, os.WNOHANG)\nwhile 1:\n open('beat', 'w').write('killed=' + str(how))\n time.sleep(0.1)"]
-probe: {every_ms: 50, file: {path: "{{ run_dir }}/beat", max_age_ms: 3000, expect: "killed=(?<killed>[0-9]+)"}}
+command:
+  - python3
+  - -c
+  - |
+    import os, time
+    gone = 0
+    while not gone:
+        r, w = os.pipe()
+        if os.fork() == 0:
+            much = b'x' * (8 << 20)
+            os.write(w, b'.')
+            while 1: time.sleep(9)
+        os.close(w)
+        os.read(r, 1)
+        os.close(r)
+        gone, how = os.waitpid(-1, os.WNOHANG)
+    while 1:
+        open('beat', 'w').write('killed=' + str(how))
+        time.sleep(0.1)
+probe:
+  every_ms: 50
+  file: {path: "{{ run_dir }}/beat", max_age_ms: 3000, expect: "killed=(?<killed>[0-9]+)"}
 "#;
 
 fn start_exclusive(node: &mut Node) -> SlotObservation {
@@ -33,7 +53,8 @@ fn full_disk_reported(node: &Node, slot: &str) -> SlotObservation {
 }
 
 #[test]
-fn on_a_full_disk_an_exclusive_role_keeps_its_lease_and_no_new_desired_set_is_used() {
+#[ignore = "needs root: run make test"]
+fn as_root_on_a_full_disk_an_exclusive_role_keeps_its_lease_and_no_new_desired_set_is_used() {
     let calm = quorum();
     let mut node = Node::without_agent(&[("solid", SOLID), ("calm", &calm)]);
     let disk = small_disk(&node.path("root/agent"));
@@ -58,7 +79,8 @@ fn on_a_full_disk_an_exclusive_role_keeps_its_lease_and_no_new_desired_set_is_us
 }
 
 #[test]
-fn on_a_full_disk_an_exclusive_role_is_neither_stopped_nor_reported_as_released() {
+#[ignore = "needs root: run make test"]
+fn as_root_on_a_full_disk_an_exclusive_role_is_neither_stopped_nor_reported_as_released() {
     let mut node = Node::without_agent(&[("solid", SOLID)]);
     let disk = small_disk(&node.path("root/agent"));
     node.start_agent();
@@ -76,7 +98,8 @@ fn on_a_full_disk_an_exclusive_role_is_neither_stopped_nor_reported_as_released(
 }
 
 #[test]
-fn when_memory_runs_out_a_role_is_killed_before_the_agent_and_leases_still_work() {
+#[ignore = "needs root: run make test"]
+fn as_root_when_memory_runs_out_a_role_is_killed_before_the_agent_and_leases_still_work() {
     let memory = Memory::of(192 << 20);
     let mut node = Node::new(&[("solid", SOLID), ("hog", HOG)]);
     memory.take(node.agent_pid());

@@ -17,7 +17,16 @@ use crate::cluster::{Node, assignment};
 const SERVER: &str = r#"summary: Speaks a line protocol.
 fencing: quorum
 ports: {line: 2181}
-command: [python3, -uc, "import socket,time\nprint('before it serves')\ntime.sleep(DELAY)\ns=socket.create_server(('{{ node.address }}',{{ ports.line }}))\nwhile 1:\n c,_=s.accept(); c.recv(99); c.sendall(b'imok'); c.close()"]
+command:
+  - python3
+  - -uc
+  - |
+    import socket, time
+    print('before it serves')
+    time.sleep(DELAY)
+    s = socket.create_server(('{{ node.address }}', {{ ports.line }}))
+    while 1:
+        c, _ = s.accept(); c.recv(99); c.sendall(b'imok'); c.close()
 probe: {every_ms: 100, timeout_ms: 300, tcp: {port: 2181, send: "srvr", expect: "imok"}}
 liveness:
   startup_deadline_ms: STARTUP
@@ -33,7 +42,10 @@ probe: {every_ms: 100, file: {path: "{{ run_dir }}/beat", max_age_ms: 600000, ex
 liveness:
   startup_deadline_ms: 60000
   deadline_ms: 1000
-  probe: {every_ms: 100, timeout_ms: 300, file: {path: "{{ run_dir }}/beat", max_age_ms: 500, expect: alive}}
+  probe:
+    every_ms: 100
+    timeout_ms: 300
+    file: {path: "{{ run_dir }}/beat", max_age_ms: 500, expect: alive}
 "#;
 
 /// A node on which a server is wanted.
@@ -45,6 +57,7 @@ fn start_server(delay_s: &str, startup_deadline_ms: &str) -> Node {
 }
 
 #[test]
+#[ignore = "needs Python: run make test"]
 fn a_stopped_process_is_killed_and_restarted() {
     let mut node = start_server("0", "60000");
     node.want(vec![assignment("server", 7, "quorum"), assignment("writer", 8, "exclusive")]);
@@ -81,6 +94,7 @@ fn a_stopped_process_is_killed_and_restarted() {
 }
 
 #[test]
+#[ignore = "needs Python: run make test"]
 fn a_process_without_a_stop_timeout_is_killed_only_when_it_hangs() {
     let role = WRITER.replace("exclusive", "disposable").replace("while", "trap : PWR; while")
         + "stop: {signal: PWR, timeout_ms: null}\n";
@@ -100,6 +114,7 @@ fn a_process_without_a_stop_timeout_is_killed_only_when_it_hangs() {
 }
 
 #[test]
+#[ignore = "needs Python: run make test"]
 fn a_process_that_starts_slowly_is_not_killed() {
     let node = start_server("4", "60000");
     let seen = node.reported("server-1", Phase::Healthy);
@@ -107,6 +122,7 @@ fn a_process_that_starts_slowly_is_not_killed() {
 }
 
 #[test]
+#[ignore = "needs Python: run make test"]
 fn a_process_that_never_responds_is_killed_after_its_startup_deadline() {
     let node = start_server("1000", "2000");
     let begun = Instant::now();
@@ -115,6 +131,7 @@ fn a_process_that_never_responds_is_killed_after_its_startup_deadline() {
 }
 
 #[test]
+#[ignore = "needs Python: run make test"]
 fn an_agent_that_was_paused_does_not_kill_a_process_that_responds() {
     let node = start_server("0", "60000");
     let before = node.reported("server-1", Phase::Healthy);

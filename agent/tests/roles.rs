@@ -24,7 +24,8 @@ probe: {every_ms: 50, file: {path: "{{ run_dir }}/beat", max_age_ms: 3000, expec
 /// It logs what an earlier process has left: a temporary file, and the file that its probe reads.
 const CRASHING: &str = r#"summary: Ends at once.
 fencing: quorum
-command: [sh, -c, "{ ls -A \"$TMPDIR\"; cat {{ run_dir }}/beat; echo run; } >> {{ log_dir }}/found 2> /dev/null; mktemp; echo beat > {{ run_dir }}/beat; exit 3"]
+command: [sh, -c, "{ ls -A \"$TMPDIR\"; cat {{ run_dir }}/beat; echo run; }
+  >> {{ log_dir }}/found 2> /dev/null; mktemp; echo beat > {{ run_dir }}/beat; exit 3"]
 probe: {every_ms: 50, file: {path: "{{ run_dir }}/beat", max_age_ms: 600000, expect: "beat"}}
 "#;
 

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use vp_cluster::{ClusterState, Group, Lifecycle, NodeId};
 use vp_config::clock::unix_ms;
 use vp_coordinator::controllers::{evictions, kubernetes, workloads};
-use vp_testkit::{components, network, program::Program, wait_until};
+use vp_testkit::{build, components, network, program::Program, wait_until};
 
 const LIMIT: Duration = Duration::from_secs(90);
 /// Service, namespace and manifest. The budget is the last object of each manifest.
@@ -69,8 +69,10 @@ impl ControlPlane {
 
     fn command(&self, line: &str) -> Command {
         let mut words = line.split_whitespace();
-        let mut command =
-            Command::new(components().join("kubernetes/bin").join(words.next().unwrap()));
+        let mut command = Command::new(match words.next().unwrap() {
+            "etcd" => build().join("image/usr/bin/etcd"),
+            name => components().join("kubernetes/bin").join(name),
+        });
         command.args(words).current_dir(self.folder.path());
         command
     }
@@ -187,11 +189,8 @@ fn state_with_draining(draining: &str) -> ClusterState {
 }
 
 #[tokio::test]
-async fn a_drain_evicts_a_pod_only_while_another_one_serves_and_can_be_undone() {
-    if !components().join("kubernetes/bin/kube-apiserver").exists() {
-        println!("skipped: Kubernetes is not installed");
-        return;
-    }
+#[ignore = "needs Kubernetes and the image: run make test"]
+async fn with_machines_a_drain_evicts_a_pod_only_while_another_one_serves_and_can_be_undone() {
     let plane = ControlPlane::start().await;
     plane.create(&objects());
     plane.set_ready("a").await;

@@ -16,13 +16,14 @@ use vp_testkit::lossy;
 
 use crate::ledger::{Alone, command, config, fill, identity, open_disk};
 
+/// With `VP_TEST_CHILD`, this test is the child process of all tests in this file.
+const CHILD: &str = "lost_writes::process_a_power_cut_loses_nothing_acknowledged";
+
 /// Child process: proposes until its disk fails, and prints each acknowledged number.
-#[tokio::test]
-async fn child_proposes_until_its_power_fails() {
-    let Some(folder) = std::env::var_os("VP_TEST_CHILD") else { return };
+async fn propose_until_the_power_fails(folder: &Path) {
     let settings =
         Config { snapshot_every: 90, keep_entries: 20, cache_every: 1_000_000, ..config(1) };
-    let alone = Alone::start(open_disk(Path::new(&folder), 1), settings).await;
+    let alone = Alone::start(open_disk(folder, 1), settings).await;
     let first = alone.ledger.numbers().len() as u64;
     for number in first.. {
         if alone.handle.propose(command(number, 300)).await.is_err() {
@@ -44,7 +45,7 @@ fn cut_power_after(
     fault: Option<(&str, &str)>,
 ) -> Vec<u64> {
     let mut child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "lost_writes::child_proposes_until_its_power_fails", "--nocapture"])
+        .args(["--exact", CHILD, "--nocapture"])
         .env("VP_TEST_CHILD", folder)
         .env("LD_PRELOAD", library)
         .envs(fault)
@@ -69,6 +70,9 @@ fn cut_power_after(
 
 #[tokio::test]
 async fn process_a_power_cut_loses_nothing_acknowledged() {
+    if let Some(folder) = std::env::var_os("VP_TEST_CHILD") {
+        return propose_until_the_power_fails(Path::new(&folder)).await;
+    }
     let dir = tempfile::tempdir().unwrap();
     let (library, disk) = (lossy(dir.path()).unwrap(), dir.path().join("disk"));
     let mut acknowledged = Vec::new();

@@ -132,10 +132,7 @@ fn each_file(folder: &Path, change: fn(&mut Vec<u8>)) {
 }
 
 /// Child process of the next test, on a file system of 12 MiB.
-#[tokio::test]
-async fn child_fills_its_disk() {
-    let Some(folder) = std::env::var_os("VP_TEST_CHILD") else { return };
-    let folder = Path::new(&folder);
+async fn fill_disk(folder: &Path) {
     let settings = || Config { snapshot_every: 1_000_000, cache_every: 1_000_000, ..config(1) };
     let alone = Alone::start(open_disk(folder, 1), settings()).await;
     let mut acknowledged = 0;
@@ -160,8 +157,12 @@ async fn child_fills_its_disk() {
     assert!(acknowledged > 20, "only {acknowledged} before the disk was full");
 }
 
-#[test]
-fn process_a_full_disk_stops_the_member_and_loses_nothing_acknowledged() {
+#[tokio::test]
+#[ignore = "needs a mount namespace: run make test"]
+async fn process_a_full_disk_stops_the_member_and_loses_nothing_acknowledged() {
+    if let Some(folder) = std::env::var_os("VP_TEST_CHILD") {
+        return fill_disk(Path::new(&folder)).await;
+    }
     let dir = tempfile::tempdir().unwrap();
     // The small file system is in a mount namespace of its own, so it ends with the process.
     let mut child = Command::new("unshare");
@@ -174,7 +175,7 @@ fn process_a_full_disk_stops_the_member_and_loses_nothing_acknowledged() {
         .arg("mount -t tmpfs -o size=12m tmpfs \"$VP_TEST_CHILD\" && exec \"$@\"")
         .arg("sh")
         .arg(std::env::current_exe().unwrap())
-        .args(["--exact", "raft::child_fills_its_disk"])
+        .args(["--ignored", "raft::process_a_full_disk_stops_the_member"])
         .env("VP_TEST_CHILD", dir.path());
     let output = child.output().unwrap();
     let has_run = String::from_utf8_lossy(&output.stdout).contains("1 passed");

@@ -39,7 +39,8 @@ static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 
 static int ours(const char *path) {
     const char *too = getenv("VP_LOSSY_TOO");
-    return strstr(path, ".seg") || strstr(path, "/log/0") || strstr(path, "snapshot.tmp") || (too && strstr(path, too));
+    return strstr(path, ".seg") || strstr(path, "/log/0") || strstr(path, "snapshot.tmp") ||
+           (too && strstr(path, too));
 }
 
 static void forget(int fd) {
@@ -108,7 +109,8 @@ ssize_t pwrite64(int fd, const void *bytes, size_t length, off64_t offset) {
     return kept_by(fd) ? keep(fd, bytes, length, offset) : real(fd, bytes, length, offset);
 }
 
-ssize_t pwrite(int fd, const void *bytes, size_t length, off_t offset) __attribute__((alias("pwrite64")));
+ssize_t pwrite(int fd, const void *bytes, size_t length, off_t offset)
+    __attribute__((alias("pwrite64")));
 
 ssize_t write(int fd, const void *bytes, size_t length) {
     REAL(write);
@@ -119,11 +121,13 @@ ssize_t write(int fd, const void *bytes, size_t length) {
 static int pass_on(int fd) {
     static ssize_t (*put_at)(int, const void *, size_t, off64_t);
     static ssize_t (*put)(int, const void *, size_t);
-    if (!put_at) put_at = (ssize_t(*)(int, const void *, size_t, off64_t))dlsym(RTLD_NEXT, "pwrite64");
+    if (!put_at)
+        put_at = (ssize_t(*)(int, const void *, size_t, off64_t))dlsym(RTLD_NEXT, "pwrite64");
     if (!put) put = (ssize_t(*)(int, const void *, size_t))dlsym(RTLD_NEXT, "write");
     pthread_mutex_lock(&lock);
     for (struct kept *kept = first[fd]; kept; kept = kept->next) {
-        ssize_t done = kept->offset < 0 ? put(fd, kept->bytes, kept->length) : put_at(fd, kept->bytes, kept->length, kept->offset);
+        ssize_t done = kept->offset < 0 ? put(fd, kept->bytes, kept->length)
+                                        : put_at(fd, kept->bytes, kept->length, kept->offset);
         if (done != (ssize_t)kept->length) abort();
     }
     forget(fd);

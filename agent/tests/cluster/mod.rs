@@ -67,9 +67,12 @@ const AGENT: u8 = 20;
 pub const SOLID: &str = r#"summary: Keeps a file fresh.
 fencing: exclusive
 fenced_sinks: true
-command: [sh, -c, "sleep 4001 & setsid sleep 4002 & while :; do echo \"beat=$VP_GENERATION\" > {{ run_dir }}/beat; sleep 0.1; done"]
+command: [sh, -c, "sleep 4001 & setsid sleep 4002 &
+  while :; do echo \"beat=$VP_GENERATION\" > {{ run_dir }}/beat; sleep 0.1; done"]
 stop: {signal: TERM, timeout_ms: 1000}
-probe: {every_ms: 50, file: {path: "{{ run_dir }}/beat", max_age_ms: 3000, expect: "beat=(?<beat>[0-9]+)"}}
+probe:
+  every_ms: 50
+  file: {path: "{{ run_dir }}/beat", max_age_ms: 3000, expect: "beat=(?<beat>[0-9]+)"}
 "#;
 
 /// The same role without a lease.

@@ -45,6 +45,7 @@ pub fn options(folder: &Path, network: &Network, nodes: u32) -> UpOptions {
         nodes: Some(nodes),
         spec_yaml: Some("groups: {workers: {min: 0, max: 2, spot: true}}".to_owned()),
         programs: Path::new(env!("CARGO_BIN_EXE_vp-localcloud")).parent().unwrap().to_path_buf(),
+        components: vp_testkit::components(),
         launcher: sources.join("aws"),
         image,
         roles: sources.to_path_buf(),

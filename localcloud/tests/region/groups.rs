@@ -12,6 +12,7 @@ async fn client(fixture: &Fixture) -> Groups {
 }
 
 #[tokio::test]
+#[ignore = "needs a region: run make test"]
 async fn a_node_leaves_through_the_hook_and_a_second_up_keeps_the_size() {
     let fixture = Fixture::up(2).await;
     let (groups, names) = (client(&fixture).await, &fixture.region.record().core_groups);
@@ -41,6 +42,7 @@ async fn a_node_leaves_through_the_hook_and_a_second_up_keeps_the_size() {
 }
 
 #[tokio::test]
+#[ignore = "needs a region: run make test"]
 async fn another_type_and_image_boot_after_a_change_of_the_template() {
     let fixture = Fixture::up(0).await;
     let (compute, name) = (&fixture.compute, &fixture.region.record().workers_group);

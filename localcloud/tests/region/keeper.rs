@@ -21,6 +21,7 @@ fn all_ended(processes: &[RecordedProcess]) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "needs a region: run make test"]
 async fn an_instance_boots_once_in_its_zone_with_the_agreed_environment() {
     let fixture = Fixture::up(3).await;
     let booted = fixture.booted(3).await;
@@ -52,6 +53,7 @@ async fn an_instance_boots_once_in_its_zone_with_the_agreed_environment() {
 }
 
 #[tokio::test]
+#[ignore = "needs a region: run make test"]
 async fn an_instance_whose_pid_1_is_killed_has_no_process_left_and_ec2_shows_it_as_running() {
     let fixture = Fixture::up(1).await;
     let one = fixture.booted(1).await.remove(0);
@@ -72,6 +74,7 @@ async fn an_instance_whose_pid_1_is_killed_has_no_process_left_and_ec2_shows_it_
 }
 
 #[tokio::test]
+#[ignore = "needs a region: run make test"]
 async fn an_instance_is_terminated_only_when_no_process_is_left_and_then_replaced() {
     let fixture = Fixture::up(3).await;
     let victim = fixture.booted(3).await.remove(1).id;
@@ -95,6 +98,7 @@ async fn an_instance_is_terminated_only_when_no_process_is_left_and_then_replace
 }
 
 #[tokio::test]
+#[ignore = "needs a region: run make test"]
 async fn a_keeper_that_was_killed_and_restarted_adopts_its_instances() {
     let fixture = Fixture::up(2).await;
     let pids = |instances: &[InstanceStatus]| {
@@ -115,6 +119,7 @@ async fn a_keeper_that_was_killed_and_restarted_adopts_its_instances() {
 }
 
 #[tokio::test]
+#[ignore = "needs a region: run make test"]
 async fn a_volume_of_a_terminated_instance_is_attached_to_another_with_its_data() {
     let fixture = Fixture::up(4).await;
     let mut booted = fixture.booted(4).await;
@@ -141,6 +146,7 @@ async fn a_volume_of_a_terminated_instance_is_attached_to_another_with_its_data(
 }
 
 #[tokio::test]
+#[ignore = "needs a region: run make test"]
 async fn a_user_without_root_gets_isolated_instances_too() {
     let folder = tempfile::tempdir().unwrap();
     let [disk, program, boot] =

@@ -34,6 +34,7 @@ async fn up(options: &UpOptions) -> (Region, Vec<&'static str>) {
 }
 
 #[tokio::test]
+#[ignore = "needs a region: run make test"]
 async fn a_removed_region_does_not_disturb_another() {
     let (one, two) = (Fixture::up(1).await, Fixture::up(1).await);
     one.booted(1).await;
@@ -48,6 +49,7 @@ async fn a_removed_region_does_not_disturb_another() {
 }
 
 #[tokio::test]
+#[ignore = "needs a region: run make test"]
 async fn a_second_up_changes_nothing_and_repairs_a_lost_service() {
     let fixture = Fixture::up(2).await;
     let pids = async || fixture.booted(2).await.iter().map(|one| one.pid).collect::<Vec<_>>();
@@ -70,6 +72,7 @@ async fn a_second_up_changes_nothing_and_repairs_a_lost_service() {
 }
 
 #[tokio::test]
+#[ignore = "needs a region: run make test"]
 async fn two_ups_at_once_make_one_region() {
     let (folder, network) = (tempfile::tempdir().unwrap(), Network::take().unwrap());
     let options = options(folder.path(), &network, 0);
@@ -86,6 +89,7 @@ async fn two_ups_at_once_make_one_region() {
 }
 
 #[tokio::test]
+#[ignore = "needs a region: run make test"]
 async fn down_leaves_nothing_also_without_the_record_and_a_second_time() {
     let fixture = Fixture::up(2).await;
     fixture.booted(2).await;
@@ -105,6 +109,7 @@ async fn down_leaves_nothing_also_without_the_record_and_a_second_time() {
 }
 
 #[tokio::test]
+#[ignore = "needs a region: run make test"]
 async fn a_folder_that_is_not_a_regions_is_not_changed() {
     let (folder, image) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let file = folder.path().join("letter");
@@ -120,6 +125,7 @@ async fn a_folder_that_is_not_a_regions_is_not_changed() {
 }
 
 #[tokio::test]
+#[ignore = "needs a region: run make test"]
 async fn down_with_the_name_of_another_region_changes_nothing() {
     let fixture = Fixture::up(0).await;
     let other = DownOptions { name: Some("demo".to_owned()), ..DownOptions::default() };
@@ -130,6 +136,7 @@ async fn down_with_the_name_of_another_region_changes_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "needs a region: run make test"]
 async fn up_after_an_interrupted_up_replaces_a_service_that_was_not_recorded() {
     let fixture = Fixture::up(0).await;
     let mut record = fixture.region.record().clone();

@@ -1,5 +1,4 @@
-//! Real local regions whose instances run a small script instead of vp. Needs the components
-//! (`make setup`).
+//! Real local regions whose instances run a small script instead of vp.
 #![allow(clippy::unwrap_used, reason = "a test's unwrap is its assertion, in its helpers too")]
 
 mod fixture;

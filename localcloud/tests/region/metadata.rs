@@ -16,6 +16,7 @@ async fn answer(request: RequestBuilder) -> (u16, String) {
 }
 
 #[tokio::test]
+#[ignore = "needs a region: run make test"]
 async fn metadata_needs_a_token_and_its_identity_document_is_signed() {
     let fixture = Fixture::up(1).await;
     let one = fixture.booted(1).await.remove(0);

@@ -2,6 +2,7 @@
 //! crate can use it in its tests.
 //!
 //! ```text
+//! build(), programs() ──> what `make` builds, brought up to date
 //! network ──────────────> loopback addresses of a test program's own
 //! program, s3 ──────────> programs that end with the test
 //! processes ────────────> all processes of the machine
@@ -16,7 +17,8 @@ use std::{
     io::{self, Read, Write},
     net::{SocketAddr, TcpStream},
     path::{Path, PathBuf},
-    process::Command,
+    process::{Command, ExitStatus},
+    sync::Once,
     time::{Duration, Instant},
 };
 
@@ -43,15 +45,46 @@ pub fn is_full() -> bool {
     env::var_os("VP_TEST_FULL").is_some_and(|value| !value.is_empty())
 }
 
-/// The folder of everything that is downloaded or built: `VP_CACHE`, else in the home folder.
-pub fn cache() -> PathBuf {
-    let home = || PathBuf::from(env::var_os("HOME").unwrap_or_default()).join(".cache/vp");
-    env::var_os("VP_CACHE").map_or_else(home, PathBuf::from)
+/// The folder of this clone.
+pub fn repository() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap_or(Path::new("."))
 }
 
-/// The folder of the pinned components: `VP_COMPONENTS`, else where `make setup` puts them.
+/// The folder `build/`. The first call brings it and `bin/` up to date, so that no test uses stale
+/// programs. `make test` has done that already, and says so by setting `VP_BIN`.
+///
+/// # Panics
+/// `make image` fails.
+pub fn build() -> PathBuf {
+    static MADE: Once = Once::new();
+    MADE.call_once(|| {
+        if env::var_os("VP_BIN").is_some() {
+            return;
+        }
+        let mut make = Command::new("make");
+        // Cargo sets these for a test. Build scripts that read them would run again.
+        let of_test = ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR", "LD_LIBRARY_PATH"];
+        for (name, _) in env::vars_os() {
+            if of_test.iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+                make.env_remove(name);
+            }
+        }
+        let status = make.arg("image").current_dir(repository()).status();
+        assert!(status.as_ref().is_ok_and(ExitStatus::success), "make image: {status:?}");
+    });
+    repository().join("build")
+}
+
+/// The folder of Kafka, Spark and the other components.
 pub fn components() -> PathBuf {
-    env::var_os("VP_COMPONENTS").map_or_else(|| cache().join("components"), PathBuf::from)
+    let built = build().join("components");
+    env::var_os("VP_COMPONENTS").map_or(built, PathBuf::from)
+}
+
+/// The folder of vp's programs: `VP_BIN`, else `bin/`.
+pub fn programs() -> PathBuf {
+    let built = build().with_file_name("bin");
+    env::var_os("VP_BIN").map_or(built, PathBuf::from)
 }
 
 /// Waits until `condition` returns a value.

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 
 use crate::{components, program::Program};
 
@@ -33,7 +33,7 @@ pub fn start(address: SocketAddr, folder: &Path, options: &[&str]) -> anyhow::Re
         .env("ROOT_ACCESS_KEY", KEY.0)
         .env("ROOT_SECRET_KEY", KEY.1);
     let log = folder.join("s3.log");
-    let mut server = Program::start(command, &log).context("make setup fetches versitygw")?;
+    let mut server = Program::start(command, &log)?;
     let begun = Instant::now();
     while TcpStream::connect(address).is_err() {
         let waits = server.runs() && begun.elapsed() < Duration::from_secs(60);

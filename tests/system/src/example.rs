@@ -42,7 +42,7 @@ pub fn programs_with_role(folder: &Path) -> anyhow::Result<PathBuf> {
             fs::copy(&from, &to)?;
         }
     }
-    for part in ["ami", "pipeline", "localcloud", "web"] {
+    for part in ["ami", "build", "pipeline", "localcloud", "web"] {
         symlink(shipped.with_file_name(part), folder.join(part))?;
     }
     write_roles(&folder.join("roles"), &shipped.with_file_name("roles"))?;

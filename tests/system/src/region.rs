@@ -1,7 +1,6 @@
 //! A local region for one test program. A shell removes it, also if the test program is killed.
 
 use std::{
-    env,
     os::unix::process::CommandExt,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
@@ -13,7 +12,8 @@ use anyhow::{Context, bail, ensure};
 use serde_json::Value;
 use vp_cloud::{Session, ec2::Compute, s3::ObjectStore};
 use vp_localcloud::{process, region::Record};
-use vp_testkit::{Network, cache, components, processes::command_line};
+pub use vp_testkit::programs;
+use vp_testkit::{Network, build, components, processes::command_line, repository};
 
 use crate::wait_until;
 
@@ -41,12 +41,6 @@ pub struct Region {
     network: Network,
 }
 
-/// The folder with the built programs.
-pub fn programs() -> PathBuf {
-    env::var_os("VP_BIN")
-        .map_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../../bin"), PathBuf::from)
-}
-
 /// One of the sample videos, for example `clip-90s.mp4`.
 pub fn sample(name: &str) -> PathBuf {
     components().join("samples").join(name)
@@ -56,7 +50,6 @@ impl Region {
     /// Starts a region with options for `vpctl dev up`, and waits until its cluster is healthy.
     pub fn up(name: &str, options: &[&str]) -> anyhow::Result<Self> {
         let vpctl = programs().join("vpctl");
-        ensure!(vpctl.exists(), "{} is missing: make build first", vpctl.display());
         let network = Network::take()?;
         let number = network.number().to_string();
         let name = format!("{name}-{number}");
@@ -163,9 +156,9 @@ impl Region {
 
     /// Runs a test file of `web/` against this region.
     pub fn run_browser_test(&self, file: &str) -> anyhow::Result<()> {
-        let mut node = Command::new(components().join("web/bin/node"));
+        let mut node = Command::new(components().join("node/bin/node"));
         node.args(["--test", file])
-            .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../web"))
+            .current_dir(repository().join("web"))
             .env("VP_COMPONENTS", components())
             .env("VPCTL", programs().join("vpctl"));
         self.run_client(&mut node).map(drop)
@@ -181,7 +174,7 @@ impl Region {
 
     /// Copies the region's logs to the folder with the logs of all tests.
     fn save_logs(&self) {
-        let target = cache().join("logs").join(&self.name);
+        let target = build().join("logs").join(&self.name);
         let script = r#"rm -rf "$1"; mkdir -p "$1"
             find . \( -name s3 -o -name volumes -o -name images \) -prune -o -type f \
                 \( -name '*.log' -o -name '*.journal' \) -exec cp --parents -t "$1" {} +"#;

@@ -80,6 +80,7 @@ async fn create_cluster(number: usize, library: &Path) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the programs in bin/: run make test"]
 async fn process_three_founders_that_lose_power_at_any_write_make_one_cluster() {
     let folder = tempfile::tempdir().unwrap();
     let library = vp_testkit::lossy(folder.path()).unwrap();

@@ -22,6 +22,7 @@ fn wait_led(admin: &Operator) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the programs in bin/: run make test"]
 async fn process_the_runbook_for_the_lost_quorum_brings_the_cluster_back() {
     let mut cluster = Cluster::start().await;
     let Cluster { coordinators, admin, region, folder, .. } = &mut cluster;

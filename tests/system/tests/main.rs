@@ -6,6 +6,7 @@ mod dependencies;
 mod diverged;
 mod first_starts;
 mod forgotten;
+mod image;
 mod lost_quorum;
 mod more_coordinators;
 mod spark_worker;

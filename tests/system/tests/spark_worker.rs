@@ -95,6 +95,7 @@ impl Worker {
 }
 
 #[test]
+#[ignore = "needs Java and Spark: run make test"]
 fn a_worker_exits_only_if_a_serving_master_does_not_list_it_as_alive_for_a_while() {
     let mut worker = Worker::start("");
     let dead = worker.page("DEAD", 0);
@@ -113,6 +114,7 @@ fn a_worker_exits_only_if_a_serving_master_does_not_list_it_as_alive_for_a_while
 }
 
 #[test]
+#[ignore = "needs Java and Spark: run make test"]
 fn a_worker_that_leaves_ignores_the_master_and_kills_an_executor_that_hangs() {
     let mut worker = Worker::start("(trap '' PWR; exec sleep 120) &");
     signal(worker.program.pid().as_raw(), Signal::SIGPWR);
@@ -123,6 +125,7 @@ fn a_worker_that_leaves_ignores_the_master_and_kills_an_executor_that_hangs() {
 }
 
 #[test]
+#[ignore = "needs Java and Spark: run make test"]
 fn a_worker_exits_if_the_master_counts_other_executors() {
     let mut worker = Worker::start("");
     let page = worker.page("ALIVE", 2);

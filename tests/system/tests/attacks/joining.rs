@@ -13,6 +13,7 @@ use vp_trust::{Name, Rank, request::KeyAndCsr};
 use super::{assert_refused, attack};
 
 #[test]
+#[ignore = "needs the programs in bin/: run make test"]
 fn a_false_request_is_refused_without_a_call_to_ec2_and_causes_few_events() {
     attack(async |cluster| {
         let (agent, other) = (Agent::launch(cluster, "i-false"), Agent::launch(cluster, "i-other"));
@@ -61,6 +62,7 @@ fn a_false_request_is_refused_without_a_call_to_ec2_and_causes_few_events() {
 }
 
 #[test]
+#[ignore = "needs the programs in bin/: run make test"]
 fn an_instance_that_ec2_does_not_report_as_running_in_the_nodes_group_is_refused() {
     attack(async |cluster| {
         let agent = Agent::launch(cluster, "i-dead");
@@ -87,6 +89,7 @@ fn an_instance_that_ec2_does_not_report_as_running_in_the_nodes_group_is_refused
 }
 
 #[test]
+#[ignore = "needs the programs in bin/: run make test"]
 fn a_copied_identity_document_gives_no_certificate_and_does_not_keep_its_owner_out() {
     attack(async |cluster| {
         let victim = Agent::launch(cluster, "i-victim");

@@ -1,9 +1,9 @@
 //! Fuzz tests: no input makes a parser of external input panic.
 //!
-//! The inputs are mutations of a corpus (`tests/fuzz-corpus/PARSER/`, one valid input in each file) and
-//! random bytes. A seed decides each input, and a failure names its seed. `VP_FUZZ_INPUTS` is the
-//! number of inputs for each parser, `VP_FUZZ_SEED` the first seed, `VP_FUZZ_ONLY` a part of the
-//! names of the parsers.
+//! The inputs are mutations of a corpus (`tests/fuzz-corpus/PARSER/`, one valid input in each file)
+//! and random bytes. A seed decides each input, and a failure names its seed. `VP_FUZZ_INPUTS` is
+//! the number of inputs for each parser, `VP_FUZZ_SEED` the first seed, `VP_FUZZ_ONLY` a part of
+//! the names of the parsers.
 #![allow(clippy::unwrap_used, reason = "a test's unwrap is its assertion, in its helpers too")]
 
 mod mutate;

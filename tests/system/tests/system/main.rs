@@ -50,9 +50,17 @@ fn seconds(count: u64) -> Duration {
 }
 
 #[test]
-fn a_cluster_processes_videos_while_instances_fail_and_sends_no_packet_to_other_machines() {
-    let ((), packets) = count_packets(scenarios).unwrap();
-    assert_eq!(packets, 0);
+#[ignore = "needs a region: run make test"]
+fn a_cluster_processes_videos_while_instances_fail() {
+    // Before the network is cut off, because it may download components.
+    vp_testkit::build();
+    // Only root can count the packets that would leave the machine.
+    if nix::unistd::geteuid().is_root() {
+        let ((), packets) = count_packets(scenarios).unwrap();
+        assert_eq!(packets, 0, "packets were sent to other machines");
+    } else {
+        scenarios();
+    }
 }
 
 fn scenarios() {
