@@ -65,16 +65,20 @@ int clock_gettime(clockid_t which, struct timespec *time) {
 static in_addr_t proxy(in_addr_t to) {
     char from[INET_ADDRSTRLEN], instead[INET_ADDRSTRLEN];
     int used = 0;
-    for (const char *pair = via; pair && sscanf(pair, " %15[0-9.]=%15[0-9.]%n", from, instead, &used) == 2; pair += used)
+    for (const char *pair = via;
+         pair && sscanf(pair, " %15[0-9.]=%15[0-9.]%n", from, instead, &used) == 2;
+         pair += used)
         if (inet_addr(from) == to) return inet_addr(instead);
     return 0;
 }
 
 int connect(int fd, const struct sockaddr *to, socklen_t length) {
     struct sockaddr_in there;
-    if (!via || length < sizeof there || to->sa_family != AF_INET) return real_connect(fd, to, length);
+    if (!via || length < sizeof there || to->sa_family != AF_INET)
+        return real_connect(fd, to, length);
     memcpy(&there, to, sizeof there);
-    in_addr_t instead = there.sin_port == htons(COORDINATOR_PORT) ? proxy(there.sin_addr.s_addr) : 0;
+    in_addr_t instead =
+        there.sin_port == htons(COORDINATOR_PORT) ? proxy(there.sin_addr.s_addr) : 0;
     if (instead) there.sin_addr.s_addr = instead;
     return real_connect(fd, (struct sockaddr *)&there, sizeof there);
 }

@@ -1,0 +1,124 @@
+# The targets that test, lint and measure. The Makefile includes this file.
+
+.PHONY: test test-all lint audit sim mutants fuzz chaos bench
+SEEDS ?= 20000
+SECONDS ?= 600
+TOOLS := $(if $(MICROMAMBA),build/tools)
+
+# A suite is one command. `make suite-NAME` runs `suite.NAME`, and prints its log if it fails.
+# The pattern finds skipped tests in the last lines of nextest, cargo test, pytest and node.
+suite-%:
+	@$(if $(suite.$*),,$(error there is no suite $*; tests/tests.mk lists them))
+	@log=build/logs/$*.log begun=$$SECONDS result=ok; \
+	($(suite.$*)) </dev/null >$$log 2>&1 || result=FAILED; \
+	skipped=$$(grep -aoE '[1-9][0-9]* (skipped|filtered out)|skipped [1-9][0-9]*$$' $$log | \
+		tr -dc '0-9\n' | awk '{ sum += $$1 } END { print ", " sum " skipped" }') || skipped=; \
+	[ -z "$$skipped" ] || [ -z "$${CI:-}" ] || result=FAILED skipped+=", which CI forbids"; \
+	[ $$result = ok ] || cat $$log; \
+	printf '%-7s %s, %d s%s\n' $$result $* $$((SECONDS - begun)) "$$skipped" | tee -a $(SUMMARY)
+
+# $(call run,JOBS,NAMES): runs these suites, or those of them that SUITES names.
+chosen = $(addprefix suite-,$(filter $(or $(SUITES),%),$(1)))
+run = $(if $(call chosen,$(2)),$(MAKE) --jobs=$(1) --output-sync $(call chosen,$(2)))
+begin-suites = mkdir -p build/logs; rm -f $(SUMMARY)
+end-suites = [ -e $(SUMMARY) ] || { echo "tests/tests.mk has no such suite"; exit 1; }; \
+	printf '\nSummary (the output is in build/logs/):\n'; sort -r $(SUMMARY); \
+	! grep -q ^FAILED $(SUMMARY)
+SUMMARY := build/logs/summary
+
+RUST_TESTS := --workspace --locked --tests
+# The name of a Rust test says if it needs root or machines.
+RUST_FILTER := -- --include-ignored $(if $(MACHINES),,--skip with_machines_) \
+	$(if $(filter 0,$(shell id -u)),,--skip as_root_)
+# These test programs measure times.
+TIMED := binary(=attacks) | binary(=machines) | binary(=system)
+ifdef MICROMAMBA
+suite.rust = $(CARGO) nextest run $(RUST_TESTS) -E 'not ($(TIMED))' $(RUST_FILTER)
+suite.rust-alone = $(CARGO) nextest run $(RUST_TESTS) -E '$(TIMED)' $(RUST_FILTER)
+else
+suite.rust-alone = $(CARGO) test $(RUST_TESTS) --no-fail-fast $(RUST_FILTER)
+endif
+
+pytest = $(1)/bin/python -m pytest --quiet -p no:cacheprovider
+STREAM_SLOW := $(addprefix pipeline/stream/tests/,test_end_to_end.py test_convert.py)
+suite.stream-region = $(call pytest,build/python-tests) $(word 1,$(STREAM_SLOW))
+suite.stream-convert = $(call pytest,build/python-tests) $(word 2,$(STREAM_SLOW))
+suite.stream = $(call pytest,build/python-tests) pipeline/stream/tests $(STREAM_SLOW:%=--ignore=%)
+suite.aws = $(call pytest,build/components/moto) localcloud/aws/tests
+
+node-test = cd web && node --test --test-concurrency=1 --test-reporter=spec $(1:web/%=%)
+# The tests `system` and `machines` run the last two on their regions.
+WEB_APART := $(patsubst %,web/tests/%.test.ts,browser region rolling-update)
+suite.browser = $(call node-test,$(firstword $(WEB_APART)))
+suite.web = $(call node-test,$(filter-out $(WEB_APART),$(wildcard web/tests/*.test.ts)))
+suite.web-types = web/node_modules/.bin/tsc --project web
+
+suite.demo = DEMO_REGION=test-all DEMO_KEEP=0 tests/demo/run
+suite.sim = tests/simulator/run --seeds 20000 --seconds 1200
+suite.mutants = tests/mutants/run
+suite.chaos = tests/chaos/run
+
+# The longest come first.
+TOGETHER := $(if $(MICROMAMBA),rust) browser stream-convert stream-region stream web aws web-types
+ALONE := rust-alone
+test-all: ALONE += demo sim mutants chaos
+test-all: export VP_TEST_FULL := 1
+test test-all: export VP_BIN := $(CURDIR)/bin
+test: ## run the tests that decide whether a change is good; SUITES='web aws': only these
+test-all: ## run all tests, for hours: longer loops, more failures, demo, sim, mutants and chaos
+# No suite runs beside the compiler, which would make it miss its deadlines.
+test test-all: image
+	@$(call ensure,$(TOOLS) build/python-tests web/node_modules,test)
+	@$(if $(call chosen,rust rust-alone),$(CARGO) test $(RUST_TESTS) --no-run --quiet)
+	@$(begin-suites)
+	@$(call run,4,$(TOGETHER))
+	@$(call run,1,$(ALONE))
+	@$(end-suites)
+
+from-conda = $(if $(MICROMAMBA),$(1),echo "1 skipped: this lint needs micromamba")
+suite.files = tests/lint/files && tests/mutants/run --check
+suite.links = $(call from-conda,git ls-files '*.md' | \
+	xargs lychee --offline --include-fragments --no-progress)
+suite.shellcheck = $(call from-conda,git grep --untracked -lIE '^#!.*\b(ba)?sh$$' -- ':!*.j2' | \
+	xargs shellcheck)
+suite.cargo-deny = $(call from-conda,$(CARGO) deny --locked check bans licenses sources)
+suite.ruff = build/python-lint/bin/ruff check --no-cache
+suite.ruff-format = build/python-lint/bin/ruff format --check --no-cache
+suite.prettier = web/node_modules/.bin/prettier --check 'web/**/*.{ts,tsx}'
+suite.rustfmt = $(CARGO) fmt --all --check
+suite.clippy = $(CARGO) clippy --workspace --all-targets --locked -- -D warnings
+
+lint: ## check formats, code style, links and licenses; SUITES=clippy: only this
+	@$(call ensure,$(TOOLS) build/python-lint web/node_modules,lint)
+	@$(if $(MICROMAMBA),,echo "Left out: lychee, shellcheck and cargo-deny. They need micromamba.")
+	@$(begin-suites)
+	@$(call run,1,files links shellcheck cargo-deny ruff ruff-format prettier rustfmt clippy)
+	@$(end-suites)
+
+# Not in build/tools, because it is large and only this target uses it.
+build/grype: tests/lint/grype.txt
+	$(begin); $(conda); $(finish)
+
+audit: image ## look for security advisories about all dependencies; needs the internet
+	@$(if $(MICROMAMBA),$(call ensure,$(TOOLS) build/grype,lint))
+	@PATH=$(CURDIR)/build/grype/bin:$$PATH tests/lint/audit
+
+sim: ## simulate clusters with random failures; SEEDS=20000 SECONDS=600
+	@tests/simulator/run --seeds $(SEEDS) --seconds $(SECONDS)
+	@tests/simulator/run --seed 1 --workers 200
+
+mutants: ## insert known bugs into a copy of the code; fails if no test notices one of them
+	@tests/mutants/run
+
+# With optimisation and all run-time checks. tests/system/tests/fuzz/main.rs lists the variables.
+fuzz: ## give ten million random inputs to each parser
+	@VP_FUZZ_INPUTS=$${VP_FUZZ_INPUTS:-10000000} \
+		$(CARGO) test --workspace --locked --quiet --profile fuzz --test fuzz -- --nocapture
+
+chaos: ## inject faults into real coordinators and agents, up to an hour; CHAOS='--seconds 60'
+	@tests/chaos/run $(CHAOS)
+
+bench: image ## measure recovery, the agent, video conversion and scaling
+	@$(CARGO) build --locked --quiet --release -p vp-agent
+	@tests/bench/run
+	@tests/simulator/run --seed 1 --workers 200
