@@ -6,7 +6,7 @@ use std::{net::TcpListener, process::Command};
 
 use anyhow::{Context, ensure};
 use serde_json::json;
-use vp_tests::{Region, wait_until};
+use vp_system_tests::{Region, wait_until};
 
 use crate::{
     kubernetes::{kubectl, objects},
