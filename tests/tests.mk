@@ -5,14 +5,15 @@ SEEDS ?= 20000
 SECONDS ?= 600
 TOOLS := $(if $(MICROMAMBA),build/tools)
 
+# The number of skipped tests in the summaries of nextest and pytest, of node, and of cargo test.
+SKIPPED := \b[1-9]\d*(?= skipped)|skipped \K[1-9]\d*$$|^test result.* \K[1-9]\d*(?= filtered)
 # A suite is one command. `make suite-NAME` runs `suite.NAME`, and prints its log if it fails.
-# The pattern finds skipped tests in the last lines of nextest, cargo test, pytest and node.
 suite-%:
 	@$(if $(suite.$*),,$(error there is no suite $*; tests/tests.mk lists them))
 	@log=build/logs/$*.log begun=$$SECONDS result=ok; \
 	($(suite.$*)) </dev/null >$$log 2>&1 || result=FAILED; \
-	skipped=$$(grep -aoE '[1-9][0-9]* (skipped|filtered out)|skipped [1-9][0-9]*$$' $$log | \
-		tr -dc '0-9\n' | awk '{ sum += $$1 } END { print ", " sum " skipped" }') || skipped=; \
+	skipped=$$(grep -aoP '$(SKIPPED)' $$log | \
+		awk '{ sum += $$1 } END { print ", " sum " skipped" }') || skipped=; \
 	[ -z "$$skipped" ] || [ -z "$${CI:-}" ] || result=FAILED skipped+=", which CI forbids"; \
 	[ $$result = ok ] || cat $$log; \
 	printf '%-7s %s, %d s%s\n' $$result $* $$((SECONDS - begun)) "$$skipped" | tee -a $(SUMMARY)
