@@ -9,7 +9,7 @@ COMPONENTS := $(addprefix $C/,zookeeper kafka spark spark-roles moto web redis s
 begin = echo "set-up: $@"; rm -rf $@.new; mkdir -p $(@D)
 finish = rm -rf $@; mv $@.new $@; touch $@
 # $(call jars,NAME,FOLDER): downloads the jars that NAME's pom.xml lists, and checks their hashes.
-jars = mvn --quiet --batch-mode --strict-checksums --file $(PINS)/$(1)/pom.xml \
+jars = MAVEN_OPTS=-Djansi.passthrough=true mvn --quiet --batch-mode --strict-checksums --file $(PINS)/$(1)/pom.xml \
 	dependency:copy-dependencies -DoutputDirectory="$(CURDIR)/$(2)"; \
 	(cd $(2) && sha256sum --quiet --check "$(CURDIR)/$(PINS)/$(1)/jars.sha256")
 # These install the packages that the rule's first prerequisite lists with their hashes.
@@ -90,12 +90,13 @@ $C/samples: $(PINS)/samples/requirements.txt $(PINS)/clips | build/uv
 	$(finish)
 
 # A pin names a release, its hash and the program's folder. The release's go.sum pins the rest.
+# flannel loses one import: the SDK of Tencent's cloud, which a module proxy has refused to serve.
 $C/bin/%: $(PINS)/go/%.pin
-	$(begin)
-	read -r module hash folder <$<; \
-	found=$$(go mod download -json "$$module"); \
+	$(begin); rm -rf $@.source
+	read -r module hash _ <$<; found=$$(go mod download -json "$$module"); \
 	grep -qF "\"Sum\": \"$$hash\"" <<<"$$found" || { echo "$$module: wrong hash"; exit 1; }; \
-	go build -C "$$(sed -n 's/^\t"Dir": "\(.*\)",$$/\1/p' <<<"$$found")" -trimpath \
-		-gcflags=all=-dwarf=false -ldflags='-s -w' -o "$(CURDIR)/$@.new" "$$folder" 2>&1 | \
-		sed '/^go: downloading/d'
-	$(finish)
+	cp -r --no-preserve=mode "$$(sed -n 's/^\t"Dir": "\(.*\)",$$/\1/p' <<<"$$found")" $@.source
+	$(if $(filter flanneld,$*),sed -i '/backend\/tencentvpc/d' $@.source/main.go)
+	go build -C $@.source -buildvcs=false -trimpath -gcflags=all=-dwarf=false -ldflags='-s -w' \
+		-o ../$*.new "$$(cut -d ' ' -f 3 $<)" 2>&1 | sed '/^go: downloading/d'
+	rm -r $@.source; $(finish)

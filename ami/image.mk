@@ -19,12 +19,15 @@ build/debian-versions: ami/packages build/checked/$(shell date +%F)
 build/checked/%:
 	mkdir -p $(@D); touch $@
 
-# Java's package needs the folder of its manual pages. Without /proc, Java needs its library path.
+# Java's package needs the folder of its manual pages. It also asks `mountpoint` for /proc, only
+# because Java finds its libraries there. The variable does the same.
 build/debian: build/debian-versions
 	$(begin)
 	LD_LIBRARY_PATH=/usr/lib/jvm/java-21-openjdk-$$(dpkg --print-architecture)/lib \
 		$(debian) --quiet --variant=minbase --include=$(PACKAGES) \
-		--essential-hook='mkdir -p "$$1/usr/share/man/man1"' trixie $@.new
+		--essential-hook='mkdir -p "$$1/usr/share/man/man1"' \
+		--essential-hook='ln -s ../bin/true "$$1/usr/sbin/mountpoint"' trixie $@.new
+	rm $@.new/usr/sbin/mountpoint
 	$(finish)
 
 $C/kubernetes: $(PINS)/conda/kubernetes.txt
