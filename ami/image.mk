@@ -67,14 +67,14 @@ build/container-with-%: build/debian-versions
 	$(finish)
 
 # $(call insert,IMAGE,FROM,TO): adds a layer. The paths are those that the roles name.
-insert = umoci insert --no-history --image $@.new:localhost/vp/$(1):1 $(2) $(3)
+insert = umoci insert --image $@.new:localhost/vp/$(1):1 $(2) $(3)
 build/containers.tar: $(addprefix build/container-with-,catatonit redis-tools) $C/bin/coredns \
 		$(addprefix $C/,node web redis) $(wildcard pipeline/recipes/*) ami/image.mk
 	$(begin)
 	umoci init --layout $@.new
 	for name in pause coredns redis web; do umoci new --image $@.new:localhost/vp/$$name:1; done
 	$(call insert,pause,build/container-with-catatonit/usr/bin/catatonit,/pause)
-	umoci config --no-history --image $@.new:localhost/vp/pause:1 --config.user 65535:65535 \
+	umoci config --image $@.new:localhost/vp/pause:1 --config.user 65535:65535 \
 		--config.entrypoint /pause --config.cmd -P
 	$(call insert,coredns,$C/bin/coredns,/coredns)
 	$(call insert,redis,build/container-with-redis-tools,/)

@@ -19,7 +19,9 @@ await build({
   platform: "node",
   format: "esm",
   // Some packages are CommonJS, and load Node's own modules with `require`.
-  banner: { js: 'const require = process.getBuiltinModule("module").createRequire(import.meta.url);' },
+  banner: {
+    js: 'const require = process.getBuiltinModule("module").createRequire(import.meta.url);',
+  },
 });
 
 const page = await build({
@@ -41,7 +43,10 @@ const page = await build({
 const files = new Map(page.outputFiles.map((file) => [path.basename(file.path), file.text]));
 const named = (start: string) => [...files.keys()].find((name) => name.startsWith(start)) ?? "";
 const html = await readFile(source("page/index.html"), "utf8");
-files.set("index.html", html.replace("main.js", named("main-")).replace("style.css", named("style-")));
+files.set(
+  "index.html",
+  html.replace("main.js", named("main-")).replace("style.css", named("style-")),
+);
 files.set("icon.svg", await readFile(source("page/icon.svg"), "utf8"));
 
 await mkdir(path.join(target, "page"));

@@ -190,7 +190,8 @@ groups: [{name: dev-core-1, group: core, zone: us-east-1a}]
 coordinators:
   - {id: 1, address: 127.35.1.10, zone: us-east-1a, group: dev-coordinator-1}
 lease_ms: 4000
-aws: {region: us-east-1, endpoint_url: "http://127.35.0.2:5000", s3_endpoint_url: "http://127.35.0.2:7070"}
+aws: {region: us-east-1, endpoint_url: "http://127.35.0.2:5000",
+  s3_endpoint_url: "http://127.35.0.2:7070"}
 buckets: {uploads: dev-uploads, results: dev-results, cluster: dev-cluster}
 identity_public_key: QUJD
 trust: {root_sha256: 0000000000000000000000000000000000000000000000000000000000000000}

@@ -132,7 +132,7 @@ def main():
     def guarded(work, *arguments):
         try:
             work(*arguments)
-        except BaseException as error:  # noqa: BLE001  handed to the main thread, which ends the process
+        except BaseException as error:  # noqa: BLE001  the main thread raises it
             broken.append(error)
             processor.wake.set()
 

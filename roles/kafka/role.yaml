@@ -1,5 +1,5 @@
 # A Kafka broker (ZooKeeper mode). Its log is on the slot's volume.
-summary: "a Kafka broker: each partition has three replicas, and a write is acknowledged when two have it"
+summary: "a Kafka broker: of the three replicas of a partition, two must have each write"
 fencing: quorum
 volume: true
 membership: kafka

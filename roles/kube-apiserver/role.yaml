@@ -10,7 +10,8 @@ certificates:
   # Pods use the last address. It is the first one of --service-cluster-ip-range.
   server:
     user: kube-apiserver
-    hosts: [kube-apiserver, kubernetes, kubernetes.default, kubernetes.default.svc, kubernetes.default.svc.cluster.local, 100.65.0.1]
+    hosts: [kube-apiserver, kubernetes, kubernetes.default, kubernetes.default.svc,
+      kubernetes.default.svc.cluster.local, 100.65.0.1]
   # For calls to etcd and to kubelets (logs, exec).
   client: {user: kube-apiserver, group: "system:masters", hosts: [etcd]}
 # Signs the tokens of service accounts.
@@ -21,7 +22,8 @@ environment:
   HTTP2_PING_TIMEOUT_SECONDS: "2"
 command:
   - kube-apiserver
-  - "--etcd-servers=https://{{ members['etcd'] | map(attribute='name') | join(':2379,https://') }}:2379"
+  - "--etcd-servers=https://{{ members['etcd'] | map(attribute='name')
+    | join(':2379,https://') }}:2379"
   - "--etcd-cafile={{ config_dir }}/root.crt"
   - "--etcd-certfile={{ config_dir }}/client.crt"
   - "--etcd-keyfile={{ config_dir }}/client.key"

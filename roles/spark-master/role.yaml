@@ -33,7 +33,8 @@ command:
   - "-Dspark.deploy.recoveryTimeout=10s"
   # Slot names, not addresses: the client looks them up at each reconnect, so it finds servers that
   # moved.
-  - "-Dspark.deploy.zookeeper.url={{ members.zookeeper | map(attribute='name') | join(':2181,') }}:2181"
+  - "-Dspark.deploy.zookeeper.url={{ members.zookeeper | map(attribute='name')
+    | join(':2181,') }}:2181"
   - "-Dspark.deploy.zookeeper.dir=/spark"
   # A worker is dead after 12 s without a heartbeat, and is listed for three more such periods. An
   # application may lose any number of executors.
@@ -64,4 +65,7 @@ liveness:
   startup_deadline_ms: 300000
   deadline_ms: 30000
   # A static file. Unlike /json/, it does not wait for the thread that calls ZooKeeper.
-  probe: {every_ms: 2000, timeout_ms: 10000, http: {port: 8080, path: /static/package.json, expect: spark-ui}}
+  probe:
+    every_ms: 2000
+    timeout_ms: 10000
+    http: {port: 8080, path: /static/package.json, expect: spark-ui}

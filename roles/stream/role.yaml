@@ -1,6 +1,7 @@
-summary: the streaming job's driver; reads segments from Kafka, converts them on the Spark workers, publishes results
+summary: the streaming job's driver; reads segments from Kafka, converts them on the Spark workers
 fencing: exclusive
-fenced_sinks: true             # claims, results and checkpoints contain the generation; a write with a lower one fails
+# Claims, results and checkpoints contain the generation. A write with a lower one fails.
+fenced_sinks: true
 volume: false
 membership: none
 after: [kafka, spark-master]
@@ -16,10 +17,12 @@ environment:
   VP_INSTANCE_ID: "{{ node.instance_id }}"
   VP_NODE_ADDRESS: "{{ node.address }}"
   # JVMs look up the names in the hosts file. Python does not, so it gets addresses.
-  VP_SPARK_MASTER: "spark://{% for m in members['spark-master'] %}{{ m.name }}:7077{% if not loop.last %},{% endif %}{% endfor %}"
-  VP_SPARK_MASTER_UIS: "{% for m in members['spark-master'] %}{{ m.address }}:8080{% if not loop.last %},{% endif %}{% endfor %}"
+  VP_SPARK_MASTER: "spark://{{ members['spark-master'] | map(attribute='name')
+    | join(':7077,') }}:7077"
+  VP_SPARK_MASTER_UIS: "{{ members['spark-master'] | map(attribute='address')
+    | join(':8080,') }}:8080"
   # Names, so that an executor finds the brokers even after all of them have moved.
-  VP_KAFKA_BROKER_NAMES: "{% for m in members['kafka'] %}{{ m.name }}:9092{% if not loop.last %},{% endif %}{% endfor %}"
+  VP_KAFKA_BROKER_NAMES: "{{ members.kafka | map(attribute='name') | join(':9092,') }}:9092"
   # `timeout_s` of the group `workers`.
   VP_TIMEOUT_S: "{{ params.timeout_s | default(300) }}"
   VP_SPARK_JARS: "{{ components }}/spark/jars"
@@ -57,4 +60,6 @@ liveness:
   deadline_ms: 30000
   # A thread of the driver renews this file every second while the JVM responds
   # (vpstream/heartbeat.py). The thread does not depend on S3, Kafka or the workers.
-  probe: {every_ms: 2000, file: {path: "{{ run_dir }}/heartbeat", max_age_ms: 5000, expect: "alive"}}
+  probe:
+    every_ms: 2000
+    file: {path: "{{ run_dir }}/heartbeat", max_age_ms: 5000, expect: "alive"}

@@ -3,7 +3,7 @@
 #
 # docs/roles/zookeeper.md has the safety rules. Their source is the ZooKeeper administrator's guide,
 # "Dynamic Reconfiguration".
-summary: "a member of the ZooKeeper ensemble (dynamic reconfiguration, addresses in its own member list)"
+summary: "a member of the ZooKeeper ensemble, with dynamic reconfiguration"
 fencing: quorum
 volume: true
 membership: zookeeper

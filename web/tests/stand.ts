@@ -26,8 +26,7 @@ import { SharedSettings } from "../service/shared-settings.ts";
 import { Signer } from "../service/signer.ts";
 
 export const components =
-  process.env["VP_COMPONENTS"] ??
-  path.join(import.meta.dirname, "../../build/components");
+  process.env["VP_COMPONENTS"] ?? path.join(import.meta.dirname, "../../build/components");
 export const buckets = {
   uploads: "test-uploads",
   results: "test-results",
@@ -160,25 +159,21 @@ export async function stand(more: Record<string, string> = {}, settings: object 
   const listen = `127.0.0.1:${await freePort()}`;
   const url = `http://${listen}`;
   const start = async () => {
-    const service = spawn(
-      process.execPath,
-      [path.join(components, "web/service.mjs")],
-      {
-        env: {
-          PATH: process.env["PATH"],
-          ...keys,
-          VP_WEB_LISTEN: listen,
-          VP_UPLOADS_BUCKET: buckets.uploads,
-          VP_RESULTS_BUCKET: buckets.results,
-          VP_CLUSTER_BUCKET: buckets.cluster,
-          VP_RECIPES: path.join(import.meta.dirname, "../../pipeline/recipes"),
-          AWS_ENDPOINT_URL_S3: s3Url,
-          AWS_REGION: "us-east-1",
-          ...more,
-        },
-        stdio: ["ignore", process.env["VERBOSE"] ? "inherit" : "ignore", "inherit"],
+    const service = spawn(process.execPath, [path.join(components, "web/service.mjs")], {
+      env: {
+        PATH: process.env["PATH"],
+        ...keys,
+        VP_WEB_LISTEN: listen,
+        VP_UPLOADS_BUCKET: buckets.uploads,
+        VP_RESULTS_BUCKET: buckets.results,
+        VP_CLUSTER_BUCKET: buckets.cluster,
+        VP_RECIPES: path.join(import.meta.dirname, "../../pipeline/recipes"),
+        AWS_ENDPOINT_URL_S3: s3Url,
+        AWS_REGION: "us-east-1",
+        ...more,
       },
-    );
+      stdio: ["ignore", process.env["VERBOSE"] ? "inherit" : "ignore", "inherit"],
+    });
     await answers(`${url}/healthz`);
     return service;
   };

@@ -1,6 +1,7 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Jars that pyspark does not contain: the Kafka source and S3A. Dependencies are excluded and listed one by one,
-     because Spark's poms name a second repository, which some machines cannot reach. -->
+<!-- Jars that pyspark does not contain: the Kafka source and S3A. Dependencies are excluded and
+     listed one by one, because Spark's poms name a second repository, which some machines cannot
+     reach. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>vp</groupId>

@@ -46,7 +46,9 @@ impl RoleFiles {
         sealing_key: SealingKey,
     ) -> Self {
         roles.retain(|_, role| {
-            !(role.certificates.is_empty() && role.shared_keys.is_empty() && role.passwords.is_empty())
+            !(role.certificates.is_empty()
+                && role.shared_keys.is_empty()
+                && role.passwords.is_empty())
         });
         Self { roles, issuer: Some((trust, sealing_key)), issued: Mutex::default() }
     }
@@ -151,7 +153,8 @@ mod tests {
         let _ = rustls::crypto::ring::default_provider().install_default();
         let authority = Authority::create("test").unwrap();
         let trust = Arc::new(Trust::new(authority, 1, [127, 0, 0, 1].into()).unwrap());
-        let role = "{fencing: disposable, certificates: {client: {user: 'system:node:{instance}'}}, shared_keys: [tokens]}";
+        let role = "{fencing: disposable, certificates: {client: {user: 'system:node:{instance}'}},
+            shared_keys: [tokens], passwords: [redis]}";
         let roles = BTreeMap::from([("kubelet".to_owned(), vp_config::parse_yaml(role).unwrap())]);
         let with = RoleFiles::new(roles, trust, SealingKey::generate().unwrap());
         let first = files(&with, 4, 0);
@@ -159,7 +162,13 @@ mod tests {
             first.keys().collect::<std::collections::BTreeSet<_>>().into_iter().collect();
         assert_eq!(
             names,
-            ["file:client.crt", "file:client.key", "file:root.crt", "file:tokens.key"]
+            [
+                "file:client.crt",
+                "file:client.key",
+                "file:root.crt",
+                "file:tokens.key",
+                "redis_password"
+            ]
         );
         assert_eq!(files(&with, 4, RENEWED_AFTER_S - 1), first);
         let renewed = files(&with, 4, RENEWED_AFTER_S);
@@ -168,6 +177,7 @@ mod tests {
         let next = files(&with, 5, RENEWED_AFTER_S + 1);
         assert_ne!(next["file:client.key"], renewed["file:client.key"]);
         assert_eq!(next["file:tokens.key"], first["file:tokens.key"]);
+        assert_eq!(next["redis_password"], first["redis_password"]);
         assert!(files(&RoleFiles::default(), 4, 0).is_empty());
     }
 }

@@ -37,8 +37,8 @@ pub const LAYER: &str = "system";
 const SPAWN_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(5);
 /// The first program of a machine. It waits for the keeper's "go" and then starts systemd.
-const PRE_INIT: &str = "read -r go && exec </dev/null && ip link set lo up && ip address add \"$1\" dev eth0 \
-                    && ip link set eth0 up && exec /sbin/init";
+const PRE_INIT: &str = "read -r go && exec </dev/null && ip link set lo up \
+    && ip address add \"$1\" dev eth0 && ip link set eth0 up && exec /sbin/init";
 
 /// Arguments of `machine-init`, in `instances/ID/machine.json`.
 #[derive(Debug, Serialize, Deserialize)]

@@ -110,7 +110,10 @@ fn missing_for_machines(image: &Path) -> Vec<String> {
     missing.extend(missing_tool("systemd-nspawn", "systemd-container", "make image"));
     missing.extend(missing_tool("ip", "iproute2", "make image"));
     if !image.join("sbin/init").exists() {
-        missing.push(format!("the image is not in {}: run make image, which needs micromamba", image.display()));
+        missing.push(format!(
+            "the image is not in {}: run make image, which needs micromamba",
+            image.display()
+        ));
     }
     missing
 }
@@ -332,7 +335,8 @@ mod tests {
 
     #[test]
     fn a_network_of_machines_is_one_that_no_route_leads_to() {
-        let routes = "Iface\tDestination\tGateway\tFlags\tRefCnt\tUse\tMetric\tMask\tMTU\tWindow\tIRTT\n\
+        let routes = "Iface\tDestination\tGateway\tFlags\tRefCnt\tUse\tMetric\tMask\
+                      \tMTU\tWindow\tIRTT\n\
                       eth0\t00000000\t0100000A\t0003\t0\t0\t0\t00000000\t0\t0\t0\n\
                       vp20\t0000140A\t00000000\t0001\t0\t0\t0\t0000FFFF\t0\t0\t0\n";
         assert!(is_routed(routes, Ipv4Addr::new(10, 20, 0, 0)));

@@ -53,7 +53,8 @@ pub(super) async fn ensure(
     state: &Path,
 ) -> Result<(Trust, bool), RegionError> {
     let (sealing_key, mut changed) = sealing_key(state)?;
-    write_spark_secret(&state.join(SPARK_FOLDER), &sealing_key).context("storing Spark's secret")?;
+    write_spark_secret(&state.join(SPARK_FOLDER), &sealing_key)
+        .context("storing Spark's secret")?;
     let bucket = &record.buckets.cluster;
     let unsealed = |error: AuthorityError| RegionError::Malformed {
         path: PathBuf::from(ROOT),

@@ -33,7 +33,8 @@ def _master(picture, output, folder):
     lines = ["#EXTM3U", "#EXT-X-VERSION:7", "#EXT-X-INDEPENDENT-SEGMENTS"]
     if heard:
         lines.append(
-            f'#EXT-X-MEDIA:TYPE=AUDIO,GROUP-ID="sound",NAME="sound",DEFAULT=YES,AUTOSELECT=YES,URI="{sound}"'
+            '#EXT-X-MEDIA:TYPE=AUDIO,GROUP-ID="sound",NAME="sound",'
+            f'DEFAULT=YES,AUTOSELECT=YES,URI="{sound}"'
         )
     for size in convert.sizes(picture, output):
         name = convert.playlist(output, f"{min(size)}p")

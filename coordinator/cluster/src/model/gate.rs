@@ -221,8 +221,8 @@ impl GateReason {
             }
             Self::HolderNotFenced { node, .. } => {
                 format!(
-                    "EC2 reports the instance as terminated, or 'vpctl gone {node}' confirms that it \
-                     does not exist any more"
+                    "EC2 reports the instance as terminated, or 'vpctl gone {node}' confirms that \
+                     it does not exist any more"
                 )
             }
             Self::NodesJoining => "no node has joined for two seconds".to_owned(),

@@ -64,7 +64,8 @@ fn three_members() {
     scenarios.run("the log of a slot is followed in the journal", units::log_is_followed);
     scenarios.run("polkit allows the agent only its own units", units::agent_is_restricted);
     scenarios.run("roles have limits from the instance type", units::roles_are_limited);
-    scenarios.run("each role has a user, and cannot read other keys", privileges::users_are_separate);
+    scenarios
+        .run("each role has a user, and cannot read other keys", privileges::users_are_separate);
     scenarios.run("pods are not root and have limits", privileges::pods_are_restricted);
     scenarios.run("a hostile ffmpeg reaches nothing", privileges::hostile_ffmpeg);
     scenarios.run("a hostile pod reaches only the API", privileges::hostile_pod);
@@ -127,7 +128,9 @@ fn clients_reach_kubernetes(region: &Region) -> anyhow::Result<()> {
     pods_are_ready(region, seconds(60))?;
     let url = region.env("REDIS_URL")?;
     let (_, address) = url.split_once('@').context("the URL has a password")?;
-    for (arguments, expected) in [(["-u", &url], "PONG"), (["-u", &format!("redis://{address}")], "NOAUTH")] {
+    for (arguments, expected) in
+        [(["-u", &url], "PONG"), (["-u", &format!("redis://{address}")], "NOAUTH")]
+    {
         let answer = region.run_client(Command::new("redis-cli").args(arguments).arg("ping"))?;
         ensure!(answer.starts_with(expected), "Redis answers {answer}");
     }

@@ -5,9 +5,9 @@ use std::{fs, net::TcpStream, process::Command};
 use anyhow::ensure;
 use nix::sys::signal::{Signal, killpg};
 use vp_jobs::JobId;
-use vp_testkit::program::Program;
 use vp_system_tests::{Region, region::sample, wait_until};
 use vp_testkit::components;
+use vp_testkit::program::Program;
 
 use crate::JOB_LIMIT;
 
