@@ -9,7 +9,7 @@ COMPONENTS := $(addprefix $C/,zookeeper kafka spark spark-roles moto web redis s
 begin = echo "set-up: $@"; rm -rf $@.new; mkdir -p $(@D)
 finish = rm -rf $@; mv $@.new $@; touch $@
 # $(call jars,NAME,FOLDER): downloads the jars that NAME's pom.xml lists, and checks their hashes.
-jars = MAVEN_OPTS=-Djansi.passthrough=true mvn --quiet --batch-mode --strict-checksums \
+jars = mvn --quiet --batch-mode --strict-checksums \
 	--file $(PINS)/$(1)/pom.xml dependency:copy-dependencies -DoutputDirectory="$(CURDIR)/$(2)"; \
 	(cd $(2) && sha256sum --quiet --check "$(CURDIR)/$(PINS)/$(1)/jars.sha256")
 # These install the packages that the rule's first prerequisite lists with their hashes.

@@ -43,7 +43,7 @@ build/image: build/debian $(addprefix $C/,zookeeper kafka spark spark-roles kube
 	cp --archive --link $C/spark/{packages,home,jars} $@.new$(VP)/components/spark/
 	chroot $@.new python3 -m venv --without-pip $(VP)/components/spark
 	$(call python,$@.new$(VP)/components/spark)
-	chroot $@.new python3 -m compileall -q $(VP)/components/spark/packages
+	chroot $@.new python3 -W ignore -m compileall -q $(VP)/components/spark/packages
 	chmod --recursive go=u-w $@.new$(VP)
 	ln $C/kubernetes/bin/kube{-apiserver,-controller-manager,-proxy,-scheduler,ctl,let} \
 		$C/bin/flanneld $@.new/usr/local/bin/
@@ -76,12 +76,15 @@ build/containers.tar: $(addprefix build/container-with-,catatonit redis-tools) $
 	$(call insert,pause,build/container-with-catatonit/usr/bin/catatonit,/pause)
 	umoci config --image $@.new:localhost/vp/pause:1 --config.user 65535:65535 \
 		--config.entrypoint /pause --config.cmd -P
+	$(call insert,coredns,build/container-with-catatonit,/)
 	$(call insert,coredns,$C/bin/coredns,/coredns)
 	$(call insert,redis,build/container-with-redis-tools,/)
 	$(call insert,redis,$C/redis,$(VP)/components/redis)
 	$(call insert,web,build/container-with-catatonit,/)
-	$(call insert,web,$C/node,$(VP)/components/node)
+	cp --archive --link $C/node $@.new/node
+	rm -r $@.new/node/{bin/np?,include,lib/node_modules,share}
+	$(call insert,web,$@.new/node,$(VP)/components/node)
 	$(call insert,web,$C/web,$(VP)/components/web)
 	$(call insert,web,pipeline/recipes,$(VP)/recipes)
-	umoci gc --layout $@.new
+	rm -r $@.new/node; umoci gc --layout $@.new
 	rm -f $@; tar --create --file $@ --directory $@.new .; rm -r $@.new

@@ -294,6 +294,9 @@ fn lambda_config(record: &Record, options: &UpOptions, key: &SealingKey) -> lamb
     let Buckets { uploads, results, .. } = &record.buckets;
     let mut variables = base_environment(&options.state);
     variables.extend(env::for_lambda(record));
+    // Otherwise the SDK looks for these files in a home that a function may not read.
+    let no_file = |name| (name, "/dev/null".to_owned());
+    variables.extend(["AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE"].map(no_file));
     for name in ["VP_MAX_DURATION_S", "VP_MAX_PIXELS", "VP_MAX_OUTPUT_BYTES", "VP_MAX_PROBE_S"] {
         variables.extend(std::env::var(name).ok().map(|value| (name, value)));
     }

@@ -13,7 +13,7 @@ const ALLOWED: &[c_long] = &[
     libc::SYS_write, libc::SYS_writev, libc::SYS_pwrite64, libc::SYS_lseek, libc::SYS_ftruncate,
     libc::SYS_fstat, libc::SYS_newfstatat, libc::SYS_statx, libc::SYS_faccessat,
     libc::SYS_faccessat2, libc::SYS_getdents64, libc::SYS_getcwd, libc::SYS_readlinkat,
-    libc::SYS_renameat, libc::SYS_unlinkat, libc::SYS_ppoll, libc::SYS_pselect6,
+    libc::SYS_renameat, libc::SYS_unlinkat, libc::SYS_ppoll, libc::SYS_pselect6, libc::SYS_dup,
     // Memory.
     libc::SYS_brk, libc::SYS_mmap, libc::SYS_mprotect, libc::SYS_mremap, libc::SYS_munmap,
     libc::SYS_madvise, libc::SYS_mlock,
@@ -46,13 +46,15 @@ pub fn filter() -> Result<BpfProgram, BackendError> {
         Ok::<_, BackendError>(vec![SeccompRule::new(vec![condition])?])
     };
     let thread = libc::CLONE_THREAD as u64;
+    let mut file_controls = only_if(1, SeccompCmpOp::Le, libc::F_SETFL as u64)?;
+    file_controls.extend(only_if(1, SeccompCmpOp::Eq, libc::F_DUPFD_CLOEXEC as u64)?);
     let conditional = [
         // No process that could outlive the task.
         (libc::SYS_clone, only_if(0, SeccompCmpOp::MaskedEq(thread), thread)?),
         // Only its own limits.
         (libc::SYS_prlimit64, only_if(0, SeccompCmpOp::Eq, 0)?),
         // Not F_SETOWN, which sends signals to another process.
-        (libc::SYS_fcntl, only_if(1, SeccompCmpOp::Le, libc::F_SETFL as u64)?),
+        (libc::SYS_fcntl, file_controls),
     ];
     let always = ALLOWED.iter().chain(ALLOWED_ON_ARCHITECTURE).map(|call| (*call, Vec::new()));
     SeccompFilter::new(
