@@ -20,7 +20,8 @@ MICROMAMBA := $(shell command -v micromamba)
 MACHINES := $(and $(MICROMAMBA),$(filter 0,$(shell id -u)))
 
 # $(call ensure,TARGETS,PURPOSE): checks the prerequisites, then makes the targets in parallel.
-ensure = ami/prerequisites $(2) $(if $(MACHINES),machines) && mkdir -p build/components && \
+# Roles, pods and Lambdas have other users, and must be able to read the results.
+ensure = ami/prerequisites $(2) $(if $(MACHINES),machines) && umask 022 && mkdir -p build && \
 	flock build $(MAKE) --silent --jobs=3 $(1)
 
 include ami/components.mk ami/image.mk tests/tests.mk
@@ -44,10 +45,10 @@ image: ## the same, and as root the file system that machines boot, with Kuberne
 # Replaces only programs that changed, by rename, because a running region uses the old files.
 programs:
 	$(CARGO) build --workspace --locked
-	mkdir -p bin
+	mkdir -p bin; chmod --recursive go+rX pipeline/recipes
 	for name in $(PROGRAMS); do \
 		cmp -s "$(CARGO_TARGET_DIR)/debug/$$name" "bin/$$name" && continue; \
-		cp "$(CARGO_TARGET_DIR)/debug/$$name" bin/.new; mv bin/.new "bin/$$name"; \
+		install "$(CARGO_TARGET_DIR)/debug/$$name" bin/.new; mv bin/.new "bin/$$name"; \
 	done
 
 release: ## as root: optimised programs in build/release/bin, their image in build/release/root
@@ -55,7 +56,7 @@ release: ## as root: optimised programs in build/release/bin, their image in bui
 	@$(call ensure,$(IMAGE),build)
 	$(CARGO) build --release --locked --workspace $(addprefix --bin ,$(PROGRAMS))
 	rm -rf build/release && mkdir -p build/release/bin
-	cp $(addprefix $(CARGO_TARGET_DIR)/release/,$(PROGRAMS)) build/release/bin/
+	cd "$(CARGO_TARGET_DIR)/release" && install $(PROGRAMS) "$(CURDIR)/build/release/bin/"
 	cp --archive --link build/image build/release/root
 	ami/install build/release/root build/release/bin
 	ami/verify build/release/root
@@ -65,4 +66,6 @@ pins: ## update the committed hashes after a change of a *.in file or a pom.xml
 	ami/pins
 
 clean: ## remove everything that was downloaded into the clone or built
+	@! pgrep --full '^$(CURDIR)/bin/vp-localcloud' >/dev/null || \
+		{ echo "A region uses these files. Remove it first with: bin/vpctl dev down"; exit 1; }
 	rm -rf bin build target web/node_modules

@@ -7,7 +7,8 @@ COMPONENTS := $(addprefix $C/,zookeeper kafka spark spark-roles moto web redis s
 	$C/bin/versitygw
 
 begin = echo "set-up: $@"; rm -rf $@.new; mkdir -p $(@D)
-finish = rm -rf $@; mv $@.new $@; touch $@
+# The old result stays until the next one replaces it, because a running region may use it.
+finish = rm -rf $@.old; [ ! -e $@ ] || mv $@ $@.old; touch $@.new; mv $@.new $@
 # $(call jars,NAME,FOLDER): downloads the jars that NAME's pom.xml lists, and checks their hashes.
 jars = mvn --quiet --batch-mode --strict-checksums \
 	--file $(PINS)/$(1)/pom.xml dependency:copy-dependencies -DoutputDirectory="$(CURDIR)/$(2)"; \
@@ -64,11 +65,16 @@ $C/redis:
 	ln -s /usr/bin/redis-cli $@.new/bin/
 	$(finish)
 
+# Node is installed again when micromamba comes or goes.
+build/node-from-%:
+	rm -f build/node-from-*; touch $@
 ifdef MICROMAMBA
-$C/node: $(PINS)/conda/node.txt
+$C/node: $(PINS)/conda/node.txt build/node-from-conda
 	$(begin); $(conda); $(finish)
 else
-$C/node: $(PINS)/node-from-npm/package-lock.json
+# Debian's npm has its modules here.
+web/node_modules $C/node: export NODE_PATH := /usr/share/nodejs
+$C/node: $(PINS)/node-from-npm/package-lock.json build/node-from-npm
 	$(begin); cp -r $(<D) $@.new; mkdir $@.new/bin
 	cd $@.new && npm ci --ignore-scripts --silent && ln node_modules/*/bin/node bin/
 	$(finish)
@@ -77,7 +83,7 @@ endif
 web/node_modules: web/package-lock.json | $C/node
 	$(begin); mkdir $@.new; cp web/{package.json,package-lock.json,.npmrc} $@.new/
 	cd $@.new && npm ci --ignore-scripts --loglevel=error >/dev/null
-	rm -rf $@; mv $@.new/node_modules $@; rm -r $@.new
+	[ ! -e $@ ] || mv $@ $@.new/old; mv $@.new/node_modules $@; rm -r $@.new
 
 $C/web: web/build.ts $(shell find web/page web/service) web/node_modules
 	$(begin); node web/build.ts $@.new; $(finish)

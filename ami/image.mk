@@ -10,14 +10,16 @@ PACKAGES := $(shell grep -v '^\#' ami/packages | paste -sd,)
 CONTAINER_PACKAGES := base-files,ca-certificates,dash,libc6
 VP := /usr/lib/vp
 
-# Once a day, asks Debian for the versions. The list changes only if one of them has changed.
-build/debian-versions: ami/packages build/checked/$(shell date +%F)
-	$(debian) --variant=minbase --include=$(PACKAGES),redis-tools,catatonit --simulate --verbose \
-		trixie /dev/null 2>&1 | sed -n 's/^Inst \([^ ]*\) (\([^ ]*\).*/\1 \2/p' | \
-		sort -u >$@.new || { echo "Debian's archive does not answer: no updates"; cp $@ $@.new; }
-	cmp -s $@.new $@ || mv $@.new $@
-build/checked/%:
-	mkdir -p $(@D); touch $@
+# Once a day, asks Debian for the versions. Without an answer, the last list stays.
+build/checked/%: ami/packages
+	mkdir -p $(@D)
+	if $(debian) --variant=minbase --include=$(PACKAGES),redis-tools,catatonit --simulate \
+		--verbose trixie /dev/null >$@.log 2>&1; \
+	then sed -n 's/^Inst \([^ ]*\) (\([^ ]*\).*/\1 \2/p' $@.log | sort -u >$(@D)/newest; \
+	else grep '^[EW]:' $@.log; [ $(@D)/newest -nt $< ]; echo "set-up: no updates from Debian"; fi
+	mv $@.log $@
+build/debian-versions: build/checked/$(shell date +%F)
+	cmp -s $(<D)/newest $@ || cp $(<D)/newest $@
 
 # Java's package needs the folder of its manual pages. It also asks `mountpoint` for /proc, only
 # because Java finds its libraries there. The variable does the same.
@@ -85,6 +87,7 @@ build/containers.tar: $(addprefix build/container-with-,catatonit redis-tools) $
 	rm -r $@.new/node/{bin/np?,include,lib/node_modules,share}
 	$(call insert,web,$@.new/node,$(VP)/components/node)
 	$(call insert,web,$C/web,$(VP)/components/web)
+	chmod --recursive go+rX pipeline/recipes
 	$(call insert,web,pipeline/recipes,$(VP)/recipes)
 	rm -r $@.new/node; umoci gc --layout $@.new
 	rm -f $@; tar --create --file $@ --directory $@.new .; rm -r $@.new

@@ -7,7 +7,7 @@ TOOLS := $(if $(MICROMAMBA),build/tools)
 
 # The number of skipped tests in the summaries of nextest and pytest, of node, and of cargo test.
 SKIPPED := \b[1-9]\d*(?= skipped)|skipped \K[1-9]\d*$$|^test result.* \K[1-9]\d*(?= filtered)
-# A suite is one command. `make suite-NAME` runs `suite.NAME`, and prints its log if it fails.
+# A suite is one command. This rule runs `suite.NAME`, and adds its result to the summary.
 suite-%:
 	@$(if $(suite.$*),,$(error there is no suite $*; tests/tests.mk lists them))
 	@log=build/logs/$*.log begun=$$SECONDS result=ok; \
@@ -25,7 +25,7 @@ begin-suites = mkdir -p build/logs; rm -f $(SUMMARY)
 end-suites = [ -e $(SUMMARY) ] || { echo "tests/tests.mk has no such suite"; exit 1; }; \
 	printf '\nSummary (the output is in build/logs/):\n'; sort -r $(SUMMARY); \
 	! grep -q ^FAILED $(SUMMARY)
-SUMMARY := build/logs/summary
+export SUMMARY ?= build/logs/summary-of-$(firstword $(MAKECMDGOALS))
 
 RUST_TESTS := --workspace --locked --tests
 # The name of a Rust test says if it needs root or machines.
@@ -41,10 +41,16 @@ suite.rust-alone = $(CARGO) test $(RUST_TESTS) --no-fail-fast $(RUST_FILTER)
 endif
 
 pytest = $(1)/bin/python -m pytest --quiet -p no:cacheprovider
-STREAM_SLOW := $(addprefix pipeline/stream/tests/,test_end_to_end.py test_convert.py)
-suite.stream-region = $(call pytest,build/python-tests) $(word 1,$(STREAM_SLOW))
-suite.stream-convert = $(call pytest,build/python-tests) $(word 2,$(STREAM_SLOW))
-suite.stream = $(call pytest,build/python-tests) pipeline/stream/tests $(STREAM_SLOW:%=--ignore=%)
+# With an image, conversions are tested with its ffmpeg and Python, because these ship.
+pytest-in-image = unshare --mount sh -ec 'mount --bind . build/image/mnt; \
+	for folder in dev proc tmp; do mount --rbind /$$folder build/image/$$folder; done; \
+	PYTHONPATH=/mnt/$$(echo build/python-tests/lib/*/site-packages) chroot build/image \
+	env --chdir=/mnt python3 -B -m pytest --quiet -p no:cacheprovider "$$@"' pytest
+STREAM_APART := $(patsubst %,pipeline/stream/tests/test_%.py,end_to_end convert tasks)
+suite.stream-region = $(call pytest,build/python-tests) $(firstword $(STREAM_APART))
+suite.stream-convert = $(if $(MACHINES),$(pytest-in-image),$(call pytest,build/python-tests)) \
+	$(wordlist 2,3,$(STREAM_APART))
+suite.stream = $(call pytest,build/python-tests) pipeline/stream/tests $(STREAM_APART:%=--ignore=%)
 suite.aws = $(call pytest,build/components/moto) localcloud/aws/tests
 
 node-test = cd web && node --test --test-concurrency=1 --test-reporter=spec $(1:web/%=%)
@@ -97,12 +103,12 @@ lint: ## check formats, code style, links and licenses; SUITES=clippy: only this
 	@$(end-suites)
 
 # Not in build/tools, because it is large and only this target uses it.
-build/grype: tests/lint/grype.txt
+build/grype: $(PINS)/conda/grype.txt
 	$(begin); $(conda); $(finish)
 
 audit: image ## look for security advisories about all dependencies; needs the internet
 	@$(if $(MICROMAMBA),$(call ensure,$(TOOLS) build/grype,lint))
-	@PATH=$(CURDIR)/build/grype/bin:$$PATH tests/lint/audit
+	@PATH="$(CURDIR)/build/grype/bin:$$PATH" tests/lint/audit
 
 sim: ## simulate clusters with random failures; SEEDS=20000 SECONDS=600
 	@tests/simulator/run --seeds $(SEEDS) --seconds $(SECONDS)

@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
+use std::io::Read;
 use std::net::{IpAddr, SocketAddr};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -189,7 +191,14 @@ async fn http(client: &reqwest::Client, url: &str) -> Result<String, String> {
 
 fn file(path: &PathBuf, max_age: Duration) -> Result<String, String> {
     let failed = |error: std::io::Error| format!("{}: {error}", path.display());
-    let metadata = std::fs::metadata(path).map_err(failed)?;
+    // The role could put a link here to a file of the agent, or a pipe that blocks it.
+    let flags = nix::libc::O_NOFOLLOW | nix::libc::O_NONBLOCK;
+    let file =
+        std::fs::File::options().read(true).custom_flags(flags).open(path).map_err(failed)?;
+    let metadata = file.metadata().map_err(failed)?;
+    if !metadata.is_file() {
+        return Err(format!("{} is not a regular file", path.display()));
+    }
     let age =
         SystemTime::now().duration_since(metadata.modified().map_err(failed)?).unwrap_or_default();
     if age > max_age {
@@ -198,7 +207,9 @@ fn file(path: &PathBuf, max_age: Duration) -> Result<String, String> {
     if metadata.len() > MOST_BYTES as u64 {
         return Err(format!("{} is larger than {MOST_BYTES} bytes", path.display()));
     }
-    Ok(String::from_utf8_lossy(&std::fs::read(path).map_err(failed)?).into_owned())
+    let mut content = Vec::new();
+    file.take(MOST_BYTES as u64).read_to_end(&mut content).map_err(failed)?;
+    Ok(String::from_utf8_lossy(&content).into_owned())
 }
 
 /// Runs a probe regularly until dropped.
@@ -370,6 +381,17 @@ mod tests {
             ));
             assert_eq!(probe.ask().await.is_ok(), good);
         }
+    }
+
+    #[test]
+    fn a_link_or_a_pipe_is_not_read() {
+        let folder = tempfile::tempdir().unwrap();
+        let [key, link, pipe] = ["key", "link", "pipe"].map(|name| folder.path().join(name));
+        std::fs::write(&key, "secret").unwrap();
+        std::os::unix::fs::symlink(&key, &link).unwrap();
+        nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
+        let is_read = [key, link, pipe].map(|path| file(&path, Duration::MAX).is_ok());
+        assert_eq!(is_read, [true, false, false]);
     }
 
     #[tokio::test]

@@ -47,6 +47,11 @@ MATRICES = {
     "bt2020nc": "2020_ncl",
     "bt2020c": "2020_cl",
 }
+EFFECTS = {
+    "none": [],
+    "grayscale": ["lutyuv=u=128:v=128"],
+    "edges": ["edgedetect=low=0.08:high=0.2", "format=yuv420p"],
+}
 HLS_SEGMENT_S = 4
 
 
@@ -140,17 +145,14 @@ def shown(picture, size, effect="none", still=False):
     filters += ["format=yuvj420p" if still else "format=yuv420p"]
     # Otherwise the rounding to even sizes would change the pixel aspect to nearly 1.
     filters += ["setsar=1"] if still or picture.sar == 1 else []
-    return (
-        filters
-        + {
-            "none": [],
-            "grayscale": ["lutyuv=u=128:v=128"],
-            "edges": ["edgedetect=low=0.08:high=0.2", "format=yuv420p"],
-        }[effect]
-    )
+    filters += EFFECTS[effect]
+    # Encoder and file take their colour tags from the frames.
+    primaries = "bt709" if picture.primaries == "bt2020" else picture.primaries
+    tags = f"range=tv:colorspace={matrix}:color_trc=bt709:color_primaries={primaries}"
+    return filters if still else [*filters, f"setparams={tags}"]
 
 
-def h264(picture, sizes, video, streamed=False):
+def h264(picture, video, streamed=False):
     """Encoder options of a file's video tracks. `streamed`: all sizes get key frames where HLS
     cuts.
     """
@@ -173,16 +175,6 @@ def h264(picture, sizes, video, streamed=False):
         parameters,
     ]
     options += ["-fps_mode", "vfr", "-enc_time_base", f"1:{clock(picture)}"]
-    options += [
-        "-color_range",
-        "tv",
-        "-color_trc",
-        "bt709",
-        "-color_primaries",
-        "bt709" if picture.primaries == "bt2020" else picture.primaries,
-    ]
-    for track, size in enumerate(sizes):
-        options += [f"-colorspace:v:{track}", assumed_matrix(*size)]
     if streamed:
         options += ["-force_key_frames", f"expr:gte(t,n_forced*{HLS_SEGMENT_S})"]
     if picture.rate < SLOW:
@@ -299,7 +291,8 @@ def stills(picture, output, length_s):
 def sampled(picture, wanted, first):
     """Filters that pick the frame shown at `first` seconds, and at every step after it."""
     # Repeats the last frame until its end. Otherwise stills of that time would be missing.
-    lasting = f"setpts=PTS-STARTPTS,tpad=stop_mode=clone:stop_duration={picture.last_frame_s:.6f}"
+    # tpad needs the frame rate, which setpts removes since ffmpeg 7.
+    lasting = f"tpad=stop_mode=clone:stop_duration={picture.last_frame_s:.6f},setpts=PTS-STARTPTS"
     return [
         lasting,
         f"fps=fps={1 / wanted.step:.9f}:start_time={first:.6f}:round=up",
@@ -445,7 +438,7 @@ def whole(source, path, outputs, folder, sound_path=None):
         return [
             "-map",
             f"[v{len(chains) - 1}]",
-            *h264(picture, [size], output["video"], output["kind"] == "hls"),
+            *h264(picture, output["video"], output["kind"] == "hls"),
         ]
 
     heard = ["-map", "1:0" if sound_path else f"0:{sound.index}"] if sound else []
@@ -519,9 +512,7 @@ def pictures(picture, path, outputs, folder, start_s, length_s):
                     ]
                 )
                 targets += ["-map", f"[v{len(chains) - 1}]"]
-            targets += h264(
-                picture, sizes(picture, output), output["video"], output["kind"] == "hls"
-            )
+            targets += h264(picture, output["video"], output["kind"] == "hls")
             targets += [*EXACT, "-video_track_timescale", str(clock(picture)), "-f", "mp4", target]
         elif output["kind"] != "audio":
             wanted = stills(picture, output, length_s)
