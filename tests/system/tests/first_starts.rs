@@ -21,8 +21,9 @@ const CLUSTERS: usize = 6;
 const CUTS: usize = 3;
 /// Disk writes of an undisturbed first start until its member votes, about.
 const WRITES: usize = 17;
-/// A start with fewer disk writes waits for the others. It is killed after this time.
-const START: Duration = Duration::from_secs(3);
+/// A start with fewer disk writes waits for the others. It is killed after this time. Beside other
+/// tests, half of the starts took more than 3 s.
+const START: Duration = Duration::from_secs(8);
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Starts all three. Each loses its power at its own disk write. Returns how many reached it.
