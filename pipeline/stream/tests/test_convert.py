@@ -236,6 +236,7 @@ def colour(path):
     """The first frame in colours, small, shown by its tags or else as players guess."""
     stream = video_stream(path)
     matrix = stream.get("color_space", "bt709" if stream["height"] > 576 else "smpte170m")
+    matrix = matrix.removesuffix("bg")  # the filter's name of bt470bg
     return decoded(
         path,
         "-frames:v",
@@ -273,6 +274,21 @@ def test_colours_stay_whatever_the_size(tmp_path, height, tags):
         "color_primaries",
         "color_transfer",
     } < set(stream)
+
+
+@pytest.mark.parametrize("matrix", ["bt470bg", "bt2020nc", "fcc", "smpte240m"])
+def test_a_rare_colour_matrix_gives_a_film_and_a_poster(tmp_path, matrix):
+    ffmpeg(*BARS, f"format=yuv420p,setparams=colorspace={matrix}", *X264, tmp_path / "clip.mp4")
+    assert video_stream(tmp_path / "clip.mp4")["color_space"] == matrix
+    poster = {"name": "poster.jpg", "kind": "poster"}
+    _, made = converted(tmp_path / "clip.mp4", tmp_path, [FILM, poster])
+    assert difference(colour(made / "film.mp4"), colour(made / "poster.jpg")) < 10
+
+
+def test_a_raw_stream_that_declares_an_absurd_rate_plays_at_25(tmp_path):
+    ffmpeg(*lavfi("testsrc2=size=160x120:rate=1000:duration=0.05"), *X264, tmp_path / "clip.h264")
+    _, made = converted(tmp_path / "clip.h264", tmp_path)
+    assert times(made / "film.mp4")[1] == pytest.approx(2, abs=0.1)
 
 
 @pytest.mark.parametrize("curve", ["smpte2084", "arib-std-b67"])

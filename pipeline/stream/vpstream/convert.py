@@ -43,10 +43,12 @@ MATRICES = {
     "fcc": "fcc",
     "bt470bg": "470bg",
     "smpte170m": "170m",
-    "smpte240m": "240m",
+    "smpte240m": "7",  # its number, because ffmpeg 5 misspells the name
     "bt2020nc": "2020_ncl",
     "bt2020c": "2020_cl",
 }
+# ffprobe's name → the name in the filter `scale`, where they differ.
+SCALER_MATRICES = {"bt470bg": "bt470", "bt2020nc": "bt2020", "bt2020c": "bt2020"}
 EFFECTS = {
     "none": [],
     "grayscale": ["lutyuv=u=128:v=128"],
@@ -131,8 +133,8 @@ def shown(picture, size, effect="none", still=False):
         filters = [scale]
     elif still:
         filters = [
-            f"{scale}:in_color_matrix={source}:out_color_matrix={matrix}"
-            f":in_range={'pc' if full else 'tv'}:out_range=pc"
+            f"{scale}:in_color_matrix={SCALER_MATRICES.get(source, source)}"
+            f":out_color_matrix={matrix}:in_range={'pc' if full else 'tv'}:out_range=pc"
         ]
     else:
         # ffmpeg's own scaler would need four times the processor time, because it converts through
@@ -397,6 +399,8 @@ def opened(path, container, picture=None):
         # Calls and screen recordings can change their size. New filters would lose the earlier
         # stills, so ffmpeg keeps the old ones.
         options += ["-reinit_filter:v", "0"]
+    if picture and not picture.has_stamps:
+        options += ["-r", str(picture.rate)]
     return [*options, "-i", path]
 
 

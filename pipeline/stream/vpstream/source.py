@@ -51,6 +51,8 @@ class Timing:
     frames: int
     duration_s: float
     last_frame_s: float
+    # False for a raw stream. Its frames follow each other at `rate`.
+    has_stamps: bool = field(default=True, kw_only=True)
     start_s: float = field(default=0.0, kw_only=True)
 
 
@@ -268,7 +270,8 @@ def _timing(times, rates, joined):
     """
     if not times or times[0][0] is None:
         rate = next((rate for rate in rates if rate <= 120), Fraction(25))
-        return Timing(rate, True, len(times), float(len(times) / rate), float(1 / rate))
+        duration = float(len(times) / rate)
+        return Timing(rate, True, len(times), duration, float(1 / rate), has_stamps=False)
     stamps = [time for time, _ in times]
     duration = stamps[-1] - stamps[0]
     last = times[-1][1] or (
