@@ -23,8 +23,9 @@ python = echo ../../../packages >"$$(echo $(1)/lib/python3*/site-packages)/spark
 
 build/uv: $(PINS)/uv/requirements.txt
 	$(begin)
-	python3 -m pip install --quiet --disable-pip-version-check --root-user-action ignore \
-		--require-hashes --requirement $< --target $@.new
+	python3 -m venv $@.new/venv
+	$@.new/venv/bin/pip install --quiet --disable-pip-version-check --require-hashes -r $<
+	mkdir $@.new/bin; mv $@.new/venv/bin/uv $@.new/bin/; rm -r $@.new/venv
 	$(finish)
 
 build/tools: $(PINS)/conda/tools.txt
