@@ -49,12 +49,12 @@ pub fn spark(region: &Region) -> anyhow::Result<()> {
     ensure!(output == "sum 332833500", "{output}");
 
     let log = folder.join("without-secret.log");
-    let stranger = Program::start(submit(), &log)?;
+    let client = Program::start(submit(), &log)?;
     let refused = wait_until("the master refuses a client without the secret", JOB_LIMIT, || {
         Ok(fs::read_to_string(&log)?.contains("Expected SaslMessage").then_some(()))
     });
     // `timeout` leads a process group, with the JVM and Python.
-    killpg(stranger.pid(), Signal::SIGKILL)?;
+    killpg(client.pid(), Signal::SIGKILL)?;
     refused
 }
 
