@@ -285,8 +285,9 @@ def test_a_rare_colour_matrix_gives_a_film_and_a_poster(tmp_path, matrix):
     assert difference(colour(made / "film.mp4"), colour(made / "poster.jpg")) < 10
 
 
-def test_a_raw_stream_that_declares_an_absurd_rate_plays_at_25(tmp_path):
-    ffmpeg(*lavfi("testsrc2=size=160x120:rate=1000:duration=0.05"), *X264, tmp_path / "clip.h264")
+@pytest.mark.parametrize("rate", ["25/2", "30000/1001", "240", "1000"])
+def test_a_raw_stream_plays_at_the_rate_that_it_declares(tmp_path, rate):
+    ffmpeg(*lavfi(f"testsrc2=size=160x120:rate={rate}:duration=2"), *X264, tmp_path / "clip.h264")
     _, made = converted(tmp_path / "clip.h264", tmp_path)
     assert times(made / "film.mp4")[1] == pytest.approx(2, abs=0.1)
 

@@ -38,6 +38,8 @@ HDR = {"smpte2084", "arib-std-b67"}
 JOINED = {"mpegts", "mpeg", "ogg"}
 # ffmpeg treats larger steps of the time stamps as a restart (option dts_delta_threshold).
 STEP_BACK_S, STEP_AHEAD_S = 0.1, 10.0
+# A higher frame rate in a header is only the stream's time base.
+MAX_RATE = 1000
 
 
 @dataclass(frozen=True)
@@ -51,7 +53,7 @@ class Timing:
     frames: int
     duration_s: float
     last_frame_s: float
-    # False for a raw stream. Its frames follow each other at `rate`.
+    # False for a raw stream whose frames have no duration. They follow each other at `rate`.
     has_stamps: bool = field(default=True, kw_only=True)
     start_s: float = field(default=0.0, kw_only=True)
 
@@ -149,8 +151,10 @@ def read(path, container, guard):
     if not video:
         return Source(container, None, sound, subtitles, length_s)
     times, joined = _frame_times(path, container, guard, video["index"])
-    timing = _timing(times, _rates(video), joined)
-    if times and times[0][0] is not None:
+    if not times or times[0][0] is None:
+        timing = _raw_timing([duration for _, duration in times], video)
+    else:
+        timing = _timing(times, _rates(video), joined)
         timing = replace(
             timing, start_s=max(0.0, times[0][0] - float(header["format"].get("start_time") or 0))
         )
@@ -191,7 +195,7 @@ def _frame_times(path, container, guard, index):
     ]
     column = 0 if all(row[0] is not None for row in shown) else 1
     if any(row[column] is None for row in shown):
-        return [(None, 0.0)] * len(shown), False
+        return [(None, row[2] or 0.0) for row in shown], False
     times, offset, expected = [], 0.0, None
     for row in shown:
         time, duration = row[column], row[2] or 0.0
@@ -212,7 +216,7 @@ def _rates(stream):
     return [
         rate
         for rate in map(_ratio, (stream["r_frame_rate"], stream["avg_frame_rate"]))
-        if 0 < rate <= 1000
+        if 0 < rate <= MAX_RATE
     ]
 
 
@@ -264,14 +268,20 @@ def _ratio(text):
     return Fraction(int(above), int(below)) if int(below or 0) else Fraction(0)
 
 
+def _raw_timing(durations, stream):
+    """The timing of a stream without time stamps. `durations`: of its frames, 0 if unknown."""
+    declared, frame_s = _ratio(stream["r_frame_rate"]), durations[0] if durations else 0.0
+    # For H.264, ffmpeg 7 reports the rate of fields.
+    rates = [rate for rate in (declared, declared / 2) if 0 < rate <= MAX_RATE]
+    rate = min(rates, key=lambda rate: abs(1 / rate - frame_s), default=Fraction(25))
+    frames = len(durations)
+    return Timing(rate, True, frames, float(frames / rate), float(1 / rate), has_stamps=frame_s > 0)
+
+
 def _timing(times, rates, joined):
     """`times`: [(time, duration)] of the frames; `joined`: the file has several recordings, so the
     distances vary.
     """
-    if not times or times[0][0] is None:
-        rate = next((rate for rate in rates if rate <= 120), Fraction(25))
-        duration = float(len(times) / rate)
-        return Timing(rate, True, len(times), duration, float(1 / rate), has_stamps=False)
     stamps = [time for time, _ in times]
     duration = stamps[-1] - stamps[0]
     last = times[-1][1] or (
