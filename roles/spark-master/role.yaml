@@ -30,7 +30,8 @@ command:
   - "-Dspark.deploy.recoveryMode.factory=vp.Recovery"
   # A new master serves when all workers and applications have answered, or after this time. The
   # driver may die together with the old master. On a busy machine the others have needed 6 s.
-  - "-Dspark.deploy.recoveryTimeout=10s"
+  # With ZooKeeper's session of 8 to 10 s before it, a master serves within 20 s.
+  - "-Dspark.deploy.recoveryTimeout=8s"
   # Slot names, not addresses: the client looks them up at each reconnect, so it finds servers that
   # moved.
   - "-Dspark.deploy.zookeeper.url={{ members.zookeeper | map(attribute='name')
