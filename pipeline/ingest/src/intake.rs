@@ -22,7 +22,7 @@ use vp_jobs::{
 use crate::{
     cut::{self, Piece},
     error::{IngestError, bad},
-    length, limits, probe,
+    length, limits, media, probe,
     produce::Kafka,
     register::submit,
     settings::Settings,
@@ -30,6 +30,7 @@ use crate::{
 
 /// After so many attempts the job fails.
 const ATTEMPTS: u32 = 3;
+const FOLDER_PREFIX: &str = "ingest-";
 /// The limit for ffprobe applies to each part of this size, because a pass reads the whole file.
 const PROBE_BYTES: u64 = 10_000_000_000;
 
@@ -48,6 +49,16 @@ pub enum Outcome {
     Refused { job: JobId, reason: String },
     /// The object no longer exists.
     Gone,
+}
+
+/// Removes what an earlier process has left. Lambda keeps `/tmp` after a timeout or a crash.
+pub fn remove_old_folders() {
+    for entry in std::fs::read_dir(std::env::temp_dir()).into_iter().flatten().flatten() {
+        if entry.file_name().to_string_lossy().starts_with(FOLDER_PREFIX) {
+            // At worst the disk is full, and the last attempt needs none.
+            let _ = std::fs::remove_dir_all(entry.path());
+        }
+    }
 }
 
 pub struct Ingest {
@@ -75,7 +86,9 @@ impl Ingest {
     ) -> Result<Outcome, IngestError> {
         // A higher number means that the last attempt has crashed or timed out.
         if number <= ATTEMPTS {
-            match self.object(bucket, key, deadline).await {
+            // The earlier attempts may have failed for Lambda's limits of time, memory or disk.
+            let max_bytes = if number < ATTEMPTS { self.settings.download_bytes } else { 0 };
+            match self.take_in(bucket, key, max_bytes, deadline).await {
                 Err(error) if number == ATTEMPTS => {
                     tracing::error!(key, error = vp_config::with_causes(&error), "giving up");
                 }
@@ -107,6 +120,17 @@ impl Ingest {
         key: &str,
         deadline: Instant,
     ) -> Result<Outcome, IngestError> {
+        self.take_in(bucket, key, self.settings.download_bytes, deadline).await
+    }
+
+    /// An upload above `max_bytes` is not downloaded: a worker examines and converts it as a whole.
+    async fn take_in(
+        &self,
+        bucket: &str,
+        key: &str,
+        max_bytes: u64,
+        deadline: Instant,
+    ) -> Result<Outcome, IngestError> {
         let Some(upload) = self.submitted(bucket, key).await? else {
             return Ok(Outcome::Gone);
         };
@@ -114,7 +138,7 @@ impl Ingest {
         if self.is_over(&job).await? {
             return Ok(Outcome::Closed { job });
         }
-        match self.plan(&upload, deadline).await {
+        match self.plan(&upload, max_bytes, deadline).await {
             Ok(segments) => Ok(Outcome::Planned { job, segments }),
             Err(IngestError::BadInput(reason)) => {
                 self.end_before_plan(&job, State::Failed, &reason).await?;
@@ -159,7 +183,12 @@ impl Ingest {
     }
 
     /// Returns the number of segments.
-    async fn plan(&self, upload: &Submitted, deadline: Instant) -> Result<usize, IngestError> {
+    async fn plan(
+        &self,
+        upload: &Submitted,
+        max_bytes: u64,
+        deadline: Instant,
+    ) -> Result<usize, IngestError> {
         let (job, bucket) = (&upload.job, &self.settings.results_bucket);
         let stored = self.read(&keys::plan(job)).await?;
         if let Some(bytes) = &stored {
@@ -175,8 +204,9 @@ impl Ingest {
             self.end_before_plan(job, State::Cancelled, reason).await?;
             return Ok(0);
         }
-        let folder = TempDir::with_prefix("ingest-").context("cannot create a temporary folder")?;
-        let (plan, mut pieces) = self.cut(upload, folder.path()).await?;
+        let folder =
+            TempDir::with_prefix(FOLDER_PREFIX).context("cannot create a temporary folder")?;
+        let (plan, mut pieces) = self.cut(upload, max_bytes, folder.path()).await?;
         // The job may have been cancelled and deleted meanwhile.
         if self.read(&keys::submitted(job)).await?.is_none() {
             return Ok(0);
@@ -224,6 +254,7 @@ impl Ingest {
     async fn cut(
         &self,
         upload: &Submitted,
+        max_bytes: u64,
         folder: &Path,
     ) -> Result<(Plan, Vec<Piece>), IngestError> {
         let Submitted { job, bucket, key, etag, size, recipe, .. } = upload.clone();
@@ -236,18 +267,36 @@ impl Ingest {
         if size == 0 {
             return bad("The file is empty.");
         }
-        let begun = Instant::now();
-        // The upload's key is untrusted. Only its file extension becomes part of a path.
-        let name = format!("source{}", ending(&key));
-        self.store.get_to_file(&bucket, &key, Some(&etag), &folder.join(&name)).await?;
-        let fetch_ms = begun.elapsed().as_millis();
         let mut limits = self.settings.limits;
         limits.probe_s = limits.probe_s.saturating_mul(size.div_ceil(PROBE_BYTES));
+        let unexamined = Plan {
+            version: VERSION,
+            job,
+            bucket,
+            key,
+            etag,
+            recipe,
+            format: media::CONTAINERS.to_owned(),
+            video: None,
+            whole: Some("it is too large, or could not be cut in two attempts".to_owned()),
+            segments: Vec::new(),
+            warning: Some("It was not checked whether the uploaded file is complete.".to_owned()),
+            readable_bytes: None,
+            limits,
+        };
+        if size > max_bytes {
+            return Ok((unexamined, Vec::new()));
+        }
+        let (begun, Plan { job, bucket, key, etag, recipe, .. }) = (Instant::now(), &unexamined);
+        // The upload's key is untrusted. Only its file extension becomes part of a path.
+        let name = format!("source{}", ending(key));
+        self.store.get_to_file(bucket, key, Some(etag), &folder.join(&name)).await?;
+        let fetch_ms = begun.elapsed().as_millis();
         let readable_bytes = length::remove_incomplete_fragment(&folder.join(&name));
         let readable_bytes = readable_bytes.context("cannot read the upload")?;
         let timeout = Duration::from_secs(limits.probe_s);
         let source = probe::probe(folder, &name, timeout, readable_bytes.is_some()).await?;
-        limits::check(&source, &recipe, &limits)?;
+        limits::check(&source, recipe, &limits)?;
         let cut = if recipe.shows_all_frames() {
             cut::cut(folder, &name, &source, self.settings.reference_bytes).await?
         } else {
@@ -261,19 +310,13 @@ impl Ingest {
         let segments = pieces.len();
         tracing::info!(%job, segments, whole, fetch_ms, total_ms, "video is planned");
         let plan = Plan {
-            version: VERSION,
-            job,
-            bucket,
-            key,
-            etag,
-            recipe,
             format: source.format,
             video: source.video,
             whole,
             segments: pieces.iter().map(|piece| piece.segment.clone()).collect(),
             warning: source.warning,
             readable_bytes,
-            limits,
+            ..unexamined
         };
         Ok((plan, pieces))
     }

@@ -11,7 +11,7 @@ use tokio::process::Command;
 use vp_config::process::find_program;
 
 /// Allowed container formats (ffmpeg's names): all except playlists.
-const CONTAINERS: &str = "\
+pub const CONTAINERS: &str = "\
     3dostr,4xm,aac,ac3,aiff,amr,amrnb,amrwb,apng,asf,asf_o,au,av1,avi,avr,avs,avs2,avs3,bink,\
     bmp_pipe,c93,caf,cavsvideo,cdxl,dhav,dirac,dnxhd,dsicin,dts,dtshd,dv,dxa,ea,eac3,film_cpk,flac,\
     flic,flv,gdv,gif,gif_pipe,gxf,h261,h263,h264,hevc,idcin,ifv,image2,ipmovie,ivf,ivr,jpeg_pipe,\

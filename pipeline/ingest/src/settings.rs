@@ -12,6 +12,8 @@ pub struct Settings {
     pub recipes: PathBuf,
     /// Above this size, a segment is sent as a reference to S3, bytes.
     pub reference_bytes: u64,
+    /// A larger upload is not cut, bytes. It and its segments must fit on Lambda's disk of 10 GB.
+    pub download_bytes: u64,
     /// Replication factor, if ingest creates the topic.
     pub topic_replication: i32,
     pub limits: Limits,
@@ -45,6 +47,7 @@ impl Settings {
             cluster_bucket: needed("VP_CLUSTER_BUCKET")?,
             recipes,
             reference_bytes: number("VP_REFERENCE_BYTES", 32 << 20)?,
+            download_bytes: number("VP_MAX_CUT_BYTES", 4_000_000_000)?,
             topic_replication: number("VP_TOPIC_REPLICATION", 3)?,
             limits: Limits {
                 duration_s: number("VP_MAX_DURATION_S", default.duration_s)?,

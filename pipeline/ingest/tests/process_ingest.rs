@@ -246,6 +246,23 @@ async fn check_limits(folder: &Path, store: &ObjectStore, settings: &Settings) {
     }
 }
 
+/// An upload gets a plan without being read if it is too large, and in the last attempt.
+async fn check_large_uploads(folder: &Path, store: &ObjectStore, settings: &Settings) {
+    for (key, attempt, download_bytes) in [("large.mp4", 1, 1000), ("slow.mp4", 3, 1 << 30)] {
+        // A pass of ffprobe would fail the job.
+        let limits = Limits { probe_s: 0, ..settings.limits };
+        let settings = Settings { download_bytes, limits, ..settings.clone() };
+        upload(store, key, &folder.join("gops.mp4")).await;
+        let deadline = Instant::now() + Duration::from_secs(60);
+        let ingest = Ingest::new(store.clone(), settings);
+        let outcome = ingest.attempt(attempt, "uploads", key, deadline).await.unwrap();
+        let Outcome::Planned { job, segments: 0 } = outcome else { panic!("{key}: {outcome:?}") };
+        let formats = plan_of(store, &job).await.format;
+        let allows = |name| formats.split(',').any(|format| format == name);
+        assert!(allows("mp4") && allows("mpegts") && !allows("hls") && !allows("concat"));
+    }
+}
+
 /// A file is planned with a warning if its end is missing, and without one if it is complete.
 async fn check_truncated_files(folder: &Path, store: &ObjectStore, ingest: &Ingest) {
     let declared = "it should last 40 s, but only";
@@ -347,6 +364,7 @@ async fn segments_have_every_frame_and_files_that_are_no_videos_are_refused_with
         cluster_bucket: "cluster".into(),
         recipes: Path::new(env!("CARGO_MANIFEST_DIR")).join("../recipes"),
         reference_bytes: 32 << 20,
+        download_bytes: 1 << 30,
         topic_replication: 1,
         limits: Limits::default(),
     };
@@ -436,6 +454,7 @@ async fn segments_have_every_frame_and_files_that_are_no_videos_are_refused_with
     }
     assert_eq!(ingest.object("uploads", "nothing", deadline()).await.unwrap(), Outcome::Gone);
     check_limits(at, &store, &settings).await;
+    check_large_uploads(at, &store, &settings).await;
     check_truncated_files(at, &store, &ingest).await;
 
     // Twenty writers with one entity tag: one wins. The stream's fence depends on this.

@@ -23,10 +23,10 @@ pub struct Plan {
     /// Entity tag of the source, no quotes.
     pub etag: String,
     pub recipe: Recipe,
-    /// The source's container format, as ffprobe names it. Workers allow ffmpeg to read the source
-    /// only in this format.
+    /// The source's container format, as ffprobe names it, or all allowed ones if ingest has not
+    /// examined the source. Workers allow ffmpeg to read the source only in such a format.
     pub format: String,
-    /// The video stream; `None` if the source has only sound.
+    /// The video stream; `None` if the source has only sound, or was not examined.
     pub video: Option<Video>,
     /// Why the video is converted as a whole and not in segments.
     pub whole: Option<String>,

@@ -209,6 +209,16 @@ def test_lost_segments_are_cut_again_with_the_same_bytes(tmp_path):
     assert store.objects == wanted and len(wanted) >= 3
 
 
+def test_an_upload_that_ingest_has_not_examined_gives_the_same_result(tmp_path):
+    part, clip = tmp_path / "part.ts", tmp_path / "clip.ts"
+    ffmpeg(*lavfi("testsrc2=size=160x120:rate=25:duration=2"), *TONE, *X264, "-t", "2", part)
+    # Only in some containers may the time stamps restart.
+    clip.write_bytes(part.read_bytes() * 2)
+    examined, _ = converted(clip, tmp_path)
+    raw = plan(clip, clip.name, [FILM]) | {"format": "avi,mov,mpegts"}
+    assert work.convert_whole(Folder(clip, tmp_path / "again"), raw, raw["job"], 1) == examined
+
+
 @pytest.mark.parametrize("task", ["whole", "segment", "sound"])
 def test_ffmpeg_ends_within_seconds_when_its_job_is_cancelled(tmp_path, monkeypatch, task):
     clip = tmp_path / "clip.mp4"

@@ -105,12 +105,12 @@ class Source:
     duration_s: float
 
 
-def read(path, container, guard):
-    """Describes a file, which is read only as this container. Raises BadVideo if ffmpeg can decode
-    neither pictures nor sound.
+def read(path, containers, guard):
+    """Describes a file, which is read only as one of `containers`: ffmpeg's names, with commas.
+    Raises BadVideo if ffmpeg can decode neither pictures nor sound.
     """
     header = json.loads(
-        _ffprobe(path, container, guard, "-show_streams", "-show_format", "-of", "json") or "{}"
+        _ffprobe(path, containers, guard, "-show_streams", "-show_format", "-of", "json") or "{}"
     )
     streams = [stream for stream in header.get("streams", ()) if stream.get("codec_name")]
     videos = [
@@ -133,6 +133,7 @@ def read(path, container, guard):
     )
     if not video and not audio:
         raise BadVideo("The file holds neither pictures nor sound that can be decoded.")
+    container = header["format"]["format_name"]
     sound = audio and Sound(
         audio["index"],
         audio["codec_name"],
