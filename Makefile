@@ -24,7 +24,7 @@ MACHINES := $(and $(MICROMAMBA),$(filter 0,$(shell id -u)))
 ensure = ami/prerequisites $(2) $(if $(MACHINES),machines) && umask 022 && mkdir -p build && \
 	flock build $(MAKE) --silent --jobs=3 $(1)
 
-include ami/components.mk ami/image.mk tests/tests.mk
+include ami/components.mk ami/image.mk ami/release.mk tests/tests.mk
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -50,16 +50,6 @@ programs:
 		cmp -s "$(CARGO_TARGET_DIR)/debug/$$name" "bin/$$name" && continue; \
 		install "$(CARGO_TARGET_DIR)/debug/$$name" bin/.new; mv bin/.new "bin/$$name"; \
 	done
-
-release: ## as root: optimised programs in build/release/bin, their image in build/release/root
-	@$(if $(MACHINES),,$(error make release needs root and micromamba))
-	@$(call ensure,$(IMAGE),build)
-	$(CARGO) build --release --locked --workspace $(addprefix --bin ,$(PROGRAMS))
-	rm -rf build/release && mkdir -p build/release/bin
-	cd "$(CARGO_TARGET_DIR)/release" && install $(PROGRAMS) "$(CURDIR)/build/release/bin/"
-	cp --archive --link build/image build/release/root
-	ami/install build/release/root build/release/bin
-	ami/verify build/release/root
 
 pins: ## update the committed hashes after a change of a *.in file or a pom.xml
 	@$(call ensure,build/uv,build)

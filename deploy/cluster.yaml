@@ -18,6 +18,7 @@ Parameters:
   Operators: {Type: String, Default: 192.0.2.1/32, Description: Addresses that may use the cluster}
   Certificate: {Type: String, Default: "", Description: An ARN; opens the page to all, with HTTPS}
   ExistingRole: {Type: String, Default: none, Description: Name of an IAM role that replaces ours}
+  Ssh: {Type: String, AllowedValues: ["true", "false"], Default: "false"}
   CoordinatorsType: {Type: String, Default: t3.small}
   CoordinatorsImage: {Type: String, Default: ami-00000000}
   CoreType: {Type: String, Default: t3.large}
@@ -33,6 +34,7 @@ Conditions:
   Runs: !Equals [!Ref Running, "true"]
   HasCertificate: !Not [!Equals [!Ref Certificate, ""]]
   HasOwnRoles: !And [!Condition Runs, !Equals [!Ref ExistingRole, none]]
+  HasSsh: !And [!Condition Runs, !Equals [!Ref Ssh, "true"]]
   IsSpot: !Equals [!Ref WorkersSpot, "true"]
 
 Resources:
@@ -74,6 +76,11 @@ Resources:
     Type: AWS::EC2::SecurityGroupIngress
     Condition: Runs
     Properties: {GroupId: !Ref Members, SourceSecurityGroupId: !Ref Members, IpProtocol: "-1"}
+  SshAccess:
+    Type: AWS::EC2::SecurityGroupIngress
+    Condition: HasSsh
+    Properties:
+      {GroupId: !Ref Members, IpProtocol: tcp, FromPort: 22, ToPort: 22, CidrIp: !Ref Operators}
   Lambdas:
     Type: AWS::EC2::SecurityGroup
     Condition: Runs
@@ -298,7 +305,9 @@ Resources:
     Type: AWS::S3::Bucket
     DeletionPolicy: RetainExceptOnCreate
     UpdateReplacePolicy: Retain
-    Properties: {BucketName: !Sub "${AWS::StackName}-cluster-${AWS::AccountId}-${AWS::Region}"}
+    Properties:
+      BucketName: !Sub ${AWS::StackName}-cluster-${AWS::AccountId}-${AWS::Region}
+      LifecycleConfiguration: {Rules: [{Status: Enabled, Prefix: snapshots/, ExpirationInDays: 7}]}
   UploadsBucket:
     Type: AWS::S3::Bucket
     DeletionPolicy: RetainExceptOnCreate
@@ -539,7 +548,8 @@ Resources:
           - Effect: Allow
             Action: ["s3:GetObject", "s3:PutObject"]
             Resource: [!Sub "${ClusterBucket.Arn}/coordinators/*",
-              !Sub "${ClusterBucket.Arn}/kafka/*", !Sub "${ClusterBucket.Arn}/status.json"]
+              !Sub "${ClusterBucket.Arn}/kafka/*", !Sub "${ClusterBucket.Arn}/status.json",
+              !Sub "${ClusterBucket.Arn}/snapshots/*"]
   CorePolicy:
     Type: AWS::IAM::RolePolicy
     Condition: HasOwnRoles

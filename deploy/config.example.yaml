@@ -16,6 +16,10 @@ zookeeper_min_nodes: 3
 zookeeper_pref_nodes: 3
 zookeeper_max_nodes: 5
 
+# A key for `ssh root@INSTANCE`: its .pub file, or the private key, in this folder. Only the public
+# half is sent to AWS. Without it, ssh is off. A changed key reaches only new instances.
+# ssh_path: key.pem
+
 # The addresses that may reach the page and the APIs. Default: this computer's public address.
 # operators: 192.0.2.0/24
 

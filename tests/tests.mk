@@ -61,7 +61,12 @@ suite.browser = $(call node-test,$(firstword $(WEB_APART)))
 suite.web = $(call node-test,$(filter-out $(WEB_APART),$(wildcard web/tests/*.test.ts)))
 suite.web-types = web/node_modules/.bin/tsc --project web
 
-suite.cloud = $(CARGO) test --workspace --locked --test cloud -- --ignored
+cloud-test = $(CARGO) test --workspace --locked --test cloud -- --ignored
+# These suites need root, and further packages.
+of-release = $(if $(MACHINES),ami/prerequisites test-release machines && $(1),echo "1 skipped")
+suite.cloud = $(cloud-test) --skip with_machines_
+suite.disk = $(call of-release,$(call pytest,build/python-tests) tests/disk)
+suite.container = $(call of-release,tests/container/build && $(cloud-test) with_machines_)
 suite.demo = DEMO_REGION=test-all DEMO_KEEP=0 tests/demo/run
 suite.sim = tests/simulator/run --seeds 20000 --seconds 1200
 suite.mutants = tests/mutants/run
@@ -70,11 +75,11 @@ suite.chaos = tests/chaos/run
 # The longest come first.
 TOGETHER := $(if $(MICROMAMBA),rust) browser stream-convert stream-region stream web aws web-types
 ALONE := rust-alone
-test-all: ALONE += cloud demo sim mutants chaos
+test-all: ALONE += cloud disk container demo sim mutants chaos
 test-all: export VP_TEST_FULL := 1
 test test-all: export VP_BIN := $(CURDIR)/bin
 test: ## run the tests that decide whether a change is good; SUITES='web aws': only these
-test-all: ## run all tests, for hours: longer loops, more failures, cloud, demo, sim, mutants, chaos
+test-all: ## run all tests, for hours: longer loops, more failures, and the deployment
 # No suite runs beside the compiler, which would make it miss its deadlines.
 test test-all: image
 	@$(call ensure,$(TOOLS) build/python-tests web/node_modules,test)

@@ -30,7 +30,7 @@ use crate::shared::{Report, Shared};
 use crate::slot::Slot;
 use crate::supervisor::{End, Limits, Supervisor, Unit};
 use crate::translate::{Wanted, wanted};
-use crate::{exits, hosts, machine};
+use crate::{exits, hosts, machine, volume};
 
 #[derive(Default)]
 struct Local {
@@ -162,8 +162,9 @@ impl<S: Supervisor> Executor<S> {
                 accepted: known.accepted,
                 released: known.released,
                 lease,
-                volume_there: volume
-                    .is_some_and(|volume| self.settings.layout.volume(volume).is_dir()),
+                volume_there: volume.is_some_and(|id| {
+                    self.settings.layout.volume(id).is_dir() || volume::device(id).is_some()
+                }),
                 known_role: role.is_some(),
                 crashed: local.crashed,
                 hung: liveness.zip(watch).is_some_and(|(liveness, watch)| {
@@ -303,6 +304,7 @@ impl<S: Supervisor> Executor<S> {
             environment,
             run_dir: layout.run_dir(slot),
             data_dir: layout.data_dir(slot, volume),
+            volume: volume.map(str::to_owned),
             nice: role.nice,
             limits: Limits {
                 vcpus: self.settings.node.vcpus,
@@ -416,6 +418,7 @@ fn renderer(
         log_dir: layout.log_dir(slot),
         temp_dir: layout.temp_dir(slot),
         hosts_file: layout.hosts_file(),
+        is_system_hosts_file: settings.has_role_units,
         components: fs::canonicalize(&layout.components)
             .unwrap_or_else(|_| layout.components.clone()),
         image: layout.image.clone(),

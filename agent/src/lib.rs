@@ -39,4 +39,5 @@ pub mod shared;
 pub mod slot;
 pub mod supervisor;
 pub mod translate;
+pub mod volume;
 pub mod watchdog;

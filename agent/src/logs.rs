@@ -11,7 +11,7 @@ use vp_proto::v1::{LogPart, ReadLog};
 
 use crate::settings::Settings;
 use crate::slot::Slot;
-use crate::supervisor::systemd::{role_unit, watchdog_unit};
+use crate::supervisor::systemd::{role_unit, volume_unit, watchdog_unit};
 
 /// Size limit of a part, so that messages stay small.
 const PART_BYTES: u64 = 64 * 1024;
@@ -83,6 +83,7 @@ fn journal_part(slot: &Slot, after: Option<&str>, bytes: usize) -> io::Result<(V
     let mut journalctl = Command::new("timeout")
         .args(["3", "journalctl", "--output=json", "--output-fields=MESSAGE", "--all"])
         .args(["--unit", &role_unit(slot), "--unit", &watchdog_unit(slot)])
+        .args(["--unit", &volume_unit(slot)])
         .args(match after {
             None => Some("--reverse".to_owned()),
             Some("") => None,

@@ -1,5 +1,6 @@
 //! `vp-agent`: the daemon, and the helper programs that it starts for its slots.
 
+use std::io::Write;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow};
@@ -11,7 +12,7 @@ use vp_agent::slot::Slot;
 use vp_agent::supervisor::systemd::programs;
 use vp_agent::watchdog::{self, Options};
 use vp_agent::{control, metrics, notices, session};
-use vp_config::{imds, process};
+use vp_config::{imds, process, user_data::UserData};
 
 /// The daemon on every instance of a vp cluster. Settings come from the environment, the instance
 /// metadata and the user data.
@@ -26,6 +27,12 @@ struct Arguments {
 enum Command {
     /// Become the process of a slot (started by systemd as vp-role@SLOT.service)
     Role { slot: String },
+    /// Mount a slot's volume, and format it if it is blank (started by vp-volume@SLOT.service)
+    Mount { slot: String },
+    /// Unmount that volume (started by vp-volume@SLOT.service)
+    Unmount,
+    /// Print the operator's public key from the user data, or fail (started by ssh.service)
+    SshKey,
     /// Kill a slot's unit when its lease expires (started by systemd as vp-watchdog@SLOT.service)
     RoleWatchdog { slot: String },
     /// Run one exclusive slot's process and kill it when its lease expires (started by the agent)
@@ -53,6 +60,11 @@ fn main() -> Result<()> {
             let layout = Places::from_environment()?.layout;
             match programs::role(&layout, &Slot::try_from(slot)?)? {}
         }
+        Some(Command::Mount { slot }) => {
+            return programs::mount(&Places::from_environment()?.layout, &Slot::try_from(slot)?);
+        }
+        Some(Command::Unmount) => return programs::unmount(),
+        Some(Command::SshKey) => return print_ssh_key(),
         Some(Command::RoleWatchdog { slot }) => {
             std::process::exit(programs::watchdog(&Slot::try_from(slot)?)?)
         }
@@ -69,6 +81,13 @@ fn main() -> Result<()> {
         .with_ansi(false)
         .init();
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(agent())
+}
+
+fn print_ssh_key() -> Result<()> {
+    let metadata = imds::read(&Places::from_environment()?.imds_endpoint)?;
+    let data: UserData = vp_config::parse_yaml(&metadata.user_data).map_err(anyhow::Error::msg)?;
+    let key = data.ssh_key.context("ssh is off, because config.yaml has no ssh_path")?;
+    Ok(writeln!(std::io::stdout(), "{key}")?)
 }
 
 async fn agent() -> Result<()> {

@@ -66,6 +66,9 @@ pub struct Context {
     pub temp_dir: PathBuf,
     /// Names of every placed slot.
     pub hosts_file: PathBuf,
+    /// Whether `/etc/hosts` is that file, as on a machine.
+    #[serde(skip)]
+    pub is_system_hosts_file: bool,
     /// Kafka, Spark and the others.
     pub components: PathBuf,
     pub image: PathBuf,
@@ -125,14 +128,17 @@ pub struct Renderer {
 impl Renderer {
     /// From a context; `ports` are the role's.
     pub fn new(context: &Context, ports: &BTreeMap<String, u16>) -> Self {
-        // A JVM ignores TMPDIR. The third flag stops it from writing data for `jps` to /tmp, which
+        // A JVM ignores TMPDIR. The second flag stops it from writing data for `jps` to /tmp, which
         // it would leave there when it is killed. Quotes: a path can contain blanks.
         let mut java_flags = format!(
-            "\"-Djdk.net.hosts.file={}\" \"-Djava.io.tmpdir={}\" -XX:+PerfDisableSharedMem \
+            "\"-Djava.io.tmpdir={}\" -XX:+PerfDisableSharedMem \
              -Dsun.net.inetaddr.ttl=1 -Dsun.net.inetaddr.negative.ttl=0",
-            context.hosts_file.display(),
             context.temp_dir.display(),
         );
+        // This flag turns DNS off, which a machine needs for S3.
+        if !context.is_system_hosts_file {
+            java_flags += &format!(" \"-Djdk.net.hosts.file={}\"", context.hosts_file.display());
+        }
         if context.node.vcpus <= SMALL_VCPUS {
             java_flags += " -XX:+UseSerialGC -XX:TieredStopAtLevel=1";
         }
@@ -171,7 +177,11 @@ impl Renderer {
         let command = self.command(&role.command)?;
         let mut environment = BTreeMap::new();
         for (name, template) in &role.environment {
-            environment.insert(name.clone(), self.text(name, template)?);
+            let value = self.text(name, template)?;
+            // As in a command. Java's SDK would take an empty endpoint for one that is set.
+            if !value.is_empty() || template.is_empty() {
+                environment.insert(name.clone(), value);
+            }
         }
         let mut files = BTreeMap::new();
         for (target, template) in &role.files {
@@ -255,6 +265,7 @@ pub(crate) mod tests {
             log_dir: "/l".into(),
             temp_dir: "/t".into(),
             hosts_file: "/h".into(),
+            is_system_hosts_file: false,
             components: "/components".into(),
             image: "/image".into(),
             java: None,
@@ -280,6 +291,24 @@ pub(crate) mod tests {
             renderer().text("x", text).unwrap(),
             "zookeeper-1:2181,zookeeper-2:2181 member 512m"
         );
+    }
+
+    #[test]
+    fn a_variable_that_renders_to_nothing_is_not_set() {
+        let mut role: Role =
+            vp_config::parse_yaml(include_str!("../../roles/web/role.yaml")).unwrap();
+        role.environment.retain(|name, _| name.starts_with("AWS_"));
+        let environment = renderer().role(&role).unwrap().environment;
+        assert_eq!(Vec::from_iter(environment.keys()), ["AWS_REGION"]);
+    }
+
+    #[test]
+    fn a_jvm_on_a_machine_keeps_dns() {
+        for is_system_hosts_file in [false, true] {
+            let context = Context { is_system_hosts_file, ..context() };
+            let flags = Renderer::new(&context, &BTreeMap::new()).text("x", "{{ java_flags }}");
+            assert_ne!(flags.unwrap().contains("hosts.file=/h"), is_system_hosts_file);
+        }
     }
 
     #[test]

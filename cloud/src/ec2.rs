@@ -78,6 +78,8 @@ pub struct Instance {
     pub state: InstanceState,
     /// Private IPv4 address; `None` after the termination.
     pub address: Option<String>,
+    /// A local region has none.
+    pub public_address: Option<String>,
     pub zone: String,
     /// E.g. `t3.small`.
     pub kind: String,
@@ -241,6 +243,7 @@ fn read_instance(raw: &types::Instance) -> Option<Instance> {
         id: raw.instance_id()?.to_owned(),
         state: InstanceState::read(raw.state()),
         address: raw.private_ip_address().filter(|a| !a.is_empty()).map(str::to_owned),
+        public_address: raw.public_ip_address().filter(|a| !a.is_empty()).map(str::to_owned),
         zone: zone.unwrap_or_default().to_owned(),
         kind: raw.instance_type().map(|t| t.as_str().to_owned()).unwrap_or_default(),
         image: raw.image_id().unwrap_or_default().to_owned(),

@@ -12,12 +12,15 @@ use aws_sdk_s3::{
     primitives::{ByteStream, DateTime},
 };
 use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::io::AsyncWriteExt;
 use vp_config::with_causes;
 
 use crate::Session;
+
+const DELETES_AT_ONCE: usize = 16;
 
 /// Why an operation on an object failed: one variant for each reaction of the caller. `place` is
 /// `BUCKET/KEY`, and `reason` the answer of the store or the error of the network.
@@ -321,6 +324,13 @@ impl ObjectStore {
             Ok(_) | Err(StoreError::NotFound { .. }) => Ok(()),
             Err(error) => Err(error),
         }
+    }
+
+    /// Deletes every object whose key begins with `prefix`.
+    pub async fn delete_all(&self, bucket: &str, prefix: &str) -> Result<(), StoreError> {
+        let listed = stream::iter(self.list(bucket, prefix).await?);
+        let deletes = listed.map(|one| async move { self.delete(bucket, &one.key).await });
+        deletes.buffer_unordered(DELETES_AT_ONCE).try_collect().await
     }
 
     /// Copies an object with its metadata. Returns the entity tag of the copy without quotes.

@@ -19,6 +19,8 @@ pub mod keys {
     pub const RECORD: &str = "coordinators/cluster.json";
     /// The root certificate, with its encrypted key.
     pub const ROOT: &str = "trust/root.json";
+    /// Folder of the hourly snapshots of the coordinators' state.
+    pub const SNAPSHOTS: &str = "snapshots/";
     pub const STATUS: &str = "status.json";
 
     /// The name of the SSM parameter with the key that decrypts the root's key.

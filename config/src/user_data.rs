@@ -26,6 +26,8 @@ pub struct UserData {
     pub buckets: Buckets,
     /// The cluster's certificates.
     pub trust: Trust,
+    /// A line of `authorized_keys` for root. Without it, sshd does not start.
+    pub ssh_key: Option<String>,
     /// For coordinators: the desired state at the first start.
     #[serde(default)]
     pub spec: SpecFile,
@@ -113,8 +115,6 @@ pub struct SpecFile {
     pub zookeeper_pref_nodes: Option<u32>,
     /// `max` of the role `zookeeper`.
     pub zookeeper_max_nodes: Option<u32>,
-    /// Accepted for compatibility with existing configurations; ssh is not used.
-    pub ssh_path: Option<String>,
 }
 
 /// The instances of a node group.

@@ -47,6 +47,7 @@ use crate::{
         kubernetes::KubernetesController,
         membership::{self, MembershipController},
         region,
+        snapshots::Snapshots,
         status_record::StatusRecord,
         zookeeper::{Administrator, ZooKeeperController},
     },
@@ -181,6 +182,11 @@ async fn serve(
         store: bucket.store.clone(),
         bucket: bucket.name.clone(),
     };
+    let snapshots = Snapshots {
+        leader: leader.clone(),
+        store: bucket.store.clone(),
+        bucket: bucket.name.clone(),
+    };
     let region =
         region::Aws { compute, groups, store: bucket.store.clone(), bucket: bucket.name.clone() };
     let region = Arc::new(region);
@@ -214,6 +220,7 @@ async fn serve(
         () = run_as_task(ec2.run()) => bail!("the EC2 controller ended"),
         () = run_as_task(auto_scaling.run()) => bail!("the Auto Scaling controller ended"),
         () = run_as_task(status.run()) => bail!("the task that writes the status ended"),
+        () = run_as_task(snapshots.run()) => bail!("the task that saves snapshots ended"),
         () = run_as_task(metrics.run()) => bail!("the metrics ended"),
         () = run_as_task(zookeeper.run()) => bail!("the ZooKeeper controller ended"),
         () = run_as_task(kubernetes.run()) => bail!("the Kubernetes controller ended"),

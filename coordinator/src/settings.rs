@@ -150,7 +150,6 @@ spec:
   roles:
     kafka: {pref: 3}
   zookeeper_pref_nodes: 5
-  ssh_path: /usr/bin/ssh
 ";
 
     fn parse(user_data: &str) -> Result<UserData, String> {

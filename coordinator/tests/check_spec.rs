@@ -38,7 +38,7 @@ fn a_valid_spec_ends_with_0_and_no_output() {
     for input in [
         VALID,
         "---\nroles:\n  kafka: {pref: 3}\n",
-        "zookeeper_pref_nodes: 5\nzookeeper_max_nodes: 5\nssh_path: /usr/bin/ssh\n",
+        "zookeeper_pref_nodes: 5\nzookeeper_max_nodes: 5\n",
     ] {
         let found = run(&["check-spec", "--roles", ROLES, "--lease-ms", "2000"], input);
         assert_eq!(found, (Some(0), String::new()), "{input}");

@@ -30,6 +30,11 @@ impl Change {
     }
 }
 
+/// Keys of one type differ only in their ends.
+fn abbreviated(key: &str) -> String {
+    format!("…{}", key.get(key.len().saturating_sub(12)..).unwrap_or_default())
+}
+
 impl Wanted {
     /// Without `before`, lists all settings.
     pub fn changes(&self, before: Option<&Self>) -> Vec<Change> {
@@ -66,6 +71,7 @@ impl Wanted {
             ("operators", self.operators.clone()),
             ("certificate", or_none(&self.certificate)),
             ("iam_role", or_none(&self.role)),
+            ("ssh key", or_none(&self.ssh_key.as_deref().map(abbreviated))),
             ("zones", self.zones.join(", ")),
             ("network", format!("{}.{}", self.network[0], self.network[1])),
             ("lease_ms", self.lease_ms.to_string()),

@@ -1,6 +1,7 @@
 //! `config.yaml`. `config.example.yaml` explains its keys.
 
 use std::net::Ipv4Addr;
+use std::path::PathBuf;
 
 use serde::Deserialize;
 use vp_config::instance_type::{self, FAMILIES};
@@ -23,9 +24,11 @@ pub struct Config {
     pub operators: Option<String>,
     pub certificate: Option<String>,
     pub iam_role: Option<String>,
+    /// Relative to the folder of `config.yaml`.
+    pub ssh_path: Option<PathBuf>,
     network: String,
     pub lease_ms: u64,
-    kubernetes: bool,
+    pub kubernetes: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
@@ -77,6 +80,7 @@ impl Default for Config {
             operators: None,
             certificate: None,
             iam_role: None,
+            ssh_path: None,
             network: "10.20".to_owned(),
             lease_ms: 15_000,
             kubernetes: true,
@@ -90,9 +94,13 @@ impl Config {
     pub fn parse(text: &str) -> Result<Self, String> {
         let config = vp_config::parse_yaml::<Option<Self>>(text)?.unwrap_or_default();
         let Some((key, problem)) = config.problem() else { return Ok(config) };
+        Err(format!("line {}: {problem}", Self::line_of(text, key)))
+    }
+
+    /// The number of the first line of `text` that contains `key` outside of a comment.
+    pub fn line_of(text: &str, key: &str) -> usize {
         let has_key = |line: &str| line.split('#').next().is_some_and(|line| line.contains(key));
-        let line = text.lines().position(has_key).unwrap_or_default() + 1;
-        Err(format!("line {line}: {problem}"))
+        text.lines().position(has_key).unwrap_or_default() + 1
     }
 
     /// The first wrong value, with a text that its line contains.

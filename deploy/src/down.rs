@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use futures::{StreamExt, TryStreamExt, stream};
 use vp_cloud::s3::StoreError;
 use vp_config::keys::{STATUS, sealing_key};
 use vp_config::user_data::Buckets;
@@ -14,7 +13,6 @@ use crate::{DeployError, Deployment, Report};
 const POLL: Duration = Duration::from_secs(1);
 /// A volume may still be attached shortly after the termination of its instance.
 const DETACHMENT: Duration = Duration::from_secs(120);
-const DELETES_AT_ONCE: usize = 16;
 
 impl Deployment {
     /// Removes everything that costs money, except the buckets. Returns the resources that
@@ -88,7 +86,7 @@ impl Deployment {
             progress(&format!("deleting {bucket}"));
             let delete = async {
                 self.store.abort_uploads(&bucket, "", u64::MAX).await?;
-                self.delete_all(&bucket, "").await?;
+                self.store.delete_all(&bucket, "").await?;
                 self.store.delete_bucket(&bucket).await
             };
             match delete.await {
@@ -102,20 +100,14 @@ impl Deployment {
         Ok(self.secrets.delete(&sealing_key(&self.names.cluster)).await?)
     }
 
-    async fn delete_all(&self, bucket: &str, prefix: &str) -> Result<(), StoreError> {
-        let listed = stream::iter(self.store.list(bucket, prefix).await?);
-        let deletes = listed.map(|one| async move { self.store.delete(bucket, &one.key).await });
-        deletes.buffer_unordered(DELETES_AT_ONCE).try_collect().await
-    }
-
     /// Deletes what an earlier cluster has written about itself. With it, new coordinators would
     /// wait for the old ones, and the old driver's generation would fence the new driver.
     pub(crate) async fn forget_earlier_cluster(&self) -> Result<(), DeployError> {
         let Buckets { results, cluster, .. } = self.names.buckets();
         for prefix in ["coordinators/", "kafka/", STATUS] {
-            self.delete_all(&cluster, prefix).await?;
+            self.store.delete_all(&cluster, prefix).await?;
         }
-        self.delete_all(&results, "stream/").await?;
+        self.store.delete_all(&results, "stream/").await?;
         for job in self.open_jobs().await? {
             let result = self.store.read::<JobResult>(&results, &keys::result(&job)).await?;
             if result.is_some_and(|result| !result.state.is_final()) {

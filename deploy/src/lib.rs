@@ -16,6 +16,7 @@ mod down;
 mod keys;
 mod names;
 mod release;
+mod ssh;
 mod stack;
 mod trust;
 mod wanted;
@@ -26,8 +27,9 @@ pub use cost::Usage;
 pub use keys::Keys;
 pub use names::{Names, ZONES};
 pub use release::Release;
+pub use ssh::public_key;
 pub use stack::{ClusterStack, Report};
-pub use trust::Trust;
+pub use trust::{Trust, expires_soon};
 pub use wanted::{GROUPS, Launches, Wanted, default_roles};
 
 use vp_cloud::autoscaling::Groups;

@@ -85,7 +85,8 @@ impl Deployment {
         Ok(self.compute.ensure_image(&self.image_name(&release.disk_hash), Some(&snapshot)).await?)
     }
 
-    /// Leaves out the blocks that have only zeros. Returns the snapshot's id.
+    /// Returns the snapshot's id. Blocks of zeros are sent too, because on an encrypted volume a
+    /// missing block reads as random bytes.
     async fn upload_disk(&self, path: &Path, progress: Report<'_>) -> Result<String, DeployError> {
         let unreadable = |error| DeployError::unusable(path.display().to_string(), &error);
         let mut file = File::open(path).map_err(unreadable)?;
@@ -100,16 +101,13 @@ impl Deployment {
             async move {
                 read.map_err(unreadable)?;
                 block.resize(BLOCK_BYTES, 0);
-                if block == [0; BLOCK_BYTES] {
-                    return Ok(0);
-                }
                 let hash = Sha256::digest(&block);
                 self.snapshots.put(snapshot, index, block, &hash).await?;
-                Ok::<_, DeployError>(1)
+                Ok::<_, DeployError>(())
             }
         });
-        let written: Vec<i32> = uploads.buffer_unordered(BLOCKS_AT_ONCE).try_collect().await?;
-        self.snapshots.complete(snapshot, written.iter().sum()).await?;
+        uploads.buffer_unordered(BLOCKS_AT_ONCE).try_collect::<()>().await?;
+        self.snapshots.complete(snapshot, count).await?;
         Ok(snapshot.clone())
     }
 

@@ -11,12 +11,23 @@ use crate::{DeployError, Deployment};
 /// An operator's certificate is valid for a year. It is renewed when it expires within this time.
 const RENEW_S: u64 = 30 * 24 * 3600;
 
+/// When an operator's certificate expires, in Unix seconds; `None`: not within a month of `now_s`.
+pub fn expires_soon(credentials: &Credentials, now_s: u64) -> Option<u64> {
+    let not_after = credentials.certificate().map_or(0, |read| read.not_after);
+    (not_after <= now_s + RENEW_S).then_some(not_after)
+}
+
 pub struct Trust {
     pub authority: Authority,
     pub sealing_key: SealingKey,
 }
 
 impl Trust {
+    /// The leader derives the same for the role `redis`.
+    pub fn redis_password(&self) -> String {
+        self.sealing_key.derive_password("redis")
+    }
+
     /// Makes sure that `folder` has a certificate that is valid for another month. `name` is shown
     /// in the cluster's events. Returns whether it is new.
     pub fn renew_operator(
@@ -27,8 +38,7 @@ impl Trust {
     ) -> Result<bool, DeployError> {
         let now_s = vp_config::clock::unix_ms() / 1000;
         let is_good = |kept: Credentials| {
-            kept.root() == self.authority.hash()
-                && kept.certificate().is_ok_and(|read| read.not_after > now_s + RENEW_S)
+            kept.root() == self.authority.hash() && expires_soon(&kept, now_s).is_none()
         };
         if Credentials::load(folder).is_ok_and(is_good) {
             return Ok(false);

@@ -57,6 +57,8 @@ pub struct Wanted {
     pub certificate: Option<String>,
     /// Name of an IAM role that is used instead of the template's roles.
     pub role: Option<String>,
+    /// The public key that may log in. Only new instances get a changed one.
+    pub ssh_key: Option<String>,
     pub launches: Launches,
     /// Folder of the functions' zips in the cluster's bucket.
     pub functions: String,
@@ -98,6 +100,7 @@ impl Wanted {
             operators: value("Operators"),
             certificate: Some(value("Certificate")).filter(|arn| !arn.is_empty()),
             role: Some(value("ExistingRole")).filter(|name| name != NO_ROLE),
+            ssh_key: data.ssh_key,
             launches: launches(parameters).unwrap_or_default(),
             functions: value("Functions"),
             spec: data.spec,
@@ -128,10 +131,11 @@ impl Wanted {
             ("Operators", self.operators.clone()),
             ("Certificate", self.certificate.clone().unwrap_or_default()),
             ("ExistingRole", self.role.as_deref().unwrap_or(NO_ROLE).to_owned()),
+            ("Ssh", self.ssh_key.is_some().to_string()),
             ("WorkersSpot", workers.spot.to_string()),
             ("UserData", self.user_data(names, trust)?),
             ("Functions", self.functions.clone()),
-            ("RedisPassword", trust.sealing_key.derive_password("redis")),
+            ("RedisPassword", trust.redis_password()),
         ];
         let mut all = BTreeMap::from(plain.map(|(key, value)| (key.to_owned(), value)));
         all.extend((1..).zip(&self.zones).map(|(n, zone)| (format!("Zone{n}"), zone.clone())));
@@ -178,6 +182,7 @@ impl Wanted {
             aws: self.aws.clone(),
             buckets: names.buckets(),
             trust: user_data::Trust::new(trust.authority.hash().to_string()),
+            ssh_key: self.ssh_key.clone(),
             spec: self.spec.clone(),
         };
         serde_saphyr::to_string(&data).map_err(|error| DeployError::unusable("user data", &error))
@@ -213,6 +218,8 @@ mod tests {
             operators: "192.0.2.1/32".into(),
             certificate: None,
             role: None,
+            // As long as an RSA key of 4096 bits.
+            ssh_key: Some(format!("ssh-rsa {}", "A".repeat(716))),
             launches: GROUPS.map(|group| (group, launch.clone())).into(),
             functions: "functions/1".into(),
             spec: vp_config::parse_yaml(&default_roles(true)).unwrap(),

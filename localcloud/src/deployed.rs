@@ -25,7 +25,9 @@ pub struct Deployed {
 pub struct Function {
     /// `_HANDLER`. Also names its log.
     pub handler: String,
-    /// The key of its zip. For `FOLDER/NAME.zip` a local region runs the program `vp-NAME`.
+    /// The bucket of its zip.
+    pub bucket: String,
+    /// The key of its zip. For `functions/local/NAME.zip` the program `vp-NAME` runs instead.
     pub code: String,
     pub environment: BTreeMap<String, String>,
     pub timeout_s: u64,

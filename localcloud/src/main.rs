@@ -59,7 +59,7 @@ fn main() -> anyhow::Result<()> {
     runtime.block_on(async {
         match program {
             Program::Keeper => keeper::run(&folder).await.context("keeper ended"),
-            Program::Lambda => lambda::run(&folder).await,
+            Program::Lambda => Box::pin(lambda::run(&folder)).await,
             Program::LoadBalancer => balancer::run(&folder).await,
             Program::InstanceInit | Program::MachineInit => Ok(()),
         }

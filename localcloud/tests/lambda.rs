@@ -127,7 +127,8 @@ impl Fixture {
         let (control_api, queue) = start_queue(folder.path()).await;
         let deployed = json!({
             "functions": [{
-                "handler": "act", "code": "functions/act.zip", "environment": {"SEEN": seen},
+                "handler": "act", "bucket": "shell", "code": "functions/local/act.zip",
+                "environment": {"SEEN": seen},
                 "timeout_s": 2, "queue": queue, "batch_size": 1, "concurrency": 1,
             }],
             "notifications": [{"bucket": "shell", "prefix": "", "suffix": "", "queue": queue}],

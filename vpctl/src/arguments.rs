@@ -522,9 +522,9 @@ pub struct UpArguments {
     /// Also serve the web page here, e.g. 0.0.0.0:8080 for other machines
     #[arg(long, value_name = "ADDRESS:PORT")]
     pub listen: Option<std::net::SocketAddr>,
-    /// The AWS region to emulate
-    #[arg(long, value_name = "NAME", default_value = "us-east-1")]
-    pub aws_region: String,
+    /// The AWS region to emulate [default: us-east-1]
+    #[arg(long, value_name = "NAME")]
+    pub aws_region: Option<String>,
     /// Start only the AWS services, to try `vpctl cloud` with them
     #[arg(long)]
     pub empty: bool,

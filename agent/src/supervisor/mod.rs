@@ -33,6 +33,8 @@ pub struct Unit {
     /// Working folder; also contains the watchdog's socket.
     pub run_dir: PathBuf,
     pub data_dir: PathBuf,
+    /// The id of the volume that has `data_dir`.
+    pub volume: Option<String>,
     pub nice: i32,
     /// Only systemd enforces them.
     pub limits: Limits,

@@ -11,6 +11,7 @@ use vp_cluster::{
     ClusterState, Command, CoordinatorChange, CoordinatorSlot, Coordinators, Member, MemberId,
     MemberState, Zone,
 };
+use vp_config::snapshot::{FORMAT, Header, sha256};
 use vp_proto::v1;
 
 use super::{limits::ASKED_EVERY, mutations::Mutation, not_done};
@@ -165,12 +166,17 @@ pub fn change_coordinators(
 /// The current state, confirmed by a quorum, with its log index.
 pub async fn snapshot(leader: &Leader) -> Result<v1::SavedSnapshot, Status> {
     let state = leader.current().await.map_err(|error| not_done(leader, error))?;
-    let bytes = serde_json::to_vec(&*state).map_err(|error| Status::internal(error.to_string()))?;
-    Ok(v1::SavedSnapshot {
+    let internal = |error: serde_json::Error| Status::internal(error.to_string());
+    let bytes = serde_json::to_vec(&*state).map_err(internal)?;
+    let header = Header {
+        format: FORMAT,
         cluster: leader.settings.user_data.cluster.clone(),
         cluster_id: leader.cluster_id.clone(),
         index: state.revision.0,
         term: leader.raft.status().term,
-        state: bytes,
-    })
+        saved_unix_ms: (leader.unix_ms)(),
+        sha256: sha256(&bytes),
+    };
+    let lines = [serde_json::to_vec(&header).map_err(internal)?, bytes, Vec::new()];
+    Ok(v1::SavedSnapshot { file: lines.join(&b'\n') })
 }

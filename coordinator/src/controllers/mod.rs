@@ -10,6 +10,7 @@ pub mod kafka_records;
 pub mod kubernetes;
 pub mod membership;
 pub mod region;
+pub mod snapshots;
 pub mod status_record;
 pub mod workloads;
 pub mod zookeeper;

@@ -152,6 +152,7 @@ impl Region for Ec2 {
 
 pub fn running(id: &str) -> Instance {
     Instance {
+        public_address: None,
         id: id.to_owned(),
         state: InstanceState::Running,
         address: None,

@@ -35,6 +35,7 @@ def _functions(stack, queues):
             source = mapping.properties
             yield {
                 "handler": wanted["Handler"],
+                "bucket": wanted["Code"]["S3Bucket"],
                 "code": wanted["Code"]["S3Key"],
                 "environment": wanted["Environment"]["Variables"],
                 "timeout_s": wanted["Timeout"],

@@ -67,11 +67,12 @@ impl Machines<'_> {
         Network { number: self.config.network, machines: true }
     }
 
-    /// Writes the files that differ between machines: host name and address of the metadata
-    /// service.
+    /// Writes the host name, the resolver and the address of the metadata service.
     fn write_settings(&self, upper: &Path, instance: &Listed) -> std::io::Result<()> {
         std::fs::create_dir_all(upper.join("etc/vp"))?;
         std::fs::write(upper.join("etc/hostname"), format!("{}\n", hostname(instance)))?;
+        // A local region has no DNS server, but CoreDNS needs the address of one.
+        std::fs::write(upper.join("etc/resolv.conf"), "nameserver 127.0.0.1\n")?;
         let region = &self.config.aws_region;
         let endpoint = format!("http://{}", self.metadata(instance));
         let environment =

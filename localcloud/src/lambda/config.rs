@@ -13,7 +13,7 @@ pub struct Config {
     pub region: String,
     /// Folder of the functions' programs. Each is a custom runtime: it asks for its events.
     pub programs: PathBuf,
-    /// Variables that every function gets. They replace those of the template.
+    /// Variables that every function gets. Without a zip, they replace those of the template.
     pub environment: BTreeMap<String, String>,
     /// The same for variables that name folders. A function can read these, but not those above.
     pub folders: BTreeMap<String, PathBuf>,

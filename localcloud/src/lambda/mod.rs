@@ -5,9 +5,10 @@
 //! S3 webhook ─> notifications ─> SQS ─> delivery ─> Runtime API ─> function
 //! ```
 //!
-//! An event is delivered at least once. Not implemented: zips, limits of memory and disk, direct
+//! An event is delivered at least once. Not implemented: limits of memory and disk, direct
 //! invocation, throttling.
 
+pub(crate) mod code;
 pub mod config;
 mod delivery;
 pub mod event;
@@ -22,6 +23,7 @@ use tokio::{signal::unix, sync::watch, task::JoinSet};
 use vp_cloud::{Session, queues::Queues, s3::ObjectStore};
 
 use crate::deployed::{self, Deployed};
+use code::Code;
 use config::Config;
 use delivery::Delivery;
 use notifications::Notifications;
@@ -49,7 +51,7 @@ pub async fn run(state: &Path) -> anyhow::Result<()> {
         () = notifications.sweep(&store, Duration::from_millis(config.sweep_every_ms)) => Ok(()),
         served = axum::serve(listener, router) => served.context("lambda server"),
         read = deployed::follow(state, latest) => read,
-        ran = run_functions(&config, &folder, &queues, deployed, publish) => ran,
+        ran = run_functions(&config, &folder, (&store, &queues), deployed, publish) => ran,
     }
 }
 
@@ -57,7 +59,7 @@ pub async fn run(state: &Path) -> anyhow::Result<()> {
 async fn run_functions(
     config: &Config,
     folder: &Path,
-    queues: &Queues,
+    (store, queues): (&ObjectStore, &Queues),
     mut deployed: watch::Receiver<Deployed>,
     publish: watch::Sender<Vec<Arc<Delivery>>>,
 ) -> anyhow::Result<()> {
@@ -68,9 +70,23 @@ async fn run_functions(
         publish.send_replace(deliveries.clone());
         let mut workers = JoinSet::new();
         for delivery in deliveries {
+            let code = match Code::fetch(store, &delivery.function).await {
+                Ok(code) => code.map(Arc::new),
+                Err(error) => {
+                    let (function, error) = (&delivery.function.handler, format!("{error:#}"));
+                    tracing::warn!(function, error, "function has no code");
+                    continue;
+                }
+            };
             for worker in 0..delivery.function.concurrency {
                 let (config, folder) = (config.clone(), folder.to_owned());
-                workers.spawn(process::keep(delivery.clone(), worker, config, folder));
+                workers.spawn(process::keep(
+                    delivery.clone(),
+                    code.clone(),
+                    worker,
+                    config,
+                    folder,
+                ));
             }
         }
         deployed.wait_for(|now| now.functions != functions).await?;

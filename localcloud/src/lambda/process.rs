@@ -21,7 +21,7 @@ use tokio::process::{Child, Command};
 use tracing::{info, warn};
 use vp_config::process::NOBODY;
 
-use super::{config::Config, delivery::Delivery};
+use super::{code::Code, config::Config, delivery::Delivery};
 use crate::deployed::Function;
 
 /// Delay before a process that ended at once is restarted, doubled each time up to 5 s.
@@ -45,12 +45,18 @@ impl Drop for Session {
 
 /// Keeps one worker of a function running; `config` and `folder` are the service's. If the program
 /// cannot be started, it is retried, because a build may still be running.
-pub async fn keep(delivery: Arc<Delivery>, worker: usize, config: Config, folder: PathBuf) {
+pub async fn keep(
+    delivery: Arc<Delivery>,
+    code: Option<Arc<Code>>,
+    worker: usize,
+    config: Config,
+    folder: PathBuf,
+) {
     let function = &delivery.function;
     let mut wait = FIRST_WAIT;
     loop {
         let begun = std::time::Instant::now();
-        match start(function, worker, &config, &folder) {
+        match start(function, code.as_deref(), worker, &config, &folder) {
             Err(error) => {
                 let error = format!("{error:#}");
                 warn!(
@@ -85,6 +91,7 @@ pub async fn keep(delivery: Arc<Delivery>, worker: usize, config: Config, folder
 
 fn start(
     function: &Function,
+    code: Option<&Code>,
     worker: usize,
     config: &Config,
     folder: &Path,
@@ -101,16 +108,21 @@ fn start(
         inherited.push(opened);
         anyhow::Ok(path)
     };
-    let zip = Path::new(&function.code).file_stem().unwrap_or_default();
-    let program = config.programs.join(format!("vp-{}", zip.display()));
-    let program = program.canonicalize().with_context(|| program.display().to_string())?;
-    let (parent, name) = program.parent().zip(program.file_name()).context("not a program")?;
-    let mut command = Command::new(inherit(parent)?.join(name));
-    command.env_clear().envs(&function.environment).envs(&config.environment);
+    let mut command = if let Some(code) = code {
+        code.command(function, &config.environment)
+    } else {
+        let zip = Path::new(&function.code).file_stem().unwrap_or_default();
+        let program = config.programs.join(format!("vp-{}", zip.display()));
+        let program = program.canonicalize().with_context(|| program.display().to_string())?;
+        let (parent, name) = program.parent().zip(program.file_name()).context("not a program")?;
+        let mut command = Command::new(inherit(parent)?.join(name));
+        command.env_clear().envs(&function.environment).envs(&config.environment);
+        for (variable, folder) in &config.folders {
+            command.env(variable, inherit(folder)?);
+        }
+        command
+    };
     command.env("TMPDIR", inherit(&temporary)?);
-    for (variable, folder) in &config.folders {
-        command.env(variable, inherit(folder)?);
-    }
     if geteuid().is_root() {
         std::os::unix::fs::chown(&temporary, Some(NOBODY), Some(NOBODY))?;
         command.uid(NOBODY).gid(NOBODY);
@@ -145,7 +157,7 @@ fn start(
             Ok(())
         });
     }
-    let child = command.spawn().with_context(|| format!("start {}", program.display()))?;
+    let child = command.spawn().with_context(|| format!("start {}", function.code))?;
     info!(function = function.handler, worker, pid = child.id(), "function process started");
     Ok(child)
 }

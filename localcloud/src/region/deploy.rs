@@ -62,8 +62,9 @@ pub(super) async fn wanted(
         operators: format!("{}/32", record.addresses().services()),
         certificate: None,
         role: None,
+        ssh_key: None,
         launches: deployment.stack.launches().await?.unwrap_or_else(first),
-        functions: "functions/local".to_owned(),
+        functions: crate::lambda::code::LOCAL.to_owned(),
         spec,
         lease_ms: record.lease_ms,
         aws: user_data::Aws {

@@ -12,8 +12,8 @@ pub struct UpOptions {
     pub state: PathBuf,
     /// N of 127.N.0.0/16, 20 to 254; by default the recorded one, otherwise the first free one.
     pub network: Option<u8>,
-    /// The AWS region that it emulates.
-    pub aws_region: String,
+    /// The AWS region that it emulates; by default the recorded one, otherwise us-east-1.
+    pub aws_region: Option<String>,
     /// Only starts the services, for `vpctl cloud up`.
     pub is_empty: bool,
     /// Size of the group `core`; `None`: as in the spec.
@@ -62,7 +62,7 @@ impl UpOptions {
             name: name.to_owned(),
             state,
             network: None,
-            aws_region: "us-east-1".to_owned(),
+            aws_region: None,
             is_empty: false,
             nodes: None,
             workers: None,

@@ -129,7 +129,7 @@ pub(super) async fn up(options: &UpOptions, progress: Report<'_>) -> Result<Regi
     let deployment = Deployment::new(record.names(), &Session::load(record.endpoints()).await);
     let step = Step::begin(progress, "buckets and keys");
     let (trust, is_new) = deployment.prepare(&mut |_| ()).await?;
-    record.redis_password = Some(trust.sealing_key.derive_password("redis"));
+    record.redis_password = Some(trust.redis_password());
     record.save(&state)?;
     step.done(progress, deploy::save_trust(&trust, &state)? || is_new);
     let step = Step::begin(progress, "stack");
@@ -162,6 +162,9 @@ fn still_fits(record: &Record, options: &UpOptions) -> Result<(), RegionError> {
         let kind = |machines| if machines { "machines" } else { "processes" };
         return differs("instances that are", kind(record.machines), kind(!record.machines));
     }
+    if let Some(wanted) = options.aws_region.as_ref().filter(|name| **name != record.aws_region) {
+        return differs("the AWS region", &record.aws_region, wanted);
+    }
     match options.network {
         Some(number) if number != record.network => {
             differs("network", &record.network.to_string(), &number.to_string())
@@ -181,7 +184,7 @@ pub(super) fn new_record(options: &UpOptions, network: u8) -> Record {
         web_password: random(),
         network,
         machines: addresses.machines,
-        aws_region: options.aws_region.clone(),
+        aws_region: options.aws_region.clone().unwrap_or_else(|| "us-east-1".to_owned()),
         lease_ms: options.lease_ms,
         endpoint_url: format!("http://{own}:{CONTROL_API_PORT}"),
         s3_endpoint_url: format!("http://{own}:{S3_PORT}"),
@@ -280,14 +283,14 @@ fn lambda_config(record: &Record, options: &UpOptions) -> lambda::Config {
     variables.extend(["AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE"].map(no_file));
     // Here no virtual machine is between a function and the operator's files.
     variables.push(("VP_SANDBOX", "on".to_owned()));
-    for name in ["VP_MAX_DURATION_S", "VP_MAX_PIXELS", "VP_MAX_OUTPUT_BYTES", "VP_MAX_PROBE_S"] {
-        variables.extend(std::env::var(name).ok().map(|value| (name, value)));
-    }
+    let mut environment: BTreeMap<_, _> =
+        variables.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
+    environment.extend(std::env::vars().filter(|(name, _)| name.starts_with("VP_MAX_")));
     lambda::Config {
         address: record.service_address(LAMBDA_PORT),
         region: record.aws_region.clone(),
         programs: options.programs.clone(),
-        environment: variables.into_iter().map(|(name, value)| (name.into(), value)).collect(),
+        environment,
         folders: [("VP_RECIPES".into(), options.sources.join("pipeline/recipes"))].into(),
         sweep_every_ms: 10_000,
     }
@@ -349,5 +352,21 @@ fn balancer_config(record: &Record, options: &UpOptions) -> balancer::Config {
         s3_endpoint_url: record.s3_endpoint_url.clone(),
         control_api: record.endpoint_url.clone(),
         forwards: env::forwards(record),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_region_keeps_its_aws_region_and_refuses_another() {
+        let options = |region: Option<&str>| UpOptions {
+            aws_region: region.map(str::to_owned),
+            ..UpOptions::new("dev", "state".into())
+        };
+        let record = new_record(&options(Some("eu-west-1")), 20);
+        let fits = |region| still_fits(&record, &options(region)).is_ok();
+        assert_eq!([None, Some("eu-west-1"), Some("us-east-1")].map(fits), [true, true, false]);
     }
 }

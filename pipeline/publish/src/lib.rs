@@ -7,14 +7,11 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, ensure};
-use futures::{StreamExt, TryStreamExt};
 use vp_cloud::s3::ObjectStore;
 use vp_jobs::{
-    JobId, keys,
+    keys,
     records::{Closed, JobResult, Manifest, Output, Source, State, Submitted},
 };
-
-const DELETES_AT_ONCE: usize = 8;
 
 #[derive(Clone, Debug)]
 pub struct Publish {
@@ -58,15 +55,8 @@ impl Publish {
             Closed { result, closed_unix_ms: u64::try_from(now.as_millis()).unwrap_or(u64::MAX) };
         let written = store.write_once(bucket, &keys::closed(&job), &closed).await?;
         // Also if the job was closed before: that invocation may have died before this line.
-        self.clear(&job).await?;
+        self.store.delete_all(&self.results_bucket, &keys::work(&job)).await?;
         tracing::info!(key, was_closed = !written, "result is final");
         Ok(())
-    }
-
-    async fn clear(&self, job: &JobId) -> anyhow::Result<()> {
-        let listed = self.store.list(&self.results_bucket, &keys::work(job)).await?;
-        let deletes = futures::stream::iter(listed)
-            .map(|found| async move { self.store.delete(&self.results_bucket, &found.key).await });
-        Ok(deletes.buffer_unordered(DELETES_AT_ONCE).try_collect::<()>().await?)
     }
 }

@@ -122,6 +122,13 @@ impl Region {
         lock(&self.world).objects.get(&format!("/{bucket}/{key}")).cloned()
     }
 
+    /// The object with the highest key that begins with `prefix`.
+    pub fn last_object(&self, bucket: &str, prefix: &str) -> Option<Bytes> {
+        let (world, prefix) = (lock(&self.world), format!("/{bucket}/{prefix}"));
+        let found = world.objects.iter().filter(|(key, _)| key.starts_with(&prefix));
+        found.max_by_key(|(key, _)| *key).map(|(_, body)| body.clone())
+    }
+
     pub fn put_object(&self, bucket: &str, key: &str, body: Vec<u8>) {
         lock(&self.world).objects.insert(format!("/{bucket}/{key}"), body.into());
     }

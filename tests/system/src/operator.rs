@@ -17,7 +17,7 @@ use vp_trust::Rank;
 use crate::region::programs;
 
 pub struct Operator {
-    certificate: PathBuf,
+    pub certificate: PathBuf,
     /// Addresses of the coordinators that are asked, with commas.
     pub coordinators: String,
     s3: String,

@@ -78,6 +78,7 @@ fn render_with(
         log_dir: "/l".into(),
         temp_dir: "/t".into(),
         hosts_file: "/h".into(),
+        is_system_hosts_file: false,
         components: "/components".into(),
         image: "/image".into(),
         java: Some("/java".into()),

@@ -1,7 +1,7 @@
 //! The life of a cluster through `vpctl cloud`, in an empty local region.
 //!
-//! The release has a sample video, but only a few bytes as its disk and its zips: a local region
-//! runs the programs of the clone.
+//! A local region runs the release's zips, but its instances boot the clone and not the disk. So
+//! the first test's disk has only a few bytes. `tests/disk` boots the real one.
 #![allow(clippy::unwrap_used, reason = "a test's unwrap is its assertion, in its helpers too")]
 
 use std::fs::{self, File};
@@ -14,6 +14,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use vp_system_tests::Region;
 use vp_system_tests::region::{Answer, programs, sample};
+use vp_testkit::repository;
 
 const JOB_LIMIT: Duration = Duration::from_secs(300);
 
@@ -21,11 +22,14 @@ const JOB_LIMIT: Duration = Duration::from_secs(300);
 struct Operator {
     region: Region,
     folder: PathBuf,
+    /// The container's instances are machines with Kubernetes, the others processes.
+    uses_container: bool,
 }
 
 impl Operator {
-    fn new() -> Self {
-        let options = ["--empty", "--aws-region", "eu-west-1", "--instances", "processes"];
+    fn new(uses_container: bool) -> Self {
+        let instances = if uses_container { "machines" } else { "processes" };
+        let options = ["--empty", "--aws-region", "eu-west-1", "--instances", instances];
         let region = Region::up("cloud", &options).unwrap();
         let (folder, record) = (region.scratch().join("deploy"), region.record());
         fs::create_dir(&folder).unwrap();
@@ -34,20 +38,22 @@ impl Operator {
             record.access_key_id, record.secret_access_key
         );
         fs::write(folder.join(".env"), keys).unwrap();
-        fs::copy(sample("clip-10s.mp4"), folder.join("sample.mp4")).unwrap();
-        let operator = Self { region, folder };
+        let keygen = ["-qt", "ed25519", "-N", "", "-f", "key.pem"];
+        succeed(Command::new("ssh-keygen").args(keygen).current_dir(&folder));
+        let operator = Self { region, folder, uses_container };
         operator.configure("");
-        operator.release("first");
         operator
     }
 
     /// `groups` is the content of this key.
     fn configure(&self, groups: &str) {
         let record = self.region.record();
+        let [first, second] = record.addresses().prefix();
         let config = format!(
-            "name: {}\nregion: eu-west-1\nnetwork: \"127.{}\"\noperators: 127.0.0.0/8\n\
-             kubernetes: false\nlease_ms: 4000\ngroups: {{{groups}}}\n",
-            record.name, record.network
+            "name: {}\nregion: eu-west-1\nnetwork: \"{first}.{second}\"\n\
+             operators: {first}.0.0.0/8\nkubernetes: {}\nlease_ms: 4000\n\
+             groups: {{{groups}}}\nssh_path: key.pem\n",
+            record.name, self.uses_container
         );
         fs::write(self.folder.join("config.yaml"), config).unwrap();
     }
@@ -55,18 +61,41 @@ impl Operator {
     fn release(&self, version: &str) {
         let disk = File::create(self.folder.join("disk.img")).unwrap();
         disk.write_all_at(version.as_bytes(), 3 << 20).unwrap();
-        for zip in ["ingest.zip", "publish.zip"] {
-            fs::write(self.folder.join(zip), version).unwrap();
+        fs::copy(sample("clip-10s.mp4"), self.folder.join("sample.mp4")).unwrap();
+        fs::create_dir(self.folder.join(version)).unwrap();
+        fs::write(self.folder.join(version).join("version"), version).unwrap();
+        for name in ["ingest", "publish"] {
+            let mut pack = Command::new(repository().join("ami/function"));
+            pack.arg(format!("{name}.zip")).arg(programs().join(format!("vp-{name}")));
+            pack.arg(repository().join("pipeline/recipes")).arg(version);
+            succeed(pack.current_dir(&self.folder));
         }
+    }
+
+    /// `vpctl`, and its options for `cloud`.
+    fn vpctl(&self) -> (Command, &[&str]) {
+        if !self.uses_container {
+            let mut command = Command::new(programs().join("vpctl"));
+            command.env("PATH", format!("{}:/usr/bin", programs().display()));
+            return (command, &["--release", "."]);
+        }
+        let mut command = Command::new("podman");
+        // podman's own network and limits would change the host, or need more rights than a test.
+        let options = "--runtime runc --cgroup-manager cgroupfs run --rm --interactive \
+                       --pull never --network host --ulimit nofile=1024:1024 \
+                       --ulimit nproc=4096:4096 --env AWS_ENDPOINT_URL* --volume";
+        command.args(options.split(' ')).arg(format!("{}:/deploy", self.folder.display()));
+        command.args(["localhost/vp", "vpctl"]);
+        (command, &[])
     }
 
     /// Runs `vpctl cloud`, and types `input`.
     fn answer(&self, arguments: &str, input: &str) -> Answer {
         let record = self.region.record();
-        let mut command = Command::new(programs().join("vpctl"));
-        command.args(["-o", "json", "cloud", "--release", "."]).args(arguments.split(' '));
+        let (mut command, options) = self.vpctl();
+        command.args(["-o", "json", "cloud"]).args(options).args(arguments.split(' '));
         command.current_dir(&self.folder).env("AWS_ENDPOINT_URL", &record.endpoint_url);
-        command.env("AWS_ENDPOINT_URL_S3", &record.s3_endpoint_url).env("PATH", programs());
+        command.env("AWS_ENDPOINT_URL_S3", &record.s3_endpoint_url);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
         // A command that asks nothing may have ended.
@@ -114,11 +143,33 @@ impl Operator {
     }
 }
 
+fn succeed(command: &mut Command) {
+    assert!(command.status().unwrap().success(), "{command:?}");
+}
+
+#[test]
+#[ignore = "needs root, and the container of tests/container/build: run make test-all"]
+fn with_machines_the_container_deploys_a_cluster_and_removes_it() {
+    let operator = Operator::new(true);
+    // `up` ends with a video, so the zips have run.
+    assert_eq!(operator.run("up --yes")["user"], "admin");
+    assert_eq!(operator.run("shell vpctl -o json status")["health"], "healthy");
+    let nodes = operator.run("shell kubectl get nodes -o json");
+    assert_eq!(nodes["items"].as_array().unwrap().len(), 3);
+    assert_eq!(operator.run("down --yes")["buckets"].as_array().unwrap().len(), 3);
+    assert_eq!(operator.paid_for(), [0; 4]);
+}
+
 #[test]
 #[ignore = "needs a region: run make test-all"]
 fn a_cluster_is_deployed_changed_removed_and_deployed_again_with_its_videos() {
-    let operator = Operator::new();
+    let operator = Operator::new(false);
     let region = &operator.region;
+    operator.release("first");
+    let [key, moved] = ["key.pem", "moved"].map(|name| operator.folder.join(name));
+    fs::rename(&key, &moved).unwrap();
+    operator.refused("up --yes", "", "config.yaml: line 8: ssh_path");
+    fs::rename(moved, key).unwrap();
     operator.configure("core: {type: t9.huge}");
     operator.refused("up --yes", "", "config.yaml: line 7: type t9.huge");
     operator.configure("core: {type: m5.4xlarge}");

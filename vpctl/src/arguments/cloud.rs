@@ -49,7 +49,7 @@ pub enum CloudCommand {
         #[arg(long)]
         delete_buckets: bool,
     },
-    /// Start a shell or a command in which vpctl uses this cluster
+    /// Start a shell or a command in which vpctl and kubectl use this cluster
     Shell {
         /// For example: vpctl status [default: $SHELL]
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]

@@ -1,6 +1,7 @@
 //! `kubeconfig`: settings for kubectl with the API server's address and the operator's certificate,
 //! which Kubernetes accepts too.
 
+use vp_cloud::ec2::{Compute, Instance};
 use vp_config::kubernetes::{self, API_SERVER};
 use vp_config::ports::KUBE_APISERVER_PORT;
 use vp_localcloud::region::Region;
@@ -16,32 +17,39 @@ use crate::terminal::Screen;
 pub async fn kubeconfig(context: &Context, cluster: &Cluster, screen: &Screen) -> Exit {
     let address = match context.region_of_cluster().ok().and_then(Region::kubernetes_address) {
         Some(address) => address,
-        None => healthy_server(&cluster.status().await?).ok_or_else(|| {
-            Failure::not_now(
-                "no API server of Kubernetes is healthy",
-                "`vpctl roles` shows its roles; a local region has them with \
-                 `vpctl dev up --instances machines`",
-            )
-        })?,
+        None => public_server(cluster, &context.ec2().await?).await?,
     };
     let settings = kubernetes::kubeconfig(&address, &context.certificate()?.to_pem());
     screen.data(&format!("{settings:#}"));
     Ok(0)
 }
 
-fn healthy_server(status: &ClusterStatus) -> Option<String> {
+/// `address:port` of an API server that is healthy now, as a computer outside the VPC reaches it.
+pub async fn public_server(cluster: &Cluster, compute: &Compute) -> Result<String, Failure> {
+    let status = cluster.status().await?;
+    let holder = healthy_server(&status).ok_or_else(|| {
+        Failure::not_now(
+            "no API server of Kubernetes is healthy",
+            "`vpctl roles` shows its roles; a local region has them with \
+             `vpctl dev up --instances machines`",
+        )
+    })?;
+    let Instance { public_address, address, .. } = compute.describe_instance(holder).await?;
+    Ok(format!("{}:{KUBE_APISERVER_PORT}", public_address.or(address).unwrap_or_default()))
+}
+
+/// The id of its instance.
+fn healthy_server(status: &ClusterStatus) -> Option<&str> {
     let is_server = |slot: &&vp_proto::v1::SlotStatus| {
         slot.slot.as_ref().is_some_and(|slot| slot.role == API_SERVER)
             && slot.phase() == Phase::Healthy
     };
-    let holder = &status.slots.iter().find(is_server)?.instance_id;
-    let node = status.nodes.iter().find(|node| node.instance_id == *holder)?;
-    Some(format!("{}:{KUBE_APISERVER_PORT}", node.address))
+    Some(&status.slots.iter().find(is_server)?.instance_id)
 }
 
 #[cfg(test)]
 mod tests {
-    use vp_proto::v1::{NodeStatus, SlotRef, SlotStatus};
+    use vp_proto::v1::{SlotRef, SlotStatus};
 
     use super::*;
 
@@ -53,15 +61,9 @@ mod tests {
             phase: phase.into(),
             ..SlotStatus::default()
         };
-        let node = |index| NodeStatus {
-            instance_id: format!("i-{index}"),
-            address: format!("10.20.1.{index}"),
-            ..NodeStatus::default()
-        };
         let slots = vec![slot(1, Phase::Starting), slot(2, Phase::Healthy)];
-        let mut status =
-            ClusterStatus { slots, nodes: vec![node(1), node(2)], ..ClusterStatus::default() };
-        assert_eq!(healthy_server(&status).as_deref(), Some("10.20.1.2:6443"));
+        let mut status = ClusterStatus { slots, ..ClusterStatus::default() };
+        assert_eq!(healthy_server(&status), Some("i-2"));
         status.slots.pop();
         assert_eq!(healthy_server(&status), None);
     }

@@ -25,6 +25,7 @@ mod user;
 mod watch_job;
 
 use clap::CommandFactory;
+use vp_config::clock::{moment, unix_ms};
 
 use crate::arguments::{Arguments, Command};
 use crate::cluster::Cluster;
@@ -44,7 +45,15 @@ pub async fn run(arguments: Arguments, screen: &Screen) -> Exit {
 async fn dispatch(arguments: Arguments, context: &Context, screen: &Screen) -> Exit {
     let Arguments { context: flags, command, .. } = arguments;
     let cluster = || -> Result<Cluster, Failure> {
-        Ok(Cluster::new(context.coordinators()?, &context.certificate()?)?.stale(flags.stale))
+        let (coordinators, certificate) = (context.coordinators()?, context.certificate()?);
+        if let Some(end_s) = vp_deploy::expires_soon(&certificate, unix_ms() / 1000) {
+            screen.note(&format!(
+                "warning: your certificate is valid until {} UTC; `vpctl cloud status` renews it, \
+                 or `vpctl dev up` for a local region",
+                &moment(end_s * 1000)[..16]
+            ));
+        }
+        Ok(Cluster::new(coordinators, &certificate)?.stale(flags.stale))
     };
     match command {
         Command::Status { watch: false } => get::status(&cluster()?, screen).await,

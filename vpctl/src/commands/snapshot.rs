@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use vp_cluster::coordinators::restore::INDEX_STEP;
 use vp_config::clock::{moment, unix_ms};
 use vp_config::keys::RECORD;
-use vp_config::snapshot::{self, FORMAT, Header, sha256};
+use vp_config::snapshot::{self, Header, sha256};
 use vp_proto::v1::{ClusterStatus, CoordinatorStatus, SaveSnapshotRequest, SavedSnapshot};
 
 use crate::arguments::SnapshotCommand;
@@ -50,21 +50,10 @@ pub async fn snapshot(
 }
 
 async fn save(cluster: &Cluster, screen: &Screen, file: &Path) -> Exit {
-    let SavedSnapshot { cluster, cluster_id, index, term, state } =
+    let SavedSnapshot { file: bytes } =
         cluster.at_leader("snapshot", Api::save_snapshot, SaveSnapshotRequest {}).await?;
-    let header = Header {
-        format: FORMAT,
-        cluster,
-        cluster_id,
-        index,
-        term,
-        saved_unix_ms: unix_ms(),
-        sha256: sha256(&state),
-    };
-    let mut bytes = serde_json::to_vec(&header).map_err(|error| malformed(file, error))?;
-    bytes.push(b'\n');
-    bytes.extend_from_slice(&state);
-    bytes.push(b'\n');
+    let (header, _) = snapshot::parse(&bytes).map_err(|reason| malformed(file, reason))?;
+    let index = header.index;
     replace(file, &bytes)?;
     let answer = json!({
         "file": file,

@@ -47,6 +47,11 @@ pub fn role_unit(slot: &Slot) -> String {
     format!("{template}@{slot}.service")
 }
 
+/// Where volumes are folders, this unit does not exist, and counts as ended.
+pub fn volume_unit(slot: &Slot) -> String {
+    format!("vp-volume@{slot}.service")
+}
+
 pub fn watchdog_unit(slot: &Slot) -> String {
     format!("vp-watchdog@{slot}.service")
 }
@@ -180,6 +185,15 @@ impl Supervisor for Units {
     }
 }
 
+/// Returns when the unit has ended.
+async fn stop_unit(unit: &Service) -> zbus::Result<()> {
+    while unit.state().await? != State::Ended {
+        unit.stop().await?;
+        sleep(POLL).await;
+    }
+    Ok(())
+}
+
 /// Follows the units of one slot from their start to their end.
 struct Task {
     slot: Slot,
@@ -211,18 +225,19 @@ impl Task {
         }));
     }
 
-    /// The role and its watchdog, on a new connection.
-    async fn connect(&self) -> zbus::Result<(Service, Service)> {
+    /// The units of the role, its watchdog and its volume, on a new connection.
+    async fn connect(&self) -> zbus::Result<[Service; 3]> {
         let bus = zbus::connection::Builder::system().method_timeout(CALL_TIMEOUT).build().await?;
         let role = Service::load(&bus, role_unit(&self.slot)).await?;
         if let Err(error) = role.keep_loaded().await {
             tracing::info!(slot = %self.slot, %error, "an exit with code 0 will be unknown");
         }
-        Ok((role, Service::load(&bus, watchdog_unit(&self.slot)).await?))
+        let watchdog = Service::load(&bus, watchdog_unit(&self.slot)).await?;
+        Ok([role, watchdog, Service::load(&bus, volume_unit(&self.slot)).await?])
     }
 
     async fn start(&self, unit: &Unit) -> zbus::Result<Service> {
-        let (role, watchdog) = self.connect().await?;
+        let [role, watchdog, _] = self.connect().await?;
         role.set_limits(unit.limits, unit.nice).await?;
         if unit.deadline.is_some() {
             // The role's unit is ordered after it.
@@ -232,19 +247,19 @@ impl Task {
         Ok(role)
     }
 
-    /// Waits until both units have ended. Returns how the role ended.
+    /// Waits until all units have ended. Returns how the role ended.
     async fn follow(&mut self) -> zbus::Result<End> {
-        let (role, watchdog) = self.connect().await?;
+        let [role, watchdog, volume] = self.connect().await?;
         self.wait_for_end(&role).await?;
+        // While the record exists, so that the next agent would wait for it too.
+        stop_unit(&volume).await?;
         if let Err(error) = remove_file(&record_path(&self.slot)) {
             tracing::warn!(slot = %self.slot, %error, "cannot remove the record of an ended unit");
         }
         // A delayed start fails without the record, but one may have read it just now.
         self.wait_for_end(&role).await?;
-        while watchdog.state().await? != State::Ended {
-            watchdog.stop().await?;
-            sleep(POLL).await;
-        }
+        stop_unit(&volume).await?;
+        stop_unit(&watchdog).await?;
         if watchdog.end().await? == End::Exited(EXIT_LEASE_EXPIRED) {
             return Ok(End::LeaseExpired);
         }

@@ -1,7 +1,9 @@
 //! The programs of a slot's two units. systemd writes their errors to the journal.
 
 use std::convert::Infallible;
+use std::io::Write;
 use std::os::unix::process::CommandExt;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 
@@ -9,9 +11,12 @@ use super::{Record, role_unit, user};
 use crate::layout::Layout;
 use crate::slot::Slot;
 use crate::supervisor::Unit;
-use crate::watchdog;
+use crate::{volume, watchdog};
 
 const NOT_ASSIGNED: &str = "only the agent starts this unit";
+/// In the working folder of `vp-volume@SLOT`, because the slot's record may be gone at its end.
+const MOUNT_LINK: &str = "mounted";
+const UNMOUNT_RETRY: Duration = Duration::from_secs(2);
 
 /// `vp-role@SLOT` and `vp-root-role@SLOT`: starts as root, and becomes the role's process.
 pub fn role(layout: &Layout, slot: &Slot) -> Result<Infallible> {
@@ -26,6 +31,25 @@ pub fn role(layout: &Layout, slot: &Slot) -> Result<Infallible> {
         user::apply(layout, &unit, &mut command)?;
     }
     Err(command.exec()).context("cannot run the role's program")
+}
+
+/// `vp-volume@SLOT`, before the role starts.
+pub fn mount(layout: &Layout, slot: &Slot) -> Result<()> {
+    let unit: Unit = Record::read(slot).context(NOT_ASSIGNED)?.unit;
+    let Some(id) = unit.volume else { return Ok(()) };
+    std::os::unix::fs::symlink(layout.volume(&id), MOUNT_LINK)?;
+    volume::mount(&id, &layout.volume(&id))
+}
+
+/// `vp-volume@SLOT`, after the role has ended. Waits as long as something uses the volume.
+pub fn unmount() -> Result<()> {
+    let Ok(folder) = std::fs::read_link(MOUNT_LINK) else { return Ok(()) };
+    while let Err(error) = volume::unmount(&folder) {
+        // A failed message must not end the wait.
+        let _ = writeln!(std::io::stderr(), "{error:#}");
+        std::thread::sleep(UNMOUNT_RETRY);
+    }
+    Ok(())
 }
 
 /// `vp-watchdog@SLOT`: kills the role when its lease expires. Returns the exit code.

@@ -125,6 +125,7 @@ impl Host {
     /// As EC2 described it at a time.
     pub fn description(&self, at: Time) -> Option<Instance> {
         Some(Instance {
+            public_address: None,
             id: format!("i-{}", self.number),
             state: self.state_at(at)?,
             address: Some(self.address()),

@@ -16,13 +16,15 @@ use vp_config::with_causes;
 use vp_deploy::{Config, DeployError, Deployment, Keys, Names, Release, Report};
 use vp_trust::Rank;
 
-use super::dev::print_step;
+use super::{dev::print_step, kubeconfig};
 use crate::arguments::{CloudArguments, CloudCommand};
 use crate::cluster::Cluster;
 use crate::context::certificate;
 use crate::failure::{EXIT_DEGRADED, Exit, Failure};
 use crate::terminal::{Screen, spinner};
 use crate::view::{self, table::Table};
+
+const CONFIG: &str = "config.yaml";
 
 pub async fn cloud(screen: &Screen, arguments: CloudArguments) -> Exit {
     let CloudArguments { folder, release, command } = arguments;
@@ -40,7 +42,7 @@ pub async fn cloud(screen: &Screen, arguments: CloudArguments) -> Exit {
             CloudCommand::Down { yes, delete_buckets } => {
                 down(&cloud, screen, yes, delete_buckets).await
             }
-            CloudCommand::Shell { command } => shell(&cloud, &command).await,
+            CloudCommand::Shell { command } => shell(&cloud, screen, &command).await,
         }
     };
     let left = "interrupted; what exists on AWS stays and costs money: \
@@ -84,7 +86,7 @@ struct Cloud {
 
 impl Cloud {
     async fn connect(folder: PathBuf) -> Result<Self, Failure> {
-        let config = read(&folder.join("config.yaml"), Config::parse)?.ok_or_else(|| {
+        let config = read(&folder.join(CONFIG), Config::parse)?.ok_or_else(|| {
             Failure::not_now(
                 format!("there is no config.yaml in {}", folder.display()),
                 "create it; an empty file gives the defaults of deploy/config.example.yaml",
@@ -106,6 +108,16 @@ impl Cloud {
         let account = account::account(session.shared()).await?;
         let names = Names { cluster: config.name.clone(), account, region: config.region.clone() };
         Ok(Self { deployment: Deployment::new(names, &session), folder, config, keys, session })
+    }
+
+    fn ssh_key(&self) -> Result<Option<String>, Failure> {
+        let Some(path) = &self.config.ssh_path else { return Ok(None) };
+        vp_deploy::public_key(&self.folder.join(path)).map(Some).map_err(|reason| {
+            let file = self.folder.join(CONFIG);
+            let text = std::fs::read_to_string(&file).unwrap_or_default();
+            let line = Config::line_of(&text, "ssh_path");
+            Failure::Setting(format!("{}: line {line}: ssh_path: {reason}", file.display()))
+        })
     }
 
     /// Renews the operator's certificate if it is due, and returns its folder.
@@ -186,6 +198,7 @@ async fn status(cloud: &Cloud, screen: &Screen) -> Exit {
         .column("STATE", |one| one.state.as_str())
         .optional("GROUP", |one| one.group.as_ref())
         .column("ZONE", |one| &one.zone)
+        .optional("PUBLIC ADDRESS", |one| one.public_address.as_ref())
         .column("TYPE", |one| &one.kind)
         .column("IMAGE", |one| &one.image);
     let Names { cluster, account, region } = names;
@@ -195,9 +208,15 @@ async fn status(cloud: &Cloud, screen: &Screen) -> Exit {
     if !instances.is_empty() {
         text += &format!("\n{}", table.render(screen));
     }
-    let instances = instances
-        .iter()
-        .map(|one| json!({"id": one.id, "group": one.group, "type": one.kind, "image": one.image}));
+    let instances = instances.iter().map(|one| {
+        json!({
+            "id": one.id,
+            "group": one.group,
+            "type": one.kind,
+            "image": one.image,
+            "public_address": one.public_address,
+        })
+    });
     let instances: Vec<_> = instances.collect();
     let answer = json!({"stack": state, "health": health, "page": page, "instances": instances});
     view::show(screen, &answer, &text)?;
@@ -237,24 +256,44 @@ async fn down(cloud: &Cloud, screen: &Screen, yes: bool, delete_buckets: bool) -
     } else {
         format!("nothing of {cluster} is left\n")
     };
+    let answer = json!({"buckets": left, "not_deleted": not_deleted});
     if not_deleted.is_empty() {
-        return view::show(screen, &json!({"buckets": left}), &text);
+        return view::show(screen, &answer, &text);
     }
-    Ok(EXIT_DEGRADED)
+    view::show(screen, &answer, "").map(|_| EXIT_DEGRADED)
+}
+
+/// For an API server that is healthy now.
+async fn write_kubeconfig(cloud: &Cloud, path: &Path) -> Result<(), Failure> {
+    if !cloud.config.kubernetes {
+        return Ok(());
+    }
+    let cluster = cloud.cluster().await?;
+    let address = kubeconfig::public_server(&cluster, &cloud.deployment.compute).await?;
+    let pem = certificate(&cloud.certificate().await?)?.to_pem();
+    let settings = vp_config::kubernetes::kubeconfig(&address, &pem).to_string();
+    vp_config::files::replace(path, settings.as_bytes()).map_err(Failure::file(path))
 }
 
 /// Passes the keys in the environment, so that they are never printed.
-async fn shell(cloud: &Cloud, command: &[String]) -> Exit {
+async fn shell(cloud: &Cloud, screen: &Screen, command: &[String]) -> Exit {
     let shell = std::env::var("SHELL").unwrap_or_else(|_| "sh".to_owned());
     let (program, arguments) = command.split_first().unwrap_or((&shell, &[]));
     let Keys { access_key, secret_key, token } = &cloud.keys;
     let buckets = cloud.deployment.names.buckets();
+    let certificate = cloud.certificate().await?;
+    let kubeconfig = certificate.join("kubeconfig");
+    // The shell is also for a cluster that does not answer.
+    if let Err(failure) = write_kubeconfig(cloud, &kubeconfig).await {
+        screen.note(&format!("kubectl is not ready: {}", with_causes(&failure)));
+    }
     let error = std::process::Command::new(program)
         .args(arguments)
+        .env("KUBECONFIG", kubeconfig)
         .env_remove("VP_STATE")
         .env_remove("AWS_SESSION_TOKEN")
         .env("VP_COORDINATORS", cloud.coordinators().await?.join(","))
-        .env("VP_CERTIFICATE", cloud.certificate().await?)
+        .env("VP_CERTIFICATE", certificate)
         .env("VP_UPLOADS_BUCKET", buckets.uploads)
         .env("VP_RESULTS_BUCKET", buckets.results)
         .env("VP_CLUSTER_BUCKET", buckets.cluster)

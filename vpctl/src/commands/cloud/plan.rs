@@ -40,6 +40,7 @@ impl Plan {
     /// The account cannot run this cluster, or a change is not possible while it runs.
     pub async fn make(cloud: &Cloud, release: &Release) -> Result<Self, Failure> {
         let Cloud { config, deployment, session, .. } = cloud;
+        let ssh_key = cloud.ssh_key()?;
         deployment.compute.check_rights().await?;
         let before = deployment.running().await?;
         let image = deployment.find_image(release).await?.unwrap_or_else(|| NEW_IMAGE.to_owned());
@@ -56,6 +57,7 @@ impl Plan {
             },
             certificate: config.certificate.clone(),
             role: config.iam_role.clone(),
+            ssh_key,
             launches: GROUPS.into_iter().zip(types.map(launch)).collect(),
             functions: release.functions(),
             spec: config.spec(),

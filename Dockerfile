@@ -1,0 +1,43 @@
+# Builds everything that a deployment on AWS needs, and deploys it (docs/aws.md).
+#
+#   docker build -t vp .
+#   docker run -it -v "$PWD:/deploy" vp
+
+# The instances are x86-64. Other computers must emulate it.
+ARG PLATFORM=linux/amd64
+
+FROM --platform=$PLATFORM golang:1.26.8-bookworm AS go
+FROM --platform=$PLATFORM mambaorg/micromamba:2.9.0 AS micromamba
+
+FROM --platform=$PLATFORM rust:1.95.0-slim-bookworm AS build
+COPY --from=go /usr/local/go /usr/local/go
+COPY --from=micromamba /bin/micromamba /usr/local/bin/
+ENV PATH=$PATH:/usr/local/go/bin
+# Java's package needs the folder of its manual pages.
+RUN mkdir -p /usr/share/man/man1 && apt-get update -qq && \
+    DEBIAN_FRONTEND=noninteractive apt-get install -qq --no-install-recommends \
+    default-jdk-headless make python3-venv rsync >/dev/null
+WORKDIR /source
+COPY ami/prerequisites ami/
+RUN ami/prerequisites release machines
+# With these caches, the build of another version makes only what has changed. rsync gives a new
+# time to each file with another content, so this also holds for an older version.
+RUN --mount=type=bind,target=/context \
+    --mount=type=cache,target=/source,sharing=locked \
+    --mount=type=cache,target=/root \
+    --mount=type=cache,target=/usr/local/cargo/registry \
+    rsync --recursive --links --perms --checksum --delete \
+    --exclude=/build --exclude=/target --exclude=node_modules /context/ ./ && \
+    make release && mkdir /release /programs && cd build/release && \
+    cp disk.img ingest.zip publish.zip sample.mp4 /release/ && \
+    cp bin/vpctl root/usr/local/bin/kubectl /programs/
+
+FROM --platform=$PLATFORM debian:bookworm-slim
+RUN apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qq \
+    --no-install-recommends ca-certificates openssh-client >/dev/null && \
+    rm -r /var/lib/apt/lists
+COPY --from=build /release /usr/lib/vp/release
+COPY --from=build /programs /usr/local/bin
+ENV VP_RELEASE=/usr/lib/vp/release SHELL=/bin/bash LANG=C.UTF-8
+WORKDIR /deploy
+CMD ["vpctl", "cloud", "up"]

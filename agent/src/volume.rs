@@ -1,0 +1,99 @@
+//! EBS volumes, which an instance sees as NVMe devices. In a local region volumes are folders.
+//!
+//! The unit `vp-volume@SLOT` mounts a volume before its role starts. The agent releases a slot only
+//! after this unit has unmounted it, and the leader detaches it only after the release.
+
+use std::fs::{self, File};
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+
+use anyhow::{Context, Result, bail, ensure};
+use nix::errno::Errno;
+use nix::mount::{MsFlags, umount};
+
+const BLOCK_DEVICES: &str = "/sys/block";
+/// blkid(8) has found no signature. It says the same if it cannot read the device.
+const NOT_IDENTIFIED: i32 = 2;
+
+/// The device of an attached volume.
+pub fn device(volume: &str) -> Option<PathBuf> {
+    find(Path::new(BLOCK_DEVICES), volume)
+}
+
+/// The serial number is the volume's id without its hyphen (Amazon EBS user guide, "Map Amazon EBS
+/// volumes to NVMe device names").
+fn find(devices: &Path, volume: &str) -> Option<PathBuf> {
+    let wanted = volume.replace('-', "");
+    let found = fs::read_dir(devices).ok()?.flatten().find(|entry| {
+        let serial = fs::read_to_string(entry.path().join("device/serial"));
+        serial.is_ok_and(|serial| serial.trim() == wanted)
+    })?;
+    Some(Path::new("/dev").join(found.file_name()))
+}
+
+/// Mounts the volume at `folder`, and formats it before if it is blank. Needs root.
+///
+/// # Errors
+/// It is not attached, or has something else than an intact ext4. Its content is unchanged then.
+pub fn mount(volume: &str, folder: &Path) -> Result<()> {
+    let device = device(volume).with_context(|| format!("{volume} is not attached"))?;
+    if is_blank(&device)? {
+        let made = run("mkfs.ext4 -q -m 0 -b 4096", &device)?;
+        ensure!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+    }
+    fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
+    let flags = MsFlags::MS_NOATIME | MsFlags::MS_NODEV | MsFlags::MS_NOSUID;
+    nix::mount::mount(Some(&device), folder, Some("ext4"), flags, None::<&str>).with_context(|| {
+        format!(
+            "{volume} has data, but no intact ext4; repair it, or give the slot a new volume with \
+             `vpctl move --empty-disk`"
+        )
+    })
+}
+
+/// Also removes the folder, because the agent takes a folder for an attached volume.
+pub fn unmount(folder: &Path) -> Result<()> {
+    match umount(folder) {
+        // The last two mean that it is not mounted.
+        Ok(()) | Err(Errno::EINVAL | Errno::ENOENT) => {}
+        Err(error) => bail!("cannot unmount {}: {error}", folder.display()),
+    }
+    // If it stays, the next start fails for the missing device.
+    let _ = fs::remove_dir(folder);
+    Ok(())
+}
+
+/// Zeros prove nothing: the unwritten blocks of an encrypted volume can read as random bytes.
+fn is_blank(device: &Path) -> Result<bool> {
+    let read = File::open(device).and_then(|mut file| file.read_exact(&mut vec![0; 1 << 20]));
+    read.with_context(|| format!("cannot read {}", device.display()))?;
+    // An ext4 whose first superblock is damaged still has this copy.
+    let backup = "dumpe2fs -h -o blocksize=4096 -o superblock=32768";
+    Ok(run("blkid --probe", device)?.status.code() == Some(NOT_IDENTIFIED)
+        && !run(backup, device)?.status.success())
+}
+
+fn run(command: &str, device: &Path) -> Result<Output> {
+    let (program, options) = command.split_once(' ').unwrap_or((command, ""));
+    let output = Command::new(program).args(options.split(' ')).arg(device).output();
+    output.with_context(|| format!("cannot run {program}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_volume_is_found_by_its_whole_serial_number() {
+        let devices = tempfile::tempdir().unwrap();
+        for (name, serial) in [("nvme0n1", "vol0abc1    \n"), ("nvme1n1", "vol0abc     \n")] {
+            let folder = devices.path().join(name).join("device");
+            fs::create_dir_all(&folder).unwrap();
+            fs::write(folder.join("serial"), serial).unwrap();
+        }
+        fs::create_dir(devices.path().join("loop0")).unwrap();
+        assert_eq!(find(devices.path(), "vol-0abc"), Some("/dev/nvme1n1".into()));
+        assert_eq!(find(devices.path(), "vol-0ab"), None);
+    }
+}

@@ -1,0 +1,33 @@
+# Rules for what `vpctl cloud up` deploys. The Dockerfile runs them.
+
+R := build/release
+
+release: ## as root: optimised programs, their disk and the functions' zips, in build/release
+	@$(if $(MACHINES),,$(error make release needs root and micromamba))
+	@$(call ensure,$(IMAGE) build/ffmpeg $C/samples,release)
+	$(CARGO) build --release --locked --workspace $(addprefix --bin ,$(PROGRAMS))
+	rm -rf $R && mkdir -p $R/bin
+	cd "$(CARGO_TARGET_DIR)/release" && install $(PROGRAMS) "$(CURDIR)/$R/bin/"
+	cp --archive --link build/image $R/root
+	ami/install $R/root $R/bin
+	ami/verify $R/root
+	ami/disk/build $R/root $R/disk.img
+	ami/function $R/ingest.zip $R/bin/vp-ingest build/ffmpeg/bin pipeline/recipes
+	ami/function $R/publish.zip $R/bin/vp-publish
+	cp $C/samples/clip-10s.mp4 $R/sample.mp4
+
+# For the function `ingest`, which only examines and cuts. Debian's ffmpeg with its libraries is too
+# large for Lambda. This is the source of the image's ffmpeg, so both cut the same bytes.
+FFMPEG_OPTIONS := --disable-{autodetect,debug,devices,doc,hwaccels,network,x86asm} \
+	--disable-{encoders,filters,muxers,protocols} --enable-zlib --enable-protocol=file,pipe \
+	--enable-muxer=framecrc,mp4,segment --optflags=-O1 --extra-ldflags=-static
+apt-here = apt-get -qq -o Dir::Etc::SourceList="$$PWD/sources.list" -o Dir::Etc::SourceParts=- \
+	-o Dir::State::Lists="$$PWD/lists" -o Dir::Cache="$$PWD" -o APT::Sandbox::User=root
+build/ffmpeg: build/debian ami/release.mk
+	$(begin); mkdir -p $@.new/{bin,source/lists/partial}
+	sed 's/^deb /deb-src /' $</etc/apt/sources.list >$@.new/source/sources.list
+	cd $@.new/source && $(apt-here) update && $(apt-here) source ffmpeg >/dev/null
+	cd $@.new/source/ffmpeg-*/ && ./configure $(FFMPEG_OPTIONS) >/dev/null && \
+		{ MAKEFLAGS= make --jobs=$$(nproc) ffmpeg ffprobe &>log || { tail log; false; }; } && \
+		mv ffmpeg ffprobe ../../bin/
+	rm -r $@.new/source; $(finish)

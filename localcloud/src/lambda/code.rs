@@ -1,0 +1,49 @@
+//! A function's zip, unpacked. `vpctl dev up` uploads none: its functions are the clone's programs.
+
+use std::collections::BTreeMap;
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use anyhow::{Context, ensure};
+use tempfile::TempDir;
+use tokio::process::Command;
+use vp_cloud::s3::ObjectStore;
+
+use crate::deployed::Function;
+
+/// The folder that `vpctl dev up` names instead of one with zips.
+pub const LOCAL: &str = "functions/local";
+/// Where Lambda unpacks a zip.
+const TASK_ROOT: &str = "/var/task";
+
+pub struct Code(TempDir);
+
+impl Code {
+    /// `None`: the function has no zip.
+    pub async fn fetch(store: &ObjectStore, function: &Function) -> anyhow::Result<Option<Self>> {
+        if Path::new(&function.code).starts_with(LOCAL) {
+            return Ok(None);
+        }
+        // Not in the region's folder, which a function's user may be unable to search.
+        let mut folder = tempfile::Builder::new();
+        folder.prefix("vp-function-").permissions(Permissions::from_mode(0o755));
+        let (folder, zip) = (folder.tempdir_in("/tmp")?, tempfile::NamedTempFile::new()?);
+        store.get_to_file(&function.bucket, &function.code, None, zip.path()).await?;
+        let mut unzip = Command::new("unzip");
+        let status = unzip.arg("-q").arg(zip.path()).current_dir(&folder).status().await;
+        ensure!(status.context("running unzip")?.success(), "{} is no zip", function.code);
+        Ok(Some(Self(folder)))
+    }
+
+    /// The program `bootstrap`, with the template's variables. They replace those of the region.
+    pub fn command(&self, function: &Function, region: &BTreeMap<String, String>) -> Command {
+        let root = self.0.path().display().to_string();
+        let mut command = Command::new(self.0.path().join("bootstrap"));
+        command.env_clear().envs(region).env("LAMBDA_TASK_ROOT", &root);
+        for (name, value) in &function.environment {
+            command.env(name, value.replace(TASK_ROOT, &root));
+        }
+        command
+    }
+}
