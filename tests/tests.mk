@@ -5,8 +5,10 @@ SEEDS ?= 20000
 SECONDS ?= 600
 TOOLS := $(if $(MICROMAMBA),build/tools)
 
-# The number of skipped tests in the summaries of nextest and pytest, of node, and of cargo test.
-SKIPPED := \b[1-9]\d*(?= skipped)|skipped \K[1-9]\d*$$|^test result.* \K[1-9]\d*(?= filtered)
+# The number of skipped tests in the summaries of nextest and pytest, and of node. That of
+# `cargo test` counts only where it replaces nextest.
+SKIPPED := \b[1-9]\d*(?= skipped)|skipped \K[1-9]\d*$$
+SKIPPED := $(SKIPPED)$(if $(MICROMAMBA),,|^test result.* \K[1-9]\d*(?= filtered))
 # A suite is one command. This rule runs `suite.NAME`, and adds its result to the summary.
 suite-%:
 	@$(if $(suite.$*),,$(error there is no suite $*; tests/tests.mk lists them))
@@ -38,7 +40,8 @@ suite.rust = $(CARGO) nextest run $(RUST_TESTS) -E 'not ($(TIMED) | binary(=clou
 	$(RUST_FILTER)
 suite.rust-alone = $(CARGO) nextest run $(RUST_TESTS) -E '$(TIMED)' $(RUST_FILTER)
 else
-suite.rust-alone = $(CARGO) test $(RUST_TESTS) --no-fail-fast $(RUST_FILTER)
+suite.rust-alone = $(CARGO) test $(RUST_TESTS) --no-fail-fast $(RUST_FILTER) \
+	--skip a_cluster_is_deployed
 endif
 
 pytest = $(1)/bin/python -m pytest --quiet -p no:cacheprovider

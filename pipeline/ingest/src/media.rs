@@ -62,5 +62,53 @@ pub async fn run(program: &str, folder: &Path, arguments: &str) -> anyhow::Resul
     let has_decided = output.status.code().is_some_and(|code| !NOT_THE_VIDEO.contains(&code));
     ensure!(has_decided, "{program} was killed or could not start ({})", output.status);
     ensure!(!err.contains("No space left on device"), "{program}: no space left on the disk");
-    Ok(Output { out, err, ok: output.status.success() })
+    let ok = output.status.success();
+    ensure!(ok || !err.contains("Cannot allocate memory"), "{program}: no memory is left");
+    Ok(Output { out, err, ok })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::PermissionsExt;
+    use std::time::Duration;
+
+    use vp_testkit::processes::{Signal, signal};
+
+    use super::*;
+
+    /// A shell in the place of ffmpeg. It gets the arguments `-v error`, so it runs that file.
+    async fn shell(folder: &Path, script: &str) -> anyhow::Result<Output> {
+        fs::write(folder.join("error"), script)?;
+        run("sh", folder, "input").await
+    }
+
+    #[tokio::test]
+    async fn a_tool_writes_only_into_its_folder() {
+        let [own, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        fs::set_permissions(&other, PermissionsExt::from_mode(0o777)).unwrap();
+        let script = format!("echo >made; echo >{}/made", other.path().display());
+        let output = shell(own.path(), &script).await.unwrap();
+        assert!(!output.ok && output.err.contains("Permission denied"), "{}", output.err);
+        assert_eq!([own, other].map(|folder| folder.path().join("made").exists()), [true, false]);
+    }
+
+    #[tokio::test]
+    async fn a_crash_a_kill_or_a_lack_of_memory_is_no_verdict_on_the_video() {
+        for end in [Signal::SIGSEGV, Signal::SIGKILL] {
+            let folder = tempfile::tempdir().unwrap();
+            let pid = async || {
+                let text = fs::read_to_string(folder.path().join("pid")).ok()?;
+                text.strip_suffix('\n')?.parse::<i32>().ok()
+            };
+            let kill = async {
+                signal(vp_testkit::wait_until("it runs", Duration::from_secs(30), pid).await, end);
+            };
+            let endless = shell(folder.path(), "echo $$ >pid; while :; do :; done");
+            let error = tokio::join!(endless, kill).0.err().unwrap();
+            assert!(error.to_string().contains(end.as_str()), "{error}");
+        }
+        let folder = tempfile::tempdir().unwrap();
+        assert!(shell(folder.path(), "echo Cannot allocate memory >&2; exit 1").await.is_err());
+    }
 }

@@ -62,6 +62,7 @@ def parse(arguments, env=os.environ):
     option("--results", "VP_RESULTS_BUCKET")
     option("--cluster-bucket", "VP_CLUSTER_BUCKET")
     option("--timeout-s", "VP_TIMEOUT_S", "300", int)
+    # Neither heap depends on the instance type: ffmpeg does the work, outside the JVMs.
     option("--executor-memory-mib", "VP_SPARK_EXECUTOR_MEMORY_MIB", "512", int)
     option("--driver-memory-mib", "VP_SPARK_DRIVER_MEMORY_MIB", "512", int)
     option("--offsets-per-trigger", "VP_OFFSETS_PER_TRIGGER", "64", int)

@@ -6,7 +6,8 @@ use vp_testkit::{build, repository};
 
 const UNIT: &str = "usr/lib/systemd/system/vp-agent.service";
 /// The expected message, and a file with its mode and content.
-const DEFECTS: [(&str, &str, u32, &str); 7] = [
+const DEFECTS: [(&str, &str, u32, &str); 8] = [
+    ("build or test tools", "usr/bin/gcc", 0o755, ""),
     ("all machines would have the same", "etc/machine-id", 0o644, "0123456789abcdef"),
     ("it belongs to one machine", "root/.ssh/authorized_keys", 0o644, "ssh-ed25519 AAAA"),
     ("private keys", "usr/lib/vp/roles/key.pem", 0o644, "-----BEGIN PRIVATE KEY-----"),
