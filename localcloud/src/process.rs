@@ -57,7 +57,8 @@ impl Held {
         match pidfd_open(pid, PidfdFlags::NONBLOCK) {
             // Checked after opening the pidfd: another process may have got the pid before.
             Ok(pidfd) => Ok(alive(process).then_some(Self { pidfd })),
-            Err(Errno::SRCH) => Ok(None),
+            // If a thread has got the pid, the error differs between kernels.
+            Err(_) if !alive(process) => Ok(None),
             Err(error) => Err(error.into()),
         }
     }
@@ -147,5 +148,13 @@ mod tests {
         assert!(child.try_wait().unwrap().is_none(), "it must still run");
         child.kill().unwrap();
         child.wait().unwrap();
+    }
+
+    #[test]
+    fn a_process_whose_pid_a_thread_has_got_has_ended() {
+        let thread = std::thread::spawn(|| {
+            Held::adopt(&RecordedProcess { pid: nix::unistd::gettid().as_raw(), start_time: 1 })
+        });
+        assert!(thread.join().unwrap().unwrap().is_none());
     }
 }
