@@ -73,7 +73,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
     use std::time::Duration;
 
-    use vp_testkit::processes::{Signal, signal};
+    use vp_testkit::processes::{Signal, all, signal};
 
     use super::*;
 
@@ -97,18 +97,19 @@ mod tests {
     async fn a_crash_a_kill_or_a_lack_of_memory_is_no_verdict_on_the_video() {
         for end in [Signal::SIGSEGV, Signal::SIGKILL] {
             let folder = tempfile::tempdir().unwrap();
-            let pid = async || {
-                let text = fs::read_to_string(folder.path().join("pid")).ok()?;
-                text.strip_suffix('\n')?.parse::<i32>().ok()
+            let is_in_folder = |pid: &i32| {
+                fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|cwd| cwd == folder.path())
             };
+            let pid = async || all().find(is_in_folder);
             let kill = async {
                 signal(vp_testkit::wait_until("it runs", Duration::from_secs(30), pid).await, end);
             };
-            let endless = shell(folder.path(), "echo $$ >pid; while :; do :; done");
+            let endless = shell(folder.path(), "while :; do :; done");
             let error = tokio::join!(endless, kill).0.err().unwrap();
             assert!(error.to_string().contains(end.as_str()), "{error}");
         }
         let folder = tempfile::tempdir().unwrap();
-        assert!(shell(folder.path(), "echo Cannot allocate memory >&2; exit 1").await.is_err());
+        // With `-v` the shell prints its script as errors.
+        assert!(shell(folder.path(), "exit 1 # Cannot allocate memory\n").await.is_err());
     }
 }
