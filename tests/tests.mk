@@ -35,8 +35,9 @@ RUST_FILTER := -- --include-ignored $(if $(MACHINES),,--skip with_machines_) \
 	$(if $(filter 0,$(shell id -u)),,--skip as_root_)
 # These test programs measure times.
 TIMED := binary(=attacks) | binary(=machines) | binary(=system)
+OF_TEST_ALL := binary(=cloud) | binary(=strict)
 ifdef MICROMAMBA
-suite.rust = $(CARGO) nextest run $(RUST_TESTS) -E 'not ($(TIMED) | binary(=cloud))' \
+suite.rust = $(CARGO) nextest run $(RUST_TESTS) -E 'not ($(TIMED) | $(OF_TEST_ALL))' \
 	$(RUST_FILTER)
 suite.rust-alone = $(CARGO) nextest run $(RUST_TESTS) -E '$(TIMED)' $(RUST_FILTER)
 else
@@ -58,18 +59,20 @@ suite.stream = $(call pytest,build/python-tests) pipeline/stream/tests $(STREAM_
 suite.aws = $(call pytest,build/components/moto) localcloud/aws/tests
 
 node-test = cd web && node --test --test-concurrency=1 --test-reporter=spec $(1:web/%=%)
-# The tests `system` and `machines` run the last two on their regions.
-WEB_APART := $(patsubst %,web/tests/%.test.ts,browser region rolling-update)
+# The Rust tests with a region run the last three on it.
+WEB_APART := $(patsubst %,web/tests/%.test.ts,browser region rolling-update upload)
 suite.browser = $(call node-test,$(firstword $(WEB_APART)))
 suite.web = $(call node-test,$(filter-out $(WEB_APART),$(wildcard web/tests/*.test.ts)))
 suite.web-types = web/node_modules/.bin/tsc --project web
 
-cloud-test = $(CARGO) test --workspace --locked --test cloud -- --ignored
+region-test = $(CARGO) test --workspace --locked --test $(1) -- --ignored
 # These suites need root, and further packages.
 of-release = $(if $(MACHINES),ami/prerequisites test-release machines && $(1),echo "1 skipped")
-suite.cloud = $(cloud-test) --skip with_machines_
+suite.cloud = $(call region-test,cloud) --skip with_machines_
+suite.strict = $(if $(MACHINES),$(call region-test,strict),echo "1 skipped")
 suite.disk = $(call of-release,$(call pytest,build/python-tests) tests/disk)
-suite.container = $(call of-release,tests/container/build && $(cloud-test) with_machines_)
+suite.container = $(call of-release,tests/container/build && \
+	$(call region-test,cloud) with_machines_)
 suite.demo = DEMO_REGION=test-all DEMO_KEEP=0 tests/demo/run
 suite.sim = tests/simulator/run --seeds 20000 --seconds 1200
 suite.mutants = tests/mutants/run
@@ -78,7 +81,7 @@ suite.chaos = tests/chaos/run
 # The longest come first.
 TOGETHER := $(if $(MICROMAMBA),rust) browser stream-convert stream-region stream web aws web-types
 ALONE := rust-alone
-test-all: ALONE += cloud disk container demo sim mutants chaos
+test-all: ALONE += cloud strict disk container demo sim mutants chaos
 test-all: export VP_TEST_FULL := 1
 test test-all: export VP_BIN := $(CURDIR)/bin
 test: ## run the tests that decide whether a change is good; SUITES='web aws': only these

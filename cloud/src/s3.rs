@@ -121,7 +121,10 @@ where
         (Some(412), _) | (_, "PreconditionFailed" | "ConditionalRequestConflict") => {
             StoreError::PreconditionFailed { place }
         }
-        (Some(401 | 403), _) => StoreError::Denied { place, reason },
+        // S3 answers a token that is not valid with 400.
+        (Some(401 | 403), _) | (_, "ExpiredToken" | "InvalidToken") => {
+            StoreError::Denied { place, reason }
+        }
         (None | Some(429 | 500..), _) => StoreError::Unreachable { place, reason },
         _ => StoreError::Refused { place, reason },
     }

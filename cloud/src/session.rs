@@ -14,6 +14,11 @@ use aws_smithy_http_client::{
 };
 use aws_smithy_types::{retry::RetryConfig, timeout::TimeoutConfig};
 
+/// Of each call. The daemons repeat a failed one in their next round.
+const ATTEMPTS: u32 = 4;
+/// A deployment makes thousands of calls, and ends at the first that fails.
+const DEPLOYMENT_ATTEMPTS: u32 = 8;
+
 /// Region, endpoints and credentials. Each is optional.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Endpoints {
@@ -45,11 +50,15 @@ impl Session {
 
     /// Makes no network call: the first request that needs credentials fetches them.
     pub async fn load(endpoints: Endpoints) -> Self {
-        Self::load_with_token(endpoints, None).await
+        Self::load_with(endpoints, None, ATTEMPTS).await
     }
 
-    /// The same for credentials that may be temporary.
-    pub async fn load_with_token(endpoints: Endpoints, token: Option<String>) -> Self {
+    /// The same for a deployment. Its credentials may be temporary.
+    pub async fn for_deployment(endpoints: Endpoints, token: Option<String>) -> Self {
+        Self::load_with(endpoints, token, DEPLOYMENT_ATTEMPTS).await
+    }
+
+    async fn load_with(endpoints: Endpoints, token: Option<String>, attempts: u32) -> Self {
         let region = endpoints
             .region
             .or_else(|| variable("AWS_REGION"))
@@ -72,7 +81,7 @@ impl Session {
             .timeout_config(timeouts)
             .retry_config(
                 RetryConfig::standard()
-                    .with_max_attempts(4)
+                    .with_max_attempts(attempts)
                     .with_initial_backoff(Duration::from_millis(100)),
             );
         if let Some(url) = &endpoint_url {

@@ -6,24 +6,13 @@ import json
 import os
 import re
 
+import backends
 import notices
-from corrections import groups, lifecycle, refresh
-from stacks.resources import ACCOUNT
+from corrections import groups, lifecycle, refresh, zones
+from strict import Strict
 
 _CONFIRM = re.compile(r"^/_keeper/instances/(i-[0-9a-f]+)/terminated$")
 _NOTICE = re.compile(rf"^/_keeper/instances/(i-[0-9a-f]+)/({'|'.join(notices.KINDS)})$")
-
-
-def _backend():
-    from moto.ec2.models import ec2_backends
-
-    return ec2_backends[ACCOUNT][os.environ["AWS_DEFAULT_REGION"]]
-
-
-def _scaling():
-    from moto.autoscaling.models import autoscaling_backends
-
-    return autoscaling_backends[ACCOUNT][os.environ["AWS_DEFAULT_REGION"]]
 
 
 def _describe(instance) -> dict:
@@ -37,6 +26,16 @@ def _describe(instance) -> dict:
         "user_data": str(instance.user_data) if instance.user_data else "",
         "tags": {tag["key"]: tag["value"] for tag in instance.get_tags()},
         "notices": notices.metadata(instance),
+        # A strict region replaces these three. S3 refuses a token together with permanent keys, and
+        # SDKs take an empty token for none.
+        "keys": {
+            "AccessKeyId": os.environ["AWS_ACCESS_KEY_ID"],
+            "SecretAccessKey": os.environ["AWS_SECRET_ACCESS_KEY"],
+            "Token": "",
+            "Expiration": "2099-01-01T00:00:00Z",
+        },
+        "hop_limit": 64,
+        "firewall": None,
         "volumes": [
             block.volume_id
             for device, block in instance.block_device_mapping.items()
@@ -45,51 +44,60 @@ def _describe(instance) -> dict:
     }
 
 
-def list_instances() -> dict:
+def list_instances() -> list[dict]:
     """All instances that the API still shows, in any state."""
-    notices.interrupt_due(_scaling())
-    groups.advance(_scaling())
-    return {"instances": [_describe(i) for i in _backend().all_instances()]}
+    notices.interrupt_due(backends.scaling())
+    groups.advance(backends.scaling())
+    return [_describe(i) for i in backends.ec2().all_instances()]
 
 
 def confirm_terminated(instance_id: str) -> tuple[str, dict]:
     """The keeper confirms that no process of the instance is left: marks it as `terminated`.
     Returns status line and body.
     """
-    found = [i for i in _backend().all_instances() if i.id == instance_id]
+    found = [i for i in backends.ec2().all_instances() if i.id == instance_id]
     if not found:
         return "404 Not Found", {"error": f"no instance {instance_id}"}
     if not lifecycle.confirm(found[0]):
         return "409 Conflict", {
             "error": f"{instance_id} is {found[0].state}: nobody requested its termination"
         }
-    groups.retry_now(_scaling())
-    groups.advance(_scaling())
-    refresh.advance(_scaling())
+    groups.retry_now(backends.scaling())
+    groups.advance(backends.scaling())
+    refresh.advance(backends.scaling())
     return "200 OK", {"id": instance_id, "state": found[0].state}
 
 
-def give_notice(instance_id: str, kind: str, query: str) -> tuple[str, dict]:
-    """Announces an event for the time in the query, `seconds=N`. The default is two minutes."""
-    seconds = re.fullmatch(r"seconds=([0-9]{1,8})", query or "seconds=120")
-    if not seconds:
-        return "400 Bad Request", {"error": "the query must be seconds=N"}
-    if not any(i.id == instance_id and i.state == "running" for i in _backend().all_instances()):
+def give_notice(instance_id: str, kind: str, seconds: int) -> tuple[str, dict]:
+    """Announces an event that comes after this time."""
+    instances = backends.ec2().all_instances()
+    if not any(i.id == instance_id and i.state == "running" for i in instances):
         return "404 Not Found", {"error": f"no running instance {instance_id}"}
-    notices.give(instance_id, kind, int(seconds[1]))
+    notices.give(instance_id, kind, seconds)
     return "200 OK", {"id": instance_id}
 
 
-def answer(environ, start_response):
+def answer(environ, start_response, strict: Strict | None):
     """The WSGI application. The caller must hold the lock on moto's state."""
     method, path = environ["REQUEST_METHOD"], environ.get("PATH_INFO", "")
     match = _CONFIRM.match(path)
-    if method == "GET" and path == "/_keeper/instances":
-        status, body = "200 OK", list_instances()
+    seconds = re.fullmatch(r"seconds=([0-9]{1,8})", environ.get("QUERY_STRING") or "seconds=120")
+    if not seconds:
+        status, body = "400 Bad Request", {"error": "the query must be seconds=N"}
+    elif method == "GET" and path == "/_keeper/instances":
+        listed = strict.for_keeper(list_instances) if strict else list_instances()
+        status, body = "200 OK", {"instances": listed}
+    elif method == "GET" and path == "/_keeper/calls" and strict:
+        status, body = "200 OK", strict.keys.report()
+    elif method == "POST" and path == "/_keeper/keys" and strict:
+        status, body = "200 OK", strict.keys.issue(None, int(seconds[1])).environment()
+    elif method == "POST" and path.startswith("/_keeper/zones/"):
+        zones.lose(backends.scaling(), path.rpartition("/")[2], int(seconds[1]))
+        status, body = "200 OK", {}
     elif method == "POST" and match:
         status, body = confirm_terminated(match.group(1))
     elif method == "POST" and (notice := _NOTICE.match(path)):
-        status, body = give_notice(*notice.groups(), environ.get("QUERY_STRING", ""))
+        status, body = give_notice(*notice.groups(), int(seconds[1]))
     else:
         status, body = "404 Not Found", {"error": f"unknown endpoint {method} {path}"}
     content = json.dumps(body).encode()

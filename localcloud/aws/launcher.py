@@ -26,25 +26,31 @@ import keeper_api  # noqa: E402
 from sqs import Sqs  # noqa: E402
 from stacks.api import CloudFormation  # noqa: E402
 from stacks.resources import Aws  # noqa: E402
+from strict import Strict  # noqa: E402
 
 
 class Application:
     """Serialises moto's requests, because its models are not thread-safe."""
 
-    def __init__(self, moto_application, own_services):
-        self.moto, self.own_services = moto_application, own_services
+    def __init__(self, moto_application, own_services, strict: Strict | None):
+        self.moto, self.own_services, self.strict = moto_application, own_services, strict
         self.lock = threading.RLock()
 
     def __call__(self, environ, start_response):
         # Reads the body before it takes the lock, so that a slow client does not block others.
         length = int(environ.get("CONTENT_LENGTH") or 0)
         environ["wsgi.input"] = io.BytesIO(environ["wsgi.input"].read(length))
+        if self.strict:
+            return self.strict.answer(environ, start_response, self._serve)
+        return self._serve(environ, start_response)
+
+    def _serve(self, environ, start_response):
         for name, service in self.own_services.items():
             if f"/{name}/aws4_request" in environ.get("HTTP_AUTHORIZATION", ""):
                 return service(environ, start_response)
         with self.lock:
             if environ.get("PATH_INFO", "").startswith("/_keeper/"):
-                return keeper_api.answer(environ, start_response)
+                return keeper_api.answer(environ, start_response, self.strict)
             return self.moto(environ, start_response)
 
 
@@ -63,6 +69,7 @@ def main() -> None:
     )
     parser.add_argument("--s3", help="URL of S3; default: that of moto")
     parser.add_argument("--balancer", default="", help="where the load balancer listens")
+    parser.add_argument("--strict", action="store_true", help="enforce rights, and be slow")
     options = parser.parse_args()
     if not options.address.startswith((f"127.{options.network}.", f"10.{options.network}.")):
         parser.error(
@@ -70,6 +77,7 @@ def main() -> None:
             f"or 10.{options.network}.0.0/16"
         )
 
+    os.chdir(options.state)
     os.environ["MOTO_PORT"] = str(options.port)
 
     from moto.moto_server.werkzeug_app import DomainDispatcherApplication, create_backend_app
@@ -91,9 +99,12 @@ def main() -> None:
 
     own = f"http://{options.address}:{options.port}"
     aws = Aws(os.environ["AWS_DEFAULT_REGION"], own, options.s3 or own, options.balancer)
-    services = {"cloudformation": CloudFormation(aws, options.state), "sqs": Sqs(own)}
+    formation, strict = CloudFormation(aws, options.state), None
+    if options.strict:
+        strict = Strict(options.address, lambda: list(formation.stacks.values()))
+        formation.keys_of = strict.keys.of_function
     moto = DomainDispatcherApplication(create_backend_app)
-    application = Application(moto, services)
+    application = Application(moto, {"cloudformation": formation, "sqs": Sqs(own)}, strict)
     server = make_server(
         options.address, options.port, application, threaded=True, request_handler=Handler
     )

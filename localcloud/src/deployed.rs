@@ -30,6 +30,8 @@ pub struct Function {
     /// The key of its zip. For `functions/local/NAME.zip` the program `vp-NAME` runs instead.
     pub code: String,
     pub environment: BTreeMap<String, String>,
+    /// Variables with the keys of its role. Empty: it has the operator's.
+    pub keys: BTreeMap<String, String>,
     pub timeout_s: u64,
     /// The queue's URL.
     pub queue: String,

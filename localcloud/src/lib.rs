@@ -12,13 +12,28 @@ pub mod region;
 
 use std::fs::File;
 use std::path::Path;
+use std::process::Stdio;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::net::TcpListener;
+use tokio::process::Command;
 
 async fn listen(address: &str) -> anyhow::Result<TcpListener> {
     TcpListener::bind(address).await.with_context(|| format!("listen on {address}"))
+}
+
+/// Runs a program to its end.
+///
+/// # Errors
+/// Contains its arguments and its error output.
+async fn output_of(command: &mut Command) -> anyhow::Result<String> {
+    let output = command.stdin(Stdio::null()).output().await;
+    let words = std::iter::once(command.as_std().get_program()).chain(command.as_std().get_args());
+    let line = words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ");
+    let output = output.with_context(|| line.clone())?;
+    ensure!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr).trim());
+    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
 fn open_log(path: &Path) -> anyhow::Result<File> {

@@ -3,9 +3,7 @@
 
 use std::fmt;
 use std::net::Ipv4Addr;
-use std::process::Stdio;
 
-use anyhow::{Context, ensure};
 use tokio::process::Command;
 
 /// One region's network. Zone Z (from 1) has the addresses `P.N.Z.0/24`, the region's services
@@ -81,11 +79,7 @@ impl Network {
 /// # Errors
 /// Contains its error output.
 pub(crate) async fn ip(arguments: &[&str]) -> anyhow::Result<()> {
-    let output = Command::new("ip").args(arguments).stdin(Stdio::null()).output().await;
-    let output = output.context("ip")?;
-    let errors = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "ip {}: {}", arguments.join(" "), errors.trim());
-    Ok(())
+    crate::output_of(Command::new("ip").args(arguments)).await.map(drop)
 }
 
 #[cfg(test)]

@@ -128,7 +128,7 @@ impl Fixture {
         let deployed = json!({
             "functions": [{
                 "handler": "act", "bucket": "shell", "code": "functions/local/act.zip",
-                "environment": {"SEEN": seen},
+                "environment": {"SEEN": seen}, "keys": {},
                 "timeout_s": 2, "queue": queue, "batch_size": 1, "concurrency": 1,
             }],
             "notifications": [{"bucket": "shell", "prefix": "", "suffix": "", "queue": queue}],

@@ -7,9 +7,10 @@ ports: {page: 8088}
 passwords: [redis]
 environment:
   VP_WEB_LISTEN: "{{ node.address }}:{{ ports.page }}"
-  # A local region's load balancer serves the page and S3 at one address. On AWS, browsers connect
-  # to S3 directly.
-  VP_WEB_S3: "{% if aws.s3_endpoint_url %}same-origin{% endif %}"
+  # A local region's load balancer serves the page and S3 at one address. Where S3 has a name, on
+  # AWS and in a strict region, browsers connect to it directly.
+  VP_WEB_S3:
+    "{% if aws.s3_endpoint_url and '//s3.' not in aws.s3_endpoint_url %}same-origin{% endif %}"
   VP_RECIPES: "{{ image }}/recipes"
   VP_UPLOADS_BUCKET: "{{ buckets.uploads }}"
   VP_RESULTS_BUCKET: "{{ buckets.results }}"

@@ -528,6 +528,9 @@ pub struct UpArguments {
     /// Start only the AWS services, to try `vpctl cloud` with them
     #[arg(long)]
     pub empty: bool,
+    /// Behave like AWS: enforce rights and security groups, be slow, throttle (docs/aws.md)
+    #[arg(long)]
+    pub strict: bool,
     /// Do not wait until the cluster is healthy
     #[arg(long)]
     pub no_wait: bool,

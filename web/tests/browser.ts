@@ -9,9 +9,11 @@ export const PHONE = { width: 390, height: 844 };
 export const DESKTOP = { width: 1280, height: 860 };
 
 export function openBrowser(): Promise<Browser> {
+  // A strict region has S3 under a name, at the page's address.
+  const region = new URL(process.env["VP_WEB_URL"] || "http://127.0.0.1").hostname;
   // Chromium looks up hosts of its maker at every start.
   const quiet = [
-    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.*, EXCLUDE 10.*",
+    `--host-resolver-rules=MAP s3.*.test ${region}, MAP * ~NOTFOUND, EXCLUDE 127.*, EXCLUDE 10.*`,
     "--disable-gpu",
     "--disable-quic",
     "--no-first-run",

@@ -19,7 +19,7 @@ from moto.autoscaling.responses import AutoScalingResponse
 from moto.core.responses import ActionResult
 from moto.ec2.exceptions import EC2ClientError
 
-from . import hooks, interfaces
+from . import hooks, interfaces, zones
 
 # Seconds between a failed launch and the next attempt.
 RETRY_S = 10
@@ -69,7 +69,7 @@ def _launch(group):
         version = group.launch_template_version
         template = {"LaunchTemplateId": group.ec2_launch_template.id, "Version": version}
     held = _per_zone(group)
-    zone, subnet = min(_subnets(group), key=lambda candidate: held[candidate[0]])
+    zone, subnet = min(zones.usable(_subnets(group)), key=lambda candidate: held[candidate[0]])
     (instance,) = group.ec2_backend.run_instances(
         group.image_id,
         1,

@@ -35,6 +35,5 @@ def confirm(instance) -> bool:
 
 def apply() -> None:
     Instance.terminate = _begin
-    # When Python deletes the object, moto frees the instance's address. Here addresses are never
-    # reused.
+    # When Python deletes the object, moto frees the instance's address. `subnets` decides that.
     Instance.__del__ = lambda self: None

@@ -1,5 +1,5 @@
 """Instances get addresses of their subnet from .20 on (lower ones are for network interfaces).
-Addresses are never reused.
+Only a strict region reuses addresses.
 """
 
 import ipaddress
@@ -30,6 +30,18 @@ def _next_address(subnet, instance) -> str:
             subnet._subnet_ips[address] = instance
             return address
     raise InsufficientFreeAddressesInSubnet(subnet.id)
+
+
+def _lowest_address(subnet, instance) -> str:
+    held = subnet._subnet_ips.items()
+    subnet._subnet_ips = {address: one for address, one in held if one.state != "terminated"}
+    subnet.next_host = FIRST_HOST
+    return _next_address(subnet, instance)
+
+
+def reuse_addresses() -> None:
+    """A new instance gets the lowest free address, so a successor gets that of its predecessor."""
+    Subnet.get_available_subnet_ip = _lowest_address
 
 
 def apply() -> None:

@@ -46,7 +46,7 @@ class DeviceInUse(EC2ClientError):
         super().__init__(self.code, f"Device {device} of instance {instance.id} is already in use.")
 
 
-def _attach_checked(backend, volume_id, instance_id, device_path, delete_on_termination=False):
+def attach(backend, volume_id, instance_id, device_path, delete_on_termination=False):
     volume = backend.get_volume(volume_id)
     instance = backend.get_instance(instance_id)
     if volume.attachment:
@@ -62,13 +62,19 @@ def _attach_checked(backend, volume_id, instance_id, device_path, delete_on_term
     return _attach(backend, volume_id, instance_id, device_path, delete_on_termination)
 
 
-def _detach_checked(backend, volume_id, instance_id, device_path):
+def attachment_of(backend, volume_id, instance_id):
+    """Raises the errors of DetachVolume."""
     volume = backend.get_volume(volume_id)
     attachment = volume.attachment
     if not attachment:
         raise NotAttached(volume)
     if instance_id and attachment.instance.id != instance_id:
         raise InvalidVolumeAttachmentError(volume_id, instance_id)
+    return attachment
+
+
+def detach(backend, volume_id, instance_id, device_path):
+    attachment = attachment_of(backend, volume_id, instance_id)
     if attachment.instance.state == "shutting-down":
         attachment.status = "detaching"
         return attachment
@@ -95,8 +101,8 @@ def apply() -> None:
     from moto.ec2.models.instances import Instance
 
     for owner in (EBSBackend, EC2Backend):
-        owner.attach_volume = _attach_checked
-        owner.detach_volume = _detach_checked
+        owner.attach_volume = attach
+        owner.detach_volume = detach
         owner.delete_volume = _delete
     Volume.is_deleted = False
     Volume.status = property(lambda one: "deleting" if one.is_deleted else _status.fget(one))

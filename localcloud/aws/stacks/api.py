@@ -22,6 +22,8 @@ class CloudFormation:
     def __init__(self, aws: Aws, state: pathlib.Path):
         self.aws, self.file = aws, state / "deployed.json"
         self.stacks: dict[str, Stack] = {}
+        # None: functions have the operator's keys.
+        self.keys_of: deployed.KeysOf | None = None
         self.lock = threading.RLock()
         self._publish()
 
@@ -53,7 +55,7 @@ class CloudFormation:
 
     def _publish(self):
         with self.lock:
-            deployed.write(self.file, self.stacks.values())
+            deployed.write(self.file, self.stacks.values(), self.keys_of)
 
     def _find(self, name: str) -> Stack | None:
         """Only its id finds a deleted stack."""

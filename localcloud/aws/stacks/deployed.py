@@ -5,16 +5,20 @@
 import json
 import os
 import pathlib
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
+from .resources import Resource
 from .stack import Stack
 
+# The variables with the keys of a role.
+KeysOf = Callable[[Resource], dict[str, str]]
 
-def write(path: pathlib.Path, stacks: Iterable[Stack]) -> None:
+
+def write(path: pathlib.Path, stacks: Iterable[Stack], keys_of: KeysOf | None) -> None:
     content = {"functions": [], "notifications": [], "buckets": [], "targets": []}
     for stack in stacks:
         queues = {one.attributes["Arn"]: one for one in stack.find("AWS::SQS::Queue")}
-        content["functions"] += _functions(stack, queues)
+        content["functions"] += _functions(stack, queues, keys_of)
         content["targets"] += _targets(stack)
         for bucket in stack.find("AWS::S3::Bucket"):
             content["buckets"].append({"name": bucket.id, "abort_after_s": _abort_after_s(bucket)})
@@ -28,9 +32,11 @@ def write(path: pathlib.Path, stacks: Iterable[Stack]) -> None:
     fresh.replace(path)
 
 
-def _functions(stack, queues):
+def _functions(stack, queues, keys_of):
+    roles = {role.attributes["Arn"]: role for role in stack.find("AWS::IAM::Role")}
     for function in stack.find("AWS::Lambda::Function"):
         wanted = function.properties
+        role = roles.get(wanted["Role"])
         for mapping in stack.find("AWS::Lambda::EventSourceMapping", FunctionName=function.id):
             source = mapping.properties
             yield {
@@ -38,6 +44,7 @@ def _functions(stack, queues):
                 "bucket": wanted["Code"]["S3Bucket"],
                 "code": wanted["Code"]["S3Key"],
                 "environment": wanted["Environment"]["Variables"],
+                "keys": keys_of(role) if keys_of and role else {},
                 "timeout_s": wanted["Timeout"],
                 "queue": queues[source["EventSourceArn"]].id,
                 "batch_size": source["BatchSize"],

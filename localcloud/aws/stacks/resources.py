@@ -9,6 +9,8 @@ import boto3
 import botocore.config
 
 ACCOUNT = "123456789012"
+# Marks the calls that CloudFormation makes.
+USER_AGENT = "vp-cloudformation"
 FILTERS = ("prefix", "suffix")
 # The template's names that differ from those of S3's API.
 CORS_NAMES = {"MaxAge": "MaxAgeSeconds"}
@@ -37,6 +39,7 @@ class Aws:
             config=botocore.config.Config(
                 retries={"total_max_attempts": 1},
                 proxies={},
+                user_agent_extra=USER_AGENT,
                 request_checksum_calculation="when_required",
             ),
         )

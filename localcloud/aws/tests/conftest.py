@@ -1,10 +1,12 @@
 """One launcher for all tests, on a free network. Every test makes its own VPC."""
 
 import base64
+import contextlib
 import itertools
 import json
 import os
 import pathlib
+import socket
 import subprocess
 import sys
 import time
@@ -26,18 +28,23 @@ SERIAL = itertools.count(1)
 class Region:
     """A client's view of the launcher."""
 
-    def __init__(self, network: int, state: pathlib.Path):
-        self.network, self.state = network, state
+    def __init__(self, network: int, state: pathlib.Path, attempts: int):
+        self.network, self.state, self.attempts = network, state, attempts
         self.url = f"http://127.{network}.0.2:5000"
 
-    def client(self, service: str):
+    def client(self, service: str, keys: dict[str, str] | None = None, **options):
+        """`keys` are those of an instance in the keeper's list. Default: the operator's."""
+        keys = keys or {"AccessKeyId": "test", "SecretAccessKey": "test", "Token": None}
         return boto3.client(
             service,
             region_name="us-east-1",
-            endpoint_url=self.url,
-            aws_access_key_id="test",
-            aws_secret_access_key="test",
-            config=botocore.config.Config(retries={"total_max_attempts": 1}),
+            endpoint_url=options.get("url", self.url),
+            aws_access_key_id=keys["AccessKeyId"],
+            aws_secret_access_key=keys["SecretAccessKey"],
+            aws_session_token=keys["Token"],
+            config=botocore.config.Config(
+                retries={"total_max_attempts": options.get("attempts", self.attempts)}
+            ),
         )
 
     def instances(self) -> dict:
@@ -128,39 +135,38 @@ class Group:
         return self.describe(instance_id)[0]["State"]["Name"]
 
 
-@pytest.fixture(scope="session")
-def region(tmp_path_factory):
-    state = tmp_path_factory.mktemp("region")
-    network = Network()
-    region = Region(network.number, state)
-    command = [
-        sys.executable,
-        str(LAUNCHER),
-        "--address",
-        f"127.{network.number}.0.2",
-        "--state",
-        str(state),
-        "--network",
-        str(network.number),
-    ]
-    log = state / "launcher.log"
+@contextlib.contextmanager
+def serving(command: list, log: pathlib.Path, address: str, port: int, **variables: str):
+    """Runs a server in the folder of its log."""
     with open(log, "wb") as output:
+        environment = os.environ | {"AWS_EC2_METADATA_DISABLED": "true"} | variables
         process = subprocess.Popen(
-            command,
-            stdout=output,
-            stderr=output,
-            env={**os.environ, "AWS_EC2_METADATA_DISABLED": "true"},
+            command, stdout=output, stderr=output, env=environment, cwd=log.parent
         )
     try:
         deadline = time.monotonic() + 60
         while True:
             try:
-                region.instances()
+                socket.create_connection((address, port)).close()
                 break
             except OSError:
                 assert process.poll() is None and time.monotonic() < deadline, log.read_text()
                 time.sleep(0.05)
-        yield region
+        yield
     finally:
         process.kill()
         process.wait()
+
+
+def launched(network: Network, state: pathlib.Path, *options: str, **variables: str):
+    address = f"127.{network.number}.0.2"
+    command = [sys.executable, LAUNCHER, "--address", address, "--state", state, *options]
+    command += ["--network", str(network.number)]
+    return serving(command, state / "launcher.log", address, 5000, **variables)
+
+
+@pytest.fixture(scope="session")
+def region(tmp_path_factory):
+    network, state = Network(), tmp_path_factory.mktemp("region")
+    with launched(network, state):
+        yield Region(network.number, state, attempts=1)

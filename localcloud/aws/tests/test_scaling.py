@@ -2,6 +2,7 @@
 
 import base64
 import json
+import urllib.request
 
 from test_corrections import refusal
 
@@ -132,3 +133,19 @@ def test_only_a_spot_notice_ends_with_a_termination(region):
     assert "noticeTime" in json.loads(notices["rebalance"])
     region.wait_for(victim, "shutting-down")
     assert len(group.members()) == 1 and victim not in group.members()
+
+
+def test_a_lost_zone_gets_no_instances_until_it_is_back(region):
+    def lose(seconds: int):
+        url = f"{region.url}/_keeper/zones/us-east-1b?seconds={seconds}"
+        urllib.request.urlopen(url, data=b"").close()
+
+    def zones() -> list[str]:
+        return sorted(one["Placement"]["AvailabilityZone"][-1] for one in group.describe())
+
+    group = region.group(2, zones=2)
+    lose(600)
+    assert zones() == ["a", "a"]
+    lose(0)
+    group.resize(3)
+    assert zones() == ["a", "a", "b"]

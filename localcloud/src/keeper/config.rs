@@ -16,12 +16,10 @@ pub struct Config {
     pub endpoint_url: String,
     /// Folder that instances get as `VP_COMPONENTS`.
     pub components: PathBuf,
-    /// Static credentials that the metadata services return.
-    pub access_key_id: String,
-    /// Secret of `access_key_id`.
-    pub secret_access_key: String,
     /// N of the region's network.
     pub network: u8,
     /// Instances are machines that boot this root file system (`make image`); `None`: processes.
     pub machines: Option<PathBuf>,
+    /// Machines have block devices as volumes, and a resolver.
+    pub is_strict: bool,
 }

@@ -36,6 +36,11 @@ impl Disk {
         self.folder.join("volumes")
     }
 
+    /// Describes its block devices (`devices`).
+    pub fn block_devices(&self) -> PathBuf {
+        self.folder.join("block")
+    }
+
     /// Output of the boot program and its children.
     pub fn console(&self) -> PathBuf {
         self.folder.join("console.log")

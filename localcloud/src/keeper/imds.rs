@@ -46,6 +46,7 @@ impl Imds {
     /// Listens on `address`, which includes the port.
     pub async fn serve(config: Config, instance: Listed, address: &str) -> anyhow::Result<Self> {
         let listener = crate::listen(address).await.context("metadata service")?;
+        listener.set_ttl(instance.hop_limit).context("metadata service")?;
         let token = uuid::Uuid::new_v4().to_string();
         let instance = watch::Sender::new(instance);
         let service = Arc::new(Service { config, instance: instance.subscribe(), token });
@@ -107,24 +108,16 @@ fn content(config: &Config, instance: &Listed, path: &str) -> Option<Vec<u8>> {
         "meta-data/placement/region" => config.aws_region.clone(),
         // The name of the instance's role, and below it the role's credentials.
         "meta-data/iam/security-credentials" => "vp".to_owned(),
-        "meta-data/iam/security-credentials/vp" => credentials(config),
+        "meta-data/iam/security-credentials/vp" => credentials(instance),
         _ => instance.notices.get(path)?.clone(),
     };
     Some(text.into_bytes())
 }
 
-/// Static credentials with an expiry far in the future, which SDKs require.
-fn credentials(config: &Config) -> String {
-    serde_json::json!({
-        "Code": "Success",
-        "LastUpdated": "2020-01-01T00:00:00Z",
-        "Type": "AWS-HMAC",
-        "AccessKeyId": config.access_key_id,
-        "SecretAccessKey": config.secret_access_key,
-        // The S3 gateway refuses a session token together with permanent keys. SDKs treat an empty
-        // token as none.
-        "Token": "",
-        "Expiration": "2099-01-01T00:00:00Z",
-    })
-    .to_string()
+fn credentials(instance: &Listed) -> String {
+    let mut answer = serde_json::json!(instance.keys);
+    answer["Code"] = "Success".into();
+    answer["Type"] = "AWS-HMAC".into();
+    answer["LastUpdated"] = "2020-01-01T00:00:00Z".into();
+    answer.to_string()
 }

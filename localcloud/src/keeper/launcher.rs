@@ -12,7 +12,7 @@ use vp_cloud::ec2::GROUP_TAG;
 pub const DEFAULT_IMAGE: &str = "images/default";
 
 /// An instance as the control API lists it.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub struct Listed {
     pub id: String,
     /// `pending`, `running`, `shutting-down`, `terminated`, `stopped`.
@@ -29,6 +29,12 @@ pub struct Listed {
     pub volumes: Vec<String>,
     /// Metadata that change while the instance runs: path below `/latest/` → content.
     pub notices: BTreeMap<String, String>,
+    /// The keys of its role, with the names that the metadata service gives them.
+    pub keys: BTreeMap<String, String>,
+    /// The time to live of the metadata service's packets. With 1 they reach no pod.
+    pub hop_limit: u32,
+    /// Its security groups, as a script for nft.
+    pub firewall: Option<String>,
 }
 
 impl Listed {

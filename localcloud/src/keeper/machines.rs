@@ -24,6 +24,7 @@ use tokio::process::Command;
 
 use super::cgroup::Cgroup;
 use super::config::Config;
+use super::devices;
 use super::disk::Disk;
 use super::launcher::Listed;
 use super::mode::Mode;
@@ -38,7 +39,8 @@ const SPAWN_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(5);
 /// The first program of a machine. It waits for the keeper's "go" and then starts systemd.
 const PRE_INIT: &str = "read -r go && exec </dev/null && ip link set lo up \
-    && ip address add \"$1\" dev eth0 && ip link set eth0 up && exec /sbin/init";
+    && ip address add \"$1\" dev eth0 && ip link set eth0 up \
+    && { [ ! -d /var/block ] || mount --bind /var/block /sys/block; } && exec /sbin/init";
 
 /// Arguments of `machine-init`, in `instances/ID/machine.json`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -71,8 +73,10 @@ impl Machines<'_> {
     fn write_settings(&self, upper: &Path, instance: &Listed) -> std::io::Result<()> {
         std::fs::create_dir_all(upper.join("etc/vp"))?;
         std::fs::write(upper.join("etc/hostname"), format!("{}\n", hostname(instance)))?;
-        // A local region has no DNS server, but CoreDNS needs the address of one.
-        std::fs::write(upper.join("etc/resolv.conf"), "nameserver 127.0.0.1\n")?;
+        // Only a strict region has a DNS server, but CoreDNS always needs the address of one.
+        let resolver =
+            if self.config.is_strict { self.network().services() } else { "127.0.0.1".to_owned() };
+        std::fs::write(upper.join("etc/resolv.conf"), format!("nameserver {resolver}\n"))?;
         let region = &self.config.aws_region;
         let endpoint = format!("http://{}", self.metadata(instance));
         let environment =
@@ -112,8 +116,14 @@ impl Machines<'_> {
         command.push(format!("--machine={}", hostname(instance)));
         command.push(format!("--bind={}:/var/lib/vp", text(&disk.root())));
         command.push(format!("--bind={}:/var/lib/vp/volumes", text(&disk.volumes())));
-        // The links in the folder above point here (`Disk::link_volumes`).
-        command.push(format!("--bind={}:/var/volumes", text(&volumes)));
+        if self.config.is_strict {
+            // `PRE_INIT` mounts it again, because systemd-nspawn makes /sys after these mounts.
+            std::fs::create_dir_all(disk.block_devices())?;
+            command.push(format!("--bind-ro={}:/var/block", text(&disk.block_devices())));
+        } else {
+            // The links in the folder above point here (`Disk::link_volumes`).
+            command.push(format!("--bind={}:/var/volumes", text(&volumes)));
+        }
         command.extend(cgroup.binds());
         let address = format!("{}/16", instance.address);
         command.extend(["--", "/bin/sh", "-c", PRE_INIT, "pre-init", &address].map(str::to_owned));
@@ -184,6 +194,26 @@ impl Mode for Machines<'_> {
             input.write_all(b"go\n").await.context("releasing PID 1")?;
         }
         Ok(())
+    }
+
+    async fn set_volumes(&self, state: &Path, disk: &Disk, ids: &[String]) -> anyhow::Result<()> {
+        if self.config.is_strict {
+            return devices::reconcile(state, disk, ids).await;
+        }
+        disk.link_volumes(state, ids)
+    }
+
+    async fn set_firewall(&self, disk: &Disk, script: &str) -> anyhow::Result<()> {
+        let applied = disk.folder.join("firewall.nft");
+        let is_new = !std::fs::read_to_string(&applied).is_ok_and(|old| old == script);
+        let Some(init) = disk.init()?.filter(|init| is_new && process::alive(init)) else {
+            return Ok(());
+        };
+        // With the machine's own nft, because the host needs none.
+        let mut nft = Command::new("nsenter");
+        nft.args(["--net", "--mount", "--target", &init.pid.to_string(), "/usr/sbin/nft", script]);
+        crate::output_of(&mut nft).await?;
+        Ok(std::fs::write(applied, script)?)
     }
 
     async fn terminate(&self, disk: &Disk, instance: &Listed) -> anyhow::Result<()> {

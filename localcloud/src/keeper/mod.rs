@@ -3,13 +3,14 @@
 //! left. `mode` implements instances. The keeper's only state is on their disks.
 //!
 //! ```text
-//! control API --list, once a second--> keeper --> disk, volume links, IMDS
+//! control API --list, once a second--> keeper --> disk, volumes, IMDS
 //!                                             --> mode: cgroup --> instance-init (PID 1) --> boot
 //! control API <-----"terminated"------ keeper <-- mode: PID 1's pidfd: no process is left
 //! ```
 
 pub mod cgroup;
 pub mod config;
+pub mod devices;
 pub mod disk;
 pub mod imds;
 pub mod launcher;
@@ -116,11 +117,10 @@ impl<M: Mode> Keeper<M> {
         }
     }
 
-    /// Updates volumes and metadata service, and boots the instance if it was never booted.
+    /// Updates metadata, firewall and volumes, and boots the instance if it was never booted.
     async fn update(&mut self, instance: &Listed) -> anyhow::Result<()> {
         let disk = Disk::of(&self.state, &instance.id);
         disk.prepare()?;
-        disk.link_volumes(&self.state, &instance.volumes)?;
         let Listed { id, address, zone, .. } = instance;
         if let Some(service) = self.services.get(id) {
             service.update(instance);
@@ -129,6 +129,10 @@ impl<M: Mode> Keeper<M> {
             let service = Imds::serve(self.config.clone(), instance.clone(), &listen).await?;
             self.services.insert(id.clone(), service);
         }
+        if let Some(script) = &instance.firewall {
+            self.mode.set_firewall(&disk, script).await?;
+        }
+        self.mode.set_volumes(&self.state, &disk, &instance.volumes).await?;
         let Some(init) = disk.init()? else {
             self.mode.boot(&disk, instance).await?;
             info!(instance = id, address, zone, "instance booted");
@@ -150,7 +154,7 @@ impl<M: Mode> Keeper<M> {
             disk.mark_never_boot()?;
         }
         self.mode.terminate(&disk, instance).await?;
-        disk.link_volumes(&self.state, &[])?;
+        self.mode.set_volumes(&self.state, &disk, &[]).await?;
         self.launcher.confirm_terminated(&instance.id).await
     }
 }
@@ -216,9 +220,8 @@ mod tests {
             endpoint_url: control_api(mode.calls.clone()).await,
             components: state.join("components"),
             network: 20,
-            access_key_id: "test".to_owned(),
-            secret_access_key: "test".to_owned(),
             machines: None,
+            is_strict: false,
         };
         Keeper {
             launcher: Launcher::new(&config.endpoint_url),
@@ -238,10 +241,8 @@ mod tests {
             instance_type: "t3.small".to_owned(),
             zone: "eu-central-1a".to_owned(),
             address: "127.0.0.1".to_owned(),
-            user_data: String::new(),
-            tags: BTreeMap::new(),
-            volumes: Vec::new(),
-            notices: BTreeMap::new(),
+            hop_limit: 1,
+            ..Listed::default()
         }]
     }
 

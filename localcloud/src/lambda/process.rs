@@ -122,7 +122,7 @@ fn start(
         }
         command
     };
-    command.env("TMPDIR", inherit(&temporary)?);
+    command.envs(&function.keys).env("TMPDIR", inherit(&temporary)?);
     if geteuid().is_root() {
         std::os::unix::fs::chown(&temporary, Some(NOBODY), Some(NOBODY))?;
         command.uid(NOBODY).gid(NOBODY);

@@ -70,7 +70,7 @@ pub(super) async fn wanted(
         aws: user_data::Aws {
             region: record.aws_region.clone(),
             endpoint_url: Some(record.endpoint_url.clone()),
-            s3_endpoint_url: Some(record.s3_endpoint_url.clone()),
+            s3_endpoint_url: Some(record.s3_url_of_instances()),
         },
     })
 }

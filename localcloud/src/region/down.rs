@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 
 use super::record::MARK;
-use super::services::{CONTROL_API, KEEPER, LAMBDA, LOAD_BALANCER, S3};
+use super::services::{CONTROL_API, KEEPER, LAMBDA, LOAD_BALANCER, RESOLVER, S3};
 use super::{DownOptions, Progress, Record, RecordedProcess, RegionError, Report, lock};
 use crate::keeper::disk::Disk;
-use crate::keeper::{cgroup, config::Config};
+use crate::keeper::{cgroup, config::Config, devices};
 use crate::lambda::process::RUNTIME_API;
 use crate::process;
 
@@ -77,11 +77,12 @@ pub async fn down(
     for nspawn in orphans(state, NSPAWN) {
         changed |= process::kill(&nspawn).await.context(doing)?;
     }
+    devices::release_all(state).await?;
     step.done(progress, changed);
 
     step = Step::begin(progress, "services");
     changed = false;
-    for service in [LOAD_BALANCER, LAMBDA, S3, CONTROL_API] {
+    for service in [LOAD_BALANCER, RESOLVER, LAMBDA, S3, CONTROL_API] {
         changed |= end(state, record.as_ref(), service).await.context(doing)?;
     }
     if let Some(record) = &record {
@@ -131,6 +132,7 @@ pub(super) fn orphans(state: &Path, name: &str) -> Vec<RecordedProcess> {
     let words = match name {
         CONTROL_API => vec!["launcher.py"],
         S3 => vec!["versitygw"],
+        RESOLVER => vec!["coredns"],
         NSPAWN => vec![NSPAWN],
         own => vec!["vp-localcloud", own],
     };

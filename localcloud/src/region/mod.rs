@@ -2,8 +2,8 @@
 //! `keeper`; what runs on them is in the image.
 //!
 //! ```text
-//! up: checks → state folder → control API → Lambda service → S3 → keeper → load balancer
-//!     → image → buckets → stack
+//! up: checks → state folder → control API → Lambda service → S3 → resolver → keeper
+//!     → load balancer → image → buckets → stack
 //! ```
 
 mod checks;

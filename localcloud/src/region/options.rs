@@ -16,6 +16,8 @@ pub struct UpOptions {
     pub aws_region: Option<String>,
     /// Only starts the services, for `vpctl cloud up`.
     pub is_empty: bool,
+    /// Enforces rights and security groups, and is slow (docs/aws.md). A region stays strict.
+    pub is_strict: bool,
     /// Size of the group `core`; `None`: as in the spec.
     pub nodes: Option<u32>,
     /// `min` and `max` of the group `workers`; `None`: as in the spec.
@@ -64,6 +66,7 @@ impl UpOptions {
             network: None,
             aws_region: None,
             is_empty: false,
+            is_strict: false,
             nodes: None,
             workers: None,
             instance_type: None,

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use vp_cloud::Endpoints;
 use vp_deploy::Names;
 
+use super::checks::S3_PORT;
 use super::{Network, RegionError};
 use crate::process::RecordedProcess;
 
@@ -31,6 +32,7 @@ pub struct Record {
     pub network: u8,
     /// Instances are machines, and the network is 10.N.0.0/16.
     pub machines: bool,
+    pub is_strict: bool,
     /// E.g. `us-east-1`.
     pub aws_region: String,
     pub lease_ms: u64,
@@ -67,6 +69,17 @@ impl Record {
     /// Where a service of the region listens, `address:port`.
     pub(super) fn service_address(&self, port: u16) -> String {
         format!("{}:{port}", self.addresses().services())
+    }
+
+    /// The name under which machines of a strict region reach S3. Only their resolver knows it.
+    pub fn s3_name(&self) -> Option<String> {
+        (self.is_strict && self.machines).then(|| format!("s3.{}.test", self.name))
+    }
+
+    /// S3's URL for instances.
+    pub fn s3_url_of_instances(&self) -> String {
+        let named = self.s3_name().map(|name| format!("http://{name}:{S3_PORT}"));
+        named.unwrap_or_else(|| self.s3_endpoint_url.clone())
     }
 
     pub fn path(state: &Path) -> PathBuf {

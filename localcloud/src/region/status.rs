@@ -61,6 +61,7 @@ impl Region {
             services::LAMBDA | services::LOAD_BALANCER => {
                 state.join(format!("{name}.json")).exists()
             }
+            services::RESOLVER => record.s3_name().is_some(),
             _ => true,
         };
         let services = services::SERVICES.into_iter().filter(|name| is_wanted(name)).map(|name| {

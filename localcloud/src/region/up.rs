@@ -4,10 +4,9 @@
 use std::collections::BTreeMap;
 use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::Path;
-use std::process::Stdio;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use tokio::process::Command;
 use vp_cloud::Session;
 use vp_config::ports::COORDINATOR_PORT;
@@ -17,13 +16,21 @@ use vp_jobs::keys;
 use super::checks::{self, CONTROL_API_PORT, LAMBDA_PORT, LOAD_BALANCER_PORT, S3_PORT};
 use super::down::{Step, orphans};
 use super::record::MARK;
-use super::services::{self, CONTROL_API, KEEPER, LAMBDA, LOAD_BALANCER, Ready, S3, Service};
+use super::services::{
+    self, CONTROL_API, KEEPER, LAMBDA, LOAD_BALANCER, RESOLVER, Ready, S3, Service,
+};
 use super::{Network, Record, Region, RegionError, Report, UpOptions, deploy, env, lock};
 use crate::keeper::config::Config as KeeperConfig;
 use crate::keeper::launcher::DEFAULT_IMAGE;
 use crate::keeper::machines;
 use crate::lambda::config as lambda;
 use crate::{balancer, process, read_json, write_json};
+
+const DNS_PORT: u16 = 53;
+
+/// The units of the disk for EC2 that mount volumes.
+const VOLUME_UNITS: [&str; 2] =
+    ["usr/lib/systemd/system/vp-volume@.service", "usr/lib/systemd/system/vp-role@.service.d"];
 
 /// How long the load balancer may take to stop.
 const END: Duration = Duration::from_secs(3);
@@ -83,6 +90,7 @@ pub(super) async fn up(options: &UpOptions, progress: Report<'_>) -> Result<Regi
         wanted.push(service);
     }
     wanted.push(s3(&record, options));
+    wanted.extend(resolver(&record, options).context("configuring the resolver")?);
     wanted.push(own(KEEPER, Ready::Holds(state.join("keeper.lock"))));
     if options.coordinators {
         let path = state.join("load-balancer.json");
@@ -120,7 +128,7 @@ pub(super) async fn up(options: &UpOptions, progress: Report<'_>) -> Result<Regi
     let image = state.join(DEFAULT_IMAGE);
     let mut changed = image_files(&image, options)
         .with_context(|| format!("making the image in {}", image.display()))?;
-    changed |= options.machines.is_some() && image_layer(&image, options).await?;
+    changed |= options.machines.is_some() && image_layer(&image, &record, options).await?;
     step.done(progress, changed);
     if options.is_empty {
         return Ok(Region { record, state });
@@ -162,6 +170,9 @@ fn still_fits(record: &Record, options: &UpOptions) -> Result<(), RegionError> {
         let kind = |machines| if machines { "machines" } else { "processes" };
         return differs("instances that are", kind(record.machines), kind(!record.machines));
     }
+    if options.is_strict && !record.is_strict {
+        return differs("rules that are", "lenient", "strict");
+    }
     if let Some(wanted) = options.aws_region.as_ref().filter(|name| **name != record.aws_region) {
         return differs("the AWS region", &record.aws_region, wanted);
     }
@@ -184,6 +195,7 @@ pub(super) fn new_record(options: &UpOptions, network: u8) -> Record {
         web_password: random(),
         network,
         machines: addresses.machines,
+        is_strict: options.is_strict,
         aws_region: options.aws_region.clone().unwrap_or_else(|| "us-east-1".to_owned()),
         lease_ms: options.lease_ms,
         endpoint_url: format!("http://{own}:{CONTROL_API_PORT}"),
@@ -247,17 +259,19 @@ fn image_files(folder: &Path, options: &UpOptions) -> std::io::Result<bool> {
 
 /// Creates the overlay's layer above the image's root file system: programs, roles and units of
 /// this clone, installed by `ami/install`. Created once, because running machines have it mounted.
-async fn image_layer(folder: &Path, options: &UpOptions) -> anyhow::Result<bool> {
+async fn image_layer(folder: &Path, record: &Record, options: &UpOptions) -> anyhow::Result<bool> {
     let layer = folder.join(machines::LAYER);
     if layer.exists() {
         return Ok(false);
     }
     let fresh = folder.join("system.new");
     let mut install = Command::new(options.image.join("install"));
-    install.arg(&fresh).arg(&options.programs).stdin(Stdio::null());
-    let output = install.output().await.context("ami/install")?;
-    let errors = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "ami/install could not make the image: {}", errors.trim());
+    crate::output_of(install.arg(&fresh).arg(&options.programs)).await?;
+    if record.is_strict {
+        let mut copy = Command::new("cp");
+        copy.current_dir(options.image.join("disk/root")).args(["--recursive", "--parents"]);
+        crate::output_of(copy.args(VOLUME_UNITS).arg(&fresh)).await?;
+    }
     std::fs::rename(&fresh, &layer).with_context(|| layer.display().to_string())?;
     Ok(true)
 }
@@ -270,8 +284,7 @@ fn keeper_config(record: &Record, options: &UpOptions) -> KeeperConfig {
         aws_region: record.aws_region.clone(),
         endpoint_url: record.endpoint_url.clone(),
         components: options.components.clone(),
-        access_key_id: record.access_key_id.clone(),
-        secret_access_key: record.secret_access_key.clone(),
+        is_strict: record.is_strict,
     }
 }
 
@@ -327,7 +340,7 @@ fn control_api(record: &Record, options: &UpOptions) -> Service {
     command.args(["--s3", &record.s3_endpoint_url]);
     command.args(["--balancer", &record.service_address(LOAD_BALANCER_PORT)]);
     command.env("AWS_DEFAULT_REGION", &record.aws_region).envs(env::for_aws(record));
-    command.arg("--state").arg(&options.state);
+    command.arg("--state").arg(&options.state).args(record.is_strict.then_some("--strict"));
     let ready = Ready::Listens(record.service_address(CONTROL_API_PORT));
     Service { name: CONTROL_API, command, ready }
 }
@@ -341,8 +354,27 @@ fn s3(record: &Record, options: &UpOptions) -> Service {
     if options.lambda {
         command.args(["--event-webhook-url", &format!("{}/events", record.lambda_endpoint_url)]);
     }
+    if record.is_strict {
+        // The control API serves it (localcloud/aws/strict/s3.py). versitygw works in `s3/`.
+        command.args(["--iam-standalone-endpoint", "../iam.sock"]);
+    }
     command.arg("posix").arg(options.state.join("s3"));
     Service { name: S3, command, ready: Ready::Listens(address) }
+}
+
+/// In the place of the VPC's resolver. It knows only the name of S3.
+fn resolver(record: &Record, options: &UpOptions) -> std::io::Result<Option<Service>> {
+    let Some(name) = record.s3_name() else { return Ok(None) };
+    let (address, file) = (record.addresses().services(), options.state.join("Corefile"));
+    let zones = format!(
+        "{name} {{\nbind {address}\nhosts /dev/null {{\n{address} {name}\n}}\n}}\n\
+         . {{\nbind {address}\ntemplate ANY ANY {{\nrcode NXDOMAIN\n}}\n}}\n"
+    );
+    std::fs::write(&file, zones)?;
+    let mut command = command(&options.components.join("bin/coredns"), &options.state);
+    command.arg("-conf").arg(file);
+    let ready = Ready::Listens(record.service_address(DNS_PORT));
+    Ok(Some(Service { name: RESOLVER, command, ready }))
 }
 
 fn balancer_config(record: &Record, options: &UpOptions) -> balancer::Config {

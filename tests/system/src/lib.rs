@@ -24,6 +24,7 @@ pub mod operator;
 pub mod region;
 pub mod scenarios;
 pub mod slots;
+pub mod strict;
 pub mod topics;
 pub mod writers;
 
@@ -32,10 +33,14 @@ pub use vp_chaos::{observer, wait_until};
 
 /// The body of an HTTP answer with status 200.
 pub fn get(address: &str, path: &str) -> anyhow::Result<String> {
+    request("GET", address, path)
+}
+
+fn request(method: &str, address: &str, path: &str) -> anyhow::Result<String> {
     const TIMEOUT: Duration = Duration::from_secs(10);
     let mut connection = TcpStream::connect_timeout(&address.parse()?, TIMEOUT)?;
     connection.set_read_timeout(Some(TIMEOUT))?;
-    write!(connection, "GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n")?;
+    write!(connection, "{method} {path} HTTP/1.0\r\nHost: {address}\r\n\r\n")?;
     let mut answer = String::new();
     connection.read_to_string(&mut answer)?;
     let (head, body) = answer.split_once("\r\n\r\n").unwrap_or_default();

@@ -143,11 +143,14 @@ impl Region {
         env[name].as_str().map(str::to_owned).with_context(|| format!("{name} is not exported"))
     }
 
-    /// Runs a program with the exports of `vpctl dev env`. Returns its output.
+    /// Runs a program with the exports of `vpctl dev env`. Returns its output. The command's own
+    /// variables stay.
     pub fn run_client(&self, command: &mut Command) -> anyhow::Result<String> {
         let exports = self.json(&["dev", "env"])?;
         for (name, value) in exports.as_object().context("no exported variables")? {
-            command.env(name, value.as_str().unwrap_or_default());
+            if command.get_envs().all(|(own, _)| own != name.as_str()) {
+                command.env(name, value.as_str().unwrap_or_default());
+            }
         }
         let output = command.output()?;
         let text = String::from_utf8_lossy(&output.stdout).trim().to_owned();
@@ -157,10 +160,11 @@ impl Region {
     }
 
     /// Runs a test file of `web/` against this region.
-    pub fn run_browser_test(&self, file: &str) -> anyhow::Result<()> {
+    pub fn run_browser_test(&self, file: &str, variables: &[(&str, &str)]) -> anyhow::Result<()> {
         let mut node = Command::new(components().join("node/bin/node"));
         node.args(["--test", file])
             .current_dir(repository().join("web"))
+            .envs(variables.iter().copied())
             .env("VP_COMPONENTS", components())
             .env("VPCTL", programs().join("vpctl"));
         self.run_client(&mut node).map(drop)

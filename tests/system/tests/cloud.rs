@@ -14,22 +14,26 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use vp_system_tests::Region;
 use vp_system_tests::region::{Answer, programs, sample};
+use vp_system_tests::{strict::Holders, wait_until};
 use vp_testkit::repository;
 
 const JOB_LIMIT: Duration = Duration::from_secs(300);
+/// For instances to come or go, in a strict region on two cores.
+const CHANGE_LIMIT: Duration = Duration::from_secs(600);
 
 /// An operator's folder.
 struct Operator {
     region: Region,
     folder: PathBuf,
-    /// The container's instances are machines with Kubernetes, the others processes.
+    /// The container's instances are machines in a strict region, the others processes.
     uses_container: bool,
 }
 
 impl Operator {
     fn new(uses_container: bool) -> Self {
         let instances = if uses_container { "machines" } else { "processes" };
-        let options = ["--empty", "--aws-region", "eu-west-1", "--instances", instances];
+        let mut options = vec!["--empty", "--aws-region", "eu-west-1", "--instances", instances];
+        options.extend(uses_container.then_some("--strict"));
         let region = Region::up("cloud", &options).unwrap();
         let (folder, record) = (region.scratch().join("deploy"), region.record());
         fs::create_dir(&folder).unwrap();
@@ -45,15 +49,34 @@ impl Operator {
         operator
     }
 
+    /// Writes temporary keys of a strict region into `.env`.
+    fn sign_in(&self, seconds: u64) {
+        let keys = self.region.control("POST", &format!("keys?seconds={seconds}")).unwrap();
+        let keys = keys.as_object().unwrap().iter();
+        let lines = keys.map(|(name, value)| format!("{name}={}\n", value.as_str().unwrap()));
+        fs::write(self.folder.join(".env"), lines.collect::<String>()).unwrap();
+    }
+
+    /// Lets the `vpctl` of [`Region`] use the certificate that `cloud up` has saved.
+    fn share_certificate(&self) {
+        let (operators, name) =
+            (self.region.state().join("trust/operators"), self.region.record().name);
+        fs::create_dir_all(&operators).unwrap();
+        std::os::unix::fs::symlink(self.folder.join(".vp").join(name), operators.join("admin"))
+            .unwrap();
+    }
+
     /// `groups` is the content of this key.
     fn configure(&self, groups: &str) {
         let record = self.region.record();
         let [first, second] = record.addresses().prefix();
         let config = format!(
             "name: {}\nregion: eu-west-1\nnetwork: \"{first}.{second}\"\n\
-             operators: {first}.0.0.0/8\nkubernetes: {}\nlease_ms: 4000\n\
+             operators: {}/32\nkubernetes: {}\nlease_ms: 4000\n\
              groups: {{{groups}}}\nssh_path: key.pem\n",
-            record.name, self.uses_container
+            record.name,
+            record.addresses().services(),
+            self.uses_container
         );
         fs::write(self.folder.join("config.yaml"), config).unwrap();
     }
@@ -85,8 +108,15 @@ impl Operator {
                        --pull never --network host --ulimit nofile=1024:1024 \
                        --ulimit nproc=4096:4096 --env AWS_ENDPOINT_URL* --volume";
         command.args(options.split(' ')).arg(format!("{}:/deploy", self.folder.display()));
+        let record = self.region.record();
+        command.arg("--add-host").arg(format!(
+            "{}:{}",
+            record.s3_name().unwrap(),
+            record.addresses().services()
+        ));
         command.args(["localhost/vp", "vpctl"]);
-        (command, &[])
+        // The container has its own release, until `release` has made another.
+        (command, if self.folder.join("disk.img").exists() { &["--release", "."] } else { &[] })
     }
 
     /// Runs `vpctl cloud`, and types `input`.
@@ -95,7 +125,7 @@ impl Operator {
         let (mut command, options) = self.vpctl();
         command.args(["-o", "json", "cloud"]).args(options).args(arguments.split(' '));
         command.current_dir(&self.folder).env("AWS_ENDPOINT_URL", &record.endpoint_url);
-        command.env("AWS_ENDPOINT_URL_S3", &record.s3_endpoint_url);
+        command.env("AWS_ENDPOINT_URL_S3", record.s3_url_of_instances());
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
         // A command that asks nothing may have ended.
@@ -129,6 +159,13 @@ impl Operator {
         values
     }
 
+    fn down(&self) {
+        assert_eq!(self.run("down --yes")["buckets"].as_array().unwrap().len(), 3);
+        // A strict region may repeat the answers that `down` got.
+        let is_free = || Ok((self.paid_for() == [0; 4]).then_some(()));
+        wait_until("only the buckets are left", Duration::from_secs(30), is_free).unwrap();
+    }
+
     /// The numbers of the cluster's instances, volumes, images and snapshots.
     fn paid_for(&self) -> [usize; 4] {
         let (ec2, name) = (self.region.ec2(), self.region.record().name);
@@ -149,15 +186,57 @@ fn succeed(command: &mut Command) {
 
 #[test]
 #[ignore = "needs root, and the container of tests/container/build: run make test-all"]
-fn with_machines_the_container_deploys_a_cluster_and_removes_it() {
+fn with_machines_the_container_runs_the_whole_life_of_a_cluster_in_a_strict_region() {
     let operator = Operator::new(true);
+    let region = &operator.region;
+    let holders = Holders::watch(region);
+    operator.sign_in(20);
+    operator.refused("up --yes", "", "the keys have expired");
+    operator.sign_in(24 * 3600);
     // `up` ends with a video, so the zips have run.
-    assert_eq!(operator.run("up --yes")["user"], "admin");
-    assert_eq!(operator.run("shell vpctl -o json status")["health"], "healthy");
+    let up = operator.run("up --yes");
+    operator.share_certificate();
     let nodes = operator.run("shell kubectl get nodes -o json");
     assert_eq!(nodes["items"].as_array().unwrap().len(), 3);
-    assert_eq!(operator.run("down --yes")["buckets"].as_array().unwrap().len(), 3);
-    assert_eq!(operator.paid_for(), [0; 4]);
+    let user = [("VP_WEB_USER", "admin"), ("VP_WEB_PASSWORD", up["password"].as_str().unwrap())];
+    region.run_browser_test("tests/upload.test.ts", &user).unwrap();
+    let (volumes, submit) = (region.volumes().unwrap(), || region.submit("clip-10s.mp4", "web"));
+    let mut jobs = vec![submit().unwrap()];
+    let hashes = region.wait_job(&jobs[0], JOB_LIMIT).unwrap();
+
+    for workers in [2, 1] {
+        jobs.push(submit().unwrap());
+        region.scale_workers(workers, workers).unwrap();
+        region.wait_size("workers", workers, CHANGE_LIMIT).unwrap();
+    }
+
+    jobs.push(submit().unwrap());
+    let old = operator.of_instances("image");
+    operator.release("second");
+    operator.run("up --yes");
+    let new = operator.of_instances("image");
+    assert!(new.len() == 1 && new != old, "{old:?} became {new:?}");
+
+    let zone = region.instance(&region.holder("stream-1").unwrap()).unwrap().zone;
+    region.control("POST", &format!("zones/{zone}?seconds=3600")).unwrap();
+    let is_empty = || Ok(region.instances()?.iter().all(|one| one.zone != zone).then_some(()));
+    wait_until("the zone has no instance", CHANGE_LIMIT, is_empty).unwrap();
+    jobs.push(submit().unwrap());
+    region.wait_job(jobs.last().unwrap(), CHANGE_LIMIT).unwrap();
+    region.control("POST", &format!("zones/{zone}?seconds=0")).unwrap();
+    region.wait_healthy(CHANGE_LIMIT).unwrap();
+    assert_eq!(region.volumes().unwrap(), volumes);
+
+    jobs.push(submit().unwrap());
+    operator.down();
+    assert_eq!(operator.run("up --yes")["password"], up["password"]);
+    jobs.push(submit().unwrap());
+    for job in &jobs {
+        assert_eq!(region.wait_job(job, JOB_LIMIT).unwrap(), hashes);
+    }
+    operator.down();
+    holders.end().unwrap();
+    region.ensure_rights_sufficed().unwrap();
 }
 
 #[test]
@@ -207,8 +286,7 @@ fn a_cluster_is_deployed_changed_removed_and_deployed_again_with_its_videos() {
     );
 
     let open = region.submit("clip-10s.mp4", "web").unwrap();
-    assert_eq!(operator.run("down --yes")["buckets"].as_array().unwrap().len(), 3);
-    assert_eq!(operator.paid_for(), [0; 4]);
+    operator.down();
     assert_ne!(region.json(&["jobs", "show", &open]).unwrap()["state"], "done");
     assert_eq!(operator.run("up --yes")["password"], first["password"]);
     for job in [before, open] {

@@ -91,6 +91,7 @@ fn up_options(flags: &ContextArguments, given: &UpArguments) -> Result<UpOptions
     options.set_instances(given.instances.map(|kind| kind == InstanceKind::Machines));
     options.aws_region.clone_from(&given.aws_region);
     options.is_empty = given.empty;
+    options.is_strict = given.strict;
     options.nodes = given.nodes;
     options.workers = given.workers;
     options.instance_type.clone_from(&given.instance_type);
@@ -134,6 +135,10 @@ async fn up(options: &UpOptions, screen: &Screen, wait: Option<Duration>) -> Exi
     );
     if let Some(address) = &options.listen {
         text += &format!("        also served on {address}, for other machines\n");
+    }
+    if let Some(name) = region.record().s3_name() {
+        let address = region.record().addresses().services();
+        text += &format!("        a browser needs this line in /etc/hosts: {address} {name}\n");
     }
     if region.kubernetes_address().is_none() {
         text.push_str(

@@ -176,7 +176,7 @@ fn a_video_is_converted(region: &Region) -> anyhow::Result<()> {
 
 fn rolling_update(region: &Region) -> anyhow::Result<()> {
     let visitor = Visitor::begin(region)?;
-    region.run_browser_test("tests/rolling-update.test.ts")?;
+    region.run_browser_test("tests/rolling-update.test.ts", &[])?;
     let visit = visitor.end()?;
     ensure!(visit.failed == 0, "requests failed during the update: {visit:?}");
     Ok(())

@@ -13,7 +13,7 @@ use crate::JOB_LIMIT;
 
 /// `web/tests/region.test.ts` moves the page's instances meanwhile.
 pub fn web_page(region: &Region) -> anyhow::Result<()> {
-    region.run_browser_test("tests/region.test.ts")
+    region.run_browser_test("tests/region.test.ts", &[])
 }
 
 const APPLICATION: &str = r#"

@@ -104,7 +104,7 @@ impl Cloud {
             credentials: Some((keys.access_key.clone(), keys.secret_key.clone())),
             ..Endpoints::default()
         };
-        let session = Session::load_with_token(endpoints, keys.token.clone()).await;
+        let session = Session::for_deployment(endpoints, keys.token.clone()).await;
         let account = account::account(session.shared()).await?;
         let names = Names { cluster: config.name.clone(), account, region: config.region.clone() };
         Ok(Self { deployment: Deployment::new(names, &session), folder, config, keys, session })

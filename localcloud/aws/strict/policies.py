@@ -1,0 +1,33 @@
+"""Evaluates identity policies of IAM, as far as the template uses them.
+
+Anything else raises an error, so that no part of a policy is ignored.
+"""
+
+from collections.abc import Iterable
+from fnmatch import fnmatchcase
+
+ELEMENTS = {"Effect", "Action", "Resource", "Condition"}
+
+
+def allows(statements: Iterable[dict], action: str, resource: str, context: dict[str, str]) -> bool:
+    """`resource` is an ARN, or `*` for an action without resources. `context` has the request's
+    condition keys.
+    """
+    return any(_matches(statement, action, resource, context) for statement in statements)
+
+
+def _matches(statement: dict, action: str, resource: str, context: dict[str, str]) -> bool:
+    condition = statement.get("Condition", {})
+    is_known = statement.keys() <= ELEMENTS and condition.keys() <= {"StringEquals"}
+    if not is_known or statement["Effect"] != "Allow":
+        raise NotImplementedError(f"A local region cannot evaluate {statement}")
+    wanted = condition.get("StringEquals", {})
+    return (
+        any(fnmatchcase(action.lower(), one.lower()) for one in _list(statement["Action"]))
+        and any(fnmatchcase(resource, one) for one in _list(statement["Resource"]))
+        and all(context.get(key) in _list(values) for key, values in wanted.items())
+    )
+
+
+def _list(value: str | list[str]) -> list[str]:
+    return value if isinstance(value, list) else [value]

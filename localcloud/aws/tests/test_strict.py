@@ -1,0 +1,219 @@
+"""The strict region, with the template that ships and the real S3 server."""
+
+import json
+import os
+import pathlib
+import time
+import urllib.request
+from collections import Counter
+
+import pytest
+from botocore.exceptions import ClientError
+
+from conftest import LAUNCHER, Network, Region, launched, serving
+from test_stacks import Stack
+
+COMPONENTS = os.environ.get("VP_COMPONENTS") or LAUNCHER.parents[2] / "build/components"
+# Enough for an outage.
+ATTEMPTS = 10
+
+
+def until(what: str, condition):
+    deadline = time.monotonic() + 60
+    while not (found := condition()):
+        assert time.monotonic() < deadline, what
+        time.sleep(0.2)
+    return found
+
+
+class Cluster:
+    """A running stack with one instance in `core-1` and one in `workers`. None of them boots."""
+
+    def __init__(self, region: Region, s3_url: str):
+        self.region, self.s3_url, self.stack = region, s3_url, Stack(region)
+        assert self.stack.update() == "UPDATE_COMPLETE", self.stack.failures()
+        self.ec2, self.name = self.stack.ec2, self.stack.name
+        for group in ("core-1", "workers"):
+            name = f"{self.name}-{group}"
+            self.stack.autoscaling.set_desired_capacity(
+                AutoScalingGroupName=name, DesiredCapacity=1
+            )
+
+    def member(self, group: str) -> dict:
+        def running():
+            for one in self.region.instances().values():
+                is_member = one["tags"]["aws:autoscaling:groupName"] == f"{self.name}-{group}"
+                if is_member and one["state"] == "running":
+                    return one
+            return None
+
+        return until(f"{group} has an instance", running)
+
+    def client(self, group: str, service: str):
+        url = self.s3_url if service == "s3" else self.region.url
+        return self.region.client(service, self.member(group)["keys"], url=url)
+
+    def bucket(self, purpose: str) -> str:
+        return f"{self.name}-{purpose}-123456789012-us-east-1"
+
+    def ask(self, path: str, method: str = "GET") -> dict:
+        request = urllib.request.Request(f"{self.region.url}/_keeper/{path}", method=method)
+        with urllib.request.urlopen(request) as answer:
+            return json.load(answer)
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    network, state = Network(), tmp_path_factory.mktemp("strict")
+    address = f"127.{network.number}.0.2"
+    s3_url = f"http://{address}:7070"
+    (state / "s3").mkdir()
+    s3 = [pathlib.Path(COMPONENTS, "bin/versitygw"), "--port", f"{address}:7070"]
+    s3 += ["--iam-standalone-endpoint", "../iam.sock", "posix", state / "s3"]
+    root = {"AWS_ACCESS_KEY_ID": "root", "AWS_SECRET_ACCESS_KEY": "secret"}
+    with (
+        launched(network, state, "--strict", "--s3", s3_url, **root),
+        serving(
+            s3, state / "s3.log", address, 7070, ROOT_ACCESS_KEY="root", ROOT_SECRET_KEY="secret"
+        ),
+    ):
+        yield Cluster(Region(network.number, state, ATTEMPTS), s3_url)
+
+
+def test_a_worker_reaches_neither_accounts_nor_ec2_nor_the_sealing_key(cluster):
+    account = {"Bucket": cluster.bucket("cluster"), "Key": "web/users/ada.json"}
+    cluster.client("core-1", "s3").put_object(**account, Body=b"hash")
+    s3 = cluster.client("workers", "s3")
+    s3.put_object(Bucket=cluster.bucket("results"), Key="work/1", Body=b"segment")
+    with pytest.raises(ClientError, match="AccessDenied"):
+        s3.get_object(**account)
+    with pytest.raises(ClientError, match="UnauthorizedOperation"):
+        cluster.client("workers", "ec2").describe_instances()
+    secret = {"Name": f"/vp/{cluster.name}/sealing-key"}
+    cluster.region.client("ssm").put_parameter(**secret, Value="key", Type="SecureString")
+    cluster.client("coordinator-1", "ssm").get_parameter(**secret)
+    with pytest.raises(ClientError, match="AccessDenied"):
+        cluster.client("workers", "ssm").get_parameter(**secret)
+    report = cluster.ask("calls")
+    assert "WorkersRole may not call ec2:DescribeInstances on *" in report["denied"]
+    assert report["calls"]["WorkersRole"]["s3:PutObject"] == 1
+
+
+def test_a_coordinator_changes_only_what_has_the_tag_of_its_cluster(cluster):
+    ec2, core = cluster.client("coordinator-1", "ec2"), cluster.member("core-1")
+
+    def volume(client, owner: str) -> str:
+        tags = [{"ResourceType": "volume", "Tags": [{"Key": "vp:cluster", "Value": owner}]}]
+        made = client.create_volume(AvailabilityZone=core["zone"], Size=1, TagSpecifications=tags)
+        return made["VolumeId"]
+
+    with pytest.raises(ClientError, match="UnauthorizedOperation"):
+        volume(ec2, "other")
+    place = {"InstanceId": core["id"], "Device": "/dev/sdg"}
+    with pytest.raises(ClientError, match="UnauthorizedOperation"):
+        ec2.attach_volume(VolumeId=volume(cluster.ec2, "other"), **place)
+    ec2.attach_volume(VolumeId=volume(ec2, cluster.name), **place)
+    autoscaling = cluster.client("coordinator-1", "autoscaling")
+    autoscaling.update_auto_scaling_group(AutoScalingGroupName=f"{cluster.name}-workers", MaxSize=4)
+    with pytest.raises(ClientError, match="AccessDenied"):
+        autoscaling.update_auto_scaling_group(AutoScalingGroupName="other", MaxSize=4)
+
+
+def test_a_missing_object_is_403_for_a_role_that_may_not_list(cluster):
+    deployed = json.loads((cluster.region.state / "deployed.json").read_text())
+    (keys,) = (one["keys"] for one in deployed["functions"] if one["handler"] == "ingest")
+    keys = dict(zip(("AccessKeyId", "SecretAccessKey", "Token"), keys.values(), strict=True))
+    s3 = cluster.region.client("s3", keys, url=cluster.s3_url)
+    with pytest.raises(ClientError, match="NoSuchKey"):
+        s3.get_object(Bucket=cluster.bucket("results"), Key="jobs/1/plan.json")
+    with pytest.raises(ClientError, match="AccessDenied"):
+        s3.get_object(Bucket=cluster.bucket("cluster"), Key="kafka/brokers.json")
+
+
+def test_keys_need_their_token_and_expire(cluster):
+    keys = cluster.ask("keys?seconds=5", "POST").values()
+    keys = dict(zip(("AccessKeyId", "SecretAccessKey", "Token"), keys, strict=True))
+
+    def accepted(keys) -> list[bool]:
+        s3, sts = (
+            cluster.region.client("s3", keys, url=cluster.s3_url),
+            cluster.region.client("sts", keys),
+        )
+        calls = [lambda: s3.head_bucket(Bucket=cluster.bucket("uploads")), sts.get_caller_identity]
+        return [succeeds(call) for call in calls]
+
+    assert accepted(keys) == [True, True]
+    assert accepted(keys | {"Token": None}) == [False, False]
+    until("they expire", lambda: accepted(keys) == [False, False])
+
+
+def succeeds(call) -> bool:
+    try:
+        return bool(call())
+    except ClientError:
+        return False
+
+
+def test_instances_have_the_hop_limit_and_the_security_groups_of_the_template(cluster):
+    core, worker = cluster.member("core-1"), cluster.member("workers")
+    assert (core["hop_limit"], worker["hop_limit"]) == (2, 1)
+    functions = f"ip saddr {{ 127.{cluster.region.network}.0.2 }} tcp dport 9092-9092 accept"
+    assert functions in core["firewall"] and "dport" not in worker["firewall"]
+    assert core["address"] in worker["firewall"]
+
+
+def test_a_volume_is_listed_late_and_stays_attached_while_it_is_mounted(cluster):
+    core = cluster.member("core-1")
+    volume = cluster.ec2.create_volume(AvailabilityZone=core["zone"], Size=1)["VolumeId"]
+    place = {"VolumeId": volume, "InstanceId": core["id"], "Device": "/dev/sdf"}
+
+    def states() -> list[str]:
+        cluster.region.instances()
+        found = cluster.ec2.describe_volumes(Filters=[{"Name": "volume-id", "Values": [volume]}])
+        return [(one["Attachments"] or [one])[0]["State"] for one in found["Volumes"]]
+
+    assert states() == []
+    assert cluster.ec2.attach_volume(**place)["State"] == "attaching"
+    assert volume not in cluster.member("core-1")["volumes"]
+    until("the keeper attaches it", lambda: volume in cluster.member("core-1")["volumes"])
+    serial = cluster.region.state / "instances" / core["id"] / "block/loop1/device/serial"
+    serial.parent.mkdir(parents=True)
+    serial.write_text(volume.replace("-", ""))
+    cluster.ec2.detach_volume(**place)
+    assert volume not in cluster.member("core-1")["volumes"]
+    other = cluster.ec2.create_volume(AvailabilityZone=core["zone"], Size=1)["VolumeId"]
+    cluster.ec2.attach_volume(**place | {"VolumeId": other, "Device": "/dev/sdh"})
+    until("a later attachment is done", lambda: other in cluster.member("core-1")["volumes"])
+    assert cluster.ec2.detach_volume(**place)["State"] == "detaching"
+    serial.unlink()
+    until("it is detached", lambda: states() == ["available"])
+
+
+def test_ec2_throttles_and_gives_earlier_answers(cluster):
+    impatient, seen = cluster.region.client("ec2", attempts=1), Counter()
+    image = cluster.ec2.register_image(Name="changed")["ImageId"]
+
+    def has_all_kinds() -> bool:
+        now = str(time.monotonic())
+        try:
+            impatient.create_tags(Resources=[image], Tags=[{"Key": "at", "Value": now}])
+            (found,) = impatient.describe_images(ImageIds=[image])["Images"]
+            seen["current" if found["Tags"][0]["Value"] == now else "stale"] += 1
+        except ClientError as error:
+            seen[error.response["Error"]["Code"]] += 1
+        return seen.keys() == {"current", "stale", "RequestLimitExceeded"}
+
+    until("all kinds of answers were seen", has_all_kinds)
+
+
+def test_an_instance_runs_on_after_its_termination_began_and_its_address_is_reused(cluster):
+    first, region = cluster.member("core-1"), cluster.region
+    group = {"AutoScalingGroupName": f"{cluster.name}-core-1"}
+    cluster.stack.autoscaling.suspend_processes(**group, ScalingProcesses=["Launch"])
+    cluster.ec2.terminate_instances(InstanceIds=[first["id"]])
+    assert region.instances()[first["id"]]["state"] == "running"
+    region.wait_for(first["id"], "shutting-down")
+    region.confirm(first["id"])
+    cluster.stack.autoscaling.resume_processes(**group, ScalingProcesses=["Launch"])
+    second = cluster.member("core-1")
+    assert second["id"] != first["id"] and second["address"] == first["address"]

@@ -1,0 +1,70 @@
+//! A cluster of machines in the strict region. `VP_SCENARIO` chooses scenarios as in `system`.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use vp_system_tests::{Region, get, scenarios::Scenarios, strict::Holders, wait_until};
+
+const HEALED: Duration = Duration::from_secs(400);
+
+#[test]
+#[ignore = "needs root and the image: run make test-all"]
+fn with_machines_a_cluster_works_and_heals_with_the_rights_and_delays_of_aws() {
+    let options = ["--strict", "--instances", "machines", "--workers", "1"];
+    let region = Region::up("strict", &options).expect("a region starts");
+    let mut scenarios = Scenarios::on(&region);
+    scenarios.run("a browser uploads to S3 by its name, and plays the result", |region| {
+        region.run_browser_test("tests/upload.test.ts", &[])
+    });
+    scenarios.run("volumes are mounted devices", volumes_are_mounted);
+    scenarios.run("security groups close what the template does not open", ports_are_closed);
+    scenarios.run("a node is terminated: its slots move with their volumes", node_terminated);
+    scenarios.run("no role has lacked a right", Region::ensure_rights_sufficed);
+    scenarios.finish();
+}
+
+fn volumes_are_mounted(region: &Region) -> anyhow::Result<()> {
+    let volumes = region.volumes()?;
+    ensure!(volumes.len() == 9, "{volumes:?}");
+    for (slot, volume) in volumes {
+        let init = region.instance(&region.holder(&slot)?)?.pid.context("its holder runs")?;
+        let mounts = std::fs::read_to_string(format!("/proc/{init}/mounts"))?;
+        ensure!(mounts.contains(&format!("/var/lib/vp/volumes/{volume} ext4")), "{slot}: {mounts}");
+    }
+    Ok(())
+}
+
+fn ports_are_closed(region: &Region) -> anyhow::Result<()> {
+    let node = region.instance(&region.holder("zookeeper-1")?)?;
+    let address = node.address.context("it has an address")?;
+    let is_open = |port: u16| {
+        let place = format!("{address}:{port}").parse()?;
+        anyhow::Ok(std::net::TcpStream::connect_timeout(&place, Duration::from_secs(3)).is_ok())
+    };
+    ensure!(is_open(9092)?, "functions cannot reach Kafka");
+    ensure!(!is_open(2181)?, "ZooKeeper is open to the operator");
+    ensure!(get(&format!("{address}:7403"), "/metrics").is_err(), "the metrics are open");
+    Ok(())
+}
+
+/// The instance runs on while EC2 says `shutting-down`. The second time, a successor
+/// gets the address of the first victim.
+fn node_terminated(region: &Region) -> anyhow::Result<()> {
+    let (holders, volumes) = (Holders::watch(region), region.volumes()?);
+    let job = region.submit("clip-10s.mp4", "360p")?;
+    let first = region.instance(&region.holder("stream-1")?)?;
+    let core_of_zone = || {
+        let mut core = region.members("core")?.into_iter();
+        core.find(|one| one.zone == first.zone).context("the zone has no core node")
+    };
+    for _ in 0..2 {
+        let victim = core_of_zone()?.id;
+        region.kill_instance(&victim)?;
+        wait_until("it has ended", HEALED, || Ok(region.instance(&victim).err().map(drop)))?;
+        region.wait_healed(&victim, Instant::now(), HEALED)?;
+    }
+    ensure!(core_of_zone()?.address == first.address, "no address was reused");
+    region.wait_job(&job, HEALED)?;
+    ensure!(region.volumes()? == volumes, "a slot has another volume than in {volumes:?}");
+    holders.end()
+}

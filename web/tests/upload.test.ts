@@ -1,0 +1,30 @@
+// On a running region, which `eval "$(vpctl dev env)"` names. `make test-all` runs this in strict
+// regions, where S3 has another origin than the page.
+
+import assert from "node:assert/strict";
+import path from "node:path";
+import { after, test } from "node:test";
+import { choose, DESKTOP, openBrowser, signIn } from "./browser.ts";
+
+const { VP_WEB_URL = "", VP_WEB_USER = "", VP_WEB_PASSWORD = "", VP_COMPONENTS = "" } = process.env;
+
+const browser = await openBrowser();
+after(() => browser.close());
+
+test("a person uploads a video and plays the result", { timeout: 400_000 }, async () => {
+  const page = await browser.newPage({ viewport: DESKTOP });
+  await page.goto(VP_WEB_URL);
+  await signIn(page, VP_WEB_USER, VP_WEB_PASSWORD);
+  const part = page.waitForResponse(/partNumber=/);
+  await choose(page, path.join(VP_COMPONENTS, "samples/clip-10s.mp4"));
+  assert.match((await part).url(), /^http:\/\/s3\..*X-Amz-Security-Token=/);
+
+  const card = page
+    .locator("article", { has: page.getByRole("heading", { name: "clip-10s.mp4" }) })
+    .first();
+  await card.getByText("Done. 10 s of video").waitFor({ timeout: 300_000 });
+  await card.getByRole("button", { name: "Play clip-10s.mp4" }).click();
+  await page.waitForFunction(
+    () => (document.querySelector<HTMLVideoElement>(".player video")?.currentTime ?? 0) > 1,
+  );
+});
