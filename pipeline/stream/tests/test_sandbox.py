@@ -63,6 +63,15 @@ def test_an_ffmpeg_that_is_asked_to_stop_is_not_a_bad_video(tmp_path):
         ffmpeg.run(["ffmpeg", "-nostdin", *SILENCE, "-f", "null", "-"], guard(tmp_path, stop))
 
 
+def test_an_ffprobe_without_memory_is_not_a_bad_video(tmp_path, monkeypatch):
+    (tmp_path / "ffprobe").symlink_to("/bin/sh")
+    monkeypatch.setenv("PATH", str(tmp_path))
+    # The shell gets the arguments `-v error`, so it runs this file and prints it as errors.
+    (tmp_path / "error").write_text("exit 1 # Cannot allocate memory\n")
+    with pytest.raises(Exhausted, match="Cannot allocate memory"):
+        ffmpeg.probe([], guard(tmp_path))
+
+
 def test_the_time_limit_holds_for_a_program_that_closes_its_output(tmp_path, monkeypatch):
     (tmp_path / "ffprobe").symlink_to("/bin/sh")
     monkeypatch.setenv("PATH", str(tmp_path))

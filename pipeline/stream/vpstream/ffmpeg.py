@@ -23,7 +23,11 @@ NICE_NEAR = 10
 CRASHES = {signal.SIGSEGV, signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGILL}
 # Decoders compare the limit with the size of their buffers, whose sides are rounded up.
 PADDING_PIXELS = 1 << 20
-MACHINE = ("No space left on device", "Cannot allocate memory", "Input/output error")
+# Messages about the machine. ffprobe also reports a truncated file as an I/O error.
+MACHINE = {
+    "ffprobe": ["Cannot allocate memory"],
+    "ffmpeg": ["Cannot allocate memory", "No space left on device", "Input/output error"],
+}
 # Exit codes of the sandbox, of the dynamic linker, and of an ffmpeg that got SIGTERM or SIGINT.
 NOT_THE_VIDEO = (126, 127, 255)
 
@@ -71,7 +75,7 @@ def _check_end(program, code, errors):
     message = errors.read().decode("utf-8", "replace").strip()
     if -code in CRASHES:
         raise Crashed(f"{program} crashes on this file (signal {-code}).")
-    lacks_resources = program == "ffmpeg" and any(words in message for words in MACHINE)
+    lacks_resources = any(words in message for words in MACHINE[program])
     if code < 0 or code in NOT_THE_VIDEO or (code and lacks_resources):
         raise Exhausted(f"{program} ended with code {code}: {message[-500:]}")
     return message
