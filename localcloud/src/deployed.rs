@@ -33,6 +33,8 @@ pub struct Function {
     /// Variables with the keys of its role. Empty: it has the operator's.
     pub keys: BTreeMap<String, String>,
     pub timeout_s: u64,
+    /// The size of its `/tmp`. Only a strict region has a limit, and only root can enforce it.
+    pub disk_mib: Option<u64>,
     /// The queue's URL.
     pub queue: String,
     pub batch_size: u8,

@@ -2,6 +2,7 @@
 
 import { computed, signal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
+import { MAX_UPLOAD_GB } from "../service/upload-limit.ts";
 import { Announcements } from "./announce.tsx";
 import { call, signedOut } from "./api.ts";
 import { choose, dropped, objection } from "./files.ts";
@@ -162,7 +163,8 @@ function Drop({ isFirst }: { isFirst: boolean }) {
       <div>
         <b>{isOver.value ? "Drop to upload" : "Drop videos anywhere"}</b>
         <small>
-          Up to 200 GB per file. If you close this page, uploads resume when you come back.
+          Up to {MAX_UPLOAD_GB} GB per file. If you close this page, uploads resume when you come
+          back.
         </small>
       </div>
       <select

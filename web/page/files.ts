@@ -1,6 +1,8 @@
 // Files that the person chooses or drops. Where the browser gives a handle, the page can open the
 // file again after a reload.
 
+import { MAX_UPLOAD_GB } from "../service/upload-limit.ts";
+
 export interface Picked {
   file: File;
   handle?: FileSystemFileHandle;
@@ -78,8 +80,8 @@ async function folder(directory: FileSystemDirectoryHandle): Promise<Picked[]> {
  */
 export function objection(file: File): string | undefined {
   if (file.size === 0) return `"${file.name}" is empty. Check the file and choose it again.`;
-  if (file.size > 200e9)
-    return `"${file.name}" is larger than 200 GB. Split it, or make a smaller copy.`;
+  if (file.size > MAX_UPLOAD_GB * 1e9)
+    return `"${file.name}" is larger than ${MAX_UPLOAD_GB} GB. Split it, or make a smaller copy.`;
   if (OTHER_TYPE.test(file.type) && !VIDEO_NAME.test(file.name))
     return `"${file.name}" is not a video.`;
   return undefined;

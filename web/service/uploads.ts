@@ -10,9 +10,9 @@ import type { Quota, Reservation } from "./quota.ts";
 import { Refusal } from "./refusal.ts";
 import type { Origin, Part, Store } from "./s3.ts";
 import type { PartUrl, Upload, UploadedParts } from "./schema.ts";
+import { MAX_UPLOAD_GB } from "./upload-limit.ts";
 
 const MIB = 1024 ** 2;
-export const MAX_BYTES = 200 * 1000 ** 3;
 const MIN_PART = 8 * MIB;
 /** S3's limit. */
 const MAX_PARTS = 10_000;
@@ -53,11 +53,11 @@ export class Uploads {
         "empty-file",
         "This file is empty. Check the file and choose it again.",
       );
-    if (file.bytes > MAX_BYTES)
+    if (file.bytes > MAX_UPLOAD_GB * 1e9)
       throw new Refusal(
         413,
         "too-large",
-        "This file is larger than 200 GB. Split it, or make a smaller copy.",
+        `This file is larger than ${MAX_UPLOAD_GB} GB. Split it, or make a smaller copy.`,
       );
     const key = `${owner}/${randomUUID()}/${keyName(file.name)}`;
     const type = /^(video|audio|image)\/[\w.+-]+$/.test(file.type)

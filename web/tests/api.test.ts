@@ -61,7 +61,7 @@ test("a file that arrives in parts becomes a job, once", async () => {
 test("what cannot become a job is refused with a sentence", async () => {
   const cases = [
     [{ name: "a.mp4", bytes: 0, recipe: "web" }, "empty-file"],
-    [{ name: "a.mp4", bytes: 201e9, recipe: "web" }, "too-large"],
+    [{ name: "a.mp4", bytes: 51e9, recipe: "web" }, "too-large"],
     [{ name: "a.mp4", bytes: 1, recipe: "../x" }, "recipe-unknown"],
     [{ name: "", bytes: 1, recipe: "web" }, "bad-request"],
   ] as const;

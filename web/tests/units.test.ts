@@ -1,6 +1,7 @@
 // Rules without I/O.
 
 import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
 import { crc32 as nodeCrc32 } from "node:zlib";
 import { test } from "node:test";
 import { scaling, status } from "./status.ts";
@@ -13,6 +14,7 @@ import { Limiter } from "../service/limiter.ts";
 import { isAdmitted } from "../service/oidc.ts";
 import { attachment } from "../service/s3.ts";
 import { readSettings } from "../service/settings.ts";
+import { MAX_UPLOAD_GB } from "../service/upload-limit.ts";
 import { partBytes } from "../service/uploads.ts";
 import { isPrivate } from "../service/webhook.ts";
 import { day, position, size, span } from "../page/text.ts";
@@ -62,6 +64,12 @@ test("a file of any size has at most 10,000 parts of at least 5 MiB", () => {
     assert.ok(part >= 5 * 1024 ** 2 && Math.ceil(bytes / part) <= 10_000, `${bytes}: ${part}`);
   }
   assert.equal(partBytes(5e9), 8 * 1024 ** 2);
+});
+
+test("the largest upload leaves half of a worker's disk free", () => {
+  const template = readFileSync(new URL("../../deploy/cluster.yaml", import.meta.url), "utf8");
+  const diskGib = /WorkersTemplate:.*?VolumeSize: (\d+)/s.exec(template)?.[1];
+  assert.ok(2 * MAX_UPLOAD_GB <= Number(diskGib), diskGib);
 });
 
 test("a segment is finished when it has every output of the recipe", () => {

@@ -1,12 +1,14 @@
-"""The quota of vCPUs is that of a new account, and an instance's console is its real one. moto has
-no quotas of EC2, and one text for all consoles.
+"""The quota of vCPUs is that of a new account, an instance's console is its real one, and IAM has a
+policy simulator. moto has no quotas of EC2, one text for all consoles, and no simulator.
 """
 
 import pathlib
+from fnmatch import fnmatchcase
 
 from moto.core.responses import ActionResult
 from moto.core.types import Base64EncodedString
 from moto.ec2.responses.general import General
+from moto.iam.responses import IamResponse
 from moto.servicequotas.models import ServiceQuotasBackend
 
 VCPU_QUOTA = {"ServiceCode": "ec2", "QuotaCode": "L-1216C47A", "Value": 32.0}
@@ -21,6 +23,23 @@ def _console(response):
     return ActionResult({"InstanceId": instance.id, "Output": output})
 
 
+def _simulate(response):
+    """The operator may do everything, except what the patterns in the file `denied` match. This
+    changes only the simulator's answer.
+    """
+    path = pathlib.Path("denied")
+    denied = path.read_text().split() if path.exists() else []
+
+    def result(action: str) -> dict[str, str]:
+        is_denied = any(fnmatchcase(action, pattern) for pattern in denied)
+        decision = "explicitDeny" if is_denied else "allowed"
+        return {"EvalActionName": action, "EvalDecision": decision}
+
+    results = [result(action) for action in response._get_param("ActionNames")]
+    return ActionResult({"EvaluationResults": results, "IsTruncated": False})
+
+
 def apply() -> None:
+    IamResponse.simulate_principal_policy = _simulate
     General.get_console_output = _console
     ServiceQuotasBackend.get_service_quota = lambda *_, **__: VCPU_QUOTA

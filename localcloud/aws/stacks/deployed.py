@@ -12,9 +12,11 @@ from .stack import Stack
 
 # The variables with the keys of a role.
 KeysOf = Callable[[Resource], dict[str, str]]
+DEFAULT_DISK = {"Size": 512}
 
 
 def write(path: pathlib.Path, stacks: Iterable[Stack], keys_of: KeysOf | None) -> None:
+    """Only a strict region has `keys_of`."""
     content = {"functions": [], "notifications": [], "buckets": [], "targets": []}
     for stack in stacks:
         queues = {one.attributes["Arn"]: one for one in stack.find("AWS::SQS::Queue")}
@@ -36,7 +38,7 @@ def _functions(stack, queues, keys_of):
     roles = {role.attributes["Arn"]: role for role in stack.find("AWS::IAM::Role")}
     for function in stack.find("AWS::Lambda::Function"):
         wanted = function.properties
-        role = roles.get(wanted["Role"])
+        role, disk = roles.get(wanted["Role"]), wanted.get("EphemeralStorage", DEFAULT_DISK)
         for mapping in stack.find("AWS::Lambda::EventSourceMapping", FunctionName=function.id):
             source = mapping.properties
             yield {
@@ -46,6 +48,7 @@ def _functions(stack, queues, keys_of):
                 "environment": wanted["Environment"]["Variables"],
                 "keys": keys_of(role) if keys_of and role else {},
                 "timeout_s": wanted["Timeout"],
+                "disk_mib": disk["Size"] if keys_of else None,
                 "queue": queues[source["EventSourceArn"]].id,
                 "batch_size": source["BatchSize"],
                 "concurrency": source["ScalingConfig"]["MaximumConcurrency"],

@@ -14,6 +14,7 @@ use std::{process::Stdio, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::prctl;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::{Pid, geteuid, getppid, setsid};
@@ -89,6 +90,31 @@ pub async fn keep(
     }
 }
 
+fn path_of(folder: &File) -> PathBuf {
+    PathBuf::from(format!("/proc/self/fd/{}", folder.as_raw_fd()))
+}
+
+/// Opens a folder like `/tmp` of an execution environment: private and empty.
+fn temporary_folder(path: &Path, limit_mib: Option<u64>) -> anyhow::Result<File> {
+    let _ = std::fs::remove_dir_all(path);
+    std::fs::create_dir_all(path)?;
+    if !geteuid().is_root() {
+        return Ok(File::open(path)?);
+    }
+    let opened = if let Some(mib) = limit_mib {
+        let options = format!("size={mib}m,mode=755");
+        mount(Some("tmpfs"), path, Some("tmpfs"), MsFlags::empty(), Some(options.as_str()))?;
+        let opened = File::open(path);
+        // So it ends with its last descriptor, also if this service is killed.
+        umount2(path, MntFlags::MNT_DETACH)?;
+        opened?
+    } else {
+        File::open(path)?
+    };
+    std::os::unix::fs::fchown(&opened, Some(NOBODY), Some(NOBODY))?;
+    Ok(opened)
+}
+
 fn start(
     function: &Function,
     code: Option<&Code>,
@@ -97,14 +123,13 @@ fn start(
     folder: &Path,
 ) -> anyhow::Result<Child> {
     let log = crate::open_log(&folder.join(format!("logs/{}.log", function.handler)))?;
-    // Like /tmp of an execution environment: private and empty.
     let temporary = folder.join("tmp").join(format!("{}-{worker}", function.handler));
-    let _ = std::fs::remove_dir_all(&temporary);
-    std::fs::create_dir_all(&temporary).with_context(|| format!("make {}", temporary.display()))?;
+    let temporary = temporary_folder(&temporary, function.disk_mib)
+        .with_context(|| format!("make {}", temporary.display()))?;
     let mut inherited = Vec::new();
     let mut inherit = |folder: &Path| {
         let opened = File::open(folder).with_context(|| format!("open {}", folder.display()))?;
-        let path = PathBuf::from(format!("/proc/self/fd/{}", opened.as_raw_fd()));
+        let path = path_of(&opened);
         inherited.push(opened);
         anyhow::Ok(path)
     };
@@ -122,9 +147,9 @@ fn start(
         }
         command
     };
-    command.envs(&function.keys).env("TMPDIR", inherit(&temporary)?);
+    command.envs(&function.keys).env("TMPDIR", path_of(&temporary));
+    inherited.push(temporary);
     if geteuid().is_root() {
-        std::os::unix::fs::chown(&temporary, Some(NOBODY), Some(NOBODY))?;
         command.uid(NOBODY).gid(NOBODY);
     }
     command
@@ -160,4 +185,19 @@ fn start(
     let child = command.spawn().with_context(|| format!("start {}", function.code))?;
     info!(function = function.handler, worker, pid = child.id(), "function process started");
     Ok(child)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs root: run make test"]
+    fn as_root_a_function_cannot_write_more_than_its_limit() {
+        let parent = tempfile::tempdir().unwrap();
+        let folder = temporary_folder(&parent.path().join("tmp"), Some(1)).unwrap();
+        let write = |name| std::fs::write(path_of(&folder).join(name), vec![0; 600_000]);
+        write("first").unwrap();
+        assert_eq!(write("second").unwrap_err().kind(), std::io::ErrorKind::StorageFull);
+    }
 }

@@ -177,7 +177,7 @@ impl World {
                 self.ensembles.zookeeper.get_or_insert_with(|| process.start_list());
             }
             "kafka" if is_healthy => {
-                let session = (self.hosts[&host].address(), Time::MAX);
+                let session = (self.hosts[&host].address.clone(), Time::MAX);
                 self.ensembles.brokers.insert(process.member, session);
             }
             _ => {}

@@ -2,7 +2,7 @@
 //! a time. Calls are slow, fail, return old answers or none. A call that failed may have been
 //! executed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::sync::oneshot;
 use vp_cloud::{
@@ -279,7 +279,7 @@ impl World {
         let number = 100 + self.hosts.len() as Machine;
         self.trace(|| format!("instance {number} is pending in zone {zone}"));
         self.clocks.insert(number, MachineClock::new(self.now, &mut self.random));
-        self.hosts.insert(number, Host::new(number, zone, self.now));
+        self.hosts.insert(number, Host::new(number, zone, self.free_address(zone), self.now));
         let running = self.now + self.random.range(300 * MS, 2 * SECOND);
         self.queue.push(running, move |world| {
             let host = world.hosts.get_mut(&number);
@@ -290,6 +290,16 @@ impl World {
             }
         });
         number
+    }
+
+    fn free_address(&self, zone: Machine) -> String {
+        let is_taken =
+            |host: &&Host| !self.plan.reuses_addresses || host.state() != InstanceState::Terminated;
+        let taken: BTreeSet<_> =
+            self.hosts.values().filter(is_taken).map(|host| &host.address).collect();
+        let mut all =
+            (20_u32..).map(|number| format!("10.{}.{zone}.{}", number / 256, number % 256));
+        all.find(|address| !taken.contains(address)).unwrap_or_default()
     }
 
     /// EC2 shows an instance as terminated only after its machine has ended.

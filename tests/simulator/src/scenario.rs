@@ -120,12 +120,15 @@ pub struct Plan {
     pub load: Vec<(Time, u32)>,
     /// After the faults, the load lasts until this many workers are healthy.
     pub must_reach: u32,
+    /// A new instance gets the address of a terminated one.
+    pub reuses_addresses: bool,
 }
 
 impl Plan {
     pub fn new(seed: u64, random: &mut Random) -> Self {
+        let reuses_addresses = seed % 3 == 1;
         if seed % SCALING_EVERY == scaling_seed(0) {
-            return Self::scaling(random);
+            return Self { reuses_addresses, ..Self::scaling(random) };
         }
         let kind = match random.below(100) {
             0..52 => Kind::Mixed,
@@ -135,7 +138,7 @@ impl Plan {
             82..92 => Kind::Leases,
             _ => Kind::Drains,
         };
-        Self::of_kind(kind, random)
+        Self { reuses_addresses, ..Self::of_kind(kind, random) }
     }
 
     pub fn of_kind(kind: Kind, random: &mut Random) -> Self {
@@ -167,6 +170,7 @@ impl Plan {
             faults: faults(kind, lease_ms, random),
             load: Vec::new(),
             must_reach: 0,
+            reuses_addresses: false,
         }
     }
 }

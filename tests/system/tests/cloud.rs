@@ -254,6 +254,10 @@ fn a_cluster_is_deployed_changed_removed_and_deployed_again_with_its_videos() {
     operator.configure("core: {type: m5.4xlarge}");
     operator.refused("up --yes", "", "may run 32 vCPUs");
     operator.configure("");
+    assert_eq!(operator.run("diff")["warnings"], json!([]));
+    fs::write(region.state().join("denied"), "iam:*Role").unwrap();
+    operator.refused("up", "no\n", "does not allow iam:CreateRole, iam:PassRole. Name an existing");
+    fs::remove_file(region.state().join("denied")).unwrap();
     operator.refused("up", "no\n", "a month");
     assert_eq!(operator.answer("status", "").json().unwrap()["stack"], Value::Null);
 

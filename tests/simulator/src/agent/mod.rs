@@ -42,6 +42,7 @@ pub const UNMANAGED: &str = "nodes";
 pub struct Host {
     pub number: Machine,
     pub zone: Machine,
+    pub address: String,
     /// Its states in EC2, each with the time at which it began.
     pub states: Vec<(Time, InstanceState)>,
     pub is_alive: bool,
@@ -91,10 +92,11 @@ pub fn machine(instance: &str) -> Option<Machine> {
 }
 
 impl Host {
-    pub fn new(number: Machine, zone: Machine, now: Time) -> Self {
+    pub fn new(number: Machine, zone: Machine, address: String, now: Time) -> Self {
         Self {
             number,
             zone,
+            address,
             states: vec![(now, InstanceState::Pending)],
             is_alive: false,
             group: UNMANAGED.to_owned(),
@@ -113,11 +115,6 @@ impl Host {
         self.states.last().map_or(InstanceState::Unknown, |(_, state)| *state)
     }
 
-    pub fn address(&self) -> String {
-        let number = self.number - 80;
-        format!("10.{}.{}.{}", number / 256, self.zone, number % 256)
-    }
-
     pub fn state_at(&self, at: Time) -> Option<InstanceState> {
         self.states.iter().rfind(|(since, _)| *since <= at).map(|(_, state)| *state)
     }
@@ -128,7 +125,7 @@ impl Host {
             public_address: None,
             id: format!("i-{}", self.number),
             state: self.state_at(at)?,
-            address: Some(self.address()),
+            address: Some(self.address.clone()),
             zone: format!("z{}", self.zone),
             kind: self.launch.instance_type.clone(),
             image: self.launch.image.clone(),

@@ -18,7 +18,7 @@ impl World {
     pub(super) fn run_session(&mut self, machine: Machine) {
         let now = self.clocks[&machine].instant(self.now);
         let Some(host) = self.hosts.get_mut(&machine) else { return };
-        let address = host.address();
+        let address = host.address.clone();
         let Some(agent) = &mut host.agent else { return };
         let heartbeats = agent.heartbeats.as_ref().filter(|heartbeats| !heartbeats.is_over(now));
         match (agent.stream, heartbeats.map(HeartbeatState::every)) {

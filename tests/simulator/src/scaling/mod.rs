@@ -56,7 +56,7 @@ impl World {
         let tasks = self.scaling.tasks;
         let has_tasks = |process: &&Process| self.has_tasks(process);
         let busy = self.processes.values().filter(has_tasks);
-        let busy: Vec<_> = busy.map(|p| format!("{}=1", self.hosts[&p.host].address())).collect();
+        let busy: Vec<_> = busy.map(|p| format!("{}=1", self.hosts[&p.host].address)).collect();
         let is_known = self.now >= self.scaling.blind_until.max(driver.ready + DRIVER_START);
         let known = |number: u32| if is_known { number.to_string() } else { String::new() };
         let facts = [

@@ -5,10 +5,10 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use serde::Serialize;
-use vp_cloud::account::{VCPU_QUOTA, vcpu_quota};
+use vp_cloud::account::{VCPU_QUOTA, missing_rights, vcpu_quota};
 use vp_cloud::ec2::Launch;
 use vp_config::user_data::Aws;
-use vp_deploy::{Change, Deployment, GROUPS, Names, Release, Usage, Wanted};
+use vp_deploy::{Change, Deployment, GROUPS, Names, Release, Usage, Wanted, needed_rights};
 
 use super::Cloud;
 use crate::failure::Failure;
@@ -80,7 +80,8 @@ impl Plan {
         }
         let [at_rest, largest] = [workers.min, workers.max].map(|count| Usage::of(config, count));
         let quota = vcpu_quota(session.shared()).await.ok().flatten();
-        let warnings = check_quota(quota, at_rest, largest)?.into_iter().collect();
+        let warnings = [check_rights(cloud).await, check_quota(quota, at_rest, largest)?];
+        let warnings = warnings.into_iter().flatten().collect();
         let Names { cluster, account, region } = &deployment.names;
         let title = format!("{cluster} in {region}, account {account}");
         Ok(Self { title, wanted, before, changes, at_rest, largest, warnings })
@@ -149,6 +150,23 @@ async fn own_address(endpoint: Option<&str>) -> Result<String, Failure> {
             "write it into config.yaml, for example `operators: 192.0.2.1/32`",
         )
     })
+}
+
+/// Returns a warning, if there is one. It is no error, because a policy may allow an action only
+/// for some names or regions, which the simulator is not told.
+async fn check_rights(cloud: &Cloud) -> Option<String> {
+    let needed = needed_rights(cloud.config.iam_role.is_some());
+    let missing = match missing_rights(cloud.session.shared(), &needed).await {
+        Ok(missing) if missing.is_empty() => return None,
+        Ok(missing) => missing.join(", "),
+        Err(error) => return Some(format!("The keys' rights cannot be checked ({error}).")),
+    };
+    let next = if missing.contains("iam:CreateRole") {
+        "Name an existing role as iam_role in config.yaml, or use other keys."
+    } else {
+        "Use keys with AdministratorAccess."
+    };
+    Some(format!("The deployment will probably fail: IAM does not allow {missing}. {next}"))
 }
 
 /// Returns a warning, if there is one. Other instances of the account count against the quota too.
