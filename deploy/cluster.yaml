@@ -30,6 +30,13 @@ Parameters:
   Functions: {Type: String, Default: none, Description: Folder of the zips in the cluster's bucket}
   RedisPassword: {Type: String, Default: "", NoEcho: true}
 
+Mappings:
+  # Both allow logs. The second also lets Lambda create network interfaces.
+  ManagedPolicies:
+    Register: {Arn: "arn:aws:iam::aws:policy/service-role/AWSLambdaBasicExecutionRole"}
+    Ingest: {Arn: "arn:aws:iam::aws:policy/service-role/AWSLambdaVPCAccessExecutionRole"}
+    Publish: {Arn: "arn:aws:iam::aws:policy/service-role/AWSLambdaVPCAccessExecutionRole"}
+
 Conditions:
   Runs: !Equals [!Ref Running, "true"]
   HasCertificate: !Not [!Equals [!Ref Certificate, ""]]
@@ -66,6 +73,14 @@ Resources:
       VpcId: !Ref Vpc
       ServiceName: !Sub com.amazonaws.${AWS::Region}.s3
       RouteTableIds: [!Ref Routes]
+      # An exploited function cannot copy videos or its keys to a bucket of another account.
+      PolicyDocument:
+        Statement:
+          - Effect: Allow
+            Principal: "*"
+            Action: s3:*
+            Resource: "*"
+            Condition: {StringEquals: {"aws:ResourceAccount": !Ref "AWS::AccountId"}}
 
   # Every instance and function is a member. Operators reach only the ports below.
   Members:
@@ -509,8 +524,7 @@ Resources:
               - Effect: Allow
                 Principal: {Service: lambda.amazonaws.com}
                 Action: sts:AssumeRole
-          ManagedPolicyArns:
-            - arn:aws:iam::aws:policy/service-role/AWSLambdaVPCAccessExecutionRole
+          ManagedPolicyArns: [!FindInMap [ManagedPolicies, !Ref R, Arn]]
   CoordinatorPolicy:
     Type: AWS::IAM::RolePolicy
     Condition: HasOwnRoles

@@ -24,6 +24,7 @@ zookeeper_max_nodes: 5
 # operators: 192.0.2.0/24
 
 # A certificate in ACM. With it the page uses HTTPS, and is open to everybody who has a password.
+# Then give the certificate's domain a CNAME record with the host name that `vpctl cloud up` prints.
 # certificate: arn:aws:acm:us-east-1:123456789012:certificate/…
 
 # An existing role for instances and functions, if the account may create none.

@@ -223,6 +223,11 @@ spec:
     }
 
     #[test]
+    fn a_key_of_a_later_version_is_ignored() {
+        assert!(settings(&format!("{GOOD}later: 1\n")).is_ok());
+    }
+
+    #[test]
     fn an_absurd_lease_another_program_and_no_coordinator_are_refused() {
         for (from, to, key) in [
             ("lease_ms: 4000", "lease_ms: 4", "lease_ms"),

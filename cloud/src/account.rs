@@ -1,7 +1,7 @@
 //! Clients of STS, IAM and Service Quotas: whose credentials these are, and what they allow.
 
 use aws_config::SdkConfig;
-use aws_sdk_iam::types::PolicyEvaluationDecisionType::Allowed;
+use aws_sdk_iam::types::{ContextEntry, ContextKeyTypeEnum, PolicyEvaluationDecisionType::Allowed};
 
 use crate::error::{CloudError, required_id, translate};
 
@@ -38,7 +38,13 @@ pub async fn missing_rights(
         let answer = answer.map_err(|e| translate("GetRole", e))?;
         principal = required_id("GetRole", answer.role().map(aws_sdk_iam::types::Role::arn))?;
     }
+    // Many accounts allow only some regions.
+    let region = ContextEntry::builder()
+        .context_key_name("aws:RequestedRegion")
+        .context_key_type(ContextKeyTypeEnum::String)
+        .context_key_values(config.region().map(ToString::to_string).unwrap_or_default());
     let call = iam.simulate_principal_policy().policy_source_arn(principal);
+    let call = call.context_entries(region.build());
     let results = call.set_action_names(Some(actions.to_vec())).into_paginator().items().send();
     let results =
         results.try_collect().await.map_err(|e| translate("SimulatePrincipalPolicy", e))?;

@@ -14,6 +14,8 @@ use aws_smithy_http_client::{
 };
 use aws_smithy_types::{retry::RetryConfig, timeout::TimeoutConfig};
 
+/// Until the first byte of the answer. A large object may then stream for minutes.
+pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 /// Of each call. The daemons repeat a failed one in their next round.
 const ATTEMPTS: u32 = 4;
 /// A deployment makes thousands of calls, and ends at the first that fails.
@@ -72,8 +74,7 @@ impl Session {
             HttpBuilder::new().tls_provider(Provider::Rustls(CryptoMode::Ring)).build_https();
         let timeouts = TimeoutConfig::builder()
             .connect_timeout(Duration::from_secs(2))
-            // Until the first byte of the answer. A large object may then stream for minutes.
-            .read_timeout(Duration::from_secs(20))
+            .read_timeout(ANSWER_TIMEOUT)
             .build();
         let mut loader = aws_config::defaults(BehaviorVersion::latest())
             .region(Region::new(region))

@@ -1,4 +1,7 @@
 //! The user data of an instance (docs/contracts.md §2).
+//!
+//! Unknown keys are ignored outside of `spec`. During a rollout or a rollback, programs read the
+//! user data of another version.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -9,7 +12,6 @@ use crate::role::Group;
 
 /// Has no secret, because every IAM user who may describe launch templates can read it.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
 pub struct UserData {
     pub cluster: String,
     /// `agent` or `coordinator`. The launch template writes it.
@@ -35,7 +37,6 @@ pub struct UserData {
 
 /// An Auto Scaling group of nodes. Its launch template has the same name.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
 pub struct AutoScalingGroup {
     pub name: String,
     /// The node group of its instances.
@@ -46,7 +47,6 @@ pub struct AutoScalingGroup {
 
 /// A coordinator. When its instance is replaced, the next one has the same id and address.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
 pub struct Coordinator {
     /// From 1.
     pub id: u32,
@@ -56,7 +56,6 @@ pub struct Coordinator {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
 pub struct Aws {
     pub region: String,
     /// Endpoint of EC2, Auto Scaling and STS; `None`: AWS.
@@ -66,7 +65,6 @@ pub struct Aws {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
 pub struct Buckets {
     pub uploads: String,
     /// Outputs and job records.
@@ -77,7 +75,6 @@ pub struct Buckets {
 
 /// The cluster's certificates.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
 pub struct Trust {
     pub root_sha256: String,
     /// Only for coordinators: lifetime of nodes' certificates. Agents renew them after half of it.

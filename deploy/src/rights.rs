@@ -22,7 +22,7 @@ const OF_RESOURCES: [(&str, &str); 27] = [
     ("ElasticLoadBalancingV2::LoadBalancer", "elasticloadbalancing:CreateLoadBalancer"),
     ("ElasticLoadBalancingV2::TargetGroup", "elasticloadbalancing:CreateTargetGroup"),
     ("IAM::InstanceProfile", "iam:CreateInstanceProfile iam:AddRoleToInstanceProfile"),
-    ("IAM::Role", "iam:CreateRole iam:AttachRolePolicy iam:PassRole"),
+    ("IAM::Role", "iam:CreateRole iam:AttachRolePolicy"),
     ("IAM::RolePolicy", "iam:PutRolePolicy"),
     ("Lambda::EventSourceMapping", "lambda:CreateEventSourceMapping"),
     ("Lambda::Function", "lambda:CreateFunction"),
@@ -31,16 +31,17 @@ const OF_RESOURCES: [(&str, &str); 27] = [
     ("SQS::Queue", "sqs:CreateQueue"),
     ("SQS::QueuePolicy", "sqs:SetQueueAttributes"),
 ];
-/// For what `vpctl` creates itself.
-const OF_VPCTL: &str = "cloudformation:CreateStack cloudformation:UpdateStack ebs:StartSnapshot \
-    ebs:PutSnapshotBlock ec2:RegisterImage s3:PutObject sqs:SendMessage ssm:PutParameter";
+/// For what `vpctl` does itself, and for the use of any role.
+const OTHERS: &str = "autoscaling:SuspendProcesses cloudformation:CreateStack \
+    cloudformation:UpdateStack ebs:CompleteSnapshot ebs:PutSnapshotBlock ebs:StartSnapshot \
+    ec2:RegisterImage iam:PassRole s3:PutObject sqs:SendMessage ssm:PutParameter";
 
 /// IAM's names of the actions. With an existing role, the stack creates none.
 pub fn needed_rights(has_existing_role: bool) -> Vec<String> {
     let created = OF_RESOURCES
         .iter()
         .filter(|(kind, _)| !(has_existing_role && kind.starts_with("IAM::Role")));
-    let lists = created.map(|(_, actions)| *actions).chain([OF_VPCTL]);
+    let lists = created.map(|(_, actions)| *actions).chain([OTHERS]);
     lists.flat_map(str::split_whitespace).map(str::to_owned).collect()
 }
 

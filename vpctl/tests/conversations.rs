@@ -299,6 +299,14 @@ async fn other_calls_find_the_leader_past_a_dead_coordinator_and_a_follower() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_leader_is_found_if_followers_name_an_address_that_cannot_be_reached() {
+    let private = "127.38.9.9:1".to_owned();
+    let (follower, _) = serve(Scripted { leader: Some(private), ..leader(Health::Healthy) });
+    let (address, _) = serve(leader(Health::Healthy));
+    run(&mut vpctl(&format!("{follower},{address}"), "plan"), 0, &["grant kafka-1 to i-2"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn drain_waits_until_the_node_has_no_slots() {
     let mut coordinator = leader(Health::Healthy);
     coordinator.status.nodes[1].slots = vec![SlotRef { role: "kafka".into(), index: 1 }];

@@ -1,8 +1,9 @@
 //! Uploads files, large ones in several parts, and aborts uploads that were not completed.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use aws_sdk_s3::{
+    config::{Builder, timeout::TimeoutConfig},
     primitives::{ByteStream, Length},
     types::{CompletedMultipartUpload, CompletedPart},
 };
@@ -13,6 +14,13 @@ use super::{ObjectStore, StoreError, classify, unix_ms, unquoted};
 /// Part size of a multipart upload, bytes (S3 allows 10,000 parts of at least 5 MiB).
 const PART_BYTES: u64 = 8 << 20;
 const PARTS_AT_ONCE: usize = 4;
+/// Enough for the concurrent parts at 0.5 Mbit/s.
+const BODY_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// For a request that sends a file. The session's timeout for an answer includes the sending.
+pub(super) fn with_body_timeout() -> Builder {
+    Builder::new().timeout_config(TimeoutConfig::builder().read_timeout(BODY_TIMEOUT).build())
+}
 
 impl ObjectStore {
     /// Uploads a file: a small one with one request, a large one in concurrent parts. After each
@@ -35,7 +43,8 @@ impl ObjectStore {
         if size <= PART_BYTES {
             let body = tokio::fs::read(path).await.map_err(local)?;
             let call = self.client.put_object().bucket(bucket).key(key).body(body.into());
-            let answer = call.content_type(content_type).set_metadata(metadata).send().await;
+            let call = call.content_type(content_type).set_metadata(metadata).customize();
+            let answer = call.config_override(with_body_timeout()).send().await;
             let answer = answer.map_err(|error| classify(bucket, key, error))?;
             progress(size);
             return Ok(unquoted(answer.e_tag()));
@@ -70,7 +79,8 @@ impl ObjectStore {
                 ByteStream::read_from().path(path).offset(offset).length(Length::Exact(length));
             let body = body.build().await.map_err(|error| StoreError::file(path, error))?;
             let call = self.client.upload_part().bucket(bucket).key(key).upload_id(upload_id);
-            let answer = call.part_number(number).body(body).send().await;
+            let call = call.part_number(number).body(body).customize();
+            let answer = call.config_override(with_body_timeout()).send().await;
             let etag = answer.map_err(|error| classify(bucket, key, error))?.e_tag;
             let part = CompletedPart::builder().part_number(number).set_e_tag(etag).build();
             Ok::<_, StoreError>((part, length))
@@ -128,5 +138,34 @@ impl ObjectStore {
                 .set_key_marker(page.next_key_marker)
                 .set_upload_id_marker(page.next_upload_id_marker);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+    use crate::{Endpoints, Session, session::ANSWER_TIMEOUT};
+
+    #[tokio::test]
+    async fn a_file_may_take_longer_than_an_answer() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoints = Endpoints {
+            s3_endpoint_url: Some(format!("http://{}", listener.local_addr().unwrap())),
+            credentials: Some(("key".into(), "secret".into())),
+            ..Endpoints::default()
+        };
+        // It serves only the first attempt.
+        tokio::spawn(async move {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            drop(listener);
+            tokio::time::sleep(ANSWER_TIMEOUT + Duration::from_secs(1)).await;
+            stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").await.unwrap();
+            let _ = stream.read_to_end(&mut Vec::new()).await;
+        });
+        let store = ObjectStore::new(&Session::load(endpoints).await);
+        let file = Path::new("Cargo.toml");
+        assert!(store.put_file_if_absent("bucket", "key", file, "text/plain").await.unwrap());
     }
 }

@@ -252,13 +252,10 @@ impl Ec2Controller {
                         Ok(()) => {
                             info!(
                                 slot = %id, volume = %volume.id, node = %holder,
-                                "volume attached"
+                                "attaching volume"
                             );
-                            self.leader.external.lock().observed.volumes.insert(
-                                volume.id.clone(),
-                                ObservedVolume::AttachedTo(holder.clone()),
-                            );
-                            self.leader.wake.notify_one();
+                            // The slot starts when EC2 describes the volume as attached.
+                            self.leader.external.lock().observed.volumes.remove(&volume.id);
                         }
                         Err(error) => {
                             warn!(

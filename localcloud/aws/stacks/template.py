@@ -120,6 +120,8 @@ class Template:
                 return _VARIABLE.sub(lambda found: reference(*found[1].split(".", 1)), text)
             case {"Fn::Join": [separator, parts]}:
                 return separator.join(value(parts))
+            case {"Fn::FindInMap": [name, key, field]}:
+                return self.content["Mappings"][name][value(key)][field]
             case {"Fn::Base64": text}:
                 return base64.b64encode(value(text).encode()).decode()
             case {"Fn::If": [condition, yes, no]}:

@@ -19,8 +19,8 @@ use tokio::process::Command;
 use super::disk::Disk;
 use crate::process;
 
-/// Of every volume, whatever its size in EC2.
-const BYTES: u64 = 2 << 30;
+/// Of every volume, whatever its size in EC2. Less than 2 GiB of free space would raise an alarm.
+const BYTES: u64 = 4 << 30;
 /// kubelet ignores the devices whose names begin so.
 const PREFIX: &str = "loop-";
 

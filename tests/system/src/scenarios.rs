@@ -2,8 +2,11 @@
 
 use std::{
     env,
+    panic::{AssertUnwindSafe, catch_unwind},
     time::{Duration, Instant},
 };
+
+use anyhow::bail;
 
 use crate::Region;
 
@@ -36,7 +39,10 @@ impl<'a> Scenarios<'a> {
         println!("-- {name}");
         let begun = Instant::now();
         let healthy = self.region.wait_healthy(Duration::from_secs(120));
-        let result = healthy.and_then(|()| scenario(self.region));
+        let result = healthy.and_then(|()| {
+            catch_unwind(AssertUnwindSafe(|| scenario(self.region)))
+                .unwrap_or_else(|_| bail!("an assertion failed, see above"))
+        });
         println!("   {:.1} s", begun.elapsed().as_secs_f32());
         if let Err(error) = result {
             println!("FAILED: {error:#}");

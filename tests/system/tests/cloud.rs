@@ -14,7 +14,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use vp_system_tests::Region;
 use vp_system_tests::region::{Answer, programs, sample};
-use vp_system_tests::{strict::Holders, wait_until};
+use vp_system_tests::{scenarios::Scenarios, strict::Holders, wait_until};
 use vp_testkit::repository;
 
 const JOB_LIMIT: Duration = Duration::from_secs(300);
@@ -196,45 +196,63 @@ fn with_machines_the_container_runs_the_whole_life_of_a_cluster_in_a_strict_regi
     // `up` ends with a video, so the zips have run.
     let up = operator.run("up --yes");
     operator.share_certificate();
-    let nodes = operator.run("shell kubectl get nodes -o json");
-    assert_eq!(nodes["items"].as_array().unwrap().len(), 3);
-    let user = [("VP_WEB_USER", "admin"), ("VP_WEB_PASSWORD", up["password"].as_str().unwrap())];
-    region.run_browser_test("tests/upload.test.ts", &user).unwrap();
-    let (volumes, submit) = (region.volumes().unwrap(), || region.submit("clip-10s.mp4", "web"));
-    let mut jobs = vec![submit().unwrap()];
-    let hashes = region.wait_job(&jobs[0], JOB_LIMIT).unwrap();
-
-    for workers in [2, 1] {
-        jobs.push(submit().unwrap());
-        region.scale_workers(workers, workers).unwrap();
-        region.wait_size("workers", workers, CHANGE_LIMIT).unwrap();
-    }
-
-    jobs.push(submit().unwrap());
-    let old = operator.of_instances("image");
-    operator.release("second");
-    operator.run("up --yes");
-    let new = operator.of_instances("image");
-    assert!(new.len() == 1 && new != old, "{old:?} became {new:?}");
-
-    let zone = region.instance(&region.holder("stream-1").unwrap()).unwrap().zone;
-    region.control("POST", &format!("zones/{zone}?seconds=3600")).unwrap();
-    let is_empty = || Ok(region.instances()?.iter().all(|one| one.zone != zone).then_some(()));
-    wait_until("the zone has no instance", CHANGE_LIMIT, is_empty).unwrap();
-    jobs.push(submit().unwrap());
-    region.wait_job(jobs.last().unwrap(), CHANGE_LIMIT).unwrap();
-    region.control("POST", &format!("zones/{zone}?seconds=0")).unwrap();
-    region.wait_healthy(CHANGE_LIMIT).unwrap();
-    assert_eq!(region.volumes().unwrap(), volumes);
-
-    jobs.push(submit().unwrap());
+    let submit = || region.submit("clip-10s.mp4", "web");
+    let mut jobs = Vec::new();
+    let mut scenarios = Scenarios::on(region);
+    scenarios.run("kubectl is ready, and a video goes through the page", |_| {
+        let nodes = operator.run("shell kubectl get nodes -o json");
+        assert_eq!(nodes["items"].as_array().unwrap().len(), 3);
+        let password = up["password"].as_str().unwrap();
+        let user = [("VP_WEB_USER", "admin"), ("VP_WEB_PASSWORD", password)];
+        region.run_browser_test("tests/upload.test.ts", &user)
+    });
+    scenarios.run("workers are added and removed", |_| {
+        for workers in [2, 1] {
+            jobs.push(submit()?);
+            region.scale_workers(workers, workers)?;
+            region.wait_size("workers", workers, CHANGE_LIMIT)?;
+        }
+        Ok(())
+    });
+    let volumes = region.volumes().unwrap();
+    scenarios.run("a new image replaces all instances", |_| {
+        jobs.push(submit()?);
+        let old = operator.of_instances("image");
+        operator.release("second");
+        operator.run("up --yes");
+        let new = operator.of_instances("image");
+        assert!(new.len() == 1 && new != old, "{old:?} became {new:?}");
+        Ok(())
+    });
+    scenarios.run("a video is converted while the driver's zone is lost", |_| {
+        let zone = region.instance(&region.holder("stream-1")?)?.zone;
+        region.control("POST", &format!("zones/{zone}?seconds=3600"))?;
+        let is_empty = || Ok(region.instances()?.iter().all(|one| one.zone != zone).then_some(()));
+        wait_until("the zone has no instance", CHANGE_LIMIT, is_empty)?;
+        let job = submit()?;
+        let converted = region.wait_job(&job, CHANGE_LIMIT);
+        jobs.push(job);
+        region.control("POST", &format!("zones/{zone}?seconds=0"))?;
+        region.wait_healthy(CHANGE_LIMIT)?;
+        assert_eq!(region.volumes()?, volumes);
+        converted.map(drop)
+    });
+    scenarios.run("after down and up, each video has the same result", |_| {
+        jobs.push(submit()?);
+        operator.down();
+        assert_eq!(operator.run("up --yes")["password"], up["password"]);
+        jobs.push(submit()?);
+        let first = region.wait_job(&jobs[0], JOB_LIMIT)?;
+        for job in &jobs {
+            assert_eq!(region.wait_job(job, JOB_LIMIT)?, first);
+        }
+        // The others are the page's video, and the samples of three `up`.
+        let listed = region.json(&["jobs", "list"])?;
+        assert_eq!(listed.as_array().map(Vec::len), Some(jobs.len() + 4), "{listed:#}");
+        Ok(())
+    });
     operator.down();
-    assert_eq!(operator.run("up --yes")["password"], up["password"]);
-    jobs.push(submit().unwrap());
-    for job in &jobs {
-        assert_eq!(region.wait_job(job, JOB_LIMIT).unwrap(), hashes);
-    }
-    operator.down();
+    scenarios.finish();
     holders.end().unwrap();
     region.ensure_rights_sufficed().unwrap();
 }

@@ -47,8 +47,8 @@ fn ports_are_closed(region: &Region) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The instance runs on while EC2 says `shutting-down`. The second time, a successor
-/// gets the address of the first victim.
+/// The first victim runs on while EC2 says `shutting-down`. The second dies without notice, so the
+/// leader must terminate it. Its successor gets the address of the first.
 fn node_terminated(region: &Region) -> anyhow::Result<()> {
     let (holders, volumes) = (Holders::watch(region), region.volumes()?);
     let job = region.submit("clip-10s.mp4", "360p")?;
@@ -57,12 +57,15 @@ fn node_terminated(region: &Region) -> anyhow::Result<()> {
         let mut core = region.members("core")?.into_iter();
         core.find(|one| one.zone == first.zone).context("the zone has no core node")
     };
-    for _ in 0..2 {
+    for kill in [Region::kill_instance, Region::kill_silently] {
         let victim = core_of_zone()?.id;
-        region.kill_instance(&victim)?;
+        kill(region, &victim)?;
         wait_until("it has ended", HEALED, || Ok(region.instance(&victim).err().map(drop)))?;
         region.wait_healed(&victim, Instant::now(), HEALED)?;
     }
+    // Through its group alone, a termination would wait for the lifecycle hook.
+    let calls = region.control("GET", "calls")?["calls"]["CoordinatorRole"].take();
+    ensure!(calls["ec2:TerminateInstances"].is_number(), "{calls}");
     ensure!(core_of_zone()?.address == first.address, "no address was reused");
     region.wait_job(&job, HEALED)?;
     ensure!(region.volumes()? == volumes, "a slot has another volume than in {volumes:?}");

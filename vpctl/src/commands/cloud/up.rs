@@ -85,12 +85,19 @@ pub async fn up(
         code => return Ok(code),
     }
     let page = cloud.page().await?;
-    let text = format!(
+    let mut text = format!(
         "{} is up, and has converted a video\n  page:     {page}\n  user:     {FIRST_USER}\n  \
          password: {password} (unless you have changed it)\n  \
          next: `vpctl cloud shell`, then `vpctl status`; `vpctl cloud down` ends the cost\n",
         deployment.names.cluster
     );
+    if let Some(host) = page.strip_prefix("https://") {
+        let host = host.trim_end_matches('/');
+        text += &format!(
+            "The certificate is not valid for this address. Give its domain a CNAME record with \
+             {host}, and open that domain.\n"
+        );
+    }
     view::show(screen, &json!({"page": page, "user": FIRST_USER, "password": password}), &text)
 }
 
