@@ -85,7 +85,7 @@ impl Operator {
         let disk = File::create(self.folder.join("disk.img")).unwrap();
         disk.write_all_at(version.as_bytes(), 3 << 20).unwrap();
         fs::copy(sample("clip-10s.mp4"), self.folder.join("sample.mp4")).unwrap();
-        fs::create_dir(self.folder.join(version)).unwrap();
+        fs::create_dir_all(self.folder.join(version)).unwrap();
         fs::write(self.folder.join(version).join("version"), version).unwrap();
         for name in ["ingest", "publish"] {
             let mut pack = Command::new(repository().join("ami/function"));
@@ -306,6 +306,10 @@ fn a_cluster_is_deployed_changed_removed_and_deployed_again_with_its_videos() {
             .iter()
             .any(|group| group["max"] == 3 && group["name"] == "workers")
     );
+
+    operator.release("first");
+    operator.run("up --yes");
+    assert_eq!(operator.of_instances("image"), old, "it was not rolled back");
 
     let open = region.submit("clip-10s.mp4", "web").unwrap();
     operator.down();
