@@ -42,6 +42,9 @@ class Stack:
     def described(self) -> dict:
         return self.client.describe_stacks(StackName=self.name)["Stacks"][0]
 
+    def outputs(self) -> dict[str, str]:
+        return {one["OutputKey"]: one["OutputValue"] for one in self.described()["Outputs"]}
+
     def wait(self) -> str:
         deadline = time.monotonic() + 60
         while (status := self.described()["StackStatus"]).endswith("_IN_PROGRESS"):
@@ -52,6 +55,13 @@ class Stack:
     def failures(self) -> str:
         pages = self.client.get_paginator("describe_stack_events").paginate(StackName=self.name)
         return " ".join(pages.search("StackEvents[].ResourceStatusReason")).strip()
+
+    def resources(self) -> set[str]:
+        """The names of those that are not deleted."""
+        pages = self.client.get_paginator("describe_stack_events").paginate(StackName=self.name)
+        events = reversed(list(pages.search("StackEvents[]")))
+        latest = {one["LogicalResourceId"]: one["ResourceStatus"] for one in events}
+        return {name for name in latest if latest[name] != "DELETE_COMPLETE"} - {self.name}
 
     def groups(self) -> dict:
         found = self.autoscaling.describe_auto_scaling_groups()["AutoScalingGroups"]
@@ -71,8 +81,7 @@ def stack(region):
 def test_a_coordinators_successor_gets_its_address_only_after_its_termination(stack, region):
     assert stack.update() == "UPDATE_COMPLETE", stack.failures()
     addresses = [f"127.{region.network}.{zone}.10" for zone in (1, 2, 3)]
-    outputs = {one["OutputKey"]: one["OutputValue"] for one in stack.described()["Outputs"]}
-    assert outputs["Coordinators"] == ",".join(addresses)
+    assert stack.outputs()["Coordinators"] == ",".join(addresses)
     (first,) = stack.members("coordinator-2")
     assert (first["address"], first["zone"]) == (addresses[1], "us-east-1b")
 
@@ -105,8 +114,9 @@ def test_a_stack_that_does_not_run_has_only_its_buckets(stack, region):
         ours = [one for one in content["notifications"] if one["bucket"].startswith(stack.name)]
         return [one["prefix"] for one in ours]
 
-    stack.update(ExistingRole="LabRole")
+    stack.update(ExistingRole="LabRole", Certificate="arn:aws:acm:us-east-1:1:certificate/a")
     assert sorted(deployed()) == ["", "jobs/", "work/"]
+    assert stack.outputs()["Page"].startswith("https://")
     for name, group in stack.groups().items():
         stack.autoscaling.suspend_processes(
             AutoScalingGroupName=f"{stack.name}-{name}", ScalingProcesses=["Launch"]
@@ -116,6 +126,7 @@ def test_a_stack_that_does_not_run_has_only_its_buckets(stack, region):
             region.confirm(instance["InstanceId"])
     assert (stack.update(Running="false"), stack.failures()) == ("UPDATE_COMPLETE", "")
     assert (stack.groups(), deployed()) == ({}, [])
+    assert stack.resources() == {"ClusterBucket", "ResultsBucket", "UploadsBucket"}
     buckets = [one["Name"] for one in region.client("s3").list_buckets()["Buckets"]]
     assert len([name for name in buckets if name.startswith(f"{stack.name}-")]) == 3
     assert stack.update() == "UPDATE_COMPLETE", stack.failures()
