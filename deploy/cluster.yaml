@@ -73,7 +73,7 @@ Resources:
       VpcId: !Ref Vpc
       ServiceName: !Sub com.amazonaws.${AWS::Region}.s3
       RouteTableIds: [!Ref Routes]
-      # An exploited function cannot copy videos or its keys to a bucket of another account.
+      # An exploited function cannot copy videos to a bucket of another account.
       PolicyDocument:
         Statement:
           - Effect: Allow
@@ -315,7 +315,7 @@ Resources:
       SslPolicy: !If [HasCertificate, ELBSecurityPolicy-TLS13-1-2-2021-06, !Ref "AWS::NoValue"]
       DefaultActions: [{Type: forward, TargetGroupArn: !Ref Page}]
 
-  # Uploads → register → ingest → Kafka. Results → publish. Each function has a queue before it.
+  # Uploads -> register -> ingest -> Kafka. Results -> publish. Each function has a queue before it.
   ClusterBucket:
     Type: AWS::S3::Bucket
     DeletionPolicy: RetainExceptOnCreate

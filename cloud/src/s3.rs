@@ -296,8 +296,7 @@ impl ObjectStore {
     ) -> Result<bool, StoreError> {
         let body = ByteStream::from_path(path).await.map_err(|e| StoreError::file(path, e))?;
         let call = self.client.put_object().bucket(bucket).key(key).content_type(content_type);
-        let call = call.if_none_match("*").body(body);
-        let answer = call.customize().config_override(uploads::with_body_timeout()).send().await;
+        let answer = call.if_none_match("*").body(body).send().await;
         written(answer.map_err(|error| classify(bucket, key, error)))
     }
 

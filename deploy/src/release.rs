@@ -74,7 +74,9 @@ impl Deployment {
         for name in ZIPS.iter().filter(|name| !stored.iter().any(|one| one.key.ends_with(*name))) {
             progress(name);
             let (key, path) = (format!("{functions}/{name}"), release.folder.join(name));
-            self.store.put_file_if_absent(&bucket, &key, &path, "application/zip").await?;
+            self.store
+                .upload_file(&bucket, &key, &path, "application/zip", &[].into(), &mut |_| ())
+                .await?;
         }
         if let Some(image) = self.find_image(release).await? {
             return Ok(image);

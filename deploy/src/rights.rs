@@ -31,10 +31,11 @@ const OF_RESOURCES: [(&str, &str); 27] = [
     ("SQS::Queue", "sqs:CreateQueue"),
     ("SQS::QueuePolicy", "sqs:SetQueueAttributes"),
 ];
-/// For what `vpctl` does itself, and for the use of any role.
+/// For what `vpctl` does itself, and for the use of roles, also of AWS's own.
 const OTHERS: &str = "autoscaling:SuspendProcesses cloudformation:CreateStack \
     cloudformation:UpdateStack ebs:CompleteSnapshot ebs:PutSnapshotBlock ebs:StartSnapshot \
-    ec2:RegisterImage iam:PassRole s3:PutObject sqs:SendMessage ssm:PutParameter";
+    ec2:RegisterImage iam:CreateServiceLinkedRole iam:PassRole s3:PutObject sqs:SendMessage \
+    ssm:PutParameter";
 
 /// IAM's names of the actions. With an existing role, the stack creates none.
 pub fn needed_rights(has_existing_role: bool) -> Vec<String> {

@@ -225,4 +225,10 @@ mod tests {
         ]);
         assert_eq!(failures(&cleanup), ["Vpc: has dependencies"]);
     }
+
+    /// CloudFormation returns other characters as `?`, so the template would never seem unchanged.
+    #[test]
+    fn the_template_is_ascii() {
+        assert_eq!(TEMPLATE.lines().find(|line| !line.is_ascii()), None);
+    }
 }

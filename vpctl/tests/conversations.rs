@@ -303,7 +303,8 @@ async fn the_leader_is_found_if_followers_name_an_address_that_cannot_be_reached
     let private = "127.38.9.9:1".to_owned();
     let (follower, _) = serve(Scripted { leader: Some(private), ..leader(Health::Healthy) });
     let (address, _) = serve(leader(Health::Healthy));
-    run(&mut vpctl(&format!("{follower},{address}"), "plan"), 0, &["grant kafka-1 to i-2"]);
+    let plan = run(&mut vpctl(&format!("{follower},{address}"), "plan"), 0, &[]);
+    assert!(plan.contains("grant kafka-1 to i-2"), "{plan}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

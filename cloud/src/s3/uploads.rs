@@ -18,7 +18,7 @@ const PARTS_AT_ONCE: usize = 4;
 const BODY_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// For a request that sends a file. The session's timeout for an answer includes the sending.
-pub(super) fn with_body_timeout() -> Builder {
+fn with_body_timeout() -> Builder {
     Builder::new().timeout_config(TimeoutConfig::builder().read_timeout(BODY_TIMEOUT).build())
 }
 
@@ -166,6 +166,9 @@ mod tests {
         });
         let store = ObjectStore::new(&Session::load(endpoints).await);
         let file = Path::new("Cargo.toml");
-        assert!(store.put_file_if_absent("bucket", "key", file, "text/plain").await.unwrap());
+        store
+            .upload_file("bucket", "key", file, "text/plain", &[].into(), &mut |_| ())
+            .await
+            .unwrap();
     }
 }

@@ -4,7 +4,7 @@
 //! template and rights → coordinators → core → workers → spec → functions
 //! ```
 //!
-//! So new instances have the rights that they need, and old programs never get new settings.
+//! So new instances have the rights that they need, and old coordinators never get a new spec.
 
 use std::time::Duration;
 
