@@ -153,7 +153,7 @@ async fn own_address(endpoint: Option<&str>) -> Result<String, Failure> {
 }
 
 /// Returns a warning, if there is one. It is no error, because a policy may allow an action only
-/// for some names, which the simulator is not told.
+/// for some resources, and the request names none.
 async fn check_rights(cloud: &Cloud) -> Option<String> {
     let needed = needed_rights(cloud.config.iam_role.is_some());
     let missing = match missing_rights(cloud.session.shared(), &needed).await {
