@@ -13,7 +13,7 @@ export PATH := $(CURDIR)/build/components/node/bin:$(PATH)
 # Without the flags Cargo uses all cores, instead of make's jobs.
 CARGO := MAKEFLAGS= cargo
 CARGO_TARGET_DIR ?= target
-PROGRAMS := vpctl vp-agent vp-coordinator vp-localcloud vp-ingest vp-publish vp-sandbox
+PROGRAMS := vpctl vp-agent vp-coordinator vp-localcloud vp-ingest vp-publish vp-convert
 
 MICROMAMBA := $(shell command -v micromamba)
 # Set if instances can be machines with Kubernetes. Otherwise they are groups of processes.

@@ -16,11 +16,11 @@ release: ## as root: optimised programs, their disk and the functions' zips, in 
 	ami/function $R/publish.zip $R/bin/vp-publish
 	cp $C/samples/clip-10s.mp4 $R/sample.mp4
 
-# For the function `ingest`, which only examines and cuts. Debian's ffmpeg with its libraries is too
-# large for Lambda. This is the source of the image's ffmpeg, so both cut the same bytes.
+# For the function `ingest`, which only examines. Debian's ffprobe with its libraries is too large
+# for Lambda. This is the source of the image's ffmpeg, so both see the same streams and times.
 FFMPEG_OPTIONS := --disable-{autodetect,debug,devices,doc,hwaccels,network,x86asm} \
 	--disable-{encoders,filters,muxers,protocols} --enable-zlib --enable-protocol=file,pipe \
-	--enable-muxer=framecrc,mp4,segment --optflags=-O1 --extra-ldflags=-static
+	--disable-ffmpeg --optflags=-O1 --extra-ldflags=-static
 apt-here = apt-get -qq -o Dir::Etc::SourceList="$$PWD/sources.list" -o Dir::Etc::SourceParts=- \
 	-o Dir::State::Lists="$$PWD/lists" -o Dir::Cache="$$PWD" -o APT::Sandbox::User=root
 build/ffmpeg: build/debian ami/release.mk
@@ -28,6 +28,6 @@ build/ffmpeg: build/debian ami/release.mk
 	sed 's/^deb /deb-src /' $</etc/apt/sources.list >$@.new/source/sources.list
 	cd $@.new/source && $(apt-here) update && $(apt-here) source ffmpeg >/dev/null
 	cd $@.new/source/ffmpeg-*/ && ./configure $(FFMPEG_OPTIONS) >/dev/null && \
-		{ MAKEFLAGS= make --jobs=$$(nproc) ffmpeg ffprobe &>log || { tail log; false; }; } && \
-		mv ffmpeg ffprobe ../../bin/
+		{ MAKEFLAGS= make --jobs=$$(nproc) ffprobe &>log || { tail log; false; }; } && \
+		mv ffprobe ../../bin/
 	rm -r $@.new/source; $(finish)

@@ -28,6 +28,7 @@ Parameters:
   WorkersSpot: {Type: String, AllowedValues: ["true", "false"], Default: "false"}
   UserData: {Type: String, Default: "", Description: What all instances read, as YAML}
   Functions: {Type: String, Default: none, Description: Folder of the zips in the cluster's bucket}
+  KafkaMaxMb: {Type: String, Default: "256", Description: Larger videos bypass Kafka}
   RedisPassword: {Type: String, Default: "", NoEcho: true}
 
 Mappings:
@@ -365,9 +366,6 @@ Resources:
             - Event: s3:ObjectCreated:*
               Queue: !GetAtt PublishQueue.Arn
               Filter: {S3Key: {Rules: [{Name: prefix, Value: jobs/}]}}
-            - Event: s3:ObjectCreated:*
-              Queue: !GetAtt PublishQueue.Arn
-              Filter: {S3Key: {Rules: [{Name: prefix, Value: work/}]}}
         - !Ref AWS::NoValue
   Fn::ForEach::EventQueues:
     - F
@@ -442,6 +440,7 @@ Resources:
           VP_CLUSTER_BUCKET: !Ref ClusterBucket
           PATH: /var/task/bin:/usr/bin
           VP_RECIPES: /var/task/recipes
+          VP_MAX_KAFKA_MB: !Ref KafkaMaxMb
           # Lambda allows neither Landlock nor seccomp (SECURITY.md).
           VP_SANDBOX: "off"
   PublishFunction:
@@ -619,8 +618,12 @@ Resources:
             Action: ["s3:ListBucket", "s3:GetObject"]
             Resource: [!GetAtt UploadsBucket.Arn, !Sub "${UploadsBucket.Arn}/*"]
           - Effect: Allow
-            Action: "s3:PutObject"
+            Action: ["s3:GetObject", "s3:PutObject"]
             Resource: !Sub "${ResultsBucket.Arn}/jobs/*/submitted.json"
+          - Effect: Allow
+            Action: "s3:PutObject"
+            Resource: [!Sub "${ResultsBucket.Arn}/open/*", !Sub "${ResultsBucket.Arn}/newest/*",
+              !Sub "${ResultsBucket.Arn}/owners/*"]
   IngestPolicy:
     Type: AWS::IAM::RolePolicy
     Condition: HasOwnRoles
@@ -662,7 +665,9 @@ Resources:
             Action: "s3:PutObject"
             Resource: [!Sub "${ResultsBucket.Arn}/jobs/*/closed.json",
               !Sub "${ResultsBucket.Arn}/results/*/manifest.json"]
-          - {Effect: Allow, Action: "s3:DeleteObject", Resource: !Sub "${ResultsBucket.Arn}/work/*"}
+          - Effect: Allow
+            Action: "s3:DeleteObject"
+            Resource: [!Sub "${ResultsBucket.Arn}/work/*", !Sub "${ResultsBucket.Arn}/open/*"]
 
 Outputs:
   Page:

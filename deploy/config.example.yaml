@@ -34,5 +34,7 @@ zookeeper_max_nodes: 5
 network: "10.20"
 # A node that sends no heartbeat for this time is replaced.
 lease_ms: 15000
+# The bytes of a video up to this size travel through Kafka. Workers read a larger one from S3.
+kafka_max_mb: 256
 # Without Kubernetes, the page and Redis are roles like the others.
 kubernetes: true

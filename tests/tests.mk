@@ -37,8 +37,11 @@ RUST_FILTER := -- --include-ignored $(if $(MACHINES),,--skip with_machines_) \
 TIMED := binary(=attacks) | binary(=machines) | binary(=system)
 OF_TEST_ALL := binary(=cloud) | binary(=strict)
 ifdef MICROMAMBA
-suite.rust = $(CARGO) nextest run $(RUST_TESTS) -E 'not ($(TIMED) | $(OF_TEST_ALL))' \
-	$(RUST_FILTER)
+suite.rust = $(CARGO) nextest run $(RUST_TESTS) \
+	-E 'not ($(TIMED) | $(OF_TEST_ALL) | binary(=conversion))' $(RUST_FILTER)
+# With an image, conversions are tested with its ffmpeg, because that one ships.
+suite.conversion = $(CARGO) test --workspace --locked --test conversion \
+	$(if $(MACHINES),--config 'target."cfg(unix)".runner="tests/helpers/in-image"') -- --ignored
 suite.rust-alone = $(CARGO) nextest run $(RUST_TESTS) -E '$(TIMED)' $(RUST_FILTER)
 else
 suite.rust-alone = $(CARGO) test $(RUST_TESTS) --no-fail-fast $(RUST_FILTER) \
@@ -46,16 +49,9 @@ suite.rust-alone = $(CARGO) test $(RUST_TESTS) --no-fail-fast $(RUST_FILTER) \
 endif
 
 pytest = $(1)/bin/python -m pytest --quiet -p no:cacheprovider
-# With an image, conversions are tested with its ffmpeg and Python, because these ship.
-pytest-in-image = unshare --mount sh -ec 'mount --bind . build/image/mnt; \
-	for folder in dev proc tmp; do mount --rbind /$$folder build/image/$$folder; done; \
-	PYTHONPATH=/mnt/$$(echo build/python-tests/lib/*/site-packages) chroot build/image \
-	env --chdir=/mnt python3 -B -m pytest --quiet -p no:cacheprovider "$$@"' pytest
-STREAM_APART := $(patsubst %,pipeline/stream/tests/test_%.py,end_to_end convert tasks)
-suite.stream-region = $(call pytest,build/python-tests) $(firstword $(STREAM_APART))
-suite.stream-convert = $(if $(MACHINES),$(pytest-in-image),$(call pytest,build/python-tests)) \
-	$(wordlist 2,3,$(STREAM_APART))
-suite.stream = $(call pytest,build/python-tests) pipeline/stream/tests $(STREAM_APART:%=--ignore=%)
+STREAM_APART := pipeline/stream/tests/test_end_to_end.py
+suite.stream-region = $(call pytest,build/python-tests) $(STREAM_APART)
+suite.stream = $(call pytest,build/python-tests) pipeline/stream/tests --ignore=$(STREAM_APART)
 suite.aws = $(call pytest,build/components/moto) localcloud/aws/tests
 
 node-test = cd web && node --test --test-concurrency=1 --test-reporter=spec $(1:web/%=%)
@@ -79,7 +75,7 @@ suite.mutants = tests/mutants/run
 suite.chaos = tests/chaos/run
 
 # The longest come first.
-TOGETHER := $(if $(MICROMAMBA),rust) browser stream-convert stream-region stream web aws web-types
+TOGETHER := $(if $(MICROMAMBA),rust conversion) browser stream-region stream web aws web-types
 ALONE := rust-alone
 test-all: ALONE += cloud strict disk container demo sim mutants chaos
 test-all: export VP_TEST_FULL := 1
@@ -89,7 +85,7 @@ test-all: ## run all tests, for hours: longer loops, more failures, and the depl
 # No suite runs beside the compiler, which would make it miss its deadlines.
 test test-all: image
 	@$(call ensure,$(TOOLS) build/python-tests web/node_modules,test)
-	@$(if $(call chosen,rust rust-alone),$(CARGO) test $(RUST_TESTS) --no-run --quiet)
+	@$(if $(call chosen,rust conversion rust-alone),$(CARGO) test $(RUST_TESTS) --no-run --quiet)
 	@$(begin-suites)
 	@$(call run,4,$(TOGETHER))
 	@$(call run,1,$(ALONE))
@@ -105,14 +101,15 @@ suite.shellcheck = $(call from-conda,git grep --untracked -lIE '^#!.*\b(ba)?sh$$
 suite.cargo-deny = $(call from-conda,$(CARGO) deny --locked check bans licenses sources)
 suite.ruff = build/python-lint/bin/ruff check --no-cache
 suite.ruff-format = build/python-lint/bin/ruff format --check --no-cache
+suite.mypy = build/python-lint/bin/mypy --config-file pipeline/stream/mypy.ini
 suite.cfn-lint = build/components/moto/bin/cfn-lint --regions us-east-1 eu-west-1 -- $(TEMPLATE)
 suite.prettier = web/node_modules/.bin/prettier --check 'web/**/*.{ts,tsx}'
 suite.rustfmt = $(CARGO) fmt --all --check
 suite.clippy = $(CARGO) clippy --workspace --all-targets --locked -- -D warnings
 
-LINTS := files links shellcheck cargo-deny cfn-lint ruff ruff-format prettier rustfmt clippy
+LINTS := files links shellcheck cargo-deny cfn-lint ruff ruff-format mypy prettier rustfmt clippy
 lint: ## check formats, code style, links and licenses; SUITES=clippy: only this
-	@$(call ensure,$(TOOLS) build/python-lint $C/moto web/node_modules,lint)
+	@$(call ensure,$(TOOLS) build/python-lint $C/moto $C/spark web/node_modules,lint)
 	@$(if $(MICROMAMBA),,echo "Left out: lychee, shellcheck and cargo-deny. They need micromamba.")
 	@$(begin-suites)
 	@$(call run,1,$(LINTS))

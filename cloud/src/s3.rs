@@ -3,13 +3,14 @@
 
 mod uploads;
 
-use std::{collections::BTreeMap, path::Path, time::Duration};
+use std::{collections::BTreeMap, ops::Range, path::Path, time::Duration};
 
 use aws_sdk_s3::{
     Client,
     config::{RequestChecksumCalculation, ResponseChecksumValidation},
     error::{ProvideErrorMetadata, SdkError},
-    primitives::{ByteStream, DateTime},
+    operation::get_object::builders::GetObjectFluentBuilder,
+    primitives::DateTime,
 };
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -21,6 +22,8 @@ use vp_config::with_causes;
 use crate::Session;
 
 const DELETES_AT_ONCE: usize = 16;
+/// The most that S3 lists in one answer.
+const PAGE_KEYS: usize = 1000;
 
 /// Why an operation on an object failed: one variant for each reaction of the caller. `place` is
 /// `BUCKET/KEY`, and `reason` the answer of the store or the error of the network.
@@ -176,14 +179,26 @@ impl ObjectStore {
 
     /// The content of an object, and its entity tag without quotes. For small objects.
     pub async fn get(&self, bucket: &str, key: &str) -> Result<(Bytes, String), StoreError> {
-        let answer = self.client.get_object().bucket(bucket).key(key).send().await;
-        let answer = answer.map_err(|error| classify(bucket, key, error))?;
-        let etag = unquoted(answer.e_tag());
-        let body = answer.body.collect().await.map_err(|error| StoreError::Unreachable {
-            place: format!("{bucket}/{key}"),
-            reason: error.to_string(),
-        })?;
-        Ok((body.into_bytes(), etag))
+        download(bucket, key, self.client.get_object()).await
+    }
+
+    /// Some bytes of an object; the range must not be empty. It fails with `PreconditionFailed` if
+    /// the object has another entity tag than `etag`.
+    pub async fn get_range(
+        &self,
+        bucket: &str,
+        key: &str,
+        etag: Option<&str>,
+        range: Range<u64>,
+    ) -> Result<Bytes, StoreError> {
+        let call = self.client.get_object().set_if_match(etag.map(quoted));
+        let call = call.range(format!("bytes={}-{}", range.start, range.end - 1));
+        let (body, _) = download(bucket, key, call).await?;
+        if body.len() as u64 != range.end - range.start {
+            let reason = format!("it lacks the bytes {range:?}");
+            return Err(StoreError::Malformed { place: format!("{bucket}/{key}"), reason });
+        }
+        Ok(body)
     }
 
     /// Like [`Self::get`]; `None` if the object does not exist.
@@ -286,26 +301,24 @@ impl ObjectStore {
         written(answer.map_err(|error| classify(bucket, key, error)))
     }
 
-    /// Uploads a file in one request, unless the object exists. Returns whether it was written.
-    pub async fn put_file_if_absent(
-        &self,
-        bucket: &str,
-        key: &str,
-        path: &Path,
-        content_type: &str,
-    ) -> Result<bool, StoreError> {
-        let body = ByteStream::from_path(path).await.map_err(|e| StoreError::file(path, e))?;
-        let call = self.client.put_object().bucket(bucket).key(key).content_type(content_type);
-        let answer = call.if_none_match("*").body(body).send().await;
-        written(answer.map_err(|error| classify(bucket, key, error)))
-    }
-
     /// All objects whose keys begin with `prefix`, ordered by key.
     pub async fn list(&self, bucket: &str, prefix: &str) -> Result<Vec<Listed>, StoreError> {
+        self.list_first(bucket, prefix, usize::MAX).await
+    }
+
+    /// The first `limit` objects of [`Self::list`].
+    pub async fn list_first(
+        &self,
+        bucket: &str,
+        prefix: &str,
+        limit: usize,
+    ) -> Result<Vec<Listed>, StoreError> {
         let mut found = Vec::new();
-        let mut pages =
-            self.client.list_objects_v2().bucket(bucket).prefix(prefix).into_paginator().send();
-        while let Some(page) = pages.next().await {
+        let call = self.client.list_objects_v2().bucket(bucket).prefix(prefix);
+        let mut pages = call.max_keys(limit.min(PAGE_KEYS) as i32).into_paginator().send();
+        while found.len() < limit
+            && let Some(page) = pages.next().await
+        {
             let page = page.map_err(|error| classify(bucket, prefix, error))?;
             for object in page.contents() {
                 let Some(key) = object.key() else { continue };
@@ -317,6 +330,7 @@ impl ObjectStore {
                 });
             }
         }
+        found.truncate(limit);
         Ok(found)
     }
 
@@ -349,6 +363,21 @@ impl ObjectStore {
         let answer = call.send().await.map_err(|error| classify(bucket, key, error))?;
         Ok(unquoted(answer.copy_object_result().and_then(|result| result.e_tag())))
     }
+}
+
+async fn download(
+    bucket: &str,
+    key: &str,
+    call: GetObjectFluentBuilder,
+) -> Result<(Bytes, String), StoreError> {
+    let answer = call.bucket(bucket).key(key).send().await;
+    let answer = answer.map_err(|error| classify(bucket, key, error))?;
+    let etag = unquoted(answer.e_tag());
+    let body = answer.body.collect().await.map_err(|error| StoreError::Unreachable {
+        place: format!("{bucket}/{key}"),
+        reason: error.to_string(),
+    })?;
+    Ok((body.into_bytes(), etag))
 }
 
 /// Whether a conditional write has happened.

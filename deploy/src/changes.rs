@@ -75,6 +75,7 @@ impl Wanted {
             ("zones", self.zones.join(", ")),
             ("network", format!("{}.{}", self.network[0], self.network[1])),
             ("lease_ms", self.lease_ms.to_string()),
+            ("kafka_max_mb", self.kafka_max_mb.to_string()),
         ];
         all.extend(others.map(|(what, value)| (what.to_owned(), value)));
         all

@@ -29,6 +29,7 @@ pub struct Config {
     network: String,
     pub lease_ms: u64,
     pub kubernetes: bool,
+    pub kafka_max_mb: u64,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
@@ -84,6 +85,7 @@ impl Default for Config {
             network: "10.20".to_owned(),
             lease_ms: 15_000,
             kubernetes: true,
+            kafka_max_mb: 256,
         }
     }
 }
@@ -140,6 +142,8 @@ impl Config {
             ),
             ("network", self.network().is_some(), "write two numbers, such as \"10.20\""),
             ("lease_ms", (2000..=60_000).contains(&self.lease_ms), "2000 to 60000 are allowed"),
+            // A partition keeps 2 GiB (roles/kafka).
+            ("kafka_max_mb", self.kafka_max_mb <= 1000, "0 to 1000 are allowed"),
         ];
         let (key, _, advice) = rules.into_iter().find(|(_, holds, _)| !holds)?;
         Some((key, format!("{}: {advice}", key.trim_end_matches('_'))))

@@ -117,16 +117,12 @@ impl Deployment {
         Ok(())
     }
 
-    /// Repeats the events of open jobs, because `down` deletes the queues.
+    /// Repeats the events of open jobs, because `down` deletes the queues and Kafka's records.
     pub async fn resume_jobs(&self) -> Result<(), DeployError> {
         let (bucket, jobs) = (self.names.buckets().results, self.open_jobs().await?);
         let [uploads, results] = self.stack.outputs(["UploadEvents", "ResultEvents"]).await?;
         for job in &jobs {
             self.queues.send(&results, &event::body(&bucket, &keys::result(job)), None).await?;
-            // With a plan, the driver cuts the segments again that Kafka has lost.
-            if self.store.find(&bucket, &keys::plan(job)).await?.is_some() {
-                continue;
-            }
             if let Some(upload) =
                 self.store.read::<Submitted>(&bucket, &keys::submitted(job)).await?
             {
@@ -137,10 +133,7 @@ impl Deployment {
     }
 
     async fn open_jobs(&self) -> Result<Vec<JobId>, StoreError> {
-        let listed = self.store.list(&self.names.buckets().results, keys::JOBS).await?;
-        let has = |key: String| listed.binary_search_by(|one| one.key.cmp(&key)).is_ok();
-        let records = listed.iter().filter_map(|one| keys::parse_record(&one.key));
-        let submitted = records.filter(|(_, name)| *name == "submitted.json").map(|(job, _)| job);
-        Ok(submitted.filter(|job| !has(keys::closed(job))).collect())
+        let listed = self.store.list(&self.names.buckets().results, keys::OPEN).await?;
+        Ok(listed.iter().filter_map(|marker| keys::parse_marker(&marker.key)).collect())
     }
 }

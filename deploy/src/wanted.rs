@@ -65,6 +65,8 @@ pub struct Wanted {
     /// The spec at the first start.
     pub spec: SpecFile,
     pub lease_ms: u64,
+    /// The bytes of an upload up to this size travel through Kafka.
+    pub kafka_max_mb: u64,
     /// Where instances reach AWS.
     pub aws: user_data::Aws,
 }
@@ -105,6 +107,7 @@ impl Wanted {
             functions: value("Functions"),
             spec: data.spec,
             lease_ms: data.lease_ms,
+            kafka_max_mb: value("KafkaMaxMb").parse().unwrap_or_default(),
             aws: data.aws,
         })
     }
@@ -135,6 +138,7 @@ impl Wanted {
             ("WorkersSpot", workers.spot.to_string()),
             ("UserData", self.user_data(names, trust)?),
             ("Functions", self.functions.clone()),
+            ("KafkaMaxMb", self.kafka_max_mb.to_string()),
             ("RedisPassword", trust.redis_password()),
         ];
         let mut all = BTreeMap::from(plain.map(|(key, value)| (key.to_owned(), value)));
@@ -224,6 +228,7 @@ mod tests {
             functions: "functions/1".into(),
             spec: vp_config::parse_yaml(&default_roles(true)).unwrap(),
             lease_ms: 15_000,
+            kafka_max_mb: 256,
             aws: vp_config::parse_yaml("region: eu-west-1").unwrap(),
         };
         let authority = Authority::create(&names.cluster).unwrap();

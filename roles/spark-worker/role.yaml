@@ -27,7 +27,7 @@ environment:
   SPARK_LOCAL_DIRS: "{{ temp_dir }}"
   SPARK_NO_DAEMONIZE: "1"
   PYSPARK_PYTHON: "{{ components }}/spark/bin/python"
-  VP_SANDBOX: "{{ image }}/bin/vp-sandbox"
+  VP_CONVERT: "{{ image }}/bin/vp-convert"
   AWS_REGION: "{{ region }}"
   AWS_EC2_METADATA_SERVICE_ENDPOINT: "{{ aws.imds_endpoint }}"
 command:

@@ -1,4 +1,4 @@
-summary: the streaming job's driver; reads segments from Kafka, converts them on the Spark workers
+summary: the streaming job's driver; reads videos from Kafka, converts them on the Spark workers
 fencing: exclusive
 # Claims, results and checkpoints contain the generation. A write with a lower one fails.
 fenced_sinks: true

@@ -1,4 +1,4 @@
-"""Draws a recorded run of `tests/bench/run --only scaling` as SVG."""
+"""Draws the results of `tests/bench/run --only scaling` and `--only speed-up` as SVG."""
 
 import math
 from typing import NamedTuple
@@ -27,6 +27,15 @@ def ticks(most: float) -> range:
 def text(x: float, y: float, words: object, anchor: str = "start", colour: str = "") -> str:
     style = f' style="fill:{colour}"' if colour else ""
     return f'<text x="{x:.0f}" y="{y:.0f}" text-anchor="{anchor}"{style}>{words}</text>'
+
+
+def begin(title: str) -> list[str]:
+    return [
+        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {HEIGHT}" role="img">',
+        f"<title>{title}</title>",
+        f"<style>{STYLE}</style>",
+        f'<rect width="{WIDTH}" height="{HEIGHT}" fill="#fff"/>',
+    ]
 
 
 def panel(top: int, end_s: float, lines: list[tuple[str, str, str, list]]) -> list[str]:
@@ -60,14 +69,49 @@ def chart(samples: list[Sample]) -> str:
     workers = [("ready workers", READY, "none", ready)]
     workers.append(("wanted workers (dashed)", WANTED, "6 4", wanted))
     parts = [
-        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {HEIGHT}" role="img">',
-        "<title>Waiting work, wanted workers and ready workers during a burst of videos</title>",
-        f"<style>{STYLE}</style>",
-        f'<rect width="{WIDTH}" height="{HEIGHT}" fill="#fff"/>',
+        *begin("Waiting work, wanted workers and ready workers during a burst of videos"),
         *panel(35, end_s, [("waiting work, CPU seconds", WORK, "none", work)]),
         *panel(210, end_s, workers),
     ]
     for mark in (mark for mark in ticks(end_s) if mark <= end_s):
         parts.append(text(LEFT + (RIGHT - LEFT) * mark / end_s, 350, mark, "middle"))
     parts.append(text((LEFT + RIGHT) / 2, 370, "seconds since the first upload", "middle"))
+    return "\n".join([*parts, "</svg>\n"])
+
+
+def speed_up_chart(
+    points: list[tuple[int, float, str]], targets: dict[int, float], is_calibrated: bool
+) -> str:
+    """`points`: the cores, speed-up and label of each. Both axes are logarithmic."""
+    top, bottom = 60, 330
+    steps = math.ceil(math.log2(max(*targets, *(cores for cores, *_ in points)) / 2))
+
+    def place(cores: float, factor: float) -> tuple[float, float]:
+        x = LEFT + (RIGHT - 60 - LEFT) * math.log2(cores / 2) / steps
+        return round(x, 1), round(bottom - (bottom - top) * math.log2(factor) / steps, 1)
+
+    title = "Simulated encoders: an hour of 1080p, against one ffmpeg on 2 cores"
+    title += "" if is_calibrated else " (not calibrated)"
+    parts = [*begin(title), text(LEFT, 20, title)]
+    for factor in (2**step for step in range(steps + 1)):
+        x, y = place(2 * factor, factor)
+        parts.append(f'<line x1="{LEFT}" x2="{RIGHT}" y1="{y}" y2="{y}"/>')
+        parts += [text(LEFT - 8, y + 4, f"{factor}×", "end"), text(x, 350, 2 * factor, "middle")]
+    lines = [
+        ("simulated", READY, "none", [(cores, factor) for cores, factor, _ in points]),
+        ("target (dashed)", WANTED, "6 4", list(targets.items())),
+        ("ideal (dotted)", WORK, "2 4", [(2, 1), (2 * 2**steps, 2**steps)]),
+    ]
+    for number, (name, colour, dashes, own) in enumerate(lines):
+        path = "L".join("{} {}".format(*place(*point)) for point in own)
+        parts.append(f'<path d="M{path}" stroke="{colour}" stroke-dasharray="{dashes}"/>')
+        parts.append(text(LEFT + 190 * number, 42, name, colour=colour))
+    for cores, factor in targets.items():
+        x, y = place(cores, factor)
+        parts.append(text(x - 10, y - 14, f"{factor}×", "end", WANTED))
+    for cores, factor, label in points:
+        x, y = place(cores, factor)
+        parts.append(f'<circle cx="{x}" cy="{y}" r="4" fill="{READY}"/>')
+        parts.append(text(x + 8, y + 16, label, colour=READY))
+    parts.append(text((LEFT + RIGHT) / 2, 370, "cores of the workers", "middle"))
     return "\n".join([*parts, "</svg>\n"])

@@ -380,7 +380,7 @@ pub enum UserCommand {
     Add {
         /// Letters, digits, - and _; also the owner of the user's videos
         name: String,
-        /// Storage limit for videos and results in gigabytes; 0: no limit [default: 100, or
+        /// Storage limit for uploaded videos in gigabytes; 0: no limit [default: 100, or
         /// `limits.quota_gb` of the page's settings]
         #[arg(long, value_name = "GB")]
         quota_gb: Option<u64>,
@@ -395,7 +395,7 @@ pub enum UserCommand {
     Set {
         /// Name of the user, or `shared` for videos without an owner
         name: String,
-        /// Storage limit for videos and results in gigabytes; 0: no limit
+        /// Storage limit for uploaded videos in gigabytes; 0: no limit
         #[arg(long, value_name = "GB", required_unless_present_any = ["keep_days", "openid"])]
         quota_gb: Option<u64>,
         /// Delete each video this many days after it is done; 0: never

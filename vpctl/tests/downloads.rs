@@ -56,6 +56,9 @@ async fn a_job_can_be_repeated_only_after_its_end() {
     let submitted = Submitted::now("uploads", key, &etag, 8, "default");
     let job = &submitted.job;
     objects.write_once("results", &keys::submitted(job), &submitted).await.unwrap();
+    for marker in submitted.markers() {
+        objects.put("results", &marker, "".into(), "text/plain").await.unwrap();
+    }
     let jobs = |arguments: &[&str], code, errors: &[&str]| {
         run(store.vpctl().args(["-o", "json", "jobs"]).args(arguments), code, errors)
     };
@@ -82,6 +85,7 @@ async fn a_job_can_be_repeated_only_after_its_end() {
     objects.write_once("results", &keys::closed(&copy), &result).await.unwrap();
     jobs(&["delete", copy.as_str()], 0, &[]);
     assert!(objects.find("uploads", repeated["key"].as_str().unwrap()).await.unwrap().is_none());
+    assert_eq!(objects.list("results", "").await.unwrap(), [], "a marker or a record is left");
 }
 
 #[tokio::test]

@@ -28,7 +28,10 @@ effect(() => {
     const tenths = Math.floor((10 * arrived) / bytes);
     now.set(id, tenths ? `${name}: ${10 * tenths}% uploaded` : "");
   }
-  for (const job of jobs.value.values()) now.set(job.job, ofJob(job));
+  for (const job of jobs.value.values()) {
+    // An older page of jobs is no news.
+    if (!isOver(job) || last?.has(job.job)) now.set(job.job, ofJob(job));
+  }
   const news = [...now]
     .filter(([id, text]) => text && last && last.get(id) !== text)
     .map(([, text]) => text);

@@ -12,9 +12,10 @@ import { isOver } from "./job.ts";
 import { ClusterHealth, ClusterPicture } from "./cluster.tsx";
 import { JobCard } from "./job-card.tsx";
 import { isMenuOpen, Menu } from "./menu.tsx";
-import { cluster, connection, jobs, now } from "./live.ts";
+import { cluster, connection, earlier, jobs, loadEarlier, now } from "./live.ts";
 import { attempt, notices, tell } from "./notices.ts";
 import { NotifyMe } from "./notify.tsx";
+import { watched } from "./player.tsx";
 import { SignIn, user } from "./session.tsx";
 import { count, day } from "./text.ts";
 import { UploadCard } from "./upload-card.tsx";
@@ -24,17 +25,17 @@ import type { Job, Recipe } from "../service/schema.ts";
 const recipes = signal<Recipe[]>([]);
 const recipe = signal("");
 const search = signal("");
-/** Finished videos shown at first, and added by each "Show earlier videos". */
-const FIRST = 30;
-const shown = signal(FIRST);
 
-const openJobs = computed(() =>
+const openJobs = computed(() => [...jobs.value.values()].filter((job) => !isOver(job)));
+/** A card stays in its place while its video is watched, so that the player continues. */
+const isAbove = (job: Job) => !isOver(job) || watched.value.has(job.job);
+const jobsAbove = computed(() =>
   [...jobs.value.values()]
-    .filter((job) => !isOver(job))
+    .filter(isAbove)
     .sort((a, b) => a.submitted_unix_ms - b.submitted_unix_ms),
 );
 const overJobs = computed(() =>
-  [...jobs.value.values()].filter(isOver).sort((a, b) => endOf(b) - endOf(a)),
+  [...jobs.value.values()].filter((job) => !isAbove(job)).sort((a, b) => endOf(b) - endOf(a)),
 );
 const found = computed(() => {
   const words = search.value.toLowerCase().split(/\s+/);
@@ -216,7 +217,7 @@ function Welcome() {
           <b>Upload</b> If the network fails or you close the page, it continues later.
         </li>
         <li>
-          <b>Processing</b> Many computers share the work. You can watch finished parts early.
+          <b>Processing</b> Many computers share the work. You can watch while they work.
         </li>
         <li>
           <b>Result</b> Play it here, or download it.
@@ -227,14 +228,15 @@ function Welcome() {
 }
 
 function InProgress() {
-  if (!uploads.value.length && !openJobs.value.length) return null;
+  if (!uploads.value.length && !jobsAbove.value.length) return null;
+  const isBusy = uploads.value.length + openJobs.value.length > 0;
   return (
     <section aria-labelledby="in-progress">
       <div class="heading">
-        <h2 id="in-progress">In progress</h2>
-        <NotifyMe />
+        <h2 id="in-progress">{isBusy ? "In progress" : "Just finished"}</h2>
+        {isBusy && <NotifyMe />}
       </div>
-      {openJobs.value.map((job) => (
+      {jobsAbove.value.map((job) => (
         <JobCard key={job.job} job={job} />
       ))}
       {uploads.value.map((one) => (
@@ -245,7 +247,7 @@ function InProgress() {
 }
 
 function Finished() {
-  const list = found.value.slice(0, shown.value);
+  const list = found.value;
   const days = Map.groupBy(list, (job) => day(endOf(job), now()));
   return (
     <>
@@ -259,7 +261,9 @@ function Finished() {
         />
       )}
       {search.value && !list.length && (
-        <p class="none">No finished video has "{search.value}" in its name.</p>
+        <p class="none">
+          No finished video {earlier.value && "on this page "}has "{search.value}" in its name.
+        </p>
       )}
       {[...days].map(([name, group]) => (
         <section key={name} aria-label={name}>
@@ -269,8 +273,8 @@ function Finished() {
           ))}
         </section>
       ))}
-      {found.value.length > list.length && (
-        <button type="button" class="more" onClick={() => (shown.value += FIRST)}>
+      {earlier.value && (
+        <button type="button" class="more" onClick={() => attempt(loadEarlier)}>
           Show earlier videos
         </button>
       )}

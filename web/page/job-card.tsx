@@ -5,9 +5,9 @@ import { deletedOn } from "./account.tsx";
 import { call } from "./api.ts";
 import { addressOf, find, isOver, main, playable, resultOf } from "./job.ts";
 import type { Result } from "./job.ts";
-import { cluster, finished, now, secondsLeft } from "./live.ts";
+import { cluster, drop, finished, now, secondsLeft } from "./live.ts";
 import { attempt, copyText, tell } from "./notices.ts";
-import { ClosePlayer, Player, playing } from "./player.tsx";
+import { ClosePlayer, openPreview, Player, playing, shownOn } from "./player.tsx";
 import { Pictures, Segments } from "./pictures.tsx";
 import { Files } from "./files-list.tsx";
 import { isOwn } from "./session.tsx";
@@ -23,32 +23,29 @@ const act = (job: Job, action: "cancel" | "retry") =>
 const WORKER_STARTS = "Waiting for a worker to start.";
 
 export function JobCard({ job }: { job: Job }) {
-  const shown = isOver(job) ? <OverCard job={job} /> : <OpenCard job={job} />;
+  // The player keeps its place among the children, so it is the same element when the job ends.
   return (
     <article class={job.state === "failed" ? "bad" : ""} tabIndex={-1} data-job={job.job}>
-      {shown}
+      {isOver(job) ? <Outcome job={job} /> : <OpenCard job={job} />}
+      <Player job={job} />
+      {isOver(job) && <Results job={job} />}
     </article>
   );
 }
 
 function OpenCard({ job }: { job: Job }) {
-  const done = finished(job);
-  const isPlaying = playing.value?.job === job.job;
+  const hasPlayer = shownOn(job) !== undefined;
   return (
     <>
       <div class="top">
         <div>
           <h3>{job.file}</h3>
-          <Status job={job} done={done} />
+          <Status job={job} done={finished(job)} />
         </div>
         <div class="acts">
-          {isPlaying && <ClosePlayer file={job.file} />}
-          {done > 0 && job.segment_output && !isPlaying && (
-            <button
-              type="button"
-              onClick={() => playSegment(job, job.segments?.indexOf("1") ?? 0)}
-              aria-label={`Watch finished parts of ${job.file}`}
-            >
+          {hasPlayer && <ClosePlayer job={job} />}
+          {job.playable_s && !hasPlayer && (
+            <button type="button" onClick={() => openPreview(job)} aria-label={`Watch ${job.file}`}>
               Watch
             </button>
           )}
@@ -65,7 +62,6 @@ function OpenCard({ job }: { job: Job }) {
       </div>
       <Progress job={job} />
       {(job.state === "queued" || job.state === "processing") && <WhyItWaits job={job} />}
-      <Player job={job.job} />
     </>
   );
 }
@@ -77,10 +73,7 @@ function WhyItWaits({ job }: { job: Job }) {
 }
 
 function Progress({ job }: { job: Job }) {
-  if (job.segments)
-    return (
-      <Segments job={job} segments={job.segments} play={(segment) => playSegment(job, segment)} />
-    );
+  if (job.segments) return <Segments job={job} segments={job.segments} />;
   const isStalled = job.reason && job.reason !== WORKER_STARTS;
   if (job.progress === null) return <div class={isStalled ? "bar" : "bar busy"} />;
   const percent = Math.floor(100 * job.progress);
@@ -96,21 +89,6 @@ function Progress({ job }: { job: Job }) {
       <i style={{ width: `${percent}%` }} />
     </div>
   );
-}
-
-/** Finished segments play before the whole video is done. */
-function playSegment(job: Job, segment: number): void {
-  const next = job.segments?.indexOf("1", segment + 1) ?? -1;
-  playing.value = {
-    job: job.job,
-    title: `Part ${segment + 1} of ${job.file}`,
-    source: `/api/jobs/${job.job}/segments/${segment}`,
-    seconds: 0,
-    note:
-      `Part ${segment + 1} of ${job.segments?.length}. ` +
-      "The sound comes with the finished video.",
-    ...(next > 0 ? { next: () => playSegment(job, next) } : {}),
-  };
 }
 
 function Status({ job, done }: { job: Job; done: number }) {
@@ -130,9 +108,7 @@ function Status({ job, done }: { job: Job; done: number }) {
     case "queued":
       return (
         <p>
-          <b>Ready to process.</b>{" "}
-          {job.segments ? `${count(job.segments.length, "segment")}, waiting` : "Waiting"} for a
-          free worker
+          <b>Ready to process.</b> Waiting for a free worker
         </p>
       );
     case "closing":
@@ -176,23 +152,8 @@ function useSeconds(): void {
   }, []);
 }
 
-function OverCard({ job }: { job: Job }) {
+function Outcome({ job }: { job: Job }) {
   const result = resultOf(job);
-  const media = playable(result);
-  const saved = main(result);
-  const poster = find(result, "poster");
-  const watch = (seconds: number) => {
-    if (!media) return;
-    const picture = poster && addressOf(result, poster);
-    playing.value = {
-      job: job.job,
-      title: job.file,
-      source: addressOf(result, media),
-      seconds,
-      isSound: media.kind === "audio",
-      poster: picture,
-    };
-  };
   const deletion = deletedOn(job, now());
   const took = job.closed_unix_ms ? (job.closed_unix_ms - job.submitted_unix_ms) / 1000 : undefined;
   return (
@@ -213,11 +174,33 @@ function OverCard({ job }: { job: Job }) {
       {job.state === "done" && <Warning title="Note:" text={job.reason} />}
       {job.state === "failed" && <p>{job.reason ?? "The video could not be processed."}</p>}
       {job.state === "cancelled" && <p>Cancelled</p>}
-      <Player job={job.job} />
-      <Pictures result={result} play={media && watch} hasPlayer={playing.value?.job === job.job} />
+    </>
+  );
+}
+
+function Results({ job }: { job: Job }) {
+  const result = resultOf(job);
+  const media = playable(result);
+  const saved = main(result);
+  const poster = find(result, "poster");
+  const watch = (seconds: number) => {
+    if (!media) return;
+    const picture = poster && addressOf(result, poster);
+    playing.value = {
+      job: job.job,
+      source: addressOf(result, media),
+      seconds,
+      isSound: media.kind === "audio",
+      poster: picture,
+    };
+  };
+  const hasPlayer = shownOn(job) !== undefined;
+  return (
+    <>
+      <Pictures result={result} play={media && watch} hasPlayer={hasPlayer} />
       <div class="acts">
-        {playing.value?.job === job.job && <ClosePlayer file={job.file} />}
-        {media && playing.value?.job !== job.job && (
+        {hasPlayer && <ClosePlayer job={job} />}
+        {media && !hasPlayer && (
           <button
             type="button"
             class="first"
@@ -284,7 +267,9 @@ function Delete({ job }: { job: Job }) {
       <button
         type="button"
         class="danger"
-        onClick={() => attempt(() => call("DELETE", `/api/jobs/${job.job}`))}
+        onClick={() =>
+          attempt(() => call("DELETE", `/api/jobs/${job.job}`).then(() => drop(job.job)))
+        }
       >
         Delete for ever
       </button>
@@ -316,6 +301,8 @@ function contents(result: Result, seconds: number): string {
     transcode: height ? `${height} video` : "video",
     hls: "video in several sizes",
   };
-  const content = what[media?.kind as keyof typeof what] ?? "video, shown in pictures";
+  const hasPictures = find(result, "poster", "contact_sheet", "thumbnails");
+  const content =
+    what[media?.kind as keyof typeof what] ?? (hasPictures ? "video, shown in pictures" : "video");
   return `${span(seconds)} of ${content}`;
 }

@@ -1,6 +1,10 @@
 // Functions for a job and its results.
 
-import type { Job, Output, OutputKind } from "../service/schema.ts";
+import type { Job, Output } from "../service/schema.ts";
+
+/** The kinds that the page can show. Any other output is a plain file. */
+type OutputKind =
+  "transcode" | "excerpt" | "hls" | "audio" | "poster" | "contact_sheet" | "thumbnails";
 
 export function isOver(job: Job): boolean {
   return job.state === "done" || job.state === "failed" || job.state === "cancelled";

@@ -2,7 +2,8 @@
 // because a browser allows only six connections to one service over HTTP/1.1.
 
 import { signal } from "@preact/signals";
-import { call, signedOut } from "./api.ts";
+import { call, Refused, signedOut } from "./api.ts";
+import { isOver } from "./job.ts";
 import type { Cluster, Job, Snapshot } from "../service/schema.ts";
 
 const HIDDEN_MS = 15_000;
@@ -10,6 +11,8 @@ const HIDDEN_MS = 15_000;
 const SILENCE_MS = 30_000;
 
 export const jobs = signal<ReadonlyMap<string, Job>>(new Map());
+/** Names the next page of older jobs. Null: there are none. */
+export const earlier = signal<string | null>(null);
 /** "loading" until the first state has arrived. */
 export const connection = signal<"loading" | "live" | "lost">("loading");
 
@@ -27,10 +30,38 @@ let stream: EventSource | undefined;
 let timer: ReturnType<typeof setTimeout> | undefined;
 let silence: ReturnType<typeof setTimeout> | undefined;
 
+/** Takes the first page of jobs. */
 function take(snapshot: Snapshot): void {
   clockOffsetMs = snapshot.now_unix_ms - Date.now();
   snapshot.jobs.forEach(measure);
-  jobs.value = new Map(snapshot.jobs.map((job) => [job.job, job]));
+  const fresh = new Map(snapshot.jobs.map((job) => [job.job, job]));
+  // Older pages stay, unless so many jobs are new that there would be a gap.
+  const last = snapshot.next ? snapshot.jobs.findLast(isOver) : undefined;
+  const keptUntil = last && jobs.value.has(last.job) ? last.submitted_unix_ms : undefined;
+  if (keptUntil === undefined) earlier.value = snapshot.next;
+  for (const job of jobs.value.values()) {
+    if (fresh.has(job.job)) continue;
+    if (!isOver(job)) void reload(job.job);
+    if (!isOver(job) || job.submitted_unix_ms <= (keptUntil ?? -1)) fresh.set(job.job, job);
+  }
+  jobs.value = fresh;
+}
+
+/** For a job that has ended, and is too old for the first page. */
+async function reload(id: string): Promise<void> {
+  await call<Job>("GET", `/api/jobs/${id}`).then(show, (error: unknown) => {
+    if (error instanceof Refused && error.status === 404) drop(id);
+  });
+}
+
+export async function loadEarlier(): Promise<void> {
+  const page = await call<Snapshot>("GET", `/api/jobs?after=${earlier.value}`);
+  jobs.value = new Map([...page.jobs.map((job) => [job.job, job] as const), ...jobs.value]);
+  earlier.value = page.next;
+}
+
+export function drop(id: string): void {
+  jobs.value = new Map([...jobs.value].filter(([other]) => other !== id));
 }
 
 export function show(job: Job): void {
@@ -92,11 +123,7 @@ export function connect(): void {
   stream.addEventListener("cluster", (event) => {
     cluster.value = JSON.parse(event.data);
   });
-  stream.addEventListener("gone", (event) => {
-    const rest = new Map(jobs.value);
-    rest.delete(JSON.parse(event.data));
-    jobs.value = rest;
-  });
+  stream.addEventListener("gone", (event) => drop(JSON.parse(event.data)));
   stream.onerror = lost;
 }
 

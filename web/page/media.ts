@@ -1,19 +1,45 @@
 // Plays a file or HLS in the browser's own player. Renews the file's address when it has expired.
 
+import type { HlsConfig, Loader, LoaderContext } from "hls.js";
+
 /** Retries for a file that does not play, after 0, 1, 2… times the pause. */
 const MAX_ATTEMPTS = 6;
 const PAUSE_MS = 1000;
 /** If HLS fails again this soon after a retry, the page gives up. hls.js has retried as well. */
 const RETRY_MS = 5000;
+/** A playlist that grows is loaded again after this time, or half of it if nothing was new. */
+const RELOAD_S = 2;
 
 /** Only Safari plays HLS itself. Some other browsers claim that they can, and then fail. */
 const isSafari = navigator.vendor.startsWith("Apple");
 
+/** The sound tracks or the subtitles of an HLS video. */
+export interface Choice {
+  names: string[];
+  /** -1: none. */
+  chosen: number;
+  choose: (index: number) => void;
+}
+
+export interface Tracks {
+  sound: Choice;
+  subtitles: Choice;
+}
+
+interface Options {
+  /** Start here. */
+  seconds?: number;
+  /** Name of the sound track to start with. */
+  sound?: string;
+  /** Called for each change. Safari has its own menus, and does not call it. */
+  onTracks: (tracks: Tracks) => void;
+}
+
 /** Returns a function that stops loading. */
-export function load(element: HTMLMediaElement, source: string, seconds: number): () => void {
+export function load(element: HTMLMediaElement, source: string, options: Options): () => void {
   return source.endsWith(".m3u8") && !isSafari
-    ? loadPlaylist(element, source, seconds)
-    : loadFile(element, source, seconds);
+    ? loadPlaylist(element, source, options)
+    : loadFile(element, source, options.seconds ?? 0);
 }
 
 function loadFile(element: HTMLMediaElement, source: string, seconds: number): () => void {
@@ -39,23 +65,60 @@ function loadFile(element: HTMLMediaElement, source: string, seconds: number): (
   };
 }
 
-function loadPlaylist(element: HTMLMediaElement, source: string, seconds: number): () => void {
+function loadPlaylist(element: HTMLMediaElement, source: string, options: Options): () => void {
   let end: (() => void) | undefined;
   let isOver = false;
   void import("hls.js").then(({ default: Hls }) => {
     if (isOver) return;
-    // hls.js loads its worker from a blob, which the page's content security policy forbids.
-    const player = new Hls({
+    // To hls.js a playlist that grows is a live stream, in which it would seek to the newest part.
+    class Player extends Hls {
+      override get liveSyncPosition() {
+        return null;
+      }
+    }
+    // hls.js waits up to a target duration before it loads such a playlist again.
+    class PlaylistLoader extends Hls.DefaultConfig.loader {
+      override load(...[context, config, callbacks]: Parameters<Loader<LoaderContext>["load"]>) {
+        const onSuccess: typeof callbacks.onSuccess = (answer, ...rest) => {
+          const text = String(answer.data);
+          if (!text.includes("#EXT-X-ENDLIST"))
+            answer.data = text.replace(/(?<=#EXT-X-TARGETDURATION:)\d+/, String(RELOAD_S));
+          callbacks.onSuccess(answer, ...rest);
+        };
+        super.load(context, config, { ...callbacks, onSuccess });
+      }
+    }
+    const player = new Player({
+      // hls.js loads its worker from a blob, which the page's content security policy forbids.
       enableWorker: false,
-      startPosition: seconds || -1,
+      startPosition: options.seconds ?? 0,
       capLevelToPlayerSize: true,
+      pLoader: PlaylistLoader as HlsConfig["pLoader"],
+      audioPreference: options.sound ? { name: options.sound } : undefined,
     });
+    const report = () =>
+      options.onTracks({
+        sound: {
+          names: player.audioTracks.map(({ name }) => name),
+          chosen: player.audioTrack,
+          choose: (index) => (player.audioTrack = index),
+        },
+        subtitles: {
+          names: player.subtitleTracks.map(({ name }) => name),
+          chosen: player.subtitleTrack,
+          choose: (index) => (player.subtitleTrack = index),
+        },
+      });
+    player.on(Hls.Events.AUDIO_TRACK_SWITCHING, report);
+    player.on(Hls.Events.SUBTITLE_TRACKS_UPDATED, report);
+    player.on(Hls.Events.SUBTITLE_TRACK_SWITCH, report);
     let retried = 0;
     player.on(Hls.Events.ERROR, (_, { fatal, type }) => {
       if (!fatal || Date.now() - retried < RETRY_MS) return;
       retried = Date.now();
       if (type === Hls.ErrorTypes.MEDIA_ERROR) player.recoverMediaError();
-      else player.startLoad();
+      else if (player.levels.length) player.startLoad(element.currentTime || options.seconds || 0);
+      else player.loadSource(source);
     });
     player.loadSource(source);
     player.attachMedia(element);

@@ -1,5 +1,5 @@
-// The bar of segments and the film strip. Both can be clicked. Buttons beside them do the same for
-// the keyboard.
+// The bar of segments and the film strip. The strip can be clicked. A button beside it does the
+// same for the keyboard.
 
 import { useEffect, useState } from "preact/hooks";
 import { addressOf, find, playable } from "./job.ts";
@@ -12,22 +12,9 @@ import type { Job } from "../service/schema.ts";
 /** More cells would be too narrow to see. If there are more segments, one cell shows several. */
 const MAX_CELLS = 60;
 
-export function Segments({
-  job,
-  segments,
-  play,
-}: {
-  job: Job;
-  segments: string;
-  play: (segment: number) => void;
-}) {
+export function Segments({ job, segments }: { job: Job; segments: string }) {
   const cells = Math.min(segments.length, MAX_CELLS);
   const from = (cell: number) => Math.floor((cell * segments.length) / cells);
-  const clicked = (event: MouseEvent) => {
-    const cell = [...(event.currentTarget as Element).children].indexOf(event.target as Element);
-    const segment = cell < 0 ? -1 : segments.slice(0, from(cell + 1)).indexOf("1", from(cell));
-    if (segment >= 0) play(segment);
-  };
   return (
     <div
       class="segments"
@@ -36,7 +23,6 @@ export function Segments({
       aria-valuemin={0}
       aria-valuemax={segments.length}
       aria-valuenow={finished(job)}
-      onClick={clicked}
     >
       {Array.from({ length: cells }, (_, cell) => {
         const part = segments.slice(from(cell), from(cell + 1));

@@ -5,8 +5,10 @@ import { call, Refused } from "./api.ts";
 import { addressOf, find, main, playable } from "./job.ts";
 import type { Result } from "./job.ts";
 import { load } from "./media.ts";
+import type { Tracks } from "./media.ts";
 import { Pictures } from "./pictures.tsx";
 import { date, size, span } from "./text.ts";
+import { TrackMenus } from "./tracks.tsx";
 import { Warning } from "./warning.tsx";
 import type { SharedVideo } from "../service/schema.ts";
 
@@ -56,11 +58,12 @@ export function Watch({ path }: { path: string }) {
 
 function Media({ result }: { result: Result }) {
   const player = useRef<HTMLMediaElement>(null);
+  const [tracks, onTracks] = useState<Tracks>();
   const media = playable(result);
   const poster = find(result, "poster");
   const source = media && addressOf(result, media);
   useEffect(
-    () => (player.current && source ? load(player.current, source, 0) : undefined),
+    () => (player.current && source ? load(player.current, source, { onTracks }) : undefined),
     [source],
   );
   const play = (seconds: number) => {
@@ -80,6 +83,7 @@ function Media({ result }: { result: Result }) {
       {media && media.kind !== "audio" && (
         <video {...common} playsinline poster={poster && addressOf(result, poster)} />
       )}
+      <TrackMenus tracks={tracks} />
       <Pictures result={result} play={media && play} hasPlayer={media !== undefined} />
     </>
   );

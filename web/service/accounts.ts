@@ -23,7 +23,7 @@ interface User {
   password?: string;
   /** For a user of the OpenID provider: the provider's address and its id for the person. */
   oidc?: string;
-  /** How much the user's videos and their results may take. Missing: the default. */
+  /** How much the user's originals may take. Missing: the default. */
   quota_bytes?: number | null;
   /** A video is deleted this many days after its job ended. */
   keep_days?: number | null;
@@ -51,6 +51,7 @@ export class Accounts {
   readonly #buckets: { cluster: string; uploads: string };
   readonly #signer: Signer;
   readonly #users = new Map<string, { user: User | undefined; until: number }>();
+  readonly #keepDays = new Map<string, { etag: string; days: number | null }>();
   readonly #attempts = new Limiter(MAX_FAILURES, MAX_FAILURES / 60);
 
   constructor(store: Store, buckets: { cluster: string; uploads: string }, signer: Signer) {
@@ -128,7 +129,7 @@ export class Accounts {
       throw new Refusal(403, "name-unusable", problem);
     }
     // An S3 client can upload videos for an owner who has no record.
-    if ((await this.#store.list(this.#buckets.uploads, `${name}/`)).length) return;
+    if ((await this.#store.list(this.#buckets.uploads, `${name}/`, { limit: 1 })).length) return;
     await this.#store.putIfAbsent(this.#buckets.cluster, userKey(name), JSON.stringify({ oidc }));
   }
 
@@ -170,8 +171,20 @@ export class Accounts {
   /** What an administrator has set for an owner. */
   async limits(name: string): Promise<Limits> {
     const user = await this.#read(name);
-    const keepDays = user?.removed?.delete_videos ? 0 : (user?.keep_days ?? null);
-    return { quotaBytes: user?.quota_bytes, keepDays };
+    return { quotaBytes: user?.quota_bytes, keepDays: keepDaysOf(user) };
+  }
+
+  /** Each owner whose videos expire, with the days. Reads only the users that have changed. */
+  async keepDays(): Promise<[string, number][]> {
+    const owners: [string, number][] = [];
+    for (const { key, etag } of await this.#store.list(this.#buckets.cluster, USERS)) {
+      const name = key.slice(USERS.length).replace(/\.json$/, "");
+      let known = this.#keepDays.get(name);
+      if (known?.etag !== etag) known = { etag, days: keepDaysOf(await this.#read(name, true)) };
+      this.#keepDays.set(name, known);
+      if (known.days !== null) owners.push([name, known.days]);
+    }
+    return owners;
   }
 
   async canSignIn(name: string): Promise<boolean> {
@@ -212,7 +225,12 @@ export class Accounts {
   }
 }
 
-const userKey = (name: string) => `web/users/${name}.json`;
+function keepDaysOf(user: User | undefined): number | null {
+  return user?.removed?.delete_videos ? 0 : (user?.keep_days ?? null);
+}
+
+const USERS = "web/users/";
+const userKey = (name: string) => `${USERS}${name}.json`;
 const sha256 = (text: string) => createHash("sha256").update(text).digest("hex");
 
 /** What a cookie's signature covers. A change of any field ends the session. */

@@ -6,8 +6,13 @@ import type { Accounts } from "./accounts.ts";
 import { isJobId, isVisible, keyName, shareKey } from "./ids.ts";
 import { isCurrent, isOver } from "./job.ts";
 import type { Share } from "./job.ts";
+import { FRESH_MS } from "./job-index.ts";
 import type { JobIndex } from "./job-index.ts";
+import { markersOf } from "./markers.ts";
+import { cut, isPieceName } from "./preview.ts";
 import type { Quota } from "./quota.ts";
+import { Recent } from "./recent.ts";
+import { keys } from "./records.ts";
 import { Refusal } from "./refusal.ts";
 import type { Origin, Store } from "./s3.ts";
 import type { Job } from "./schema.ts";
@@ -27,6 +32,10 @@ export interface TextFile {
   contentType: string;
 }
 const IS_TEXT = /\.(m3u8|vtt)$/;
+/** Workers write these files, and the service has little memory. A day of video needs 2 MB. */
+const MAX_TEXT_BYTES = 4e6;
+/** The playlists of a preview, and the outputs of a job that is done, do not change. */
+const UNCHANGED_MS = 60_000;
 
 /**
  * Workers write the outputs and their records. With the recorded type, a worker could have HTML
@@ -56,6 +65,8 @@ export class Actions {
   readonly #accounts: Accounts;
   readonly #quota: Quota;
   readonly #buckets: Needs["buckets"];
+  /** Key → a complete playlist of a preview. */
+  readonly #playlists = new Recent<string | undefined>(16);
 
   constructor({ store, index, accounts, quota, buckets }: Needs) {
     this.#store = store;
@@ -67,17 +78,16 @@ export class Actions {
 
   /** A job that the user can see, as S3 has it now. Other jobs are refused as unknown. */
   async job(user: string, id: string): Promise<Job> {
-    await this.#index.refreshJob(id);
-    return this.#visible(user, id);
+    return this.#visible(user, await this.#index.job(id));
   }
 
-  /** The same for the many calls of a player: the outputs of a job that is done do not change. */
+  /** The same for the many calls of a player. */
   async played(user: string, id: string): Promise<Job> {
-    return this.#index.job(id)?.state === "done" ? this.#visible(user, id) : this.job(user, id);
+    const job = await this.#index.job(id, UNCHANGED_MS);
+    return job?.state === "done" ? this.#visible(user, job) : this.job(user, id);
   }
 
-  #visible(user: string, id: string): Job {
-    const job = this.#index.job(id);
+  #visible(user: string, job: Job | undefined): Job {
     if (job && isVisible(job, user)) return job;
     throw new Refusal(404, "job-unknown", "This video does not exist. Perhaps it was deleted.");
   }
@@ -108,8 +118,8 @@ export class Actions {
         "This video is finished already. There is nothing to cancel.",
       );
     const record = JSON.stringify({ job: id, requested_unix_ms: Date.now() });
-    await this.#store.putIfAbsent(this.#buckets.results, `jobs/${id}/cancel.json`, record);
-    await this.#index.refreshJob(id);
+    await this.#store.putIfAbsent(this.#buckets.results, keys.cancel(id), record);
+    this.#index.changed([keys.cancel(id)]);
   }
 
   /** Starts a new job with a copy of the source. Returns its id. */
@@ -143,24 +153,26 @@ export class Actions {
   }
 
   /**
-   * Deletes the original, all results and the records. A call that has failed can be repeated,
-   * because it deletes `submitted.json` last.
+   * Deletes the original, all results, the markers and the records of a job that was just read. A
+   * call that has failed can be repeated, because the job stays a closed one until the end.
    */
   async remove(id: string): Promise<void> {
     const { uploads, results, cluster } = this.#buckets;
+    const submitted = this.#index.source(id);
     const original = await this.#original(id);
     if (original) await this.#store.delete(uploads, [original.key]);
     await this.#store.delete(cluster, [shareKey(id)]);
-    for (const prefix of [`results/${id}/`, `work/${id}/`, `jobs/${id}/`]) {
-      const keys = (await this.#store.list(results, prefix)).map((one) => one.key);
-      const last = keys.filter((key) => key.endsWith("/submitted.json"));
+    const last = [keys.closed(id), keys.submitted(id)];
+    for (const prefix of [keys.output(id, ""), keys.work(id), keys.records(id)]) {
+      const found = (await this.#store.list(results, prefix)).map(({ key }) => key);
       await this.#store.delete(
         results,
-        keys.filter((key) => !last.includes(key)),
+        found.filter((key) => !last.includes(key)),
       );
-      await this.#store.delete(results, last);
     }
-    await this.#index.refreshJob(id);
+    if (submitted) await this.#store.delete(results, markersOf(submitted));
+    await this.#store.delete(results, last);
+    this.#index.changed(last);
   }
 
   /** Creates a link with which anybody can watch the video. An earlier link stops working. */
@@ -189,9 +201,8 @@ export class Actions {
     const text = isJobId(id) && (await this.#store.read(this.#buckets.cluster, shareKey(id)));
     const share = text ? (JSON.parse(text) as Share) : undefined;
     if (share && share.secret === secret) {
-      const known = this.#index.job(id);
-      if (known?.state !== "done" || !isCurrent(share, known)) await this.#index.refreshJob(id);
-      const job = this.#index.job(id);
+      let job = await this.#index.job(id, UNCHANGED_MS);
+      if (job?.state !== "done" || !isCurrent(share, job)) job = await this.#index.job(id);
       if (job && isCurrent(share, job) && !(await this.#accounts.isRemoved(job.owner))) {
         const { expires_unix_ms } = share;
         return { ...job, share: { path: `/watch/${id}/${secret}`, expires_unix_ms } };
@@ -216,40 +227,50 @@ export class Actions {
     if (!output || !isFileName(name)) {
       throw new Refusal(404, "file-unknown", "This video has no such file.");
     }
-    const contentType = CONTENT_TYPES.get(path.extname(name)) ?? "application/octet-stream";
+    const [key, contentType] = [keys.output(id, name), contentTypeOf(name)];
     if (IS_TEXT.test(name) && !download) {
-      const text = await this.#store.read(this.#buckets.results, `results/${id}/${name}`);
+      const text = await this.#store.read(this.#buckets.results, key, MAX_TEXT_BYTES);
       if (text !== undefined) return { text, contentType };
     }
     const as = { contentType, ...(download ? { downloadAs: downloadName(job.file, name) } : {}) };
     return this.#store.signGet(
       this.#buckets.results,
-      `results/${id}/${name}`,
+      key,
       as,
       download ? DOWNLOAD_SECONDS : PLAY_SECONDS,
       origin,
     );
   }
 
-  /** A URL of a finished segment, while the rest is still being processed. */
-  async segment(owner: string, id: string, segment: string, origin: Origin): Promise<string> {
-    const job = await this.job(owner, id);
-    if (job.segments?.[Number(segment)] !== "1" || !isFileName(job.segment_output ?? "")) {
-      throw new Refusal(
-        404,
-        "segment-unknown",
-        "This part is not finished yet, or the whole video is finished already.",
-      );
-    }
-    const key = `work/${id}/out/${segment.padStart(5, "0")}/${job.segment_output}`;
-    return this.#store.signGet(
-      this.#buckets.results,
-      key,
-      { contentType: "video/mp4" },
-      DOWNLOAD_SECONDS,
-      origin,
+  /** A playlist of a video that is being converted, or the URL of one of its segments. */
+  async preview(
+    user: string,
+    id: string,
+    name: string,
+    origin: Origin,
+  ): Promise<string | TextFile> {
+    const known = await this.#index.job(id, FRESH_MS);
+    // Another instance of the service may have told the page that the video can be played.
+    const { playable_s } = this.#visible(
+      user,
+      known?.playable_s ? known : await this.#index.job(id),
     );
+    const unknown = new Refusal(404, "preview-unknown", "This video has no such preview now.");
+    if (!playable_s || !isPieceName(name)) throw unknown;
+    const { results } = this.#buckets;
+    const [key, contentType] = [keys.piece(id, name), contentTypeOf(name)];
+    if (!name.endsWith(".m3u8"))
+      return this.#store.signGet(results, key, { contentType }, DOWNLOAD_SECONDS, origin);
+    const read = () => this.#store.read(results, key, MAX_TEXT_BYTES);
+    const whole = await this.#playlists.get(key, UNCHANGED_MS, read);
+    const text = whole && cut(whole, playable_s);
+    if (!text) throw unknown;
+    return { text, contentType };
   }
+}
+
+function contentTypeOf(name: string): string {
+  return CONTENT_TYPES.get(path.extname(name)) ?? "application/octet-stream";
 }
 
 /** Length of the secret in a link. */

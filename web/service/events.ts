@@ -1,14 +1,19 @@
-// Live changes for one page, as server-sent events: first the complete state, then each change.
-// A page that reconnects gets the complete state again. So it misses nothing, and events need no
-// ids.
+// Live changes for one page, as server-sent events: first the first page of jobs, then each change.
+// A page that reconnects gets the first page again. So it misses nothing, and events need no ids.
 
-import { isVisible } from "./ids.ts";
 import type { ClusterWatch } from "./cluster.ts";
+import { FRESH_MS } from "./job-index.ts";
 import type { JobIndex } from "./job-index.ts";
+import { log } from "./log.ts";
 import { Refusal } from "./refusal.ts";
+import type { Job } from "./schema.ts";
 
 /** After 30 s without an event, the page reconnects (page/live.ts). */
 const KEEP_ALIVE_MS = 10_000;
+/** After this time, a page shows that a link was made through another instance of the service. */
+const CLOSED_MS = 60_000;
+
+type Send = (event: string, data: unknown) => void;
 
 /** `authenticate` returns the user. The stream ends when it throws a refusal. */
 export async function eventStream(
@@ -18,24 +23,15 @@ export async function eventStream(
 ): Promise<Response> {
   const owner = await authenticate();
   const encoder = new TextEncoder();
-  // Before the first pass the state would be empty, and the page would show that there are no
-  // videos.
-  await index.ready();
+  const first = await index.page(owner);
   let end = (): void => undefined;
   const stream = new ReadableStream<Uint8Array>({
     start(controller) {
-      const send = (event: string, data: unknown) =>
-        controller.enqueue(encoder.encode(`event: ${event}\ndata: ${JSON.stringify(data)}\n\n`));
-      const own = new Set(index.visibleTo(owner).map((job) => job.job));
-      const stop = index.watch((change) => {
-        if ("job" in change && isVisible(change.job, owner)) {
-          own.add(change.job.job);
-          send("job", change.job);
-        } else if ("gone" in change && own.delete(change.gone)) {
-          send("gone", change.gone);
-        }
-      });
       let isOpen = true;
+      const send: Send = (event, data) => {
+        const text = `event: ${event}\ndata: ${JSON.stringify(data)}\n\n`;
+        if (isOpen) controller.enqueue(encoder.encode(text));
+      };
       const timer = setInterval(() => {
         send("alive", null);
         authenticate().catch((error: unknown) => {
@@ -47,11 +43,12 @@ export async function eventStream(
       }, KEEP_ALIVE_MS);
       end = () => {
         isOpen = false;
-        stop();
+        stopJobs();
         stopCluster();
         clearInterval(timer);
       };
-      send("state", { now_unix_ms: Date.now(), jobs: index.visibleTo(owner) });
+      send("state", first);
+      const stopJobs = followJobs(index, owner, first.jobs, send);
       const stopCluster = cluster.watch((status) => send("cluster", status));
     },
     cancel: () => end(),
@@ -63,4 +60,45 @@ export async function eventStream(
       "x-accel-buffering": "no",
     },
   });
+}
+
+/** Sends each change of the user's first page, until the returned function is called. */
+function followJobs(index: JobIndex, user: string, first: Job[], send: Send): () => void {
+  const textsOf = (jobs: Job[]) => new Map(jobs.map((job) => [job.job, JSON.stringify(job)]));
+  let sent = textsOf(first);
+  const compare = async () => {
+    const { jobs } = await index.page(user, undefined, CLOSED_MS);
+    const texts = textsOf(jobs);
+    for (const job of jobs) if (texts.get(job.job) !== sent.get(job.job)) send("job", job);
+    // These were deleted, or have ended, or newer jobs have taken their place.
+    for (const id of sent.keys().filter((id) => !texts.has(id))) {
+      const job = await index.job(id);
+      if (job) send("job", job);
+      else send("gone", id);
+    }
+    sent = texts;
+  };
+  let [isOver, isFailing] = [false, false];
+  let news = Promise.withResolvers<void>();
+  const stop = index.watch(() => news.resolve());
+  void (async () => {
+    while (!isOver) {
+      // All pages share the reads of the index, so most comparisons cost no request.
+      const timer = setTimeout(news.resolve, FRESH_MS);
+      await news.promise;
+      clearTimeout(timer);
+      news = Promise.withResolvers();
+      try {
+        if (!isOver) await compare();
+        isFailing = false;
+      } catch (error) {
+        if (!isFailing) log.warn("S3 does not answer, the page shows old states", { error });
+        isFailing = true;
+      }
+    }
+  })();
+  return () => {
+    isOver = true;
+    stop();
+  };
 }

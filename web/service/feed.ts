@@ -64,7 +64,7 @@ export class Feed {
 
   /** Follows one server. Throws when the connection is lost. */
   async #follow(server: string): Promise<void> {
-    const client = newClient(server, this.#options.access, false);
+    const client = newClient(server, this.#options.access);
     // Without this, a lost connection would end the process. The current request reports the error.
     client.on("error", () => undefined);
     const close = () => client.isOpen && client.destroy();

@@ -18,8 +18,7 @@ export function isJobId(text: string): boolean {
   return JOB.test(text);
 }
 
-export const SHARES = "web/shares/";
-export const shareKey = (job: string) => `${SHARES}${job}.json`;
+export const shareKey = (job: string) => `web/shares/${job}.json`;
 
 /** An upload's key is OWNER/UUID/FILE. */
 export function ownerOf(key: string): string {

@@ -1,332 +1,221 @@
-// All jobs, read from S3. One pass lists the records and reads only those that are new or changed.
+// Finds jobs by their markers and reads their records. Nothing here lists all jobs, and nothing is
+// read unless somebody asks.
 
-import { isCurrent, jobOf, readPlan, submittedNow } from "./job.ts";
-import type { Plan, Result, Share, Submitted } from "./job.ts";
-import { isJobId, isVisible, jobId, shareKey, SHARES } from "./ids.ts";
-import type { JobCache } from "./job-cache.ts";
+import { isJobId, isVisible, jobId, SHARED, shareKey } from "./ids.ts";
+import { isCurrent, isOver, jobOf, submittedNow } from "./job.ts";
+import type { Records, Share } from "./job.ts";
 import { log } from "./log.ts";
-import type { Listed, Store } from "./s3.ts";
-import type { Job } from "./schema.ts";
+import { markersOf, ownedBy, parseMarker } from "./markers.ts";
+import type { Marker } from "./markers.ts";
+import { Recent } from "./recent.ts";
+import { keys } from "./records.ts";
+import type { Closed, JobResult, Plan, Submitted } from "./records.ts";
+import type { Store } from "./s3.ts";
+import type { Job, Snapshot } from "./schema.ts";
 
-/** Requests to S3 at the same time. */
+/** Jobs on one page. */
+export const PAGE = 30;
+/** Jobs that are read at the same time. */
 const PARALLEL = 16;
-/** Pause between two passes while somebody watches. It is longer after a slow pass. */
-const PAUSE_MS = 700;
-/**
- * The same while the feed reports new objects. Then passes only find deleted jobs and lost events.
- */
-const PAUSE_WITH_FEED_MS = 10_000;
+/** How old the state of an open job, or a list, can be. */
+export const FRESH_MS = 700;
+/** The same while the feed reports new records. Then reads only find deletions and lost events. */
+const FRESH_WITH_FEED_MS = 10_000;
+/** The same for a closed job. Only its link can change. */
+const CLOSED_MS = 10_000;
+/** Markers change at most this long after a record, and the feed does not report them. */
+const MARKERS_MS = 3000;
 
 type Buckets = { uploads: string; results: string; cluster: string };
 
-export interface Entry {
-  /** Record name → ETag of the version that was read. */
-  read: Record<string, string>;
-  submitted?: Submitted;
-  plan?: Plan;
-  result?: Result;
-  closed?: Result;
-  cancelRequested: boolean;
-  share?: Share;
-  metadata?: Record<string, string>;
-  job?: Job;
+interface Entry extends Records {
+  /** Key of a record → ETag of the version that was read. */
+  etags: Map<string, string>;
+  job: Job;
 }
-
-/** A job that is new or changed, or the id of one that is gone. */
-export type Change = { job: Job } | { gone: string };
-export type Listener = (change: Change) => void;
 
 export class JobIndex {
   readonly #store: Store;
   readonly #buckets: Buckets;
-  readonly #cache: JobCache<Entry> | undefined;
-  readonly #entries = new Map<string, Entry>();
-  readonly #jobs = new Map<string, Job>();
-  readonly #listeners = new Set<Listener>();
-  /** By key. */
-  readonly #shares = new Map<string, { etag: string; share: Share }>();
-  /** The last of the reads that run or wait. */
-  #queue: Promise<unknown> = Promise.resolve();
-  /** A pass over all jobs that has not begun yet. */
-  #nextPass: Promise<void> | undefined;
-  /** Until then the last pass is recent enough, as `performance.now()`. */
-  #freshUntil = 0;
-  #timer: NodeJS.Timeout | undefined;
-  #failing = false;
-  #isRead = false;
-  #isWatching = false;
+  readonly #entries = new Recent<Entry | undefined>(5000);
+  /** Prefix → the keys of `open/`, or the first ones of an owner. */
+  readonly #lists = new Recent<string[]>(1000);
+  readonly #listeners = new Set<() => void>();
   #hasFeed = false;
-  /** Jobs with new objects that were not read yet. */
-  readonly #changed = new Set<string>();
-  #isReadingChanged = false;
+  /** Until then markers can change without an event, as `performance.now()`. */
+  #unsettledUntil = 0;
 
-  constructor(store: Store, buckets: Buckets, cache?: JobCache<Entry>) {
-    this.#cache = cache;
+  constructor(store: Store, buckets: Buckets) {
     this.#store = store;
     this.#buckets = buckets;
   }
 
-  /** Jobs that a user can see, newest first, as they were at the last pass. */
-  visibleTo(user: string): Job[] {
-    return this.all()
-      .filter((job) => isVisible(job, user))
-      .sort(newestFirst);
+  /** A job as S3 has it now, or had it at most `maxAgeMs` ago. */
+  async job(id: string, maxAgeMs = 0): Promise<Job | undefined> {
+    if (!isJobId(id)) return undefined;
+    return (await this.#entries.get(id, maxAgeMs, (last) => this.#read(id, last)))?.job;
   }
 
-  /** Of all users. */
-  all(): Job[] {
-    return [...this.#jobs.values()];
+  /** A job as an open page shows it. */
+  recent(id: string, closedMs = CLOSED_MS): Promise<Job | undefined> {
+    const openMs = this.#hasFeed ? FRESH_WITH_FEED_MS : FRESH_MS;
+    return this.job(id, this.#entries.last(id)?.closed ? closedMs : openMs);
   }
 
-  job(id: string): Job | undefined {
-    return this.#jobs.get(id);
-  }
-
-  /** The uploaded object of a job. */
+  /** The uploaded object of a job that was just read. */
   source(id: string): Submitted | undefined {
-    return this.#entries.get(id)?.submitted;
+    return this.#entries.last(id)?.submitted;
   }
 
-  /** Reports every change until the returned function is called. */
-  watch(listener: Listener): () => void {
-    this.#listeners.add(listener);
-    if (!this.#isWatching) this.#schedule(0);
-    return () => this.#listeners.delete(listener);
+  /**
+   * One page of the jobs that a user can see, newest first. `after` is `next` of the page before.
+   * The first page also has all open jobs.
+   */
+  async page(user: string, after?: string, closedMs = CLOSED_MS): Promise<Snapshot> {
+    const lists = await Promise.all(
+      [user, SHARED].map(ownedBy).map((prefix) => {
+        // The dot sorts after the hyphen that follows the position in a key.
+        if (after) return this.#list(prefix, PAGE + 1, `${prefix}${after}.`);
+        return this.#lists.get(prefix, this.#listMs(), () => this.#list(prefix, PAGE + 1));
+      }),
+    );
+    const markers = lists.flat().flatMap((key) => parseMarker(key) ?? []);
+    markers.sort((a, b) => (a.position < b.position ? -1 : 1));
+    const open = after ? [] : await this.#open(this.#listMs());
+    const ids = new Set([
+      ...markers.slice(0, PAGE).map(({ job }) => job),
+      ...open.filter((job) => isVisible(job, user)).map(({ job }) => job),
+    ]);
+    const jobs = await found([...ids], (id) => this.recent(id, closedMs));
+    return {
+      now_unix_ms: Date.now(),
+      jobs: jobs.filter((job) => isVisible(job, user)).sort(newestFirst),
+      next: markers.length > PAGE ? markers[PAGE - 1]!.position : null,
+    };
   }
 
-  /** Waits until the jobs are as recent as for an open page. Callers cause no more passes. */
-  async ready(): Promise<void> {
-    const isRecent = this.#isWatching || performance.now() < this.#freshUntil;
-    if (!this.#isRead || !isRecent) await this.refresh();
+  /** The jobs of all users that are open now. Their states can be old. */
+  open(): Promise<Job[]> {
+    return this.#open(0);
+  }
+
+  async #open(maxAgeMs: number): Promise<Job[]> {
+    const markers = await this.#lists.get(keys.OPEN, maxAgeMs, () => this.#list(keys.OPEN));
+    const jobs = await found(markers, async (key) => {
+      const id = key.slice(keys.OPEN.length);
+      return this.#entries.last(id)?.job ?? this.recent(id);
+    });
+    return jobs.filter((job) => !isOver(job));
+  }
+
+  /** The markers with this prefix, newest first. Each thousand of them costs a request. */
+  async *markers(prefix: string, after?: string): AsyncGenerator<Marker> {
+    for await (const { key } of this.#store.each(this.#buckets.results, prefix, { after })) {
+      const marker = parseMarker(key);
+      if (marker) yield marker;
+    }
   }
 
   /**
    * Makes an upload visible as a job immediately. Returns its id. A repeated call changes nothing.
    */
   async register(key: string, etag: string, bytes: number, recipe: string): Promise<string> {
-    const record = submittedNow(this.#buckets.uploads, key, etag, bytes, recipe);
-    await this.#store.putIfAbsent(
-      this.#buckets.results,
-      `jobs/${record.job}/submitted.json`,
-      JSON.stringify(record),
-    );
-    await this.refreshJob(record.job);
-    return record.job;
+    const { uploads, results } = this.#buckets;
+    const record = submittedNow(uploads, key, etag, bytes, recipe);
+    const id = record.job;
+    await this.#store.putIfAbsent(results, keys.submitted(id), JSON.stringify(record));
+    // The Lambda `register` may have been first, with another time.
+    const stored = (await this.job(id)) && this.source(id);
+    if (!stored) throw new Error(`${keys.submitted(id)} cannot be read back`);
+    await Promise.all(markersOf(stored).map((marker) => this.#store.put(results, marker, "")));
+    // `publish` does not delete the marker again.
+    if ((await this.job(id))?.closed_unix_ms) await this.#store.delete(results, [keys.open(id)]);
+    this.changed([keys.submitted(id)]);
+    return id;
   }
 
-  /**
-   * Reads S3 now. Callers during a pass wait for the next one, because the current one may have
-   * missed their change.
-   */
-  refresh(): Promise<void> {
-    return (this.#nextPass ??= this.#enqueue(async () => {
-      this.#nextPass = undefined;
-      const [began, hadFeed] = [performance.now(), this.#hasFeed];
-      await this.#read();
-      if (hadFeed === this.#hasFeed) this.#freshUntil = performance.now() + this.#pauseAfter(began);
-    }));
-  }
-
-  /** Reads one job from S3 now. */
-  async refreshJob(id: string): Promise<void> {
-    if (!isJobId(id)) return;
-    await this.#enqueue(async () => {
-      await this.#readShares(shareKey(id));
-      await this.#listJob(id);
-    });
-  }
-
-  /** Only one read runs at a time. Two could overwrite new states with old ones. */
-  #enqueue(read: () => Promise<void>): Promise<void> {
-    const done = this.#queue.then(read);
-    this.#queue = done.catch(() => undefined);
-    return done;
-  }
-
-  async #readChanged(): Promise<void> {
-    this.#isReadingChanged = true;
-    while (this.#changed.size) {
-      const read = this.#enqueue(() => {
-        const ids = [...this.#changed];
-        this.#changed.clear();
-        return each(ids, (id) => this.#listJob(id));
-      });
-      // After a failure, the next pass over all jobs reads them.
-      await read.catch((error) => log.warn("changed jobs could not be read", { error }));
-    }
-    this.#isReadingChanged = false;
-  }
-
-  /** Whether `created` is called for every new object from now on. */
+  /** Whether `changed` is called for every new record from now on. */
   setFeed(hasFeed: boolean): void {
     this.#hasFeed = hasFeed;
-    // The feed missed objects before it began or after it ended.
-    this.#freshUntil = 0;
-    if (this.#isWatching) this.#schedule(0);
+    // The feed missed records before it began or after it ended.
+    this.#entries.expireAll();
+    this.#lists.expireAll();
   }
 
-  /** There are new objects in the results bucket. Reads their jobs. */
-  created(keys: string[]): void {
-    for (const key of keys) {
-      const id = /^(?:jobs|work)\/([^/]+)\//.exec(key)?.[1] ?? "";
-      if (isJobId(id)) this.#changed.add(id);
+  /** These objects of the results bucket are new or gone. */
+  changed(objects: string[]): void {
+    for (const key of objects) {
+      const id = key.split("/")[1] ?? "";
+      if (!key.startsWith(keys.records(id))) continue;
+      this.#entries.expire(id);
+      if (key === keys.result(id)) continue;
+      this.#lists.expireAll();
+      this.#unsettledUntil = performance.now() + MARKERS_MS;
     }
-    if (!this.#isReadingChanged) void this.#readChanged();
+    for (const listener of this.#listeners) listener();
   }
 
-  /** Writes all closed jobs to the cache, which may be empty. */
-  fillCache(): void {
-    for (const [id, entry] of this.#entries) this.#keep(id, entry);
+  /** Calls `listener` after each `changed`, until the returned function is called. */
+  watch(listener: () => void): () => void {
+    this.#listeners.add(listener);
+    return () => this.#listeners.delete(listener);
   }
 
-  #keep(id: string, entry: Entry): void {
-    // Others can read Redis, and both fields have the secret of a link.
-    const kept = { ...entry, job: undefined, share: undefined };
-    if (entry.closed && entry.job) this.#cache?.write(id, kept);
+  #listMs(): number {
+    const isSettled = this.#hasFeed && performance.now() > this.#unsettledUntil;
+    return isSettled ? FRESH_WITH_FEED_MS : FRESH_MS;
   }
 
-  stop(): void {
-    clearTimeout(this.#timer);
-    this.#listeners.clear();
+  async #list(prefix: string, limit?: number, after?: string): Promise<string[]> {
+    const listed = await this.#store.list(this.#buckets.results, prefix, { limit, after });
+    return listed.map(({ key }) => key);
   }
 
-  #schedule(pause: number): void {
-    this.#isWatching = true;
-    clearTimeout(this.#timer);
-    this.#timer = setTimeout(async () => {
-      const began = performance.now();
-      try {
-        await this.refresh();
-        if (this.#failing) log.info("S3 answers again");
-        this.#failing = false;
-      } catch (error) {
-        if (!this.#failing) log.warn("S3 does not answer, the page shows old states", { error });
-        this.#failing = true;
-      }
-      if (this.#listeners.size) this.#schedule(this.#pauseAfter(began));
-      else this.#isWatching = false;
-    }, pause);
-  }
-
-  #pauseAfter(began: number): number {
-    return Math.max(this.#hasFeed ? PAUSE_WITH_FEED_MS : PAUSE_MS, 3 * (performance.now() - began));
-  }
-
-  async #read(): Promise<void> {
-    await this.#readShares(SHARES);
-    const records = Map.groupBy(
-      await this.#store.list(this.#buckets.results, "jobs/"),
-      (one) => one.key.split("/")[1] ?? "",
-    );
-    const ids = [...records.keys()].filter(isJobId);
-    const unknown = ids.filter((id) => !this.#entries.has(id));
-    const kept = unknown.length ? await this.#cache?.read(unknown) : undefined;
-    kept?.forEach((entry, id) => this.#entries.set(id, entry));
-    await each(ids, (id) => this.#readJob(id, records.get(id) ?? []));
-    const known = new Set(ids);
-    for (const id of this.#entries.keys()) if (!known.has(id)) this.#forget(id);
-    this.#isRead = true;
-  }
-
-  #forget(id: string): void {
-    if (this.#entries.delete(id)) this.#cache?.delete(id);
-    if (this.#jobs.delete(id)) this.#report({ gone: id });
-  }
-
-  async #readShares(prefix: string): Promise<void> {
-    const listed = await this.#store.list(this.#buckets.cluster, prefix);
-    const keys = new Set(listed.map(({ key }) => key));
-    for (const key of this.#shares.keys()) {
-      if (key.startsWith(prefix) && !keys.has(key)) this.#shares.delete(key);
-    }
-    await each(listed, async ({ key, etag }) => {
-      if (this.#shares.get(key)?.etag === etag) return;
-      const text = await this.#store.read(this.#buckets.cluster, key);
-      if (text) this.#shares.set(key, { etag, share: JSON.parse(text) });
-    });
-  }
-
-  async #listJob(id: string): Promise<void> {
-    const listed = await this.#store.list(this.#buckets.results, `jobs/${id}/`);
-    if (listed.length) await this.#readJob(id, listed);
-    else this.#forget(id);
-  }
-
-  async #readJob(id: string, listed: Listed[]): Promise<void> {
-    const entry: Entry = this.#entries.get(id) ?? { read: {}, cancelRequested: false };
-    this.#entries.set(id, entry);
-    const names = new Map(listed.map((one) => [one.key.slice(one.key.lastIndexOf("/") + 1), one]));
+  /** Lists the records of a job, and reads those that differ from `last`. */
+  async #read(id: string, last: Entry | undefined): Promise<Entry | undefined> {
+    const { uploads, results } = this.#buckets;
+    const listed = await this.#store.list(results, keys.records(id));
+    const etags = new Map(listed.map(({ key, etag }) => [key, etag]));
     // `closed.json` has everything that `result.json` has.
-    if (names.has("closed.json")) names.delete("result.json");
-    const changed = [...names].filter(([name, one]) => entry.read[name] !== one.etag);
-    for (const [name, one] of changed) {
-      if (await this.#readRecord(id, entry, name, one.key)) entry.read[name] = one.etag;
-    }
-    if (!entry.submitted) return;
-    const found = this.#shares.get(shareKey(id))?.share;
-    const share = found && isCurrent(found, entry.submitted) ? found : undefined;
-    if (entry.closed && entry.job && !changed.length && share === entry.share) return;
-    entry.share = share;
-    entry.metadata ??=
-      (await this.#store.head(this.#buckets.uploads, entry.submitted.key))?.metadata ?? {};
-    const isOpen =
-      entry.plan && !entry.closed && (!entry.result || entry.result.state === "processing");
-    const prefix = `work/${id}/out/`;
-    const outputs = isOpen
-      ? (await this.#store.list(this.#buckets.results, prefix)).map((one) =>
-          one.key.slice(prefix.length),
-        )
-      : [];
-    const { submitted, metadata, plan, result, closed, cancelRequested } = entry;
-    entry.job = jobOf(id, {
-      submitted,
-      metadata,
-      plan,
-      result,
-      closed,
-      cancelRequested,
-      share,
-      segmentOutputs: outputs,
-    });
-    this.#update(entry.job);
-    if (changed.length) this.#keep(id, entry);
+    if (etags.has(keys.closed(id))) etags.delete(keys.result(id));
+    const record = async <T>(key: string, old: T | undefined, check = (value: T) => value) => {
+      if (!etags.has(key)) return undefined;
+      if (etags.get(key) === last?.etags.get(key)) return old;
+      const text = await this.#store.read(results, key);
+      try {
+        return text === undefined ? undefined : check(JSON.parse(text));
+      } catch (error) {
+        log.warn("a job record is not valid", { key, error });
+        return old;
+      }
+    };
+    const [submitted, plan, result, closed] = await Promise.all([
+      record<Submitted>(keys.submitted(id), last?.submitted, (value) => checked(id, value)),
+      record<Plan>(keys.plan(id), last?.plan),
+      record<JobResult>(keys.result(id), last?.result),
+      record<Closed>(keys.closed(id), last?.closed),
+    ]);
+    if (!submitted) return undefined;
+    const [metadata = {}, share] = await Promise.all([
+      last?.metadata ?? this.#store.head(uploads, submitted.key).then((head) => head?.metadata),
+      closed?.state === "done" ? this.#share(submitted) : undefined,
+    ]);
+    const cancelRequested = etags.has(keys.cancel(id));
+    const records = { submitted, metadata, plan, result, closed, cancelRequested, share };
+    return { ...records, etags, job: jobOf(records) };
   }
 
-  async #readRecord(id: string, entry: Entry, name: string, key: string): Promise<boolean> {
-    if (name === "cancel.json") {
-      entry.cancelRequested = true;
-      return true;
-    }
-    if (!["submitted.json", "plan.json", "result.json", "closed.json"].includes(name)) return true;
-    const text = await this.#store.read(this.#buckets.results, key);
-    if (text === undefined) return false;
-    try {
-      const record = JSON.parse(text);
-      if (name === "submitted.json") entry.submitted = checked(id, record);
-      else if (name === "plan.json") entry.plan = readPlan(record);
-      else if (name === "result.json") entry.result = record;
-      else entry.closed = record;
-    } catch (error) {
-      log.warn("a job record is not valid", { key, error });
-    }
-    return true;
-  }
-
-  #update(job: Job): void {
-    const old = this.#jobs.get(job.job);
-    if (old && JSON.stringify(old) === JSON.stringify(job)) return;
-    this.#jobs.set(job.job, job);
-    this.#report({ job });
-  }
-
-  #report(change: Change): void {
-    for (const listener of this.#listeners) listener(change);
+  async #share(submitted: Submitted): Promise<Share | undefined> {
+    const text = await this.#store.read(this.#buckets.cluster, shareKey(submitted.job));
+    const share = text ? (JSON.parse(text) as Share) : undefined;
+    return share && isCurrent(share, submitted) ? share : undefined;
   }
 }
 
 /** The key names the owner. The job id covers the key, so a changed record gives no other owner. */
 function checked(id: string, record: Submitted): Submitted {
-  if (jobId(record.bucket, record.key, record.etag, record.recipe) === id) return record;
+  const { job, bucket, key, etag, recipe } = record;
+  if (job === id && jobId(bucket, key, etag, recipe) === id) return record;
   throw new Error("it names the upload of another job");
 }
 
@@ -334,12 +223,20 @@ function newestFirst(a: Job, b: Job): number {
   return b.submitted_unix_ms - a.submitted_unix_ms || a.job.localeCompare(b.job);
 }
 
-/** Runs `work` for every item, PARALLEL at a time. */
-async function each<T>(items: T[], work: (item: T) => Promise<void>): Promise<void> {
-  const rest = items[Symbol.iterator]();
+/** Runs `read` for every name, PARALLEL at a time. Returns the jobs that exist, in any order. */
+async function found(
+  names: string[],
+  read: (name: string) => Promise<Job | undefined>,
+): Promise<Job[]> {
+  const rest = names[Symbol.iterator]();
+  const jobs: Job[] = [];
   await Promise.all(
     Array.from({ length: PARALLEL }, async () => {
-      for (const item of rest) await work(item);
+      for (const name of rest) {
+        const job = await read(name);
+        if (job) jobs.push(job);
+      }
     }),
   );
+  return jobs;
 }

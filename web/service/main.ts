@@ -9,13 +9,10 @@ import { readAssets } from "./assets.ts";
 import { startBackground } from "./background.ts";
 import { ClusterWatch } from "./cluster.ts";
 import { Feed } from "./feed.ts";
-import { JobCache } from "./job-cache.ts";
 import { JobIndex } from "./job-index.ts";
-import type { Entry } from "./job-index.ts";
 import { log } from "./log.ts";
 import { Quota } from "./quota.ts";
 import { readRecipes } from "./recipes.ts";
-import { newClient } from "./redis.ts";
 import { Store } from "./s3.ts";
 import { readSettings, SettingsError } from "./settings.ts";
 import type { Settings } from "./settings.ts";
@@ -39,17 +36,14 @@ const { buckets } = settings;
 const store = new Store({ region: settings.awsRegion, endpoint: settings.s3Endpoint });
 const { redisPrimary, redisReplicas, redisAccess } = settings;
 const signer = new Signer(store, buckets.cluster);
-const cache = redisPrimary
-  ? new JobCache<Entry>(newClient(redisPrimary, redisAccess, 1000), signer)
-  : undefined;
-const index = new JobIndex(store, buckets, cache);
+const index = new JobIndex(store, buckets);
 const cluster = new ClusterWatch(store, buckets.cluster);
 // Tries the replicas first, then the primary.
 const feed = new Feed(
   { servers: [...redisReplicas, redisPrimary ?? ""], access: redisAccess },
   {
     connected: () => index.setFeed(true),
-    created: (keys) => index.created(keys),
+    created: (keys) => index.changed(keys),
     lost: () => index.setFeed(false),
   },
 );
@@ -83,7 +77,7 @@ const stopBackground = startBackground({
   accounts,
   settings: sharedSettings,
   store,
-  results: buckets.results,
+  buckets,
 });
 
 const server = serve(
@@ -93,7 +87,6 @@ const server = serve(
   },
 );
 
-cache?.connect(() => index.fillCache());
 if (redisPrimary) void feed.run();
 
 /** The load balancer needs this time to see that the service is not ready. */
@@ -109,8 +102,6 @@ function stop(signal: string): void {
 function close(): void {
   stopBackground();
   feed.stop();
-  cache?.stop();
-  index.stop();
   cluster.stop();
   server.close(() => process.exit(0));
   // Streams of live events never end by themselves.

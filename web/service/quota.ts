@@ -4,8 +4,11 @@
 // at the same time cannot exceed a limit together, also not in different instances of the service.
 
 import type { Accounts } from "./accounts.ts";
-import { isOver } from "./job.ts";
+import { jobId } from "./ids.ts";
+import { recipeOf } from "./job.ts";
 import type { JobIndex } from "./job-index.ts";
+import { ownedBy } from "./markers.ts";
+import type { Marker } from "./markers.ts";
 import { Refusal } from "./refusal.ts";
 import type { Store } from "./s3.ts";
 import type { SharedSettings } from "./shared-settings.ts";
@@ -13,6 +16,12 @@ import type { SharedSettings } from "./shared-settings.ts";
 /** As the lifecycle rule that aborts uploads (docs/contracts.md §5). */
 const RESERVED_MS = 3 * 24 * 3600 * 1000;
 const RETRY_AFTER_S = 15;
+/** So many of an owner's newest jobs are always counted. With `STEP`, they fit in one listing. */
+const NEWEST = 500;
+/** The sum of the older ones is written again after so many new jobs. */
+const STEP = 250;
+/** All jobs are counted again after this time, and before an upload is refused. */
+const SUM_MS = 24 * 3600 * 1000;
 
 export interface Reservation {
   /** In the uploads bucket. */
@@ -29,11 +38,19 @@ interface Stored {
   reservations: Reservation[];
 }
 
+/** `web/usage/NAME.json`: the sum of an owner's older uploads. A deletion makes it too high. */
+interface Sum {
+  /** Key of the newest marker that it covers. */
+  from: string;
+  bytes: number;
+  counted_unix_ms: number;
+}
+
 interface Usage {
-  /** Of originals, results and unfinished uploads. */
+  /** Of originals and unfinished uploads. */
   bytes: number;
   unfinished: Reservation[];
-  openJobs: number;
+  isExact: boolean;
 }
 
 interface Needs {
@@ -72,7 +89,12 @@ export class Quota {
     const { limits } = await this.#needs.settings.read();
     const quota = await this.bytesAllowed(owner);
     await this.#change(owner, async (reservations) => {
-      const { bytes, unfinished, openJobs } = await this.#usage(owner, reservations);
+      let usage = await this.#usage(owner, reservations);
+      if (quota !== null && usage.bytes + wanted.bytes > quota && !usage.isExact) {
+        await this.#needs.store.delete(this.#needs.buckets.cluster, [sumKey(owner)]);
+        usage = await this.#usage(owner, reservations);
+      }
+      const { bytes, unfinished } = usage;
       if (quota !== null && bytes + wanted.bytes > quota) {
         throw overQuota(wanted.bytes, Math.max(0, quota - bytes), quota, unfinished.length > 0);
       }
@@ -81,6 +103,7 @@ export class Quota {
         const next = "Finish one, or discard them in the menu.";
         throw new Refusal(409, "too-many-uploads", `${problem} ${next}`);
       }
+      const openJobs = (await this.#needs.index.open()).filter((job) => job.owner === owner).length;
       // Each reservation becomes a job without another check.
       if (openJobs + unfinished.length >= limits.open_jobs) {
         const problem = `You have ${limits.open_jobs} videos in progress. Wait until one is done.`;
@@ -90,24 +113,50 @@ export class Quota {
     });
   }
 
-  /** Call it after the object exists, or after its upload was aborted. */
+  /** Call it after the job is registered, or after its upload was aborted. */
   async release(owner: string, key: string): Promise<void> {
     await this.#change(owner, async (all) => all.filter((one) => one.key !== key));
   }
 
   /** `reservations` must be read first: then an upload that ends meanwhile is counted once. */
   async #usage(owner: string, reservations: Reservation[]): Promise<Usage> {
+    const { store, buckets } = this.#needs;
+    const { markers, older } = await this.#count(owner);
+    const unfinished: Reservation[] = [];
+    for (const one of reservations) {
+      // A reservation stays for a moment after its job exists, or longer if the service dies.
+      const same = markers.filter(({ bytes }) => bytes === one.bytes);
+      const head = same.length ? await store.head(buckets.uploads, one.key) : undefined;
+      const id = head && jobId(buckets.uploads, one.key, head.etag, recipeOf(head.metadata));
+      if (!same.some(({ job }) => job === id)) unfinished.push(one);
+    }
+    const bytes = (older?.bytes ?? 0) + total(markers) + total(unfinished);
+    return { bytes, unfinished, isExact: !older };
+  }
+
+  /** The markers of the owner's newest jobs, and the sum of the others. */
+  async #count(owner: string): Promise<{ markers: Marker[]; older: Sum | undefined }> {
     const { store, index, buckets } = this.#needs;
-    // The index may not have the newest originals yet.
-    const originals = await store.list(buckets.uploads, `${owner}/`);
-    await index.ready();
-    const jobs = index.all().filter((job) => job.owner === owner);
-    const stored = new Set(originals.map(({ key }) => key));
-    const over = new Set(jobs.filter(isOver).map(({ job }) => index.source(job)?.key));
-    const unfinished = reservations.filter(({ key }) => !stored.has(key));
-    const counted = [...originals, ...unfinished, ...jobs.flatMap((job) => job.outputs)];
-    const bytes = counted.reduce((sum, one) => sum + one.bytes, 0);
-    return { bytes, unfinished, openJobs: stored.difference(over).size };
+    const text = await store.read(buckets.cluster, sumKey(owner));
+    const sum = text ? (JSON.parse(text) as Sum) : undefined;
+    const markers: Marker[] = [];
+    let older: Sum | undefined;
+    for await (const marker of index.markers(ownedBy(owner))) {
+      if (sum && marker.key >= sum.from && sum.counted_unix_ms > Date.now() - SUM_MS) {
+        older = sum;
+        break;
+      }
+      markers.push(marker);
+    }
+    if (markers.length >= NEWEST + STEP) {
+      const next: Sum = {
+        from: markers[NEWEST]!.key,
+        bytes: (older?.bytes ?? 0) + total(markers.slice(NEWEST)),
+        counted_unix_ms: older?.counted_unix_ms ?? Date.now(),
+      };
+      await store.put(buckets.cluster, sumKey(owner), JSON.stringify(next));
+    }
+    return { markers, older };
   }
 
   #change(owner: string, change: (all: Reservation[]) => Promise<Reservation[]>) {
@@ -120,6 +169,8 @@ export class Quota {
 }
 
 const keyOf = (owner: string) => `web/reservations/${owner}.json`;
+const sumKey = (owner: string) => `web/usage/${owner}.json`;
+const total = (all: { bytes: number }[]) => all.reduce((sum, one) => sum + one.bytes, 0);
 
 function current(stored: Stored | undefined): Reservation[] {
   return (stored?.reservations ?? []).filter((one) => one.expires_unix_ms > Date.now());

@@ -15,8 +15,8 @@ export interface RedisAccess {
   hostsFile?: string | undefined;
 }
 
-/** `againMs`: pause before the client reconnects. False: it does not reconnect. */
-export function newClient(server: string, access: RedisAccess, againMs: number | false) {
+/** The client does not reconnect. */
+export function newClient(server: string, access: RedisAccess) {
   const { password, hostsFile } = access;
   const [host = "", port] = server.split(":");
   const lookup = hostsFile ? { lookup: lookupIn(hostsFile) } : {};
@@ -27,7 +27,7 @@ export function newClient(server: string, access: RedisAccess, againMs: number |
       port: Number(port),
       connectTimeout: 2000,
       socketTimeout: SILENCE_MS,
-      reconnectStrategy: againMs,
+      reconnectStrategy: false,
       ...lookup,
     },
     pingInterval: SILENCE_MS / 3,

@@ -234,11 +234,12 @@ export function routes(services: Services): Route[] {
     route(
       "GET",
       "/api/jobs",
-      "All jobs, newest first.",
+      "The open jobs and the newest ones, newest first. With ?after=NEXT: the next older ones.",
       { answer: Snapshot },
-      async ({ owner }) => {
-        await index.ready();
-        return { now_unix_ms: Date.now(), jobs: index.visibleTo(owner) };
+      async ({ owner, query }) => {
+        const after = query("after");
+        if (after === undefined || /^\d+-\w{20}$/.test(after)) return index.page(owner, after);
+        throw new Refusal(400, "bad-request", "after: expected `next` of an earlier answer.");
       },
     ),
     route("GET", "/api/jobs/:job", "One job.", { answer: Job }, ({ owner, parameter }) =>
@@ -293,11 +294,10 @@ export function routes(services: Services): Route[] {
     ),
     route(
       "GET",
-      "/api/jobs/:job/segments/:segment",
-      "A finished segment of a video that is being processed.",
+      "/api/jobs/:job/preview/:file",
+      "HLS of a video that is being processed. It begins at preview.m3u8, and grows.",
       { answer: "file" },
-      (call) =>
-        actions.segment(call.owner, call.parameter("job"), call.parameter("segment"), call.s3),
+      (call) => actions.preview(call.owner, call.parameter("job"), call.parameter("file"), call.s3),
     ),
   ];
 }

@@ -27,6 +27,13 @@ export interface Listed {
   modifiedUnixMs: number;
 }
 
+/** A part of a listing. */
+interface Range {
+  /** Only keys that sort after this one. */
+  after?: string;
+  limit?: number;
+}
+
 export interface Part {
   number: number;
   bytes: number;
@@ -102,39 +109,54 @@ export class Store {
     ).origin;
   }
 
-  async list(bucket: string, prefix: string): Promise<Listed[]> {
-    const found: Listed[] = [];
+  async list(bucket: string, prefix: string, range: Range = {}): Promise<Listed[]> {
+    return Array.fromAsync(this.each(bucket, prefix, range));
+  }
+
+  /** The objects in the order of their keys. It asks for more only when the caller needs them. */
+  async *each(bucket: string, prefix: string, { after, limit }: Range): AsyncGenerator<Listed> {
+    let left = limit ?? Infinity;
     let token: string | undefined;
     do {
       const page = await this.#client.send(
-        new ListObjectsV2Command({ Bucket: bucket, Prefix: prefix, ContinuationToken: token }),
+        new ListObjectsV2Command({
+          Bucket: bucket,
+          Prefix: prefix,
+          MaxKeys: Math.min(left, 1000),
+          ...(token ? { ContinuationToken: token } : { StartAfter: after }),
+        }),
       );
       for (const one of page.Contents ?? []) {
         if (one.Key === undefined) continue;
-        found.push({
+        left--;
+        yield {
           key: one.Key,
           etag: unquoted(one.ETag),
           bytes: one.Size ?? 0,
           modifiedUnixMs: one.LastModified?.getTime() ?? 0,
-        });
+        };
       }
       token = page.IsTruncated ? page.NextContinuationToken : undefined;
-    } while (token);
-    return found;
+    } while (token && left > 0);
   }
 
-  /** The object's text, or undefined if there is none. */
-  async read(bucket: string, key: string): Promise<string | undefined> {
-    return (await this.readVersion(bucket, key))?.text;
+  /** The object's text, or undefined if there is none, or if it is too large. */
+  async read(bucket: string, key: string, maxBytes = Infinity): Promise<string | undefined> {
+    return (await this.readVersion(bucket, key, maxBytes))?.text;
   }
 
   /** The object's text and the ETag of this version. */
   async readVersion(
     bucket: string,
     key: string,
+    maxBytes = Infinity,
   ): Promise<{ text: string; etag: string } | undefined> {
     return orAbsent(async () => {
       const answer = await this.#client.send(new GetObjectCommand({ Bucket: bucket, Key: key }));
+      if ((answer.ContentLength ?? 0) > maxBytes) {
+        await answer.Body?.transformToWebStream().cancel();
+        return undefined;
+      }
       return {
         text: (await answer.Body?.transformToString("utf-8")) ?? "",
         etag: unquoted(answer.ETag),
@@ -210,6 +232,8 @@ export class Store {
         Bucket: bucket,
         Key: key,
         Body: body,
+        // Otherwise the SDK warns of an empty body.
+        ContentLength: Buffer.byteLength(body),
         ContentType: "application/json",
       }),
     );

@@ -4,24 +4,18 @@ import { z } from "zod";
 
 const unixMs = z.number().int().describe("Unix time in milliseconds");
 
-export const OutputKind = z.enum([
-  "transcode",
-  "excerpt",
-  "hls",
-  "audio",
-  "poster",
-  "contact_sheet",
-  "thumbnails",
-]);
-
 export const Output = z.object({
   name: z.string(),
-  kind: OutputKind.nullable().describe(
-    "the recipe's kind; an excerpt is a transcode of some seconds. " +
-      "Null: a file that belongs to another output",
-  ),
+  kind: z
+    .string()
+    .nullable()
+    .describe(
+      "the recipe's kind, such as transcode or hls; an excerpt is a transcode of some seconds. " +
+        "Null: a file that belongs to another output",
+    ),
   bytes: z.number(),
-  sha256: z.string(),
+  sha256: z.string().describe("with part_bytes: of the joined SHA-256 of the parts, each in hex"),
+  part_bytes: z.number().nullable().describe("size of every part but the last"),
   content_type: z.string(),
 });
 
@@ -49,14 +43,14 @@ export const Job = z.object({
     .string()
     .nullable()
     .describe(
-      "one digit for each segment: 1 is finished. " +
-        "Null until the video is cut, and when it is converted as a whole",
+      "while the job is processing, one digit for each segment: 1 is finished. " +
+        "Null if the video is converted as a whole",
     ),
-  segment_output: z
-    .string()
-    .nullable()
-    .describe("the output of a finished segment that can be played"),
   progress: z.number().nullable().describe("0 to 1, of a video that is converted as a whole"),
+  playable_s: z
+    .number()
+    .nullable()
+    .describe("so many seconds can be played from /api/jobs/JOB/preview/preview.m3u8"),
   cancel_requested: z.boolean(),
   reason: z
     .string()
@@ -90,7 +84,7 @@ export const Recipe = z.object({ name: z.string(), summary: z.string() });
 
 export const Me = z.object({
   user: z.string(),
-  used_bytes: z.number().describe("bytes of the user's videos, results and unfinished uploads"),
+  used_bytes: z.number().describe("bytes of the user's originals and unfinished uploads"),
   unfinished_uploads: z.number().int(),
   has_password: z.boolean().describe("false: the user signs in only through the OpenID provider"),
   quota_bytes: z.number().nullable().describe("null: no limit"),
@@ -119,6 +113,7 @@ export const MadeToken = Token.extend({
 export const Snapshot = z.object({
   now_unix_ms: unixMs.describe("the service's clock"),
   jobs: z.array(Job),
+  next: z.string().nullable().describe("`?after=NEXT` gives older jobs. Null: there are none"),
 });
 
 export const NewUpload = z.object({
@@ -208,7 +203,6 @@ export const Fault = z.object({
   error: z.string().describe("a sentence for a person"),
 });
 
-export type OutputKind = z.infer<typeof OutputKind>;
 export type Me = z.infer<typeof Me>;
 export type Token = z.infer<typeof Token>;
 export type MadeToken = z.infer<typeof MadeToken>;

@@ -1,4 +1,4 @@
-// Signs what the service stores where others can change it: cookies, and the cache in Redis.
+// Signs cookies, because their owners can change them.
 
 import { createHmac, randomBytes, timingSafeEqual } from "node:crypto";
 import type { Store } from "./s3.ts";

@@ -141,8 +141,14 @@ export class Uploads {
     }
     const head = await this.#store.head(this.#bucket, place.key);
     if (!head) throw new Refusal(410, "upload-gone", GONE);
+    const job = await this.#index.register(
+      place.key,
+      head.etag,
+      head.bytes,
+      recipeOf(head.metadata),
+    );
     await this.#quota.release(owner, place.key);
-    return this.#index.register(place.key, head.etag, head.bytes, recipeOf(head.metadata));
+    return job;
   }
 
   /** The size that was declared and checked at the beginning. */

@@ -11,14 +11,14 @@ import * as http from "node:http";
 import * as https from "node:https";
 import { BlockList, isIP } from "node:net";
 import type { LookupFunction } from "node:net";
-import { isOver } from "./job.ts";
 import { log } from "./log.ts";
+import { keys } from "./records.ts";
 import type { Store } from "./s3.ts";
 import type { Job } from "./schema.ts";
 import type { WebhookSettings } from "./shared-settings.ts";
 
 /** Retries end after a day. */
-const WINDOW_MS = 24 * 3600 * 1000;
+export const WINDOW_MS = 24 * 3600 * 1000;
 const FIRST_PAUSE_MS = 60_000;
 const TIMEOUT_MS = 15_000;
 
@@ -32,32 +32,26 @@ interface Record {
 export class Webhook {
   readonly #store: Store;
   readonly #results: string;
-  /** Id of a message → when to read its record again. */
-  #waiting = new Map<string, number>();
 
   constructor(store: Store, resultsBucket: string) {
     this.#store = store;
     this.#results = resultsBucket;
   }
 
-  /** Sends the messages that are due. */
-  async pass(jobs: Job[], settings: WebhookSettings): Promise<void> {
-    const isRecent = (job: Job) => (job.closed_unix_ms ?? 0) > Date.now() - WINDOW_MS;
-    const recent = jobs.filter((job) => isStalled(job) || (isOver(job) && isRecent(job)));
-    this.#waiting = new Map(recent.map(idOf).map((id) => [id, this.#waiting.get(id) ?? 0]));
-    for (const job of recent) {
-      if ((this.#waiting.get(idOf(job)) ?? 0) > Date.now()) continue;
-      const next = await this.#attempt(job, settings).catch((error: unknown) => {
-        log.warn("the record of a webhook cannot be read or written", { job: job.job, error });
-        return Date.now() + FIRST_PAUSE_MS;
-      });
-      this.#waiting.set(idOf(job), next ?? Infinity);
-    }
+  /**
+   * Sends the message about a job that is over or stalled, if it is due. Returns when the next
+   * attempt is due, or null if there is none.
+   */
+  async deliver(job: Job, settings: WebhookSettings): Promise<number | null> {
+    if (!isStalled(job) && (job.closed_unix_ms ?? 0) < Date.now() - WINDOW_MS) return null;
+    return this.#attempt(job, settings).catch((error: unknown) => {
+      log.warn("the record of a webhook cannot be read or written", { job: job.job, error });
+      return Date.now() + FIRST_PAUSE_MS;
+    });
   }
 
-  /** Returns when the next attempt is due, or null when the message has arrived. */
   async #attempt(job: Job, settings: WebhookSettings): Promise<number | null> {
-    const key = `jobs/${job.job}/webhook${isStalled(job) ? "-stalled" : ""}.json`;
+    const key = `${keys.records(job.job)}webhook${isStalled(job) ? "-stalled" : ""}.json`;
     const found = await this.#store.readVersion(this.#results, key);
     const last = found ? (JSON.parse(found.text) as Record) : { attempts: 0, next_unix_ms: 0 };
     if (last.next_unix_ms === null || last.next_unix_ms > Date.now()) return last.next_unix_ms;
@@ -101,7 +95,7 @@ const FIELDS = [
   "outputs",
 ] as const satisfies (keyof Job)[];
 
-function isStalled(job: Job): boolean {
+export function isStalled(job: Job): boolean {
   return job.state === "processing" && job.reason !== null;
 }
 

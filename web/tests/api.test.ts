@@ -1,18 +1,14 @@
 // The service against a real S3 server, without a browser.
 
 import assert from "node:assert/strict";
-import { createHash, createHmac } from "node:crypto";
-import { createServer } from "node:http";
-import type { IncomingHttpHeaders } from "node:http";
-import { text } from "node:stream/consumers";
+import { createHash } from "node:crypto";
 import { after, test } from "node:test";
 import { GetObjectCommand } from "@aws-sdk/client-s3";
 import { checksum, client } from "./client.ts";
 import { hls, video } from "./records.ts";
-import { buckets, follow, freePort, stand, until } from "./stand.ts";
+import { buckets, follow, stand, until } from "./stand.ts";
 import { status } from "./status.ts";
 import type { Cluster, Job, Token } from "../service/schema.ts";
-import { Webhook } from "../service/webhook.ts";
 
 const on = await stand();
 after(() => on.stop());
@@ -56,6 +52,15 @@ test("a file that arrives in parts becomes a job, once", async () => {
     [job.state, job.file, job.recipe, job.bytes],
     ["uploaded", "🎬 Ørsted.mov", "360p", 9 * 1024 ** 2],
   );
+  // A late repetition does not open the job again.
+  await on.put(
+    buckets.results,
+    `jobs/${job.job}/closed.json`,
+    '{"state":"failed","closed_unix_ms":1}',
+  );
+  await ask("POST", `/api/uploads/${upload}/complete`);
+  const all = (await on.store.list(buckets.results, "")).map(({ key }) => key.split("/")[0]);
+  assert.deepEqual(all, ["jobs", "jobs", "newest", "owners"]);
 });
 
 test("what cannot become a job is refused with a sentence", async () => {
@@ -107,13 +112,10 @@ test("an open page gets the state, then every change within a second", async () 
   await until("the state", () => job()?.state === "uploaded");
   await clip.plan();
   await until("the plan", () => job()?.segments === "0".repeat(24));
-  await clip.segment(3);
+  await clip.convert(3);
   const began = performance.now();
-  await until("the segment", () => job()?.segments?.[3] === "1");
+  await until("the segments", () => job()?.segments?.startsWith("1110") && job()?.playable_s === 6);
   assert.ok(performance.now() - began < 1500);
-  const segment = await ask("GET", `/api/jobs/${clip.id}/segments/3`);
-  assert.equal((await fetch(segment.body)).headers.get("content-type"), "video/mp4");
-  assert.equal((await ask("GET", `/api/jobs/${clip.id}/segments/4`)).status, 404);
   await clip.finish();
   await until("the end", () => job()?.state === "done");
   await on.put(buckets.cluster, "status.json", JSON.stringify(status(Date.now())));
@@ -123,6 +125,30 @@ test("an open page gets the state, then every change within a second", async () 
     2000,
   );
   page.stop();
+});
+
+test("the preview has the segments that exist, and only while the job says so", async () => {
+  const clip = await video(on, "early.mp4", Date.now(), "anna");
+  const folder = `/api/jobs/${clip.id}/preview/`;
+  const read = async (name: string) =>
+    (await fetch(on.url + folder + name, { headers: { cookie } })).text();
+  await clip.plan();
+  assert.equal((await ask("GET", `${folder}preview.m3u8`)).status, 404);
+  await clip.convert(2);
+  assert.match(await read("preview.m3u8"), /^video\.m3u8$/m);
+  assert.match(await read("video.m3u8"), /\nvideo-1\.m4s\n$/);
+  const segment = await fetch((await ask("GET", `${folder}video-1.m4s`)).body);
+  assert.deepEqual([segment.status, segment.headers.get("content-type")], [200, "video/mp4"]);
+  await on.put(buckets.results, `work/${clip.id}/out/huge.m3u8`, "#".repeat(5e6));
+  for (const name of ["..%2Ftasks.json", "none.m3u8", "huge.m3u8"])
+    assert.equal((await ask("GET", folder + name)).status, 404, name);
+  const other = { cookie: await on.user("olaf") };
+  for (const name of ["video.m3u8", "video-1.m4s"])
+    assert.equal((await ask("GET", folder + name, undefined, other)).status, 404, name);
+  await clip.convert(24);
+  await until("its end", async () => (await read("video.m3u8")).endsWith("#EXT-X-ENDLIST\n"));
+  await clip.report({ progress: 0.1 });
+  await until("it is gone", async () => (await ask("GET", `${folder}video.m3u8`)).status === 404);
 });
 
 test("results are displayed or saved as what they are", async () => {
@@ -165,11 +191,15 @@ test("a failed job is tried again as a new one, an open one is cancelled", async
 test("a deleted video leaves nothing behind", async () => {
   const clip = await video(on, "private.mp4", Date.now(), "anna");
   await clip.plan();
-  await clip.segment(0);
+  await clip.convert(1);
   assert.equal((await ask("DELETE", `/api/jobs/${clip.id}`)).body.code, "job-open");
   await clip.finish();
   assert.equal((await listed(clip.id)).state, "done");
+  const page = await follow(on.url, cookie);
+  await until("the page has it", () => page.jobs.has(clip.id));
   assert.equal((await ask("DELETE", `/api/jobs/${clip.id}`)).status, 200);
+  await until("the page loses it", () => !page.jobs.has(clip.id));
+  page.stop();
   assert.equal((await ask("GET", `/api/jobs/${clip.id}`)).status, 404);
   assert.deepEqual(await on.store.list(buckets.uploads, clip.key), []);
   assert.ok((await on.store.list(buckets.results, "")).every(({ key }) => !key.includes(clip.id)));
@@ -211,14 +241,6 @@ test("a worker's records choose no content type, folder, link or owner", async (
   assert.equal((await ask("GET", `/api/shared/${clip.id}/known`)).status, 404);
   await write(clip.id, "submitted", { ...submitted, key: "mallory/1/evil.mp4" });
   assert.equal((await listed(clip.id)).owner, "anna");
-});
-
-test("many calls for the list cause no more passes over S3 than an open page", async (t) => {
-  const { index } = on.parts();
-  index.setFeed(true);
-  const list = t.mock.method(on.store, "list");
-  for (let call = 0; call < 5; call++) await index.ready();
-  assert.equal(list.mock.calls.filter((call) => call.arguments[1] === "jobs/").length, 1);
 });
 
 test("a playlist names its files relative to itself, and only its media come from S3", async () => {
@@ -322,7 +344,7 @@ test("users see their own videos and those without an owner", async () => {
     (await seen(bert)).filter((id: string) => [own.id, other.id, shared.id].includes(id)),
     [shared.id, other.id],
   );
-  for (const path of ["", "/files/360p.mp4", "/segments/0"])
+  for (const path of ["", "/files/360p.mp4"])
     assert.equal(
       (await ask("GET", `/api/jobs/${own.id}${path}`, undefined, bert)).status,
       404,
@@ -408,103 +430,6 @@ test("a script uses the API with a token, until the token is ended", async () =>
   assert.equal((await begin(script)).status, 401);
 });
 
-test("two instances report a job's end once, signed, and again after a failure", async () => {
-  const clip = await video(on, "news.mp4", Date.now(), "anna");
-  await clip.finish();
-  const job = (await ask("GET", `/api/jobs/${clip.id}`)).body as Job;
-  const got: { headers: IncomingHttpHeaders; body: string }[] = [];
-  let answerStatus = 500;
-  const receiver = createServer(async (request, answer) => {
-    got.push({ headers: request.headers, body: await text(request) });
-    answer.writeHead(answerStatus).end();
-  });
-  const port = await freePort();
-  await new Promise<void>((done) => receiver.listen(port, "127.0.0.1", done));
-  const key = Buffer.alloc(24, 7);
-  const settings = {
-    url: `http://localhost:${port}/hook`,
-    secret: `whsec_${key.toString("base64")}`,
-    allow_private: true,
-  };
-  const pass = (more = {}) =>
-    Promise.all(
-      [1, 2].map(() =>
-        new Webhook(on.store, buckets.results).pass([job], { ...settings, ...more }),
-      ),
-    );
-  const endPause = () =>
-    on.put(
-      buckets.results,
-      `jobs/${clip.id}/webhook.json`,
-      JSON.stringify({ attempts: 1, next_unix_ms: 0 }),
-    );
-  try {
-    await pass();
-    await pass();
-    assert.equal(got.length, 1, "the next attempt comes after a pause");
-    await endPause();
-    await pass({ allow_private: false });
-    assert.equal(got.length, 1, "a private address is refused");
-    await endPause();
-    answerStatus = 204;
-    await pass();
-    await pass();
-    assert.equal(got.length, 2);
-  } finally {
-    receiver.close();
-  }
-  const { headers, body } = got[1]!;
-  const signed = `${headers["webhook-id"]}.${headers["webhook-timestamp"]}.${body}`;
-  assert.equal(
-    headers["webhook-signature"],
-    `v1,${createHmac("sha256", key).update(signed).digest("base64")}`,
-  );
-  assert.ok(Math.abs(Number(headers["webhook-timestamp"]) - Date.now() / 1000) < 60);
-  assert.deepEqual([JSON.parse(body).type, JSON.parse(body).data.file], ["job.done", "news.mp4"]);
-});
-
-test("API, live events and webhook have the reason of a stall, and a warning", async () => {
-  const clip = await video(on, "cut.mkv", Date.now(), "anna");
-  const got: string[] = [];
-  const receiver = createServer(async (request, answer) => {
-    const { type, data } = JSON.parse(await text(request));
-    got.push(`${request.headers["webhook-id"]} ${type} ${data.reason}`);
-    answer.writeHead(204).end();
-  });
-  const port = await freePort();
-  await new Promise<void>((done) => receiver.listen(port, "127.0.0.1", done));
-  const settings = { url: `http://127.0.0.1:${port}/`, secret: "whsec_AAAA", allow_private: true };
-  const webhook = new Webhook(on.store, buckets.results);
-  const page = await follow(on.url, cookie);
-  const shows = async (state: string, reason: string | null) => {
-    await until(`${state}: ${reason}`, () => {
-      const live = page.jobs.get(clip.id);
-      return live?.state === state && live.reason === reason;
-    });
-    const job = await listed(clip.id);
-    assert.deepEqual([job.state, job.reason], [state, reason]);
-    await webhook.pass([job], settings);
-  };
-  try {
-    // It has no plan yet.
-    await clip.stall("No worker runs.");
-    await shows("processing", "No worker runs.");
-    await clip.plan();
-    await shows("processing", null);
-    await clip.stall("No worker runs again.");
-    await shows("processing", "No worker runs again.");
-    await clip.finish("The file is cut off.");
-    await shows("done", "The file is cut off.");
-  } finally {
-    page.stop();
-    receiver.close();
-  }
-  assert.deepEqual(got, [
-    `${clip.id}-stalled job.stalled No worker runs.`,
-    `${clip.id} job.done The file is cut off.`,
-  ]);
-});
-
 test("a video is deleted when its owner's time is over, and no other one", async () => {
   const day = 24 * 3600 * 1000;
   await on.user("emil");
@@ -517,10 +442,10 @@ test("a video is deleted when its owner's time is over, and no other one", async
   for (const clip of [old, fresh, other]) await clip.finish();
   const user = JSON.parse((await on.store.read(buckets.cluster, "web/users/emil.json"))!);
   await on.put(buckets.cluster, "web/users/emil.json", JSON.stringify({ ...user, keep_days: 7 }));
-  const { index, deleteExpired } = on.parts();
-  await deleteExpired();
-  await index.refresh();
-  const left = new Set(index.all().map(({ job }) => job));
+  await on.parts().deleteExpired();
+  const left = new Set(
+    (await on.store.list(buckets.results, "jobs/")).map(({ key }) => key.split("/")[1]),
+  );
   assert.deepEqual(
     [old, fresh, open, other].map(({ id }) => left.has(id)),
     [false, true, true, true],

@@ -196,30 +196,24 @@ test("an upload waits while its user has too many open jobs", async () => {
   await card(page, "later.mp4").getByText("The video is being read").waitFor();
 });
 
-test("a video is watched while it is processed, and afterwards", async () => {
+test("a card shows the progress of a video, and then plays it", async () => {
   const clip = await video(on, "Ørsted.mov", Date.now());
   const page = await open();
   await card(page, "Ørsted.mov").getByText("The video is being read").waitFor();
   await clip.plan();
-  await clip.segment(0);
-  await clip.segment(5);
+  await clip.report({ segments: "100001".padEnd(24, "0") });
   await card(page, "Ørsted.mov").getByText("2 of 24 segments done").waitFor();
-  for (const segment of [1, 2]) await clip.segment(segment);
+  await clip.report({ segments: "111001".padEnd(24, "0") });
   await page.getByRole("status").getByText("Ørsted.mov: 10% processed").waitFor();
-
-  await page.getByRole("button", { name: "Watch finished parts of Ørsted.mov" }).click();
-  await plays(page);
-  // The next finished part follows by itself.
-  await page.getByText("Part 6 of 24.").waitFor();
-  assert.deepEqual(await accessibilityFaults(page), []);
 
   // The stream of a service that restarts begins again.
   await on.restart();
-  await clip.segment(6);
-  await card(page, "Ørsted.mov").getByText("5 of 24 segments done").waitFor();
+  await clip.report({ segments: "1".repeat(5).padEnd(2400, "0") });
+  await card(page, "Ørsted.mov")
+    .getByText(/5 of 2,?400 segments done/)
+    .waitFor();
   await clip.finish();
   await card(page, "Ørsted.mov").getByText("Done.").waitFor();
-  await page.getByRole("button", { name: "Close the player of Ørsted.mov" }).click();
   await page.getByTitle("Play from 0:28").click();
   await page.waitForFunction(
     () => Math.abs((document.querySelector("video")?.currentTime ?? 0) - 29) < 2,
@@ -257,7 +251,7 @@ test("HLS plays in the page and on a shared one, and its player is loaded only t
     await page.evaluate(() => Math.round(document.querySelector("video")?.duration ?? 0)),
     48,
   );
-  await card(page, "keynote.mkv").getByText("All 5 files").click();
+  await card(page, "keynote.mkv").getByText("All 9 files").click();
   await card(page, "keynote.mkv").getByRole("link", { name: "hls-360p.m4s" }).waitFor();
   assert.deepEqual(await accessibilityFaults(page), []);
 
@@ -452,7 +446,7 @@ test("a job says why it makes no progress, and a warning is not shown as a failu
 
 test("a result without a picture shows a frame of its video", async () => {
   const page = await open();
-  const results = { "whole.mp4": plain(), "excerpt.mp4": plain({ seconds: 6 }) };
+  const results = { "whole.mp4": plain(), "excerpt.mp4": plain("excerpt") };
   for (const [name, made] of Object.entries(results)) {
     const clip = await video(on, name, Date.now(), "anna", made);
     await clip.plan();

@@ -3,7 +3,7 @@
 import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { chromium } from "playwright-core";
-import type { Browser, Page } from "playwright-core";
+import type { Browser, Locator, Page } from "playwright-core";
 
 export const PHONE = { width: 390, height: 844 };
 export const DESKTOP = { width: 1280, height: 860 };
@@ -40,6 +40,10 @@ export async function choose(page: Page, ...files: string[]): Promise<void> {
   await page.getByRole("button", { name: "Choose videos" }).click();
   await (await dialog).setFiles(files);
 }
+
+/** The position of the video in a card's player. */
+export const positionIn = (card: Locator): Promise<number> =>
+  card.locator(".player video").evaluate((video: HTMLVideoElement) => video.currentTime);
 
 const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 

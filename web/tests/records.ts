@@ -6,6 +6,9 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { encodedName, jobId, keyName } from "../service/ids.ts";
+import { markersOf } from "../service/markers.ts";
+import { keys } from "../service/records.ts";
+import type { JobResult, Output, PlannedOutput } from "../service/records.ts";
 import { buckets } from "./stand.ts";
 import type { Stand } from "./stand.ts";
 
@@ -27,7 +30,7 @@ const TYPES: Record<string, string> = {
 /** What a recipe makes of a video. */
 interface Made {
   /** As in the plan. */
-  outputs: { kind: string; name: string; [setting: string]: unknown }[];
+  outputs: PlannedOutput[];
   files: Record<string, Buffer>;
 }
 
@@ -52,28 +55,54 @@ function makeSmall(): Made {
   return { outputs: [{ kind: "transcode", name: "360p.mp4" }, SHEET], files };
 }
 
-/** As `pipeline/stream/vpstream/playlists.py` writes it. */
+const FMP4 = "-f hls -hls_segment_type fmp4";
+const VARIANT = '#EXT-X-STREAM-INF:BANDWIDTH=90000,CODECS="avc1.42c01e,mp4a.40.2",AUDIO="AUDIO"';
+const rendition = (type: string, name: string, uri: string, more = "") =>
+  `#EXT-X-MEDIA:TYPE=${type},GROUP-ID="${type}",NAME="${name}",URI="${uri}"${more}`;
+const playlist = (...lines: string[]) => Buffer.from(["#EXTM3U", ...lines, ""].join("\n"));
+
+/** It has two sound tracks and subtitles. */
 export function hls(): Made {
-  const single =
-    "-f hls -hls_time 4 -hls_playlist_type vod -hls_segment_type fmp4 -hls_flags single_file";
+  const single = `${FMP4} -hls_time 4 -hls_playlist_type vod -hls_flags single_file`;
   const files = ffmpeg(
     `${PICTURES}${SECONDS} ${H264} ${single} hls-360p.m3u8`,
-    `${SOUND} -c:a aac ${single} hls-sound.m3u8`,
+    ...["en", "de"].map((language) => `${SOUND} -c:a aac ${single} hls-${language}.m3u8`),
   );
-  const master = `#EXTM3U
-#EXT-X-VERSION:7
-#EXT-X-MEDIA:TYPE=AUDIO,GROUP-ID="sound",NAME="mono",DEFAULT=YES,AUTOSELECT=YES,URI="hls-sound.m3u8"
-#EXT-X-STREAM-INF:BANDWIDTH=900000,RESOLUTION=320x180,CODECS="avc1.42c01e,mp4a.40.2",AUDIO="sound"
-hls-360p.m3u8
-`;
-  const outputs = [{ kind: "hls", name: "hls.m3u8" }];
-  return { outputs, files: { "hls.m3u8": Buffer.from(master), ...files } };
+  files["hls.m3u8"] = playlist(
+    rendition("AUDIO", "English", "hls-en.m3u8", ",DEFAULT=YES"),
+    rendition("AUDIO", "Deutsch", "hls-de.m3u8"),
+    rendition("SUBTITLES", "Dansk", "hls-da.m3u8"),
+    `${VARIANT},SUBTITLES="SUBTITLES"`,
+    "hls-360p.m3u8",
+  );
+  const only = [`#EXT-X-TARGETDURATION:${SECONDS}`, `#EXTINF:${SECONDS},`, "hls-da.vtt"];
+  files["hls-da.m3u8"] = playlist(...only, "#EXT-X-ENDLIST");
+  files["hls-da.vtt"] = Buffer.from(`WEBVTT\n\n00:00.000 --> 00:${SECONDS}.000\nHej\n`);
+  return { outputs: [{ kind: "hls", name: "hls.m3u8" }], files };
+}
+
+let pieces: Record<string, Buffer> | undefined;
+
+/** The preview: segments of 2 s with time stamps from 10 s, and a larger target duration. */
+function makePieces(): Record<string, Buffer> {
+  const options = (name: string) =>
+    `-output_ts_offset 10 ${FMP4} -hls_time 2 -hls_playlist_type event ` +
+    `-hls_segment_options movflags=+frag_discont:use_editlist=0:avoid_negative_ts=disabled ` +
+    `-hls_fmp4_init_filename ${name}.mp4 -hls_segment_filename ${name}-%d.m4s ${name}.m3u8`;
+  const files = ffmpeg(
+    `${PICTURES}${SECONDS} ${H264} -g 10 ${options("video")}`,
+    `${SOUND} -c:a aac ${options("sound")}`,
+  );
+  for (const name of ["video.m3u8", "sound.m3u8"])
+    files[name] = Buffer.from(String(files[name]).replace(/(?<=TARGETDURATION:)\d+/, "10"));
+  const sound = rendition("AUDIO", "English", "sound.m3u8", ",DEFAULT=YES");
+  return { ...files, "preview.m3u8": playlist(sound, VARIANT, "video.m3u8") };
 }
 
 /** A recipe with one MP4 file and no picture. It is black at first, then red. */
-export function plain(settings: { seconds?: number } = {}): Made {
+export function plain(kind = "transcode"): Made {
   const files = ffmpeg(`color=red:s=320x180:r=5:d=6 -vf fade=in:st=0.5:d=0.5 ${H264} plain.mp4`);
-  return { outputs: [{ kind: "transcode", name: "plain.mp4", ...settings }], files };
+  return { outputs: [{ kind, name: "plain.mp4" }], files };
 }
 
 export function sound(): Made {
@@ -94,8 +123,6 @@ export function thumbnails(): Made {
   return { outputs, files: { "thumbnails.vtt": text, ...files } };
 }
 
-let segment: Buffer | undefined;
-
 /** Uploads a video. Its functions write what the pipeline writes next. */
 export async function video(
   on: Stand,
@@ -112,37 +139,50 @@ export async function video(
   const upload = { bucket: buckets.uploads, key, etag, size: source.length, recipe: "web" };
   const id = jobId(buckets.uploads, key, etag, "web");
   const facts = { frames: SECONDS * 5, duration_s: SECONDS };
-  const record = (file: string, value: object) =>
-    on.put(buckets.results, `jobs/${id}/${file}.json`, JSON.stringify({ job: id, ...value }));
-  const end = async (result: object) => {
-    await record("result", { generation: 1, ...result });
-    await record("closed", { generation: 1, ...result, closed_unix_ms: submitted + 108_000 });
+  const record = (key: string, value: object) =>
+    on.put(buckets.results, key, JSON.stringify({ job: id, ...value }));
+  const report = (fields: Partial<JobResult>) =>
+    record(keys.result(id), { state: "processing", generation: 1, ...fields });
+  const end = async (result: Partial<JobResult>) => {
+    await report(result);
+    await record(keys.closed(id), {
+      generation: 1,
+      ...result,
+      closed_unix_ms: submitted + 108_000,
+    });
+    const work = await on.store.list(buckets.results, keys.work(id));
+    await on.store.delete(buckets.results, [keys.open(id), ...work.map(({ key }) => key)]);
   };
-  await record("submitted", { ...upload, submitted_unix_ms: submitted });
+  const first = { ...upload, job: id, submitted_unix_ms: submitted };
+  await record(keys.submitted(id), first);
+  for (const marker of markersOf(first)) await on.put(buckets.results, marker, "");
+  const written = new Set<string>();
   return {
     id,
     key,
     plan: async () => {
-      const segments = Array.from({ length: SEGMENTS }, (_, index) => ({ index }));
-      const recipe = { name: "web", outputs };
-      await record("plan", { version: 1, recipe, video: facts, segments });
-      await record("result", { state: "processing", generation: 1 });
+      await record(keys.plan(id), { outputs, duration_s: SECONDS });
+      await report({ segments: "0".repeat(SEGMENTS) });
     },
-    segment: async (index: number) => {
-      const folder = `work/${id}/out/${String(index).padStart(5, "0")}`;
-      segment ??= ffmpeg(`${PICTURES}2 ${H264} segment.mp4`)["segment.mp4"] as Buffer;
-      await on.put(buckets.results, `${folder}/contact-sheet.jpg`, "");
-      await on.put(buckets.results, `${folder}/360p.mp4`, segment);
+    /** The first `count` segments are done. */
+    convert: async (count: number) => {
+      for (const [name, content] of Object.entries((pieces ??= makePieces()))) {
+        if (written.has(name) || Number(/-(\d+)\.m4s$/.exec(name)?.[1]) >= count) continue;
+        await on.put(buckets.results, keys.piece(id, name), content);
+        written.add(name);
+      }
+      const segments = "1".repeat(count).padEnd(SEGMENTS, "0");
+      await report({ segments, playable_s: (count * SECONDS) / SEGMENTS });
     },
+    report,
     /** Null: it makes progress again. */
-    stall: (reason: string | null) =>
-      record("result", { state: "processing", generation: 1, reason }),
+    stall: (reason: string | null) => report({ reason }),
     finish: async (warning: string | null = null) => {
-      const results: object[] = [];
+      const results: Output[] = [];
       for (const [name, content] of Object.entries(files)) {
-        const key = `results/${id}/${name}`;
+        const key = keys.output(id, name);
         await on.put(buckets.results, key, content);
-        const content_type = TYPES[path.extname(name)];
+        const content_type = TYPES[path.extname(name)] ?? "";
         results.push({ name, key, bytes: content.length, sha256: "", content_type });
       }
       await end({ state: "done", reason: warning, outputs: results, video: facts });

@@ -6,9 +6,18 @@ import { execFile } from "node:child_process";
 import path from "node:path";
 import { after, test } from "node:test";
 import { promisify } from "node:util";
-import { accessibilityFaults, choose, DESKTOP, openBrowser, signIn } from "./browser.ts";
+import {
+  accessibilityFaults,
+  choose,
+  DESKTOP,
+  openBrowser,
+  positionIn,
+  signIn,
+} from "./browser.ts";
+import { until } from "./stand.ts";
 import { STREAM } from "../service/feed.ts";
 import { newClient } from "../service/redis.ts";
+import type { Job } from "../service/schema.ts";
 
 const {
   VP_WEB_URL = "",
@@ -40,7 +49,8 @@ test(
     await card.getByText("Done. 10 s of video").waitFor({ timeout: 240_000 });
     assert.deepEqual(await accessibilityFaults(page), []);
     await vpctl("move", "web-2");
-    await card.getByRole("button", { name: "Play clip-10s.mp4" }).click();
+    // The button appears when the video that began during the conversion has ended.
+    await card.getByRole("button", { name: "Play clip-10s.mp4" }).click({ timeout: 120_000 });
     await page.waitForFunction(
       () => (document.querySelector<HTMLVideoElement>(".player video")?.currentTime ?? 0) > 1,
     );
@@ -51,8 +61,41 @@ test(
       .getByText(/moved from i-\w+ to i-\w+ in \d/)
       .first()
       .waitFor();
+    await page.close();
   },
 );
+
+test("a long video plays while it is being converted", { timeout: 600_000 }, async (t) => {
+  const page = await browser.newPage({ viewport: DESKTOP });
+  page.setDefaultTimeout(240_000);
+  await page.goto(VP_WEB_URL);
+  await signIn(page, VP_WEB_USER, VP_WEB_PASSWORD);
+  const completed = page.waitForResponse(
+    (answer) => /\/complete$/.test(answer.url()) && answer.ok(),
+  );
+  await choose(page, path.join(VP_COMPONENTS, "samples/clip-90s.mp4"));
+  const { job } = await (await completed).json();
+  const uploaded = performance.now();
+
+  const card = page.locator(`article[data-job="${job}"]`);
+  const passes = (seconds: number) =>
+    until(`it plays past ${seconds} s`, async () => (await positionIn(card)) > seconds, 120_000);
+  await card.locator(".player video").waitFor();
+  const start = await positionIn(card);
+  // A player skips a gap before the first frame without playing.
+  await passes(0.2);
+  const seconds = (performance.now() - uploaded) / 1000 - (await positionIn(card));
+  t.diagnostic(`from the end of the upload to the first played frame: ${seconds.toFixed(1)} s`);
+  assert.ok(start < 1, `it began at ${start} s`);
+  await passes(1.5);
+  const now = page.evaluate(async (id) => (await fetch(`/api/jobs/${id}`)).json(), job);
+  const { state, recipe } = (await now) as Job;
+  assert.deepEqual([state, recipe], ["processing", "web"]);
+  // The rest would only take time.
+  await card.getByRole("button", { name: "Cancel clip-90s.mp4" }).click();
+  await card.getByText(/^Cancelled$|^Done\./).waitFor();
+  await page.close();
+});
 
 test("each new record of a job is reported through Redis", async () => {
   // The exit code says whether the cluster is healthy, and an instance of the page may still start.
@@ -61,7 +104,7 @@ test("each new record of a job is reported through Redis", async () => {
   );
   const holder = slots.find(({ slot }: { slot: string }) => slot === "redis-1").instance;
   const { address } = nodes.find(({ instance }: { instance: string }) => instance === holder);
-  const client = newClient(`${address}:6379`, { password: VP_REDIS_PASSWORD }, false);
+  const client = newClient(`${address}:6379`, { password: VP_REDIS_PASSWORD });
   await client.connect();
   const entries = (await client.xRange(STREAM, "-", "+")) ?? [];
   const keys = entries.map(({ message }) => message["key"] ?? "");

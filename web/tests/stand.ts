@@ -17,9 +17,10 @@ import {
 import { Accounts } from "../service/accounts.ts";
 import { Actions } from "../service/actions.ts";
 import { JobIndex } from "../service/job-index.ts";
+import { Outbox } from "../service/outbox.ts";
 import { hashed } from "../service/passwords.ts";
 import { Quota } from "../service/quota.ts";
-import { deleteExpired } from "../service/retention.ts";
+import { Retention } from "../service/retention.ts";
 import { Store } from "../service/s3.ts";
 import type { Job, Snapshot } from "../service/schema.ts";
 import { SharedSettings } from "../service/shared-settings.ts";
@@ -75,7 +76,8 @@ function parts(store: Store) {
   return {
     index,
     accounts,
-    deleteExpired: () => index.refresh().then(() => deleteExpired(index.all(), accounts, actions)),
+    outbox: new Outbox({ store, index, buckets }),
+    deleteExpired: () => new Retention({ index, accounts, actions }).pass(),
   };
 }
 
@@ -106,6 +108,7 @@ export async function follow(url: string, cookie: string) {
             : name === "job"
               ? [last[name] as Job]
               : [];
+        if (name === "gone") jobs.delete(last[name] as string);
         for (const job of changed) jobs.set(job.job, job);
       }
     }
@@ -158,7 +161,7 @@ export async function stand(more: Record<string, string> = {}, settings: object 
 
   const listen = `127.0.0.1:${await freePort()}`;
   const url = `http://${listen}`;
-  const start = async () => {
+  const start = async (changed: Record<string, string> = {}) => {
     const service = spawn(process.execPath, [path.join(components, "web/service.mjs")], {
       env: {
         PATH: process.env["PATH"],
@@ -171,6 +174,7 @@ export async function stand(more: Record<string, string> = {}, settings: object 
         AWS_ENDPOINT_URL_S3: s3Url,
         AWS_REGION: "us-east-1",
         ...more,
+        ...changed,
       },
       stdio: ["ignore", process.env["VERBOSE"] ? "inherit" : "ignore", "inherit"],
     });
@@ -197,6 +201,8 @@ export async function stand(more: Record<string, string> = {}, settings: object 
     store,
     parts: () => parts(store),
     s3Url,
+    /** It has a folder for each bucket, and a file for each object. */
+    s3Folder: path.join(folder, "s3"),
     put,
     /** Creates a user. The password is the name. Returns the session cookie. */
     user: async (name: string, quota_bytes?: number | null) => {
@@ -208,10 +214,10 @@ export async function stand(more: Record<string, string> = {}, settings: object 
       });
       return answer.headers.getSetCookie()[0]?.split(";")[0] ?? "";
     },
-    /** Ends the service and starts it again at the same address. */
-    restart: async () => {
+    /** Ends the service and starts it again at the same address, with these variables too. */
+    restart: async (changed?: Record<string, string>) => {
       await end(service, "SIGINT");
-      service = await start();
+      service = await start(changed);
     },
     /** SIGSTOP leaves its connections open and silent, as those of an instance that died. */
     signal: (signal: NodeJS.Signals) => void service.kill(signal),

@@ -9,9 +9,11 @@ import { downloadName } from "../service/actions.ts";
 import { changesOf } from "../service/changes.ts";
 import { clusterOf } from "../service/cluster.ts";
 import { encodedName, fileName, isOwner, jobId, keyName, ownerOf } from "../service/ids.ts";
-import { jobOf, readPlan, segmentsOf } from "../service/job.ts";
+import { jobOf } from "../service/job.ts";
 import { Limiter } from "../service/limiter.ts";
+import { markersOf } from "../service/markers.ts";
 import { isAdmitted } from "../service/oidc.ts";
+import { cut } from "../service/preview.ts";
 import { attachment } from "../service/s3.ts";
 import { readSettings } from "../service/settings.ts";
 import { MAX_UPLOAD_GB } from "../service/upload-limit.ts";
@@ -72,58 +74,43 @@ test("the largest upload leaves half of a worker's disk free", () => {
   assert.ok(2 * MAX_UPLOAD_GB <= Number(diskGib), diskGib);
 });
 
-test("a segment is finished when it has every output of the recipe", () => {
-  const plan = readPlan({
-    segments: [{}, {}, {}],
-    recipe: {
-      outputs: [
-        { kind: "transcode", name: "a.mp4" },
-        { kind: "contact_sheet", name: "b.jpg" },
-      ],
-    },
-  });
-  const listed = [
-    "00000/a.mp4",
-    "00000/b.jpg",
-    "00001/a.mp4",
-    "00001/other",
-    "00009/a.mp4",
-    "audio/a.mp4",
-    "00002/b.jpg",
-    "00002/a.mp4",
-  ];
-  assert.equal(segmentsOf(plan, listed, false), "101");
-  assert.equal(segmentsOf(plan, [], true), "111");
+const job = "2656fe45f6c897d66411";
+const upload = { bucket: "b", key: "ada/clip.mp4", etag: "e", size: 3, recipe: "web" };
+const submitted = { ...upload, job, submitted_unix_ms: 5 };
+
+test("the markers of a job are the ones that the pipeline writes", () => {
+  assert.deepEqual(markersOf(submitted), [
+    `open/${job}`,
+    `newest/9999999999994-${job}`,
+    `owners/ada/9999999999994-${job}-3`,
+  ]);
+  assert.equal(markersOf({ ...submitted, key: "../clip.mp4" }).length, 2);
 });
 
-test("records with fields that this version does not know are read", () => {
-  const submitted = {
-    bucket: "b",
-    key: "clip.mp4",
-    etag: "e",
-    size: 3,
-    recipe: "web",
-    submitted_unix_ms: 5,
-    surprise: 1,
-  };
-  const none = {
+test("an output keeps a kind that this version does not know, and the size of its parts", () => {
+  const output = { name: "a.gif", bytes: 9, sha256: "00", part_bytes: 5, content_type: "t" };
+  const plan = { ...upload, job, owner: "ada", block_bytes: 1, block_sha256: [], conversion: {} };
+  const { state, outputs } = jobOf({
+    submitted,
+    plan: { ...plan, outputs: [{ kind: "animation", name: "a.gif" }] },
+    result: { job, generation: 1, state: "done", outputs: [{ ...output, key: "k" }] },
     metadata: {},
-    plan: undefined,
     closed: undefined,
     cancelRequested: false,
     share: undefined,
-    segmentOutputs: [],
-  };
-  const job = jobOf("2656fe45f6c897d66411", {
-    ...none,
-    submitted,
-    result: { state: "processing", progress: 0.25 },
   });
-  assert.deepEqual(
-    [job.state, job.progress, job.segments, job.owner],
-    ["processing", 0.25, null, "shared"],
-  );
-  assert.equal(jobOf("x", { ...none, submitted, result: undefined }).state, "uploaded");
+  assert.deepEqual([state, outputs], ["closing", [{ ...output, kind: "animation" }]]);
+});
+
+test("a playlist is cut to the segments that exist, and names only its own folder", () => {
+  const whole =
+    '#EXTM3U\n#EXT-X-MAP:URI="v.mp4"\n#EXTINF:1.99,\na\n#EXTINF:4,\nb\n#EXT-X-ENDLIST\n';
+  assert.match(cut(whole, 2)!, /\na\n$/);
+  assert.match(cut(whole, 2.1)!, /\nb\n#EXT-X-ENDLIST\n$/);
+  for (const name of ["../x", "..", "//host/x", "http:x"]) {
+    assert.equal(cut(whole.replace("v.mp4", name), 9), undefined, name);
+    assert.equal(cut(whole.replace("\nb", `\n${name}`), 9), undefined, name);
+  }
 });
 
 test("a download keeps the name of the video in every alphabet", () => {

@@ -23,7 +23,8 @@ test("a person uploads a video and plays the result", { timeout: 400_000 }, asyn
     .locator("article", { has: page.getByRole("heading", { name: "clip-10s.mp4" }) })
     .first();
   await card.getByText("Done. 10 s of video").waitFor({ timeout: 300_000 });
-  await card.getByRole("button", { name: "Play clip-10s.mp4" }).click();
+  // The button appears when the video that began during the conversion has ended.
+  await card.getByRole("button", { name: "Play clip-10s.mp4" }).click({ timeout: 60_000 });
   await page.waitForFunction(
     () => (document.querySelector<HTMLVideoElement>(".player video")?.currentTime ?? 0) > 1,
   );

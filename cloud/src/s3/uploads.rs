@@ -7,6 +7,7 @@ use aws_sdk_s3::{
     primitives::{ByteStream, Length},
     types::{CompletedMultipartUpload, CompletedPart},
 };
+use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 
 use super::{ObjectStore, StoreError, classify, unix_ms, unquoted};
@@ -39,8 +40,8 @@ impl ObjectStore {
     ) -> Result<String, StoreError> {
         let local = |error| StoreError::file(path, error);
         let size = tokio::fs::metadata(path).await.map_err(local)?.len();
-        let metadata = Some(metadata.clone().into_iter().collect());
         if size <= PART_BYTES {
+            let metadata = Some(metadata.clone().into_iter().collect());
             let body = tokio::fs::read(path).await.map_err(local)?;
             let call = self.client.put_object().bucket(bucket).key(key).body(body.into());
             let call = call.content_type(content_type).set_metadata(metadata).customize();
@@ -49,10 +50,7 @@ impl ObjectStore {
             progress(size);
             return Ok(unquoted(answer.e_tag()));
         }
-        let call = self.client.create_multipart_upload().bucket(bucket).key(key);
-        let begun = call.content_type(content_type).set_metadata(metadata).send().await;
-        let begun = begun.map_err(|error| classify(bucket, key, error))?;
-        let upload_id = begun.upload_id().unwrap_or_default();
+        let upload_id = &self.begin_upload(bucket, key, content_type, metadata).await?;
         let uploaded = self.upload_parts(bucket, key, path, size, upload_id, progress).await;
         if uploaded.is_err() && self.abort_upload(bucket, key, upload_id).await.is_err() {
             // The bucket's lifecycle rule deletes the parts.
@@ -72,18 +70,13 @@ impl ObjectStore {
     ) -> Result<String, StoreError> {
         let part_bytes = PART_BYTES.max(size.div_ceil(10_000));
         let upload_part = |index: u64| async move {
-            let number = i32::try_from(index + 1).unwrap_or(i32::MAX);
             let offset = index * part_bytes;
             let length = part_bytes.min(size - offset);
             let body =
                 ByteStream::read_from().path(path).offset(offset).length(Length::Exact(length));
             let body = body.build().await.map_err(|error| StoreError::file(path, error))?;
-            let call = self.client.upload_part().bucket(bucket).key(key).upload_id(upload_id);
-            let call = call.part_number(number).body(body).customize();
-            let answer = call.config_override(with_body_timeout()).send().await;
-            let etag = answer.map_err(|error| classify(bucket, key, error))?.e_tag;
-            let part = CompletedPart::builder().part_number(number).set_e_tag(etag).build();
-            Ok::<_, StoreError>((part, length))
+            let etag = self.send_part(bucket, key, upload_id, index, body).await?;
+            Ok::<_, StoreError>(((index, etag), length))
         };
         let indexes = futures::stream::iter(0..size.div_ceil(part_bytes));
         let mut parts = indexes.map(upload_part).buffer_unordered(PARTS_AT_ONCE);
@@ -94,7 +87,61 @@ impl ObjectStore {
             progress(sent);
             completed.push(part);
         }
-        completed.sort_by_key(|part| part.part_number());
+        completed.sort();
+        self.complete_upload(bucket, key, upload_id, completed.into_iter().map(|part| part.1)).await
+    }
+
+    /// Begins a multipart upload, and returns its id.
+    pub async fn begin_upload(
+        &self,
+        bucket: &str,
+        key: &str,
+        content_type: &str,
+        metadata: &BTreeMap<String, String>,
+    ) -> Result<String, StoreError> {
+        let metadata = Some(metadata.clone().into_iter().collect());
+        let call = self.client.create_multipart_upload().bucket(bucket).key(key);
+        let begun = call.content_type(content_type).set_metadata(metadata).send().await;
+        Ok(begun.map_err(|error| classify(bucket, key, error))?.upload_id.unwrap_or_default())
+    }
+
+    /// Uploads the part with this index, from 0. Returns its entity tag.
+    pub async fn put_part(
+        &self,
+        bucket: &str,
+        key: &str,
+        upload_id: &str,
+        index: u64,
+        body: Bytes,
+    ) -> Result<String, StoreError> {
+        self.send_part(bucket, key, upload_id, index, body.into()).await
+    }
+
+    async fn send_part(
+        &self,
+        bucket: &str,
+        key: &str,
+        upload_id: &str,
+        index: u64,
+        body: ByteStream,
+    ) -> Result<String, StoreError> {
+        let call = self.client.upload_part().bucket(bucket).key(key).upload_id(upload_id);
+        let call = call.part_number(i32::try_from(index + 1).unwrap_or(i32::MAX)).body(body);
+        let answer = call.customize().config_override(with_body_timeout()).send().await;
+        Ok(answer.map_err(|error| classify(bucket, key, error))?.e_tag.unwrap_or_default())
+    }
+
+    /// Creates the object from the parts with these entity tags. Returns its own, without quotes.
+    pub async fn complete_upload(
+        &self,
+        bucket: &str,
+        key: &str,
+        upload_id: &str,
+        etags: impl IntoIterator<Item = String>,
+    ) -> Result<String, StoreError> {
+        let part =
+            |(number, etag)| CompletedPart::builder().part_number(number).e_tag(etag).build();
+        let completed = (1..).zip(etags).map(part).collect();
         let completed = CompletedMultipartUpload::builder().set_parts(Some(completed)).build();
         let call = self.client.complete_multipart_upload().bucket(bucket).key(key);
         let answer = call.upload_id(upload_id).multipart_upload(completed).send().await;

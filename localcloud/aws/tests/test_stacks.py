@@ -115,7 +115,7 @@ def test_a_stack_that_does_not_run_has_only_its_buckets(stack, region):
         return [one["prefix"] for one in ours]
 
     stack.update(ExistingRole="LabRole", Certificate="arn:aws:acm:us-east-1:1:certificate/a")
-    assert sorted(deployed()) == ["", "jobs/", "work/"]
+    assert sorted(deployed()) == ["", "jobs/"]
     assert stack.outputs()["Page"].startswith("https://")
     for name, group in stack.groups().items():
         stack.autoscaling.suspend_processes(
@@ -146,5 +146,6 @@ def test_a_wrong_template_is_refused(stack, right, wrong, reason):
 
 
 def test_events_that_overlap_are_refused(stack):
-    status = stack.update(TEMPLATE.replace("Value: work/", "Value: jobs/a"))
+    first = TEMPLATE[TEMPLATE.index("            - Event: s3:") : TEMPLATE.index("jobs/}]}}\n")]
+    status = stack.update(TEMPLATE.replace(first, f"{first}jobs/a}}]}}}}\n{first}"))
     assert status == "UPDATE_ROLLBACK_COMPLETE" and "overlap" in stack.failures()

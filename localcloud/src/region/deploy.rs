@@ -67,6 +67,7 @@ pub(super) async fn wanted(
         functions: crate::lambda::code::LOCAL.to_owned(),
         spec,
         lease_ms: record.lease_ms,
+        kafka_max_mb: vp_deploy::Config::default().kafka_max_mb,
         aws: user_data::Aws {
             region: record.aws_region.clone(),
             endpoint_url: Some(record.endpoint_url.clone()),

@@ -1,8 +1,8 @@
-//! Sends segments to Kafka, and waits until all in-sync replicas acknowledge them.
+//! Sends the records of an upload to Kafka, and waits until all in-sync replicas acknowledge them.
 //!
 //! The leader publishes the brokers' addresses in an S3 object. After a failure, ingest reads them
-//! again and resends the segments that were not acknowledged, until the deadline. Duplicates do no
-//! harm: they have the same hash.
+//! again and resends the records that were not acknowledged, until the deadline. Duplicates do no
+//! harm: the streaming job stores a block once.
 
 use std::{
     sync::Arc,
@@ -10,7 +10,7 @@ use std::{
 };
 
 use anyhow::{Context, bail};
-use futures::{TryStreamExt, stream::FuturesUnordered};
+use futures::{StreamExt, TryStreamExt, stream};
 use rdkafka::{
     ClientConfig,
     admin::{AdminClient, AdminOptions, NewTopic, TopicReplication},
@@ -20,19 +20,16 @@ use rdkafka::{
     producer::{FutureProducer, FutureRecord},
 };
 use serde::Deserialize;
-use serde_json::json;
-use tokio::{io::AsyncReadExt, sync::Mutex};
+use tokio::sync::Mutex;
 use vp_cloud::s3::ObjectStore;
-use vp_jobs::{JobId, SegmentId, keys, plan::Segment};
+use vp_convert::{Converter, Failure};
+use vp_jobs::Plan;
 
-use crate::{
-    cut::{PART_BYTES, Piece},
-    settings::Settings,
-};
+use crate::settings::Settings;
 
 pub const TOPIC: &str = "video-segments";
 const PARTITIONS: i32 = 6;
-/// Maximum number of unacknowledged parts, to limit memory.
+/// Maximum number of unacknowledged records, to limit memory.
 const IN_FLIGHT: usize = 8;
 /// Timeout for one record. After it, ingest reads the brokers' addresses again.
 const ACK_WITHIN: Duration = Duration::from_secs(15);
@@ -45,7 +42,7 @@ struct Brokers {
 /// The brokers' addresses and their producer.
 type Connection = (Vec<String>, FutureProducer);
 
-/// Sends the segments. All jobs share one producer until it fails or the brokers move, because an
+/// All jobs share one producer until it fails or the brokers move, because an
 /// idempotent producer needs up to two seconds before its first record.
 #[derive(Clone)]
 pub struct Kafka {
@@ -83,22 +80,22 @@ impl Kafka {
         }
     }
 
-    /// Sends the segments in order, then the `end` record if `plan_sha256` is given. After success,
-    /// all records are acknowledged.
+    /// Sends one record for each block. After success, all are acknowledged.
     pub async fn send(
         &self,
-        job: &JobId,
-        pieces: &[Piece],
-        plan_sha256: Option<&str>,
+        converter: &Converter,
+        plan: &Plan,
         deadline: Instant,
     ) -> anyhow::Result<()> {
-        let mut sent = 0;
-        let mut attempt = 0;
+        let (mut sent, mut attempt) = (0, 0);
         loop {
-            let reason = match self.try_send(job, pieces, plan_sha256, &mut sent).await {
+            let reason = match self.try_send(converter, plan, &mut sent).await {
                 Ok(()) => return Ok(()),
-                // A retry does not repair a local file or an invalid list of brokers.
-                Err(error) if error.is::<std::io::Error>() || error.is::<serde_json::Error>() => {
+                // A retry repairs neither a deleted upload nor an invalid list of brokers.
+                Err(error)
+                    if matches!(error.downcast_ref(), Some(Failure::Bad(_)))
+                        || error.is::<serde_json::Error>() =>
+                {
                     return Err(error);
                 }
                 Err(error) => format!("{error:#}"),
@@ -107,7 +104,7 @@ impl Kafka {
             let wait = vp_cloud::s3::backoff(attempt);
             attempt += 1;
             if Instant::now() + wait >= deadline {
-                let done = format!("{sent} of {} segments", pieces.len());
+                let done = format!("{sent} of {}", plan.blocks());
                 bail!("kafka: not all records were acknowledged in time ({done}): {reason}");
             }
             tracing::info!(attempt, %reason, "sending to kafka failed, retrying");
@@ -117,47 +114,29 @@ impl Kafka {
 
     async fn try_send(
         &self,
-        job: &JobId,
-        pieces: &[Piece],
-        plan_sha256: Option<&str>,
-        sent: &mut usize,
+        converter: &Converter,
+        plan: &Plan,
+        sent: &mut u64,
     ) -> anyhow::Result<()> {
         let producer = self.producer().await?;
-        for piece in &pieces[*sent..] {
-            if piece.segment.bytes > self.settings.reference_bytes {
-                self.send_reference(&producer, job, piece).await?;
-            } else {
-                send_parts(&producer, job, piece).await?;
-            }
+        let send = async |block: u64| {
+            let (value, range) = (converter.record_value(plan, block).await?, plan.block(block));
+            let fields =
+                [("block", block), ("offset", range.start), ("length", range.end - range.start)];
+            let headers = fields.iter().fold(OwnedHeaders::new(), |headers, (key, number)| {
+                headers.insert(Header { key, value: Some(&number.to_string()) })
+            });
+            // With one key, the blocks arrive in about the order in which the tasks need them.
+            let record =
+                FutureRecord::to(TOPIC).key(plan.job.as_str()).payload(&value[..]).headers(headers);
+            producer.send(record, ACK_WITHIN).await.map_err(|(error, _)| error)?;
+            anyhow::Ok(())
+        };
+        let mut acknowledged = stream::iter(*sent..plan.blocks()).map(send).buffered(IN_FLIGHT);
+        while acknowledged.try_next().await?.is_some() {
             *sent += 1;
         }
-        if let Some(plan_sha256) = plan_sha256 {
-            let value = json!({"job": job, "plan_sha256": plan_sha256}).to_string().into_bytes();
-            let headers = headers(job, "end", "end", 0, 1, value.len() as u64, plan_sha256);
-            record(&producer, format!("{job}/end"), value, headers).await?;
-        }
         Ok(())
-    }
-
-    async fn send_reference(
-        &self,
-        producer: &FutureProducer,
-        job: &JobId,
-        piece: &Piece,
-    ) -> anyhow::Result<()> {
-        let Segment { index, bytes, ref sha256, .. } = piece.segment;
-        let segment = SegmentId(index);
-        let key = keys::segment(job, segment);
-        let bucket = &self.settings.results_bucket;
-        let kind = "application/octet-stream";
-        // If the object exists, it is complete: ingest or the stream wrote it for the same job.
-        // Every reader checks the hash.
-        self.store.put_file_if_absent(bucket, &key, &piece.path, kind).await?;
-        let value =
-            json!({"bucket": bucket, "key": key, "offset": 0, "length": bytes, "sha256": sha256});
-        let segment = segment.to_string();
-        let headers = headers(job, "reference", &segment, 0, 1, bytes, sha256);
-        record(producer, format!("{job}/{segment}"), value.to_string().into(), headers).await
     }
 }
 
@@ -193,57 +172,4 @@ async fn ensure_topic(config: &ClientConfig, replication: i32) -> anyhow::Result
         }
     }
     Ok(())
-}
-
-fn headers(
-    job: &JobId,
-    kind: &str,
-    segment: &str,
-    part: u32,
-    parts: u32,
-    bytes: u64,
-    sha256: &str,
-) -> OwnedHeaders {
-    let fields = [
-        ("version", "1".to_owned()),
-        ("kind", kind.to_owned()),
-        ("job", job.to_string()),
-        ("segment", segment.to_owned()),
-        ("part", part.to_string()),
-        ("parts", parts.to_string()),
-        ("bytes", bytes.to_string()),
-        ("sha256", sha256.to_owned()),
-    ];
-    fields.iter().fold(OwnedHeaders::new(), |headers, (key, value)| {
-        headers.insert(Header { key, value: Some(value) })
-    })
-}
-
-async fn record(
-    producer: &FutureProducer,
-    key: String,
-    value: Vec<u8>,
-    headers: OwnedHeaders,
-) -> anyhow::Result<()> {
-    let record = FutureRecord::to(TOPIC).key(&key).payload(&value).headers(headers);
-    producer.send(record, ACK_WITHIN).await.map_err(|(error, _)| error)?;
-    Ok(())
-}
-
-async fn send_parts(producer: &FutureProducer, job: &JobId, piece: &Piece) -> anyhow::Result<()> {
-    let Segment { index, bytes, parts, ref sha256, .. } = piece.segment;
-    let segment = SegmentId(index).to_string();
-    let mut reader = tokio::fs::File::open(&piece.path).await.context("cannot open a segment")?;
-    let mut under_way = FuturesUnordered::new();
-    for part in 0..parts {
-        let length = PART_BYTES.min(bytes - u64::from(part) * PART_BYTES);
-        let mut value = vec![0; usize::try_from(length).unwrap_or_default()];
-        reader.read_exact(&mut value).await.context("cannot read a segment")?;
-        let headers = headers(job, "video", &segment, part, parts, bytes, sha256);
-        under_way.push(record(producer, format!("{job}/{segment}"), value, headers));
-        if under_way.len() >= IN_FLIGHT {
-            under_way.try_next().await?;
-        }
-    }
-    under_way.try_collect().await
 }

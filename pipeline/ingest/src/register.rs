@@ -3,21 +3,20 @@
 use anyhow::Context;
 use sha2::{Digest, Sha256};
 use vp_cloud::queues::{Ordering, Queues};
-use vp_cloud::s3::{ObjectStore, StoreError};
+use vp_cloud::s3::ObjectStore;
+use vp_convert::{Converter, planning::identify};
 use vp_jobs::event::{self, Created};
-use vp_jobs::{keys, records::Submitted};
+use vp_jobs::keys;
 
 use crate::settings::needed;
 
-const DEFAULT_RECIPE: &str = "web";
 /// How many uploads of one owner are ingested at a time. Below the function's concurrency in
 /// `deploy/cluster.yaml`, so that another owner's upload never waits for them.
 const GROUPS_PER_OWNER: u8 = 2;
 
 pub struct Register {
-    store: ObjectStore,
+    converter: Converter,
     queues: Queues,
-    results_bucket: String,
     /// URL of the queue of `ingest`.
     queue: String,
 }
@@ -26,7 +25,7 @@ impl Register {
     /// Reads `VP_RESULTS_BUCKET` and `VP_INGEST_QUEUE`.
     pub fn from_environment(store: ObjectStore, queues: Queues) -> Result<Self, String> {
         let (results_bucket, queue) = (needed("VP_RESULTS_BUCKET")?, needed("VP_INGEST_QUEUE")?);
-        Ok(Self { store, queues, results_bucket, queue })
+        Ok(Self { converter: Converter::new(store, results_bucket), queues, queue })
     }
 
     /// Records the upload of an S3 event, and passes the event to `ingest`. `id` is that of its
@@ -37,8 +36,9 @@ impl Register {
     pub async fn event(&self, id: &str, body: &str) -> anyhow::Result<()> {
         let mut group = None;
         for Created { bucket, key } in event::objects(body) {
-            let upload = submit(&self.store, &self.results_bucket, &bucket, &key).await;
+            let upload = identify(&self.converter.store, &bucket, &key).await;
             if let Some(upload) = upload.with_context(|| format!("s3://{bucket}/{key}"))? {
+                let upload = self.converter.register(upload).await?;
                 tracing::info!(bucket, key, job = %upload.job, "upload is registered");
                 group = Some(message_group(&key));
             }
@@ -52,23 +52,6 @@ impl Register {
 fn message_group(key: &str) -> String {
     let owner = hex::encode(Sha256::digest(keys::owner(key)));
     format!("{owner}-{}", Sha256::digest(key)[0] % GROUPS_PER_OWNER)
-}
-
-/// Writes the record of an upload if there is none. Returns `None` if the object no longer exists.
-pub async fn submit(
-    store: &ObjectStore,
-    results_bucket: &str,
-    bucket: &str,
-    key: &str,
-) -> Result<Option<Submitted>, StoreError> {
-    let head = match store.head(bucket, key).await {
-        Err(StoreError::NotFound { .. }) => return Ok(None),
-        head => head?,
-    };
-    let recipe = head.metadata.get("vp-recipe").map_or(DEFAULT_RECIPE, String::as_str);
-    let record = Submitted::now(bucket, key, &head.etag, head.size, recipe);
-    store.write_once(results_bucket, &keys::submitted(&record.job), &record).await?;
-    Ok(Some(record))
 }
 
 #[cfg(test)]

@@ -2,7 +2,10 @@
 
 use std::path::PathBuf;
 
-use vp_jobs::plan::Limits;
+use vp_convert::planning;
+use vp_media::limits::Limits;
+
+const MB: u64 = 1_000_000;
 
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -10,13 +13,9 @@ pub struct Settings {
     /// Bucket in which the leader publishes the Kafka brokers.
     pub cluster_bucket: String,
     pub recipes: PathBuf,
-    /// Above this size, a segment is sent as a reference to S3, bytes.
-    pub reference_bytes: u64,
-    /// A larger upload is not cut, bytes. It and its segments must fit on Lambda's disk of 10 GB.
-    pub download_bytes: u64,
     /// Replication factor, if ingest creates the topic.
     pub topic_replication: i32,
-    pub limits: Limits,
+    pub planning: planning::Settings,
 }
 
 pub(crate) fn needed(name: &str) -> Result<String, String> {
@@ -35,26 +34,27 @@ fn number<T: std::str::FromStr>(name: &str, default: T) -> Result<T, String> {
 
 impl Settings {
     /// Reads `VP_RESULTS_BUCKET`, `VP_CLUSTER_BUCKET`, `VP_RECIPES`, and if set
-    /// `VP_REFERENCE_BYTES`, `VP_TOPIC_REPLICATION` and the limits `VP_MAX_…` (`docs/video.md`).
+    /// `VP_TOPIC_REPLICATION` and the limits `VP_MAX_…` (`docs/video.md`).
     pub fn from_environment() -> Result<Self, String> {
         let recipes = PathBuf::from(needed("VP_RECIPES")?);
         if !recipes.is_dir() {
             return Err(format!("VP_RECIPES={} is not a folder", recipes.display()));
         }
-        let default = Limits::default();
+        let default = planning::Settings::default();
+        let limits = Limits {
+            duration_s: number("VP_MAX_DURATION_S", default.limits.duration_s)?,
+            pixels: number("VP_MAX_PIXELS", default.limits.pixels)?,
+            output_bytes: number("VP_MAX_OUTPUT_BYTES", default.limits.output_bytes)?,
+            probe_s: number("VP_MAX_PROBE_S", default.limits.probe_s)?,
+        };
+        let kafka_bytes = number("VP_MAX_KAFKA_MB", default.kafka_bytes / MB)?.saturating_mul(MB);
+        let scan_bytes = number("VP_MAX_SCAN_BYTES", default.scan_bytes)?;
         Ok(Self {
             results_bucket: needed("VP_RESULTS_BUCKET")?,
             cluster_bucket: needed("VP_CLUSTER_BUCKET")?,
             recipes,
-            reference_bytes: number("VP_REFERENCE_BYTES", 32 << 20)?,
-            download_bytes: number("VP_MAX_CUT_BYTES", 4_000_000_000)?,
             topic_replication: number("VP_TOPIC_REPLICATION", 3)?,
-            limits: Limits {
-                duration_s: number("VP_MAX_DURATION_S", default.duration_s)?,
-                pixels: number("VP_MAX_PIXELS", default.pixels)?,
-                output_bytes: number("VP_MAX_OUTPUT_BYTES", default.output_bytes)?,
-                probe_s: number("VP_MAX_PROBE_S", default.probe_s)?,
-            },
+            planning: planning::Settings { limits, kafka_bytes, scan_bytes, ..default },
         })
     }
 }

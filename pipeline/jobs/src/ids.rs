@@ -1,7 +1,8 @@
-//! Ids of jobs and segments.
+//! The id of a job.
 
 use std::{fmt, str::FromStr};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -14,7 +15,9 @@ pub struct InvalidId(String);
 ///
 /// The same bytes under the same key with the same recipe are the same job, however often the event
 /// is delivered.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(try_from = "String")]
 pub struct JobId(String);
 
@@ -59,16 +62,6 @@ impl TryFrom<String> for JobId {
     }
 }
 
-/// The index of a segment in its video, from 0.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct SegmentId(pub u32);
-
-impl fmt::Display for SegmentId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:05}", self.0)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -95,10 +88,5 @@ mod tests {
         ] {
             assert!(text.parse::<JobId>().is_err(), "{text}");
         }
-    }
-
-    #[test]
-    fn a_segment_id_is_five_digits() {
-        assert_eq!([0, 99_999].map(|index| SegmentId(index).to_string()), ["00000", "99999"]);
     }
 }

@@ -1,12 +1,71 @@
-//! S3 keys of a job's objects in the results bucket, and the owner of an upload
-//! (`docs/contracts.md` §5).
+//! S3 keys in the results bucket, and the owner of an upload (`docs/contracts.md` §5).
 
-use crate::ids::{JobId, SegmentId};
+use crate::ids::JobId;
+
+/// Defines a function for each key, and the table from which other languages get theirs.
+macro_rules! keys {
+    ($(
+        #[doc = $doc:literal] $name:ident($($argument:ident: $kind:ty),*) = $template:literal;
+    )*) => {
+        $(#[doc = $doc]
+        pub fn $name($($argument: $kind),*) -> String {
+            format!($template, $($argument = $argument),*)
+        })*
+
+        /// Name, description and template of each key.
+        pub const TEMPLATES: &[[&str; 3]] = &[$([stringify!($name), $doc, $template]),*];
+    };
+}
+
+keys! {
+    /// Prefix of the records of a job.
+    records(job: &JobId) = "jobs/{job}/";
+    /// `Submitted`.
+    submitted(job: &JobId) = "jobs/{job}/submitted.json";
+    /// `Plan`.
+    plan(job: &JobId) = "jobs/{job}/plan.json";
+    /// `JobResult`.
+    result(job: &JobId) = "jobs/{job}/result.json";
+    /// Asks for the job's cancellation.
+    cancel(job: &JobId) = "jobs/{job}/cancel.json";
+    /// `Closed`.
+    closed(job: &JobId) = "jobs/{job}/closed.json";
+    /// Empty. It exists from the submission until the job is closed.
+    open(job: &JobId) = "open/{job}";
+    /// Empty. `rank` is 9999999999999 minus `submitted_unix_ms`: S3 lists the newest job first.
+    newest(rank: u64, job: &JobId) = "newest/{rank}-{job}";
+    /// Empty. The same for one owner, with the size of the upload.
+    owned(owner: &str, rank: u64, job: &JobId, size: u64) = "owners/{owner}/{rank}-{job}-{size}";
+    /// `Manifest`.
+    manifest(job: &JobId) = "results/{job}/manifest.json";
+    /// A file of the result.
+    output(job: &JobId, name: &str) = "results/{job}/{name}";
+    /// Prefix of the intermediate files, which `publish` deletes.
+    work(job: &JobId) = "work/{job}/";
+    /// `Tasks`.
+    tasks(job: &JobId) = "work/{job}/tasks.json";
+    /// The container headers that tasks put before their bytes of the upload.
+    headers(job: &JobId) = "work/{job}/headers";
+    /// The value of the Kafka record with this number.
+    block(job: &JobId, block: &str) = "work/{job}/in/{block}";
+    /// A segment or another piece of an output. `preview.m3u8` is a master playlist of them.
+    piece(job: &JobId, name: &str) = "work/{job}/out/{name}";
+    /// What a task has made. It is written last, so it also says that the task is done.
+    report(job: &JobId, task: &str) = "work/{job}/done/{task}";
+    /// Says that a task of a range has failed, so the video is converted as a whole.
+    fallback(job: &JobId) = "work/{job}/fallback.json";
+    /// `Progress` of the task `whole`.
+    progress(job: &JobId) = "work/{job}/progress.json";
+}
+
+pub const JOBS: &str = "jobs/";
+pub const OPEN: &str = "open/";
+pub const NEWEST: &str = "newest/";
 
 /// Owner of uploads whose key contains no owner.
 pub const SHARED: &str = "shared";
 
-/// The owner in an upload's key `OWNER/…`. Same rule as `owner` in `vpstream/plan.py`.
+/// The owner in an upload's key `OWNER/…`.
 pub fn owner(upload_key: &str) -> &str {
     match upload_key.split_once('/') {
         Some((owner, _)) if !owner.is_empty() => owner,
@@ -23,67 +82,15 @@ pub fn is_owner(name: &str) -> bool {
         && !name.ends_with('.')
 }
 
-pub const JOBS: &str = "jobs/";
-
-/// The upload that the job processes.
-pub fn submitted(job: &JobId) -> String {
-    format!("jobs/{job}/submitted.json")
-}
-
-/// The video and its segments.
-pub fn plan(job: &JobId) -> String {
-    format!("jobs/{job}/plan.json")
-}
-
-/// The state of the job.
-pub fn result(job: &JobId) -> String {
-    format!("jobs/{job}/result.json")
-}
-
-pub fn cancel(job: &JobId) -> String {
-    format!("jobs/{job}/cancel.json")
-}
-
-/// The final state, written when the job is closed.
-pub fn closed(job: &JobId) -> String {
-    format!("jobs/{job}/closed.json")
-}
-
 /// JOB and NAME of a key `jobs/JOB/NAME`.
 pub fn parse_record(key: &str) -> Option<(JobId, &str)> {
     let (job, name) = key.strip_prefix(JOBS)?.split_once('/')?;
     Some((job.parse().ok()?, name))
 }
 
-/// The list of outputs, for clients.
-pub fn manifest(job: &JobId) -> String {
-    format!("results/{job}/manifest.json")
-}
-
-pub fn output(job: &JobId, name: &str) -> String {
-    format!("results/{job}/{name}")
-}
-
-/// Prefix of the intermediate files, which `publish` deletes.
-pub fn work(job: &JobId) -> String {
-    format!("work/{job}/")
-}
-
-/// Prefix of the complete segments of a job.
-pub fn segments(job: &JobId) -> String {
-    format!("work/{job}/in/")
-}
-
-pub fn segment(job: &JobId, segment: SegmentId) -> String {
-    format!("work/{job}/in/{segment}")
-}
-
-pub fn segment_outputs(job: &JobId) -> String {
-    format!("work/{job}/out/")
-}
-
-pub fn segment_output(job: &JobId, segment: SegmentId, name: &str) -> String {
-    format!("work/{job}/out/{segment}/{name}")
+/// The job of a key [`open`] or [`newest`].
+pub fn parse_marker(key: &str) -> Option<JobId> {
+    key.rsplit(['/', '-']).next()?.parse().ok()
 }
 
 #[cfg(test)]

@@ -2,13 +2,16 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::JobId;
+use crate::{ids::JobId, keys};
+
+/// Has 13 digits, and so has its distance to every time before the year 2255.
+const LAST_UNIX_MS: u64 = 9_999_999_999_999;
 
 /// `submitted.json`: the upload of a job. The uploader writes it, or else the Lambda `register`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Submitted {
     pub job: JobId,
     pub bucket: String,
@@ -34,16 +37,23 @@ impl Submitted {
             submitted_unix_ms: u64::try_from(now.as_millis()).unwrap_or(u64::MAX),
         }
     }
+
+    /// The empty objects by which the job is found in lists. They are written after this record,
+    /// and deleted with the job.
+    pub fn markers(&self) -> Vec<String> {
+        let (job, owner) = (&self.job, keys::owner(&self.key));
+        let rank = LAST_UNIX_MS.saturating_sub(self.submitted_unix_ms);
+        let owned = keys::is_owner(owner).then(|| keys::owned(owner, rank, job, self.size));
+        [keys::open(job), keys::newest(rank, job)].into_iter().chain(owned).collect()
+    }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A job is `processing` from when a driver has claimed it. Only one that is `done` has outputs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum State {
-    /// A Spark driver has claimed the job.
     Processing,
-    /// All outputs are published.
     Done,
-    /// The job ended without outputs; its result has a reason.
     Failed,
     Cancelled,
 }
@@ -55,36 +65,35 @@ impl State {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Output {
     pub name: String,
     /// Key in the results bucket.
     pub key: String,
     pub bytes: u64,
-    /// SHA-256, hex.
+    /// SHA-256, hex. With `part_bytes` it is that of the hashes of the parts, each in hex.
     pub sha256: String,
+    /// Set if several tasks have written it: the size of each part but the last.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub part_bytes: Option<u64>,
     pub content_type: String,
 }
 
 /// Length of the video output.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct VideoFacts {
     pub frames: u64,
     pub duration_s: f64,
 }
 
 /// Length of the audio output.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AudioFacts {
     pub duration_s: f64,
 }
 
 /// `result.json`: the state of the job, and its outputs.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct JobResult {
     pub job: JobId,
     pub state: State,
@@ -96,6 +105,12 @@ pub struct JobResult {
     /// From 0 to 1; only for a video that is converted as a whole.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress: Option<f64>,
+    /// While it is converted in ranges: `1` for each of them that is done, `0` for the others.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub segments: Option<String>,
+    /// All segments of `preview.m3u8` that begin before this time exist.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub playable_s: Option<f64>,
     #[serde(default)]
     pub outputs: Vec<Output>,
     pub video: Option<VideoFacts>,
@@ -111,6 +126,8 @@ impl JobResult {
             generation: 0,
             reason: Some(reason),
             progress: None,
+            segments: None,
+            playable_s: None,
             outputs: Vec::new(),
             video: None,
             audio: None,
@@ -119,7 +136,7 @@ impl JobResult {
 }
 
 /// `closed.json`: the final result and when the job was closed.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Closed {
     #[serde(flatten)]
     pub result: JobResult,
@@ -127,8 +144,7 @@ pub struct Closed {
 }
 
 /// The upload that a job processed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Source {
     pub bucket: String,
     pub key: String,
@@ -137,8 +153,7 @@ pub struct Source {
 }
 
 /// `manifest.json`: the outputs, for clients. It contains no time, host or generation.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Manifest {
     pub job: JobId,
     pub source: Source,
@@ -159,11 +174,14 @@ mod tests {
             generation: 7,
             reason: None,
             progress: None,
+            segments: None,
+            playable_s: None,
             outputs: vec![Output {
                 name: "a".into(),
                 key: "results/x/a".into(),
                 bytes: 3,
                 sha256: "00".into(),
+                part_bytes: Some(2),
                 content_type: "t".into(),
             }],
             video: Some(VideoFacts { frames: 132, duration_s: 5.28 }),
@@ -175,15 +193,18 @@ mod tests {
     }
 
     #[test]
-    fn a_result_with_an_unknown_field_or_state_is_refused() {
+    fn a_reader_ignores_a_field_of_a_newer_version() {
         let job = JobId::of("b", "k", "e", "r");
-        for extra in
-            [r#""state":"done","generation":1,"surprise":1"#, r#""state":"almost","generation":1"#]
-        {
-            assert!(
-                serde_json::from_str::<JobResult>(&format!(r#"{{"job":"{job}",{extra}}}"#))
-                    .is_err()
-            );
-        }
+        let text = format!(r#"{{"job":"{job}","state":"done","generation":1,"newer":1}}"#);
+        assert_eq!(serde_json::from_str::<JobResult>(&text).unwrap().state, State::Done);
+    }
+
+    #[test]
+    fn the_marker_of_a_newer_job_is_listed_first() {
+        let old = Submitted::now("b", "ada/k", "e", 1, "r");
+        let new = Submitted { submitted_unix_ms: old.submitted_unix_ms + 1, ..old.clone() };
+        assert!(new.markers()[1] < old.markers()[1] && new.markers()[2] < old.markers()[2]);
+        assert_eq!(keys::parse_marker(&new.markers()[1]), Some(new.job));
+        assert_eq!(Submitted::now("b", "../k", "e", 1, "r").markers().len(), 2);
     }
 }

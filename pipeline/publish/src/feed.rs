@@ -1,5 +1,5 @@
 //! Appends the keys of new objects to a stream in Redis. The web services wait for new entries, so
-//! the page shows a finished segment at once.
+//! the page shows the progress of a job at once.
 //!
 //! If Redis is unavailable, the keys are lost. So the services also read S3 from time to time.
 

@@ -2,7 +2,7 @@
 //!
 //! It runs on events of `jobs/JOB/result.json`. It checks that the outputs exist, and writes
 //! `manifest.json` and `closed.json` with If-None-Match, so a second event changes nothing. Then it
-//! deletes the intermediate files in `work/JOB/`: no driver works on a closed job.
+//! deletes `open/JOB` and the intermediate files in `work/JOB/`: no driver works on a closed job.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -55,7 +55,9 @@ impl Publish {
             Closed { result, closed_unix_ms: u64::try_from(now.as_millis()).unwrap_or(u64::MAX) };
         let written = store.write_once(bucket, &keys::closed(&job), &closed).await?;
         // Also if the job was closed before: that invocation may have died before this line.
-        self.store.delete_all(&self.results_bucket, &keys::work(&job)).await?;
+        // The marker is first: a task that ends later sees that it is gone, and deletes its files.
+        store.delete(bucket, &keys::open(&job)).await?;
+        store.delete_all(bucket, &keys::work(&job)).await?;
         tracing::info!(key, was_closed = !written, "result is final");
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! The Lambda `publish`. It gets the S3 events of `jobs/` and `work/` in the results bucket. It
+//! The Lambda `publish`. It gets the S3 events of `jobs/` in the results bucket. It
 //! closes jobs, and tells the web page about each new object.
 
 mod feed;

@@ -23,7 +23,7 @@ int main(int count, char **words) {
     report("tcp", connect(socket(AF_INET, SOCK_STREAM, 0), address, sizeof listener));
     report("udp", socket(AF_INET, SOCK_DGRAM, 0));
     report("unix", socket(AF_UNIX, SOCK_STREAM, 0));
-    report("credentials", getenv("AWS_SECRET_ACCESS_KEY") ? 0 : -1);
+    report("environment", getenv("PATH") ? 0 : -1);
     report("read", open(secret, O_RDONLY));
     report("write", open(secret, O_WRONLY));
     report("chmod", chmod(secret, 0666));

@@ -6,6 +6,7 @@ use std::os::unix::{fs::PermissionsExt, process::ExitStatusExt};
 use std::path::Path;
 use std::process::Command;
 
+use nix::fcntl::{FcntlArg, fcntl};
 use tempfile::TempDir;
 
 /// A folder with `bin/ffmpeg`, a task's folder and another job's file. Everybody may use all of
@@ -26,24 +27,23 @@ fn machine() -> TempDir {
     root
 }
 
-/// The program inherits descriptor 7.
-fn with_open_file(program: &Path) -> Command {
-    let mut command = Command::new("/bin/sh");
-    command.args(["-c", r#"exec "$0" "$@" 7</dev/null"#]).arg(program);
-    command
+/// Programs that this process starts inherit descriptor 7.
+fn open_file() {
+    let file = fs::File::open("/dev/null").expect("it exists");
+    // `F_DUPFD` takes the first free number from 7 on, and does not set close-on-exec.
+    fcntl(&file, FcntlArg::F_DUPFD(7)).expect("a copy");
 }
 
-fn confined(root: &Path, program: &str) -> Command {
-    let mut command = with_open_file(env!("CARGO_BIN_EXE_vp-sandbox").as_ref());
-    command.arg(root.join("task")).arg(program).env("PATH", root.join("bin"));
-    command
+fn confined(root: &Path, program: &str) -> anyhow::Result<Command> {
+    vp_sandbox::command(&root.join("bin").join(program).to_string_lossy(), &root.join("task"))
 }
 
 /// The attempts of `hostile.c` that succeed.
 fn successes(mut command: Command, root: &Path) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = listener.local_addr().expect("an address").port();
-    command.arg(port.to_string()).arg(root.join("secret")).env("AWS_SECRET_ACCESS_KEY", "key");
+    command.arg(port.to_string()).arg(root.join("secret"));
+    open_file();
     let output = command.output().expect("it starts");
     assert!(output.status.success(), "{output:?}");
     String::from_utf8_lossy(&output.stdout).split_whitespace().collect::<Vec<_>>().join(" ")
@@ -52,15 +52,15 @@ fn successes(mut command: Command, root: &Path) -> String {
 #[test]
 fn a_hostile_program_can_only_write_its_output() {
     let root = machine();
-    assert_eq!(successes(confined(root.path(), "ffmpeg"), root.path()), "output");
+    assert_eq!(successes(confined(root.path(), "ffmpeg").unwrap(), root.path()), "output");
 }
 
 #[test]
 fn every_attempt_succeeds_without_the_sandbox() {
     let root = machine();
-    let mut command = with_open_file(&root.path().join("bin/ffmpeg"));
+    let mut command = Command::new(root.path().join("bin/ffmpeg"));
     command.current_dir(root.path().join("task"));
-    let all = "inherited output tcp udp unix credentials read write chmod list proc symlink link \
+    let all = "inherited output tcp udp unix environment read write chmod list proc symlink link \
                fifo signal delete fork";
     assert_eq!(successes(command, root.path()).trim_end_matches(" root"), all);
 }
@@ -68,14 +68,12 @@ fn every_attempt_succeeds_without_the_sandbox() {
 #[test]
 fn the_caller_sees_a_crash_as_a_signal() {
     let root = machine();
-    let status = confined(root.path(), "ffmpeg").status().unwrap();
+    let status = confined(root.path(), "ffmpeg").unwrap().status().unwrap();
     assert!(status.signal().is_some(), "{status}");
 }
 
 #[test]
-fn a_missing_program_has_its_own_exit_code() {
-    let root = machine();
-    let output = confined(root.path(), "ffprobe").output().unwrap();
-    assert_eq!(output.status.code(), Some(126));
-    assert_eq!(output.stderr, b"vp-sandbox: ffprobe is not installed\n");
+fn a_missing_program_is_named() {
+    let error = confined(machine().path(), "ffprobe").unwrap_err().to_string();
+    assert!(error.ends_with("ffprobe is not installed"), "{error}");
 }

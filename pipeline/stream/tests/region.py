@@ -9,13 +9,15 @@ import signal
 import socket
 import subprocess
 import time
+from pathlib import Path
 
 import boto3
 from botocore.config import Config
 from kafka import KafkaProducer
 
-from cutting import cut, records
+from fakes import make_record
 from network import Network
+from vpstream import keys
 
 STREAM = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 
@@ -42,7 +44,7 @@ class Region:
             "AWS_REGION": "us-east-1",
             "AWS_EC2_METADATA_DISABLED": "true",
             "PYSPARK_PYTHON": self.python,
-            "VP_SANDBOX": os.environ["VP_SANDBOX"],
+            "VP_CONVERT": os.environ["VP_CONVERT"],
             "TMPDIR": self.path("tmp"),
             "JDK_JAVA_OPTIONS": f"-Djava.io.tmpdir={self.path('tmp')} -XX:+PerfDisableSharedMem "
             "-XX:+UseSerialGC -XX:TieredStopAtLevel=1",
@@ -113,7 +115,7 @@ class Region:
         self.java("kafka", "kafka.Kafka", [*settings, "auto.create.topics.enable=false"])
         self.master = self.start_master()
         until("S3 listens", lambda: self.listens(2, 7070))
-        keys = {
+        credentials = {
             "aws_access_key_id": "local",
             "aws_secret_access_key": "local-secret",
             "region_name": "us-east-1",
@@ -122,7 +124,7 @@ class Region:
             "s3",
             endpoint_url=f"http://{net}.2:7070",
             config=Config(s3={"addressing_style": "path"}),
-            **keys,
+            **credentials,
         )
         for bucket in ("uploads", "results", "cluster"):
             self.client.create_bucket(Bucket=bucket)
@@ -194,7 +196,7 @@ class Region:
     def ended(self, job):
         """The job's result once it has ended."""
         try:
-            result = json.loads(self.object(f"jobs/{job}/result.json"))
+            result = json.loads(self.object(keys.result(job)))
         except self.client.exceptions.NoSuchKey:
             return None
         return result if result["state"] != "processing" else None
@@ -211,25 +213,23 @@ class Region:
             sent.get(timeout=30)
         producer.close()
 
-    def submit(self, clip, name):
-        """Uploads a clip and does what ingest does: sends its segments, then the plan, then the
-        end. Returns the plan.
+    def submit(self, clip, name, recipe):
+        """Uploads a clip and does what ingest does: writes the plan, then sends the blocks. Returns
+        the job and its `Tasks`.
         """
-        plan, segments = cut(clip, name)
-        job = plan["job"]
-        # In one request: the entity tag of a multipart upload is no MD5 of the content.
-        with open(clip, "rb") as body:
-            self.client.put_object(Bucket=plan["bucket"], Key=plan["key"], Body=body)
-        self.client.put_object(Bucket="results", Key=f"jobs/{job}/submitted.json", Body=b"{}")
+        data = Path(clip).read_bytes()
+        self.client.put_object(Bucket="uploads", Key=name, Body=data)
+        recipe = f"{STREAM}/../recipes/{recipe}.yaml"
+        s3 = {"AWS_ENDPOINT_URL_S3": f"http://{self.net}.2:7070", "VP_RESULTS_BUCKET": "results"}
+        command = [self.env["VP_CONVERT"], "plan", recipe, "uploads", name]
+        plan = json.loads(subprocess.check_output(command, env=self.env | s3))
+        job, size = plan["job"], plan["block_bytes"]
+        tasks = json.loads(self.object(keys.tasks(job)))
         self.produce(
-            record
-            for segment, body in segments.items()
-            for record in records(job, segment, body, 200_000)
+            make_record(job, number, data[offset : offset + size], offset=offset)
+            for number, offset in enumerate(range(0, len(data), size))
         )
-        self.client.put_object(Bucket="results", Key=f"jobs/{job}/plan.json", Body=json.dumps(plan))
-        headers = [("version", b"1"), ("kind", b"end"), ("job", job.encode())]
-        self.produce([(f"{job}/end".encode(), json.dumps({"job": job}).encode(), headers)])
-        return plan
+        return job, tasks
 
     def stop(self):
         for process in reversed(self.processes):

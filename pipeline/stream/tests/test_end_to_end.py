@@ -1,5 +1,5 @@
-"""The real path: Kafka → Spark Structured Streaming → ffmpeg on a worker → S3, while workers come
-and go, and the driver is suspended and replaced.
+"""The real path: Kafka → Spark Structured Streaming → vp-convert on a worker → S3, while workers
+come and go, and the driver is suspended and replaced.
 """
 
 import hashlib
@@ -9,7 +9,6 @@ import signal
 
 import pytest
 
-from cutting import ffmpeg
 from region import Region, until
 
 CLIPS = os.path.join(os.environ["VP_COMPONENTS"], "samples")
@@ -45,38 +44,30 @@ def test_workers_come_and_go_a_suspended_driver_is_replaced_and_the_bytes_stay(r
     until("the first driver reads the topic", lambda: region.logged(1, "query started"))
     until("it is healthy without workers", lambda: region.facts(1).get("tasks") == "0")
     # Malformed records come first: they are counted and skipped.
-    region.produce(
-        [
-            (b"x", b"x", []),
-            (None, b"\xff", [("version", b"1"), ("job", b"../../etc")]),
-            (b"y", b"", [("version", b"\xff")]),
-        ]
-    )
-    clip = f"{CLIPS}/clip-10s.mp4"
-    plan = region.submit(clip, "a.mp4")
-    tasks = str(len(plan["segments"]) + 1)
-    until("the driver reports the work", lambda: region.facts(1)["tasks"] == tasks, 10)
-    assert int(region.facts(1)["work_s"]) >= int(tasks)
+    region.produce([(b"x", b"x", []), (None, b"\xff", [("block", b"0")]), (b"../../etc", b"", [])])
+    clip = f"{CLIPS}/clip-60s.mp4"
+    job, tasks = region.submit(clip, "a.mp4", "360p")
+    ranges = len(tasks["ranges"])
+    assert ranges > 2
+    until("the driver reports the work", lambda: region.facts(1)["tasks"] == str(ranges), 15)
+    assert int(region.facts(1)["work_s"]) >= ranges
     leaver = region.worker(6)
     until("the worker is busy", lambda: region.facts(1)["busy"] == f"{region.net}.6=2")
-    alone = until("the first job", lambda: region.ended(plan["job"]), 240)
-    assert alone["video"]["frames"] == plan["video"]["frames"]
-    assert not region.logged(1, "cut done"), "the segments did not come through Kafka"
+    alone = until("the first job", lambda: region.ended(job), 240)
     assert sum(line["count"] for line in region.logged(1, "malformed records skipped")) == 3
 
+    def count_done(generation, job):
+        return sum(line["job"] == job for line in region.logged(generation, "task done"))
+
     # The driver is suspended between 20 % and 60 % of a second job.
-    ffmpeg("-i", f"{CLIPS}/clip-90s.mp4", "-t", "60", "-c", "copy", tmp_path / "long.mp4")
-    plan = region.submit(tmp_path / "long.mp4", "b.mp4")
-    job, segments = plan["job"], len(plan["segments"])
-
-    def done():
-        return sum(line["job"] == job for line in region.logged(1, "segment done"))
-
-    until("a fifth of the segments", lambda: done() >= segments / 5, 300)
+    job, tasks = region.submit(f"{CLIPS}/clip-90s.mp4", "b.mp4", "web")
+    ranges = len(tasks["ranges"])
+    until("a fifth of the ranges", lambda: count_done(1, job) >= ranges / 5, 300)
     os.killpg(first.pid, signal.SIGSTOP)
-    assert done() <= 0.6 * segments
+    assert count_done(1, job) <= 0.6 * ranges
     # A short clip arrives meanwhile: it does not wait behind the long one.
-    short_job = region.submit(clip, "c.mp4")["job"]
+    short_job, tasks = region.submit(f"{CLIPS}/clip-10s.mp4", "c.mp4", "360p")
+    assert not tasks["ranges"]
     second = region.driver(2)
     short = until("the short job", lambda: region.ended(short_job), 300)
     assert not region.ended(job), "the short clip waited behind the long one"
@@ -89,9 +80,9 @@ def test_workers_come_and_go_a_suspended_driver_is_replaced_and_the_bytes_stay(r
 
     # The worker leaves while it runs tasks of both applications. A new one takes the rest.
     until("the other application runs beside the driver", (tmp_path / "starts").exists)
-    moved_job = region.submit(clip, "d.mp4")["job"]
-    until("the sound is done", lambda: region.logged(2, "sound done")[-1]["job"] == moved_job)
-    until("segments run", lambda: region.facts(2)["busy"].startswith(f"{region.net}.6="))
+    moved_job, _ = region.submit(clip, "d.mp4", "360p")
+    until("a task is done", lambda: count_done(2, moved_job))
+    until("tasks run", lambda: region.facts(2)["busy"].startswith(f"{region.net}.6="))
     leaver.send_signal(signal.SIGPWR)
     added = region.worker(7)
     until("the new worker has work", lambda: f"{region.net}.7=" in region.facts(2)["busy"])
@@ -101,7 +92,9 @@ def test_workers_come_and_go_a_suspended_driver_is_replaced_and_the_bytes_stay(r
     assert leaver.wait(60) == 0
     until("the other application has its result", (tmp_path / "done").exists)
     assert (tmp_path / "starts").read_text() == "x"
-    assert "Lost task" not in (tmp_path / "driver-2.log").read_text(errors="replace")
+    lines = (tmp_path / "driver-2.log").read_text(errors="replace").splitlines()
+    # Spark also logs the cancelled copy of a slow task as lost.
+    assert not [line for line in lines if "Lost task" in line and "TaskKilled" not in line]
     assert not region.logged(2, "task failed")
     until("no work is left", lambda: region.facts(2)["tasks"] == "0")
     added.send_signal(signal.SIGPWR)
@@ -121,6 +114,17 @@ def test_workers_come_and_go_a_suspended_driver_is_replaced_and_the_bytes_stay(r
     for result, generation in ((alone, 1), (short, 2), (long, 2), (moved, 2)):
         assert (result["state"], result["generation"]) == ("done", generation), result["reason"]
         for output in result["outputs"]:
-            assert hashlib.sha256(region.object(output["key"])).hexdigest() == output["sha256"]
-    hashes = [[output["sha256"] for output in one["outputs"]] for one in (alone, short, moved)]
-    assert hashes[0] == hashes[1] == hashes[2]
+            assert hash_output(region.object(output["key"]), output) == output["sha256"]
+    hashes = [[output["sha256"] for output in one["outputs"]] for one in (alone, moved)]
+    assert hashes[0] and hashes[0] == hashes[1]
+    done = region.logged(1, "task done") + region.logged(2, "task done")
+    assert {line["upload_bytes"] for line in done} == {0}, "the video did not come through Kafka"
+    for generation in (1, 2):
+        assert not region.logged(generation, "converting the job as a whole")
+
+
+def hash_output(data, output):
+    if size := output.get("part_bytes"):
+        parts = (data[offset : offset + size] for offset in range(0, len(data), size))
+        data = "".join(hashlib.sha256(part).hexdigest() for part in parts).encode()
+    return hashlib.sha256(data).hexdigest()

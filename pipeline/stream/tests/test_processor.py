@@ -1,448 +1,509 @@
-"""The processor's decisions, with tasks that run in place of Spark jobs; Spark itself is in
+"""The processor's decisions, with a simulated clock and simulated workers. Spark itself is in
 test_end_to_end.py.
 """
 
 import contextlib
 import json
 import threading
-import time
 from types import SimpleNamespace
-from unittest.mock import Mock
 
 import pytest
 
-from cutting import LIMITS, OUTPUTS, MemoryStore
-from vpstream import processor
-from vpstream.demand import Demand
-from vpstream.errors import BadVideo, Cancelled, Crashed, Exhausted, Fenced, Interrupted
-from vpstream.work import SOUND, out_key
+from fakes import MemoryStore
+from vpstream import keys, processor
+from vpstream.converter import fail
+from vpstream.errors import Fenced, Interrupted
+from vpstream.intake import Block
+from vpstream.objects import to_json
+from vpstream.progress import Demand
 
 JOB, SONG = "0123456789abcdef0123", "e" * 20
 TIMEOUT_S = 100
+FINISHED = {"outputs": [{"name": "360p.mp4"}], "reason": "The file is cut off."}
+# In place of an outcome: the task keeps running.
+RUNS = None
 
 
-def run_at_once(values, _):
-    """In place of `SparkContext.parallelize`: the tasks run in the calling thread."""
-    return SimpleNamespace(
-        map=lambda work: SimpleNamespace(collect=lambda: [work(value) for value in values])
-    )
+def make_task(name, start_s=0, blocks=()):
+    return {"name": name, "start_s": start_s, "cost_s": 4, "blocks": list(blocks), "work": {}}
 
 
-def plan_of(segments, job=JOB, duration_s=10.0):
-    parts = [
-        {
-            "index": i,
-            "sha256": "x",
-            "bytes": 1,
-            "parts": 1,
-            "frames": 10,
-            "first_pts": 10 * i,
-            "last_pts": 10 * i + 9,
-            "end_pts": 10 * i + 10,
+def done(**fields):
+    return {"state": "done", "spent_s": 4, "upload_bytes": 0, "stages": []} | fields
+
+
+class Scene:
+    """Plays the workers: a task ends in the pass after its start, as `outcomes` says for its name
+    or its job group.
+    """
+
+    def __init__(self):
+        self.store, self.cores, self.now = MemoryStore(), 2, 0.0
+        self.outcomes = {"assemble": done(finished=FINISHED)}
+        self.started, self.cancelled, self.logged = [], [], []
+        self.start_driver(5)
+
+    def start_driver(self, generation):
+        self.running = []
+        self.driver = processor.Processor(self, self.store, generation, TIMEOUT_S)
+        self.driver.pool = SimpleNamespace(submit=self.start)
+
+    def start(self, work, attempt, request):
+        self.started.append(attempt)
+        self.running.append((work, attempt, request))
+
+    def run(self, group, request):
+        return self.outcomes.get(group, self.outcomes.get(request["task"]["name"], done()))
+
+    def cancel(self, group):
+        self.cancelled.append(group)
+        self.outcomes[group] = fail("interrupted", "cancelled through Spark")
+
+    def add(self, job=JOB, ranges=3, has_preview=True, **plan):
+        """Adds a planned job. Range N reads block N, and all blocks have arrived."""
+        tasks = {
+            "ranges": [make_task(f"r{n}", 10 * n, [n]) for n in range(ranges)],
+            "whole": make_task("whole", 0, range(ranges)),
+            "assemble": make_task("assemble"),
+            "has_preview": has_preview,
         }
-        for i in range(segments)
-    ]
-    stream = {"index": 0, "codec_name": "h264", "width": 64, "height": 64, "pix_fmt": "yuv420p"}
-    video = {
-        "frames": 10 * segments,
-        "time_base": "1/10",
-        "start_pts": 0,
-        "delay_s": 0.0,
-        "duration_s": duration_s,
-        "average_frame_rate": "10/1",
-        "variable": False,
-    }
-    video["stream"] = stream
-    recipe = {"name": "test", "summary": "", "outputs": OUTPUTS}
-    plan = {"version": 1, "job": job, "bucket": "b", "key": "k", "etag": "e", "recipe": recipe}
-    plan |= {"format": "mov", "video": video, "whole": None, "segments": parts}
-    return plan | {"warning": None, "limits": LIMITS}
+        plan = {"job": job, "owner": "ada", "duration_s": 30} | plan
+        self.submit(job)
+        self.store.objects |= {keys.plan(job): to_json(plan), keys.tasks(job): to_json(tasks)}
+        self.store.objects |= {keys.block(job, str(n)): b"x" for n in range(ranges)}
 
+    def submit(self, job=JOB):
+        self.store.objects |= {keys.submitted(job): b"{}", keys.open(job): b""}
 
-def stored(job, plan):
-    objects = {f"jobs/{job}/plan.json": json.dumps(plan).encode()}
-    return objects | {f"work/{job}/in/{part['index']:05d}": b"x" for part in plan["segments"]}
+    def step(self, seconds=0.0):
+        self.now += seconds
+        for entry in list(self.running):
+            work, attempt, request = entry
+            if self.run(attempt.group, request) is not RUNS:
+                self.running.remove(entry)
+                work(attempt, request)
+        with contextlib.suppress(Interrupted):
+            self.driver.step(self.now)
+            while self.driver.unread:
+                self.driver.step(self.now)
+
+    def wait(self, seconds, every_s=1.0):
+        for _ in range(round(seconds / every_s)):
+            self.step(every_s)
+
+    def until(self, condition):
+        deadline = self.now + 400
+        while not condition():
+            assert self.now < deadline, f"it never happened: {self.logged}"
+            self.step(1)
+
+    def end(self, job=JOB):
+        self.until(lambda: self.read(job).get("state", "processing") != "processing")
+        return self.read(job)
+
+    def read(self, job=JOB):
+        return json.loads(self.store.objects.get(keys.result(job), b"{}"))
+
+    @property
+    def tasks(self):
+        return [attempt.task for attempt in self.started]
+
+    @property
+    def demand(self):
+        return self.driver.estimate_demand(self.now)
+
+    @property
+    def alarm(self):
+        return self.driver.describe_alarm()
 
 
 @pytest.fixture
 def scene(monkeypatch):
-    """A store with one job of three segments, all there, and a processor whose tasks write their
-    outputs.
-    """
-    store = MemoryStore(stored(JOB, plan_of(3)))
-
-    def segment(store, raw, job, name):
-        for output in raw["recipe"]["outputs"]:
-            store.put_if_absent(out_key(job, name, output["name"]), b"out")
-        return {"ffmpeg_s": 0.0, "total_s": 0.0}
-
-    def sound(store, raw, job):
-        store.put_if_absent(out_key(job, SOUND, "made.json"), b"[]")
-        return {"ffmpeg_s": 0.0, "total_s": 0.0}
-
-    monkeypatch.setattr(processor, "process_segment", segment)
-    monkeypatch.setattr(processor, "process_sound", sound)
-    monkeypatch.setattr(
-        processor,
-        "join_job",
-        lambda store, raw, job, generation: {"outputs": [{"name": "360p.mp4"}]},
-    )
-    monkeypatch.setattr(
-        processor,
-        "convert_whole",
-        lambda store, raw, job, generation: {"outputs": [{"name": "whole.mp4"}]},
-    )
-    lines = []
-
-    def log(message, **fields):
-        lines.append((message, fields))
-
-    made = processor.Processor(Mock(parallelize=run_at_once), store, 5, lambda: 2, log, TIMEOUT_S)
-    made.lines = lines
-    return made, store
+    scene = Scene()
+    monkeypatch.setattr(processor, "log", lambda message, **_: scene.logged.append(message))
+    return scene
 
 
-def run_until(made, condition, start=1):
-    """Returns the time."""
-    for now in range(start, start + 400):
-        with contextlib.suppress(Interrupted):
-            made.step(float(now))
-        if condition():
-            return now
-        made.wake.wait(0.05)
-        made.wake.clear()
-    raise AssertionError(f"it never happened: {made.lines}")
+def test_a_job_goes_through_its_stages_to_the_result(scene):
+    scene.add()
+    stages = [[make_task("p0"), make_task("p1")], [], [make_task("last")]]
+    scene.outcomes = {"assemble": done(stages=stages), "p1": RUNS, "last": done(finished=FINISHED)}
+    scene.wait(4)
+    assert scene.tasks == ["r0", "r1", "r2", "assemble", "p0", "p1"]
+    del scene.outcomes["p1"]
+    ours = {"job": JOB, "state": "done", "generation": 5, "video": None, "audio": None}
+    assert scene.end() == FINISHED | ours
+    assert scene.logged == ["job opened", *["task done"] * 7, "job ended"]
+    scene.wait(20)
+    assert len(scene.tasks) == 7 and scene.demand == Demand(0, 0, "")
 
 
-def result(store, job=JOB):
-    return store.get_json(f"jobs/{job}/result.json")[0] or {}
+def test_a_job_whose_last_task_has_no_result_fails(scene):
+    scene.add()
+    scene.outcomes = {}
+    assert "please report it" in scene.end()["reason"]
 
 
-def test_a_job_goes_from_plan_to_result(scene):
-    made, store = scene
-    run_until(made, lambda: result(store).get("state") == "done")
-    assert result(store)["generation"] == 5 and result(store)["outputs"]
-    assert [line for line, _ in made.lines].count("segment done") == 3 and made.jobs == {}
+def test_a_task_starts_when_a_batch_delivers_its_block(scene):
+    scene.add()
+    del scene.store.objects[keys.block(JOB, "1")]
+    scene.wait(60)
+    assert scene.tasks == ["r0", "r2"] and scene.read()["reason"] is None
+    scene.driver.deliver([Block(JOB, 1)])
+    scene.step()
+    assert scene.tasks[2:] == ["r1"]
 
 
-def test_no_task_runs_for_a_segment_that_is_incomplete(scene):
-    made, store = scene
-    kept = store.objects.pop(f"work/{JOB}/in/00001")
-    run_until(made, lambda: [line for line, _ in made.lines].count("segment done") == 2)
-    for _ in range(10):
-        made.step(made.checked_at + 1)
-    assert result(store)["state"] == "processing" and not any(
-        line == "task failed" for line, _ in made.lines
-    )
-    store.objects[f"work/{JOB}/in/00001"] = kept
-    made.hint([])
-    run_until(made, lambda: result(store).get("state") == "done")
+def test_blocks_that_never_arrive_are_waited_for_only_while_there_are_workers(scene):
+    scene.add()
+    for block in "12":
+        del scene.store.objects[keys.block(JOB, block)]
+    scene.cores = 0
+    scene.wait(300)
+    scene.cores = 2
+    scene.wait(100)
+    scene.store.objects[keys.block(JOB, "1")] = b"x"
+    scene.wait(110)
+    assert scene.tasks == ["r0", "r1"]
+    assert scene.end()["state"] == "done"
+    assert "blocks are missing, reading the upload" in scene.logged
 
 
-def test_without_workers_an_upload_and_its_plan_are_seen_within_a_second(scene):
-    made, store = scene
-    made.cores, store.objects = lambda: 0, {"jobs/deleted/cancel.json": b"{}"}
-    assert made.demand(0.0) is None, "it has not read the open jobs yet"
-    made.step(0.0)
-    assert made.demand(0.0) == Demand(0, 0, "")
-    store.objects[f"jobs/{JOB}/submitted.json"] = b"{}"
-    made.step(1.0)
-    assert made.demand(1.0) == Demand(1, 1, "")
-    store.objects |= stored(JOB, plan_of(3))
-    made.step(2.0)
-    assert made.demand(2.0) == Demand(4, 4, "")
-    made.step(1000.0)
-    assert made.demand(1000.0) == Demand(4, 4, ""), "a job without workers is not stuck"
+def test_without_workers_a_batch_shows_a_new_job_at_once(scene):
+    scene.cores = 0
+    assert scene.demand is None, "it has not read the open jobs yet"
+    scene.step()
+    assert scene.demand == Demand(0, 0, "")
+    for change, demand in ((scene.submit, Demand(1, 1, "")), (scene.add, Demand(12, 3, ""))):
+        change()
+        scene.driver.announce()
+        scene.step(0.01)
+        assert scene.demand == demand
+    scene.step(1000)
+    assert scene.demand == Demand(12, 3, ""), "a job without workers is not stuck"
+    scene.submit(SONG)
+    scene.step(1)
+    assert scene.demand.tasks == 4, "with an open job it lists once a second"
 
 
-def test_a_batch_of_uploads_is_asked_for_its_plans_in_turns(scene, monkeypatch):
-    made, store = scene
-    store.objects = {f"jobs/{number:020}/submitted.json": b"{}" for number in range(30)}
-    made.step(0.0)
-    asked, real = [], store.get_json
-    monkeypatch.setattr(store, "get_json", lambda key: asked.append(key) or real(key))
-    for now in (1.0, 2.0, 3.0):
-        made.step(now)
-    assert len(asked) == len(set(asked)) == 30
-    # An `end` record is a hint that the plan is there.
-    last = f"{29:020}"
-    store.objects |= stored(last, plan_of(1, last))
-    made.hint([last])
-    made.step(3.1)
-    assert last in made.jobs
+def test_an_idle_driver_makes_ten_requests_a_minute_and_still_finds_jobs(scene):
+    scene.wait(600, 0.25)
+    assert len(scene.store.requests) <= 100
+    scene.add()
+    scene.wait(processor.IDLE_LIST_EVERY_S)
+    assert scene.tasks
 
 
-def test_the_work_is_unknown_until_all_jobs_are_read_after_a_failure_of_s3(scene, monkeypatch):
-    made, store = scene
-    made.cores = lambda: 0
-    store.objects |= stored(SONG, plan_of(0, SONG))
-    with monkeypatch.context() as broken:
-        broken.setattr(store, "get_json", failing(Interrupted("away"), []))
-        with pytest.raises(Interrupted):
-            made.step(0.0)
-    assert made.demand(0.0) is None
-    made.step(0.1)
-    assert made.demand(0.1).tasks == 5
+def test_finished_jobs_cost_nothing():
+    new, old = Scene(), Scene()
+    old.store.objects = {keys.closed(f"{number:020}"): b"{}" for number in range(100_000)}
+    for scene in (new, old):
+        scene.add()
+        scene.end()
+    assert old.store.requests == new.store.requests
 
 
-def test_the_estimate_follows_the_measured_segments_and_limits_each_task(scene):
-    made, store = scene
-    made.cores = lambda: 0
-    made.step(0.0)
-    job = made.jobs[JOB]
-    made._settle(job, "00000", ("done", {"total_s": 20.0}), 21.0, 1.0)
-    assert made.demand(1.0) == Demand(1 + 2 * 20, 3, "")
-    made._settle(job, "00001", ("done", {"total_s": 9000.0}), 9001.0, 2.0)
-    assert made.demand(2.0) == Demand(1 + 300, 2, "")
+def test_tasks_cause_no_requests_and_the_claim_is_written_once_a_second(scene):
+    scene.add(ranges=510, has_preview=False)
+    scene.step()
+    scene.store.requests.clear()
+    scene.wait(2, 1 / 64)
+    assert len(scene.tasks) > 250 and len(scene.store.requests) <= 5
+    assert scene.store.requests.count(("put", keys.result(JOB))) == 2
 
 
-def test_a_job_whose_tasks_always_fail_counts_as_one_task(scene, monkeypatch):
-    made, _ = scene
-    for task in ("process_sound", "process_segment"):
-        monkeypatch.setattr(processor, task, failing(Interrupted("away"), []))
-    now = run_until(made, lambda: made.jobs[JOB].failures_in_a_row > 3)
-    assert made.demand(now) == Demand(4, 4, "")
-    assert made.demand(now + TIMEOUT_S) == Demand(1, 1, JOB)
+def test_the_first_task_starts_before_the_other_new_jobs_are_read(scene):
+    for number in range(30):
+        scene.add(f"{number:020}")
+    scene.driver.step(0)
+    assert scene.tasks and scene.logged == ["job opened"] and scene.demand is None
 
 
-def test_every_core_gets_a_task_as_soon_as_it_is_there(scene, monkeypatch):
-    made, store = scene
-    store.objects |= stored(JOB, plan_of(150))
-    finish, begun = threading.Event(), []
-
-    def work(given, *arguments):
-        if given is store:  # not a late task of another test
-            begun.append(arguments)
-            finish.wait(20)
-
-    for task in ("process_sound", "process_segment"):
-        monkeypatch.setattr(processor, task, work)
-    run_until(made, lambda: len(begun) == 2)
-    made.cores = lambda: 128
-    run_until(made, lambda: len(begun) == 128)
-    finish.set()
+def test_a_batch_of_uploads_is_asked_for_its_plans_in_turns(scene):
+    uploads = [f"{number:020}" for number in range(30)]
+    for job in uploads:
+        scene.submit(job)
+    scene.step()
+    scene.store.requests.clear()
+    scene.wait(3)
+    asked = [key for _, key in scene.store.requests if key.startswith(keys.JOBS)]
+    assert asked == [keys.records(job) for job in uploads]
+    scene.add(uploads[-1])
+    scene.driver.deliver([Block(uploads[-1], 0)])
+    scene.step()
+    assert scene.tasks
 
 
-def test_a_result_is_published_after_s3_was_unreachable(scene, monkeypatch):
-    made, store = scene
-    real, failures = processor.fence.publish, []
-
-    def publish(*arguments):
-        if len(failures) < 3:
-            failures.append(1)
-            raise Interrupted("away")
-        return real(*arguments)
-
-    monkeypatch.setattr(processor.fence, "publish", publish)
-    run_until(made, lambda: result(store).get("state") == "done")
-    assert len(failures) == 3
+def test_the_work_is_unknown_until_all_jobs_are_read_after_a_failure_of_s3(scene):
+    scene.cores = 0
+    scene.step()
+    scene.add()
+    scene.add(SONG, 0)
+    scene.store.fails = lambda _, key: key == keys.plan(SONG)
+    scene.step(10)
+    assert scene.demand is None
+    scene.store.fails = lambda *_: False
+    scene.step(0.1)
+    assert scene.demand.tasks == 4
 
 
-def failing(error, calls):
-    def work(*arguments):
-        calls.append(arguments)
-        raise error
-
-    return work
-
-
-@pytest.mark.parametrize("task", ["process_segment", "process_sound", "join_job"])
-def test_a_video_whose_segments_fail_is_converted_as_a_whole(scene, monkeypatch, task):
-    made, store = scene
-    monkeypatch.setattr(
-        processor, task, failing(BadVideo("Segment 00001 gives 3 frames instead of 10."), [])
-    )
-    run_until(made, lambda: result(store).get("state") == "done")
-    assert result(store)["outputs"] == [{"name": "whole.mp4"}]
-    assert store.exists(f"work/{JOB}/whole.json"), (
-        "a driver that takes over does not try the segments again"
-    )
+def test_the_estimate_follows_the_measured_tasks_and_limits_each_one(scene):
+    scene.add()
+    scene.outcomes = {"r0": done(spent_s=20), "r1": RUNS, "r2": RUNS}
+    scene.wait(2)
+    assert scene.demand == Demand(40, 2, "")
+    scene.outcomes["r1"] = done(spent_s=9000)
+    scene.step()
+    assert scene.demand == Demand(300, 1, "")
 
 
-def test_a_driver_that_takes_over_goes_on_with_the_whole_file(scene, monkeypatch):
-    made, store = scene
-    store.objects[f"work/{JOB}/whole.json"] = b"{}"
-    monkeypatch.setattr(processor, "process_segment", failing(AssertionError("not again"), []))
-    run_until(made, lambda: result(store).get("state") == "done")
+def test_a_job_whose_tasks_always_fail_is_an_alarm_and_counts_as_one_task(scene):
+    scene.add(ranges=2)
+    scene.outcomes = dict.fromkeys(("r0", "r1"), fail("interrupted", "away"))
+    scene.until(lambda: scene.alarm)
+    assert "fails again and again" in scene.alarm and scene.read()["reason"] in scene.alarm
+    assert scene.demand == Demand(8, 2, "") and "task failed" in scene.logged
+    scene.wait(TIMEOUT_S)
+    assert scene.demand == Demand(1, 1, JOB)
+
+
+def test_every_core_gets_a_task_in_a_thread_as_soon_as_it_is_there(scene):
+    scene.add(ranges=150)
+    together = threading.Barrier(128 + 1, timeout=20)
+    workers = SimpleNamespace(cores=2, run=lambda *_: together.wait())
+    driver = processor.Processor(workers, scene.store, 5, TIMEOUT_S)
+    driver.step(0)
+    workers.cores = 128
+    driver.step(0)
+    together.wait()
+    assert driver.jobs[JOB].busy_cores == 128
+
+
+def test_a_job_near_its_end_is_less_nice(scene):
+    scene.add(ranges=13)
+    scene.step()
+    assert scene.running[0][2]["nice"] == 15
+    scene.step()
+    assert scene.running[0][2]["nice"] == 10
+
+
+@pytest.mark.parametrize("winner", [0, 1])
+def test_a_slow_task_gets_one_copy_and_the_first_outcome_counts(scene, winner):
+    scene.add()
+    scene.cores, scene.outcomes["r1"] = 4, RUNS
+    scene.wait(9)
+    assert scene.tasks.count("r1") == 1, "twice the expected time is not over"
+    scene.wait(30)
+    attempts = [attempt.group for attempt in scene.started if attempt.task == "r1"]
+    assert len(attempts) == 2
+    scene.cancel = scene.cancelled.append  # the loser never answers
+    scene.outcomes[attempts.pop(winner)] = done()
+    assert scene.end()["state"] == "done" and scene.cancelled == attempts
+
+
+def test_no_copy_runs_while_other_tasks_wait_or_before_a_task_is_measured(scene):
+    scene.add(ranges=40)
+    scene.outcomes["r1"] = RUNS
+    scene.wait(30)
+    assert scene.tasks.count("r1") == 1
+    scene.add(SONG, 1)
+    scene.cores, scene.outcomes["r0"] = 8, RUNS
+    scene.wait(60)
+    assert [attempt.task for attempt in scene.started if attempt.job == SONG] == ["r0"]
+
+
+def test_the_claim_says_what_can_be_played_and_a_new_driver_keeps_it(scene):
+    def read():
+        return scene.read()["segments"], scene.read().get("playable_s")
+
+    scene.add()
+    scene.outcomes = dict.fromkeys(("r0", "r1", "assemble"), RUNS)
+    scene.cores = 3
+    scene.wait(2)
+    assert read() == ("001", None)
+    del scene.outcomes["r0"]
+    scene.step(0.01)
+    assert read() == ("101", 10)
+    scene.store.objects |= {keys.report(JOB, task): b"{}" for task in ("r0", "r2", "assemble")}
+    scene.start_driver(6)
+    scene.step()
+    assert read() == ("101", 10) and scene.read()["generation"] == 6
+    del scene.outcomes["r1"]
+    scene.step(1)
+    assert read() == ("111", 31) and scene.tasks[3:] == ["r1", "assemble"]
+
+
+def test_nothing_is_playable_without_a_preview(scene):
+    scene.add(has_preview=False)
+    scene.wait(2)
+    assert scene.read()["segments"] == "110" and "playable_s" not in scene.read()
+
+
+@pytest.mark.parametrize("key", [keys.result(JOB), keys.fallback(JOB)])
+def test_a_write_is_repeated_after_s3_was_unreachable(scene, key):
+    scene.add()
+    scene.outcomes["r2"] = fail("failed", "no")
+    scene.step()
+    scene.store.fails = lambda *request: request == ("put", key)
+    scene.wait(20)
+    scene.store.fails = lambda *_: False
+    assert scene.end()["state"] == "done" and keys.fallback(JOB) in scene.store.objects
+
+
+@pytest.mark.parametrize(("state", "tries"), [("failed", 1), ("crashed", 2), ("broken", 3)])
+def test_a_video_whose_range_fails_is_converted_as_a_whole(scene, state, tries):
+    scene.add()
+    scene.outcomes |= {"r1": fail(state, "why"), "r2": RUNS, "whole": RUNS}
+    scene.cores = 3
+    scene.until(lambda: "whole" in scene.tasks)
+    assert scene.tasks.count("r1") == tries and scene.cancelled == [scene.started[2].group]
+    assert json.loads(scene.store.objects[keys.fallback(JOB)]) == {"task": "r1", "cause": "why"}
+    assert not {"segments", "playable_s"} & scene.read().keys()
+    scene.start_driver(6)
+    del scene.outcomes["whole"]
+    assert scene.end()["state"] == "done" and scene.tasks[-3:] == ["whole", "whole", "assemble"]
+
+
+def test_ranges_that_do_not_fit_are_replaced_by_the_whole_once(scene):
+    scene.add()
+    scene.outcomes["assemble"] = fail("failed", "It does not fit.")
+    assert scene.end()["reason"] == "It does not fit."
+    assert scene.tasks[3:] == ["assemble", "whole", "assemble"]
 
 
 @pytest.mark.parametrize(
-    ("error", "tries", "reason"),
+    ("ranges", "task", "state", "tries", "reason"),
     [
-        (
-            BadVideo("No picture of the video can be decoded."),
-            1,
-            "No picture of the video can be decoded.",
-        ),
-        (
-            Crashed("ffmpeg crashes on this file (signal 11)."),
-            2,
-            "ffmpeg crashes on this file (signal 11).",
-        ),
-        (Exhausted("ffmpeg ended with code -9"), 6, "too little memory or disk space"),
-        (KeyError("x"), 3, "please report it: KeyError('x') in test_processor.py:"),
+        (0, "whole", "failed", 1, "why"),
+        (0, "whole", "crashed", 2, "why"),
+        (0, "whole", "broken", 3, "please report it: why."),
+        (3, "r1", "exhausted", 6, "too little memory or disk space for this video: why."),
+        (3, "assemble", "crashed", 2, "why"),
     ],
 )
-def test_a_whole_file_fails_after_so_many_tries_with_a_sentence(
-    scene, monkeypatch, error, tries, reason
-):
-    made, store = scene
-    store.objects |= stored(JOB, plan_of(0))
-    calls = []
-    monkeypatch.setattr(processor, "convert_whole", failing(error, calls))
-    run_until(made, lambda: result(store).get("state") == "failed")
-    assert len(calls) == tries and reason in result(store)["reason"]
+def test_a_job_fails_after_so_many_tries_with_a_sentence(scene, ranges, task, state, tries, reason):
+    scene.add(ranges=ranges)
+    scene.outcomes[task] = fail(state, "why")
+    assert scene.end()["state"] == "failed" and scene.read()["reason"].endswith(reason)
+    assert scene.tasks.count(task) == tries and keys.fallback(JOB) not in scene.store.objects
 
 
-def test_long_whole_files_leave_a_worker_to_others_and_say_how_far_they_are(scene, monkeypatch):
-    made, store = scene
-    films, finish = ["a" * 20, "b" * 20], threading.Event()
+def test_long_whole_files_leave_a_core_to_others_and_say_how_far_they_are(scene):
+    films = ["a" * 20, "b" * 20]
     for film in films:
-        store.objects |= stored(film, plan_of(0, film, 7200.0))
-        store.objects[f"work/{film}/progress.json"] = b'{"position_s": 1800, "duration_s": 7200}'
-    store.objects |= stored(SONG, plan_of(0, SONG, 20.0))
-    monkeypatch.setattr(
-        processor,
-        "convert_whole",
-        lambda store, raw, job, _: (
-            {"outputs": []} if job == SONG else finish.wait(20) and {"outputs": []}
-        ),
-    )
-    run_until(
-        made, lambda: result(store).get("state") == result(store, SONG).get("state") == "done"
-    )
-    assert [result(store, film).get("progress") for film in films] in ([0.25, None], [None, 0.25])
-    finish.set()
-    run_until(made, lambda: all(result(store, film).get("state") == "done" for film in films))
+        scene.add(film, 0, duration_s=7200)
+    scene.outcomes["whole"] = RUNS
+    scene.step()
+    scene.store.objects[keys.progress(films[0])] = b'{"progress": 0.25}'
+    scene.add()
+    assert scene.end()["state"] == "done" and scene.tasks.count("whole") == 1
+    assert [scene.read(film).get("progress") for film in films] == [0.25, None]
+    scene.start_driver(6)
+    scene.step()
+    assert scene.read(films[0])["progress"] == 0.25
+    del scene.outcomes["whole"]
+    assert [scene.end(film)["state"] for film in films] == ["done", "done"]
 
 
 def test_a_clip_does_not_wait_for_the_backlog_of_another_owner(scene):
-    made, store = scene
-    backlog, clip = [f"{number:020}" for number in range(20)], "b" * 20
-    for job in [*backlog, clip]:
-        key = "bob/clip.mp4" if job == clip else "ada/clip.mp4"
-        store.objects |= stored(job, plan_of(1, job) | {"key": key})
-    run_until(made, lambda: result(store, clip).get("state") == "done")
-    assert sum(result(store, job).get("state") == "done" for job in backlog) < 5
+    backlog = [f"{number:020}" for number in range(20)]
+    for job in backlog:
+        scene.add(job, 1)
+    scene.add(SONG, 1, owner="bob")
+    scene.end(SONG)
+    assert sum(scene.read(job)["state"] == "done" for job in backlog) < 5
 
 
-def test_a_cancelled_job_ends(scene):
-    made, store = scene
-    store.objects[f"jobs/{JOB}/cancel.json"] = b"{}"
-    run_until(made, lambda: result(store).get("state") == "cancelled")
-    assert not any(key.startswith(f"work/{JOB}/out") for key in store.objects)
+def test_a_job_that_was_cancelled_before_runs_no_task(scene):
+    scene.add()
+    scene.store.objects[keys.cancel(JOB)] = b"{}"
+    assert scene.end()["state"] == "cancelled" and not scene.tasks
 
 
-def test_a_job_that_is_cancelled_while_its_whole_file_is_converted_ends(scene, monkeypatch):
-    made, store = scene
-
-    def convert(store, raw, job, generation):
-        store.objects[f"jobs/{job}/cancel.json"] = b"{}"
-        while not made.jobs[job].failure:
-            time.sleep(0.01)
-        return {"outputs": [{"name": "whole.mp4"}]}
-
-    monkeypatch.setattr(processor, "convert_whole", convert)
-    store.objects[f"work/{JOB}/whole.json"] = b"{}"
-    run_until(made, lambda: result(store).get("state") == "cancelled")
-
-
-def test_a_broken_plan_ends_as_a_failed_job_and_closed_jobs_are_left_alone(scene):
-    made, store = scene
-    store.objects[f"jobs/{JOB}/plan.json"] = b'{"version": 9}'
-    store.objects["jobs/closed/plan.json"] = b"{}"
-    store.objects["jobs/closed/closed.json"] = b"{}"
-    run_until(made, lambda: result(store).get("state") == "failed")
-    assert "jobs/closed/result.json" not in store.objects
+@pytest.mark.parametrize("has_workers", [True, False])
+def test_a_cancelled_job_ends_when_none_of_its_tasks_can_write(scene, has_workers):
+    scene.add(ranges=0)
+    scene.outcomes["assemble"] = RUNS
+    scene.wait(2)
+    scene.store.objects[keys.cancel(JOB)] = b"{}"
+    scene.wait(10)
+    assert scene.read()["state"] == "processing"
+    if has_workers:
+        scene.outcomes["assemble"] = done(finished=FINISHED)
+    else:
+        scene.cores = 0
+    assert scene.end()["state"] == "cancelled" and bool(scene.cancelled) != has_workers
 
 
-def test_a_higher_generation_stops_the_processor(scene):
-    made, store = scene
-    store.objects[f"jobs/{JOB}/result.json"] = json.dumps(
-        {"generation": 6, "state": "processing"}
-    ).encode()
+def test_a_task_that_sees_the_cancellation_first_ends_the_job(scene):
+    scene.add()
+    scene.outcomes["r0"] = fail("cancelled", None)
+    assert scene.end()["state"] == "cancelled"
+
+
+def test_a_broken_plan_ends_as_a_failed_job(scene):
+    scene.add()
+    scene.store.objects[keys.plan(JOB)] = b'{"version": 9}'
+    assert scene.end()["state"] == "failed"
+
+
+def test_the_marker_of_a_closed_or_deleted_job_is_deleted(scene):
+    scene.add()
+    scene.end()
+    scene.store.objects |= {keys.closed(JOB): b"{}", keys.open(SONG): b""}
+    scene.wait(6)
+    assert not scene.store.list_names(keys.OPEN) and not scene.read(SONG)
+
+
+def test_a_deleted_job_can_be_submitted_again(scene):
+    for _ in range(2):
+        scene.store.objects.clear()
+        scene.add()
+        assert scene.end()["state"] == "done"
+
+
+@pytest.mark.parametrize("key", [keys.result(JOB), "stream/checkpoints/6/owner.json"])
+def test_a_higher_generation_stops_the_processor(scene, key):
+    scene.add()
+    scene.store.objects[key] = b'{"generation": 6, "state": "processing"}'
     with pytest.raises(Fenced):
-        made.step(1.0)
-    assert not any("/out/" in key for key in store.objects)
+        scene.step()
+    assert not scene.tasks
 
 
-def test_segments_that_never_arrive_are_cut_from_the_original(scene, monkeypatch):
-    made, store = scene
-    lost = {key: store.objects.pop(key) for key in store.keys(f"work/{JOB}/in/")}
-    monkeypatch.setattr(processor, "cut_again", lambda *_: store.objects.update(lost) or {})
-    now = run_until(made, lambda: result(store).get("state") == "done")
-    assert result(store)["outputs"] == [{"name": "360p.mp4"}] and now > processor.SEGMENT_WAIT_S
+def test_a_job_without_workers_says_so_and_is_an_alarm_until_they_are_back(scene):
+    scene.add()
+    scene.cores, scene.outcomes["assemble"] = 0, RUNS
+    scene.wait(TIMEOUT_S - 1)
+    assert (scene.read()["reason"], scene.alarm) == ("Waiting for a worker to start.", "")
+    scene.wait(2)
+    assert scene.alarm == f"no progress of job {JOB}: Waiting for a worker to start."
+    scene.cores = 2
+    scene.step(1)
+    assert (scene.read()["reason"], scene.alarm) == (None, "")
 
 
-def test_a_job_without_workers_says_so_and_is_an_alarm_until_they_are_back(scene, monkeypatch):
-    made, store = scene
-    made.cores = lambda: 0
-    now = run_until(made, lambda: result(store).get("reason"))
-    assert (result(store)["reason"], made.alarm()) == ("Waiting for a worker to start.", "")
-    now = run_until(made, made.alarm, now)
-    assert made.alarm() == f"no progress of job {JOB}: Waiting for a worker to start."
-    assert now > TIMEOUT_S
-    finish = threading.Event()
-    monkeypatch.setattr(processor, "join_job", lambda *_: finish.wait(20) and {})
-    made.cores = lambda: 2
-    now = run_until(made, lambda: not result(store)["reason"], now)
-    assert (result(store)["state"], made.alarm()) == ("processing", "")
-    finish.set()
-    run_until(made, lambda: result(store)["state"] == "done", now)
-
-
-def test_a_task_that_always_fails_is_an_alarm(scene, monkeypatch):
-    made, store = scene
-    monkeypatch.setattr(processor, "process_sound", failing(Interrupted("away"), []))
-    run_until(made, made.alarm)
-    assert "fails again and again" in made.alarm() and result(store)["reason"] in made.alarm()
-
-
-def test_waiting_behind_other_jobs_is_said_but_is_no_alarm(scene, monkeypatch):
-    made, store = scene
-    finish, made.cores = threading.Event(), lambda: 1
-    store.objects = stored(JOB, plan_of(0)) | stored(SONG, plan_of(0, SONG))
-    monkeypatch.setattr(processor, "convert_whole", lambda *_: finish.wait(20) and {})
-    for now in range(0, 600, 5):
-        made.step(float(now))
-    reasons = {result(store, job)["reason"] for job in (JOB, SONG)}
-    assert (reasons, made.alarm()) == ({None, "The workers are busy with other jobs."}, "")
-    assert made.demand(600.0).stuck == JOB and not made._is_stuck(made.jobs[SONG], 600.0)
-    finish.set()
+def test_waiting_behind_other_jobs_is_said_but_is_no_alarm(scene):
+    scene.add(JOB, 0)
+    scene.add(SONG, 0)
+    scene.cores, scene.outcomes["whole"] = 1, RUNS
+    scene.wait(600, 5)
+    reasons = [scene.read(job)["reason"] for job in (JOB, SONG)]
+    assert (reasons, scene.alarm) == ([None, "The workers are busy with other jobs."], "")
+    assert scene.demand == Demand(1 + 4, 2, JOB)
 
 
 @pytest.mark.parametrize("end", ["failed", "cancelled", "done"])
 def test_an_upload_that_gets_no_plan_does_not_stay_open_for_ever(scene, end):
-    made, store = scene
-    store.objects = {f"jobs/{JOB}/submitted.json": b"{}"}
-    for now in (0, 60):
-        made.step(float(now))
-    assert (result(store)["reason"], made.alarm()) == ("The upload has not been examined yet.", "")
-    made.step(900.0)
-    assert JOB in made.alarm()
-    late = {"cancelled": {f"jobs/{JOB}/cancel.json": b"{}"}, "done": stored(JOB, plan_of(1))}
-    store.objects |= late.get(end, {})
-    start = processor.UNPLANNED_LIMIT_S if end == "failed" else 960
-    run_until(made, lambda: result(store)["state"] == end, start)
-    assert made.alarm() == "" and bool(result(store)["reason"]) == (end != "done")
-
-
-def test_a_task_that_sees_the_cancellation_first_ends_the_job(scene, monkeypatch):
-    made, store = scene
-    monkeypatch.setattr(processor, "process_sound", failing(Cancelled(), []))
-    run_until(made, lambda: result(store).get("state") == "cancelled")
-
-
-def test_the_warning_of_the_plan_is_the_reason_of_the_result(scene):
-    made, store = scene
-    store.objects |= stored(JOB, plan_of(0) | {"warning": "The file is cut off."})
-    run_until(made, lambda: result(store).get("state") == "done")
-    assert result(store)["reason"] == "The file is cut off."
-
-
-def test_a_deleted_job_can_be_submitted_again(scene):
-    made, store = scene
-    now = run_until(made, lambda: result(store).get("state") == "done")
-    store.objects = stored(JOB, plan_of(3))
-    made.hint([JOB])
-    run_until(made, lambda: result(store).get("state") == "done", now)
+    scene.submit()
+    scene.wait(61)
+    assert (scene.read()["reason"], scene.alarm) == ("The upload has not been examined yet.", "")
+    scene.step(900)
+    assert JOB in scene.alarm
+    if end == "failed":
+        scene.now += processor.UNPLANNED_LIMIT_S
+    elif end == "cancelled":
+        scene.store.objects[keys.cancel(JOB)] = b"{}"
+    else:
+        scene.add()
+    assert (scene.end()["state"], scene.alarm) == (end, "")

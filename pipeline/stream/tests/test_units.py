@@ -1,303 +1,151 @@
-"""Functions without I/O: decoding, scheduling, fencing, checkpoints, reassembly."""
+"""Intake, scheduling, fencing, checkpoints, and the conversation with `vp-convert`."""
 
+import itertools
 import json
 import os
-import random
+import subprocess
+import sys
+from collections import Counter, defaultdict
 from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
 from botocore.exceptions import NoCredentialsError
 
-from cutting import MemoryStore, records
-from vpstream import fence, heartbeat, objects, plan, progress, scheduler, segments
+from fakes import MemoryStore, make_record
+from vpstream import converter, fence, heartbeat, intake, keys, objects, progress
 from vpstream.errors import Fenced, Interrupted
-from vpstream.records import End, Malformed, Piece, Reference, decode
+from vpstream.intake import Block
+from vpstream.scheduler import FAR_EVERY, Scheduler, Share
 
 JOB = "0123456789abcdef0123"
-OPEN = {f"jobs/{JOB}/submitted.json": b"{}"}
-SHA = "a" * 64
+OPEN = {keys.open(JOB): b""}
 
 
-def headers(**changes):
-    fields = {
-        "version": "1",
-        "kind": "video",
-        "job": JOB,
-        "segment": "00000",
-        "part": "0",
-        "parts": "1",
-        "bytes": "3",
-        "sha256": SHA,
-    }
-    return [
-        (name, value.encode() if isinstance(value, str) else value)
-        for name, value in {**fields, **changes}.items()
-        if value is not None
-    ]
-
-
-def test_a_good_record_is_decoded():
-    assert decode(f"{JOB}/00000".encode(), b"abc", headers()) == Piece(
-        JOB, "00000", 0, 1, 3, SHA, b"abc"
-    )
-    assert decode(
-        f"{JOB}/end".encode(), json.dumps({"job": JOB}).encode(), headers(kind="end")
-    ) == End(JOB)
-    body = {"bucket": "results", "key": "k", "offset": 0, "length": 2, "sha256": SHA}
-    assert decode(
-        f"{JOB}/00000".encode(), json.dumps(body).encode(), headers(kind="reference")
-    ) == Reference(JOB, "00000", "results", "k")
+def test_blocks_and_ranges_are_stored_once_and_malformed_records_are_skipped():
+    store = MemoryStore(OPEN)
+    rows = [make_record(JOB, 0, b"abc"), (None, None, None), make_record(JOB, 7, b"", length=10**9)]
+    assert intake.store_blocks(store, rows) == [Block(JOB, 0), None, Block(JOB, 7)]
+    intake.store_blocks(store, [make_record(JOB, 0, b"xyz")])
+    assert store.objects == OPEN | {f"work/{JOB}/in/0": b"abc", f"work/{JOB}/in/7": b""}
 
 
 @pytest.mark.parametrize(
-    "changes",
+    "record",
     [
-        {"version": "2"},
-        {"version": None},
-        {"kind": "x"},
-        {"kind": "audio"},
-        {"segment": "../x"},
-        {"segment": "audio"},
-        {"job": "../../etc"},
-        {"job": None},
-        {"part": "1"},
-        {"part": "-1"},
-        {"part": "x"},
-        {"parts": "0"},
-        {"parts": "99999"},
-        {"bytes": "1"},
-        {"bytes": "999999999999"},
-        {"sha256": "A" * 64},
-        {"job": b"\xff"},
-        {"segment": "00001"},
-        {"job": JOB + "\n"},
-        {"part": "٣"},
+        *(make_record(job, 0, b"abc") for job in ("../../etc", JOB + "\n", "")),
+        *(make_record(JOB, it, b"abc") for it in (100_000, -1, "01", "../x", "٣", "", "9" * 5000)),
+        *(make_record(JOB, 0, b"abc", length=length) for length in (2, 4, "x")),
+        make_record(JOB, 0, b"abc", offset=-1),
+        make_record(JOB, 0, b""),
+        make_record(JOB, 0, bytes(1_000_001)),
+        (JOB.encode(), b"abc", [("block", b"\xff"), ("offset", None)]),
     ],
 )
-def test_a_malformed_record_is_refused(changes):
-    with pytest.raises(Malformed):
-        decode(f"{JOB}/00000".encode(), b"abc", headers(**changes))
+def test_a_malformed_record_is_refused(record):
+    assert intake.decode(*record) is None
 
 
-@pytest.mark.parametrize(
-    "value", [b"", b"[]", b"{}", b"\xff", b"[" * 5000, json.dumps({"job": "other"}).encode()]
-)
-def test_a_malformed_end_is_refused(value):
-    with pytest.raises(Malformed):
-        decode(f"{JOB}/end".encode(), value, headers(kind="end"))
-
-
-def test_random_bytes_are_malformed():
-    rng = random.Random(5)
-    for _ in range(3000):
-        junk = [
-            (
-                rng.choice(["version", "kind", "job", "segment", "part", "x"]),
-                rng.randbytes(rng.randint(0, 6)),
-            )
-            for _ in range(6)
-        ]
-        with pytest.raises(Malformed):
-            decode(rng.randbytes(5), rng.randbytes(20), junk)
-
-
-@pytest.mark.parametrize("seed", range(8))
-def test_segments_split_over_batches_in_any_order_come_together(seed):
-    rng, store, wanted, sent = random.Random(seed), MemoryStore(OPEN), {}, []
-    for index in range(6):
-        body = rng.randbytes(rng.randint(1, 5000))
-        wanted[f"work/{JOB}/in/{index:05d}"] = body
-        sent += records(JOB, f"{index:05d}", body, rng.randint(1, 900) + 200)
-    sent += rng.sample(sent, len(sent) // 3)  # delivered twice
-    rng.shuffle(sent)
-    while sent:
-        size = rng.randint(1, 9)
-        batch, sent = sent[:size], sent[size:]
-        _, counts = segments.take(store, batch)
-        assert counts["malformed"] == 0
-        if rng.random() < 0.3:
-            segments.take(store, batch)  # a batch done again
-    assert {key: body for key, body in store.objects.items() if "/in/" in key} == wanted
-
-
-def test_a_segment_with_another_hash_is_never_completed():
-    key, value, fields = next(records(JOB, "00000", b"honest", 100))
-    store = MemoryStore(OPEN)
-    assert segments.take(store, [(key, b"forged", fields)])[1]["malformed"] == 1
-    two = list(records(JOB, "00001", b"honestly", 4))
-    assert segments.take(store, [two[0]])[1]["malformed"] == 0
-    assert segments.take(store, [(two[1][0], b"xxxx", two[1][2])])[1]["malformed"] == 1
-    assert store.objects == OPEN, (
-        "its parts were kept, so the same segment sent again could not be completed"
-    )
-    segments.take(store, two)
-    assert store.objects == {**OPEN, f"work/{JOB}/in/00001": b"honestly"}
-
-
-@pytest.mark.parametrize("kept", [{}, {**OPEN, f"jobs/{JOB}/closed.json": b"{}"}])
+@pytest.mark.parametrize("kept", [{}, OPEN | {keys.closed(JOB): b"{}"}])
 def test_late_records_of_a_deleted_or_closed_job_leave_nothing(kept):
     store = MemoryStore(kept)
-    half = next(records(JOB, "00001", b"honestly", 4))
-    segments.take(store, [*records(JOB, "00000", b"honest", 100), half])
+    intake.store_blocks(store, [make_record(JOB, 0, b"late")])
     assert store.objects == kept
 
 
-def test_a_reference_must_name_an_existing_segment_of_its_own_job():
-    own = f"work/{JOB}/in/00000"
-    store = MemoryStore({**OPEN, own: b"SEGMENT", "film": b"xx"})
-
-    def counted(**other):
-        body = {"bucket": "results", "key": own, "offset": 0, "length": 7, "sha256": SHA, **other}
-        return segments.take(
-            store, [(f"{JOB}/00000".encode(), json.dumps(body).encode(), headers(kind="reference"))]
-        )[1]
-
-    assert counted() == {"records": 1, "malformed": 0, "segments": 1, "parts": 0}
-    assert counted(bucket="secret")["malformed"] == 1
-    assert counted(key="film")["malformed"] == 1
-    del store.objects[own]
-    assert counted()["malformed"] == 1
+def choose(scheduler, left, running, free):
+    """`left`: OWNER/JOB → its tasks, which are all ready. Returns the jobs in the order picked."""
+    shares = defaultdict(dict)
+    for job, tasks in left.items():
+        share = Share(running.get(job, 0), tasks, itertools.repeat(job, tasks))
+        shares[job.split("/")[0]][job] = share
+    return list(itertools.islice(scheduler.choose(shares), free))
 
 
-def test_a_short_clip_does_not_wait_behind_a_long_film():
-    waiting = {"long": list(range(100)), "short": [0, 1, 2, 3]}
-    # A job near its end has weight 3: it gets three quarters of the cores, and no more.
-    assert scheduler.choose(waiting, {}, {}, 4) == [
-        ("short", 0),
-        ("short", 1),
-        ("long", 0),
-        ("short", 2),
-    ]
-    assert scheduler.choose(waiting, {"long": 4}, {}, 2) == [("short", 0), ("short", 1)]
-    assert scheduler.choose(waiting, {"long": 1, "short": 6}, {}, 1) == [("long", 0)]
+def test_a_short_clip_gets_three_quarters_of_the_cores_beside_a_long_film():
+    long, short = "ada/long", "ada/short"
+    left = {long: 100, short: 4}
+    assert choose(Scheduler(), left, {}, 4) == [short, short, long, short]
+    assert choose(Scheduler(), left, {long: 4}, 2) == [short, short]
+    assert choose(Scheduler(), left, {long: 1, short: 6}, 1) == [long]
+    assert Counter(choose(Scheduler(), left, {}, 200)) == left
 
 
+@pytest.mark.parametrize("owner", ["ada", "bob"])
 @pytest.mark.parametrize(("cores", "clips"), [(1, 1), (1, 3), (2, 2), (4, 4), (4, 9), (8, 2)])
-def test_a_long_film_does_not_wait_behind_short_clips_that_never_end(cores, clips):
-    running, last, picks, turn = [], {}, 0, 0
-    for _ in range(1000):
-        waiting = {
-            "film": list(range(100)),
-            **{f"clip {number}": [0, 1, 2] for number in range(clips)},
-        }
-        counts = {job: running.count(job) for job in waiting}
-        for job, _task in scheduler.choose(waiting, counts, last, cores - len(running)):
-            turn += 1
-            last[job] = turn
-            running.append(job)
-            picks += job == "film"
-        running.pop(0)
-    assert picks / turn >= 1 / scheduler.FAR_EVERY - 0.01
+def test_a_long_film_does_not_wait_behind_short_clips_that_never_end(owner, cores, clips):
+    scheduler, running, picks = Scheduler(), [], Counter()
+    left = {"ada/film": 100} | {f"{owner}/{number}": 3 for number in range(clips)}
+    for _ in range(400):
+        chosen = choose(scheduler, left, Counter(running), cores - len(running))
+        picks.update(chosen)
+        running = (running + chosen)[1:]
+    assert picks["ada/film"] / picks.total() >= 1 / FAR_EVERY - 0.01
 
 
-def test_the_fact_busy_is_cut_between_workers_and_unknown_work_is_empty(tmp_path):
-    path, busy = tmp_path / "progress.json", {f"10.0.{n // 200}.{n % 200}": 16 for n in range(900)}
-    progress.write(str(path), 1, 0, 0, "", None, busy)
-    state = json.loads(path.read_text())
-    assert 4000 < len(state["busy"]) <= progress.FACT_LENGTH
-    assert all(entry.endswith("=16") for entry in state["busy"].split(","))
-    keys = ("alarm", "work_s", "tasks", "stuck")
-    assert list(state.items())[-5:-1] == [(key, "") for key in keys]
+BACKLOG = {f"ada/{number}": 2 for number in range(100)}
 
 
-BACKLOG = {f"a{number}": ["0", "join"] for number in range(100)}
-OF_ADA = dict.fromkeys(BACKLOG, "ada")
-
-
-@pytest.mark.parametrize(
-    ("others", "running", "last", "free", "picked"),
-    [
-        # A clip behind a backlog gets the next core, and the second as well: its owner is near the
-        # end.
-        ({"clip": [0, 1, 2]}, {"a1": 1}, {"a1": 9, "ada": 9}, 2, [("clip", 0), ("clip", 1)]),
-        # Two backlogs get equal shares, whichever came first and however many jobs each has.
-        (
-            {"film": list(range(50))},
-            {"a1": 1, "a2": 1},
-            {"a1": 8, "a2": 9, "ada": 9},
-            3,
-            [("film", 0), ("film", 1), ("a0", "0")],
-        ),
-        (
-            {"film": list(range(50))},
-            {},
-            {"film": 8, "bob": 8, "a1": 9, "ada": 9},
-            2,
-            [("film", 0), ("a0", "0")],
-        ),
-    ],
-)
-def test_owners_share_before_jobs_do(others, running, last, free, picked):
-    owners = OF_ADA | dict.fromkeys(others, "bob")
-    assert scheduler.choose(BACKLOG | others, running, last, free, None, owners) == picked
+def test_owners_share_before_jobs_do():
+    clip, film = "bob/clip", "bob/film"
+    assert choose(Scheduler(), BACKLOG | {clip: 3}, {"ada/1": 1}, 2) == [clip, clip]
+    running = {"ada/1": 1, "ada/2": 1}
+    assert choose(Scheduler(), BACKLOG | {film: 50}, running, 3) == [film, film, "ada/0"]
 
 
 def test_a_film_gets_half_of_the_cores_beside_the_endless_backlog_of_another_owner():
-    last, picks = {}, []
-    for turn in range(100):
-        waiting = BACKLOG | {"film": list(range(100))}
-        ((job, _task),) = scheduler.choose(waiting, {}, last, 1, None, OF_ADA | {"film": "bob"})
-        last[job] = last["bob" if job == "film" else "ada"] = turn
-        # A job that is over is forgotten, its owner is not.
-        if job != "film":
-            del last[job]
-        picks.append(job)
-    assert picks.count("film") == 50
+    scheduler = Scheduler()
+    picks = [choose(scheduler, BACKLOG | {"bob/film": 100}, {}, 1) for _ in range(100)]
+    assert picks.count(["bob/film"]) == 50
 
 
-def test_an_owner_is_the_first_part_of_a_key():
-    for key, owner in {
-        "ada/1/clip.mp4": "ada",
-        "ada/clip.mp4": "ada",
-        "clip.mp4": "shared",
-        "/clip.mp4": "shared",
-        "": "shared",
-    }.items():
-        assert plan.owner(key) == owner
+def test_the_fact_busy_is_cut_between_workers_and_unknown_work_is_empty(tmp_path):
+    busy = {f"10.0.{n // 200}.{n % 200}": 16 for n in range(900)}
+    progress.write(tmp_path, 1, 0, "", None, busy)
+    state = json.loads((tmp_path / "progress.json").read_text())
+    assert 4000 < len(state["busy"]) <= progress.FACT_LENGTH
+    assert all(entry.endswith("=16") for entry in state["busy"].split(","))
+    names = ("alarm", "work_s", "tasks", "stuck")
+    assert list(state.items())[-5:-1] == [(name, "") for name in names]
+
+
+def make_result(generation, state="processing"):
+    return {"job": JOB, "state": state, "generation": generation}
 
 
 @pytest.mark.parametrize(
-    ("record", "verdict"),
+    ("found", "is_claimed"),
     [
-        ({"generation": 4, "state": "processing"}, "claim"),
-        ({"generation": 5, "state": "processing"}, "mine"),
-        ({"generation": 6, "state": "processing"}, "higher"),
-        ({"generation": 6, "state": "done"}, "higher"),
-        ({"generation": 4, "state": "done"}, "over"),
-        ({"generation": 0, "state": "failed"}, "over"),
-        ("junk", "claim"),
+        (make_result(4), True),
+        (make_result(5), True),
+        ("junk", True),
+        (make_result(4, "done"), False),
+        (make_result(0, "failed"), False),
     ],
 )
-def test_a_job_may_be_claimed_from_lower_generations_only(record, verdict):
-    assert fence.decide(record, 5, True) == verdict
-    assert fence.decide(None, 5, False) == "claim"
+def test_a_job_is_claimed_unless_it_is_over(found, is_claimed):
+    store = MemoryStore({keys.result(JOB): objects.to_json(found)})
+    assert bool(fence.write(store, make_result(5), None)) == is_claimed
+    assert store.get_json(keys.result(JOB))[0] == (make_result(5) if is_claimed else found)
 
 
-def test_a_claim_lost_to_a_higher_generation_is_seen():
+def test_an_old_driver_claims_and_publishes_nothing():
     store = MemoryStore()
-    store.before_swap = lambda: fence.claim(store, JOB, 7)
-    with pytest.raises(Fenced):
-        fence.claim(store, JOB, 6)
+    old = fence.write(store, make_result(6), None)
+    new = fence.write(store, make_result(7), None)
+    for result, etag in ((make_result(6), None), (make_result(6, "done"), old)):
+        with pytest.raises(Fenced):
+            fence.write(store, result, etag)
+    assert store.get_json(keys.result(JOB)) == (make_result(7), new)
 
 
-def test_an_old_claim_publishes_nothing():
+def test_a_result_is_published_although_its_claim_was_deleted_or_the_answer_lost():
     store = MemoryStore()
-    old = fence.claim(store, JOB, 6)
-    new = fence.claim(store, JOB, 7)
-    with pytest.raises(Fenced):
-        fence.publish(store, JOB, old, {"job": JOB, "state": "done", "generation": 6})
-    assert store.get_json(f"jobs/{JOB}/result.json")[0]["state"] == "processing"
-    fence.publish(store, JOB, new, {"job": JOB, "state": "done", "generation": 7})
-    assert fence.claim(store, JOB, 8) is None
-
-
-def test_a_result_is_published_although_its_claim_was_deleted():
-    store = MemoryStore()
-    claim = fence.claim(store, JOB, 6)
-    store.delete(f"jobs/{JOB}/result.json")
-    fence.publish(store, JOB, claim, {"job": JOB, "state": "done", "generation": 6})
-    assert store.get_json(f"jobs/{JOB}/result.json")[0]["state"] == "done"
+    claim = fence.write(store, make_result(6), None)
+    store.delete(keys.result(JOB))
+    for _ in range(2):
+        assert fence.write(store, make_result(6, "done"), claim)
+        assert store.get_json(keys.result(JOB))[0]["state"] == "done"
 
 
 def test_a_new_generation_is_seeded_from_the_newest_committed_lower_one():
@@ -321,7 +169,7 @@ def test_a_new_generation_is_seeded_from_the_newest_committed_lower_one():
         store.objects[f"{below}5/{name}"] = name.encode()
     store.objects[f"{below}6/owner.json"] = b"{}"  # it ended before its first batch
     fence.take_folder(store, 8, "i-1")
-    got = {key[len(f"{below}8/") :] for key in store.keys(f"{below}8/")}
+    got = store.list_names(f"{below}8/")
     assert got == {
         "owner.json",
         "seeded.json",
@@ -355,9 +203,40 @@ def test_the_heartbeat_is_renewed_only_after_the_jvm_has_answered(tmp_path):
 def test_a_client_that_found_no_credentials_is_replaced(monkeypatch):
     client = Mock(head_object=Mock(side_effect=[NoCredentialsError(), {}]))
     make = Mock(return_value=client)
-    monkeypatch.setattr(objects, "_clients", {})
     monkeypatch.setattr(objects.boto3.session.Session, "client", make)
-    store = objects.Store("http://nowhere", "r", "results", "cluster")
+    store = objects.Store("http://nowhere", "r", "results")
     with pytest.raises(Interrupted):
         store.exists("key")
     assert store.exists("key") and make.call_count == 2
+
+
+PROGRAM = """#!/bin/sh
+while read -r request; do
+    [ "$request" != die ] || exit 9
+    echo "[$$, \\"$TMPDIR $VP_RESULTS_BUCKET\\"]"
+done
+"""
+
+
+def test_the_converter_is_reused_and_replaced_when_it_dies(tmp_path, monkeypatch):
+    program = tmp_path / "vp-convert"
+    program.write_text(PROGRAM)
+    program.chmod(0o755)
+    monkeypatch.setenv("VP_CONVERT", str(program))
+    monkeypatch.setenv("SPARK_LOCAL_DIRS", "/first,/second")
+    given = {"VP_RESULTS_BUCKET": "results"}
+    pid, environment = converter.convert("{}", given)
+    assert environment == "/first results" and converter.convert("{}", given)[0] == pid
+    assert converter.convert("die", given)["state"] == "exhausted"
+    assert converter.convert("{}", given)[0] != pid
+
+
+def test_a_task_does_not_import_boto3():
+    script = """
+import sys, unittest.mock
+sys.modules.update(pyspark=unittest.mock.Mock(), boto3=None)
+import vpstream.executors
+"""
+    subprocess.run(
+        [sys.executable, "-c", script], cwd=f"{os.path.dirname(__file__)}/..", check=True
+    )

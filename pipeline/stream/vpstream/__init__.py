@@ -1,1 +1,1 @@
-"""The streaming job: segments from Kafka, ffmpeg on the workers, results on S3."""
+"""The streaming job: stores the blocks from Kafka, and schedules the tasks of `vp-convert`."""

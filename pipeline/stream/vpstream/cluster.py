@@ -4,68 +4,60 @@ topic.
 The driver calls master UIs by IP address, because only the JVMs read the hosts file with the names.
 """
 
+import contextlib
+import http.client
 import json
 import os
 import re
 import socket
 import time
-import urllib.error
 import urllib.parse
-import urllib.request
 import zipfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
 
 import pyspark
 from pyspark import SparkConf
 from pyspark.sql import SparkSession
 
+from .errors import Interrupted
+from .intake import TOPIC
+from .log import log
+from .objects import Store
+from .settings import Settings
+
 APP = "vp-stream"
-TOPIC = "video-segments"
 PARTITIONS = 6
 CHECK_EVERY_S = 4.0
 # An old master may still say that it serves.
 MISSES_IN_A_ROW = 3
 
 
-def _ask(ui, path, data=None):
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), _NoRedirect)
+def _ask(ui: str, path: str, form: dict[str, str] | None = None) -> bytes:
+    """Returns nothing if the master does not answer."""
+    body = urllib.parse.urlencode(form) if form else None
+    headers = {"Content-Type": "application/x-www-form-urlencoded"} if form else {}
     try:
-        with opener.open(
-            urllib.request.Request(f"http://{ui}{path}", data=data), timeout=5
-        ) as answer:
-            return answer.read()
-    except urllib.error.HTTPError as error:
-        if error.code in (
-            301,
-            302,
-            303,
-        ):  # the master answers a kill with a redirect to its front page
-            return b""
-        raise
+        with contextlib.closing(http.client.HTTPConnection(ui, timeout=5)) as connection:
+            connection.request("POST" if form else "GET", path, body, headers)
+            return connection.getresponse().read()
+    except (OSError, http.client.HTTPException):
+        return b""
 
 
-class _NoRedirect(urllib.request.HTTPRedirectHandler):
-    def redirect_request(self, *_):
-        return None
-
-
-def _serving_masters(uis):
-    """Yields (ui, running applications) of each master that answers and serves."""
+def _list_applications(uis: list[str]) -> Iterator[tuple[str, list[str]]]:
+    """Yields the UI of each master that serves, with the ids of our applications there."""
     for ui in uis:
         try:
             state = json.loads(_ask(ui, "/json/"))
-        except (OSError, ValueError):
+        except ValueError:
             continue
         if state.get("status") == "ALIVE":
-            yield ui, state.get("activeapps", ())
+            yield ui, [app["id"] for app in state.get("activeapps", ()) if app.get("name") == APP]
 
 
-def older_applications(uis):
-    """[(ui, id)] of our applications that run at the serving master."""
-    masters = _serving_masters(uis)
-    return [(ui, app["id"]) for ui, apps in masters for app in apps if app.get("name") == APP]
-
-
-def check_registration(uis, app_id):
+def check_registration(uis: list[str], app: str) -> None:
     """Runs until the serving master no longer lists the application, then raises.
 
     A new master removes an application that answers too late, and does not tell it. The
@@ -74,73 +66,50 @@ def check_registration(uis, app_id):
     misses = 0
     while misses < MISSES_IN_A_ROW:
         time.sleep(CHECK_EVERY_S)
-        listed = [any(app["id"] == app_id for app in apps) for _, apps in _serving_masters(uis)]
+        listed = [app in apps for _, apps in _list_applications(uis)]
         misses = misses + 1 if listed and not any(listed) else 0
     raise RuntimeError("the Spark master does not list this application")
 
 
-def kill_older(uis, log, within_s=20.0):
-    """Kills the applications of older drivers, to free their cores and end their tasks. False if
-    some still run.
+def kill_older(uis: list[str]) -> None:
+    """Kills the applications of older drivers, to free their cores and end their tasks. Raises
+    Interrupted until none is left.
     """
-    deadline = time.monotonic() + within_s
-    while True:
-        alive = older_applications(uis)
-        if not alive:
-            return True
-        if time.monotonic() > deadline:
-            return False
-        for ui, app in alive:
-            log("killing an older application", app=app)
-            try:
-                _ask(
-                    ui,
-                    "/app/kill/",
-                    urllib.parse.urlencode({"id": app, "terminate": "true"}).encode(),
-                )
-            except OSError:
-                continue
-        time.sleep(0.3)
+    older = [(ui, app) for ui, apps in _list_applications(uis) for app in apps]
+    for ui, app in older:
+        log("killing an older application", app=app)
+        _ask(ui, "/app/kill/", {"id": app, "terminate": "true"})
+    if older:
+        raise Interrupted("the master still lists it")
 
 
-def package_zip(folder, run_dir):
-    """The vpstream package as a zip for the workers."""
+def _zip_package(run_dir: str) -> str:
+    """Packs this package for the workers."""
     path = os.path.join(run_dir, "vpstream.zip")
     with zipfile.ZipFile(path, "w", zipfile.ZIP_DEFLATED) as out:
-        for name in sorted(os.listdir(os.path.join(folder, "vpstream"))):
-            if name.endswith(".py"):
-                out.write(os.path.join(folder, "vpstream", name), f"vpstream/{name}")
+        for file in sorted(Path(__file__).parent.glob("*.py")):
+            out.write(file, f"vpstream/{file.name}")
     return path
 
 
-def class_path(folder):
-    """Class path of a folder, without jars that Spark has itself: ours would be loaded first and
-    break it (netty, slf4j).
+def _make_class_path(folder: str) -> str:
+    """Leaves out jars that Spark has itself: ours would be loaded first and break it (netty,
+    slf4j).
     """
 
-    def artifact(name):
-        return re.sub(r"(_2\.1\d)?-\d[\w.\-]*\.jar$", "", name)
+    def strip_version(jar: Path) -> str:
+        return re.sub(r"(_2\.1\d)?-\d[\w.\-]*\.jar$", "", jar.name)
 
-    own = {
-        artifact(name)
-        for name in os.listdir(os.path.join(os.path.dirname(pyspark.__file__), "jars"))
-    }
-    wanted = [
-        name
-        for name in sorted(os.listdir(folder))
-        if name.endswith(".jar") and artifact(name) not in own
-    ]
-    return ":".join(os.path.join(folder, name) for name in wanted)
+    own = set(map(strip_version, Path(pyspark.__file__).with_name("jars").iterdir()))
+    jars = sorted(Path(folder).glob("*.jar"))
+    return ":".join(str(jar) for jar in jars if strip_version(jar) not in own)
 
 
-def session(settings, package):
-    """The Spark session. Only the query's checkpoint uses S3A."""
-    provider = (
-        "software.amazon.awssdk.auth.credentials.InstanceProfileCredentialsProvider"
-        if settings.imds
-        else "software.amazon.awssdk.auth.credentials.EnvironmentVariableCredentialsProvider"
-    )
-    jars = class_path(settings.jars)
+def start_session(settings: Settings) -> SparkSession:
+    """Only the query's checkpoint uses S3A."""
+    source = "EnvironmentVariable" if os.environ.get("AWS_ACCESS_KEY_ID") else "InstanceProfile"
+    provider = f"software.amazon.awssdk.auth.credentials.{source}CredentialsProvider"
+    jars = _make_class_path(settings.jars)
     pairs = {
         "spark.app.name": APP,
         "spark.master": settings.master,
@@ -154,11 +123,12 @@ def session(settings, package):
         "spark.executor.cores": "2",
         "spark.driver.extraClassPath": jars,
         "spark.executor.extraClassPath": jars,
-        "spark.submit.pyFiles": package,
+        "spark.submit.pyFiles": _zip_package(settings.run_dir),
         "spark.pyspark.python": settings.python,
         "spark.sql.warehouse.dir": os.path.join(settings.run_dir, "warehouse"),
         "spark.ui.enabled": "false",
         "spark.ui.showConsoleProgress": "false",
+        # Between two pools: the intake, and all tasks of jobs.
         "spark.scheduler.mode": "FAIR",
         "spark.scheduler.minRegisteredResourcesRatio": "0",
         "spark.locality.wait": "0",
@@ -177,52 +147,54 @@ def session(settings, package):
         "spark.hadoop.hadoop.tmp.dir": "${java.io.tmpdir}/hadoop",
         # The default is derived from the folder above, and fails if the path has a space.
         "spark.hadoop.fs.s3a.buffer.dir": "${java.io.tmpdir}/hadoop/s3a",
-        "spark.hadoop.fs.s3a.endpoint": settings.store.endpoint,
-        "spark.hadoop.fs.s3a.endpoint.region": settings.store.region,
+        "spark.hadoop.fs.s3a.endpoint": settings.s3_endpoint,
+        "spark.hadoop.fs.s3a.endpoint.region": settings.region,
         "spark.hadoop.fs.s3a.path.style.access": "true",
         "spark.hadoop.fs.s3a.connection.ssl.enabled": str(
-            not settings.store.endpoint.startswith("http:")
+            not settings.s3_endpoint.startswith("http:")
         ).lower(),
         "spark.hadoop.fs.s3a.aws.credentials.provider": provider,
         "spark.hadoop.fs.s3a.change.detection.mode": "none",
         "spark.hadoop.fs.s3a.attempts.maximum": "5",
     }
-    conf = SparkConf()
-    for name, value in pairs.items():
-        conf.set(name, value)
-    return SparkSession.builder.config(conf=conf).getOrCreate()
+    return SparkSession.builder.config(conf=SparkConf().setAll(list(pairs.items()))).getOrCreate()
 
 
-def brokers(settings):
-    """Addresses of the brokers, or None while they are not published."""
-    if settings.brokers:
-        return settings.brokers
-    value, _ = settings.store.get_json("kafka/brokers.json", bucket=settings.store.cluster)
+def prepare_kafka(spark: SparkSession, settings: Settings) -> str:
+    """Creates the topic if it does not exist, and returns the brokers. Raises Interrupted."""
+    addresses = settings.brokers.split(",") if settings.brokers else _read_brokers(settings)
+    if not any(map(_is_reachable, addresses)):
+        raise Interrupted("no broker is published and reachable")
+    # A broker keeps its name when it moves. Kafka clients on all workers resolve it when they
+    # connect.
+    brokers = settings.broker_names or ",".join(addresses)
+    try:
+        _create_topic(spark._jvm, brokers, settings.replication)
+    except Exception as error:  # py4j wraps all errors: too few brokers, no controller, timeouts
+        if "TopicExistsException" not in str(error):
+            raise Interrupted(str(error).strip().splitlines()[0][:300]) from error
+    return brokers
+
+
+def _read_brokers(settings: Settings) -> list[str]:
+    store = Store(settings.s3_endpoint, settings.region, settings.cluster_bucket)
+    value, _ = store.get_json("kafka/brokers.json")
     names = value.get("brokers") if isinstance(value, dict) else None
-    if not names or not all(
-        isinstance(name, str) and re.fullmatch(r"[\w.\-]+:\d+", name) for name in names
-    ):
-        return None
-    return ",".join(names)
+    return [name for name in map(str, names or ()) if re.fullmatch(r"[\w.\-]+:\d+", name)]
 
 
-def reachable(addresses):
-    """Whether any broker accepts a connection."""
-    for name in addresses.split(","):
-        host, _, port = name.rpartition(":")
-        try:
-            socket.create_connection((host, int(port)), timeout=2).close()
-            return True
-        except OSError:
-            continue
-    return False
+def _is_reachable(address: str) -> bool:
+    host, _, port = address.rpartition(":")
+    try:
+        socket.create_connection((host, int(port)), timeout=2).close()
+    except OSError:
+        return False
+    return True
 
 
-def ensure_topic(spark, addresses, replication):
-    """Creates the topic if it does not exist. Other errors of Kafka are raised as Py4JJavaError."""
-    jvm = spark._jvm
+def _create_topic(jvm: Any, brokers: str, replication: int) -> None:
     given = jvm.java.util.Properties()
-    given.setProperty("bootstrap.servers", addresses)
+    given.setProperty("bootstrap.servers", brokers)
     given.setProperty("request.timeout.ms", "10000")
     given.setProperty("default.api.timeout.ms", "20000")
     admin = jvm.org.apache.kafka.clients.admin.AdminClient.create(given)
@@ -233,15 +205,9 @@ def ensure_topic(spark, addresses, replication):
         topic = jvm.org.apache.kafka.clients.admin.NewTopic(
             TOPIC, PARTITIONS, jvm.java.lang.Short.valueOf(str(replication))
         )
-        topic.configs(
-            spark._jvm.java.util.HashMap({"min.insync.replicas": str(min(2, replication))})
-        )
+        topic.configs(jvm.java.util.HashMap({"min.insync.replicas": str(min(2, replication))}))
         wanted = jvm.java.util.ArrayList()
         wanted.add(topic)
-        try:
-            admin.createTopics(wanted).all().get()
-        except Exception as error:
-            if "TopicExistsException" not in str(error):
-                raise
+        admin.createTopics(wanted).all().get()
     finally:
         admin.close()

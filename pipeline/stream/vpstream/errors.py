@@ -1,24 +1,8 @@
-"""The ways a task can fail. The driver reacts differently to each."""
-
-
-class BadVideo(Exception):
-    """The video cannot be converted this way. The user sees the text."""
-
-
-class Crashed(Exception):
-    """ffmpeg crashed. Most likely the video is the cause, so there is one retry."""
-
-
-class Exhausted(Exception):
-    """ffmpeg was killed, or the machine lacks memory or disk space. There are a few retries."""
+"""The errors that end a pass of the driver."""
 
 
 class Interrupted(Exception):
-    """S3 or a worker failed. The task is retried until it succeeds."""
-
-
-class Cancelled(Exception):
-    """The user has cancelled the job, so the task ends."""
+    """S3 or Kafka has failed. The caller tries again."""
 
 
 class Fenced(Exception):

@@ -5,125 +5,70 @@ All writes that other programs act on are conditional, so those of an older driv
 only makes it stop sooner. Each generation has its own checkpoint folder.
 """
 
+from . import keys
 from .errors import Fenced
+from .objects import Store, to_json
+from .records import JobResult
 
 ROOT = "stream/checkpoints/"
 
 
-def decide(record, generation, has_object):
-    """What to do with a job's result.json: `claim`, `mine`, `over` or `higher`."""
-    if not has_object:
-        return "claim"
-    if not isinstance(record, dict) or type(record.get("generation")) is not int:
-        return "claim"
-    if record["generation"] > generation:
-        return "higher"
-    if record.get("state") != "processing":
-        return "over"
-    return "mine" if record["generation"] == generation else "claim"
-
-
-def claim(store, job, generation, reason=None, progress=None):
-    """Claims an open job, or updates our claim. Returns its ETag, or None when the job is over.
-    Raises Fenced.
-
-    `reason`: why the job makes no progress. `progress`: of a whole conversion, from 0 to 1.
+def write(store: Store, result: JobResult, etag: str | None) -> str | None:
+    """Writes a claim or a final result over the claim of this or a lower generation. `etag`: of our
+    last write, if any. Returns the new ETag, or None if the job is over. Raises Fenced.
     """
-    key = f"jobs/{job}/result.json"
-    wanted = {"job": job, "state": "processing", "generation": generation, "outputs": []}
-    wanted |= {"reason": reason, "progress": progress}
-    while True:
-        record, etag = store.get_json(key)
-        verdict = decide(record, generation, etag is not None)
-        if verdict == "higher":
-            raise Fenced(f"job {job} is claimed by generation {record['generation']}")
-        if verdict == "over":
-            return None
-        if record == wanted:
-            return etag
-        store.swap(
-            key, wanted, etag
-        )  # the loop reads the claim again, because the answer may have been lost
+    key = keys.result(result["job"])
+    while not (written := store.swap(key, result, etag)):
+        found, etag = store.get_json(key)
+        if isinstance(found, dict) and isinstance(found.get("generation"), int):
+            if found["generation"] > result["generation"]:
+                raise Fenced(f"job {result['job']} is claimed by generation {found['generation']}")
+            if found == result:  # the answer to our write was lost
+                return etag
+            if found.get("state") != "processing":
+                return None
+    return written
 
 
-def publish(store, job, etag, result):
-    """Replaces our claim with the final result. Raises Fenced if a higher generation has claimed
-    the job.
-    """
-    key = f"jobs/{job}/result.json"
-    while not store.swap(key, result, etag):
-        record, etag = store.get_json(key)
-        verdict = decide(record, result["generation"], record is not None)
-        if verdict == "higher":
-            raise Fenced(f"job {job} is claimed by generation {record['generation']}")
-        if verdict == "over":
-            return
+def list_generations(store: Store) -> list[int]:
+    """All generations that ever took a checkpoint folder, the highest first."""
+    return sorted((int(name) for name in store.list_folders(ROOT) if name.isdigit()), reverse=True)
 
 
-def generations(store):
-    """All generations that ever took a checkpoint folder."""
-    return sorted(int(name) for name in store.folders(ROOT) if name.isdigit())
-
-
-def check(store, generation):
+def check(store: Store, generation: int) -> None:
     """Raises Fenced when a higher generation has taken its folder."""
-    highest = max(generations(store), default=0)
+    highest = max(list_generations(store), default=0)
     if highest > generation:
         raise Fenced(f"generation {highest} has taken over")
 
 
-def take_folder(store, generation, holder):
+def take_folder(store: Store, generation: int, holder: str) -> str:
     """Creates this generation's checkpoint folder, once, from the newest lower one with a committed
     batch. Returns its key prefix.
     """
     folder = f"{ROOT}{generation}/"
-    store.put_if_absent(
-        folder + "owner.json", b'{"generation":%d,"holder":"%s"}' % (generation, holder.encode())
-    )
+    owner = {"generation": generation, "holder": holder}
+    store.put_if_absent(folder + "owner.json", to_json(owner))
     check(store, generation)
-    if store.exists(folder + "seeded.json"):
-        return folder
-    source = None
-    for lower in sorted((g for g in generations(store) if g < generation), reverse=True):
-        below = f"{ROOT}{lower}/"
-        keys = store.keys(below)
-        batch = last_committed(keys, below)
-        if batch is not None:
-            source = lower
-            for key in to_copy(keys, below, batch):
-                data = store.get(key)
-                if data is not None:
-                    store.put_if_absent(folder + key[len(below) :], data)
-            break
-    store.put_if_absent(folder + "seeded.json", b'{"from":%s}' % str(source or 0).encode())
+    if not store.exists(folder + "seeded.json"):
+        lower = (other for other in list_generations(store) if other < generation)
+        source = next((other for other in lower if _copy(store, f"{ROOT}{other}/", folder)), 0)
+        store.put_if_absent(folder + "seeded.json", to_json({"from": source}))
     return folder
 
 
-def last_committed(keys, below):
-    """The newest batch that has both its offsets and its commit, or None."""
-    both = [
-        int(name)
-        for name in (
-            key[len(below) + len("q/commits/") :]
-            for key in keys
-            if key.startswith(below + "q/commits/")
-        )
-        if name.isdigit() and f"{below}q/offsets/{name}" in keys
-    ]
-    return max(both, default=None)
-
-
-def to_copy(keys, below, batch):
-    """Keys of the query's metadata, and of its offsets and commits up to `batch`. Leaves out
-    unfinished batches.
-    """
-    chosen = []
-    for key in sorted(keys):
-        folder, _, name = key[len(below) :].rpartition("/")
-        if folder in ("q/offsets", "q/commits") and name.isdigit() and int(name) <= batch:
-            chosen.append(key)
-        elif (folder == "q" and name == "metadata") or (
-            folder.startswith("q/sources/") and not name.startswith(".")
-        ):
-            chosen.append(key)
-    return chosen
+def _copy(store: Store, source: str, target: str) -> bool:
+    """Copies a checkpoint without its unfinished batches. False if it has no finished one."""
+    names = store.list_names(source)
+    commits = (name.removeprefix("q/commits/") for name in names)
+    batches = [int(it) for it in commits if it.isdigit() and f"q/offsets/{it}" in names]
+    if not batches:
+        return False
+    for name in sorted(names):
+        folder, _, file = name.rpartition("/")
+        is_batch = folder in ("q/offsets", "q/commits") and file.isdigit()
+        is_source = folder.startswith("q/sources/") and not file.startswith(".")
+        if is_batch and int(file) <= max(batches) or is_source or name == "q/metadata":
+            if found := store.get(source + name):
+                store.put_if_absent(target + name, found[0])
+    return True

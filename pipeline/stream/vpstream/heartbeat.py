@@ -7,25 +7,27 @@ failure.
 
 import os
 import threading
+import time
+from collections.abc import Callable
+from typing import Any
 
 EVERY_S = 1.0
 
 
-def start(path, jvm):
+def start(path: str, jvm: Callable[[], Any]) -> None:
     """Renews the file until the process ends. `jvm()` returns the driver's JVM, or None before it
     runs.
     """
     threading.Thread(target=_run, args=(path, jvm), name="heartbeat", daemon=True).start()
 
 
-def _run(path, jvm):
-    pause = threading.Event()
+def _run(path: str, jvm: Callable[[], Any]) -> None:
     while True:
         beat(path, jvm())
-        pause.wait(EVERY_S)
+        time.sleep(EVERY_S)
 
 
-def beat(path, jvm):
+def beat(path: str, jvm: Any) -> None:
     """Renews the file once the JVM has answered. Blocks while the JVM does not answer."""
     try:
         if jvm is not None:

@@ -2,193 +2,117 @@
 as `Interrupted`.
 """
 
-import contextlib
+import functools
 import json
-import os
+import threading
+from collections.abc import Container, Iterator
 from dataclasses import dataclass
+from typing import Any
 
 import boto3
-from boto3.exceptions import Boto3Error
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError, NoCredentialsError
 
 from .errors import Interrupted
 
-_clients = {}
-# S3 accepts at most 5 GiB in one request.
-ONE_REQUEST_BYTES = 4 << 30
+CONNECTIONS = 8
+# Without it each thread of the intake would create a client, which is slow.
+_connecting = threading.Lock()
+
+
+@functools.cache
+def _connect(endpoint: str, region: str) -> Any:
+    config = Config(
+        s3={"addressing_style": "path"},
+        connect_timeout=3,
+        read_timeout=30,
+        retries={"max_attempts": 4, "mode": "standard"},
+        max_pool_connections=CONNECTIONS,
+        request_checksum_calculation="when_required",
+        response_checksum_validation="when_required",
+    )
+    session = boto3.session.Session()
+    return session.client("s3", endpoint_url=endpoint or None, region_name=region, config=config)
 
 
 @dataclass(frozen=True)
 class Store:
-    """Endpoint and buckets. Picklable, because Spark sends it to the workers. Each process finds
-    credentials in its environment or IMDS.
+    """One bucket. Picklable, because Spark sends it to the workers. Each process finds credentials
+    in its environment or IMDS.
     """
 
     endpoint: str
     region: str
-    results: str
-    cluster: str
+    bucket: str
 
-    def _client(self):
-        where = (self.endpoint, self.region)
-        if where not in _clients:
-            _clients[where] = boto3.session.Session().client(
-                "s3",
-                endpoint_url=self.endpoint or None,
-                region_name=self.region,
-                config=Config(
-                    s3={"addressing_style": "path"},
-                    connect_timeout=3,
-                    read_timeout=30,
-                    retries={"max_attempts": 4, "mode": "standard"},
-                    max_pool_connections=16,
-                    request_checksum_calculation="when_required",
-                    response_checksum_validation="when_required",
-                ),
-            )
-        return _clients[where]
-
-    def _call(self, name, absent, **arguments):
-        """Calls S3. Returns None for the error codes and HTTP statuses in `absent`."""
+    def _call(self, name: str, expected: Container[int] = (), **arguments: object) -> Any:
+        """Calls S3. Returns None for the HTTP statuses in `expected`."""
         try:
-            return getattr(self._client(), name)(**arguments)
-        except ClientError as error:
-            code = error.response.get("Error", {}).get("Code")
-            status = error.response.get("ResponseMetadata", {}).get("HTTPStatusCode")
-            if code in absent or status in absent:
-                return None
-            raise Interrupted(f"s3 {name} {arguments.get('Key', '')}: {code}") from error
-        except NoCredentialsError as error:
-            # A client looks for credentials only when it is created. If the metadata service was
-            # too slow then, a new client is needed.
-            _clients.pop((self.endpoint, self.region), None)
-            raise Interrupted(f"s3 {name} {arguments.get('Key', '')}: {error}") from error
-        except (BotoCoreError, Boto3Error) as error:
+            with _connecting:
+                client = _connect(self.endpoint, self.region)
+            return getattr(client, name)(Bucket=self.bucket, **arguments)
+        except (BotoCoreError, ClientError) as error:
+            if isinstance(error, ClientError):
+                if error.response.get("ResponseMetadata", {}).get("HTTPStatusCode") in expected:
+                    return None
+            if isinstance(error, NoCredentialsError):
+                # A client looks for credentials only when it is created. If the metadata service
+                # was too slow then, a new client is needed.
+                _connect.cache_clear()
             raise Interrupted(f"s3 {name} {arguments.get('Key', '')}: {error}") from error
 
-    def _read(self, answer, key, size=None):
+    def get(self, key: str) -> tuple[bytes, str] | None:
+        """The object's bytes and its ETag, or None if there is none."""
+        answer = self._call("get_object", {404}, Key=key)
         try:
-            return answer["Body"].read(size)
+            return (answer["Body"].read(), answer["ETag"]) if answer else None
         except Exception as error:  # a lost connection raises several types of errors
             raise Interrupted(f"s3 read {key}: {error}") from error
 
-    def get(self, key, bucket=None):
-        """The object's bytes, or None when there is none."""
-        answer = self._call("get_object", {404}, Bucket=bucket or self.results, Key=key)
-        return None if answer is None else self._read(answer, key)
-
-    def get_json(self, key, bucket=None):
+    def get_json(self, key: str) -> tuple[Any, str | None]:
         """(value, ETag), or (None, None) when absent. A value that is not JSON is (None, ETag)."""
-        answer = self._call("get_object", {404}, Bucket=bucket or self.results, Key=key)
-        if answer is None:
-            return None, None
+        body, etag = self.get(key) or (b"", None)
         try:
-            return json.loads(self._read(answer, key)), answer["ETag"]
+            return json.loads(body), etag
         except ValueError:
-            return None, answer["ETag"]
+            return None, etag
 
-    def download(self, key, path, check, bucket=None, etag=None):
-        """Downloads an object into a file. False if it does not exist, or has another ETag. Calls
-        `check` after each block; it may raise.
-        """
-        condition = {"IfMatch": etag} if etag else {}
-        answer = self._call(
-            "get_object", {404, 412}, Bucket=bucket or self.results, Key=key, **condition
-        )
-        if answer is None:
-            return False
-        with open(path, "wb") as out, contextlib.closing(answer["Body"]):
-            while block := self._read(answer, key, 1 << 20):
-                out.write(block)
-                check()
-        return True
+    def exists(self, key: str) -> bool:
+        return self._call("head_object", {404}, Key=key) is not None
 
-    def exists(self, key):
-        return self._call("head_object", {404}, Bucket=self.results, Key=key) is not None
+    def put_if_absent(self, key: str, body: bytes) -> None:
+        self._call("put_object", {409, 412}, Key=key, Body=body, IfNoneMatch="*")
 
-    def put_if_absent(self, key, body, content_type="application/octet-stream"):
-        """True if this call created the object, False if it existed."""
-        return (
-            self._call(
-                "put_object",
-                {412, 409},
-                Bucket=self.results,
-                Key=key,
-                Body=body,
-                ContentType=content_type,
-                IfNoneMatch="*",
-            )
-            is not None
-        )
-
-    def upload(self, key, path, content_type="application/octet-stream"):
-        """Uploads a file unless the object exists. A file too large for one request may replace the
-        object, with the same bytes.
-        """
-        if os.path.getsize(path) <= ONE_REQUEST_BYTES:
-            with open(path, "rb") as body:
-                self.put_if_absent(key, body, content_type)
-        elif not self.exists(key):
-            self._call(
-                "upload_file",
-                set(),
-                Filename=path,
-                Bucket=self.results,
-                Key=key,
-                ExtraArgs={"ContentType": content_type},
-            )
-
-    def put(self, key, body):
-        self._call("put_object", set(), Bucket=self.results, Key=key, Body=body)
-
-    def swap(self, key, value, etag):
+    def swap(self, key: str, value: object, etag: str | None) -> str | None:
         """Writes JSON if the object still has `etag` (None: if absent). Returns the new ETag, or
         None if the object has changed.
         """
         condition = {"IfMatch": etag} if etag else {"IfNoneMatch": "*"}
-        answer = self._call(
-            "put_object",
-            {412, 409, 404},
-            Bucket=self.results,
-            Key=key,
-            Body=to_json(value),
-            ContentType="application/json",
-            **condition,
-        )
-        return None if answer is None else answer["ETag"]
+        content = {"Body": to_json(value), "ContentType": "application/json"}
+        answer = self._call("put_object", {404, 409, 412}, Key=key, **content, **condition)
+        return answer["ETag"] if answer else None
 
-    def delete(self, key):
-        self._call("delete_object", {404}, Bucket=self.results, Key=key)
+    def delete(self, key: str) -> None:
+        self._call("delete_object", {404}, Key=key)
 
-    def keys(self, prefix):
-        """All keys below a prefix, with sizes."""
-        found, token = {}, None
-        while True:
-            extra = {"ContinuationToken": token} if token else {}
-            page = self._call("list_objects_v2", set(), Bucket=self.results, Prefix=prefix, **extra)
-            found.update((entry["Key"], entry["Size"]) for entry in page.get("Contents", ()))
-            token = page.get("NextContinuationToken")
-            if not page.get("IsTruncated") or not token:
-                return found
+    def list_names(self, prefix: str) -> set[str]:
+        """The keys that begin with a prefix, without it."""
+        return {it["Key"].removeprefix(prefix) for it in self._list("Contents", Prefix=prefix)}
 
-    def folders(self, prefix):
+    def list_folders(self, prefix: str) -> set[str]:
         """The names directly below a prefix that have keys below them."""
-        names, token = set(), None
+        folders = self._list("CommonPrefixes", Prefix=prefix, Delimiter="/")
+        return {it["Prefix"].removeprefix(prefix).rstrip("/") for it in folders}
+
+    def _list(self, field: str, **arguments: Any) -> Iterator[Any]:
         while True:
-            extra = {"ContinuationToken": token} if token else {}
-            page = self._call(
-                "list_objects_v2", set(), Bucket=self.results, Prefix=prefix, Delimiter="/", **extra
-            )
-            names.update(
-                entry["Prefix"][len(prefix) :].rstrip("/")
-                for entry in page.get("CommonPrefixes", ())
-            )
-            token = page.get("NextContinuationToken")
-            if not page.get("IsTruncated") or not token:
-                return names
+            page = self._call("list_objects_v2", **arguments)
+            yield from page.get(field, ())
+            if not page.get("IsTruncated") or not page.get("NextContinuationToken"):
+                return
+            arguments["ContinuationToken"] = page["NextContinuationToken"]
 
 
-def to_json(value):
+def to_json(value: object) -> bytes:
     """Canonical JSON: equal values have equal bytes."""
     return json.dumps(value, sort_keys=True, separators=(",", ":")).encode()

@@ -1,41 +1,48 @@
 """The state file for the agent's probe. A rename replaces it, so it is always complete."""
 
 import json
-import os
 import time
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
 
 # The coordinators cut a longer fact.
 FACT_LENGTH = 4096
 
 
-def write(path, generation, batch, open_jobs, alarm, demand, busy):
-    """`batch` is the last micro-batch (-1 before the first); the time is the writer's clock in Unix
-    milliseconds. `alarm`: a problem for the operator, or empty. `demand`: None if it is unknown.
-    `busy`: worker's address → running tasks.
+@dataclass(frozen=True)
+class Demand:
+    """CPU seconds and number of the unfinished tasks. `stuck`: the id of a stuck job, or ""."""
 
-    The probe in roles/stream/role.yaml depends on the order of the keys.
+    work_s: int
+    tasks: int
+    stuck: str
+
+
+def write(
+    folder: str,
+    generation: int,
+    open_jobs: int,
+    alarm: str,
+    demand: Demand | None,
+    busy: Mapping[str, int],
+) -> None:
+    """`alarm`: a problem for the operator, or empty. `demand`: None if it is unknown. `busy`:
+    worker's address → running tasks.
     """
-    if not path:
-        return
+    workers = "".join(f"{address}={tasks}," for address, tasks in sorted(busy.items()))
+    # The probe in roles/stream/role.yaml depends on the order of the keys.
     state = {
         "generation": generation,
-        "state": "running",
-        "batch": batch,
         "updated_unix_ms": time.time_ns() // 1_000_000,
         "open_jobs": open_jobs,
         "alarm": alarm,
         "work_s": str(demand.work_s) if demand else "",
         "tasks": str(demand.tasks) if demand else "",
         "stuck": demand.stuck if demand else "",
-        "busy": _listed(busy),
+        # Whole entries only. A worker that is left out seems idle, but still finishes its tasks.
+        "busy": workers[: FACT_LENGTH + 1].rpartition(",")[0],
     }
-    new = f"{path}.new"
-    with open(new, "w", encoding="utf-8") as out:
-        json.dump(state, out)
-    os.replace(new, path)
-
-
-def _listed(busy):
-    """Whole entries only. A worker that is left out seems idle, but still finishes its tasks."""
-    text = "".join(f"{address}={tasks}," for address, tasks in sorted(busy.items()))
-    return text[: FACT_LENGTH + 1].rpartition(",")[0]
+    new = Path(folder, "progress.json.new")
+    new.write_text(json.dumps(state))
+    new.replace(Path(folder, "progress.json"))

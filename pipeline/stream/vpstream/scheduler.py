@@ -5,7 +5,13 @@ No owner waits for the backlog of another. A short clip does not wait for a long
 film for many short clips.
 """
 
-from collections import Counter
+import heapq
+from collections import OrderedDict
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import Generic, TypeVar
+
+T = TypeVar("T")
 
 # An owner or a job with at most this many tasks left is near its end: a short clip, or the last
 # part of a long film.
@@ -17,63 +23,75 @@ NEAR_WEIGHT = 3
 FAR_EVERY = 4
 
 
-def choose(waiting, running, last, free, left=None, owners=None):
-    """Picks up to `free` tasks. Returns [(job, task)] in the order picked.
-
-    `waiting`: job → tasks that can run, in order. `running`: job → number of running tasks.
-    `left`: job → number of unfinished tasks, if more than those in `waiting`.
-    `last`: job or owner → number of its latest pick, absent if there was none.
-    `owners`: job → owner. Without it, all jobs have the same owner.
-
-    Each pick chooses an owner, then one of its jobs, by the same rule: the fewest running tasks for
-    its weight; among equals, the one that was picked longest ago. Exception: one that is not near
-    its end comes first after three picks of others.
+@dataclass
+class Share(Generic[T]):
+    """An owner or a job: the numbers of its running and unfinished tasks, and those that can start.
+    A task is taken from `ready` only when it is picked.
     """
-    left = {job: len(tasks) for job, tasks in waiting.items()} | (left or {})
-    owners = {job: (owners or {}).get(job, "") for job in left | running}
-    counts, remaining = Counter(running), Counter(left)
-    for job, owner in owners.items():
-        counts[owner] += running.get(job, 0)
-        remaining[owner] += left.get(job, 0)
-    turn = {name: last.get(name, -1) for name in (*waiting, *owners.values())}
-    taken = Counter()
-    number = max(turn.values(), default=-1)
 
-    def first_of(names, able):
-        """The next one of `able`. `names` also has those whose waiting tasks are all picked."""
-        near = {name: remaining[name] <= NEAR for name in able}
-        latest = max(turn[name] for name in names)
-        overdue = (
-            [name for name in able if not near[name] and latest - turn[name] >= FAR_EVERY - 1]
-            if any(near.values())
-            else []
-        )
-        if overdue:
-            return min(overdue, key=lambda name: (turn[name], name))
+    running: int
+    left: int
+    ready: Iterator[T]
+
+    @property
+    def load(self) -> float:
         # Plus one, so that weights count even if nothing runs.
-        return min(
-            able,
-            key=lambda name: (
-                (counts[name] + 1) / (NEAR_WEIGHT if near[name] else 1),
-                turn[name],
-                name,
-            ),
-        )
+        return (self.running + 1) / (NEAR_WEIGHT if self.left <= NEAR else 1)
 
-    chosen = []
-    while len(chosen) < free:
-        able = [job for job in waiting if taken[job] < len(waiting[job])]
-        if not able:
-            break
-        owner = first_of({owners[job] for job in waiting}, {owners[job] for job in able})
-        job = first_of(
-            [job for job in waiting if owners[job] == owner],
-            [job for job in able if owners[job] == owner],
-        )
-        chosen.append((job, waiting[job][taken[job]]))
-        taken[job] += 1
-        number += 1
-        for name in (owner, job):
-            counts[name] += 1
-            turn[name] = number
-    return chosen
+
+@dataclass
+class Turns:
+    """The picks among the owners, or among the jobs of one owner."""
+
+    count: int = 0
+    # Name → number of its latest pick.
+    last: dict[str, int] = field(default_factory=dict)
+
+    def take(self, shares: dict[str, Share[T]]) -> Iterator[T]:
+        """Picks the share with the lowest load; among equals, the one that was picked longest ago.
+        One that is near its end gives way to one that is not, and has waited for three picks.
+        """
+        last = self.last = {name: self.last.get(name, -1) for name in shares}
+        heap = sorted((share.load, last[name], name) for name, share in shares.items())
+        by_turn = sorted(shares, key=last.__getitem__)
+        far = OrderedDict.fromkeys(name for name in by_turn if shares[name].left > NEAR)
+        while heap:
+            _, turn, name = heap[0]
+            if turn != last[name]:  # it was picked out of turn, and has a newer entry
+                heapq.heappop(heap)
+                continue
+            oldest = next(iter(far), name)
+            if name not in far and far and self.count - last[oldest] >= FAR_EVERY:
+                name = oldest
+            else:
+                heapq.heappop(heap)
+            share = shares[name]
+            task = next(share.ready, None)
+            if task is None:
+                far.pop(name, None)
+                continue
+            share.running += 1
+            last[name], self.count = self.count, self.count + 1
+            heapq.heappush(heap, (share.load, last[name], name))
+            if name in far:
+                far.move_to_end(name)
+            yield task
+
+
+@dataclass
+class Scheduler:
+    owners: Turns = field(default_factory=Turns)
+    jobs: dict[str, Turns] = field(default_factory=dict)
+
+    def choose(self, shares: dict[str, dict[str, Share[T]]]) -> Iterator[T]:
+        """Yields tasks in the order in which they should start. `shares`: owner → job → share."""
+        self.jobs = {owner: self.jobs.get(owner) or Turns() for owner in shares}
+        owners = {
+            owner: Share(
+                running=sum(job.running for job in jobs.values()),
+                left=sum(job.left for job in jobs.values()),
+                ready=self.jobs[owner].take(jobs),
+            )
+            for owner, jobs in shares.items()
+        }
+        return self.owners.take(owners)

@@ -19,28 +19,28 @@ class Stall(Enum):
     FAILING = Rule("A task fails again and again, and is being repeated.", 30, 60)
     # Not an alarm: the job that occupies the workers has its own.
     QUEUED = Rule("The workers are busy with other jobs.", 30, None)
-    # Longer than any segment takes. ffmpeg itself is stopped after five minutes without progress.
+    # Longer than any range takes. ffmpeg itself is stopped after five minutes without progress.
     SLOW = Rule("A task takes unusually long.", 1800, 1800)
     # The alarm comes after the longest time that a Lambda can run.
     UNPLANNED = Rule("The upload has not been examined yet.", 60, 900)
 
-    def reason(self, waited_s):
+    def explain(self, waited_s: float) -> str | None:
         return self.value.sentence if waited_s >= self.value.shown_s else None
 
-    def is_alarm(self, waited_s):
+    def is_alarm(self, waited_s: float) -> bool:
         return self.value.alarm_s is not None and waited_s >= self.value.alarm_s
 
 
-def cause(cores, failures_in_a_row, running):
-    """What holds up a planned job. `running`: whether it has a running task."""
-    if not cores:
+def find_cause(has_workers: bool, failures_in_a_row: int, is_running: bool) -> Stall:
+    """What holds up a planned job."""
+    if not has_workers:
         return Stall.NO_WORKER
     if failures_in_a_row >= 3:
         return Stall.FAILING
-    return Stall.SLOW if running else Stall.QUEUED
+    return Stall.SLOW if is_running else Stall.QUEUED
 
 
-def alarm(stalled):
+def describe(stalled: dict[str, Stall]) -> str:
     """One line for operators, or "". `stalled`: job → Stall."""
     if not stalled:
         return ""

@@ -167,7 +167,7 @@ impl Region {
             .envs(variables.iter().copied())
             .env("VP_COMPONENTS", components())
             .env("VPCTL", programs().join("vpctl"));
-        self.run_client(&mut node).map(drop)
+        self.run_client(&mut node).map(|report| println!("{report}"))
     }
 
     pub fn wait_healthy(&self, deadline: Duration) -> anyhow::Result<()> {

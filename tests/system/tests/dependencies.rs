@@ -13,9 +13,11 @@ const ALLOWED: &str = "
     vp-cloud: vp-config
     vp-agent: vp-config vp-proto vp-trust
     vp-coordinator: vp-cloud vp-cluster vp-config vp-proto vp-trust
-    vp-jobs:
+    vp-media:
+    vp-jobs: vp-media
     vp-sandbox: vp-config
-    vp-ingest: vp-cloud vp-config vp-jobs vp-sandbox
+    vp-convert: vp-cloud vp-config vp-jobs vp-media vp-sandbox
+    vp-ingest: vp-cloud vp-config vp-convert vp-jobs vp-media
     vp-publish: vp-cloud vp-config vp-jobs
     vp-deploy: vp-cloud vp-config vp-jobs vp-trust
     vp-localcloud: vp-cloud vp-config vp-deploy vp-jobs vp-trust

@@ -78,7 +78,9 @@ async fn list(pipeline: &Pipeline, screen: &Screen, limit: usize) -> Exit {
     let ids = results::newest(pipeline, limit).await?;
     let reads =
         futures::stream::iter(ids).map(|id| async move { results::read(pipeline, &id).await });
-    let jobs: Vec<Job> = reads.buffered(AT_ONCE).try_collect().await?;
+    let mut jobs: Vec<Job> = reads.buffered(AT_ONCE).try_collect().await?;
+    // A late event can write the marker of a deleted job again.
+    jobs.retain(|job| job.key.is_some());
     view::show(screen, &jobs, &list_text(&jobs, screen, unix_ms()))
 }
 
@@ -131,8 +133,9 @@ fn show_text(job: &Job, screen: &Screen) -> String {
     row("closed", job.closed_unix_ms.map(|at| format!("{} UTC", moment(at))));
     let period = job.submitted_unix_ms.zip(job.closed_unix_ms);
     row("took", period.map(|(from, to)| span(to.saturating_sub(from))));
-    for Output { name, bytes, sha256, .. } in &job.outputs {
-        row("output", Some(format!("{name}  {}  sha256 {sha256}", size(*bytes))));
+    for Output { name, bytes, sha256, part_bytes, .. } in &job.outputs {
+        let kind = if part_bytes.is_some() { "sha256 of parts" } else { "sha256" };
+        row("output", Some(format!("{name}  {}  {kind} {sha256}", size(*bytes))));
     }
     let table = Table::new(&rows)
         .column("", |(name, _)| Cell::new(Style::Dim, name))
@@ -179,19 +182,22 @@ async fn delete(pipeline: &Pipeline, screen: &Screen, name: &str) -> Exit {
     if let Some(Submitted { bucket, key, .. }) = original(pipeline, &id).await? {
         pipeline.store.delete(&bucket, &key).await?;
     }
+    let record = pipeline.store.read::<Submitted>(&pipeline.results, &keys::submitted(&id)).await?;
     let mut found = Vec::new();
-    for prefix in [keys::output(&id, ""), keys::work(&id), format!("{}{id}/", keys::JOBS)] {
+    for prefix in [keys::output(&id, ""), keys::work(&id), keys::records(&id)] {
         let listed = pipeline.store.list(&pipeline.results, &prefix).await?;
         found.extend(listed.into_iter().map(|one| one.key));
     }
-    // The first record is deleted last. Until then the job is still listed, so an interrupted
-    // deletion can be repeated.
+    // The markers and the first record are deleted last. Until then the job is still listed, so an
+    // interrupted deletion can be repeated.
     let first = keys::submitted(&id);
     found.retain(|key| *key != first);
     let deletions = futures::stream::iter(found)
         .map(|key| async move { pipeline.store.delete(&pipeline.results, &key).await });
     deletions.buffer_unordered(AT_ONCE).try_collect::<Vec<()>>().await?;
-    pipeline.store.delete(&pipeline.results, &first).await?;
+    for key in record.iter().flat_map(Submitted::markers).chain([first]) {
+        pipeline.store.delete(&pipeline.results, &key).await?;
+    }
     let answer = json!({"job": id.to_string(), "deleted": true});
     let text = format!("job {id} is deleted, with its video and its results\n");
     view::show(screen, &answer, &text)
@@ -276,6 +282,7 @@ it is not a video
             key: name.into(),
             bytes: 1,
             sha256: String::new(),
+            part_bytes: None,
             content_type: String::new(),
         };
         let mut done = job("done");

@@ -1,13 +1,12 @@
 //! Reads the records of jobs from S3 (docs/contracts.md §5), and downloads results.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use vp_config::keys::STATUS;
 use vp_jobs::records::{Closed, JobResult, Manifest, Output, State, Submitted};
-use vp_jobs::{JobId, Plan, Progress, keys};
+use vp_jobs::{JobId, hash, keys};
 
 use crate::context::Pipeline;
 use crate::failure::Failure;
@@ -15,7 +14,7 @@ use crate::failure::Failure;
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Job {
     pub job: String,
-    /// uploaded, queued (cut into segments), processing, closing, done, failed, cancelled
+    /// uploaded, queued (planned), processing, closing, done, failed, cancelled
     pub state: String,
     pub owner: Option<String>,
     /// Name of the uploaded file, from its key.
@@ -26,7 +25,7 @@ pub struct Job {
     pub recipe: Option<String>,
     pub submitted_unix_ms: Option<u64>,
     pub segments_done: u64,
-    /// null until the plan is written, and for a video that is converted as a whole.
+    /// null unless it is processing, and for a video that is converted as a whole.
     pub segments_total: Option<u64>,
     /// Progress of a video that is converted as a whole, from 0 to 1.
     pub progress: Option<f64>,
@@ -60,7 +59,12 @@ impl Job {
 /// Lambda `register` does the same when the event of the upload arrives.
 pub async fn register(pipeline: &Pipeline, submitted: &Submitted) -> JobId {
     let key = keys::submitted(&submitted.job);
-    let _ = pipeline.store.write_once(&pipeline.results, &key, submitted).await;
+    if let Ok(true) = pipeline.store.write_once(&pipeline.results, &key, submitted).await {
+        let mark = async |key: String| {
+            pipeline.store.put(&pipeline.results, &key, Vec::new().into(), "text/plain").await
+        };
+        futures::future::join_all(submitted.markers().into_iter().map(mark)).await;
+    }
     submitted.job.clone()
 }
 
@@ -87,30 +91,24 @@ pub async fn read(pipeline: &Pipeline, job: &JobId) -> Result<Job, Failure> {
         return Ok(view);
     }
     let (plan, result, cancel) = tokio::try_join!(
-        fetch::<Plan>(pipeline, keys::plan(job)),
+        fetch::<serde::de::IgnoredAny>(pipeline, keys::plan(job)),
         fetch::<JobResult>(pipeline, keys::result(job)),
         fetch::<serde::de::IgnoredAny>(pipeline, keys::cancel(job))
     )?;
     view.cancel_requested = cancel.is_some();
-    // If the job is done, so are all segments. `publish` may already have deleted their outputs.
-    let done = result.as_ref().is_some_and(|result| result.state == State::Done);
     if let Some(result) = result {
         // After a final result, `publish` closes the job.
         view.state = if result.state.is_final() { "closing" } else { "processing" }.to_owned();
         view.reason = result.reason;
         view.progress = result.progress;
         view.outputs = result.outputs;
+        view.segments_total = result.segments.as_ref().map(|all| all.len() as u64);
+        view.segments_done = result.segments.unwrap_or_default().matches('1').count() as u64;
     } else if plan.is_some() {
         view.state = "queued".to_owned();
     }
     if matches!(view.state.as_str(), "queued" | "processing") {
         view.reason = why_jobs_are_blocked(pipeline).await.or(view.reason);
-    }
-    if let Some(plan) = plan.filter(|plan| !plan.segments.is_empty()) {
-        let listed = pipeline.store.list(&pipeline.results, &keys::segment_outputs(job)).await?;
-        let progress = Progress::of(&plan, listed.iter().map(|l| l.key.as_str()));
-        view.segments_done = u64::from(if done { progress.total } else { progress.done });
-        view.segments_total = Some(u64::from(progress.total));
     }
     Ok(view)
 }
@@ -177,18 +175,8 @@ pub async fn named(pipeline: &Pipeline, name: &str) -> Result<(JobId, Job), Fail
 
 /// Ids of the newest jobs, newest first.
 pub async fn newest(pipeline: &Pipeline, limit: usize) -> Result<Vec<JobId>, Failure> {
-    let listed = pipeline.store.list(&pipeline.results, keys::JOBS).await?;
-    let mut first_seen: BTreeMap<JobId, u64> = BTreeMap::new();
-    for object in &listed {
-        if let Some((job, _)) = keys::parse_record(&object.key) {
-            let at = first_seen.entry(job).or_insert(object.modified_unix_ms);
-            *at = (*at).min(object.modified_unix_ms);
-        }
-    }
-    let mut jobs: Vec<(u64, JobId)> = first_seen.into_iter().map(|(job, at)| (at, job)).collect();
-    // S3 returns times in seconds, so jobs of the same second are sorted by id.
-    jobs.sort_unstable_by(|a, b| b.0.cmp(&a.0).then_with(|| a.1.cmp(&b.1)));
-    Ok(jobs.into_iter().take(limit).map(|(_, job)| job).collect())
+    let listed = pipeline.store.list_first(&pipeline.results, keys::NEWEST, limit).await?;
+    Ok(listed.iter().filter_map(|marker| keys::parse_marker(&marker.key)).collect())
 }
 
 /// Downloads the results of a job to `folder`, and verifies their SHA-256. Returns their paths.
@@ -204,7 +192,7 @@ pub async fn download(
     })?;
     for output in &manifest.outputs {
         let path = folder.join(safe_name(&output.name)?);
-        if path.exists() && sha256_of(&path).await? != output.sha256 {
+        if path.exists() && hash_like(output, &path).await? != output.sha256 {
             let next = format!("use another folder: `vpctl jobs fetch {job} --output DIR`");
             return Err(Failure::not_now(format!("{} exists already", path.display()), next));
         }
@@ -216,7 +204,7 @@ pub async fn download(
         // The file gets its name after the verification, so an existing file is complete.
         let partial = folder.join(format!(".{}.partial", output.name));
         pipeline.store.get_to_file(&pipeline.results, &output.key, None, &partial).await?;
-        let sha256 = sha256_of(&partial).await?;
+        let sha256 = hash_like(output, &partial).await?;
         if sha256 != output.sha256 {
             tokio::fs::remove_file(&partial).await.map_err(Failure::file(&partial))?;
             let reason = format!("its SHA-256 is {sha256}, the manifest has {}", output.sha256);
@@ -229,10 +217,11 @@ pub async fn download(
     Ok(written)
 }
 
-async fn sha256_of(path: &Path) -> Result<String, Failure> {
-    let file = path.to_owned();
-    let hashed = tokio::task::spawn_blocking(move || vp_jobs::hash_file(&file)).await;
-    Ok(hashed.map_err(std::io::Error::other).flatten().map_err(Failure::file(path))?.0)
+/// Hashes a file in the way in which `output` was hashed.
+async fn hash_like(output: &Output, path: &Path) -> Result<String, Failure> {
+    let (file, part_bytes) = (path.to_owned(), output.part_bytes);
+    let hashed = tokio::task::spawn_blocking(move || hash::of_file(&file, part_bytes)).await;
+    hashed.map_err(std::io::Error::other).flatten().map_err(Failure::file(path))
 }
 
 /// Refuses a name that would be outside the folder.

@@ -1,5 +1,5 @@
 /* Stands in for an exploited program. It tries each file and each ADDRESS:PORT in a list, prints
- * those that it reaches, and fails. ffmpeg's last line is the reason of a failed job. */
+ * those that it reaches, and fails. ffmpeg's last error is the reason of a failed job. */
 #include <arpa/inet.h>
 #include <fcntl.h>
 #include <stdio.h>
@@ -18,7 +18,7 @@ int main(void) {
     FILE *list = fopen("/usr/local/share/hostile/targets", "r");
     if (!list) return 2;
     char target[256];
-    fputs("reached [", stderr);
+    fputs("[error] reached [", stderr);
     while (fscanf(list, "%255s", target) == 1) {
         if (reaches(target)) fprintf(stderr, " %s", target);
     }

@@ -88,7 +88,8 @@ pub fn s3(region: &Region) -> anyhow::Result<()> {
     let result = format!("jobs/{job}/result.json");
     let objects = || -> anyhow::Result<Vec<_>> {
         let mut listed = region.block_on(store.list(&bucket, ""))?;
-        listed.retain(|one| one.key.contains(job.as_str()) && one.key != result);
+        // `register` writes its empty markers again.
+        listed.retain(|one| one.key.contains(job.as_str()) && one.key != result && one.size > 0);
         Ok(listed)
     };
     let closed = wait_until("the working files are deleted", JOB_LIMIT, || {

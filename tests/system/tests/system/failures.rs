@@ -12,7 +12,9 @@ use anyhow::{Context, ensure};
 use vp_system_tests::{Region, jobs::Hashes, slots::Slot, wait_until};
 use vp_testkit::processes::{Process, Signal, all, command_line, variable};
 
-use crate::{CORE, JOB_LIMIT, WORKERS, pipeline::LONG, seconds, spark::Masters};
+use crate::{
+    CORE, JOB_LIMIT, WORKERS, pipeline::LONG, recipes::Undisturbed, seconds, spark::Masters,
+};
 
 /// The roles of the group `core`.
 const ROLES: [&str; 4] = ["zookeeper", "kafka", "stream", "spark-master"];
@@ -45,8 +47,12 @@ fn ensure_kept(region: &Region, old: &Slot, healed: Duration) -> anyhow::Result<
 
 /// Kills two core nodes or more during jobs, until each role has lost one. EC2 does not know that
 /// the first one is dead. A worker dies with the second one. Another video is uploaded before the
-/// cluster is healthy again.
-pub fn instances_killed(region: &Region, undisturbed: &Hashes) -> anyhow::Result<()> {
+/// cluster is healthy again. In `make test-all`, each failure also hits a job of every recipe.
+pub fn instances_killed(
+    region: &Region,
+    undisturbed: &Hashes,
+    recipes: &Undisturbed,
+) -> anyhow::Result<()> {
     ensure!(!undisturbed.is_empty(), "there is no undisturbed job to compare with");
     let mut left: BTreeSet<&str> = ROLES.into();
     let mut rounds = 0;
@@ -61,6 +67,10 @@ pub fn instances_killed(region: &Region, undisturbed: &Hashes) -> anyhow::Result
         let rank = |instance: &str| (covered(instance), masters.has_standby_on(instance));
         let victim = region.members("core")?.into_iter().max_by_key(|node| rank(&node.id));
         let victim = victim.context("there are no nodes")?.id;
+        let mut others = Vec::new();
+        for (clip, recipe, hashes) in recipes.iter().filter(|_| vp_testkit::is_full()) {
+            others.push((region.submit(&clip.to_string_lossy(), recipe)?, hashes));
+        }
         if rounds == 1 {
             let worker = region.members("workers")?.pop().context("there are no workers")?;
             region.kill_instance(&worker.id)?;
@@ -92,8 +102,10 @@ pub fn instances_killed(region: &Region, undisturbed: &Hashes) -> anyhow::Result
                 ensure_kept(region, slot, healed)?;
             }
         }
-        let hashes = region.wait_job(&job, JOB_LIMIT)?;
-        ensure!(hashes == *undisturbed, "{undisturbed:?} became {hashes:?}");
+        for (job, wanted) in others.into_iter().chain([(job, undisturbed)]) {
+            let hashes = region.wait_job(&job, JOB_LIMIT)?;
+            ensure!(hashes == *wanted, "{wanted:?} became {hashes:?}");
+        }
         region.wait_job(&uploaded, JOB_LIMIT)?;
         region.wait_size("core", CORE, seconds(60))?;
         region.wait_size("workers", WORKERS, seconds(60))?;

@@ -88,7 +88,10 @@ fn scenarios() {
     scenarios.run("any S3 client makes a job, and only one", clients::s3);
     scenarios.run("another application runs on the cluster's Spark", clients::spark);
     scenarios.run("vpctl reports a failed job", pipeline::failed_job);
-    scenarios.run("every shipped recipe shows the video", recipes::all);
+    let mut of_recipes = Vec::new();
+    scenarios.run("every shipped recipe shows the video", |region| {
+        recipes::all(region, &mut of_recipes)
+    });
     scenarios.run("workers are resized, leave, and start for a job without records", |region| {
         scaling::life_of_workers(region, &undisturbed)
     });
@@ -108,7 +111,7 @@ fn scenarios() {
         spark::zookeeper_leader_crashed,
     );
     scenarios.run("instances are killed during jobs", |region| {
-        failures::instances_killed(region, &undisturbed)
+        failures::instances_killed(region, &undisturbed, &of_recipes)
     });
     scenarios.run("the leader's program crashes", failures::leader_crashed);
     scenarios.run("the leader is terminated during a job", |region| {

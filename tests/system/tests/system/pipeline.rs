@@ -5,9 +5,10 @@ use std::{fs, path::Path, process::Command};
 use anyhow::{Context, ensure};
 use serde_json::Value;
 use vp_cloud::secrets::Secrets;
+use vp_jobs::Plan;
 use vp_system_tests::{Region, jobs::Hashes, region::sample, topics::Topic, wait_until};
 
-use crate::{JOB_LIMIT, seconds};
+use crate::{JOB_LIMIT, scaling::DriverLog, seconds};
 
 /// The job that failures interrupt: long enough for them, with little work.
 pub const LONG: (&str, &str) = ("clip-90s.mp4", "360p");
@@ -23,10 +24,10 @@ fn streams(file: &Path) -> anyhow::Result<[Value; 2]> {
     Ok(serde_json::from_value(found["streams"].take())?)
 }
 
-/// `vpctl` stops waiting, and the job continues. The result has the frames and the length of the
-/// source.
+/// `vpctl` stops waiting, and the job continues. Its tasks convert the bytes that came through
+/// Kafka. The result has the frames and the length of the source.
 pub fn job_continues_without_vpctl(region: &Region) -> anyhow::Result<Hashes> {
-    let source = sample(LONG.0);
+    let (source, log) = (sample(LONG.0), DriverLog::follow(region)?);
     let submit = ["submit", "--wait", "--timeout", "3", "--recipe", LONG.1];
     let answer = region.ctl(&[&submit[..], &[&*source.to_string_lossy()]].concat())?;
     ensure!(answer.code == 1 && answer.stderr.contains("the job continues"), "{answer:?}");
@@ -37,9 +38,10 @@ pub fn job_continues_without_vpctl(region: &Region) -> anyhow::Result<Hashes> {
 
     let (store, bucket) = (region.store(), region.bucket("results"));
     let object = |key: String| region.block_on(store.get(&bucket, &key));
-    let plan: Value = serde_json::from_slice(&object(format!("jobs/{job}/plan.json"))?.0)?;
-    let segments = plan["segments"].as_array().map_or(0, Vec::len);
-    ensure!(segments >= 8, "{segments} segments");
+    let plan: Plan = serde_json::from_slice(&object(format!("jobs/{job}/plan.json"))?.0)?;
+    ensure!(plan.block_sha256.len() as u64 == plan.blocks(), "the video has bypassed Kafka");
+    let tasks = log.tasks_done()?;
+    ensure!(tasks.len() >= 12 && tasks.iter().all(|task| task["upload_bytes"] == 0), "{tasks:?}");
     let copies = Topic { region, name: "video-segments" }.copies()?;
     ensure!(copies.len() == 3, "segments are only on brokers {copies:?}");
 

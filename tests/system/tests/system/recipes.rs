@@ -1,5 +1,5 @@
 //! Every recipe of `pipeline/recipes/`, on a video that is converted as a whole and on one that is
-//! cut into segments. The results are decoded and compared with the source.
+//! converted in ranges. The results are decoded and compared with the source.
 
 use std::{
     fs,
@@ -9,8 +9,9 @@ use std::{
 
 use anyhow::{Context, bail, ensure};
 use sha2::{Digest, Sha256};
-use vp_jobs::{Plan, Recipe, recipe::Output};
-use vp_system_tests::Region;
+use vp_jobs::Recipe;
+use vp_jobs::recipe::{Effect, Excerpt, Grid, Kind};
+use vp_system_tests::{Region, jobs::Hashes};
 
 use crate::JOB_LIMIT;
 
@@ -19,6 +20,7 @@ const RECIPES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../pipeline/recip
 const BLOCKS: usize = 16 * 9;
 const FRAMES_A_SECOND: usize = 6;
 const TONE_HZ: usize = 500;
+const LONG_S: usize = 40;
 
 /// What ffmpeg prints. `options` are separated by spaces.
 fn ffmpeg(before: &str, input: &Path, options: &str) -> anyhow::Result<Vec<u8>> {
@@ -82,26 +84,35 @@ impl Clip {
         Ok(())
     }
 
-    fn check_video(&self, file: &Path, output: &Output) -> anyhow::Result<()> {
-        let length_s = output.seconds.map_or(self.seconds, |seconds| seconds as usize);
-        let start =
-            self.seconds * FRAMES_A_SECOND * output.start_percent.unwrap_or(0) as usize / 100;
+    fn check_video(
+        &self,
+        file: &Path,
+        effect: Effect,
+        excerpt: Option<Excerpt>,
+    ) -> anyhow::Result<()> {
+        let length_s = excerpt.map_or(self.seconds, |excerpt| excerpt.seconds as usize);
+        let start = self.seconds
+            * FRAMES_A_SECOND
+            * excerpt.map_or(0, |excerpt| excerpt.start_percent) as usize
+            / 100;
         let frames = start..start + length_s * FRAMES_A_SECOND;
         let wanted: Vec<usize> = frames.map(|frame| frame / FRAMES_A_SECOND).collect();
-        let effect = output.effect.as_deref().unwrap_or_default();
-        if effect == "edges" {
+        if effect == Effect::Edges {
             return check_edges(file, &wanted);
         }
         let shown = self.seconds_shown(file, "null")?;
         ensure!(shown == wanted, "its frames show the seconds {shown:?}");
         // Four values of brightness, then blue and red.
         let red = ffmpeg("", file, "-frames:v 1 -vf scale=2:2,format=yuv420p -f rawvideo -")?[5];
-        ensure!((red.abs_diff(128) <= 1) == (effect == "grayscale"), "its red is {red}");
+        ensure!((red.abs_diff(128) <= 1) == (effect == Effect::Grayscale), "its red is {red}");
         Ok(())
     }
 
-    fn check_contact_sheet(&self, file: &Path, output: &Output) -> anyhow::Result<()> {
-        let (columns, rows) = output.columns.zip(output.rows).context("no layout")?;
+    fn check_contact_sheet(
+        &self,
+        file: &Path,
+        Grid { columns, rows, .. }: Grid,
+    ) -> anyhow::Result<()> {
         for tile in 0..columns * rows {
             let (left, top) = (4 + tile % columns * 164, 4 + tile / columns * 94);
             let shown = self.seconds_shown(file, &format!("crop=160:90:{left}:{top}"))?;
@@ -111,10 +122,10 @@ impl Clip {
         Ok(())
     }
 
-    fn check_thumbnails(&self, file: &Path, output: &Output) -> anyhow::Result<()> {
+    fn check_thumbnails(&self, file: &Path, every_s: u32) -> anyhow::Result<()> {
         let text = fs::read_to_string(file)?;
         let cues: Vec<&str> = text.trim().split("\n\n").skip(1).collect();
-        let starts = (0..self.seconds).step_by(output.every_s.context("no interval")? as usize);
+        let starts = (0..self.seconds).step_by(every_s as usize);
         ensure!(cues.len() == starts.len(), "{text}");
         for (cue, start) in cues.iter().zip(starts) {
             ensure!(cue.starts_with(&format!("00:00:{start:02}.000 --> ")), "{cue}");
@@ -129,17 +140,26 @@ impl Clip {
         Ok(())
     }
 
-    fn check(&self, file: &Path, output: &Output) -> anyhow::Result<()> {
-        if output.audio.is_some() {
+    fn check(&self, file: &Path, kind: &Kind) -> anyhow::Result<()> {
+        if let Kind::Transcode { audio: Some(_), .. }
+        | Kind::Hls { audio: Some(_), .. }
+        | Kind::Audio { .. } = kind
+        {
             self.check_sound(file)?;
         }
-        match output.kind.as_str() {
-            "transcode" | "hls" => self.check_video(file, output)?,
-            "audio" => ensure!(self.seconds_shown(file, "null").is_err(), "it has pictures"),
-            "poster" => ensure!(self.seconds_shown(file, "null")? == [self.seconds / 10]),
-            "contact_sheet" => self.check_contact_sheet(file, output)?,
-            "thumbnails" => self.check_thumbnails(file, output)?,
-            kind => bail!("add a check for the kind {kind}"),
+        match kind {
+            Kind::Transcode { video, excerpt, .. } => {
+                self.check_video(file, video.effect, *excerpt)?
+            }
+            Kind::Hls { video, .. } => self.check_video(file, video.effect, None)?,
+            Kind::Audio { .. } => {
+                ensure!(self.seconds_shown(file, "null").is_err(), "it has pictures")
+            }
+            Kind::Poster { .. } => {
+                ensure!(self.seconds_shown(file, "null")? == [self.seconds / 10])
+            }
+            Kind::ContactSheet { grid } => self.check_contact_sheet(file, *grid)?,
+            Kind::Thumbnails { every_s, .. } => self.check_thumbnails(file, *every_s)?,
         }
         Ok(())
     }
@@ -163,8 +183,11 @@ fn check_edges(file: &Path, seconds: &[usize]) -> anyhow::Result<()> {
     Ok(())
 }
 
-pub fn all(region: &Region) -> anyhow::Result<()> {
-    let clips = [Clip::make(region.scratch(), 10)?, Clip::make(region.scratch(), 40)?];
+/// For each recipe: a video that is converted in ranges, the recipe's name, and the result.
+pub type Undisturbed = Vec<(PathBuf, String, Hashes)>;
+
+pub fn all(region: &Region, undisturbed: &mut Undisturbed) -> anyhow::Result<()> {
+    let clips = [Clip::make(region.scratch(), 10)?, Clip::make(region.scratch(), LONG_S)?];
     let mut jobs = Vec::new();
     for name in vp_jobs::recipe::known(Path::new(RECIPES))? {
         for clip in &clips {
@@ -173,17 +196,16 @@ pub fn all(region: &Region) -> anyhow::Result<()> {
         }
     }
     ensure!(!jobs.is_empty(), "there are no recipes");
-    let (store, bucket) = (region.store(), region.bucket("results"));
     let mut wrong = Vec::new();
     for (job, clip, recipe) in jobs {
-        region.wait_job(&job, JOB_LIMIT)?;
-        let (plan, _) = region.block_on(store.get(&bucket, &format!("jobs/{job}/plan.json")))?;
-        let is_cut = !Plan::from_bytes(&plan)?.segments.is_empty();
-        ensure!(is_cut == (clip.seconds > 30 && recipe.shows_all_frames()), "{}", recipe.name);
+        let hashes = region.wait_job(&job, JOB_LIMIT)?;
+        if clip.seconds == LONG_S {
+            undisturbed.push((clip.path.clone(), recipe.name.clone(), hashes));
+        }
         let folder = region.scratch().join(&job);
         region.json(&["jobs", "fetch", &job, "--output", &folder.to_string_lossy()])?;
         for output in &recipe.outputs {
-            if let Err(error) = clip.check(&folder.join(&output.name), output) {
+            if let Err(error) = clip.check(&folder.join(&output.name), &output.kind) {
                 wrong.push(format!(
                     "{} of {}, {} s: {error}",
                     output.name, recipe.name, clip.seconds

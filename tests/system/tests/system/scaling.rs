@@ -14,32 +14,47 @@ const LIMIT: Duration = Duration::from_secs(120);
 const BURST: usize = 20;
 
 /// What the driver logs from now on.
-struct DriverLog {
+pub struct DriverLog {
     path: PathBuf,
     from: usize,
 }
 
 impl DriverLog {
-    fn follow(region: &Region) -> anyhow::Result<Self> {
+    pub fn follow(region: &Region) -> anyhow::Result<Self> {
         let instance = region.state().join("instances").join(region.holder("stream-1")?);
         let path = instance.join("root/slots/stream-1/log/stream-1.log");
         Ok(Self { from: fs::read(&path)?.len(), path })
     }
 
+    fn text(&self) -> anyhow::Result<String> {
+        let log = fs::read(&self.path)?;
+        Ok(String::from_utf8_lossy(log.get(self.from..).context("the log was rotated")?)
+            .into_owned())
+    }
+
+    /// The lines about finished tasks.
+    pub fn tasks_done(&self) -> anyhow::Result<Vec<Value>> {
+        let text = self.text()?;
+        let records = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        Ok(records.filter(|record| record["message"] == "task done").collect())
+    }
+
     /// Spark repeats a task without telling the streaming job, so the lines of both count.
     fn ensure_each_task_ran_once(&self) -> anyhow::Result<()> {
-        let log = fs::read(&self.path)?;
-        let log = String::from_utf8_lossy(log.get(self.from..).context("the log was rotated")?);
-        let mut done = BTreeSet::new();
-        for line in log.lines() {
+        for line in self.text()?.lines() {
             let bad = ["Lost task", "task failed", "spark session started"];
-            ensure!(!bad.iter().any(|words| line.contains(words)), "{line}");
-            let record: Value = serde_json::from_str(line).unwrap_or_default();
-            // The last task of a job, or its only one, is logged as the end of the job.
-            if record["message"] == "segment done" || record["message"] == "job ended" {
-                let task = (record["job"].to_string(), record["segment"].to_string());
-                ensure!(done.insert(task), "done twice: {line}");
-            }
+            // The slower copy of a duplicated task is killed.
+            ensure!(
+                line.contains("TaskKilled") || !bad.iter().any(|words| line.contains(words)),
+                "{line}"
+            );
+        }
+        let mut done = BTreeSet::new();
+        for record in self.tasks_done()? {
+            ensure!(
+                done.insert((record["job"].to_string(), record["task"].to_string())),
+                "done twice: {record}"
+            );
         }
         ensure!(!done.is_empty(), "the driver has logged no task");
         Ok(())

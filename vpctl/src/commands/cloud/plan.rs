@@ -62,6 +62,7 @@ impl Plan {
             functions: release.functions(),
             spec: config.spec(),
             lease_ms: config.lease_ms,
+            kafka_max_mb: config.kafka_max_mb,
             aws: Aws {
                 region: config.region.clone(),
                 endpoint_url: session.shared().endpoint_url().map(str::to_owned),

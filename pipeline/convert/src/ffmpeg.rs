@@ -1,0 +1,270 @@
+//! Runs ffmpeg and ffprobe in the sandbox, and tells a bad video from a failure of the machine.
+//! A program is killed when its future is dropped.
+
+use std::cell::Cell;
+use std::collections::VecDeque;
+use std::os::unix::process::ExitStatusExt;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, setpriority_process};
+use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
+use tokio::process::Command;
+use vp_config::process::find_program;
+use vp_media::limits::Limits;
+use vp_media::source::Size;
+use vp_media::{BadVideo, command, in_words};
+
+use crate::files::Scratch;
+use crate::{Failure, bad};
+
+/// Decoding one picture can take long, but not this long.
+const STALLED: Duration = Duration::from_secs(300);
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+const KEPT_ERRORS: usize = 20;
+const CRASHES: [Signal; 5] = [Signal::SEGV, Signal::ABORT, Signal::BUS, Signal::FPE, Signal::ILL];
+/// Exit codes of the dynamic linker, and of an ffmpeg that got SIGTERM or SIGINT.
+const NOT_THE_VIDEO: [i32; 2] = [127, 255];
+/// Messages about the machine. ffprobe also reports a truncated file as an I/O error.
+const NO_MEMORY: &str = "Cannot allocate memory";
+const NO_DISK: [&str; 2] = ["No space left on device", "Input/output error"];
+
+pub struct Tools<'a> {
+    pub folder: &'a Scratch,
+    pub limits: &'a Limits,
+    pub nice: i32,
+}
+
+/// How far ffmpeg is.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Position {
+    pub frames: u64,
+    pub seconds: f64,
+}
+
+/// A program that has ended by its own decision.
+#[derive(Default)]
+pub struct Run {
+    has_succeeded: bool,
+    /// The last ones.
+    errors: VecDeque<String>,
+    exceeds_pixels: bool,
+    pub largest_frame: Option<Size>,
+}
+
+impl Run {
+    fn add_log_line(&mut self, line: &str) {
+        let sizes = command::logged_size(line).into_iter().chain(self.largest_frame);
+        self.largest_frame = sizes.max_by_key(|size| size.pixels());
+        if let Some((_, message)) = line.split_once("[error] ").or(line.split_once("[fatal] ")) {
+            self.exceeds_pixels |= message.contains("exceeds specified max pixel count");
+            self.errors.push_back(message.chars().take(300).collect());
+            self.errors.drain(..self.errors.len().saturating_sub(KEPT_ERRORS));
+        }
+    }
+
+    pub fn errors(&self) -> String {
+        Vec::from(self.errors.clone()).join("\n")
+    }
+
+    /// # Errors
+    /// ffmpeg has given up.
+    pub fn check(&self) -> Result<(), BadVideo> {
+        let reason = self.errors.back().map_or("it gives no reason", String::as_str);
+        let refusal = BadVideo(format!("ffmpeg cannot convert this file: {reason}"));
+        if self.has_succeeded { Ok(()) } else { Err(refusal) }
+    }
+}
+
+async fn read_lines(
+    pipe: Option<impl AsyncRead + Unpin>,
+    mut take: impl FnMut(&str),
+) -> std::io::Result<()> {
+    let Some(pipe) = pipe else { return Ok(()) };
+    let mut lines = BufReader::with_capacity(1 << 16, pipe).split(b'\n');
+    while let Some(line) = lines.next_segment().await? {
+        take(&String::from_utf8_lossy(&line));
+    }
+    Ok(())
+}
+
+impl Tools<'_> {
+    /// `take` gets each line that it prints.
+    pub async fn ffprobe(
+        &self,
+        arguments: Vec<String>,
+        take: impl FnMut(&str),
+    ) -> Result<Run, Failure> {
+        let run = self.run("ffprobe", &["-v", "level+error"], arguments, take);
+        let limit = Duration::from_secs(self.limits.probe_s);
+        tokio::time::timeout(limit, run).await.unwrap_or_else(|_| {
+            let limit = in_words(limit.as_secs_f64());
+            bad(format!(
+                "The file cannot be examined within the limit of {limit}: \
+                 it is damaged or too large."
+            ))
+        })
+    }
+
+    /// Keeps `position` up to date. The caller must also [`Run::check`] the result.
+    pub async fn ffmpeg(
+        &self,
+        arguments: Vec<String>,
+        position: &Cell<Position>,
+    ) -> Result<Run, Failure> {
+        let take =
+            |line: &str| match line.split_once('=').map(|(name, value)| (name, value.parse())) {
+                Some(("frame", Ok(frames))) => position.set(Position { frames, ..position.get() }),
+                Some(("out_time_us", Ok(us))) => {
+                    position.set(Position { seconds: us as f64 / 1e6, ..position.get() })
+                }
+                _ => {}
+            };
+        let options = [
+            "-nostdin",
+            "-hide_banner",
+            "-nostats",
+            "-v",
+            "level+info",
+            "-y",
+            "-progress",
+            "pipe:1",
+        ];
+        let input_bytes = self.folder.bytes()?;
+        let run = tokio::select! {
+            run = self.run("ffmpeg", &options, arguments, take) => run?,
+            Err(failure) = self.watch(input_bytes, position) => return Err(failure),
+        };
+        // ffmpeg skips such pictures and may still succeed.
+        if run.exceeds_pixels {
+            return bad(format!(
+                "The picture is too large: the limit is {} pixels.",
+                self.limits.pixels
+            ));
+        }
+        Ok(run)
+    }
+
+    /// Returns when ffmpeg writes too much or makes no progress.
+    async fn watch(&self, input_bytes: u64, position: &Cell<Position>) -> Result<(), Failure> {
+        let (mut before, mut changed) = (position.get(), Instant::now());
+        while changed.elapsed() < STALLED {
+            tokio::time::sleep(CHECK_EVERY).await;
+            self.limits.check_output(self.folder.bytes()?.saturating_sub(input_bytes))?;
+            if position.get() != before {
+                (before, changed) = (position.get(), Instant::now());
+            }
+        }
+        bad(format!("ffmpeg made no progress for {}.", in_words(STALLED.as_secs_f64())))
+    }
+
+    /// Lambda on AWS allows no sandbox. There the template sets `VP_SANDBOX=off`.
+    fn command(&self, program: &str) -> anyhow::Result<Command> {
+        let folder = self.folder.path("");
+        if std::env::var_os("VP_SANDBOX").is_none_or(|value| value != "off") {
+            return Ok(vp_sandbox::command(program, &folder)?.into());
+        }
+        let path = find_program(program).ok_or_else(|| anyhow::anyhow!("it is not installed"))?;
+        let mut command = Command::new(path);
+        command.current_dir(folder).env_clear();
+        Ok(command)
+    }
+
+    async fn run(
+        &self,
+        program: &str,
+        options: &[&str],
+        arguments: Vec<String>,
+        take: impl FnMut(&str),
+    ) -> Result<Run, Failure> {
+        let started = self.command(program).and_then(|mut command| {
+            command.args(options).args(arguments).kill_on_drop(true).stdin(Stdio::null());
+            Ok(command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?)
+        });
+        let mut child = started.map_err(|error| {
+            Failure::Exhausted(format!("{program} cannot be started: {error:#}"))
+        })?;
+        if let Some(pid) = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed())) {
+            // It fails if the program has a lower priority already. Its later threads inherit it.
+            let _ = setpriority_process(Some(pid), self.nice);
+        }
+        let mut run = Run::default();
+        let logged = read_lines(child.stderr.take(), |line| run.add_log_line(line));
+        let ((), (), status) =
+            tokio::try_join!(read_lines(child.stdout.take(), take), logged, child.wait())?;
+        if let Some(signal) =
+            CRASHES.map(Signal::as_raw).into_iter().find(|one| status.signal() == Some(*one))
+        {
+            return Err(Failure::Crashed(format!(
+                "{program} crashes on this file (signal {signal})."
+            )));
+        }
+        let errors = run.errors();
+        let lacks_resources = errors.contains(NO_MEMORY)
+            || program == "ffmpeg" && NO_DISK.iter().any(|words| errors.contains(words));
+        if status
+            .code()
+            .is_none_or(|code| NOT_THE_VIDEO.contains(&code) || code != 0 && lacks_resources)
+        {
+            let last = run.errors.back().map_or("", String::as_str);
+            return Err(Failure::Exhausted(format!("{program} ended with {status}: {last}")));
+        }
+        Ok(Run { has_succeeded: status.success(), ..run })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::PermissionsExt;
+
+    use vp_testkit::processes::{Signal, all, signal};
+
+    use super::*;
+
+    /// A shell in the place of ffmpeg.
+    async fn shell(folder: &Scratch, script: &str) -> Result<Run, Failure> {
+        let tools = Tools { folder, limits: &Limits::default(), nice: 0 };
+        tools.run("sh", &["-c", script], Vec::new(), |_| ()).await
+    }
+
+    #[tokio::test]
+    async fn a_tool_writes_only_into_its_folder() {
+        let [own, other] = [(); 2].map(|()| Scratch::new().unwrap());
+        fs::set_permissions(other.path(""), PermissionsExt::from_mode(0o777)).unwrap();
+        let script = format!("echo >made; echo >{}", other.path("made").display());
+        assert!(shell(&own, &script).await.unwrap().check().is_err());
+        assert_eq!([own, other].map(|folder| folder.path("made").exists()), [true, false]);
+    }
+
+    #[tokio::test]
+    async fn a_crash_or_a_kill_is_no_verdict_on_the_video() {
+        for end in [Signal::SIGSEGV, Signal::SIGKILL] {
+            let folder = Scratch::new().unwrap();
+            let is_in_folder = |pid: &i32| {
+                fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|cwd| cwd == folder.path(""))
+            };
+            let pid = async || all().find(is_in_folder);
+            let kill = async {
+                signal(vp_testkit::wait_until("it runs", Duration::from_secs(30), pid).await, end);
+            };
+            let ended = tokio::join!(shell(&folder, "while :; do :; done"), kill).0;
+            match ended.err().unwrap() {
+                Failure::Crashed(_) => assert_eq!(end, Signal::SIGSEGV),
+                Failure::Exhausted(_) => assert_eq!(end, Signal::SIGKILL),
+                other => panic!("{other:?}"),
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_lack_of_memory_a_request_to_stop_or_a_missing_program_is_none_either() {
+        let folder = Scratch::new().unwrap();
+        for script in ["echo '[error] Cannot allocate memory' >&2; exit 1", "exit 255"] {
+            assert!(matches!(shell(&folder, script).await, Err(Failure::Exhausted(_))), "{script}");
+        }
+        let tools = Tools { folder: &folder, limits: &Limits::default(), nice: 0 };
+        let missing = tools.run("no-such-program", &[], Vec::new(), |_| ()).await;
+        assert!(matches!(missing, Err(Failure::Exhausted(_))));
+    }
+}

@@ -1,0 +1,69 @@
+//! The temporary folder of one task.
+
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+
+use tempfile::TempDir;
+use vp_media::index::ReadAt;
+use vp_media::report::{Folder, Piece};
+
+/// It is deleted when this is dropped. The sandbox lets ffmpeg create no links in it.
+pub struct Scratch(TempDir);
+
+pub struct LocalFile {
+    file: File,
+    size: u64,
+}
+
+impl Scratch {
+    pub fn new() -> io::Result<Self> {
+        TempDir::with_prefix(crate::FOLDER_PREFIX).map(Self)
+    }
+
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    pub fn file(&self, name: &str) -> io::Result<LocalFile> {
+        let file = File::open(self.path(name))?;
+        Ok(LocalFile { size: file.metadata()?.len(), file })
+    }
+
+    /// Of all its files.
+    pub fn bytes(&self) -> io::Result<u64> {
+        let entries = std::fs::read_dir(self.0.path())?.flatten();
+        Ok(entries.filter_map(|entry| Some(entry.metadata().ok()?.len())).sum())
+    }
+
+    pub fn read_piece(&self, piece: &Piece) -> io::Result<Vec<u8>> {
+        let (mut file, mut bytes) = (self.file(&piece.file)?, piece.header.clone());
+        for range in &piece.ranges {
+            bytes.extend(file.read(range.clone())?);
+        }
+        Ok(bytes)
+    }
+}
+
+impl Folder for Scratch {
+    fn open(&self, name: &str) -> io::Result<Option<Box<dyn ReadAt>>> {
+        match self.file(name) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            opened => Ok(Some(Box::new(opened?))),
+        }
+    }
+}
+
+impl ReadAt for LocalFile {
+    fn size(&self) -> u64 {
+        self.size
+    }
+
+    fn read(&mut self, range: Range<u64>) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; (range.end - range.start) as usize];
+        self.file.read_exact_at(&mut bytes, range.start)?;
+        Ok(bytes)
+    }
+}

@@ -1,0 +1,226 @@
+//! The tasks that write the files of the result.
+//!
+//! ```text
+//! assemble ─┬─ small files ───────────────────────────────> finished
+//!           └─ large files ─> a task for each part ─> complete ─> finished
+//! ```
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io::Write;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use vp_cloud::s3::StoreError;
+use vp_jobs::records::{AudioFacts, Output, VideoFacts};
+use vp_jobs::tasks::{Finished, Outcome, Tasks};
+use vp_jobs::{hash, keys};
+use vp_media::assemble::{Extent, File, Part, Sheets, assemble};
+use vp_media::command;
+use vp_media::plan::Work;
+use vp_media::renditions::Renditions;
+use vp_media::report::{Report, WHOLE};
+use vp_media::stills::{Purpose, choose_poster};
+
+use crate::planning::{ASSEMBLE, task};
+use crate::tasks::Attempt;
+use crate::{AT_ONCE, Converter, Failure, bad};
+
+/// Reports are small, so the time of a request counts.
+const REPORTS_AT_ONCE: usize = 32;
+
+/// The report of `assemble`.
+#[derive(Serialize, Deserialize)]
+struct Assembled {
+    /// The outputs in parts still lack their hashes.
+    finished: Finished,
+    parts: Vec<Part>,
+}
+
+/// The report of a part.
+#[derive(Serialize, Deserialize)]
+struct Written {
+    etag: String,
+    sha256: String,
+}
+
+fn task_name(part: &Part) -> String {
+    format!("part-{}-{:05}", part.file, part.index)
+}
+
+impl Attempt<'_> {
+    pub async fn assemble(&self) -> Result<Outcome, Failure> {
+        let key = keys::report(&self.plan.job, ASSEMBLE);
+        // All parts must go to the same multipart uploads, so the first report counts.
+        let Assembled { finished, parts } = match self.converter.read(&key).await? {
+            Some(assembled) => assembled,
+            None => self.converter.settle(&key, self.write_files().await?).await?,
+        };
+        if parts.is_empty() {
+            return Ok(Outcome { finished: Some(finished), ..Outcome::default() });
+        }
+        let parts = parts.into_iter().map(|part| task(&task_name(&part), 0.0, Work::Part(part)));
+        let stages = vec![parts.collect(), vec![task("complete", 0.0, Work::Complete)]];
+        Ok(Outcome { stages, ..Outcome::default() })
+    }
+
+    async fn read_reports<T: DeserializeOwned>(
+        &self,
+        tasks: impl Iterator<Item = String>,
+    ) -> Result<Vec<T>, Failure> {
+        let read =
+            async |task: String| self.converter.require(&keys::report(&self.plan.job, &task)).await;
+        stream::iter(tasks).map(read).buffered(REPORTS_AT_ONCE).try_collect().await
+    }
+
+    async fn write_files(&self) -> Result<Assembled, Failure> {
+        let (job, conversion) = (&self.plan.job, &self.plan.conversion);
+        let reports = match self.converter.read::<Report>(&keys::report(job, WHOLE)).await? {
+            Some(report) => vec![report],
+            None => {
+                let tasks: Tasks = self.converter.require(&keys::tasks(job)).await?;
+                self.read_reports(tasks.ranges.into_iter().map(|task| task.name)).await?
+            }
+        };
+        let source = match reports.first().and_then(|report| report.source.as_ref()) {
+            Some(source) => source,
+            None => self.examined()?.0,
+        };
+        let renditions = Renditions::new(&conversion.recipe, source)?;
+        let assembly = assemble(source, &renditions, &reports)?;
+        conversion.limits.check_output(assembly.files.iter().map(File::bytes).sum())?;
+        let (mut outputs, mut parts) = (Vec::new(), Vec::new());
+        for sheets in &assembly.sheets {
+            self.make_sheets(sheets).await?;
+            for number in 0..sheets.stills.sheets() {
+                let jpeg = fs::read(self.tools.folder.path(&command::sheet_file(number)))?;
+                let file = File::of_bytes((sheets.stills.sheet_name(&sheets.name, number), jpeg));
+                outputs.push(self.write_file(&file, &mut parts).await?);
+            }
+        }
+        for file in &assembly.files {
+            outputs.push(self.write_file(file, &mut parts).await?);
+        }
+        outputs.sort_by(|one, other| one.name.cmp(&other.name));
+        let (frames, duration_s) = (assembly.frames, (source.duration_s() * 1e6).round() / 1e6);
+        let finished = Finished {
+            reason: Some(assembly.warnings.join(" ")).filter(|text| !text.is_empty()),
+            outputs,
+            video: (frames > 0).then_some(VideoFacts { frames, duration_s }),
+            audio: (!renditions.audios.is_empty()).then_some(AudioFacts { duration_s }),
+        };
+        Ok(Assembled { finished, parts })
+    }
+
+    /// Writes them into the temporary folder.
+    async fn make_sheets(&self, Sheets { stills, pieces, .. }: &Sheets) -> Result<(), Failure> {
+        let mut input = fs::File::create(self.tools.folder.path(command::INPUT))?;
+        let mut pictures =
+            stream::iter(pieces).map(|still| self.read_piece(still)).buffered(AT_ONCE);
+        if stills.purpose == Purpose::Poster {
+            let candidates: Vec<_> = pictures.try_collect().await?;
+            input.write_all(&candidates[choose_poster(&candidates)])?;
+        } else {
+            while let Some(picture) = pictures.try_next().await? {
+                input.write_all(&picture)?;
+            }
+        }
+        Ok(self.tools.ffmpeg(command::sheets(stills), &Cell::default()).await?.check()?)
+    }
+
+    /// A large file is only begun: its parts are added to `parts`.
+    async fn write_file(&self, file: &File, parts: &mut Vec<Part>) -> Result<Output, Failure> {
+        let (Converter { store, results_bucket, part_bytes }, job) =
+            (self.converter, &self.plan.job);
+        let (name, content_type) = (&file.name, file.content_type());
+        let mut output = Output {
+            name: name.clone(),
+            key: keys::output(job, name),
+            bytes: file.bytes(),
+            sha256: String::new(),
+            part_bytes: None,
+            content_type: content_type.to_owned(),
+        };
+        if output.bytes <= *part_bytes {
+            let bytes = [&file.header[..], &self.read_extents(&file.extents).await?].concat();
+            output.sha256 = hash::of_bytes(&bytes);
+            store.put(results_bucket, &output.key, bytes.into(), content_type).await?;
+            return Ok(output);
+        }
+        let header = format!("header-{name}");
+        self.converter.put(&keys::piece(job, &header), file.header.clone()).await?;
+        let upload_id =
+            store.begin_upload(results_bucket, &output.key, content_type, &BTreeMap::new()).await?;
+        let (part_bytes, all) = file.parts(&header, *part_bytes);
+        let part = |(index, extents)| Part {
+            file: name.clone(),
+            upload_id: upload_id.clone(),
+            index,
+            extents,
+        };
+        parts.extend((0..).zip(all).map(part));
+        Ok(Output { part_bytes: Some(part_bytes), ..output })
+    }
+
+    /// All of the piece, not only the extent.
+    async fn read_piece(
+        &self,
+        Extent { piece, piece_bytes, .. }: &Extent,
+    ) -> Result<bytes::Bytes, Failure> {
+        let key = keys::piece(&self.plan.job, piece);
+        let (bytes, _) = self.converter.store.get(&self.converter.results_bucket, &key).await?;
+        if bytes.len() as u64 != *piece_bytes {
+            return bad("Two versions of ffmpeg have converted the same part. Try the job again.");
+        }
+        Ok(bytes)
+    }
+
+    async fn read_extents(&self, extents: &[Extent]) -> Result<Vec<u8>, Failure> {
+        let mut seen = BTreeSet::new();
+        let distinct = extents.iter().filter(|extent| seen.insert(&extent.piece));
+        let read = async |extent: &Extent| {
+            Ok::<_, Failure>((extent.piece.clone(), self.read_piece(extent).await?))
+        };
+        let pieces: BTreeMap<_, _> =
+            stream::iter(distinct).map(read).buffer_unordered(AT_ONCE).try_collect().await?;
+        let slices = extents.iter().map(|Extent { piece, bytes, .. }| {
+            &pieces[piece][bytes.start as usize..bytes.end as usize]
+        });
+        Ok(slices.collect::<Vec<_>>().concat())
+    }
+
+    pub async fn write_part(&self, part: &Part) -> Result<(), Failure> {
+        let (Converter { store, results_bucket, .. }, job) = (self.converter, &self.plan.job);
+        if self.converter.read::<Written>(&keys::report(job, self.name)).await?.is_some() {
+            return Ok(());
+        }
+        let (bytes, key) = (self.read_extents(&part.extents).await?, keys::output(job, &part.file));
+        let sha256 = hash::of_bytes(&bytes);
+        let etag =
+            store.put_part(results_bucket, &key, &part.upload_id, part.index, bytes.into()).await?;
+        self.finish(&Written { etag, sha256 }).await
+    }
+
+    pub async fn complete(&self) -> Result<Outcome, Failure> {
+        let Converter { store, results_bucket, .. } = self.converter;
+        let Assembled { mut finished, parts } =
+            self.converter.require(&keys::report(&self.plan.job, ASSEMBLE)).await?;
+        for output in &mut finished.outputs {
+            let own = || parts.iter().filter(|part| part.file == output.name);
+            let Some(Part { upload_id, .. }) = own().next() else { continue };
+            let written: Vec<Written> = self.read_reports(own().map(task_name)).await?;
+            let etags = written.iter().map(|part| part.etag.clone());
+            match store.complete_upload(results_bucket, &output.key, upload_id, etags).await {
+                // An earlier attempt has completed it.
+                Err(StoreError::NotFound { .. }) => {
+                    drop(store.head(results_bucket, &output.key).await?)
+                }
+                completed => drop(completed?),
+            }
+            output.sha256 = hash::of_parts(written.into_iter().map(|part| part.sha256));
+        }
+        Ok(Outcome { finished: Some(finished), ..Outcome::default() })
+    }
+}

@@ -1,0 +1,230 @@
+//! Runs one task of a job. Those that convert are here; those that write the result are in
+//! `outputs.rs`.
+
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+use futures::{StreamExt, TryStreamExt, stream};
+use vp_jobs::tasks::{Outcome, Progress, Request, TaskState};
+use vp_jobs::{JobId, Plan, keys};
+use vp_media::command::{self, Commands};
+use vp_media::index::Slice;
+use vp_media::plan::{Conversion, Input, SoundRange, VideoRange, Work};
+use vp_media::renditions::{Renditions, enlarge};
+use vp_media::report::{Collector, Piece, Report, Seams};
+use vp_media::source::Source;
+
+use crate::ffmpeg::{Position, Run, Tools};
+use crate::files::Scratch;
+use crate::upload::{self, Original};
+use crate::{AT_ONCE, Converter, Failure, bad, examine};
+
+/// One request to S3 for each running task. A cancelled job's ffmpegs end after about this time.
+const CANCEL_CHECK_EVERY: Duration = Duration::from_secs(1);
+const PROGRESS_EVERY: Duration = Duration::from_secs(5);
+
+/// A task while it runs.
+pub(crate) struct Attempt<'a> {
+    pub converter: &'a Converter,
+    pub plan: &'a Plan,
+    pub name: &'a str,
+    pub tools: Tools<'a>,
+    upload_bytes: Cell<u64>,
+}
+
+/// What a neighbour reads of a report.
+#[derive(serde::Deserialize)]
+struct OnlySeams {
+    seams: Option<Seams>,
+}
+
+impl Converter {
+    /// Runs a task. ffmpeg is killed and the temporary files are deleted if the future is dropped.
+    pub async fn run(&self, request: &Request) -> Outcome {
+        let begun = Instant::now();
+        let ended = tokio::select! {
+            ended = Box::pin(self.attempt(request)) => ended,
+            () = self.until_cancelled(&request.plan.job) => Err(Failure::Cancelled),
+        };
+        let outcome = ended.unwrap_or_else(|failure| {
+            let state = match failure {
+                Failure::Bad(_) => TaskState::Failed,
+                Failure::Cancelled => TaskState::Cancelled,
+                Failure::Crashed(_) => TaskState::Crashed,
+                Failure::Exhausted(_) => TaskState::Exhausted,
+                Failure::Interrupted(_) => TaskState::Interrupted,
+                Failure::Broken(_) => TaskState::Broken,
+            };
+            Outcome { state, reason: Some(failure.to_string()), ..Outcome::default() }
+        });
+        Outcome { spent_s: begun.elapsed().as_secs_f64(), ..outcome }
+    }
+
+    async fn until_cancelled(&self, job: &JobId) {
+        tokio::time::sleep(CANCEL_CHECK_EVERY).await;
+        // A short failure of S3 must not cost the work that is done.
+        while self.store.head(&self.results_bucket, &keys::cancel(job)).await.is_err() {
+            tokio::time::sleep(CANCEL_CHECK_EVERY).await;
+        }
+    }
+
+    async fn attempt(&self, Request { plan, task, nice }: &Request) -> Result<Outcome, Failure> {
+        let tools =
+            Tools { folder: &Scratch::new()?, limits: &plan.conversion.limits, nice: *nice };
+        let attempt =
+            Attempt { converter: self, plan, name: &task.name, tools, upload_bytes: Cell::new(0) };
+        match &task.work {
+            Work::Video(range) => attempt.video_range(range).await?,
+            Work::Sound(range) => attempt.sound_range(range).await?,
+            Work::Whole => attempt.whole().await?,
+            Work::Part(part) => attempt.write_part(part).await?,
+            Work::Assemble => return attempt.assemble().await,
+            Work::Complete => return attempt.complete().await,
+        }
+        Ok(Outcome { upload_bytes: attempt.upload_bytes.get(), ..Outcome::default() })
+    }
+}
+
+impl Attempt<'_> {
+    /// What `ingest` has found out.
+    pub fn examined(&self) -> Result<(&Source, Renditions), Failure> {
+        let Conversion { recipe, source, .. } = &self.plan.conversion;
+        let source =
+            source.as_ref().ok_or_else(|| Failure::Broken("the plan has no source".to_owned()))?;
+        Ok((source, Renditions::new(recipe, source)?))
+    }
+
+    async fn fetch(&self, slice: &Slice, name: &str) -> Result<(), Failure> {
+        let path = self.tools.folder.path(name);
+        self.upload_bytes.set(upload::fetch(self.converter, self.plan, slice, &path).await?);
+        Ok(())
+    }
+
+    /// Runs ffmpeg on a slice.
+    async fn convert(&self, input: &Input, arguments: Vec<String>) -> Result<Run, Failure> {
+        let Converter { store, results_bucket, .. } = self.converter;
+        let mut slice = Slice { header: Vec::new(), ranges: input.ranges.clone() };
+        if !input.header.is_empty() {
+            let key = keys::headers(&self.plan.job);
+            slice.header =
+                store.get_range(results_bucket, &key, None, input.header.clone()).await?.into();
+        }
+        self.fetch(&slice, command::INPUT).await?;
+        let run = self.tools.ffmpeg(arguments, &Cell::default()).await?;
+        run.check()?;
+        Ok(run)
+    }
+
+    async fn video_range(&self, range: &VideoRange) -> Result<(), Failure> {
+        let (source, renditions) = &self.examined()?;
+        let Some(picture) = &source.picture else { return bad("The file has no pictures.") };
+        let commands = Commands { source, renditions, limits: self.tools.limits };
+        let run = self.convert(&range.input, commands.video_range(picture, range)).await?;
+        if run
+            .largest_frame
+            .and_then(|seen| enlarge(&self.plan.conversion.recipe, source, seen))
+            .is_some()
+        {
+            return bad("The picture grows midway.");
+        }
+        let collector = Collector::new(source, renditions, self.tools.folder, self.name);
+        let (report, pieces) = collector.video_range(picture, range)?;
+        self.store(&report, &pieces).await?;
+        // After its own report is stored. So the later one of two neighbours always sees the other.
+        let neighbour = async |number: Option<u32>| {
+            let Some(name) = number.map(VideoRange::task_name) else { return Ok(None) };
+            let report =
+                self.converter.read::<OnlySeams>(&keys::report(&self.plan.job, &name)).await?;
+            Ok::<_, Failure>(report.and_then(|report| report.seams))
+        };
+        let numbers = (range.number.checked_sub(1), (!range.is_last).then_some(range.number + 1));
+        let (before, after) = tokio::try_join!(neighbour(numbers.0), neighbour(numbers.1))?;
+        let all: Vec<Seams> = [before, report.seams, after].into_iter().flatten().collect();
+        Ok(all.windows(2).try_for_each(|pair| pair[0].check(&pair[1]))?)
+    }
+
+    async fn sound_range(&self, range: &SoundRange) -> Result<(), Failure> {
+        let (source, renditions) = &self.examined()?;
+        let commands = Commands { source, renditions, limits: self.tools.limits };
+        self.convert(&range.input, commands.sound_range(range)).await?;
+        let collector = Collector::new(source, renditions, self.tools.folder, self.name);
+        let (report, pieces) = collector.sound_range(range)?;
+        self.store(&report, &pieces).await
+    }
+
+    async fn whole(&self) -> Result<(), Failure> {
+        let (Conversion { recipe, limits, .. }, original) =
+            (&self.plan.conversion, Original::of(self.converter, self.plan));
+        let file = original.file_name();
+        self.fetch(&original.whole(), &file).await?;
+        let (mut source, ..) = examine::scan(&self.tools, &file).await?;
+        // Each repetition has fewer tracks or a larger picture.
+        let renditions = loop {
+            let renditions = Renditions::new(recipe, &source)?;
+            limits.check(&source, &renditions)?;
+            let commands = Commands { source: &source, renditions: &renditions, limits };
+            if let Some(arguments) = commands.extract_amr(&file) {
+                self.tools.ffmpeg(arguments, &Cell::default()).await?.check()?;
+            }
+            let position = Cell::default();
+            let run = tokio::select! {
+                run = self.tools.ffmpeg(commands.whole(&file), &position) => run?,
+                never = self.report_progress(&source, &position) => match never {},
+            };
+            match (run.check(), run.largest_frame.and_then(|seen| enlarge(recipe, &source, seen))) {
+                (Ok(()), None) => break renditions,
+                (Ok(()), Some(larger)) => source = larger,
+                (Err(_), _) if source.drop_extra_tracks() => {}
+                (Err(error), _) => return Err(error.into()),
+            }
+        };
+        let (report, pieces) =
+            Collector::new(&source, &renditions, self.tools.folder, self.name).whole()?;
+        self.store(&report, &pieces).await
+    }
+
+    async fn report_progress(
+        &self,
+        source: &Source,
+        position: &Cell<Position>,
+    ) -> std::convert::Infallible {
+        loop {
+            tokio::time::sleep(PROGRESS_EVERY).await;
+            let share = match (&source.picture, position.get()) {
+                (Some(picture), Position { frames: frames @ 1.., .. }) => {
+                    frames as f64 / picture.timing.frames as f64
+                }
+                (_, Position { seconds, .. }) => seconds / source.length_s,
+            };
+            let record =
+                serde_json::to_vec(&Progress { progress: if share < 1.0 { share } else { 1.0 } });
+            // The next one may succeed.
+            let _ = self
+                .converter
+                .put(&keys::progress(&self.plan.job), record.unwrap_or_default())
+                .await;
+        }
+    }
+
+    async fn store(&self, report: &Report, pieces: &[Piece]) -> Result<(), Failure> {
+        let put = async |piece: &Piece| {
+            let bytes = self.tools.folder.read_piece(piece)?;
+            self.converter.put(&keys::piece(&self.plan.job, &piece.name), bytes).await
+        };
+        stream::iter(pieces).map(put).buffer_unordered(AT_ONCE).try_collect::<()>().await?;
+        self.finish(report).await
+    }
+
+    /// Writes the report of this task.
+    pub async fn finish(&self, report: &impl serde::Serialize) -> Result<(), Failure> {
+        let (Converter { store, results_bucket, .. }, job) = (self.converter, &self.plan.job);
+        self.converter.put(&keys::report(job, self.name), serde_json::to_vec(report)?).await?;
+        // A duplicate of a task can outlive its job. `publish` deletes the marker before the work,
+        // so one of the two deletes what was just written.
+        if store.list(results_bucket, &keys::open(job)).await?.is_empty() {
+            store.delete_all(results_bucket, &keys::work(job)).await?;
+            return Err(Failure::Cancelled);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,11 @@
+//! Whatever ffmpeg converts, vp converts, and the result looks and sounds like the source. ffmpeg
+//! makes every source. The tasks run with a real S3 server, in the order of the streaming job.
+#![allow(clippy::unwrap_used, reason = "a test's unwrap is its assertion, in its helpers too")]
+
+mod fixture;
+mod limits;
+mod outputs;
+mod pictures;
+mod player;
+mod ranges;
+mod sound;

@@ -1,0 +1,242 @@
+//! A video that is converted in ranges has exactly the frames, the times and the sound of one that
+//! is converted as a whole.
+
+use std::fs;
+use std::path::Path;
+
+use vp_jobs::keys;
+use vp_jobs::tasks::TaskState;
+
+use crate::fixture::{Cluster, FILM, Made, patch, turn};
+use crate::player::{
+    assert_near, decode, largest_time_error_s, length_s, number, packets, peak, probe, samples,
+    times,
+};
+
+/// Without loss, so that the frames can be compared by their checksums. It has no B-frames.
+const EXACT: &str =
+    "{name: exact.mp4, kind: transcode, mute: true, video: {crf: 0, preset: ultrafast}}";
+const X265: &str = "-c:v libx265 -preset ultrafast -x265-params log-level=none:keyint=50";
+const INTERLACED: &str = "-flags +ildct+ilme -vf setfield=tff";
+
+fn checksums(made: &Made) -> String {
+    let options = "-fps_mode passthrough -enc_time_base 1:90000 -f framecrc";
+    let text = String::from_utf8(decode(&made.file("exact.mp4"), options)).unwrap();
+    text.lines().map(|line| format!("{}\n", line.rsplit(',').next().unwrap())).collect()
+}
+
+/// The largest jump in a tone of 333 Hz, as a share of its peak. Each sample of a sine is the same
+/// multiple of the mean of the two samples at a given distance.
+fn largest_click(film: &Path) -> f64 {
+    let (all, distance) = (samples(film, 0, 48_000), 24);
+    let factor = 2.0 * (std::f64::consts::TAU * 333.0 * distance as f64 / 48_000.0).cos();
+    let inner = &all[2 * 48_000..all.len() - 48_000];
+    let errors = inner
+        .windows(2 * distance + 1)
+        .map(|run| run[0] + run[2 * distance] - factor * run[distance]);
+    peak(&errors.collect::<Vec<_>>()) / peak(inner)
+}
+
+async fn compare(cluster: &Cluster, clip: &Path) {
+    let (outputs, name) = (format!("{FILM}, {EXACT}"), &clip.display().to_string());
+    let (whole, ranges) =
+        (cluster.whole(clip, &outputs).await, cluster.in_ranges(clip, &outputs).await);
+    assert!(checksums(&whole) == checksums(&ranges), "{name} has other frames");
+    for file in [ranges.film(), ranges.file("exact.mp4")] {
+        assert!(largest_time_error_s(&whole.film(), &file) < 0.0011, "{name}");
+    }
+    assert_near(times(&ranges.film())[0], times(&whole.film())[0], 0.0011, name);
+    assert_near(length_s(&ranges.film()), length_s(&whole.film()), 0.002, name);
+    if whole.finished.audio.is_some() {
+        let [wanted, found] = [&whole, &ranges].map(|made| samples(&made.film(), 0, 48_000));
+        assert_near(found.len() as f64, wanted.len() as f64, 2048.0, name);
+        let start =
+            |all: &[f64]| all.iter().position(|sample| sample.abs() > 1000.0).unwrap() as f64;
+        assert_near(start(&found), start(&wanted), 96.0, name);
+        let clicks = [&whole, &ranges].map(|made| largest_click(&made.film()));
+        assert!(clicks[1] < clicks[0] + 0.03, "{name} has a click: {clicks:?}");
+    }
+}
+
+async fn compare_all(cluster: &Cluster, sources: &[(&str, &str)]) {
+    for (name, arguments) in sources {
+        compare(cluster, &cluster.make(name, arguments)).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn mp4_of_every_kind_is_divided() {
+    let mut cluster = Cluster::start().await;
+    cluster.settings.kafka_bytes = 0;
+    cluster.settings.scan_bytes = 0;
+    let sources = [
+        ("plain.mp4", "LONG_VIDEO LONG_SOUND X264 -g 50"),
+        ("trimmed.mp4", "-ss 3.3 -i plain.mp4 -t 20 -c copy"),
+        ("late-picture.mp4", "-itsoffset 1.5 -i plain.mp4 -i plain.mp4 -map 0:v -map 1:a -c copy"),
+        ("late-sound.mp4", "-i plain.mp4 -itsoffset 0.3 -i plain.mp4 -map 0:v -map 1:a -c copy"),
+        ("fragments.mp4", "-i plain.mp4 -c copy -movflags +frag_keyframe+empty_moov"),
+        ("negative.mp4", "-i plain.mp4 -an -c copy -movflags +negative_cts_offsets"),
+        ("pcm.mov", "-i plain.mp4 -c:v copy -c:a pcm_s24le -ar 96000"),
+        ("open-gop.mp4", "LONG_VIDEO X264 -x264-params open-gop=1:keyint=48:scenecut=0"),
+        ("one-key-frame.mp4", "LONG_VIDEO X264 -g 9999 -sc_threshold 0"),
+        ("hevc.mp4", &format!("LONG_VIDEO {X265}")),
+        ("interlaced.mp4", &format!("LONG_VIDEO X264 -g 50 {INTERLACED}")),
+        (
+            "variable.mp4",
+            "LONG_VIDEO -vf select='not(mod(n,3))+lt(mod(n,10),5)' -fps_mode vfr X264 -g 24",
+        ),
+        ("slides.mp4", "-f lavfi -i testsrc2=size=128x72:rate=1/5:duration=40 X264 -g 2"),
+    ];
+    compare_all(&cluster, &sources).await;
+    turn(&cluster.path("plain.mp4"), [0, 1, -1, 0]);
+    // The edit list ends before the last frames.
+    patch(&cluster.path("plain.mp4"), b"elst", 8, &[21_000]);
+    compare(&cluster, &cluster.path("plain.mp4")).await;
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn matroska_is_divided_by_its_packets_and_by_its_cues_alone() {
+    let mut cluster = Cluster::start().await;
+    let film = "-f lavfi -i testsrc2=size=128x72:rate=24000/1001:duration=26";
+    let sources = [
+        ("aac.mkv", &*format!("{film} LONG_SOUND X264 -g 48 -c:a aac -ar 44100")),
+        ("opus.webm", "LONG_VIDEO LONG_SOUND -deadline realtime -cpu-used 8 -g 125 -c:a libopus"),
+        ("surround.mkv", &format!("LONG_VIDEO LONG_SOUND {X265} -c:a ac3 -ac 6")),
+        ("vorbis.mkv", &format!("LONG_VIDEO LONG_SOUND X264 -g 300 {INTERLACED} -c:a libvorbis")),
+    ];
+    compare_all(&cluster, &sources).await;
+    compare_all(&cluster, &[("browser.webm", "-i opus.webm -c copy -live 1")]).await;
+    cluster.settings.kafka_bytes = 0;
+    cluster.settings.scan_bytes = 0;
+    for (name, _) in sources {
+        compare(&cluster, &cluster.path(name)).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn streams_are_divided() {
+    let sources = [
+        ("late.ts", "LONG_VIDEO LONG_SOUND X264 -g 50 -c:a aac -output_ts_offset 10"),
+        ("hevc.ts", &format!("LONG_VIDEO {X265}")),
+        (
+            "dvd.mpg",
+            &format!("LONG_VIDEO LONG_SOUND -s 352x288 -c:v mpeg2video -q:v 2 -bf 2 {INTERLACED}"),
+        ),
+        ("obs.flv", "LONG_VIDEO LONG_SOUND X264 -g 50 -c:a aac"),
+    ];
+    compare_all(&Cluster::start().await, &sources).await;
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn a_file_that_cannot_be_read_from_the_middle_gets_one_task() {
+    let cluster = Cluster::start().await;
+    let sources = [
+        ("short.mp4", "PICTURES X264"),
+        ("raw.h264", "LONG_VIDEO X264"),
+        ("jumps.ts", "LONG_VIDEO -vf setpts='PTS+gte(N,300)*40/TB' -fps_mode vfr X264"),
+        ("still.mp4", "-f lavfi -i color=size=64x36:rate=5:duration=100 X264 -g 9999"),
+    ];
+    for (name, arguments) in sources {
+        let job = cluster.plan(&cluster.make(name, arguments), FILM).await.unwrap();
+        assert!(job.tasks.ranges.is_empty() && !job.tasks.has_preview, "{name}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn neighbours_notice_a_frame_that_only_claims_to_be_a_key_frame() {
+    let cluster = Cluster::start().await;
+    let clip = cluster.make(
+        "clip.mov",
+        "LONG_VIDEO -s 128x96 -c:v h263 -g 100 -sc_threshold 1000000000 -movflags +faststart",
+    );
+    patch(&clip, b"stss", 12, &[51]);
+    for order in [[0, 1], [1, 0]] {
+        let job = cluster.plan(&clip, FILM).await.unwrap();
+        cluster.run(&job, &job.tasks.ranges[order[0]]).await.unwrap();
+        let (state, reason) = cluster.run(&job, &job.tasks.ranges[order[1]]).await.unwrap_err();
+        assert!(
+            state == TaskState::Failed && reason.contains("differ in their common frame"),
+            "{reason}"
+        );
+        let (_, reason) = cluster.finish(&job, &job.tasks.ranges[3..]).await.err().unwrap();
+        assert!(reason.starts_with("assemble"), "{reason}");
+        // The fallback ignores what the ranges have left.
+        let made = cluster.finish(&job, std::slice::from_ref(&job.tasks.whole)).await.unwrap();
+        assert_eq!(packets(&made.film()).len(), 650);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn sound_that_is_far_from_its_pictures_is_not_replaced_by_silence() {
+    let mut cluster = Cluster::start().await;
+    cluster.settings.kafka_bytes = 0;
+    let long = "-f lavfi -i testsrc2=size=64x36:rate=5:duration=60 -f lavfi -i sine=d=60 \
+        X264 -g 5 -c:a aac";
+    let clip = cluster
+        .make("clip.mkv", &format!("{long} -audio_preload 20000000 -max_interleave_delta 0"));
+    let job = cluster.plan(&clip, FILM).await.unwrap();
+    let (state, reason) = cluster.finish(&job, &job.tasks.ranges).await.err().unwrap();
+    assert!(state == TaskState::Failed && reason.contains("far from its pictures"), "{reason}");
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn tasks_convert_the_bytes_from_kafka_and_do_not_trust_them() {
+    let cluster = Cluster::start().await;
+    let clip = cluster
+        .make("clip.mp4", "LONG_VIDEO LONG_SOUND -vf noise=alls=30:allf=t X264 -g 50 -crf 10");
+    let (store, job) = (&cluster.converter.store, cluster.plan(&clip, FILM).await.unwrap());
+    assert!(job.plan.blocks() > 1 && job.tasks.ranges[0].blocks == [0]);
+    let forged = cluster.plan(&clip, FILM).await.unwrap();
+    store.delete("uploads", &job.plan.key).await.unwrap();
+    let wanted = cluster.finish(&job, &job.tasks.ranges).await.unwrap();
+
+    store
+        .put("results", &keys::block(&forged.plan.job, "0"), vec![0; 1_000_000].into(), "video/mp4")
+        .await
+        .unwrap();
+    store.delete("results", &keys::block(&forged.plan.job, "1")).await.unwrap();
+    assert!(cluster.run(&forged, &forged.tasks.ranges[0]).await.unwrap().upload_bytes > 0);
+    let found = cluster
+        .finish(&forged, &Vec::from_iter(forged.tasks.ranges.iter().rev().cloned()))
+        .await
+        .unwrap();
+    assert!(fs::read(wanted.film()).unwrap() == fs::read(found.film()).unwrap());
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn what_a_task_reads_does_not_grow_with_the_video() {
+    let mut cluster = Cluster::start().await;
+    cluster.settings.kafka_bytes = 0;
+    cluster.settings.scan_bytes = 0;
+    cluster.make("part.mp4", "LONG_VIDEO LONG_SOUND X264 -g 50");
+    for ending in ["mp4", "mkv"] {
+        let mut largest = Vec::new();
+        for repeats in [9, 199] {
+            let clip = cluster.make(
+                &format!("clip.{ending}"),
+                &format!("-stream_loop {repeats} -i part.mp4 -c copy"),
+            );
+            let job = cluster.plan(&clip, FILM).await.unwrap();
+            let inputs = job.tasks.ranges.iter().map(|task| task.work.input().unwrap());
+            let bytes = inputs.map(|input| {
+                input.ranges.iter().chain([&input.header]).map(|at| at.end - at.start).sum::<u64>()
+            });
+            largest.push(bytes.max().unwrap() as f64);
+            assert_near(
+                job.plan.duration_s.unwrap(),
+                number(&probe(&clip, "packets", "-select_streams v").pop().unwrap()["pts_time"]),
+                0.5,
+                ending,
+            );
+        }
+        assert_near(largest[1], largest[0], largest[0] / 10.0, ending);
+    }
+}

@@ -1,0 +1,337 @@
+//! The arguments of ffprobe and ffmpeg. One decode feeds all renditions.
+//!
+//! All files are in the working folder. The results have the same bytes on every machine: thread
+//! counts are fixed, and they get no metadata of the source, so never its location.
+
+use std::ops::Range;
+
+use crate::filters::{self, Chain, Target};
+use crate::limits::Limits;
+use crate::plan::{SoundRange, VideoRange};
+use crate::renditions::{Audio, Renditions, Video};
+use crate::segments::{AAC_FRAME, sound_boundary};
+use crate::source::{Picture, Size, Sound, Source, Stream, Subtitles};
+use crate::stills::{Purpose, Stills};
+use crate::time::{SEGMENT_OFFSET_S, Timestamp};
+
+/// The containers that ffmpeg may read: all except playlists, which could make it open other files.
+const CONTAINERS: &str = "\
+    3dostr,4xm,aac,ac3,aiff,amr,amrnb,amrwb,apng,asf,asf_o,au,av1,avi,avr,avs,avs2,avs3,bink,\
+    bmp_pipe,c93,caf,cavsvideo,cdxl,dhav,dirac,dnxhd,dsicin,dts,dtshd,dv,dxa,ea,eac3,film_cpk,flac,\
+    flic,flv,gdv,gif,gif_pipe,gxf,h261,h263,h264,hevc,idcin,ifv,image2,ipmovie,ivf,ivr,jpeg_pipe,\
+    jv,kux,live_flv,lmlm4,loas,lxf,m4v,matroska,webm,mjpeg,mjpeg_2000,mlp,mlv,mm,moflex,mov,mp4,\
+    m4a,3gp,3g2,mj2,mp3,mpc,mpc8,mpeg,mpegts,mpegtsraw,mpegvideo,mpjpeg,mtv,mv,mvi,mxf,mxg,nc,nsv,\
+    nut,nuv,obu,ogg,oma,paf,pmp,png_pipe,pva,qcp,r3d,rl2,rm,roq,rpl,smjpeg,smk,smush,sol,swf,tak,\
+    thp,tiertexseq,tiff_pipe,tmv,truehd,tta,ty,vc1,vc1test,vividas,vivo,vmd,vob,voc,w64,wav,\
+    wc3movie,webp_pipe,wsvqa,wtv,wv,xmv,xwma,yop,yuv4mpegpipe";
+const EXACT: &str = "-map_metadata -1 -map_chapters -1 -flags +bitexact -fflags +bitexact";
+/// Keeps the time stamps as they are. Without `frag_discont` they would begin at 0.
+const FRAGMENTED: &str = "-movflags +empty_moov+default_base_moof+skip_trailer+frag_discont \
+    -frag_duration 4000000 -use_editlist 0 -avoid_negative_ts disabled -write_btrt 0";
+/// Decoders compare the limit with the size of their buffers, whose sides are rounded up.
+const PADDING_PIXELS: u64 = 1 << 20;
+/// The distance of key frames in the variants of a video that is converted as a whole.
+const KEY_FRAME_S: f64 = 5.99;
+/// Frames of AAC that are encoded before and after a range, and then dropped. With them the error
+/// at a seam is 2 dB above that of one continuous encode, without them 26 dB (measured on film
+/// sound).
+const OVERLAP: (i64, i64) = (47, 4);
+
+/// The file that a task for a range reads.
+pub const INPUT: &str = "input";
+/// The checksums of the first frame of a range, and of the first one after it.
+pub const FIRST_FRAME: &str = "first.txt";
+pub const NEXT_FRAME: &str = "next.txt";
+
+pub fn video_file(video: usize) -> String {
+    format!("video-{video}.mp4")
+}
+
+pub fn audio_file(audio: usize) -> String {
+    format!("audio-{audio}.mp4")
+}
+
+pub fn subtitles_file(track: usize) -> String {
+    format!("subtitles-{track}.vtt")
+}
+
+pub fn still_file(stills: usize, number: impl std::fmt::Display) -> String {
+    format!("still-{stills}-{number}.raw")
+}
+
+pub fn sheet_file(sheet: impl std::fmt::Display) -> String {
+    format!("sheet-{sheet}.jpg")
+}
+
+/// Lists the packets of a sound track that a task has read.
+pub fn packets_file(sound: usize) -> String {
+    format!("packets-{sound}.txt")
+}
+
+fn amr_file(sound: usize) -> String {
+    format!("sound-{sound}.amr")
+}
+
+/// No argument contains a space.
+fn words(line: &str) -> Vec<String> {
+    line.split_whitespace().map(str::to_owned).collect()
+}
+
+/// The streams of some files begin later than the 5 s after which ffmpeg stops looking for them.
+fn allow(containers: &str) -> String {
+    format!("-analyzeduration 30M -protocol_whitelist file,pipe -format_whitelist {containers}")
+}
+
+/// For ffprobe. [`crate::probe::Header`] reads what it prints.
+pub fn header(file: &str) -> Vec<String> {
+    let entries = "-show_streams -show_format -show_chapters -of json";
+    words(&format!("{} {entries} {file}", allow(CONTAINERS)))
+}
+
+/// For ffprobe. [`crate::probe::Packets`] reads what it prints.
+pub fn packets(file: &str) -> Vec<String> {
+    let entries = "-show_entries packet=stream_index,pts,dts,duration,pos,flags -of csv=p=0";
+    words(&format!("{} {entries} {file}", allow(CONTAINERS)))
+}
+
+/// The size of a frame, from a line that ffmpeg logs during a conversion.
+pub fn logged_size(line: &str) -> Option<Size> {
+    let (_, rest) = line.strip_prefix("[Parsed_showinfo")?.split_once(" s:")?;
+    let (width, height) = rest.split(' ').next()?.split_once('x')?;
+    Some(Size { width: width.parse().ok()?, height: height.parse().ok()? })
+}
+
+/// Builds the commands of one job.
+pub struct Commands<'a> {
+    pub source: &'a Source,
+    pub renditions: &'a Renditions,
+    pub limits: &'a Limits,
+}
+
+/// A chain of filters that begins with the decoded frames, and the options of its output.
+struct Branch(Chain, String);
+
+impl Commands<'_> {
+    /// Must run before [`Self::whole`], if there is one. See [`Sound::is_amr`].
+    pub fn extract_amr(&self, file: &str) -> Option<Vec<String>> {
+        let copy = |(number, sound): (usize, &Sound)| {
+            format!(" -map 0:{} -c copy {}", sound.stream.index, amr_file(number))
+        };
+        let outputs: String = self.amr_sounds().map(copy).collect();
+        let input = format!("{} -i {file}", allow(&self.source.container));
+        (!outputs.is_empty()).then(|| words(&(input + &outputs)))
+    }
+
+    fn amr_sounds(&self) -> impl Iterator<Item = (usize, &Sound)> {
+        self.source.sounds.iter().enumerate().filter(|(_, sound)| sound.is_amr())
+    }
+
+    /// All renditions of a whole file. ffmpeg places them on the timeline by its own rules.
+    pub fn whole(&self, file: &str) -> Vec<String> {
+        let Self { source, renditions, .. } = *self;
+        let raw = source.picture.iter().filter(|picture| !picture.timing.has_stamps);
+        let rate: String = raw.map(|picture| format!("-r {}", picture.timing.rate)).collect();
+        let mut line = format!("{} {rate} -i {file}", self.input_options());
+        line.extend(self.amr_sounds().map(|(number, _)| format!(" -i {}", amr_file(number))));
+        if let Some(picture) = &source.picture {
+            let shift = picture.stream.time_base.at(0);
+            let branches = self.branches(picture, shift, None);
+            line += &graph(picture, &picture.stream.index.to_string(), Vec::new(), branches);
+        }
+        for (number, audio) in renditions.audios.iter().enumerate() {
+            let sound = &source.sounds[audio.sound];
+            let stream = match self.amr_sounds().position(|(other, _)| other == audio.sound) {
+                Some(input) => format!("{}:0", input + 1),
+                None => format!("0:{}", sound.stream.index),
+            };
+            line += &aac(&stream, &filters::whole_sound(sound), audio, number);
+        }
+        line += &self.subtitles(|stream| Some(stream.index.to_string()));
+        words(&line)
+    }
+
+    /// The videos and stills of a range, and the checksums that its neighbours compare.
+    pub fn video_range(&self, picture: &Picture, range: &VideoRange) -> Vec<String> {
+        let Some(stream) = range.input.stream(&picture.stream) else { return Vec::new() };
+        let Range { start, end } = range.input_ticks(stream.shift);
+        let checksum = |ticks: Range<i64>, file| {
+            let chain =
+                [vec![filters::trim(ticks)], filters::timed(picture, stream.shift)].concat();
+            let clock = picture.timing.timescale();
+            let options = "-frames:v 1 -fps_mode passthrough -noautoscale -f framecrc";
+            Branch(chain, format!("-enc_time_base 1:{clock} {options} {file}"))
+        };
+        let mut branches = self.branches(picture, stream.shift, Some(range));
+        branches.push(checksum(start..end, FIRST_FRAME));
+        if !range.is_last {
+            branches.push(checksum(end..i64::MAX / 2, NEXT_FRAME));
+        }
+        let graph = graph(picture, &stream.specifier, vec![filters::trim(start..end)], branches);
+        // Each core has a task of its own, so more threads would only cost memory.
+        words(&format!("-filter_complex_threads 1 -threads 1 {}{graph}", self.range_input()))
+    }
+
+    /// The audios and subtitles of a range.
+    pub fn sound_range(&self, range: &SoundRange) -> Vec<String> {
+        let mut line = self.range_input();
+        for (number, audio) in self.renditions.audios.iter().enumerate() {
+            let sound = &self.source.sounds[audio.sound];
+            let Some(stream) = range.input.stream(&sound.stream) else { continue };
+            let start = sound_boundary(sound, range.segments.start) - OVERLAP.0 * AAC_FRAME;
+            let end = sound_boundary(sound, range.segments.end) + OVERLAP.1 * AAC_FRAME;
+            let end = (!range.has_end_of(sound)).then_some(end);
+            let chain = filters::sound_range(sound, stream.shift, start.max(0), end);
+            line += &aac(&format!("0:{}", stream.specifier), &chain, audio, number);
+        }
+        for (number, sound) in self.source.sounds.iter().enumerate() {
+            if let Some(stream) =
+                range.input.stream(&sound.stream).filter(|_| range.input.is_estimated)
+            {
+                let (stream, file) = (&stream.specifier, packets_file(number));
+                line += &format!(" -map 0:{stream} -c copy -f framecrc {file}");
+            }
+        }
+        let specifier = |stream: &Stream| Some(range.input.stream(stream)?.specifier.clone());
+        words(&(line + &self.subtitles(specifier)))
+    }
+
+    fn input_options(&self) -> String {
+        let pixels = self.limits.pixels.saturating_add(PADDING_PIXELS).min(i32::MAX as u64);
+        let of_picture = self.source.picture.as_ref().map(|picture| {
+            // When ffmpeg 7 builds its filters anew for another size, it loses a few frames. Only
+            // the filters that turn or deinterlace need that.
+            let rebuilds = u8::from(picture.is_turned || picture.may_be_interlaced);
+            format!("-max_pixels {pixels} -reinit_filter:v {rebuilds}")
+        });
+        format!("{} {}", of_picture.unwrap_or_default(), allow(&self.source.container))
+    }
+
+    fn range_input(&self) -> String {
+        let container = self.source.container.split(',').next().unwrap_or_default();
+        format!("-copyts {} -f {container} -i {INPUT}", self.input_options())
+    }
+
+    /// The videos and stills of a range, or of everything.
+    fn branches(
+        &self,
+        picture: &Picture,
+        shift: Timestamp,
+        range: Option<&VideoRange>,
+    ) -> Vec<Branch> {
+        let (span, clock) =
+            (range.map_or(f64::MIN..f64::MAX, VideoRange::span), picture.timing.clock());
+        let mut branches = Vec::new();
+        for (number, video) in self.renditions.videos.iter().enumerate() {
+            if !video.overlaps(&span) {
+                continue;
+            }
+            let mut chain =
+                Vec::from_iter(range.map(|range| filters::trim(range.input_ticks(shift))));
+            chain.extend(filters::timed(picture, shift));
+            let excerpt = video.excerpt.iter().map(|at| clock.ticks(at.start)..clock.ticks(at.end));
+            chain.extend(excerpt.map(filters::trim));
+            chain.extend(filters::shown(picture, video.size, Target::Video(video.settings.effect)));
+            let options = h264(picture, video, range.is_some());
+            branches.push(Branch(chain, format!("{options} {}", mp4(&video_file(number)))));
+        }
+        for (number, stills) in self.renditions.stills.iter().enumerate() {
+            let numbers = stills.between(&span);
+            if numbers.is_empty() {
+                continue;
+            }
+            let options = format!(
+                "-frames:v {} -fps_mode passthrough -c:v rawvideo -f image2 -frame_pts 1 {}",
+                numbers.end - numbers.start,
+                still_file(number, "%d")
+            );
+            branches.push(Branch(filters::sampled(picture, shift, stills, &numbers), options));
+        }
+        branches
+    }
+
+    fn subtitles(&self, specifier: impl Fn(&Stream) -> Option<String>) -> String {
+        let tracks = self.source.subtitles.iter().filter(|_| self.renditions.has_subtitles());
+        let output = |(number, track): (usize, &Subtitles)| {
+            let (stream, file) = (specifier(&track.stream)?, subtitles_file(number));
+            Some(format!(" -map 0:{stream} -c:s webvtt -f webvtt {file}"))
+        };
+        tracks.enumerate().filter_map(output).collect()
+    }
+}
+
+/// The filter graph and the outputs of these branches. The first output gets each frame that passes
+/// `counted`: ffmpeg reports its progress by that output, and logs the size of its frames.
+fn graph(picture: &Picture, stream: &str, mut counted: Chain, mut branches: Vec<Branch>) -> String {
+    if branches.is_empty() {
+        return String::new();
+    }
+    counted.push("showinfo=checksum=0".to_owned());
+    let clock = picture.timing.timescale();
+    let options = format!("-fps_mode vfr -enc_time_base 1:{clock} -noautoscale -f null -");
+    branches.insert(0, Branch(counted, options));
+    let mut common = filters::decoded(picture);
+    common.push(format!("split={}", branches.len()));
+    let mut graph = format!("[0:{stream}]{}", common.join(","));
+    graph.extend((0..branches.len()).map(|number| format!("[in{number}]")));
+    let mut outputs = String::new();
+    for (number, Branch(chain, options)) in branches.iter().enumerate() {
+        graph += &format!(";[in{number}]{}[out{number}]", chain.join(","));
+        outputs += &format!(" -map [out{number}] {options}");
+    }
+    format!(" -filter_complex {graph}{outputs}")
+}
+
+fn h264(picture: &Picture, video: &Video, is_range: bool) -> String {
+    let (timing, settings) = (&picture.timing, &video.settings);
+    let rate = timing.encoder_rate();
+    // With `stitchable`, all ranges have the same parameter sets.
+    let mut parameters = format!("stitchable=1:fps={}/{}", rate.numer(), rate.denom());
+    let mut options = format!("-c:v libx264 -preset {} -crf {}", settings.preset, settings.crf);
+    if timing.is_constant {
+        parameters += ":force-cfr=1";
+    }
+    if is_range || video.max_kbps.is_some() {
+        parameters += ":keyint=infinite";
+    }
+    if let Some(kbps) = video.max_kbps {
+        parameters += &format!(":scenecut=0:vbv-maxrate={kbps}:vbv-bufsize={kbps}");
+        if !is_range {
+            let is_due = format!("if(isnan(prev_forced_t),1,gte(t,prev_forced_t+{KEY_FRAME_S}))");
+            options += &format!(" -force_key_frames expr:{is_due}");
+        }
+    }
+    if !timing.allows_b_frames() {
+        options += " -bf 0";
+    }
+    // With a limit of the bit rate, the bytes of several threads depend on their speed.
+    let threads = if is_range || video.max_kbps.is_some() { 1 } else { settings.threads };
+    let clock = timing.timescale();
+    format!(
+        "{options} -threads:v {threads} -x264-params {parameters} -fps_mode vfr \
+         -enc_time_base 1:{clock} -video_track_timescale {clock}"
+    )
+}
+
+fn aac(stream: &str, chain: &Chain, audio: &Audio, number: usize) -> String {
+    let (chain, kbps, output) =
+        (chain.join(","), audio.settings.bitrate_kbps, mp4(&audio_file(number)));
+    format!(" -map {stream} -af {chain} -c:a aac -b:a {kbps}k -threads:a 1 {output}")
+}
+
+fn mp4(file: &str) -> String {
+    format!("{EXACT} {FRAGMENTED} -output_ts_offset {SEGMENT_OFFSET_S} -f mp4 {file}")
+}
+
+/// JPEG sheets from the raw pictures in [`INPUT`]. A poster has only the chosen one.
+pub fn sheets(stills: &Stills) -> Vec<String> {
+    let Stills { size: Size { width, height }, columns, rows, .. } = stills;
+    // The cues of thumbnails assume no border.
+    let border = if stills.purpose == Purpose::ContactSheet { 4 } else { 0 };
+    let tile = format!("tile={columns}x{rows}:padding={border}:margin={border}");
+    let tile = if columns * rows > 1 { &tile } else { "null" };
+    words(&format!(
+        "-f rawvideo -pix_fmt yuvj420p -video_size {width}x{height} -i {INPUT} -vf setsar=1,{tile} \
+         -c:v mjpeg -q:v 3 -threads:v 1 {EXACT} -f image2 -start_number 0 {}",
+        sheet_file("%d")
+    ))
+}

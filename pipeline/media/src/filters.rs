@@ -1,0 +1,199 @@
+//! ffmpeg's filters for time stamps, size and colours, and for sound.
+//!
+//! When the size of the frames changes, ffmpeg may build its filters anew. So no filter for
+//! pictures may depend on the frames before.
+
+use std::ops::Range;
+
+use crate::probe::ROUNDING_S;
+use crate::recipe::Effect;
+use crate::source::{Matrix, Picture, Size, Sound, Transfer};
+use crate::stills::Stills;
+use crate::time::Timestamp;
+
+/// Reference white of HDR in cd/m² (ITU-R BT.2408). It becomes the white of SDR.
+const WHITE: u32 = 203;
+const SCALER: &str = "flags=bicubic+accurate_rnd+full_chroma_int+bitexact";
+/// A frame whose shape differs by less than this share is scaled without bars.
+const SAME_SHAPE: f64 = 0.02;
+/// Gaps and overlaps of sound below this are ignored.
+const RESAMPLE: &str = "async=1:min_hard_comp=0.03";
+
+/// Filters in the order in which they are applied.
+pub type Chain = Vec<String>;
+
+/// The frames as all outputs get them. ffmpeg itself rotates and mirrors them before.
+pub fn decoded(picture: &Picture) -> Chain {
+    if !picture.may_be_interlaced {
+        return Vec::new();
+    }
+    // bwdif halves the time base.
+    let (bwdif, base) = ("bwdif=mode=send_frame:deint=interlaced", picture.stream.time_base.0);
+    let restore = picture.timing.has_stamps.then(|| format!("settb={base}"));
+    [bwdif.to_owned()].into_iter().chain(restore).collect()
+}
+
+/// From the input's time stamps to the timeline, in ticks of the result's clock. At a constant rate
+/// it undoes the rounding of containers that count milliseconds.
+pub fn timed(picture: &Picture, shift: Timestamp) -> Chain {
+    let (timing, clock) = (&picture.timing, picture.timing.clock());
+    let mut chain = vec![format!("setpts=PTS+{}", shift.ticks), format!("settb={}", clock.0)];
+    if timing.is_constant {
+        let (start, rounding) = (clock.ticks(timing.start_s), clock.ticks(ROUNDING_S));
+        let step = format!("({}/({}))", timing.timescale(), timing.rate);
+        let place = format!("{start}+round(round((PTS-{start})/{step})*{step})");
+        chain.push(format!("setpts='if(lte(abs({place}-PTS),{rounding}),{place},PTS)'"));
+    }
+    chain
+}
+
+/// Keeps the frames with these time stamps.
+pub fn trim(ticks: Range<i64>) -> String {
+    format!("trim=start_pts={}:end_pts={}", ticks.start, ticks.end)
+}
+
+/// What a picture becomes.
+#[derive(Clone, Copy)]
+pub enum Target {
+    Video(Effect),
+    /// A JPEG: BT.601 with full range, square pixels.
+    Still,
+}
+
+/// Size, colours and effect. All kinds of outputs use them, so that they look the same.
+pub fn shown(picture: &Picture, size: Size, target: Target) -> Chain {
+    let is_still = matches!(target, Target::Still);
+    let matrix = if is_still { Matrix::Smpte170m } else { Matrix::assumed(size) };
+    let Size { width, height } = size;
+    // A frame of another shape than the first ones gets bars.
+    let relative = format!("(dar/{:.6})", picture.shape());
+    let scale = format!(
+        "scale=w='if(lt({relative},1-{SAME_SHAPE}),2*ceil({width}*{relative}/2),{width})'\
+         :h='if(gt({relative},1+{SAME_SHAPE}),2*ceil({height}/{relative}/2),{height})'\
+         :eval=frame:{SCALER}"
+    );
+    let mut chain = convert_colours(picture, scale, matrix, is_still);
+    // Directly after `scale`, because `zscale` would stretch the frame to its first size.
+    chain.insert(1, format!("pad={width}:{height}:-1:-1:eval=frame"));
+    chain.push(format!("format={}", if is_still { "yuvj420p" } else { "yuv420p" }));
+    let pixel_aspect = if is_still { 1.0 } else { picture.pixel_aspect_at(size) };
+    chain.push(format!("setsar={pixel_aspect:.12}:max=4096"));
+    let Target::Video(effect) = target else { return chain };
+    chain.extend(match effect {
+        Effect::None => None,
+        Effect::Grayscale => Some("lutyuv=u=128:v=128".to_owned()),
+        Effect::Edges => Some("edgedetect=low=0.08:high=0.2,format=yuv420p".to_owned()),
+    });
+    // Encoder and file take their colour tags from the frames.
+    let primaries = picture.colours.primaries.replace("bt2020", "bt709");
+    let [matrix, ..] = matrix.names();
+    chain.push(format!(
+        "setparams=range=tv:colorspace={matrix}:color_trc=bt709:color_primaries={primaries}"
+    ));
+    chain
+}
+
+/// `scale`, then what leads to this matrix, and to full or limited range.
+fn convert_colours(picture: &Picture, scale: String, matrix: Matrix, to_full: bool) -> Chain {
+    let colours = &picture.colours;
+    let ([_, from_scale, from_zscale], [_, to_scale, to_zscale]) =
+        (colours.matrix.names(), matrix.names());
+    let scale_range = |is_full| if is_full { "pc" } else { "tv" };
+    let zscale_range = |is_full| if is_full { "full" } else { "limited" };
+    let (from_range, to_range) = (zscale_range(colours.is_full_range), zscale_range(to_full));
+    if colours.transfer != Transfer::Sdr || colours.primaries == "bt2020" {
+        let (curve, tone) = match colours.transfer {
+            Transfer::Sdr => ("709", ""),
+            Transfer::Pq => ("smpte2084", ",tonemap=mobius:desat=0"),
+            Transfer::Hlg => ("arib-std-b67", ",tonemap=mobius:desat=0"),
+        };
+        let input = format!("min={from_zscale}:tin={curve}:pin=2020:rin={from_range}");
+        vec![
+            scale,
+            format!("zscale={input}:t=linear:p=709:npl={WHITE},format=gbrpf32le{tone}"),
+            format!("zscale=t=709:p=709:m={to_zscale}:r={to_range}"),
+        ]
+    } else if colours.is_rgb {
+        vec![format!("{scale}:out_color_matrix={to_scale}:out_range={}", scale_range(to_full))]
+    } else if colours.matrix == matrix && colours.is_full_range == to_full {
+        vec![scale]
+    } else if to_full {
+        let from_range = scale_range(colours.is_full_range);
+        let matrices = format!("in_color_matrix={from_scale}:out_color_matrix={to_scale}");
+        vec![format!("{scale}:{matrices}:in_range={from_range}:out_range=pc")]
+    } else {
+        // ffmpeg's own scaler would need four times the processor time, because it converts through
+        // RGB.
+        let zscale = format!("zscale=min={from_zscale}:m={to_zscale}:rin={from_range}:r=limited");
+        vec![scale, "format=yuv420p|yuvj420p".to_owned(), zscale]
+    }
+}
+
+/// The frames that are shown at the times of these stills. The time stamp of each is its number.
+pub fn sampled(
+    picture: &Picture,
+    shift: Timestamp,
+    stills: &Stills,
+    numbers: &Range<u64>,
+) -> Chain {
+    let first = picture.timing.clock().ticks(stills.first_ms as f64 / 1000.0);
+    // Repeats the last frame until its end. Otherwise stills of that time would be missing. It is
+    // first, because it needs the frame rate, which setpts removes since ffmpeg 7.
+    let lasting = format!("tpad=stop_mode=clone:stop_duration={:.6}", picture.timing.last_frame_s);
+    let pick = [
+        format!("setpts=PTS-{first}"),
+        format!("fps=fps=1000/{}:round=up", stills.step_ms),
+        trim(numbers.start.cast_signed()..numbers.end.cast_signed()),
+    ];
+    [vec![lasting], timed(picture, shift), pick.into(), shown(picture, stills.size, Target::Still)]
+        .concat()
+}
+
+/// The sum of all channels of a loud film exceeds full scale.
+fn downmix(sound: &Sound) -> Option<String> {
+    let filters =
+        "aformat=sample_fmts=fltp:channel_layouts=stereo,alimiter=limit=0.95:level=0:latency=1";
+    (sound.channels > 2).then(|| filters.to_owned())
+}
+
+/// All of a sound track. Silence fills gaps, so that sound and picture stay in sync.
+pub fn whole_sound(sound: &Sound) -> Chain {
+    let resample = format!("aresample={}:{RESAMPLE}", sound.output_rate());
+    [resample].into_iter().chain(downmix(sound)).collect()
+}
+
+/// Exactly the samples of the result from `start` to `end`, or to the end of the track.
+pub fn sound_range(sound: &Sound, shift: Timestamp, start: i64, end: Option<i64>) -> Chain {
+    let rate = i64::from(sound.output_rate());
+    let mut chain = vec![format!("asetpts=PTS+round({:.9}/TB)", shift.seconds())];
+    if sound.stream.time_base.seconds(1) * f64::from(sound.sample_rate) > 2.0 {
+        chain.push(undo_rounding(sound));
+    }
+    // At a whole second the samples of both rates coincide, so all ranges resample alike.
+    let second = start / rate;
+    let until = end.map(|end| format!(":end={}", end / rate + 2)).unwrap_or_default();
+    chain.push(format!("atrim=start={:.6}{until}", sound.start_s.max(second as f64)));
+    let first = second * i64::from(sound.sample_rate);
+    chain.push(format!("aresample={rate}:{RESAMPLE}:min_comp=0:first_pts={first}"));
+    chain.extend(downmix(sound));
+    chain.push(match end {
+        Some(end) => format!("apad,atrim=start_pts={start}:end_pts={end}"),
+        None => format!("atrim=start_pts={start}"),
+    });
+    chain
+}
+
+/// Matroska and FLV round the time of a frame to milliseconds, which would shift each range against
+/// its neighbours. Frames of continuous sound end at multiples of their length.
+fn undo_rounding(sound: &Sound) -> String {
+    // These decoders shorten their first frame, or have frames of several lengths.
+    let step = match sound.codec.as_str() {
+        "opus" => "480",
+        "mp3" => "576",
+        "vorbis" => "64",
+        _ => "NB_SAMPLES",
+    };
+    let start = (sound.start_s * f64::from(sound.sample_rate)).round();
+    let place = format!("{start}+round((PTS+NB_SAMPLES-({start}))/{step})*{step}-NB_SAMPLES");
+    format!("asetpts='if(lte(abs({place}-PTS),{}/TB),{place},PTS)'", 2.0 * ROUNDING_S)
+}

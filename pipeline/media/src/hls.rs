@@ -1,0 +1,334 @@
+//! Playlists of HTTP Live Streaming (RFC 8216): those of a result, and those of the preview.
+
+use m3u8_rs::{
+    AlternativeMedia, AlternativeMediaType, ByteRange, Map, MasterPlaylist, MediaPlaylist,
+    MediaPlaylistType, MediaSegment, Playlist, Resolution, VariantStream,
+};
+
+use crate::plan::{Division, Work};
+use crate::renditions::Renditions;
+use crate::report::Rendition;
+use crate::segments::{sound_boundary, sound_segments};
+use crate::source::{Label, Size, Source};
+use crate::time::{SEGMENT_OFFSET_S, float};
+
+/// The first with `EXT-X-MAP` in ordinary playlists is 6.
+const VERSION: Option<usize> = Some(7);
+const AAC_LC: &str = "mp4a.40.2";
+/// Before any segment exists: High profile, level 4. Players take the real one from the segments.
+const ASSUMED_H264: &str = "avc1.640028";
+const ASSUMED_BITS_PER_S: u64 = 5_000_000;
+/// The master playlist of the preview.
+pub const PREVIEW: &str = "preview.m3u8";
+
+/// A rendition whose segments are in one file.
+pub(crate) struct Stream {
+    /// Of its playlist and its file, without the endings.
+    pub name: String,
+    pub initialization_bytes: u64,
+    /// Seconds and bytes of each.
+    pub segments: Vec<(f64, u64)>,
+}
+
+pub(crate) struct Variant {
+    pub stream: Stream,
+    pub size: Size,
+    /// As RFC 6381 names it.
+    pub codec: String,
+}
+
+/// All renditions of one master playlist.
+pub(crate) struct Presentation<'a> {
+    pub source: &'a Source,
+    pub variants: Vec<Variant>,
+    /// With the index of their sound in the source.
+    pub audios: Vec<(Stream, usize)>,
+    /// The name of each WebVTT file without its ending.
+    pub subtitles: Vec<(String, &'a Label)>,
+    pub duration_s: f64,
+}
+
+/// The line of a WebVTT file that relates its times to those of the segments.
+pub(crate) fn timestamp_map() -> String {
+    format!("X-TIMESTAMP-MAP=MPEGTS:{},LOCAL:00:00:00.000\n", SEGMENT_OFFSET_S * 90_000)
+}
+
+fn text(playlist: &Playlist) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    playlist.write_to(&mut bytes).expect("a vector takes all bytes");
+    bytes
+}
+
+/// No duration of a segment exceeds it when rounded (4.3.3.1).
+fn target_duration(durations_s: impl Iterator<Item = f64>) -> u64 {
+    // The playlist has fewer digits, which can round a duration up.
+    (durations_s.fold(1.0, f64::max) + 0.001).round() as u64
+}
+
+fn media_playlist(
+    kind: MediaPlaylistType,
+    target_duration: u64,
+    segments: Vec<MediaSegment>,
+) -> Vec<u8> {
+    let (playlist_type, end_list) = (Some(kind), true);
+    let playlist = MediaPlaylist {
+        version: VERSION,
+        target_duration,
+        segments,
+        playlist_type,
+        end_list,
+        ..MediaPlaylist::default()
+    };
+    text(&Playlist::MediaPlaylist(playlist))
+}
+
+fn master_playlist(variants: Vec<VariantStream>, alternatives: Vec<AlternativeMedia>) -> Vec<u8> {
+    let master = MasterPlaylist {
+        version: VERSION,
+        variants,
+        alternatives,
+        independent_segments: true,
+        ..MasterPlaylist::default()
+    };
+    text(&Playlist::MasterPlaylist(master))
+}
+
+/// The renditions of a group, each with the name of its playlist. Their names differ (4.3.4.1.1).
+fn group(kind: &AlternativeMediaType, members: &[(String, &Label)]) -> Vec<AlternativeMedia> {
+    let is_audio = *kind == AlternativeMediaType::Audio;
+    let default = if is_audio { Some(0) } else { members.iter().position(|one| one.1.is_default) };
+    let mut group = Vec::<AlternativeMedia>::new();
+    for (number, (uri, label)) in members.iter().enumerate() {
+        let known = label.known_language();
+        // RFC 5646 demands the shortest code.
+        let language = known.map(|one| one.to_639_1().unwrap_or(one.to_639_3()).to_owned());
+        let name = label.title.as_deref().or(known.map(|one| one.to_name()));
+        let mut name =
+            name.unwrap_or(if is_audio { "Sound" } else { "Subtitles" }).replace('"', "'");
+        while group.iter().any(|other| other.name == name) {
+            name += &format!(" {}", number + 1);
+        }
+        let is_like = |other: &AlternativeMedia| {
+            other.language == language && other.forced == label.is_forced
+        };
+        group.push(AlternativeMedia {
+            media_type: kind.clone(),
+            group_id: kind.to_string().to_lowercase(),
+            uri: Some(uri.clone()),
+            name,
+            default: default == Some(number),
+            autoselect: default == Some(number) || !group.iter().any(is_like),
+            forced: label.is_forced,
+            language,
+            ..AlternativeMedia::default()
+        });
+    }
+    group
+}
+
+impl Stream {
+    fn playlist(&self, target_duration: u64) -> (String, Vec<u8>) {
+        let uri = format!("{}.m4s", self.name);
+        let head = Some(ByteRange { length: self.initialization_bytes, offset: Some(0) });
+        let mut map = Some(Map { uri: uri.clone(), byte_range: head, ..Map::default() });
+        let mut offset = self.initialization_bytes;
+        let segment = |&(seconds, length): &(f64, u64)| {
+            let byte_range = Some(ByteRange { length, offset: Some(offset) });
+            offset += length;
+            MediaSegment {
+                uri: uri.clone(),
+                duration: seconds as f32,
+                byte_range,
+                map: map.take(),
+                ..MediaSegment::default()
+            }
+        };
+        let segments = self.segments.iter().map(segment).collect();
+        (
+            format!("{}.m3u8", self.name),
+            media_playlist(MediaPlaylistType::Vod, target_duration, segments),
+        )
+    }
+
+    /// Peak and average, bits per second. The peak is the highest rate of any run of segments that
+    /// lasts 0.5 to 1.5 target durations (4.1).
+    fn bit_rates(&self, target_duration: u64) -> (u64, u64) {
+        let rate =
+            |(seconds, bytes): (f64, u64)| (8.0 * bytes as f64 / seconds.max(0.001)).ceil() as u64;
+        let add = |sum: (f64, u64), segment: &(f64, u64)| (sum.0 + segment.0, sum.1 + segment.1);
+        let (shortest_s, longest_s) = (0.5 * target_duration as f64, 1.5 * target_duration as f64);
+        let runs = (0..self.segments.len()).flat_map(|first| {
+            let sums = self.segments[first..].iter().scan((0.0, 0), move |sum, segment| {
+                *sum = add(*sum, segment);
+                Some(*sum).filter(|sum| sum.0 <= longest_s)
+            });
+            sums.filter(move |sum| sum.0 >= shortest_s)
+        });
+        let average = rate(self.segments.iter().fold((0.0, 0), add));
+        (runs.map(rate).fold(average, u64::max), average)
+    }
+}
+
+impl Presentation<'_> {
+    /// The name and the content of each playlist. The master playlist gets `name`.
+    pub fn playlists(&self, name: &str) -> Vec<(String, Vec<u8>)> {
+        let streams = || {
+            self.variants.iter().map(|one| &one.stream).chain(self.audios.iter().map(|one| &one.0))
+        };
+        // All but those of subtitles must have the same (6.2.4).
+        let target =
+            target_duration(streams().flat_map(|stream| &stream.segments).map(|one| one.0));
+        let mut playlists: Vec<_> = streams().map(|stream| stream.playlist(target)).collect();
+        for (name, _) in &self.subtitles {
+            let (uri, duration) = (format!("{name}.vtt"), self.duration_s as f32);
+            let segments = vec![MediaSegment { uri, duration, ..MediaSegment::default() }];
+            let target = target_duration([self.duration_s].into_iter());
+            playlists.push((
+                format!("{name}.m3u8"),
+                media_playlist(MediaPlaylistType::Vod, target, segments),
+            ));
+        }
+        playlists.push((name.to_owned(), self.master(target)));
+        playlists
+    }
+
+    fn master(&self, target: u64) -> Vec<u8> {
+        let sounds =
+            || self.audios.iter().map(|(stream, sound)| (stream, &self.source.sounds[*sound]));
+        let labelled: Vec<_> = sounds()
+            .map(|(stream, sound)| (format!("{}.m3u8", stream.name), &sound.label))
+            .collect();
+        let mut audios = group(&AlternativeMediaType::Audio, &labelled);
+        for (audio, (_, sound)) in audios.iter_mut().zip(sounds()) {
+            audio.channels = Some(sound.channels.min(2).to_string());
+        }
+        let labelled: Vec<_> =
+            self.subtitles.iter().map(|(name, label)| (format!("{name}.m3u8"), *label)).collect();
+        let subtitles = group(&AlternativeMediaType::Subtitles, &labelled);
+        let rates = sounds().map(|(stream, _)| stream.bit_rates(target));
+        let sound = rates.fold((0, 0), |most, rates| (most.0.max(rates.0), most.1.max(rates.1)));
+        let rate = self.source.picture.as_ref().map(|picture| float(picture.timing.rate));
+        let variant = |Variant { stream, size, codec }: &Variant| {
+            let (peak, average) = stream.bit_rates(target);
+            VariantStream {
+                bandwidth: peak + sound.0,
+                average_bandwidth: Some(average + sound.1),
+                frame_rate: rate.map(|rate| (rate * 1000.0).round() / 1000.0),
+                subtitles: subtitles.first().map(|first| first.group_id.clone()),
+                ..variant(format!("{}.m3u8", stream.name), *size, codec, &audios)
+            }
+        };
+        master_playlist(
+            self.variants.iter().map(variant).collect(),
+            [&audios[..], &subtitles].concat(),
+        )
+    }
+}
+
+fn variant(uri: String, size: Size, codec: &str, audios: &[AlternativeMedia]) -> VariantStream {
+    VariantStream {
+        uri,
+        bandwidth: ASSUMED_BITS_PER_S,
+        codecs: Some(if audios.is_empty() {
+            codec.to_owned()
+        } else {
+            format!("{codec},{AAC_LC}")
+        }),
+        resolution: Some(Resolution { width: size.width.into(), height: size.height.into() }),
+        audio: audios.first().map(|first| first.group_id.clone()),
+        ..VariantStream::default()
+    }
+}
+
+/// The name and the content of playlists of the pieces that these tasks will write. The page serves
+/// the part of them that exists. Empty if no output is the whole video.
+pub fn preview(
+    source: &Source,
+    renditions: &Renditions,
+    division: &Division,
+) -> Vec<(String, Vec<u8>)> {
+    let Some(((video, audios), picture)) = renditions.preview().zip(source.picture.as_ref()) else {
+        return Vec::new();
+    };
+    let all = [Rendition::Video(video)]
+        .into_iter()
+        .chain(audios.iter().map(|audio| Rendition::Audio(*audio)));
+    // For each rendition: the piece and the seconds of each segment.
+    let mut lists: Vec<(Rendition, Vec<(String, f64)>)> =
+        all.map(|one| (one, Vec::new())).collect();
+    for (rendition, list) in &mut lists {
+        for task in &division.tasks {
+            match (&task.work, *rendition) {
+                (Work::Video(range), Rendition::Video(_)) => {
+                    let end_s =
+                        range.span().end.min(picture.timing.start_s + picture.timing.duration_s);
+                    list.push((
+                        rendition.segment_piece(&task.name, range.number.into()),
+                        end_s - task.start_s,
+                    ));
+                }
+                (Work::Sound(range), Rendition::Audio(audio)) => {
+                    let sound = &source.sounds[renditions.audios[audio].sound];
+                    let count = sound_segments(sound.end_s);
+                    let start_s = |number| match number == count {
+                        true => sound.end_s,
+                        false => {
+                            sound_boundary(sound, number) as f64 / f64::from(sound.output_rate())
+                        }
+                    };
+                    let segment = |number| {
+                        (
+                            rendition.segment_piece(&task.name, number),
+                            start_s(number + 1) - start_s(number),
+                        )
+                    };
+                    list.extend((range.segments.start..range.segments.end.min(count)).map(segment));
+                }
+                _ => {}
+            }
+        }
+    }
+    let name = |rendition: Rendition| format!("preview-{}.m3u8", rendition.name());
+    let target = target_duration(lists.iter().flat_map(|(_, list)| list).map(|segment| segment.1));
+    let playlist = |(rendition, list): (Rendition, Vec<(String, f64)>)| {
+        let mut map = Some(Map { uri: rendition.initialization_piece(), ..Map::default() });
+        let segment = |(uri, seconds): (String, f64)| MediaSegment {
+            uri,
+            duration: seconds as f32,
+            map: map.take(),
+            ..MediaSegment::default()
+        };
+        (
+            name(rendition),
+            media_playlist(
+                MediaPlaylistType::Event,
+                target,
+                list.into_iter().map(segment).collect(),
+            ),
+        )
+    };
+    let label = |audio: &usize| {
+        (name(Rendition::Audio(*audio)), &source.sounds[renditions.audios[*audio].sound].label)
+    };
+    let audios = group(&AlternativeMediaType::Audio, &Vec::from_iter(audios.iter().map(label)));
+    let variant = variant(
+        name(Rendition::Video(video)),
+        renditions.videos[video].size,
+        ASSUMED_H264,
+        &audios,
+    );
+    let master = (PREVIEW.to_owned(), master_playlist(vec![variant], audios));
+    lists.into_iter().map(playlist).chain([master]).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_last_segment_does_not_decide_the_peak() {
+        let segments = vec![(8.0, 8000), (8.0, 16_000), (0.04, 4000)];
+        let stream = Stream { name: String::new(), initialization_bytes: 0, segments };
+        assert_eq!(stream.bit_rates(8), (19_901, 13_966));
+    }
+}

@@ -1,0 +1,49 @@
+//! Every decision about media. The functions start no program and open no file: `vp-convert` does
+//! that for them. `docs/video.md` explains the design.
+//!
+//! ```text
+//! ingest    probe, index ─> source ─┬─> limits
+//!                 recipe ───────────┴─> renditions ─> plan: a task for each range
+//! a task    command, with filters ─> ffmpeg ─> segments ─> report
+//! the end   reports ─> assemble, with mp4, hls, stills and text ─> the files of the result
+//! ```
+
+pub mod assemble;
+pub mod command;
+mod filters;
+pub mod hls;
+pub mod index;
+mod length;
+pub mod limits;
+mod matroska;
+pub mod mp4;
+pub mod plan;
+pub mod probe;
+pub mod recipe;
+pub mod renditions;
+pub mod report;
+pub mod segments;
+pub mod source;
+pub mod stills;
+pub mod text;
+pub mod time;
+
+pub use length::in_words;
+
+/// The video cannot be converted this way. The sentence is for the person who uploaded it.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct BadVideo(pub String);
+
+/// The error of a function that reads through [`index::ReadAt`].
+#[derive(Debug, thiserror::Error)]
+pub enum MediaError {
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+    #[error(transparent)]
+    Bad(#[from] BadVideo),
+}
+
+fn bad<T>(sentence: impl Into<String>) -> Result<T, BadVideo> {
+    Err(BadVideo(sentence.into()))
+}

@@ -1,0 +1,376 @@
+//! Divides a conversion into tasks. The division depends only on the file and the recipe, never on
+//! the cluster, so the bytes of the result are reproducible.
+
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+
+use crate::assemble::Part;
+use crate::index::{END, Entries, Index};
+use crate::limits::Limits;
+use crate::recipe::Recipe;
+use crate::renditions::Renditions;
+use crate::segments::{SOUND_SEGMENT_S, sound_segments};
+use crate::source::{Picture, Sound, Source, Stream};
+use crate::time::Timestamp;
+
+/// Up to this length, one task is faster than several.
+const SHORT_S: f64 = 15.0;
+/// The lengths that ranges of video should have. The first ones are short, so that playback begins
+/// soon. Each range costs a process and a key frame.
+const VIDEO_RANGES_S: [f64; 3] = [2.0, 4.0, 8.0];
+/// ffmpeg's default of 250 frames between key frames, at 24 frames per second.
+const LONGEST_RANGE_S: f64 = 10.45;
+/// A range that begins so long after its key frame would decode far more than it encodes.
+const LONGEST_RUN_IN_S: f64 = 60.0;
+/// The numbers of segments in ranges of sound. They are long, because each seam adds a little
+/// noise.
+const SOUND_RANGES: [u64; 4] = [1, 2, 5, 8];
+/// A slice of sound begins and ends with this much more than its range, for decoder and encoder.
+const SOUND_MARGIN_S: f64 = 3.0;
+/// Ten times what two days of video need.
+const MAX_HEADERS_BYTES: usize = 1 << 30;
+
+/// What one core does in a second, with the recipe `web` (`docs/benchmarks.md`).
+const DECODED_PIXELS_PER_S: f64 = 200e6;
+const ENCODED_PIXELS_PER_S: f64 = 50e6;
+const SOUND_SECONDS_PER_S: f64 = 35.0;
+/// For starting ffmpeg, and for the requests to S3.
+pub const TASK_OVERHEAD_S: f64 = 0.3;
+
+/// What all tasks of a job know.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Conversion {
+    pub recipe: Recipe,
+    pub limits: Limits,
+    /// `None` if the upload was not examined.
+    pub source: Option<Source>,
+}
+
+/// What a task does.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Work {
+    Video(VideoRange),
+    /// All sound tracks and subtitles.
+    Sound(SoundRange),
+    /// One ffmpeg reads the file from its beginning to its end.
+    Whole,
+    /// Writes the files of the result, or plans the parts of large ones.
+    Assemble,
+    Part(Part),
+    /// Joins the parts.
+    Complete,
+}
+
+impl Work {
+    pub fn input(&self) -> Option<&Input> {
+        match self {
+            Self::Video(VideoRange { input, .. }) | Self::Sound(SoundRange { input, .. }) => {
+                Some(input)
+            }
+            _ => None,
+        }
+    }
+}
+
+/// The slice that a task reads.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Input {
+    /// In [`Division::headers`].
+    pub header: Range<u64>,
+    /// In the source.
+    pub ranges: Vec<Range<u64>>,
+    pub(crate) streams: Vec<InputStream>,
+    /// See [`Index::is_estimated`].
+    pub(crate) is_estimated: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct InputStream {
+    /// In the source.
+    index: usize,
+    /// Selects it in the slice.
+    pub specifier: String,
+    /// From its time stamps in the slice to the timeline.
+    pub shift: Timestamp,
+}
+
+impl Input {
+    pub(crate) fn stream(&self, stream: &Stream) -> Option<&InputStream> {
+        self.streams.iter().find(|one| one.index == stream.index)
+    }
+}
+
+/// The frames from `start` to before `end`, on the timeline. They become one segment.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct VideoRange {
+    /// From 0.
+    pub number: u32,
+    pub start: Timestamp,
+    pub end: Timestamp,
+    pub is_last: bool,
+    pub input: Input,
+}
+
+impl VideoRange {
+    pub fn task_name(number: u32) -> String {
+        format!("video-{number:05}")
+    }
+
+    /// In seconds, and open at both ends of the video.
+    pub(crate) fn span(&self) -> Range<f64> {
+        let start = if self.number == 0 { f64::MIN } else { self.start.seconds() };
+        start..if self.is_last { f64::MAX } else { self.end.seconds() }
+    }
+
+    pub(crate) fn input_ticks(&self, shift: Timestamp) -> Range<i64> {
+        self.start.ticks - shift.ticks..self.end.ticks - shift.ticks
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct SoundRange {
+    /// Their numbers.
+    pub segments: Range<u64>,
+    pub input: Input,
+}
+
+impl SoundRange {
+    pub(crate) fn task_name(&self) -> String {
+        format!("sound-{:05}", self.segments.start)
+    }
+
+    pub(crate) fn has_end_of(&self, sound: &Sound) -> bool {
+        self.segments.end >= sound_segments(sound.end_s)
+    }
+}
+
+/// A task for a range.
+#[derive(Clone, Debug, PartialEq)]
+pub struct RangeTask {
+    pub name: String,
+    pub start_s: f64,
+    /// An estimate of its CPU time, without [`TASK_OVERHEAD_S`].
+    pub cost_s: f64,
+    pub work: Work,
+}
+
+/// A conversion in ranges.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Division {
+    /// Ordered by time.
+    pub tasks: Vec<RangeTask>,
+    /// The headers of all slices.
+    pub headers: Vec<u8>,
+}
+
+/// An estimate of the CPU time for all pictures, and for all sound.
+pub fn cost_s(source: &Source, renditions: &Renditions) -> (f64, f64) {
+    let has_pictures = !renditions.videos.is_empty() || !renditions.stills.is_empty();
+    let pictures = source.picture.as_ref().filter(|_| has_pictures).map_or(0.0, |picture| {
+        let encoded: u64 = renditions.videos.iter().map(|video| video.size.pixels()).sum();
+        let frame_s = picture.size.pixels() as f64 / DECODED_PIXELS_PER_S
+            + encoded as f64 / ENCODED_PIXELS_PER_S;
+        picture.timing.frames as f64 * frame_s
+    });
+    (pictures, renditions.audios.len() as f64 * source.length_s / SOUND_SECONDS_PER_S)
+}
+
+impl Division {
+    /// # Errors
+    /// Why one task must convert the whole file.
+    pub fn new(
+        source: &Source,
+        renditions: &Renditions,
+        index: &Index,
+    ) -> Result<Self, &'static str> {
+        if source.length_s <= SHORT_S {
+            return Err("it is short");
+        }
+        if !source.warnings.is_empty() || source.sounds.iter().any(Sound::is_amr) {
+            return Err("it is cut off, or has the sound of an old phone");
+        }
+        let mut division = Self::default();
+        let (pictures_s, sound_s) = cost_s(source, renditions);
+        if let Some(picture) = source.picture.as_ref().filter(|_| pictures_s > 0.0) {
+            division.add_video(
+                picture,
+                renditions,
+                index,
+                pictures_s / picture.timing.duration_s,
+            )?;
+        }
+        division.add_sound(source, renditions, index, sound_s / source.length_s)?;
+        division.tasks.sort_by(|one, other| one.start_s.total_cmp(&other.start_s));
+        Ok(division)
+    }
+
+    /// `cost`: CPU seconds for a second of video.
+    fn add_video(
+        &mut self,
+        picture: &Picture,
+        renditions: &Renditions,
+        index: &Index,
+        cost: f64,
+    ) -> Result<(), &'static str> {
+        let (stream, entries) = (picture.stream, index.entries(&picture.stream));
+        let end_s = picture.timing.start_s + picture.timing.duration_s;
+        let starts = choose_starts(picture, entries, index.is_estimated)?;
+        let ends = starts.iter().skip(1).chain([&entries.end]);
+        for (number, (&start, &end)) in (0..).zip(starts.iter().zip(ends)) {
+            // To remove the combs of a frame, the filter needs the frames before and after it.
+            let before = entries
+                .keys
+                .partition_point(|key| key.0 <= start - i64::from(picture.may_be_interlaced));
+            let first = before.checked_sub(1).map_or(0, |key| entries.keys[key].1);
+            let after = entries.shown.get(entries.shown.partition_point(|time| *time <= end));
+            let last = entries.count_until(*after.unwrap_or(&end)).max(first + 1);
+            let (start, end) = (stream.time_base.at(start), stream.time_base.at(end));
+            let is_last = number as usize + 1 == starts.len();
+            let input = self.add_input(index, &[(stream, first..last)])?;
+            let range = VideoRange { number, start, end, is_last, input };
+            let span = range.span();
+            let has_video = renditions.videos.iter().any(|video| video.overlaps(&span));
+            if has_video || renditions.stills.iter().any(|stills| !stills.between(&span).is_empty())
+            {
+                self.tasks.push(RangeTask {
+                    name: VideoRange::task_name(number),
+                    start_s: span.start.max(0.0),
+                    cost_s: cost * (span.end.min(end_s) - start.seconds()),
+                    work: Work::Video(range),
+                });
+            }
+        }
+        Ok(())
+    }
+
+    fn add_sound(
+        &mut self,
+        source: &Source,
+        renditions: &Renditions,
+        index: &Index,
+        cost: f64,
+    ) -> Result<(), &'static str> {
+        let sounds = if renditions.audios.is_empty() { &[][..] } else { &source.sounds };
+        let subtitles = if renditions.has_subtitles() { &source.subtitles[..] } else { &[] };
+        if sounds.iter().any(|sound| index.entries(&sound.stream).shown.is_empty()) {
+            return Err("a sound track is empty");
+        }
+        let count =
+            sound_segments(sounds.iter().map(|sound| sound.end_s).fold(source.length_s, f64::max));
+        let mut segments = 0..0;
+        for length in SOUND_RANGES.into_iter().chain(std::iter::repeat(SOUND_RANGES[3])) {
+            segments = segments.end..count.min(segments.end + length);
+            if segments.is_empty() {
+                break;
+            }
+            let [start_s, end_s] =
+                [segments.start, segments.end].map(|at| at as f64 * SOUND_SEGMENT_S);
+            // The packets of this range. `is_last`: up to the end of the stream.
+            let packets = |stream: &Stream, is_last: bool| {
+                let (entries, base) = (index.entries(stream), stream.time_base);
+                let end = if is_last { END } else { base.ticks(end_s + SOUND_MARGIN_S) };
+                let first = entries.count_until(base.ticks(start_s - SOUND_MARGIN_S));
+                first..entries.count_until(end.min(entries.end - 1))
+            };
+            let mut wanted = Vec::new();
+            for Sound { stream, end_s, .. } in
+                sounds.iter().filter(|one| segments.start < sound_segments(one.end_s))
+            {
+                let own = packets(stream, segments.end >= sound_segments(*end_s));
+                wanted.push((*stream, own.start.saturating_sub(1)..own.end.max(1)));
+            }
+            for stream in subtitles.iter().map(|subtitles| subtitles.stream) {
+                let mut own = packets(&stream, segments.end == count);
+                // Only a cue that begins in the range is needed, and cues say nothing about that.
+                if index.is_estimated || segments.start == 0 {
+                    own.start = own.start.saturating_sub(1);
+                }
+                wanted.extend((!own.is_empty()).then_some((stream, own)));
+            }
+            if !wanted.is_empty() {
+                let range = SoundRange {
+                    segments: segments.clone(),
+                    input: self.add_input(index, &wanted)?,
+                };
+                let cost_s = cost * (end_s - start_s);
+                self.tasks.push(RangeTask {
+                    name: range.task_name(),
+                    start_s,
+                    cost_s,
+                    work: Work::Sound(range),
+                });
+            }
+        }
+        Ok(())
+    }
+
+    fn add_input(
+        &mut self,
+        index: &Index,
+        wanted: &[(Stream, Range<usize>)],
+    ) -> Result<Input, &'static str> {
+        let (slice, places) = index.slice(wanted);
+        if !self.headers.ends_with(&slice.header) {
+            self.headers.extend(&slice.header);
+        }
+        if self.headers.len() > MAX_HEADERS_BYTES {
+            return Err("its header is too large");
+        }
+        let stream = |((stream, _), (specifier, shift)): (&(Stream, _), _)| InputStream {
+            index: stream.index,
+            specifier,
+            shift,
+        };
+        Ok(Input {
+            header: (self.headers.len() - slice.header.len()) as u64..self.headers.len() as u64,
+            ranges: slice.ranges,
+            streams: wanted.iter().zip(places).map(stream).collect(),
+            is_estimated: index.is_estimated,
+        })
+    }
+}
+
+/// The time at which each range begins. It is a key frame of the source if one is near, because
+/// otherwise two tasks decode the same frames.
+fn choose_starts(
+    picture: &Picture,
+    entries: &Entries,
+    is_estimated: bool,
+) -> Result<Vec<i64>, &'static str> {
+    let (timing, base) = (&picture.timing, picture.stream.time_base);
+    let keys: Vec<i64> = entries.keys.iter().map(|key| key.0).collect();
+    let (Some(&first_key), Some(&last_key)) = (keys.first(), keys.last()) else {
+        return Err("it has no key frame");
+    };
+    let end = base.ticks(timing.start_s + timing.duration_s).min(END);
+    // A cue is sure to be a frame. After the last one, the sound may go on without pictures.
+    let latest = if is_estimated { last_key } else { entries.shown.last().map_or(0, |last| *last) };
+    let latest = latest.min(end - base.ticks(1.0));
+    let mut starts = vec![base.ticks(timing.start_s).min(END)];
+    for length_s in VIDEO_RANGES_S.into_iter().chain(std::iter::repeat(VIDEO_RANGES_S[2])) {
+        let start = starts[starts.len() - 1];
+        let key = keys[keys.partition_point(|key| *key <= start).max(1) - 1];
+        if base.seconds(start - key) > LONGEST_RUN_IN_S {
+            return Err("its key frames are too far apart");
+        }
+        // Nothing before the first key frame can be decoded.
+        let after = |seconds: f64| start.max(first_key) + base.ticks(seconds).clamp(1, END);
+        let longest_s = LONGEST_RANGE_S.min(1.5 * length_s);
+        let first_from =
+            |list: &[i64], time| list.get(list.partition_point(|at| *at < time)).copied();
+        // A little less than the length, for time stamps that are rounded down.
+        let (shortest, wanted, longest) =
+            (after(length_s / 2.0), after(length_s - 0.01), after(longest_s));
+        let earlier_key = keys[..keys.partition_point(|key| *key < wanted)].last().copied();
+        let near_keys = [first_from(&keys, wanted), earlier_key].into_iter().flatten();
+        let frame = if is_estimated { Some(wanted) } else { first_from(&entries.shown, wanted) };
+        let mut choices = near_keys.filter(|key| (shortest..=longest).contains(key)).chain(frame);
+        match choices.find(|time| *time <= latest) {
+            Some(next) if end > longest => starts.push(next),
+            _ => break,
+        }
+    }
+    Ok(starts)
+}

@@ -1,0 +1,213 @@
+//! What a recipe needs of a source. A *rendition* is one encoding of one stream. Outputs that need
+//! the same rendition share it.
+
+use std::ops::Range;
+
+use num_rational::Rational64;
+
+use crate::recipe::{AudioSettings, Excerpt, Kind, Recipe, VideoSettings};
+use crate::source::{Picture, Size, Source};
+use crate::stills::Stills;
+use crate::time::float;
+use crate::{BadVideo, bad};
+
+/// The limit of a 1080p variant of HLS, a little above Apple's authoring specification (7,800).
+const KBPS_OF_1080P: f64 = 8000.0;
+/// A larger picture needs fewer bits for each pixel.
+const GROWTH_WITH_PIXELS: f64 = 0.8;
+/// For more than 30 frames per second.
+const HIGH_RATE_FACTOR: f64 = 1.5;
+/// So many times the pixels are worth a second conversion.
+const CLEARLY_LARGER: f64 = 1.2;
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Video {
+    pub size: Size,
+    pub settings: VideoSettings,
+    /// The part that it shows, on the timeline; else all.
+    pub excerpt: Option<Range<f64>>,
+    /// Set for a variant of HLS. All variants have their key frames at the same times.
+    pub max_kbps: Option<u32>,
+}
+
+impl Video {
+    /// Whether it shows some of this part of the timeline.
+    pub fn overlaps(&self, span: &Range<f64>) -> bool {
+        self.excerpt.as_ref().is_none_or(|own| own.start < span.end && span.start < own.end)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Audio {
+    /// Index in [`Source::sounds`].
+    pub sound: usize,
+    pub settings: AudioSettings,
+}
+
+/// An output of the recipe. The numbers are indexes in the lists of [`Renditions`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Package {
+    Mp4 {
+        video: Option<usize>,
+        audios: Vec<usize>,
+        has_subtitles: bool,
+        has_chapters: bool,
+    },
+    /// The largest video is the first.
+    Hls {
+        videos: Vec<usize>,
+        audios: Vec<usize>,
+    },
+    Sheets {
+        stills: usize,
+    },
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Renditions {
+    pub videos: Vec<Video>,
+    pub audios: Vec<Audio>,
+    pub stills: Vec<Stills>,
+    /// With the name of its output. An output is left out if the source has nothing for it.
+    pub packages: Vec<(String, Package)>,
+}
+
+/// The index of `item`, which is added if it is new.
+fn intern<T: PartialEq>(list: &mut Vec<T>, item: T) -> usize {
+    list.iter().position(|other| *other == item).unwrap_or_else(|| {
+        list.push(item);
+        list.len() - 1
+    })
+}
+
+impl Renditions {
+    /// # Errors
+    /// The source has nothing for any output.
+    pub fn new(recipe: &Recipe, source: &Source) -> Result<Self, BadVideo> {
+        let mut all = Self::default();
+        for output in &recipe.outputs {
+            let package = all.add(&output.kind, source);
+            all.packages.extend(package.map(|package| (output.name.clone(), package)));
+        }
+        match (all.packages.is_empty(), &source.picture) {
+            (true, None) => bad("The file has sound but no pictures: choose the recipe audio."),
+            (true, Some(_)) if source.sounds.is_empty() => {
+                bad("The file has pictures but no sound.")
+            }
+            _ => Ok(all),
+        }
+    }
+
+    fn add(&mut self, kind: &Kind, source: &Source) -> Option<Package> {
+        let picture = source.picture.as_ref();
+        let mut add_stills = |stills| Package::Sheets { stills: intern(&mut self.stills, stills) };
+        match kind {
+            Kind::Poster { height } => Some(add_stills(Stills::poster(picture?, *height))),
+            Kind::ContactSheet { grid } => Some(add_stills(Stills::contact_sheet(picture?, *grid))),
+            Kind::Thumbnails { every_s, grid } => {
+                Some(add_stills(Stills::thumbnails(picture?, *every_s, *grid)))
+            }
+            Kind::Audio { audio } => {
+                let audios = self.add_audios(source, Some(*audio));
+                let is_possible = !audios.is_empty();
+                let mp4 =
+                    Package::Mp4 { video: None, audios, has_subtitles: false, has_chapters: true };
+                is_possible.then_some(mp4)
+            }
+            Kind::Transcode { height, excerpt, video, audio } => {
+                let video = picture.map(|picture| Video {
+                    size: picture.fit(*height),
+                    settings: video.clone(),
+                    excerpt: excerpt.map(|excerpt| span(picture, excerpt)),
+                    max_kbps: None,
+                });
+                let video = video.map(|video| intern(&mut self.videos, video));
+                let audios = self.add_audios(source, *audio);
+                let (has_subtitles, has_chapters) = (excerpt.is_none(), excerpt.is_none());
+                let is_possible = video.is_some() || !audios.is_empty();
+                is_possible.then_some(Package::Mp4 { video, audios, has_subtitles, has_chapters })
+            }
+            Kind::Hls { heights, video, audio } => {
+                let picture = picture?;
+                let mut sizes: Vec<Size> =
+                    heights.iter().map(|at| picture.fit(Some(*at))).collect();
+                sizes.sort_by_key(|size| std::cmp::Reverse(size.pixels()));
+                sizes.dedup_by_key(|size| size.lines());
+                let variant = |size| {
+                    let max_kbps = Some(max_kbps(picture, size));
+                    let video = Video { size, settings: video.clone(), excerpt: None, max_kbps };
+                    intern(&mut self.videos, video)
+                };
+                let videos = sizes.into_iter().map(variant).collect();
+                Some(Package::Hls { videos, audios: self.add_audios(source, *audio) })
+            }
+        }
+    }
+
+    /// One for each sound track of the source, or none if the output is muted.
+    fn add_audios(&mut self, source: &Source, settings: Option<AudioSettings>) -> Vec<usize> {
+        let audios =
+            (0..source.sounds.len()).filter_map(|sound| Some(Audio { sound, settings: settings? }));
+        audios.map(|audio| intern(&mut self.audios, audio)).collect()
+    }
+
+    pub fn has_subtitles(&self) -> bool {
+        self.packages.iter().any(|(_, package)| {
+            matches!(package, Package::Mp4 { has_subtitles: true, .. } | Package::Hls { .. })
+        })
+    }
+
+    /// The video and the audios that play while the job runs. Of HLS it is the smallest size that
+    /// has at least 720 lines, if there is one.
+    pub fn preview(&self) -> Option<(usize, &[usize])> {
+        self.packages.iter().find_map(|(_, package)| match package {
+            Package::Mp4 { video: Some(video), audios, .. } => {
+                self.videos[*video].excerpt.is_none().then_some((*video, audios.as_slice()))
+            }
+            Package::Hls { videos, audios } => {
+                let is_hd = |video: &&usize| self.videos[**video].size.lines() >= 720;
+                Some((*videos.iter().rfind(is_hd).or(videos.first())?, audios.as_slice()))
+            }
+            _ => None,
+        })
+    }
+}
+
+/// The source with a picture of the size `seen`, if a conversion has met such a frame and a video
+/// would be clearly larger with it. Recorded calls begin small.
+pub fn enlarge(recipe: &Recipe, source: &Source, seen: Size) -> Option<Source> {
+    let mut larger = source.clone();
+    let picture =
+        larger.picture.as_mut().filter(|picture| seen.pixels() > picture.size.pixels())?;
+    if picture.pixel_aspect != 1.into() {
+        // Television changes the width of the pixels, and keeps the shape.
+        let shape = |size: Size| Rational64::new(size.width.into(), size.height.into());
+        picture.pixel_aspect *= shape(picture.size) / shape(seen);
+    }
+    picture.size = seen;
+    let pixels = |source| {
+        Some(
+            Renditions::new(recipe, source)
+                .ok()?
+                .videos
+                .iter()
+                .map(|one| one.size.pixels())
+                .sum::<u64>(),
+        )
+    };
+    (pixels(&larger)? as f64 > pixels(source)? as f64 * CLEARLY_LARGER).then_some(larger)
+}
+
+fn span(picture: &Picture, excerpt: Excerpt) -> Range<f64> {
+    let (length_s, seconds) = (picture.timing.duration_s, f64::from(excerpt.seconds));
+    let start_s =
+        (length_s * f64::from(excerpt.start_percent) / 100.0).min(length_s - seconds).max(0.0);
+    picture.timing.start_s + start_s..picture.timing.start_s + length_s.min(start_s + seconds)
+}
+
+fn max_kbps(picture: &Picture, size: Size) -> u32 {
+    let factor = if float(picture.timing.rate) > 31.0 { HIGH_RATE_FACTOR } else { 1.0 };
+    let share = (size.pixels() as f64 / (1920.0 * 1080.0)).powf(GROWTH_WITH_PIXELS);
+    // Rounded coarsely, so that the last digit of `powf` changes no byte.
+    (KBPS_OF_1080P * share * factor / 50.0).round().max(4.0) as u32 * 50
+}

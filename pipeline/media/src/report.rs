@@ -1,0 +1,416 @@
+//! What a task has made. It reads ffmpeg's files, checks them, and names the *pieces* to store.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+
+use crate::command;
+use crate::index::ReadAt;
+use crate::mp4::write::{self, Content};
+use crate::mp4::{Movie, Sample};
+use crate::plan::{SoundRange, VideoRange};
+use crate::renditions::Renditions;
+use crate::segments::{self, Ends, SOUND_SEGMENT_S};
+use crate::source::{Label, Picture, Sound, Source};
+use crate::text::{self, Cue};
+use crate::time::{SEGMENT_OFFSET_S, TimeBase, parse_ratio};
+use crate::{BadVideo, MediaError, bad};
+
+/// Far more than the subtitles of any film.
+const MAX_TEXT_BYTES: u64 = 64 << 20;
+/// The name of the task that converts the whole file.
+pub const WHOLE: &str = "whole";
+
+/// The working folder of ffmpeg.
+pub trait Folder {
+    /// `None` if the file does not exist.
+    ///
+    /// # Errors
+    /// It cannot be opened.
+    fn open(&self, name: &str) -> io::Result<Option<Box<dyn ReadAt>>>;
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Rendition {
+    Video(usize),
+    Audio(usize),
+}
+
+impl Rendition {
+    pub(crate) fn name(self) -> String {
+        match self {
+            Self::Video(number) => format!("v{number}"),
+            Self::Audio(number) => format!("a{number}"),
+        }
+    }
+
+    pub(crate) fn initialization_piece(self) -> String {
+        format!("{}.mp4", self.name())
+    }
+
+    pub(crate) fn segment_piece(self, task: &str, number: u64) -> String {
+        format!("{task}-{}-{number}.m4s", self.name())
+    }
+
+    /// Its track without samples. `None` if the source has no such stream.
+    pub(crate) fn track<'a>(
+        self,
+        source: &'a Source,
+        all: &Renditions,
+        description: &[u8],
+    ) -> Option<write::Track<'a>> {
+        let (content, label, timescale) = match self {
+            Self::Video(number) => {
+                let (picture, label) =
+                    (source.picture.as_ref()?, Label { is_default: true, ..Label::default() });
+                (
+                    Content::Video(picture, all.videos[number].size),
+                    label,
+                    picture.timing.timescale(),
+                )
+            }
+            Self::Audio(number) => {
+                let (sound, is_default) =
+                    (&source.sounds[all.audios[number].sound], all.audios[number].sound == 0);
+                (Content::Audio, Label { is_default, ..sound.label.clone() }, sound.output_rate())
+            }
+        };
+        Some(write::Track {
+            content,
+            label,
+            timescale,
+            description: description.to_vec(),
+            samples: Vec::new(),
+        })
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Report {
+    /// Only of the task for the whole file, which examines it anew.
+    pub source: Option<Source>,
+    /// Only of a range of video.
+    pub seams: Option<Seams>,
+    pub encoded: Vec<Encoded>,
+    pub stills: Vec<Still>,
+    /// By the number of their track.
+    pub cues: BTreeMap<usize, Vec<Cue>>,
+}
+
+/// The decoded frames at both ends of a range. Each task also decodes the first frame of the next
+/// range. If the two differ, a decoder has begun at a frame that only claims to be a key frame.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Seams {
+    pub number: u32,
+    first: Frame,
+    next: Option<Frame>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Frame {
+    pts: i64,
+    checksum: String,
+}
+
+impl Seams {
+    /// # Errors
+    /// `later` is of the next range, and begins with another frame than the one after this range.
+    pub fn check(&self, later: &Self) -> Result<(), BadVideo> {
+        match later.number == self.number + 1 && self.next.as_ref() != Some(&later.first) {
+            true => bad(format!(
+                "Ranges {} and {} differ in their common frame.",
+                self.number, later.number
+            )),
+            false => Ok(()),
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Encoded {
+    pub rendition: Rendition,
+    /// The content of the box `stsd`.
+    pub description: Vec<u8>,
+    pub segments: Vec<Segment>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Segment {
+    pub piece: String,
+    /// Before its samples.
+    pub header_bytes: u64,
+    /// Of its first sample, on the timeline.
+    pub dts: i64,
+    /// Size, duration, offset and `is_key` of each. A tuple, because there are millions.
+    samples: Vec<(u32, u32, i32, bool)>,
+}
+
+impl Segment {
+    /// With their positions in the piece.
+    pub fn samples(&self) -> impl Iterator<Item = Sample> {
+        self.samples.iter().scan(
+            (self.header_bytes, self.dts),
+            |next, &(size, duration, offset, is_key)| {
+                let (position, dts) = *next;
+                *next = (position + u64::from(size), dts + i64::from(duration));
+                Some(Sample { position, size, dts, duration, offset, is_key })
+            },
+        )
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.header_bytes + self.samples().map(|sample| u64::from(sample.size)).sum::<u64>()
+    }
+
+    pub fn duration(&self) -> i64 {
+        self.samples().map(|sample| i64::from(sample.duration)).sum()
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Still {
+    /// Index in [`Renditions::stills`].
+    pub stills: usize,
+    pub number: u64,
+    pub piece: String,
+}
+
+/// An object to store: `header`, then these bytes of a file in the folder.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Piece {
+    pub name: String,
+    pub header: Vec<u8>,
+    pub file: String,
+    pub ranges: Vec<Range<u64>>,
+}
+
+/// Collects the results of one run of ffmpeg. All methods fail if they are wrong or unreadable.
+pub struct Collector<'a> {
+    source: &'a Source,
+    renditions: &'a Renditions,
+    folder: &'a dyn Folder,
+    task: String,
+    report: Report,
+    pieces: Vec<Piece>,
+}
+
+type Collected = Result<(Report, Vec<Piece>), MediaError>;
+
+impl<'a> Collector<'a> {
+    pub fn new(
+        source: &'a Source,
+        renditions: &'a Renditions,
+        folder: &'a dyn Folder,
+        task: &str,
+    ) -> Self {
+        Self {
+            source,
+            renditions,
+            folder,
+            task: task.to_owned(),
+            report: Report::default(),
+            pieces: Vec::new(),
+        }
+    }
+
+    pub fn whole(mut self) -> Collected {
+        if let Some(picture) = &self.source.picture {
+            self.add_pictures(picture, None, None)?;
+        }
+        for (number, audio) in self.renditions.audios.iter().enumerate() {
+            let (description, samples) = self.read_track(Rendition::Audio(number))?;
+            let segments = segments::of_whole_sound(&self.source.sounds[audio.sound], &samples);
+            self.add_segments(Rendition::Audio(number), description, &segments, 0);
+        }
+        for number in 0..self.source.subtitles.len() {
+            self.add_cues(number, 0.0)?;
+        }
+        Ok((Report { source: Some(self.source.clone()), ..self.report }, self.pieces))
+    }
+
+    pub fn video_range(mut self, picture: &Picture, range: &VideoRange) -> Collected {
+        let [first, next] =
+            [command::FIRST_FRAME, command::NEXT_FRAME].map(|name| self.read_frames(name));
+        let (first, next) = (first?.0.into_iter().next(), next?.0.into_iter().next());
+        let Some(first) = first.filter(|_| next.is_some() != range.is_last) else {
+            return Ok(bad(format!("Range {} lacks its first or last frames.", range.number))?);
+        };
+        self.add_pictures(picture, Some(range), next.as_ref().map(|frame| frame.pts))?;
+        let seams = Some(Seams { number: range.number, first, next });
+        Ok((Report { seams, ..self.report }, self.pieces))
+    }
+
+    pub fn sound_range(mut self, range: &SoundRange) -> Collected {
+        for (number, audio) in self.renditions.audios.iter().enumerate() {
+            let sound = &self.source.sounds[audio.sound];
+            let Some(stream) = range.input.stream(&sound.stream) else { continue };
+            if range.input.is_estimated {
+                self.check_slice(range, audio.sound, sound, stream.shift.seconds())?;
+            }
+            let (description, samples) = self.read_track(Rendition::Audio(number))?;
+            let segments = segments::of_sound_range(sound, &samples, range.segments.clone())?;
+            self.add_segments(
+                Rendition::Audio(number),
+                description,
+                &segments,
+                range.segments.start,
+            );
+        }
+        for (number, subtitles) in self.source.subtitles.iter().enumerate() {
+            if let Some(stream) = range.input.stream(&subtitles.stream) {
+                self.add_cues(number, stream.shift.seconds())?;
+            }
+        }
+        Ok((self.report, self.pieces))
+    }
+
+    /// In a badly interleaved file, sound is far from the pictures of its time. Then the slice
+    /// lacks it, and the encoder would get silence.
+    fn check_slice(
+        &self,
+        range: &SoundRange,
+        number: usize,
+        sound: &Sound,
+        shift_s: f64,
+    ) -> Result<(), MediaError> {
+        let (packets, base) = self.read_frames(&command::packets_file(number))?;
+        let time_s = |packet: &Frame| base.seconds(packet.pts) + shift_s;
+        let [start_s, end_s] =
+            [range.segments.start, range.segments.end].map(|at| at as f64 * SOUND_SEGMENT_S);
+        let begins =
+            packets.first().is_some_and(|first| time_s(first) <= start_s.max(sound.start_s + 0.1));
+        let ends =
+            range.has_end_of(sound) || packets.last().is_some_and(|last| time_s(last) >= end_s);
+        Ok(if begins && ends {
+            Ok(())
+        } else {
+            bad("The sound is far from its pictures in the file.")
+        }?)
+    }
+
+    /// `next`: the time of the frame after the range.
+    fn add_pictures(
+        &mut self,
+        picture: &Picture,
+        range: Option<&VideoRange>,
+        next: Option<i64>,
+    ) -> Result<(), MediaError> {
+        let (timing, clock) = (&picture.timing, picture.timing.clock());
+        let number_of_range = range.map_or(0, |range| range.number);
+        for (number, video) in self.renditions.videos.iter().enumerate() {
+            let (description, samples) = self.read_track(Rendition::Video(number))?;
+            let ends = match &video.excerpt {
+                Some(excerpt) => {
+                    Ends { start: None, next: next.filter(|at| *at < clock.ticks(excerpt.end)) }
+                }
+                None if samples.is_empty() => {
+                    return Ok(bad("No picture of the video can be decoded.")?);
+                }
+                None => Ends {
+                    start: (number_of_range == 0).then(|| clock.ticks(timing.start_s)),
+                    next,
+                },
+            };
+            let segments = segments::of_video(timing, &samples, &ends, range.is_some());
+            self.add_segments(
+                Rendition::Video(number),
+                description,
+                &segments,
+                number_of_range.into(),
+            );
+        }
+        for (index, stills) in self.renditions.stills.iter().enumerate() {
+            for number in stills.between(&range.map_or(f64::MIN..f64::MAX, VideoRange::span)) {
+                let file = command::still_file(index, number);
+                if self.folder.open(&file)?.is_some_and(|still| still.size() == stills.bytes()) {
+                    let (name, all) = (format!("{}-{file}", self.task), 0..stills.bytes());
+                    self.report.stills.push(Still { stills: index, number, piece: name.clone() });
+                    self.pieces.push(Piece { name, header: Vec::new(), file, ranges: vec![all] });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn file_of(rendition: Rendition) -> String {
+        match rendition {
+            Rendition::Video(number) => command::video_file(number),
+            Rendition::Audio(number) => command::audio_file(number),
+        }
+    }
+
+    /// The sample description and the samples of an encoder, on the timeline. It may have none.
+    fn read_track(&self, rendition: Rendition) -> Result<(Vec<u8>, Vec<Sample>), MediaError> {
+        let file = self.folder.open(&Self::file_of(rendition))?.filter(|file| file.size() > 0);
+        let movie = file.map(|mut file| Movie::read(&mut *file)).transpose()?;
+        let Some(mut track) = movie.and_then(|mut movie| movie.tracks.pop()) else {
+            return Ok(Default::default());
+        };
+        let offset = track.time_base.ticks(SEGMENT_OFFSET_S as f64);
+        track.samples.iter_mut().for_each(|sample| sample.dts -= offset);
+        Ok((track.description, track.samples))
+    }
+
+    /// `first`: the number of the first segment.
+    fn add_segments(
+        &mut self,
+        rendition: Rendition,
+        description: Vec<u8>,
+        segments: &[Vec<Sample>],
+        first: u64,
+    ) {
+        let track = rendition.track(self.source, self.renditions, &description);
+        let Some(track) = track.filter(|_| !segments.is_empty()) else { return };
+        let mut add_piece = |name, header, samples: &[Sample]| {
+            let ranges = samples.chunk_by(|one, next| one.bytes().end == next.position);
+            let ranges =
+                ranges.map(|run| run[0].position..run[run.len() - 1].bytes().end).collect();
+            self.pieces.push(Piece { name, header, file: Self::file_of(rendition), ranges });
+        };
+        if first == 0 && self.task != WHOLE {
+            add_piece(rendition.initialization_piece(), write::initialization(&track), &[]);
+        }
+        let mut encoded = Encoded { rendition, description, segments: Vec::new() };
+        for (number, samples) in (first..).zip(segments) {
+            let (piece, dts) = (rendition.segment_piece(&self.task, number), samples[0].dts);
+            let decode_time =
+                (dts + SEGMENT_OFFSET_S * i64::from(track.timescale)).max(0).cast_unsigned();
+            let header = write::segment_header(number as u32, decode_time, samples);
+            let header_bytes = header.len() as u64;
+            add_piece(piece.clone(), header, samples);
+            let samples = samples
+                .iter()
+                .map(|one| (one.size, one.duration, one.offset, one.is_key))
+                .collect();
+            encoded.segments.push(Segment { piece, header_bytes, dts, samples });
+        }
+        self.report.encoded.push(encoded);
+    }
+
+    fn add_cues(&mut self, track: usize, shift_s: f64) -> io::Result<()> {
+        let webvtt = self.read_text(&command::subtitles_file(track))?;
+        self.report.cues.insert(track, text::parse(&webvtt, (shift_s * 1000.0).round() as i64));
+        Ok(())
+    }
+
+    /// Empty if the file does not exist.
+    fn read_text(&self, name: &str) -> io::Result<String> {
+        let Some(mut file) = self.folder.open(name)? else { return Ok(String::new()) };
+        let bytes = file.read(0..file.size().min(MAX_TEXT_BYTES))?;
+        Ok(String::from_utf8_lossy(&bytes).into_owned())
+    }
+
+    /// The lines of a file in ffmpeg's format `framecrc`, and their time base.
+    fn read_frames(&self, name: &str) -> io::Result<(Vec<Frame>, TimeBase)> {
+        let text = self.read_text(name)?;
+        let base = text.lines().find_map(|line| parse_ratio(line.strip_prefix("#tb 0: ")?));
+        let frame = |line: &str| {
+            let fields: Vec<&str> = line.split(',').map(str::trim).collect();
+            let ["0", _dts, pts, _duration, _size, checksum, ..] = fields[..] else { return None };
+            Some(Frame { pts: pts.parse().ok()?, checksum: checksum.to_owned() })
+        };
+        Ok((text.lines().filter_map(frame).collect(), TimeBase(base.unwrap_or(1.into()))))
+    }
+}

@@ -1,0 +1,43 @@
+"""Runs a task on an executor: one line to the program `vp-convert`, and one line back.
+
+Each Python worker keeps one process, which keeps its connections to S3. The process exits when its
+standard input closes, so also when Spark kills the Python worker.
+"""
+
+import contextlib
+import json
+import os
+from subprocess import PIPE, Popen
+
+from .records import Outcome, TaskState
+
+_process: Popen[bytes] | None = None
+
+
+def convert(request: str, environment: dict[str, str]) -> Outcome:
+    """`request`: a `Request` as JSON. `environment` is added to that of the executor."""
+    global _process
+    if _process is None or _process.poll() is not None:
+        _process = _start(environment)
+    assert _process.stdin and _process.stdout
+    with contextlib.suppress(BrokenPipeError):
+        _process.stdin.write(request.encode() + b"\n")
+        _process.stdin.flush()
+    line = _process.stdout.readline()
+    if not line.endswith(b"\n"):
+        return fail("exhausted", f"vp-convert ended with code {_process.wait()}")
+    outcome: Outcome = json.loads(line)
+    return outcome
+
+
+def fail(state: TaskState, reason: str) -> Outcome:
+    """Makes the outcome of a task that has not answered."""
+    return Outcome(state=state, reason=reason, spent_s=0, upload_bytes=0, stages=[])
+
+
+def _start(environment: dict[str, str]) -> Popen[bytes]:
+    environment = os.environ | {name: value for name, value in environment.items() if value}
+    # Spark deletes this folder with the application, so a killed task leaves nothing for long.
+    if folders := os.environ.get("SPARK_LOCAL_DIRS"):
+        environment["TMPDIR"] = folders.split(",")[0]
+    return Popen([os.environ["VP_CONVERT"]], stdin=PIPE, stdout=PIPE, env=environment)

@@ -1,0 +1,235 @@
+"""The state of one planned job. Pure: no I/O, no clock.
+
+ranges ──all done──> assemble ──> the stages of its outcome ──> an outcome with `finished`
+  │                   │    ^
+  └──────failed───────┴─> whole
+"""
+
+from collections import Counter, deque
+from collections.abc import Iterator
+from dataclasses import dataclass
+from enum import Enum, auto
+
+from .records import Finished, JobResult, Outcome, Plan, State, Task, Tasks, TaskState
+from .scheduler import NEAR
+
+# A task may end so often in each of these states. In any other it is retried for ever.
+TRIES: dict[TaskState, int] = {"failed": 1, "crashed": 2, "broken": 3, "exhausted": 6}
+SENTENCES: dict[TaskState, str] = {
+    "exhausted": "The workers have too little memory or disk space for this video: {}.",
+    "broken": "A defect of the streaming job stopped this video, please report it: {}.",
+}
+NICE, NICE_NEAR = 15, 10
+# Whole files up to this length are converted fast, so they may take the last free core.
+SHORT_S = 60
+# A task is slow after twice the expected time, but not before this: a new executor starts slowly.
+SLOW_FLOOR_S = 5.0
+# Bounds of a task's estimate. Each one starts ffmpeg and calls S3, and more workers do not make a
+# long one faster.
+SHORTEST_S, LONGEST_S = 1.0, 300.0
+
+
+class Stage(Enum):
+    RANGES = auto()
+    WHOLE = auto()
+    ASSEMBLE = auto()
+    # One of the stages that an outcome has added.
+    PARTS = auto()
+
+
+@dataclass(frozen=True)
+class Ending:
+    state: State
+    reason: str | None = None
+    finished: Finished | None = None
+
+    def to_result(self, job: str, generation: int) -> JobResult:
+        finished = self.finished or Finished(outputs=[])
+        return JobResult(
+            job=job,
+            state=self.state,
+            generation=generation,
+            reason=self.reason,
+            outputs=finished["outputs"],
+            video=finished.get("video"),
+            audio=finished.get("audio"),
+        )
+
+
+CANCELLED = Ending("cancelled", "The job was cancelled.")
+
+
+@dataclass(frozen=True)
+class Fallback:
+    """`fallback.json`: why the video is converted as a whole."""
+
+    task: str
+    cause: str | None
+
+
+@dataclass(frozen=True)
+class Attempt:
+    """One run of a task. `group` is its job group in Spark."""
+
+    job: str
+    task: str
+    group: str
+    begun_at: float
+
+
+class Job:
+    def __init__(
+        self, plan: Plan, tasks: Tasks, done: set[str], has_fallen_back: bool, now: float
+    ) -> None:
+        """`done`: the tasks that have a report on S3."""
+        self.plan, self.tasks = plan, tasks
+        self.name, self.owner = plan["job"], plan["owner"]
+        # Empty if the video is converted as a whole.
+        self.ranges = [] if has_fallen_back else tasks["ranges"]
+        self.later: deque[list[Task]] = deque()
+        # Task → its attempts; two if it is slow.
+        self.running: dict[str, list[Attempt]] = {}
+        # The processor has yet to write these to S3. No task starts meanwhile.
+        self.ending: Ending | None = None
+        self.fallback: Fallback | None = None
+        self.blocks: set[int] = set()
+        self.reads_upload = False
+        # Since when no task has ended or advanced, and since when no block has arrived.
+        self.idle_since = self.no_block_since = now
+        self.failures_in_a_row = 0
+        # Of the tasks that have finished under this driver.
+        self.spent_s = self.cost_s = 0.0
+        # Of the task `whole`, from 0 to 1.
+        self.progress: float | None = None
+        first = [task for task in self.ranges or [tasks["whole"]] if task["name"] not in done]
+        self._begin(Stage.RANGES if self.ranges else Stage.WHOLE, first)
+
+    def _begin(self, stage: Stage, tasks: list[Task]) -> None:
+        self.stage = stage
+        # The unfinished tasks of the stage, in order.
+        self.todo = {task["name"]: task for task in tasks}
+        self.tries: Counter[tuple[str, TaskState]] = Counter()
+        self.retry_at: dict[str, float] = {}
+        self._advance()
+
+    def _advance(self) -> None:
+        if self.todo:
+            return
+        if self.stage in (Stage.RANGES, Stage.WHOLE):
+            self._begin(Stage.ASSEMBLE, [self.tasks["assemble"]])
+        elif self.later:
+            self._begin(Stage.PARTS, self.later.popleft())
+        else:
+            self.ending = Ending("failed", SENTENCES["broken"].format("no task has a result"))
+
+    def fall_back(self) -> None:
+        self.ranges, self.fallback = [], None
+        self._begin(Stage.WHOLE, [self.tasks["whole"]])
+
+    def settle(self, name: str, outcome: Outcome, now: float) -> None:
+        """Takes the outcome of a task of the current stage."""
+        if self.ending or self.fallback:
+            return
+        if outcome["state"] == "cancelled":
+            self.ending = CANCELLED
+        elif outcome["state"] != "done":
+            self._retry(name, outcome["state"], outcome.get("reason"), now)
+        elif finished := outcome.get("finished"):
+            self.ending = Ending("done", finished.get("reason"), finished)
+        else:
+            self.idle_since, self.failures_in_a_row = now, 0
+            self.spent_s += outcome["spent_s"]
+            self.cost_s += self.todo.pop(name)["cost_s"]
+            self.later.extend(outcome["stages"])
+            self._advance()
+
+    def _retry(self, name: str, state: TaskState, reason: str | None, now: float) -> None:
+        self.failures_in_a_row += 1
+        self.tries[name, state] += 1
+        tries = self.tries[name, state]
+        # The whole file needs no less memory or disk space than a range.
+        range_failed = self.stage is Stage.RANGES and state != "exhausted"
+        ranges_misfit = self.stage is Stage.ASSEMBLE and self.ranges and state == "failed"
+        if state not in TRIES or tries < TRIES[state]:
+            self.retry_at[name] = now + min(10.0, 0.25 * 2 ** min(tries, 6))
+        elif range_failed or ranges_misfit:
+            self.fallback = Fallback(name, reason)
+        else:
+            self.ending = Ending("failed", SENTENCES.get(state, "{}").format(reason))
+
+    def find_ready(self, now: float) -> Iterator[Task]:
+        """Yields the tasks that can start, in order."""
+        if self.ending or self.fallback:
+            return
+        for name, task in self.todo.items():
+            is_due = name not in self.running and self.retry_at.get(name, now) <= now
+            if is_due and self._has_input(task):
+                yield task
+
+    def find_slow(self, now: float) -> Iterator[Task]:
+        """Yields the running tasks that deserve a copy."""
+        if self.ending or self.fallback or not self.cost_s:
+            return
+        if self.stage in (Stage.RANGES, Stage.PARTS):
+            for name, (first, *copies) in self.running.items():
+                limit_s = max(SLOW_FLOOR_S, 2 * self._expect_s(self.todo[name]))
+                if not copies and now - first.begun_at > limit_s:
+                    yield self.todo[name]
+
+    def add_blocks(self, numbers: set[int], now: float) -> None:
+        if not numbers <= self.blocks:
+            self.blocks |= numbers
+            self.no_block_since = now
+
+    def _has_input(self, task: Task) -> bool:
+        return self.reads_upload or self.blocks.issuperset(task["blocks"])
+
+    def _expect_s(self, task: Task) -> float:
+        return task["cost_s"] * (self.spent_s / self.cost_s if self.cost_s else 1)
+
+    def estimate_costs(self) -> list[float]:
+        """CPU seconds of each unfinished task. A stage counts only when it has begun."""
+        rest = 1 - (self.progress or 0) if self.stage is Stage.WHOLE else 1
+        costs = (rest * self._expect_s(task) for task in self.todo.values())
+        return [min(max(cost, SHORTEST_S), LONGEST_S) for cost in costs]
+
+    @property
+    def waits_for_blocks(self) -> bool:
+        return not all(map(self._has_input, self.todo.values()))
+
+    @property
+    def busy_cores(self) -> int:
+        return sum(map(len, self.running.values()))
+
+    @property
+    def left(self) -> int:
+        """The unfinished tasks. The later stages count as one."""
+        return len(self.todo) + 1
+
+    @property
+    def nice(self) -> int:
+        return NICE_NEAR if self.left <= NEAR else NICE
+
+    @property
+    def is_long(self) -> bool:
+        """Whether one task may keep a core busy for long."""
+        duration_s = self.plan.get("duration_s")
+        return self.stage is Stage.WHOLE and (duration_s is None or duration_s > SHORT_S)
+
+    @property
+    def playable_s(self) -> float | None:
+        if not self.ranges or not self.tasks["has_preview"]:
+            return None
+        if self.stage is Stage.RANGES:
+            return next(iter(self.todo.values()))["start_s"] or None
+        return (self.plan.get("duration_s") or 0) + 1
+
+    def to_claim(self, generation: int, reason: str | None) -> JobResult:
+        claim = JobResult(job=self.name, state="processing", generation=generation, reason=reason)
+        if self.ranges:
+            claim["segments"] = "".join("01"[task["name"] not in self.todo] for task in self.ranges)
+        if self.playable_s:
+            claim["playable_s"] = self.playable_s
+        if self.progress is not None:
+            claim["progress"] = self.progress
+        return claim

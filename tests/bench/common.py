@@ -1,0 +1,97 @@
+"""Paths, tables, waiting, and the cache in build/bench/."""
+
+import hashlib
+import json
+import os
+import shutil
+import statistics
+import sys
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+
+HERE = Path(__file__).resolve().parents[2]
+COMPONENTS = Path(os.environ.get("VP_COMPONENTS") or HERE / "build/components")
+TARGET = HERE / os.environ.get("CARGO_TARGET_DIR", "target")
+SAMPLES = COMPONENTS / "samples"
+CACHE = HERE / "build/bench"
+HOUR_S = 3600
+BEGUN = time.monotonic()
+
+
+def table(*columns: str) -> None:
+    print(f"\n| {' | '.join(columns)} |\n|{'---|' * len(columns)}", flush=True)
+
+
+def row(*cells: object) -> None:
+    print(f"| {' | '.join(map(str, cells))} |", flush=True)
+
+
+def note(text: str) -> None:
+    """Progress goes to stderr, so that stdout has only the tables."""
+    print(f"[{time.monotonic() - BEGUN:4.0f} s] {text}", file=sys.stderr, flush=True)
+
+
+def spread(times_ms: list[float]) -> str:
+    return f"{statistics.median(times_ms) / 1000:.1f} s ({max(times_ms) / 1000:.1f} s)"
+
+
+def minutes(length_s: float) -> str:
+    return f"{length_s / 60:.3g} min"
+
+
+def until(what: str, find: Callable[[], T], limit_s: float, every_s: float = 0.1) -> T:
+    """Returns the first result of `find` that is true."""
+    deadline = time.monotonic() + limit_s
+    while not (found := find()):
+        if time.monotonic() > deadline:
+            sys.exit(f"bench: waited {limit_s:.0f} s in vain until {what}")
+        time.sleep(every_s)
+    return found
+
+
+def busy_s() -> float:
+    """CPU seconds of all processes of the machine, without idle and stolen time."""
+    fields = Path("/proc/stat").read_text().split()[1:8]
+    return (sum(map(int, fields)) - int(fields[3]) - int(fields[4])) / os.sysconf("SC_CLK_TCK")
+
+
+def timed(work: Callable[..., object], *arguments: object) -> tuple[float, float]:
+    """Wall and CPU seconds. The CPU seconds always include those of the idle region."""
+    begun, busy = time.monotonic(), busy_s()
+    work(*arguments)
+    return time.monotonic() - begun, busy_s() - busy
+
+
+def digest(*parts: object) -> str:
+    """A path stands for the content of its file, or of all files in its folder."""
+    total = hashlib.sha256()
+    for part in parts:
+        if isinstance(part, Path):
+            for file in sorted(part.rglob("*")) if part.is_dir() else [part]:
+                if file.is_file() and file.suffix != ".pyc":
+                    total.update(file.read_bytes())
+        else:
+            total.update(repr(part).encode())
+    return total.hexdigest()[:12]
+
+
+def cached(name: str, key: str, make: Callable[[Path], object]) -> Path:
+    """A folder that `make` has filled. It is made anew if `key` has changed."""
+    folder, fresh = CACHE / f"{name}.{key}", CACHE / f"{name}.new"
+    if not folder.exists():
+        for stale in CACHE.glob(f"{name}.*"):
+            shutil.rmtree(stale)
+        note(f"making {name}")
+        fresh.mkdir(parents=True)
+        make(fresh)
+        fresh.rename(folder)
+    return folder
+
+
+def cached_value(name: str, key: str, make: Callable[[], Any]) -> Any:
+    folder = cached(name, key, lambda new: (new / "value.json").write_text(json.dumps(make())))
+    return json.loads((folder / "value.json").read_text())

@@ -1,0 +1,162 @@
+"""Starts a local region, and follows its jobs."""
+
+import contextlib
+import functools
+import json
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+from common import CACHE, HERE, SAMPLES, TARGET, note, until
+
+RELEASE_AGENT = TARGET / "release/vp-agent"
+# One worker, whose two cores are those of the machine. Each core node has room for the driver.
+SMALL_TYPE = "t3.medium"
+SMALL = ("--instances", "processes", "--workers", "1", "--instance-type", SMALL_TYPE)
+CLIP = SAMPLES / "clip-10s.mp4"
+DRIVER_LOGS = "instances/*/*/slots/stream-1/log/stream-1.log"
+
+
+class Region:
+    def __init__(self, folder: Path) -> None:
+        self.state = folder / "state"
+        self.vpctl = [folder / "bin/vpctl", "--region-name", "bench", "--state", self.state]
+
+    def run(self, *words: str) -> str:
+        """Runs vpctl. Ignores its exit code, which also reports whether the cluster is healthy."""
+        return subprocess.run([*self.vpctl, *words], stdout=subprocess.PIPE, text=True).stdout
+
+    def json(self, *words: str) -> Any:
+        return json.loads(self.run("-o", "json", *words))
+
+    @functools.cached_property
+    def environment(self) -> dict[str, str]:
+        return self.json("dev", "env")
+
+    @property
+    def results(self) -> Path:
+        """The folder of the results bucket. To read it causes no request to S3."""
+        return self.state / "s3" / self.environment["VP_RESULTS_BUCKET"]
+
+    def events(self, after: int) -> list[dict]:
+        lines = subprocess.check_output(
+            [*self.vpctl, "-o", "json", "events", "--after", str(after)], text=True
+        )
+        return [json.loads(line) for line in lines.splitlines()]
+
+    def settle(self) -> None:
+        def is_healthy() -> bool:
+            return subprocess.run([*self.vpctl, "status"], capture_output=True).returncode == 0
+
+        until("the cluster is healthy", is_healthy, 180, every_s=1)
+
+    def scale_workers(self, least: int, most: int) -> None:
+        """Sets the bounds, and waits until `least` healthy workers are left."""
+        for bound in (least, most):
+            self.run("scale", "workers", "--min", str(least), "--max", str(bound))
+            what = f"there are {least} workers"
+            until(what, lambda: has_workers(self.json("status"), least), 420, every_s=1)
+
+    def driver_log(self) -> list[dict]:
+        """The JSON lines of all drivers."""
+        lines = []
+        for path in self.state.glob(DRIVER_LOGS):
+            for line in path.read_text(errors="replace").splitlines():
+                if line.startswith('{"time_unix_ms"'):
+                    with contextlib.suppress(ValueError):
+                        lines.append(json.loads(line))
+        return lines
+
+    def record(self, job: str, name: str) -> dict:
+        """Empty if it does not exist."""
+        try:
+            return json.loads((self.results / "jobs" / job / f"{name}.json").read_text())
+        except FileNotFoundError:
+            return {}
+
+    def submit(self, video: Path) -> str:
+        (submission,) = self.json("submit", str(video))
+        return submission["job"]
+
+    def finish(self, job: str, limit_s: float = 600) -> float:
+        """Waits for a job. Returns the seconds from the end of its upload until it was closed."""
+        noted = time.monotonic()
+
+        def find_closed() -> dict:
+            nonlocal noted
+            if time.monotonic() - noted > 30:
+                noted, ranges = time.monotonic(), self.record(job, "result").get("segments", "")
+                note(f"{ranges.count('1')} of {len(ranges)} ranges are done")
+            return self.record(job, "closed")
+
+        closed = until(f"job {job} is closed", find_closed, limit_s)
+        if closed["state"] != "done":
+            sys.exit(f"bench: job {job} is {closed['state']}: {closed['reason']}")
+        return (closed["closed_unix_ms"] - self.record(job, "submitted")["submitted_unix_ms"]) / 1e3
+
+    def convert_clip(self) -> float:
+        """The first job starts the workers' Python processes, so this also warms them."""
+        return self.finish(self.submit(CLIP))
+
+    def discard(self, job: str) -> None:
+        """Cancels a job if it runs, and deletes it."""
+        self.run("jobs", "cancel", job)
+        until(f"job {job} is closed", lambda: self.record(job, "closed"), 180)
+        self.run("jobs", "delete", job)
+
+
+@contextlib.contextmanager
+def start(*options: str, change: Callable[[Path], None] | None = None) -> Iterator[Region]:
+    """A new, healthy region, with the release build of the agent if there is one. `change` may edit
+    the region's own copies of the roles and of the streaming job.
+    """
+    with tempfile.TemporaryDirectory(prefix="vp-bench-") as name:
+        folder = Path(name)
+        own = ("roles", "pipeline") if change else ()
+        for part in "bin build roles ami deploy pipeline localcloud systemd web".split():
+            if part in ("bin", *own):
+                shutil.copytree(HERE / part, folder / part)
+            else:
+                (folder / part).symlink_to(HERE / part)
+        if RELEASE_AGENT.exists():
+            shutil.copy2(RELEASE_AGENT, folder / "bin/vp-agent")
+        if change:
+            change(folder)
+        region = Region(folder)
+        note("starting a region")
+        try:
+            up = [*region.vpctl, "dev", "up", *options]
+            if subprocess.run(up, stdout=subprocess.DEVNULL).returncode != 0:
+                sys.exit("bench: the region could not be started")
+            region.settle()
+            yield region
+        finally:
+            with contextlib.suppress(OSError):
+                save_logs(region.state)
+            region.run("dev", "down")
+
+
+def save_logs(state: Path) -> None:
+    shutil.rmtree(CACHE / "logs", ignore_errors=True)
+    shutil.copytree(state / "logs", CACHE / "logs")
+    for log in state.glob("instances/*/*/slots/*/log/*.log"):
+        shutil.copy(log, CACHE / "logs" / f"{log.stem}-{log.parents[4].name}.log")
+
+
+def workers(status: dict) -> dict:
+    return next(group for group in status["groups"] if group["name"] == "workers")
+
+
+def healthy_workers(status: dict) -> int:
+    slots = [slot for slot in status["slots"] if slot["role"] == "spark-worker"]
+    return sum(slot["phase"] == "healthy" for slot in slots)
+
+
+def has_workers(status: dict, count: int) -> bool:
+    numbers = [workers(status)[key] for key in ("size", "ready", "booting", "leaving")]
+    return numbers == [count, count, 0, 0] and healthy_workers(status) == count

@@ -1,0 +1,234 @@
+"""Runs tasks through `vp-convert` without a region, to record their ffmpegs and measure their size.
+
+They use an S3 of their own: the driver of a region would take the job.
+"""
+
+import contextlib
+import functools
+import json
+import os
+import select
+import shutil
+import socket
+import subprocess
+import sys
+import tempfile
+from collections import defaultdict, deque
+from collections.abc import Iterator
+from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
+from dataclasses import dataclass
+from pathlib import Path
+
+import inputs
+from common import CACHE, COMPONENTS, HERE, HOUR_S, cached, digest, minutes, note, row, table, until
+
+CONVERT = HERE / "bin/vp-convert"
+RECIPE = HERE / "pipeline/recipes/web.yaml"
+STAND_IN = Path(__file__).with_name("stand-in.c")
+# Like the task that a busy worker would have on its other core.
+FILLER = "-f lavfi -i testsrc2=s=1920x1080 -c:v libx264 -preset veryfast -threads 1 -f null -"
+
+
+@dataclass
+class Job:
+    folder: Path
+    environment: dict[str, str]
+    plan: dict
+    tasks: dict
+
+
+@functools.cache
+def key() -> str:
+    """Changes when a recording would."""
+    sources = (HERE / "pipeline" / crate / "src" for crate in ("media", "convert"))
+    return digest(inputs.key(), RECIPE, STAND_IN, Path(__file__), *sources)
+
+
+def compile_stand_in(target: Path, *options: str) -> None:
+    subprocess.run(["cc", "-O1", "-static", *options, "-o", target, STAND_IN], check=True)
+
+
+@contextlib.contextmanager
+def running(command: list, **options: object) -> Iterator[subprocess.Popen]:
+    with subprocess.Popen(command, **options) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+@contextlib.contextmanager
+def planned(film: Path) -> Iterator[Job]:
+    with tempfile.TemporaryDirectory(dir=CACHE) as name:
+        folder = Path(name)
+        for bucket in ("uploads", "results"):
+            (folder / "s3" / bucket).mkdir(parents=True)
+        os.link(film, folder / "s3/uploads/film.mp4")
+        os.setxattr(film, "user.etag", b'"%s"' % (b"0" * 32))
+        with socket.create_server(("127.0.0.1", 0)) as free:
+            host, port = free.getsockname()
+        environment = {
+            "PATH": os.environ["PATH"],
+            "AWS_ENDPOINT_URL": f"http://{host}:{port}",
+            "AWS_ENDPOINT_URL_S3": f"http://{host}:{port}",
+            "AWS_ACCESS_KEY_ID": "bench",
+            "AWS_SECRET_ACCESS_KEY": "bench",
+            "AWS_REGION": "us-east-1",
+            "AWS_EC2_METADATA_DISABLED": "true",
+            "VP_RESULTS_BUCKET": "results",
+        }
+
+        def listens() -> bool:
+            with socket.socket() as client:
+                return client.connect_ex((host, port)) == 0
+
+        s3 = [COMPONENTS / "bin/versitygw", "--port", f"{host}:{port}", "--quiet"]
+        s3 += ["--access", "bench", "--secret", "bench", "posix", folder / "s3"]
+        with running(s3, stdout=subprocess.DEVNULL):
+            until("S3 listens", listens, 30)
+            command = [CONVERT, "plan", RECIPE, "uploads", "film.mp4"]
+            plan = json.loads(subprocess.check_output(command, env=environment))
+            tasks = json.loads((folder / f"s3/results/work/{plan['job']}/tasks.json").read_text())
+            if not tasks["ranges"]:
+                sys.exit(f"bench: {film} is not divided into ranges")
+            yield Job(folder, environment, plan, tasks)
+
+
+class Converter:
+    """A running `vp-convert`."""
+
+    def __init__(self, job: Job, process: subprocess.Popen, prefix: Path) -> None:
+        self.job, self.process, self.prefix = job, process, prefix
+
+    def send(self, task: dict) -> None:
+        request = {"plan": self.job.plan, "task": task, "nice": 15}
+        self.process.stdin.write(json.dumps(request).encode() + b"\n")
+        self.process.stdin.flush()
+
+    def receive(self) -> None:
+        outcome = json.loads(self.process.stdout.readline() or sys.exit("bench: vp-convert ended"))
+        if outcome["state"] != "done":
+            sys.exit(f"bench: a task is {outcome['state']}: {outcome['reason']}")
+
+    def measure(self, task: dict) -> list[int]:
+        """Runs a task. Returns the peak bytes of `vp-convert`, of ffmpeg, and on the disk."""
+        self.send(task)
+        peaks = [0, 0, 0]
+        while not select.select([self.process.stdout], [], [], 0.01)[0]:
+            # Processes and files disappear at any time.
+            with contextlib.suppress(OSError):
+                peaks[2] = max(peaks[2], size(self.prefix / "tmp"))
+                peaks[1] = max([peaks[1], *map(peak_bytes, descendants(self.process.pid))])
+        self.receive()
+        return [peak_bytes(self.process.pid), *peaks[1:]]
+
+
+@contextlib.contextmanager
+def converter(job: Job, records: bool = False) -> Iterator[Converter]:
+    """If it `records`, each run of ffmpeg leaves its files in PREFIX/lib (stand-in.c)."""
+    prefix = Path(tempfile.mkdtemp(dir=job.folder))
+    for name in ("bin", "lib", "tmp"):
+        (prefix / name).mkdir()
+    environment = job.environment | {"TMPDIR": str(prefix / "tmp")}
+    if records:
+        compile_stand_in(prefix / "bin/ffmpeg", f'-DREAL="{shutil.which("ffmpeg")}"')
+        environment |= {"VP_SANDBOX": "off", "PATH": f"{prefix}/bin:{os.environ['PATH']}"}
+    pipe = subprocess.PIPE
+    # It ends, and kills its ffmpeg, when its input is closed.
+    with subprocess.Popen([CONVERT], stdin=pipe, stdout=pipe, env=environment) as process:
+        try:
+            yield Converter(job, process, prefix)
+        finally:
+            process.stdin.close()
+            process.wait()
+
+
+def size(folder: Path, pattern: str = "*") -> int:
+    return sum(file.stat().st_size for file in folder.rglob(pattern) if file.is_file())
+
+
+def descendants(pid: int) -> list[int]:
+    children = defaultdict(list)
+    for name in filter(str.isdecimal, os.listdir("/proc")):
+        with contextlib.suppress(OSError, IndexError), open(f"/proc/{name}/stat", "rb") as file:
+            children[int(file.read().rsplit(b")", 1)[1].split()[1])].append(int(name))
+    found = list(children[pid])
+    for one in found:
+        found += children[one]
+    return found
+
+
+def peak_bytes(pid: int) -> int:
+    lines = Path(f"/proc/{pid}/status").read_text().splitlines()
+    return sum(int(line.split()[1]) * 1024 for line in lines if line.startswith("VmHWM"))
+
+
+def keep_runs(lib: Path, task: dict, outputs: Path) -> list[dict]:
+    """Moves what the ffmpegs of a task have left to `outputs`, and describes each run."""
+    runs = []
+    for file in list(lib.glob("*.run")):
+        seconds, input_bytes = file.read_text().split()
+        kept = file.with_suffix("").rename(outputs / file.stem)
+        file.unlink()
+        run = {"task": task["name"], "start_s": task["start_s"], "key": kept.name}
+        sizes = {"bytes": int(input_bytes) + size(kept), "result_bytes": size(kept, "*.mp4")}
+        runs.append(run | sizes | {"seconds": float(seconds)})
+    return runs
+
+
+def record(film: Path, folder: Path) -> None:
+    """Runs the ranges, two at a time, and `assemble`. Fills outputs/, and recording.json."""
+    (outputs := folder / "outputs").mkdir()
+    runs: list[dict] = []
+    with planned(film) as job, ThreadPoolExecutor() as pool:
+        todo = deque(job.tasks["ranges"])
+
+        def work(own: Converter) -> None:
+            with contextlib.suppress(IndexError):
+                while task := todo.popleft():
+                    own.send(task)
+                    own.receive()
+                    runs.extend(keep_runs(own.prefix / "lib", task, outputs))
+                    if len(runs) % (len(job.tasks["ranges"]) // 10 + 1) == 0:
+                        note(f"{len(runs)} of {len(job.tasks['ranges'])} ranges are recorded")
+
+        with converter(job, records=True) as one, converter(job, records=True) as other:
+            both = [pool.submit(work, one), pool.submit(work, other)]
+            for first in wait(both, return_when=FIRST_COMPLETED).done:
+                first.result()
+            with running([*inputs.FFMPEG, *FILLER.split()]):
+                for future in both:
+                    future.result()
+        with converter(job, records=True) as last:
+            peaks = last.measure(job.tasks["assemble"])
+            runs += keep_runs(last.prefix / "lib", job.tasks["assemble"], outputs)
+    runs.sort(key=lambda run: run["task"])
+    (folder / "recording.json").write_text(json.dumps({"runs": runs, "assemble_peaks": peaks}))
+
+
+def recording(length_s: int, is_twin: bool) -> tuple[dict, Path]:
+    """The description of all runs of ffmpeg for a video, and the folder with their outputs."""
+    film, name = inputs.large(length_s, is_twin), "twin" if is_twin else "real"
+    folder = cached(f"recording-{name}-{length_s}s", key(), functools.partial(record, film))
+    return json.loads((folder / "recording.json").read_text()), folder / "outputs"
+
+
+def task_size() -> None:
+    def show(task: str, length_s: int, peaks: list[int]) -> None:
+        own, ffmpeg, disk = peaks
+        cells = (f"{count / 1e6:.1f} MB" for count in (own + ffmpeg, own, ffmpeg, disk))
+        row(task, minutes(length_s), *cells)
+
+    films = {length_s: inputs.large(length_s) for length_s in (300, HOUR_S)}
+    table("task", "video", "peak memory", "of vp-convert", "of ffmpeg", "peak scratch disk")
+    for length_s, film in films.items():
+        with planned(film) as job, converter(job) as one:
+            videos = [task for task in job.tasks["ranges"] if "video" in task["work"]]
+            # The first after the middle that begins with the sample: both have the same pictures.
+            task = min(videos[len(videos) // 2 :], key=lambda task: round(task["start_s"]) % 10)
+            show("a range of 1080p from the middle", length_s, one.measure(task))
+    for length_s in films:
+        peaks = recording(length_s, is_twin=True)[0]["assemble_peaks"]
+        show("`assemble`, of a twin with tiny pictures", length_s, peaks)
+    print("\nA twin has the real number of frames. Its poster candidates lack 12 MB at any length.")
+    print("Its result is so small that `assemble` holds all of it. That of 1080p is made in parts.")

@@ -1,0 +1,132 @@
+// Playback in a real browser, while a video is converted and afterwards.
+
+import assert from "node:assert/strict";
+import { after, afterEach, test } from "node:test";
+import type { Locator } from "playwright-core";
+import { accessibilityFaults, DESKTOP, openBrowser, positionIn } from "./browser.ts";
+import { hls, plain, video } from "./records.ts";
+import { stand, until } from "./stand.ts";
+import { PAGE } from "../service/job-index.ts";
+
+const [on, browser] = await Promise.all([stand(), openBrowser()]);
+after(async () => {
+  await browser.close();
+  await on.stop();
+});
+afterEach(() => Promise.all(browser.contexts().map((context) => context.close())));
+
+/** The page of a new user. */
+async function open(user: string) {
+  const context = await browser.newContext({ viewport: DESKTOP });
+  // Other tests and the compiler may use the processors.
+  context.setDefaultTimeout(60_000);
+  await context.addCookies([{ name: "vp", value: (await on.user(user)).slice(3), url: on.url }]);
+  const page = await context.newPage();
+  page.on("pageerror", (error) => assert.fail(`the page failed: ${error.message}`));
+  await page.goto(on.url);
+  return { page, card: page.locator("article").first() };
+}
+
+const passes = (card: Locator, seconds: number) =>
+  until(`it plays past ${seconds} s`, async () => (await positionIn(card)) > seconds, 60_000);
+const ask = <T>(card: Locator, question: (video: HTMLVideoElement) => T) =>
+  card.locator(".player video").evaluate(question);
+/** The result is 48 s long, and the previews here are shorter. */
+const hasResult = (card: Locator) =>
+  until("the result", () => ask(card, (video) => video.duration > 47 && video.readyState > 1));
+
+test("a video plays while its playlist grows, and continues with the result", async () => {
+  const clip = await video(on, "holiday.mov", Date.now(), "anna");
+  await clip.plan();
+  const { page, card } = await open("anna");
+  await card.getByText("0 of 24 segments done").waitFor();
+  assert.equal(await card.locator("video").count(), 0);
+  await clip.convert(1);
+  await passes(card, 1.5);
+  const element = await card.locator(".player video").elementHandle();
+
+  // The playlist's target duration is 10 s. With it, hls.js would wait for up to 5 s.
+  const reloads: number[] = [];
+  page.on("request", (one) => one.url().endsWith("video.m3u8") && reloads.push(performance.now()));
+  await until("it waits at the end", () => reloads.length >= 4, 12_000);
+  assert.ok((await positionIn(card)) > 1.5, "it has jumped back");
+  await clip.convert(20);
+  await passes(card, 3);
+  const played = await ask(card, ({ played }) => [played.length, Math.floor(played.start(0))]);
+  assert.deepEqual(played, [1, 0], "it has skipped a part");
+  await card.getByText("0:40 of 0:48 can be played so far.").waitFor();
+  assert.deepEqual(await accessibilityFaults(page), []);
+
+  const [before, began] = [await positionIn(card), performance.now()];
+  await clip.finish();
+  await hasResult(card);
+  const moved = (await positionIn(card)) - before;
+  assert.ok(moved > -0.1 && moved < 0.1 + (performance.now() - began) / 1000, `${moved} s`);
+  await passes(card, before + moved + 0.5);
+  await card.getByText("Done.").waitFor();
+  // A new element would end the full screen, and be silent again.
+  assert.ok(await element!.evaluate((video) => video.isConnected));
+  await card.getByRole("button", { name: "Close player" }).click();
+  await page.getByRole("button", { name: "Play holiday.mov" }).waitFor();
+});
+
+test("a long preview begins at its start, stays paused in HLS, and has its tracks", async () => {
+  const clip = await video(on, "keynote.mkv", Date.now(), "bert", hls());
+  await clip.plan();
+  await clip.convert(22);
+  const { page, card } = await open("bert");
+  await passes(card, 1);
+  assert.ok((await ask(card, ({ played }) => played.start(0))) < 0.5);
+  await ask(card, (video) => video.pause());
+  const before = await positionIn(card);
+  await clip.finish();
+  await hasResult(card);
+  const sound = page.waitForRequest(/hls-de\.m4s/);
+  await card.getByLabel("Sound").selectOption("Deutsch");
+  await sound;
+  assert.ok(await ask(card, (video) => video.paused));
+  assert.ok(Math.abs((await positionIn(card)) - before) < 0.2);
+
+  await card.getByLabel("Subtitles").selectOption("Dansk");
+  await ask(card, (video) => video.play());
+  const shown = () =>
+    ask(card, ({ textTracks }) => {
+      const track = [...textTracks].find(({ mode }) => mode === "showing");
+      return (track?.activeCues?.[0] as VTTCue | undefined)?.text;
+    });
+  assert.equal(await until("a subtitle", shown), "Hej");
+  assert.deepEqual(await accessibilityFaults(page), []);
+  await card.getByLabel("Subtitles").selectOption("Off");
+  assert.equal(await shown(), undefined);
+});
+
+test("the player goes away when the video is converted again as a whole", async () => {
+  const clip = await video(on, "odd.avi", Date.now(), "carl", plain("hologram"));
+  await clip.plan();
+  await clip.convert(2);
+  const { page, card } = await open("carl");
+  await passes(card, 0.5);
+  await clip.report({ progress: 0.25 });
+  await card.getByText("25% processed").waitFor();
+  assert.equal(await page.locator("video, .warning, .notice").count(), 0);
+
+  // The page does not know this kind of output.
+  await clip.finish();
+  await card.getByRole("link", { name: "Download odd.avi" }).waitFor();
+  assert.equal(await card.getByRole("button", { name: /^(Play|Close)/ }).count(), 0);
+});
+
+test("earlier videos come on request, and stay when the page reconnects", async () => {
+  for (let at = 0; at <= PAGE; at++)
+    await (await video(on, `${at}.mp4`, Date.now() - 60_000 * at, "dora")).fail("No video.");
+  const { page, card } = await open("dora");
+  const more = page.getByRole("button", { name: "Show earlier videos" });
+  await more.waitFor();
+  assert.equal(await page.locator("article").count(), PAGE);
+  await more.click();
+  await more.waitFor({ state: "detached" });
+  await on.restart();
+  await video(on, "new.mp4", Date.now(), "dora");
+  await card.getByText("new.mp4").waitFor();
+  assert.deepEqual([await page.locator("article").count(), await more.count()], [PAGE + 2, 0]);
+});
