@@ -74,7 +74,7 @@ impl Converter {
         let attempt =
             Attempt { converter: self, plan, name: &task.name, tools, upload_bytes: Cell::new(0) };
         match &task.work {
-            Work::Video(range) => attempt.video_range(range).await?,
+            Work::Video(range) => Box::pin(attempt.video_range(range)).await?,
             Work::Sound(range) => attempt.sound_range(range).await?,
             Work::Whole => attempt.whole().await?,
             Work::Part(part) => attempt.write_part(part).await?,

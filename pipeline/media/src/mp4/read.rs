@@ -61,11 +61,11 @@ struct Edit {
     delay: i64,
 }
 
-/// The box at `position`: its type, and where its content is. It may end after the file.
-fn next_box(
-    file: &mut dyn ReadAt,
-    position: u64,
-) -> Result<Option<([u8; 4], Range<u64>)>, MediaError> {
+/// The type of a box, and where its content is.
+type Located = ([u8; 4], Range<u64>);
+
+/// The box at `position`. It may end after the file.
+fn next_box(file: &mut dyn ReadAt, position: u64) -> Result<Option<Located>, MediaError> {
     let size = file.size();
     let bytes = file.read(position.min(size)..position.saturating_add(16).min(size))?;
     let mut rest = bytes.as_slice();
