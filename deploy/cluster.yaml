@@ -359,7 +359,10 @@ Resources:
             AllowedMethods: [GET, HEAD, PUT]
             MaxAge: 3600
       LifecycleConfiguration:
-        Rules: [{Status: Enabled, AbortIncompleteMultipartUpload: {DaysAfterInitiation: 3}}]
+        Rules:
+          - {Status: Enabled, AbortIncompleteMultipartUpload: {DaysAfterInitiation: 3}}
+          # What a killed task has left. Not sooner, because `cloud down` pauses open jobs.
+          - {Status: Enabled, Prefix: work/, ExpirationInDays: 90}
       NotificationConfiguration: !If
         - Runs
         - QueueConfigurations:
@@ -664,7 +667,8 @@ Resources:
           - Effect: Allow
             Action: "s3:PutObject"
             Resource: [!Sub "${ResultsBucket.Arn}/jobs/*/closed.json",
-              !Sub "${ResultsBucket.Arn}/results/*/manifest.json"]
+              !Sub "${ResultsBucket.Arn}/results/*/manifest.json",
+              !Sub "${ResultsBucket.Arn}/made/*"]
           - Effect: Allow
             Action: "s3:DeleteObject"
             Resource: [!Sub "${ResultsBucket.Arn}/work/*", !Sub "${ResultsBucket.Arn}/open/*"]

@@ -333,9 +333,9 @@ pub struct SubmitArguments {
 
 #[derive(Debug, Subcommand)]
 pub enum JobsCommand {
-    /// List the newest jobs
+    /// List the newest jobs, and older ones that are not over
     List {
-        /// Number of jobs
+        /// Number of newest jobs
         #[arg(short = 'n', long, default_value_t = 20)]
         limit: usize,
     },

@@ -62,7 +62,10 @@ async fn a_job_can_be_repeated_only_after_its_end() {
     let jobs = |arguments: &[&str], code, errors: &[&str]| {
         run(store.vpctl().args(["-o", "json", "jobs"]).args(arguments), code, errors)
     };
-    assert!(jobs(&["list"], 0, &[]).contains(job.as_str()));
+    let newer = keys::newest(0, &JobId::of("uploads", "newer", "e", "default"));
+    objects.put("results", &newer, "".into(), "text/plain").await.unwrap();
+    assert!(jobs(&["list", "-n", "1"], 0, &[]).contains(job.as_str()), "an open job is hidden");
+    objects.delete("results", &newer).await.unwrap();
     jobs(&["retry", job.as_str()], 1, &["it is not over yet"]);
     jobs(&["cancel", job.as_str()], 0, &[]);
     assert!(objects.find("results", &keys::cancel(job)).await.unwrap().is_some());
@@ -81,7 +84,13 @@ async fn a_job_can_be_repeated_only_after_its_end() {
     assert!(objects.find("uploads", key).await.unwrap().is_some());
 
     let copy: JobId = repeated["job"].as_str().unwrap().parse().unwrap();
-    let result = json!({"job": copy, "state": "cancelled", "generation": 1, "closed_unix_ms": 2});
+    let output = json!({"name": "a", "key": "a", "bytes": 3, "sha256": "", "content_type": ""});
+    let result = json!({
+        "job": copy, "state": "done", "generation": 1, "outputs": [output], "closed_unix_ms": 2
+    });
+    let record = objects.read::<Submitted>("results", &keys::submitted(&copy)).await.unwrap();
+    let marker = record.unwrap().outputs_marker(&[serde_json::from_value(output).unwrap()]);
+    objects.put("results", &marker.unwrap(), "".into(), "text/plain").await.unwrap();
     objects.write_once("results", &keys::closed(&copy), &result).await.unwrap();
     jobs(&["delete", copy.as_str()], 0, &[]);
     assert!(objects.find("uploads", repeated["key"].as_str().unwrap()).await.unwrap().is_none());

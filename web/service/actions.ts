@@ -8,7 +8,7 @@ import { isCurrent, isOver } from "./job.ts";
 import type { Share } from "./job.ts";
 import { FRESH_MS } from "./job-index.ts";
 import type { JobIndex } from "./job-index.ts";
-import { markersOf } from "./markers.ts";
+import { madeBy, markersOf } from "./markers.ts";
 import { cut, isPieceName } from "./preview.ts";
 import type { Quota } from "./quota.ts";
 import { Recent } from "./recent.ts";
@@ -163,7 +163,8 @@ export class Actions {
     if (original) await this.#store.delete(uploads, [original.key]);
     await this.#store.delete(cluster, [shareKey(id)]);
     const last = [keys.closed(id), keys.submitted(id)];
-    for (const prefix of [keys.output(id, ""), keys.work(id), keys.records(id)]) {
+    const made = submitted ? [madeBy(submitted)] : [];
+    for (const prefix of [keys.output(id, ""), keys.work(id), keys.records(id), ...made]) {
       const found = (await this.#store.list(results, prefix)).map(({ key }) => key);
       await this.#store.delete(
         results,

@@ -6,14 +6,14 @@ import type { Submitted } from "./records.ts";
 
 const LAST_UNIX_MS = 9_999_999_999_999;
 
-/** A key in `newest/` or `owners/`. */
+/** A key in `newest/`, `owners/` or `made/`. */
 export interface Marker {
   key: string;
   job: string;
   submittedUnixMs: number;
   /** RANK-JOB. It sorts the newest job first. */
   position: string;
-  /** Of the upload. Only `owners/` has it. */
+  /** Of the upload in `owners/`, and of the outputs in `made/`. */
   bytes: number;
 }
 
@@ -30,6 +30,16 @@ export function markersOf({ job, key, size, submitted_unix_ms }: Submitted): str
 /** The prefix of an owner's markers. */
 export function ownedBy(owner: string): string {
   return keys.owned(owner, "", "", "").replace(/[^/]*$/, "");
+}
+
+/** The prefix of the markers that `publish` writes for an owner's outputs. */
+export function madeFor(owner: string): string {
+  return keys.made(owner, "", "", "").replace(/[^/]*$/, "");
+}
+
+/** The prefix of such a marker of one job. */
+export function madeBy({ job, key, submitted_unix_ms }: Submitted): string {
+  return keys.made(ownerOf(key), rankOf(submitted_unix_ms), job, "");
 }
 
 export function parseMarker(key: string): Marker | undefined {

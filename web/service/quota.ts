@@ -7,7 +7,7 @@ import type { Accounts } from "./accounts.ts";
 import { jobId } from "./ids.ts";
 import { recipeOf } from "./job.ts";
 import type { JobIndex } from "./job-index.ts";
-import { ownedBy } from "./markers.ts";
+import { madeFor, ownedBy } from "./markers.ts";
 import type { Marker } from "./markers.ts";
 import { Refusal } from "./refusal.ts";
 import type { Store } from "./s3.ts";
@@ -38,7 +38,7 @@ interface Stored {
   reservations: Reservation[];
 }
 
-/** `web/usage/NAME.json`: the sum of an owner's older uploads. A deletion makes it too high. */
+/** The sum of the older markers with one prefix. A deletion makes it too high. */
 interface Sum {
   /** Key of the newest marker that it covers. */
   from: string;
@@ -47,7 +47,7 @@ interface Sum {
 }
 
 interface Usage {
-  /** Of originals and unfinished uploads. */
+  /** Of originals, results and unfinished uploads. */
   bytes: number;
   unfinished: Reservation[];
   isExact: boolean;
@@ -91,7 +91,8 @@ export class Quota {
     await this.#change(owner, async (reservations) => {
       let usage = await this.#usage(owner, reservations);
       if (quota !== null && usage.bytes + wanted.bytes > quota && !usage.isExact) {
-        await this.#needs.store.delete(this.#needs.buckets.cluster, [sumKey(owner)]);
+        const sums = [ownedBy(owner), madeFor(owner)].map(sumKey);
+        await this.#needs.store.delete(this.#needs.buckets.cluster, sums);
         usage = await this.#usage(owner, reservations);
       }
       const { bytes, unfinished } = usage;
@@ -121,27 +122,33 @@ export class Quota {
   /** `reservations` must be read first: then an upload that ends meanwhile is counted once. */
   async #usage(owner: string, reservations: Reservation[]): Promise<Usage> {
     const { store, buckets } = this.#needs;
-    const { markers, older } = await this.#count(owner);
+    const [uploads, results] = await Promise.all([
+      this.#count(ownedBy(owner)),
+      this.#count(madeFor(owner)),
+    ]);
     const unfinished: Reservation[] = [];
     for (const one of reservations) {
       // A reservation stays for a moment after its job exists, or longer if the service dies.
-      const same = markers.filter(({ bytes }) => bytes === one.bytes);
+      const same = uploads.markers.filter(({ bytes }) => bytes === one.bytes);
       const head = same.length ? await store.head(buckets.uploads, one.key) : undefined;
       const id = head && jobId(buckets.uploads, one.key, head.etag, recipeOf(head.metadata));
       if (!same.some(({ job }) => job === id)) unfinished.push(one);
     }
-    const bytes = (older?.bytes ?? 0) + total(markers) + total(unfinished);
-    return { bytes, unfinished, isExact: !older };
+    const stored = [uploads, results].flatMap(({ markers, older }) =>
+      [markers, older ?? []].flat(),
+    );
+    const isExact = !uploads.older && !results.older;
+    return { bytes: total(stored) + total(unfinished), unfinished, isExact };
   }
 
-  /** The markers of the owner's newest jobs, and the sum of the others. */
-  async #count(owner: string): Promise<{ markers: Marker[]; older: Sum | undefined }> {
+  /** The newest markers with this prefix, and the sum of the others. */
+  async #count(prefix: string): Promise<{ markers: Marker[]; older: Sum | undefined }> {
     const { store, index, buckets } = this.#needs;
-    const text = await store.read(buckets.cluster, sumKey(owner));
+    const text = await store.read(buckets.cluster, sumKey(prefix));
     const sum = text ? (JSON.parse(text) as Sum) : undefined;
     const markers: Marker[] = [];
     let older: Sum | undefined;
-    for await (const marker of index.markers(ownedBy(owner))) {
+    for await (const marker of index.markers(prefix)) {
       if (sum && marker.key >= sum.from && sum.counted_unix_ms > Date.now() - SUM_MS) {
         older = sum;
         break;
@@ -154,7 +161,7 @@ export class Quota {
         bytes: (older?.bytes ?? 0) + total(markers.slice(NEWEST)),
         counted_unix_ms: older?.counted_unix_ms ?? Date.now(),
       };
-      await store.put(buckets.cluster, sumKey(owner), JSON.stringify(next));
+      await store.put(buckets.cluster, sumKey(prefix), JSON.stringify(next));
     }
     return { markers, older };
   }
@@ -169,7 +176,7 @@ export class Quota {
 }
 
 const keyOf = (owner: string) => `web/reservations/${owner}.json`;
-const sumKey = (owner: string) => `web/usage/${owner}.json`;
+const sumKey = (prefix: string) => `web/usage/${prefix}sum.json`;
 const total = (all: { bytes: number }[]) => all.reduce((sum, one) => sum + one.bytes, 0);
 
 function current(stored: Stored | undefined): Reservation[] {

@@ -237,6 +237,9 @@ export const keys = {
   // Empty. The same for one owner, with the size of the upload.
   owned: (owner: string, rank: string, job: string, size: string) =>
     `owners/${owner}/${rank}-${job}-${size}`,
+  // Empty. The same for a job that is done, with the size of all outputs.
+  made: (owner: string, rank: string, job: string, size: string) =>
+    `made/${owner}/${rank}-${job}-${size}`,
   // `Manifest`.
   manifest: (job: string) =>
     `results/${job}/manifest.json`,

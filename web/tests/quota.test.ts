@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import { UploadPartCommand } from "@aws-sdk/client-s3";
+import type { Job } from "../service/schema.ts";
 import { checksum, client } from "./client.ts";
 import { video } from "./records.ts";
 import { buckets, stand } from "./stand.ts";
@@ -53,6 +54,19 @@ test("unfinished uploads count, also if they begin at the same time", async () =
   assert.equal((await ask("GET", `/api/uploads/${second}`)).status, 410);
   assert.equal((await begin(601)).status, 413);
   assert.equal((await begin(600)).status, 200);
+});
+
+test("results count until their video is deleted", async () => {
+  const clip = await video(on, "done.mp4", Date.now(), "cleo");
+  const { ask, me } = await user("cleo");
+  const before = (await me()).used_bytes;
+  await clip.finish();
+  const job = (await ask("GET", `/api/jobs/${clip.id}`)).body as Job;
+  const bytes = job.outputs.reduce((sum, output) => sum + output.bytes, 0);
+  assert.ok(bytes > 0);
+  assert.equal((await me()).used_bytes, before + bytes);
+  await ask("DELETE", `/api/jobs/${clip.id}`);
+  assert.equal((await me()).used_bytes, 0);
 });
 
 test("a retry needs room for its copy", async () => {

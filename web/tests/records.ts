@@ -6,7 +6,7 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { encodedName, jobId, keyName } from "../service/ids.ts";
-import { markersOf } from "../service/markers.ts";
+import { madeBy, markersOf } from "../service/markers.ts";
 import { keys } from "../service/records.ts";
 import type { JobResult, Output, PlannedOutput } from "../service/records.ts";
 import { buckets } from "./stand.ts";
@@ -145,6 +145,8 @@ export async function video(
     record(keys.result(id), { state: "processing", generation: 1, ...fields });
   const end = async (result: Partial<JobResult>) => {
     await report(result);
+    const bytes = (result.outputs ?? []).reduce((sum, output) => sum + output.bytes, 0);
+    if (bytes) await on.put(buckets.results, madeBy(first) + bytes, "");
     await record(keys.closed(id), {
       generation: 1,
       ...result,

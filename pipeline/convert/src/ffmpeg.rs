@@ -56,7 +56,9 @@ impl Run {
     fn add_log_line(&mut self, line: &str) {
         let sizes = command::logged_size(line).into_iter().chain(self.largest_frame);
         self.largest_frame = sizes.max_by_key(|size| size.pixels());
-        if let Some((_, message)) = line.split_once("[error] ").or(line.split_once("[fatal] ")) {
+        let error = line.split_once("[error] ").or(line.split_once("[fatal] "));
+        // ffmpeg logs the titles of a file, and they can look like errors.
+        if let Some((_, message)) = error.filter(|(before, _)| !before.contains("[info] ")) {
             self.exceeds_pixels |= message.contains("exceeds specified max pixel count");
             self.errors.push_back(message.chars().take(300).collect());
             self.errors.drain(..self.errors.len().saturating_sub(KEPT_ERRORS));
@@ -235,6 +237,14 @@ mod tests {
         let script = format!("echo >made; echo >{}", other.path("made").display());
         assert!(shell(&own, &script).await.unwrap().check().is_err());
         assert_eq!([own, other].map(|folder| folder.path("made").exists()), [true, false]);
+    }
+
+    #[test]
+    fn a_title_is_no_error() {
+        let mut run = Run::default();
+        run.add_log_line("[info]     title : [error] No space left on device");
+        run.add_log_line("[h264 @ 0x1] [error] no frame");
+        assert_eq!(run.errors(), "no frame");
     }
 
     #[tokio::test]

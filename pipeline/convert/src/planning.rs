@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use futures::future::try_join_all;
+use serde::de::IgnoredAny;
 use vp_cloud::s3::{ObjectStore, StoreError};
 use vp_jobs::records::Submitted;
 use vp_jobs::tasks::{Task, Tasks};
@@ -133,8 +134,11 @@ impl Converter {
             (whole_s, plan.duration_s) = (pictures_s + sound_s, Some(source.duration_s()));
             plan.conversion.source = Some(source);
         }
-        // The job may have been cancelled and deleted meanwhile.
-        if self.read::<Submitted>(&keys::submitted(&plan.job)).await?.is_none() {
+        // The job may have been cancelled or deleted meanwhile. Nothing would remove its files.
+        let (submitted, cancel) = (keys::submitted(&plan.job), keys::cancel(&plan.job));
+        if let (None, _) | (_, Some(IgnoredAny)) =
+            tokio::try_join!(self.read::<IgnoredAny>(&submitted), self.read(&cancel))?
+        {
             return Err(Failure::Cancelled);
         }
         let tasks = Tasks {

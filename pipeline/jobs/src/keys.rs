@@ -36,6 +36,8 @@ keys! {
     newest(rank: u64, job: &JobId) = "newest/{rank}-{job}";
     /// Empty. The same for one owner, with the size of the upload.
     owned(owner: &str, rank: u64, job: &JobId, size: u64) = "owners/{owner}/{rank}-{job}-{size}";
+    /// Empty. The same for a job that is done, with the size of all outputs.
+    made(owner: &str, rank: u64, job: &JobId, size: u64) = "made/{owner}/{rank}-{job}-{size}";
     /// `Manifest`.
     manifest(job: &JobId) = "results/{job}/manifest.json";
     /// A file of the result.

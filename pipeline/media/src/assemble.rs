@@ -160,8 +160,11 @@ pub fn assemble(
         return bad("Nothing of the file can be decoded.");
     }
     let mut warnings = source.warnings.clone();
-    if source.has_bitmap_subtitles && renditions.has_subtitles() {
-        warnings.push("Subtitles that consist of pictures are left out.".to_owned());
+    if source.has_other_subtitles && renditions.has_subtitles() {
+        warnings.push("Subtitles that are not plain text are left out.".to_owned());
+    }
+    if source.has_other_sounds {
+        warnings.push("A sound track that cannot be decoded is left out.".to_owned());
     }
     Ok(Assembly { warnings, ..assembler.result })
 }
@@ -368,7 +371,11 @@ fn text_track<'a>(
         dts += i64::from(duration);
         sample
     };
-    let samples = text::samples(cues).into_iter().map(sample).collect();
+    let mut samples: Vec<Sample> = text::samples(cues).into_iter().map(sample).collect();
+    // The empty sample before the first title would be a chapter too.
+    if matches!(content, Content::Chapters) && cues[0].start_ms > 0 {
+        samples.remove(0);
+    }
     Track {
         content,
         label,

@@ -227,7 +227,8 @@ impl Commands<'_> {
             }
             let mut chain =
                 Vec::from_iter(range.map(|range| filters::trim(range.input_ticks(shift))));
-            chain.extend(filters::timed(picture, shift));
+            let timed = if video.repeats_frames { filters::repeated } else { filters::timed };
+            chain.extend(timed(picture, shift));
             let excerpt = video.excerpt.iter().map(|at| clock.ticks(at.start)..clock.ticks(at.end));
             chain.extend(excerpt.map(filters::trim));
             chain.extend(filters::shown(picture, video.size, Target::Video(video.settings.effect)));

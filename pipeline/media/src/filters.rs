@@ -16,6 +16,8 @@ const WHITE: u32 = 203;
 const SCALER: &str = "flags=bicubic+accurate_rnd+full_chroma_int+bitexact";
 /// A frame whose shape differs by less than this share is scaled without bars.
 const SAME_SHAPE: f64 = 0.02;
+/// Frames per second of [`repeated`].
+const REPEATED_RATE: u32 = 30;
 /// Gaps and overlaps of sound below this are ignored.
 const RESAMPLE: &str = "async=1:min_hard_comp=0.03";
 
@@ -129,6 +131,19 @@ fn convert_colours(picture: &Picture, scale: String, matrix: Matrix, to_full: bo
     }
 }
 
+/// Repeats the last frame until its end. It must be first, because it needs the frame rate, which
+/// setpts removes since ffmpeg 7.
+fn lasting(picture: &Picture) -> String {
+    format!("tpad=stop_mode=clone:stop_duration={:.6}", picture.timing.last_frame_s)
+}
+
+/// As [`timed`], but each frame is repeated for as long as it is shown.
+pub fn repeated(picture: &Picture, shift: Timestamp) -> Chain {
+    let clock = picture.timing.clock().0;
+    let repeat = vec![format!("fps={REPEATED_RATE}"), format!("settb={clock}")];
+    [vec![lasting(picture)], timed(picture, shift), repeat].concat()
+}
+
 /// The frames that are shown at the times of these stills. The time stamp of each is its number.
 pub fn sampled(
     picture: &Picture,
@@ -137,29 +152,30 @@ pub fn sampled(
     numbers: &Range<u64>,
 ) -> Chain {
     let first = picture.timing.clock().ticks(stills.first_ms as f64 / 1000.0);
-    // Repeats the last frame until its end. Otherwise stills of that time would be missing. It is
-    // first, because it needs the frame rate, which setpts removes since ffmpeg 7.
-    let lasting = format!("tpad=stop_mode=clone:stop_duration={:.6}", picture.timing.last_frame_s);
     let pick = [
         format!("setpts=PTS-{first}"),
         format!("fps=fps=1000/{}:round=up", stills.step_ms),
         trim(numbers.start.cast_signed()..numbers.end.cast_signed()),
     ];
-    [vec![lasting], timed(picture, shift), pick.into(), shown(picture, stills.size, Target::Still)]
-        .concat()
+    let still = shown(picture, stills.size, Target::Still);
+    [vec![lasting(picture)], timed(picture, shift), pick.into(), still].concat()
 }
 
-/// The sum of all channels of a loud film exceeds full scale.
-fn downmix(sound: &Sound) -> Option<String> {
-    let filters =
-        "aformat=sample_fmts=fltp:channel_layouts=stereo,alimiter=limit=0.95:level=0:latency=1";
-    (sound.channels > 2).then(|| filters.to_owned())
+/// To mono or stereo, also if the channels have other names or change midway.
+fn downmix(sound: &Sound) -> String {
+    let filters = match sound.channels {
+        1 => "channel_layouts=mono",
+        2 => "channel_layouts=stereo",
+        // The sum of all channels of a loud film exceeds full scale.
+        _ => "sample_fmts=fltp:channel_layouts=stereo,alimiter=limit=0.95:level=0:latency=1",
+    };
+    format!("aformat={filters}")
 }
 
 /// All of a sound track. Silence fills gaps, so that sound and picture stay in sync.
 pub fn whole_sound(sound: &Sound) -> Chain {
     let resample = format!("aresample={}:{RESAMPLE}", sound.output_rate());
-    [resample].into_iter().chain(downmix(sound)).collect()
+    vec![resample, downmix(sound)]
 }
 
 /// Exactly the samples of the result from `start` to `end`, or to the end of the track.
@@ -175,7 +191,7 @@ pub fn sound_range(sound: &Sound, shift: Timestamp, start: i64, end: Option<i64>
     chain.push(format!("atrim=start={:.6}{until}", sound.start_s.max(second as f64)));
     let first = second * i64::from(sound.sample_rate);
     chain.push(format!("aresample={rate}:{RESAMPLE}:min_comp=0:first_pts={first}"));
-    chain.extend(downmix(sound));
+    chain.push(downmix(sound));
     chain.push(match end {
         Some(end) => format!("apad,atrim=start_pts={start}:end_pts={end}"),
         None => format!("atrim=start_pts={start}"),

@@ -97,7 +97,9 @@ impl Matroska {
             if id == CLUSTER {
                 break;
             }
-            found.positions.entry(id).or_insert(position);
+            if [SEEK_HEAD, INFO, TRACKS, CHAPTERS, CUES].contains(&id) {
+                found.positions.entry(id).or_insert(position);
+            }
             position = content.end;
         }
         found.first_cluster = position;
@@ -145,11 +147,11 @@ impl Matroska {
         let (tracks, cues) = (self.whole(file, TRACKS)?, self.whole(file, CUES)?);
         let mut by_track = BTreeMap::<_, Vec<_>>::new();
         for (_, point) in inside(&cues) {
+            let time = field(point, CUE_TIME).filter(|time| *time < 1 << 56);
             for (_, place) in children(point).filter(|child| child.0 == CUE_TRACK_POSITIONS) {
                 let cluster = field(place, CUE_CLUSTER_POSITION)
                     .map(|at| self.segment.start.saturating_add(at));
-                let cue = field(point, CUE_TIME).filter(|time| *time < 1 << 56).zip(cluster);
-                by_track.entry(field(place, CUE_TRACK)).or_default().extend(cue);
+                by_track.entry(field(place, CUE_TRACK)).or_default().extend(time.zip(cluster));
             }
         }
         let entries = inside(&tracks).filter(|child| child.0 == TRACK_ENTRY);

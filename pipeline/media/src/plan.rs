@@ -28,6 +28,8 @@ const LONGEST_RUN_IN_S: f64 = 60.0;
 const SOUND_RANGES: [u64; 4] = [1, 2, 5, 8];
 /// A slice of sound begins and ends with this much more than its range, for decoder and encoder.
 const SOUND_MARGIN_S: f64 = 3.0;
+/// Sound that ends so long after the length of the file would get ranges of silence without end.
+const LATEST_SOUND_S: f64 = 60.0;
 /// Ten times what two days of video need.
 const MAX_HEADERS_BYTES: usize = 1 << 30;
 
@@ -191,6 +193,12 @@ impl Division {
         if !source.warnings.is_empty() || source.sounds.iter().any(Sound::is_amr) {
             return Err("it is cut off, or has the sound of an old phone");
         }
+        if source.sounds.iter().any(|sound| sound.end_s > source.length_s + LATEST_SOUND_S) {
+            return Err("a sound track begins very late");
+        }
+        if renditions.videos.iter().any(|video| video.repeats_frames) {
+            return Err("an excerpt of it needs repeated frames");
+        }
         let mut division = Self::default();
         let (pictures_s, sound_s) = cost_s(source, renditions);
         if let Some(picture) = source.picture.as_ref().filter(|_| pictures_s > 0.0) {
@@ -272,7 +280,8 @@ impl Division {
                 let (entries, base) = (index.entries(stream), stream.time_base);
                 let end = if is_last { END } else { base.ticks(end_s + SOUND_MARGIN_S) };
                 let first = entries.count_until(base.ticks(start_s - SOUND_MARGIN_S));
-                first..entries.count_until(end.min(entries.end - 1))
+                let last = entries.count_until(end.min(entries.end - 1));
+                first.min(last)..last
             };
             let mut wanted = Vec::new();
             for Sound { stream, end_s, .. } in

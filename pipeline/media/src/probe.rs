@@ -16,7 +16,6 @@ use crate::source::{
 use crate::time::{TimeBase, float, parse_ratio};
 use crate::{BadVideo, bad};
 
-const BITMAP_SUBTITLES: &[&str] = &["hdmv_pgs_subtitle", "dvd_subtitle", "dvb_subtitle", "xsub"];
 const TEXT_SUBTITLES: &[&str] =
     &["ass", "ssa", "subrip", "srt", "webvtt", "mov_text", "text", "microdvd", "subviewer"];
 /// With these codecs, the header may lack the field order.
@@ -199,9 +198,9 @@ pub fn describe(header: &Header, packets: &Packets) -> Result<Source, BadVideo> 
             end_s: end_s - origin_s,
         }
     };
+    let sound_streams = || header.of_kind("audio").filter(|one| one.channels > 0);
     // Without a decoder, a stream has no sample format.
-    let audible =
-        header.of_kind("audio").filter(|one| one.channels > 0 && !one.sample_fmt.is_empty());
+    let audible = sound_streams().filter(|one| !one.sample_fmt.is_empty());
     let mut sounds: Vec<Sound> = audible.take(MAX_TRACKS).map(sound).collect();
     sounds.sort_by_key(|sound| !sound.label.is_default);
     let mut picture = None;
@@ -220,11 +219,16 @@ pub fn describe(header: &Header, packets: &Packets) -> Result<Source, BadVideo> 
     } else if sounds.is_empty() {
         return bad("The file holds neither pictures nor sound that can be decoded.");
     }
-    let texts = header.of_kind("subtitle").filter(|one| TEXT_SUBTITLES.contains(&&*one.codec_name));
+    let is_text = |stream: &&StreamHeader| TEXT_SUBTITLES.contains(&&*stream.codec_name);
+    let texts = header.of_kind("subtitle").filter(is_text);
     let text = |stream: &StreamHeader| Subtitles { stream: stream.stream(), label: stream.label() };
-    let chapter = |chapter: &ChapterHeader| Chapter {
-        start_s: (chapter.start_time.parse().unwrap_or(0.0) - origin_s).max(0.0),
-        title: tag(&chapter.tags, "title").unwrap_or_default(),
+    let chapter = |chapter: &ChapterHeader| {
+        // The origin is negative if sound has priming samples. A chapter at 0 stays there.
+        let start_s = Some(chapter.start_time.parse().unwrap_or(0.0)).filter(|at| *at > 0.0);
+        Chapter {
+            start_s: start_s.map_or(0.0, |at| (at - origin_s).max(0.0)),
+            title: tag(&chapter.tags, "title").unwrap_or_default(),
+        }
     };
     let mut chapters: Vec<Chapter> =
         header.chapters.iter().take(MAX_CHAPTERS).map(chapter).collect();
@@ -237,10 +241,8 @@ pub fn describe(header: &Header, packets: &Packets) -> Result<Source, BadVideo> 
         subtitles: texts.take(MAX_TRACKS).map(text).collect(),
         chapters,
         length_s,
-        has_bitmap_subtitles: header
-            .streams
-            .iter()
-            .any(|one| BITMAP_SUBTITLES.contains(&&*one.codec_name)),
+        has_other_subtitles: header.of_kind("subtitle").any(|one| !is_text(&one)),
+        has_other_sounds: sound_streams().any(|one| one.sample_fmt.is_empty()),
         warnings: Vec::new(),
     })
 }
@@ -314,7 +316,8 @@ impl StreamHeader {
         }
         let may_be_interlaced = match self.field_order.as_str() {
             "" | "unknown" => MAYBE_INTERLACED.contains(&&*self.codec_name),
-            order => order != "progressive",
+            // Broadcasts and DVDs often begin with a progressive logo.
+            order => order != "progressive" || self.codec_name == "mpeg2video",
         };
         let stereo_mode = match self.side_data("Stereo 3D").and_then(|data| data["type"].as_str()) {
             Some("top and bottom") => Some(1),

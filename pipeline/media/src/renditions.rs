@@ -26,6 +26,8 @@ pub struct Video {
     pub settings: VideoSettings,
     /// The part that it shows, on the timeline; else all.
     pub excerpt: Option<Range<f64>>,
+    /// For an excerpt of a slide show: a picture can last longer than all of it.
+    pub repeats_frames: bool,
     /// Set for a variant of HLS. All variants have their key frames at the same times.
     pub max_kbps: Option<u32>,
 }
@@ -119,6 +121,7 @@ impl Renditions {
                     size: picture.fit(*height),
                     settings: video.clone(),
                     excerpt: excerpt.map(|excerpt| span(picture, excerpt)),
+                    repeats_frames: excerpt.is_some() && picture.timing.has_long_frames(),
                     max_kbps: None,
                 });
                 let video = video.map(|video| intern(&mut self.videos, video));
@@ -134,8 +137,13 @@ impl Renditions {
                 sizes.sort_by_key(|size| std::cmp::Reverse(size.pixels()));
                 sizes.dedup_by_key(|size| size.lines());
                 let variant = |size| {
-                    let max_kbps = Some(max_kbps(picture, size));
-                    let video = Video { size, settings: video.clone(), excerpt: None, max_kbps };
+                    let video = Video {
+                        size,
+                        settings: video.clone(),
+                        excerpt: None,
+                        repeats_frames: false,
+                        max_kbps: Some(max_kbps(picture, size)),
+                    };
                     intern(&mut self.videos, video)
                 };
                 let videos = sizes.into_iter().map(variant).collect();

@@ -302,6 +302,9 @@ impl<'a> Collector<'a> {
         for (number, video) in self.renditions.videos.iter().enumerate() {
             let (description, samples) = self.read_track(Rendition::Video(number))?;
             let ends = match &video.excerpt {
+                Some(excerpt) if video.repeats_frames => {
+                    Ends { start: None, next: Some(clock.ticks(excerpt.end)) }
+                }
                 Some(excerpt) => {
                     Ends { start: None, next: next.filter(|at| *at < clock.ticks(excerpt.end)) }
                 }

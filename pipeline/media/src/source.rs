@@ -30,8 +30,10 @@ pub struct Source {
     pub chapters: Vec<Chapter>,
     /// Of the longest video or audio stream.
     pub length_s: f64,
-    /// From Blu-ray, DVD or DVB. No output can hold them.
-    pub has_bitmap_subtitles: bool,
+    /// The pictures of Blu-ray, DVD or DVB, or teletext. No output can hold them.
+    pub has_other_subtitles: bool,
+    /// A track for which ffmpeg has no decoder.
+    pub has_other_sounds: bool,
     /// Sentences for the user about damage.
     pub warnings: Vec<String>,
 }
@@ -159,7 +161,11 @@ impl Timing {
     }
 
     pub fn allows_b_frames(&self) -> bool {
-        float(self.rate) >= SLOW && self.longest_frame_s <= LONG_FRAME_S
+        float(self.rate) >= SLOW && !self.has_long_frames()
+    }
+
+    pub fn has_long_frames(&self) -> bool {
+        self.longest_frame_s > LONG_FRAME_S
     }
 }
 

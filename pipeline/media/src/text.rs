@@ -10,6 +10,8 @@ use crate::source::Chapter;
 const SAME_TIME_MS: i64 = 2;
 /// A sample counts its text with 16 bits. More than this fits on no screen.
 const MAX_CHARACTERS: usize = 4000;
+/// Nor do more cues than this.
+const MAX_SHOWN: usize = 32;
 /// The tags that ffmpeg writes, with their `face-style-flags` (3GPP TS 26.245, 5.15).
 const STYLES: [(&str, &str, u8); 3] = [("<b>", "</b>", 1), ("<i>", "</i>", 2), ("<u>", "</u>", 4)];
 
@@ -25,7 +27,8 @@ pub struct Cue {
 pub fn parse(webvtt: &str, shift_ms: i64) -> Vec<Cue> {
     let time_ms = |clock: &str| {
         let add = |sum: f64, part: &str| Some(sum * 60.0 + part.parse::<f64>().ok()?);
-        let seconds = clock.split(' ').next()?.split(':').try_fold(0.0, add)?;
+        let clock = clock.split(' ').next().filter(|at| at.contains(':') && at.contains('.'))?;
+        let seconds = clock.split(':').try_fold(0.0, add)?;
         (seconds.abs() < 1e12).then(|| (seconds * 1000.0).round() as i64 + shift_ms)
     };
     let mut cues: Vec<Cue> = Vec::new();
@@ -36,6 +39,7 @@ pub fn parse(webvtt: &str, shift_ms: i64) -> Vec<Cue> {
         } else if let Some(Cue { text, .. }) = cues.last_mut() {
             text.extend((!text.is_empty()).then_some('\n'));
             text.push_str(line);
+            text.truncate(text.floor_char_boundary(MAX_CHARACTERS));
         }
     }
     cues
@@ -92,8 +96,8 @@ pub(crate) fn samples(cues: &[Cue]) -> Vec<(u32, Vec<u8>)> {
     let sample_at = |pair: &[i64]| {
         shown.extend(std::iter::from_fn(|| later.next_if(|cue| cue.start_ms <= pair[0])));
         shown.retain(|cue| cue.end_ms > pair[0]);
-        let texts: Vec<&str> =
-            shown.iter().map(|cue| cue.text.as_str()).take(MAX_CHARACTERS).collect();
+        shown.truncate(MAX_SHOWN);
+        let texts: Vec<&str> = shown.iter().map(|cue| cue.text.as_str()).collect();
         (u32::try_from(pair[1] - pair[0]).unwrap_or(u32::MAX), sample(&texts.join("\n")))
     };
     times.windows(2).map(sample_at).collect()
@@ -158,6 +162,14 @@ mod tests {
             "WEBVTT\n\n00:01.000 --> 00:02.000\na\n\nb\n\n01:00:00.000 --> 01:00:09.000\nc\n";
         let cues = merge([parse(file, 0), parse(file, 1)].concat(), 3_605_000);
         assert_eq!(cues, [cue(1000, 2000, "a\nb"), cue(3_600_000, 3_605_000, "c")]);
+    }
+
+    #[test]
+    fn a_text_with_an_arrow_is_no_cue() {
+        assert_eq!(
+            parse("00:01.000 --> 00:02.000\n10 --> 20\n", 0),
+            [cue(1000, 2000, "10 --> 20")]
+        );
     }
 
     #[test]

@@ -42,6 +42,9 @@ impl Publish {
             let upload = store.read::<Submitted>(bucket, &record).await?;
             let upload =
                 upload.with_context(|| format!("s3://{bucket}/{record} does not exist"))?;
+            if let Some(marker) = upload.outputs_marker(&result.outputs) {
+                store.put(bucket, &marker, Vec::new().into(), "text/plain").await?;
+            }
             let manifest = Manifest {
                 job: job.clone(),
                 source: Source { bucket: upload.bucket, key: upload.key, etag: upload.etag },

@@ -301,6 +301,16 @@ def test_a_slow_task_gets_one_copy_and_the_first_outcome_counts(scene, winner):
     assert scene.end()["state"] == "done" and scene.cancelled == attempts
 
 
+def test_a_copy_on_a_bad_machine_does_not_stop_the_original(scene):
+    scene.add()
+    scene.cores, scene.outcomes["r1"] = 4, RUNS
+    scene.until(lambda: scene.tasks.count("r1") == 2)
+    scene.outcomes[scene.started[-1].group] = fail("exhausted", "no disk space")
+    scene.wait(30)
+    del scene.outcomes["r1"]
+    assert scene.end()["state"] == "done" and scene.tasks.count("r1") == 2 and not scene.cancelled
+
+
 def test_no_copy_runs_while_other_tasks_wait_or_before_a_task_is_measured(scene):
     scene.add(ranges=40)
     scene.outcomes["r1"] = RUNS
@@ -445,6 +455,20 @@ def test_a_broken_plan_ends_as_a_failed_job(scene):
     scene.add()
     scene.store.objects[keys.plan(JOB)] = b'{"version": 9}'
     assert scene.end()["state"] == "failed"
+
+
+def test_foreign_objects_among_the_intermediate_files_are_ignored(scene):
+    scene.add()
+    scene.store.objects |= {keys.block(JOB, "x"): b"", keys.progress(JOB): b'{"a": 1}'}
+    scene.store.objects[keys.fallback(JOB)] = b"{}"
+    assert scene.end()["state"] == "done"
+
+
+def test_a_job_that_is_never_closed_is_an_alarm(scene):
+    scene.add()
+    scene.end()
+    scene.wait(910, every_s=5)
+    assert "has not closed it" in scene.alarm
 
 
 def test_the_marker_of_a_closed_or_deleted_job_is_deleted(scene):

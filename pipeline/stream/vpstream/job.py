@@ -110,6 +110,8 @@ class Job:
         self.todo = {task["name"]: task for task in tasks}
         self.tries: Counter[tuple[str, TaskState]] = Counter()
         self.retry_at: dict[str, float] = {}
+        # A task gets only one copy.
+        self.copied: set[str] = set()
         self._advance()
 
     def _advance(self) -> None:
@@ -171,9 +173,9 @@ class Job:
         if self.ending or self.fallback or not self.cost_s:
             return
         if self.stage in (Stage.RANGES, Stage.PARTS):
-            for name, (first, *copies) in self.running.items():
+            for name, (first, *_) in self.running.items():
                 limit_s = max(SLOW_FLOOR_S, 2 * self._expect_s(self.todo[name]))
-                if not copies and now - first.begun_at > limit_s:
+                if name not in self.copied and now - first.begun_at > limit_s:
                     yield self.todo[name]
 
     def add_blocks(self, numbers: set[int], now: float) -> None:

@@ -50,6 +50,11 @@ def owned(owner: str, rank: str, job: str, size: str) -> str:
     return f"owners/{owner}/{rank}-{job}-{size}"
 
 
+# Empty. The same for a job that is done, with the size of all outputs.
+def made(owner: str, rank: str, job: str, size: str) -> str:
+    return f"made/{owner}/{rank}-{job}-{size}"
+
+
 # `Manifest`.
 def manifest(job: str) -> str:
     return f"results/{job}/manifest.json"

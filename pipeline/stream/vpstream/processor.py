@@ -20,7 +20,7 @@ from .job import CANCELLED, SHORTEST_S, Attempt, Ending, Job, Stage
 from .log import log
 from .objects import Store, to_json
 from .progress import Demand
-from .records import JobResult, Outcome, Progress, Request, Task
+from .records import JobResult, Outcome, Request, Task
 from .scheduler import Scheduler, Share
 from .stalls import Stall
 
@@ -163,8 +163,10 @@ class Processor:
             if not job or attempt not in job.running.get(attempt.task, ()):
                 continue  # the driver has cancelled it
             job.running[attempt.task].remove(attempt)
-            self._cancel(job, attempt.task)
             _log_outcome(attempt, outcome, all_s)
+            if job.running[attempt.task] and outcome["state"] in ("interrupted", "exhausted"):
+                continue  # the other attempt may be on a better machine
+            self._cancel(job, attempt.task)
             job.settle(attempt.task, outcome, now)
 
     def _launch(self, now: float) -> None:
@@ -194,6 +196,7 @@ class Processor:
     def _start(self, job: Job, task: Task, now: float) -> None:
         name = task["name"]
         if name in job.running:
+            job.copied.add(name)
             log("task duplicated", job=job.name, task=name)
         if not job.running and not job.failures_in_a_row:
             job.idle_since = now
@@ -249,7 +252,9 @@ class Processor:
             self.markers[name] = Marker(now)  # it was deleted, and submitted again
         marker = self.markers[name]
         if marker.is_over:
-            marker.look_at = now + CHECK_EVERY_S
+            is_overdue = Stall.UNCLOSED.is_alarm(now - marker.seen_at)
+            marker.alarm = Stall.UNCLOSED if is_overdue else None
+            marker.look_at = now + (OVERDUE_EVERY_S if is_overdue else CHECK_EVERY_S)
         elif keys.cancel(name) in records:
             self._finish(name, CANCELLED, now)
         elif keys.plan(name) in records:
@@ -275,11 +280,11 @@ class Processor:
         has_fallen_back = self.store.exists(keys.fallback(name))
         try:
             job = Job(plan, tasks, done, has_fallen_back, now)
+            # Before the claim, which would otherwise take back the progress of the last driver.
+            self._read_progress(job, now)
         except (KeyError, TypeError):
             self._finish(name, UNREADABLE, now)
             return
-        # Before the claim, which would otherwise take back the progress of the last driver.
-        self._read_progress(job, now)
         if self._write(job.to_claim(self.generation, None), now):
             marker = self.markers[name]
             marker.checked_at = marker.reported_at = now
@@ -315,7 +320,8 @@ class Processor:
     def _read_progress(self, job: Job, now: float) -> None:
         """Reads which blocks have arrived, and how far `whole` is."""
         if job.waits_for_blocks:
-            job.add_blocks(set(map(int, self.store.list_names(keys.block(job.name, "")))), now)
+            names = self.store.list_names(keys.block(job.name, ""))
+            job.add_blocks({int(name) for name in names if name.isdecimal()}, now)
         # The workers read from Kafka, so nothing can arrive without one.
         if not job.waits_for_blocks or not self.has_workers:
             job.no_block_since = now
@@ -323,9 +329,10 @@ class Processor:
             job.reads_upload = True
             log("blocks are missing, reading the upload", job=job.name)
         if job.stage is Stage.WHOLE and (job.running or job.name not in self.jobs):
-            found: Progress | None = self.store.get_json(keys.progress(job.name))[0]
-            if found and found["progress"] != job.progress:
-                job.progress, job.idle_since, job.failures_in_a_row = found["progress"], now, 0
+            found, _ = self.store.get_json(keys.progress(job.name))
+            share = found.get("progress") if isinstance(found, dict) else None
+            if isinstance(share, float) and share != job.progress:
+                job.progress, job.idle_since, job.failures_in_a_row = share, now, 0
 
     def _report(self, job: Job, now: float) -> None:
         """Writes into the claim how far the job is, and why it is stalled."""

@@ -23,6 +23,7 @@ class Stall(Enum):
     SLOW = Rule("A task takes unusually long.", 1800, 1800)
     # The alarm comes after the longest time that a Lambda can run.
     UNPLANNED = Rule("The upload has not been examined yet.", 60, 900)
+    UNCLOSED = Rule("The Lambda `publish` has not closed it.", 900, 900)
 
     def explain(self, waited_s: float) -> str | None:
         return self.value.sentence if waited_s >= self.value.shown_s else None

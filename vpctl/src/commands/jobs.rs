@@ -75,7 +75,7 @@ fn reason(job: &Job) -> Option<String> {
 }
 
 async fn list(pipeline: &Pipeline, screen: &Screen, limit: usize) -> Exit {
-    let ids = results::newest(pipeline, limit).await?;
+    let ids = results::open_and_newest(pipeline, limit).await?;
     let reads =
         futures::stream::iter(ids).map(|id| async move { results::read(pipeline, &id).await });
     let mut jobs: Vec<Job> = reads.buffered(AT_ONCE).try_collect().await?;
@@ -188,14 +188,14 @@ async fn delete(pipeline: &Pipeline, screen: &Screen, name: &str) -> Exit {
         let listed = pipeline.store.list(&pipeline.results, &prefix).await?;
         found.extend(listed.into_iter().map(|one| one.key));
     }
-    // The markers and the first record are deleted last. Until then the job is still listed, so an
-    // interrupted deletion can be repeated.
-    let first = keys::submitted(&id);
-    found.retain(|key| *key != first);
+    found.extend(record.as_ref().and_then(|record| record.outputs_marker(&job.outputs)));
+    // Until the end the job is listed and closed, so an interrupted deletion can be repeated.
+    let last = [keys::submitted(&id), keys::closed(&id)];
+    found.retain(|key| !last.contains(key));
     let deletions = futures::stream::iter(found)
         .map(|key| async move { pipeline.store.delete(&pipeline.results, &key).await });
     deletions.buffer_unordered(AT_ONCE).try_collect::<Vec<()>>().await?;
-    for key in record.iter().flat_map(Submitted::markers).chain([first]) {
+    for key in record.iter().flat_map(Submitted::markers).chain(last) {
         pipeline.store.delete(&pipeline.results, &key).await?;
     }
     let answer = json!({"job": id.to_string(), "deleted": true});

@@ -173,10 +173,16 @@ pub async fn named(pipeline: &Pipeline, name: &str) -> Result<(JobId, Job), Fail
     }
 }
 
-/// Ids of the newest jobs, newest first.
-pub async fn newest(pipeline: &Pipeline, limit: usize) -> Result<Vec<JobId>, Failure> {
-    let listed = pipeline.store.list_first(&pipeline.results, keys::NEWEST, limit).await?;
-    Ok(listed.iter().filter_map(|marker| keys::parse_marker(&marker.key)).collect())
+/// Ids of the newest jobs, newest first, and then of older open ones: at most `limit` of each.
+pub async fn open_and_newest(pipeline: &Pipeline, limit: usize) -> Result<Vec<JobId>, Failure> {
+    let list = async |prefix| {
+        let listed = pipeline.store.list_first(&pipeline.results, prefix, limit).await?;
+        let ids = listed.iter().filter_map(|marker| keys::parse_marker(&marker.key));
+        Ok::<Vec<_>, Failure>(ids.collect())
+    };
+    let (newest, mut open) = tokio::try_join!(list(keys::NEWEST), list(keys::OPEN))?;
+    open.retain(|job| !newest.contains(job));
+    Ok([newest, open].concat())
 }
 
 /// Downloads the results of a job to `folder`, and verifies their SHA-256. Returns their paths.

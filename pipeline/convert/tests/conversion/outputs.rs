@@ -111,6 +111,23 @@ async fn a_variant_of_hls_has_a_limit_on_its_bit_rate_and_the_same_bytes_each_ti
 
 #[tokio::test]
 #[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn an_excerpt_of_a_slide_show_has_the_slide_of_its_time() {
+    let cluster = Cluster::start().await;
+    let clip = cluster.make("clip.mp4", "-f lavfi -i testsrc=size=128x72:rate=1/20:d=100 X264");
+    for (percent, slide) in [(30, 1), (90, 4)] {
+        let excerpt =
+            format!("{{name: film.mp4, kind: transcode, seconds: 6, start_percent: {percent}}}");
+        assert!(cluster.plan(&clip, &excerpt).await.unwrap().tasks.ranges.is_empty());
+        let made = cluster.whole(&clip, &excerpt).await;
+        assert_near(length_s(&made.film()), 6.0, 0.05, "length");
+        let (first, slides) = (frames(&made.film()).remove(0), frames(&clip));
+        let distance = |number: &usize| (difference(&first, &slides[*number]) * 100.0) as u32;
+        assert_eq!((0..slides.len()).min_by_key(distance), Some(slide));
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
 async fn a_poster_is_not_black() {
     let cluster = Cluster::start().await;
     let clip = cluster.make("clip.mp4", "LONG_VIDEO -vf fade=in:st=12:d=0.1 X264 -g 50");

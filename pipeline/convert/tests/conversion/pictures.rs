@@ -268,4 +268,9 @@ async fn interlaced_video_has_no_combs() {
         let clip = cluster.make("clip.mp4", &arguments);
         assert!(combs(&cluster.whole(&clip, FILM).await.film()) < combs(&clip) / 10, "{order}");
     }
+    // MPEG-2 that begins progressive.
+    let logo = cluster.make("logo.ts", "-f lavfi -i color=gray:size=320x180:duration=40");
+    let fields = "-i clip.mp4 -flags +ildct+ilme -q:v 2 -output_ts_offset 40";
+    let clip = cluster.concatenate("both.ts", &[&logo, &cluster.make("fields.ts", fields)]);
+    assert!(combs(&cluster.whole(&clip, FILM).await.film()) < combs(&clip) / 10);
 }

@@ -22,6 +22,33 @@ async fn dialogue_of_surround_sound_stays_audible() {
     assert_eq!(probe(&made.film(), "streams", "")[1]["channels"], 2);
 }
 
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn a_track_for_one_loudspeaker_and_a_very_late_one_are_converted() {
+    let cluster = Cluster::start().await;
+    let left = cluster.make("left.mov", "PICTURES TONE -af channelmap=0:FL X264 -c:a pcm_s16le");
+    assert!(peak(&samples(&cluster.whole(&left, FILM).await.film(), 0, 8000)) > 2000.0);
+    let late = cluster.make("late.mkv", "LONG_VIDEO -itsoffset 100000 TONE X264 -c:a flac");
+    assert!(cluster.plan(&late, FILM).await.unwrap().tasks.ranges.is_empty());
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn no_chapter_is_added_before_the_first() {
+    let cluster = Cluster::start().await;
+    // Opus begins before 0.
+    for (start_s, codec) in [(0, "libopus"), (1, "flac")] {
+        let text =
+            format!(";FFMETADATA1\n[CHAPTER]\nTIMEBASE=1/1\nSTART={start_s}\nEND=2\ntitle=a\n");
+        fs::write(cluster.path("metadata.txt"), text).unwrap();
+        let clip =
+            cluster.make("clip.mkv", &format!("PICTURES TONE -i metadata.txt X264 -c:a {codec}"));
+        let chapters = probe(&cluster.whole(&clip, FILM).await.film(), "chapters", "");
+        let starts = Vec::from_iter(chapters.iter().map(|one| number(&one["start_time"])));
+        assert_eq!(starts, [f64::from(start_s)], "{codec}");
+    }
+}
+
 /// Old phones put many AMR frames into one packet. ffmpeg cannot write such packets.
 #[tokio::test]
 #[ignore = "needs ffmpeg and the S3 server: run make test"]

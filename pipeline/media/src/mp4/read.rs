@@ -15,6 +15,7 @@ use crate::{BadVideo, MediaError};
 
 /// Two days of 30 frames per second with sound have 13 million samples, in an index of 190 MB.
 const MAX_SAMPLES: usize = 16_000_000;
+const MAX_TRACKS: usize = 1000;
 const MAX_INDEX_BYTES: u64 = 256 << 20;
 /// The tables of PCM count single samples. So many of them become one [`Sample`].
 const PCM_RUN: u32 = 1 << 15;
@@ -103,6 +104,8 @@ impl Movie {
     /// The file cannot be read, is cut off, or uses a feature that only ffmpeg knows.
     pub fn read(file: &mut dyn ReadAt) -> Result<Self, MediaError> {
         let (mut movie, mut position) = (None::<(Self, Mvex)>, 0);
+        // A short table can declare millions of samples, but each needs a byte of the file.
+        let mut room = MAX_SAMPLES.min(file.size() as usize);
         while let Some((kind, content)) = next_box(file, position)? {
             let is_index = matches!((&kind, &movie), (b"moov", None) | (b"moof", Some(_)));
             if content.end > file.size() && (is_index || &kind == b"mdat") {
@@ -112,10 +115,12 @@ impl Movie {
                 return Err(invalid("it is too large"));
             }
             match &mut movie {
-                None if is_index => movie = Some(Self::parse(file.read(content.clone())?)?),
+                None if is_index => {
+                    movie = Some(Self::parse(file.read(content.clone())?, &mut room)?)
+                }
                 Some((movie, defaults)) if is_index => {
                     let fragment = Moof::decode_body(&mut file.read(content.clone())?.as_slice())?;
-                    movie.add_fragment(&fragment, position, defaults)?;
+                    movie.add_fragment(&fragment, position, defaults, &mut room)?;
                 }
                 _ => {}
             }
@@ -131,35 +136,44 @@ impl Movie {
         }
     }
 
-    fn parse(moov: Vec<u8>) -> Result<(Self, Mvex), MediaError> {
+    /// `room`: the number of samples that are still allowed.
+    fn parse(moov: Vec<u8>, room: &mut usize) -> Result<(Self, Mvex), MediaError> {
         let base = TimeBase::per_second(required::<Mvhd>(&moov)?.timescale);
         let defaults = decode::<Mvex>(&moov)?;
-        let (mut tracks, mut room) = (Vec::<Track>::new(), MAX_SAMPLES);
+        if children(&moov).count() + defaults.as_ref().map_or(0, |all| all.trex.len()) > MAX_TRACKS
+        {
+            return Err(invalid("it has too many tracks"));
+        }
+        let mut tracks = Vec::<Track>::new();
         for (_, trak) in children(&moov).filter(|(kind, _)| kind == b"trak") {
             let handler = find(trak, &[b"mdia", b"hdlr"]).and_then(|hdlr| hdlr.get(8..12));
             let kinds = [*b"vide", *b"soun", *b"sbtl", *b"text"];
             let Some(handler) = kinds.into_iter().find(|kind| handler == Some(kind)) else {
                 continue;
             };
-            let mut track = Track::parse(trak, handler, room)?;
+            let mut track = Track::parse(trak, handler, *room)?;
             track.edit = read_edit(trak, base, track.time_base, defaults.is_some())?;
             if tracks.iter().any(|other| other.id == track.id) {
                 return Err(invalid("two tracks have the same id"));
             }
-            room -= track.samples.len();
+            *room -= track.samples.len();
             tracks.push(track);
         }
         Ok((Self { moov, tracks }, defaults.unwrap_or_default()))
     }
 
     /// `position`: of the box `moof` (8.8.7).
-    fn add_fragment(&mut self, moof: &Moof, position: u64, mvex: &Mvex) -> Result<(), MediaError> {
+    fn add_fragment(
+        &mut self,
+        moof: &Moof,
+        position: u64,
+        mvex: &Mvex,
+        room: &mut usize,
+    ) -> Result<(), MediaError> {
         let mut next = position;
         for traf in &moof.traf {
-            let count: usize = self.tracks.iter().map(|track| track.samples.len()).sum();
-            if traf.trun.iter().map(|run| run.samples.len()).sum::<usize>() > MAX_SAMPLES - count {
-                return Err(invalid("it has too many samples"));
-            }
+            let count = traf.trun.iter().map(|run| run.samples.len()).sum();
+            *room = room.checked_sub(count).ok_or_else(|| invalid("it has too many samples"))?;
             let header = &traf.tfhd;
             let trex = mvex.trex.iter().find(|trex| trex.track_id == header.track_id);
             let trex = trex.ok_or_else(|| invalid("a fragment has no track"))?;

@@ -47,6 +47,9 @@ pub fn job_continues_without_vpctl(region: &Region) -> anyhow::Result<Hashes> {
 
     let result = region.scratch().join("360p.mp4");
     fs::write(&result, object(format!("results/{job}/360p.mp4"))?.0)?;
+    let counted = format!("-{job}-{}", fs::metadata(&result)?.len());
+    let markers = region.block_on(store.list(&bucket, "made/"))?;
+    ensure!(markers.iter().any(|one| one.key.ends_with(&counted)), "no quota counts the result");
     let (before, after) = (streams(&source)?, streams(&result)?);
     let length = |stream: &Value| stream["duration"].as_str().unwrap_or_default().parse::<f64>();
     for (source, result) in before.iter().zip(&after) {
