@@ -270,7 +270,8 @@ mod tests {
     #[tokio::test]
     async fn a_lack_of_memory_a_request_to_stop_or_a_missing_program_is_none_either() {
         let folder = Scratch::new().unwrap();
-        for script in ["echo '[error] Cannot allocate memory' >&2; exit 1", "exit 255"] {
+        // The sandbox allows no redirection, so the shell's own complaint carries the message.
+        for script in ["cd '[error] Cannot allocate memory'", "exit 255"] {
             assert!(matches!(shell(&folder, script).await, Err(Failure::Exhausted(_))), "{script}");
         }
         let tools = Tools { folder: &folder, limits: &Limits::default(), nice: 0 };

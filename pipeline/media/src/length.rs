@@ -239,7 +239,7 @@ mod tests {
         };
         assert!(!warns("mov,mp4", "3"), "a screen recording that ends with a still picture");
         assert!(!warns("avi", "1073741824"), "an AVI from a pipe");
-        assert!(warns("mov,mp4", "250") && warns("avi", "250"));
+        assert!(warns("mov,mp4", "250") && warns("avi", "10000"), "an AVI counts in its time base");
     }
 
     #[test]
