@@ -336,12 +336,13 @@ impl RawOutput {
             })
         };
         let kind = match kind.as_str() {
+            "transcode" => Kind::Transcode { height, excerpt, video, audio },
             "hls" => Kind::Hls { heights, video, audio },
             "audio" => Kind::Audio { audio: sound },
             "poster" => Kind::Poster { height },
             "contact_sheet" => Kind::ContactSheet { grid: grid(4)? },
             "thumbnails" => Kind::Thumbnails { every_s, grid: grid(10)? },
-            _ => Kind::Transcode { height, excerpt, video, audio },
+            _ => unreachable!("{kind} is in KINDS, but has no case"),
         };
         Ok(Output { name: name.clone(), kind })
     }
