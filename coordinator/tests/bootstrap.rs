@@ -345,7 +345,8 @@ async fn a_leader_writes_a_lost_record_again_and_nobody_founds_a_second_cluster(
 
     let other = ClusterRecord { incarnation: "another".to_owned(), ..record.clone() };
     claims::write(&store, RECORD, &other, None).await.unwrap();
-    let leads = watch_for_restore(Store::without_faults(&objects), record.clone(), || true);
+    let every = Duration::from_millis(100);
+    let leads = watch_for_restore(Store::without_faults(&objects), record.clone(), every, || true);
     let leads = tokio::spawn(leads);
     let limit = Duration::from_secs(20);
     for is_deleted in [false, true] {

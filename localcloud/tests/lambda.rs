@@ -143,6 +143,7 @@ impl Fixture {
             programs: folder.path().to_owned(),
             environment: BTreeMap::from([("PATH".into(), path)]),
             folders: BTreeMap::new(),
+            s3_log: "s3.log".into(),
             sweep_every_ms: 1_000,
         };
         fs::write(folder.path().join("lambda.json"), serde_json::to_vec(&config).unwrap()).unwrap();
@@ -219,8 +220,8 @@ async fn every_event_is_delivered_until_it_succeeds_also_after_the_service_was_k
     drop(lambda.service.take()); // SIGKILL
     until("the function has ended with the service", || !lambda.function_runs()).await;
     // The event of this object is lost: nobody listens.
-    lambda.put("lost").await;
+    lambda.put("lost ä").await;
     lambda.service = Some(start_service(&lambda.folder));
     until("the event is repeated", || lambda.attempts("hang-again").contains(&"2".into())).await;
-    until("the sweep finds the lost event", || !lambda.attempts("lost").is_empty()).await;
+    until("the sweep finds the lost event", || !lambda.attempts("lost+%C3%A4").is_empty()).await;
 }

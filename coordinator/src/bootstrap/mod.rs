@@ -45,8 +45,9 @@ use crate::{
     settings::Settings,
 };
 
-/// Interval of reading the cluster record while serving.
-const RECORD_INTERVAL: Duration = Duration::from_secs(3);
+/// Interval of reading the cluster record while serving. It is long, because an idle cluster should
+/// make few requests to S3. A restore waits for two of them.
+pub const RECORD_INTERVAL: Duration = Duration::from_secs(20);
 
 #[derive(Debug, thiserror::Error)]
 pub enum BootstrapError {
@@ -200,9 +201,14 @@ pub async fn acquire_identity(
 /// Returns when the cluster was restored as another incarnation: then this member must stop. If the
 /// record was deleted or recreated without a restore, the leader writes it again: only a restore
 /// may end a cluster that has a majority.
-pub async fn watch_for_restore(claims: impl Claims, mine: ClusterRecord, leads: impl Fn() -> bool) {
+pub async fn watch_for_restore(
+    claims: impl Claims,
+    mine: ClusterRecord,
+    every: Duration,
+    leads: impl Fn() -> bool,
+) {
     loop {
-        tokio::time::sleep(RECORD_INTERVAL).await;
+        tokio::time::sleep(every).await;
         let Ok(found) = claims::read::<ClusterRecord>(&claims, RECORD).await else { continue };
         let etag = match &found {
             Some((record, _)) if record.incarnation == mine.incarnation => continue,

@@ -17,6 +17,8 @@ pub struct Config {
     pub environment: BTreeMap<String, String>,
     /// The same for variables that name folders. A function can read these, but not those above.
     pub folders: BTreeMap<String, PathBuf>,
-    /// Interval of the sweep, which lists the buckets to find lost events, ms.
+    /// The output of the S3 server, in the region's folder.
+    pub s3_log: PathBuf,
+    /// Interval of the sweep, which finds lost events, ms.
     pub sweep_every_ms: u64,
 }

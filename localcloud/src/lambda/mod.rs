@@ -43,12 +43,14 @@ pub async fn run(state: &Path) -> anyhow::Result<()> {
     let notifications = Arc::new(notifications);
     let (publish, deliveries) = watch::channel(Vec::new());
     let router = server::router(notifications.clone(), deliveries);
+    let (s3_log, sweep_every) =
+        (state.join(&config.s3_log), Duration::from_millis(config.sweep_every_ms));
     let mut terminate = unix::signal(unix::SignalKind::terminate())?;
     let mut interrupt = unix::signal(unix::SignalKind::interrupt())?;
     tokio::select! {
         _ = terminate.recv() => Ok(()),
         _ = interrupt.recv() => Ok(()),
-        () = notifications.sweep(&store, Duration::from_millis(config.sweep_every_ms)) => Ok(()),
+        () = notifications.sweep(&store, &s3_log, sweep_every) => Ok(()),
         served = axum::serve(listener, router) => served.context("lambda server"),
         read = deployed::follow(state, latest) => read,
         ran = run_functions(&config, &folder, (&store, &queues), deployed, publish) => ran,

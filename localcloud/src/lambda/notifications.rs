@@ -1,10 +1,14 @@
 //! S3's notifications: each new object causes a message in the queue that the template names.
 //!
-//! The S3 server calls its webhook once, without retries. So a sweep lists the buckets, and sends
-//! what is missing. After a restart of this service it sends everything again, which S3 may also
-//! do. The sweep applies the lifecycle rule for incomplete uploads too.
+//! The S3 server calls its webhook once, without retries. So a sweep follows the server's log, and
+//! sends what is missing. Its work does not grow with the buckets. After a restart of this service
+//! it sends everything in the log again, which S3 may also do. The sweep applies the lifecycle rule
+//! for incomplete uploads too.
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Seek, SeekFrom};
+use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -16,16 +20,21 @@ use vp_config::clock::unix_ms;
 use super::event::{Created, Object};
 use crate::deployed::{Bucket, Deployed, Notification};
 
-/// The sweep ignores younger objects: their event may still arrive.
-const YOUNG_MS: u64 = 3_000;
-/// An object that no listing has shown for this time is forgotten.
+/// The log has a write at most so long after the time of its object.
+const LOGGED_MS: u64 = 60_000;
+/// A message that was sent so long ago is forgotten.
 const FORGET_MS: u64 = 600_000;
+/// Incomplete uploads are looked at so many times within their allowed age.
+const ABORT_CHECKS: u64 = 100;
+
+/// Bucket and prefix of keys that were written → no object before this time was.
+type Writes = BTreeMap<(String, String), u64>;
 
 pub struct Notifications {
     region: String,
     deployed: watch::Receiver<Deployed>,
     queues: Queues,
-    /// The objects whose message was sent, each with the time when it was last seen.
+    /// The objects whose message was sent, each with the time of that.
     sent: Mutex<BTreeMap<Object, u64>>,
 }
 
@@ -38,56 +47,115 @@ impl Notifications {
         self.sent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sends the message for an object, if a notification matches it.
-    pub async fn send(&self, created: Created) {
+    /// Sends the message for an object, if a notification matches it. False if that has failed.
+    pub async fn send(&self, created: Created) -> bool {
         let Object { bucket, key, .. } = &created.object;
         let matches = |one: &&Notification| {
             one.bucket == *bucket && key.starts_with(&one.prefix) && key.ends_with(&one.suffix)
         };
         let found = self.deployed.borrow().notifications.iter().find(matches).cloned();
-        let Some(Notification { queue, .. }) = found else { return };
-        match self.queues.send(&queue, &created.payload(&self.region).to_string(), None).await {
-            Ok(()) => drop(self.sent().insert(created.object, unix_ms())),
-            Err(error) => warn!(bucket, key, %error, "event not sent; the sweep will try again"),
+        let Some(Notification { queue, .. }) = found else { return true };
+        let payload = created.payload(&self.region).to_string();
+        if let Err(error) = self.queues.send(&queue, &payload, None).await {
+            warn!(bucket, key, %error, "event not sent; the sweep will try again");
+            return false;
         }
+        self.sent().insert(created.object, unix_ms());
+        true
     }
 
-    /// Runs for ever.
-    pub async fn sweep(&self, store: &ObjectStore, every: Duration) {
+    /// Runs for ever. `log`: the output of the S3 server.
+    pub async fn sweep(&self, store: &ObjectStore, log: &Path, every: Duration) {
+        let (mut writes, mut position, mut read_ms) = (Writes::new(), 0, 0_u64);
+        let mut aborted_ms = BTreeMap::<String, u64>::new();
         loop {
-            tokio::time::sleep(every).await;
-            let Deployed { notifications, buckets, .. } = self.deployed.borrow().clone();
-            for notification in &notifications {
-                self.send_missing(store, notification).await;
+            let since_ms = std::mem::replace(&mut read_ms, unix_ms()).saturating_sub(LOGGED_MS);
+            let add = |place| _ = writes.entry(place).or_insert(since_ms);
+            if let Err(error) = read_writes(log, &mut position, add) {
+                debug!(%error, "log of S3 not read");
             }
-            self.sent().retain(|_, seen_ms| *seen_ms + FORGET_MS > unix_ms());
-            for bucket in &buckets {
-                abort_old_uploads(store, bucket).await;
+            // Their events may still arrive.
+            tokio::time::sleep(every).await;
+            for (place, since_ms) in std::mem::take(&mut writes) {
+                if !self.send_missing(store, &place, since_ms).await {
+                    writes.insert(place, since_ms);
+                }
+            }
+            self.sent().retain(|_, sent_ms| *sent_ms + FORGET_MS > unix_ms());
+            let buckets = self.deployed.borrow().buckets.clone();
+            for Bucket { name, abort_after_s } in buckets {
+                let last_ms = aborted_ms.entry(name.clone()).or_default();
+                let is_due = |age_s: &u64| *last_ms + age_s * 1000 / ABORT_CHECKS <= unix_ms();
+                if let Some(age_s) = abort_after_s.filter(is_due) {
+                    *last_ms = unix_ms();
+                    abort_old_uploads(store, &name, age_s).await;
+                }
             }
         }
     }
 
-    async fn send_missing(&self, store: &ObjectStore, notification: &Notification) {
-        let Notification { bucket, prefix, suffix, .. } = notification;
-        let listed = store.list(bucket, prefix).await;
+    /// False if it must be repeated.
+    async fn send_missing(
+        &self,
+        store: &ObjectStore,
+        (bucket, prefix): &(String, String),
+        since_ms: u64,
+    ) -> bool {
+        let is_watched = |one: &Notification| {
+            one.bucket == *bucket
+                && (prefix.starts_with(&one.prefix) || one.prefix.starts_with(prefix))
+        };
+        if !self.deployed.borrow().notifications.iter().any(is_watched) {
+            return true;
+        }
         // S3 may be restarting.
-        let listed = listed.inspect_err(|error| debug!(bucket, %error, "bucket not listed"));
-        for found in listed.unwrap_or_default() {
+        let Ok(listed) = store.list(bucket, prefix).await else { return false };
+        for found in listed.into_iter().filter(|found| found.modified_unix_ms >= since_ms) {
             let object = Object { bucket: bucket.clone(), key: found.key, etag: found.etag };
-            let (key, now) = (&object.key, unix_ms());
-            let is_sent = self.sent().get_mut(&object).map(|seen_ms| *seen_ms = now).is_some();
-            let is_due = found.modified_unix_ms + YOUNG_MS <= now && key.ends_with(suffix);
-            if !is_sent && is_due && !key.ends_with('/') {
-                info!(bucket, key, "sweep found an object without an event");
-                self.send(Created { object, size: found.size, how: "Put".into(), at_unix_ms: now })
-                    .await;
+            if self.sent().contains_key(&object) || object.key.ends_with('/') {
+                continue;
+            }
+            info!(bucket, key = object.key, "sweep found an object without an event");
+            let (size, at_unix_ms) = (found.size, unix_ms());
+            if !self.send(Created { object, size, how: "Put".into(), at_unix_ms }).await {
+                return false;
             }
         }
+        true
     }
 }
 
-async fn abort_old_uploads(store: &ObjectStore, Bucket { name, abort_after_s }: &Bucket) {
-    let Some(age_s) = abort_after_s else { return };
+/// Calls `add` with the bucket and the beginning of the key of each write in the new lines.
+fn read_writes(
+    log: &Path,
+    position: &mut u64,
+    mut add: impl FnMut((String, String)),
+) -> io::Result<()> {
+    let (mut file, mut line) = (BufReader::new(File::open(log)?), Vec::new());
+    if file.get_ref().metadata()?.len() >= *position {
+        file.seek(SeekFrom::Start(*position))?;
+    } else {
+        *position = 0;
+    }
+    while file.read_until(b'\n', &mut line)? > 0 && line.ends_with(b"\n") {
+        *position += line.len() as u64;
+        parse_write(&String::from_utf8_lossy(&line)).into_iter().for_each(&mut add);
+        line.clear();
+    }
+    Ok(())
+}
+
+/// `TIME | vgw | STATUS | LATENCY | CLIENT | METHOD | /BUCKET/KEY | ERROR | QUERY`. The key is used
+/// up to its first character that could be encoded.
+fn parse_write(line: &str) -> Option<(String, String)> {
+    let fields: Vec<&str> = line.split('|').map(str::trim).collect();
+    let [_, _, "200", _, _, "PUT" | "POST", path, ..] = fields[..] else { return None };
+    let (bucket, key) = path.strip_prefix('/')?.split_once('/')?;
+    let plain = key.split(|it: char| !it.is_ascii_alphanumeric() && !"/._-".contains(it)).next()?;
+    (!key.is_empty()).then(|| (bucket.to_owned(), plain.to_owned()))
+}
+
+async fn abort_old_uploads(store: &ObjectStore, name: &str, age_s: u64) {
     match store.abort_uploads(name, "", unix_ms().saturating_sub(age_s * 1000)).await {
         Ok(keys) => keys.iter().for_each(|key| info!(bucket = name, key, "old upload aborted")),
         Err(error) => debug!(bucket = name, %error, "uploads not listed"),

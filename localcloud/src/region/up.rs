@@ -305,6 +305,7 @@ fn lambda_config(record: &Record, options: &UpOptions) -> lambda::Config {
         programs: options.programs.clone(),
         environment,
         folders: [("VP_RECIPES".into(), options.sources.join("pipeline/recipes"))].into(),
+        s3_log: format!("logs/{S3}.log").into(),
         sweep_every_ms: 10_000,
     }
 }

@@ -18,7 +18,7 @@ use crate::time::Timestamp;
 const SHORT_S: f64 = 15.0;
 /// The lengths that ranges of video should have. The first ones are short, so that playback begins
 /// soon. Each range costs a process and a key frame.
-const VIDEO_RANGES_S: [f64; 3] = [2.0, 4.0, 8.0];
+const VIDEO_RANGES_S: [f64; 5] = [1.0, 1.0, 2.0, 4.0, 8.0];
 /// ffmpeg's default of 250 frames between key frames, at 24 frames per second.
 const LONGEST_RANGE_S: f64 = 10.45;
 /// A range that begins so long after its key frame would decode far more than it encodes.
@@ -358,7 +358,7 @@ fn choose_starts(
     let latest = if is_estimated { last_key } else { entries.shown.last().map_or(0, |last| *last) };
     let latest = latest.min(end - base.ticks(1.0));
     let mut starts = vec![base.ticks(timing.start_s).min(END)];
-    for length_s in VIDEO_RANGES_S.into_iter().chain(std::iter::repeat(VIDEO_RANGES_S[2])) {
+    for length_s in VIDEO_RANGES_S.into_iter().chain(std::iter::repeat(VIDEO_RANGES_S[4])) {
         let start = starts[starts.len() - 1];
         let key = keys[keys.partition_point(|key| *key <= start).max(1) - 1];
         if base.seconds(start - key) > LONGEST_RUN_IN_S {

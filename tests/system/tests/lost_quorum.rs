@@ -84,14 +84,15 @@ async fn process_the_runbook_for_the_lost_quorum_brings_the_cluster_back() {
 
     // Step 6: the remaining coordinator ends, and its boot program starts it again. The others are
     // replaced and have empty disks.
-    wait_until("the remaining coordinator ends", Duration::from_secs(10), || {
+    wait_until("the remaining coordinator ends", Duration::from_secs(30), || {
         Ok(coordinators.process_mut(2).and_then(|process| process.ended()))
     })
     .unwrap();
     for member in 0..MEMBERS {
         coordinators.start_member(member).unwrap();
     }
-    coordinators.wait_founded(region, PATIENCE).await.unwrap();
+    // The restored cluster first waits for 45 s.
+    coordinators.wait_founded(region, 2 * PATIENCE).await.unwrap();
     let is_old_data = |name: &str| name.starts_with("coordinator.core-");
     let mut entries = std::fs::read_dir(coordinators.disk(2)).unwrap().flatten();
     assert!(entries.any(|entry| is_old_data(&entry.file_name().to_string_lossy())));

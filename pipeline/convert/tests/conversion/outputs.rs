@@ -134,8 +134,8 @@ async fn a_poster_is_not_black() {
     let job = cluster.plan(&clip, "{name: poster.jpg, kind: poster}").await.unwrap();
     let made = cluster.finish(&job, &job.tasks.ranges).await.unwrap();
     assert!(difference(&frames(&made.file("poster.jpg"))[0], &frames(&clip)[325]) < 6.0);
-    // The first range has none of the pictures.
-    assert_eq!(job.tasks.ranges[0].name, "video-00001");
+    // The first ranges have none of the pictures.
+    assert_eq!(job.tasks.ranges[0].name, "video-00002");
 }
 
 #[tokio::test]
@@ -146,7 +146,7 @@ async fn the_preview_lists_what_the_tasks_write_and_the_first_two_make_it_playab
     let (store, job) = (&cluster.converter.store, cluster.plan(&clip, FILM).await.unwrap());
     let starts = Vec::from_iter(job.tasks.ranges.iter().map(|task| task.start_s));
     assert!(
-        job.tasks.has_preview && starts[..3] == [0.0, 0.0, 2.0] && starts.is_sorted(),
+        job.tasks.has_preview && starts[..3] == [0.0, 0.0, 1.0] && starts.is_sorted(),
         "{starts:?}"
     );
     let made = cluster.finish(&job, &job.tasks.ranges).await.unwrap();

@@ -155,7 +155,8 @@ async fn neighbours_notice_a_frame_that_only_claims_to_be_a_key_frame() {
         "LONG_VIDEO -s 128x96 -c:v h263 -g 100 -sc_threshold 1000000000 -movflags +faststart",
     );
     patch(&clip, b"stss", 12, &[51]);
-    for order in [[0, 1], [1, 0]] {
+    // The third range begins there.
+    for order in [[1, 2], [2, 1]] {
         let job = cluster.plan(&clip, FILM).await.unwrap();
         cluster.run(&job, &job.tasks.ranges[order[0]]).await.unwrap();
         let (state, reason) = cluster.run(&job, &job.tasks.ranges[order[1]]).await.unwrap_err();
@@ -163,7 +164,7 @@ async fn neighbours_notice_a_frame_that_only_claims_to_be_a_key_frame() {
             state == TaskState::Failed && reason.contains("differ in their common frame"),
             "{reason}"
         );
-        let (_, reason) = cluster.finish(&job, &job.tasks.ranges[3..]).await.err().unwrap();
+        let (_, reason) = cluster.finish(&job, &job.tasks.ranges[4..]).await.err().unwrap();
         assert!(reason.starts_with("assemble"), "{reason}");
         // The fallback ignores what the ranges have left.
         let made = cluster.finish(&job, std::slice::from_ref(&job.tasks.whole)).await.unwrap();
