@@ -47,7 +47,7 @@ fn ensure_kept(region: &Region, old: &Slot, healed: Duration) -> anyhow::Result<
 
 /// Kills two core nodes or more during jobs, until each role has lost one. EC2 does not know that
 /// the first one is dead. A worker dies with the second one. Another video is uploaded before the
-/// cluster is healthy again. In `make test-all`, each failure also hits a job of every recipe.
+/// cluster is healthy again. Each failure also hits a job of every recipe.
 pub fn instances_killed(
     region: &Region,
     undisturbed: &Hashes,
@@ -68,7 +68,7 @@ pub fn instances_killed(
         let victim = region.members("core")?.into_iter().max_by_key(|node| rank(&node.id));
         let victim = victim.context("there are no nodes")?.id;
         let mut others = Vec::new();
-        for (clip, recipe, hashes) in recipes.iter().filter(|_| vp_testkit::is_full()) {
+        for (clip, recipe, hashes) in recipes {
             others.push((region.submit(&clip.to_string_lossy(), recipe)?, hashes));
         }
         if rounds == 1 {
