@@ -4,6 +4,7 @@ Spark's public status API lags by seconds, and does not show which executors are
 """
 
 import json
+import sys
 from collections import Counter
 
 from pyspark import SparkContext, TaskContext
@@ -68,4 +69,7 @@ def _convert(environment: dict[str, str]) -> Outcome:
     task = TaskContext.get()
     request = task.getLocalProperty(REQUEST) if task else None
     assert request
+    # Before each task PySpark refreshes all importers. Up to Python 3.12, each one of an archive
+    # then reads its whole directory: 0.2 s in all.
+    sys.path_importer_cache.clear()
     return converter.convert(request, environment)
