@@ -28,6 +28,8 @@ const MPEG_TICKS: Range<i64> = 0..(1 << 33) - 60 * 90_000;
 /// In MPEG's streams, which have no header, the end of a frame can share a packet with the next
 /// frames.
 const SPARE_PACKETS: usize = 2;
+/// No spare packet follows the last one of a stream. It ends within so many bytes.
+const LAST_PACKET_BYTES: u64 = 8 << 20;
 /// Later than every time stamp.
 pub(crate) const END: i64 = 1 << 60;
 
@@ -368,6 +370,8 @@ impl Index {
             |all: &Vec<u64>| all.get(all.partition_point(|position| *position <= last)).copied();
         let after = self.streams.values().filter_map(|entries| next(&entries.positions)).min();
         let start = if packets.start == 0 { data.start } else { positions[packets.start] };
-        start..after.unwrap_or(data.end)
+        let rest =
+            if spare > 0 && packets.end + spare > positions.len() { LAST_PACKET_BYTES } else { 0 };
+        start..after.map_or(data.end, |after| data.end.min(after + rest))
     }
 }

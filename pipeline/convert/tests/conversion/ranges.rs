@@ -41,7 +41,10 @@ async fn compare(cluster: &Cluster, clip: &Path) {
     let (outputs, name) = (format!("{FILM}, {EXACT}"), &clip.display().to_string());
     let (whole, ranges) =
         (cluster.whole(clip, &outputs).await, cluster.in_ranges(clip, &outputs).await);
-    assert!(checksums(&whole) == checksums(&ranges), "{name} has other frames");
+    let (wanted, found) = (checksums(&whole), checksums(&ranges));
+    let pairs = wanted.lines().zip(found.lines()).enumerate();
+    let differing = Vec::from_iter(pairs.filter(|(_, (a, b))| a != b).map(|(line, _)| line));
+    assert!(wanted == found, "{name} has other frames, in the lines {differing:?}");
     for file in [ranges.film(), ranges.file("exact.mp4")] {
         assert!(largest_time_error_s(&whole.film(), &file) < 0.0011, "{name}");
     }
