@@ -74,6 +74,8 @@ suite.sim = tests/simulator/run --seeds 20000 --seconds 1200
 suite.mutants = tests/mutants/run
 suite.chaos = tests/chaos/run
 
+# With more suites than processors, servers have missed their deadlines to start.
+AT_ONCE := $(shell n=$$(nproc); echo $$((n < 4 ? n : 4)))
 # The longest come first.
 TOGETHER := $(if $(MICROMAMBA),rust conversion) browser stream-region stream web aws web-types
 ALONE := rust-alone
@@ -87,7 +89,7 @@ test test-all: image
 	@$(call ensure,$(TOOLS) build/python-tests web/node_modules,test)
 	@$(if $(call chosen,rust conversion rust-alone),$(CARGO) test $(RUST_TESTS) --no-run --quiet)
 	@$(begin-suites)
-	@$(call run,4,$(TOGETHER))
+	@$(call run,$(AT_ONCE),$(TOGETHER))
 	@$(call run,1,$(ALONE))
 	@$(end-suites)
 
