@@ -13,9 +13,11 @@ import org.apache.spark.deploy.master.PersistenceEngine;
 import org.apache.spark.deploy.master.StandaloneRecoveryModeFactory;
 import org.apache.spark.deploy.master.ZooKeeperPersistenceEngine;
 import org.apache.spark.serializer.Serializer;
+import org.apache.zookeeper.KeeperException.NoNodeException;
+import org.apache.zookeeper.KeeperException.NodeExistsException;
 
 /**
- * Spark's recovery mode ZOOKEEPER with one difference: a master leads until its session ends.
+ * Spark's recovery mode ZOOKEEPER, but a master leads until its session ends.
  *
  * <p>With Spark's own election, the master exits as soon as its connection breaks. That happens
  * when its ZooKeeper server or ZooKeeper's leader fails. Spark has no setting for this.
@@ -36,7 +38,29 @@ public final class Recovery extends StandaloneRecoveryModeFactory {
 
     @Override
     public PersistenceEngine createPersistenceEngine() {
-        return new ZooKeeperPersistenceEngine(conf, serializer);
+        // Curator repeats a request whose answer was lost. Spark would take the second answer for
+        // an error, and a master that is recovering would then never finish.
+        return new ZooKeeperPersistenceEngine(conf, serializer) {
+            @Override
+            public void persist(String name, Object value) {
+                ignore(NodeExistsException.class, () -> super.persist(name, value));
+            }
+
+            @Override
+            public void unpersist(String name) {
+                ignore(NoNodeException.class, () -> super.unpersist(name));
+            }
+        };
+    }
+
+    private static void ignore(Class<? extends Exception> harmless, Runnable request) {
+        try {
+            request.run();
+        } catch (Exception error) {
+            if (!harmless.isInstance(error)) {
+                throw error;
+            }
+        }
     }
 
     @Override
