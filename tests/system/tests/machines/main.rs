@@ -219,8 +219,7 @@ fn instance_terminated(region: &Region) -> anyhow::Result<()> {
     println!("   pods run elsewhere {:.1} s after the proof", proved.elapsed().as_secs_f32());
     let visit = visitor.end()?;
     ensure!(visit.failed == 0, "requests failed: {visit:?}");
-    // If the driver was there too, it starts last. On two busy threads that has taken 174 s.
-    region.wait_healthy(seconds(240))?;
+    region.wait_healthy(seconds(120))?;
     map.ensure_there(region)?;
     region.wait_job(&job, seconds(180)).map(drop)
 }
