@@ -183,6 +183,18 @@ impl Fixture {
     }
 }
 
+impl Drop for Fixture {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            for name in ["seen", "service.log", "s3.log", "control-api.log"] {
+                let text = fs::read_to_string(self.folder.path().join(name)).unwrap_or_default();
+                let lines: Vec<&str> = text.lines().collect();
+                println!("{name}:\n{}", lines[lines.len().saturating_sub(150)..].join("\n"));
+            }
+        }
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the S3 server and moto: run make test"]
 async fn every_event_is_delivered_until_it_succeeds_also_after_the_service_was_killed() {

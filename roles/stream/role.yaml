@@ -41,7 +41,9 @@ environment:
   JDK_JAVA_OPTIONS: "{{ java_flags }}"
 command: ["{{ components }}/spark/bin/python", "{{ image }}/stream/main.py"]
 stop: {signal: TERM, timeout_ms: 3000}
-nice: 10
+# Every job waits for it, and it converts nothing itself. At 10 it got a ninth of the CPU time of
+# each part of Kubernetes, and needed three minutes to start beside them.
+nice: 0
 start_timeout_ms: 90000
 probe:
   # Often, because the leader adds workers when it sees the facts.

@@ -63,7 +63,7 @@ async fn plan(converter: &Converter, file: &str, bucket: &str, key: &str) -> any
     let Submitted { etag, size, .. } =
         found.with_context(|| format!("s3://{bucket}/{key} does not exist"))?;
     let upload = converter.register(Submitted::now(bucket, key, &etag, size, &name)).await?;
-    let plan = Box::pin(converter.plan(&upload, recipe, Settings::default())).await?;
+    let plan = converter.plan(&upload, recipe, Settings::default()).await?;
     println!("{}", serde_json::to_string(&plan)?);
     Ok(())
 }

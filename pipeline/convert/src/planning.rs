@@ -93,6 +93,16 @@ impl Converter {
         recipe: Recipe,
         settings: Settings,
     ) -> Result<Plan, Failure> {
+        // The future is large.
+        Box::pin(self.write_plan(upload, recipe, settings)).await
+    }
+
+    async fn write_plan(
+        &self,
+        upload: &Submitted,
+        recipe: Recipe,
+        settings: Settings,
+    ) -> Result<Plan, Failure> {
         let Submitted { job, bucket, key, etag, size, .. } = upload.clone();
         if size == 0 {
             return bad("The file is empty.");

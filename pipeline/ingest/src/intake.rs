@@ -125,7 +125,7 @@ impl Ingest {
                     }
                     loaded => loaded.context("recipe")?,
                 };
-                match Box::pin(self.converter.plan(upload, recipe, settings)).await {
+                match self.converter.plan(upload, recipe, settings).await {
                     Err(Failure::Bad(reason)) => {
                         return self.refuse(job, State::Failed, reason.0).await;
                     }

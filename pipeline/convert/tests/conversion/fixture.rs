@@ -118,7 +118,7 @@ impl Cluster {
             .register(identify(store, "uploads", &key).await.unwrap().unwrap())
             .await
             .unwrap();
-        let plan = Box::pin(self.converter.plan(&upload, recipe, self.settings)).await;
+        let plan = self.converter.plan(&upload, recipe, self.settings).await;
         let plan = plan.map_err(|failure| (TaskState::Failed, failure.to_string()))?;
         for block in 0..plan.blocks() {
             let value = self.converter.record_value(&plan, block).await.unwrap();
