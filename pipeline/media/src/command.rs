@@ -109,7 +109,12 @@ pub struct Commands<'a> {
 }
 
 /// A chain of filters that begins with the decoded frames, and the options of its output.
-struct Branch(Chain, String);
+struct Branch {
+    chain: Chain,
+    options: String,
+    /// Whether it drops frames that others keep.
+    is_sparse: bool,
+}
 
 impl Commands<'_> {
     /// Must run before [`Self::whole`], if there is one. See [`Sound::is_amr`].
@@ -136,7 +141,7 @@ impl Commands<'_> {
         if let Some(picture) = &source.picture {
             let shift = picture.stream.time_base.at(0);
             let branches = self.branches(picture, shift, None);
-            line += &graph(picture, &picture.stream.index.to_string(), Vec::new(), branches);
+            line += &graphs(picture, &picture.stream.index.to_string(), Vec::new(), branches);
         }
         for (number, audio) in renditions.audios.iter().enumerate() {
             let sound = &source.sounds[audio.sound];
@@ -159,16 +164,17 @@ impl Commands<'_> {
                 [vec![filters::trim(ticks)], filters::timed(picture, stream.shift)].concat();
             let clock = picture.timing.timescale();
             let options = "-frames:v 1 -fps_mode passthrough -noautoscale -f framecrc";
-            Branch(chain, format!("-enc_time_base 1:{clock} {options} {file}"))
+            let options = format!("-enc_time_base 1:{clock} {options} {file}");
+            Branch { chain, options, is_sparse: true }
         };
         let mut branches = self.branches(picture, stream.shift, Some(range));
         branches.push(checksum(start..end, FIRST_FRAME));
         if !range.is_last {
             branches.push(checksum(end..i64::MAX / 2, NEXT_FRAME));
         }
-        let graph = graph(picture, &stream.specifier, vec![filters::trim(start..end)], branches);
+        let graphs = graphs(picture, &stream.specifier, vec![filters::trim(start..end)], branches);
         // Each core has a task of its own, so more threads would only cost memory.
-        words(&format!("-filter_complex_threads 1 -threads 1 {}{graph}", self.range_input()))
+        words(&format!("-filter_complex_threads 1 -threads 1 {}{graphs}", self.range_input()))
     }
 
     /// The audios and subtitles of a range.
@@ -232,8 +238,9 @@ impl Commands<'_> {
             let excerpt = video.excerpt.iter().map(|at| clock.ticks(at.start)..clock.ticks(at.end));
             chain.extend(excerpt.map(filters::trim));
             chain.extend(filters::shown(picture, video.size, Target::Video(video.settings.effect)));
-            let options = h264(picture, video, range.is_some());
-            branches.push(Branch(chain, format!("{options} {}", mp4(&video_file(number)))));
+            let options =
+                [h264(picture, video, range.is_some()), mp4(&video_file(number))].join(" ");
+            branches.push(Branch { chain, options, is_sparse: video.excerpt.is_some() });
         }
         for (number, stills) in self.renditions.stills.iter().enumerate() {
             let numbers = stills.between(&span);
@@ -245,7 +252,8 @@ impl Commands<'_> {
                 numbers.end - numbers.start,
                 still_file(number, "%d")
             );
-            branches.push(Branch(filters::sampled(picture, shift, stills, &numbers), options));
+            let chain = filters::sampled(picture, shift, stills, &numbers);
+            branches.push(Branch { chain, options, is_sparse: true });
         }
         branches
     }
@@ -260,26 +268,33 @@ impl Commands<'_> {
     }
 }
 
-/// The filter graph and the outputs of these branches. The first output gets each frame that passes
-/// `counted`: ffmpeg reports its progress by that output, and logs the size of its frames.
-fn graph(picture: &Picture, stream: &str, mut counted: Chain, mut branches: Vec<Branch>) -> String {
+/// The filter graphs and the outputs of these branches. The first output gets each frame that
+/// passes `counted`: ffmpeg reports its progress by that output, and logs the size of its frames.
+fn graphs(picture: &Picture, stream: &str, mut counted: Chain, branches: Vec<Branch>) -> String {
     if branches.is_empty() {
         return String::new();
     }
     counted.push("showinfo=checksum=0".to_owned());
     let clock = picture.timing.timescale();
     let options = format!("-fps_mode vfr -enc_time_base 1:{clock} -noautoscale -f null -");
-    branches.insert(0, Branch(counted, options));
-    let mut common = filters::decoded(picture);
-    common.push(format!("split={}", branches.len()));
-    let mut graph = format!("[0:{stream}]{}", common.join(","));
-    graph.extend((0..branches.len()).map(|number| format!("[in{number}]")));
-    let mut outputs = String::new();
-    for (number, Branch(chain, options)) in branches.iter().enumerate() {
-        graph += &format!(";[in{number}]{}[out{number}]", chain.join(","));
-        outputs += &format!(" -map [out{number}] {options}");
-    }
-    format!(" -filter_complex {graph}{outputs}")
+    let counter = Branch { chain: counted, options, is_sparse: false };
+    // While one output of a graph waits for a frame, ffmpeg 7 keeps the frames of all its other
+    // outputs in memory: 1.6 GB for a range of 1080p.
+    let all = (0..).zip([counter].into_iter().chain(branches));
+    let (sparse, dense): (Vec<_>, Vec<_>) = all.partition(|(_, branch)| branch.is_sparse);
+    let graph = |branches: &[(u32, Branch)]| {
+        let mut common = filters::decoded(picture);
+        common.push(format!("split={}", branches.len()));
+        let mut graph = format!("[0:{stream}]{}", common.join(","));
+        graph.extend(branches.iter().map(|(number, _)| format!("[in{number}]")));
+        let mut outputs = String::new();
+        for (number, Branch { chain, options, .. }) in branches {
+            graph += &format!(";[in{number}]{}[out{number}]", chain.join(","));
+            outputs += &format!(" -map [out{number}] {options}");
+        }
+        format!(" -filter_complex {graph}{outputs}")
+    };
+    [&dense[..]].into_iter().chain(sparse.chunks(1)).map(graph).collect()
 }
 
 fn h264(picture: &Picture, video: &Video, is_range: bool) -> String {

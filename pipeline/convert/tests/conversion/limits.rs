@@ -8,7 +8,7 @@ use vp_jobs::keys;
 use vp_jobs::tasks::TaskState;
 use vp_media::index::{OwnIndex, ReadAt};
 use vp_media::limits::Limits;
-use vp_testkit::processes::all;
+use vp_testkit::processes::{all, command_line};
 use vp_testkit::wait_until;
 
 use crate::fixture::{Cluster, FILM};
@@ -200,4 +200,37 @@ async fn no_damaged_index_makes_its_reader_panic() {
             let _ = OwnIndex::read(&mut Bytes(damaged), false);
         }
     }
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn ffmpeg_does_not_keep_frames_while_it_waits_for_a_still_or_the_end_of_a_range() {
+    let cluster = Cluster::start().await;
+    let source = "-f lavfi -i color=size=1280x720:rate=30:duration=18";
+    let clip = cluster.make("large.mp4", &format!("{source} -c:v libx264 -preset ultrafast -g 30"));
+    // No other test has this quality, so it identifies the processes.
+    let outputs = "{name: film.mp4, kind: transcode, height: 90, video: {crf: 37}}, \
+                   {name: sheet.jpg, kind: contact_sheet, columns: 1, rows: 1}";
+    let job = cluster.plan(&clip, outputs).await.unwrap();
+    for task in [&job.tasks.ranges[4], &job.tasks.whole] {
+        let mut peak_kib = 0;
+        let watch = async {
+            loop {
+                let own = all().filter(|pid| command_line(*pid).contains("-crf\u{0}37\u{0}"));
+                peak_kib = own.filter_map(peak_memory_kib).fold(peak_kib, u64::max);
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        };
+        tokio::select! {
+            outcome = cluster.run(&job, task) => drop(outcome.unwrap()),
+            () = watch => {}
+        }
+        // The frames of 8 s have 330 MB.
+        assert!((1..200_000).contains(&peak_kib), "{}: {peak_kib} KiB", task.name);
+    }
+}
+
+fn peak_memory_kib(pid: i32) -> Option<u64> {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    status.split_once("VmHWM:")?.1.split_whitespace().next()?.parse().ok()
 }
