@@ -13,7 +13,7 @@ export PATH := $(CURDIR)/build/components/node/bin:$(PATH)
 # Without the flags Cargo uses all cores, instead of make's jobs.
 CARGO := MAKEFLAGS= cargo
 CARGO_TARGET_DIR ?= target
-PROGRAMS := vpctl vp-agent vp-coordinator vp-localcloud vp-ingest vp-publish vp-convert
+PROGRAMS := vpctl vp-agent vp-coordinator vp-localcloud vp-ingest vp-publish vp-convert vp-live
 
 MICROMAMBA := $(shell command -v micromamba)
 # Set if instances can be machines with Kubernetes. Otherwise they are groups of processes.
@@ -41,6 +41,7 @@ image: ## the same, and as root the file system that machines boot, with Kuberne
 	@$(call ensure,programs $(COMPONENTS) $(if $(MACHINES),$(IMAGE)),build)
 	@$(if $(MACHINES),,echo "Left out: machines and Kubernetes. They need root and micromamba" \
 		"(https://mamba.readthedocs.io). All other roles run as processes.")
+	@$(if $(MICROMAMBA),,echo "Left out: live streams. They need micromamba.")
 
 # Replaces only programs that changed, by rename, because a running region uses the old files.
 programs:

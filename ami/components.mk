@@ -4,7 +4,7 @@
 C := build/components
 PINS := ami/components
 COMPONENTS := $(addprefix $C/,zookeeper kafka spark spark-roles moto web redis samples) \
-	$C/bin/versitygw
+	$C/bin/versitygw $(if $(MICROMAMBA),$C/mediamtx)
 
 begin = echo "set-up: $@"; rm -rf $@.new; mkdir -p $(@D)
 # The old result stays until the next one replaces it, because a running region may use it.
@@ -29,6 +29,9 @@ build/uv: $(PINS)/uv/requirements.txt
 	$(finish)
 
 build/tools: $(PINS)/conda/tools.txt
+	$(begin); $(conda); $(finish)
+
+$C/mediamtx: $(PINS)/conda/mediamtx.txt
 	$(begin); $(conda); $(finish)
 
 build/python-lint: $(PINS)/lint/requirements.txt | build/uv

@@ -36,12 +36,12 @@ $C/kubernetes: $(PINS)/conda/kubernetes.txt
 	$(begin); $(conda); $(finish)
 
 # Hard links, not copies: the files are large, and nothing changes them.
-build/image: build/debian $(addprefix $C/,zookeeper kafka spark spark-roles kubernetes) \
+build/image: build/debian $(addprefix $C/,zookeeper kafka spark spark-roles kubernetes mediamtx) \
 		$C/bin/flanneld ami/image.mk
 	$(begin)
 	cp --archive --link build/debian $@.new
 	mkdir -p $@.new$(VP)/components/spark
-	cp --archive --link $C/{zookeeper,kafka,spark-roles} $@.new$(VP)/components/
+	cp --archive --link $C/{zookeeper,kafka,mediamtx,spark-roles} $@.new$(VP)/components/
 	cp --archive --link $C/spark/{packages,home,jars} $@.new$(VP)/components/spark/
 	chroot $@.new python3 -m venv --without-pip $(VP)/components/spark
 	$(call python,$@.new$(VP)/components/spark)
@@ -51,7 +51,8 @@ build/image: build/debian $(addprefix $C/,zookeeper kafka spark spark-roles kube
 		$C/bin/flanneld $@.new/usr/local/bin/
 	: "Debian's containerd brings an older runc. This folder is earlier in PATH."
 	ln $C/kubernetes/bin/runc $@.new/usr/local/sbin/
-	cat build/debian-versions $(PINS)/conda/kubernetes.txt $(PINS)/go/*.pin >$@.new$(VP)/versions
+	cat build/debian-versions $(PINS)/conda/{kubernetes,mediamtx}.txt $(PINS)/go/*.pin \
+		>$@.new$(VP)/versions
 	: "Each machine writes its own at its first boot."
 	cd $@.new/etc && rm -f hostname machine-id resolv.conf && touch machine-id resolv.conf
 	: "Debian gives these folders to polkit's user, which only needs to read them."

@@ -19,6 +19,7 @@ Parameters:
   Certificate: {Type: String, Default: "", Description: An ARN; opens the page to all, with HTTPS}
   ExistingRole: {Type: String, Default: none, Description: Name of an IAM role that replaces ours}
   Ssh: {Type: String, AllowedValues: ["true", "false"], Default: "false"}
+  Live: {Type: String, AllowedValues: ["true", "false"], Default: "false"}
   CoordinatorsType: {Type: String, Default: t3.small}
   CoordinatorsImage: {Type: String, Default: ami-00000000}
   CoreType: {Type: String, Default: t3.large}
@@ -43,6 +44,7 @@ Conditions:
   HasCertificate: !Not [!Equals [!Ref Certificate, ""]]
   HasOwnRoles: !And [!Condition Runs, !Equals [!Ref ExistingRole, none]]
   HasSsh: !And [!Condition Runs, !Equals [!Ref Ssh, "true"]]
+  HasLive: !And [!Condition Runs, !Equals [!Ref Live, "true"]]
   IsSpot: !Equals [!Ref WorkersSpot, "true"]
 
 Resources:
@@ -189,6 +191,7 @@ Resources:
         # Last, because a rollback could not delete the protected nodes that the leader launches.
         DependsOn: [Listener, IngestEvents, PublishEvents, WorkersGroup, CoordinatorAssociation1,
           CoordinatorAssociation2, CoordinatorAssociation3]
+        Metadata: {After: !If [HasLive, [!Ref RtmpListener, !Ref SrtListener], ""]}
         Properties:
           AutoScalingGroupName: !Join ["-", [!Ref "AWS::StackName", coordinator, !Ref Z]]
           # No subnet, because the interface has one.
@@ -229,7 +232,10 @@ Resources:
           MaxSize: "201"
           NewInstancesProtectedFromScaleIn: true
           # Only for requests: a node without a pod of the page fails the check, and is healthy.
-          TargetGroupARNs: [!Ref Page]
+          TargetGroupARNs:
+            - !Ref Page
+            - !If [HasLive, !Ref RtmpTargets, !Ref "AWS::NoValue"]
+            - !If [HasLive, !Ref SrtTargets, !Ref "AWS::NoValue"]
           LifecycleHookSpecificationList:
             - LifecycleHookName: vp-leave
               LifecycleTransition: autoscaling:EC2_INSTANCE_TERMINATING
@@ -315,6 +321,96 @@ Resources:
       Certificates: !If [HasCertificate, [{CertificateArn: !Ref Certificate}], !Ref "AWS::NoValue"]
       SslPolicy: !If [HasCertificate, ELBSecurityPolicy-TLS13-1-2-2021-06, !Ref "AWS::NoValue"]
       DefaultActions: [{Type: forward, TargetGroupArn: !Ref Page}]
+
+  # Live streams. Whoever may open the page may send, with the key of a stream.
+  LiveEntrance:
+    Type: AWS::EC2::SecurityGroup
+    Condition: HasLive
+    Properties: {GroupDescription: Load balancer of vp for live streams, VpcId: !Ref Vpc}
+  LiveBalancer:
+    Type: AWS::ElasticLoadBalancingV2::LoadBalancer
+    Condition: HasLive
+    DependsOn: [InternetRoute, CoordinatorInterface1, CoordinatorInterface2, CoordinatorInterface3]
+    Properties:
+      Type: network
+      Subnets: [!Ref Subnet1, !Ref Subnet2, !Ref Subnet3]
+      SecurityGroups: [!Ref LiveEntrance]
+      # Only one node has the role.
+      LoadBalancerAttributes: [{Key: load_balancing.cross_zone.enabled, Value: "true"}]
+  RtmpSenders:
+    Type: AWS::EC2::SecurityGroupIngress
+    Condition: HasLive
+    Properties:
+      GroupId: !Ref LiveEntrance
+      IpProtocol: tcp
+      FromPort: 1935
+      ToPort: 1935
+      CidrIp: !If [HasCertificate, 0.0.0.0/0, !Ref Operators]
+  RtmpAccess:
+    Type: AWS::EC2::SecurityGroupIngress
+    Condition: HasLive
+    Properties:
+      {GroupId: !Ref CoreAccess, IpProtocol: tcp, FromPort: 1935, ToPort: 1935,
+        SourceSecurityGroupId: !Ref LiveEntrance}
+  RtmpTargets:
+    Type: AWS::ElasticLoadBalancingV2::TargetGroup
+    Condition: HasLive
+    Properties:
+      VpcId: !Ref Vpc
+      Protocol: TCP
+      Port: 1935
+      HealthCheckProtocol: TCP
+      HealthCheckPort: "1935"
+      HealthCheckIntervalSeconds: 5
+      HealthCheckTimeoutSeconds: 3
+      HealthyThresholdCount: 2
+      UnhealthyThresholdCount: 2
+      TargetGroupAttributes: [{Key: deregistration_delay.timeout_seconds, Value: "10"}]
+  RtmpListener:
+    Type: AWS::ElasticLoadBalancingV2::Listener
+    Condition: HasLive
+    Properties:
+      LoadBalancerArn: !Ref LiveBalancer
+      Protocol: TCP
+      Port: 1935
+      DefaultActions: [{Type: forward, TargetGroupArn: !Ref RtmpTargets}]
+  SrtSenders:
+    Type: AWS::EC2::SecurityGroupIngress
+    Condition: HasLive
+    Properties:
+      GroupId: !Ref LiveEntrance
+      IpProtocol: udp
+      FromPort: 8890
+      ToPort: 8890
+      CidrIp: !If [HasCertificate, 0.0.0.0/0, !Ref Operators]
+  SrtAccess:
+    Type: AWS::EC2::SecurityGroupIngress
+    Condition: HasLive
+    Properties:
+      {GroupId: !Ref CoreAccess, IpProtocol: udp, FromPort: 8890, ToPort: 8890,
+        SourceSecurityGroupId: !Ref LiveEntrance}
+  SrtTargets:
+    Type: AWS::ElasticLoadBalancingV2::TargetGroup
+    Condition: HasLive
+    Properties:
+      VpcId: !Ref Vpc
+      Protocol: UDP
+      Port: 8890
+      HealthCheckProtocol: TCP
+      HealthCheckPort: "1935"
+      HealthCheckIntervalSeconds: 5
+      HealthCheckTimeoutSeconds: 3
+      HealthyThresholdCount: 2
+      UnhealthyThresholdCount: 2
+      TargetGroupAttributes: [{Key: deregistration_delay.timeout_seconds, Value: "10"}]
+  SrtListener:
+    Type: AWS::ElasticLoadBalancingV2::Listener
+    Condition: HasLive
+    Properties:
+      LoadBalancerArn: !Ref LiveBalancer
+      Protocol: UDP
+      Port: 8890
+      DefaultActions: [{Type: forward, TargetGroupArn: !Ref SrtTargets}]
 
   # Uploads -> register -> ingest -> Kafka. Results -> publish. Each function has a queue before it.
   ClusterBucket:
@@ -683,5 +779,6 @@ Outputs:
   Coordinators:
     Condition: Runs
     Value: !Sub ${CoordinatorAddress1},${CoordinatorAddress2},${CoordinatorAddress3}
+  Live: {Condition: HasLive, Value: !GetAtt LiveBalancer.DNSName}
   UploadEvents: {Condition: Runs, Value: !Ref RegisterQueue}
   ResultEvents: {Condition: Runs, Value: !Ref PublishQueue}

@@ -38,3 +38,5 @@ lease_ms: 15000
 kafka_max_mb: 256
 # Without Kubernetes, the page and Redis are roles like the others.
 kubernetes: true
+# Live streams by RTMP and SRT (docs/live.md). Their load balancer costs about $27 a month.
+live: false

@@ -30,9 +30,9 @@ end-suites = [ -e $(SUMMARY) ] || { echo "tests/tests.mk has no such suite"; exi
 export SUMMARY ?= build/logs/summary-of-$(firstword $(MAKECMDGOALS))
 
 RUST_TESTS := --workspace --locked --tests
-# The name of a Rust test says if it needs root or machines.
+# The name of a Rust test says if it needs root, machines or MediaMTX.
 RUST_FILTER := -- --include-ignored $(if $(MACHINES),,--skip with_machines_) \
-	$(if $(filter 0,$(shell id -u)),,--skip as_root_)
+	$(if $(filter 0,$(shell id -u)),,--skip as_root_) $(if $(MICROMAMBA),,--skip with_mediamtx_)
 # These test programs measure times.
 TIMED := binary(=attacks) | binary(=machines) | binary(=system)
 OF_TEST_ALL := binary(=cloud) | binary(=strict)
@@ -55,8 +55,8 @@ suite.stream = $(call pytest,build/python-tests) pipeline/stream/tests --ignore=
 suite.aws = $(call pytest,build/components/moto) localcloud/aws/tests
 
 node-test = cd web && node --test --test-concurrency=1 --test-reporter=spec $(1:web/%=%)
-# The Rust tests with a region run the last three on it.
-WEB_APART := $(patsubst %,web/tests/%.test.ts,browser region rolling-update upload)
+# The Rust tests with a region run all but the first on it.
+WEB_APART := $(patsubst %,web/tests/%.test.ts,browser live region rolling-update upload)
 suite.browser = $(call node-test,$(firstword $(WEB_APART)))
 suite.web = $(call node-test,$(filter-out $(WEB_APART),$(wildcard web/tests/*.test.ts)))
 suite.web-types = web/node_modules/.bin/tsc --project web

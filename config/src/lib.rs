@@ -15,6 +15,7 @@ pub mod user_data;
 /// Keys in the cluster's bucket that several programs use (docs/contracts.md §5).
 pub mod keys {
     pub const BROKERS: &str = "kafka/brokers.json";
+    pub const PAGE_SETTINGS: &str = "web/settings.json";
     /// The cluster's incarnation: its founders, or the snapshot from which it was restored.
     pub const RECORD: &str = "coordinators/cluster.json";
     /// The root certificate, with its encrypted key.

@@ -1,4 +1,4 @@
-//! TCP ports that several programs use. A test compares those of roles with their `role.yaml`.
+//! Ports that several programs use. A test compares those of roles with their `role.yaml`.
 
 /// For clients with a certificate: agents, operators, other coordinators.
 pub const COORDINATOR_PORT: u16 = 7400;
@@ -14,6 +14,9 @@ pub const KUBE_APISERVER_PORT: u16 = 6443;
 pub const REDIS_PORT: u16 = 6379;
 /// Where each node of Kubernetes serves the Redis primary.
 pub const REDIS_NODE_PORT: u16 = 8379;
+pub const RTMP_PORT: u16 = 1935;
 pub const SPARK_MASTER_PORT: u16 = 7077;
+/// For UDP.
+pub const SRT_PORT: u16 = 8890;
 pub const WEB_PORT: u16 = 8088;
 pub const ZOOKEEPER_PORT: u16 = 2181;

@@ -67,6 +67,7 @@ impl Wanted {
         let others = [
             ("zookeeper", format!("min {min}, pref {pref}, max {max}")),
             ("kubernetes", self.spec.roles.contains_key("kubelet").to_string()),
+            ("live", self.has_live().to_string()),
             ("functions", self.functions.clone()),
             ("operators", self.operators.clone()),
             ("certificate", or_none(&self.certificate)),

@@ -30,6 +30,7 @@ pub struct Config {
     pub lease_ms: u64,
     pub kubernetes: bool,
     pub kafka_max_mb: u64,
+    pub live: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
@@ -86,6 +87,7 @@ impl Default for Config {
             lease_ms: 15_000,
             kubernetes: true,
             kafka_max_mb: 256,
+            live: false,
         }
     }
 }
@@ -169,7 +171,7 @@ impl Config {
 
     pub fn spec(&self) -> SpecFile {
         let mut spec: SpecFile =
-            vp_config::parse_yaml(&default_roles(self.kubernetes)).unwrap_or_default();
+            vp_config::parse_yaml(&default_roles(self.kubernetes, self.live)).unwrap_or_default();
         let groups = [("core", self.core()), ("workers", self.workers())];
         spec.groups = groups.map(|(name, group)| (name.to_owned(), group)).into();
         let zookeeper = Count {

@@ -54,7 +54,9 @@ impl Usage {
         let slots = |name| roles.get(name).and_then(|count| count.pref).unwrap_or(0).min(core.min);
         let volumes_gib = VOLUME_GIB * (slots("zookeeper") + slots("kafka") + slots("etcd"));
         let balancer = BALANCER_PER_HOUR + f64::from(ZONES) * ADDRESS_PER_HOUR;
-        let fixed = balancer * HOURS_PER_MONTH + f64::from(volumes_gib) * DISK_PER_GIB_MONTH;
+        let balancers = if config.live { 2.0 } else { 1.0 };
+        let fixed =
+            balancers * balancer * HOURS_PER_MONTH + f64::from(volumes_gib) * DISK_PER_GIB_MONTH;
         let mut usage = Self { dollars_per_month: fixed, ..Self::default() };
         // The sizes of the root volumes are those of cluster.yaml.
         for (kind, count, root_gib, is_spot) in [
@@ -92,5 +94,10 @@ mod tests {
             [config.workers().min, config.workers().max].map(|count| Usage::of(&config, count));
         assert!(at_rest.vcpus <= 16 && largest.instances < 9, "{at_rest:?} {largest:?}");
         assert_eq!(at_rest.dollars_per_month.round(), 372.0);
+        let live = Config::parse("live: true").unwrap();
+        assert_eq!(
+            (Usage::of(&live, 1).dollars_per_month - at_rest.dollars_per_month).round(),
+            27.0
+        );
     }
 }

@@ -41,9 +41,12 @@ const KUBERNETES: &str = "  etcd: {min: 3, pref: 3, max: 3}
   kube-proxy: {}
 ";
 
+const LIVE: &str = "  live: {pref: 1, max: 1}\n";
+
 /// The YAML of a spec with the roles of a cluster whose operator names none.
-pub fn default_roles(with_kubernetes: bool) -> String {
-    [ROLES, if with_kubernetes { KUBERNETES } else { PAGE }].concat()
+pub fn default_roles(with_kubernetes: bool, with_live: bool) -> String {
+    [ROLES, if with_kubernetes { KUBERNETES } else { PAGE }, if with_live { LIVE } else { "" }]
+        .concat()
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -112,6 +115,11 @@ impl Wanted {
         })
     }
 
+    /// Whether the cluster takes live streams.
+    pub fn has_live(&self) -> bool {
+        self.spec.roles.contains_key("live")
+    }
+
     /// The spec as `vpctl apply` takes it.
     pub fn spec_yaml(&self) -> Result<String, DeployError> {
         serde_saphyr::to_string(&self.spec).map_err(|error| DeployError::unusable("spec", &error))
@@ -135,6 +143,7 @@ impl Wanted {
             ("Certificate", self.certificate.clone().unwrap_or_default()),
             ("ExistingRole", self.role.as_deref().unwrap_or(NO_ROLE).to_owned()),
             ("Ssh", self.ssh_key.is_some().to_string()),
+            ("Live", self.has_live().to_string()),
             ("WorkersSpot", workers.spot.to_string()),
             ("UserData", self.user_data(names, trust)?),
             ("Functions", self.functions.clone()),
@@ -226,7 +235,7 @@ mod tests {
             ssh_key: Some(format!("ssh-rsa {}", "A".repeat(716))),
             launches: GROUPS.map(|group| (group, launch.clone())).into(),
             functions: "functions/1".into(),
-            spec: vp_config::parse_yaml(&default_roles(true)).unwrap(),
+            spec: vp_config::parse_yaml(&default_roles(true, true)).unwrap(),
             lease_ms: 15_000,
             kafka_max_mb: 256,
             aws: vp_config::parse_yaml("region: eu-west-1").unwrap(),

@@ -3,11 +3,13 @@
 //! ```text
 //! browser ──> balancer ──┬─ /BUCKET/… ──────> S3
 //!                        └─ everything else ─> a node whose page is ready
-//! kubectl, redis-cli ──> balancer ───────────> the first node that serves the port
+//! kubectl, redis-cli, RTMP, SRT ──> balancer ─> the first node that serves the port
 //! ```
 //!
 //! Like an Application Load Balancer it checks the health of every node and does not ask the
 //! coordinators. It does not change the host name of a request, because signed S3 URLs cover it.
+
+mod datagrams;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -22,7 +24,7 @@ use axum::response::{Html, IntoResponse, Response};
 use futures::future::{join_all, select_ok, try_join_all};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -56,6 +58,8 @@ pub struct Forward {
     /// `address:port`.
     pub listen: String,
     pub port: u16,
+    /// If set, it forwards datagrams to this port of that node instead.
+    pub udp_port: Option<u16>,
 }
 
 struct Balancer {
@@ -86,9 +90,13 @@ pub async fn run(state: &Path) -> anyhow::Result<()> {
         running,
         found,
     ));
-    for Forward { listen, port } in config.forwards.clone() {
-        let listener = crate::listen(&listen).await?;
-        tasks.spawn(forward_connections(listener, port, nodes.clone()));
+    for Forward { listen, port, udp_port } in config.forwards.clone() {
+        if let Some(udp_port) = udp_port {
+            let socket = UdpSocket::bind(&listen).await.with_context(|| listen.clone())?;
+            tasks.spawn(datagrams::forward(socket, port, udp_port, nodes.clone()));
+        } else {
+            tasks.spawn(forward_connections(crate::listen(&listen).await?, port, nodes.clone()));
+        }
     }
     let balancer = Arc::new(Balancer::new(config, deployed, ready)?);
     for listener in listeners {
@@ -123,20 +131,22 @@ async fn forward_connections(
             }
         };
         let nodes = nodes.borrow().clone();
-        if nodes.is_empty() {
-            continue; // `select_ok` would panic.
-        }
         tokio::spawn(async move {
-            // Tries all nodes at once, because a node that was just lost does not answer.
-            let asked = nodes.iter().map(|node| Box::pin(serves(node, port)));
-            let Ok(Ok((node, _))) = tokio::time::timeout(CONNECT, select_ok(asked)).await else {
-                return;
-            };
+            let Some(node) = find_server(&nodes, port).await else { return };
             if let Ok(mut server) = TcpStream::connect((node, port)).await {
                 let _ = copy_bidirectional(&mut client, &mut server).await;
             }
         });
     }
+}
+
+/// Tries all nodes at once, because a node that was just lost does not answer.
+async fn find_server(nodes: &[String], port: u16) -> Option<&str> {
+    if nodes.is_empty() {
+        return None; // `select_ok` would panic.
+    }
+    let asked = nodes.iter().map(|node| Box::pin(serves(node, port)));
+    Some(tokio::time::timeout(CONNECT, select_ok(asked)).await.ok()?.ok()?.0)
 }
 
 /// Returns the node if a program there serves the port. The kernel accepts connections while the

@@ -83,7 +83,7 @@ def main() -> int:
         "AWS_ENDPOINT_URL_S3": given.s3_endpoint,
     }
     executors = Executors(spark.sparkContext, environment)
-    processor = Processor(executors, given.store, given.generation, given.timeout_s)
+    processor = Processor(executors, given.store, given.generation, given.timeout_s, given.target_s)
     pool = ThreadPoolExecutor()
     # They end only with an error.
     threads = [

@@ -23,8 +23,9 @@ environment:
     | join(':8080,') }}:8080"
   # Names, so that an executor finds the brokers even after all of them have moved.
   VP_KAFKA_BROKER_NAMES: "{{ members.kafka | map(attribute='name') | join(':9092,') }}:9092"
-  # `timeout_s` of the group `workers`.
+  # `timeout_s` and `target_s` of the group `workers`.
   VP_TIMEOUT_S: "{{ params.timeout_s | default(300) }}"
+  VP_TARGET_S: "{{ params.target_s | default(60) }}"
   VP_SPARK_JARS: "{{ components }}/spark/jars"
   VP_RUN_DIR: "{{ run_dir }}"
   VP_RESULTS_BUCKET: "{{ buckets.results }}"

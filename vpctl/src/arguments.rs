@@ -2,6 +2,7 @@
 
 mod cloud;
 mod groups;
+mod streams;
 
 use std::path::PathBuf;
 
@@ -9,6 +10,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 
 pub use self::cloud::{CloudArguments, CloudCommand};
 pub use self::groups::{GROUPS, NODE_GROUPS, ResizeArguments, ScaleArguments};
+pub use self::streams::{StreamsArguments, StreamsCommand};
 
 const AFTER: &str = "\
 vpctl takes the first cluster that it finds:
@@ -200,6 +202,8 @@ pub enum Command {
         #[command(subcommand)]
         command: JobsCommand,
     },
+    /// Manage live streams: addresses and keys for RTMP and SRT
+    Streams(StreamsArguments),
     /// Manage the users of the web page
     User {
         #[command(subcommand)]
@@ -421,7 +425,7 @@ pub enum UserCommand {
     },
     /// List the users
     List,
-    /// Remove a user: ends sessions, tokens and links; nobody else can get the name
+    /// Remove a user: ends sessions, tokens, links and streams; nobody else gets the name
     Remove {
         /// Name of the user
         name: String,

@@ -27,8 +27,11 @@ async fn a_removed_user_keeps_the_name_and_tokens_end_with_the_password() {
     assert!(tokens().await.is_empty());
 
     user(&["token", "ada"], 0, &[]);
+    let stream = "web/streams/ada/0123456789ab";
+    store.objects.put("cluster", stream, "{}".into(), "application/json").await.unwrap();
     user(&["remove", "ada", "--delete-videos"], 0, &[]);
     assert!(tokens().await.is_empty());
+    assert!(store.objects.find("cluster", stream).await.unwrap().is_none());
     let record = read("web/users/ada.json").await;
     assert_eq!(record["removed"], json!({"delete_videos": true}));
     assert_eq!((&record["keep_days"], &record["sign_outs"]), (&json!(7), &json!(1)));

@@ -17,6 +17,7 @@ import { attempt, notices, tell } from "./notices.ts";
 import { NotifyMe } from "./notify.tsx";
 import { watched } from "./player.tsx";
 import { SignIn, user } from "./session.tsx";
+import { NewStreamButton, Streams } from "./streams.tsx";
 import { count, day } from "./text.ts";
 import { UploadCard } from "./upload-card.tsx";
 import { forget, upload, uploads } from "./uploads.ts";
@@ -79,8 +80,9 @@ export function App() {
         <main>
           <Drop isFirst={isEmpty} />
           <Notices />
-          {isEmpty && <Welcome />}
           <InProgress />
+          <Streams />
+          {isEmpty && <Welcome />}
           <Finished />
         </main>
         {cluster.value && <ClusterPicture cluster={cluster.value} />}
@@ -185,6 +187,7 @@ function Drop({ isFirst }: { isFirst: boolean }) {
       <button type="button" class="first" onClick={chooseVideos}>
         Choose videos
       </button>
+      <NewStreamButton />
     </section>
   );
 }

@@ -22,6 +22,9 @@ const act = (job: Job, action: "cancel" | "retry") =>
 /** The driver's reason while the cluster grows from zero workers. That is no fault. */
 const WORKER_STARTS = "Waiting for a worker to start.";
 
+/** A broadcast has no original, and takes as long as it is sent. */
+const isRecording = (job: Job) => job.recipe === "live";
+
 export function JobCard({ job }: { job: Job }) {
   // The player keeps its place among the children, so it is the same element when the job ends.
   return (
@@ -44,12 +47,14 @@ function OpenCard({ job }: { job: Job }) {
         </div>
         <div class="acts">
           {hasPlayer && <ClosePlayer job={job} />}
-          {job.playable_s && !hasPlayer && (
+          {(job.playable_s || job.live?.is_playable) && !hasPlayer && (
             <button type="button" onClick={() => openPreview(job)} aria-label={`Watch ${job.file}`}>
               Watch
             </button>
           )}
-          {isOwn(job) && !job.cancel_requested && (
+          {/* To cancel a broadcast would discard its recording. */}
+          {isOwn(job) && job.live && <ShareButton job={job} />}
+          {isOwn(job) && !job.live && !job.cancel_requested && (
             <button
               type="button"
               onClick={() => act(job, "cancel")}
@@ -60,8 +65,17 @@ function OpenCard({ job }: { job: Job }) {
           )}
         </div>
       </div>
-      <Progress job={job} />
+      {job.live && !job.live.has_ended ? <LiveNotes job={job} /> : <Progress job={job} />}
       {(job.state === "queued" || job.state === "processing") && <WhyItWaits job={job} />}
+    </>
+  );
+}
+
+function LiveNotes({ job }: { job: Job }) {
+  return (
+    <>
+      <Warning title="Note:" text={job.live?.notes.join(" ") ?? null} />
+      <ShareNote job={job} />
     </>
   );
 }
@@ -95,6 +109,7 @@ function Status({ job, done }: { job: Job; done: number }) {
   useSeconds();
   const waited = (now() - job.submitted_unix_ms) / 1000;
   if (job.cancel_requested) return <p>Cancelling</p>;
+  if (job.live) return <LiveStatus live={job.live} seconds={waited} />;
   switch (job.state) {
     case "uploaded":
       return (
@@ -143,6 +158,21 @@ function Status({ job, done }: { job: Job; done: number }) {
   }
 }
 
+function LiveStatus({ live, seconds }: { live: NonNullable<Job["live"]>; seconds: number }) {
+  if (live.has_ended)
+    return (
+      <p>
+        <b>The broadcast has ended.</b> Its recording is being made
+      </p>
+    );
+  return (
+    <p>
+      <b class="on-air">Live.</b>{" "}
+      {live.is_playable ? `It began ${span(seconds)} ago` : "The first seconds are being converted"}
+    </p>
+  );
+}
+
 /** Draws again every second, for texts that depend on the time. */
 function useSeconds(): void {
   const [, draw] = useState(0);
@@ -164,7 +194,7 @@ function Outcome({ job }: { job: Job }) {
           <b>Done.</b>{" "}
           {[
             job.duration_s && contents(result, job.duration_s),
-            took && `processed in ${span(took)}`,
+            took && !isRecording(job) && `processed in ${span(took)}`,
           ]
             .filter(Boolean)
             .join(", ")}
@@ -220,7 +250,7 @@ function Results({ job }: { job: Job }) {
           </a>
         )}
         {isOwn(job) && job.state === "done" && <ShareButton job={job} />}
-        {isOwn(job) && job.state !== "done" && (
+        {isOwn(job) && job.state !== "done" && !isRecording(job) && (
           <button
             type="button"
             onClick={() => act(job, "retry")}

@@ -6,6 +6,7 @@ import { App, loadRecipes } from "./app.tsx";
 import { connect } from "./live.ts";
 import { persist } from "./send.ts";
 import { session } from "./session.tsx";
+import { loadStreams } from "./streams.tsx";
 import { restore } from "./uploads.ts";
 import { Watch } from "./watch.tsx";
 
@@ -17,7 +18,7 @@ if (location.pathname.startsWith("/watch/")) {
   render(<App />, root);
   const user = await session();
   connect();
-  for (const load of [loadRecipes, loadMe])
+  for (const load of [loadRecipes, loadMe, loadStreams])
     void persist(load, { waiting: () => undefined }, new AbortController().signal);
   void restore(user);
 }

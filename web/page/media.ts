@@ -67,6 +67,7 @@ function loadFile(element: HTMLMediaElement, source: string, seconds: number): (
 
 function loadPlaylist(element: HTMLMediaElement, source: string, options: Options): () => void {
   let end: (() => void) | undefined;
+  let reload: ReturnType<typeof setTimeout> | undefined;
   let isOver = false;
   void import("hls.js").then(({ default: Hls }) => {
     if (isOver) return;
@@ -88,10 +89,11 @@ function loadPlaylist(element: HTMLMediaElement, source: string, options: Option
         super.load(context, config, { ...callbacks, onSuccess });
       }
     }
-    const player = new Player({
+    const isLive = source.endsWith("/live/live.m3u8");
+    const player = new (isLive ? Hls : Player)({
       // hls.js loads its worker from a blob, which the page's content security policy forbids.
       enableWorker: false,
-      startPosition: options.seconds ?? 0,
+      startPosition: isLive ? -1 : (options.seconds ?? 0),
       capLevelToPlayerSize: true,
       pLoader: PlaylistLoader as HlsConfig["pLoader"],
       audioPreference: options.sound ? { name: options.sound } : undefined,
@@ -114,11 +116,14 @@ function loadPlaylist(element: HTMLMediaElement, source: string, options: Option
     player.on(Hls.Events.SUBTITLE_TRACK_SWITCH, report);
     let retried = 0;
     player.on(Hls.Events.ERROR, (_, { fatal, type }) => {
-      if (!fatal || Date.now() - retried < RETRY_MS) return;
+      if (!fatal) return;
+      // A broadcast may be back after any outage.
+      if (isLive) return void (reload = setTimeout(() => player.loadSource(source), RETRY_MS));
+      if (Date.now() - retried < RETRY_MS) return;
       retried = Date.now();
       if (type === Hls.ErrorTypes.MEDIA_ERROR) player.recoverMediaError();
-      else if (player.levels.length) player.startLoad(element.currentTime || options.seconds || 0);
-      else player.loadSource(source);
+      else if (!player.levels.length) player.loadSource(source);
+      else player.startLoad(element.currentTime || options.seconds || 0);
     });
     player.loadSource(source);
     player.attachMedia(element);
@@ -126,6 +131,7 @@ function loadPlaylist(element: HTMLMediaElement, source: string, options: Option
   });
   return () => {
     isOver = true;
+    clearTimeout(reload);
     end?.();
   };
 }

@@ -41,6 +41,7 @@ export function openPreview(job: Job): void {
 export function shownOn(job: Job): Playing | undefined {
   if (playing.value?.job === job.job) return playing.value;
   if (closed.value.has(job.job)) return undefined;
+  if (job.live?.is_playable) return { job: job.job, source: `/api/jobs/${job.job}/live/live.m3u8` };
   if (job.playable_s) return { job: job.job, source: `/api/jobs/${job.job}/preview/preview.m3u8` };
   const result = resultOf(job);
   const video = watched.value.has(job.job) && find(result, "transcode", "hls", "excerpt");

@@ -12,18 +12,27 @@ import { TrackMenus } from "./tracks.tsx";
 import { Warning } from "./warning.tsx";
 import type { SharedVideo } from "../service/schema.ts";
 
+const RELOAD_MS = 3000;
+
 export function Watch({ path }: { path: string }) {
   const [video, setVideo] = useState<SharedVideo>();
   const [problem, setProblem] = useState<string>();
+  const isLive = Boolean(video?.live);
   useEffect(() => {
-    call<SharedVideo>("GET", path).then(setVideo, (error: unknown) => {
-      setProblem(
-        error instanceof Refused
-          ? error.message
-          : "The server cannot be reached. Check the network, then load the page again.",
-      );
-    });
-  }, [path]);
+    const read = () =>
+      call<SharedVideo>("GET", path).then(setVideo, (error: unknown) => {
+        if (isLive && !(error instanceof Refused && !error.isTemporary)) return;
+        setProblem(
+          error instanceof Refused
+            ? error.message
+            : "The server cannot be reached. Check the network, then load the page again.",
+        );
+      });
+    if (!video) void read();
+    // A broadcast becomes its recording.
+    const timer = isLive ? setInterval(read, RELOAD_MS) : undefined;
+    return () => clearInterval(timer);
+  }, [path, isLive]);
   useEffect(() => {
     if (video) document.title = `${video.file} – vp`;
   }, [video]);
@@ -40,9 +49,14 @@ export function Watch({ path }: { path: string }) {
   const saved = main(result);
   return (
     <main class="watch">
-      <Media result={result} />
+      {video.live ? (
+        <LiveMedia name={video.file} path={video.live.is_playable ? path : undefined} />
+      ) : (
+        <Media result={result} />
+      )}
       <h1>{video.file}</h1>
       <p>
+        {video.live && (video.live.has_ended ? "The broadcast has ended. " : "Live. ")}
         {video.duration_s ? `${span(video.duration_s)}. ` : ""}Shared until{" "}
         {date(video.expires_unix_ms)}.
       </p>
@@ -54,6 +68,16 @@ export function Watch({ path }: { path: string }) {
       )}
     </main>
   );
+}
+
+function LiveMedia({ name, path }: { name: string; path: string | undefined }) {
+  const player = useRef<HTMLVideoElement>(null);
+  useEffect(() => {
+    if (!player.current || !path) return undefined;
+    return load(player.current, `${path}/live/live.m3u8`, { onTracks: () => undefined });
+  }, [path]);
+  // Without a click, browsers play only silently.
+  return <video ref={player} controls autoplay muted playsinline aria-label={name} />;
 }
 
 function Media({ result }: { result: Result }) {

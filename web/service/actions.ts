@@ -3,6 +3,7 @@
 import { randomBytes, randomUUID } from "node:crypto";
 import path from "node:path";
 import type { Accounts } from "./accounts.ts";
+import { MASTER, masterOf, mediaPlaylist } from "./broadcast.ts";
 import { isJobId, isVisible, keyName, shareKey } from "./ids.ts";
 import { isCurrent, isOver } from "./job.ts";
 import type { Share } from "./job.ts";
@@ -36,6 +37,8 @@ const IS_TEXT = /\.(m3u8|vtt)$/;
 const MAX_TEXT_BYTES = 4e6;
 /** The playlists of a preview, and the outputs of a job that is done, do not change. */
 const UNCHANGED_MS = 60_000;
+/** All viewers of a broadcast share one read of its records in this time. */
+const LIVE_MS = 250;
 
 /**
  * Workers write the outputs and their records. With the recorded type, a worker could have HTML
@@ -85,6 +88,11 @@ export class Actions {
   async played(user: string, id: string): Promise<Job> {
     const job = await this.#index.job(id, UNCHANGED_MS);
     return job?.state === "done" ? this.#visible(user, job) : this.job(user, id);
+  }
+
+  /** The same for a broadcast. */
+  async watched(user: string, id: string): Promise<Job> {
+    return this.#visible(user, await this.#index.job(id, LIVE_MS));
   }
 
   #visible(user: string, job: Job | undefined): Job {
@@ -179,7 +187,7 @@ export class Actions {
   /** Creates a link with which anybody can watch the video. An earlier link stops working. */
   async share(owner: string, id: string, days: number): Promise<Job> {
     const job = await this.#own(owner, id);
-    if (job.state !== "done")
+    if (job.state !== "done" && !job.live)
       throw new Refusal(409, "job-open", "A video can be shared when it is done.");
     const record: Share = {
       secret: randomBytes(SECRET_BYTES).toString("base64url"),
@@ -203,7 +211,7 @@ export class Actions {
     const share = text ? (JSON.parse(text) as Share) : undefined;
     if (share && share.secret === secret) {
       let job = await this.#index.job(id, UNCHANGED_MS);
-      if (job?.state !== "done" || !isCurrent(share, job)) job = await this.#index.job(id);
+      if (job?.state !== "done" || !isCurrent(share, job)) job = await this.#index.job(id, LIVE_MS);
       if (job && isCurrent(share, job) && !(await this.#accounts.isRemoved(job.owner))) {
         const { expires_unix_ms } = share;
         return { ...job, share: { path: `/watch/${id}/${secret}`, expires_unix_ms } };
@@ -265,6 +273,22 @@ export class Actions {
     const read = () => this.#store.read(results, key, MAX_TEXT_BYTES);
     const whole = await this.#playlists.get(key, UNCHANGED_MS, read);
     const text = whole && cut(whole, playable_s);
+    if (!text) throw unknown;
+    return { text, contentType };
+  }
+
+  /** A playlist of a broadcast that was just read, or the URL of one of its segments. */
+  async live(job: Job, name: string, origin: Origin): Promise<string | TextFile> {
+    const live = job.live?.is_playable && this.#index.live(job.job);
+    const unknown = new Refusal(404, "live-unknown", "This broadcast has no such file now.");
+    if (!live || !isPieceName(name)) throw unknown;
+    const { results } = this.#buckets;
+    const [key, contentType] = [keys.piece(job.job, name), contentTypeOf(name)];
+    if (!name.endsWith(".m3u8"))
+      return this.#store.signGet(results, key, { contentType }, DOWNLOAD_SECONDS, origin);
+    const read = () => this.#store.read(results, key, MAX_TEXT_BYTES);
+    const stored = name === MASTER && (await this.#playlists.get(key, UNCHANGED_MS, read));
+    const text = stored ? masterOf(stored, live) : mediaPlaylist(name, live);
     if (!text) throw unknown;
     return { text, contentType };
   }

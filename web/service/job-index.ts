@@ -9,7 +9,7 @@ import { markersOf, ownedBy, parseMarker } from "./markers.ts";
 import type { Marker } from "./markers.ts";
 import { Recent } from "./recent.ts";
 import { keys } from "./records.ts";
-import type { Closed, JobResult, Plan, Submitted } from "./records.ts";
+import type { Closed, JobResult, Live, Plan, Submitted } from "./records.ts";
 import type { Store } from "./s3.ts";
 import type { Job, Snapshot } from "./schema.ts";
 
@@ -65,6 +65,11 @@ export class JobIndex {
   /** The uploaded object of a job that was just read. */
   source(id: string): Submitted | undefined {
     return this.#entries.last(id)?.submitted;
+  }
+
+  /** What can be played of a broadcast that was just read. */
+  live(id: string): Live | undefined {
+    return this.#entries.last(id)?.result?.live ?? undefined;
   }
 
   /**
@@ -198,7 +203,7 @@ export class JobIndex {
     if (!submitted) return undefined;
     const [metadata = {}, share] = await Promise.all([
       last?.metadata ?? this.#store.head(uploads, submitted.key).then((head) => head?.metadata),
-      closed?.state === "done" ? this.#share(submitted) : undefined,
+      (closed ? closed.state === "done" : plan?.live_sizes) ? this.#share(submitted) : undefined,
     ]);
     const cancelRequested = etags.has(keys.cancel(id));
     const records = { submitted, metadata, plan, result, closed, cancelRequested, share };

@@ -1,5 +1,6 @@
 // One job, computed from its records on S3. Pure functions: `job-index.ts` reads the records.
 
+import { hasEnded } from "./broadcast.ts";
 import { encodedName, fileName, jobId, ownerOf } from "./ids.ts";
 import type { Closed, JobResult, Plan, Submitted } from "./records.ts";
 import type { Job, JobState } from "./schema.ts";
@@ -54,6 +55,7 @@ export function jobOf(records: Records): Job {
     segments: running?.segments || null,
     progress: running?.progress ?? null,
     playable_s: running?.playable_s || null,
+    live: liveOf(records),
     cancel_requested: records.cancelRequested && !closed,
     reason: result?.reason ?? null,
     outputs: (result?.outputs ?? []).map(({ name, bytes, sha256, part_bytes, content_type }) => {
@@ -68,6 +70,16 @@ export function jobOf(records: Records): Job {
       sheet && duration && duration >= 1
         ? { name: sheet.name, columns: sheet.columns ?? 1, rows: sheet.rows ?? 1 }
         : null,
+  };
+}
+
+function liveOf({ plan, result, closed }: Records): Job["live"] {
+  if (!plan?.live_sizes || closed) return null;
+  const live = result?.live;
+  return {
+    is_playable: Boolean(live?.segments.length),
+    has_ended: live ? hasEnded(live) : Boolean(result && result.state !== "processing"),
+    notes: live?.notes ?? [],
   };
 }
 

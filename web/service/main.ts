@@ -18,6 +18,7 @@ import { readSettings, SettingsError } from "./settings.ts";
 import type { Settings } from "./settings.ts";
 import { SharedSettings } from "./shared-settings.ts";
 import { Signer } from "./signer.ts";
+import { Streams } from "./streams.ts";
 import { Tokens } from "./tokens.ts";
 import { Uploads } from "./uploads.ts";
 
@@ -64,6 +65,7 @@ const app = createApp({
   quota,
   proxies: settings.proxies,
   tokens: new Tokens(store, buckets.cluster),
+  streams: new Streams(store, buckets.cluster, sharedSettings),
   settings: sharedSettings,
   s3Origins: settings.isS3SameOrigin
     ? "same"

@@ -9,6 +9,13 @@ export function isPieceName(name: string): boolean {
   return /^(?!\.\.?$)[A-Za-z0-9._-]+$/.test(name);
 }
 
+/** Whether this line of a playlist names nothing but pieces. */
+export function namesOnlyPieces(line: string): boolean {
+  const isTag = !line || line.startsWith("#");
+  const names = isTag ? [...line.matchAll(/URI="?([^",]*)/g)].map((match) => match[1]!) : [line];
+  return names.every(isPieceName);
+}
+
 /**
  * The playlist without the segments that begin at `playableS` or later, and then without its end
  * tag. Undefined if it names anything but pieces.
@@ -21,9 +28,7 @@ export function cut(playlist: string, playableS: number): string | undefined {
       if (!(startS < playableS - TOLERANCE_S)) break;
       startS += parseFloat(line.slice("#EXTINF:".length));
     }
-    const isTag = !line || line.startsWith("#");
-    const names = isTag ? [...line.matchAll(/URI="?([^",]*)/g)].map((match) => match[1]!) : [line];
-    if (!names.every(isPieceName)) return undefined;
+    if (!namesOnlyPieces(line)) return undefined;
     kept.push(line);
   }
   // Otherwise Safari begins a playlist that grows at its end.

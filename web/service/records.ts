@@ -12,6 +12,8 @@ export interface Closed {
   // Generation of the driver that wrote it; 0 if ingest wrote it.
   generation: number;
   job: JobId;
+  // Of a broadcast that is not over.
+  live?: Live | null;
   outputs?: Output[];
   // All segments of `preview.m3u8` that begin before this time exist.
   playable_s?: number | null;
@@ -24,6 +26,21 @@ export interface Closed {
   segments?: string | null;
   state: State;
   video?: VideoFacts | null;
+}
+
+// The length of a segment.
+export interface Durations {
+  sound_s: number;
+  // 0 in the last segment of a broadcast, which has only sound.
+  video_s: number;
+}
+
+// Where senders connect. It exists while live input is on.
+export interface Entrance {
+  // `HOST:PORT`.
+  rtmp: string;
+  // `HOST:PORT`.
+  srt: string;
 }
 
 // The fields of the `JobResult` of a job that is done.
@@ -48,6 +65,8 @@ export interface JobResult {
   // Generation of the driver that wrote it; 0 if ingest wrote it.
   generation: number;
   job: JobId;
+  // Of a broadcast that is not over.
+  live?: Live | null;
   outputs?: Output[];
   // All segments of `preview.m3u8` that begin before this time exist.
   playable_s?: number | null;
@@ -62,12 +81,33 @@ export interface JobResult {
   video?: VideoFacts | null;
 }
 
+// What can be played of a broadcast now.
+export interface Live {
+  // So many of the largest sizes are left out.
+  dropped: number;
+  // The number of the first of `segments`.
+  first: number;
+  // Sentences for the user.
+  notes: string[];
+  // The newest ones that are converted.
+  segments: Durations[];
+}
+
 // `manifest.json`: the outputs, for clients. It contains no time, host or generation.
 export interface Manifest {
   job: JobId;
   outputs: Output[];
   recipe: string;
   source: Source;
+}
+
+// The last thing that happened to a sender of a stream. The entrance writes it.
+export interface Notice {
+  // Whether the user may have to act.
+  is_problem: boolean;
+  // A sentence for the user.
+  text: string;
+  unix_ms: number;
 }
 
 // The line with which `vp-convert` answers a request.
@@ -114,6 +154,8 @@ export interface Plan {
   job: JobId;
   // Key of the upload: data, never a path.
   key: string;
+  // Set for a broadcast, which has no upload: the number of its sizes.
+  live_sizes?: number | null;
   // In the order of the recipe.
   outputs: PlannedOutput[];
   owner: string;
@@ -140,9 +182,19 @@ export interface Progress {
 
 // One line on the standard input of `vp-convert`.
 export interface Request {
+  // A live task leaves out so many of the largest sizes.
+  dropped?: number;
   // The niceness of ffmpeg.
   nice: number;
   plan: Plan;
+  task: Task;
+}
+
+// The entrance writes it when Kafka has the blocks of its task.
+export interface Segment {
+  durations: Durations;
+  // Sentences for the user about what the sender sends.
+  notes: string[];
   task: Task;
 }
 
@@ -157,6 +209,17 @@ export interface Source {
 // A job is `processing` from when a driver has claimed it. Only one that is `done` has outputs.
 export type State =
   "processing" | "done" | "failed" | "cancelled";
+
+// In the cluster's bucket. The page and `vpctl` write it.
+export interface Stream {
+  created_unix_ms: number;
+  // 12 hex digits.
+  id: string;
+  // Of the secret key, in hex.
+  key_sha256: string;
+  name: string;
+  owner: string;
+}
 
 // `submitted.json`: the upload of a job. The uploader writes it, or else the Lambda `register`.
 export interface Submitted {
@@ -210,6 +273,7 @@ export const keys = {
   JOBS: "jobs/",
   OPEN: "open/",
   NEWEST: "newest/",
+  ENTRANCE: "web/entrance.json",
   // Prefix of the records of a job.
   records: (job: string) =>
     `jobs/${job}/`,
@@ -270,4 +334,13 @@ export const keys = {
   // `Progress` of the task `whole`.
   progress: (job: string) =>
     `work/${job}/progress.json`,
+  // `Segment` of a broadcast. They are numbered from 0, without gaps.
+  segment: (job: string, number: string) =>
+    `work/${job}/segments/${number}`,
+  // `Stream`, in the cluster's bucket.
+  stream: (owner: string, stream: string) =>
+    `web/streams/${owner}/${stream}`,
+  // `Notice`, in the cluster's bucket.
+  notice: (owner: string, stream: string) =>
+    `web/notices/${owner}/${stream}`,
 };

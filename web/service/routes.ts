@@ -14,6 +14,7 @@ import {
   JobName,
   MadeToken,
   Me,
+  NewStream,
   NewToken,
   NewUpload,
   PartRequest,
@@ -21,10 +22,13 @@ import {
   Recipe,
   SharedVideo,
   Snapshot,
+  StreamList,
+  StreamWithKey,
   Token,
   Upload,
   UploadedParts,
 } from "./schema.ts";
+import type { Streams } from "./streams.ts";
 import type { Tokens } from "./tokens.ts";
 import type { Uploads } from "./uploads.ts";
 
@@ -60,6 +64,7 @@ export interface Services {
   accounts: Accounts;
   quota: Quota;
   tokens: Tokens;
+  streams: Streams;
 }
 
 /** Checks `run` against the types of body and answer. */
@@ -97,11 +102,11 @@ export function publicRoutes({ actions }: Services): Route[] {
       "A shared video. Needs no sign-in.",
       { answer: SharedVideo },
       async (call) => {
-        const { file, duration_s, outputs, contact_sheet, reason, share } = await shared(
+        const { file, duration_s, outputs, contact_sheet, reason, live, share } = await shared(
           call as never,
         );
         const expires_unix_ms = share?.expires_unix_ms ?? 0;
-        return { file, duration_s, outputs, contact_sheet, reason, expires_unix_ms };
+        return { file, duration_s, outputs, contact_sheet, reason, live, expires_unix_ms };
       },
     ),
     route(
@@ -110,6 +115,13 @@ export function publicRoutes({ actions }: Services): Route[] {
       "An output of a shared video.",
       { answer: "file" },
       async (call) => outputOf(actions, call, await shared(call as never)),
+    ),
+    route(
+      "GET",
+      "/api/shared/:job/:secret/live/:file",
+      "HLS of a shared broadcast. It begins at live.m3u8.",
+      { answer: "file" },
+      async (call) => actions.live(await shared(call as never), call.parameter("file"), call.s3),
     ),
   ];
 }
@@ -144,10 +156,51 @@ function tokenRoutes({ tokens }: Services): Route[] {
   ].map((one) => ({ ...one, isPersonal: true }));
 }
 
+function streamRoutes({ streams, actions }: Services): Route[] {
+  return [
+    route("GET", "/api/streams", "Your live streams.", { answer: StreamList }, ({ owner }) =>
+      streams.list(owner),
+    ),
+    route(
+      "POST",
+      "/api/streams",
+      "Makes a live stream. Each broadcast that is sent to it becomes a job.",
+      { body: NewStream, answer: StreamWithKey },
+      ({ owner, body }) => streams.create(owner, body.name),
+    ),
+    route(
+      "POST",
+      "/api/streams/:stream/key",
+      "Replaces the key. A broadcast that runs ends, and its recording stays.",
+      { answer: StreamWithKey },
+      ({ owner, parameter }) => streams.replaceKey(owner, parameter("stream")),
+    ),
+    route(
+      "DELETE",
+      "/api/streams/:stream",
+      "Deletes a stream. A broadcast that runs ends, and all recordings stay.",
+      { answer: Nothing },
+      async ({ owner, parameter }) => {
+        await streams.delete(owner, parameter("stream"));
+        return {};
+      },
+    ),
+    route(
+      "GET",
+      "/api/jobs/:job/live/:file",
+      "HLS of a broadcast. It begins at live.m3u8.",
+      { answer: "file" },
+      async ({ owner, parameter, s3 }) =>
+        actions.live(await actions.watched(owner, parameter("job")), parameter("file"), s3),
+    ),
+  ];
+}
+
 export function routes(services: Services): Route[] {
   const { index, uploads, actions, recipes, cluster, accounts, quota } = services;
   return [
     ...tokenRoutes(services),
+    ...streamRoutes(services),
     route(
       "GET",
       "/api/me",

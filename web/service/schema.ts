@@ -51,6 +51,14 @@ export const Job = z.object({
     .number()
     .nullable()
     .describe("so many seconds can be played from /api/jobs/JOB/preview/preview.m3u8"),
+  live: z
+    .object({
+      is_playable: z.boolean().describe("from /api/jobs/JOB/live/live.m3u8"),
+      has_ended: z.boolean().describe("its recording is being made"),
+      notes: z.array(z.string()).describe("sentences for the user"),
+    })
+    .nullable()
+    .describe("set for the broadcast of a live stream until it is over"),
   cancel_requested: z.boolean(),
   reason: z
     .string()
@@ -77,6 +85,7 @@ export const SharedVideo = z.object({
   outputs: z.array(Output),
   contact_sheet: Job.shape.contact_sheet,
   reason: z.string().nullable().describe("a warning about the result"),
+  live: Job.shape.live,
   expires_unix_ms: unixMs,
 });
 
@@ -108,6 +117,38 @@ export const Token = z.object({
 
 export const MadeToken = Token.extend({
   token: z.string().describe("shown only now. Send it as `Authorization: Bearer TOKEN`"),
+});
+
+export const NewStream = z.object({
+  name: z
+    .string()
+    .trim()
+    .min(1)
+    .max(100)
+    .regex(/^\P{Cc}*$/u, "expected one line")
+    .describe("its recordings get this name"),
+});
+
+export const Stream = z.object({
+  id: z.string(),
+  name: z.string(),
+  created_unix_ms: unixMs,
+  notice: z
+    .object({ text: z.string(), is_problem: z.boolean(), unix_ms: unixMs })
+    .nullable()
+    .describe("the last thing that happened to a sender"),
+});
+
+export const StreamList = z.object({
+  is_on: z.boolean().describe("false: this cluster takes no live streams"),
+  streams: z.array(Stream),
+});
+
+export const StreamWithKey = z.object({
+  id: z.string(),
+  name: z.string(),
+  rtmp: z.string().describe("an address with the secret key, which is shown only now"),
+  srt: z.string().describe("the same for SRT"),
 });
 
 export const Snapshot = z.object({
@@ -206,6 +247,9 @@ export const Fault = z.object({
 export type Me = z.infer<typeof Me>;
 export type Token = z.infer<typeof Token>;
 export type MadeToken = z.infer<typeof MadeToken>;
+export type Stream = z.infer<typeof Stream>;
+export type StreamList = z.infer<typeof StreamList>;
+export type StreamWithKey = z.infer<typeof StreamWithKey>;
 export type Output = z.infer<typeof Output>;
 export type JobState = z.infer<typeof JobState>;
 export type Job = z.infer<typeof Job>;

@@ -44,6 +44,9 @@ const Limits = z.strictObject({
   quota_gb: z.int().min(0).default(100),
   open_uploads: z.int().min(1).default(20),
   open_jobs: z.int().min(1).default(100),
+  streams: z.int().min(0).default(3),
+  /** The entrance of live streams applies it. */
+  broadcast_hours: z.number().positive().max(48).default(8),
 });
 
 const Settings = z.strictObject({

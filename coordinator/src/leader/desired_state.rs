@@ -76,7 +76,7 @@ pub fn compute(
                 Membership::ZooKeeper => zookeeper_params(state, obs, id, zookeeper_digest),
                 Membership::None if role.has_fixed_quorum() => quorum_params(state, id),
                 _ if role.fencing == Fencing::Quorum => HashMap::new(),
-                _ => timeout_params(state),
+                _ => scaling_params(state),
             },
             start: gate.is_none() && !slot.releasing,
             waiting_on: gate.map_or(String::new(), |gate| gate.reason.to_string()),
@@ -88,11 +88,14 @@ pub fn compute(
     DesiredState { term, revision: state.revision.0, assignments, members: members(state) }
 }
 
-/// `timeout_s`: after this time the driver counts a job without progress as stuck.
-fn timeout_params(state: &ClusterState) -> HashMap<String, String> {
+/// `timeout_s`: after this time the driver counts a job without progress as stuck. With
+/// `target_s` it expresses the cores of a live stream as waiting work.
+fn scaling_params(state: &ClusterState) -> HashMap<String, String> {
     let workers = state.spec.groups.get(&Group::Workers);
     let timeout_s = workers.map_or(GroupSpec::DEFAULT_TIMEOUT_S, |workers| workers.timeout_s);
-    HashMap::from([("timeout_s".to_owned(), timeout_s.to_string())])
+    let target_s = workers.map_or(GroupSpec::DEFAULT_TARGET_S, |workers| workers.target_s);
+    let times = [("timeout_s", timeout_s), ("target_s", target_s)];
+    times.map(|(name, seconds)| (name.to_owned(), seconds.to_string())).into()
 }
 
 /// `join`: whether an empty disk may create the quorum, or must join the one that exists.

@@ -57,7 +57,7 @@ def _functions(stack, queues, keys_of):
 
 def _targets(stack):
     groups = stack.find("AWS::AutoScaling::AutoScalingGroup")
-    for target in stack.find("AWS::ElasticLoadBalancingV2::TargetGroup"):
+    for target in stack.find("AWS::ElasticLoadBalancingV2::TargetGroup", Protocol="HTTP"):
         members = [one for one in groups if target.id in one.properties.get("TargetGroupARNs", [])]
         yield {
             "groups": [one.id for one in members],

@@ -170,7 +170,9 @@ class AutoScalingGroup(Resource):
 
 class Balancer(Resource):
     def create(self):
-        return super().create() | {"DNSName": self.aws.balancer}
+        is_network = self.properties.get("Type") == "network"
+        name = self.aws.balancer.rpartition(":")[0] if is_network else self.aws.balancer
+        return super().create() | {"DNSName": name}
 
 
 class Queue(Immutable):

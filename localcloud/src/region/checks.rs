@@ -115,7 +115,7 @@ fn missing_programs(options: &UpOptions) -> Vec<String> {
     let mut missing = Vec::new();
     let mut programs = vec!["vp-localcloud"];
     if options.coordinators {
-        programs.extend([COORDINATOR, "vp-agent", "vp-convert"]);
+        programs.extend([COORDINATOR, "vp-agent", "vp-convert", "vp-live"]);
     }
     if options.lambda {
         programs.extend(["vp-ingest", "vp-publish"]);

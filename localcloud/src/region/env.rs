@@ -6,7 +6,8 @@ use serde_json::Value;
 use vp_cloud::Session;
 use vp_cloud::s3::ObjectStore;
 use vp_config::ports::{
-    KAFKA_PORT, KUBE_APISERVER_PORT, REDIS_NODE_PORT, REDIS_PORT, SPARK_MASTER_PORT, ZOOKEEPER_PORT,
+    KAFKA_PORT, KUBE_APISERVER_PORT, REDIS_NODE_PORT, REDIS_PORT, RTMP_PORT, SPARK_MASTER_PORT,
+    SRT_PORT, ZOOKEEPER_PORT,
 };
 use vp_trust::Rank;
 
@@ -40,10 +41,13 @@ impl Region {
 const KUBERNETES_PORTS: [(u16, u16); 2] =
     [(KUBE_APISERVER_PORT, KUBE_APISERVER_PORT), (REDIS_PORT, REDIS_NODE_PORT)];
 
-/// Ports that the load balancer forwards to Kubernetes, which runs only on machines.
+/// Ports that the load balancer forwards: of live streams, and on machines those of Kubernetes.
 pub(super) fn forwards(record: &Record) -> Vec<Forward> {
     let ports = KUBERNETES_PORTS.iter().filter(|_| record.machines);
-    ports.map(|(from, to)| Forward { listen: record.service_address(*from), port: *to }).collect()
+    let tcp =
+        |&(from, port)| Forward { listen: record.service_address(from), port, udp_port: None };
+    let srt = Forward { udp_port: Some(SRT_PORT), ..tcp(&(SRT_PORT, RTMP_PORT)) };
+    ports.chain(&[(RTMP_PORT, RTMP_PORT)]).map(tcp).chain([srt]).collect()
 }
 
 /// What a client of AWS needs.

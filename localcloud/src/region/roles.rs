@@ -8,6 +8,9 @@ use vp_config::role::{self, Role};
 /// Begin of a path in the components' folder, in the files of a role.
 const COMPONENTS: &str = "{{ components }}/";
 
+/// The only component that may be missing, because it needs micromamba.
+pub(super) const MEDIAMTX: &str = "mediamtx/bin/mediamtx";
+
 /// Needs of all roles of a catalogue.
 #[derive(Debug, Default)]
 pub(super) struct Needs {
@@ -38,6 +41,7 @@ pub(super) fn needs(folder: &Path) -> std::io::Result<Needs> {
             }
         }
     }
+    needs.components.remove(MEDIAMTX);
     Ok(needs)
 }
 

@@ -4,13 +4,15 @@ use vp_config::instance_type::{self, FAMILIES};
 use vp_config::role::Group;
 use vp_config::user_data::{GroupFile, SpecFile};
 
+use super::roles::MEDIAMTX;
 use super::{RegionError, UpOptions};
 
 const MAX_NODES: u32 = 200;
 
 /// The given or the default spec, completed from the options: it has both groups, with their types.
 pub(super) fn spec(options: &UpOptions) -> Result<SpecFile, RegionError> {
-    let default = || vp_deploy::default_roles(options.machines.is_some());
+    let has_live = options.components.join(MEDIAMTX).exists();
+    let default = || vp_deploy::default_roles(options.machines.is_some(), has_live);
     let text = options.spec_yaml.clone().unwrap_or_else(default);
     let mut spec: SpecFile = vp_config::parse_yaml(&text).map_err(RegionError::Spec)?;
     let core = options.nodes.map(|nodes| (nodes, nodes));

@@ -1,9 +1,11 @@
 //! Carries out what `vp-media` decides: it moves bytes between S3 and a temporary folder, and runs
-//! ffmpeg there. The Lambda `ingest` calls [`planning`]; Spark's tasks start the program.
+//! ffmpeg there. The Lambda `ingest` calls [`planning`], and the entrance of streams [`live`].
+//! Spark's tasks start the program.
 
 mod examine;
 mod ffmpeg;
 mod files;
+pub mod live;
 mod outputs;
 pub mod planning;
 mod tasks;

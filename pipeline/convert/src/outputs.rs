@@ -22,6 +22,7 @@ use vp_media::command;
 use vp_media::plan::Work;
 use vp_media::renditions::Renditions;
 use vp_media::report::{Report, WHOLE};
+use vp_media::source::Source;
 use vp_media::stills::{Purpose, choose_poster};
 
 use crate::planning::{ASSEMBLE, task};
@@ -56,7 +57,18 @@ impl Attempt<'_> {
         // All parts must go to the same multipart uploads, so the first report counts.
         let Assembled { finished, parts } = match self.converter.read(&key).await? {
             Some(assembled) => assembled,
-            None => self.converter.settle(&key, self.write_files().await?).await?,
+            None if self.plan.live_sizes.is_some() => {
+                let ended = self.read_ended().await?;
+                let tasks = self.find_unconverted(&ended).await?;
+                if !tasks.is_empty() {
+                    let stages = vec![tasks, vec![task(ASSEMBLE, 0.0, Work::Assemble)]];
+                    return Ok(Outcome { stages, ..Outcome::default() });
+                }
+                let reports = self.read_reports(ended.tasks.into_iter()).await?;
+                let written = self.write_files(&ended.source, &ended.renditions, &reports).await?;
+                self.converter.settle(&key, written).await?
+            }
+            None => self.converter.settle(&key, self.assemble_upload().await?).await?,
         };
         if parts.is_empty() {
             return Ok(Outcome { finished: Some(finished), ..Outcome::default() });
@@ -75,7 +87,7 @@ impl Attempt<'_> {
         stream::iter(tasks).map(read).buffered(REPORTS_AT_ONCE).try_collect().await
     }
 
-    async fn write_files(&self) -> Result<Assembled, Failure> {
+    async fn assemble_upload(&self) -> Result<Assembled, Failure> {
         let (job, conversion) = (&self.plan.job, &self.plan.conversion);
         let reports = match self.converter.read::<Report>(&keys::report(job, WHOLE)).await? {
             Some(report) => vec![report],
@@ -88,9 +100,17 @@ impl Attempt<'_> {
             Some(source) => source,
             None => self.examined()?.0,
         };
-        let renditions = Renditions::new(&conversion.recipe, source)?;
-        let assembly = assemble(source, &renditions, &reports)?;
-        conversion.limits.check_output(assembly.files.iter().map(File::bytes).sum())?;
+        self.write_files(source, &Renditions::new(&conversion.recipe, source)?, &reports).await
+    }
+
+    async fn write_files(
+        &self,
+        source: &Source,
+        renditions: &Renditions,
+        reports: &[Report],
+    ) -> Result<Assembled, Failure> {
+        let assembly = assemble(source, renditions, reports)?;
+        self.tools.limits.check_output(assembly.files.iter().map(File::bytes).sum())?;
         let (mut outputs, mut parts) = (Vec::new(), Vec::new());
         for sheets in &assembly.sheets {
             self.make_sheets(sheets).await?;

@@ -21,7 +21,7 @@ use crate::{Converter, Failure, bad, examine};
 
 const DEFAULT_RECIPE: &str = "web";
 /// Largest value of a Kafka record.
-const BLOCK_BYTES: u64 = 1_000_000;
+pub const BLOCK_BYTES: u64 = 1_000_000;
 /// The number of records that carry the ranges of a large upload.
 const RANGE_RECORDS: u64 = 16;
 /// The limit for ffprobe applies to each part of this size, because a pass reads the whole file.
@@ -119,6 +119,7 @@ impl Converter {
             block_sha256: Vec::new(),
             outputs: recipe.outputs.iter().map(Into::into).collect(),
             duration_s: None,
+            live_sizes: None,
             conversion: Conversion {
                 recipe,
                 limits: Limits { probe_s, ..settings.limits },

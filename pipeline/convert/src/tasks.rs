@@ -68,17 +68,23 @@ impl Converter {
         }
     }
 
-    async fn attempt(&self, Request { plan, task, nice }: &Request) -> Result<Outcome, Failure> {
+    async fn attempt(&self, request: &Request) -> Result<Outcome, Failure> {
+        let Request { plan, task, nice, dropped } = request;
+        // A report under the task's name would say that the segment has all sizes.
+        let name = if *dropped > 0 { "reduced" } else { &task.name };
         let tools =
             Tools { folder: &Scratch::new()?, limits: &plan.conversion.limits, nice: *nice };
-        let attempt =
-            Attempt { converter: self, plan, name: &task.name, tools, upload_bytes: Cell::new(0) };
+        let attempt = Attempt { converter: self, plan, name, tools, upload_bytes: Cell::new(0) };
         match &task.work {
             Work::Video(range) => Box::pin(attempt.video_range(range)).await?,
             Work::Sound(range) => attempt.sound_range(range).await?,
+            Work::Live { range, sha256 } => {
+                let input = attempt.read_blocks(&task.blocks, sha256).await?;
+                attempt.live_range(range, input, *dropped).await?;
+            }
             Work::Whole => attempt.whole().await?,
             Work::Part(part) => attempt.write_part(part).await?,
-            Work::Assemble => return attempt.assemble().await,
+            Work::Assemble => return Box::pin(attempt.assemble()).await,
             Work::Complete => return attempt.complete().await,
         }
         Ok(Outcome { upload_bytes: attempt.upload_bytes.get(), ..Outcome::default() })
@@ -206,7 +212,7 @@ impl Attempt<'_> {
         }
     }
 
-    async fn store(&self, report: &Report, pieces: &[Piece]) -> Result<(), Failure> {
+    pub async fn store(&self, report: &Report, pieces: &[Piece]) -> Result<(), Failure> {
         let put = async |piece: &Piece| {
             let bytes = self.tools.folder.read_piece(piece)?;
             self.converter.put(&keys::piece(&self.plan.job, &piece.name), bytes).await

@@ -48,7 +48,8 @@ pub struct Ingest {
 
 impl Ingest {
     pub fn new(store: ObjectStore, settings: Settings) -> Self {
-        let kafka = Kafka::new(store.clone(), settings.clone());
+        let kafka =
+            Kafka::new(store.clone(), settings.cluster_bucket.clone(), settings.topic_replication);
         let converter = Converter::new(store.clone(), settings.results_bucket.clone());
         Self { store, converter, settings, kafka }
     }

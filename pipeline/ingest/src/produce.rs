@@ -5,6 +5,7 @@
 //! harm: the streaming job stores a block once.
 
 use std::{
+    ops::Range,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -23,9 +24,7 @@ use serde::Deserialize;
 use tokio::sync::Mutex;
 use vp_cloud::s3::ObjectStore;
 use vp_convert::{Converter, Failure};
-use vp_jobs::Plan;
-
-use crate::settings::Settings;
+use vp_jobs::{JobId, Plan};
 
 pub const TOPIC: &str = "video-segments";
 const PARTITIONS: i32 = 6;
@@ -47,25 +46,28 @@ type Connection = (Vec<String>, FutureProducer);
 #[derive(Clone)]
 pub struct Kafka {
     store: ObjectStore,
-    settings: Settings,
+    /// The leader publishes the brokers in it.
+    cluster_bucket: String,
+    /// Of the topic, if it must be created.
+    replication: i32,
     connection: Arc<Mutex<Option<Connection>>>,
 }
 
 impl Kafka {
-    pub fn new(store: ObjectStore, settings: Settings) -> Self {
-        Self { store, settings, connection: Arc::default() }
+    pub fn new(store: ObjectStore, cluster_bucket: String, replication: i32) -> Self {
+        Self { store, cluster_bucket, replication, connection: Arc::default() }
     }
 
     async fn producer(&self) -> anyhow::Result<FutureProducer> {
         let key = vp_config::keys::BROKERS;
-        let (bytes, _) = self.store.get(&self.settings.cluster_bucket, key).await?;
+        let (bytes, _) = self.store.get(&self.cluster_bucket, key).await?;
         let Brokers { brokers } = serde_json::from_slice(&bytes).context(key)?;
         let mut kept = self.connection.lock().await;
         if let Some((_, producer)) = kept.as_ref().filter(|(of, _)| *of == brokers) {
             return Ok(producer.clone());
         }
         let config = config(&brokers);
-        ensure_topic(&config, self.settings.topic_replication).await?;
+        ensure_topic(&config, self.replication).await?;
         let producer: FutureProducer = config.create()?;
         *kept = Some((brokers, producer.clone()));
         Ok(producer)
@@ -112,6 +114,23 @@ impl Kafka {
         }
     }
 
+    /// Makes one attempt to send these blocks of a broadcast, each with its number.
+    pub async fn send_live(&self, job: &JobId, blocks: &[(u64, &[u8])]) -> anyhow::Result<()> {
+        let kept = self.connection.lock().await.as_ref().map(|(_, producer)| producer.clone());
+        let producer = match kept {
+            Some(producer) => producer,
+            None => self.producer().await?,
+        };
+        let sends = stream::iter(blocks).map(|(block, value)| {
+            send_record(&producer, job, *block, 0..value.len() as u64, value)
+        });
+        let sent = sends.buffered(IN_FLIGHT).try_collect::<()>().await;
+        if sent.is_err() {
+            self.connection.lock().await.take();
+        }
+        sent
+    }
+
     async fn try_send(
         &self,
         converter: &Converter,
@@ -121,16 +140,7 @@ impl Kafka {
         let producer = self.producer().await?;
         let send = async |block: u64| {
             let (value, range) = (converter.record_value(plan, block).await?, plan.block(block));
-            let fields =
-                [("block", block), ("offset", range.start), ("length", range.end - range.start)];
-            let headers = fields.iter().fold(OwnedHeaders::new(), |headers, (key, number)| {
-                headers.insert(Header { key, value: Some(&number.to_string()) })
-            });
-            // With one key, the blocks arrive in about the order in which the tasks need them.
-            let record =
-                FutureRecord::to(TOPIC).key(plan.job.as_str()).payload(&value[..]).headers(headers);
-            producer.send(record, ACK_WITHIN).await.map_err(|(error, _)| error)?;
-            anyhow::Ok(())
+            send_record(&producer, &plan.job, block, range, &value).await
         };
         let mut acknowledged = stream::iter(*sent..plan.blocks()).map(send).buffered(IN_FLIGHT);
         while acknowledged.try_next().await?.is_some() {
@@ -138,6 +148,24 @@ impl Kafka {
         }
         Ok(())
     }
+}
+
+/// `range`: the bytes of the upload that the block stands for.
+async fn send_record(
+    producer: &FutureProducer,
+    job: &JobId,
+    block: u64,
+    range: Range<u64>,
+    value: &[u8],
+) -> anyhow::Result<()> {
+    let fields = [("block", block), ("offset", range.start), ("length", range.end - range.start)];
+    let headers = fields.iter().fold(OwnedHeaders::new(), |headers, (key, number)| {
+        headers.insert(Header { key, value: Some(&number.to_string()) })
+    });
+    // With one key, the blocks arrive in about the order in which the tasks need them.
+    let record = FutureRecord::to(TOPIC).key(job.as_str()).payload(value).headers(headers);
+    producer.send(record, ACK_WITHIN).await.map_err(|(error, _)| error)?;
+    Ok(())
 }
 
 fn config(brokers: &[String]) -> ClientConfig {

@@ -18,7 +18,8 @@ pub struct Settings {
     pub planning: planning::Settings,
 }
 
-pub(crate) fn needed(name: &str) -> Result<String, String> {
+/// The value of an environment variable that must be set.
+pub fn needed(name: &str) -> Result<String, String> {
     std::env::var(name)
         .ok()
         .filter(|value| !value.is_empty())

@@ -1,4 +1,4 @@
-//! S3 keys in the results bucket, and the owner of an upload (`docs/contracts.md` §5).
+//! S3 keys, most in the results bucket, and the owner of an upload (`docs/contracts.md` §5).
 
 use crate::ids::JobId;
 
@@ -58,11 +58,19 @@ keys! {
     fallback(job: &JobId) = "work/{job}/fallback.json";
     /// `Progress` of the task `whole`.
     progress(job: &JobId) = "work/{job}/progress.json";
+    /// `Segment` of a broadcast. They are numbered from 0, without gaps.
+    segment(job: &JobId, number: &str) = "work/{job}/segments/{number}";
+    /// `Stream`, in the cluster's bucket.
+    stream(owner: &str, stream: &str) = "web/streams/{owner}/{stream}";
+    /// `Notice`, in the cluster's bucket.
+    notice(owner: &str, stream: &str) = "web/notices/{owner}/{stream}";
 }
 
 pub const JOBS: &str = "jobs/";
 pub const OPEN: &str = "open/";
 pub const NEWEST: &str = "newest/";
+/// `Entrance`, in the cluster's bucket.
+pub const ENTRANCE: &str = "web/entrance.json";
 
 /// Owner of uploads whose key contains no owner.
 pub const SHARED: &str = "shared";

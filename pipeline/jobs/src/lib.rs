@@ -8,6 +8,7 @@ pub mod event;
 pub mod hash;
 pub mod ids;
 pub mod keys;
+pub mod live;
 pub mod plan;
 pub mod records;
 pub mod tasks;

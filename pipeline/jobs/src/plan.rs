@@ -28,6 +28,8 @@ pub struct Plan {
     pub outputs: Vec<PlannedOutput>,
     /// Unknown if the upload was not examined.
     pub duration_s: Option<f64>,
+    /// Set for a broadcast, which has no upload: the number of its sizes.
+    pub live_sizes: Option<usize>,
     /// Only Rust reads it.
     #[schemars(with = "serde_json::Value")]
     pub conversion: Conversion,

@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{ids::JobId, keys};
+use crate::{ids::JobId, keys, live::Live};
 
 /// Has 13 digits, and so has its distance to every time before the year 2255.
 const LAST_UNIX_MS: u64 = 9_999_999_999_999;
@@ -121,6 +121,9 @@ pub struct JobResult {
     /// All segments of `preview.m3u8` that begin before this time exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub playable_s: Option<f64>,
+    /// Of a broadcast that is not over.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub live: Option<Live>,
     #[serde(default)]
     pub outputs: Vec<Output>,
     pub video: Option<VideoFacts>,
@@ -138,6 +141,7 @@ impl JobResult {
             progress: None,
             segments: None,
             playable_s: None,
+            live: None,
             outputs: Vec::new(),
             video: None,
             audio: None,
@@ -186,6 +190,7 @@ mod tests {
             progress: None,
             segments: None,
             playable_s: None,
+            live: None,
             outputs: vec![Output {
                 name: "a".into(),
                 key: "results/x/a".into(),

@@ -47,6 +47,9 @@ pub struct Request {
     pub task: Task,
     /// The niceness of ffmpeg.
     pub nice: i32,
+    /// A live task leaves out so many of the largest sizes.
+    #[serde(default)]
+    pub dropped: usize,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -166,6 +166,9 @@ pub fn assemble(
     if source.has_other_sounds {
         warnings.push("A sound track that cannot be decoded is left out.".to_owned());
     }
+    if reports.iter().any(|report| report.is_damaged) {
+        warnings.push("Parts of the stream could not be decoded, and are left empty.".to_owned());
+    }
     Ok(Assembly { warnings, ..assembler.result })
 }
 

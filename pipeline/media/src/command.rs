@@ -7,9 +7,11 @@ use std::ops::Range;
 
 use crate::filters::{self, Chain, Target};
 use crate::limits::Limits;
+use crate::live::{LiveRange, SOUND_RATE};
 use crate::plan::{SoundRange, VideoRange};
+use crate::recipe::Effect;
 use crate::renditions::{Audio, Renditions, Video};
-use crate::segments::{AAC_FRAME, sound_boundary};
+use crate::segments::{AAC_FRAME, OVERLAP, sound_boundary};
 use crate::source::{Picture, Size, Sound, Source, Stream, Subtitles};
 use crate::stills::{Purpose, Stills};
 use crate::time::{SEGMENT_OFFSET_S, Timestamp};
@@ -32,13 +34,11 @@ const FRAGMENTED: &str = "-movflags +empty_moov+default_base_moof+skip_trailer+f
 const PADDING_PIXELS: u64 = 1 << 20;
 /// The distance of key frames in the variants of a video that is converted as a whole.
 const KEY_FRAME_S: f64 = 5.99;
-/// Frames of AAC that are encoded before and after a range, and then dropped. With them the error
-/// at a seam is 2 dB above that of one continuous encode, without them 26 dB (measured on film
-/// sound).
-const OVERLAP: (i64, i64) = (47, 4);
 
 /// The file that a task for a range reads.
 pub const INPUT: &str = "input";
+/// The sound that a task for a live range reads. Its pictures are in [`INPUT`].
+pub const SOUND_INPUT: &str = "sound";
 /// The checksums of the first frame of a range, and of the first one after it.
 pub const FIRST_FRAME: &str = "first.txt";
 pub const NEXT_FRAME: &str = "next.txt";
@@ -106,6 +106,13 @@ pub struct Commands<'a> {
     pub source: &'a Source,
     pub renditions: &'a Renditions,
     pub limits: &'a Limits,
+}
+
+/// Which files a task for a live range has. Without them it is black, or silent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LiveInputs {
+    pub has_pictures: bool,
+    pub has_sound: bool,
 }
 
 /// A chain of filters that begins with the decoded frames, and the options of its output.
@@ -199,6 +206,46 @@ impl Commands<'_> {
         }
         let specifier = |stream: &Stream| Some(range.input.stream(stream)?.specifier.clone());
         words(&(line + &self.subtitles(specifier)))
+    }
+
+    /// A live range, without the `dropped` largest videos. Its outputs begin at 0.
+    pub fn live_range(
+        &self,
+        picture: &Picture,
+        range: &LiveRange,
+        dropped: usize,
+        LiveInputs { has_pictures, has_sound }: LiveInputs,
+    ) -> Vec<String> {
+        let mut line = "-filter_complex_threads 1 -threads 1 ".to_owned();
+        let Size { width, height } = picture.size;
+        let mut pictures = format!("color=black:s={width}x{height},");
+        let mut sound = format!("anullsrc=r={SOUND_RATE},");
+        if has_pictures {
+            line += &self.range_input();
+            pictures = "[0:v:0]".to_owned();
+            pictures.extend(filters::decoded(picture).iter().map(|filter| format!("{filter},")));
+        }
+        if has_sound {
+            line += &format!(" -copyts {} -f mov -i {SOUND_INPUT}", allow(&self.source.container));
+            sound = format!("[{}:a:0]", u8::from(has_pictures));
+        }
+        let audio = &self.renditions.audios[0];
+        let chain = filters::live_sound(&self.source.sounds[audio.sound], range);
+        let mut graph = format!("{sound}{}[sound]", chain.join(","));
+        let mut outputs = format!(" -map [sound] {}", aac_options(audio, 0));
+        let videos = self.renditions.videos.iter().enumerate().skip(dropped);
+        if !range.frames.is_empty() {
+            let chain = filters::live_frames(picture, range).join(",");
+            graph += &format!(" -filter_complex {pictures}{chain},split={}", videos.len());
+            graph.extend(videos.clone().map(|(number, _)| format!("[in{number}]")));
+            for (number, video) in videos {
+                let chain = filters::shown(picture, video.size, Target::Video(Effect::None));
+                graph += &format!(";[in{number}]{}[out{number}]", chain.join(","));
+                let (options, file) = (h264(picture, video, true), mp4(&video_file(number)));
+                outputs += &format!(" -map [out{number}] {options} {file}");
+            }
+        }
+        words(&format!("{line} -filter_complex {graph}{outputs}"))
     }
 
     fn input_options(&self) -> String {
@@ -329,9 +376,12 @@ fn h264(picture: &Picture, video: &Video, is_range: bool) -> String {
 }
 
 fn aac(stream: &str, chain: &Chain, audio: &Audio, number: usize) -> String {
-    let (chain, kbps, output) =
-        (chain.join(","), audio.settings.bitrate_kbps, mp4(&audio_file(number)));
-    format!(" -map {stream} -af {chain} -c:a aac -b:a {kbps}k -threads:a 1 {output}")
+    format!(" -map {stream} -af {} {}", chain.join(","), aac_options(audio, number))
+}
+
+fn aac_options(audio: &Audio, number: usize) -> String {
+    let (kbps, output) = (audio.settings.bitrate_kbps, mp4(&audio_file(number)));
+    format!("-c:a aac -b:a {kbps}k -threads:a 1 {output}")
 }
 
 fn mp4(file: &str) -> String {

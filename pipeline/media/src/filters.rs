@@ -5,8 +5,10 @@
 
 use std::ops::Range;
 
+use crate::live::{LiveRange, SOUND_RATE};
 use crate::probe::ROUNDING_S;
 use crate::recipe::Effect;
+use crate::segments::AAC_FRAME;
 use crate::source::{Matrix, Picture, Size, Sound, Transfer};
 use crate::stills::Stills;
 use crate::time::Timestamp;
@@ -159,6 +161,27 @@ pub fn sampled(
     ];
     let still = shown(picture, stills.size, Target::Still);
     [vec![lasting(picture)], timed(picture, shift), pick.into(), still].concat()
+}
+
+/// Exactly the frames of a live range, from the time 0. Missing ones repeat the one before.
+pub fn live_frames(picture: &Picture, range: &LiveRange) -> Chain {
+    let [start, end] = [range.frames.start, range.frames.end].map(|at| at - range.first_frame);
+    vec![
+        format!("setpts=PTS-STARTPTS,fps={}", picture.timing.rate),
+        format!("tpad=stop_mode=clone:stop={end},trim=start_frame={start}:end_frame={end}"),
+        format!("setpts=PTS-STARTPTS,settb={}", picture.timing.clock().0),
+    ]
+}
+
+/// Exactly the samples that are encoded for a live range, from the time 0.
+pub fn live_sound(sound: &Sound, range: &LiveRange) -> Chain {
+    let Range { start, end } = range.encoded_sound();
+    let [start, end] = [start, end].map(|at| at * AAC_FRAME - range.sound_origin_s * SOUND_RATE);
+    vec![
+        format!("aresample={SOUND_RATE}:{RESAMPLE}:min_comp=0:first_pts=0"),
+        downmix(sound),
+        format!("apad,atrim=start_sample={start}:end_sample={end},asetpts=N/SR/TB"),
+    ]
 }
 
 /// To mono or stereo, also if the channels have other names or change midway.

@@ -20,6 +20,8 @@ const ASSUMED_H264: &str = "avc1.640028";
 const ASSUMED_BITS_PER_S: u64 = 5_000_000;
 /// The master playlist of the preview.
 pub const PREVIEW: &str = "preview.m3u8";
+/// The master playlist of a broadcast. web/service/broadcast.ts makes its media playlists.
+pub const LIVE: &str = "live.m3u8";
 
 /// A rendition whose segments are in one file.
 pub(crate) struct Stream {
@@ -319,6 +321,19 @@ pub fn preview(
     );
     let master = (PREVIEW.to_owned(), master_playlist(vec![variant], audios));
     lists.into_iter().map(playlist).chain([master]).collect()
+}
+
+/// The content of [`LIVE`]. Its bandwidths are the limits of the encoders.
+pub fn live(renditions: &Renditions) -> Vec<u8> {
+    let name = |rendition: Rendition| format!("live-{}.m3u8", rendition.name());
+    let audios = [(name(Rendition::Audio(0)), &Label::default())];
+    let audios = group(&AlternativeMediaType::Audio, &audios);
+    let sound_kbps: u32 = renditions.audios.iter().map(|audio| audio.settings.bitrate_kbps).sum();
+    let variants = renditions.videos.iter().enumerate().map(|(number, video)| VariantStream {
+        bandwidth: 1000 * u64::from(video.max_kbps.unwrap_or_default() + sound_kbps),
+        ..variant(name(Rendition::Video(number)), video.size, ASSUMED_H264, &audios)
+    });
+    master_playlist(variants.collect(), audios.clone())
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 //! ```text
 //! ingest    probe, index ─> source ─┬─> limits
 //!                 recipe ───────────┴─> renditions ─> plan: a task for each range
+//! live      recordings ─> live: a task for each range
 //! a task    command, with filters ─> ffmpeg ─> segments ─> report
 //! the end   reports ─> assemble, with mp4, hls, stills and text ─> the files of the result
 //! ```
@@ -15,6 +16,7 @@ pub mod hls;
 pub mod index;
 mod length;
 pub mod limits;
+pub mod live;
 mod matroska;
 pub mod mp4;
 pub mod plan;

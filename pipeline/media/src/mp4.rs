@@ -9,6 +9,8 @@ pub(crate) mod write;
 
 use mp4_atom::{Atom, Decode, Encode, Header};
 
+use crate::source::Size;
+
 pub use read::{Movie, Track, begins_as_mp4, incomplete_fragment};
 
 /// A frame of video, a frame of sound or a line of text. Times are ticks of its track.
@@ -85,4 +87,11 @@ fn sample_entry(description: &[u8]) -> Option<([u8; 4], &[u8])> {
 pub(crate) fn avc_configuration(description: &[u8]) -> Option<&[u8]> {
     const VISUAL_FIELDS_BYTES: usize = 78;
     find(sample_entry(description)?.1.get(VISUAL_FIELDS_BYTES..)?, &[b"avcC"])
+}
+
+/// The size of the pictures in a sample description of video (ISO 14496-12, 12.1.3.2).
+pub(crate) fn coded_size(description: &[u8]) -> Option<Size> {
+    let [a, b, c, d] = *sample_entry(description)?.1.get(24..)?.first_chunk()?;
+    let [width, height] = [[a, b], [c, d]].map(|side| u16::from_be_bytes(side).into());
+    Some(Size { width, height })
 }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::assemble::Part;
 use crate::index::{END, Entries, Index};
 use crate::limits::Limits;
+use crate::live::LiveRange;
 use crate::recipe::Recipe;
 use crate::renditions::Renditions;
 use crate::segments::{SOUND_SEGMENT_S, sound_segments};
@@ -56,6 +57,11 @@ pub enum Work {
     Video(VideoRange),
     /// All sound tracks and subtitles.
     Sound(SoundRange),
+    /// A segment of a broadcast. `sha256` is that of its input.
+    Live {
+        range: LiveRange,
+        sha256: String,
+    },
     /// One ffmpeg reads the file from its beginning to its end.
     Whole,
     /// Writes the files of the result, or plans the parts of large ones.

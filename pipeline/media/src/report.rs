@@ -8,14 +8,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::command;
 use crate::index::ReadAt;
+use crate::live::LiveRange;
 use crate::mp4::write::{self, Content};
 use crate::mp4::{Movie, Sample};
 use crate::plan::{SoundRange, VideoRange};
 use crate::renditions::Renditions;
-use crate::segments::{self, Ends, SOUND_SEGMENT_S};
+use crate::segments::{self, AAC_FRAME, Ends, SOUND_SEGMENT_S};
 use crate::source::{Label, Picture, Sound, Source};
 use crate::text::{self, Cue};
-use crate::time::{SEGMENT_OFFSET_S, TimeBase, parse_ratio};
+use crate::time::{SEGMENT_OFFSET_S, TimeBase, float, parse_ratio};
 use crate::{BadVideo, MediaError, bad};
 
 /// Far more than the subtitles of any film.
@@ -97,6 +98,9 @@ pub struct Report {
     pub stills: Vec<Still>,
     /// By the number of their track.
     pub cues: BTreeMap<usize, Vec<Cue>>,
+    /// Of a live range that is black or silent, because its input is lost or damaged.
+    #[serde(default)]
+    pub is_damaged: bool,
 }
 
 /// The decoded frames at both ends of a range. Each task also decodes the first frame of the next
@@ -263,6 +267,40 @@ impl<'a> Collector<'a> {
                 self.add_cues(number, stream.shift.seconds())?;
             }
         }
+        Ok((self.report, self.pieces))
+    }
+
+    /// Without the `dropped` largest videos.
+    pub fn live_range(mut self, picture: &Picture, range: &LiveRange, dropped: usize) -> Collected {
+        let ticks =
+            |frame: u64| picture.timing.clock().ticks(frame as f64 / float(picture.timing.rate));
+        let videos = if range.frames.is_empty() { 0 } else { self.renditions.videos.len() };
+        for rendition in (dropped..videos).map(Rendition::Video) {
+            let (description, mut samples) = self.read_track(rendition)?;
+            if samples.len() as u64 != range.frame_count() {
+                return Ok(bad(format!("Segment {} lacks frames.", range.number))?);
+            }
+            samples.iter_mut().for_each(|sample| sample.dts += ticks(range.frames.start));
+            let ends = Ends { start: None, next: Some(ticks(range.frames.end)) };
+            let segments = segments::of_video(&picture.timing, &samples, &ends, true);
+            self.add_segments(rendition, description, &segments, range.number);
+        }
+        let (description, samples) = self.read_track(Rendition::Audio(0))?;
+        // The first frame of the encoder is its priming. Only the first range keeps it.
+        let numbered = (range.encoded_sound().start - 1..).zip(samples);
+        let own = if range.number == 0 { -1 } else { range.sound.start }..range.sound.end;
+        let samples: Vec<Sample> = numbered
+            .filter(|(number, _)| own.contains(number))
+            .map(|(number, one)| Sample {
+                dts: number * AAC_FRAME,
+                duration: AAC_FRAME as u32,
+                ..one
+            })
+            .collect();
+        if samples.len() as i64 != own.end - own.start {
+            return Ok(bad(format!("Segment {} lacks sound.", range.number))?);
+        }
+        self.add_segments(Rendition::Audio(0), description, &[samples], range.number);
         Ok((self.report, self.pieces))
     }
 

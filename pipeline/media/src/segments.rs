@@ -12,6 +12,10 @@ use crate::{BadVideo, bad};
 
 /// Samples in a frame of AAC. The encoder puts one frame of priming before the sound.
 pub const AAC_FRAME: i64 = 1024;
+/// Frames of AAC that are encoded before and after a range, and then dropped. With them the error
+/// at a seam is 2 dB above that of one continuous encode, without them 26 dB (measured on film
+/// sound).
+pub(crate) const OVERLAP: (i64, i64) = (47, 4);
 pub const SOUND_SEGMENT_S: f64 = 8.0;
 /// A track's last segment also has a rest of this length. So its existence does not depend on the
 /// exact end of the track.

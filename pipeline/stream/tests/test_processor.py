@@ -18,7 +18,7 @@ from vpstream.objects import to_json
 from vpstream.progress import Demand
 
 JOB, SONG = "0123456789abcdef0123", "e" * 20
-TIMEOUT_S = 100
+TIMEOUT_S, TARGET_S = 100, 60
 FINISHED = {"outputs": [{"name": "360p.mp4"}], "reason": "The file is cut off."}
 # In place of an outcome: the task keeps running.
 RUNS = None
@@ -45,7 +45,7 @@ class Scene:
 
     def start_driver(self, generation):
         self.running = []
-        self.driver = processor.Processor(self, self.store, generation, TIMEOUT_S)
+        self.driver = processor.Processor(self, self.store, generation, TIMEOUT_S, TARGET_S)
         self.driver.pool = SimpleNamespace(submit=self.start)
 
     def start(self, work, attempt, request):
@@ -166,7 +166,7 @@ def test_blocks_that_never_arrive_are_waited_for_only_while_there_are_workers(sc
     scene.wait(110)
     assert scene.tasks == ["r0", "r1"]
     assert scene.end()["state"] == "done"
-    assert "blocks are missing, reading the upload" in scene.logged
+    assert "blocks are missing, starting without them" in scene.logged
 
 
 def test_without_workers_a_batch_shows_a_new_job_at_once(scene):
@@ -271,7 +271,7 @@ def test_every_core_gets_a_task_in_a_thread_as_soon_as_it_is_there(scene):
     scene.add(ranges=150)
     together = threading.Barrier(128 + 1, timeout=20)
     workers = SimpleNamespace(cores=2, run=lambda *_: together.wait())
-    driver = processor.Processor(workers, scene.store, 5, TIMEOUT_S)
+    driver = processor.Processor(workers, scene.store, 5, TIMEOUT_S, TARGET_S)
     driver.step(0)
     workers.cores = 128
     driver.step(0)

@@ -34,7 +34,7 @@ def test_blocks_and_ranges_are_stored_once_and_malformed_records_are_skipped():
     "record",
     [
         *(make_record(job, 0, b"abc") for job in ("../../etc", JOB + "\n", "")),
-        *(make_record(JOB, it, b"abc") for it in (100_000, -1, "01", "../x", "٣", "", "9" * 5000)),
+        *(make_record(JOB, it, b"abc") for it in (10**15, -1, "01", "../x", "٣", "", "9" * 5000)),
         *(make_record(JOB, 0, b"abc", length=length) for length in (2, 4, "x")),
         make_record(JOB, 0, b"abc", offset=-1),
         make_record(JOB, 0, b""),

@@ -23,7 +23,6 @@ if TYPE_CHECKING:
 
 TOPIC = "video-segments"
 MAX_VALUE_BYTES = 1_000_000
-MAX_BLOCKS = 100_000
 JOB = re.compile(rb"[0-9a-f]{20}")
 NUMBER = re.compile(rb"0|[1-9][0-9]{0,14}")
 
@@ -47,7 +46,7 @@ def decode(
     if not key or not JOB.fullmatch(key) or not all(map(NUMBER.fullmatch, texts)):
         return None
     number, _, length = map(int, texts)
-    if number >= MAX_BLOCKS or not length:
+    if not length:
         return None
     if value and not len(value) == length <= MAX_VALUE_BYTES:
         return None

@@ -32,6 +32,8 @@ SHORTEST_S, LONGEST_S = 1.0, 300.0
 class Stage(Enum):
     RANGES = auto()
     WHOLE = auto()
+    # Of a broadcast, while segments arrive.
+    LIVE = auto()
     ASSEMBLE = auto()
     # One of the stages that an outcome has added.
     PARTS = auto()
@@ -78,6 +80,10 @@ class Attempt:
 
 
 class Job:
+    # Then Kafka has lost the missing blocks or is unavailable. The first batch of a new driver has
+    # taken over a minute on a busy machine.
+    block_wait_s = 120.0
+
     def __init__(
         self, plan: Plan, tasks: Tasks, done: set[str], has_fallen_back: bool, now: float
     ) -> None:
@@ -172,7 +178,7 @@ class Job:
         """Yields the running tasks that deserve a copy."""
         if self.ending or self.fallback or not self.cost_s:
             return
-        if self.stage in (Stage.RANGES, Stage.PARTS):
+        if self.stage in (Stage.RANGES, Stage.LIVE, Stage.PARTS):
             for name, (first, *_) in self.running.items():
                 limit_s = max(SLOW_FLOOR_S, 2 * self._expect_s(self.todo[name]))
                 if name not in self.copied and now - first.begun_at > limit_s:
@@ -182,6 +188,10 @@ class Job:
         if not numbers <= self.blocks:
             self.blocks |= numbers
             self.no_block_since = now
+
+    def give_up_blocks(self) -> None:
+        """Lets the tasks start without the blocks that are missing."""
+        self.reads_upload = True
 
     def _has_input(self, task: Task) -> bool:
         return self.reads_upload or self.blocks.issuperset(task["blocks"])
@@ -198,6 +208,11 @@ class Job:
     @property
     def waits_for_blocks(self) -> bool:
         return not all(map(self._has_input, self.todo.values()))
+
+    @property
+    def live_cores(self) -> int:
+        """The cores that it needs all the time."""
+        return 0
 
     @property
     def busy_cores(self) -> int:

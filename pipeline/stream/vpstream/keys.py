@@ -3,6 +3,7 @@
 JOBS = "jobs/"
 OPEN = "open/"
 NEWEST = "newest/"
+ENTRANCE = "web/entrance.json"
 
 
 # Prefix of the records of a job.
@@ -103,3 +104,18 @@ def fallback(job: str) -> str:
 # `Progress` of the task `whole`.
 def progress(job: str) -> str:
     return f"work/{job}/progress.json"
+
+
+# `Segment` of a broadcast. They are numbered from 0, without gaps.
+def segment(job: str, number: str) -> str:
+    return f"work/{job}/segments/{number}"
+
+
+# `Stream`, in the cluster's bucket.
+def stream(owner: str, stream: str) -> str:
+    return f"web/streams/{owner}/{stream}"
+
+
+# `Notice`, in the cluster's bucket.
+def notice(owner: str, stream: str) -> str:
+    return f"web/notices/{owner}/{stream}"

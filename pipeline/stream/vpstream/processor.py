@@ -15,12 +15,13 @@ from dataclasses import asdict, dataclass
 from typing import Protocol
 
 from . import fence, keys, stalls
+from .broadcast import Broadcast
 from .intake import Block
 from .job import CANCELLED, SHORTEST_S, Attempt, Ending, Job, Stage
 from .log import log
 from .objects import Store, to_json
 from .progress import Demand
-from .records import JobResult, Outcome, Request, Task
+from .records import JobResult, Outcome, Plan, Request, Task, Tasks
 from .scheduler import Scheduler, Share
 from .stalls import Stall
 
@@ -37,9 +38,10 @@ MARKERS_AT_ONCE = 10
 OVERDUE_EVERY_S = 60.0
 # Lambda drops an event after six hours. Then no plan will come.
 UNPLANNED_LIMIT_S = 6 * 3600
-# Then Kafka has lost the missing blocks or is unavailable. The first batch of a new driver has
-# taken over a minute on a busy machine.
-BLOCK_WAIT_S = 120.0
+# How often it looks for the next segment of a broadcast, besides when blocks arrive.
+SEGMENTS_EVERY_S = 1.0
+# After an outage it reads so many in one pass.
+SEGMENTS_AT_ONCE = 50
 NEVER_PLANNED = Ending("failed", "The upload could not be examined within six hours. Try it again.")
 UNREADABLE = Ending("failed", "The job's plan cannot be read. Delete the job, and try it again.")
 
@@ -65,6 +67,7 @@ class Marker:
     etag: str | None = None
     reported_at: float = -math.inf
     checked_at: float = -math.inf
+    segments_read_at: float = -math.inf
     alarm: Stall | None = None
 
 
@@ -75,9 +78,11 @@ class Processor:
     so the intake gets the next core that becomes free.
     """
 
-    def __init__(self, workers: Workers, store: Store, generation: int, timeout_s: float) -> None:
+    def __init__(
+        self, workers: Workers, store: Store, generation: int, timeout_s: float, target_s: float
+    ) -> None:
         self.workers, self.store = workers, store
-        self.generation, self.timeout_s = generation, timeout_s
+        self.generation, self.timeout_s, self.target_s = generation, timeout_s, target_s
         self.markers: dict[str, Marker] = {}
         # Those of them that have a plan and are not over.
         self.jobs: dict[str, Job] = {}
@@ -116,6 +121,8 @@ class Processor:
             fence.check(self.store, self.generation)
             self.fenced_at = now
         self._collect(now)
+        for job in self.jobs.values():
+            self._read_segments(job, now)
         self._launch(now)
         self._discover(now)
         for job in list(self.jobs.values()):
@@ -131,7 +138,8 @@ class Processor:
         for name, marker in self.markers.items():
             job = self.jobs.get(name)
             if job and not job.ending and name not in stuck:
-                costs += job.estimate_costs()
+                # This much work keeps one core (docs/scaling.md).
+                costs += [self.target_s] * job.live_cores or job.estimate_costs()
             elif not marker.is_over:
                 costs.append(SHORTEST_S)
         return Demand(round(sum(costs)), len(costs), min(stuck, default=""))
@@ -155,6 +163,7 @@ class Processor:
             block = self.arrivals.popleft()
             if job := self.jobs.get(block.job):
                 job.add_blocks({block.number}, now)
+                self.markers[job.name].segments_read_at = -math.inf
             elif block.job in self.markers and block.job not in self.unread:
                 self.unread.appendleft(block.job)  # blocks are sent after the plan
         while self.outcomes:
@@ -170,8 +179,17 @@ class Processor:
             job.settle(attempt.task, outcome, now)
 
     def _launch(self, now: float) -> None:
-        jobs = self.jobs.values()
-        free = self.workers.cores - sum(job.busy_cores for job in jobs)
+        live = [job for job in self.jobs.values() if job.stage is Stage.LIVE]
+        jobs = [job for job in self.jobs.values() if job.stage is not Stage.LIVE]
+        free = self.workers.cores - sum(job.busy_cores for job in self.jobs.values())
+        # The broadcasts take turns. One that waits for a slow task is stopped, so copies are first.
+        tasks = [[(it, t) for t in (*it.find_slow(now), *it.find_ready(now))] for it in live]
+        in_turn = filter(None, itertools.chain(*itertools.zip_longest(*tasks)))
+        for job, task in itertools.islice(in_turn, max(0, free)):
+            self._start(job, task, now)
+            free -= 1
+        # Otherwise the next segment would wait for the task of a file.
+        free -= sum(max(0, job.live_cores - job.busy_cores) for job in live)
         if free <= 0:
             return
         # Long whole files leave one core to the other jobs.
@@ -202,7 +220,9 @@ class Processor:
             job.idle_since = now
         attempt = Attempt(job.name, name, f"{job.name} {name} {next(self.serials)}", now)
         job.running.setdefault(name, []).append(attempt)
-        self.pool.submit(self._run, attempt, Request(plan=job.plan, task=task, nice=job.nice))
+        dropped = job.dropped if isinstance(job, Broadcast) and job.stage is Stage.LIVE else 0
+        request = Request(plan=job.plan, task=task, nice=job.nice, dropped=dropped)
+        self.pool.submit(self._run, attempt, request)
 
     def _run(self, attempt: Attempt, request: Request) -> None:
         begun = time.monotonic()
@@ -276,13 +296,12 @@ class Processor:
     def _open(self, name: str, now: float) -> None:
         plan, _ = self.store.get_json(keys.plan(name))
         tasks, _ = self.store.get_json(keys.tasks(name))
-        done = self.store.list_names(keys.report(name, ""))
-        has_fallen_back = self.store.exists(keys.fallback(name))
         try:
-            job = Job(plan, tasks, done, has_fallen_back, now)
+            job = self._load(name, plan, tasks, now)
+            self._read_segments(job, now)
             # Before the claim, which would otherwise take back the progress of the last driver.
             self._read_progress(job, now)
-        except (KeyError, TypeError):
+        except (AttributeError, KeyError, TypeError):
             self._finish(name, UNREADABLE, now)
             return
         if self._write(job.to_claim(self.generation, None), now):
@@ -291,7 +310,34 @@ class Processor:
             self.jobs[name] = job
             log("job opened", job=name, ranges=len(job.ranges), todo=len(job.todo))
 
+    def _load(self, name: str, plan: Plan, tasks: Tasks, now: float) -> Job:
+        if plan.get("live_sizes"):
+            claim, _ = self.store.get_json(keys.result(name))
+            return Broadcast(plan, tasks, claim and claim.get("live"), now)
+        done = self.store.list_names(keys.report(name, ""))
+        return Job(plan, tasks, done, self.store.exists(keys.fallback(name)), now)
+
     # Running jobs.
+
+    def _read_segments(self, job: Job, now: float) -> None:
+        marker = self.markers[job.name]
+        if not isinstance(job, Broadcast) or now - marker.segments_read_at < SEGMENTS_EVERY_S:
+            return
+        for _ in range(SEGMENTS_AT_ONCE):
+            key = keys.segment(job.name, str(job.next_number))
+            if not job.expects_segments or not (segment := self.store.get_json(key)[0]):
+                marker.segments_read_at = now
+                job.end_if_silent(now)
+                break
+            try:
+                job.add(segment)
+                skipped = job.skip()
+            except (KeyError, TypeError):
+                job.ending = UNREADABLE
+                return
+            if skipped:
+                log("segments skipped", job=job.name, count=len(skipped))
+                self._cancel(job, *(name for name in skipped if name in job.running))
 
     def _maintain(self, job: Job, now: float) -> None:
         marker = self.markers[job.name]
@@ -313,26 +359,35 @@ class Processor:
             job.fall_back()
             self.wake.set()
         begins_to_play = job.playable_s and not (marker.claim and marker.claim.get("playable_s"))
-        if begins_to_play or now - marker.reported_at >= REPORT_EVERY_S:
+        shown = marker.claim and marker.claim.get("live")
+        has_grown = isinstance(job, Broadcast) and job.has_grown(shown or None)
+        if begins_to_play or has_grown or now - marker.reported_at >= REPORT_EVERY_S:
             self._report(job, now)
             marker.reported_at = now
 
     def _read_progress(self, job: Job, now: float) -> None:
         """Reads which blocks have arrived, and how far `whole` is."""
-        if job.waits_for_blocks:
+        if job.stage is Stage.LIVE:
+            # A listing would grow with the broadcast.
+            missing = {block for task in job.todo.values() for block in task["blocks"]} - job.blocks
+            job.add_blocks({it for it in missing if self._has_block(job, it)}, now)
+        elif job.waits_for_blocks:
             names = self.store.list_names(keys.block(job.name, ""))
             job.add_blocks({int(name) for name in names if name.isdecimal()}, now)
         # The workers read from Kafka, so nothing can arrive without one.
         if not job.waits_for_blocks or not self.has_workers:
             job.no_block_since = now
-        elif now - job.no_block_since >= BLOCK_WAIT_S:
-            job.reads_upload = True
-            log("blocks are missing, reading the upload", job=job.name)
+        elif now - job.no_block_since >= job.block_wait_s:
+            job.give_up_blocks()
+            log("blocks are missing, starting without them", job=job.name)
         if job.stage is Stage.WHOLE and (job.running or job.name not in self.jobs):
             found, _ = self.store.get_json(keys.progress(job.name))
             share = found.get("progress") if isinstance(found, dict) else None
             if isinstance(share, float) and share != job.progress:
                 job.progress, job.idle_since, job.failures_in_a_row = share, now, 0
+
+    def _has_block(self, job: Job, number: int) -> bool:
+        return self.store.exists(keys.block(job.name, str(number)))
 
     def _report(self, job: Job, now: float) -> None:
         """Writes into the claim how far the job is, and why it is stalled."""

@@ -17,6 +17,8 @@ class Closed(TypedDict):
     # Generation of the driver that wrote it; 0 if ingest wrote it.
     generation: int
     job: JobId
+    # Of a broadcast that is not over.
+    live: NotRequired[Live | None]
     outputs: NotRequired[list[Output]]
     # All segments of `preview.m3u8` that begin before this time exist.
     playable_s: NotRequired[float | None]
@@ -29,6 +31,21 @@ class Closed(TypedDict):
     segments: NotRequired[str | None]
     state: State
     video: NotRequired[VideoFacts | None]
+
+
+# The length of a segment.
+class Durations(TypedDict):
+    sound_s: float
+    # 0 in the last segment of a broadcast, which has only sound.
+    video_s: float
+
+
+# Where senders connect. It exists while live input is on.
+class Entrance(TypedDict):
+    # `HOST:PORT`.
+    rtmp: str
+    # `HOST:PORT`.
+    srt: str
 
 
 # The fields of the `JobResult` of a job that is done.
@@ -53,6 +70,8 @@ class JobResult(TypedDict):
     # Generation of the driver that wrote it; 0 if ingest wrote it.
     generation: int
     job: JobId
+    # Of a broadcast that is not over.
+    live: NotRequired[Live | None]
     outputs: NotRequired[list[Output]]
     # All segments of `preview.m3u8` that begin before this time exist.
     playable_s: NotRequired[float | None]
@@ -67,12 +86,33 @@ class JobResult(TypedDict):
     video: NotRequired[VideoFacts | None]
 
 
+# What can be played of a broadcast now.
+class Live(TypedDict):
+    # So many of the largest sizes are left out.
+    dropped: int
+    # The number of the first of `segments`.
+    first: int
+    # Sentences for the user.
+    notes: list[str]
+    # The newest ones that are converted.
+    segments: list[Durations]
+
+
 # `manifest.json`: the outputs, for clients. It contains no time, host or generation.
 class Manifest(TypedDict):
     job: JobId
     outputs: list[Output]
     recipe: str
     source: Source
+
+
+# The last thing that happened to a sender of a stream. The entrance writes it.
+class Notice(TypedDict):
+    # Whether the user may have to act.
+    is_problem: bool
+    # A sentence for the user.
+    text: str
+    unix_ms: int
 
 
 # The line with which `vp-convert` answers a request.
@@ -119,6 +159,8 @@ class Plan(TypedDict):
     job: JobId
     # Key of the upload: data, never a path.
     key: str
+    # Set for a broadcast, which has no upload: the number of its sizes.
+    live_sizes: NotRequired[int | None]
     # In the order of the recipe.
     outputs: list[PlannedOutput]
     owner: str
@@ -145,9 +187,19 @@ class Progress(TypedDict):
 
 # One line on the standard input of `vp-convert`.
 class Request(TypedDict):
+    # A live task leaves out so many of the largest sizes.
+    dropped: NotRequired[int]
     # The niceness of ffmpeg.
     nice: int
     plan: Plan
+    task: Task
+
+
+# The entrance writes it when Kafka has the blocks of its task.
+class Segment(TypedDict):
+    durations: Durations
+    # Sentences for the user about what the sender sends.
+    notes: list[str]
     task: Task
 
 
@@ -163,6 +215,17 @@ class Source(TypedDict):
 State = Literal[
     "processing", "done", "failed", "cancelled"
 ]
+
+
+# In the cluster's bucket. The page and `vpctl` write it.
+class Stream(TypedDict):
+    created_unix_ms: int
+    # 12 hex digits.
+    id: str
+    # Of the secret key, in hex.
+    key_sha256: str
+    name: str
+    owner: str
 
 
 # `submitted.json`: the upload of a job. The uploader writes it, or else the Lambda `register`.

@@ -31,6 +31,8 @@ class Settings:
     cluster_bucket: str
     # How long a worker may take to start, and a job to finish a task.
     timeout_s: int
+    # The workers are scaled to finish the waiting work in this time.
+    target_s: int
     executor_memory_mib: int
     driver_memory_mib: int
     offsets_per_trigger: int
@@ -68,6 +70,7 @@ def parse(arguments: list[str]) -> Settings:
     add("--results", "VP_RESULTS_BUCKET")
     add("--cluster-bucket", "VP_CLUSTER_BUCKET")
     add("--timeout-s", "VP_TIMEOUT_S", "300", _parse_positive)
+    add("--target-s", "VP_TARGET_S", "60", _parse_positive)
     # Neither heap depends on the instance type: ffmpeg does the work, outside the JVMs.
     add("--executor-memory-mib", "VP_SPARK_EXECUTOR_MEMORY_MIB", "512", _parse_positive)
     add("--driver-memory-mib", "VP_SPARK_DRIVER_MEMORY_MIB", "512", _parse_positive)

@@ -11,8 +11,8 @@ use vp_agent::{
 };
 use vp_cluster::{Fencing, RoleName, health::LOW_DISK_BYTES};
 use vp_config::ports::{
-    KAFKA_PORT, KUBE_APISERVER_PORT, REDIS_NODE_PORT, REDIS_PORT, SPARK_MASTER_PORT, WEB_PORT,
-    ZOOKEEPER_PORT,
+    KAFKA_PORT, KUBE_APISERVER_PORT, REDIS_NODE_PORT, REDIS_PORT, RTMP_PORT, SPARK_MASTER_PORT,
+    SRT_PORT, WEB_PORT, ZOOKEEPER_PORT,
 };
 use vp_config::user_data::Buckets;
 use vp_coordinator::controllers::region::VOLUME_GIB;
@@ -244,6 +244,8 @@ fn programs_and_roles_agree_on_ports() {
     for (role, port) in [
         ("kafka", KAFKA_PORT),
         ("kube-apiserver", KUBE_APISERVER_PORT),
+        ("live", RTMP_PORT),
+        ("live", SRT_PORT),
         ("redis", REDIS_PORT),
         ("spark-master", SPARK_MASTER_PORT),
         ("web", WEB_PORT),

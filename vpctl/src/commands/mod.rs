@@ -20,6 +20,7 @@ mod page_settings;
 mod resize;
 mod results;
 mod snapshot;
+mod streams;
 mod submit;
 mod user;
 mod watch_job;
@@ -88,6 +89,7 @@ async fn dispatch(arguments: Arguments, context: &Context, screen: &Screen) -> E
             submit::submit(&context.pipeline().await?, screen, options, context.first_user()).await
         }
         Command::Jobs { command } => jobs::jobs(&context.pipeline().await?, screen, command).await,
+        Command::Streams(arguments) => streams::streams(context, screen, arguments).await,
         Command::PageSettings { file } => {
             page_settings::page_settings(context, screen, file.as_deref()).await
         }

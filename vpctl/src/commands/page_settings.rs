@@ -5,17 +5,15 @@ use std::num::NonZeroU32;
 use std::path::Path;
 
 use serde::Deserialize;
+use vp_config::keys::PAGE_SETTINGS;
 
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::terminal::Screen;
 
-const KEY: &str = "web/settings.json";
-
 /// Used only to check a file, so that errors are printed here and not in the service's log.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-#[expect(dead_code, reason = "only read to check the file")]
 struct Settings {
     webhook: Option<Webhook>,
     oidc: Option<Oidc>,
@@ -29,6 +27,8 @@ struct Limits {
     quota_gb: Option<u32>,
     open_uploads: Option<NonZeroU32>,
     open_jobs: Option<NonZeroU32>,
+    streams: Option<u32>,
+    broadcast_hours: Option<f64>,
 }
 
 #[derive(Deserialize)]
@@ -62,13 +62,14 @@ struct Oidc {
 pub async fn page_settings(context: &Context, screen: &Screen, file: Option<&Path>) -> Exit {
     let (store, bucket) = context.cluster_bucket().await?;
     let Some(file) = file else {
-        let text = store.find(&bucket, KEY).await?.map_or("{}\n".into(), |(text, _)| text);
+        let text =
+            store.find(&bucket, PAGE_SETTINGS).await?.map_or("{}\n".into(), |(text, _)| text);
         screen.text(&String::from_utf8_lossy(&text));
         return Ok(0);
     };
     let text = std::fs::read_to_string(file).map_err(Failure::file(file))?;
     check(&text).map_err(|problem| Failure::Usage(format!("{}: {problem}", file.display())))?;
-    store.put(&bucket, KEY, text.into(), "application/json").await?;
+    store.put(&bucket, PAGE_SETTINGS, text.into(), "application/json").await?;
     screen.text("the page uses the new settings within 30 s\n");
     Ok(0)
 }
@@ -78,6 +79,10 @@ fn check(text: &str) -> Result<(), String> {
     let is_weak = |secret: &str| !secret.starts_with("whsec_") || secret.len() < 38;
     if settings.webhook.is_some_and(|webhook| is_weak(&webhook.secret)) {
         return Err("webhook.secret: create one with: echo whsec_$(openssl rand -base64 32)".into());
+    }
+    let hours = settings.limits.and_then(|limits| limits.broadcast_hours);
+    if hours.is_some_and(|hours| hours <= 0.0 || hours > 48.0) {
+        return Err("limits.broadcast_hours: above 0 and up to 48 is allowed".into());
     }
     if settings.oidc.is_some_and(|oidc| oidc.groups.is_empty() && oidc.domains.is_empty()) {
         return Err("oidc: nobody could sign in; name `groups` or mail `domains` that may".into());

@@ -179,6 +179,7 @@ impl Users {
             Ok(user)
         };
         self.change(name, remove).await?;
+        self.store.delete_all(&self.bucket, &vp_jobs::keys::stream(name, "")).await?;
         self.delete_tokens(name).await
     }
 

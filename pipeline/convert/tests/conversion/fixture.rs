@@ -135,8 +135,12 @@ impl Cluster {
 
     pub async fn run(&self, job: &Job, task: &Task) -> Result<Outcome, Refusal> {
         // Through JSON, as the streaming job sends it.
-        let request =
-            serde_json::to_string(&Request { plan: job.plan.clone(), task: task.clone(), nice: 0 });
+        let request = serde_json::to_string(&Request {
+            plan: job.plan.clone(),
+            task: task.clone(),
+            nice: 0,
+            dropped: 0,
+        });
         let outcome = self.converter.run(&serde_json::from_str(&request.unwrap()).unwrap()).await;
         match outcome.state {
             TaskState::Done => Ok(outcome),

@@ -4,6 +4,7 @@
 
 mod fixture;
 mod limits;
+mod live;
 mod outputs;
 mod pictures;
 mod player;

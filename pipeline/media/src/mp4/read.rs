@@ -252,6 +252,11 @@ fn read_edit(
 }
 
 impl Track {
+    /// `handler`: `vide` or `soun`, for example.
+    pub(crate) fn is(&self, handler: &[u8; 4]) -> bool {
+        self.handler == *handler
+    }
+
     /// It may have `room` samples.
     fn parse(trak: &[u8], handler: [u8; 4], room: usize) -> Result<Self, MediaError> {
         let mdia = find(trak, &[b"mdia"]).unwrap_or_default();

@@ -10,7 +10,7 @@ mod units;
 mod visitor;
 
 use std::{
-    process::Command,
+    process::{Command, Stdio},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -20,6 +20,7 @@ use kubernetes::{kubectl, pods, ready_nodes};
 use machine::{Cut, Machine};
 use visitor::Visitor;
 use vp_cloud::ec2::VolumeState;
+use vp_system_tests::region::{programs, sample};
 use vp_system_tests::{Region, scenarios::Scenarios, slots::Slot, wait_until, writers::Writers};
 
 /// Enough for pods to start elsewhere on busy processors. `tests/bench/run` measures the time.
@@ -69,6 +70,7 @@ fn three_members() {
     scenarios.run("pods are not root and have limits", privileges::pods_are_restricted);
     scenarios.run("a hostile ffmpeg reaches nothing", privileges::hostile_ffmpeg);
     scenarios.run("a hostile pod reaches only the API", privileges::hostile_pod);
+    scenarios.run("the README's live stream works as written", live_stream_of_the_readme);
     scenarios.run("a restart of the agent stops no role", units::agent_restarted);
     scenarios.run("an exclusive role ends with its lease or its watchdog", units::watchdog_kills);
     scenarios.run("a rolling update of the web page fails no request or upload", rolling_update);
@@ -108,8 +110,7 @@ fn three_members() {
 
 fn other_cluster(region: &Region) -> anyhow::Result<()> {
     for (command, expected) in [("kubeconfig", "127.0.0.1:1"), ("jobs list", "not those of")] {
-        let mut vpctl =
-            std::process::Command::new(vp_system_tests::region::programs().join("vpctl"));
+        let mut vpctl = Command::new(programs().join("vpctl"));
         vpctl.args(["--coordinators", "127.0.0.1:1"]).args(command.split(' '));
         let error = region.run_client(&mut vpctl).err().context("the command succeeded")?;
         ensure!(error.to_string().contains(expected), "{error}");
@@ -172,6 +173,27 @@ fn pods_are_ready(region: &Region, deadline: Duration) -> anyhow::Result<()> {
 
 fn a_video_is_converted(region: &Region) -> anyhow::Result<()> {
     region.wait_job(&region.submit("clip-10s.mp4", "web")?, seconds(180)).map(drop)
+}
+
+/// Its last line opens a browser. The test `system` has one.
+fn live_stream_of_the_readme(region: &Region) -> anyhow::Result<()> {
+    let lines = include_str!("../../../../README.md").lines().map(str::trim);
+    let lines: Vec<&str> = lines.skip_while(|line| !line.starts_with("url=")).take(2).collect();
+    std::fs::copy(sample("clip-10s.mp4"), region.scratch().join("video.mp4"))?;
+    let played = "until curl -sf -H \"Authorization: Bearer $token\" \
+        \"${VP_WEB_URL%/}/api/jobs\" | grep -q '\"is_playable\":true'; do sleep 1; done";
+    let script = format!(
+        "token=$(vpctl user token \"$VP_WEB_USER\")\n{}\n{played}\nvpctl streams delete talk\nwait",
+        lines.join("\n")
+    );
+    let path = format!("{}:{}", programs().display(), std::env::var("PATH")?);
+    let mut shell = Command::new("timeout");
+    shell.args(["120", "bash", "-ec", &script]).current_dir(region.scratch()).env("PATH", path);
+    region.run_client(shell.stdin(Stdio::null()))?;
+    let jobs = region.json(&["jobs", "list"])?;
+    let hashes = region.wait_job(jobs[0]["job"].as_str().context("no job")?, seconds(180))?;
+    ensure!(hashes.contains_key("recording.mp4") && hashes.contains_key("hls.m3u8"), "{hashes:?}");
+    Ok(())
 }
 
 fn rolling_update(region: &Region) -> anyhow::Result<()> {

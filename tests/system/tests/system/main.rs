@@ -7,6 +7,7 @@
 
 mod clients;
 mod failures;
+mod live;
 mod operations;
 mod pipeline;
 mod recipes;
@@ -23,7 +24,8 @@ use vp_system_tests::{
 
 /// The default roles with a fourth broker allowed, and the role of `docs/adding-a-role.md`. The
 /// number of workers is fixed, except in `scaling`. There a little work is enough to add workers.
-const SPEC: &str = "groups:
+const SPEC: &str = "volume_wait_ms: 60000
+groups:
   core: {min: 5, max: 5}
   workers: {min: 2, max: 2, target_s: 2, idle_s: 5, timeout_s: 120}
 roles:
@@ -35,7 +37,6 @@ roles:
   web: {pref: 2}
   redis: {pref: 2}
   status-page: {pref: 1}
-volume_wait_ms: 60000
 ";
 
 /// The sizes of the groups in the spec.
@@ -66,7 +67,8 @@ fn a_cluster_processes_videos_while_instances_fail() {
 fn scenarios() {
     let folder = tempfile::tempdir().expect("a folder");
     let spec = folder.path().join("spec.yaml");
-    std::fs::write(&spec, SPEC).expect("the spec is written");
+    let entrance = if live::has_mediamtx() { "  live: {pref: 1}\n" } else { "" };
+    std::fs::write(&spec, [SPEC, entrance].concat()).expect("the spec is written");
     let programs = programs_with_role(folder.path()).expect("the role is added");
     // SAFETY: this program has one test, and no other thread of it reads the environment yet.
     unsafe { env::set_var("VP_BIN", programs) };
@@ -105,6 +107,12 @@ fn scenarios() {
         "an upload does not wait for the uploads of another owner",
         pipeline::uploads_of_two_owners,
     );
+
+    if live::has_mediamtx() {
+        scenarios.run("a live stream plays while a worker is terminated", live::worker_terminated);
+        scenarios.run("a live stream outlasts a broker, driver and entrance", live::cluster_fails);
+        scenarios.run_full("a live stream ends without a good sender", live::senders_end);
+    }
 
     scenarios.run(
         "ZooKeeper's leader crashes: it is an event, and Spark keeps its master",

@@ -1,0 +1,73 @@
+//! The records of live streams (`docs/live.md`). A stream is an address with a key. A broadcast is
+//! the job that converts what is sent to it.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::tasks::Task;
+
+/// In the cluster's bucket. The page and `vpctl` write it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Stream {
+    /// 12 hex digits.
+    pub id: String,
+    pub owner: String,
+    pub name: String,
+    /// Of the secret key, in hex.
+    pub key_sha256: String,
+    pub created_unix_ms: u64,
+}
+
+/// Whether a stream can have this id.
+pub fn is_stream_id(text: &str) -> bool {
+    text.len() == 12 && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'))
+}
+
+/// The last thing that happened to a sender of a stream. The entrance writes it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Notice {
+    /// A sentence for the user.
+    pub text: String,
+    /// Whether the user may have to act.
+    pub is_problem: bool,
+    pub unix_ms: u64,
+}
+
+/// Where senders connect. It exists while live input is on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Entrance {
+    /// `HOST:PORT`.
+    pub rtmp: String,
+    /// `HOST:PORT`.
+    pub srt: String,
+}
+
+/// The length of a segment.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Durations {
+    /// 0 in the last segment of a broadcast, which has only sound.
+    pub video_s: f64,
+    pub sound_s: f64,
+}
+
+/// The entrance writes it when Kafka has the blocks of its task.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Segment {
+    pub task: Task,
+    pub durations: Durations,
+    /// Sentences for the user about what the sender sends.
+    pub notes: Vec<String>,
+}
+
+/// What can be played of a broadcast now.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Live {
+    /// The number of the first of `segments`.
+    pub first: u64,
+    /// The newest ones that are converted.
+    pub segments: Vec<Durations>,
+    /// So many of the largest sizes are left out.
+    pub dropped: usize,
+    /// Sentences for the user.
+    pub notes: Vec<String>,
+}

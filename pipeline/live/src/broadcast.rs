@@ -1,0 +1,133 @@
+//! One broadcast: sends its recordings to Kafka, and then writes the records of their segments.
+
+use std::collections::VecDeque;
+
+use anyhow::Context;
+use serde::de::IgnoredAny;
+use vp_config::clock::{moment, unix_ms};
+use vp_convert::Failure;
+use vp_convert::planning::BLOCK_BYTES;
+use vp_jobs::live::Segment;
+use vp_jobs::records::Submitted;
+use vp_jobs::{Plan, keys};
+use vp_media::live::{Appended, RECIPE, Timeline};
+
+use crate::Services;
+use crate::streams::Address;
+
+/// Block numbers follow the clock. So an entrance does not reuse a number that the one before it
+/// has sent without a record.
+const BLOCKS_PER_MS: u64 = 100;
+
+pub struct Broadcast {
+    plan: Plan,
+    /// `None` after the last segment, and if another entrance has ended the broadcast.
+    timeline: Option<Timeline>,
+    /// Kafka has their blocks, and S3 does not have them yet.
+    unrecorded: VecDeque<Segment>,
+    next_block: u64,
+}
+
+impl Broadcast {
+    /// `recording` is its first one, and began at `begun_unix_ms`. The caller must still append it.
+    /// A repeated call makes no second job.
+    pub async fn begin(
+        services: &Services,
+        (address, name): (&Address, &str),
+        begun_unix_ms: u64,
+        recording: &[u8],
+    ) -> Result<Self, Failure> {
+        // No such object exists. The last part of the key is the name of the video.
+        let (name, begun) = (name.replace('/', " "), moment(begun_unix_ms));
+        let key = format!("{address}/{name}, {} UTC", &begun[..16]);
+        let job =
+            Submitted::now(&services.uploads_bucket, &key, &begun_unix_ms.to_string(), 0, RECIPE);
+        Self::open(services, services.converter.begin_broadcast(job, recording).await?).await
+    }
+
+    async fn open(services: &Services, plan: Plan) -> Result<Self, Failure> {
+        let timeline = services.converter.read_timeline(&plan).await?;
+        Ok(Self { plan, timeline, unrecorded: VecDeque::new(), next_block: 0 })
+    }
+
+    /// The broadcasts that an earlier entrance has not ended.
+    pub async fn find_open(services: &Services) -> anyhow::Result<Vec<(Address, Self)>> {
+        let (store, bucket) = (&services.converter.store, &services.converter.results_bucket);
+        let mut found = Vec::new();
+        for marker in store.list(bucket, keys::OPEN).await? {
+            let Some(job) = keys::parse_marker(&marker.key) else { continue };
+            let Some((bytes, _)) = store.find(bucket, &keys::plan(&job)).await? else { continue };
+            let plan = serde_json::from_slice::<Plan>(&bytes).ok();
+            let Some(plan) = plan.filter(|plan| plan.live_sizes.is_some()) else { continue };
+            let address = plan.key.rsplit_once('/').and_then(|(path, _)| Address::parse(path));
+            let broadcast = Self::open(services, plan).await?;
+            if !broadcast.has_ended() && !broadcast.is_aborted(services).await? {
+                found.extend(address.map(|address| (address, broadcast)));
+            }
+        }
+        Ok(found)
+    }
+
+    pub fn length_s(&self) -> f64 {
+        self.timeline.as_ref().map_or(0.0, Timeline::length_s)
+    }
+
+    pub fn has_ended(&self) -> bool {
+        self.timeline.is_none() && self.unrecorded.is_empty()
+    }
+
+    /// Whether its job was cancelled or has failed.
+    pub async fn is_aborted(&self, services: &Services) -> anyhow::Result<bool> {
+        let (store, bucket) = (&services.converter.store, &services.converter.results_bucket);
+        let is_open = !store.list(bucket, &keys::open(&self.plan.job)).await?.is_empty();
+        Ok(!is_open
+            || store.read::<IgnoredAny>(bucket, &keys::cancel(&self.plan.job)).await?.is_some())
+    }
+
+    /// Sends a recording to Kafka. After an error nothing has changed. Then call `record`.
+    ///
+    /// # Errors
+    /// `Failure::Bad` if the recording is unusable. After others the caller can try again.
+    pub async fn append(&mut self, services: &Services, recording: &[u8]) -> anyhow::Result<()> {
+        let mut timeline = self.timeline.clone().context("the broadcast has ended")?;
+        self.send(services, &timeline.append(recording).map_err(Failure::from)?).await?;
+        self.timeline = Some(timeline);
+        Ok(())
+    }
+
+    /// The same for the last segment.
+    pub async fn end(&mut self, services: &Services) -> anyhow::Result<()> {
+        if let Some(mut timeline) = self.timeline.clone() {
+            self.send(services, &timeline.end()).await?;
+        }
+        self.timeline = None;
+        Ok(())
+    }
+
+    async fn send(&mut self, services: &Services, appended: &Appended) -> anyhow::Result<()> {
+        let first = self.next_block.max(unix_ms() * BLOCKS_PER_MS);
+        let blocks: Vec<_> = (first..).zip(appended.input.chunks(BLOCK_BYTES as usize)).collect();
+        self.next_block = first + blocks.len() as u64;
+        services.kafka.send_live(&self.plan.job, &blocks).await?;
+        let numbers = Vec::from_iter(first..self.next_block);
+        self.unrecorded.extend(vp_convert::live::segments(&self.plan, appended, &numbers)?);
+        Ok(())
+    }
+
+    /// Writes the records of the segments that Kafka has.
+    pub async fn record(&mut self, services: &Services) -> anyhow::Result<()> {
+        while let Some(segment) = self.unrecorded.front() {
+            if services.converter.add_segment(&self.plan.job, segment).await? {
+                self.unrecorded.pop_front();
+            } else {
+                tracing::warn!(job = %self.plan.job, "another entrance has added a segment");
+                // This one has no sender if it wanted to end the broadcast, but the other has.
+                if self.timeline.is_some() {
+                    self.timeline = services.converter.read_timeline(&self.plan).await?;
+                }
+                self.unrecorded.clear();
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,33 @@
+# MediaMTX, and vp-live beside it (docs/live.md). An old copy does no harm: each segment of a
+# broadcast is written under a condition.
+summary: "the entrance of live streams: takes RTMP and SRT, and sends the bytes to Kafka"
+fencing: disposable
+spread: none
+resources: {memory_mib: 200}
+# The port of SRT is for UDP.
+ports: {rtmp: 1935, srt: 8890, admission: 8891, api: 8892}
+files: {mediamtx.yml: mediamtx.yml.j2}
+environment:
+  VP_LIVE_LISTEN: "{{ node.address }}:{{ ports.admission }}"
+  VP_MEDIAMTX_API: "{{ node.address }}:{{ ports.api }}"
+  VP_RECORDINGS: "{{ data_dir }}/recordings"
+  VP_UPLOADS_BUCKET: "{{ buckets.uploads }}"
+  VP_RESULTS_BUCKET: "{{ buckets.results }}"
+  VP_CLUSTER_BUCKET: "{{ buckets.cluster }}"
+  AWS_ENDPOINT_URL_S3: "{{ aws.s3_endpoint_url }}"
+  AWS_REGION: "{{ region }}"
+  AWS_EC2_METADATA_SERVICE_ENDPOINT: "{{ aws.imds_endpoint }}"
+command:
+  - "{{ image }}/bin/vp-live"
+  - "{{ components }}/mediamtx/bin/mediamtx"
+  - "{{ config_dir }}/mediamtx.yml"
+stop: {signal: TERM, timeout_ms: 3000}
+# What it cannot receive in time is lost.
+nice: 0
+start_timeout_ms: 30000
+# Both programs take part in the answer. It does not depend on S3 or Kafka.
+probe: {every_ms: 2000, timeout_ms: 2000, http: {port: 8891, path: /healthz, expect: "^ok"}}
+liveness:
+  startup_deadline_ms: 60000
+  deadline_ms: 30000
+  probe: {every_ms: 5000, timeout_ms: 10000, http: {port: 8891, path: /healthz, expect: "^ok"}}

@@ -1,0 +1,192 @@
+//! Live streams while parts of the cluster fail (docs/live.md).
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+    time::Duration,
+};
+
+use anyhow::{Context, ensure};
+use serde_json::Value;
+use vp_jobs::{JobId, keys, live::Live, records::JobResult};
+use vp_system_tests::{Region, wait_until};
+use vp_testkit::{processes::Signal, program::Program};
+
+use crate::{JOB_LIMIT, WORKERS, seconds};
+
+/// The brightness of frame N is 20 + 2 × (N mod 101).
+const COUNTER: &str = "-f lavfi -i color=s=2x2:r=25,geq=lum=20+2*mod(N\\,101):cb=128:cr=128";
+const WITH_SOUND: &str = "-f lavfi -i sine -t 300 -s 160x90 -g 50";
+const FRAMES_PER_SEGMENT: usize = 50;
+
+/// Whether micromamba has installed it.
+pub fn has_mediamtx() -> bool {
+    vp_testkit::components().join("mediamtx").exists()
+}
+
+fn ffmpeg(before: &str, path: &Path, after: &str) -> Command {
+    let mut command = Command::new("ffmpeg");
+    command.args(["-v", "error", "-nostdin", "-y"]).args(before.split_whitespace());
+    command.arg(path).args(after.split_whitespace());
+    command
+}
+
+fn make_clip(region: &Region, name: &str, options: &str) -> anyhow::Result<PathBuf> {
+    let path = region.scratch().join(name);
+    let encoders = "-c:v libx264 -preset veryfast -sc_threshold 0 -c:a aac -aac_coder fast";
+    let is_made = path.exists()
+        || ffmpeg(&format!("{COUNTER} {options} {encoders}"), &path, "").status()?.success();
+    ensure!(is_made, "{name} was not made");
+    Ok(path)
+}
+
+/// A stream that `vpctl` has created.
+struct Stream<'a> {
+    region: &'a Region,
+    name: &'a str,
+    addresses: Value,
+}
+
+impl<'a> Stream<'a> {
+    fn create(region: &'a Region, name: &'a str) -> anyhow::Result<Self> {
+        Ok(Self { region, name, addresses: region.json(&["streams", "create", name])? })
+    }
+
+    /// `protocol`: `rtmp` or `srt`.
+    fn send(&self, clip: &Path, protocol: &str) -> anyhow::Result<Program> {
+        let url = self.addresses[protocol].as_str().context("no address")?;
+        let format = if protocol == "srt" { "mpegts" } else { "flv" };
+        let command = ffmpeg("-re -i", clip, &format!("-c copy -f {format} {url}"));
+        Program::start(command, &self.region.scratch().join("senders.log"))
+    }
+
+    fn wait_notice(&self, words: &str, limit: Duration) -> anyhow::Result<()> {
+        wait_until(&format!("the stream says {words:?}"), limit, || {
+            let all: Vec<Value> = serde_json::from_value(self.region.json(&["streams", "list"])?)?;
+            let own =
+                all.iter().find(|stream| stream["name"] == self.name).context("not listed")?;
+            ensure!(own["notice"]["text"].to_string().contains(words), "{own}");
+            Ok(Some(()))
+        })
+    }
+}
+
+/// The only job of the stream with this name.
+fn find_job(region: &Region, name: &str) -> anyhow::Result<JobId> {
+    wait_until("the broadcast is a job", seconds(60), || {
+        let mut jobs: Vec<Value> = serde_json::from_value(region.json(&["jobs", "list"])?)?;
+        jobs.retain(|job| job["file"].as_str().is_some_and(|file| file.starts_with(name)));
+        ensure!(jobs.len() == 1, "{jobs:?}");
+        Ok(Some(serde_json::from_value(jobs[0]["job"].take())?))
+    })
+}
+
+fn wait_live(region: &Region, job: &JobId, holds: impl Fn(&Live) -> bool) -> anyhow::Result<Live> {
+    let (store, bucket) = (region.store(), region.bucket("results"));
+    wait_until("the broadcast goes on", seconds(150), || {
+        let result: Option<JobResult> = region.block_on(store.read(&bucket, &keys::result(job)))?;
+        ensure!(result.as_ref().and_then(|it| it.live.as_ref()).is_some_and(&holds), "{result:?}");
+        Ok(result.and_then(|result| result.live))
+    })
+}
+
+fn count(live: &Live) -> usize {
+    live.first as usize + live.segments.len()
+}
+
+/// Waits for the recording. Returns the lengths of its runs of consecutive frames.
+fn runs_of_frames(region: &Region, job: &JobId) -> anyhow::Result<Vec<usize>> {
+    region.wait_job(job.as_str(), JOB_LIMIT)?;
+    let (store, key) = (region.store(), keys::output(job, "recording.mp4"));
+    let path = region.scratch().join("recording.mp4");
+    fs::write(&path, region.block_on(store.get(&region.bucket("results"), &key))?.0)?;
+    let centre = "-an -vf crop=2:2 -fps_mode passthrough -f rawvideo -";
+    let raw = ffmpeg("-i", &path, centre).output()?.stdout;
+    let numbers = Vec::from_iter(raw.chunks(6).map(|frame| (i32::from(frame[0]) - 19) / 2));
+    Ok(numbers.chunk_by(|one, next| (one + 1) % 101 == *next).map(<[_]>::len).collect())
+}
+
+pub fn worker_terminated(region: &Region) -> anyhow::Result<()> {
+    let clip = make_clip(region, "counter.mp4", WITH_SOUND)?;
+    region.run_browser_test("tests/live.test.ts", &[("VP_CLIP", &clip.to_string_lossy())])?;
+    let runs = runs_of_frames(region, &find_job(region, "Concert")?)?;
+    // The sender is disconnected in the middle of a group of reordered frames.
+    ensure!(
+        runs[0] > 30 * 25 && runs[1..].iter().sum::<usize>() <= 4,
+        "frames are missing: {runs:?}"
+    );
+    region.wait_size("workers", WORKERS, seconds(60))
+}
+
+fn kill(region: &Region, slot: &str) -> anyhow::Result<()> {
+    let processes = region.slot_processes(&region.holder(slot)?, slot);
+    ensure!(!processes.is_empty(), "{slot} has no process");
+    processes.iter().for_each(|process| drop(process.signal(Signal::SIGKILL)));
+    Ok(())
+}
+
+/// A broker and the driver are killed while SRT arrives. Then the entrance is killed, and another
+/// sender continues with RTMP until the limit of the length.
+pub fn cluster_fails(region: &Region) -> anyhow::Result<()> {
+    let stream = Stream::create(region, "Lecture")?;
+    let sender = stream.send(&make_clip(region, "counter.mp4", WITH_SOUND)?, "srt")?;
+    let job = find_job(region, stream.name)?;
+    wait_live(region, &job, |live| count(live) >= 2)?;
+    kill(region, "kafka-1")?;
+    kill(region, "stream-1")?;
+    let killed_at = count(&wait_live(region, &job, |_| true)?);
+    let shown = count(&wait_live(region, &job, |live| count(live) >= killed_at + 10)?);
+
+    kill(region, "live-1")?;
+    drop(sender);
+    let odd = make_clip(region, "odd.mp4", "-t 120 -s 120x120 -g 150")?;
+    let mut sender = stream.send(&odd, "rtmp")?;
+    wait_until("the sender is connected again", seconds(60), || {
+        if !sender.runs() {
+            sender = stream.send(&odd, "rtmp")?;
+        }
+        let (store, bucket) = (region.store(), region.bucket("results"));
+        let result: Option<JobResult> =
+            region.block_on(store.read(&bucket, &keys::result(&job)))?;
+        let notes = result.and_then(|result| result.live).map(|live| live.notes);
+        Ok(notes.filter(|notes| notes.len() == 3))
+    })?;
+    let settings = region.scratch().join("settings.json");
+    let set = |text: &str| {
+        fs::write(&settings, text)?;
+        region.must_succeed(&["page-settings", &settings.to_string_lossy()])
+    };
+    set(r#"{"limits": {"broadcast_hours": 0.005}}"#)?;
+    let ended = stream.wait_notice("at its limit of 18 s", seconds(30));
+    set("{}")?;
+    ended?;
+    let runs = runs_of_frames(region, &job)?;
+    let is_complete =
+        runs[0] >= shown * FRAMES_PER_SEGMENT && runs[1..].iter().any(|run| *run >= 150);
+    ensure!(is_complete && !sender.runs(), "{shown} segments became {runs:?}");
+    ensure!(find_job(region, stream.name)? == job, "the broadcast did not continue");
+    region.must_succeed(&["streams", "delete", stream.name])
+}
+
+/// The cases that take long: no key frames, a sender that stays away, and a cancelled job.
+pub fn senders_end(region: &Region) -> anyhow::Result<()> {
+    let (slides, cancelled) =
+        (Stream::create(region, "Slides")?, Stream::create(region, "Rehearsal")?);
+    let radio = Stream::create(region, "Radio")?;
+    let clip = make_clip(region, "counter.mp4", WITH_SOUND)?;
+    let mut senders = [
+        slides.send(&make_clip(region, "slides.mp4", "-t 60 -s 160x90 -g 9999")?, "rtmp")?,
+        cancelled.send(&clip, "rtmp")?,
+        radio.send(&make_clip(region, "radio.mp4", "-f lavfi -i sine -t 60 -vn")?, "rtmp")?,
+    ];
+    region.must_succeed(&["jobs", "cancel", find_job(region, cancelled.name)?.as_str()])?;
+    cancelled.wait_notice("was cancelled", seconds(30))?;
+    radio.wait_notice("disconnected. The stream has no pictures", seconds(40))?;
+    slides.wait_notice("no key frame for 20 s", seconds(40))?;
+    slides.wait_notice("has ended", seconds(75))?;
+    ensure!(senders.iter_mut().all(|sender| !sender.runs()), "a sender is still connected");
+    let runs = runs_of_frames(region, &find_job(region, slides.name)?)?;
+    ensure!(runs[0] >= 20 * 25, "{runs:?}");
+    Ok(())
+}

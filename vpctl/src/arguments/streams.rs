@@ -1,0 +1,40 @@
+//! Options of `streams`.
+
+use clap::{Args, Subcommand};
+
+const EXAMPLES: &str = "\
+Examples:
+  url=$(vpctl streams create talk)
+  ffmpeg -re -i video.mp4 -c:v libx264 -preset veryfast -g 50 -c:a aac -f flv \"$url\"
+Each broadcast is a job. It plays on the page, and ends a minute after its sender has stopped.";
+
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct StreamsArguments {
+    /// Owner of the streams [default: the region's first user]
+    #[arg(long, global = true, value_name = "NAME")]
+    pub owner: Option<String>,
+    #[command(subcommand)]
+    pub command: StreamsCommand,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum StreamsCommand {
+    /// Create a stream; prints its address with the secret key
+    Create {
+        /// Its recordings get this name
+        name: String,
+    },
+    /// List the streams, and what last happened to their senders
+    List,
+    /// Replace the key; a broadcast that runs ends, and its recording stays
+    ReplaceKey {
+        /// Id or name
+        stream: String,
+    },
+    /// Delete a stream; a broadcast that runs ends, and all recordings stay
+    Delete {
+        /// Id or name
+        stream: String,
+    },
+}

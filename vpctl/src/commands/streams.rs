@@ -1,0 +1,136 @@
+//! `streams`: create, list, replace a key, delete. Uses the records on S3, like the web page
+//! (web/service/streams.ts).
+
+use serde::Serialize;
+use serde_json::json;
+use vp_cloud::s3::ObjectStore;
+use vp_config::clock::unix_ms;
+use vp_jobs::live::{Entrance, Notice, Stream};
+use vp_jobs::{hash, keys};
+
+use crate::arguments::{StreamsArguments, StreamsCommand};
+use crate::context::Context;
+use crate::failure::{Exit, Failure};
+use crate::terminal::Screen;
+use crate::view;
+use crate::view::table::Table;
+use crate::view::units::span;
+
+const MAX_NAME_CHARACTERS: usize = 100;
+
+/// The streams of one owner.
+struct Streams {
+    store: ObjectStore,
+    bucket: String,
+    owner: String,
+}
+
+#[derive(Serialize)]
+struct Listed {
+    id: String,
+    name: String,
+    notice: Option<Notice>,
+}
+
+pub async fn streams(context: &Context, screen: &Screen, arguments: StreamsArguments) -> Exit {
+    let owner = arguments.owner.unwrap_or_else(|| context.first_user().to_owned());
+    if !keys::is_owner(&owner) {
+        return Err(Failure::Usage(format!("{owner:?} is not the name of a user")));
+    }
+    let (store, bucket) = context.cluster_bucket().await?;
+    let streams = Streams { store, bucket, owner };
+    match arguments.command {
+        StreamsCommand::Create { name } => streams.set_key(screen, streams.make(&name)?).await,
+        StreamsCommand::List => streams.list(screen).await,
+        StreamsCommand::ReplaceKey { stream } => {
+            streams.set_key(screen, streams.find(&stream).await?).await
+        }
+        StreamsCommand::Delete { stream } => {
+            let Stream { id, owner, name, .. } = streams.find(&stream).await?;
+            for key in [keys::stream(&owner, &id), keys::notice(&owner, &id)] {
+                streams.store.delete(&streams.bucket, &key).await?;
+            }
+            let text = format!("stream {name} is deleted; its recordings stay\n");
+            view::show(screen, &json!({"id": id, "deleted": true}), &text)
+        }
+    }
+}
+
+/// 32 hex digits. The first 12 are all random.
+fn random() -> String {
+    uuid::Uuid::new_v4().simple().to_string()
+}
+
+impl Streams {
+    /// A new stream, without a key.
+    fn make(&self, name: &str) -> Result<Stream, Failure> {
+        let name = name.trim().to_owned();
+        if !(1..=MAX_NAME_CHARACTERS).contains(&name.chars().count())
+            || name.contains(char::is_control)
+        {
+            let problem =
+                format!("a stream's name is one line of 1 to {MAX_NAME_CHARACTERS} characters");
+            return Err(Failure::Usage(problem));
+        }
+        let (id, owner) = (random()[..12].to_owned(), self.owner.clone());
+        Ok(Stream { id, owner, name, key_sha256: String::new(), created_unix_ms: unix_ms() })
+    }
+
+    /// The oldest first.
+    async fn read(&self) -> Result<Vec<Stream>, Failure> {
+        let mut all: Vec<Stream> = Vec::new();
+        for listed in self.store.list(&self.bucket, &keys::stream(&self.owner, "")).await? {
+            all.extend(self.store.read(&self.bucket, &listed.key).await?);
+        }
+        all.sort_by_key(|stream| stream.created_unix_ms);
+        Ok(all)
+    }
+
+    async fn find(&self, wanted: &str) -> Result<Stream, Failure> {
+        let mut found = self.read().await?;
+        found.retain(|stream| stream.id == wanted || stream.name == wanted);
+        if found.len() > 1 {
+            let problem = format!("{} streams are named {wanted}", found.len());
+            return Err(Failure::not_now(problem, "`vpctl streams list` shows their ids"));
+        }
+        found.pop().ok_or_else(|| Failure::missing("stream", wanted, "vpctl streams list"))
+    }
+
+    /// Stores the stream with a new key. Only the address for RTMP goes to the standard output.
+    async fn set_key(&self, screen: &Screen, stream: Stream) -> Exit {
+        let Some(Entrance { rtmp, srt }) = self.store.read(&self.bucket, keys::ENTRANCE).await?
+        else {
+            return Err(Failure::not_now(
+                "this cluster takes no live streams",
+                "on AWS, set `live: true` in config.yaml; a local region needs micromamba",
+            ));
+        };
+        let (key, Stream { id, owner, name, .. }) = (random(), stream.clone());
+        let record = json!(Stream { key_sha256: hash::of_bytes(key.as_bytes()), ..stream });
+        let body = record.to_string().into();
+        self.store.put(&self.bucket, &keys::stream(&owner, &id), body, "application/json").await?;
+        let rtmp = format!("rtmp://{rtmp}/{owner}/{id}?key={key}");
+        let srt = format!("srt://{srt}?streamid=publish:{owner}/{id}:{owner}:{key}&pkt_size=1316");
+        screen.note(&format!("stream {name} ({id}); its key is shown only now. For SRT:\n{srt}"));
+        let answer = json!({"id": id, "name": name, "rtmp": rtmp, "srt": srt});
+        view::show(screen, &answer, &format!("{rtmp}\n"))
+    }
+
+    async fn list(&self, screen: &Screen) -> Exit {
+        let mut all = Vec::new();
+        for Stream { id, owner, name, .. } in self.read().await? {
+            let notice = self.store.read(&self.bucket, &keys::notice(&owner, &id)).await?;
+            all.push(Listed { id, name, notice });
+        }
+        if all.is_empty() {
+            return view::show(screen, &all, "no streams yet: `vpctl streams create NAME`\n");
+        }
+        let age = |notice: &Notice| span(unix_ms().saturating_sub(notice.unix_ms));
+        let table = Table::new(&all)
+            .column("ID", |stream| &stream.id)
+            .column("NAME", |stream| &stream.name)
+            .optional("AGE", |stream| stream.notice.as_ref().map(age))
+            .optional("LAST EVENT", |stream| stream.notice.as_ref().map(|notice| &notice.text));
+        view::show(screen, &all, &table.render(screen))
+    }
+}

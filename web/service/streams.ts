@@ -1,0 +1,95 @@
+// Live streams: addresses with a secret key (docs/live.md). S3 stores only the key's hash.
+
+import { createHash, randomBytes } from "node:crypto";
+import { keys } from "./records.ts";
+import type { Entrance, Notice, Stream as Stored } from "./records.ts";
+import { Refusal } from "./refusal.ts";
+import type { Store } from "./s3.ts";
+import type { StreamList, StreamWithKey } from "./schema.ts";
+import type { SharedSettings } from "./shared-settings.ts";
+
+const ID_BYTES = 6;
+const KEY_BYTES = 16;
+
+export class Streams {
+  readonly #store: Store;
+  readonly #bucket: string;
+  readonly #settings: SharedSettings;
+
+  constructor(store: Store, clusterBucket: string, settings: SharedSettings) {
+    this.#store = store;
+    this.#bucket = clusterBucket;
+    this.#settings = settings;
+  }
+
+  /** The oldest first. */
+  async list(owner: string): Promise<StreamList> {
+    const [entrance, ids] = await Promise.all([this.#read(keys.ENTRANCE), this.#ids(owner)]);
+    const found = await Promise.all(
+      ids.map(async (id) => {
+        const stream = await this.#read<Stored>(keys.stream(owner, id));
+        const notice = (await this.#read<Notice>(keys.notice(owner, id))) ?? null;
+        if (!stream) return [];
+        return [{ id, name: stream.name, created_unix_ms: stream.created_unix_ms, notice }];
+      }),
+    );
+    const streams = found.flat().sort((a, b) => a.created_unix_ms - b.created_unix_ms);
+    return { is_on: entrance !== undefined, streams };
+  }
+
+  async create(owner: string, name: string): Promise<StreamWithKey> {
+    const { streams: limit } = (await this.#settings.read()).limits;
+    const id = randomBytes(ID_BYTES).toString("hex");
+    const made = await this.#setKey({ id, owner, name, created_unix_ms: Date.now() });
+    // After the write, so that calls at the same time cannot exceed the limit together.
+    if ((await this.#ids(owner)).length <= limit) return made;
+    await this.#store.delete(this.#bucket, [keys.stream(owner, id)]);
+    const next = limit ? "Delete one that you no longer need." : "Ask your administrator.";
+    throw new Refusal(409, "too-many-streams", `Your limit of live streams is ${limit}. ${next}`);
+  }
+
+  async replaceKey(owner: string, id: string): Promise<StreamWithKey> {
+    return this.#setKey(await this.#find(owner, id));
+  }
+
+  async delete(owner: string, id: string): Promise<void> {
+    await this.#find(owner, id);
+    await this.#store.delete(this.#bucket, [keys.stream(owner, id), keys.notice(owner, id)]);
+  }
+
+  async #setKey(stream: Omit<Stored, "key_sha256">): Promise<StreamWithKey> {
+    const entrance = await this.#read<Entrance>(keys.ENTRANCE);
+    if (!entrance)
+      throw new Refusal(409, "live-off", "Live streams are turned off. Ask your administrator.");
+    const [{ id, owner, name }, key] = [stream, randomBytes(KEY_BYTES).toString("hex")];
+    const record: Stored = {
+      ...stream,
+      key_sha256: createHash("sha256").update(key).digest("hex"),
+    };
+    await this.#store.put(this.#bucket, keys.stream(owner, id), JSON.stringify(record));
+    return {
+      id,
+      name,
+      rtmp: `rtmp://${entrance.rtmp}/${owner}/${id}?key=${key}`,
+      srt: `srt://${entrance.srt}?streamid=publish:${owner}/${id}:${owner}:${key}&pkt_size=1316`,
+    };
+  }
+
+  async #find(owner: string, id: string): Promise<Stored> {
+    const stream = /^[0-9a-f]{12}$/.test(id) && (await this.#read<Stored>(keys.stream(owner, id)));
+    if (stream) return stream;
+    throw new Refusal(404, "stream-unknown", "This stream does not exist. Perhaps it was deleted.");
+  }
+
+  async #ids(owner: string): Promise<string[]> {
+    const prefix = keys.stream(owner, "");
+    return (await this.#store.list(this.#bucket, prefix)).map(({ key }) =>
+      key.slice(prefix.length),
+    );
+  }
+
+  async #read<T>(key: string): Promise<T | undefined> {
+    const text = await this.#store.read(this.#bucket, key);
+    return text ? (JSON.parse(text) as T) : undefined;
+  }
+}

@@ -1,0 +1,83 @@
+// A live stream on a running region, which `eval "$(vpctl dev env)"` names. `make test` runs this
+// in tests/system/tests/system/live.rs, which makes the video VP_CLIP and checks the recording.
+
+import assert from "node:assert/strict";
+import { execFile, spawn } from "node:child_process";
+import { once } from "node:events";
+import { after, test } from "node:test";
+import { promisify } from "node:util";
+import { accessibilityFaults, DESKTOP, openBrowser, positionIn, signIn } from "./browser.ts";
+import { end, until } from "./stand.ts";
+
+const {
+  VP_WEB_URL = "",
+  VP_WEB_USER = "",
+  VP_WEB_PASSWORD = "",
+  VP_STATE = "",
+  VP_CLIP = "",
+  VPCTL = "../bin/vpctl",
+} = process.env;
+const vpctl = (...words: string[]) => promisify(execFile)(VPCTL, ["--state", VP_STATE, ...words]);
+
+const browser = await openBrowser();
+after(() => browser.close());
+
+function send(url: string) {
+  const words = ["-v", "quiet", "-re", "-i", VP_CLIP, "-c", "copy", "-f", "flv", url];
+  const sender = spawn("ffmpeg", words, { stdio: "ignore" });
+  after(() => end(sender, "SIGKILL"));
+  return { ended: once(sender, "exit"), runs: () => sender.exitCode === null };
+}
+
+test("a live stream plays while a worker is terminated, and then its recording does", async () => {
+  const page = await browser.newPage({ viewport: DESKTOP });
+  page.setDefaultTimeout(120_000);
+  await page.goto(VP_WEB_URL);
+  await signIn(page, VP_WEB_USER, VP_WEB_PASSWORD);
+  await page.getByRole("button", { name: "New live stream" }).click();
+  await page.getByLabel("Name of the stream").fill("Concert");
+  await page.getByRole("button", { name: "Create" }).click();
+  const stream = page.locator("article[data-stream]", { hasText: "Concert" });
+  await stream.getByText("The key is not shown again").waitFor();
+  const [server, key] = await stream.locator("code").allTextContents();
+  const url = `${server}/${key}`;
+
+  send(url.replace("key=", "key=0"));
+  await stream.getByText("its key is wrong").waitFor();
+  const sender = send(url);
+  const card = page.locator("article[data-job]", { hasText: "Concert" });
+  await card.getByText("Live. It began").waitFor();
+  const passes = (seconds: number) =>
+    until(`it plays past ${seconds} s`, async () => (await positionIn(card)) > seconds, 120_000);
+  await passes(1);
+  const second = send(url);
+  await stream.getByText("A second sender was refused").waitFor();
+  await second.ended;
+  assert.deepEqual(await accessibilityFaults(page), []);
+
+  const shared = page.waitForResponse((answer) => answer.url().endsWith("/share"));
+  await card.getByRole("button", { name: /^Copy link/ }).click();
+  const { share } = await (await shared).json();
+  const guest = await browser.newPage();
+  guest.setDefaultTimeout(120_000);
+  await guest.goto(new URL(share.path, VP_WEB_URL).href);
+  await guest.getByText(/^Live\./).waitFor();
+  await guest.waitForFunction(() => {
+    const played = document.querySelector("video")?.played;
+    return played?.length && played.end(0) - played.start(0) > 1;
+  });
+
+  // What is sent after the termination is played too.
+  const before = await positionIn(card);
+  await vpctl("drill", "--role", "spark-worker");
+  await passes(before + 30);
+  assert.ok(sender.runs());
+
+  await stream.getByRole("button", { name: "Replace key: Concert" }).click();
+  await stream.getByRole("button", { name: "Replace key", exact: true }).click();
+  await sender.ended;
+  await stream.getByText("because the key was replaced").waitFor();
+  await card.getByRole("button", { name: /^Play Concert/ }).click();
+  await passes(1);
+  await guest.getByRole("link", { name: /^Download/ }).waitFor();
+});
