@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::tasks::Task;
 
+pub use vp_media::live::RECIPE;
+
 /// In the cluster's bucket. The page and `vpctl` write it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Stream {

@@ -95,10 +95,18 @@ fn list_text(jobs: &[Job], screen: &Screen, now_unix_ms: u64) -> String {
         .optional("AGE", |job| job.submitted_unix_ms.map(|at| span(now_unix_ms.saturating_sub(at))))
         .optional("OWNER", |job| job.owner.as_ref())
         .optional("FILE", |job| job.file.as_ref().map(|file| shortened(file, LONGEST_NAME)))
-        .optional("SIZE", |job| job.bytes.map(size))
+        .optional("SIZE", upload_size)
         .optional("RECIPE", |job| job.recipe.as_ref())
         .optional("REASON", reason)
         .render(screen)
+}
+
+fn is_broadcast(job: &Job) -> bool {
+    job.recipe.as_deref() == Some(vp_jobs::live::RECIPE)
+}
+
+fn upload_size(job: &Job) -> Option<String> {
+    job.bytes.filter(|_| !is_broadcast(job)).map(size)
 }
 
 fn state(job: &Job) -> Cell {
@@ -124,8 +132,9 @@ fn show_text(job: &Job, screen: &Screen) -> String {
     };
     row(label, reason(job));
     row("owner", job.owner.clone());
-    row("source", job.bucket.as_ref().zip(job.key.as_ref()).map(|(b, k)| format!("s3://{b}/{k}")));
-    row("size", job.bytes.map(size));
+    let source = job.bucket.as_ref().zip(job.key.as_ref()).map(|(b, k)| format!("s3://{b}/{k}"));
+    row("source", if is_broadcast(job) { job.file.clone() } else { source });
+    row("size", upload_size(job));
     row("recipe", job.recipe.clone());
     row("submitted", job.submitted_unix_ms.map(|at| format!("{} UTC", moment(at))));
     row("segments", job.segments());
@@ -205,6 +214,13 @@ async fn delete(pipeline: &Pipeline, screen: &Screen, name: &str) -> Exit {
 
 async fn retry(pipeline: &Pipeline, screen: &Screen, name: &str, wait: bool) -> Exit {
     let (id, old) = results::named(pipeline, name).await?;
+    if is_broadcast(&old) {
+        let problem = format!("job {id} is a broadcast, and vp has no original of it");
+        return Err(Failure::not_now(
+            problem,
+            format!("`vpctl jobs fetch {id}`, then `vpctl submit`"),
+        ));
+    }
     old.require_over(format!("wait for it, or `vpctl jobs cancel {id}` first"))?;
     let Some(Submitted { bucket, key, size, recipe, .. }) = original(pipeline, &id).await? else {
         return Err(Failure::not_now(
