@@ -157,7 +157,7 @@ function Addresses({ stream: { rtmp, srt } }: { stream: StreamWithKey }) {
           </div>
         ))}
       </dl>
-      <p>Send H.264 and AAC, with a key frame every 2 s.</p>
+      <p>Send H.264 and AAC, with a key frame every 2&nbsp;s.</p>
     </div>
   );
 }

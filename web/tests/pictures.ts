@@ -1,7 +1,7 @@
-// Takes the pictures in docs/pictures from a running region. First give it videos, the last one a
-// long one:
+// Takes the pictures in docs/pictures from a running region. First send it a live stream, as the
+// README shows, and keep it running:
 //
-//     eval "$(vpctl dev env)"; vpctl submit a.mp4 b.mp4 --wait; vpctl submit long.mp4
+//     eval "$(vpctl dev env)"
 //     node tests/pictures.ts ANY-LARGE-FILE.mp4
 
 import { writeFile } from "node:fs/promises";
