@@ -122,7 +122,7 @@ async fn with_mediamtx_a_sender_returns_with_another_size_rare_key_frames_and_no
     let cluster = Cluster::start().await;
     cluster.make(
         "first.mp4",
-        &format!("-f lavfi -i {COUNTER},scale=320:180 -f lavfi -i sine -t 4 X264"),
+        &format!("-f lavfi -i {COUNTER},scale=320:180,setsar=1 -f lavfi -i sine -t 4 X264"),
     );
     cluster.make(
         "second.mp4",
