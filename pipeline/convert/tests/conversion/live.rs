@@ -140,11 +140,9 @@ async fn with_mediamtx_a_sender_returns_with_another_size_rare_key_frames_and_no
     let second = 1 + found[1..].iter().position(|number| *number == 0).unwrap();
     assert!((98..=100).contains(&second), "{found:?}");
     assert_eq!(found[second..][..170], Vec::from_iter((0..170).map(|number| number % 101)));
-    assert_eq!(
-        (video(&file)["width"].as_u64(), frames(&file)[140][9 * 32]),
-        (Some(320), 0),
-        "bars"
-    );
+    assert_eq!(video(&file)["width"], 320);
+    // The encoder is lossy. A stretched picture would have 98 there.
+    assert_near(f64::from(frames(&file)[140][9 * 32]), 0.0, 3.0, "the brightness of a bar");
     let sound = samples(&file, 0, RATE);
     assert_near(sound.len() as f64 / f64::from(RATE), length_s(&file), 0.05, "length of the sound");
     assert!(peak(&sound[..RATE as usize]) > 3000.0 && peak(&sound[5 * RATE as usize..]) < 10.0);
