@@ -274,7 +274,8 @@ fn a_cluster_is_deployed_changed_removed_and_deployed_again_with_its_videos() {
     operator.configure("");
     assert_eq!(operator.run("diff")["warnings"], json!([]));
     fs::write(region.state().join("denied"), "iam:*Role").unwrap();
-    operator.refused("up", "no\n", "does not allow iam:CreateRole, iam:PassRole. Name an existing");
+    let denied = "iam:CreateRole, iam:CreateServiceLinkedRole, iam:PassRole";
+    operator.refused("up", "no\n", &format!("does not allow {denied}. Name an existing"));
     fs::remove_file(region.state().join("denied")).unwrap();
     operator.refused("up", "no\n", "a month");
     assert_eq!(operator.answer("status", "").json().unwrap()["stack"], Value::Null);
