@@ -2,22 +2,14 @@
 // in tests/system/tests/system/live.rs, which makes the video VP_CLIP and checks the recording.
 
 import assert from "node:assert/strict";
-import { execFile, spawn } from "node:child_process";
+import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { after, test } from "node:test";
-import { promisify } from "node:util";
 import { accessibilityFaults, DESKTOP, openBrowser, positionIn, signIn } from "./browser.ts";
 import { end, until } from "./stand.ts";
+import { vpctl } from "./vpctl.ts";
 
-const {
-  VP_WEB_URL = "",
-  VP_WEB_USER = "",
-  VP_WEB_PASSWORD = "",
-  VP_STATE = "",
-  VP_CLIP = "",
-  VPCTL = "../bin/vpctl",
-} = process.env;
-const vpctl = (...words: string[]) => promisify(execFile)(VPCTL, ["--state", VP_STATE, ...words]);
+const { VP_WEB_URL = "", VP_WEB_USER = "", VP_WEB_PASSWORD = "", VP_CLIP = "" } = process.env;
 
 const browser = await openBrowser();
 after(() => browser.close());

@@ -2,10 +2,8 @@
 // `make test` runs this as a scenario of tests/system/tests/system.
 
 import assert from "node:assert/strict";
-import { execFile } from "node:child_process";
 import path from "node:path";
 import { after, test } from "node:test";
-import { promisify } from "node:util";
 import {
   accessibilityFaults,
   choose,
@@ -15,6 +13,7 @@ import {
   signIn,
 } from "./browser.ts";
 import { until } from "./stand.ts";
+import { vpctl } from "./vpctl.ts";
 import { STREAM } from "../service/feed.ts";
 import { newClient } from "../service/redis.ts";
 import type { Job } from "../service/schema.ts";
@@ -25,10 +24,7 @@ const {
   VP_WEB_PASSWORD = "",
   VP_COMPONENTS = "",
   VP_REDIS_PASSWORD = "",
-  VP_STATE = "",
-  VPCTL = "../bin/vpctl",
 } = process.env;
-const vpctl = (...words: string[]) => promisify(execFile)(VPCTL, ["--state", VP_STATE, ...words]);
 
 const browser = await openBrowser();
 after(() => browser.close());
