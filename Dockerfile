@@ -34,7 +34,7 @@ RUN --mount=type=bind,target=/context \
 
 FROM --platform=$PLATFORM debian:bookworm-slim
 RUN apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qq \
-    --no-install-recommends ca-certificates openssh-client >/dev/null && \
+    --no-install-recommends ca-certificates openssh-client python3-venv >/dev/null && \
     rm -r /var/lib/apt/lists
 COPY --from=build /release /usr/lib/vp/release
 COPY --from=build /programs /usr/local/bin

@@ -695,7 +695,7 @@ Resources:
             Resource: [!GetAtt UploadsBucket.Arn, !GetAtt ResultsBucket.Arn]
           - Effect: Allow
             Action: "s3:GetObject"
-            Resource: [!Sub "${UploadsBucket.Arn}/*",
+            Resource: [!Sub "${UploadsBucket.Arn}/*", !Sub "${ResultsBucket.Arn}/captions/*",
               !Sub "${ResultsBucket.Arn}/jobs/*/cancel.json"]
           - Effect: Allow
             Action: ["s3:GetObject", "s3:PutObject", "s3:AbortMultipartUpload"]

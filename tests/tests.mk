@@ -74,6 +74,10 @@ suite.sim = tests/simulator/run --seeds 20000 --seconds 1200
 suite.mutants = tests/mutants/run
 suite.chaos = tests/chaos/run
 
+# For the Python of the image, if there is one. It has no pip, so a test cannot do this there.
+prepare-captions = python3 pipeline/captions/prepare.py openai/whisper-tiny \
+	$(if $(MACHINES),$(subst python,,$(shell readlink build/image/usr/bin/python3)))
+
 # With more suites than processors, servers have missed their deadlines to start.
 AT_ONCE := $(shell n=$$(nproc); echo $$((n < 4 ? n : 4)))
 # The longest come first.
@@ -88,6 +92,7 @@ test-all: ## run all tests, for hours: longer loops, more failures, and the depl
 test test-all: image
 	@$(call ensure,$(TOOLS) build/python-tests web/node_modules,test)
 	@$(if $(call chosen,rust conversion rust-alone),$(CARGO) test $(RUST_TESTS) --no-run --quiet)
+	@$(if $(call chosen,conversion rust-alone),$(prepare-captions) >/dev/null)
 	@$(begin-suites)
 	@$(call run,$(AT_ONCE),$(TOGETHER))
 	@$(call run,1,$(ALONE))

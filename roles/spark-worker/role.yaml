@@ -28,6 +28,8 @@ environment:
   SPARK_NO_DAEMONIZE: "1"
   PYSPARK_PYTHON: "{{ components }}/spark/bin/python"
   VP_CONVERT: "{{ image }}/bin/vp-convert"
+  # All executors share the recognizer and the model for captions.
+  VP_CACHE: "{{ temp_dir }}/cache"
   AWS_REGION: "{{ region }}"
   AWS_EC2_METADATA_SERVICE_ENDPOINT: "{{ aws.imds_endpoint }}"
 command:

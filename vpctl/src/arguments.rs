@@ -1,5 +1,6 @@
 //! The command line: commands, options and their help.
 
+mod captions;
 mod cloud;
 mod groups;
 mod streams;
@@ -8,6 +9,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
+pub use self::captions::{CaptionsArguments, CaptionsCommand};
 pub use self::cloud::{CloudArguments, CloudCommand};
 pub use self::groups::{GROUPS, NODE_GROUPS, ResizeArguments, ScaleArguments};
 pub use self::streams::{StreamsArguments, StreamsCommand};
@@ -204,6 +206,8 @@ pub enum Command {
     },
     /// Manage live streams: addresses and keys for RTMP and SRT
     Streams(StreamsArguments),
+    /// Turn automatic captions on or off
+    Captions(CaptionsArguments),
     /// Manage the users of the web page
     User {
         #[command(subcommand)]

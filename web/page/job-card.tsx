@@ -3,7 +3,7 @@
 import { useEffect, useState } from "preact/hooks";
 import { deletedOn } from "./account.tsx";
 import { call } from "./api.ts";
-import { addressOf, find, isOver, main, playable, resultOf } from "./job.ts";
+import { addressOf, find, isOver, main, makesCaptions, playable, resultOf } from "./job.ts";
 import type { Result } from "./job.ts";
 import { cluster, drop, finished, now, secondsLeft } from "./live.ts";
 import { attempt, copyText, tell } from "./notices.ts";
@@ -23,7 +23,7 @@ const act = (job: Job, action: "cancel" | "retry") =>
 const WORKER_STARTS = "Waiting for a worker to start.";
 
 /** A broadcast has no original, and takes as long as it is sent. */
-const isRecording = (job: Job) => job.recipe === "live";
+const isRecording = (job: Job) => job.recipe === "live stream";
 
 export function JobCard({ job }: { job: Job }) {
   // The player keeps its place among the children, so it is the same element when the job ends.
@@ -31,13 +31,14 @@ export function JobCard({ job }: { job: Job }) {
     <article class={job.state === "failed" ? "bad" : ""} tabIndex={-1} data-job={job.job}>
       {isOver(job) ? <Outcome job={job} /> : <OpenCard job={job} />}
       <Player job={job} />
-      {isOver(job) && <Results job={job} />}
+      {(isOver(job) || job.outputs.length > 0) && <Results job={job} />}
     </article>
   );
 }
 
 function OpenCard({ job }: { job: Job }) {
   const hasPlayer = shownOn(job) !== undefined;
+  const cancel = makesCaptions(job) ? "Cancel captions" : "Cancel";
   return (
     <>
       <div class="top">
@@ -46,7 +47,7 @@ function OpenCard({ job }: { job: Job }) {
           <Status job={job} done={finished(job)} />
         </div>
         <div class="acts">
-          {hasPlayer && <ClosePlayer job={job} />}
+          {hasPlayer && !job.outputs.length && <ClosePlayer job={job} />}
           {(job.playable_s || job.live?.is_playable) && !hasPlayer && (
             <button type="button" onClick={() => openPreview(job)} aria-label={`Watch ${job.file}`}>
               Watch
@@ -58,9 +59,9 @@ function OpenCard({ job }: { job: Job }) {
             <button
               type="button"
               onClick={() => act(job, "cancel")}
-              aria-label={`Cancel ${job.file}`}
+              aria-label={`${cancel} ${job.file}`}
             >
-              Cancel
+              {cancel}
             </button>
           )}
         </div>
@@ -110,6 +111,12 @@ function Status({ job, done }: { job: Job; done: number }) {
   const waited = (now() - job.submitted_unix_ms) / 1000;
   if (job.cancel_requested) return <p>Cancelling</p>;
   if (job.live) return <LiveStatus live={job.live} seconds={waited} />;
+  if (makesCaptions(job))
+    return (
+      <p>
+        <b>The video is ready.</b> Its captions are being made
+      </p>
+    );
   switch (job.state) {
     case "uploaded":
       return (
@@ -249,8 +256,8 @@ function Results({ job }: { job: Job }) {
             Download ({size(saved.bytes)})
           </a>
         )}
-        {isOwn(job) && job.state === "done" && <ShareButton job={job} />}
-        {isOwn(job) && job.state !== "done" && !isRecording(job) && (
+        {isOwn(job) && job.outputs.length > 0 && <ShareButton job={job} />}
+        {isOwn(job) && isOver(job) && job.state !== "done" && !isRecording(job) && (
           <button
             type="button"
             onClick={() => act(job, "retry")}
@@ -268,7 +275,7 @@ function Results({ job }: { job: Job }) {
             Copy error details
           </button>
         )}
-        {isOwn(job) && <Delete job={job} />}
+        {isOwn(job) && isOver(job) && <Delete job={job} />}
       </div>
       <ShareNote job={job} />
       {job.outputs.length > 1 && <Files result={result} />}

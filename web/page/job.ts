@@ -4,10 +4,22 @@ import type { Job, Output } from "../service/schema.ts";
 
 /** The kinds that the page can show. Any other output is a plain file. */
 type OutputKind =
-  "transcode" | "excerpt" | "hls" | "audio" | "poster" | "contact_sheet" | "thumbnails";
+  | "transcode"
+  | "excerpt"
+  | "hls"
+  | "audio"
+  | "poster"
+  | "contact_sheet"
+  | "thumbnails"
+  | "captions";
 
 export function isOver(job: Job): boolean {
   return job.state === "done" || job.state === "failed" || job.state === "cancelled";
+}
+
+/** The video is ready, and only its captions are missing. */
+export function makesCaptions(job: Job): boolean {
+  return job.state === "processing" && job.outputs.length > 0;
 }
 
 /** A finished video of the user, or one that somebody has shared. */

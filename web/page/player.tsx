@@ -4,7 +4,8 @@
 import { signal } from "@preact/signals";
 import type { Signal } from "@preact/signals";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import { addressOf, find, resultOf } from "./job.ts";
+import { CaptionsTrack } from "./captions.tsx";
+import { addressOf, find, makesCaptions, resultOf } from "./job.ts";
 import { load } from "./media.ts";
 import type { Tracks } from "./media.ts";
 import { position } from "./text.ts";
@@ -120,7 +121,7 @@ function Media({ job, shown }: { job: Job; shown: Playing }) {
       if (!element) return;
       element.autoplay = true;
       for (const other of others(element)) other.pause();
-      if (job.playable_s) mark(watched, job.job, true);
+      if (job.playable_s || makesCaptions(job)) mark(watched, job.job, true);
     },
     onPause: () => player.current?.removeAttribute("autoplay"),
     onEnded: () => {
@@ -138,7 +139,9 @@ function Media({ job, shown }: { job: Job; shown: Playing }) {
       {shown.isSound ? (
         <audio {...common} />
       ) : (
-        <video {...common} playsinline poster={shown.poster} onLoadedMetadata={keepShape} />
+        <video {...common} playsinline poster={shown.poster} onLoadedMetadata={keepShape}>
+          <CaptionsTrack result={resultOf(job)} />
+        </video>
       )}
       <TrackMenus tracks={tracks} />
       {job.playable_s && job.duration_s && job.playable_s < job.duration_s && (

@@ -2,6 +2,7 @@
 
 import { useEffect, useRef, useState } from "preact/hooks";
 import { call, Refused } from "./api.ts";
+import { CaptionsTrack } from "./captions.tsx";
 import { addressOf, find, main, playable } from "./job.ts";
 import type { Result } from "./job.ts";
 import { load } from "./media.ts";
@@ -105,7 +106,9 @@ function Media({ result }: { result: Result }) {
     <>
       {media?.kind === "audio" && <audio {...common} />}
       {media && media.kind !== "audio" && (
-        <video {...common} playsinline poster={poster && addressOf(result, poster)} />
+        <video {...common} playsinline poster={poster && addressOf(result, poster)}>
+          <CaptionsTrack result={result} />
+        </video>
       )}
       <TrackMenus tracks={tracks} />
       <Pictures result={result} play={media && play} hasPlayer={media !== undefined} />

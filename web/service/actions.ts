@@ -187,7 +187,7 @@ export class Actions {
   /** Creates a link with which anybody can watch the video. An earlier link stops working. */
   async share(owner: string, id: string, days: number): Promise<Job> {
     const job = await this.#own(owner, id);
-    if (job.state !== "done" && !job.live)
+    if (!job.outputs.length && !job.live)
       throw new Refusal(409, "job-open", "A video can be shared when it is done.");
     const record: Share = {
       secret: randomBytes(SECRET_BYTES).toString("base64url"),

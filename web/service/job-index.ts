@@ -201,9 +201,10 @@ export class JobIndex {
       record<Closed>(keys.closed(id), last?.closed),
     ]);
     if (!submitted) return undefined;
+    const canBeShared = (closed ?? result)?.outputs?.length || (!closed && plan?.live_sizes);
     const [metadata = {}, share] = await Promise.all([
       last?.metadata ?? this.#store.head(uploads, submitted.key).then((head) => head?.metadata),
-      (closed ? closed.state === "done" : plan?.live_sizes) ? this.#share(submitted) : undefined,
+      canBeShared ? this.#share(submitted) : undefined,
     ]);
     const cancelRequested = etags.has(keys.cancel(id));
     const records = { submitted, metadata, plan, result, closed, cancelRequested, share };

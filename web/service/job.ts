@@ -58,9 +58,10 @@ export function jobOf(records: Records): Job {
     live: liveOf(records),
     cancel_requested: records.cancelRequested && !closed,
     reason: result?.reason ?? null,
-    outputs: (result?.outputs ?? []).map(({ name, bytes, sha256, part_bytes, content_type }) => {
-      const kind = planned.find((output) => output.name === name)?.kind ?? null;
-      return { name, kind, bytes, sha256, part_bytes: part_bytes ?? null, content_type };
+    outputs: (result?.outputs ?? []).map((output) => {
+      const { name, bytes, sha256, part_bytes = null, content_type, language = null } = output;
+      const kind = planned.find((one) => one.name === name)?.kind ?? null;
+      return { name, kind, bytes, sha256, part_bytes, content_type, language };
     }),
     share: share
       ? { path: `/watch/${id}/${share.secret}`, expires_unix_ms: share.expires_unix_ms }

@@ -12,7 +12,7 @@ import { Feed } from "./feed.ts";
 import { JobIndex } from "./job-index.ts";
 import { log } from "./log.ts";
 import { Quota } from "./quota.ts";
-import { readRecipes } from "./recipes.ts";
+import { offered, readRecipes } from "./recipes.ts";
 import { Store } from "./s3.ts";
 import { readSettings, SettingsError } from "./settings.ts";
 import type { Settings } from "./settings.ts";
@@ -52,6 +52,7 @@ const accounts = new Accounts(store, buckets, signer);
 const sharedSettings = new SharedSettings(store, buckets.cluster);
 const quota = new Quota({ store, index, accounts, settings: sharedSettings, buckets });
 const actions = new Actions({ store, index, accounts, quota, buckets });
+const recipes = await readRecipes(settings.recipes);
 let isStopping = false;
 
 const app = createApp({
@@ -59,7 +60,7 @@ const app = createApp({
   uploads: new Uploads(store, index, quota, buckets.uploads),
   actions,
   cluster,
-  recipes: await readRecipes(settings.recipes),
+  recipes: () => offered(recipes, store, buckets.results),
   assets: await readAssets(path.join(import.meta.dirname, "page")),
   accounts,
   quota,

@@ -4,17 +4,32 @@
 import { readdir, readFile } from "node:fs/promises";
 import path from "node:path";
 import { DEFAULT_RECIPE } from "./job.ts";
+import { keys } from "./records.ts";
+import type { Store } from "./s3.ts";
 import type { Recipe } from "./schema.ts";
 
-export async function readRecipes(folder: string): Promise<Recipe[]> {
+export interface RecipeFile extends Recipe {
+  hasCaptions: boolean;
+}
+
+/** Without those that make captions, while captions are off. */
+export async function offered(all: RecipeFile[], store: Store, bucket: string): Promise<Recipe[]> {
+  const isOn = await store.head(bucket, keys.CAPTIONS);
+  return all
+    .filter((one) => isOn || !one.hasCaptions)
+    .map(({ name, summary }) => ({ name, summary }));
+}
+
+export async function readRecipes(folder: string): Promise<RecipeFile[]> {
   const names = (await readdir(folder)).flatMap(
     (file) => /^([a-z0-9][a-z0-9-]*)\.yaml$/.exec(file)?.[1] ?? [],
   );
   const recipes = await Promise.all(
-    names.map(async (name) => ({
-      name,
-      summary: summaryOf(await readFile(path.join(folder, `${name}.yaml`), "utf8")) ?? name,
-    })),
+    names.map(async (name) => {
+      const text = await readFile(path.join(folder, `${name}.yaml`), "utf8");
+      const hasCaptions = /^[^#\n]*\bkind:\s*["']?captions\b/m.test(text);
+      return { name, summary: summaryOf(text) ?? name, hasCaptions };
+    }),
   );
   // The default one first.
   return recipes.sort(

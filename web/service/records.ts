@@ -17,7 +17,7 @@ export interface Closed {
   outputs?: Output[];
   // All segments of `preview.m3u8` that begin before this time exist.
   playable_s?: number | null;
-  // From 0 to 1; only for a video that is converted as a whole.
+  // From 0 to 1; only for a video that is converted as a whole, and for captions.
   progress?: number | null;
   // A sentence for the user: why the job failed, was cancelled or makes no progress. For a job
   // that is done, it is a warning.
@@ -70,7 +70,7 @@ export interface JobResult {
   outputs?: Output[];
   // All segments of `preview.m3u8` that begin before this time exist.
   playable_s?: number | null;
-  // From 0 to 1; only for a video that is converted as a whole.
+  // From 0 to 1; only for a video that is converted as a whole, and for captions.
   progress?: number | null;
   // A sentence for the user: why the job failed, was cancelled or makes no progress. For a job
   // that is done, it is a warning.
@@ -112,7 +112,8 @@ export interface Notice {
 
 // The line with which `vp-convert` answers a request.
 export interface Outcome {
-  // Set by the last task of the job.
+  // Set by the last task of the job. With `stages`, these outputs are ready, and the stages
+  // can only add captions.
   finished?: Finished | null;
   // Why it is not done. For `failed` and `crashed` it is a sentence for the user.
   reason?: string | null;
@@ -130,6 +131,8 @@ export interface Output {
   content_type: string;
   // Key in the results bucket.
   key: string;
+  // Of captions, such as `en`.
+  language?: string | null;
   name: string;
   // Set if several tasks have written it: the size of each part but the last.
   part_bytes?: number | null;
@@ -206,7 +209,8 @@ export interface Source {
   key: string;
 }
 
-// A job is `processing` from when a driver has claimed it. Only one that is `done` has outputs.
+// A job is `processing` from when a driver has claimed it. It has outputs when it is `done`, and
+// while only its captions are missing.
 export type State =
   "processing" | "done" | "failed" | "cancelled";
 
@@ -273,6 +277,7 @@ export const keys = {
   JOBS: "jobs/",
   OPEN: "open/",
   NEWEST: "newest/",
+  CAPTIONS: "captions/settings.json",
   ENTRANCE: "web/entrance.json",
   // Prefix of the records of a job.
   records: (job: string) =>
@@ -337,6 +342,9 @@ export const keys = {
   // `Segment` of a broadcast. They are numbered from 0, without gaps.
   segment: (job: string, number: string) =>
     `work/${job}/segments/${number}`,
+  // The recognizer or a model for captions: a tar archive with this SHA-256.
+  archive: (sha256: string) =>
+    `captions/${sha256}`,
   // `Stream`, in the cluster's bucket.
   stream: (owner: string, stream: string) =>
     `web/streams/${owner}/${stream}`,

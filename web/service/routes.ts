@@ -59,7 +59,7 @@ export interface Services {
   index: JobIndex;
   uploads: Uploads;
   actions: Actions;
-  recipes: Recipe[];
+  recipes: () => Promise<Recipe[]>;
   cluster: ClusterWatch;
   accounts: Accounts;
   quota: Quota;
@@ -223,7 +223,7 @@ export function routes(services: Services): Route[] {
       "/api/recipes",
       "The recipes for converting a video. The first one is the default.",
       { answer: z.array(Recipe) },
-      async () => recipes,
+      recipes,
     ),
     route(
       "GET",
@@ -238,12 +238,13 @@ export function routes(services: Services): Route[] {
       "Begins an upload.",
       { body: NewUpload, answer: Upload },
       async ({ owner, body }) => {
-        if (!recipes.some((one) => one.name === body.recipe)) {
+        const known = await recipes();
+        if (!known.some((one) => one.name === body.recipe)) {
           throw new Refusal(
             400,
             "recipe-unknown",
             `There is no recipe "${body.recipe}". ` +
-              `Choose one of: ${recipes.map((one) => one.name).join(", ")}.`,
+              `Choose one of: ${known.map((one) => one.name).join(", ")}.`,
           );
         }
         return uploads.begin(owner, body);

@@ -17,6 +17,7 @@ export const Output = z.object({
   sha256: z.string().describe("with part_bytes: of the joined SHA-256 of the parts, each in hex"),
   part_bytes: z.number().nullable().describe("size of every part but the last"),
   content_type: z.string(),
+  language: z.string().nullable().describe("of captions, such as en"),
 });
 
 export const JobState = z.enum([
@@ -46,7 +47,10 @@ export const Job = z.object({
       "while the job is processing, one digit for each segment: 1 is finished. " +
         "Null if the video is converted as a whole",
     ),
-  progress: z.number().nullable().describe("0 to 1, of a video that is converted as a whole"),
+  progress: z
+    .number()
+    .nullable()
+    .describe("0 to 1, of a video that is converted as a whole, or of captions"),
   playable_s: z
     .number()
     .nullable()
@@ -67,7 +71,7 @@ export const Job = z.object({
       "a sentence for the user. processing: why the job makes no progress. " +
         "done: a warning about the result. failed, cancelled: why",
     ),
-  outputs: z.array(Output),
+  outputs: z.array(Output).describe("a job that is processing has them while it makes captions"),
   share: z
     .object({ path: z.string(), expires_unix_ms: unixMs })
     .nullable()

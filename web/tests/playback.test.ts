@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { after, afterEach, test } from "node:test";
 import type { Locator } from "playwright-core";
 import { accessibilityFaults, DESKTOP, openBrowser, positionIn } from "./browser.ts";
-import { hls, plain, video } from "./records.ts";
+import { hls, plain, video, withCaptions } from "./records.ts";
 import { stand, until } from "./stand.ts";
 import { PAGE } from "../service/job-index.ts";
 
@@ -99,6 +99,42 @@ test("a long preview begins at its start, stays paused in HLS, and has its track
   await card.getByLabel("Subtitles").selectOption("Off");
   assert.equal(await shown(), undefined);
 });
+
+for (const [kind, made] of [
+  ["mp4", () => undefined],
+  ["hls", hls],
+] as const)
+  test(`${kind} plays and is shared before its captions exist, and then shows them`, async () => {
+    const clip = await video(on, "talk.mov", Date.now(), `erik-${kind}`, withCaptions(made()));
+    await clip.plan();
+    await clip.ready();
+    const { page, card } = await open(`erik-${kind}`);
+    await card.getByText("The video is ready.").waitFor();
+    await card.getByRole("button", { name: "Cancel captions" }).waitFor();
+    const shared = page.waitForResponse((answer) => answer.url().endsWith("/share"));
+    await card.getByRole("button", { name: /^Copy link/ }).click();
+    const { share } = await (await shared).json();
+    await card.getByRole("button", { name: "Play talk.mov" }).click();
+    await passes(card, 1);
+    assert.deepEqual(await accessibilityFaults(page), []);
+    const element = await card.locator(".player video").elementHandle();
+
+    await clip.finish();
+    const shown = () =>
+      page.locator("video[controls]").evaluate(({ textTracks }: HTMLVideoElement) => {
+        const track = [...textTracks].find(({ mode }) => mode === "showing");
+        const cue = track?.activeCues?.[0] as VTTCue | undefined;
+        return cue && `${track?.label}: ${cue.text}`;
+      });
+    assert.equal(await until("a caption", shown), "German (automatic): Hallo");
+    assert.ok(await element!.evaluate((video) => video.isConnected), "playback was interrupted");
+    await page.goto(new URL(share.path, on.url).href);
+    await page.locator("video[controls]").evaluate((video: HTMLVideoElement) => {
+      video.muted = video.autoplay = true;
+      video.play().catch(() => undefined);
+    });
+    assert.equal(await until("a caption for a guest", shown), "German (automatic): Hallo");
+  });
 
 test("the player goes away when the video is converted again as a whole", async () => {
   const clip = await video(on, "odd.avi", Date.now(), "carl", plain("hologram"));

@@ -81,6 +81,16 @@ export function hls(): Made {
   return { outputs: [{ kind: "hls", name: "hls.m3u8" }], files };
 }
 
+const CAPTIONS = "captions.vtt";
+
+export function withCaptions({ outputs, files }: Made = (small ??= makeSmall())): Made {
+  const text = Buffer.from(`WEBVTT\nLanguage: de\n\n00:00.000 --> 00:${SECONDS}.000\nHallo\n`);
+  return {
+    outputs: [...outputs, { kind: "captions", name: CAPTIONS }],
+    files: { ...files, [CAPTIONS]: text },
+  };
+}
+
 let pieces: Record<string, Buffer> | undefined;
 
 /** The preview: segments of 2 s with time stamps from 10 s, and a larger target duration. */
@@ -159,6 +169,17 @@ export async function video(
   await record(keys.submitted(id), first);
   for (const marker of markersOf(first)) await on.put(buckets.results, marker, "");
   const written = new Set<string>();
+  const publish = async () => {
+    const results: Output[] = [];
+    for (const [name, content] of Object.entries(files)) {
+      const key = keys.output(id, name);
+      await on.put(buckets.results, key, content);
+      const content_type = TYPES[path.extname(name)] ?? "";
+      const language = name === CAPTIONS ? { language: "de" } : {};
+      results.push({ name, key, bytes: content.length, sha256: "", content_type, ...language });
+    }
+    return results;
+  };
   return {
     id,
     key,
@@ -179,16 +200,13 @@ export async function video(
     report,
     /** Null: it makes progress again. */
     stall: (reason: string | null) => report({ reason }),
-    finish: async (warning: string | null = null) => {
-      const results: Output[] = [];
-      for (const [name, content] of Object.entries(files)) {
-        const key = keys.output(id, name);
-        await on.put(buckets.results, key, content);
-        const content_type = TYPES[path.extname(name)] ?? "";
-        results.push({ name, key, bytes: content.length, sha256: "", content_type });
-      }
-      await end({ state: "done", reason: warning, outputs: results, video: facts });
+    /** Everything but the captions is done. */
+    ready: async () => {
+      const outputs = (await publish()).filter(({ name }) => name !== CAPTIONS);
+      await report({ outputs, video: facts, progress: 0.5 });
     },
+    finish: async (warning: string | null = null) =>
+      end({ state: "done", reason: warning, outputs: await publish(), video: facts }),
     fail: (reason: string) => end({ state: "failed", reason, outputs: [] }),
   };
 }

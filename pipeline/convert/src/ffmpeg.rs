@@ -1,5 +1,5 @@
-//! Runs ffmpeg and ffprobe in the sandbox, and tells a bad video from a failure of the machine.
-//! A program is killed when its future is dropped.
+//! Runs ffmpeg, ffprobe and the recognizer in the sandbox, and tells a bad video from a failure of
+//! the machine. A program is killed when its future is dropped.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -22,6 +22,8 @@ use crate::{Failure, bad};
 const STALLED: Duration = Duration::from_secs(300);
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 const KEPT_ERRORS: usize = 20;
+/// Far more than the words in a piece of speech.
+const MAX_LINES: usize = 10_000;
 const CRASHES: [Signal; 5] = [Signal::SEGV, Signal::ABORT, Signal::BUS, Signal::FPE, Signal::ILL];
 /// Exit codes of the dynamic linker, and of an ffmpeg that got SIGTERM or SIGINT.
 const NOT_THE_VIDEO: [i32; 2] = [127, 255];
@@ -69,11 +71,14 @@ impl Run {
         Vec::from(self.errors.clone()).join("\n")
     }
 
+    fn reason(&self) -> &str {
+        self.errors.back().map_or("it gives no reason", String::as_str)
+    }
+
     /// # Errors
     /// ffmpeg has given up.
     pub fn check(&self) -> Result<(), BadVideo> {
-        let reason = self.errors.back().map_or("it gives no reason", String::as_str);
-        let refusal = BadVideo(format!("ffmpeg cannot convert this file: {reason}"));
+        let refusal = BadVideo(format!("ffmpeg cannot convert this file: {}", self.reason()));
         if self.has_succeeded { Ok(()) } else { Err(refusal) }
     }
 }
@@ -135,7 +140,7 @@ impl Tools<'_> {
         let input_bytes = self.folder.bytes()?;
         let run = tokio::select! {
             run = self.run("ffmpeg", &options, arguments, take) => run?,
-            Err(failure) = self.watch(input_bytes, position) => return Err(failure),
+            Err(failure) = self.watch("ffmpeg", input_bytes, position) => return Err(failure),
         };
         // ffmpeg skips such pictures and may still succeed.
         if run.exceeds_pixels {
@@ -147,8 +152,34 @@ impl Tools<'_> {
         Ok(run)
     }
 
-    /// Returns when ffmpeg writes too much or makes no progress.
-    async fn watch(&self, input_bytes: u64, position: &Cell<Position>) -> Result<(), Failure> {
+    /// Runs a command of [`vp_sandbox`]. Returns the lines that it prints, without empty ones.
+    pub async fn recognizer(
+        &self,
+        command: anyhow::Result<Command>,
+    ) -> Result<Vec<String>, Failure> {
+        let (name, input_bytes) = ("The recognizer", self.folder.bytes()?);
+        let (mut lines, position) = (Vec::new(), Cell::<Position>::default());
+        let take = |line: &str| {
+            position.update(|old| Position { frames: old.frames + 1, ..old });
+            lines.extend((!line.is_empty() && lines.len() < MAX_LINES).then(|| line.to_owned()));
+        };
+        let run = tokio::select! {
+            run = self.supervise(name, command, take) => run?,
+            Err(failure) = self.watch(name, input_bytes, &position) => return Err(failure),
+        };
+        if !run.has_succeeded {
+            return bad(format!("{name} has failed: {}.", run.reason()));
+        }
+        Ok(lines)
+    }
+
+    /// Returns when the program writes too much or makes no progress.
+    async fn watch(
+        &self,
+        program: &str,
+        input_bytes: u64,
+        position: &Cell<Position>,
+    ) -> Result<(), Failure> {
         let (mut before, mut changed) = (position.get(), Instant::now());
         while changed.elapsed() < STALLED {
             tokio::time::sleep(CHECK_EVERY).await;
@@ -157,7 +188,7 @@ impl Tools<'_> {
                 (before, changed) = (position.get(), Instant::now());
             }
         }
-        bad(format!("ffmpeg made no progress for {}.", in_words(STALLED.as_secs_f64())))
+        bad(format!("{program} made no progress for {}.", in_words(STALLED.as_secs_f64())))
     }
 
     /// Lambda on AWS allows no sandbox. There the template sets `VP_SANDBOX=off`.
@@ -179,8 +210,21 @@ impl Tools<'_> {
         arguments: Vec<String>,
         take: impl FnMut(&str),
     ) -> Result<Run, Failure> {
-        let started = self.command(program).and_then(|mut command| {
-            command.args(options).args(arguments).kill_on_drop(true).stdin(Stdio::null());
+        let mut command = self.command(program);
+        if let Ok(command) = &mut command {
+            command.args(options).args(arguments);
+        }
+        self.supervise(program, command, take).await
+    }
+
+    async fn supervise(
+        &self,
+        program: &str,
+        command: anyhow::Result<Command>,
+        take: impl FnMut(&str),
+    ) -> Result<Run, Failure> {
+        let started = command.and_then(|mut command| {
+            command.kill_on_drop(true).stdin(Stdio::null());
             Ok(command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?)
         });
         let mut child = started.map_err(|error| {

@@ -2,14 +2,18 @@
 //! ffmpeg there. The Lambda `ingest` calls [`planning`], and the entrance of streams [`live`].
 //! Spark's tasks start the program.
 
+mod captions;
 mod examine;
 mod ffmpeg;
 mod files;
 pub mod live;
 mod outputs;
 pub mod planning;
+mod recognizer;
 mod tasks;
 mod upload;
+
+use std::path::PathBuf;
 
 use vp_cloud::s3::{ObjectStore, StoreError};
 use vp_config::with_causes;
@@ -79,11 +83,15 @@ pub struct Converter {
     pub results_bucket: String,
     /// A larger file of a result is written in parts of this size, each by a task. At least 5 MiB.
     pub part_bytes: u64,
+    /// The folder in which a machine keeps the recognizer and its model.
+    pub cache: PathBuf,
 }
 
 impl Converter {
     pub fn new(store: ObjectStore, results_bucket: String) -> Self {
-        Self { store, results_bucket, part_bytes: 32 << 20 }
+        let default = || std::env::temp_dir().join("vp-cache");
+        let cache = std::env::var_os("VP_CACHE").map_or_else(default, PathBuf::from);
+        Self { store, results_bucket, part_bytes: 32 << 20, cache }
     }
 
     /// Writes an intermediate object.

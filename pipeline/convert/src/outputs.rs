@@ -17,7 +17,7 @@ use vp_cloud::s3::StoreError;
 use vp_jobs::records::{AudioFacts, Output, VideoFacts};
 use vp_jobs::tasks::{Finished, Outcome, Tasks};
 use vp_jobs::{hash, keys};
-use vp_media::assemble::{Extent, File, Part, Sheets, assemble};
+use vp_media::assemble::{Extent, File, Part, Sheets, Speech, assemble};
 use vp_media::command;
 use vp_media::plan::Work;
 use vp_media::renditions::Renditions;
@@ -27,7 +27,7 @@ use vp_media::stills::{Purpose, choose_poster};
 
 use crate::planning::{ASSEMBLE, task};
 use crate::tasks::Attempt;
-use crate::{AT_ONCE, Converter, Failure, bad};
+use crate::{AT_ONCE, Converter, Failure, bad, captions};
 
 /// Reports are small, so the time of a request counts.
 const REPORTS_AT_ONCE: usize = 32;
@@ -38,6 +38,15 @@ struct Assembled {
     /// The outputs in parts still lack their hashes.
     finished: Finished,
     parts: Vec<Part>,
+    speech: Option<Speech>,
+}
+
+impl Assembled {
+    /// When all files are complete.
+    fn into_outcome(self) -> Outcome {
+        let stages = self.speech.iter().map(|_| vec![captions::first_task()]).collect();
+        Outcome { finished: Some(self.finished), stages, ..Outcome::default() }
+    }
 }
 
 /// The report of a part.
@@ -55,7 +64,7 @@ impl Attempt<'_> {
     pub async fn assemble(&self) -> Result<Outcome, Failure> {
         let key = keys::report(&self.plan.job, ASSEMBLE);
         // All parts must go to the same multipart uploads, so the first report counts.
-        let Assembled { finished, parts } = match self.converter.read(&key).await? {
+        let assembled: Assembled = match self.converter.read(&key).await? {
             Some(assembled) => assembled,
             None if self.plan.live_sizes.is_some() => {
                 let ended = self.read_ended().await?;
@@ -70,15 +79,22 @@ impl Attempt<'_> {
             }
             None => self.converter.settle(&key, self.assemble_upload().await?).await?,
         };
-        if parts.is_empty() {
-            return Ok(Outcome { finished: Some(finished), ..Outcome::default() });
+        if assembled.parts.is_empty() {
+            return Ok(assembled.into_outcome());
         }
-        let parts = parts.into_iter().map(|part| task(&task_name(&part), 0.0, Work::Part(part)));
+        let parts =
+            assembled.parts.into_iter().map(|part| task(&task_name(&part), 0.0, Work::Part(part)));
         let stages = vec![parts.collect(), vec![task("complete", 0.0, Work::Complete)]];
         Ok(Outcome { stages, ..Outcome::default() })
     }
 
-    async fn read_reports<T: DeserializeOwned>(
+    pub async fn read_speech(&self) -> Result<Speech, Failure> {
+        let Assembled { speech, .. } =
+            self.converter.require(&keys::report(&self.plan.job, ASSEMBLE)).await?;
+        speech.ok_or_else(|| Failure::Broken("the job has no sound for captions".to_owned()))
+    }
+
+    pub async fn read_reports<T: DeserializeOwned>(
         &self,
         tasks: impl Iterator<Item = String>,
     ) -> Result<Vec<T>, Failure> {
@@ -131,7 +147,7 @@ impl Attempt<'_> {
             video: (frames > 0).then_some(VideoFacts { frames, duration_s }),
             audio: (!renditions.audios.is_empty()).then_some(AudioFacts { duration_s }),
         };
-        Ok(Assembled { finished, parts })
+        Ok(Assembled { finished, parts, speech: assembly.speech })
     }
 
     /// Writes them into the temporary folder.
@@ -150,25 +166,36 @@ impl Attempt<'_> {
         Ok(self.tools.ffmpeg(command::sheets(stills), &Cell::default()).await?.check()?)
     }
 
-    /// A large file is only begun: its parts are added to `parts`.
-    async fn write_file(&self, file: &File, parts: &mut Vec<Part>) -> Result<Output, Failure> {
-        let (Converter { store, results_bucket, part_bytes }, job) =
-            (self.converter, &self.plan.job);
-        let (name, content_type) = (&file.name, file.content_type());
-        let mut output = Output {
-            name: name.clone(),
-            key: keys::output(job, name),
+    /// Without its hash.
+    fn describe(&self, file: &File) -> Output {
+        Output {
+            name: file.name.clone(),
+            key: keys::output(&self.plan.job, &file.name),
             bytes: file.bytes(),
             sha256: String::new(),
             part_bytes: None,
-            content_type: content_type.to_owned(),
-        };
-        if output.bytes <= *part_bytes {
-            let bytes = [&file.header[..], &self.read_extents(&file.extents).await?].concat();
-            output.sha256 = hash::of_bytes(&bytes);
-            store.put(results_bucket, &output.key, bytes.into(), content_type).await?;
-            return Ok(output);
+            content_type: file.content_type().to_owned(),
+            language: None,
         }
+    }
+
+    pub async fn write_small_file(&self, file: &File) -> Result<Output, Failure> {
+        let (Converter { store, results_bucket, .. }, output) =
+            (self.converter, self.describe(file));
+        let bytes = [&file.header[..], &self.read_extents(&file.extents).await?].concat();
+        let sha256 = hash::of_bytes(&bytes);
+        store.put(results_bucket, &output.key, bytes.into(), file.content_type()).await?;
+        Ok(Output { sha256, ..output })
+    }
+
+    /// A large file is only begun: its parts are added to `parts`.
+    async fn write_file(&self, file: &File, parts: &mut Vec<Part>) -> Result<Output, Failure> {
+        let (Converter { store, results_bucket, part_bytes, .. }, job) =
+            (self.converter, &self.plan.job);
+        if file.bytes() <= *part_bytes {
+            return self.write_small_file(file).await;
+        }
+        let (name, content_type, output) = (&file.name, file.content_type(), self.describe(file));
         let header = format!("header-{name}");
         self.converter.put(&keys::piece(job, &header), file.header.clone()).await?;
         let upload_id =
@@ -185,7 +212,7 @@ impl Attempt<'_> {
     }
 
     /// All of the piece, not only the extent.
-    async fn read_piece(
+    pub async fn read_piece(
         &self,
         Extent { piece, piece_bytes, .. }: &Extent,
     ) -> Result<bytes::Bytes, Failure> {
@@ -225,10 +252,10 @@ impl Attempt<'_> {
 
     pub async fn complete(&self) -> Result<Outcome, Failure> {
         let Converter { store, results_bucket, .. } = self.converter;
-        let Assembled { mut finished, parts } =
+        let mut assembled: Assembled =
             self.converter.require(&keys::report(&self.plan.job, ASSEMBLE)).await?;
-        for output in &mut finished.outputs {
-            let own = || parts.iter().filter(|part| part.file == output.name);
+        for output in &mut assembled.finished.outputs {
+            let own = || assembled.parts.iter().filter(|part| part.file == output.name);
             let Some(Part { upload_id, .. }) = own().next() else { continue };
             let written: Vec<Written> = self.read_reports(own().map(task_name)).await?;
             let etags = written.iter().map(|part| part.etag.clone());
@@ -241,6 +268,6 @@ impl Attempt<'_> {
             }
             output.sha256 = hash::of_parts(written.into_iter().map(|part| part.sha256));
         }
-        Ok(Outcome { finished: Some(finished), ..Outcome::default() })
+        Ok(assembled.into_outcome())
     }
 }

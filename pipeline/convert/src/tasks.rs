@@ -86,6 +86,7 @@ impl Converter {
             Work::Part(part) => attempt.write_part(part).await?,
             Work::Assemble => return Box::pin(attempt.assemble()).await,
             Work::Complete => return attempt.complete().await,
+            Work::Captions(step) => return Box::pin(attempt.captions(*step)).await,
         }
         Ok(Outcome { upload_bytes: attempt.upload_bytes.get(), ..Outcome::default() })
     }

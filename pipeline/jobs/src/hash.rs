@@ -11,6 +11,11 @@ pub fn of_bytes(bytes: &[u8]) -> String {
     hex::encode(Sha256::digest(bytes))
 }
 
+/// Whether [`of_bytes`] can return this text.
+pub fn is_hash(text: &str) -> bool {
+    text.len() == 64 && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'))
+}
+
 /// SHA-256 of the hashes of the parts, each in hex, without separators.
 pub fn of_parts(hashes: impl IntoIterator<Item = String>) -> String {
     of_bytes(String::from_iter(hashes).as_bytes())

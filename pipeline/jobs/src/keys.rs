@@ -60,6 +60,8 @@ keys! {
     progress(job: &JobId) = "work/{job}/progress.json";
     /// `Segment` of a broadcast. They are numbered from 0, without gaps.
     segment(job: &JobId, number: &str) = "work/{job}/segments/{number}";
+    /// The recognizer or a model for captions: a tar archive with this SHA-256.
+    archive(sha256: &str) = "captions/{sha256}";
     /// `Stream`, in the cluster's bucket.
     stream(owner: &str, stream: &str) = "web/streams/{owner}/{stream}";
     /// `Notice`, in the cluster's bucket.
@@ -69,6 +71,8 @@ keys! {
 pub const JOBS: &str = "jobs/";
 pub const OPEN: &str = "open/";
 pub const NEWEST: &str = "newest/";
+/// `Captions`. It exists while captions are on.
+pub const CAPTIONS: &str = "captions/settings.json";
 /// `Entrance`, in the cluster's bucket.
 pub const ENTRANCE: &str = "web/entrance.json";
 

@@ -58,7 +58,8 @@ impl Submitted {
     }
 }
 
-/// A job is `processing` from when a driver has claimed it. Only one that is `done` has outputs.
+/// A job is `processing` from when a driver has claimed it. It has outputs when it is `done`, and
+/// while only its captions are missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum State {
@@ -87,6 +88,9 @@ pub struct Output {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub part_bytes: Option<u64>,
     pub content_type: String,
+    /// Of captions, such as `en`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub language: Option<String>,
 }
 
 /// Length of the video output.
@@ -112,7 +116,7 @@ pub struct JobResult {
     /// A sentence for the user: why the job failed, was cancelled or makes no progress. For a job
     /// that is done, it is a warning.
     pub reason: Option<String>,
-    /// From 0 to 1; only for a video that is converted as a whole.
+    /// From 0 to 1; only for a video that is converted as a whole, and for captions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress: Option<f64>,
     /// While it is converted in ranges: `1` for each of them that is done, `0` for the others.
@@ -157,6 +161,17 @@ pub struct Closed {
     pub closed_unix_ms: u64,
 }
 
+/// What workers use for captions. `vpctl captions on` writes it after the two archives.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Captions {
+    /// As the operator has named it.
+    pub model: String,
+    pub model_sha256: String,
+    /// Of its archive.
+    pub model_bytes: u64,
+    pub recognizer_sha256: String,
+}
+
 /// The upload that a job processed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Source {
@@ -198,6 +213,7 @@ mod tests {
                 sha256: "00".into(),
                 part_bytes: Some(2),
                 content_type: "t".into(),
+                language: None,
             }],
             video: Some(VideoFacts { frames: 132, duration_s: 5.28 }),
             audio: None,

@@ -83,7 +83,8 @@ pub struct Outcome {
     pub upload_bytes: u64,
     /// More tasks of the job. Each stage begins when the one before is done.
     pub stages: Vec<Vec<Task>>,
-    /// Set by the last task of the job.
+    /// Set by the last task of the job. With `stages`, these outputs are ready, and the stages
+    /// can only add captions.
     pub finished: Option<Finished>,
 }
 

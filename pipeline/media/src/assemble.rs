@@ -34,7 +34,7 @@ impl Extent {
 }
 
 /// A file of the result: `header`, then `extents`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct File {
     pub name: String,
     pub header: Vec<u8>,
@@ -103,10 +103,19 @@ pub struct Sheets {
     pub pieces: Vec<Extent>,
 }
 
+/// Sound that must become captions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Speech {
+    /// A fragmented MP4. It has the name of the output.
+    pub sound: File,
+    pub language: Option<String>,
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Assembly {
     pub files: Vec<File>,
     pub sheets: Vec<Sheets>,
+    pub speech: Option<Speech>,
     /// Of the video; 0 if the result has no pictures.
     pub frames: u64,
     /// Sentences for the user about what the result lacks.
@@ -117,6 +126,15 @@ pub struct Assembly {
 struct Joined<'a> {
     track: Track<'a>,
     segments: Vec<&'a Segment>,
+}
+
+impl Joined<'_> {
+    /// One file with the unchanged segments.
+    fn to_file(&self, name: &str) -> File {
+        let extents =
+            self.segments.iter().map(|one| Extent::all(&one.piece, one.bytes())).collect();
+        File { name: name.to_owned(), header: write::initialization(&self.track), extents }
+    }
 }
 
 struct Assembler<'a> {
@@ -153,10 +171,15 @@ pub fn assemble(
             }
             Package::Hls { videos, audios } => assembler.add_hls(name, videos, audios)?,
             Package::Sheets { stills } => assembler.add_sheets(name, *stills)?,
+            Package::Captions { audio, language } => {
+                let sound = assembler.join(Rendition::Audio(*audio))?.map(|one| one.to_file(name));
+                let language = language.clone();
+                assembler.result.speech = sound.map(|sound| Speech { sound, language });
+            }
         }
     }
-    let Assembly { files, sheets, .. } = &assembler.result;
-    if files.is_empty() && sheets.is_empty() {
+    let Assembly { files, sheets, speech, .. } = &assembler.result;
+    if files.is_empty() && sheets.is_empty() && speech.is_none() {
         return bad("Nothing of the file can be decoded.");
     }
     let mut warnings = source.warnings.clone();
@@ -308,19 +331,13 @@ impl<'a> Assembler<'a> {
         Ok(())
     }
 
-    /// Adds one file with the unchanged segments of a rendition.
-    fn add_stream(&mut self, name: String, Joined { track, segments }: &Joined) -> hls::Stream {
-        let header = write::initialization(track);
-        let extents = segments.iter().map(|one| Extent::all(&one.piece, one.bytes()));
+    fn add_stream(&mut self, name: String, joined: &Joined) -> hls::Stream {
+        let (Joined { track, segments }, file) = (joined, joined.to_file(&format!("{name}.m4s")));
         let sizes = segments
             .iter()
             .map(|one| (one.duration() as f64 / f64::from(track.timescale), one.bytes()));
-        let initialization_bytes = header.len() as u64;
-        self.result.files.push(File {
-            name: format!("{name}.m4s"),
-            header,
-            extents: extents.collect(),
-        });
+        let initialization_bytes = file.header.len() as u64;
+        self.result.files.push(file);
         hls::Stream { name, initialization_bytes, segments: sizes.collect() }
     }
 

@@ -5,6 +5,7 @@
 
 use std::ops::Range;
 
+use crate::captions;
 use crate::filters::{self, Chain, Target};
 use crate::limits::Limits;
 use crate::live::{LiveRange, SOUND_RATE};
@@ -42,6 +43,8 @@ pub const SOUND_INPUT: &str = "sound";
 /// The checksums of the first frame of a range, and of the first one after it.
 pub const FIRST_FRAME: &str = "first.txt";
 pub const NEXT_FRAME: &str = "next.txt";
+/// The sound that the recognizer gets.
+pub const PCM: &str = "sound.pcm";
 
 pub fn video_file(video: usize) -> String {
     format!("video-{video}.mp4")
@@ -400,4 +403,13 @@ pub fn sheets(stills: &Stills) -> Vec<String> {
          -c:v mjpeg -q:v 3 -threads:v 1 {EXACT} -f image2 -start_number 0 {}",
         sheet_file("%d")
     ))
+}
+
+/// [`PCM`] from the segments in [`INPUT`]. It begins at 0 of the timeline.
+pub fn pcm() -> Vec<String> {
+    let (rate, input) = (captions::RATE, allow("mov"));
+    let first = SEGMENT_OFFSET_S.cast_unsigned() * rate;
+    // `first_pts` counts samples of the input, so the rate is changed before.
+    let filters = format!("aresample={rate},aresample=async=1:first_pts={first}");
+    words(&format!("-copyts {input} -f mov -i {INPUT} -af {filters} -ac 1 -f s16le {PCM}"))
 }

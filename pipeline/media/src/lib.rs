@@ -7,9 +7,11 @@
 //! live      recordings ─> live: a task for each range
 //! a task    command, with filters ─> ffmpeg ─> segments ─> report
 //! the end   reports ─> assemble, with mp4, hls, stills and text ─> the files of the result
+//! captions  the sound of the result ─> captions: pieces ─> the recognizer ─> cues
 //! ```
 
 pub mod assemble;
+pub mod captions;
 pub mod command;
 mod filters;
 pub mod hls;

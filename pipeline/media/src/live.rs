@@ -18,8 +18,8 @@ use crate::source::{Label, Picture, Size, Sound, Source, Timing};
 use crate::time::float;
 use crate::{BadVideo, MediaError, bad};
 
-/// The name of the recipe of all broadcasts.
-pub const RECIPE: &str = "live";
+/// The name of the recipe of all broadcasts. No other recipe can have a space in its name.
+pub const RECIPE: &str = "live stream";
 /// The MP4 of the result. It has the largest size of the HLS output, and needs no other encoder.
 pub const MP4: &str = "recording.mp4";
 /// A recording may last so long.
@@ -187,7 +187,7 @@ struct RecentSound {
     packets: Vec<(Sample, Vec<u8>)>,
 }
 
-struct InMemory<'a>(&'a [u8]);
+pub(crate) struct InMemory<'a>(pub &'a [u8]);
 
 impl ReadAt for InMemory<'_> {
     fn size(&self) -> u64 {

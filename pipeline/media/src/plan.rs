@@ -6,6 +6,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use crate::assemble::Part;
+use crate::captions::Step;
 use crate::index::{END, Entries, Index};
 use crate::limits::Limits;
 use crate::live::LiveRange;
@@ -69,6 +70,7 @@ pub enum Work {
     Part(Part),
     /// Joins the parts.
     Complete,
+    Captions(Step),
 }
 
 impl Work {

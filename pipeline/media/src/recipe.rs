@@ -8,6 +8,8 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use serde_saphyr::Spanned;
 
+use crate::captions::is_language;
+
 /// Why a recipe cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum RecipeError {
@@ -78,6 +80,10 @@ pub enum Kind {
         every_s: u32,
         grid: Grid,
     },
+    Captions {
+        /// Without it, it is detected.
+        language: Option<String>,
+    },
 }
 
 impl Kind {
@@ -90,6 +96,7 @@ impl Kind {
             Self::Poster { .. } => "poster",
             Self::ContactSheet { .. } => "contact_sheet",
             Self::Thumbnails { .. } => "thumbnails",
+            Self::Captions { .. } => "captions",
         }
     }
 }
@@ -138,6 +145,10 @@ pub struct AudioSettings {
     pub bitrate_kbps: u32,
 }
 
+impl AudioSettings {
+    pub(crate) const DEFAULT_KBPS: u32 = 128;
+}
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RawRecipe {
@@ -162,6 +173,7 @@ struct RawOutput {
     rows: Option<Spanned<u32>>,
     tile_width: Option<Spanned<u32>>,
     every_s: Option<Spanned<u32>>,
+    language: Option<Spanned<String>>,
 }
 
 #[derive(Default, Deserialize)]
@@ -198,6 +210,7 @@ const KINDS: &[Syntax] = &[
     Syntax("poster", &[".jpg", ".jpeg"], &["height"]),
     Syntax("contact_sheet", &[".jpg", ".jpeg"], &["columns", "rows", "tile_width"]),
     Syntax("thumbnails", &[".vtt"], &["every_s", "columns", "rows", "tile_width"]),
+    Syntax("captions", &[".vtt"], &["language"]),
 ];
 
 type Problem = (u64, String);
@@ -254,6 +267,7 @@ impl RawOutput {
             ("rows", self.rows.as_ref().map(at)),
             ("tile_width", self.tile_width.as_ref().map(at)),
             ("every_s", self.every_s.as_ref().map(at)),
+            ("language", self.language.as_ref().map(at)),
         ];
         lines.into_iter().filter_map(|(field, line)| Some((field, line?))).collect()
     }
@@ -321,7 +335,8 @@ impl RawOutput {
             threads: optional("video.threads", &video.threads, 1..=16)?.unwrap_or(2),
         };
         let bitrate_kbps = optional("audio.bitrate_kbps", &audio.bitrate_kbps, 32..=512)?;
-        let sound = AudioSettings { bitrate_kbps: bitrate_kbps.unwrap_or(128) };
+        let sound =
+            AudioSettings { bitrate_kbps: bitrate_kbps.unwrap_or(AudioSettings::DEFAULT_KBPS) };
         let audio = (!muted).then_some(sound);
         let height = optional("height", &self.height, 90..=4320)?;
         let start_percent = optional("start_percent", &self.start_percent, 0..=100)?.unwrap_or(10);
@@ -335,6 +350,9 @@ impl RawOutput {
                 tile_width: optional("tile_width", &self.tile_width, 16..=1920)?.unwrap_or(160),
             })
         };
+        if let Some(language) = self.language.as_ref().filter(|code| !is_language(&code.value)) {
+            return Err(refused("language", language, "a code such as en or de"));
+        }
         let kind = match kind.as_str() {
             "transcode" => Kind::Transcode { height, excerpt, video, audio },
             "hls" => Kind::Hls { heights, video, audio },
@@ -342,6 +360,7 @@ impl RawOutput {
             "poster" => Kind::Poster { height },
             "contact_sheet" => Kind::ContactSheet { grid: grid(4)? },
             "thumbnails" => Kind::Thumbnails { every_s, grid: grid(10)? },
+            "captions" => Kind::Captions { language: self.language.map(|code| code.value) },
             _ => unreachable!("{kind} is in KINDS, but has no case"),
         };
         Ok(Output { name: name.clone(), kind })
@@ -370,6 +389,10 @@ impl Recipe {
             if outputs.iter().any(|other| Path::new(&other.name).file_stem() == stem) {
                 let problem = format!("output {name:?}: names must differ without their endings");
                 return Err(invalid((line, problem)));
+            }
+            let is_captions = |output: &Output| matches!(output.kind, Kind::Captions { .. });
+            if is_captions(&output) && outputs.iter().any(is_captions) {
+                return Err(invalid((line, "only one output can be captions".to_owned())));
             }
             outputs.push(output);
         }

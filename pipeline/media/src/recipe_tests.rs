@@ -14,6 +14,7 @@ fn every_recipe_that_ships_is_valid() {
         [
             "360p",
             "audio",
+            "captions",
             "contact-sheet",
             "edges",
             "grayscale",
@@ -36,10 +37,9 @@ fn a_recipe_name_from_outside_never_becomes_a_path() {
         let error = Recipe::load(&folder(), name).unwrap_err();
         assert!(matches!(error, RecipeError::Unknown { .. }), "{name}: {error}");
         assert!(
-            error.to_string().ends_with(
-                "there are: 360p, audio, contact-sheet, edges, grayscale, hls, preview, \
-                 thumbnails, web"
-            ),
+            error
+                .to_string()
+                .ends_with(&format!("there are: {}", known(&folder()).unwrap().join(", "))),
             "{error}"
         );
     }
@@ -89,6 +89,8 @@ fn a_wrong_recipe_is_refused_with_file_line_and_what_is_allowed() {
             "height does not belong to contact_sheet; allowed: columns, rows, tile_width",
         ),
         ("{name: a.mp4, kind: transcode}\n  - {name: a.jpg, kind: poster}", 4, "names must differ"),
+        ("{name: a.vtt, kind: captions, language: German}", 3, "a code such as en or de"),
+        ("{name: a.vtt, kind: captions}\n  - {name: b.vtt, kind: captions}", 4, "only one output"),
         ("{name: a.mp4, kind: transcode, height: tall}", 3, ""),
         ("{name: a.mp4, kind: transcode, colour: red}", 3, "colour"),
     ]

@@ -63,6 +63,11 @@ pub enum Package {
     Sheets {
         stills: usize,
     },
+    /// They are made last, from the segments of this audio.
+    Captions {
+        audio: usize,
+        language: Option<String>,
+    },
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -108,6 +113,16 @@ impl Renditions {
             Kind::ContactSheet { grid } => Some(add_stills(Stills::contact_sheet(picture?, *grid))),
             Kind::Thumbnails { every_s, grid } => {
                 Some(add_stills(Stills::thumbnails(picture?, *every_s, *grid)))
+            }
+            Kind::Captions { language } => {
+                source.sounds.first()?;
+                let settings = AudioSettings { bitrate_kbps: AudioSettings::DEFAULT_KBPS };
+                let shared = self.audios.iter().position(|audio| audio.sound == 0);
+                let own = || intern(&mut self.audios, Audio { sound: 0, settings });
+                Some(Package::Captions {
+                    audio: shared.unwrap_or_else(own),
+                    language: language.clone(),
+                })
             }
             Kind::Audio { audio } => {
                 let audios = self.add_audios(source, Some(*audio));

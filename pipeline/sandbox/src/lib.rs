@@ -1,4 +1,4 @@
-//! Confines ffmpeg and ffprobe, because a video may exploit a decoder.
+//! Confines ffmpeg, ffprobe and the recognizer of speech, because a video may exploit them.
 //!
 //! ```text
 //! user          root becomes `nobody`
@@ -14,6 +14,7 @@ mod system_calls;
 
 use std::fs::File;
 use std::io;
+use std::os::fd::AsRawFd;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -24,6 +25,7 @@ use landlock::{
     RulesetCreated, RulesetCreatedAttr, path_beneath_rules,
 };
 use nix::errno::Errno;
+use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::libc::{self, CLOSE_RANGE_CLOEXEC, SYS_close_range};
 use nix::sys::{prctl, signal::Signal};
 use nix::unistd::{fchdir, geteuid};
@@ -42,9 +44,28 @@ const SYSTEM: [&str; 4] = ["/usr", "/lib", "/lib64", "/etc/ld.so.cache"];
 /// # Errors
 /// The program or the folder is missing, or the kernel has no Landlock.
 pub fn command(program: &str, folder: &Path) -> anyhow::Result<Command> {
+    confined(program, folder, None)
+}
+
+/// As [`command`], but the program can also read the folder `shared`. It finds it at the returned
+/// path, whoever may search the folders above.
+///
+/// # Errors
+/// Also if `shared` is missing.
+pub fn command_reading(
+    program: &str,
+    folder: &Path,
+    shared: &Path,
+) -> anyhow::Result<(Command, PathBuf)> {
+    let opened = File::open(shared).with_context(|| format!("opening {}", shared.display()))?;
+    let path = format!("/proc/self/fd/{}", opened.as_raw_fd());
+    Ok((confined(program, folder, Some(opened))?, path.into()))
+}
+
+fn confined(program: &str, folder: &Path, shared: Option<File>) -> anyhow::Result<Command> {
     let path = find_program(program).with_context(|| format!("{program} is not installed"))?;
     let opened = File::open(folder).with_context(|| format!("opening {}", folder.display()))?;
-    let mut files = Some(file_rules(&path, &opened).context(
+    let mut files = Some(file_rules(&path, &opened, shared.as_ref()).context(
         "the sandbox needs Landlock: Linux 5.13 or newer, with `landlock` in the boot option `lsm`",
     )?);
     let filter = system_calls::filter().context("building the filter of system calls")?;
@@ -59,6 +80,9 @@ pub fn command(program: &str, folder: &Path) -> anyhow::Result<Command> {
         fchdir(&opened)?;
         // SAFETY: this only marks descriptors, so that the program inherits no file or socket.
         Errno::result(unsafe { libc::syscall(SYS_close_range, 3, u32::MAX, CLOSE_RANGE_CLOEXEC) })?;
+        if let Some(shared) = &shared {
+            fcntl(shared, FcntlArg::F_SETFD(FdFlag::empty()))?;
+        }
         // After the change of the user, which clears this setting.
         prctl::set_pdeathsig(Signal::SIGKILL)?;
         let files = files.take().ok_or(io::ErrorKind::InvalidInput)?;
@@ -70,7 +94,11 @@ pub fn command(program: &str, folder: &Path) -> anyhow::Result<Command> {
     Ok(command)
 }
 
-fn file_rules(program: &Path, folder: &File) -> Result<RulesetCreated, landlock::RulesetError> {
+fn file_rules(
+    program: &Path,
+    folder: &File,
+    shared: Option<&File>,
+) -> Result<RulesetCreated, landlock::RulesetError> {
     // A program outside /usr has its libraries in PREFIX/lib.
     let libraries = program.ancestors().nth(2).map(|prefix| prefix.join("lib"));
     let readable = SYSTEM.map(PathBuf::from).into_iter().chain([program.into()]).chain(libraries);
@@ -81,6 +109,7 @@ fn file_rules(program: &Path, folder: &File) -> Result<RulesetCreated, landlock:
         | AccessFs::Truncate
         | AccessFs::MakeReg
         | AccessFs::RemoveFile;
+    let shared = shared.map(|shared| PathBeneath::new(shared, AccessFs::from_read(ABI::V1)));
     Ruleset::default()
         .set_compatibility(CompatLevel::HardRequirement)
         .handle_access(AccessFs::from_all(ABI::V1))?
@@ -88,5 +117,6 @@ fn file_rules(program: &Path, folder: &File) -> Result<RulesetCreated, landlock:
         .handle_access(AccessFs::from_all(ABI::V3))?
         .create()?
         .add_rules(path_beneath_rules(readable, AccessFs::from_read(ABI::V1)))?
+        .add_rules(shared.map(Ok::<_, landlock::RulesetError>))?
         .add_rule(PathBeneath::new(folder, writable))
 }

@@ -56,6 +56,24 @@ fn a_hostile_program_can_only_write_its_output() {
 }
 
 #[test]
+fn a_shared_folder_can_be_read_but_not_changed_or_left() {
+    let root = machine();
+    let shared = root.path().join("shared");
+    fs::create_dir(&shared).unwrap();
+    fs::write(shared.join("model"), "weights\n").unwrap();
+    for path in [&shared, &shared.join("model")] {
+        fs::set_permissions(path, Permissions::from_mode(0o777)).unwrap();
+    }
+    let succeeds = |script: &str| {
+        let (mut command, path) =
+            vp_sandbox::command_reading("sh", &root.path().join("task"), &shared).unwrap();
+        command.args(["-c", script]).arg(path).output().unwrap().status.success()
+    };
+    let scripts = ["exec <$0/model", "exec >>$0/model", "exec >$0/new", "exec <$0/../secret"];
+    assert_eq!(scripts.map(succeeds), [true, false, false, false]);
+}
+
+#[test]
 fn every_attempt_succeeds_without_the_sandbox() {
     let root = machine();
     let mut command = Command::new(root.path().join("bin/ffmpeg"));

@@ -3,6 +3,8 @@
 ranges ──all done──> assemble ──> the stages of its outcome ──> an outcome with `finished`
   │                   │    ^
   └──────failed───────┴─> whole
+
+An outcome with `finished` and with stages says that the video is ready. These stages make captions.
 """
 
 from collections import Counter, deque
@@ -44,6 +46,18 @@ class Ending:
     state: State
     reason: str | None = None
     finished: Finished | None = None
+
+    def add_to(self, ready: Finished | None) -> "Ending":
+        """The ending of a job with these outputs, if this is that of its captions."""
+        if not ready or not ready["outputs"] and self.state != "done":
+            return self
+        reason = {
+            "done": self.reason,
+            "cancelled": "The captions were cancelled.",
+        }.get(self.state, f"There are no captions. {self.reason}")
+        outputs = ready["outputs"] + (self.finished["outputs"] if self.finished else [])
+        warnings = " ".join(filter(None, (ready.get("reason"), reason)))
+        return Ending("done", warnings or None, {**ready, "outputs": outputs})
 
     def to_result(self, job: str, generation: int) -> JobResult:
         finished = self.finished or Finished(outputs=[])
@@ -105,8 +119,10 @@ class Job:
         self.failures_in_a_row = 0
         # Of the tasks that have finished under this driver.
         self.spent_s = self.cost_s = 0.0
-        # Of the task `whole`, from 0 to 1.
+        # Of the task `whole` or of the captions, from 0 to 1.
         self.progress: float | None = None
+        # All outputs but the captions, while these are made.
+        self.ready: Finished | None = None
         first = [task for task in self.ranges or [tasks["whole"]] if task["name"] not in done]
         self._begin(Stage.RANGES if self.ranges else Stage.WHOLE, first)
 
@@ -114,6 +130,7 @@ class Job:
         self.stage = stage
         # The unfinished tasks of the stage, in order.
         self.todo = {task["name"]: task for task in tasks}
+        self.stage_size = len(tasks)
         self.tries: Counter[tuple[str, TaskState]] = Counter()
         self.retry_at: dict[str, float] = {}
         # A task gets only one copy.
@@ -142,13 +159,18 @@ class Job:
             self.ending = CANCELLED
         elif outcome["state"] != "done":
             self._retry(name, outcome["state"], outcome.get("reason"), now)
-        elif finished := outcome.get("finished"):
+        elif (finished := outcome.get("finished")) and not outcome["stages"]:
             self.ending = Ending("done", finished.get("reason"), finished)
         else:
             self.idle_since, self.failures_in_a_row = now, 0
             self.spent_s += outcome["spent_s"]
             self.cost_s += self.todo.pop(name)["cost_s"]
             self.later.extend(outcome["stages"])
+            if finished:
+                # The speed of ffmpeg says nothing about that of the recognizer.
+                self.ready, self.progress, self.spent_s, self.cost_s = finished, 0.0, 0.0, 0.0
+            elif self.ready and self.stage is Stage.PARTS and not outcome["stages"]:
+                self.progress = 1 - len(self.todo) / self.stage_size
             self._advance()
 
     def _retry(self, name: str, state: TaskState, reason: str | None, now: float) -> None:
@@ -235,7 +257,7 @@ class Job:
 
     @property
     def playable_s(self) -> float | None:
-        if not self.ranges or not self.tasks["has_preview"]:
+        if self.ready or not self.ranges or not self.tasks["has_preview"]:
             return None
         if self.stage is Stage.RANGES:
             return next(iter(self.todo.values()))["start_s"] or None
@@ -243,6 +265,8 @@ class Job:
 
     def to_claim(self, generation: int, reason: str | None) -> JobResult:
         claim = JobResult(job=self.name, state="processing", generation=generation, reason=reason)
+        if self.ready:
+            return {**claim, **self.ready, "reason": reason, "progress": self.progress or 0.0}
         if self.ranges:
             claim["segments"] = "".join("01"[task["name"] not in self.todo] for task in self.ranges)
         if self.playable_s:

@@ -3,6 +3,7 @@
 JOBS = "jobs/"
 OPEN = "open/"
 NEWEST = "newest/"
+CAPTIONS = "captions/settings.json"
 ENTRANCE = "web/entrance.json"
 
 
@@ -109,6 +110,11 @@ def progress(job: str) -> str:
 # `Segment` of a broadcast. They are numbered from 0, without gaps.
 def segment(job: str, number: str) -> str:
     return f"work/{job}/segments/{number}"
+
+
+# The recognizer or a model for captions: a tar archive with this SHA-256.
+def archive(sha256: str) -> str:
+    return f"captions/{sha256}"
 
 
 # `Stream`, in the cluster's bucket.

@@ -21,7 +21,7 @@ from .job import CANCELLED, SHORTEST_S, Attempt, Ending, Job, Stage
 from .log import log
 from .objects import Store, to_json
 from .progress import Demand
-from .records import JobResult, Outcome, Plan, Request, Task, Tasks
+from .records import Finished, JobResult, Outcome, Plan, Request, Task, Tasks
 from .scheduler import Scheduler, Share
 from .stalls import Stall
 
@@ -276,7 +276,7 @@ class Processor:
             marker.alarm = Stall.UNCLOSED if is_overdue else None
             marker.look_at = now + (OVERDUE_EVERY_S if is_overdue else CHECK_EVERY_S)
         elif keys.cancel(name) in records:
-            self._finish(name, CANCELLED, now)
+            self._finish(name, CANCELLED.add_to(self._read_ready(name)), now)
         elif keys.plan(name) in records:
             self._open(name, now)
         else:
@@ -315,7 +315,18 @@ class Processor:
             claim, _ = self.store.get_json(keys.result(name))
             return Broadcast(plan, tasks, claim and claim.get("live"), now)
         done = self.store.list_names(keys.report(name, ""))
-        return Job(plan, tasks, done, self.store.exists(keys.fallback(name)), now)
+        job = Job(plan, tasks, done, self.store.exists(keys.fallback(name)), now)
+        if tasks["assemble"]["name"] in done:
+            job.ready = self._read_ready(name)
+        return job
+
+    def _read_ready(self, name: str) -> Finished | None:
+        """The outputs that the last driver has published before the captions."""
+        claim, _ = self.store.get_json(keys.result(name))
+        if not isinstance(claim, dict) or not claim.get("outputs"):
+            return None
+        outputs, video, audio = claim["outputs"], claim.get("video"), claim.get("audio")
+        return Finished(outputs=outputs, video=video, audio=audio)
 
     # Running jobs.
 
@@ -350,7 +361,7 @@ class Processor:
             # Running tasks end soon by themselves. What they wrote after the end would stay on S3.
             if not job.running or not self.has_workers:
                 self._cancel(job, *job.running)
-                self._finish(job.name, job.ending, now)
+                self._finish(job.name, job.ending.add_to(job.ready), now)
             return
         if job.fallback:
             self.store.put_if_absent(keys.fallback(job.name), to_json(asdict(job.fallback)))
@@ -361,7 +372,8 @@ class Processor:
         begins_to_play = job.playable_s and not (marker.claim and marker.claim.get("playable_s"))
         shown = marker.claim and marker.claim.get("live")
         has_grown = isinstance(job, Broadcast) and job.has_grown(shown or None)
-        if begins_to_play or has_grown or now - marker.reported_at >= REPORT_EVERY_S:
+        is_ready = job.ready and not (marker.claim and "outputs" in marker.claim)
+        if begins_to_play or has_grown or is_ready or now - marker.reported_at >= REPORT_EVERY_S:
             self._report(job, now)
             marker.reported_at = now
 

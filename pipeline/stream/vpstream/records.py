@@ -22,7 +22,7 @@ class Closed(TypedDict):
     outputs: NotRequired[list[Output]]
     # All segments of `preview.m3u8` that begin before this time exist.
     playable_s: NotRequired[float | None]
-    # From 0 to 1; only for a video that is converted as a whole.
+    # From 0 to 1; only for a video that is converted as a whole, and for captions.
     progress: NotRequired[float | None]
     # A sentence for the user: why the job failed, was cancelled or makes no progress. For a job
     # that is done, it is a warning.
@@ -75,7 +75,7 @@ class JobResult(TypedDict):
     outputs: NotRequired[list[Output]]
     # All segments of `preview.m3u8` that begin before this time exist.
     playable_s: NotRequired[float | None]
-    # From 0 to 1; only for a video that is converted as a whole.
+    # From 0 to 1; only for a video that is converted as a whole, and for captions.
     progress: NotRequired[float | None]
     # A sentence for the user: why the job failed, was cancelled or makes no progress. For a job
     # that is done, it is a warning.
@@ -117,7 +117,8 @@ class Notice(TypedDict):
 
 # The line with which `vp-convert` answers a request.
 class Outcome(TypedDict):
-    # Set by the last task of the job.
+    # Set by the last task of the job. With `stages`, these outputs are ready, and the stages
+    # can only add captions.
     finished: NotRequired[Finished | None]
     # Why it is not done. For `failed` and `crashed` it is a sentence for the user.
     reason: NotRequired[str | None]
@@ -135,6 +136,8 @@ class Output(TypedDict):
     content_type: str
     # Key in the results bucket.
     key: str
+    # Of captions, such as `en`.
+    language: NotRequired[str | None]
     name: str
     # Set if several tasks have written it: the size of each part but the last.
     part_bytes: NotRequired[int | None]
@@ -211,7 +214,8 @@ class Source(TypedDict):
     key: str
 
 
-# A job is `processing` from when a driver has claimed it. Only one that is `done` has outputs.
+# A job is `processing` from when a driver has claimed it. It has outputs when it is `done`, and
+# while only its captions are missing.
 State = Literal[
     "processing", "done", "failed", "cancelled"
 ]

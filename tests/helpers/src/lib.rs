@@ -87,6 +87,24 @@ pub fn programs() -> PathBuf {
     env::var_os("VP_BIN").map_or(built, PathBuf::from)
 }
 
+/// The smallest model for captions.
+pub const MODEL: &str = "openai/whisper-tiny";
+
+/// The archives of the recognizer and of [`MODEL`]. The first call on a machine needs the network.
+///
+/// # Panics
+/// They cannot be made.
+pub fn prepare_captions() -> [PathBuf; 2] {
+    let mut python = Command::new("python3");
+    python.arg(repository().join("pipeline/captions/prepare.py")).arg(MODEL);
+    let output = python.output().expect("Python is installed");
+    let text = String::from_utf8_lossy(&output.stdout);
+    let Some((recognizer, model)) = text.trim_end().split_once('\n') else {
+        panic!("prepare.py: {}", String::from_utf8_lossy(&output.stderr));
+    };
+    [recognizer.into(), model.into()]
+}
+
 /// Waits until `condition` returns a value.
 ///
 /// # Panics

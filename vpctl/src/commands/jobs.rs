@@ -33,7 +33,9 @@ pub async fn jobs(pipeline: &Pipeline, screen: &Screen, command: JobsCommand) ->
         }
         JobsCommand::Fetch { job, output } => {
             let (job, state) = results::named(pipeline, &job).await?;
-            if state.state != "done" {
+            if state.lacks_only_captions() {
+                screen.note("the captions are not done yet; the same command fetches them later");
+            } else if state.state != "done" {
                 return Err(not_done(&state));
             }
             if let Some((what, next)) = deleted(&state) {
@@ -138,7 +140,8 @@ fn show_text(job: &Job, screen: &Screen) -> String {
     row("recipe", job.recipe.clone());
     row("submitted", job.submitted_unix_ms.map(|at| format!("{} UTC", moment(at))));
     row("segments", job.segments());
-    row("progress", job.progress.map(|progress| format!("{:.0} %", progress * 100.0)));
+    let label = if job.lacks_only_captions() { "captions" } else { "progress" };
+    row(label, job.progress.map(|progress| format!("{:.0} %", progress * 100.0)));
     row("closed", job.closed_unix_ms.map(|at| format!("{} UTC", moment(at))));
     let period = job.submitted_unix_ms.zip(job.closed_unix_ms);
     row("took", period.map(|(from, to)| span(to.saturating_sub(from))));
@@ -300,6 +303,7 @@ it is not a video
             sha256: String::new(),
             part_bytes: None,
             content_type: String::new(),
+            language: None,
         };
         let mut done = job("done");
         done.outputs = vec![output("360p.mp4"), output("contact-sheet.jpg")];

@@ -1,5 +1,6 @@
 //! The commands, one module each, and their dispatch.
 
+mod captions;
 mod cloud;
 mod coordinators;
 pub mod dev;
@@ -90,6 +91,7 @@ async fn dispatch(arguments: Arguments, context: &Context, screen: &Screen) -> E
         }
         Command::Jobs { command } => jobs::jobs(&context.pipeline().await?, screen, command).await,
         Command::Streams(arguments) => streams::streams(context, screen, arguments).await,
+        Command::Captions(arguments) => captions::captions(context, screen, arguments).await,
         Command::PageSettings { file } => {
             page_settings::page_settings(context, screen, file.as_deref()).await
         }

@@ -27,7 +27,7 @@ pub struct Job {
     pub segments_done: u64,
     /// null unless it is processing, and for a video that is converted as a whole.
     pub segments_total: Option<u64>,
-    /// Progress of a video that is converted as a whole, from 0 to 1.
+    /// Progress of a video that is converted as a whole, or of its captions, from 0 to 1.
     pub progress: Option<f64>,
     pub cancel_requested: bool,
     pub reason: Option<String>,
@@ -41,6 +41,11 @@ impl Job {
     /// Whether the job has reached its final state.
     pub fn is_over(&self) -> bool {
         matches!(self.state.as_str(), "done" | "failed" | "cancelled")
+    }
+
+    /// Whether only its captions are missing.
+    pub fn lacks_only_captions(&self) -> bool {
+        self.state == "processing" && !self.outputs.is_empty()
     }
 
     /// Fails unless the job is over. `next` is the next step for the user.
@@ -192,11 +197,11 @@ pub async fn download(
     job: &JobId,
     folder: &Path,
 ) -> Result<Vec<String>, Failure> {
-    let manifest: Manifest = fetch(pipeline, keys::manifest(job)).await?.ok_or_else(|| {
-        let next = format!("`vpctl jobs show {job}` shows how far it is");
-        Failure::not_now(format!("job {job} has no manifest yet"), next)
-    })?;
-    for output in &manifest.outputs {
+    let outputs = match fetch::<Manifest>(pipeline, keys::manifest(job)).await? {
+        Some(manifest) => manifest.outputs,
+        None => read(pipeline, job).await?.outputs,
+    };
+    for output in &outputs {
         let path = folder.join(safe_name(&output.name)?);
         if path.exists() && hash_like(output, &path).await? != output.sha256 {
             let next = format!("use another folder: `vpctl jobs fetch {job} --output DIR`");
@@ -205,7 +210,7 @@ pub async fn download(
     }
     tokio::fs::create_dir_all(folder).await.map_err(Failure::file(folder))?;
     let mut written = Vec::new();
-    for output in &manifest.outputs {
+    for output in &outputs {
         let path = folder.join(safe_name(&output.name)?);
         // The file gets its name after the verification, so an existing file is complete.
         let partial = folder.join(format!(".{}.partial", output.name));

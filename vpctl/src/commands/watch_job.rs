@@ -58,6 +58,9 @@ fn state(view: &Job) -> String {
         ("queued" | "processing", Some(reason), _) => {
             format!("waiting ({})", reason.trim_end_matches('.'))
         }
+        (_, None, Some(progress)) if view.lacks_only_captions() => {
+            format!("the video is ready; captions, {:.0} %", progress * 100.0)
+        }
         ("processing", None, Some(progress)) => format!("processing, {:.0} %", progress * 100.0),
         (state, ..) => state.to_owned(),
     }

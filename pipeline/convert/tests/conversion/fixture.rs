@@ -76,7 +76,10 @@ impl Cluster {
             store.create_bucket(bucket).await.unwrap();
         }
         Self {
-            converter: Converter::new(store, "results".into()),
+            converter: Converter {
+                cache: folder.path().join("cache"),
+                ..Converter::new(store, "results".into())
+            },
             settings: Settings::default(),
             folder,
             _server: server,
@@ -154,9 +157,24 @@ impl Cluster {
             try_join_all(tasks.iter().map(|task| self.run(job, task))).await?;
         }
         let mut outcome = self.run(job, &job.tasks.assemble).await?;
-        for task in std::mem::take(&mut outcome.stages).concat() {
-            outcome = self.run(job, &task).await?;
+        while outcome.finished.is_none() {
+            outcome = self.run_stages(job, outcome).await?;
         }
+        self.fetch(outcome).await
+    }
+
+    /// Runs the stages of an outcome, and returns that of their last task.
+    pub async fn run_stages(&self, job: &Job, mut outcome: Outcome) -> Result<Outcome, Refusal> {
+        for stage in std::mem::take(&mut outcome.stages) {
+            for tasks in stage.chunks(2) {
+                outcome =
+                    try_join_all(tasks.iter().map(|task| self.run(job, task))).await?.remove(0);
+            }
+        }
+        Ok(outcome)
+    }
+
+    pub async fn fetch(&self, outcome: Outcome) -> Result<Made, Refusal> {
         let made =
             Made { finished: outcome.finished.unwrap(), folder: tempfile::tempdir().unwrap() };
         for output in &made.finished.outputs {

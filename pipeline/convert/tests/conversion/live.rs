@@ -57,7 +57,7 @@ async fn record(cluster: &Cluster, protocol: &str, files: &[&str]) -> Vec<Vec<u8
 /// Does the work of the entrance and of Kafka.
 async fn take_in(cluster: &Cluster, recordings: &[Vec<u8>]) -> (Job, Vec<Segment>) {
     let (converter, store) = (&cluster.converter, &cluster.converter.store);
-    let submitted = Submitted::now("uploads", "ada/0/talk", "0", 0, "live");
+    let submitted = Submitted::now("uploads", "ada/0/talk", "0", 0, vp_jobs::live::RECIPE);
     let plan = Box::pin(converter.begin_broadcast(submitted, &recordings[0])).await.unwrap();
     let mut timeline = converter.read_timeline(&plan).await.unwrap().unwrap();
     let mut all: Vec<_> = recordings.iter().map(|one| timeline.append(one).unwrap()).collect();

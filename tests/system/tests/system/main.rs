@@ -55,6 +55,7 @@ fn seconds(count: u64) -> Duration {
 fn a_cluster_processes_videos_while_instances_fail() {
     // Before the network is cut off, because it may download components.
     vp_testkit::build();
+    vp_testkit::prepare_captions();
     // Only root can count the packets that would leave the machine.
     if nix::unistd::geteuid().is_root() {
         let ((), packets) = count_packets(scenarios).unwrap();
@@ -94,6 +95,7 @@ fn scenarios() {
     scenarios.run("every shipped recipe shows the video", |region| {
         recipes::all(region, &mut of_recipes)
     });
+    scenarios.run("captions are turned on, made and turned off", pipeline::captions);
     scenarios.run("workers are resized, leave, and start for a job without records", |region| {
         scaling::life_of_workers(region, &undisturbed)
     });
