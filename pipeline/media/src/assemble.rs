@@ -7,8 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::hls::{self, Presentation, Variant};
 use crate::mp4::write::{self, Content, Track};
-use crate::mp4::{Sample, avc_configuration};
-use crate::renditions::{Package, Renditions};
+use crate::mp4::{Sample, codec_name, video_configuration};
+use crate::recipe::Codec;
+use crate::renditions::{Package, Renditions, Video};
 use crate::report::{Rendition, Report, Segment};
 use crate::source::{Label, Source};
 use crate::stills::{Purpose, Stills};
@@ -206,7 +207,8 @@ impl<'a> Assembler<'a> {
         };
         let Some(first) = all().next() else { return Ok(None) };
         // Other boxes of a video's description can depend on the first frame of a range.
-        let format = |description: &'a [u8]| avc_configuration(description).unwrap_or(description);
+        let format =
+            |description: &'a [u8]| video_configuration(description).unwrap_or(description);
         if all().any(|one| format(&one.description) != format(&first.description)) {
             return bad("The format changes from one range to the next.");
         }
@@ -300,15 +302,13 @@ impl<'a> Assembler<'a> {
         };
         for &video in videos {
             let Some(joined) = self.join_video(video)? else { continue };
-            let profile =
-                avc_configuration(&joined.track.description).and_then(|avcc| avcc.get(1..4));
-            let codec = profile
-                .into_iter()
-                .flatten()
-                .fold("avc1.".to_owned(), |text, byte| format!("{text}{byte:02x}"));
-            let size = self.renditions.videos[video].size;
+            let Some(codec) = codec_name(&joined.track.description) else {
+                return bad("The encoder has not described its video.");
+            };
+            let Video { size, ref settings, .. } = self.renditions.videos[video];
+            let infix = if settings.codec == Codec::Av1 { "-av1" } else { "" };
             all.variants.push(Variant {
-                stream: self.add_stream(format!("{stem}-{}p", size.lines()), &joined),
+                stream: self.add_stream(format!("{stem}{infix}-{}p", size.lines()), &joined),
                 size,
                 codec,
             });

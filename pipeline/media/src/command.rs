@@ -10,12 +10,12 @@ use crate::filters::{self, Chain, Target};
 use crate::limits::Limits;
 use crate::live::{LiveRange, SOUND_RATE};
 use crate::plan::{SoundRange, VideoRange};
-use crate::recipe::Effect;
+use crate::recipe::{Codec, Effect};
 use crate::renditions::{Audio, Renditions, Video};
 use crate::segments::{AAC_FRAME, OVERLAP, sound_boundary};
-use crate::source::{Picture, Size, Sound, Source, Stream, Subtitles};
+use crate::source::{Picture, Size, Sound, Source, Stream, Subtitles, Timing};
 use crate::stills::{Purpose, Stills};
-use crate::time::{SEGMENT_OFFSET_S, Timestamp};
+use crate::time::{SEGMENT_OFFSET_S, Timestamp, float};
 
 /// The containers that ffmpeg may read: all except playlists, which could make it open other files.
 const CONTAINERS: &str = "\
@@ -244,7 +244,7 @@ impl Commands<'_> {
             for (number, video) in videos {
                 let chain = filters::shown(picture, video.size, Target::Video(Effect::None));
                 graph += &format!(";[in{number}]{}[out{number}]", chain.join(","));
-                let (options, file) = (h264(picture, video, true), mp4(&video_file(number)));
+                let (options, file) = (encoder(picture, video, true), mp4(&video_file(number)));
                 outputs += &format!(" -map [out{number}] {options} {file}");
             }
         }
@@ -289,7 +289,7 @@ impl Commands<'_> {
             chain.extend(excerpt.map(filters::trim));
             chain.extend(filters::shown(picture, video.size, Target::Video(video.settings.effect)));
             let options =
-                [h264(picture, video, range.is_some()), mp4(&video_file(number))].join(" ");
+                [encoder(picture, video, range.is_some()), mp4(&video_file(number))].join(" ");
             branches.push(Branch { chain, options, is_sparse: video.excerpt.is_some() });
         }
         for (number, stills) in self.renditions.stills.iter().enumerate() {
@@ -347,12 +347,39 @@ fn graphs(picture: &Picture, stream: &str, mut counted: Chain, branches: Vec<Bra
     [&dense[..]].into_iter().chain(sparse.chunks(1)).map(graph).collect()
 }
 
-fn h264(picture: &Picture, video: &Video, is_range: bool) -> String {
+fn encoder(picture: &Picture, video: &Video, is_range: bool) -> String {
     let (timing, settings) = (&picture.timing, &video.settings);
+    // With a limit of the bit rate, the bytes of several threads depend on their speed.
+    let threads = if is_range || video.max_kbps.is_some() { 1 } else { settings.threads };
+    let options = match settings.codec {
+        Codec::H264 => h264(timing, video, is_range, threads),
+        Codec::Av1 => av1(timing, video, is_range, threads),
+    };
+    let clock = timing.timescale();
+    format!(
+        "{options} -preset {} -crf {} -fps_mode vfr -enc_time_base 1:{clock} \
+         -video_track_timescale {clock}",
+        settings.preset, settings.crf
+    )
+}
+
+fn av1(timing: &Timing, video: &Video, is_range: bool, threads: u32) -> String {
+    let rate = timing.encoder_rate().max(1.into());
+    let mut parameters =
+        format!("lp={threads}:fps-num={}:fps-denom={}", rate.numer(), rate.denom());
+    // Counted in frames, because ffmpeg 5 cannot force a key frame of this encoder.
+    let distance =
+        if is_range { -1.0 } else { (KEY_FRAME_S * float(timing.encoder_rate())).ceil() };
+    parameters += &format!(":keyint={distance}");
+    parameters.extend(video.max_kbps.map(|kbps| format!(":mbr={kbps}")));
+    format!("-c:v libsvtav1 -svtav1-params {parameters}")
+}
+
+fn h264(timing: &Timing, video: &Video, is_range: bool, threads: u32) -> String {
     let rate = timing.encoder_rate();
     // With `stitchable`, all ranges have the same parameter sets.
     let mut parameters = format!("stitchable=1:fps={}/{}", rate.numer(), rate.denom());
-    let mut options = format!("-c:v libx264 -preset {} -crf {}", settings.preset, settings.crf);
+    let mut options = format!("-c:v libx264 -threads:v {threads}");
     if timing.is_constant {
         parameters += ":force-cfr=1";
     }
@@ -369,13 +396,7 @@ fn h264(picture: &Picture, video: &Video, is_range: bool) -> String {
     if !timing.allows_b_frames() {
         options += " -bf 0";
     }
-    // With a limit of the bit rate, the bytes of several threads depend on their speed.
-    let threads = if is_range || video.max_kbps.is_some() { 1 } else { settings.threads };
-    let clock = timing.timescale();
-    format!(
-        "{options} -threads:v {threads} -x264-params {parameters} -fps_mode vfr \
-         -enc_time_base 1:{clock} -video_track_timescale {clock}"
-    )
+    format!("{options} -x264-params {parameters}")
 }
 
 fn aac(stream: &str, chain: &Chain, audio: &Audio, number: usize) -> String {

@@ -6,7 +6,8 @@ use m3u8_rs::{
 };
 
 use crate::plan::{Division, Work};
-use crate::renditions::Renditions;
+use crate::recipe::Codec;
+use crate::renditions::{Renditions, Video};
 use crate::report::Rendition;
 use crate::segments::{sound_boundary, sound_segments};
 use crate::source::{Label, Size, Source};
@@ -17,6 +18,8 @@ const VERSION: Option<usize> = Some(7);
 const AAC_LC: &str = "mp4a.40.2";
 /// Before any segment exists: High profile, level 4. Players take the real one from the segments.
 const ASSUMED_H264: &str = "avc1.640028";
+/// The same: Main profile, level 4.
+const ASSUMED_AV1: &str = "av01.0.08M.08";
 const ASSUMED_BITS_PER_S: u64 = 5_000_000;
 /// The master playlist of the preview.
 pub const PREVIEW: &str = "preview.m3u8";
@@ -313,12 +316,9 @@ pub fn preview(
         (name(Rendition::Audio(*audio)), &source.sounds[renditions.audios[*audio].sound].label)
     };
     let audios = group(&AlternativeMediaType::Audio, &Vec::from_iter(audios.iter().map(label)));
-    let variant = variant(
-        name(Rendition::Video(video)),
-        renditions.videos[video].size,
-        ASSUMED_H264,
-        &audios,
-    );
+    let Video { size, settings, .. } = &renditions.videos[video];
+    let codec = if settings.codec == Codec::Av1 { ASSUMED_AV1 } else { ASSUMED_H264 };
+    let variant = variant(name(Rendition::Video(video)), *size, codec, &audios);
     let master = (PREVIEW.to_owned(), master_playlist(vec![variant], audios));
     lists.into_iter().map(playlist).chain([master]).collect()
 }

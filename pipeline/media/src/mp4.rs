@@ -83,10 +83,27 @@ fn sample_entry(description: &[u8]) -> Option<([u8; 4], &[u8])> {
     children(description.strip_prefix(&[0, 0, 0, 0, 0, 0, 0, 1])?).next()
 }
 
-/// The decoder configuration of H.264 in a sample description (ISO 14496-15, 5.3.3.1).
-pub(crate) fn avc_configuration(description: &[u8]) -> Option<&[u8]> {
+fn is_av1(description: &[u8]) -> bool {
+    sample_entry(description).is_some_and(|(kind, _)| &kind == b"av01")
+}
+
+/// The decoder configuration in a sample description of H.264 (ISO 14496-15, 5.3.3.1) or of AV1
+/// (AV1 Codec ISO Media File Format Binding, 2.3).
+pub(crate) fn video_configuration(description: &[u8]) -> Option<&[u8]> {
     const VISUAL_FIELDS_BYTES: usize = 78;
-    find(sample_entry(description)?.1.get(VISUAL_FIELDS_BYTES..)?, &[b"avcC"])
+    let kind = if is_av1(description) { b"av1C" } else { b"avcC" };
+    find(sample_entry(description)?.1.get(VISUAL_FIELDS_BYTES..)?, &[kind])
+}
+
+/// The codec of such a description as RFC 6381 names it. Our AV1 has 8 bits.
+pub(crate) fn codec_name(description: &[u8]) -> Option<String> {
+    let [_, a, b, c] = *video_configuration(description)?.first_chunk()?;
+    Some(if is_av1(description) {
+        let (profile, level, tier) = (a >> 5, a & 31, if b >> 7 == 0 { 'M' } else { 'H' });
+        format!("av01.{profile}.{level:02}{tier}.08")
+    } else {
+        format!("avc1.{a:02x}{b:02x}{c:02x}")
+    })
 }
 
 /// The size of the pictures in a sample description of video (ISO 14496-12, 12.1.3.2).

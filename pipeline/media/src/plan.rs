@@ -10,7 +10,7 @@ use crate::captions::Step;
 use crate::index::{END, Entries, Index};
 use crate::limits::Limits;
 use crate::live::LiveRange;
-use crate::recipe::Recipe;
+use crate::recipe::{Codec, Recipe};
 use crate::renditions::Renditions;
 use crate::segments::{SOUND_SEGMENT_S, sound_segments};
 use crate::source::{Picture, Sound, Source, Stream};
@@ -38,6 +38,8 @@ const MAX_HEADERS_BYTES: usize = 1 << 30;
 /// What one core does in a second, with the recipe `web` (`docs/benchmarks.md`).
 const DECODED_PIXELS_PER_S: f64 = 200e6;
 const ENCODED_PIXELS_PER_S: f64 = 50e6;
+/// With the recipe `av1`.
+const AV1_PIXELS_PER_S: f64 = 12e6;
 const SOUND_SECONDS_PER_S: f64 = 35.0;
 /// For starting ffmpeg, and for the requests to S3.
 pub const TASK_OVERHEAD_S: f64 = 0.3;
@@ -179,9 +181,11 @@ pub struct Division {
 pub fn cost_s(source: &Source, renditions: &Renditions) -> (f64, f64) {
     let has_pictures = !renditions.videos.is_empty() || !renditions.stills.is_empty();
     let pictures = source.picture.as_ref().filter(|_| has_pictures).map_or(0.0, |picture| {
-        let encoded: u64 = renditions.videos.iter().map(|video| video.size.pixels()).sum();
-        let frame_s = picture.size.pixels() as f64 / DECODED_PIXELS_PER_S
-            + encoded as f64 / ENCODED_PIXELS_PER_S;
+        let encoding_s = renditions.videos.iter().map(|video| match video.settings.codec {
+            Codec::H264 => video.size.pixels() as f64 / ENCODED_PIXELS_PER_S,
+            Codec::Av1 => video.size.pixels() as f64 / AV1_PIXELS_PER_S,
+        });
+        let frame_s = picture.size.pixels() as f64 / DECODED_PIXELS_PER_S + encoding_s.sum::<f64>();
         picture.timing.frames as f64 * frame_s
     });
     (pictures, renditions.audios.len() as f64 * source.length_s / SOUND_SECONDS_PER_S)

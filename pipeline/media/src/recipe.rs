@@ -1,11 +1,13 @@
 //! Recipes: which outputs a job makes from its video. They are YAML files in `pipeline/recipes/`.
 //! Ingest validates them and writes them to the plan with all defaults. Later steps read the plan.
 
-use std::fmt::Debug;
+use std::fmt::{self, Debug};
 use std::ops::RangeInclusive;
 use std::path::Path;
 
-use serde::{Deserialize, Serialize};
+use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
+use serde::de::{MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_saphyr::Spanned;
 
 use crate::captions::is_language;
@@ -64,7 +66,8 @@ pub enum Kind {
     },
     Hls {
         heights: Vec<u32>,
-        video: VideoSettings,
+        /// One for each codec. H.264 is the first.
+        videos: Vec<VideoSettings>,
         audio: Option<AudioSettings>,
     },
     Audio {
@@ -126,13 +129,22 @@ pub enum Effect {
     Edges,
 }
 
-/// For H.264.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Codec {
+    /// By x264.
+    H264,
+    /// By SVT-AV1.
+    Av1,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VideoSettings {
+    pub codec: Codec,
     pub effect: Effect,
-    /// x264's preset.
+    /// As the encoder names it.
     pub preset: String,
-    /// Constant rate factor, 0 to 51.
+    /// Constant rate factor, on the scale of the encoder.
     pub crf: u32,
     /// For a video that is converted as a whole. The bytes depend on it.
     pub threads: u32,
@@ -167,7 +179,7 @@ struct RawOutput {
     seconds: Option<Spanned<u32>>,
     start_percent: Option<Spanned<u32>>,
     mute: Option<Spanned<bool>>,
-    video: Option<Spanned<RawVideo>>,
+    video: Option<Spanned<RawVideos>>,
     audio: Option<Spanned<RawAudio>>,
     columns: Option<Spanned<u32>>,
     rows: Option<Spanned<u32>>,
@@ -185,6 +197,31 @@ struct RawVideo {
     threads: Option<Spanned<u32>>,
 }
 
+/// One, or a list. An untagged enum would lose the line numbers.
+struct RawVideos(Vec<RawVideo>);
+
+impl<'de> Deserialize<'de> for RawVideos {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(Self(Vec::new()))
+    }
+}
+
+impl<'de> Visitor<'de> for RawVideos {
+    type Value = Self;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("the settings of a video, or a list of them")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Self, A::Error> {
+        Ok(Self(vec![RawVideo::deserialize(MapAccessDeserializer::new(map))?]))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<Self, A::Error> {
+        Vec::deserialize(SeqAccessDeserializer::new(list)).map(Self)
+    }
+}
+
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RawAudio {
@@ -192,7 +229,8 @@ struct RawAudio {
     bitrate_kbps: Option<Spanned<u32>>,
 }
 
-const PRESETS: &[&str] =
+const AV1_PRESETS: &[&str] = &["4", "5", "6", "7", "8", "9", "10", "11", "12"];
+const H264_PRESETS: &[&str] =
     &["ultrafast", "superfast", "veryfast", "faster", "fast", "medium", "slow"];
 const EFFECTS: &[&str] = &["none", "grayscale", "edges"];
 
@@ -251,7 +289,53 @@ pub fn is_recipe_name(name: &str) -> bool {
         && name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-')
 }
 
+fn optional(
+    field: &str,
+    value: &Option<Spanned<u32>>,
+    allowed: RangeInclusive<u32>,
+) -> Result<Option<u32>, Problem> {
+    value.as_ref().map(|value| number(field, value, allowed)).transpose()
+}
+
+impl RawVideo {
+    /// The defaults of both codecs give about the same SSIM (`docs/benchmarks.md`).
+    fn resolve(&self, effect: Effect) -> Result<VideoSettings, Problem> {
+        let codec = choice("video.codec", self.codec.as_ref(), "h264", &["h264", "av1"])?;
+        let (codec, preset, presets, crf, crfs) = match codec.as_str() {
+            "av1" => (Codec::Av1, "8", AV1_PRESETS, 35, 1..=63),
+            _ => (Codec::H264, "veryfast", H264_PRESETS, 23, 0..=51),
+        };
+        Ok(VideoSettings {
+            codec,
+            effect,
+            preset: choice("video.preset", self.preset.as_ref(), preset, presets)?,
+            crf: optional("video.crf", &self.crf, crfs)?.unwrap_or(crf),
+            threads: optional("video.threads", &self.threads, 1..=16)?.unwrap_or(2),
+        })
+    }
+}
+
 impl RawOutput {
+    /// At least one, ordered by codec.
+    fn videos(&self) -> Result<Vec<VideoSettings>, Problem> {
+        let effect = match choice("effect", self.effect.as_ref(), "none", EFFECTS)?.as_str() {
+            "grayscale" => Effect::Grayscale,
+            "edges" => Effect::Edges,
+            _ => Effect::None,
+        };
+        let Some(given) = &self.video else {
+            return Ok(vec![RawVideo::default().resolve(effect)?]);
+        };
+        let all = given.value.0.iter().map(|video| video.resolve(effect));
+        let mut all = all.collect::<Result<Vec<_>, _>>()?;
+        all.sort_by_key(|video| video.codec);
+        match &all[..] {
+            [_] => Ok(all),
+            [one, other] if self.kind.value == "hls" && one.codec != other.codec => Ok(all),
+            _ => Err((at(given), "video can be a list only for hls, with each codec once".into())),
+        }
+    }
+
     /// The settings in the file, with their line numbers.
     fn given(&self) -> Vec<(&'static str, u64)> {
         let lines = [
@@ -294,9 +378,6 @@ impl RawOutput {
             let allowed = settings.join(", ");
             return Err((*line, format!("{field} does not belong to {kind}; allowed: {allowed}")));
         }
-        let optional = |field: &str, value: &Option<Spanned<u32>>, allowed| {
-            value.as_ref().map(|value| number(field, value, allowed)).transpose()
-        };
         let heights: Vec<u32> = match &self.heights {
             Some(given) if (1..=8).contains(&given.value.len()) => given
                 .value
@@ -320,20 +401,9 @@ impl RawOutput {
         if let (Some(audio), true) = (&self.audio, muted) {
             return Err((at(audio), "audio is not allowed with mute or seconds".to_owned()));
         }
-        let video = self.video.map(|video| video.value).unwrap_or_default();
+        let mut videos = self.videos()?;
         let audio = self.audio.map(|audio| audio.value).unwrap_or_default();
-        choice("video.codec", video.codec.as_ref(), "h264", &["h264"])?;
         choice("audio.codec", audio.codec.as_ref(), "aac", &["aac"])?;
-        let video = VideoSettings {
-            effect: match choice("effect", self.effect.as_ref(), "none", EFFECTS)?.as_str() {
-                "grayscale" => Effect::Grayscale,
-                "edges" => Effect::Edges,
-                _ => Effect::None,
-            },
-            preset: choice("video.preset", video.preset.as_ref(), "veryfast", PRESETS)?,
-            crf: optional("video.crf", &video.crf, 0..=51)?.unwrap_or(23),
-            threads: optional("video.threads", &video.threads, 1..=16)?.unwrap_or(2),
-        };
         let bitrate_kbps = optional("audio.bitrate_kbps", &audio.bitrate_kbps, 32..=512)?;
         let sound =
             AudioSettings { bitrate_kbps: bitrate_kbps.unwrap_or(AudioSettings::DEFAULT_KBPS) };
@@ -354,8 +424,8 @@ impl RawOutput {
             return Err(refused("language", language, "a code such as en or de"));
         }
         let kind = match kind.as_str() {
-            "transcode" => Kind::Transcode { height, excerpt, video, audio },
-            "hls" => Kind::Hls { heights, video, audio },
+            "transcode" => Kind::Transcode { height, excerpt, video: videos.remove(0), audio },
+            "hls" => Kind::Hls { heights, videos, audio },
             "audio" => Kind::Audio { audio: sound },
             "poster" => Kind::Poster { height },
             "contact_sheet" => Kind::ContactSheet { grid: grid(4)? },

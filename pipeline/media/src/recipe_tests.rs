@@ -14,11 +14,13 @@ fn every_recipe_that_ships_is_valid() {
         [
             "360p",
             "audio",
+            "av1",
             "captions",
             "contact-sheet",
             "edges",
             "grayscale",
             "hls",
+            "hls-av1",
             "preview",
             "thumbnails",
             "web"
@@ -89,6 +91,10 @@ fn a_wrong_recipe_is_refused_with_file_line_and_what_is_allowed() {
             "height does not belong to contact_sheet; allowed: columns, rows, tile_width",
         ),
         ("{name: a.mp4, kind: transcode}\n  - {name: a.jpg, kind: poster}", 4, "names must differ"),
+        ("{name: a.mp4, kind: transcode, video: {codec: av1, preset: fast}}", 3, "allowed: 4, 5"),
+        ("{name: a.mp4, kind: transcode, video: [{}, {codec: av1}]}", 3, "a list only for hls"),
+        ("{name: a.m3u8, kind: hls, video: [{}, {crf: 20}]}", 3, "with each codec once"),
+        ("{name: a.m3u8, kind: hls, video: [{},\n     {codec: av1, crf: 64}]}", 4, "1 to 63"),
         ("{name: a.vtt, kind: captions, language: German}", 3, "a code such as en or de"),
         ("{name: a.vtt, kind: captions}\n  - {name: b.vtt, kind: captions}", 4, "only one output"),
         ("{name: a.mp4, kind: transcode, height: tall}", 3, ""),
@@ -117,8 +123,8 @@ fn settings_that_are_not_given_are_resolved() {
     let recipe =
         Recipe::parse("x", "x.yaml", "summary: s\noutputs: [{name: a.mp4, kind: transcode}]\n")
             .unwrap();
-    let video =
-        VideoSettings { effect: Effect::None, preset: "veryfast".into(), crf: 23, threads: 2 };
+    let (codec, effect) = (Codec::H264, Effect::None);
+    let video = VideoSettings { codec, effect, preset: "veryfast".into(), crf: 23, threads: 2 };
     let audio = Some(AudioSettings { bitrate_kbps: 128 });
     assert_eq!(
         recipe.outputs[0].kind,

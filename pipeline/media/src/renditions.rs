@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use num_rational::Rational64;
 
-use crate::recipe::{AudioSettings, Excerpt, Kind, Recipe, VideoSettings};
-use crate::source::{Picture, Size, Source};
+use crate::recipe::{AudioSettings, Codec, Excerpt, Kind, Recipe, VideoSettings};
+use crate::source::{Picture, Size, Source, Timing, even};
 use crate::stills::Stills;
 use crate::time::float;
 use crate::{BadVideo, bad};
@@ -17,6 +17,10 @@ const KBPS_OF_1080P: f64 = 8000.0;
 const GROWTH_WITH_PIXELS: f64 = 0.8;
 /// For more than 30 frames per second.
 const HIGH_RATE_FACTOR: f64 = 1.5;
+/// Of the bits that H.264 needs.
+const AV1_SHARE: f64 = 0.7;
+/// SVT-AV1 refuses a picture with a shorter side.
+const AV1_MIN_LINES: f64 = 64.0;
 /// So many times the pixels are worth a second conversion.
 const CLEARLY_LARGER: f64 = 1.2;
 
@@ -33,6 +37,12 @@ pub struct Video {
 }
 
 impl Video {
+    /// Whether its samples can be decoded in another order than they are shown. AV1 hides that
+    /// inside its samples.
+    pub fn has_b_frames(&self, timing: &Timing) -> bool {
+        self.settings.codec == Codec::H264 && timing.allows_b_frames()
+    }
+
     /// Whether it shows some of this part of the timeline.
     pub fn overlaps(&self, span: &Range<f64>) -> bool {
         self.excerpt.as_ref().is_none_or(|own| own.start < span.end && span.start < own.end)
@@ -55,7 +65,7 @@ pub enum Package {
         has_subtitles: bool,
         has_chapters: bool,
     },
-    /// The largest video is the first.
+    /// The videos are ordered by codec, and the largest of each is the first.
     Hls {
         videos: Vec<usize>,
         audios: Vec<usize>,
@@ -133,7 +143,7 @@ impl Renditions {
             }
             Kind::Transcode { height, excerpt, video, audio } => {
                 let video = picture.map(|picture| Video {
-                    size: picture.fit(*height),
+                    size: fit(picture, *height, video.codec),
                     settings: video.clone(),
                     excerpt: excerpt.map(|excerpt| span(picture, excerpt)),
                     repeats_frames: excerpt.is_some() && picture.timing.has_long_frames(),
@@ -145,23 +155,10 @@ impl Renditions {
                 let is_possible = video.is_some() || !audios.is_empty();
                 is_possible.then_some(Package::Mp4 { video, audios, has_subtitles, has_chapters })
             }
-            Kind::Hls { heights, video, audio } => {
+            Kind::Hls { heights, videos, audio } => {
                 let picture = picture?;
-                let mut sizes: Vec<Size> =
-                    heights.iter().map(|at| picture.fit(Some(*at))).collect();
-                sizes.sort_by_key(|size| std::cmp::Reverse(size.pixels()));
-                sizes.dedup_by_key(|size| size.lines());
-                let variant = |size| {
-                    let video = Video {
-                        size,
-                        settings: video.clone(),
-                        excerpt: None,
-                        repeats_frames: false,
-                        max_kbps: Some(max_kbps(picture, size)),
-                    };
-                    intern(&mut self.videos, video)
-                };
-                let videos = sizes.into_iter().map(variant).collect();
+                let all = videos.iter().flat_map(|settings| variants(picture, heights, settings));
+                let videos = all.map(|video| intern(&mut self.videos, video)).collect();
                 Some(Package::Hls { videos, audios: self.add_audios(source, *audio) })
             }
         }
@@ -181,14 +178,18 @@ impl Renditions {
     }
 
     /// The video and the audios that play while the job runs. Of HLS it is the smallest size that
-    /// has at least 720 lines, if there is one.
+    /// has at least 720 lines, if there is one, in the first codec.
     pub fn preview(&self) -> Option<(usize, &[usize])> {
         self.packages.iter().find_map(|(_, package)| match package {
             Package::Mp4 { video: Some(video), audios, .. } => {
                 self.videos[*video].excerpt.is_none().then_some((*video, audios.as_slice()))
             }
             Package::Hls { videos, audios } => {
-                let is_hd = |video: &&usize| self.videos[**video].size.lines() >= 720;
+                let codec = self.videos[*videos.first()?].settings.codec;
+                let is_hd = |video: &&usize| {
+                    let Video { size, settings, .. } = &self.videos[**video];
+                    size.lines() >= 720 && settings.codec == codec
+                };
                 Some((*videos.iter().rfind(is_hd).or(videos.first())?, audios.as_slice()))
             }
             _ => None,
@@ -221,6 +222,30 @@ pub fn enlarge(recipe: &Recipe, source: &Source, seen: Size) -> Option<Source> {
     (pixels(&larger)? as f64 > pixels(source)? as f64 * CLEARLY_LARGER).then_some(larger)
 }
 
+/// As [`Picture::fit`], but large enough for the encoder.
+fn fit(picture: &Picture, height: Option<u32>, codec: Codec) -> Size {
+    let size = picture.fit(height);
+    let scale = if codec == Codec::Av1 { AV1_MIN_LINES / f64::from(size.lines()) } else { 1.0 };
+    let [width, height] = [size.width, size.height].map(|side| f64::from(side) * scale.max(1.0));
+    Size { width: even(width), height: even(height) }
+}
+
+/// The videos of HLS in one codec, the largest first.
+fn variants(picture: &Picture, heights: &[u32], settings: &VideoSettings) -> Vec<Video> {
+    let codec = settings.codec;
+    let mut sizes: Vec<Size> = heights.iter().map(|at| fit(picture, Some(*at), codec)).collect();
+    sizes.sort_by_key(|size| std::cmp::Reverse(size.pixels()));
+    sizes.dedup_by_key(|size| size.lines());
+    let variant = |size| Video {
+        size,
+        settings: settings.clone(),
+        excerpt: None,
+        repeats_frames: false,
+        max_kbps: Some(max_kbps(picture, size, codec)),
+    };
+    sizes.into_iter().map(variant).collect()
+}
+
 fn span(picture: &Picture, excerpt: Excerpt) -> Range<f64> {
     let (length_s, seconds) = (picture.timing.duration_s, f64::from(excerpt.seconds));
     let start_s =
@@ -228,8 +253,9 @@ fn span(picture: &Picture, excerpt: Excerpt) -> Range<f64> {
     picture.timing.start_s + start_s..picture.timing.start_s + length_s.min(start_s + seconds)
 }
 
-fn max_kbps(picture: &Picture, size: Size) -> u32 {
+fn max_kbps(picture: &Picture, size: Size, codec: Codec) -> u32 {
     let factor = if float(picture.timing.rate) > 31.0 { HIGH_RATE_FACTOR } else { 1.0 };
+    let factor = if codec == Codec::Av1 { factor * AV1_SHARE } else { factor };
     let share = (size.pixels() as f64 / (1920.0 * 1080.0)).powf(GROWTH_WITH_PIXELS);
     // Rounded coarsely, so that the last digit of `powf` changes no byte.
     (KBPS_OF_1080P * share * factor / 50.0).round().max(4.0) as u32 * 50

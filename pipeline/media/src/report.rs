@@ -275,14 +275,15 @@ impl<'a> Collector<'a> {
         let ticks =
             |frame: u64| picture.timing.clock().ticks(frame as f64 / float(picture.timing.rate));
         let videos = if range.frames.is_empty() { 0 } else { self.renditions.videos.len() };
-        for rendition in (dropped..videos).map(Rendition::Video) {
+        for (number, video) in self.renditions.videos[..videos].iter().enumerate().skip(dropped) {
+            let rendition = Rendition::Video(number);
             let (description, mut samples) = self.read_track(rendition)?;
             if samples.len() as u64 != range.frame_count() {
                 return Ok(bad(format!("Segment {} lacks frames.", range.number))?);
             }
             samples.iter_mut().for_each(|sample| sample.dts += ticks(range.frames.start));
             let ends = Ends { start: None, next: Some(ticks(range.frames.end)) };
-            let segments = segments::of_video(&picture.timing, &samples, &ends, true);
+            let segments = segments::of_video(video, &picture.timing, &samples, &ends, true);
             self.add_segments(rendition, description, &segments, range.number);
         }
         let (description, samples) = self.read_track(Rendition::Audio(0))?;
@@ -354,7 +355,7 @@ impl<'a> Collector<'a> {
                     next,
                 },
             };
-            let segments = segments::of_video(timing, &samples, &ends, range.is_some());
+            let segments = segments::of_video(video, timing, &samples, &ends, range.is_some());
             self.add_segments(
                 Rendition::Video(number),
                 description,

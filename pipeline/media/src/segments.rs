@@ -6,6 +6,7 @@
 use std::ops::Range;
 
 use crate::mp4::Sample;
+use crate::renditions::Video;
 use crate::source::{Sound, Timing};
 use crate::time::float;
 use crate::{BadVideo, bad};
@@ -78,6 +79,7 @@ pub struct Ends {
 
 /// One segment for a range, or several for a whole video. `samples` are in decoding order.
 pub fn of_video(
+    video: &Video,
     timing: &Timing,
     samples: &[Sample],
     ends: &Ends,
@@ -98,8 +100,8 @@ pub fn of_video(
     let last = samples.iter().map(Sample::pts).max().unwrap_or_default();
     let end = ends.next.unwrap_or(last + clock.ticks(timing.last_frame_s)).max(last + 1);
     let group_ends = groups.iter().skip(1).map(|group| group[0].0).chain([end]);
-    let frame =
-        if timing.allows_b_frames() { clock.ticks(1.0 / float(timing.encoder_rate())) } else { 0 };
+    let frame_s = 1.0 / float(timing.encoder_rate());
+    let frame = if video.has_b_frames(timing) { clock.ticks(frame_s) } else { 0 };
     groups
         .iter()
         .zip(group_ends)

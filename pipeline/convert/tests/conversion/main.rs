@@ -2,6 +2,7 @@
 //! makes every source. The tasks run with a real S3 server, in the order of the streaming job.
 #![allow(clippy::unwrap_used, reason = "a test's unwrap is its assertion, in its helpers too")]
 
+mod av1;
 mod captions;
 mod fixture;
 mod limits;

@@ -84,7 +84,7 @@ impl Movie {
             };
             children(&self.moov).filter_map(child).flatten().collect()
         };
-        Slice { header: header(moov, before[ranges.len()]), ranges }
+        Slice { header: header(moov, before[ranges.len()], false), ranges }
     }
 }
 

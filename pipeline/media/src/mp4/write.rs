@@ -6,7 +6,7 @@ use mp4_atom::{
     Trex, Trun, TrunEntry, Vmhd,
 };
 
-use super::{NOT_KEY, Sample, box_header, encode, sample_entry, wrap};
+use super::{NOT_KEY, Sample, box_header, encode, is_av1, sample_entry, wrap};
 use crate::source::{Label, Mapping, Picture, Size};
 use crate::text::Cue;
 use crate::time::TimeBase;
@@ -49,9 +49,10 @@ fn file_type(brands: &[&[u8; 4]]) -> Vec<u8> {
 
 /// All that is before the samples of a file with so many `bytes` of them. `moov` returns the
 /// content of that box, for samples that begin at a position.
-pub(super) fn header(moov: impl Fn(u64) -> Vec<u8>, bytes: u64) -> Vec<u8> {
+pub(super) fn header(moov: impl Fn(u64) -> Vec<u8>, bytes: u64, has_av1: bool) -> Vec<u8> {
     let with = |base| {
-        let brands = file_type(&[b"isom", b"iso2", b"avc1", b"mp41"]);
+        let brands =
+            file_type(&[b"isom", b"iso2", if has_av1 { b"av01" } else { b"avc1" }, b"mp41"]);
         [brands, wrap(b"moov", &[&moov(base)]), box_header(b"mdat", bytes)].concat()
     };
     // The size of the index does not depend on the positions in it.
@@ -75,7 +76,7 @@ pub fn movie_header(tracks: &[Track], chapters: &[Cue], bytes: u64) -> Vec<u8> {
         moov.extend(nero_chapters(chapters));
         moov
     };
-    header(moov, bytes)
+    header(moov, bytes, tracks.iter().any(|track| is_av1(&track.description)))
 }
 
 fn movie_properties(duration: u64, tracks: usize) -> Vec<u8> {
@@ -103,7 +104,8 @@ pub fn initialization(track: &Track) -> Vec<u8> {
     let trex = vec![Trex { track_id: 1, default_sample_description_index: 1, ..Trex::default() }];
     let mvex = encode(&Mvex { mehd: None, trex });
     let moov = wrap(b"moov", &[&movie_properties(0, 1), &track.encode(1, 0, &[]), &mvex]);
-    [file_type(&[b"iso6", b"cmfc", b"mp41"]), moov].concat()
+    let brand = if is_av1(&track.description) { b"av01" } else { b"mp41" };
+    [file_type(&[b"iso6", b"cmfc", brand]), moov].concat()
 }
 
 /// All that is before the samples of a segment. `number` counts the segments from 0.

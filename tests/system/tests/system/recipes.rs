@@ -10,7 +10,7 @@ use std::{
 use anyhow::{Context, bail, ensure};
 use sha2::{Digest, Sha256};
 use vp_jobs::Recipe;
-use vp_jobs::recipe::{Effect, Excerpt, Grid, Kind};
+use vp_jobs::recipe::{Codec, Effect, Excerpt, Grid, Kind};
 use vp_system_tests::{Region, jobs::Hashes};
 
 use crate::JOB_LIMIT;
@@ -151,7 +151,12 @@ impl Clip {
             Kind::Transcode { video, excerpt, .. } => {
                 self.check_video(file, video.effect, *excerpt)?
             }
-            Kind::Hls { video, .. } => self.check_video(file, video.effect, None)?,
+            Kind::Hls { videos, .. } => {
+                self.check_video(file, videos[0].effect, None)?;
+                for video in videos.iter().filter(|video| video.codec == Codec::Av1) {
+                    self.check_video(&file.with_file_name("hls-av1-90p.m3u8"), video.effect, None)?;
+                }
+            }
             Kind::Audio { .. } => {
                 ensure!(self.seconds_shown(file, "null").is_err(), "it has pictures")
             }

@@ -1,0 +1,71 @@
+//! AV1 in MP4 and HLS.
+
+use std::fs;
+
+use crate::fixture::{Cluster, FILM, Made};
+use crate::player::{
+    assert_near, largest_difference, largest_time_error_s, length_s, packets, times, video,
+};
+
+const AV1: &str = "{name: av1.mp4, kind: transcode, video: {codec: av1, preset: 10}}";
+const BOTH: &str = "{name: hls.m3u8, kind: hls, video: [{codec: av1, preset: 10}, {codec: h264}]}";
+
+fn durations(made: &Made, playlist: &str) -> Vec<String> {
+    let text = made.text(playlist);
+    text.lines().filter(|line| line.starts_with("#EXTINF")).map(str::to_owned).collect()
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn av1_has_the_frames_of_h264_and_is_beside_it_in_one_master_playlist() {
+    let cluster = Cluster::start().await;
+    let clip = cluster.make("clip.mp4", "LONG_VIDEO LONG_SOUND X264 -g 50");
+    let outputs = format!("{FILM}, {AV1}, {BOTH}");
+    let ranges = cluster.in_ranges(&clip, &outputs).await;
+    for made in [&cluster.whole(&clip, &outputs).await, &ranges] {
+        for file in ["av1.mp4", "hls-av1-72p.m3u8"].map(|name| made.file(name)) {
+            assert_eq!(video(&file)["codec_name"], "av1");
+            assert!(largest_difference(&made.film(), &file) < 3.0);
+            assert!(largest_time_error_s(&made.film(), &file) < 0.0001);
+        }
+        let file = made.file("av1.mp4");
+        assert_eq!((times(&file)[0], length_s(&file)), (0.0, 26.0));
+        assert!(packets(&file).iter().all(|packet| packet["pts"] == packet["dts"]));
+        assert_eq!(durations(made, "hls-av1-72p.m3u8"), durations(made, "hls-72p.m3u8"));
+        let master = made.text("hls.m3u8");
+        let codecs = Vec::from_iter(master.split("CODECS=\"").skip(1).map(|rest| &rest[..4]));
+        assert!(codecs == ["avc1", "av01"] && master.contains("av01.0.00M.08,mp4a"), "{master}");
+    }
+    let hashes =
+        |made: &Made| Vec::from_iter(made.finished.outputs.iter().map(|one| one.sha256.clone()));
+    assert_eq!(hashes(&ranges), hashes(&cluster.in_ranges(&clip, &outputs).await));
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn av1_takes_tiny_slow_and_fast_pictures() {
+    let cluster = Cluster::start().await;
+    for (source, width, seconds) in [
+        ("size=32x18:rate=25:d=1", 114, 1.0),
+        ("size=130x74:rate=1/20:d=100", 130, 100.0),
+        ("size=128x72:rate=480:d=0.25", 128, 0.25),
+    ] {
+        let clip = cluster.make("clip.mp4", &format!("-f lavfi -i testsrc={source} X264"));
+        let made = cluster.whole(&clip, &format!("{AV1}, {BOTH}")).await;
+        let file = made.file("av1.mp4");
+        assert_eq!(video(&file)["width"], width);
+        assert!(largest_difference(&clip, &file) < 8.0, "{source}");
+        assert_near(length_s(&file), seconds, 0.01, source);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn av1_is_a_quarter_smaller_than_h264_with_their_defaults() {
+    let cluster = Cluster::start().await;
+    let sample = vp_testkit::components().join("samples/carphone_pristine.mp4");
+    let made =
+        cluster.whole(&sample, &format!("{FILM}, {}", AV1.replace(", preset: 10", ""))).await;
+    let [h264, av1] = [made.film(), made.file("av1.mp4")].map(|it| fs::metadata(it).unwrap().len());
+    assert!(av1 < h264 * 3 / 4, "{av1} bytes against {h264}");
+}

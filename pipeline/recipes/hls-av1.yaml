@@ -1,0 +1,9 @@
+# As `hls`, with each size also in AV1. A player takes the codec that it can decode.
+summary: Streaming (HLS, with AV1)
+outputs:
+  - name: hls.m3u8
+    kind: hls
+    heights: [1080, 720, 480, 360]
+    video: [{codec: h264}, {codec: av1}]
+  - {name: poster.jpg, kind: poster, height: 720}
+  - {name: contact-sheet.jpg, kind: contact_sheet}
