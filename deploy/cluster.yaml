@@ -459,6 +459,7 @@ Resources:
           - {Status: Enabled, AbortIncompleteMultipartUpload: {DaysAfterInitiation: 3}}
           # What a killed task has left. Not sooner, because `cloud down` pauses open jobs.
           - {Status: Enabled, Prefix: work/, ExpirationInDays: 90}
+          - {Status: Enabled, Prefix: watermarks/, ExpirationInDays: 90}
       NotificationConfiguration: !If
         - Runs
         - QueueConfigurations:
@@ -740,7 +741,7 @@ Resources:
           - Effect: Allow
             Action: "s3:GetObject"
             Resource: [!Sub "${UploadsBucket.Arn}/*", !Sub "${ResultsBucket.Arn}/jobs/*",
-              !Sub "${ClusterBucket.Arn}/kafka/*"]
+              !Sub "${ResultsBucket.Arn}/watermarks/*", !Sub "${ClusterBucket.Arn}/kafka/*"]
           - Effect: Allow
             Action: "s3:PutObject"
             Resource: [!Sub "${ResultsBucket.Arn}/jobs/*", !Sub "${ResultsBucket.Arn}/work/*"]

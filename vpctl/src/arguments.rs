@@ -2,6 +2,7 @@
 
 mod captions;
 mod cloud;
+mod edits;
 mod groups;
 mod streams;
 
@@ -11,6 +12,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 
 pub use self::captions::{CaptionsArguments, CaptionsCommand};
 pub use self::cloud::{CloudArguments, CloudCommand};
+pub use self::edits::EditArguments;
 pub use self::groups::{GROUPS, NODE_GROUPS, ResizeArguments, ScaleArguments};
 pub use self::streams::{StreamsArguments, StreamsCommand};
 
@@ -337,6 +339,8 @@ pub struct SubmitArguments {
     /// Stop waiting after this many seconds (the jobs continue)
     #[arg(long, value_name = "SECONDS", requires = "wait")]
     pub timeout: Option<u64>,
+    #[command(flatten)]
+    pub edits: EditArguments,
 }
 
 #[derive(Debug, Subcommand)]

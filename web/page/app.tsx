@@ -5,6 +5,7 @@ import { useEffect, useRef } from "preact/hooks";
 import { MAX_UPLOAD_GB } from "../service/upload-limit.ts";
 import { Announcements } from "./announce.tsx";
 import { call, signedOut } from "./api.ts";
+import { EditsForm, objectionToTrim, takeEdits, wrongEdit } from "./edits.tsx";
 import { choose, dropped, objection } from "./files.ts";
 import type { Picked } from "./files.ts";
 import { filled } from "./filled.ts";
@@ -50,10 +51,15 @@ function endOf(job: Job): number {
 }
 
 async function add(picked: Picked[]): Promise<void> {
-  const good = picked.filter(({ file }) => !objection(file));
-  tell(...picked.flatMap(({ file }) => objection(file) ?? []));
+  if (picked.length && wrongEdit.value)
+    return tell(`Nothing was uploaded, because an edit is wrong. ${wrongEdit.value}`);
+  const objections = await Promise.all(
+    picked.map(({ file }) => objection(file) ?? objectionToTrim(file)),
+  );
+  const good = picked.filter((_, at) => !objections[at]);
+  tell(...objections.flatMap((sentence) => sentence ?? []));
   // Files can be dropped before the service has sent the recipes.
-  await upload(good, await filled(recipe));
+  if (good.length) await upload(good, await filled(recipe), await takeEdits());
 }
 
 export const chooseVideos = (): Promise<void> => attempt(async () => add(await choose()));
@@ -79,6 +85,7 @@ export function App() {
       <div class={cluster.value ? "page wide" : "page"}>
         <main>
           <Drop isFirst={isEmpty} />
+          <EditsForm />
           <Notices />
           <InProgress />
           <Streams />

@@ -3,6 +3,7 @@
 import { useEffect, useState } from "preact/hooks";
 import { deletedOn } from "./account.tsx";
 import { call } from "./api.ts";
+import { describeEdits } from "./edits.tsx";
 import { addressOf, find, isOver, main, makesCaptions, playable, resultOf } from "./job.ts";
 import type { Result } from "./job.ts";
 import { cluster, drop, finished, now, secondsLeft } from "./live.ts";
@@ -45,6 +46,7 @@ function OpenCard({ job }: { job: Job }) {
         <div>
           <h3>{job.file}</h3>
           <Status job={job} done={finished(job)} />
+          <Edited job={job} />
         </div>
         <div class="acts">
           {hasPlayer && !job.outputs.length && <ClosePlayer job={job} />}
@@ -70,6 +72,11 @@ function OpenCard({ job }: { job: Job }) {
       {(job.state === "queued" || job.state === "processing") && <WhyItWaits job={job} />}
     </>
   );
+}
+
+function Edited({ job }: { job: Job }) {
+  const text = describeEdits(job.edits);
+  return text ? <p>Edited: {text}</p> : null;
 }
 
 function LiveNotes({ job }: { job: Job }) {
@@ -211,6 +218,7 @@ function Outcome({ job }: { job: Job }) {
       {job.state === "done" && <Warning title="Note:" text={job.reason} />}
       {job.state === "failed" && <p>{job.reason ?? "The video could not be processed."}</p>}
       {job.state === "cancelled" && <p>Cancelled</p>}
+      <Edited job={job} />
     </>
   );
 }

@@ -1,6 +1,8 @@
 // Unfinished uploads, kept in the browser's database, so that they resume when the page is opened
 // again.
 
+import type { Edits } from "../service/schema.ts";
+
 export interface SavedUpload {
   id: string;
   user: string;
@@ -12,6 +14,7 @@ export interface SavedUpload {
   modified: number;
   type: string;
   recipe: string;
+  edits: Edits;
   startedUnixMs: number;
   isPaused: boolean;
   /** Lets the page open the file again. Only some browsers have handles. */

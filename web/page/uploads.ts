@@ -9,7 +9,7 @@ import { FileGone, persist, sendParts } from "./send.ts";
 import { saved } from "./saved.ts";
 import { user } from "./session.tsx";
 import type { SavedUpload } from "./saved.ts";
-import type { JobName, Upload as Begun } from "../service/schema.ts";
+import type { Edits, JobName, Upload as Begun } from "../service/schema.ts";
 
 /**
  * Files that are sent at the same time. The others wait, so that the first ones can be processed
@@ -87,12 +87,14 @@ function add(upload: SavedUpload, file: File | undefined, state: UploadState): v
 }
 
 /** Starts an upload for each file, or resumes the file's earlier upload. */
-export async function upload(picked: Picked[], recipe: string): Promise<void> {
+export async function upload(picked: Picked[], recipe: string, edits: Edits): Promise<void> {
   // A file can be dropped before the service has answered who is signed in.
   const owner = await filled(user);
   for (const { file, handle } of picked) {
     const known = [...entries.values()].find(
-      ({ saved: one }) =>
+      ({ saved: one, file: own }) =>
+        // The same file with other settings is another job, unless its upload waits for it.
+        (!own || JSON.stringify([one.recipe, one.edits]) === JSON.stringify([recipe, edits])) &&
         one.name === file.name &&
         one.bytes === file.size &&
         one.modified === file.lastModified &&
@@ -114,6 +116,7 @@ export async function upload(picked: Picked[], recipe: string): Promise<void> {
       modified: file.lastModified,
       type: file.type,
       recipe,
+      edits,
       startedUnixMs: Date.now(),
       isPaused: false,
       ...(handle ? { handle } : {}),
@@ -257,7 +260,7 @@ async function oneTab<T>(id: string, signal: AbortSignal, work: () => Promise<T>
 
 async function send(entry: Entry, signal: AbortSignal): Promise<string> {
   const upload = entry.saved;
-  const { id, name, bytes, type, recipe } = upload;
+  const { id, name, bytes, type, recipe, edits } = upload;
   const waiting = (isWaiting: boolean, cause?: unknown) => {
     const isBehindOthers = cause instanceof Refused && cause.code === "too-many-jobs";
     const state = isBehindOthers ? "queued" : isWaiting ? "offline" : "sending";
@@ -268,7 +271,7 @@ async function send(entry: Entry, signal: AbortSignal): Promise<string> {
   entry.file ??= await reopen(upload);
   if (!upload.upload) {
     const begun = await persist(
-      () => call<Begun>("POST", "/api/uploads", { name, bytes, type, recipe }, signal),
+      () => call<Begun>("POST", "/api/uploads", { name, bytes, type, recipe, edits }, signal),
       { waiting },
       signal,
     );

@@ -14,6 +14,7 @@ import { cut, isPieceName } from "./preview.ts";
 import type { Quota } from "./quota.ts";
 import { Recent } from "./recent.ts";
 import { keys } from "./records.ts";
+import type { Submitted } from "./records.ts";
 import { Refusal } from "./refusal.ts";
 import type { Origin, Store } from "./s3.ts";
 import type { Job } from "./schema.ts";
@@ -108,13 +109,15 @@ export class Actions {
   }
 
   /** The key of the job's original, unless it is gone or an S3 client has used the key again. */
-  async #original(id: string): Promise<{ key: string; bytes: number } | undefined> {
+  async #original(id: string): Promise<Submitted | undefined> {
     const source = this.#index.source(id);
     const head = source && (await this.#store.head(this.#buckets.uploads, source.key));
     if (!head || head.etag !== source.etag) return undefined;
-    // The same bytes with another recipe are another job.
+    // The same bytes with another recipe or other edits are another job.
     const isSame = (head.metadata["vp-recipe"] || source.recipe) === source.recipe;
-    return isSame ? { key: source.key, bytes: head.bytes } : undefined;
+    return isSame && (head.metadata["vp-edits"] || "") === (source.edits ?? "")
+      ? source
+      : undefined;
   }
 
   async cancel(owner: string, id: string): Promise<void> {
@@ -143,11 +146,11 @@ export class Actions {
     const original = await this.#original(id);
     if (!original) throw new Refusal(410, "source-gone", problem);
     const key = `${owner}/${randomUUID()}/${keyName(path.posix.basename(original.key))}`;
-    await this.#quota.reserve(owner, { key, bytes: original.bytes, upload_id: null });
+    await this.#quota.reserve(owner, { key, bytes: original.size, upload_id: null });
     try {
       const etag = await this.#store.copy(this.#buckets.uploads, original.key, key);
       if (!etag) throw new Refusal(410, "source-gone", problem);
-      return await this.#index.register(key, etag, original.bytes, job.recipe);
+      return await this.#index.register(key, etag, original.size, original);
     } finally {
       await this.#quota.release(owner, key);
     }

@@ -15,6 +15,7 @@ import { Refusal } from "./refusal.ts";
 import { publicRoutes, routes } from "./routes.ts";
 import type { Services } from "./routes.ts";
 import type { Fault } from "./schema.ts";
+import { MAX_IMAGE_BYTES } from "./edits.ts";
 import { limitCalls, MAX_BODY, readBody, signInRoutes, tokenOf, userOf } from "./session.ts";
 import type { Doors } from "./session.ts";
 
@@ -67,14 +68,16 @@ export function createApp(options: AppOptions): Hono {
     limitCalls(context);
     await next();
   });
-  const onError = () => {
-    throw new Refusal(
-      413,
-      "too-large",
-      `The body of a call can have at most ${MAX_BODY} bytes. Send files to S3 in parts.`,
-    );
-  };
-  app.use("/api/*", bodyLimit({ maxSize: MAX_BODY, onError }));
+  app.use("/api/*", (context, next) => {
+    // Base64 needs four characters for three bytes.
+    const image = context.req.path === "/api/watermarks" ? Math.ceil((MAX_IMAGE_BYTES * 4) / 3) : 0;
+    const maxSize = MAX_BODY + image;
+    const onError = () => {
+      const problem = `The body of this call can have at most ${maxSize} bytes.`;
+      throw new Refusal(413, "too-large", `${problem} Send videos to S3 in parts.`);
+    };
+    return bodyLimit({ maxSize, onError })(context, next);
+  });
 
   app.onError((error, context) => {
     if (error instanceof Refusal) {

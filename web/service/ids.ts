@@ -1,15 +1,21 @@
 // Job ids and object keys, as docs/contracts.md §5 and pipeline/jobs define them.
 
 import { createHash } from "node:crypto";
+import type { Submitted } from "./records.ts";
 
 /** The owner of objects whose key has no owner. */
 export const SHARED = "shared";
 
 const JOB = /^[0-9a-f]{20}$/;
 
-export function jobId(bucket: string, key: string, etag: string, recipe: string): string {
+/** What is made of an upload. */
+export type Settings = Pick<Submitted, "recipe" | "edits">;
+
+export function jobId(bucket: string, key: string, etag: string, settings: Settings): string {
   return createHash("sha256")
-    .update([bucket, key, etag, recipe].join("\0"))
+    .update(
+      [bucket, key, etag, settings.recipe, ...(settings.edits ? [settings.edits] : [])].join("\0"),
+    )
     .digest("hex")
     .slice(0, 20);
 }

@@ -2,6 +2,7 @@
 // read unless somebody asks.
 
 import { isJobId, isVisible, jobId, SHARED, shareKey } from "./ids.ts";
+import type { Settings } from "./ids.ts";
 import { isCurrent, isOver, jobOf, submittedNow } from "./job.ts";
 import type { Records, Share } from "./job.ts";
 import { log } from "./log.ts";
@@ -124,9 +125,9 @@ export class JobIndex {
   /**
    * Makes an upload visible as a job immediately. Returns its id. A repeated call changes nothing.
    */
-  async register(key: string, etag: string, bytes: number, recipe: string): Promise<string> {
+  async register(key: string, etag: string, bytes: number, settings: Settings): Promise<string> {
     const { uploads, results } = this.#buckets;
-    const record = submittedNow(uploads, key, etag, bytes, recipe);
+    const record = submittedNow(uploads, key, etag, bytes, settings);
     const id = record.job;
     await this.#store.putIfAbsent(results, keys.submitted(id), JSON.stringify(record));
     // The Lambda `register` may have been first, with another time.
@@ -220,8 +221,8 @@ export class JobIndex {
 
 /** The key names the owner. The job id covers the key, so a changed record gives no other owner. */
 function checked(id: string, record: Submitted): Submitted {
-  const { job, bucket, key, etag, recipe } = record;
-  if (job === id && jobId(bucket, key, etag, recipe) === id) return record;
+  const { job, bucket, key, etag } = record;
+  if (job === id && jobId(bucket, key, etag, record) === id) return record;
   throw new Error("it names the upload of another job");
 }
 

@@ -2,7 +2,9 @@
 
 import { hasEnded } from "./broadcast.ts";
 import { encodedName, fileName, jobId, ownerOf } from "./ids.ts";
+import type { Settings } from "./ids.ts";
 import type { Closed, JobResult, Plan, Submitted } from "./records.ts";
+import { Edits } from "./schema.ts";
 import type { Job, JobState } from "./schema.ts";
 
 /** `web/shares/JOB.json`. Workers can write the results bucket, so it is in the cluster's. */
@@ -49,6 +51,7 @@ export function jobOf(records: Records): Job {
     file: fileName(submitted.key, records.metadata),
     bytes: submitted.size,
     recipe: submitted.recipe,
+    edits: editsOf(submitted),
     submitted_unix_ms: submitted.submitted_unix_ms,
     closed_unix_ms: closed?.closed_unix_ms ?? null,
     duration_s: duration ?? null,
@@ -93,12 +96,23 @@ function stateOf({ plan, result, closed }: Records): JobState {
 
 export const DEFAULT_RECIPE = "web";
 
-export function recipeOf(metadata: Record<string, string>): string {
-  return metadata["vp-recipe"] || DEFAULT_RECIPE;
+export function settingsOf(metadata: Record<string, string>): Settings {
+  const edits = metadata["vp-edits"];
+  return { recipe: metadata["vp-recipe"] || DEFAULT_RECIPE, ...(edits ? { edits } : {}) };
 }
 
-export function uploadMetadata(name: string, recipe: string): Record<string, string> {
-  return { "vp-name": encodedName(name), "vp-recipe": recipe };
+export function uploadMetadata(name: string, recipe: string, edits: Edits): Record<string, string> {
+  const metadata = { "vp-name": encodedName(name), "vp-recipe": recipe };
+  return Object.keys(edits).length ? { ...metadata, "vp-edits": JSON.stringify(edits) } : metadata;
+}
+
+/** Any S3 client can have written them. `ingest` refuses those that are not valid. */
+function editsOf({ edits }: Settings): Edits {
+  try {
+    return Edits.parse(JSON.parse(edits ?? "{}"));
+  } catch {
+    return {};
+  }
 }
 
 /** The record that makes an upload visible as a job. Each uploading program writes it. */
@@ -107,15 +121,16 @@ export function submittedNow(
   key: string,
   etag: string,
   size: number,
-  recipe: string,
+  { recipe, edits }: Settings,
 ): Submitted {
   return {
-    job: jobId(bucket, key, etag, recipe),
+    job: jobId(bucket, key, etag, { recipe, edits }),
     bucket,
     key,
     etag,
     size,
     recipe,
+    edits,
     submitted_unix_ms: Date.now(),
   };
 }

@@ -21,6 +21,7 @@ import { Signer } from "./signer.ts";
 import { Streams } from "./streams.ts";
 import { Tokens } from "./tokens.ts";
 import { Uploads } from "./uploads.ts";
+import { Watermarks } from "./watermarks.ts";
 
 function settingsOrExit(): Settings {
   try {
@@ -58,6 +59,7 @@ let isStopping = false;
 const app = createApp({
   index,
   uploads: new Uploads(store, index, quota, buckets.uploads),
+  watermarks: new Watermarks(store, buckets.results),
   actions,
   cluster,
   recipes: () => offered(recipes, store, buckets.results),

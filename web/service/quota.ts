@@ -5,7 +5,7 @@
 
 import type { Accounts } from "./accounts.ts";
 import { jobId } from "./ids.ts";
-import { recipeOf } from "./job.ts";
+import { settingsOf } from "./job.ts";
 import type { JobIndex } from "./job-index.ts";
 import { madeFor, ownedBy } from "./markers.ts";
 import type { Marker } from "./markers.ts";
@@ -131,7 +131,7 @@ export class Quota {
       // A reservation stays for a moment after its job exists, or longer if the service dies.
       const same = uploads.markers.filter(({ bytes }) => bytes === one.bytes);
       const head = same.length ? await store.head(buckets.uploads, one.key) : undefined;
-      const id = head && jobId(buckets.uploads, one.key, head.etag, recipeOf(head.metadata));
+      const id = head && jobId(buckets.uploads, one.key, head.etag, settingsOf(head.metadata));
       if (!same.some(({ job }) => job === id)) unfinished.push(one);
     }
     const stored = [uploads, results].flatMap(({ markers, older }) =>

@@ -52,7 +52,7 @@ export interface Finished {
   video?: VideoFacts | null;
 }
 
-// A job: the first 20 hex digits of SHA-256 over bucket, key, entity tag and recipe name.
+// A job: the first 20 hex digits of SHA-256 over bucket, key, entity tag, recipe name and edits.
 //
 // The same bytes under the same key with the same recipe are the same job, however often the event
 // is delivered.
@@ -228,6 +228,8 @@ export interface Stream {
 // `submitted.json`: the upload of a job. The uploader writes it, or else the Lambda `register`.
 export interface Submitted {
   bucket: string;
+  // JSON, exactly as in the upload's metadata `vp-edits`.
+  edits?: string | null;
   // Entity tag of the upload, no quotes.
   etag: string;
   job: JobId;
@@ -261,6 +263,8 @@ export interface Tasks {
   assemble: Task;
   // Whether `preview.m3u8` exists. It lists what `ranges` will write.
   has_preview: boolean;
+  // Stages that run before `ranges`, and fail as they do. They measure the loudness.
+  measurements?: Task[][];
   // Independent of each other, and ordered by `start_s`. Empty if the video cannot be divided.
   ranges: Task[];
   // Does the work of all `ranges`. It runs if there are none, or if one of them fails.
@@ -342,6 +346,9 @@ export const keys = {
   // `Segment` of a broadcast. They are numbered from 0, without gaps.
   segment: (job: string, number: string) =>
     `work/${job}/segments/${number}`,
+  // A PNG with this SHA-256. It expires 90 days after it was last written.
+  watermark: (owner: string, sha256: string) =>
+    `watermarks/${owner}/${sha256}`,
   // The recognizer or a model for captions: a tar archive with this SHA-256.
   archive: (sha256: string) =>
     `captions/${sha256}`,

@@ -17,6 +17,7 @@ import {
   NewStream,
   NewToken,
   NewUpload,
+  NewWatermark,
   PartRequest,
   PartUrl,
   Recipe,
@@ -27,10 +28,12 @@ import {
   Token,
   Upload,
   UploadedParts,
+  Watermark,
 } from "./schema.ts";
 import type { Streams } from "./streams.ts";
 import type { Tokens } from "./tokens.ts";
 import type { Uploads } from "./uploads.ts";
+import type { Watermarks } from "./watermarks.ts";
 
 export interface Call<Body> {
   owner: string;
@@ -65,6 +68,7 @@ export interface Services {
   quota: Quota;
   tokens: Tokens;
   streams: Streams;
+  watermarks: Watermarks;
 }
 
 /** Checks `run` against the types of body and answer. */
@@ -197,7 +201,7 @@ function streamRoutes({ streams, actions }: Services): Route[] {
 }
 
 export function routes(services: Services): Route[] {
-  const { index, uploads, actions, recipes, cluster, accounts, quota } = services;
+  const { index, uploads, actions, recipes, cluster, accounts, quota, watermarks } = services;
   return [
     ...tokenRoutes(services),
     ...streamRoutes(services),
@@ -247,8 +251,18 @@ export function routes(services: Services): Route[] {
               `Choose one of: ${known.map((one) => one.name).join(", ")}.`,
           );
         }
+        await watermarks.check(owner, body.edits);
         return uploads.begin(owner, body);
       },
+    ),
+    route(
+      "POST",
+      "/api/watermarks",
+      "Stores the image of a watermark, for the edits of uploads.",
+      { body: NewWatermark, answer: Watermark },
+      async ({ owner, body }) => ({
+        image: await watermarks.add(owner, Buffer.from(body.png, "base64")),
+      }),
     ),
     route("DELETE", "/api/uploads", "Ends all your uploads.", { answer: Nothing }, async (call) => {
       await uploads.abortAll(call.owner);

@@ -226,7 +226,12 @@ export class Store {
     }
   }
 
-  async put(bucket: string, key: string, body: string): Promise<void> {
+  async put(
+    bucket: string,
+    key: string,
+    body: string | Buffer,
+    type = "application/json",
+  ): Promise<void> {
     await this.#client.send(
       new PutObjectCommand({
         Bucket: bucket,
@@ -234,7 +239,7 @@ export class Store {
         Body: body,
         // Otherwise the SDK warns of an empty body.
         ContentLength: Buffer.byteLength(body),
-        ContentType: "application/json",
+        ContentType: type,
       }),
     );
   }

@@ -1,6 +1,7 @@
 // What the service and the page exchange. The page imports only the types.
 
 import { z } from "zod";
+import { POSITIONS } from "./edits.ts";
 
 const unixMs = z.number().int().describe("Unix time in milliseconds");
 
@@ -20,6 +21,25 @@ export const Output = z.object({
   language: z.string().nullable().describe("of captions, such as en"),
 });
 
+export const Edits = z.strictObject({
+  start_s: z.number().optional().describe("the result begins with the frame at this time"),
+  end_s: z.number().optional().describe("a time of the original"),
+  loudness_lufs: z.number().optional().describe("-40 to -10, by EBU R 128"),
+  watermark: z
+    .strictObject({
+      image: z
+        .string()
+        .regex(/^[0-9a-f]{64}$/)
+        .describe("from /api/watermarks"),
+      position: z.enum(POSITIONS).optional(),
+      size_percent: z.number().int().optional().describe("of the picture's width and height"),
+    })
+    .optional(),
+});
+
+export const NewWatermark = z.object({ png: z.base64().describe("at most 1 MB, in Base64") });
+export const Watermark = z.object({ image: z.string().describe("names it in edits, for 90 days") });
+
 export const JobState = z.enum([
   "uploaded",
   "queued",
@@ -37,6 +57,7 @@ export const Job = z.object({
   file: z.string().describe("name of the uploaded file"),
   bytes: z.number(),
   recipe: z.string(),
+  edits: Edits.describe("of this job, without those of its recipe"),
   submitted_unix_ms: unixMs,
   closed_unix_ms: unixMs.nullable(),
   duration_s: z.number().nullable().describe("length of the video"),
@@ -166,6 +187,7 @@ export const NewUpload = z.object({
   bytes: z.number().int().min(0),
   type: z.string().max(200).default("").describe("content type, as the browser knows it"),
   recipe: z.string().max(64),
+  edits: Edits.default({}),
 });
 
 export const Upload = z.object({
@@ -248,6 +270,9 @@ export const Fault = z.object({
   error: z.string().describe("a sentence for a person"),
 });
 
+export type Edits = z.infer<typeof Edits>;
+export type Watermark = z.infer<typeof Watermark>;
+export type NewUpload = z.infer<typeof NewUpload>;
 export type Me = z.infer<typeof Me>;
 export type Token = z.infer<typeof Token>;
 export type MadeToken = z.infer<typeof MadeToken>;

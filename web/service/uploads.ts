@@ -4,12 +4,12 @@
 
 import { randomUUID } from "node:crypto";
 import { keyName, ownerOf } from "./ids.ts";
-import { DEFAULT_RECIPE, recipeOf, uploadMetadata } from "./job.ts";
+import { DEFAULT_RECIPE, settingsOf, uploadMetadata } from "./job.ts";
 import type { JobIndex } from "./job-index.ts";
 import type { Quota, Reservation } from "./quota.ts";
 import { Refusal } from "./refusal.ts";
 import type { Origin, Part, Store } from "./s3.ts";
-import type { PartUrl, Upload, UploadedParts } from "./schema.ts";
+import type { NewUpload, PartUrl, Upload, UploadedParts } from "./schema.ts";
 import { MAX_UPLOAD_GB } from "./upload-limit.ts";
 
 const MIB = 1024 ** 2;
@@ -43,10 +43,7 @@ export class Uploads {
     this.#bucket = bucket;
   }
 
-  async begin(
-    owner: string,
-    file: { name: string; bytes: number; type: string; recipe: string },
-  ): Promise<Upload> {
+  async begin(owner: string, file: NewUpload): Promise<Upload> {
     if (file.bytes === 0)
       throw new Refusal(
         400,
@@ -67,7 +64,7 @@ export class Uploads {
       this.#bucket,
       key,
       type,
-      uploadMetadata(shortened(file.name), file.recipe || DEFAULT_RECIPE),
+      uploadMetadata(shortened(file.name), file.recipe || DEFAULT_RECIPE, file.edits),
     );
     try {
       await this.#quota.reserve(owner, { key, bytes: file.bytes, upload_id: uploadId });
@@ -145,7 +142,7 @@ export class Uploads {
       place.key,
       head.etag,
       head.bytes,
-      recipeOf(head.metadata),
+      settingsOf(head.metadata),
     );
     await this.#quota.release(owner, place.key);
     return job;

@@ -147,7 +147,7 @@ export async function video(
   const Metadata = { "vp-name": encodedName(name), "vp-recipe": "web" };
   const etag = await on.put(buckets.uploads, key, source, { Metadata });
   const upload = { bucket: buckets.uploads, key, etag, size: source.length, recipe: "web" };
-  const id = jobId(buckets.uploads, key, etag, "web");
+  const id = jobId(buckets.uploads, key, etag, upload);
   const facts = { frames: SECONDS * 5, duration_s: SECONDS };
   const record = (key: string, value: object) =>
     on.put(buckets.results, key, JSON.stringify({ job: id, ...value }));

@@ -49,7 +49,7 @@ test("streams need an entrance, have a limit, and only their owner has them", as
 
 test("the playlists of a broadcast have the segments and sizes that the driver lists", async () => {
   const source = { bucket: buckets.uploads, key: "anna/0/talk", etag: "1", recipe: "live stream" };
-  const job = jobId(source.bucket, source.key, source.etag, source.recipe);
+  const job = jobId(source.bucket, source.key, source.etag, source);
   const write = (key: string, value: object) => on.put(buckets.results, key, JSON.stringify(value));
   await write(keys.submitted(job), { ...source, job, size: 0, submitted_unix_ms: 1 });
   await write(keys.plan(job), { outputs: [], live_sizes: 2 });

@@ -25,7 +25,7 @@ const UUID = "0b6e5f00-1234-4abc-8def-0123456789ab";
 
 test("a job id is the one that the pipeline computes", () => {
   // The same example as in pipeline/jobs/src/ids.rs.
-  assert.equal(jobId("up", "a.mp4", "abc", "default"), "2656fe45f6c897d66411");
+  assert.equal(jobId("up", "a.mp4", "abc", { recipe: "default" }), "2656fe45f6c897d66411");
 });
 
 test("the owner is the first part of the key, and keys without one are shared", () => {

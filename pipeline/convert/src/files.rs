@@ -2,8 +2,6 @@
 
 use std::fs::File;
 use std::io;
-use std::ops::Range;
-use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
 use tempfile::TempDir;
@@ -12,11 +10,6 @@ use vp_media::report::{Folder, Piece};
 
 /// It is deleted when this is dropped. The sandbox lets ffmpeg create no links in it.
 pub struct Scratch(TempDir);
-
-pub struct LocalFile {
-    file: File,
-    size: u64,
-}
 
 impl Scratch {
     pub fn new() -> io::Result<Self> {
@@ -27,9 +20,8 @@ impl Scratch {
         self.0.path().join(name)
     }
 
-    pub fn file(&self, name: &str) -> io::Result<LocalFile> {
-        let file = File::open(self.path(name))?;
-        Ok(LocalFile { size: file.metadata()?.len(), file })
+    pub fn file(&self, name: &str) -> io::Result<File> {
+        File::open(self.path(name))
     }
 
     /// Of all its files.
@@ -53,17 +45,5 @@ impl Folder for Scratch {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             opened => Ok(Some(Box::new(opened?))),
         }
-    }
-}
-
-impl ReadAt for LocalFile {
-    fn size(&self) -> u64 {
-        self.size
-    }
-
-    fn read(&mut self, range: Range<u64>) -> io::Result<Vec<u8>> {
-        let mut bytes = vec![0; (range.end - range.start) as usize];
-        self.file.read_exact_at(&mut bytes, range.start)?;
-        Ok(bytes)
     }
 }

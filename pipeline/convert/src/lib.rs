@@ -3,6 +3,7 @@
 //! Spark's tasks start the program.
 
 mod captions;
+mod edits;
 mod examine;
 mod ffmpeg;
 mod files;

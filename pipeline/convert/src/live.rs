@@ -101,6 +101,7 @@ impl Converter {
             conversion: Conversion { recipe, limits, source: Some(source) },
         };
         let tasks = Tasks {
+            measurements: Vec::new(),
             ranges: Vec::new(),
             whole: task(WHOLE, 0.0, Work::Whole),
             assemble: task(ASSEMBLE, 0.0, Work::Assemble),

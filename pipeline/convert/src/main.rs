@@ -60,9 +60,10 @@ async fn plan(converter: &Converter, file: &str, bucket: &str, key: &str) -> any
     let recipe =
         Recipe::parse(&name, file, &std::fs::read_to_string(file).context(file.to_owned())?)?;
     let found = identify(&converter.store, bucket, key).await?;
-    let Submitted { etag, size, .. } =
+    let Submitted { etag, size, edits, .. } =
         found.with_context(|| format!("s3://{bucket}/{key} does not exist"))?;
-    let upload = converter.register(Submitted::now(bucket, key, &etag, size, &name)).await?;
+    let upload = Submitted::now(bucket, key, &etag, size, &name).with_edits(edits);
+    let upload = converter.register(upload).await?;
     let plan = converter.plan(&upload, recipe, Settings::default()).await?;
     println!("{}", serde_json::to_string(&plan)?);
     Ok(())

@@ -7,6 +7,7 @@ use vp_cloud::s3::{ObjectStore, StoreError};
 use vp_jobs::records::Submitted;
 use vp_jobs::tasks::{Task, Tasks};
 use vp_jobs::{Plan, Recipe, hash, keys};
+use vp_media::command::WATERMARK;
 use vp_media::index::{Index, ReadAt};
 use vp_media::limits::Limits;
 use vp_media::plan::{Conversion, Division, RangeTask, TASK_OVERHEAD_S, Work, cost_s};
@@ -14,6 +15,7 @@ use vp_media::renditions::Renditions;
 use vp_media::source::Source;
 use vp_media::{hls, report};
 
+use crate::edits::GAIN;
 use crate::ffmpeg::Tools;
 use crate::files::Scratch;
 use crate::upload::{Original, blocks_of};
@@ -67,7 +69,8 @@ pub async fn identify(
         head => head?,
     };
     let recipe = head.metadata.get("vp-recipe").map_or(DEFAULT_RECIPE, String::as_str);
-    Ok(Some(Submitted::now(bucket, key, &head.etag, head.size, recipe)))
+    let edits = head.metadata.get(keys::EDITS_METADATA).filter(|json| !json.is_empty()).cloned();
+    Ok(Some(Submitted::now(bucket, key, &head.etag, head.size, recipe).with_edits(edits)))
 }
 
 impl Converter {
@@ -126,11 +129,17 @@ impl Converter {
                 source: None,
             },
         };
+        let watermark = self.add_edits(&mut plan, upload.edits.as_deref()).await?;
         let examined =
             if settings.examines { self.examine(&mut plan, settings).await? } else { None };
         let (mut division, mut preview) = (Division::default(), Vec::new());
         let mut whole_s = size as f64 / ASSUMED_BYTES_PER_CPU_S;
-        if let Some((source, index)) = examined {
+        if let Some((mut source, mut index)) = examined {
+            let edits = &plan.conversion.recipe.edits;
+            match &mut index {
+                Ok(index) => index.apply_trim(&mut source, edits)?,
+                Err(_) => source.apply_trim(edits, &[])?,
+            }
             let renditions = Renditions::new(&plan.conversion.recipe, &source)?;
             plan.conversion.limits.check(&source, &renditions)?;
             match index.and_then(|index| Ok(Division::new(&source, &renditions, &index)?)) {
@@ -152,12 +161,17 @@ impl Converter {
         {
             return Err(Failure::Cancelled);
         }
+        let [measurements, ranges] = [division.measurements, division.tasks].map(|tasks| {
+            Vec::from_iter(tasks.into_iter().map(|task| range_task(task, plan.block_bytes)))
+        });
+        let gain = || vec![task(GAIN, 0.0, Work::Gain)];
         let tasks = Tasks {
-            ranges: division
-                .tasks
-                .into_iter()
-                .map(|task| range_task(task, plan.block_bytes))
-                .collect(),
+            measurements: if measurements.is_empty() {
+                Vec::new()
+            } else {
+                vec![measurements, gain()]
+            },
+            ranges,
             whole: Task {
                 blocks: (0..plan.blocks()).collect(),
                 ..task(report::WHOLE, whole_s, Work::Whole)
@@ -165,9 +179,9 @@ impl Converter {
             assemble: task(ASSEMBLE, 0.0, Work::Assemble),
             has_preview: !preview.is_empty(),
         };
-        let playlists =
-            preview.into_iter().map(|(name, text)| (keys::piece(&plan.job, &name), text));
-        let mut objects: Vec<_> = playlists.collect();
+        let pieces = preview.into_iter().chain(watermark.map(|png| (WATERMARK.to_owned(), png)));
+        let mut objects: Vec<_> =
+            pieces.map(|(name, bytes)| (keys::piece(&plan.job, &name), bytes)).collect();
         objects.push((keys::tasks(&plan.job), serde_json::to_vec(&tasks)?));
         objects.extend(
             (!division.headers.is_empty()).then(|| (keys::headers(&plan.job), division.headers)),

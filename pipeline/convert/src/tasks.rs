@@ -10,9 +10,11 @@ use vp_jobs::{JobId, Plan, keys};
 use vp_media::command::{self, Commands};
 use vp_media::index::Slice;
 use vp_media::plan::{Conversion, Input, SoundRange, VideoRange, Work};
+use vp_media::probe::frame_times;
 use vp_media::renditions::{Renditions, enlarge};
 use vp_media::report::{Collector, Piece, Report, Seams};
 use vp_media::source::Source;
+use vp_media::time::float;
 
 use crate::ffmpeg::{Position, Run, Tools};
 use crate::files::Scratch;
@@ -78,6 +80,8 @@ impl Converter {
         match &task.work {
             Work::Video(range) => Box::pin(attempt.video_range(range)).await?,
             Work::Sound(range) => attempt.sound_range(range).await?,
+            Work::Measure(range) => attempt.measure_range(range).await?,
+            Work::Gain => attempt.join_measurements().await?,
             Work::Live { range, sha256 } => {
                 let input = attempt.read_blocks(&task.blocks, sha256).await?;
                 attempt.live_range(range, input, *dropped).await?;
@@ -108,7 +112,7 @@ impl Attempt<'_> {
     }
 
     /// Runs ffmpeg on a slice.
-    async fn convert(&self, input: &Input, arguments: Vec<String>) -> Result<Run, Failure> {
+    pub async fn convert(&self, input: &Input, arguments: Vec<String>) -> Result<Run, Failure> {
         let Converter { store, results_bucket, .. } = self.converter;
         let mut slice = Slice { header: Vec::new(), ranges: input.ranges.clone() };
         if !input.header.is_empty() {
@@ -126,6 +130,7 @@ impl Attempt<'_> {
         let (source, renditions) = &self.examined()?;
         let Some(picture) = &source.picture else { return bad("The file has no pictures.") };
         let commands = Commands { source, renditions, limits: self.tools.limits };
+        self.fetch_watermark().await?;
         let run = self.convert(&range.input, commands.video_range(picture, range)).await?;
         if run
             .largest_frame
@@ -153,7 +158,8 @@ impl Attempt<'_> {
     async fn sound_range(&self, range: &SoundRange) -> Result<(), Failure> {
         let (source, renditions) = &self.examined()?;
         let commands = Commands { source, renditions, limits: self.tools.limits };
-        self.convert(&range.input, commands.sound_range(range)).await?;
+        let gains_db = self.read_gains(renditions).await?;
+        self.convert(&range.input, commands.sound_range(range, &gains_db)).await?;
         let collector = Collector::new(source, renditions, self.tools.folder, self.name);
         let (report, pieces) = collector.sound_range(range)?;
         self.store(&report, &pieces).await
@@ -164,7 +170,12 @@ impl Attempt<'_> {
             (&self.plan.conversion, Original::of(self.converter, self.plan));
         let file = original.file_name();
         self.fetch(&original.whole(), &file).await?;
-        let (mut source, ..) = examine::scan(&self.tools, &file).await?;
+        self.fetch_watermark().await?;
+        let (mut source, header, packets) = examine::scan(&self.tools, &file).await?;
+        if recipe.edits.has_trim() {
+            source.apply_trim(&recipe.edits, &frame_times(&header, &packets, &source))?;
+        }
+        drop(packets);
         // Each repetition has fewer tracks or a larger picture.
         let renditions = loop {
             let renditions = Renditions::new(recipe, &source)?;
@@ -173,9 +184,14 @@ impl Attempt<'_> {
             if let Some(arguments) = commands.extract_amr(&file) {
                 self.tools.ffmpeg(arguments, &Cell::default()).await?.check()?;
             }
+            let gains_db = match self.measure_whole(&commands, &file).await {
+                Err(Failure::Bad(_)) if source.drop_extra_tracks() => continue,
+                measured => measured?,
+            };
+            let commands = Commands { source: &source, renditions: &renditions, limits };
             let position = Cell::default();
             let run = tokio::select! {
-                run = self.tools.ffmpeg(commands.whole(&file), &position) => run?,
+                run = self.tools.ffmpeg(commands.whole(&file, &gains_db), &position) => run?,
                 never = self.report_progress(&source, &position) => match never {},
             };
             match (run.check(), run.largest_frame.and_then(|seen| enlarge(recipe, &source, seen))) {
@@ -199,7 +215,9 @@ impl Attempt<'_> {
             tokio::time::sleep(PROGRESS_EVERY).await;
             let share = match (&source.picture, position.get()) {
                 (Some(picture), Position { frames: frames @ 1.., .. }) => {
-                    frames as f64 / picture.timing.frames as f64
+                    // The frames before a trim's start are counted too.
+                    let skipped = source.skipped_s() * float(picture.timing.rate);
+                    frames as f64 / (skipped + picture.timing.frames as f64)
                 }
                 (_, Position { seconds, .. }) => seconds / source.length_s,
             };

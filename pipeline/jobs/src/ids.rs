@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 #[error("{0:?} is not a job id: 20 hex digits in lower case")]
 pub struct InvalidId(String);
 
-/// A job: the first 20 hex digits of SHA-256 over bucket, key, entity tag and recipe name.
+/// A job: the first 20 hex digits of SHA-256 over bucket, key, entity tag, recipe name and edits.
 ///
 /// The same bytes under the same key with the same recipe are the same job, however often the event
 /// is delivered.

@@ -60,6 +60,8 @@ keys! {
     progress(job: &JobId) = "work/{job}/progress.json";
     /// `Segment` of a broadcast. They are numbered from 0, without gaps.
     segment(job: &JobId, number: &str) = "work/{job}/segments/{number}";
+    /// A PNG with this SHA-256. It expires 90 days after it was last written.
+    watermark(owner: &str, sha256: &str) = "watermarks/{owner}/{sha256}";
     /// The recognizer or a model for captions: a tar archive with this SHA-256.
     archive(sha256: &str) = "captions/{sha256}";
     /// `Stream`, in the cluster's bucket.
@@ -75,6 +77,9 @@ pub const NEWEST: &str = "newest/";
 pub const CAPTIONS: &str = "captions/settings.json";
 /// `Entrance`, in the cluster's bucket.
 pub const ENTRANCE: &str = "web/entrance.json";
+
+/// The metadata of an upload that has its `Edits`, as JSON.
+pub const EDITS_METADATA: &str = "vp-edits";
 
 /// Owner of uploads whose key contains no owner.
 pub const SHARED: &str = "shared";

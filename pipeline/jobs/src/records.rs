@@ -21,6 +21,9 @@ pub struct Submitted {
     /// Size of the upload, bytes.
     pub size: u64,
     pub recipe: String,
+    /// JSON, exactly as in the upload's metadata `vp-edits`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub edits: Option<String>,
     pub submitted_unix_ms: u64,
 }
 
@@ -34,8 +37,16 @@ impl Submitted {
             etag: etag.to_owned(),
             size,
             recipe: recipe.to_owned(),
+            edits: None,
             submitted_unix_ms: u64::try_from(now.as_millis()).unwrap_or(u64::MAX),
         }
+    }
+
+    /// Other edits make another job.
+    pub fn with_edits(self, edits: Option<String>) -> Self {
+        let settings = Vec::from_iter([&*self.recipe].into_iter().chain(edits.as_deref()));
+        let job = JobId::of(&self.bucket, &self.key, &self.etag, &settings.join("\0"));
+        Self { job, edits, ..self }
     }
 
     /// The empty objects by which the job is found in lists. They are written after this record,
@@ -228,6 +239,17 @@ mod tests {
         let job = JobId::of("b", "k", "e", "r");
         let text = format!(r#"{{"job":"{job}","state":"done","generation":1,"newer":1}}"#);
         assert_eq!(serde_json::from_str::<JobResult>(&text).unwrap().state, State::Done);
+    }
+
+    #[test]
+    fn other_edits_make_another_job() {
+        let job = |edits: Option<&str>| {
+            Submitted::now("up", "a.mp4", "abc", 1, "web").with_edits(edits.map(Into::into)).job
+        };
+        assert_eq!(job(None), JobId::of("up", "a.mp4", "abc", "web"));
+        // web/tests/edits.test.ts has the same.
+        assert_eq!(job(Some(r#"{"end_s":5}"#)).as_str(), "da893c5334788cf23a57");
+        assert_ne!(job(Some(r#"{"end_s":5}"#)), job(Some(r#"{"end_s":6}"#)));
     }
 
     #[test]

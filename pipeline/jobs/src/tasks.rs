@@ -1,7 +1,7 @@
 //! What the streaming job knows about tasks. The program `vp-convert` runs them.
 //!
 //! ```text
-//! ranges, or whole ──> assemble ──> the stages in its outcome ──> an outcome with `finished`
+//! measurements and ranges, or whole ──> assemble ──> the stages in its outcome ──> `finished`
 //! ```
 
 use schemars::JsonSchema;
@@ -14,6 +14,9 @@ use crate::records::{AudioFacts, Output, VideoFacts};
 /// `tasks.json`. It is written before the plan.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Tasks {
+    /// Stages that run before `ranges`, and fail as they do. They measure the loudness.
+    #[serde(default)]
+    pub measurements: Vec<Vec<Task>>,
     /// Independent of each other, and ordered by `start_s`. Empty if the video cannot be divided.
     pub ranges: Vec<Task>,
     /// Does the work of all `ranges`. It runs if there are none, or if one of them fails.

@@ -158,11 +158,7 @@ pub fn assemble(
 ) -> Result<Assembly, BadVideo> {
     let seams: Vec<_> = reports.iter().filter_map(|report| report.seams.as_ref()).collect();
     seams.windows(2).try_for_each(|pair| pair[0].check(pair[1]))?;
-    let picture_s =
-        source.picture.iter().map(|picture| picture.timing.start_s + picture.timing.duration_s);
-    let end_s = picture_s
-        .chain(source.sounds.iter().map(|sound| sound.end_s))
-        .fold(source.length_s, f64::max);
+    let end_s = source.end_s();
     let mut assembler =
         Assembler { source, renditions, reports, end_s, result: Assembly::default() };
     for (name, package) in &renditions.packages {
@@ -364,8 +360,7 @@ impl<'a> Assembler<'a> {
             )
         };
         if stills.purpose == Purpose::Thumbnails {
-            let end_s = picture.timing.start_s + picture.timing.duration_s;
-            self.add_webvtt(name.to_owned(), "", &stills.cues(name, end_s));
+            self.add_webvtt(name.to_owned(), "", &stills.cues(name, picture.timing.end_s()));
         }
         if self.renditions.videos.is_empty() {
             self.result.frames = picture.timing.frames;

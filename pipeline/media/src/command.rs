@@ -43,6 +43,7 @@ pub const SOUND_INPUT: &str = "sound";
 /// The checksums of the first frame of a range, and of the first one after it.
 pub const FIRST_FRAME: &str = "first.txt";
 pub const NEXT_FRAME: &str = "next.txt";
+pub const WATERMARK: &str = "watermark.png";
 /// The sound that the recognizer gets.
 pub const PCM: &str = "sound.pcm";
 
@@ -71,6 +72,11 @@ pub fn packets_file(sound: usize) -> String {
     format!("packets-{sound}.txt")
 }
 
+/// Has the loudness of each block of a sound track.
+pub fn loudness_file(sound: usize) -> String {
+    format!("loudness-{sound}.txt")
+}
+
 fn amr_file(sound: usize) -> String {
     format!("sound-{sound}.amr")
 }
@@ -95,6 +101,12 @@ pub fn header(file: &str) -> Vec<String> {
 pub fn packets(file: &str) -> Vec<String> {
     let entries = "-show_entries packet=stream_index,pts,dts,duration,pos,flags -of csv=p=0";
     words(&format!("{} {entries} {file}", allow(CONTAINERS)))
+}
+
+/// For ffprobe. It prints a line if [`WATERMARK`] can be decoded.
+pub fn watermark_frames() -> Vec<String> {
+    let entries = "-err_detect crccheck+explode -show_entries frame=width -of csv=p=0";
+    words(&format!("{} -f png_pipe {entries} {WATERMARK}", allow("png_pipe")))
 }
 
 /// The size of a frame, from a line that ffmpeg logs during a conversion.
@@ -141,25 +153,73 @@ impl Commands<'_> {
         self.source.sounds.iter().enumerate().filter(|(_, sound)| sound.is_amr())
     }
 
-    /// All renditions of a whole file. ffmpeg places them on the timeline by its own rules.
-    pub fn whole(&self, file: &str) -> Vec<String> {
-        let Self { source, renditions, .. } = *self;
-        let raw = source.picture.iter().filter(|picture| !picture.timing.has_stamps);
+    fn whole_input(&self, file: &str) -> String {
+        let raw = self.source.picture.iter().filter(|picture| !picture.timing.has_stamps);
         let rate: String = raw.map(|picture| format!("-r {}", picture.timing.rate)).collect();
         let mut line = format!("{} {rate} -i {file}", self.input_options());
         line.extend(self.amr_sounds().map(|(number, _)| format!(" -i {}", amr_file(number))));
+        line
+    }
+
+    /// The sound track with this number: its stream in [`Self::whole_input`], and its filters.
+    fn whole_sound(&self, number: usize, gain_db: Option<f64>) -> (String, Chain) {
+        let sound = &self.source.sounds[number];
+        let stream = match self.amr_sounds().position(|(other, _)| other == number) {
+            Some(input) => format!("{}:0", input + 1),
+            None => format!("0:{}", sound.stream.index),
+        };
+        (stream, filters::whole_sound(sound, self.source.trim, gain_db))
+    }
+
+    /// The same in the slice of a range, if that has it. It overlaps its neighbours.
+    fn sound_of(
+        &self,
+        range: &SoundRange,
+        number: usize,
+        gain_db: Option<f64>,
+    ) -> Option<(String, Chain)> {
+        let sound = &self.source.sounds[number];
+        let stream = range.input.stream(&sound.stream)?;
+        let start = sound_boundary(sound, range.segments.start) - OVERLAP.0 * AAC_FRAME;
+        let end = if range.has_end_of(sound) {
+            let is_cut = self.source.trim.is_some_and(|trim| trim.length_s.is_some());
+            is_cut.then(|| (sound.end_s * f64::from(sound.output_rate())).round() as i64)
+        } else {
+            Some(sound_boundary(sound, range.segments.end) + OVERLAP.1 * AAC_FRAME)
+        };
+        let chain = filters::sound_range(sound, stream.shift, (start.max(0), end), gain_db);
+        Some((format!("0:{}", stream.specifier), chain))
+    }
+
+    /// Measures the loudness of a whole file.
+    pub fn measure_whole(&self, file: &str) -> Vec<String> {
+        let sounds = self.renditions.sounds(self.source);
+        let outputs = sounds.map(|(number, _)| measure(self.whole_sound(number, None), number));
+        words(&(self.whole_input(file) + &String::from_iter(outputs)))
+    }
+
+    pub fn measure_range(&self, range: &SoundRange) -> Vec<String> {
+        let output = |(number, _)| Some(measure(self.sound_of(range, number, None)?, number));
+        let outputs = self.renditions.sounds(self.source).filter_map(output);
+        words(&(self.range_input() + &String::from_iter(outputs)))
+    }
+
+    /// All renditions of a whole file. ffmpeg places them on the timeline by its own rules.
+    /// `gains_db`: one for each sound track, or none.
+    pub fn whole(&self, file: &str, gains_db: &[f64]) -> Vec<String> {
+        let Self { source, renditions, .. } = *self;
+        let mut line = self.whole_input(file);
         if let Some(picture) = &source.picture {
-            let shift = picture.stream.time_base.at(0);
-            let branches = self.branches(picture, shift, None);
-            line += &graphs(picture, &picture.stream.index.to_string(), Vec::new(), branches);
+            let clock = picture.timing.clock();
+            let branches = self.branches(picture, clock.at(-clock.ticks(source.skipped_s())), None);
+            // So that ffmpeg stops after a trim's end.
+            let end_s = source.trim.and_then(|trim| Some(trim.start_s + trim.length_s?));
+            let counted = Vec::from_iter(end_s.map(|end_s| format!("trim=end={end_s:.6}")));
+            line += &graphs(picture, &picture.stream.index.to_string(), counted, branches);
         }
         for (number, audio) in renditions.audios.iter().enumerate() {
-            let sound = &source.sounds[audio.sound];
-            let stream = match self.amr_sounds().position(|(other, _)| other == audio.sound) {
-                Some(input) => format!("{}:0", input + 1),
-                None => format!("0:{}", sound.stream.index),
-            };
-            line += &aac(&stream, &filters::whole_sound(sound), audio, number);
+            let sound = self.whole_sound(audio.sound, gains_db.get(audio.sound).copied());
+            line += &aac(sound, audio, number);
         }
         line += &self.subtitles(|stream| Some(stream.index.to_string()));
         words(&line)
@@ -187,17 +247,12 @@ impl Commands<'_> {
         words(&format!("-filter_complex_threads 1 -threads 1 {}{graphs}", self.range_input()))
     }
 
-    /// The audios and subtitles of a range.
-    pub fn sound_range(&self, range: &SoundRange) -> Vec<String> {
+    /// The audios and subtitles of a range. `gains_db`: one for each sound track, or none.
+    pub fn sound_range(&self, range: &SoundRange, gains_db: &[f64]) -> Vec<String> {
         let mut line = self.range_input();
         for (number, audio) in self.renditions.audios.iter().enumerate() {
-            let sound = &self.source.sounds[audio.sound];
-            let Some(stream) = range.input.stream(&sound.stream) else { continue };
-            let start = sound_boundary(sound, range.segments.start) - OVERLAP.0 * AAC_FRAME;
-            let end = sound_boundary(sound, range.segments.end) + OVERLAP.1 * AAC_FRAME;
-            let end = (!range.has_end_of(sound)).then_some(end);
-            let chain = filters::sound_range(sound, stream.shift, start.max(0), end);
-            line += &aac(&format!("0:{}", stream.specifier), &chain, audio, number);
+            let sound = self.sound_of(range, audio.sound, gains_db.get(audio.sound).copied());
+            line.extend(sound.map(|sound| aac(sound, audio, number)));
         }
         for (number, sound) in self.source.sounds.iter().enumerate() {
             if let Some(stream) =
@@ -277,6 +332,9 @@ impl Commands<'_> {
         let (span, clock) =
             (range.map_or(f64::MIN..f64::MAX, VideoRange::span), picture.timing.clock());
         let mut branches = Vec::new();
+        let watermark = |look, label| {
+            Some(filters::watermarked(picture, look, self.renditions.watermark.as_ref()?, label))
+        };
         for (number, video) in self.renditions.videos.iter().enumerate() {
             if !video.overlaps(&span) {
                 continue;
@@ -285,9 +343,16 @@ impl Commands<'_> {
                 Vec::from_iter(range.map(|range| filters::trim(range.input_ticks(shift))));
             let timed = if video.repeats_frames { filters::repeated } else { filters::timed };
             chain.extend(timed(picture, shift));
-            let excerpt = video.excerpt.iter().map(|at| clock.ticks(at.start)..clock.ticks(at.end));
-            chain.extend(excerpt.map(filters::trim));
-            chain.extend(filters::shown(picture, video.size, Target::Video(video.settings.effect)));
+            match (&video.excerpt, &self.source.trim) {
+                (Some(at), _) => {
+                    chain.push(filters::trim(clock.ticks(at.start)..clock.ticks(at.end)))
+                }
+                (None, Some(trim)) => chain.extend(filters::kept(picture, trim)),
+                (None, None) => {}
+            }
+            let target = Target::Video(video.settings.effect);
+            chain.extend(filters::shown(picture, video.size, target));
+            chain.extend(watermark((video.size, target), branches.len()));
             let options =
                 [encoder(picture, video, range.is_some()), mp4(&video_file(number))].join(" ");
             branches.push(Branch { chain, options, is_sparse: video.excerpt.is_some() });
@@ -302,7 +367,8 @@ impl Commands<'_> {
                 numbers.end - numbers.start,
                 still_file(number, "%d")
             );
-            let chain = filters::sampled(picture, shift, stills, &numbers);
+            let mut chain = filters::sampled(picture, shift, stills, &numbers);
+            chain.extend(watermark((stills.size, Target::Still), branches.len()));
             branches.push(Branch { chain, options, is_sparse: true });
         }
         branches
@@ -399,7 +465,12 @@ fn h264(timing: &Timing, video: &Video, is_range: bool, threads: u32) -> String 
     format!("{options} -x264-params {parameters}")
 }
 
-fn aac(stream: &str, chain: &Chain, audio: &Audio, number: usize) -> String {
+fn measure((stream, chain): (String, Chain), sound: usize) -> String {
+    let measured = filters::measured(&loudness_file(sound));
+    format!(" -map {stream} -af {},{measured} -f null -", chain.join(","))
+}
+
+fn aac((stream, chain): (String, Chain), audio: &Audio, number: usize) -> String {
     format!(" -map {stream} -af {} {}", chain.join(","), aac_options(audio, number))
 }
 

@@ -5,6 +5,8 @@
 
 use std::ops::Range;
 
+use crate::command::WATERMARK;
+use crate::edits::{Position, Watermark};
 use crate::live::{LiveRange, SOUND_RATE};
 use crate::probe::ROUNDING_S;
 use crate::recipe::Effect;
@@ -12,6 +14,7 @@ use crate::segments::AAC_FRAME;
 use crate::source::{Matrix, Picture, Size, Sound, Transfer};
 use crate::stills::Stills;
 use crate::time::Timestamp;
+use crate::trim::Trim;
 
 /// Reference white of HDR in cd/m² (ITU-R BT.2408). It becomes the white of SDR.
 const WHITE: u32 = 203;
@@ -20,6 +23,10 @@ const SCALER: &str = "flags=bicubic+accurate_rnd+full_chroma_int+bitexact";
 const SAME_SHAPE: f64 = 0.02;
 /// Frames per second of [`repeated`].
 const REPEATED_RATE: u32 = 30;
+/// Of the picture's shorter side.
+const WATERMARK_MARGIN: f64 = 0.03;
+/// -1.5 dBFS. EBU R 128 allows true peaks up to -1 dBTP, and these lie between the samples.
+const PEAK_LIMIT: f64 = 0.84;
 /// Gaps and overlaps of sound below this are ignored.
 const RESAMPLE: &str = "async=1:min_hard_comp=0.03";
 
@@ -41,7 +48,9 @@ pub fn decoded(picture: &Picture) -> Chain {
 /// it undoes the rounding of containers that count milliseconds.
 pub fn timed(picture: &Picture, shift: Timestamp) -> Chain {
     let (timing, clock) = (&picture.timing, picture.timing.clock());
-    let mut chain = vec![format!("setpts=PTS+{}", shift.ticks), format!("settb={}", clock.0)];
+    // In seconds, because ffmpeg chooses the time base of a stream without time stamps.
+    let moved = format!("setpts=PTS+round({}/TB)", shift.seconds());
+    let mut chain = vec![moved, format!("settb={}", clock.0)];
     if timing.is_constant {
         let (start, rounding) = (clock.ticks(timing.start_s), clock.ticks(ROUNDING_S));
         let step = format!("({}/({}))", timing.timescale(), timing.rate);
@@ -54,6 +63,12 @@ pub fn timed(picture: &Picture, shift: Timestamp) -> Chain {
 /// Keeps the frames with these time stamps.
 pub fn trim(ticks: Range<i64>) -> String {
     format!("trim=start_pts={}:end_pts={}", ticks.start, ticks.end)
+}
+
+/// After [`timed`]: the frames that a trim keeps. The first one is shown from 0 at the earliest.
+pub fn kept(picture: &Picture, kept: &Trim) -> Chain {
+    let (clock, Range { start, end }) = (picture.timing.clock(), kept.frames_s());
+    vec![trim(clock.ticks(start)..clock.ticks(end)), "setpts='max(PTS,0)'".to_owned()]
 }
 
 /// What a picture becomes.
@@ -95,6 +110,42 @@ pub fn shown(picture: &Picture, size: Size, target: Target) -> Chain {
         "setparams=range=tv:colorspace={matrix}:color_trc=bt709:color_primaries={primaries}"
     ));
     chain
+}
+
+/// After [`shown`] with the same arguments. `label` must be unique in the command.
+pub fn watermarked(
+    picture: &Picture,
+    (size, target): (Size, Target),
+    Watermark { position, size_percent, .. }: &Watermark,
+    label: usize,
+) -> String {
+    let (matrix, range, pixel_aspect) = match target {
+        Target::Video(_) => (Matrix::assumed(size), "tv", picture.pixel_aspect_at(size)),
+        Target::Still => (Matrix::Smpte170m, "pc", 1.0),
+    };
+    let [width, height] = [size.width, size.height].map(|side| side * size_percent / 100);
+    let sides = format!(
+        "w='max(2,min({width},{height}*a/{pixel_aspect:.6}))':h='max(2,ow*{pixel_aspect:.6}/a)'"
+    );
+    let colours = format!("out_color_matrix={}:out_range={range}", matrix.names()[1]);
+    // A watermark of the full size has no room for a margin.
+    let margin = (f64::from(size.lines()) * WATERMARK_MARGIN).round();
+    let [left, top] = ["W-w", "H-h"].map(|room| format!("min({margin},({room})/2)"));
+    let (right, bottom) = (format!("W-w-{left}"), format!("H-h-{top}"));
+    let (x, y) = match position {
+        Position::TopLeft => (left, top),
+        Position::TopRight => (right, top),
+        Position::BottomLeft => (left, bottom),
+        Position::BottomRight => (right, bottom),
+        Position::Center => ("(W-w)/2".to_owned(), "(H-h)/2".to_owned()),
+    };
+    // A source in the graph, and no second input: that would be at its end when ffmpeg builds the
+    // filters anew. It begins early, because a frame before it would get no watermark.
+    format!(
+        "null[below{label}];movie={WATERMARK}:f=png_pipe,setpts=-1/TB,format=rgba,\
+         scale={sides}:{colours}:{SCALER},format=yuva420p[above{label}];\
+         [below{label}][above{label}]overlay=x='{x}':y='{y}'"
+    )
 }
 
 /// `scale`, then what leads to this matrix, and to full or limited range.
@@ -195,14 +246,36 @@ fn downmix(sound: &Sound) -> String {
     format!("aformat={filters}")
 }
 
+/// The limiter changes only the peaks that would exceed [`PEAK_LIMIT`].
+fn amplify(gain_db: f64) -> String {
+    let limiter = format!("alimiter=limit={PEAK_LIMIT}:level=0:latency=1");
+    format!("aformat=sample_fmts=fltp,volume={gain_db}dB,{limiter}")
+}
+
+/// Writes the loudness of each block to a file, for [`crate::loudness::Blocks::parse`].
+pub fn measured(file: &str) -> String {
+    format!("ebur128=metadata=1,ametadata=print:key=lavfi.r128.M:file={file}")
+}
+
 /// All of a sound track. Silence fills gaps, so that sound and picture stay in sync.
-pub fn whole_sound(sound: &Sound) -> Chain {
-    let resample = format!("aresample={}:{RESAMPLE}", sound.output_rate());
-    vec![resample, downmix(sound)]
+pub fn whole_sound(sound: &Sound, trim: Option<Trim>, gain_db: Option<f64>) -> Chain {
+    let mut chain = vec![format!("aresample={}:{RESAMPLE}", sound.output_rate())];
+    if let Some(Trim { start_s, length_s, .. }) = trim {
+        let end: String = length_s.iter().map(|it| format!(":end={:.6}", start_s + it)).collect();
+        chain.push(format!("atrim=start={start_s:.6}{end},asetpts=PTS-round({start_s:.6}/TB)"));
+    }
+    chain.push(downmix(sound));
+    chain.extend(gain_db.map(amplify));
+    chain
 }
 
 /// Exactly the samples of the result from `start` to `end`, or to the end of the track.
-pub fn sound_range(sound: &Sound, shift: Timestamp, start: i64, end: Option<i64>) -> Chain {
+pub fn sound_range(
+    sound: &Sound,
+    shift: Timestamp,
+    (start, end): (i64, Option<i64>),
+    gain_db: Option<f64>,
+) -> Chain {
     let rate = i64::from(sound.output_rate());
     let mut chain = vec![format!("asetpts=PTS+round({:.9}/TB)", shift.seconds())];
     if sound.stream.time_base.seconds(1) * f64::from(sound.sample_rate) > 2.0 {
@@ -215,6 +288,7 @@ pub fn sound_range(sound: &Sound, shift: Timestamp, start: i64, end: Option<i64>
     let first = second * i64::from(sound.sample_rate);
     chain.push(format!("aresample={rate}:{RESAMPLE}:min_comp=0:first_pts={first}"));
     chain.push(downmix(sound));
+    chain.extend(gain_db.map(amplify));
     chain.push(match end {
         Some(end) => format!("apad,atrim=start_pts={start}:end_pts={end}"),
         None => format!("atrim=start_pts={start}"),

@@ -265,8 +265,7 @@ pub fn preview(
         for task in &division.tasks {
             match (&task.work, *rendition) {
                 (Work::Video(range), Rendition::Video(_)) => {
-                    let end_s =
-                        range.span().end.min(picture.timing.start_s + picture.timing.duration_s);
+                    let end_s = range.span().end.min(picture.timing.end_s());
                     list.push((
                         rendition.segment_piece(&task.name, range.number.into()),
                         end_s - task.start_s,

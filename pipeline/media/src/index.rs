@@ -8,9 +8,12 @@
 //! | MPEG-TS, MPEG-PS, FLV | its packets | that of the file |
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io;
 use std::ops::Range;
+use std::os::unix::fs::FileExt;
 
+use crate::edits::Edits;
 use crate::length::Timeline;
 use crate::matroska::Matroska;
 use crate::mp4::{Movie, begins_as_mp4};
@@ -30,6 +33,8 @@ const MPEG_TICKS: Range<i64> = 0..(1 << 33) - 60 * 90_000;
 const SPARE_PACKETS: usize = 2;
 /// No spare packet follows the last one of a stream. It ends within so many bytes.
 const LAST_PACKET_BYTES: u64 = 8 << 20;
+/// A trimmed sound track is read so much further than its end.
+const DECODER_MARGIN_S: f64 = 1.0;
 /// Later than every time stamp.
 pub(crate) const END: i64 = 1 << 60;
 
@@ -42,6 +47,18 @@ pub trait ReadAt {
     /// # Errors
     /// The bytes cannot be read.
     fn read(&mut self, range: Range<u64>) -> io::Result<Vec<u8>>;
+}
+
+impl ReadAt for File {
+    fn size(&self) -> u64 {
+        self.metadata().map_or(0, |found| found.len())
+    }
+
+    fn read(&mut self, range: Range<u64>) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; (range.end - range.start) as usize];
+        self.read_exact_at(&mut bytes, range.start)?;
+        Ok(bytes)
+    }
 }
 
 /// A file that consists of `header` and these bytes of the source.
@@ -200,7 +217,7 @@ pub(crate) struct Entries {
     pub keys: Vec<(i64, usize)>,
     /// The times of all packets that are shown, sorted.
     pub shown: Vec<i64>,
-    /// An edit list hides the packets from this time on.
+    /// An edit list or a trim hides the packets from this time on.
     pub end: i64,
 }
 
@@ -235,6 +252,14 @@ impl Entries {
             end: hidden.filter(|time| Some(time) > shown.last()).min().unwrap_or(END),
             shown,
         }
+    }
+
+    /// Makes `origin` the time 0.
+    fn shift(&mut self, origin: i64) {
+        let keys = self.keys.iter_mut().map(|key| &mut key.0);
+        let times = self.earliest.iter_mut().chain(&mut self.shown).chain(keys);
+        times.chain([&mut self.end]).for_each(|time| *time -= origin);
+        self.origin += origin;
     }
 
     /// The number of packets up to the last one that is shown at `time` or before.
@@ -309,6 +334,28 @@ impl Index {
             true => Ok(Self { container, streams, is_estimated }),
             false => bad("The index of the file is not in order."),
         }
+    }
+
+    /// Trims the source, and moves these packets to its new timeline.
+    ///
+    /// # Errors
+    /// Nothing would be left.
+    pub fn apply_trim(&mut self, source: &mut Source, edits: &Edits) -> Result<(), BadVideo> {
+        let picture = source.picture.as_ref().map(|picture| picture.stream);
+        let known = picture.iter().filter(|_| edits.has_trim() && !self.is_estimated);
+        let shown_s = known.flat_map(|stream| {
+            self.entries(stream).shown.iter().map(|time| stream.time_base.seconds(*time))
+        });
+        source.apply_trim(edits, &Vec::from_iter(shown_s))?;
+        let Some(trim) = source.trim else { return Ok(()) };
+        for stream in streams(source) {
+            let Some(entries) = self.streams.get_mut(&stream.index) else { continue };
+            let margin_s = if Some(*stream) == picture { 0.0 } else { DECODER_MARGIN_S };
+            let end = stream.time_base.ticks(trim.frames_s().end + margin_s);
+            entries.shift(stream.time_base.ticks(trim.start_s));
+            entries.end = entries.end.min(end);
+        }
+        Ok(())
     }
 
     pub(crate) fn entries(&self, stream: &Stream) -> &Entries {

@@ -2,8 +2,8 @@
 //! that for them. `docs/video.md` explains the design.
 //!
 //! ```text
-//! ingest    probe, index ─> source ─┬─> limits
-//!                 recipe ───────────┴─> renditions ─> plan: a task for each range
+//! ingest    probe, index ─> source, trim ─┬─> limits
+//!           recipe, edits ────────────────┴─> renditions ─> plan: a task for each range
 //! live      recordings ─> live: a task for each range
 //! a task    command, with filters ─> ffmpeg ─> segments ─> report
 //! the end   reports ─> assemble, with mp4, hls, stills and text ─> the files of the result
@@ -13,12 +13,14 @@
 pub mod assemble;
 pub mod captions;
 pub mod command;
+pub mod edits;
 mod filters;
 pub mod hls;
 pub mod index;
 mod length;
 pub mod limits;
 pub mod live;
+pub mod loudness;
 mod matroska;
 pub mod mp4;
 pub mod plan;
@@ -31,6 +33,7 @@ pub mod source;
 pub mod stills;
 pub mod text;
 pub mod time;
+pub mod trim;
 
 pub use length::in_words;
 

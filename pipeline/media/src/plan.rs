@@ -15,6 +15,7 @@ use crate::renditions::Renditions;
 use crate::segments::{SOUND_SEGMENT_S, sound_segments};
 use crate::source::{Picture, Sound, Source, Stream};
 use crate::time::Timestamp;
+use crate::trim::Trim;
 
 /// Up to this length, one task is faster than several.
 const SHORT_S: f64 = 15.0;
@@ -41,6 +42,8 @@ const ENCODED_PIXELS_PER_S: f64 = 50e6;
 /// With the recipe `av1`.
 const AV1_PIXELS_PER_S: f64 = 12e6;
 const SOUND_SECONDS_PER_S: f64 = 35.0;
+/// Of the time for encoding the same sound.
+const MEASURING_SHARE: f64 = 0.2;
 /// For starting ffmpeg, and for the requests to S3.
 pub const TASK_OVERHEAD_S: f64 = 0.3;
 
@@ -60,6 +63,10 @@ pub enum Work {
     Video(VideoRange),
     /// All sound tracks and subtitles.
     Sound(SoundRange),
+    /// The loudness of all sound tracks in this range.
+    Measure(SoundRange),
+    /// One gain for each sound track, from all its measurements.
+    Gain,
     /// A segment of a broadcast. `sha256` is that of its input.
     Live {
         range: LiveRange,
@@ -78,9 +85,8 @@ pub enum Work {
 impl Work {
     pub fn input(&self) -> Option<&Input> {
         match self {
-            Self::Video(VideoRange { input, .. }) | Self::Sound(SoundRange { input, .. }) => {
-                Some(input)
-            }
+            Self::Video(VideoRange { input, .. }) => Some(input),
+            Self::Sound(range) | Self::Measure(range) => Some(&range.input),
             _ => None,
         }
     }
@@ -153,6 +159,10 @@ impl SoundRange {
         format!("sound-{:05}", self.segments.start)
     }
 
+    pub(crate) fn start_s(&self) -> f64 {
+        self.segments.start as f64 * SOUND_SEGMENT_S
+    }
+
     pub(crate) fn has_end_of(&self, sound: &Sound) -> bool {
         self.segments.end >= sound_segments(sound.end_s)
     }
@@ -173,6 +183,8 @@ pub struct RangeTask {
 pub struct Division {
     /// Ordered by time.
     pub tasks: Vec<RangeTask>,
+    /// They run first, if the recipe sets the loudness.
+    pub measurements: Vec<RangeTask>,
     /// The headers of all slices.
     pub headers: Vec<u8>,
 }
@@ -199,7 +211,8 @@ impl Division {
         renditions: &Renditions,
         index: &Index,
     ) -> Result<Self, &'static str> {
-        if source.length_s <= SHORT_S {
+        // Only a range can leave the rest of a trimmed file unread.
+        if source.length_s <= SHORT_S && source.trim.is_none() {
             return Err("it is short");
         }
         if !source.warnings.is_empty() || source.sounds.iter().any(Sound::is_amr) {
@@ -216,6 +229,7 @@ impl Division {
         if let Some(picture) = source.picture.as_ref().filter(|_| pictures_s > 0.0) {
             division.add_video(
                 picture,
+                source.trim,
                 renditions,
                 index,
                 pictures_s / picture.timing.duration_s,
@@ -230,13 +244,14 @@ impl Division {
     fn add_video(
         &mut self,
         picture: &Picture,
+        trim: Option<Trim>,
         renditions: &Renditions,
         index: &Index,
         cost: f64,
     ) -> Result<(), &'static str> {
         let (stream, entries) = (picture.stream, index.entries(&picture.stream));
-        let end_s = picture.timing.start_s + picture.timing.duration_s;
-        let starts = choose_starts(picture, entries, index.is_estimated)?;
+        let end_s = picture.timing.end_s();
+        let starts = choose_starts(picture, trim, entries, index.is_estimated)?;
         let ends = starts.iter().skip(1).chain([&entries.end]);
         for (number, (&start, &end)) in (0..).zip(starts.iter().zip(ends)) {
             // To remove the combs of a frame, the filter needs the frames before and after it.
@@ -257,7 +272,7 @@ impl Division {
                 self.tasks.push(RangeTask {
                     name: VideoRange::task_name(number),
                     start_s: span.start.max(0.0),
-                    cost_s: cost * (span.end.min(end_s) - start.seconds()),
+                    cost_s: cost * (span.end.min(end_s) - start.seconds().max(0.0)),
                     work: Work::Video(range),
                 });
             }
@@ -316,6 +331,19 @@ impl Division {
                     input: self.add_input(index, &wanted)?,
                 };
                 let cost_s = cost * (end_s - start_s);
+                let has_sound = || {
+                    renditions
+                        .sounds(source)
+                        .any(|(_, one)| range.input.stream(&one.stream).is_some())
+                };
+                if renditions.loudness_lufs.is_some() && has_sound() {
+                    self.measurements.push(RangeTask {
+                        name: format!("loudness-{:05}", segments.start),
+                        start_s: 0.0,
+                        cost_s: cost_s * MEASURING_SHARE,
+                        work: Work::Measure(range.clone()),
+                    });
+                }
                 self.tasks.push(RangeTask {
                     name: range.task_name(),
                     start_s,
@@ -357,6 +385,7 @@ impl Division {
 /// otherwise two tasks decode the same frames.
 fn choose_starts(
     picture: &Picture,
+    trim: Option<Trim>,
     entries: &Entries,
     is_estimated: bool,
 ) -> Result<Vec<i64>, &'static str> {
@@ -365,11 +394,15 @@ fn choose_starts(
     let (Some(&first_key), Some(&last_key)) = (keys.first(), keys.last()) else {
         return Err("it has no key frame");
     };
-    let end = base.ticks(timing.start_s + timing.duration_s).min(END);
+    let end = base.ticks(timing.end_s()).min(END);
     // A cue is sure to be a frame. After the last one, the sound may go on without pictures.
     let latest = if is_estimated { last_key } else { entries.shown.last().map_or(0, |last| *last) };
     let latest = latest.min(end - base.ticks(1.0));
-    let mut starts = vec![base.ticks(timing.start_s).min(END)];
+    let first_from = |list: &[i64], time| list.get(list.partition_point(|at| *at < time)).copied();
+    let first = base.ticks(trim.map_or(timing.start_s, |trim| trim.frames_s().start)).min(END);
+    // So that a trim at a key frame does not decode the frames before it.
+    let kept = first_from(&entries.shown, first).filter(|_| trim.is_some() && !is_estimated);
+    let mut starts = vec![kept.unwrap_or(first)];
     for length_s in VIDEO_RANGES_S.into_iter().chain(std::iter::repeat(VIDEO_RANGES_S[4])) {
         let start = starts[starts.len() - 1];
         let key = keys[keys.partition_point(|key| *key <= start).max(1) - 1];
@@ -379,8 +412,6 @@ fn choose_starts(
         // Nothing before the first key frame can be decoded.
         let after = |seconds: f64| start.max(first_key) + base.ticks(seconds).clamp(1, END);
         let longest_s = LONGEST_RANGE_S.min(1.5 * length_s);
-        let first_from =
-            |list: &[i64], time| list.get(list.partition_point(|at| *at < time)).copied();
         // A little less than the length, for time stamps that are rounded down.
         let (shortest, wanted, longest) =
             (after(length_s / 2.0), after(length_s - 0.01), after(longest_s));

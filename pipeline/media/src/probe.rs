@@ -244,7 +244,18 @@ pub fn describe(header: &Header, packets: &Packets) -> Result<Source, BadVideo> 
         has_other_subtitles: header.of_kind("subtitle").any(|one| !is_text(&one)),
         has_other_sounds: sound_streams().any(|one| one.sample_fmt.is_empty()),
         warnings: Vec::new(),
+        trim: None,
     })
+}
+
+/// When each frame of a source from [`describe`] is shown, sorted. Empty without time stamps.
+pub fn frame_times(header: &Header, packets: &Packets, source: &Source) -> Vec<f64> {
+    let Some(Picture { stream, .. }) = &source.picture else { return Vec::new() };
+    let shown: Vec<&Packet> =
+        packets.of(stream.index).iter().filter(|one| !one.is_hidden).collect();
+    let frames = Timeline::new(header, packets).frames(stream.time_base, &shown);
+    let origin_s = stream.time_base.seconds(stream.time_base.ticks(source.origin_s));
+    frames.into_iter().flatten().map(|(time_s, _)| time_s - origin_s).collect()
 }
 
 /// A sentence for the user if a part of the file is missing. `errors`: what ffprobe has logged

@@ -11,6 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_saphyr::Spanned;
 
 use crate::captions::is_language;
+use crate::edits::{Edits, check_image};
 
 /// Why a recipe cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -36,7 +37,7 @@ pub enum RecipeError {
 }
 
 /// A recipe with every setting resolved.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Recipe {
     /// The file name without `.yaml`.
     pub name: String,
@@ -44,6 +45,8 @@ pub struct Recipe {
     pub summary: String,
     /// At least one.
     pub outputs: Vec<Output>,
+    /// Of all outputs. In a plan they include those of the job.
+    pub edits: Edits,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -166,6 +169,7 @@ impl AudioSettings {
 struct RawRecipe {
     summary: Spanned<String>,
     outputs: Spanned<Vec<RawOutput>>,
+    edits: Option<Spanned<Edits>>,
 }
 
 #[derive(Deserialize)]
@@ -438,7 +442,7 @@ impl RawOutput {
 }
 
 impl Recipe {
-    /// Parses a recipe. `file` is its name in errors.
+    /// Parses a recipe. `file` is its name in errors, and its watermark is beside it.
     pub fn parse(name: &str, file: &str, text: &str) -> Result<Self, RecipeError> {
         let invalid = |(line, problem)| RecipeError::Invalid { file: file.into(), line, problem };
         let raw: RawRecipe = serde_saphyr::from_str(text).map_err(|error| {
@@ -466,7 +470,17 @@ impl Recipe {
             }
             outputs.push(output);
         }
-        Ok(Self { name: name.to_owned(), summary: raw.summary.value, outputs })
+        let (line, mut edits) =
+            raw.edits.map(|given| (at(&given), given.value)).unwrap_or_default();
+        edits.check().map_err(|problem| invalid((line, problem)))?;
+        if let Some(watermark) = &mut edits.watermark {
+            let path = Path::new(file).with_file_name(&watermark.image);
+            watermark.image = path.display().to_string();
+            let image =
+                std::fs::read(path).map_err(|error| format!("{}: {error}", watermark.image));
+            image.and_then(|png| check_image(&png)).map_err(|problem| invalid((line, problem)))?;
+        }
+        Ok(Self { name: name.to_owned(), summary: raw.summary.value, outputs, edits })
     }
 
     /// Loads `FOLDER/NAME.yaml`. The name comes from the uploader, so it is checked before it

@@ -107,6 +107,18 @@ fn a_wrong_recipe_is_refused_with_file_line_and_what_is_allowed() {
         ("summary: s\noutputs: []\n", 2, "outputs is empty"),
         ("summary: s\ncolour: red\noutputs: []\n", 2, "colour"),
         ("summary: [", 1, ""),
+        (
+            "summary: s\noutputs: [{name: a.jpg, kind: poster}]\nedits: {end_s: 0}",
+            3,
+            "the end must",
+        ),
+        ("summary: s\noutputs: [{name: a.jpg, kind: poster}]\nedits: {gain: 1}", 3, "gain"),
+        (
+            "summary: s\noutputs: [{name: a.jpg, kind: poster}]\n\
+             edits: {watermark: {image: a.png}}",
+            3,
+            "a.png: No such file",
+        ),
     ];
     let cases = cases
         .into_iter()

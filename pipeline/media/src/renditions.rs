@@ -5,8 +5,9 @@ use std::ops::Range;
 
 use num_rational::Rational64;
 
+use crate::edits::Watermark;
 use crate::recipe::{AudioSettings, Codec, Excerpt, Kind, Recipe, VideoSettings};
-use crate::source::{Picture, Size, Source, Timing, even};
+use crate::source::{Picture, Size, Sound, Source, Timing, even};
 use crate::stills::Stills;
 use crate::time::float;
 use crate::{BadVideo, bad};
@@ -87,6 +88,10 @@ pub struct Renditions {
     pub stills: Vec<Stills>,
     /// With the name of its output. An output is left out if the source has nothing for it.
     pub packages: Vec<(String, Package)>,
+    /// Of all videos and stills.
+    pub watermark: Option<Watermark>,
+    /// Of all audios; `None` without any.
+    pub loudness_lufs: Option<f64>,
 }
 
 /// The index of `item`, which is added if it is new.
@@ -106,6 +111,8 @@ impl Renditions {
             let package = all.add(&output.kind, source);
             all.packages.extend(package.map(|package| (output.name.clone(), package)));
         }
+        all.watermark.clone_from(&recipe.edits.watermark);
+        all.loudness_lufs = recipe.edits.loudness_lufs.filter(|_| !all.audios.is_empty());
         match (all.packages.is_empty(), &source.picture) {
             (true, None) => bad("The file has sound but no pictures: choose the recipe audio."),
             (true, Some(_)) if source.sounds.is_empty() => {
@@ -169,6 +176,12 @@ impl Renditions {
         let audios =
             (0..source.sounds.len()).filter_map(|sound| Some(Audio { sound, settings: settings? }));
         audios.map(|audio| intern(&mut self.audios, audio)).collect()
+    }
+
+    /// The sound tracks that have an audio, with their numbers.
+    pub fn sounds<'a>(&self, source: &'a Source) -> impl Iterator<Item = (usize, &'a Sound)> {
+        let is_used = |number: usize| self.audios.iter().any(|audio| audio.sound == number);
+        source.sounds.iter().enumerate().filter(move |(number, _)| is_used(*number))
     }
 
     pub fn has_subtitles(&self) -> bool {

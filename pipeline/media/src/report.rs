@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::command;
 use crate::index::ReadAt;
 use crate::live::LiveRange;
+use crate::loudness::Blocks;
 use crate::mp4::write::{self, Content};
 use crate::mp4::{Movie, Sample};
 use crate::plan::{SoundRange, VideoRange};
@@ -19,8 +20,8 @@ use crate::text::{self, Cue};
 use crate::time::{SEGMENT_OFFSET_S, TimeBase, float, parse_ratio};
 use crate::{BadVideo, MediaError, bad};
 
-/// Far more than the subtitles of any film.
-const MAX_TEXT_BYTES: u64 = 64 << 20;
+/// Far more than the subtitles of any film, and enough for the loudness of two days.
+const MAX_TEXT_BYTES: u64 = 128 << 20;
 /// The name of the task that converts the whole file.
 pub const WHOLE: &str = "whole";
 
@@ -229,7 +230,7 @@ impl<'a> Collector<'a> {
             self.add_segments(Rendition::Audio(number), description, &segments, 0);
         }
         for number in 0..self.source.subtitles.len() {
-            self.add_cues(number, 0.0)?;
+            self.add_cues(number, -self.source.skipped_s())?;
         }
         Ok((Report { source: Some(self.source.clone()), ..self.report }, self.pieces))
     }
@@ -268,6 +269,14 @@ impl<'a> Collector<'a> {
             }
         }
         Ok((self.report, self.pieces))
+    }
+
+    /// The measurement of each sound track, in a range or in all of it.
+    pub fn loudness(&self, range: Option<&SoundRange>) -> io::Result<Vec<Blocks>> {
+        let start_s = range.map_or(f64::MIN, SoundRange::start_s);
+        let read =
+            |sound| Ok(Blocks::parse(&self.read_text(&command::loudness_file(sound))?, start_s));
+        (0..self.source.sounds.len()).map(read).collect()
     }
 
     /// Without the `dropped` largest videos.
@@ -352,7 +361,7 @@ impl<'a> Collector<'a> {
                 }
                 None => Ends {
                     start: (number_of_range == 0).then(|| clock.ticks(timing.start_s)),
-                    next,
+                    next: next.or(self.source.trim.map(|_| clock.ticks(timing.end_s()))),
                 },
             };
             let segments = segments::of_video(video, timing, &samples, &ends, range.is_some());

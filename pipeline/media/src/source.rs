@@ -5,6 +5,7 @@ use num_rational::Rational64;
 use serde::{Deserialize, Serialize};
 
 use crate::time::{TimeBase, float};
+use crate::trim::Trim;
 
 /// Ticks per second of the results. At nearly all frame rates a frame lasts a whole number of them.
 const CLOCK: i64 = 90_000;
@@ -20,7 +21,7 @@ const MAX_ENCODER_RATE: i64 = 240;
 pub struct Source {
     /// As ffprobe names it, such as `matroska,webm`.
     pub container: String,
-    /// The time stamp of the file that is 0 on the timeline.
+    /// The time stamp of the file that is 0 on the timeline, before a trim.
     pub origin_s: f64,
     pub picture: Option<Picture>,
     /// The default track is the first, because some players play that one.
@@ -36,9 +37,22 @@ pub struct Source {
     pub has_other_sounds: bool,
     /// Sentences for the user about damage.
     pub warnings: Vec<String>,
+    /// With it, all times here are those of the part that is kept.
+    pub trim: Option<Trim>,
 }
 
 impl Source {
+    /// Of the stream that ends last.
+    pub fn end_s(&self) -> f64 {
+        let picture = self.picture.iter().map(|picture| picture.timing.end_s());
+        picture.chain(self.sounds.iter().map(|sound| sound.end_s)).fold(self.length_s, f64::max)
+    }
+
+    /// What a trim has removed at the beginning.
+    pub fn skipped_s(&self) -> f64 {
+        self.trim.map_or(0.0, |trim| trim.start_s)
+    }
+
     /// Of the picture if there is one.
     pub fn duration_s(&self) -> f64 {
         self.picture.as_ref().map_or(self.length_s, |picture| picture.timing.duration_s)
@@ -145,6 +159,10 @@ pub struct Timing {
 }
 
 impl Timing {
+    pub fn end_s(&self) -> f64 {
+        self.start_s + self.duration_s
+    }
+
     /// Ticks per second of the results. At a constant rate each frame lasts a whole number of them.
     pub fn timescale(&self) -> u32 {
         let rate = *self.rate.numer();

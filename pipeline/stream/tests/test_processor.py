@@ -59,10 +59,11 @@ class Scene:
         self.cancelled.append(group)
         self.outcomes[group] = fail("interrupted", "cancelled through Spark")
 
-    def add(self, job=JOB, ranges=3, has_preview=True, **plan):
+    def add(self, job=JOB, ranges=3, has_preview=True, measurements=(), **plan):
         """Adds a planned job. Range N reads block N, and all blocks have arrived."""
         tasks = {
             "ranges": [make_task(f"r{n}", 10 * n, [n]) for n in range(ranges)],
+            "measurements": measurements,
             "whole": make_task("whole", 0, range(ranges)),
             "assemble": make_task("assemble"),
             "has_preview": has_preview,
@@ -136,6 +137,18 @@ def test_a_job_goes_through_its_stages_to_the_result(scene):
     assert scene.logged == ["job opened", *["task done"] * 7, "job ended"]
     scene.wait(20)
     assert len(scene.tasks) == 7 and scene.demand == Demand(0, 0, "")
+
+
+@pytest.mark.parametrize(("gain", "rest"), [("done", ["r0", "r1", "r2"]), ("failed", ["whole"])])
+def test_the_ranges_wait_for_the_measurements_but_count_as_demand(scene, gain, rest):
+    scene.add(measurements=[[make_task("m0"), make_task("m1")], [make_task("gain")]])
+    scene.store.objects[keys.report(JOB, "m0")] = b"{}"
+    scene.outcomes["gain"] = RUNS
+    scene.wait(5)
+    assert scene.tasks == ["m1", "gain"] and scene.demand.tasks == 4
+    assert scene.read()["segments"] == "000" and "playable_s" not in scene.read()
+    scene.outcomes["gain"] = done(state=gain)
+    assert scene.end()["state"] == "done" and scene.tasks[2:] == [*rest, "assemble"]
 
 
 def test_a_job_whose_last_task_has_no_result_fails(scene):

@@ -1,8 +1,8 @@
 """The state of one planned job. Pure: no I/O, no clock.
 
-ranges ──all done──> assemble ──> the stages of its outcome ──> an outcome with `finished`
-  │                   │    ^
-  └──────failed───────┴─> whole
+measurements ──> ranges ──> assemble ──> the stages of its outcome ──> an outcome with `finished`
+     │             │         │    ^
+     └───failed────┴─────────┴─> whole
 
 An outcome with `finished` and with stages says that the video is ready. These stages make captions.
 """
@@ -32,6 +32,8 @@ SHORTEST_S, LONGEST_S = 1.0, 300.0
 
 
 class Stage(Enum):
+    # Of the loudness, which the ranges need.
+    MEASURE = auto()
     RANGES = auto()
     WHOLE = auto()
     # Of a broadcast, while segments arrive.
@@ -124,7 +126,12 @@ class Job:
         # All outputs but the captions, while these are made.
         self.ready: Finished | None = None
         first = [task for task in self.ranges or [tasks["whole"]] if task["name"] not in done]
-        self._begin(Stage.RANGES if self.ranges else Stage.WHOLE, first)
+        # The stages up to `assemble`.
+        self.conversion = deque([(Stage.RANGES if self.ranges else Stage.WHOLE, first)])
+        for stage in reversed(tasks.get("measurements", []) if self.ranges else []):
+            left = [task for task in stage if task["name"] not in done]
+            self.conversion.appendleft((Stage.MEASURE, left))
+        self._begin(*self.conversion.popleft())
 
     def _begin(self, stage: Stage, tasks: list[Task]) -> None:
         self.stage = stage
@@ -140,7 +147,9 @@ class Job:
     def _advance(self) -> None:
         if self.todo:
             return
-        if self.stage in (Stage.RANGES, Stage.WHOLE):
+        if self.stage is Stage.MEASURE:
+            self._begin(*self.conversion.popleft())
+        elif self.stage in (Stage.RANGES, Stage.WHOLE):
             self._begin(Stage.ASSEMBLE, [self.tasks["assemble"]])
         elif self.later:
             self._begin(Stage.PARTS, self.later.popleft())
@@ -149,6 +158,7 @@ class Job:
 
     def fall_back(self) -> None:
         self.ranges, self.fallback = [], None
+        self.conversion.clear()
         self._begin(Stage.WHOLE, [self.tasks["whole"]])
 
     def settle(self, name: str, outcome: Outcome, now: float) -> None:
@@ -178,7 +188,7 @@ class Job:
         self.tries[name, state] += 1
         tries = self.tries[name, state]
         # The whole file needs no less memory or disk space than a range.
-        range_failed = self.stage is Stage.RANGES and state != "exhausted"
+        range_failed = self.stage in (Stage.MEASURE, Stage.RANGES) and state != "exhausted"
         ranges_misfit = self.stage is Stage.ASSEMBLE and self.ranges and state == "failed"
         if state not in TRIES or tries < TRIES[state]:
             self.retry_at[name] = now + min(10.0, 0.25 * 2 ** min(tries, 6))
@@ -200,7 +210,7 @@ class Job:
         """Yields the running tasks that deserve a copy."""
         if self.ending or self.fallback or not self.cost_s:
             return
-        if self.stage in (Stage.RANGES, Stage.LIVE, Stage.PARTS):
+        if self.stage in (Stage.MEASURE, Stage.RANGES, Stage.LIVE, Stage.PARTS):
             for name, (first, *_) in self.running.items():
                 limit_s = max(SLOW_FLOOR_S, 2 * self._expect_s(self.todo[name]))
                 if name not in self.copied and now - first.begun_at > limit_s:
@@ -222,10 +232,16 @@ class Job:
         return task["cost_s"] * (self.spent_s / self.cost_s if self.cost_s else 1)
 
     def estimate_costs(self) -> list[float]:
-        """CPU seconds of each unfinished task. A stage counts only when it has begun."""
+        """CPU seconds of each unfinished task. A later stage counts only when it has begun."""
         rest = 1 - (self.progress or 0) if self.stage is Stage.WHOLE else 1
-        costs = (rest * self._expect_s(task) for task in self.todo.values())
+        costs = (rest * self._expect_s(task) for task in self.unfinished.values())
         return [min(max(cost, SHORTEST_S), LONGEST_S) for cost in costs]
+
+    @property
+    def unfinished(self) -> dict[str, Task]:
+        """As `todo`, but during the measurements also with the ranges."""
+        waiting = {task["name"]: task for _, tasks in self.conversion for task in tasks}
+        return self.todo | waiting if waiting else self.todo
 
     @property
     def waits_for_blocks(self) -> bool:
@@ -243,7 +259,7 @@ class Job:
     @property
     def left(self) -> int:
         """The unfinished tasks. The later stages count as one."""
-        return len(self.todo) + 1
+        return len(self.todo) + sum(len(tasks) for _, tasks in self.conversion) + 1
 
     @property
     def nice(self) -> int:
@@ -259,6 +275,8 @@ class Job:
     def playable_s(self) -> float | None:
         if self.ready or not self.ranges or not self.tasks["has_preview"]:
             return None
+        if self.stage is Stage.MEASURE:
+            return None
         if self.stage is Stage.RANGES:
             return next(iter(self.todo.values()))["start_s"] or None
         return (self.plan.get("duration_s") or 0) + 1
@@ -268,7 +286,8 @@ class Job:
         if self.ready:
             return {**claim, **self.ready, "reason": reason, "progress": self.progress or 0.0}
         if self.ranges:
-            claim["segments"] = "".join("01"[task["name"] not in self.todo] for task in self.ranges)
+            todo = self.unfinished
+            claim["segments"] = "".join("01"[task["name"] not in todo] for task in self.ranges)
         if self.playable_s:
             claim["playable_s"] = self.playable_s
         if self.progress is not None:

@@ -112,6 +112,11 @@ def segment(job: str, number: str) -> str:
     return f"work/{job}/segments/{number}"
 
 
+# A PNG with this SHA-256. It expires 90 days after it was last written.
+def watermark(owner: str, sha256: str) -> str:
+    return f"watermarks/{owner}/{sha256}"
+
+
 # The recognizer or a model for captions: a tar archive with this SHA-256.
 def archive(sha256: str) -> str:
     return f"captions/{sha256}"

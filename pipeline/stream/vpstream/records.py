@@ -57,7 +57,7 @@ class Finished(TypedDict):
     video: NotRequired[VideoFacts | None]
 
 
-# A job: the first 20 hex digits of SHA-256 over bucket, key, entity tag and recipe name.
+# A job: the first 20 hex digits of SHA-256 over bucket, key, entity tag, recipe name and edits.
 #
 # The same bytes under the same key with the same recipe are the same job, however often the event
 # is delivered.
@@ -235,6 +235,8 @@ class Stream(TypedDict):
 # `submitted.json`: the upload of a job. The uploader writes it, or else the Lambda `register`.
 class Submitted(TypedDict):
     bucket: str
+    # JSON, exactly as in the upload's metadata `vp-edits`.
+    edits: NotRequired[str | None]
     # Entity tag of the upload, no quotes.
     etag: str
     job: JobId
@@ -270,6 +272,8 @@ class Tasks(TypedDict):
     assemble: Task
     # Whether `preview.m3u8` exists. It lists what `ranges` will write.
     has_preview: bool
+    # Stages that run before `ranges`, and fail as they do. They measure the loudness.
+    measurements: NotRequired[list[list[Task]]]
     # Independent of each other, and ordered by `start_s`. Empty if the video cannot be divided.
     ranges: list[Task]
     # Does the work of all `ranges`. It runs if there are none, or if one of them fails.

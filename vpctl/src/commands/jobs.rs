@@ -138,6 +138,7 @@ fn show_text(job: &Job, screen: &Screen) -> String {
     row("source", if is_broadcast(job) { job.file.clone() } else { source });
     row("size", upload_size(job));
     row("recipe", job.recipe.clone());
+    row("edits", job.edits.as_ref().map(ToString::to_string));
     row("submitted", job.submitted_unix_ms.map(|at| format!("{} UTC", moment(at))));
     row("segments", job.segments());
     let label = if job.lacks_only_captions() { "captions" } else { "progress" };
@@ -181,9 +182,10 @@ async fn original(pipeline: &Pipeline, id: &JobId) -> Result<Option<Submitted>, 
         Err(StoreError::NotFound { .. }) => return Ok(None),
         Err(error) => return Err(error.into()),
     };
-    // The same bytes with another recipe are another job.
+    // The same bytes with another recipe or other edits are another job.
     let has_recipe = head.metadata.get("vp-recipe").is_none_or(|name| *name == upload.recipe);
-    Ok((head.etag == upload.etag && has_recipe).then_some(upload))
+    let edits = head.metadata.get(keys::EDITS_METADATA).filter(|json| !json.is_empty());
+    Ok((head.etag == upload.etag && has_recipe && edits == upload.edits.as_ref()).then_some(upload))
 }
 
 /// Deletes the uploaded video, the results and the records, like the web page
@@ -225,7 +227,8 @@ async fn retry(pipeline: &Pipeline, screen: &Screen, name: &str, wait: bool) -> 
         ));
     }
     old.require_over(format!("wait for it, or `vpctl jobs cancel {id}` first"))?;
-    let Some(Submitted { bucket, key, size, recipe, .. }) = original(pipeline, &id).await? else {
+    let Some(Submitted { bucket, key, size, recipe, edits, .. }) = original(pipeline, &id).await?
+    else {
         return Err(Failure::not_now(
             format!("the video of job {id} was deleted or replaced"),
             "upload it again: `vpctl submit FILE`",
@@ -234,7 +237,8 @@ async fn retry(pipeline: &Pipeline, screen: &Screen, name: &str, wait: bool) -> 
     let file = key.rsplit('/').next().unwrap_or(&key);
     let fresh = format!("{}/{}/{file}", keys::owner(&key), uuid::Uuid::new_v4());
     let etag = pipeline.store.copy(&bucket, &key, &pipeline.uploads, &fresh).await?;
-    let submitted = Submitted::now(&pipeline.uploads, &fresh, &etag, size, &recipe);
+    let submitted =
+        Submitted::now(&pipeline.uploads, &fresh, &etag, size, &recipe).with_edits(edits);
     let new = results::register(pipeline, &submitted).await;
     if !wait {
         let answer = json!({"job": new, "retry_of": id, "key": fresh});

@@ -8,6 +8,7 @@ mod dev_logs;
 mod drain;
 mod drill;
 mod drill_spot;
+mod edits;
 mod events;
 mod explain;
 mod get;

@@ -23,6 +23,8 @@ pub struct Job {
     pub key: Option<String>,
     pub bytes: Option<u64>,
     pub recipe: Option<String>,
+    /// Those of this job, without those of its recipe.
+    pub edits: Option<serde_json::Value>,
     pub submitted_unix_ms: Option<u64>,
     pub segments_done: u64,
     /// null unless it is processing, and for a video that is converted as a whole.
@@ -144,6 +146,7 @@ fn blank(job: &JobId, submitted: Option<Submitted>) -> Job {
         key: Some(taken.key),
         bytes: Some(taken.size),
         recipe: Some(taken.recipe),
+        edits: taken.edits.and_then(|json| serde_json::from_str(&json).ok()),
         submitted_unix_ms: Some(taken.submitted_unix_ms),
         ..blank
     }

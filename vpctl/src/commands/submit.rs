@@ -14,6 +14,7 @@ use vp_jobs::recipe::is_recipe_name;
 use vp_jobs::records::{Output, Submitted};
 use vp_jobs::{JobId, keys};
 
+use super::edits::Checked;
 use super::results::{self, Job};
 use super::watch_job::until_over;
 use crate::arguments::{Format, SubmitArguments};
@@ -52,6 +53,8 @@ struct Batch<'a> {
     screen: &'a Screen,
     options: &'a SubmitArguments,
     owner: &'a str,
+    /// As JSON.
+    edits: Option<String>,
     bars: MultiProgress,
     upload_permits: Semaphore,
     /// File → job, for uploaded files.
@@ -90,11 +93,13 @@ pub async fn submit(
     if let Some(dir) = options.output.as_ref().filter(|dir| dir.exists() && !dir.is_dir()) {
         return Err(Failure::file(dir)(std::io::Error::other("not a folder")));
     }
+    let edits = Checked::new(&options.edits, &options.files)?.store(pipeline, owner).await?;
     let batch = Batch {
         pipeline,
         screen,
         options: &options,
         owner,
+        edits,
         bars: MultiProgress::new(),
         upload_permits: Semaphore::new(UPLOADS),
         jobs: RefCell::default(),
@@ -164,10 +169,11 @@ impl Batch<'_> {
         let bar = bytes_bar(&self.bars, label, bytes);
         bar.set_message("uploading");
         let key = format!("{}/{}/{}", self.owner, uuid::Uuid::new_v4(), key_name(name));
-        let metadata = BTreeMap::from([
+        let mut metadata = BTreeMap::from([
             (RECIPE_METADATA.to_owned(), self.options.recipe.clone()),
             (NAME_METADATA.to_owned(), percent_encoded(name)),
         ]);
+        metadata.extend(self.edits.clone().map(|json| (keys::EDITS_METADATA.to_owned(), json)));
         let mut progress = |sent: u64| bar.set_position(sent);
         let Pipeline { store, uploads, .. } = self.pipeline;
         self.uploading.borrow_mut().insert(key.clone());
@@ -177,7 +183,8 @@ impl Batch<'_> {
         self.uploading.borrow_mut().remove(&key);
         let etag = uploaded?;
         bar.finish_and_clear();
-        let submitted = Submitted::now(uploads, &key, &etag, bytes, &self.options.recipe);
+        let submitted = Submitted::now(uploads, &key, &etag, bytes, &self.options.recipe)
+            .with_edits(self.edits.clone());
         let job = results::register(self.pipeline, &submitted).await;
         self.jobs.borrow_mut().insert(file.display().to_string(), job.clone());
         let upload_ms = millis(started.elapsed());
@@ -349,6 +356,7 @@ mod tests {
             wait: true,
             output: Some(PathBuf::from("out")),
             timeout: None,
+            edits: Default::default(),
         };
         assert_eq!(folders(&options(&["a.mp4"])), [Some(PathBuf::from("out"))]);
         assert_eq!(

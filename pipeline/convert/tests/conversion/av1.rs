@@ -1,10 +1,11 @@
 //! AV1 in MP4 and HLS.
 
 use std::fs;
+use std::path::Path;
 
 use crate::fixture::{Cluster, FILM, Made};
 use crate::player::{
-    assert_near, largest_difference, largest_time_error_s, length_s, packets, times, video,
+    assert_near, decode, largest_difference, largest_time_error_s, length_s, packets, times, video,
 };
 
 const AV1: &str = "{name: av1.mp4, kind: transcode, video: {codec: av1, preset: 10}}";
@@ -61,11 +62,21 @@ async fn av1_takes_tiny_slow_and_fast_pictures() {
 
 #[tokio::test]
 #[ignore = "needs ffmpeg and the S3 server: run make test"]
-async fn av1_is_a_quarter_smaller_than_h264_with_their_defaults() {
+async fn by_default_av1_has_the_quality_of_h264_and_is_a_quarter_smaller() {
     let cluster = Cluster::start().await;
-    let sample = vp_testkit::components().join("samples/carphone_pristine.mp4");
+    let sample = cluster.path("bikes.mp4");
+    fs::copy(vp_testkit::components().join("samples/bikes.mp4"), &sample).unwrap();
     let made =
         cluster.whole(&sample, &format!("{FILM}, {}", AV1.replace(", preset: 10", ""))).await;
-    let [h264, av1] = [made.film(), made.file("av1.mp4")].map(|it| fs::metadata(it).unwrap().len());
-    assert!(av1 < h264 * 3 / 4, "{av1} bytes against {h264}");
+    let [h264, av1] = [made.film(), made.file("av1.mp4")]
+        .map(|file| (fs::metadata(&file).unwrap().len(), measure_ssim(&file, &sample)));
+    assert!(av1.0 < h264.0 * 3 / 4 && av1.1 > h264.1 - 0.001, "{av1:?} against {h264:?}");
+}
+
+/// The mean of all frames.
+fn measure_ssim(file: &Path, source: &Path) -> f64 {
+    let lines = decode(file, &format!("-i {} -lavfi ssim=stats_file=- -f null", source.display()));
+    let lines = String::from_utf8(lines).unwrap();
+    let value = |rest: &str| rest.split(' ').next().unwrap().parse::<f64>().unwrap();
+    lines.split("All:").skip(1).map(value).sum::<f64>() / lines.lines().count() as f64
 }

@@ -32,6 +32,8 @@ pub type Refusal = (TaskState, String);
 pub struct Cluster {
     pub converter: Converter,
     pub settings: Settings,
+    /// Of the next uploads, as JSON.
+    pub edits: Option<String>,
     folder: TempDir,
     _server: Program,
 }
@@ -81,6 +83,7 @@ impl Cluster {
                 ..Converter::new(store, "results".into())
             },
             settings: Settings::default(),
+            edits: None,
             folder,
             _server: server,
         }
@@ -113,14 +116,15 @@ impl Cluster {
         let recipe =
             Recipe::parse("test", "test.yaml", &format!("summary: s\noutputs: [{outputs}]"))
                 .unwrap();
+        self.plan_with(clip, recipe).await
+    }
+
+    pub async fn plan_with(&self, clip: &Path, recipe: Recipe) -> Result<Job, Refusal> {
         let (store, name) = (&self.converter.store, clip.file_name().unwrap().display());
         let key = format!("ada/{}/{name}", store.list("uploads", "").await.unwrap().len());
         store.put("uploads", &key, fs::read(clip).unwrap().into(), "video/mp4").await.unwrap();
-        let upload = self
-            .converter
-            .register(identify(store, "uploads", &key).await.unwrap().unwrap())
-            .await
-            .unwrap();
+        let upload = identify(store, "uploads", &key).await.unwrap().unwrap();
+        let upload = self.converter.register(upload.with_edits(self.edits.clone())).await.unwrap();
         let plan = self.converter.plan(&upload, recipe, self.settings).await;
         let plan = plan.map_err(|failure| (TaskState::Failed, failure.to_string()))?;
         for block in 0..plan.blocks() {
@@ -207,6 +211,9 @@ impl Cluster {
     pub async fn in_ranges(&self, clip: &Path, outputs: &str) -> Made {
         let job = self.plan(clip, outputs).await.unwrap();
         assert!(job.tasks.ranges.len() > 1, "{} is not divided", clip.display());
+        for task in job.tasks.measurements.concat() {
+            self.run(&job, &task).await.unwrap();
+        }
         self.finish(&job, &job.tasks.ranges)
             .await
             .unwrap_or_else(|error| panic!("{}: {error:?}", clip.display()))

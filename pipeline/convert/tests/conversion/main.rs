@@ -4,6 +4,7 @@
 
 mod av1;
 mod captions;
+mod edits;
 mod fixture;
 mod limits;
 mod live;

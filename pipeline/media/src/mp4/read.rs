@@ -100,6 +100,15 @@ pub fn incomplete_fragment(file: &mut dyn ReadAt) -> Result<Option<u64>, MediaEr
 }
 
 impl Movie {
+    /// No track is shown for longer.
+    pub fn longest_s(&self) -> f64 {
+        let end_s = |track: &Track| {
+            let ends = track.packets().into_iter().filter_map(|one| Some(one.pts? + one.duration));
+            track.time_base.seconds(ends.max().unwrap_or_default())
+        };
+        self.tracks.iter().map(end_s).fold(0.0, f64::max)
+    }
+
     /// # Errors
     /// The file cannot be read, is cut off, or uses a feature that only ffmpeg knows.
     pub fn read(file: &mut dyn ReadAt) -> Result<Self, MediaError> {

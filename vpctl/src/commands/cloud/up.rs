@@ -13,7 +13,7 @@ use vp_deploy::{Deployment, GROUPS, Release, Wanted};
 use vp_proto::v1::{ApplyRequest, ResizePhase};
 
 use super::{Cloud, confirm, plan::Plan, step};
-use crate::arguments::{ResizeArguments, SubmitArguments};
+use crate::arguments::{EditArguments, ResizeArguments, SubmitArguments};
 use crate::cluster::{Api, Cluster, request_id};
 use crate::commands::{dev, resize, submit, user};
 use crate::context::Pipeline;
@@ -179,6 +179,7 @@ async fn convert_sample(deployment: &Deployment, release: &Release, screen: &Scr
         wait: true,
         output: None,
         timeout: Some(SAMPLE_TIMEOUT_S),
+        edits: EditArguments::default(),
     };
     submit::submit(&pipeline, screen, options, FIRST_USER).await
 }
