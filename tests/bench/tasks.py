@@ -58,7 +58,7 @@ def running(command: list, **options: object) -> Iterator[subprocess.Popen]:
 
 
 @contextlib.contextmanager
-def planned(film: Path) -> Iterator[Job]:
+def planned(film: Path, recipe: Path = RECIPE) -> Iterator[Job]:
     with tempfile.TemporaryDirectory(dir=CACHE) as name:
         folder = Path(name)
         for bucket in ("uploads", "results"):
@@ -86,10 +86,10 @@ def planned(film: Path) -> Iterator[Job]:
         s3 += ["--access", "bench", "--secret", "bench", "posix", folder / "s3"]
         with running(s3, stdout=subprocess.DEVNULL):
             until("S3 listens", listens, 30)
-            command = [CONVERT, "plan", RECIPE, "uploads", "film.mp4"]
+            command = [CONVERT, "plan", recipe, "uploads", "film.mp4"]
             plan = json.loads(subprocess.check_output(command, env=environment))
             tasks = json.loads((folder / f"s3/results/work/{plan['job']}/tasks.json").read_text())
-            if not tasks["ranges"]:
+            if recipe == RECIPE and not tasks["ranges"]:
                 sys.exit(f"bench: {film} is not divided into ranges")
             yield Job(folder, environment, plan, tasks)
 

@@ -110,3 +110,39 @@ async fn a_job_says_that_no_driver_runs() {
     store.objects.write_once("cluster", "status.json", &status).await.unwrap();
     assert!(show().contains("waiting  No driver."), "{}", show());
 }
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn a_video_is_fetched_while_its_captions_are_made() {
+    let store = Store::start().await;
+    let (objects, job) = (&store.objects, &JobId::of("uploads", "clip.mp4", "e", "captions"));
+    let (key, sha256) = (keys::output(job, NAME), hex::encode(Sha256::digest("pictures")));
+    objects.put("results", &key, "pictures".into(), "video/mp4").await.unwrap();
+    let output =
+        json!({"name": NAME, "key": key, "bytes": 8, "sha256": sha256, "content_type": ""});
+    let result = json!({"job": job, "state": "processing", "generation": 1, "outputs": [output]});
+    objects.write_once("results", &keys::result(job), &result).await.unwrap();
+    let (mut command, folder) = (store.vpctl(), store.folder.path().join("out"));
+    command.args(["jobs", "fetch", job.as_str(), "--output"]).arg(&folder);
+    run(&mut command, 0, &["the captions are not done yet"]);
+    assert_eq!(std::fs::read_to_string(folder.join(NAME)).unwrap(), "pictures");
+}
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn a_wrong_edit_is_refused_before_the_upload() {
+    let store = Store::start().await;
+    for (edits, error) in [
+        ("--start soon", "write a time as 90"),
+        ("--start 5 --end 0:04", "the end must be at least"),
+        ("--start 1:00", "the video lasts only 10.00 s"),
+        ("--loudness 16", "allowed: -40 to -10 LUFS"),
+        ("--watermark bikes.mp4", "not a complete PNG"),
+        ("--watermark-position center", "--watermark <FILE>"),
+    ] {
+        let mut command = store.vpctl();
+        command.current_dir(vp_testkit::components().join("samples"));
+        run(command.args(["submit", "bikes.mp4"]).args(edits.split(' ')), 64, &[error]);
+    }
+    assert!(store.objects.list("uploads", "").await.unwrap().is_empty());
+}

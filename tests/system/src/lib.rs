@@ -18,6 +18,7 @@ use std::{
 pub mod cluster;
 pub mod counted;
 pub mod example;
+pub mod features;
 pub mod groups;
 pub mod jobs;
 pub mod operator;

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use vp_system_tests::{Region, get, scenarios::Scenarios, strict::Holders, wait_until};
+use vp_system_tests::{Region, features, get, scenarios::Scenarios, strict::Holders, wait_until};
 
 const HEALED: Duration = Duration::from_secs(400);
 
@@ -16,6 +16,8 @@ fn with_machines_a_cluster_works_and_heals_with_the_rights_and_delays_of_aws() {
     scenarios.run("a browser uploads to S3 by its name, and plays the result", |region| {
         region.run_browser_test("tests/upload.test.ts", &[])
     });
+    scenarios.run("captions are turned on, made and turned off", features::captions);
+    scenarios.run("vpctl edits a video", features::edits);
     scenarios.run("volumes are mounted devices", volumes_are_mounted);
     scenarios.run("security groups close what the template does not open", ports_are_closed);
     scenarios.run("a node is terminated: its slots move with their volumes", node_terminated);

@@ -18,8 +18,8 @@ use std::{env, sync::Arc, time::Duration};
 
 use anyhow::ensure;
 use vp_system_tests::{
-    Region, counted::count_packets, example::programs_with_role, jobs::Hashes, observer::Observer,
-    scenarios::Scenarios, writers::Writers,
+    Region, counted::count_packets, example::programs_with_role, features, jobs::Hashes,
+    observer::Observer, scenarios::Scenarios, writers::Writers,
 };
 
 /// The default roles with a fourth broker allowed, and the role of `docs/adding-a-role.md`. The
@@ -95,7 +95,8 @@ fn scenarios() {
     scenarios.run("every shipped recipe shows the video", |region| {
         recipes::all(region, &mut of_recipes)
     });
-    scenarios.run("captions are turned on, made and turned off", pipeline::captions);
+    scenarios.run("captions are turned on, made and turned off", features::captions);
+    scenarios.run("vpctl edits a video", features::edits);
     scenarios.run("workers are resized, leave, and start for a job without records", |region| {
         scaling::life_of_workers(region, &undisturbed)
     });

@@ -74,32 +74,6 @@ pub fn failed_job(region: &Region) -> anyhow::Result<()> {
     Ok(())
 }
 
-pub fn captions(region: &Region) -> anyhow::Result<()> {
-    let (clip, folder) = (region.scratch().join("talk.mp4"), region.scratch().join("talk"));
-    let speech = "flite=text='My brother works in a small office near the river.':voice=rms";
-    let mut ffmpeg = Command::new("ffmpeg");
-    ffmpeg.args("-nostdin -v error -f lavfi -i color=d=4 -f lavfi -i".split(' ')).arg(speech);
-    ensure!(ffmpeg.arg(&clip).status()?.success(), "ffmpeg cannot speak");
-    let (clip, output) = (clip.to_string_lossy(), folder.to_string_lossy());
-    let submit = ["submit", &clip, "--recipe", "captions", "--wait", "--output", &output];
-
-    let job = &region.json(&submit)?[0];
-    let says_off = job["reason"].as_str().is_some_and(|it| it.contains("vpctl captions on"));
-    ensure!(says_off && folder.join("video.mp4").exists(), "{job}");
-
-    let on = region.json(&["captions", "on", "--model", vp_testkit::MODEL])?;
-    ensure!(on["is_on"] == true && region.json(&["captions", "show"])? == on, "{on}");
-    let job = &region.json(&submit)?[0];
-    ensure!(job["reason"].is_null(), "{job}");
-    let text = fs::read_to_string(folder.join("captions.vtt"))?;
-    ensure!(text.contains("Language: en") && text.contains("brother works"), "{text}");
-
-    ensure!(region.json(&["captions", "off"])?["is_on"] == false);
-    let left = region.block_on(region.store().list(&region.bucket("results"), "captions/"))?;
-    ensure!(left.is_empty(), "{left:?}");
-    Ok(())
-}
-
 /// Two minutes of work on two processors.
 const BACKLOG: usize = 100;
 
