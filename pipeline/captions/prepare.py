@@ -10,6 +10,7 @@ cache.
 
 import contextlib
 import fcntl
+import gzip
 import hashlib
 import os
 import shutil
@@ -70,12 +71,16 @@ def install(python: str) -> Path:
 
 
 def pack(folder: Path, archive: Path) -> None:
-    def make_readable(entry: tarfile.TarInfo) -> tarfile.TarInfo:
-        entry.mode = 0o755
+    """Equal files give an equal archive, so S3 and the workers keep only one copy."""
+
+    def normalize(entry: tarfile.TarInfo) -> tarfile.TarInfo:
+        entry.mode, entry.mtime = 0o755, 0
+        entry.uid, entry.gid, entry.uname, entry.gname = 0, 0, "", ""
         return entry
 
-    with tarfile.open(archive, "w:gz", compresslevel=1) as tar:
-        tar.add(folder, ".", filter=make_readable)
+    with gzip.GzipFile(archive, "wb", compresslevel=1, mtime=0) as file:
+        with tarfile.open(fileobj=file, mode="w") as tar:
+            tar.add(folder, ".", filter=normalize)
 
 
 def make_recognizer(python: str) -> Path:

@@ -65,9 +65,10 @@ def transcribe(folder: str, language: str, path: str) -> None:
         # With it, one wrong sentence can repeat until the end.
         condition_on_previous_text=False,
     )
-    kept = (segment for segment in segments if segment.compression_ratio <= MAX_COMPRESSION)
-    for word in (word for segment in kept for word in segment.words or ()):
-        print(json.dumps({"start_s": word.start, "end_s": word.end, "text": word.word}), flush=True)
+    for segment in segments:
+        for word in segment.words if segment.compression_ratio <= MAX_COMPRESSION else ():
+            print(json.dumps({"start_s": word.start, "end_s": word.end, "text": word.word}))
+        print(flush=True)
 
 
 if __name__ == "__main__":

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import inputs
 import tasks
-from common import HERE, SAMPLES, cached, digest, row, table
+from common import HERE, SAMPLES, cached, digest, note, row, table
 from region import Region
 
 MODEL = "openai/whisper-tiny"
@@ -97,12 +97,15 @@ def captions(region: Region) -> None:
     once = recognize_at_once(speech() / "talk.pcm")
     reference, spoken = [word for word, _ in once], words_of((speech() / "talk.txt").read_text())
     same = difflib.SequenceMatcher(None, ours, reference, autojunk=False).get_matching_blocks()
-    distances_s = [
-        abs(starts_s[own + at] - once[other + at][1])
+    pairs = [
+        (starts_s[own + at], *once[other + at])
         for own, other, count in same
         for at in range(count)
         if own + at in starts_s
     ]
+    distances_s = [abs(own_s - other_s) for own_s, _, other_s in pairs]
+    worst = pairs[distances_s.index(max(distances_s))]
+    note(f"the worst cue, its word, and that in one run: {worst}")
     errors = (f"{count_errors(spoken, it) / len(spoken):.1%}" for it in (ours, reference))
     near = f"{sum(it <= 0.5 for it in distances_s)} of {len(distances_s)}"
     table("words", "errors of vp", "of one run", "cues", "within 0.5 s", "median", "worst")

@@ -1,7 +1,7 @@
 // Texts for screen readers: the progress of uploads and jobs in steps of 10%, and their end.
 
 import { effect, signal } from "@preact/signals";
-import { isOver } from "./job.ts";
+import { isOver, makesCaptions } from "./job.ts";
 import { connection, finished, jobs } from "./live.ts";
 import { uploads } from "./uploads.ts";
 import type { Job } from "../service/schema.ts";
@@ -15,6 +15,7 @@ let last: Map<string, string> | undefined;
 function ofJob(job: Job): string {
   const reason = job.reason ? `. ${job.reason}` : "";
   if (isOver(job)) return `${job.file}: ${job.state}${reason}`;
+  if (makesCaptions(job)) return `${job.file}: the video is ready${reason}`;
   if (reason && job.state === "processing") return `${job.file}: no progress${reason}`;
   const tenths = Math.floor(
     10 * (job.segments ? finished(job) / job.segments.length : (job.progress ?? 0)),

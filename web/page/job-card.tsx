@@ -89,6 +89,7 @@ function LiveNotes({ job }: { job: Job }) {
 }
 
 function WhyItWaits({ job }: { job: Job }) {
+  if (makesCaptions(job)) return <Warning title="Note:" text={job.reason} />;
   const reason = cluster.value?.jobs_blocked ?? job.reason;
   if (reason === WORKER_STARTS) return <p class="note">{reason}</p>;
   return <Warning title="No progress." text={reason} />;

@@ -86,15 +86,19 @@ function add(upload: SavedUpload, file: File | undefined, state: UploadState): v
   ];
 }
 
+/** An edit that is missing does not count, because the form forgets edits. */
+function hasOtherEdits(edits: Edits, earlier: SavedUpload): boolean {
+  return JSON.stringify({ ...earlier.edits, ...edits }) !== JSON.stringify(earlier.edits);
+}
+
 /** Starts an upload for each file, or resumes the file's earlier upload. */
 export async function upload(picked: Picked[], recipe: string, edits: Edits): Promise<void> {
   // A file can be dropped before the service has answered who is signed in.
   const owner = await filled(user);
   for (const { file, handle } of picked) {
     const known = [...entries.values()].find(
-      ({ saved: one, file: own }) =>
-        // The same file with other settings is another job, unless its upload waits for it.
-        (!own || JSON.stringify([one.recipe, one.edits]) === JSON.stringify([recipe, edits])) &&
+      ({ saved: one }) =>
+        !hasOtherEdits(edits, one) &&
         one.name === file.name &&
         one.bytes === file.size &&
         one.modified === file.lastModified &&

@@ -18,11 +18,11 @@ const RELOAD_MS = 3000;
 export function Watch({ path }: { path: string }) {
   const [video, setVideo] = useState<SharedVideo>();
   const [problem, setProblem] = useState<string>();
-  const isLive = Boolean(video?.live);
+  const isOpen = video?.is_final === false;
   useEffect(() => {
     const read = () =>
       call<SharedVideo>("GET", path).then(setVideo, (error: unknown) => {
-        if (isLive && !(error instanceof Refused && !error.isTemporary)) return;
+        if (isOpen && !(error instanceof Refused && !error.isTemporary)) return;
         setProblem(
           error instanceof Refused
             ? error.message
@@ -30,10 +30,10 @@ export function Watch({ path }: { path: string }) {
         );
       });
     if (!video) void read();
-    // A broadcast becomes its recording.
-    const timer = isLive ? setInterval(read, RELOAD_MS) : undefined;
+    // A broadcast becomes its recording, and a video gets its captions.
+    const timer = isOpen ? setInterval(read, RELOAD_MS) : undefined;
     return () => clearInterval(timer);
-  }, [path, isLive]);
+  }, [path, isOpen]);
   useEffect(() => {
     if (video) document.title = `${video.file} – vp`;
   }, [video]);

@@ -108,7 +108,7 @@ export class Actions {
     throw new Refusal(403, "not-owner", "This is not your video. Ask your administrator.");
   }
 
-  /** The key of the job's original, unless it is gone or an S3 client has used the key again. */
+  /** The job's upload, unless it is gone or an S3 client has used the key again. */
   async #original(id: string): Promise<Submitted | undefined> {
     const source = this.#index.source(id);
     const head = source && (await this.#store.head(this.#buckets.uploads, source.key));
@@ -185,6 +185,16 @@ export class Actions {
     if (submitted) await this.#store.delete(results, markersOf(submitted));
     await this.#store.delete(results, last);
     this.#index.changed(last);
+  }
+
+  /** Deletes the images of an owner's watermarks. */
+  async removeWatermarks(owner: string): Promise<void> {
+    const { results } = this.#buckets;
+    const listed = await this.#store.list(results, keys.watermark(owner, ""));
+    await this.#store.delete(
+      results,
+      listed.map(({ key }) => key),
+    );
   }
 
   /** Creates a link with which anybody can watch the video. An earlier link stops working. */

@@ -12,10 +12,11 @@ export const POSITIONS = [
 ] as const;
 export const DEFAULT_PERCENT = 20;
 export const MAX_IMAGE_BYTES = 1_000_000;
-const MAX_IMAGE_SIDE = 4096;
+const MAX_IMAGE_SIDE = 2048;
 const LATEST_S = 48 * 3600;
 const SHORTEST_S = 0.1;
 const PNG_BEGINNING = "\x89PNG\r\n\x1a\n\0\0\0\x0dIHDR";
+const PNG_END = "\0\0\0\0IEND\xaeB`\x82";
 
 /** What is wrong and what is allowed, or undefined. */
 export function checkEdits(edits: Edits): string | undefined {
@@ -37,7 +38,7 @@ export function checkEdits(edits: Edits): string | undefined {
 
 /** The same for an image, whose bytes are the characters of `binary`. */
 export function checkImage(binary: string): string | undefined {
-  if (!binary.startsWith(PNG_BEGINNING) || !binary.includes("IEND"))
+  if (!binary.startsWith(PNG_BEGINNING) || !binary.includes(PNG_END))
     return "the watermark is not a complete PNG";
   const side = (at: number) =>
     [...binary.slice(at, at + 4)].reduce((sum, byte) => 256 * sum + byte.charCodeAt(0), 0);

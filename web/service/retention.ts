@@ -36,6 +36,8 @@ export class Retention {
   async #deleteExpired(owner: string, days: number): Promise<number> {
     const { index, actions } = this.#needs;
     const [prefix, keepMs] = [ownedBy(owner), days * DAY_MS];
+    // The user was removed with all videos.
+    if (days === 0) await actions.removeWatermarks(owner);
     let next = Date.now() + DAY_MS;
     for await (const marker of index.markers(prefix, prefix + rankOf(Math.max(0, next - keepMs)))) {
       // A job ends after its submission, so most markers need no further request.

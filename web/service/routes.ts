@@ -4,6 +4,7 @@ import { z } from "zod";
 import type { Accounts } from "./accounts.ts";
 import type { Actions, TextFile } from "./actions.ts";
 import type { ClusterWatch } from "./cluster.ts";
+import { isOver } from "./job.ts";
 import type { JobIndex } from "./job-index.ts";
 import type { Quota } from "./quota.ts";
 import { Refusal } from "./refusal.ts";
@@ -106,11 +107,19 @@ export function publicRoutes({ actions }: Services): Route[] {
       "A shared video. Needs no sign-in.",
       { answer: SharedVideo },
       async (call) => {
-        const { file, duration_s, outputs, contact_sheet, reason, live, share } = await shared(
-          call as never,
-        );
-        const expires_unix_ms = share?.expires_unix_ms ?? 0;
-        return { file, duration_s, outputs, contact_sheet, reason, live, expires_unix_ms };
+        const job = await shared(call as never);
+        const { file, duration_s, outputs, contact_sheet, reason, live } = job;
+        const [is_final, expires_unix_ms] = [isOver(job), job.share?.expires_unix_ms ?? 0];
+        return {
+          file,
+          duration_s,
+          outputs,
+          contact_sheet,
+          reason,
+          live,
+          is_final,
+          expires_unix_ms,
+        };
       },
     ),
     route(

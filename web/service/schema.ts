@@ -90,7 +90,7 @@ export const Job = z.object({
     .nullable()
     .describe(
       "a sentence for the user. processing: why the job makes no progress. " +
-        "done: a warning about the result. failed, cancelled: why",
+        "done, or with outputs: a warning about the result. failed, cancelled: why",
     ),
   outputs: z.array(Output).describe("a job that is processing has them while it makes captions"),
   share: z
@@ -111,6 +111,7 @@ export const SharedVideo = z.object({
   contact_sheet: Job.shape.contact_sheet,
   reason: z.string().nullable().describe("a warning about the result"),
   live: Job.shape.live,
+  is_final: z.boolean().describe("false: a recording or captions are still to come"),
   expires_unix_ms: unixMs,
 });
 

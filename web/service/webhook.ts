@@ -96,7 +96,7 @@ const FIELDS = [
 ] as const satisfies (keyof Job)[];
 
 export function isStalled(job: Job): boolean {
-  return job.state === "processing" && job.reason !== null;
+  return job.state === "processing" && job.reason !== null && !job.outputs.length;
 }
 
 /** The id of the message about the job's current state. */

@@ -120,8 +120,10 @@ test("a removed user loses sessions, tokens and links, and videos are still dele
     return (await on.store.list(buckets.uploads, "gina/")).map(({ key }) => key);
   };
   assert.deepEqual(await left(), [clip.key]);
+  await on.put(buckets.results, "watermarks/gina/logo", "");
   await change("gina", { removed: { delete_videos: true } });
   assert.deepEqual(await left(), []);
+  assert.deepEqual(await on.store.list(buckets.results, "watermarks/"), []);
   assert.deepEqual(await on.store.list(buckets.cluster, "web/shares/"), []);
 });
 

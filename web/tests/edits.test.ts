@@ -98,7 +98,10 @@ test("the form refuses wrong values before the upload, and edits one upload", as
   await page.getByLabel("Position").selectOption("top-left");
   assert.deepEqual(await accessibilityFaults(page), []);
   await choose(page, clip);
-  await page.getByText("Edited: from 0:01.5 to 0:10, −16 LUFS, watermark").waitFor();
+  await page
+    .locator("article")
+    .getByText("Edited: from 0:01.5 to 0:10, −16 LUFS, watermark")
+    .waitFor();
   await page.getByText("The next upload is edited: −16 LUFS, watermark").waitFor();
   const [upload] = await on.store.list(buckets.uploads, "dora/");
   const { watermark } = JSON.parse(

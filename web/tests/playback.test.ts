@@ -119,21 +119,27 @@ for (const [kind, made] of [
     assert.deepEqual(await accessibilityFaults(page), []);
     const element = await card.locator(".player video").elementHandle();
 
+    const guest = await browser.newPage();
+    await guest.goto(new URL(share.path, on.url).href);
+    await guest.getByText("Shared until").waitFor();
+
     await clip.finish();
-    const shown = () =>
-      page.locator("video[controls]").evaluate(({ textTracks }: HTMLVideoElement) => {
+    const shown = (where = page) =>
+      where.locator("video[controls]").evaluate(({ textTracks }: HTMLVideoElement) => {
         const track = [...textTracks].find(({ mode }) => mode === "showing");
         const cue = track?.activeCues?.[0] as VTTCue | undefined;
         return cue && `${track?.label}: ${cue.text}`;
       });
     assert.equal(await until("a caption", shown), "German (automatic): Hallo");
     assert.ok(await element!.evaluate((video) => video.isConnected), "playback was interrupted");
-    await page.goto(new URL(share.path, on.url).href);
-    await page.locator("video[controls]").evaluate((video: HTMLVideoElement) => {
+    await guest.locator("video[controls]").evaluate((video: HTMLVideoElement) => {
       video.muted = video.autoplay = true;
       video.play().catch(() => undefined);
     });
-    assert.equal(await until("a caption for a guest", shown), "German (automatic): Hallo");
+    assert.equal(
+      await until("a caption for a guest", () => shown(guest)),
+      "German (automatic): Hallo",
+    );
   });
 
 test("the player goes away when the video is converted again as a whole", async () => {

@@ -99,7 +99,8 @@ test("an output keeps a kind that this version does not know, and the size of it
     cancelRequested: false,
     share: undefined,
   });
-  assert.deepEqual([state, outputs], ["closing", [{ ...output, kind: "animation" }]]);
+  assert.equal(state, "closing");
+  assert.deepEqual(outputs, [{ ...output, kind: "animation", language: null }]);
 });
 
 test("a playlist is cut to the segments that exist, and names only its own folder", () => {

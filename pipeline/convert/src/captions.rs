@@ -1,4 +1,4 @@
-//! The tasks for captions (`docs/captions.md`). They begin when all other outputs are written.
+//! The tasks for captions (`docs/captions.md`).
 //!
 //! ```text
 //! split ─> a task for each piece of the sound ─> join ─> finished
@@ -17,8 +17,8 @@ use vp_jobs::tasks::{Finished, Outcome, Task};
 use vp_media::assemble::{File, Speech};
 use vp_media::captions::{self, Step, Word};
 use vp_media::command;
+use vp_media::index::ReadAt;
 use vp_media::plan::Work;
-use vp_media::report::Piece;
 use vp_media::text::Cue;
 
 use crate::planning::task;
@@ -105,13 +105,7 @@ impl Attempt<'_> {
         let (folder, ranges) = (self.tools.folder, self.decode(&sound).await?);
         let names: Vec<String> = (0..ranges.len()).map(piece_name).collect();
         for (name, range) in names.iter().zip(&ranges) {
-            let (file, ranges) = (command::PCM.to_owned(), vec![range.clone()]);
-            let pcm = folder.read_piece(&Piece {
-                name: name.clone(),
-                header: Vec::new(),
-                file,
-                ranges,
-            })?;
+            let pcm = folder.file(command::PCM)?.read(range.clone())?;
             fs::write(folder.path(name), &pcm)?;
             self.converter.put(&keys::piece(&self.plan.job, name), pcm).await?;
         }

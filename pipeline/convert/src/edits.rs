@@ -3,23 +3,26 @@
 use std::cell::Cell;
 use std::fs;
 
-use vp_jobs::tasks::Tasks;
+use vp_jobs::tasks::{Task, Tasks};
 use vp_jobs::{Edits, Plan, hash, keys};
 use vp_media::command::{self, Commands, WATERMARK};
 use vp_media::edits::check_image;
 use vp_media::limits::Limits;
-use vp_media::loudness::Blocks;
-use vp_media::plan::SoundRange;
+use vp_media::loudness::{Blocks, Gain, MEASUREMENTS};
+use vp_media::plan::{SoundRange, Work};
 use vp_media::renditions::Renditions;
 use vp_media::report::Collector;
 
 use crate::ffmpeg::Tools;
 use crate::files::Scratch;
+use crate::planning::task;
 use crate::tasks::Attempt;
 use crate::{Converter, Failure, bad};
 
-/// The task that makes the gains from all measurements.
-pub(crate) const GAIN: &str = "gain";
+/// It ends the measurement with this number.
+pub(crate) fn gain_task(turn: usize) -> Task {
+    task(&format!("gain-{turn}"), 0.0, Work::Gain { turn })
+}
 
 fn refuse<T>(problem: impl std::fmt::Display) -> Result<T, Failure> {
     bad(format!("The edits are not valid: {problem}."))
@@ -41,10 +44,10 @@ impl Converter {
             (None, None) => None,
         };
         *edits = own.or(std::mem::take(edits));
-        if let Some(image) = &image {
-            check_decoding(image, &plan.conversion.limits).await?;
-        }
-        Ok(image)
+        let Some(image) = image else { return Ok(None) };
+        let image = check_image(&image).or_else(refuse)?;
+        check_decoding(image, &plan.conversion.limits).await?;
+        Ok(Some(image.to_vec()))
     }
 
     async fn read_watermark(&self, owner: &str, sha256: &str) -> Result<Vec<u8>, Failure> {
@@ -61,7 +64,6 @@ impl Converter {
 
 /// With an image that cannot be decoded, ffmpeg would succeed without a watermark.
 async fn check_decoding(image: &[u8], limits: &Limits) -> Result<(), Failure> {
-    check_image(image).or_else(refuse)?;
     let (folder, mut has_frame) = (Scratch::new()?, false);
     fs::write(folder.path(WATERMARK), image)?;
     let tools = Tools { folder: &folder, limits, nice: 0 };
@@ -81,50 +83,64 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    pub async fn measure_range(&self, range: &SoundRange) -> Result<(), Failure> {
+    pub async fn measure_range(&self, range: &SoundRange, turn: usize) -> Result<(), Failure> {
         let (source, renditions) = &self.examined()?;
         let commands = Commands { source, renditions, limits: self.tools.limits };
-        self.convert(&range.input, commands.measure_range(range)).await?;
+        let earlier = self.read_gains(renditions, turn).await?;
+        self.convert(&range.input, commands.measure_range(range, &earlier)).await?;
         let collector = Collector::new(source, renditions, self.tools.folder, self.name);
-        self.finish(&collector.loudness(Some(range))?).await
+        self.finish(&collector.loudness(Some(range), &earlier)?).await
     }
 
-    pub async fn join_measurements(&self) -> Result<(), Failure> {
-        let (source, renditions) = self.examined()?;
-        let Tasks { measurements, .. } =
-            self.converter.require(&keys::tasks(&self.plan.job)).await?;
-        let names = measurements.into_iter().take(1).flatten().map(|task| task.name);
-        let mut tracks = vec![Blocks::default(); source.sounds.len()];
-        for of_range in self.read_reports::<Vec<Blocks>>(names).await? {
-            tracks.iter_mut().zip(&of_range).for_each(|(all, blocks)| all.add(blocks));
+    pub async fn join_measurement(&self, turn: usize) -> Result<(), Failure> {
+        let renditions = self.examined()?.1;
+        let tasks: Tasks = self.converter.require(&keys::tasks(&self.plan.job)).await?;
+        let is_own =
+            |task: &Task| matches!(task.work, Work::Measure { turn: own, .. } if own == turn);
+        let names = tasks.measurements.into_iter().flatten().filter(is_own).map(|task| task.name);
+        let mut ranges = self.read_reports::<Vec<Vec<Blocks>>>(names).await?;
+        let mut tracks = ranges.pop().unwrap_or_default();
+        for range in &ranges {
+            let pairs = tracks.iter_mut().flatten().zip(range.iter().flatten());
+            pairs.for_each(|(all, blocks)| all.add(blocks));
         }
-        self.finish(&gains_db(&renditions, &tracks)).await
+        let earlier = self.read_gains(&renditions, turn).await?;
+        self.finish(&find_gains(&renditions, &earlier, &tracks)).await
     }
 
-    /// One for each sound track, or none if the job keeps its loudness.
-    pub async fn read_gains(&self, renditions: &Renditions) -> Result<Vec<f64>, Failure> {
-        if renditions.loudness_lufs.is_none() {
-            return Ok(Vec::new());
-        }
-        self.converter.require(&keys::report(&self.plan.job, GAIN)).await
+    /// What so many measurements have found: a gain for each sound track, or none.
+    pub async fn read_gains(
+        &self,
+        renditions: &Renditions,
+        measurements: usize,
+    ) -> Result<Vec<Gain>, Failure> {
+        let turn = measurements.checked_sub(1).filter(|_| renditions.loudness_lufs.is_some());
+        let Some(turn) = turn else { return Ok(Vec::new()) };
+        self.converter.require(&keys::report(&self.plan.job, &gain_task(turn).name)).await
     }
 
-    /// The same for a whole file in the temporary folder.
+    /// Makes all measurements of a whole file in the temporary folder.
     pub async fn measure_whole(
         &self,
         commands: &Commands<'_>,
         file: &str,
-    ) -> Result<Vec<f64>, Failure> {
-        let Commands { source, renditions, .. } = commands;
-        if renditions.loudness_lufs.is_none() {
-            return Ok(Vec::new());
+    ) -> Result<Vec<Gain>, Failure> {
+        let (Commands { source, renditions, .. }, mut gains) = (commands, Vec::new());
+        for _ in 0..renditions.loudness_lufs.map_or(0, |_| MEASUREMENTS) {
+            self.tools
+                .ffmpeg(commands.measure_whole(file, &gains), &Cell::default())
+                .await?
+                .check()?;
+            let collector = Collector::new(source, renditions, self.tools.folder, self.name);
+            gains = find_gains(renditions, &gains, &collector.loudness(None, &gains)?);
         }
-        self.tools.ffmpeg(commands.measure_whole(file), &Cell::default()).await?.check()?;
-        let collector = Collector::new(source, renditions, self.tools.folder, self.name);
-        Ok(gains_db(renditions, &collector.loudness(None)?))
+        Ok(gains)
     }
 }
 
-fn gains_db(renditions: &Renditions, tracks: &[Blocks]) -> Vec<f64> {
-    tracks.iter().filter_map(|blocks| Some(blocks.gain_db(renditions.loudness_lufs?))).collect()
+fn find_gains(renditions: &Renditions, earlier: &[Gain], tracks: &[Vec<Blocks>]) -> Vec<Gain> {
+    let find = |(sound, trials): (usize, &Vec<Blocks>)| {
+        Some(Gain::find(earlier.get(sound), trials, renditions.loudness_lufs?))
+    };
+    tracks.iter().enumerate().filter_map(find).collect()
 }

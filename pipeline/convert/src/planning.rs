@@ -15,7 +15,7 @@ use vp_media::renditions::Renditions;
 use vp_media::source::Source;
 use vp_media::{hls, report};
 
-use crate::edits::GAIN;
+use crate::edits::gain_task;
 use crate::ffmpeg::Tools;
 use crate::files::Scratch;
 use crate::upload::{Original, blocks_of};
@@ -161,17 +161,14 @@ impl Converter {
         {
             return Err(Failure::Cancelled);
         }
-        let [measurements, ranges] = [division.measurements, division.tasks].map(|tasks| {
+        let with_blocks = |tasks: Vec<RangeTask>| {
             Vec::from_iter(tasks.into_iter().map(|task| range_task(task, plan.block_bytes)))
-        });
-        let gain = || vec![task(GAIN, 0.0, Work::Gain)];
+        };
+        let measurements = (0..).zip(division.measurements).filter(|(_, tasks)| !tasks.is_empty());
+        let stages = |(turn, tasks)| [with_blocks(tasks), vec![gain_task(turn)]];
         let tasks = Tasks {
-            measurements: if measurements.is_empty() {
-                Vec::new()
-            } else {
-                vec![measurements, gain()]
-            },
-            ranges,
+            measurements: measurements.flat_map(stages).collect(),
+            ranges: with_blocks(division.tasks),
             whole: Task {
                 blocks: (0..plan.blocks()).collect(),
                 ..task(report::WHOLE, whole_s, Work::Whole)

@@ -5,11 +5,12 @@ use std::os::unix::fs::PermissionsExt;
 
 use tokio::process::Command;
 use tokio::task::spawn_blocking;
+use vp_cloud::s3::StoreError;
 use vp_jobs::records::Captions;
 use vp_jobs::{hash, keys};
 
 use crate::ffmpeg::Tools;
-use crate::{Converter, Failure};
+use crate::{Converter, Failure, bad};
 
 /// Debian's. Another one in `PATH` may be a script, or be where the sandbox cannot read.
 const PYTHON: &str = "/usr/bin/python3";
@@ -49,7 +50,10 @@ impl Converter {
             return Ok(());
         }
         let key = keys::archive(sha256);
-        self.store.get_to_file(&self.results_bucket, &key, None, &archive).await?;
+        match self.store.get_to_file(&self.results_bucket, &key, None, &archive).await {
+            Err(StoreError::NotFound { .. }) => return bad("They were turned off meanwhile."),
+            fetched => fetched?,
+        };
         let file = archive.clone();
         if in_thread(move || hash::of_file(&file, None)).await? != sha256 {
             return Err(Failure::Broken(format!("{key} has another hash")));

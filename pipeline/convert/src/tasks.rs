@@ -9,6 +9,7 @@ use vp_jobs::tasks::{Outcome, Progress, Request, TaskState};
 use vp_jobs::{JobId, Plan, keys};
 use vp_media::command::{self, Commands};
 use vp_media::index::Slice;
+use vp_media::loudness::MEASUREMENTS;
 use vp_media::plan::{Conversion, Input, SoundRange, VideoRange, Work};
 use vp_media::probe::frame_times;
 use vp_media::renditions::{Renditions, enlarge};
@@ -80,8 +81,8 @@ impl Converter {
         match &task.work {
             Work::Video(range) => Box::pin(attempt.video_range(range)).await?,
             Work::Sound(range) => attempt.sound_range(range).await?,
-            Work::Measure(range) => attempt.measure_range(range).await?,
-            Work::Gain => attempt.join_measurements().await?,
+            Work::Measure { range, turn } => attempt.measure_range(range, *turn).await?,
+            Work::Gain { turn } => attempt.join_measurement(*turn).await?,
             Work::Live { range, sha256 } => {
                 let input = attempt.read_blocks(&task.blocks, sha256).await?;
                 attempt.live_range(range, input, *dropped).await?;
@@ -158,11 +159,11 @@ impl Attempt<'_> {
     async fn sound_range(&self, range: &SoundRange) -> Result<(), Failure> {
         let (source, renditions) = &self.examined()?;
         let commands = Commands { source, renditions, limits: self.tools.limits };
-        let gains_db = self.read_gains(renditions).await?;
-        self.convert(&range.input, commands.sound_range(range, &gains_db)).await?;
+        let gains = self.read_gains(renditions, MEASUREMENTS).await?;
+        self.convert(&range.input, commands.sound_range(range, &gains)).await?;
         let collector = Collector::new(source, renditions, self.tools.folder, self.name);
         let (report, pieces) = collector.sound_range(range)?;
-        self.store(&report, &pieces).await
+        self.store(&Report { gains, ..report }, &pieces).await
     }
 
     async fn whole(&self) -> Result<(), Failure> {
@@ -177,25 +178,25 @@ impl Attempt<'_> {
         }
         drop(packets);
         // Each repetition has fewer tracks or a larger picture.
-        let renditions = loop {
+        let (renditions, gains) = loop {
             let renditions = Renditions::new(recipe, &source)?;
             limits.check(&source, &renditions)?;
             let commands = Commands { source: &source, renditions: &renditions, limits };
             if let Some(arguments) = commands.extract_amr(&file) {
                 self.tools.ffmpeg(arguments, &Cell::default()).await?.check()?;
             }
-            let gains_db = match self.measure_whole(&commands, &file).await {
+            let gains = match self.measure_whole(&commands, &file).await {
                 Err(Failure::Bad(_)) if source.drop_extra_tracks() => continue,
                 measured => measured?,
             };
             let commands = Commands { source: &source, renditions: &renditions, limits };
             let position = Cell::default();
             let run = tokio::select! {
-                run = self.tools.ffmpeg(commands.whole(&file, &gains_db), &position) => run?,
+                run = self.tools.ffmpeg(commands.whole(&file, &gains), &position) => run?,
                 never = self.report_progress(&source, &position) => match never {},
             };
             match (run.check(), run.largest_frame.and_then(|seen| enlarge(recipe, &source, seen))) {
-                (Ok(()), None) => break renditions,
+                (Ok(()), None) => break (renditions, gains),
                 (Ok(()), Some(larger)) => source = larger,
                 (Err(_), _) if source.drop_extra_tracks() => {}
                 (Err(error), _) => return Err(error.into()),
@@ -203,7 +204,7 @@ impl Attempt<'_> {
         };
         let (report, pieces) =
             Collector::new(&source, &renditions, self.tools.folder, self.name).whole()?;
-        self.store(&report, &pieces).await
+        self.store(&Report { gains, ..report }, &pieces).await
     }
 
     async fn report_progress(

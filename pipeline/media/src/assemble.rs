@@ -189,6 +189,12 @@ pub fn assemble(
     if reports.iter().any(|report| report.is_damaged) {
         warnings.push("Parts of the stream could not be decoded, and are left empty.".to_owned());
     }
+    if reports.iter().flat_map(|report| &report.gains).any(|gain| gain.is_too_low) {
+        warnings.push("The sound is quieter than the setting: its peaks are too high.".to_owned());
+    }
+    if renditions.lacks_captions {
+        warnings.push("The video has no sound, so there are no captions.".to_owned());
+    }
     Ok(Assembly { warnings, ..assembler.result })
 }
 

@@ -6,9 +6,11 @@
 use std::ops::Range;
 
 use crate::captions;
+use crate::edits::MAX_IMAGE_SIDE;
 use crate::filters::{self, Chain, Target};
 use crate::limits::Limits;
 use crate::live::{LiveRange, SOUND_RATE};
+use crate::loudness::{Gain, trials_db};
 use crate::plan::{SoundRange, VideoRange};
 use crate::recipe::{Codec, Effect};
 use crate::renditions::{Audio, Renditions, Video};
@@ -73,8 +75,8 @@ pub fn packets_file(sound: usize) -> String {
 }
 
 /// Has the loudness of each block of a sound track.
-pub fn loudness_file(sound: usize) -> String {
-    format!("loudness-{sound}.txt")
+pub fn loudness_file(sound: usize, trial: usize) -> String {
+    format!("loudness-{sound}-{trial}.txt")
 }
 
 fn amr_file(sound: usize) -> String {
@@ -106,7 +108,8 @@ pub fn packets(file: &str) -> Vec<String> {
 /// For ffprobe. It prints a line if [`WATERMARK`] can be decoded.
 pub fn watermark_frames() -> Vec<String> {
     let entries = "-err_detect crccheck+explode -show_entries frame=width -of csv=p=0";
-    words(&format!("{} -f png_pipe {entries} {WATERMARK}", allow("png_pipe")))
+    let (input, pixels) = (allow("png_pipe"), u64::from(MAX_IMAGE_SIDE).pow(2) + PADDING_PIXELS);
+    words(&format!("{input} -max_pixels {pixels} -f png_pipe {entries} {WATERMARK}"))
 }
 
 /// The size of a frame, from a line that ffmpeg logs during a conversion.
@@ -161,6 +164,20 @@ impl Commands<'_> {
         line
     }
 
+    /// An output for [`Self::whole_input`]. In a transport stream ffmpeg counts the time from the
+    /// first stream that it uses, but a trim counts from the first of all.
+    fn use_first_stream(&self) -> String {
+        let Source { trim, first_stream, .. } = self.source;
+        let output = |(_, index)| format!(" -map 0:{index} -c copy -frames 1 -f null -");
+        trim.zip(*first_stream).map(output).unwrap_or_default()
+    }
+
+    /// It must be the last input.
+    fn watermark_input(&self) -> String {
+        let input = format!(" -threads 1 {} -loop 1 -f png_pipe -i {WATERMARK}", allow("png_pipe"));
+        if self.renditions.watermark.is_some() { input } else { String::new() }
+    }
+
     /// The sound track with this number: its stream in [`Self::whole_input`], and its filters.
     fn whole_sound(&self, number: usize, gain_db: Option<f64>) -> (String, Chain) {
         let sound = &self.source.sounds[number];
@@ -191,24 +208,39 @@ impl Commands<'_> {
         Some((format!("0:{}", stream.specifier), chain))
     }
 
-    /// Measures the loudness of a whole file.
-    pub fn measure_whole(&self, file: &str) -> Vec<String> {
-        let sounds = self.renditions.sounds(self.source);
-        let outputs = sounds.map(|(number, _)| measure(self.whole_sound(number, None), number));
-        words(&(self.whole_input(file) + &String::from_iter(outputs)))
+    /// Measures the loudness of a whole file. `earlier`: from the measurement before, if any.
+    pub fn measure_whole(&self, file: &str, earlier: &[Gain]) -> Vec<String> {
+        let outputs = self.measure(earlier, |sound, db| Some(self.whole_sound(sound, db)));
+        words(&(self.whole_input(file) + &outputs + &self.use_first_stream()))
     }
 
-    pub fn measure_range(&self, range: &SoundRange) -> Vec<String> {
-        let output = |(number, _)| Some(measure(self.sound_of(range, number, None)?, number));
-        let outputs = self.renditions.sounds(self.source).filter_map(output);
-        words(&(self.range_input() + &String::from_iter(outputs)))
+    pub fn measure_range(&self, range: &SoundRange, earlier: &[Gain]) -> Vec<String> {
+        let outputs = self.measure(earlier, |sound, db| self.sound_of(range, sound, db));
+        words(&(self.range_input() + &outputs))
+    }
+
+    /// `amplified` returns the stream and the filters for a track's number and a gain.
+    fn measure(
+        &self,
+        earlier: &[Gain],
+        amplified: impl Fn(usize, Option<f64>) -> Option<(String, Chain)>,
+    ) -> String {
+        let mut outputs = String::new();
+        for (sound, _) in self.renditions.sounds(self.source) {
+            for (trial, gain_db) in trials_db(earlier.get(sound)).into_iter().enumerate() {
+                let Some((stream, mut chain)) = amplified(sound, gain_db) else { continue };
+                chain.push(filters::measured(&loudness_file(sound, trial)));
+                outputs += &format!(" -map {stream} -af {} -f null -", chain.join(","));
+            }
+        }
+        outputs
     }
 
     /// All renditions of a whole file. ffmpeg places them on the timeline by its own rules.
-    /// `gains_db`: one for each sound track, or none.
-    pub fn whole(&self, file: &str, gains_db: &[f64]) -> Vec<String> {
+    /// `gains`: one for each sound track, or none.
+    pub fn whole(&self, file: &str, gains: &[Gain]) -> Vec<String> {
         let Self { source, renditions, .. } = *self;
-        let mut line = self.whole_input(file);
+        let mut line = self.whole_input(file) + &self.watermark_input();
         if let Some(picture) = &source.picture {
             let clock = picture.timing.clock();
             let branches = self.branches(picture, clock.at(-clock.ticks(source.skipped_s())), None);
@@ -218,11 +250,11 @@ impl Commands<'_> {
             line += &graphs(picture, &picture.stream.index.to_string(), counted, branches);
         }
         for (number, audio) in renditions.audios.iter().enumerate() {
-            let sound = self.whole_sound(audio.sound, gains_db.get(audio.sound).copied());
+            let sound = self.whole_sound(audio.sound, gains.get(audio.sound).map(|gain| gain.db));
             line += &aac(sound, audio, number);
         }
         line += &self.subtitles(|stream| Some(stream.index.to_string()));
-        words(&line)
+        words(&(line + &self.use_first_stream()))
     }
 
     /// The videos and stills of a range, and the checksums that its neighbours compare.
@@ -244,14 +276,16 @@ impl Commands<'_> {
         }
         let graphs = graphs(picture, &stream.specifier, vec![filters::trim(start..end)], branches);
         // Each core has a task of its own, so more threads would only cost memory.
-        words(&format!("-filter_complex_threads 1 -threads 1 {}{graphs}", self.range_input()))
+        let inputs = self.range_input() + &self.watermark_input();
+        words(&format!("-filter_complex_threads 1 -threads 1 {inputs}{graphs}"))
     }
 
-    /// The audios and subtitles of a range. `gains_db`: one for each sound track, or none.
-    pub fn sound_range(&self, range: &SoundRange, gains_db: &[f64]) -> Vec<String> {
+    /// The audios and subtitles of a range. `gains`: one for each sound track, or none.
+    pub fn sound_range(&self, range: &SoundRange, gains: &[Gain]) -> Vec<String> {
         let mut line = self.range_input();
         for (number, audio) in self.renditions.audios.iter().enumerate() {
-            let sound = self.sound_of(range, audio.sound, gains_db.get(audio.sound).copied());
+            let sound =
+                self.sound_of(range, audio.sound, gains.get(audio.sound).map(|gain| gain.db));
             line.extend(sound.map(|sound| aac(sound, audio, number)));
         }
         for (number, sound) in self.source.sounds.iter().enumerate() {
@@ -332,8 +366,11 @@ impl Commands<'_> {
         let (span, clock) =
             (range.map_or(f64::MIN..f64::MAX, VideoRange::span), picture.timing.clock());
         let mut branches = Vec::new();
+        // A file with AMR has no ranges.
+        let input = 1 + self.amr_sounds().count();
         let watermark = |look, label| {
-            Some(filters::watermarked(picture, look, self.renditions.watermark.as_ref()?, label))
+            let watermark = self.renditions.watermark.as_ref()?;
+            Some(filters::watermarked(picture, look, watermark, (input, label)))
         };
         for (number, video) in self.renditions.videos.iter().enumerate() {
             if !video.overlaps(&span) {
@@ -465,18 +502,15 @@ fn h264(timing: &Timing, video: &Video, is_range: bool, threads: u32) -> String 
     format!("{options} -x264-params {parameters}")
 }
 
-fn measure((stream, chain): (String, Chain), sound: usize) -> String {
-    let measured = filters::measured(&loudness_file(sound));
-    format!(" -map {stream} -af {},{measured} -f null -", chain.join(","))
-}
-
 fn aac((stream, chain): (String, Chain), audio: &Audio, number: usize) -> String {
     format!(" -map {stream} -af {} {}", chain.join(","), aac_options(audio, number))
 }
 
 fn aac_options(audio: &Audio, number: usize) -> String {
     let (kbps, output) = (audio.settings.bitrate_kbps, mp4(&audio_file(number)));
-    format!("-c:a aac -b:a {kbps}k -threads:a 1 {output}")
+    // The default coder raises peaks of loud speech by up to 3.5 dB, and they clip. This one stays
+    // within 0.3 dB, and ffmpeg's manual recommends it from 64 kbit/s up.
+    format!("-c:a aac -aac_coder fast -b:a {kbps}k -threads:a 1 {output}")
 }
 
 fn mp4(file: &str) -> String {

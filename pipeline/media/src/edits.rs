@@ -10,9 +10,11 @@ const LATEST_S: f64 = 48.0 * 3600.0;
 const SHORTEST_S: f64 = 0.1;
 const LOUDNESS_LUFS: RangeInclusive<f64> = -40.0..=-10.0;
 const MAX_IMAGE_BYTES: usize = 1_000_000;
-const MAX_IMAGE_SIDE: u32 = 4096;
+/// ffmpeg keeps several copies of it in memory.
+pub(crate) const MAX_IMAGE_SIDE: u32 = 2048;
 /// The signature, and the length and type of the first chunk (ISO 15948, 5.2 and 11.2.2).
 const PNG_BEGINNING: &[u8] = b"\x89PNG\r\n\x1a\n\0\0\0\x0dIHDR";
+const PNG_END: &[u8] = b"\0\0\0\0IEND\xaeB`\x82";
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -88,7 +90,7 @@ impl Edits {
         self.start_s.is_some() || self.end_s.is_some()
     }
 
-    /// These edits of a job, and for the others those of its recipe.
+    /// Each edit of a job replaces the same edit of its recipe.
     pub fn or(self, recipe: Self) -> Self {
         let Self { start_s, end_s, .. } = *if self.has_trim() { &self } else { &recipe };
         let loudness_lufs = self.loudness_lufs.or(recipe.loudness_lufs);
@@ -96,14 +98,15 @@ impl Edits {
     }
 }
 
-/// Checks what can be seen without a decoder.
+/// Checks what can be seen without a decoder. Returns the image without what follows its end:
+/// ffmpeg would take that for a second picture.
 ///
 /// # Errors
 /// What is wrong and what is allowed.
-pub fn check_image(bytes: &[u8]) -> Result<(), String> {
-    let has_end = bytes.windows(4).rev().any(|kind| kind == b"IEND");
+pub fn check_image(bytes: &[u8]) -> Result<&[u8], String> {
+    let end = bytes.windows(PNG_END.len()).position(|chunk| chunk == PNG_END);
     let sides = bytes.strip_prefix(PNG_BEGINNING).and_then(|rest| rest.get(..8));
-    let Some(sides) = sides.filter(|_| has_end) else {
+    let Some((sides, end)) = sides.zip(end) else {
         return Err("the watermark is not a complete PNG".to_owned());
     };
     let is_large =
@@ -112,7 +115,7 @@ pub fn check_image(bytes: &[u8]) -> Result<(), String> {
         let allowed = format!("1 MB, and {MAX_IMAGE_SIDE} pixels on each side");
         return Err(format!("the watermark is too large; allowed: {allowed}"));
     }
-    Ok(())
+    Ok(&bytes[..end + PNG_END.len()])
 }
 
 /// Seconds from `90`, `1:30.5` or `1:02:03`.

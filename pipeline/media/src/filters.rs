@@ -5,7 +5,6 @@
 
 use std::ops::Range;
 
-use crate::command::WATERMARK;
 use crate::edits::{Position, Watermark};
 use crate::live::{LiveRange, SOUND_RATE};
 use crate::probe::ROUNDING_S;
@@ -112,12 +111,13 @@ pub fn shown(picture: &Picture, size: Size, target: Target) -> Chain {
     chain
 }
 
-/// After [`shown`] with the same arguments. `label` must be unique in the command.
+/// After [`shown`] with the same arguments. `input` is the number of ffmpeg's input that repeats
+/// the image. `label` must be unique in the command.
 pub fn watermarked(
     picture: &Picture,
     (size, target): (Size, Target),
     Watermark { position, size_percent, .. }: &Watermark,
-    label: usize,
+    (input, label): (usize, usize),
 ) -> String {
     let (matrix, range, pixel_aspect) = match target {
         Target::Video(_) => (Matrix::assumed(size), "tv", picture.pixel_aspect_at(size)),
@@ -125,7 +125,8 @@ pub fn watermarked(
     };
     let [width, height] = [size.width, size.height].map(|side| side * size_percent / 100);
     let sides = format!(
-        "w='max(2,min({width},{height}*a/{pixel_aspect:.6}))':h='max(2,ow*{pixel_aspect:.6}/a)'"
+        "w='max(2,min({width},{height}*a/{pixel_aspect:.6}))':\
+         h='max(2,min({height},ow*{pixel_aspect:.6}/a))'"
     );
     let colours = format!("out_color_matrix={}:out_range={range}", matrix.names()[1]);
     // A watermark of the full size has no room for a margin.
@@ -139,12 +140,12 @@ pub fn watermarked(
         Position::BottomRight => (right, bottom),
         Position::Center => ("(W-w)/2".to_owned(), "(H-h)/2".to_owned()),
     };
-    // A source in the graph, and no second input: that would be at its end when ffmpeg builds the
-    // filters anew. It begins early, because a frame before it would get no watermark.
+    // The first repetition is before all frames, and the second after all. The others are for the
+    // case that ffmpeg builds its filters anew. With the filter `movie` instead, ffmpeg 7 can hang.
     format!(
-        "null[below{label}];movie={WATERMARK}:f=png_pipe,setpts=-1/TB,format=rgba,\
+        "null[below{label}];[{input}:0]setpts=(N*1e7-1)/TB,format=rgba,\
          scale={sides}:{colours}:{SCALER},format=yuva420p[above{label}];\
-         [below{label}][above{label}]overlay=x='{x}':y='{y}'"
+         [below{label}][above{label}]overlay=shortest=1:x='{x}':y='{y}'"
     )
 }
 

@@ -8,7 +8,7 @@ use crate::{BadVideo, bad};
 
 /// Container formats that can hold several recordings in a row. If the timestamps restart, ffmpeg
 /// continues without a gap.
-const JOINED: &[&str] = &["mpegts", "mpeg", "ogg"];
+pub(crate) const JOINED: &[&str] = &["mpegts", "mpeg", "ogg"];
 /// Normal steps between timestamps, seconds. Outside this range, ffmpeg assumes a new recording.
 const STEPS_S: std::ops::RangeInclusive<f64> = -0.1..=10.0;
 /// Container formats whose header has the length. For others, ffprobe estimates it.

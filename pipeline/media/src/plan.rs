@@ -10,6 +10,7 @@ use crate::captions::Step;
 use crate::index::{END, Entries, Index};
 use crate::limits::Limits;
 use crate::live::LiveRange;
+use crate::loudness::MEASUREMENTS;
 use crate::recipe::{Codec, Recipe};
 use crate::renditions::Renditions;
 use crate::segments::{SOUND_SEGMENT_S, sound_segments};
@@ -40,10 +41,10 @@ const MAX_HEADERS_BYTES: usize = 1 << 30;
 const DECODED_PIXELS_PER_S: f64 = 200e6;
 const ENCODED_PIXELS_PER_S: f64 = 50e6;
 /// With the recipe `av1`.
-const AV1_PIXELS_PER_S: f64 = 12e6;
+const AV1_PIXELS_PER_S: f64 = 8e6;
 const SOUND_SECONDS_PER_S: f64 = 35.0;
 /// Of the time for encoding the same sound.
-const MEASURING_SHARE: f64 = 0.2;
+const MEASURING_SHARE: f64 = 0.3;
 /// For starting ffmpeg, and for the requests to S3.
 pub const TASK_OVERHEAD_S: f64 = 0.3;
 
@@ -63,10 +64,15 @@ pub enum Work {
     Video(VideoRange),
     /// All sound tracks and subtitles.
     Sound(SoundRange),
-    /// The loudness of all sound tracks in this range.
-    Measure(SoundRange),
-    /// One gain for each sound track, from all its measurements.
-    Gain,
+    /// The loudness of all sound tracks in this range. `turn` counts the measurements from 0.
+    Measure {
+        range: SoundRange,
+        turn: usize,
+    },
+    /// One gain for each sound track, from all ranges of a measurement.
+    Gain {
+        turn: usize,
+    },
     /// A segment of a broadcast. `sha256` is that of its input.
     Live {
         range: LiveRange,
@@ -86,7 +92,7 @@ impl Work {
     pub fn input(&self) -> Option<&Input> {
         match self {
             Self::Video(VideoRange { input, .. }) => Some(input),
-            Self::Sound(range) | Self::Measure(range) => Some(&range.input),
+            Self::Sound(range) | Self::Measure { range, .. } => Some(&range.input),
             _ => None,
         }
     }
@@ -183,8 +189,8 @@ pub struct RangeTask {
 pub struct Division {
     /// Ordered by time.
     pub tasks: Vec<RangeTask>,
-    /// They run first, if the recipe sets the loudness.
-    pub measurements: Vec<RangeTask>,
+    /// Each runs before the next one and before `tasks`. Empty unless the loudness is set.
+    pub measurements: [Vec<RangeTask>; MEASUREMENTS],
     /// The headers of all slices.
     pub headers: Vec<u8>,
 }
@@ -337,12 +343,7 @@ impl Division {
                         .any(|(_, one)| range.input.stream(&one.stream).is_some())
                 };
                 if renditions.loudness_lufs.is_some() && has_sound() {
-                    self.measurements.push(RangeTask {
-                        name: format!("loudness-{:05}", segments.start),
-                        start_s: 0.0,
-                        cost_s: cost_s * MEASURING_SHARE,
-                        work: Work::Measure(range.clone()),
-                    });
+                    self.add_measurements(&range, cost_s);
                 }
                 self.tasks.push(RangeTask {
                     name: range.task_name(),
@@ -353,6 +354,18 @@ impl Division {
             }
         }
         Ok(())
+    }
+
+    /// `cost_s`: of its encoding.
+    fn add_measurements(&mut self, range: &SoundRange, cost_s: f64) {
+        for (turn, tasks) in self.measurements.iter_mut().enumerate() {
+            tasks.push(RangeTask {
+                name: format!("loudness-{turn}-{:05}", range.segments.start),
+                start_s: 0.0,
+                cost_s: cost_s * MEASURING_SHARE,
+                work: Work::Measure { range: range.clone(), turn },
+            });
+        }
     }
 
     fn add_input(

@@ -8,7 +8,7 @@ use num_rational::Rational64;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::length::Timeline;
+use crate::length::{JOINED, Timeline};
 use crate::source::{
     Chapter, Colours, Label, Mapping, Matrix, Picture, Projection, Size, Sound, Source, Stream,
     Subtitles, Timing, Transfer,
@@ -65,6 +65,7 @@ pub(crate) struct StreamHeader {
     codec_tag_string: String,
     time_base: String,
     pub duration: String,
+    start_time: String,
     pub duration_ts: i64,
     pub nb_frames: String,
     width: u32,
@@ -155,6 +156,14 @@ impl Header {
         self.streams.iter().filter(move |stream| stream.codec_type == kind)
     }
 
+    /// See [`Source::first_stream`].
+    fn first_stream(&self) -> Option<usize> {
+        let known = self.streams.iter().filter(|one| one.has_frames() || one.channels > 0);
+        let starts = known.filter_map(|one| Some((one.start_time.parse::<f64>().ok()?, one.index)));
+        let (_, index) = starts.min_by(|one, other| one.0.total_cmp(&other.0))?;
+        JOINED.contains(&&*self.format.format_name).then_some(index)
+    }
+
     /// The stream that a player shows. The cover of a song counts if there is no other.
     fn video(&self) -> Result<Option<&StreamHeader>, BadVideo> {
         let rank =
@@ -236,6 +245,7 @@ pub fn describe(header: &Header, packets: &Packets) -> Result<Source, BadVideo> 
     Ok(Source {
         container: header.format.format_name.clone(),
         origin_s,
+        first_stream: header.first_stream(),
         picture,
         sounds,
         subtitles: texts.take(MAX_TRACKS).map(text).collect(),

@@ -306,7 +306,7 @@ impl RawVideo {
     fn resolve(&self, effect: Effect) -> Result<VideoSettings, Problem> {
         let codec = choice("video.codec", self.codec.as_ref(), "h264", &["h264", "av1"])?;
         let (codec, preset, presets, crf, crfs) = match codec.as_str() {
-            "av1" => (Codec::Av1, "8", AV1_PRESETS, 35, 1..=63),
+            "av1" => (Codec::Av1, "7", AV1_PRESETS, 35, 1..=63),
             _ => (Codec::H264, "veryfast", H264_PRESETS, 23, 0..=51),
         };
         Ok(VideoSettings {
@@ -478,7 +478,9 @@ impl Recipe {
             watermark.image = path.display().to_string();
             let image =
                 std::fs::read(path).map_err(|error| format!("{}: {error}", watermark.image));
-            image.and_then(|png| check_image(&png)).map_err(|problem| invalid((line, problem)))?;
+            image
+                .and_then(|png| check_image(&png).map(drop))
+                .map_err(|problem| invalid((line, problem)))?;
         }
         Ok(Self { name: name.to_owned(), summary: raw.summary.value, outputs, edits })
     }

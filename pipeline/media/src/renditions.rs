@@ -92,6 +92,8 @@ pub struct Renditions {
     pub watermark: Option<Watermark>,
     /// Of all audios; `None` without any.
     pub loudness_lufs: Option<f64>,
+    /// The recipe has captions, but the source has no sound.
+    pub lacks_captions: bool,
 }
 
 /// The index of `item`, which is added if it is new.
@@ -132,6 +134,7 @@ impl Renditions {
                 Some(add_stills(Stills::thumbnails(picture?, *every_s, *grid)))
             }
             Kind::Captions { language } => {
+                self.lacks_captions = source.sounds.is_empty();
                 source.sounds.first()?;
                 let settings = AudioSettings { bitrate_kbps: AudioSettings::DEFAULT_KBPS };
                 let shared = self.audios.iter().position(|audio| audio.sound == 0);

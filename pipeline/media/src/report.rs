@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::command;
 use crate::index::ReadAt;
 use crate::live::LiveRange;
-use crate::loudness::Blocks;
+use crate::loudness::{Blocks, Gain, trials_db};
 use crate::mp4::write::{self, Content};
 use crate::mp4::{Movie, Sample};
 use crate::plan::{SoundRange, VideoRange};
@@ -102,6 +102,8 @@ pub struct Report {
     /// Of a live range that is black or silent, because its input is lost or damaged.
     #[serde(default)]
     pub is_damaged: bool,
+    /// Those of its sound tracks, if the job sets their loudness.
+    pub gains: Vec<Gain>,
 }
 
 /// The decoded frames at both ends of a range. Each task also decodes the first frame of the next
@@ -271,12 +273,20 @@ impl<'a> Collector<'a> {
         Ok((self.report, self.pieces))
     }
 
-    /// The measurement of each sound track, in a range or in all of it.
-    pub fn loudness(&self, range: Option<&SoundRange>) -> io::Result<Vec<Blocks>> {
+    /// For each sound track the measurement of each trial, in a range or in all of it.
+    pub fn loudness(
+        &self,
+        range: Option<&SoundRange>,
+        earlier: &[Gain],
+    ) -> io::Result<Vec<Vec<Blocks>>> {
         let start_s = range.map_or(f64::MIN, SoundRange::start_s);
-        let read =
-            |sound| Ok(Blocks::parse(&self.read_text(&command::loudness_file(sound))?, start_s));
-        (0..self.source.sounds.len()).map(read).collect()
+        let read = |sound, trial| {
+            Ok(Blocks::parse(&self.read_text(&command::loudness_file(sound, trial))?, start_s))
+        };
+        let trials = |sound| {
+            (0..trials_db(earlier.get(sound)).len()).map(|trial| read(sound, trial)).collect()
+        };
+        (0..self.source.sounds.len()).map(trials).collect()
     }
 
     /// Without the `dropped` largest videos.

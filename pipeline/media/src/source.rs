@@ -23,6 +23,8 @@ pub struct Source {
     pub container: String,
     /// The time stamp of the file that is 0 on the timeline, before a trim.
     pub origin_s: f64,
+    /// The index of the stream that begins first. Only for containers that can join recordings.
+    pub first_stream: Option<usize>,
     pub picture: Option<Picture>,
     /// The default track is the first, because some players play that one.
     pub sounds: Vec<Sound>,

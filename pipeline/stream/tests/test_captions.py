@@ -26,6 +26,7 @@ def ready():
 
 def test_the_video_is_published_before_the_captions(ready):
     assert ready.read()["outputs"] == VIDEO and "playable_s" not in ready.read()
+    assert ready.read()["reason"] == FINISHED["reason"]
     del ready.outcomes["c1"]
     result = ready.end()
     assert (result["outputs"], result["reason"]) == (VIDEO + CAPTIONS, FINISHED["reason"])
@@ -49,7 +50,18 @@ def test_a_new_driver_keeps_the_video(ready, is_cancelled):
     while ready.read()["state"] == "processing":
         ready.step(1)
         assert ready.read()["outputs"][0] == VIDEO[0]
+    assert ready.read()["reason"].startswith(FINISHED["reason"])
     assert ready.read()["outputs"] == VIDEO + ([] if is_cancelled else CAPTIONS)
+
+
+def test_captions_leave_a_core_to_videos_and_are_not_copied_after_a_quick_split():
+    scene = Scene()
+    scene.add()
+    pieces = [make_task(name) | {"cost_s": 30} for name in ("c0", "c1")]
+    scene.outcomes["assemble"] = done(finished=FINISHED, stages=[[make_task("split")]])
+    scene.outcomes |= {"split": done(stages=[pieces], spent_s=0.1), "c0": RUNS}
+    scene.wait(30)
+    assert scene.tasks[-2:] == ["split", "c0"] and scene.demand.work_s == 60
 
 
 def test_a_job_with_only_captions_fails_with_them():

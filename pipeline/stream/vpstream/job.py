@@ -50,7 +50,7 @@ class Ending:
     finished: Finished | None = None
 
     def add_to(self, ready: Finished | None) -> "Ending":
-        """The ending of a job with these outputs, if this is that of its captions."""
+        """If a video is `ready`, only its captions have ended this way, and the job is done."""
         if not ready or not ready["outputs"] and self.state != "done":
             return self
         reason = {
@@ -176,10 +176,11 @@ class Job:
             self.spent_s += outcome["spent_s"]
             self.cost_s += self.todo.pop(name)["cost_s"]
             self.later.extend(outcome["stages"])
-            if finished:
-                # The speed of ffmpeg says nothing about that of the recognizer.
-                self.ready, self.progress, self.spent_s, self.cost_s = finished, 0.0, 0.0, 0.0
-            elif self.ready and self.stage is Stage.PARTS and not outcome["stages"]:
+            self.ready = finished or self.ready
+            if self.ready and outcome["stages"]:
+                # The speed of the tasks so far says nothing about that of the recognizer.
+                self.progress = self.spent_s = self.cost_s = 0.0
+            elif self.ready:
                 self.progress = 1 - len(self.todo) / self.stage_size
             self._advance()
 
@@ -259,7 +260,9 @@ class Job:
     @property
     def left(self) -> int:
         """The unfinished tasks. The later stages count as one."""
-        return len(self.todo) + sum(len(tasks) for _, tasks in self.conversion) + 1
+        left = len(self.todo) + sum(len(tasks) for _, tasks in self.conversion) + 1
+        # Captions are not preferred to the videos of other jobs.
+        return left + NEAR if self.ready else left
 
     @property
     def nice(self) -> int:
@@ -269,7 +272,8 @@ class Job:
     def is_long(self) -> bool:
         """Whether one task may keep a core busy for long."""
         duration_s = self.plan.get("duration_s")
-        return self.stage is Stage.WHOLE and (duration_s is None or duration_s > SHORT_S)
+        is_whole = self.stage is Stage.WHOLE
+        return bool(self.ready) or is_whole and (duration_s is None or duration_s > SHORT_S)
 
     @property
     def playable_s(self) -> float | None:
@@ -284,7 +288,8 @@ class Job:
     def to_claim(self, generation: int, reason: str | None) -> JobResult:
         claim = JobResult(job=self.name, state="processing", generation=generation, reason=reason)
         if self.ready:
-            return {**claim, **self.ready, "reason": reason, "progress": self.progress or 0.0}
+            # Its reason is the warning about the video.
+            return {**claim, "reason": None, **self.ready, "progress": self.progress or 0.0}
         if self.ranges:
             todo = self.unfinished
             claim["segments"] = "".join("01"[task["name"] not in todo] for task in self.ranges)

@@ -192,7 +192,7 @@ class Processor:
         free -= sum(max(0, job.live_cores - job.busy_cores) for job in live)
         if free <= 0:
             return
-        # Long whole files leave one core to the other jobs.
+        # Long whole files and captions leave one core to the other jobs.
         long_room = max(1, self.workers.cores - 1) - sum(j.busy_cores for j in jobs if j.is_long)
 
         def offer(job: Job) -> Iterator[tuple[Job, Task]]:
@@ -326,7 +326,7 @@ class Processor:
         if not isinstance(claim, dict) or not claim.get("outputs"):
             return None
         outputs, video, audio = claim["outputs"], claim.get("video"), claim.get("audio")
-        return Finished(outputs=outputs, video=video, audio=audio)
+        return Finished(outputs=outputs, video=video, audio=audio, reason=claim.get("reason"))
 
     # Running jobs.
 

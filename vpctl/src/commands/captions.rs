@@ -17,7 +17,7 @@ use crate::failure::{Exit, Failure};
 use crate::terminal::{Screen, bytes_bar};
 use crate::view;
 
-/// That of the image's Debian. The recognizer has compiled parts for one version.
+/// The version of Python in the image. The recognizer is compiled for one version.
 const IMAGE_PYTHON: &str = "3.13";
 const FILES: [(&str, &str); 3] = [
     ("prepare.py", include_str!("../../../pipeline/captions/prepare.py")),

@@ -129,6 +129,7 @@ fn show_text(job: &Job, screen: &Screen) -> String {
     row("state", Some(format!("{}{cancelling}", job.state)));
     let label = match job.state.as_str() {
         "done" if job.outputs_deleted.is_empty() => "warning",
+        _ if job.lacks_only_captions() => "warning",
         "queued" | "processing" => "waiting",
         _ => "reason",
     };

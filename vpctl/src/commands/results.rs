@@ -114,7 +114,7 @@ pub async fn read(pipeline: &Pipeline, job: &JobId) -> Result<Job, Failure> {
     } else if plan.is_some() {
         view.state = "queued".to_owned();
     }
-    if matches!(view.state.as_str(), "queued" | "processing") {
+    if matches!(view.state.as_str(), "queued" | "processing") && !view.lacks_only_captions() {
         view.reason = why_jobs_are_blocked(pipeline).await.or(view.reason);
     }
     Ok(view)

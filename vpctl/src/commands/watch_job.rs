@@ -55,11 +55,11 @@ pub async fn until_over(
 /// that is converted as a whole.
 fn state(view: &Job) -> String {
     match (view.state.as_str(), &view.reason, view.progress) {
+        (_, _, Some(progress)) if view.lacks_only_captions() => {
+            format!("the video is ready; captions, {:.0} %", progress * 100.0)
+        }
         ("queued" | "processing", Some(reason), _) => {
             format!("waiting ({})", reason.trim_end_matches('.'))
-        }
-        (_, None, Some(progress)) if view.lacks_only_captions() => {
-            format!("the video is ready; captions, {:.0} %", progress * 100.0)
         }
         ("processing", None, Some(progress)) => format!("processing, {:.0} %", progress * 100.0),
         (state, ..) => state.to_owned(),

@@ -89,6 +89,10 @@ async fn speech_becomes_captions_after_the_video_but_silence_and_music_do_not() 
     let off = captions(&cluster, &silence, CAPTIONS).await.err().unwrap();
     assert!(off.1.contains("`vpctl captions on`"), "{off:?}");
 
+    let mute = cluster.make("mute.mp4", "PICTURES X264");
+    let note = cluster.whole(&mute, &format!("{FILM}, {CAPTIONS}")).await.finished.reason;
+    assert!(note.unwrap().contains("no sound, so there are no captions"));
+
     turn_on(&cluster).await;
     let (made, pieces) = captions(&cluster, &talk, CAPTIONS).await.unwrap();
     check_speech(&made);

@@ -4,6 +4,7 @@ use std::fs;
 use std::ops::Range;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use vp_jobs::{Recipe, hash, keys};
@@ -116,6 +117,20 @@ async fn a_trim_shortens_slides_and_moves_subtitles_chapters_and_stills() {
     }
 }
 
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn a_trim_of_a_transport_stream_counts_from_a_stream_that_is_not_used() {
+    let mut cluster = Cluster::start().await;
+    let source = NUMBERED.replace("RATE", "25");
+    let clip = cluster.make("clip.ts", &format!("-itsoffset 1 {source} X264 -c:a mp2"));
+    edit(&mut cluster, &json!({"start_s": 5.02, "end_s": 9}));
+    let muted = "{name: film.mp4, kind: transcode, mute: true}";
+    let (whole, ranges) =
+        (cluster.whole(&clip, muted).await, cluster.in_ranges(&clip, muted).await);
+    assert_eq!(numbers(&whole.film()), numbers(&ranges.film()));
+    assert_eq!(numbers(&whole.film())[0], 100);
+}
+
 /// Red, green and blue at a share of the width and the height, in each frame.
 fn colours(file: &Path, x: f64, y: f64) -> Vec<[u8; 3]> {
     let filters = format!("format=rgb24,crop=1:1:iw*{x}:ih*{y}");
@@ -145,7 +160,7 @@ async fn a_watermark_is_on_every_picture_and_changes_nothing_else() {
         store.put("results", &key, image.into(), "image/png").await.unwrap();
         sha256
     };
-    let sha256 = put(image.clone()).await;
+    let sha256 = put([&image[..], b"what follows is ignored"].concat()).await;
     let picture = "-f lavfi -i color=0x2040a0:size=1280x720:rate=2:duration=18";
     let tags = "-vf scale=out_color_matrix=bt709 -colorspace bt709";
     let clip = cluster.make("clip.mp4", &format!("{picture} {tags} X264 -g 4"));
@@ -175,6 +190,16 @@ async fn a_watermark_is_on_every_picture_and_changes_nothing_else() {
     let made = cluster.whole(&changing, FILM).await;
     check_colour(&made.film(), (0.25, 0.45), ORANGE);
     assert!(frames(&made.film()).len() > 40);
+
+    // With a source of pictures inside its filters, ffmpeg 7 hangs in one of seven such runs.
+    let thinned = "LONG_VIDEO -vf select='lt(mod(n,100),20)' -fps_mode vfr X264";
+    let thinned = cluster.make("thinned.mp4", thinned);
+    edit(&mut cluster, &json!({"start_s": 7, "end_s": 13.5, "watermark": watermark}));
+    let stills = format!("{outputs}, {{name: b.jpg, kind: contact_sheet}}");
+    for _ in 0..vp_testkit::rounds(5, 50) {
+        let converted = cluster.in_ranges(&thinned, &stills);
+        tokio::time::timeout(Duration::from_secs(120), converted).await.unwrap();
+    }
 
     let mut damaged = image;
     let middle = damaged.len() - 40;
@@ -236,10 +261,14 @@ async fn each_sound_track_gets_its_loudness_by_one_gain() {
     // The peaks of speech would exceed full scale.
     let text = "Every morning we walk to the station, and take the train to the city. ".repeat(5);
     fs::write(cluster.path("text.txt"), text).unwrap();
-    let talk = cluster.make("talk.m4a", "-f lavfi -i flite=textfile=text.txt:voice=rms -ar 48000");
-    edit(&mut cluster, &json!({"loudness_lufs": -12, "start_s": 1}));
+    let talk = cluster.make("talk.m4a", "-f lavfi -i flite=textfile=text.txt -ar 48000");
+    edit(&mut cluster, &json!({"loudness_lufs": -14, "start_s": 1}));
     for made in [cluster.whole(&talk, FILM).await, cluster.in_ranges(&talk, FILM).await] {
-        assert_near(loudness_lufs(&made.film(), 0), -12.0, 1.0, "loudness of speech");
-        assert!(peak(&samples(&made.film(), 0, 48000)) < 32_000.0);
+        assert_near(loudness_lufs(&made.film(), 0), -14.0, 1.0, "loudness of speech");
+        assert_eq!(made.finished.reason, None);
+        assert!(peak(&samples(&made.film(), 0, 48000)) < 32_700.0);
     }
+    let clicks = cluster.make("clicks.wav", "-f lavfi -i aevalsrc=lt(mod(t\\,0.3)\\,0.0005)/9:d=4");
+    let warning = cluster.whole(&clicks, FILM).await.finished.reason.unwrap();
+    assert!(warning.starts_with("The sound is quieter than the setting"), "{warning}");
 }
