@@ -22,7 +22,7 @@ const ALLOWED: &str = "
     vp-publish: vp-cloud vp-config vp-jobs
     vp-deploy: vp-cloud vp-config vp-jobs vp-trust
     vp-localcloud: vp-cloud vp-config vp-deploy vp-jobs vp-trust
-    vpctl: vp-cloud vp-cluster vp-config vp-deploy vp-jobs vp-localcloud vp-proto vp-trust
+    vpctl: vp-cloud vp-cluster vp-config vp-deploy vp-jobs vp-localcloud vp-media vp-proto vp-trust
 ";
 
 /// Why `name` may not use `used`.

@@ -14,13 +14,13 @@ pub struct EditArguments {
     /// End at this time of the original
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     pub end: Option<f64>,
-    /// Set the loudness: -16 for the web, -23 for broadcast (EBU R 128)
+    /// Loudness by EBU R 128: -16 for the web, -23 for broadcast
     #[arg(long, value_name = "LUFS", allow_negative_numbers = true)]
     pub loudness: Option<f64>,
     /// Put this PNG on all pictures
     #[arg(long, value_name = "FILE")]
     pub watermark: Option<PathBuf>,
-    /// top-left, top-right, bottom-left, bottom-right or center
+    /// A corner such as top-left, or center
     #[arg(
         long,
         value_name = "WHERE",
@@ -29,7 +29,7 @@ pub struct EditArguments {
         value_parser = parse_position
     )]
     pub watermark_position: Position,
-    /// Its largest width and height, in percent of the picture's
+    /// The most that it covers of the width and height
     #[arg(
         long,
         value_name = "PERCENT",
