@@ -1,7 +1,7 @@
 //! Attacks with a valid certificate: calls for other kinds of callers, records of other nodes, and
 //! too much of everything.
 
-use tonic::Code;
+use tonic::{Code, Status};
 use vp_chaos::root::now_s;
 use vp_proto::v1::{
     AgentMessage, Heartbeat, Hello, IdentifyRequest, LogPart, Phase, Released, SlotGeneration,
@@ -103,8 +103,11 @@ fn a_session_with_too_many_too_large_or_wrong_messages_is_ended() {
         };
         let large = SlotObservation { message: "x".repeat(2 << 20), ..slot(1) };
         let heartbeat = |slots| Some(Body::Heartbeat(Heartbeat { slots, ..Default::default() }));
+        // The h2 crate closes a connection with many frames below 256 bytes. That could come
+        // before the limit of messages, which is tested here.
+        let harmless = LogPart { data: vec![0; 256], ..Default::default() };
         for (body, expected) in [
-            (Some(Body::LogPart(LogPart::default())), Some(Code::ResourceExhausted)),
+            (Some(Body::LogPart(harmless)), Some(Code::ResourceExhausted)),
             (heartbeat((0..300).map(slot).collect()), Some(Code::InvalidArgument)),
             (heartbeat(vec![large]), None),
             (Some(Body::Hello(agent.hello())), None),
@@ -118,15 +121,16 @@ fn a_session_with_too_many_too_large_or_wrong_messages_is_ended() {
                     match answers.message().await {
                         Ok(Some(_)) => {}
                         Ok(None) => return None,
-                        Err(status) => return Some(status.code()),
+                        Err(status) => return Some(status),
                     }
                 }
             };
-            let code = until_ended(end).await;
-            match expected {
-                Some(expected) => assert_eq!(code, Some(expected)),
+            let status = until_ended(end).await;
+            if expected.is_some() {
+                assert_eq!(status.as_ref().map(Status::code), expected, "{status:?}");
+            } else if let Some(status) = status {
                 // The limit of messages ends every flood, whatever it consists of.
-                None => assert_ne!(code, Some(Code::ResourceExhausted)),
+                assert!(!status.message().contains("too many messages"), "{status:?}");
             }
         }
     });
