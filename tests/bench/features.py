@@ -72,7 +72,7 @@ def recognize_at_once(pcm: Path) -> list[tuple[str, float]]:
             subprocess.run(["tar", "--extract", "--file", archive], cwd=folder, check=True)
         command = ["/usr/bin/python3", scripts / "recognize.py", folder, "en", pcm]
         lines = subprocess.check_output(command, env=os.environ | {"PYTHONPATH": folder})
-    printed = map(json.loads, lines.splitlines())
+    printed = [json.loads(line) for line in lines.splitlines() if line]
     return [(word, it["start_s"]) for it in printed for word in words_of(it["text"])]
 
 
