@@ -66,11 +66,16 @@ async fn by_default_av1_has_the_quality_of_h264_and_is_a_quarter_smaller() {
     let cluster = Cluster::start().await;
     let sample = cluster.path("bikes.mp4");
     fs::copy(vp_testkit::components().join("samples/bikes.mp4"), &sample).unwrap();
-    let made =
-        cluster.whole(&sample, &format!("{FILM}, {}", AV1.replace(", preset: 10", ""))).await;
-    let [h264, av1] = [made.film(), made.file("av1.mp4")]
-        .map(|file| (fs::metadata(&file).unwrap().len(), measure_ssim(&file, &sample)));
-    assert!(av1.0 < h264.0 * 3 / 4 && av1.1 > h264.1 - 0.001, "{av1:?} against {h264:?}");
+    let better = "{name: better.mp4, kind: transcode, video: {crf: 20}}";
+    let outputs = format!("{FILM}, {better}, {}", AV1.replace(", preset: 10", ""));
+    let made = cluster.whole(&sample, &outputs).await;
+    let [h264, better, av1] = [made.film(), made.file("better.mp4"), made.file("av1.mp4")]
+        .map(|file| (fs::metadata(&file).unwrap().len() as f64, measure_ssim(&file, &sample)));
+    assert!(av1.1 > h264.1 - 0.001, "{av1:?} against {h264:?}");
+    // Sizes compare only at equal SSIM. In dB it is about linear in the logarithm of the size.
+    let gain = |ssim: f64| ((1.0 - h264.1) / (1.0 - ssim)).ln();
+    let equal_size = h264.0 * (better.0 / h264.0).powf(gain(av1.1) / gain(better.1));
+    assert!(av1.0 < equal_size * 0.75, "{av1:?} against {equal_size}, from {h264:?}, {better:?}");
 }
 
 /// The mean of all frames.
