@@ -139,6 +139,7 @@ async fn a_wrong_edit_is_refused_before_the_upload() {
         ("--loudness 16", "allowed: -40 to -10 LUFS"),
         ("--watermark bikes.mp4", "not a complete PNG"),
         ("--watermark-position center", "--watermark <FILE>"),
+        ("--watermark logo.png --watermark-position middle", "allowed: top-left"),
     ] {
         let mut command = store.vpctl();
         command.current_dir(vp_testkit::components().join("samples"));

@@ -39,6 +39,7 @@ pub struct EditArguments {
     pub watermark_size: u32,
 }
 
-fn parse_position(text: &str) -> Result<Position, serde_json::Error> {
+fn parse_position(text: &str) -> Result<Position, &'static str> {
     serde_json::from_value(text.into())
+        .map_err(|_| "allowed: top-left, top-right, bottom-left, bottom-right, center")
 }
