@@ -37,6 +37,9 @@ interface Options {
 
 /** Returns a function that stops loading. */
 export function load(element: HTMLMediaElement, source: string, options: Options): () => void {
+  // The style sheet hides the spinner of a video that waits for data.
+  element.onwaiting = () => element.toggleAttribute("data-waiting", true);
+  element.oncanplay = () => element.toggleAttribute("data-waiting", false);
   return source.endsWith(".m3u8") && !isSafari
     ? loadPlaylist(element, source, options)
     : loadFile(element, source, options.seconds ?? 0);
