@@ -33,6 +33,7 @@ export async function call<Answer>(
   signal?: AbortSignal,
   timeoutMs = 30_000,
 ): Promise<Answer> {
+  const wasSignedIn = signedOut.value === undefined;
   const timeout = AbortSignal.timeout(timeoutMs);
   const response = await fetch(path, {
     method,
@@ -46,7 +47,8 @@ export async function call<Answer>(
       : error;
   });
   const answer: unknown = await response.json().catch(() => ({}));
-  if (response.status === 401) signedOut.value ??= (answer as Fault).error;
+  // The late answer to a call from before a sign-in must not open the form again.
+  if (response.status === 401 && wasSignedIn) signedOut.value ??= (answer as Fault).error;
   if (!response.ok) throw new Refused(response.status, answer as Partial<Fault>);
   return answer as Answer;
 }
