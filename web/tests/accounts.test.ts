@@ -7,10 +7,11 @@ import type { IncomingMessage } from "node:http";
 import { after, test } from "node:test";
 import { client } from "./client.ts";
 import { video } from "./records.ts";
-import { buckets, follow, stand, until } from "./stand.ts";
+import { buckets, FAKE_CLOCK, follow, stand, until } from "./stand.ts";
 
 const BALANCER = "127.0.0.2";
-const on = await stand({ VP_WEB_PROXIES: `${BALANCER}/32` });
+// With a real clock, a rate limit would allow more attempts on a slow machine.
+const on = await stand({ ...FAKE_CLOCK, VP_WEB_PROXIES: `${BALANCER}/32` });
 after(() => on.stop());
 
 const status = async (headers: Record<string, string>) =>
@@ -40,6 +41,7 @@ test("sign-out ends a copy of the cookie, and its live events", async () => {
   assert.equal(await status({ cookie }), 401);
   const next = cookieOf(await post("/api/session", { user: "anna", password: "anna" }));
   assert.equal(await status({ cookie: next }), 200);
+  await on.advanceClock(10_000);
   await until("the stream ends", page.hasEnded);
   assert.ok(!kept.hasEnded());
   kept.stop();
@@ -70,9 +72,31 @@ test("a token expires", async () => {
   const cookie = await on.user("dora");
   const made = await (await post("/api/tokens", { name: "backup" }, cookie)).json();
   assert.equal(made.expires_unix_ms - made.created_unix_ms, 90 * 24 * 3600 * 1000);
-  const record = JSON.stringify({ ...made, expires_unix_ms: Date.now() - 1 });
+  const record = JSON.stringify({ ...made, expires_unix_ms: made.created_unix_ms - 1 });
   await on.put(buckets.cluster, `web/api-tokens/dora/${made.id}`, record);
   assert.equal(await status({ authorization: `Bearer ${made.token}` }), 401);
+});
+
+test("passwords are checked, and guessing is slow", async () => {
+  await on.user("ines");
+  await on.user("jens");
+  const signIn = async (user: string, password: string) =>
+    (await post("/api/session", { user, password })).status;
+  assert.equal(await signIn("ines", "ines"), 200);
+  for (const user of ["ines", "nobody", "../users/jens", "shared"])
+    assert.equal(await signIn(user, "wrong"), 403, user);
+  const guesses = Array.from({ length: 12 }, () => signIn("ines", "wrong"));
+  // A refusal comes while the passwords before it are still being checked.
+  await Promise.any(guesses.map(async (guess) => assert.equal(await guess, 429)));
+  const refused = await fetch(`${on.url}/api/session`, {
+    method: "POST",
+    body: JSON.stringify({ user: "ines", password: "ines" }),
+  });
+  assert.equal(refused.status, 429);
+  assert.ok(Number(refused.headers.get("retry-after")) > 0);
+  assert.match((await refused.json()).error, /^Too many attempts\. Wait \d+ s and try again\.$/);
+  await Promise.all(guesses);
+  assert.equal(await signIn("jens", "jens"), 200);
 });
 
 test("wrong passwords lock out only their address, and a header does not change it", async () => {

@@ -12,16 +12,26 @@ import { after, afterEach, test } from "node:test";
 import { GetObjectCommand } from "@aws-sdk/client-s3";
 // @ts-expect-error It has no types.
 import { Provider } from "oidc-provider";
-import { accessibilityFaults, choose, DESKTOP, openBrowser, PHONE, signIn } from "./browser.ts";
-import type { BrowserContext, Page } from "playwright-core";
+import {
+  accessibilityFaults,
+  choose,
+  DESKTOP,
+  newPage,
+  openBrowser,
+  PHONE,
+  signIn,
+  startIn,
+} from "./browser.ts";
+import type { Page } from "playwright-core";
 import { hls, plain, sound, thumbnails, video } from "./records.ts";
 import { buckets, freePort, stand, until } from "./stand.ts";
 import { scaling, status } from "./status.ts";
+import { uploadBarrier } from "./upload-barrier.ts";
 import type { Status } from "../service/cluster.ts";
 
 const MIB = 1024 ** 2;
-/** `make test-all` sends 5 GB. */
-const LARGE = (process.env["VP_TEST_FULL"] ? 5000 : 600) * MIB;
+/** These are ten parts. `make test-all` sends 5 GB. */
+const LARGE = (process.env["VP_TEST_FULL"] ? 5000 : 80) * MIB;
 
 const folder = await mkdtemp(path.join(tmpdir(), "vp-browser-"));
 const [on, browser] = await Promise.all([stand(), openBrowser()]);
@@ -36,12 +46,9 @@ afterEach(async () => {
 });
 
 /** A page that reports its own errors as failures of the test. */
-async function open(own?: BrowserContext): Promise<Page> {
-  const context = own ?? (await browser.newContext({ viewport: DESKTOP }));
-  // Other tests and the compiler may use the processors.
-  context.setDefaultTimeout(120_000);
-  await context.addCookies([{ name: "vp", value: cookie.slice(3), url: on.url }]);
-  const page = await context.newPage();
+async function open(prepared?: Page): Promise<Page> {
+  const page = prepared ?? (await newPage(browser));
+  await page.context().addCookies([{ name: "vp", value: cookie.slice(3), url: on.url }]);
   page.on("pageerror", (error) => assert.fail(`the page failed: ${error.message}`));
   await page.goto(on.url);
   return page;
@@ -79,49 +86,76 @@ const percent = async (page: Page, name: string) =>
       .getAttribute("aria-valuenow"),
   );
 const reaches = (page: Page, name: string, wanted: number) =>
-  until(`${name} is at ${wanted}%`, async () => (await percent(page, name)) >= wanted, 600_000);
+  until(`${name} is at ${wanted}%`, async () => (await percent(page, name)) >= wanted);
 
-test(
-  "a large file arrives unchanged although the network, the service, the session and the tab end",
-  { timeout: 1_200_000 },
-  async () => {
-    const file = path.join(folder, "large.mp4");
-    const wanted = createHash("sha256");
-    const block = randomBytes(MIB);
-    for (let at = 0; at < LARGE; at += MIB) {
-      block.writeDoubleBE(at);
-      wanted.update(block);
-      await appendFile(file, block);
-    }
-    const page = await open();
-    const upload = card(page, "large.mp4");
-    await choose(page, file);
-    await reaches(page, "large.mp4", 10);
-    await page.context().setOffline(true);
-    await upload.getByText("Waiting for the network.").waitFor();
-    await page.context().setOffline(false);
-    await reaches(page, "large.mp4", 25);
-    await on.restart();
+/** The time of writing is ahead, so that the status does not become outdated during a test. */
+function writeStatus(base: Status, changes: Partial<Status> = {}) {
+  const record = { ...base, written_unix_ms: Date.now() + 3600_000, ...changes };
+  return on.put(buckets.cluster, "status.json", JSON.stringify(record));
+}
 
-    await reaches(page, "large.mp4", 40);
-    await page.context().clearCookies();
-    const name = page.getByLabel("User name");
-    await name.waitFor();
-    assert.deepEqual(await accessibilityFaults(page), []);
-    assert.equal(await name.inputValue(), "anna");
-    await signIn(page, "anna", "wrong");
-    await page.getByText("User name or password is wrong.").waitFor();
-    await signIn(page, "anna", "anna");
+test("a large file arrives unchanged although network, service, session and tab end", async () => {
+  const file = path.join(folder, "large.mp4");
+  const wanted = createHash("sha256");
+  const block = randomBytes(MIB);
+  for (let at = 0; at < LARGE; at += MIB) {
+    block.writeDoubleBE(at);
+    wanted.update(block);
+    await appendFile(file, block);
+  }
+  const page = await open();
+  const upload = card(page, "large.mp4");
+  const barrier = await uploadBarrier(page, LARGE);
+  await choose(page, file);
+  barrier.moveTo(10);
+  await barrier.reached();
 
-    await reaches(page, "large.mp4", 60);
-    await page.reload();
-    await upload.getByText(/Interrupted\. \d+% uploaded/).waitFor();
-    assert.ok((await percent(page, "large.mp4")) >= 50, "the parts that had arrived are kept");
-    await choose(page, file);
-    await upload.getByText("The video is being read").waitFor({ timeout: 600_000 });
-    assert.equal(await storedHash("large.mp4"), wanted.digest("hex"));
-  },
-);
+  await page.context().setOffline(true);
+  barrier.moveTo(20);
+  await upload.getByText("Waiting for the network.").waitFor();
+  await page.context().setOffline(false);
+  await barrier.reached();
+
+  on.signal("SIGKILL");
+  const refused = page.waitForEvent("requestfailed", (one) => one.url().endsWith("/parts"));
+  barrier.moveTo(40);
+  await refused;
+  await on.restart();
+  barrier.moveTo(50);
+  await barrier.reached();
+  await reaches(page, "large.mp4", 10);
+
+  await page.context().clearCookies();
+  barrier.moveTo(60);
+  const name = page.getByLabel("User name");
+  await name.waitFor();
+  assert.deepEqual(await accessibilityFaults(page), []);
+  assert.equal(await name.inputValue(), "anna");
+  await signIn(page, "anna", "wrong");
+  await page.getByText("User name or password is wrong.").waitFor();
+  await signIn(page, "anna", "anna");
+  barrier.moveTo(90);
+  await barrier.reached();
+
+  await page.reload();
+  await upload.getByText(/Interrupted\. \d+% uploaded/).waitFor();
+  assert.equal(await percent(page, "large.mp4"), 90, "the parts that had arrived are kept");
+  barrier.moveTo(100);
+  await choose(page, file);
+  await upload.getByText("The video is being read").waitFor();
+  assert.equal(await storedHash("large.mp4"), wanted.digest("hex"));
+});
+
+/** A reload aborts pending writes to IndexedDB. A read ends only after them. */
+async function reloadWhenSaved(page: Page): Promise<void> {
+  await page.evaluate(async () => {
+    const opening = indexedDB.open("vp");
+    await new Promise((done) => (opening.onsuccess = done));
+    const counting = opening.result.transaction("uploads").objectStore("uploads").count();
+    await new Promise((done) => (counting.onsuccess = done));
+  });
+  await page.reload();
+}
 
 test("with file handles, an upload continues by itself after a reload", async () => {
   const page = await open();
@@ -130,25 +164,25 @@ test("with file handles, an upload continues by itself after a reload", async ()
     const root = await navigator.storage.getDirectory();
     const handle = await root.getFileHandle("again.mp4", { create: true });
     const writer = await handle.createWritable();
-    for (let at = 0; at < 100; at++) await writer.write(new Uint8Array(1024 ** 2).fill(at));
+    for (let at = 0; at < 32; at++) await writer.write(new Uint8Array(1024 ** 2).fill(at));
     await writer.close();
     window.showOpenFilePicker = async () => [handle];
   });
+  const barrier = await uploadBarrier(page, 32 * MIB);
   await page.getByRole("button", { name: "Choose videos" }).click();
-  await reaches(page, "again.mp4", 10);
+  barrier.moveTo(25);
+  await barrier.reached();
   await page.getByRole("button", { name: "Pause again.mp4" }).click();
-  const before = await percent(page, "again.mp4");
-  assert.ok(before < 100);
-  await page.reload();
-  await card(page, "again.mp4")
-    .getByText(/Paused\. \d+% uploaded/)
-    .waitFor();
+  await reloadWhenSaved(page);
+  await card(page, "again.mp4").getByText("Paused. 25% uploaded").waitFor();
   await page.getByRole("button", { name: "Resume again.mp4" }).click();
-  await reaches(page, "again.mp4", before + 1);
-  await page.reload();
-  await card(page, "again.mp4").getByText("The video is being read").waitFor({ timeout: 60_000 });
+  barrier.moveTo(50);
+  await barrier.reached();
+  await reloadWhenSaved(page);
+  barrier.moveTo(100);
+  await card(page, "again.mp4").getByText("The video is being read").waitFor();
   const wanted = createHash("sha256");
-  for (let at = 0; at < 100; at++) wanted.update(new Uint8Array(MIB).fill(at));
+  for (let at = 0; at < 32; at++) wanted.update(new Uint8Array(MIB).fill(at));
   assert.equal(await storedHash("again.mp4"), wanted.digest("hex"));
 });
 
@@ -172,13 +206,13 @@ test("files that are not videos get a sentence, and the others are uploaded", as
 });
 
 test("a file that is dropped before the page knows the recipes is uploaded", async () => {
-  const context = await browser.newContext({ viewport: DESKTOP });
+  const page = await newPage(browser);
   const isDropped = Promise.withResolvers<void>();
-  await context.route("**/api/recipes", async (route) => {
+  await page.route("**/api/recipes", async (route) => {
     await isDropped.promise;
     await route.continue();
   });
-  const page = await open(context);
+  await open(page);
   await dropFile(page, "dropped.mp4");
   isDropped.resolve();
   await card(page, "dropped.mp4").getByText("The video is being read").waitFor();
@@ -215,10 +249,9 @@ test("a card shows the progress of a video, and then plays it", async () => {
   await clip.finish();
   await card(page, "Ørsted.mov").getByText("Done.").waitFor();
   await page.getByTitle("Play from 0:28").click();
-  await page.waitForFunction(
-    () => Math.abs((document.querySelector("video")?.currentTime ?? 0) - 29) < 2,
-  );
-  await plays(page);
+  await page.waitForFunction(() => document.querySelector("video")?.played.length);
+  const start = await startIn(card(page, "Ørsted.mov"));
+  assert.ok(Math.abs(start - 29) < 2, `it began at ${start} s`);
 
   const download = page.waitForEvent("download");
   await page.getByRole("link", { name: "Download Ørsted.mov" }).click();
@@ -259,7 +292,7 @@ test("HLS plays in the page and on a shared one, and its player is loaded only t
   await page.getByRole("button", { name: "Copy link to keynote.mkv" }).click();
   await page.getByText("Anybody with the link can watch this video until").waitFor();
   await page.getByText("The link is in the clipboard.").waitFor();
-  const guest = await browser.newPage();
+  const guest = await newPage(browser);
   await guest.goto(await page.evaluate(() => navigator.clipboard.readText()));
   await guest.waitForFunction(() => (document.querySelector("video")?.duration ?? 0) > 40);
   assert.deepEqual(await accessibilityFaults(guest), []);
@@ -304,7 +337,7 @@ test("the menu discards unfinished uploads, changes the password and signs out",
   const headers = { cookie: await on.user("paul") };
   const body = JSON.stringify({ name: "lost.mp4", bytes: 5e9, recipe: "web" });
   await fetch(`${on.url}/api/uploads`, { method: "POST", headers, body });
-  const page = await (await browser.newContext({ viewport: PHONE })).newPage();
+  const page = await newPage(browser, { viewport: PHONE });
   await page.goto(on.url);
   await signIn(page, "paul", "paul");
   await page.getByRole("button", { name: "paul" }).click();
@@ -353,7 +386,7 @@ test("a person signs in with OpenID, and nobody gets another user's name that wa
   await on.put(buckets.cluster, "web/settings.json", JSON.stringify({ oidc }));
   await on.restart();
   const signInAs = async (name: string) => {
-    const page = await browser.newPage();
+    const page = await newPage(browser);
     await page.goto(on.url);
     await page.getByRole("link", { name: "Sign in with Example Ltd" }).click();
     await page.getByPlaceholder("Enter any login").fill(name);
@@ -378,18 +411,20 @@ test("a person signs in with OpenID, and nobody gets another user's name that wa
 test("a computer whose clock is years wrong uploads and shows the right day", async () => {
   const clip = await video(on, "clock.mp4", Date.now() - 120_000, "anna");
   await clip.finish();
-  const context = await browser.newContext({ viewport: DESKTOP });
-  await context.clock.install({ time: new Date("2019-02-03T12:00:00Z") });
-  const page = await open(context);
+  // In this time zone, midnight is hours away.
+  const timezoneId = Math.abs(new Date().getUTCHours() - 12) < 6 ? "UTC" : "Etc/GMT-12";
+  const page = await newPage(browser, { timezoneId });
+  await page.clock.install({ time: new Date("2019-02-03T12:00:00Z") });
+  await open(page);
   await page.getByRole("region", { name: "Earlier today" }).getByText("clock.mp4").waitFor();
   await dropFile(page, "late.mp4");
   await card(page, "late.mp4").getByText("The video is being read").waitFor();
 });
 
 test("a connection that stays open and silent is replaced", async () => {
-  const context = await browser.newContext({ viewport: DESKTOP });
-  await context.clock.install();
-  const page = await open(context);
+  const page = await newPage(browser);
+  await page.clock.install();
+  await open(page);
   const live = page.getByText(/Nothing in progress|You can close this page/);
   await live.waitFor();
   on.signal("SIGSTOP");
@@ -416,7 +451,7 @@ test("a job says why it makes no progress, and a warning is not shown as a failu
   const clip = await video(on, "cut.mkv", Date.now(), "anna");
   const page = await open();
   const cut = card(page, "cut.mkv");
-  await on.put(buckets.cluster, "status.json", JSON.stringify(scaling(Date.now())));
+  await writeStatus(scaling(Date.now()));
   await clip.stall("Waiting for a worker to start.");
   await cut.getByText("Waiting for a worker to start.").waitFor();
   assert.equal(await cut.locator(".warning").count(), 0);
@@ -428,8 +463,7 @@ test("a job says why it makes no progress, and a warning is not shown as a failu
   await clip.plan();
   await cut.getByText("No progress.").waitFor({ state: "detached" });
   for (const jobs_blocked of ["No driver.", null]) {
-    const record = JSON.stringify({ ...status(Date.now()), jobs_blocked });
-    await on.put(buckets.cluster, "status.json", record);
+    await writeStatus(status(Date.now()), { jobs_blocked });
     await cut.getByText("No driver.").waitFor({ state: jobs_blocked ? "visible" : "detached" });
   }
   await clip.finish("The file is cut off.");
@@ -471,10 +505,9 @@ test("60 workers fit on a screen, no name is broken or cut, and a click lists al
   const proxy = large.nodes.at(-1)?.slots.find(({ name }) => name === "kube-proxy-63");
   Object.assign(proxy ?? {}, { healthy: false });
   const reasons = ["62 of 63 kube-proxy healthy", "1 of 2 redis pods healthy"];
-  const record = JSON.stringify({ ...large, health: "degraded", reasons });
-  await on.put(buckets.cluster, "status.json", record);
+  await writeStatus(large, { health: "degraded", reasons });
   for (const viewport of [{ width: 360, height: 740 }, DESKTOP]) {
-    const page = await open(await browser.newContext({ viewport }));
+    const page = await open(await newPage(browser, { viewport }));
     const picture = page.getByRole("complementary").getByRole("article").first();
     await picture.getByText("Not ready: redis-1, kube-proxy-63.").waitFor();
     const zone = picture.getByRole("list", { name: "Instances in us-east-1c" });
@@ -517,8 +550,7 @@ function brokenNames(root: Element): string[] {
 }
 
 test("phone and desktop show the cluster, its changes, and that a report is old", async () => {
-  const write = (changes: Partial<Status>) =>
-    on.put(buckets.cluster, "status.json", JSON.stringify({ ...status(Date.now()), ...changes }));
+  const write = (changes: Partial<Status>) => writeStatus(status(Date.now()), changes);
   // The other tests check the desktop in light colours.
   for (const [viewport, colorScheme] of [
     [PHONE, "light"],
@@ -526,7 +558,7 @@ test("phone and desktop show the cluster, its changes, and that a report is old"
   ] as const) {
     await write({});
     const page = await open(
-      await browser.newContext({ viewport, colorScheme, reducedMotion: "reduce" }),
+      await newPage(browser, { viewport, colorScheme, reducedMotion: "reduce" }),
     );
     await page.getByText("6 instances, 1 can fail without downtime").waitFor();
     const zone = page.getByRole("list", { name: "Instances in us-east-1b" });

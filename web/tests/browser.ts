@@ -1,12 +1,17 @@
 // Debian's Chromium, which connects only to this machine, and what people do with the page.
 
-import { readFileSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { chromium } from "playwright-core";
-import type { Browser, Locator, Page } from "playwright-core";
+import type { Browser, BrowserContextOptions, Locator, Page } from "playwright-core";
+import { DEADLINE_MS } from "./deadline.ts";
 
 export const PHONE = { width: 390, height: 844 };
 export const DESKTOP = { width: 1280, height: 860 };
+
+/** The headless shell is cheaper, because the full browser renders a toolbar for each window. */
+const HEADLESS_SHELL = "/usr/bin/chromium-headless-shell";
+const CHROMIUM = existsSync(HEADLESS_SHELL) ? HEADLESS_SHELL : "/usr/bin/chromium";
 
 export function openBrowser(): Promise<Browser> {
   // A strict region has S3 under a name, at the page's address.
@@ -22,9 +27,16 @@ export function openBrowser(): Promise<Browser> {
     "--disable-sync",
   ];
   return chromium.launch({
-    executablePath: process.env["CHROMIUM"] ?? "/usr/bin/chromium",
+    executablePath: process.env["CHROMIUM"] ?? CHROMIUM,
     args: quiet,
   });
+}
+
+/** An empty tab that shares no cookies or storage with the others. */
+export async function newPage(browser: Browser, options?: BrowserContextOptions): Promise<Page> {
+  const page = await browser.newPage({ viewport: DESKTOP, ...options });
+  page.setDefaultTimeout(DEADLINE_MS);
+  return page;
 }
 
 export async function signIn(page: Page, user: string, password: string): Promise<void> {
@@ -45,20 +57,28 @@ export async function choose(page: Page, ...files: string[]): Promise<void> {
 export const positionIn = (card: Locator): Promise<number> =>
   card.locator(".player video").evaluate((video: HTMLVideoElement) => video.currentTime);
 
+/** Where the video in a card's player began to play. Unlike its position, this does not move. */
+export const startIn = (card: Locator): Promise<number> =>
+  card.locator(".player video").evaluate((video: HTMLVideoElement) => video.played.start(0));
+
 const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 
 /** What the accessibility checker axe finds wrong with the page as it is now. */
 export async function accessibilityFaults(page: Page): Promise<string[]> {
   // `evaluate` is not subject to the page's Content Security Policy.
-  await page.evaluate(axe);
+  if (!(await page.evaluate(() => "axe" in globalThis))) await page.evaluate(axe);
   return page.evaluate(async () => {
     const checker = (
       globalThis as unknown as {
-        axe: { run: () => Promise<{ violations: { id: string; nodes: { html: string }[] }[] }> };
+        axe: {
+          run: (
+            options: object,
+          ) => Promise<{ violations: { id: string; nodes: { html: string }[] }[] }>;
+        };
       }
     ).axe;
-    return (await checker.run()).violations.flatMap(({ id, nodes }) =>
-      nodes.map((node) => `${id}: ${node.html}`),
-    );
+    // All rules run. This only saves the description of each element that passes.
+    const { violations } = await checker.run({ resultTypes: ["violations"] });
+    return violations.flatMap(({ id, nodes }) => nodes.map((node) => `${id}: ${node.html}`));
   });
 }

@@ -5,10 +5,9 @@ import { linkSync, writeFileSync } from "node:fs";
 import { createServer, request } from "node:http";
 import path from "node:path";
 import { after, test } from "node:test";
-import { setTimeout as pause } from "node:timers/promises";
 import { client } from "./client.ts";
 import { video } from "./records.ts";
-import { buckets, follow, freePort, stand, until } from "./stand.ts";
+import { buckets, FAKE_CLOCK, follow, freePort, stand, until } from "./stand.ts";
 import { PAGE } from "../service/job-index.ts";
 import { markersOf } from "../service/markers.ts";
 import type { Snapshot } from "../service/schema.ts";
@@ -27,9 +26,12 @@ const counter = createServer((asked, answer) => {
   });
   asked.pipe(passed.on("error", () => answer.destroy()));
 });
+// To close an idle connection could make the service repeat a request.
+counter.keepAliveTimeout = 0;
 const port = await freePort();
 await new Promise<void>((done) => counter.listen(port, "127.0.0.1", done));
-const counted = { AWS_ENDPOINT_URL_S3: `http://127.0.0.1:${port}` };
+// With a real clock, caches would expire during a count on a slow machine.
+const counted = { ...FAKE_CLOCK, AWS_ENDPOINT_URL_S3: `http://127.0.0.1:${port}` };
 after(async () => {
   await on.stop();
   counter.close();
@@ -84,14 +86,17 @@ test("pages have each job once, and the first one has an old job that is open", 
 });
 
 test("an idle service makes at most 5 requests a minute, also after a page was open", async (t) => {
-  const clock = new URL("fast-clock.ts", import.meta.url);
-  await on.restart({ ...counted, NODE_OPTIONS: `--import ${clock}` });
+  await on.restart(counted);
   const page = await follow(on.url, cookie);
   await until("the state", () => page.jobs.size);
   page.stop();
-  // The sleeps are the measurement: one minute of the service takes 2 s.
-  await pause(2000);
-  await atMost(5 * 10, () => pause(20_000));
+  await until("the service has noticed that the page is closed", async () => {
+    requests = [];
+    await on.advanceClock(1000);
+    return !requests.some((one) => one.includes("status.json"));
+  });
+  await on.advanceClock(60_000);
+  await atMost(5 * 10, () => on.advanceClock(10 * 60_000));
   t.diagnostic(`${requests.length} requests in 10 minutes`);
   for (const prefix of ["newest/", "web/users/"])
     assert.ok(
@@ -161,5 +166,7 @@ test("the players of a preview share their reads", async () => {
   await clip.convert(2);
   const playlist = () => ask("GET", `/api/jobs/${clip.id}/preview/video.m3u8`);
   assert.equal((await playlist()).status, 200);
+  // The cached job expires, so one of the players must read it again.
+  await on.advanceClock(1000);
   await atMost(12, () => Promise.all(Array.from({ length: 30 }, playlist)));
 });

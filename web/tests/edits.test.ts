@@ -6,8 +6,9 @@ import { mkdtemp, readFile, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { after, test } from "node:test";
-import { accessibilityFaults, choose, DESKTOP, openBrowser } from "./browser.ts";
+import { accessibilityFaults, choose, newPage, openBrowser } from "./browser.ts";
 import { client } from "./client.ts";
+import { DEADLINE_MS } from "./deadline.ts";
 import { buckets, stand } from "./stand.ts";
 import { checkEdits, parseTime } from "../service/edits.ts";
 import { jobId } from "../service/ids.ts";
@@ -26,7 +27,7 @@ function make(name: string, source: string): string {
   execFileSync("ffmpeg", ["-v", "error", "-f", "lavfi", "-i", source, path.join(folder, name)]);
   return path.join(folder, name);
 }
-const [logo, clip] = [make("logo.png", "testsrc=d=0.04"), make("clip.mp4", "color=d=20")];
+const [logo, clip] = [make("logo.png", "testsrc=d=0.04"), make("clip.mp4", "color=d=20:r=1")];
 const png = await readFile(logo);
 
 test("the rules and the job ids are those of the pipeline", async () => {
@@ -73,11 +74,12 @@ test("the images of a user are limited in kind, size and number", async () => {
 });
 
 test("the form refuses wrong values before the upload, and edits one upload", async () => {
-  const context = await browser.newContext({ viewport: DESKTOP });
-  context.setDefaultTimeout(60_000);
-  await context.addCookies([{ name: "vp", value: (await on.user("dora")).slice(3), url: on.url }]);
-  const page = await context.newPage();
+  const page = await newPage(browser);
+  await page
+    .context()
+    .addCookies([{ name: "vp", value: (await on.user("dora")).slice(3), url: on.url }]);
   page.on("pageerror", (error) => assert.fail(`the page failed: ${error.message}`));
+  await page.clock.install();
   await page.goto(on.url);
   await page.getByText("Trim, loudness, watermark").click();
   const [start, end] = [page.getByLabel("Start"), page.getByLabel("End", { exact: true })];
@@ -85,8 +87,11 @@ test("the form refuses wrong values before the upload, and edits one upload", as
   await choose(page, clip);
   await page.getByText("Nothing was uploaded, because an edit is wrong. Write a time").waitFor();
   await start.fill("0:30");
+  // The web app skips this check if the browser needs too long to read the duration.
+  await page.clock.pauseAt(Date.now() + DEADLINE_MS);
   await choose(page, clip);
   await page.getByText('"clip.mp4" lasts only 0:20').waitFor();
+  await page.clock.resume();
   await page.getByLabel("Watermark").setInputFiles(clip);
   await page.getByText("The watermark is not a complete PNG.").waitFor();
   assert.deepEqual(await on.store.list(buckets.uploads, "dora/"), []);

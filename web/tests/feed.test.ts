@@ -1,84 +1,59 @@
 // Live progress with real Redis servers.
 
-import { spawn } from "node:child_process";
-import type { ChildProcess } from "node:child_process";
-import path from "node:path";
+import assert from "node:assert/strict";
 import { after, test } from "node:test";
-import { setTimeout as pause } from "node:timers/promises";
 import { client } from "./client.ts";
 import { video } from "./records.ts";
-import { components, end, follow, freePort, stand, until } from "./stand.ts";
-import { STREAM } from "../service/feed.ts";
-import { newClient } from "../service/redis.ts";
-import type { Client } from "../service/redis.ts";
+import { followsFeed, startRedis } from "./redis.ts";
+import { FAKE_CLOCK, follow, stand, until } from "./stand.ts";
+import { keys } from "../service/records.ts";
 
-const password = "for-tests";
-/** As roles/redis/redis.conf.j2 has it. */
-const OPTIONS =
-  "--rdb-del-sync-files yes --repl-diskless-sync-delay 0 --replica-serve-stale-data no".split(" ");
-
-function startRedis(address: string, ...more: string[]): ChildProcess {
-  const redis = path.join(components, "redis");
-  const port = address.split(":")[1] ?? "";
-  const access = ["--requirepass", password, "--masterauth", password];
-  const options = ["--port", port, "--save", "", ...OPTIONS, ...access, ...more];
-  return spawn(path.join(redis, "bin/redis-server"), options, { stdio: "ignore" });
-}
-
-const [VP_REDIS_PRIMARY, VP_REDIS_REPLICAS] = [
-  `127.0.0.1:${await freePort()}`,
-  `127.0.0.1:${await freePort()}`,
-];
-let primary = startRedis(VP_REDIS_PRIMARY);
-const replica = startRedis(VP_REDIS_REPLICAS, "--replicaof", VP_REDIS_PRIMARY.replace(":", " "));
-const on = await stand({ VP_REDIS_PRIMARY, VP_REDIS_REPLICAS, VP_REDIS_PASSWORD: password });
+const redis = await startRedis();
+const on = await stand({ ...redis.variables, ...FAKE_CLOCK });
 const cookie = await on.user("anna");
+const { ask } = client(on.url, cookie);
 const clip = await video(on, "live.mp4", Date.now());
 await clip.plan();
 const page = await follow(on.url, cookie);
 after(async () => {
   page.stop();
   await on.stop();
-  await Promise.all([end(primary, "SIGKILL"), end(replica, "SIGKILL")]);
+  await redis.stop();
 });
 
-async function ask<T>(call: (client: Client) => Promise<T>): Promise<T> {
-  const client = newClient(VP_REDIS_PRIMARY, { password });
-  client.on("error", () => undefined);
-  await client.connect();
-  return call(client).finally(() => client.destroy());
+const shows = (count: number) =>
+  until(`${count} segments show`, () => page.jobs.get(clip.id)?.segments?.indexOf("0") === count);
+
+/** The list comes from the same cache as the live events. */
+async function listedSegments(): Promise<number> {
+  const { jobs } = (await ask("GET", "/api/jobs")).body;
+  return jobs[0].segments.indexOf("0");
 }
 
-const segments = () => page.jobs.get(clip.id)?.segments ?? "";
-const shows = (segment: number, ms: number) =>
-  until(`segment ${segment} shows`, () => segments()[segment] === "1", ms);
-/** As the Lambda `publish` does. */
-const report = (key: string) => ask((client) => client.xAdd(STREAM, "*", { key }));
-
-/** The service reads the jobs again when the feed begins. From then on it waits for the feed. */
-async function waitForFeed(): Promise<void> {
-  await until("Redis answers", () => report("").catch(() => undefined));
-  await until("the feed", async () => {
-    const before = segments();
-    const next = before.indexOf("0");
-    await clip.convert(next + 1);
-    await pause(2000);
-    const listed = await client(on.url, cookie).ask("GET", "/api/jobs");
-    // The list comes from the index too, so this call reads nothing from S3.
-    if (segments() !== before || listed.body.jobs[0].segments !== before) return false;
-    await report(`jobs/${clip.id}/result.json`);
-    return shows(next, 1000);
+async function showsThroughFeed(count: number): Promise<void> {
+  await until("the service follows the feed", async () => {
+    if (followsFeed(on)) return true;
+    await on.advanceClock(500);
+    return false;
   });
+  // The service reads the jobs again when the feed begins. From then on it waits for the feed.
+  assert.equal(await listedSegments(), count - 1);
+  await clip.report({ segments: "1".repeat(count).padEnd(24, "0") });
+  await on.advanceClock(2000);
+  assert.equal(await listedSegments(), count - 1, "the service polls although it has the feed");
+  await redis.report(keys.result(clip.id));
+  await shows(count);
 }
 
-test("segments show within a second of their events, and also without Redis", async () => {
-  await waitForFeed();
-  await end(primary, "SIGKILL");
-  const next = segments().indexOf("0");
-  await clip.convert(next + 1);
-  await shows(next, 5000);
-  await clip.convert(next + 2);
-  await shows(next + 1, 2500);
-  primary = startRedis(VP_REDIS_PRIMARY);
-  await waitForFeed();
+test("segments show at once with their events, and without Redis after a second", async () => {
+  await showsThroughFeed(1);
+  await redis.killPrimary();
+  await until("the service has lost the feed", () => !followsFeed(on));
+  for (const count of [2, 3]) {
+    await clip.report({ segments: "1".repeat(count).padEnd(24, "0") });
+    await on.advanceClock(1000);
+    await shows(count);
+  }
+  redis.startPrimary();
+  await showsThroughFeed(4);
 });

@@ -5,7 +5,7 @@ import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { after, test } from "node:test";
-import { accessibilityFaults, DESKTOP, openBrowser, positionIn, signIn } from "./browser.ts";
+import { accessibilityFaults, newPage, openBrowser, positionIn, signIn } from "./browser.ts";
 import { end, until } from "./stand.ts";
 import { vpctl } from "./vpctl.ts";
 
@@ -22,8 +22,7 @@ function send(url: string) {
 }
 
 test("a live stream plays while a worker is terminated, and then its recording does", async () => {
-  const page = await browser.newPage({ viewport: DESKTOP });
-  page.setDefaultTimeout(120_000);
+  const page = await newPage(browser);
   await page.goto(VP_WEB_URL);
   await signIn(page, VP_WEB_USER, VP_WEB_PASSWORD);
   await page.getByRole("button", { name: "New live stream" }).click();
@@ -40,7 +39,7 @@ test("a live stream plays while a worker is terminated, and then its recording d
   const card = page.locator("article[data-job]", { hasText: "Concert" });
   await card.getByText("Live. It began").waitFor();
   const passes = (seconds: number) =>
-    until(`it plays past ${seconds} s`, async () => (await positionIn(card)) > seconds, 120_000);
+    until(`it plays past ${seconds} s`, async () => (await positionIn(card)) > seconds);
   await passes(1);
   const second = send(url);
   await stream.getByText("A second sender was refused").waitFor();
@@ -50,8 +49,7 @@ test("a live stream plays while a worker is terminated, and then its recording d
   const shared = page.waitForResponse((answer) => answer.url().endsWith("/share"));
   await card.getByRole("button", { name: /^Copy link/ }).click();
   const { share } = await (await shared).json();
-  const guest = await browser.newPage();
-  guest.setDefaultTimeout(120_000);
+  const guest = await newPage(browser);
   await guest.goto(new URL(share.path, VP_WEB_URL).href);
   await guest.getByText(/^Live\./).waitFor();
   await guest.waitForFunction(() => {

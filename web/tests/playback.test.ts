@@ -2,8 +2,8 @@
 
 import assert from "node:assert/strict";
 import { after, afterEach, test } from "node:test";
-import type { Locator } from "playwright-core";
-import { accessibilityFaults, DESKTOP, openBrowser, positionIn } from "./browser.ts";
+import type { Locator, Page } from "playwright-core";
+import { accessibilityFaults, newPage, openBrowser, positionIn } from "./browser.ts";
 import { hls, plain, video, withCaptions } from "./records.ts";
 import { stand, until } from "./stand.ts";
 import { PAGE } from "../service/job-index.ts";
@@ -17,23 +17,30 @@ afterEach(() => Promise.all(browser.contexts().map((context) => context.close())
 
 /** The page of a new user. */
 async function open(user: string) {
-  const context = await browser.newContext({ viewport: DESKTOP });
-  // Other tests and the compiler may use the processors.
-  context.setDefaultTimeout(60_000);
-  await context.addCookies([{ name: "vp", value: (await on.user(user)).slice(3), url: on.url }]);
-  const page = await context.newPage();
+  const page = await newPage(browser);
+  await page
+    .context()
+    .addCookies([{ name: "vp", value: (await on.user(user)).slice(3), url: on.url }]);
   page.on("pageerror", (error) => assert.fail(`the page failed: ${error.message}`));
   await page.goto(on.url);
   return { page, card: page.locator("article").first() };
 }
 
 const passes = (card: Locator, seconds: number) =>
-  until(`it plays past ${seconds} s`, async () => (await positionIn(card)) > seconds, 60_000);
+  until(`it plays past ${seconds} s`, async () => (await positionIn(card)) > seconds);
 const ask = <T>(card: Locator, question: (video: HTMLVideoElement) => T) =>
   card.locator(".player video").evaluate(question);
 /** The result is 48 s long, and the previews here are shorter. */
 const hasResult = (card: Locator) =>
   until("the result", () => ask(card, (video) => video.duration > 47 && video.readyState > 1));
+
+/** Scripts cannot see the browser's own controls, but the accessibility tree has their timeline. */
+async function hasControls(page: Page): Promise<boolean> {
+  const session = await page.context().newCDPSession(page);
+  const { nodes } = await session.send("Accessibility.getFullAXTree");
+  await session.detach();
+  return nodes.some(({ role }) => role?.value === "slider");
+}
 
 test("a video plays while its playlist grows, and continues with the result", async () => {
   const clip = await video(on, "holiday.mov", Date.now(), "anna");
@@ -45,11 +52,10 @@ test("a video plays while its playlist grows, and continues with the result", as
   await passes(card, 1.5);
   const element = await card.locator(".player video").elementHandle();
 
-  // The playlist's target duration is 10 s. With it, hls.js would wait for up to 5 s.
-  const reloads: number[] = [];
-  page.on("request", (one) => one.url().endsWith("video.m3u8") && reloads.push(performance.now()));
-  await until("it waits at the end", () => reloads.length >= 4, 12_000);
+  // The player waits at the end of the playlist, and reloads it meanwhile.
+  for (let count = 0; count < 4; count++) await page.waitForRequest(/video\.m3u8$/);
   assert.ok((await positionIn(card)) > 1.5, "it has jumped back");
+  await until("the controls with their spinner are hidden", async () => !(await hasControls(page)));
   await clip.convert(20);
   await passes(card, 3);
   const played = await ask(card, ({ played }) => [played.length, Math.floor(played.start(0))]);
@@ -57,7 +63,8 @@ test("a video plays while its playlist grows, and continues with the result", as
   await card.getByText("0:40 of 0:48 can be played so far.").waitFor();
   assert.deepEqual(await accessibilityFaults(page), []);
 
-  const [before, began] = [await positionIn(card), performance.now()];
+  const began = performance.now();
+  const before = await positionIn(card);
   await clip.finish();
   await hasResult(card);
   const moved = (await positionIn(card)) - before;
@@ -66,6 +73,8 @@ test("a video plays while its playlist grows, and continues with the result", as
   await card.getByText("Done.").waitFor();
   // A new element would end the full screen, and be silent again.
   assert.ok(await element!.evaluate((video) => video.isConnected));
+  await ask(card, (video) => video.pause());
+  await until("the controls are back", () => hasControls(page));
   await card.getByRole("button", { name: "Close player" }).click();
   await page.getByRole("button", { name: "Play holiday.mov" }).waitFor();
 });
@@ -116,10 +125,12 @@ for (const [kind, made] of [
     const { share } = await (await shared).json();
     await card.getByRole("button", { name: "Play talk.mov" }).click();
     await passes(card, 1);
+    // The player would close at the end of the video.
+    await ask(card, (video) => (video.loop = true));
     assert.deepEqual(await accessibilityFaults(page), []);
     const element = await card.locator(".player video").elementHandle();
 
-    const guest = await browser.newPage();
+    const guest = await newPage(browser);
     await guest.goto(new URL(share.path, on.url).href);
     await guest.getByText("Shared until").waitFor();
 
@@ -156,6 +167,34 @@ test("the player goes away when the video is converted again as a whole", async 
   await clip.finish();
   await card.getByRole("link", { name: "Download odd.avi" }).waitFor();
   assert.equal(await card.getByRole("button", { name: /^(Play|Close)/ }).count(), 0);
+});
+
+/** The elements for which the browser would draw frames all the time, or at each step of a job. */
+const animatedElements = (page: Page) =>
+  page.evaluate(() => {
+    const endless = document
+      .getAnimations()
+      .map(({ effect }) => effect as KeyframeEffect)
+      .filter((effect) => effect.getTiming().iterations === Infinity)
+      .map(({ target }) => target);
+    const gliding = [...document.querySelectorAll("main *")].filter(
+      (element) => getComputedStyle(element).transitionDuration !== "0s",
+    );
+    const indeterminate = document.querySelectorAll("progress:indeterminate");
+    return [...endless, ...gliding, ...indeterminate].map((element) => element?.outerHTML);
+  });
+
+test("nothing is animated while a job waits or runs", async () => {
+  const clip = await video(on, "calm.mp4", Date.now(), "finn");
+  const { page, card } = await open("finn");
+  await card.getByText("Uploaded.").waitFor();
+  assert.deepEqual(await animatedElements(page), []);
+  await clip.plan();
+  await card.getByText("0 of 24 segments done").waitFor();
+  assert.deepEqual(await animatedElements(page), []);
+  await clip.report({ progress: 0.25 });
+  await card.getByText("25% processed").waitFor();
+  assert.deepEqual(await animatedElements(page), []);
 });
 
 test("earlier videos come on request, and stay when the page reconnects", async () => {

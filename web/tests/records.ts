@@ -15,8 +15,9 @@ import type { Stand } from "./stand.ts";
 const SEGMENTS = 24;
 const SECONDS = 48;
 const PICTURES = "testsrc2=s=320x180:r=5:d=";
-const SOUND = `sine=frequency=440:duration=${SECONDS}`;
+const SOUND = `sine=frequency=440:sample_rate=16000:duration=${SECONDS}`;
 const H264 = "-c:v libx264 -preset ultrafast -crf 35 -pix_fmt yuv420p -g 20";
+const AAC = "-c:a aac -aac_coder fast -b:a 16k";
 const SHEET = { kind: "contact_sheet", name: "contact-sheet.jpg", columns: 4, rows: 4 };
 const TYPES: Record<string, string> = {
   ".mp4": "video/mp4",
@@ -61,12 +62,16 @@ const rendition = (type: string, name: string, uri: string, more = "") =>
   `#EXT-X-MEDIA:TYPE=${type},GROUP-ID="${type}",NAME="${name}",URI="${uri}"${more}`;
 const playlist = (...lines: string[]) => Buffer.from(["#EXTM3U", ...lines, ""].join("\n"));
 
+let ladder: Made | undefined;
+
 /** It has two sound tracks and subtitles. */
-export function hls(): Made {
+export const hls = (): Made => (ladder ??= makeHls());
+
+function makeHls(): Made {
   const single = `${FMP4} -hls_time 4 -hls_playlist_type vod -hls_flags single_file`;
   const files = ffmpeg(
     `${PICTURES}${SECONDS} ${H264} ${single} hls-360p.m3u8`,
-    ...["en", "de"].map((language) => `${SOUND} -c:a aac ${single} hls-${language}.m3u8`),
+    ...["en", "de"].map((language) => `${SOUND} ${AAC} ${single} hls-${language}.m3u8`),
   );
   files["hls.m3u8"] = playlist(
     rendition("AUDIO", "English", "hls-en.m3u8", ",DEFAULT=YES"),
@@ -101,7 +106,7 @@ function makePieces(): Record<string, Buffer> {
     `-hls_fmp4_init_filename ${name}.mp4 -hls_segment_filename ${name}-%d.m4s ${name}.m3u8`;
   const files = ffmpeg(
     `${PICTURES}${SECONDS} ${H264} -g 10 ${options("video")}`,
-    `${SOUND} -c:a aac ${options("sound")}`,
+    `${SOUND} ${AAC} ${options("sound")}`,
   );
   for (const name of ["video.m3u8", "sound.m3u8"])
     files[name] = Buffer.from(String(files[name]).replace(/(?<=TARGETDURATION:)\d+/, "10"));
@@ -116,7 +121,7 @@ export function plain(kind = "transcode"): Made {
 }
 
 export function sound(): Made {
-  const files = ffmpeg(`${SOUND} -c:a aac audio.m4a`);
+  const files = ffmpeg(`${SOUND} ${AAC} audio.m4a`);
   return { outputs: [{ kind: "audio", name: "audio.m4a" }], files };
 }
 

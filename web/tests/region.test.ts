@@ -2,17 +2,23 @@
 // `make test` runs this as a scenario of tests/system/tests/system.
 
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { statSync } from "node:fs";
+import { createServer } from "node:net";
 import path from "node:path";
+import { createInterface } from "node:readline";
 import { after, test } from "node:test";
 import {
   accessibilityFaults,
   choose,
-  DESKTOP,
+  newPage,
   openBrowser,
   positionIn,
   signIn,
+  startIn,
 } from "./browser.ts";
 import { until } from "./stand.ts";
+import { uploadBarrier } from "./upload-barrier.ts";
 import { vpctl } from "./vpctl.ts";
 import { STREAM } from "../service/feed.ts";
 import { newClient } from "../service/redis.ts";
@@ -24,46 +30,71 @@ const {
   VP_WEB_PASSWORD = "",
   VP_COMPONENTS = "",
   VP_REDIS_PASSWORD = "",
+  VP_BARRIER = "",
 } = process.env;
 
 const browser = await openBrowser();
 after(() => browser.close());
 
-test(
-  "a person uploads a video, watches it, and plays the result, while an instance of the page moves",
-  { timeout: 300_000 },
-  async () => {
-    const page = await browser.newPage({ viewport: DESKTOP });
-    await page.goto(VP_WEB_URL);
-    await signIn(page, VP_WEB_USER, VP_WEB_PASSWORD);
-    await choose(page, path.join(VP_COMPONENTS, "samples/clip-10s.mp4"));
-    await vpctl("move", "web-1");
+test("a person uploads a video and plays the result, while the web service moves", async () => {
+  const page = await newPage(browser);
+  await page.goto(VP_WEB_URL);
+  await signIn(page, VP_WEB_USER, VP_WEB_PASSWORD);
+  const file = path.join(VP_COMPONENTS, "samples/clip-10s.mp4");
+  const barrier = await uploadBarrier(page, statSync(file).size);
+  const begun = page.waitForResponse(/\/parts$/);
+  await choose(page, file);
+  await begun;
+  await vpctl("move", "web-1");
+  barrier.moveTo(100);
 
-    const card = page
-      .locator("article", { has: page.getByRole("heading", { name: "clip-10s.mp4" }) })
-      .first();
-    await card.getByText("Done. 10 s of video").waitFor({ timeout: 240_000 });
-    assert.deepEqual(await accessibilityFaults(page), []);
-    await vpctl("move", "web-2");
-    // The button appears when the video that began during the conversion has ended.
-    await card.getByRole("button", { name: "Play clip-10s.mp4" }).click({ timeout: 120_000 });
-    await page.waitForFunction(
-      () => (document.querySelector<HTMLVideoElement>(".player video")?.currentTime ?? 0) > 1,
-    );
+  const card = page
+    .locator("article", { has: page.getByRole("heading", { name: "clip-10s.mp4" }) })
+    .first();
+  await card.getByText("Done. 10 s of video").waitFor();
+  assert.deepEqual(await accessibilityFaults(page), []);
+  await vpctl("move", "web-2");
+  // The button appears when the video that began during the conversion has ended.
+  await card.getByRole("button", { name: "Play clip-10s.mp4" }).click();
+  await page.waitForFunction(
+    () => (document.querySelector<HTMLVideoElement>(".player video")?.currentTime ?? 0) > 1,
+  );
 
-    await page.getByText(/\d+ instances, 1 can fail without downtime/).waitFor();
-    await page.getByText(/i-\w+ · leader/).waitFor();
-    await page
-      .getByText(/moved from i-\w+ to i-\w+ in \d/)
-      .first()
-      .waitFor();
-    await page.close();
-  },
-);
+  await page.getByText(/\d+ instances, 1 can fail without downtime/).waitFor();
+  await page.getByText(/i-\w+ · leader/).waitFor();
+  await page
+    .getByText(/moved from i-\w+ to i-\w+ in \d/)
+    .first()
+    .waitFor();
+  await page.close();
+});
 
-test("a long video plays while it is being converted", { timeout: 600_000 }, async (t) => {
-  const page = await browser.newPage({ viewport: DESKTOP });
-  page.setDefaultTimeout(240_000);
+/**
+ * Keeps jobs from finishing until the returned function is called. In a test's region, each task
+ * connects to VP_BARRIER and waits until that connection is closed (tests/system/src/barrier.sh).
+ */
+async function holdAssembly(): Promise<() => void> {
+  const opened = Promise.withResolvers<void>();
+  const server = createServer((socket) => {
+    createInterface(socket)
+      .on("error", () => socket.destroy())
+      .once("line", async (request) => {
+        if (JSON.parse(request).task.name === "assemble") await opened.promise;
+        socket.destroy();
+      });
+  });
+  const [host, port] = VP_BARRIER.split(":");
+  await once(server.listen(Number(port), host), "listening");
+  return () => {
+    opened.resolve();
+    server.close();
+  };
+}
+
+test("a long video plays while it is being converted", async (t) => {
+  const release = VP_BARRIER ? await holdAssembly() : () => undefined;
+  t.after(release);
+  const page = await newPage(browser);
   await page.goto(VP_WEB_URL);
   await signIn(page, VP_WEB_USER, VP_WEB_PASSWORD);
   const completed = page.waitForResponse(
@@ -75,13 +106,13 @@ test("a long video plays while it is being converted", { timeout: 600_000 }, asy
 
   const card = page.locator(`article[data-job="${job}"]`);
   const passes = (seconds: number) =>
-    until(`it plays past ${seconds} s`, async () => (await positionIn(card)) > seconds, 120_000);
+    until(`it plays past ${seconds} s`, async () => (await positionIn(card)) > seconds);
   await card.locator(".player video").waitFor();
-  const start = await positionIn(card);
   // A player skips a gap before the first frame without playing.
   await passes(0.2);
   const seconds = (performance.now() - uploaded) / 1000 - (await positionIn(card));
   t.diagnostic(`from the end of the upload to the first played frame: ${seconds.toFixed(1)} s`);
+  const start = await startIn(card);
   assert.ok(start < 1, `it began at ${start} s`);
   await passes(1.5);
   const now = page.evaluate(async (id) => (await fetch(`/api/jobs/${id}`)).json(), job);
@@ -89,6 +120,7 @@ test("a long video plays while it is being converted", { timeout: 600_000 }, asy
   assert.deepEqual([state, recipe], ["processing", "web"]);
   // The rest would only take time.
   await card.getByRole("button", { name: "Cancel clip-90s.mp4" }).click();
+  release();
   await card.getByText(/^Cancelled$|^Done\./).waitFor();
   await page.close();
 });

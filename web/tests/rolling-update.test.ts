@@ -6,7 +6,8 @@ import { execFile } from "node:child_process";
 import path from "node:path";
 import { after, test } from "node:test";
 import { promisify } from "node:util";
-import { choose, DESKTOP, openBrowser, signIn } from "./browser.ts";
+import { choose, newPage, openBrowser, signIn } from "./browser.ts";
+import { DEADLINE_MS } from "./deadline.ts";
 
 const { VP_WEB_URL = "", VP_WEB_USER = "", VP_WEB_PASSWORD = "", VP_COMPONENTS = "" } = process.env;
 const kubectl = (...words: string[]) =>
@@ -18,11 +19,11 @@ after(() => browser.close());
 async function replaceAllPods(): Promise<void> {
   const old = (await kubectl("get", "pods", "--selector=app=web", "--output=name")).stdout;
   await kubectl("rollout", "restart", "deployment/web");
-  await kubectl("wait", "--for=delete", "--timeout=120s", ...old.trim().split("\n"));
+  await kubectl("wait", "--for=delete", `--timeout=${DEADLINE_MS}ms`, ...old.trim().split("\n"));
 }
 
-test("an upload that old pods began is completed by new ones", { timeout: 240_000 }, async () => {
-  const page = await browser.newPage({ viewport: DESKTOP });
+test("an upload that old pods began is completed by new ones", async () => {
+  const page = await newPage(browser);
   await page.goto(VP_WEB_URL);
   await signIn(page, VP_WEB_USER, VP_WEB_PASSWORD);
   for (const name of ["kubernetes", "redis-1", "redis-2", "web"]) {
@@ -36,7 +37,7 @@ test("an upload that old pods began is completed by new ones", { timeout: 240_00
     await (replaced ??= replaceAllPods());
     await route.continue();
   });
-  const completed = page.waitForResponse(/\/complete$/, { timeout: 180_000 });
+  const completed = page.waitForResponse(/\/complete$/);
   await choose(page, path.join(VP_COMPONENTS, "samples/clip-10s.mp4"));
   assert.ok((await completed).ok());
   assert.ok(replaced, "no part waited for the update");

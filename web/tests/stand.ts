@@ -2,11 +2,13 @@
 
 import { spawn } from "node:child_process";
 import type { ChildProcess } from "node:child_process";
+import { once } from "node:events";
 import { mkdir, mkdtemp, rm } from "node:fs/promises";
 import { createServer } from "node:net";
 import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import path from "node:path";
+import { createInterface } from "node:readline";
 import { setTimeout as pause } from "node:timers/promises";
 import {
   CreateBucketCommand,
@@ -14,6 +16,7 @@ import {
   PutObjectCommand,
   S3Client,
 } from "@aws-sdk/client-s3";
+import { DEADLINE_MS } from "./deadline.ts";
 import { Accounts } from "../service/accounts.ts";
 import { Actions } from "../service/actions.ts";
 import { JobIndex } from "../service/job-index.ts";
@@ -34,6 +37,9 @@ export const buckets = {
   cluster: "test-cluster",
 };
 
+/** With these variables, time passes for the service only through `advanceClock`. */
+export const FAKE_CLOCK = { NODE_OPTIONS: `--import ${import.meta.resolve("./fake-clock.ts")}` };
+
 export async function freePort(): Promise<number> {
   const server = createServer();
   await new Promise<void>((done) => server.listen(0, "127.0.0.1", done));
@@ -46,7 +52,7 @@ export async function freePort(): Promise<number> {
 export async function until<T>(
   what: string,
   condition: () => Promise<T | undefined | false> | T | undefined | false,
-  ms = 20_000,
+  ms = DEADLINE_MS,
 ): Promise<T> {
   for (const end = Date.now() + ms; Date.now() < end; await pause(50)) {
     const value = await condition();
@@ -56,14 +62,11 @@ export async function until<T>(
 }
 
 const answers = (url: string) =>
-  until(
-    `${url} answers`,
-    () =>
-      fetch(url).then(
-        () => true,
-        () => false,
-      ),
-    60_000,
+  until(`${url} answers`, () =>
+    fetch(url).then(
+      () => true,
+      () => false,
+    ),
   );
 
 /** Parts of another instance of the service, with empty caches. */
@@ -161,6 +164,7 @@ export async function stand(more: Record<string, string> = {}, settings: object 
 
   const listen = `127.0.0.1:${await freePort()}`;
   const url = `http://${listen}`;
+  const log: string[] = [];
   const start = async (changed: Record<string, string> = {}) => {
     const service = spawn(process.execPath, [path.join(components, "web/service.mjs")], {
       env: {
@@ -176,7 +180,11 @@ export async function stand(more: Record<string, string> = {}, settings: object 
         ...more,
         ...changed,
       },
-      stdio: ["ignore", process.env["VERBOSE"] ? "inherit" : "ignore", "inherit"],
+      stdio: ["ignore", "pipe", "inherit", "ipc"],
+    });
+    createInterface(service.stdout!).on("line", (line) => {
+      log.push(line);
+      if (process.env["VERBOSE"]) console.log(line);
     });
     await answers(`${url}/healthz`);
     return service;
@@ -218,6 +226,13 @@ export async function stand(more: Record<string, string> = {}, settings: object 
     restart: async (changed?: Record<string, string>) => {
       await end(service, "SIGINT");
       service = await start(changed);
+    },
+    /** The lines that the service has logged. */
+    log,
+    /** Lets time pass for a service with `FAKE_CLOCK`, and waits for the work that was due. */
+    advanceClock: async (ms: number) => {
+      service.send(ms);
+      await once(service, "message", { signal: AbortSignal.timeout(DEADLINE_MS) });
     },
     /** SIGSTOP leaves its connections open and silent, as those of an instance that died. */
     signal: (signal: NodeJS.Signals) => void service.kill(signal),

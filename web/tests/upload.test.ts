@@ -4,15 +4,15 @@
 import assert from "node:assert/strict";
 import path from "node:path";
 import { after, test } from "node:test";
-import { choose, DESKTOP, openBrowser, signIn } from "./browser.ts";
+import { choose, newPage, openBrowser, signIn } from "./browser.ts";
 
 const { VP_WEB_URL = "", VP_WEB_USER = "", VP_WEB_PASSWORD = "", VP_COMPONENTS = "" } = process.env;
 
 const browser = await openBrowser();
 after(() => browser.close());
 
-test("a person uploads a video and plays the result", { timeout: 400_000 }, async () => {
-  const page = await browser.newPage({ viewport: DESKTOP });
+test("a person uploads a video and plays the result", async () => {
+  const page = await newPage(browser);
   await page.goto(VP_WEB_URL);
   await signIn(page, VP_WEB_USER, VP_WEB_PASSWORD);
   const part = page.waitForResponse(/partNumber=/);
@@ -22,9 +22,9 @@ test("a person uploads a video and plays the result", { timeout: 400_000 }, asyn
   const card = page
     .locator("article", { has: page.getByRole("heading", { name: "clip-10s.mp4" }) })
     .first();
-  await card.getByText("Done. 10 s of video").waitFor({ timeout: 300_000 });
+  await card.getByText("Done. 10 s of video").waitFor();
   // The button appears when the video that began during the conversion has ended.
-  await card.getByRole("button", { name: "Play clip-10s.mp4" }).click({ timeout: 60_000 });
+  await card.getByRole("button", { name: "Play clip-10s.mp4" }).click();
   await page.waitForFunction(
     () => (document.querySelector<HTMLVideoElement>(".player video")?.currentTime ?? 0) > 1,
   );
