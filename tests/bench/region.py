@@ -3,6 +3,7 @@
 import contextlib
 import functools
 import json
+import os
 import shutil
 import subprocess
 import sys
@@ -139,6 +140,10 @@ def start(*options: str, change: Callable[[Path], None] | None = None) -> Iterat
             with contextlib.suppress(OSError):
                 save_logs(region.state)
             region.run("dev", "down")
+
+
+def can_boot_machines() -> bool:
+    return os.geteuid() == 0 and (HERE / "build/image/usr").exists()
 
 
 def save_logs(state: Path) -> None:

@@ -1,8 +1,12 @@
 //! A network namespace that counts the packets that would leave the machine.
 
-use std::{net::UdpSocket, process::Command, thread};
+use std::{fs::File, net::UdpSocket, process::Command};
 
 use anyhow::{Context, ensure};
+use nix::{
+    errno::Errno,
+    sched::{CloneFlags, setns, unshare},
+};
 use serde_json::Value;
 
 /// Packets for other machines go to the interface `out0`. The kernel sends only IPv6 packets by
@@ -16,26 +20,44 @@ const SETUP: &str = "set -e
     ip addr add 10.255.0.1/24 dev out0
     ip route add default dev out0";
 
-/// Runs `work` in a new network namespace. Returns its result, and how many packets it sent
-/// to other machines. Needs root.
-pub fn count_packets<T: Send>(work: impl FnOnce() -> T + Send) -> anyhow::Result<(T, u64)> {
-    thread::scope(|scope| {
-        let inside = scope.spawn(|| {
-            nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET)
-                .context("a network namespace needs root")?;
-            ensure!(Command::new("sh").args(["-c", SETUP]).status()?.success(), "{SETUP}");
-            let before = sent()?;
-            let result = work();
-            let packets = sent()? - before;
-            UdpSocket::bind("0.0.0.0:0")?.send_to(b"x", "169.254.10.1:80")?;
-            ensure!(sent()? == before + packets + 1, "the interface does not count");
-            Ok((result, packets))
-        });
-        inside.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-    })
+pub struct CountedNetwork {
+    namespace: File,
+    /// The counter of the interface after its setup.
+    baseline: u64,
 }
 
-fn sent() -> anyhow::Result<u64> {
+impl CountedNetwork {
+    /// Moves this thread, and all that it starts from now on, into a new network namespace. Returns
+    /// `None` without `CAP_SYS_ADMIN`.
+    pub fn create() -> anyhow::Result<Option<Self>> {
+        match unshare(CloneFlags::CLONE_NEWNET) {
+            Err(Errno::EPERM) => return Ok(None),
+            other => other.context("making a network namespace")?,
+        }
+        ensure!(Command::new("sh").args(["-c", SETUP]).status()?.success(), "{SETUP}");
+
+        let before = count_sent()?;
+        UdpSocket::bind("0.0.0.0:0")?.send_to(b"x", "169.254.10.1:80")?;
+        let baseline = count_sent()?;
+        ensure!(baseline == before + 1, "the interface does not count");
+
+        Ok(Some(Self { namespace: File::open("/proc/thread-self/ns/net")?, baseline }))
+    }
+
+    /// Moves this thread into the namespace.
+    pub fn enter(&self) -> anyhow::Result<()> {
+        setns(&self.namespace, CloneFlags::CLONE_NEWNET).context("entering the network namespace")
+    }
+
+    /// The calling thread must be in the namespace.
+    pub fn ensure_nothing_sent(&self) -> anyhow::Result<()> {
+        let packets = count_sent()? - self.baseline;
+        ensure!(packets == 0, "{packets} packets were sent to other machines");
+        Ok(())
+    }
+}
+
+fn count_sent() -> anyhow::Result<u64> {
     let answer = Command::new("ip").args(["-s", "-j", "link", "show", "out0"]).output()?;
     let parsed: Value = serde_json::from_slice(&answer.stdout)?;
     parsed[0]["stats64"]["tx"]["packets"].as_u64().context("ip counts no packets")

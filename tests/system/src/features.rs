@@ -16,7 +16,7 @@ fn ffmpeg(region: &Region, words: &str) -> anyhow::Result<Vec<u8>> {
     Ok(output.stdout)
 }
 
-pub fn captions(region: &Region) -> anyhow::Result<()> {
+pub fn check_captions(region: &Region) -> anyhow::Result<()> {
     let (clip, folder) = (region.scratch().join("talk.mp4"), region.scratch().join("talk"));
     fs::write(region.scratch().join("talk.txt"), "My brother works in an office near the river.")?;
     ffmpeg(region, "-f lavfi -i color=d=4 -f lavfi -i flite=textfile=talk.txt:voice=rms talk.mp4")?;
@@ -41,7 +41,7 @@ pub fn captions(region: &Region) -> anyhow::Result<()> {
 }
 
 /// A black video of 30 s with a quiet tone gets all three edits, also when it is repeated.
-pub fn edits(region: &Region) -> anyhow::Result<()> {
+pub fn check_edits(region: &Region) -> anyhow::Result<()> {
     ffmpeg(region, "-f lavfi -i color=s=160x90:d=30 -f lavfi -i sine=1000:d=30 -g 50 black.mp4")?;
     ffmpeg(region, "-f lavfi -i color=white:s=160x90 -frames:v 1 white.png")?;
     let [clip, logo, folder] = ["black.mp4", "white.png", "edited"]

@@ -1,10 +1,17 @@
 //! Jobs, through `vpctl`.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::PoisonError, time::Duration};
 
 use anyhow::{Context, ensure};
 
 use crate::{Region, region::sample, wait_until};
+
+/// Failures interrupt a job of this sample, which is the shortest that is divided into ranges.
+pub const CLIP: &str = "clip-30s.mp4";
+/// This recipe transcodes video and audio with little work.
+pub const RECIPE: &str = "360p";
+/// This is enough for any job on a busy host.
+pub const JOB_LIMIT: Duration = Duration::from_secs(300);
 
 /// Output name to SHA-256.
 pub type Hashes = BTreeMap<String, String>;
@@ -17,19 +24,23 @@ impl Region {
         submitted[0]["job"].as_str().map(str::to_owned).context("nothing was submitted")
     }
 
-    /// Waits until `percent` of the job's segments are converted. Returns the percentage.
-    pub fn wait_progress(
-        &self,
-        job: &str,
-        percent: u64,
-        deadline: Duration,
-    ) -> anyhow::Result<u64> {
-        wait_until(&format!("job {job} is at {percent} %"), deadline, || {
-            let now = self.json(&["jobs", "show", job])?;
-            let [done, total] =
-                ["segments_done", "segments_total"].map(|key| now[key].as_u64().unwrap_or(0));
-            Ok((100 * done).checked_div(total).filter(|progress| *progress >= percent))
-        })
+    /// Like [`Region::submit`], but all tests on this region get the same job. The caller must not
+    /// disturb it, because others compare their results with it.
+    pub fn submit_once(&self, clip: &str, recipe: &str) -> anyhow::Result<String> {
+        let mut jobs = self.reference_jobs.lock().unwrap_or_else(PoisonError::into_inner);
+        let key = (clip.to_owned(), recipe.to_owned());
+        if let Some(job) = jobs.get(&key) {
+            return Ok(job.clone());
+        }
+
+        let job = self.submit(clip, recipe)?;
+        jobs.insert(key, job.clone());
+        Ok(job)
+    }
+
+    /// Returns the result of an undisturbed job. Only the first call has to wait for it.
+    pub fn transcode_once(&self, clip: &str, recipe: &str) -> anyhow::Result<Hashes> {
+        self.wait_job(&self.submit_once(clip, recipe)?, JOB_LIMIT)
     }
 
     /// Waits until the job is done.

@@ -15,16 +15,19 @@ use std::{
     time::Duration,
 };
 
+pub mod barrier;
+pub mod busy_host;
 pub mod cluster;
 pub mod counted;
 pub mod example;
 pub mod features;
+pub mod fixture;
 pub mod groups;
 pub mod jobs;
 pub mod operator;
 pub mod region;
-pub mod scenarios;
 pub mod slots;
+pub mod speed;
 pub mod strict;
 pub mod topics;
 pub mod writers;

@@ -16,6 +16,7 @@ use vp_trust::Rank;
 
 use crate::region::programs;
 
+#[derive(Clone)]
 pub struct Operator {
     pub certificate: PathBuf,
     /// Addresses of the coordinators that are asked, with commas.

@@ -1,10 +1,11 @@
 //! A local region for one test program. A shell removes it, also if the test program is killed.
 
 use std::{
+    collections::BTreeMap,
     os::unix::process::CommandExt,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
-    sync::OnceLock,
+    sync::{Mutex, OnceLock},
     time::{Duration, Instant},
 };
 
@@ -35,13 +36,16 @@ impl Answer {
 pub struct Region {
     name: String,
     folder: PathBuf,
+    vpctl: PathBuf,
     runtime: tokio::runtime::Runtime,
     session: OnceLock<Session>,
     cleanup: Child,
     network: Network,
+    /// The jobs of [`Region::submit_once`], by clip and recipe.
+    pub(crate) reference_jobs: Mutex<BTreeMap<(String, String), String>>,
 }
 
-/// One of the sample videos, for example `clip-90s.mp4`.
+/// One of the sample videos, for example `clip-10s.mp4`.
 pub fn sample(name: &str) -> PathBuf {
     components().join("samples").join(name)
 }
@@ -49,11 +53,23 @@ pub fn sample(name: &str) -> PathBuf {
 impl Region {
     /// Starts a region with options for `vpctl dev up`, and waits until its cluster is healthy.
     pub fn up(name: &str, options: &[&str]) -> anyhow::Result<Self> {
-        let vpctl = programs().join("vpctl");
+        Self::up_with_binaries(name, options, |_| Ok(programs()))
+    }
+
+    /// Like [`Region::up`], with the directory of binaries that `prepare` returns. It may create
+    /// them in the scratch directory, which is its argument.
+    pub fn up_with_binaries(
+        name: &str,
+        options: &[&str],
+        prepare: fn(&Path) -> anyhow::Result<PathBuf>,
+    ) -> anyhow::Result<Self> {
         let network = Network::take()?;
         let number = network.number().to_string();
         let name = format!("{name}-{number}");
-        let folder = tempfile::Builder::new().prefix(&format!("vp-{name}-")).tempdir()?.keep();
+        let folder = tempfile::Builder::new().prefix(&format!("vp-{name}-")).tempdir()?;
+        let vpctl = prepare(folder.path())?.join("vpctl");
+        let folder = folder.keep();
+
         let region = Self {
             cleanup: cleanup(&vpctl, &name, &folder)?,
             name,
@@ -61,7 +77,10 @@ impl Region {
             runtime: tokio::runtime::Runtime::new()?,
             session: OnceLock::new(),
             network,
+            vpctl,
+            reference_jobs: Mutex::default(),
         };
+
         let begun = Instant::now();
         let up = region.ctl(&[&["dev", "up", "--network", &number], options].concat())?;
         if up.code != 0 {
@@ -112,7 +131,7 @@ impl Region {
 
     /// Calls `vpctl` for this region and waits for its end, whatever its exit code.
     pub fn ctl(&self, arguments: &[&str]) -> anyhow::Result<Answer> {
-        let mut vpctl = Command::new(programs().join("vpctl"));
+        let mut vpctl = Command::new(&self.vpctl);
         vpctl.args(["--region-name", &self.name, "-o", "json", "--state"]).arg(self.state());
         let output = vpctl.args(arguments).stdin(Stdio::null()).output()?;
         let [stdout, stderr] =
@@ -166,7 +185,7 @@ impl Region {
             .current_dir(repository().join("web"))
             .envs(variables.iter().copied())
             .env("VP_COMPONENTS", components())
-            .env("VPCTL", programs().join("vpctl"));
+            .env("VPCTL", &self.vpctl);
         self.run_client(&mut node).map(|report| println!("{report}"))
     }
 
@@ -179,9 +198,10 @@ impl Region {
     }
 
     /// Copies the region's logs to the folder with the logs of all tests.
-    fn save_logs(&self) {
-        let target = build().join("logs").join(&self.name);
-        let script = r#"rm -rf "$1"; mkdir -p "$1"
+    pub(crate) fn save_logs(&self) {
+        // The next region may get the same name, but not the same temporary directory.
+        let target = build().join("logs").join(self.folder.file_name().unwrap_or_default());
+        let script = r#"mkdir -p "$1"
             find . \( -name s3 -o -name volumes -o -name images \) -prune -o -type f \
                 \( -name '*.log' -o -name '*.journal' \) -exec cp --parents -t "$1" {} +"#;
         let mut copy = Command::new("sh");

@@ -123,6 +123,15 @@ impl Region {
         init.with_context(|| format!("{id} does not run"))?.signal(Signal::SIGKILL)
     }
 
+    /// Waits until an instance no longer runs. EC2 confirms a termination before that.
+    pub fn wait_dead(&self, id: &str) -> anyhow::Result<()> {
+        wait_until(&format!("{id} is dead"), Duration::from_secs(400), || {
+            let instances = self.instances()?;
+            ensure!(!instances.is_empty(), "EC2 does not answer");
+            Ok(instances.iter().all(|one| one.id != id || !one.alive).then_some(()))
+        })
+    }
+
     /// Waits until the cluster has terminated an instance that was killed silently. Returns the
     /// time since `killed`.
     pub fn wait_terminated(

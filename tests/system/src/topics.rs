@@ -1,7 +1,7 @@
 //! Topics of a Kafka client that does not know vp.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     time::{Duration, Instant},
 };
 
@@ -38,22 +38,28 @@ pub(crate) fn create(region: &Region, topic: NewTopic<'_>) -> anyhow::Result<()>
     })
 }
 
-/// The contents of all records of a topic.
+/// The contents of all records that a topic has now. Others may write to it meanwhile.
 pub(crate) fn read(region: &Region, topic: &str, partitions: i32) -> anyhow::Result<Vec<String>> {
     let mut config = client(region)?;
     config.set("group.id", "foreign-reader").set("enable.auto.commit", "false");
     let consumer: BaseConsumer = config.create()?;
-    let (mut assignment, mut left) = (TopicPartitionList::new(), 0);
+
+    let mut assignment = TopicPartitionList::new();
+    let mut ends = BTreeMap::new();
+    let mut left = 0;
     for partition in 0..partitions {
         let (low, high) = consumer.fetch_watermarks(topic, partition, PATIENCE)?;
         left += high - low;
+        ends.insert(partition, high);
         assignment.add_partition_offset(topic, partition, Offset::Beginning)?;
     }
     consumer.assign(&assignment)?;
     let (mut records, begun) = (Vec::new(), Instant::now());
     while left > 0 {
         ensure!(begun.elapsed() < Duration::from_secs(60), "{left} records of {topic} are missing");
-        if let Some(Ok(record)) = consumer.poll(Duration::from_millis(500)) {
+        if let Some(Ok(record)) = consumer.poll(Duration::from_millis(500))
+            && record.offset() < ends[&record.partition()]
+        {
             records
                 .push(String::from_utf8_lossy(record.payload().unwrap_or_default()).into_owned());
             left -= 1;

@@ -19,7 +19,7 @@ use rdkafka::{
 use tokio::time::timeout;
 use zookeeper_client::{Acls, Client, CreateMode, Error};
 
-use crate::{Region, topics};
+use crate::{Region, topics, wait_until};
 
 const FOLDER: &str = "/foreign-writer";
 const TOPIC: &str = "foreign-writer";
@@ -76,31 +76,32 @@ impl Writers {
         self.kafka.acknowledged().len()
     }
 
-    fn stop(&mut self) {
-        self.zookeeper.stop.store(true, Relaxed);
-        self.kafka.stop.store(true, Relaxed);
-        for thread in self.threads.drain(..) {
-            let _ = thread.join();
-        }
+    /// Checks that everything that was acknowledged so far is there. The clients keep writing.
+    pub fn verify(&self, region: &Region) -> anyhow::Result<()> {
+        // A new region has too few writes, and a read can fail soon after a failover. Another try
+        // hides no loss, because no number is written twice.
+        wait_until("every acknowledged write is read", Duration::from_secs(60), || {
+            self.read_back(region).map(Some)
+        })
     }
 
-    /// Stops, and checks that everything acknowledged is there.
-    pub fn verify(&mut self, region: &Region) -> anyhow::Result<()> {
-        self.stop();
+    fn read_back(&self, region: &Region) -> anyhow::Result<()> {
+        let by_zookeeper = self.zookeeper.acknowledged().clone();
+        let by_kafka = self.kafka.acknowledged().clone();
+        ensure!(by_zookeeper.len() > 50 && by_kafka.len() > 50, "too few writes");
+
         let nodes = ask_zookeeper(region, async |client| {
             // This server may be behind the others.
             client.sync(FOLDER).await?;
             client.list_children(FOLDER).await
         })?;
         let records = topics::read(region, TOPIC, PARTITIONS)?;
-        for (name, writer, found) in
-            [("ZooKeeper", &self.zookeeper, nodes), ("Kafka", &self.kafka, records)]
+
+        for (name, acknowledged, found) in
+            [("ZooKeeper", by_zookeeper, nodes), ("Kafka", by_kafka, records)]
         {
             let found: BTreeSet<u64> =
                 found.iter().map(|number| number.parse()).collect::<Result<_, _>>()?;
-            let acknowledged = writer.acknowledged();
-            println!("   {name} acknowledged {} writes", acknowledged.len());
-            ensure!(acknowledged.len() > 50, "too few writes");
             let lost: Vec<_> = acknowledged.difference(&found).collect();
             ensure!(lost.is_empty(), "{name} lost {lost:?}");
         }
@@ -110,7 +111,11 @@ impl Writers {
 
 impl Drop for Writers {
     fn drop(&mut self) {
-        self.stop();
+        self.zookeeper.stop.store(true, Relaxed);
+        self.kafka.stop.store(true, Relaxed);
+        for thread in self.threads.drain(..) {
+            let _ = thread.join();
+        }
     }
 }
 

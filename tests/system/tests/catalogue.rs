@@ -103,7 +103,7 @@ fn every_shipped_role_loads_and_renders() {
         // A JVM must not write into the machine's /tmp.
         if let Some(options) = rendered.environment.get("JDK_JAVA_OPTIONS") {
             assert!(options.contains("\"-Djava.io.tmpdir=/t\""), "{role}: {options}");
-            assert!(options.contains("-XX:+PerfDisableSharedMem"), "{role}: {options}");
+            assert!(options.contains("-XX:-UsePerfData"), "{role}: {options}");
         }
     }
     for role in ["kafka", "spark-master", "spark-worker", "stream", "zookeeper"] {

@@ -14,7 +14,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use vp_system_tests::Region;
 use vp_system_tests::region::{Answer, programs, sample};
-use vp_system_tests::{scenarios::Scenarios, strict::Holders, wait_until};
+use vp_system_tests::{barrier::Barrier, strict::Holders, wait_until};
 use vp_testkit::repository;
 
 const JOB_LIMIT: Duration = Duration::from_secs(300);
@@ -180,6 +180,13 @@ impl Operator {
     }
 }
 
+/// Runs a step in the life of a cluster as soon as it is healthy. Each builds on those before it.
+fn run_step(region: &Region, name: &str, step: impl FnOnce() -> anyhow::Result<()>) {
+    println!("-- {name}");
+    region.wait_healthy(CHANGE_LIMIT).expect(name);
+    step().expect(name);
+}
+
 fn succeed(command: &mut Command) {
     assert!(command.status().unwrap().success(), "{command:?}");
 }
@@ -198,15 +205,16 @@ fn with_machines_the_container_runs_the_whole_life_of_a_cluster_in_a_strict_regi
     operator.share_certificate();
     let submit = || region.submit("clip-10s.mp4", "web");
     let mut jobs = Vec::new();
-    let mut scenarios = Scenarios::on(region);
-    scenarios.run("kubectl is ready, and a video goes through the page", |_| {
+
+    run_step(region, "kubectl is ready, and a video goes through the page", || {
         let nodes = operator.run("shell kubectl get nodes -o json");
         assert_eq!(nodes["items"].as_array().unwrap().len(), 3);
         let password = up["password"].as_str().unwrap();
         let user = [("VP_WEB_USER", "admin"), ("VP_WEB_PASSWORD", password)];
         region.run_browser_test("tests/upload.test.ts", &user)
     });
-    scenarios.run("workers are added and removed", |_| {
+
+    run_step(region, "workers are added and removed", || {
         for workers in [2, 1] {
             jobs.push(submit()?);
             region.scale_workers(workers, workers)?;
@@ -215,7 +223,8 @@ fn with_machines_the_container_runs_the_whole_life_of_a_cluster_in_a_strict_regi
         Ok(())
     });
     let volumes = region.volumes().unwrap();
-    scenarios.run("a new image replaces all instances", |_| {
+
+    run_step(region, "a new image replaces all instances", || {
         jobs.push(submit()?);
         let old = operator.of_instances("image");
         operator.release("second");
@@ -224,7 +233,8 @@ fn with_machines_the_container_runs_the_whole_life_of_a_cluster_in_a_strict_regi
         assert!(new.len() == 1 && new != old, "{old:?} became {new:?}");
         Ok(())
     });
-    scenarios.run("a video is converted while the driver's zone is lost", |_| {
+
+    run_step(region, "a video is converted while the driver's zone is lost", || {
         let zone = region.instance(&region.holder("stream-1")?)?.zone;
         region.control("POST", &format!("zones/{zone}?seconds=3600"))?;
         let is_empty = || Ok(region.instances()?.iter().all(|one| one.zone != zone).then_some(()));
@@ -237,7 +247,8 @@ fn with_machines_the_container_runs_the_whole_life_of_a_cluster_in_a_strict_regi
         assert_eq!(region.volumes()?, volumes);
         converted.map(drop)
     });
-    scenarios.run("after down and up, each video has the same result", |_| {
+
+    run_step(region, "after down and up, each video has the same result", || {
         jobs.push(submit()?);
         operator.down();
         assert_eq!(operator.run("up --yes")["password"], up["password"]);
@@ -252,7 +263,6 @@ fn with_machines_the_container_runs_the_whole_life_of_a_cluster_in_a_strict_regi
         Ok(())
     });
     operator.down();
-    scenarios.finish();
     holders.end().unwrap();
     region.ensure_rights_sufficed().unwrap();
 }
@@ -312,8 +322,11 @@ fn a_cluster_is_deployed_changed_removed_and_deployed_again_with_its_videos() {
     operator.run("up --yes");
     assert_eq!(operator.of_instances("image"), old, "it was not rolled back");
 
+    let barrier = Barrier::close(region).unwrap();
     let open = region.submit("clip-10s.mp4", "web").unwrap();
     operator.down();
+    barrier.open();
+
     assert_ne!(region.json(&["jobs", "show", &open]).unwrap()["state"], "done");
     assert_eq!(operator.run("up --yes")["password"], first["password"]);
     for job in [before, open] {

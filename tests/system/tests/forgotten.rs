@@ -12,6 +12,7 @@ use vp_system_tests::{
 };
 
 const GONE: &str = "i-forgotten";
+const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Checks the leader's metrics while one of three nodes is lost.
 fn check_metrics(cluster: &Cluster) {
@@ -56,11 +57,12 @@ async fn process_an_admin_confirms_the_termination_of_an_instance_that_ec2_has_f
     }
     let mut session = Session::of_new_agent(&cluster, GONE).await;
     session.heartbeat(Vec::new()).await.unwrap();
+    let heartbeats = tokio::spawn(session.keep_alive());
     let output = confirm();
     assert!(refused(&output, "is not lost"), "{output:?}");
 
-    drop(session);
-    wait_until("the node is lost", Duration::from_secs(30), || {
+    heartbeats.abort();
+    wait_until("the node is lost", DEADLINE, || {
         Ok((lifecycle().as_deref() == Some("lost")).then_some(()))
     })
     .unwrap();
@@ -69,14 +71,12 @@ async fn process_an_admin_confirms_the_termination_of_an_instance_that_ec2_has_f
     assert!(refused(&output, "EC2 may still know"), "{output:?}");
 
     cluster.region.forget(GONE);
-    let accepted = wait_until("the confirmation is accepted", Duration::from_secs(15), || {
+    let accepted = wait_until("the confirmation is accepted", DEADLINE, || {
         Ok(Some(confirm()).filter(|output| output.status.success()))
     });
     assert!(String::from_utf8_lossy(&accepted.unwrap().stdout).contains("confirmed by ada"));
-    wait_until("the node is removed", Duration::from_secs(10), || {
-        Ok(lifecycle().is_none().then_some(()))
-    })
-    .unwrap();
+    wait_until("the node is removed", DEADLINE, || Ok(lifecycle().is_none().then_some(())))
+        .unwrap();
     let events = cluster.admin.must_succeed(&["-o", "json", "events"]).unwrap();
     let mut events = events.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
     let fenced = events.find(|event| event["kind"] == "node_fenced" && event["subject"] == GONE);

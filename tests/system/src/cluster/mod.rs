@@ -5,7 +5,7 @@
 use std::{
     net::{IpAddr, SocketAddr},
     sync::atomic::{AtomicU8, Ordering},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use anyhow::Context;
@@ -35,7 +35,7 @@ use vp_trust::{
     tls,
 };
 
-use crate::{operator::Operator, region::programs, wait_until};
+use crate::{operator::Operator, region::programs, speed::check_limit, wait_until};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 /// The cluster's lease.
@@ -87,7 +87,7 @@ impl Cluster {
         own: Option<&Credentials>,
     ) -> Result<Channel, DialError> {
         let tls = tls::client(self.coordinators.root().hash(), own).unwrap();
-        let way = DialOptions { to, from: Some(from), tls, within: Duration::from_secs(5) };
+        let way = DialOptions { to, from: Some(from), tls, within: PATIENCE };
         Box::pin(vp_trust::dial(Endpoint::from_static("http://coordinator"), &way)).await
     }
 
@@ -203,7 +203,7 @@ impl Session {
         agent.open_session(cluster, &own).await
     }
 
-    /// Sends a heartbeat after a short pause. The leader must acknowledge it within half a lease.
+    /// Sends a heartbeat after a short pause, and waits until the leader acknowledges it.
     pub async fn heartbeat(&mut self, slots: Vec<SlotObservation>) -> anyhow::Result<Ack> {
         sleep(Duration::from_millis(50)).await;
         self.sequence += 1;
@@ -223,7 +223,24 @@ impl Session {
                 }
             }
         };
-        timeout(LEASE / 2, acknowledged).await.context("no acknowledgement within half a lease")?
+
+        let sent = Instant::now();
+        let ack = timeout(PATIENCE, acknowledged).await.context("no acknowledgement")??;
+        check_limit("a heartbeat is acknowledged", sent.elapsed(), LEASE / 2)?;
+        Ok(ack)
+    }
+
+    /// Sends heartbeats until `work` is done, so that the node keeps its lease on a slow host.
+    pub async fn keep_alive_during<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let heartbeats = async {
+            loop {
+                self.heartbeat(Vec::new()).await.unwrap();
+            }
+        };
+        tokio::select! {
+            () = heartbeats => unreachable!("they go on until they are dropped"),
+            result = work => result,
+        }
     }
 
     /// Sends heartbeats until one fails, and returns why.

@@ -1,6 +1,7 @@
 //! Attacks with a valid certificate: calls for other kinds of callers, records of other nodes, and
 //! too much of everything.
 
+use tokio::task::spawn_blocking;
 use tonic::{Code, Status};
 use vp_chaos::root::now_s;
 use vp_proto::v1::{
@@ -38,7 +39,7 @@ fn a_session_needs_the_newest_certificate_of_its_own_instance() {
         let victim = Agent::launch(cluster, "i-victim");
         let old = victim.enroll(cluster).await;
         let mut session = victim.open_session(cluster, &old).await;
-        let new = victim.enroll(cluster).await;
+        let new = session.keep_alive_during(Box::pin(victim.enroll(cluster))).await;
         session.heartbeat(Vec::new()).await.expect("a new certificate ends no session");
         let replaced = cluster.open_session(victim.address, &old, victim.hello()).await;
         assert_refused(replaced, Code::Unauthenticated, "newer certificate");
@@ -68,11 +69,14 @@ fn a_node_can_neither_renew_nor_release_the_slot_of_another_node() {
             holder.heartbeat(Vec::new()).await.unwrap();
         }
         // Only a slot that is to stop can be released.
-        cluster.admin.must_succeed(&["scale", "idle", "1"]).unwrap();
+        let admin = cluster.admin.clone();
+        let scale = spawn_blocking(move || admin.must_succeed(&["scale", "idle", "1"]));
+        holder.keep_alive_during(scale).await.unwrap().unwrap();
         while !holder.assignments[0].stop {
             holder.heartbeat(Vec::new()).await.unwrap();
         }
-        let mut attacker = Session::of_new_agent(cluster, "i-attacker").await;
+        let joining = Box::pin(Session::of_new_agent(cluster, "i-attacker"));
+        let mut attacker = holder.keep_alive_during(joining).await;
         let (slot, held) = (holder.assignments[0].slot.clone(), holder.assignments[0].generation);
         let observed = |generation| {
             let (slot, phase) = (slot.clone(), Phase::Healthy.into());
@@ -84,6 +88,7 @@ fn a_node_can_neither_renew_nor_release_the_slot_of_another_node() {
             let slot = Some(SlotGeneration { slot: slot.clone(), generation });
             let released = AgentMessage { body: Some(Body::Released(Released { slot })) };
             attacker.requests.send(released).await.unwrap();
+            holder.heartbeat(Vec::new()).await.unwrap();
         }
         attacker.heartbeat(Vec::new()).await.unwrap();
         let renewed = holder.heartbeat(observed(held)).await.unwrap().renewed;

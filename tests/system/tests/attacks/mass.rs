@@ -3,17 +3,17 @@
 use std::{
     net::SocketAddr,
     sync::atomic::{AtomicU64, Ordering::Relaxed},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use futures::future::select_all;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 use vp_config::ports::{COORDINATOR_PORT, ENROLMENT_PORT};
-use vp_system_tests::cluster::Agent;
+use vp_system_tests::{cluster::Agent, speed::check_limit};
 use vp_trust::DialError;
 
-use super::attack;
+use super::{DEADLINE, attack};
 
 #[test]
 #[ignore = "needs the programs in bin/: run make test"]
@@ -47,7 +47,11 @@ fn instances_enroll_while_others_hold_connections_and_send_forged_requests() {
                     sleep(Duration::from_millis(10)).await;
                 }
             };
-            timeout(Duration::from_secs(10), refused).await.expect("the attackers are refused");
+            let begun = Instant::now();
+            timeout(DEADLINE, refused).await.expect("the attackers are refused");
+            check_limit("100 attacks are refused", begun.elapsed(), Duration::from_secs(10))
+                .unwrap();
+
             // More handshakes than a coordinator allows on each port. Nothing is sent.
             let mut held = Vec::new();
             for host in 1..=244 {

@@ -3,32 +3,37 @@
 use std::thread;
 
 use anyhow::{Context, ensure};
-use vp_system_tests::Region;
+use vp_system_tests::fixture::{Fixture, run_alone};
 
 use crate::{
-    WrittenBefore, a_video_is_converted, pods_are_ready, seconds, units::ensure_limits,
-    visitor::Visitor,
+    WrittenBefore, seconds, start_region, transcode_clip, units::ensure_limits, visitor::Visitor,
+    wait_pods_ready,
 };
 
-/// Videos are converted and the page is requested all the time. The last scenario checks what
+/// Videos are converted and the page is requested all the time. The fixture checks what
 /// Kafka has acknowledged meanwhile.
-pub fn core_under_load(region: &Region) -> anyhow::Result<()> {
-    let map = WrittenBefore::create(region, "resized")?;
-    let visitor = Visitor::begin(region)?;
-    let converted = thread::scope(|scope| {
-        let resize = scope.spawn(|| region.resize("core", "r6i.large", seconds(1200)));
-        let mut converted = 0;
-        while !resize.is_finished() {
-            a_video_is_converted(region)?;
-            converted += 1;
-        }
-        resize.join().ok().context("the thread panicked")?.map(|()| converted)
-    });
-    let (visit, converted) = (visitor.end()?, converted?);
-    println!("   {converted} videos were converted");
-    ensure!(visit.failed == 0, "requests failed during the resize: {visit:?}");
-    pods_are_ready(region, seconds(60))?;
-    // Half of 16 GiB.
-    ensure_limits(region, "kafka-1", 8192)?;
-    map.ensure_there(region)
+#[test]
+#[ignore = "needs root and the image: run make test-all"]
+fn long_with_machines_every_core_node_is_resized_under_load() -> anyhow::Result<()> {
+    run_alone(start_region, |Fixture { region, .. }| {
+        wait_pods_ready(region, seconds(180))?;
+        let map = WrittenBefore::create(region, "resized")?;
+        let visitor = Visitor::begin(region)?;
+        let converted = thread::scope(|scope| {
+            let resize = scope.spawn(|| region.resize("core", "r6i.large", seconds(1200)));
+            let mut converted = 0;
+            while !resize.is_finished() {
+                transcode_clip(region)?;
+                converted += 1;
+            }
+            resize.join().ok().context("the thread panicked")?.map(|()| converted)
+        });
+        let (visit, converted) = (visitor.end()?, converted?);
+        println!("   {converted} videos were converted");
+        ensure!(visit.failed == 0, "requests failed during the resize: {visit:?}");
+        wait_pods_ready(region, seconds(60))?;
+        // Half of 16 GiB.
+        ensure_limits(region, "kafka-1", 8192)?;
+        map.ensure_there(region)
+    })
 }

@@ -13,7 +13,7 @@ use vp_jobs::{JobId, keys, live::Live, records::JobResult};
 use vp_system_tests::{Region, wait_until};
 use vp_testkit::{processes::Signal, program::Program};
 
-use crate::{JOB_LIMIT, WORKERS, seconds};
+use crate::{JOB_LIMIT, WORKERS, run_scenario, seconds};
 
 /// The brightness of frame N is 20 + 2 × (N mod 101).
 const COUNTER: &str = "-f lavfi -i color=s=2x2:r=25,geq=lum=20+2*mod(N\\,101):cb=128:cr=128";
@@ -107,16 +107,20 @@ fn runs_of_frames(region: &Region, job: &JobId) -> anyhow::Result<Vec<usize>> {
     Ok(numbers.chunk_by(|one, next| (one + 1) % 101 == *next).map(<[_]>::len).collect())
 }
 
-pub fn worker_terminated(region: &Region) -> anyhow::Result<()> {
-    let clip = make_clip(region, "counter.mp4", WITH_SOUND)?;
-    region.run_browser_test("tests/live.test.ts", &[("VP_CLIP", &clip.to_string_lossy())])?;
-    let runs = runs_of_frames(region, &find_job(region, "Concert")?)?;
-    // The sender is disconnected in the middle of a group of reordered frames.
-    ensure!(
-        runs[0] > 30 * 25 && runs[1..].iter().sum::<usize>() <= 4,
-        "frames are missing: {runs:?}"
-    );
-    region.wait_size("workers", WORKERS, seconds(60))
+#[test]
+#[ignore = "needs a region with MediaMTX: run make e2e"]
+fn with_mediamtx_a_stream_plays_while_a_worker_is_terminated() -> anyhow::Result<()> {
+    run_scenario(|region| {
+        let clip = make_clip(region, "counter.mp4", WITH_SOUND)?;
+        region.run_browser_test("tests/live.test.ts", &[("VP_CLIP", &clip.to_string_lossy())])?;
+        let runs = runs_of_frames(region, &find_job(region, "Concert")?)?;
+        // The sender is disconnected in the middle of a group of reordered frames.
+        ensure!(
+            runs[0] > 30 * 25 && runs[1..].iter().sum::<usize>() <= 4,
+            "frames are missing: {runs:?}"
+        );
+        region.wait_size("workers", WORKERS, seconds(60))
+    })
 }
 
 fn kill(region: &Region, slot: &str) -> anyhow::Result<()> {
@@ -128,65 +132,77 @@ fn kill(region: &Region, slot: &str) -> anyhow::Result<()> {
 
 /// A broker and the driver are killed while SRT arrives. Then the entrance is killed, and another
 /// sender continues with RTMP until the limit of the length.
-pub fn cluster_fails(region: &Region) -> anyhow::Result<()> {
-    let stream = Stream::create(region, "Lecture")?;
-    let sender = stream.send(&make_clip(region, "counter.mp4", WITH_SOUND)?, "srt")?;
-    let job = find_job(region, stream.name)?;
-    wait_live(region, &job, |live| count(live) >= 2)?;
-    kill(region, "kafka-1")?;
-    kill(region, "stream-1")?;
-    let killed_at = count(&wait_live(region, &job, |_| true)?);
-    let shown = count(&wait_live(region, &job, |live| count(live) >= killed_at + 10)?);
+#[test]
+#[ignore = "needs a region with MediaMTX: run make e2e"]
+fn with_mediamtx_a_stream_outlasts_a_broker_the_driver_and_its_server() -> anyhow::Result<()> {
+    run_scenario(|region| {
+        let stream = Stream::create(region, "Lecture")?;
+        let sender = stream.send(&make_clip(region, "counter.mp4", WITH_SOUND)?, "srt")?;
+        let job = find_job(region, stream.name)?;
+        wait_live(region, &job, |live| count(live) >= 2)?;
+        kill(region, "kafka-1")?;
+        kill(region, "stream-1")?;
+        let killed_at = count(&wait_live(region, &job, |_| true)?);
+        let shown = count(&wait_live(region, &job, |live| count(live) >= killed_at + 10)?);
 
-    kill(region, "live-1")?;
-    drop(sender);
-    let odd = make_clip(region, "odd.mp4", "-t 120 -s 120x120 -g 150")?;
-    let mut sender = stream.send(&odd, "rtmp")?;
-    wait_until("the sender is connected again", seconds(60), || {
-        if !sender.runs() {
-            sender = stream.send(&odd, "rtmp")?;
-        }
-        let (store, bucket) = (region.store(), region.bucket("results"));
-        let result: Option<JobResult> =
-            region.block_on(store.read(&bucket, &keys::result(&job)))?;
-        let notes = result.and_then(|result| result.live).map(|live| live.notes);
-        Ok(notes.filter(|notes| notes.len() == 3))
-    })?;
-    let settings = region.scratch().join("settings.json");
-    let set = |text: &str| {
-        fs::write(&settings, text)?;
-        region.must_succeed(&["page-settings", &settings.to_string_lossy()])
-    };
-    set(r#"{"limits": {"broadcast_hours": 0.005}}"#)?;
-    let ended = stream.wait_notice("at its limit of 18 s", seconds(30));
-    set("{}")?;
-    ended?;
-    let runs = runs_of_frames(region, &job)?;
-    let is_complete =
-        runs[0] >= shown * FRAMES_PER_SEGMENT && runs[1..].iter().any(|run| *run >= 150);
-    ensure!(is_complete && !sender.runs(), "{shown} segments became {runs:?}");
-    ensure!(find_job(region, stream.name)? == job, "the broadcast did not continue");
-    region.must_succeed(&["streams", "delete", stream.name])
+        kill(region, "live-1")?;
+        drop(sender);
+        let odd = make_clip(region, "odd.mp4", "-t 120 -s 120x120 -g 150")?;
+        let mut sender = stream.send(&odd, "rtmp")?;
+        wait_until("the sender is connected again", seconds(60), || {
+            if !sender.runs() {
+                sender = stream.send(&odd, "rtmp")?;
+            }
+            let (store, bucket) = (region.store(), region.bucket("results"));
+            let result: Option<JobResult> =
+                region.block_on(store.read(&bucket, &keys::result(&job)))?;
+            let notes = result.and_then(|result| result.live).map(|live| live.notes);
+            Ok(notes.filter(|notes| notes.len() == 3))
+        })?;
+        let settings = region.scratch().join("settings.json");
+        let set = |text: &str| {
+            fs::write(&settings, text)?;
+            region.must_succeed(&["page-settings", &settings.to_string_lossy()])
+        };
+        set(r#"{"limits": {"broadcast_hours": 0.005}}"#)?;
+        let ended = stream.wait_notice("at its limit of 18 s", seconds(30));
+        set("{}")?;
+        ended?;
+        let runs = runs_of_frames(region, &job)?;
+        let is_complete =
+            runs[0] >= shown * FRAMES_PER_SEGMENT && runs[1..].iter().any(|run| *run >= 150);
+        ensure!(is_complete && !sender.runs(), "{shown} segments became {runs:?}");
+        ensure!(find_job(region, stream.name)? == job, "the broadcast did not continue");
+        region.must_succeed(&["streams", "delete", stream.name])
+    })
 }
 
 /// The cases that take long: no key frames, a sender that stays away, and a cancelled job.
-pub fn senders_end(region: &Region) -> anyhow::Result<()> {
-    let (slides, cancelled) =
-        (Stream::create(region, "Slides")?, Stream::create(region, "Rehearsal")?);
-    let radio = Stream::create(region, "Radio")?;
-    let clip = make_clip(region, "counter.mp4", WITH_SOUND)?;
-    let mut senders = [
-        slides.send(&make_clip(region, "slides.mp4", "-t 60 -s 160x90 -g 9999")?, "rtmp")?,
-        cancelled.send(&clip, "rtmp")?,
-        radio.send(&make_clip(region, "radio.mp4", "-f lavfi -i sine -t 60 -vn")?, "rtmp")?,
-    ];
-    region.must_succeed(&["jobs", "cancel", find_job(region, cancelled.name)?.as_str()])?;
-    cancelled.wait_notice("was cancelled", seconds(30))?;
-    radio.wait_notice("disconnected. The stream has no pictures", seconds(40))?;
-    slides.wait_notice("no key frame for 20 s", seconds(40))?;
-    slides.wait_notice("has ended", seconds(75))?;
-    ensure!(senders.iter_mut().all(|sender| !sender.runs()), "a sender is still connected");
-    let runs = runs_of_frames(region, &find_job(region, slides.name)?)?;
-    ensure!(runs[0] >= 20 * 25, "{runs:?}");
-    Ok(())
+#[test]
+#[ignore = "needs a region with MediaMTX: run make test-all"]
+fn long_with_mediamtx_a_stream_ends_without_a_good_sender() -> anyhow::Result<()> {
+    run_scenario(|region| {
+        let (slides, cancelled) =
+            (Stream::create(region, "Slides")?, Stream::create(region, "Rehearsal")?);
+        let radio = Stream::create(region, "Radio")?;
+        let clip = make_clip(region, "counter.mp4", WITH_SOUND)?;
+        let mut senders = [
+            slides.send(&make_clip(region, "slides.mp4", "-t 60 -s 160x90 -g 9999")?, "rtmp")?,
+            cancelled.send(&clip, "rtmp")?,
+            radio.send(&make_clip(region, "radio.mp4", "-f lavfi -i sine -t 60 -vn")?, "rtmp")?,
+        ];
+        region.must_succeed(&["jobs", "cancel", find_job(region, cancelled.name)?.as_str()])?;
+        cancelled.wait_notice("was cancelled", seconds(30))?;
+        radio.wait_notice("disconnected. The stream has no pictures", seconds(40))?;
+        slides.wait_notice("no key frame for 20 s", seconds(40))?;
+        slides.wait_notice("has ended", seconds(75))?;
+        ensure!(senders.iter_mut().all(|sender| !sender.runs()), "a sender is still connected");
+        let runs = runs_of_frames(region, &find_job(region, slides.name)?)?;
+        ensure!(runs[0] >= 20 * 25, "{runs:?}");
+
+        for stream in [slides, cancelled, radio] {
+            region.must_succeed(&["streams", "delete", stream.name])?;
+        }
+        Ok(())
+    })
 }

@@ -13,7 +13,7 @@ use vp_jobs::Recipe;
 use vp_jobs::recipe::{Codec, Effect, Excerpt, Grid, Kind};
 use vp_system_tests::{Region, jobs::Hashes};
 
-use crate::JOB_LIMIT;
+use crate::{JOB_LIMIT, run_scenario};
 
 const RECIPES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../pipeline/recipes");
 /// The picture has 16 × 9 blocks of 10 × 10 pixels.
@@ -47,6 +47,11 @@ struct Clip {
 
 impl Clip {
     fn make(folder: &Path, seconds: usize) -> anyhow::Result<Self> {
+        let path = folder.join(format!("blocks-{seconds}.mp4"));
+        if path.exists() {
+            return Ok(Self { path, seconds });
+        }
+
         let blocks = (0..seconds).flat_map(pattern).map(|bright| if bright { 230 } else { 25 });
         let raw = folder.join("blocks.raw");
         fs::write(&raw, blocks.collect::<Vec<u8>>())?;
@@ -55,7 +60,7 @@ impl Clip {
              format=yuv420p,lutyuv=v=140,fps={FRAMES_A_SECOND} -g 12 blocks-{seconds}.mp4"
         );
         ffmpeg("-f rawvideo -pix_fmt gray -video_size 16x9 -framerate 1", &raw, &options)?;
-        Ok(Self { path: folder.join(format!("blocks-{seconds}.mp4")), seconds })
+        Ok(Self { path, seconds })
     }
 
     /// For each frame of a file after these filters: the second of the clip that it shows.
@@ -189,36 +194,57 @@ fn check_edges(file: &Path, seconds: &[usize]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// For each recipe: a video that is converted in ranges, the recipe's name, and the result.
-pub type Undisturbed = Vec<(PathBuf, String, Hashes)>;
+/// The result of an undisturbed job.
+pub struct Reference {
+    pub clip: String,
+    pub recipe: String,
+    pub hashes: Hashes,
+}
 
-pub fn all(region: &Region, undisturbed: &mut Undisturbed) -> anyhow::Result<()> {
-    let clips = [Clip::make(region.scratch(), 10)?, Clip::make(region.scratch(), LONG_S)?];
+/// Transcodes a video that is divided into ranges, unless an earlier test has done so.
+pub fn transcode_with_every_recipe(region: &Region) -> anyhow::Result<Vec<Reference>> {
+    let clip = Clip::make(region.scratch(), LONG_S)?.path.display().to_string();
     let mut jobs = Vec::new();
-    for name in vp_jobs::recipe::known(Path::new(RECIPES))? {
-        for clip in &clips {
-            let job = region.submit(&clip.path.to_string_lossy(), &name)?;
-            jobs.push((job, clip, Recipe::load(Path::new(RECIPES), &name)?));
-        }
+    for recipe in vp_jobs::recipe::known(Path::new(RECIPES))? {
+        jobs.push((region.submit_once(&clip, &recipe)?, recipe));
     }
-    ensure!(!jobs.is_empty(), "there are no recipes");
-    let mut wrong = Vec::new();
-    for (job, clip, recipe) in jobs {
+
+    let mut references = Vec::new();
+    for (job, recipe) in jobs {
         let hashes = region.wait_job(&job, JOB_LIMIT)?;
-        if clip.seconds == LONG_S {
-            undisturbed.push((clip.path.clone(), recipe.name.clone(), hashes));
-        }
-        let folder = region.scratch().join(&job);
-        region.json(&["jobs", "fetch", &job, "--output", &folder.to_string_lossy()])?;
-        for output in &recipe.outputs {
-            if let Err(error) = clip.check(&folder.join(&output.name), &output.kind) {
-                wrong.push(format!(
-                    "{} of {}, {} s: {error}",
-                    output.name, recipe.name, clip.seconds
-                ));
+        references.push(Reference { clip: clip.clone(), recipe, hashes });
+    }
+    Ok(references)
+}
+
+#[test]
+#[ignore = "needs a region: run make e2e"]
+fn every_shipped_recipe_shows_the_video() -> anyhow::Result<()> {
+    run_scenario(|region| {
+        let clips = [Clip::make(region.scratch(), 10)?, Clip::make(region.scratch(), LONG_S)?];
+        let mut jobs = Vec::new();
+        for name in vp_jobs::recipe::known(Path::new(RECIPES))? {
+            for clip in &clips {
+                let job = region.submit_once(&clip.path.to_string_lossy(), &name)?;
+                jobs.push((job, clip, Recipe::load(Path::new(RECIPES), &name)?));
             }
         }
-    }
-    ensure!(wrong.is_empty(), "{}", wrong.join("\n"));
-    Ok(())
+        ensure!(!jobs.is_empty(), "there are no recipes");
+        let mut wrong = Vec::new();
+        for (job, clip, recipe) in jobs {
+            region.wait_job(&job, JOB_LIMIT)?;
+            let folder = region.scratch().join(&job);
+            region.json(&["jobs", "fetch", &job, "--output", &folder.to_string_lossy()])?;
+            for output in &recipe.outputs {
+                if let Err(error) = clip.check(&folder.join(&output.name), &output.kind) {
+                    wrong.push(format!(
+                        "{} of {}, {} s: {error}",
+                        output.name, recipe.name, clip.seconds
+                    ));
+                }
+            }
+        }
+        ensure!(wrong.is_empty(), "{}", wrong.join("\n"));
+        Ok(())
+    })
 }

@@ -1,13 +1,24 @@
 //! Workers follow the work, and groups change their size and their instance type. Each scenario
 //! leaves as many nodes as it has found.
 
-use std::{collections::BTreeSet, fs, path::PathBuf, time::Duration};
+use std::{collections::BTreeSet, fs, path::PathBuf, thread, time::Duration};
 
 use anyhow::{Context, ensure};
 use serde_json::Value;
-use vp_system_tests::{Region, get, jobs::Hashes, topics::delete_records, wait_until};
+use vp_system_tests::{
+    Region,
+    barrier::Barrier,
+    fixture::{Fixture, run_alone},
+    get,
+    jobs::{CLIP, RECIPE},
+    topics::delete_records,
+    wait_until,
+};
 
-use crate::{CORE, JOB_LIMIT, WORKERS, operations::wait_members, pipeline::LONG, seconds};
+use crate::{
+    CORE, INSTANCE_TYPE, JOB_LIMIT, WORKERS, operations::wait_members, run_scenario, seconds,
+    start_region,
+};
 
 /// Enough for nodes to start or to leave on busy processors.
 const LIMIT: Duration = Duration::from_secs(120);
@@ -61,14 +72,24 @@ impl DriverLog {
     }
 }
 
-/// Runs `scenario`, and restores the fixed number of workers even if it fails.
-fn with_other_workers(
-    region: &Region,
-    scenario: impl FnOnce() -> anyhow::Result<()>,
-) -> anyhow::Result<()> {
-    let result = scenario();
-    region.scale_workers(WORKERS, WORKERS)?;
-    result.and(region.wait_size("workers", WORKERS, LIMIT))
+fn set_worker_count(region: &Region, count: usize) -> anyhow::Result<()> {
+    region.scale_workers(count, count)?;
+    region.wait_size("workers", count, LIMIT)
+}
+
+fn wait_busy_workers(region: &Region, count: usize) -> anyhow::Result<()> {
+    wait_until(&format!("{count} workers run tasks"), JOB_LIMIT, || {
+        let busy = region.busy_workers()?;
+        ensure!(busy.len() == count, "{busy:?}");
+        Ok(Some(()))
+    })
+}
+
+fn wait_worker_stopping(region: &Region) -> anyhow::Result<()> {
+    wait_until("a worker has been asked to stop", LIMIT, || {
+        let mut slots = region.slots()?.into_iter();
+        Ok(slots.any(|slot| slot.role == "spark-worker" && slot.phase == "stopping").then_some(()))
+    })
 }
 
 /// The memory that the only worker offers to Spark, in MiB.
@@ -80,9 +101,8 @@ fn offered_mib(region: &Region) -> anyhow::Result<u64> {
 
 /// Submits a job while no worker may start. Returns when the job says so.
 fn submit_without_workers(region: &Region) -> anyhow::Result<String> {
-    region.scale_workers(0, 0)?;
-    region.wait_size("workers", 0, LIMIT)?;
-    let job = region.submit(LONG.0, LONG.1)?;
+    set_worker_count(region, 0)?;
+    let job = region.submit(CLIP, RECIPE)?;
     wait_until("the job says why it waits", seconds(90), || {
         let shown = region.json(&["jobs", "show", &job])?;
         ensure!(shown["reason"] == "Waiting for a worker to start.", "{shown}");
@@ -94,10 +114,13 @@ fn submit_without_workers(region: &Region) -> anyhow::Result<String> {
 /// The last worker gets a larger type, and leaves because it is idle. A job arrives, and Kafka
 /// loses its records. Two workers start for it, and one must leave while it is busy. The result has
 /// the bytes of an undisturbed job.
-pub fn life_of_workers(region: &Region, undisturbed: &Hashes) -> anyhow::Result<()> {
-    with_other_workers(region, || {
-        region.scale_workers(1, 1)?;
-        region.wait_size("workers", 1, LIMIT)?;
+#[test]
+#[ignore = "needs a region: run make e2e"]
+fn workers_are_resized_leave_and_start_for_a_job_without_records() -> anyhow::Result<()> {
+    run_scenario(|region| {
+        let undisturbed = region.transcode_once(CLIP, RECIPE)?;
+
+        set_worker_count(region, 1)?;
         let before = offered_mib(region)?;
         region.resize("workers", "t3.large", LIMIT)?;
         let after = offered_mib(region)?;
@@ -109,23 +132,33 @@ pub fn life_of_workers(region: &Region, undisturbed: &Hashes) -> anyhow::Result<
         delete_records(region, "video-segments", 6)?;
 
         let log = DriverLog::follow(region)?;
+        let mut barrier = Barrier::close(region)?;
         region.scale_workers(0, 2)?;
-        wait_until("two new workers run tasks", JOB_LIMIT, || {
-            Ok((region.busy_workers()?.len() == 2).then_some(()))
-        })?;
+        barrier.hold(&job)?;
+        wait_busy_workers(region, 2)?;
+
         region.scale_workers(0, 1)?;
+        wait_worker_stopping(region)?;
+        barrier.open();
+
         wait_until("one worker has left", LIMIT, || {
             Ok((region.members("workers")?.len() <= 1).then_some(()))
         })?;
         let hashes = region.wait_job(&job, JOB_LIMIT)?;
-        ensure!(hashes == *undisturbed, "{undisturbed:?} became {hashes:?}");
-        log.ensure_each_task_ran_once()
+        ensure!(hashes == undisturbed, "{undisturbed:?} became {hashes:?}");
+        log.ensure_each_task_ran_once()?;
+
+        set_worker_count(region, 1)?;
+        region.resize("workers", INSTANCE_TYPE, LIMIT)?;
+        set_worker_count(region, WORKERS)
     })
 }
 
 /// The alarm comes after the workers' `timeout_s`, and ends with the job.
-pub fn job_without_workers(region: &Region) -> anyhow::Result<()> {
-    with_other_workers(region, || {
+#[test]
+#[ignore = "needs a region: run make test-all"]
+fn long_a_job_without_workers_is_an_alarm() -> anyhow::Result<()> {
+    run_scenario(|region| {
         let job = submit_without_workers(region)?;
         wait_until("the job is an alarm", seconds(180), || {
             let status = region.status()?;
@@ -135,27 +168,41 @@ pub fn job_without_workers(region: &Region) -> anyhow::Result<()> {
         })?;
         region.scale_workers(WORKERS, WORKERS)?;
         region.wait_job(&job, JOB_LIMIT)?;
-        region.wait_healthy(seconds(60))
+        region.wait_healthy(seconds(60))?;
+
+        set_worker_count(region, WORKERS)
     })
 }
 
 /// Twenty videos arrive at once. One worker becomes four, and then one again.
-pub fn burst(region: &Region) -> anyhow::Result<()> {
-    let submit = || region.submit("clip-10s.mp4", "web");
-    let fixed = region.wait_job(&submit()?, JOB_LIMIT)?;
-    with_other_workers(region, || {
+#[test]
+#[ignore = "needs a region: run make test-all"]
+fn long_a_burst_of_videos_gets_more_workers_for_a_while() -> anyhow::Result<()> {
+    run_scenario(|region| {
+        let submit = || region.submit("clip-10s.mp4", "web");
+        let fixed = region.transcode_once("clip-10s.mp4", "web")?;
+
         region.scale_workers(1, 4)?;
         region.wait_size("workers", 1, LIMIT)?;
         let log = DriverLog::follow(region)?;
+
+        let barrier = Barrier::close(region)?;
         let jobs = (0..BURST).map(|_| submit()).collect::<anyhow::Result<BTreeSet<_>>>()?;
         ensure!(jobs.len() == BURST, "{jobs:?}");
-        let (mut worked, mut most) = (BTreeSet::new(), 0);
-        wait_until("four workers have run tasks, and one is left", 2 * JOB_LIMIT, || {
-            worked.extend(region.busy_workers()?);
-            let instances = region.members("workers")?.len();
-            most = most.max(instances);
-            ensure!(worked.len() >= 4 && instances == 1, "{instances} instances, {worked:?}");
-            Ok(Some(()))
+
+        let mut most = 0;
+        let mut count_instances = || {
+            let count = region.members("workers")?.len();
+            most = most.max(count);
+            anyhow::Ok(count)
+        };
+        wait_until("four workers run tasks", JOB_LIMIT, || {
+            Ok((count_instances()? >= 4 && region.busy_workers()?.len() >= 4).then_some(()))
+        })?;
+        barrier.open();
+
+        wait_until("one worker is left", 2 * JOB_LIMIT, || {
+            Ok((count_instances()? == 1).then_some(()))
         })?;
         ensure!(most <= 5, "there were {most} instances");
         for job in &jobs {
@@ -163,75 +210,103 @@ pub fn burst(region: &Region) -> anyhow::Result<()> {
             ensure!(hashes == fixed, "{fixed:?} became {hashes:?}");
         }
         region.wait_size("workers", 1, LIMIT)?;
-        log.ensure_each_task_ran_once()
+        log.ensure_each_task_ran_once()?;
+
+        set_worker_count(region, WORKERS)
     })
 }
 
 /// A busy worker gets a spot notice. It finishes its tasks, and another one replaces it.
-pub fn spot_notice(region: &Region, undisturbed: &Hashes) -> anyhow::Result<()> {
-    let log = DriverLog::follow(region)?;
-    let job = region.submit(LONG.0, LONG.1)?;
-    wait_until("all workers run tasks", JOB_LIMIT, || {
-        Ok((region.busy_workers()?.len() == WORKERS).then_some(()))
-    })?;
-    let old = region.members("workers")?;
-    region.must_succeed(&["drill", "--spot"])?;
-    let hashes = region.wait_job(&job, JOB_LIMIT)?;
-    ensure!(hashes == *undisturbed, "{undisturbed:?} became {hashes:?}");
-    region.wait_size("workers", WORKERS, LIMIT)?;
-    let now = region.members("workers")?;
-    let stayed = now.iter().filter(|one| old.iter().any(|before| before.id == one.id));
-    ensure!(stayed.count() == WORKERS - 1, "{old:?} became {now:?}");
-    log.ensure_each_task_ran_once()
+#[test]
+#[ignore = "needs a region: run make test-all"]
+fn long_a_worker_gets_a_spot_notice_during_a_job() -> anyhow::Result<()> {
+    run_scenario(|region| {
+        let undisturbed = region.transcode_once(CLIP, RECIPE)?;
+
+        let log = DriverLog::follow(region)?;
+        let mut barrier = Barrier::close(region)?;
+        let job = region.submit(CLIP, RECIPE)?;
+        barrier.hold(&job)?;
+        wait_busy_workers(region, WORKERS)?;
+
+        let old = region.members("workers")?;
+        // The drill returns only when the worker has left, for which its tasks must end.
+        thread::scope(|scope| {
+            let drill = scope.spawn(|| region.must_succeed(&["drill", "--spot"]));
+            wait_worker_stopping(region)?;
+            barrier.open();
+            drill.join().ok().context("the thread panicked")?
+        })?;
+
+        let hashes = region.wait_job(&job, JOB_LIMIT)?;
+        ensure!(hashes == undisturbed, "{undisturbed:?} became {hashes:?}");
+        region.wait_size("workers", WORKERS, LIMIT)?;
+        let now = region.members("workers")?;
+        let stayed = now.iter().filter(|one| old.iter().any(|before| before.id == one.id));
+        ensure!(stayed.count() == WORKERS - 1, "{old:?} became {now:?}");
+        log.ensure_each_task_ran_once()
+    })
 }
 
 /// The workers get another image, and `--undo` gives them the first one again.
-pub fn new_image_undone(region: &Region) -> anyhow::Result<()> {
-    let ec2 = region.ec2();
-    let images = || {
-        let ids: Vec<_> = region.members("workers")?.into_iter().map(|one| one.id).collect();
-        let instances = region.block_on(ec2.describe_instances(&ids))?;
-        anyhow::Ok(instances.into_iter().map(|one| one.image).collect::<Vec<_>>())
-    };
-    let first = images()?;
-    let refused = region.ctl(&["resize", "workers", "--image", "ami-00000000"])?;
-    ensure!(refused.code == 1 && refused.stderr.contains("ami-00000000"), "{refused:?}");
+#[test]
+#[ignore = "needs a region: run make test-all"]
+fn long_workers_get_a_new_image_and_it_is_undone() -> anyhow::Result<()> {
+    run_scenario(|region| {
+        let ec2 = region.ec2();
+        let images = || {
+            let ids: Vec<_> = region.members("workers")?.into_iter().map(|one| one.id).collect();
+            let instances = region.block_on(ec2.describe_instances(&ids))?;
+            anyhow::Ok(instances.into_iter().map(|one| one.image).collect::<Vec<_>>())
+        };
+        let first = images()?;
+        let refused = region.ctl(&["resize", "workers", "--image", "ami-00000000"])?;
+        ensure!(refused.code == 1 && refused.stderr.contains("ami-00000000"), "{refused:?}");
 
-    let second = region.block_on(ec2.ensure_image("second", None))?;
-    region.must_succeed(&["resize", "workers", "--image", &second])?;
-    region.wait_size("workers", WORKERS, LIMIT)?;
-    ensure!(images()? == [second.as_str(); WORKERS], "{:?} is not {second}", images()?);
+        let second = region.block_on(ec2.ensure_image("second", None))?;
+        region.must_succeed(&["resize", "workers", "--image", &second])?;
+        region.wait_size("workers", WORKERS, LIMIT)?;
+        ensure!(images()? == [second.as_str(); WORKERS], "{:?} is not {second}", images()?);
 
-    region.must_succeed(&["resize", "workers", "--undo"])?;
-    region.wait_size("workers", WORKERS, LIMIT)?;
-    ensure!(images()? == first, "{:?} is not {first:?}", images()?);
-    Ok(())
+        region.must_succeed(&["resize", "workers", "--undo"])?;
+        region.wait_size("workers", WORKERS, LIMIT)?;
+        ensure!(images()? == first, "{:?} is not {first:?}", images()?);
+        Ok(())
+    })
 }
 
 /// All coordinators are replaced, and no slot moves.
-pub fn coordinators_resized(region: &Region) -> anyhow::Result<()> {
-    let generations = region.generations()?;
-    for kind in ["t3.nothing", "t4g.large"] {
-        let refused = region.ctl(&["resize", "coordinators", "--type", kind])?;
-        ensure!(refused.code == 1 && refused.stderr.contains(kind), "{refused:?}");
-    }
-    region.resize("coordinators", "t3.large", 3 * LIMIT)?;
-    let now = region.generations()?;
-    ensure!(now == generations, "slots moved: {generations:?} became {now:?}");
-    Ok(())
+#[test]
+#[ignore = "needs a region: run make test-all"]
+fn long_the_coordinators_are_resized() -> anyhow::Result<()> {
+    run_alone(start_region, |Fixture { region, .. }| {
+        let generations = region.generations()?;
+        for kind in ["t3.nothing", "t4g.large"] {
+            let refused = region.ctl(&["resize", "coordinators", "--type", kind])?;
+            ensure!(refused.code == 1 && refused.stderr.contains(kind), "{refused:?}");
+        }
+        region.resize("coordinators", "t3.large", 3 * LIMIT)?;
+        let now = region.generations()?;
+        ensure!(now == generations, "slots moved: {generations:?} became {now:?}");
+        Ok(())
+    })
 }
 
 /// ZooKeeper has as many voters as it prefers and `core` allows, and their number is odd.
-pub fn core_scaled(region: &Region) -> anyhow::Result<()> {
-    region.must_succeed(&["scale", "zookeeper", "5"])?;
-    wait_members(region, 5, 3)?;
-    let refused = region.ctl(&["scale", "core", "2"])?;
-    ensure!(refused.code == 1, "core may be smaller than ZooKeeper's minimum: {refused:?}");
-    for (nodes, voters) in [(4, 3), (3, 3), (CORE, 5)] {
-        region.must_succeed(&["scale", "core", &nodes.to_string()])?;
-        region.wait_size("core", nodes, 3 * LIMIT)?;
-        wait_members(region, voters, 3)?;
-    }
-    region.must_succeed(&["scale", "zookeeper", "3"])?;
-    wait_members(region, 3, 3)
+#[test]
+#[ignore = "needs a region: run make test-all"]
+fn long_zookeeper_follows_the_size_of_core() -> anyhow::Result<()> {
+    run_scenario(|region| {
+        region.must_succeed(&["scale", "zookeeper", "5"])?;
+        wait_members(region, 5, 3)?;
+        let refused = region.ctl(&["scale", "core", "2"])?;
+        ensure!(refused.code == 1, "core may be smaller than ZooKeeper's minimum: {refused:?}");
+        for (nodes, voters) in [(4, 3), (3, 3), (CORE, 5)] {
+            region.must_succeed(&["scale", "core", &nodes.to_string()])?;
+            region.wait_size("core", nodes, 3 * LIMIT)?;
+            wait_members(region, voters, 3)?;
+        }
+        region.must_succeed(&["scale", "zookeeper", "3"])?;
+        wait_members(region, 3, 3)
+    })
 }

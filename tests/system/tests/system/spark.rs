@@ -7,10 +7,10 @@ use std::{
 
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
-use vp_system_tests::{Region, get, slots::Slot, wait_until};
+use vp_system_tests::{Region, get, slots::Slot, speed::check_limit, wait_until};
 use vp_testkit::processes::Signal;
 
-use crate::seconds;
+use crate::{run_scenario, seconds};
 
 /// From the loss of an instance until a master serves.
 const MASTER_WITHIN: Duration = Duration::from_secs(20);
@@ -41,7 +41,7 @@ impl Masters {
         self.standby.is_on(instance)
     }
 
-    /// Runs `meanwhile`, and checks that a master serves in time after the loss of `dead`.
+    /// Runs `meanwhile`, and checks that a master serves after the loss of `dead`.
     pub fn survive<T>(
         &self,
         region: &Region,
@@ -63,7 +63,7 @@ impl Masters {
             let result = meanwhile()?;
             let after = takeover.join().ok().context("the thread panicked")??;
             println!("   the standby master serves after {after:.1?}");
-            ensure!(after <= MASTER_WITHIN, "Spark had no master for {after:?}");
+            check_limit("the standby Spark master serves", after, MASTER_WITHIN)?;
             Ok(result)
         })
     }
@@ -88,13 +88,17 @@ fn serves(page: &str) -> anyhow::Result<bool> {
 
 /// Without their leader, all servers close the connections of their clients. So the master loses
 /// its connection, whichever server it uses.
-pub fn zookeeper_leader_crashed(region: &Region) -> anyhow::Result<()> {
-    let (masters, slots) = (Masters::of(region)?, region.slots()?);
-    let leader = in_mode(&slots, "zookeeper", "leader")?;
-    let processes = region.slot_processes(&region.holder(&leader.name)?, &leader.name);
-    processes.first().context("the leader has no process")?.signal(Signal::SIGKILL)?;
-    let log = region.wait_exit(&leader.name, &json!({"signal": "SIGKILL"}))?;
-    ensure!(log.iter().any(|line| line.contains("org.apache.zookeeper")), "{log:?}");
-    region.wait_healthy(seconds(60))?;
-    masters.ensure_unchanged(region)
+#[test]
+#[ignore = "needs a region: run make e2e"]
+fn spark_keeps_its_master_when_zookeepers_leader_crashes() -> anyhow::Result<()> {
+    run_scenario(|region| {
+        let (masters, slots) = (Masters::of(region)?, region.slots()?);
+        let leader = in_mode(&slots, "zookeeper", "leader")?;
+        let processes = region.slot_processes(&region.holder(&leader.name)?, &leader.name);
+        processes.first().context("the leader has no process")?.signal(Signal::SIGKILL)?;
+        let log = region.wait_exit(&leader.name, &json!({"signal": "SIGKILL"}))?;
+        ensure!(log.iter().any(|line| line.contains("org.apache.zookeeper")), "{log:?}");
+        region.wait_healthy(seconds(60))?;
+        masters.ensure_unchanged(region)
+    })
 }

@@ -1,0 +1,69 @@
+//! One life of a small region of processes. It needs no privileges and no optional component.
+
+use std::{fs, time::Duration};
+
+use anyhow::{Context, ensure};
+use vp_system_tests::{
+    Region,
+    barrier::Barrier,
+    fixture::{Fixture, run_alone},
+    get,
+    jobs::{CLIP, JOB_LIMIT, RECIPE},
+    wait_until,
+};
+
+/// Starting JVMs takes most of the test's time, so there are as few as possible. Kafka needs three
+/// brokers for its replicas.
+const SPEC: &str = "groups:
+  core: {min: 3, max: 3}
+  workers: {min: 1, max: 1}
+roles:
+  zookeeper: {min: 1, pref: 1}
+  kafka: {min: 3, pref: 3}
+  spark-master: {pref: 1}
+  spark-worker: {}
+  stream: {pref: 1}
+  web: {pref: 1}
+  redis: {pref: 1}
+";
+
+#[test]
+#[ignore = "needs a region: run make test"]
+fn a_clip_has_the_same_bytes_when_its_worker_is_terminated() -> anyhow::Result<()> {
+    run_alone(start_region, |Fixture { region, .. }| {
+        let undisturbed = region.transcode_once(CLIP, RECIPE)?;
+        ensure!(undisturbed.keys().eq(["360p.mp4"]), "{undisturbed:?}");
+
+        let mut barrier = Barrier::close(region)?;
+        let job = region.submit(CLIP, RECIPE)?;
+        barrier.hold_midway(&job)?;
+
+        let worker = region.members("workers")?.pop().context("there is no worker")?;
+        region.kill_instance(&worker.id)?;
+        region.wait_dead(&worker.id)?;
+        barrier.open();
+
+        let hashes = region.wait_job(&job, JOB_LIMIT)?;
+        ensure!(hashes == undisturbed, "{undisturbed:?} became {hashes:?}");
+
+        ensure_web_app_answers(region)
+    })
+}
+
+fn start_region() -> anyhow::Result<Fixture> {
+    let spec = tempfile::NamedTempFile::new()?;
+    fs::write(&spec, SPEC)?;
+
+    let options = ["--instances", "processes", "--spec", &spec.path().to_string_lossy()];
+    Region::up("smoke", &options).map(Fixture::new)
+}
+
+fn ensure_web_app_answers(region: &Region) -> anyhow::Result<()> {
+    let url = region.env("VP_WEB_URL")?;
+    let address = url.split('/').nth(2).context("the web app has no address")?;
+
+    let html =
+        wait_until("the web app answers", Duration::from_secs(60), || get(address, "/").map(Some))?;
+    ensure!(html.contains("<html"), "{html}");
+    Ok(())
+}
