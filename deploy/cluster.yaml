@@ -653,8 +653,9 @@ Resources:
             Resource: "*"
             Condition: {StringEquals: {"ec2:CreateAction": CreateVolume}}
           - Effect: Allow
-            Action: "ssm:GetParameter"
-            Resource: !Sub "arn:aws:ssm:*:${AWS::AccountId}:parameter/vp/${AWS::StackName}/*"
+            Action: "secretsmanager:GetSecretValue"
+            Resource: !Sub
+              "arn:aws:secretsmanager:*:${AWS::AccountId}:secret:/vp/${AWS::StackName}/*"
           - Effect: Allow
             Action: ["s3:ListBucket", "s3:GetObject"]
             Resource: [!GetAtt ClusterBucket.Arn, !Sub "${ClusterBucket.Arn}/trust/*"]

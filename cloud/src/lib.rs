@@ -10,11 +10,13 @@ pub mod autoscaling;
 #[cfg(feature = "ec2")]
 pub mod ec2;
 pub mod error;
+#[cfg(feature = "iam")]
+pub mod iam;
 #[cfg(feature = "sqs")]
 pub mod queues;
 #[cfg(feature = "s3")]
 pub mod s3;
-#[cfg(feature = "ssm")]
+#[cfg(feature = "secrets")]
 pub mod secrets;
 pub mod session;
 #[cfg(feature = "ebs")]

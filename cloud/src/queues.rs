@@ -9,7 +9,7 @@ use aws_sdk_sqs::types::{self, MessageSystemAttributeName};
 use crate::error::{CloudError, translate};
 
 /// How long `receive` waits for a message. Below the read timeout of the session.
-const WAIT_S: i32 = 10;
+const WAIT_S: i32 = 15;
 
 #[derive(Debug, Clone)]
 pub struct Queues {

@@ -24,7 +24,7 @@ pub mod keys {
     pub const SNAPSHOTS: &str = "snapshots/";
     pub const STATUS: &str = "status.json";
 
-    /// The name of the SSM parameter with the key that decrypts the root's key.
+    /// The name of the secret in Secrets Manager that decrypts the root's key.
     pub fn sealing_key(cluster: &str) -> String {
         format!("/vp/{cluster}/sealing-key")
     }

@@ -10,6 +10,7 @@ use crate::{Config, ZONES};
 const HOURS_PER_MONTH: f64 = 730.0;
 const ADDRESS_PER_HOUR: f64 = 0.005;
 const BALANCER_PER_HOUR: f64 = 0.0225;
+const SECRET_PER_MONTH: f64 = 0.4;
 const DISK_PER_GIB_MONTH: f64 = 0.08;
 /// Of the roles with a volume: ZooKeeper, Kafka and etcd.
 const VOLUME_GIB: u32 = 20;
@@ -55,8 +56,8 @@ impl Usage {
         let volumes_gib = VOLUME_GIB * (slots("zookeeper") + slots("kafka") + slots("etcd"));
         let balancer = BALANCER_PER_HOUR + f64::from(ZONES) * ADDRESS_PER_HOUR;
         let balancers = if config.live { 2.0 } else { 1.0 };
-        let fixed =
-            balancers * balancer * HOURS_PER_MONTH + f64::from(volumes_gib) * DISK_PER_GIB_MONTH;
+        let storage = f64::from(volumes_gib) * DISK_PER_GIB_MONTH + SECRET_PER_MONTH;
+        let fixed = balancers * balancer * HOURS_PER_MONTH + storage;
         let mut usage = Self { dollars_per_month: fixed, ..Self::default() };
         // The sizes of the root volumes are those of cluster.yaml.
         for (kind, count, root_gib, is_spot) in [

@@ -1,7 +1,7 @@
 //! Deploys a cluster as one CloudFormation stack (`cluster.yaml`), on AWS and in a local region.
 //!
 //! ```text
-//! prepare   the stack with only its buckets, the sealing key in SSM, the root certificate in S3
+//! prepare   the stack with only its buckets, the sealing key and the root certificate
 //! upload    the disk and the zips of a `Release`; a local region needs none
 //! apply     the stack with everything, for a `Wanted`
 //! down      the stack with only its buckets again

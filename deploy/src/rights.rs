@@ -35,7 +35,7 @@ const OF_RESOURCES: [(&str, &str); 27] = [
 const OTHERS: &str = "autoscaling:SuspendProcesses cloudformation:CreateStack \
     cloudformation:UpdateStack ebs:CompleteSnapshot ebs:PutSnapshotBlock ebs:StartSnapshot \
     ec2:RegisterImage iam:CreateServiceLinkedRole iam:PassRole s3:PutObject sqs:SendMessage \
-    ssm:PutParameter";
+    secretsmanager:CreateSecret";
 
 /// IAM's names of the actions. With an existing role, the stack creates none.
 pub fn needed_rights(has_existing_role: bool) -> Vec<String> {

@@ -1,5 +1,5 @@
 //! The cluster's root certificate. Its key is in S3, encrypted with the sealing key, which is in
-//! SSM. An IAM user who may read both can issue operators' certificates.
+//! Secrets Manager. An IAM user who may read both can issue operators' certificates.
 
 use std::path::Path;
 

@@ -78,8 +78,9 @@ def _needed(call: Call) -> list[tuple[str, str, dict[str, str]]]:
         return [(action, volume, tags), *([tagging] if tags else [])]
     if call.service == "sqs":
         return [(action, call.arn(fields.get("QueueUrl", "").rpartition("/")[2]), {})]
-    if call.service == "ssm":
-        return [(action, call.arn(f"parameter{fields.get('Name', '')}"), {})]
+    if call.service == "secretsmanager":
+        # AWS appends six random characters to the name.
+        return [(action, call.arn(f"secret:{fields.get('SecretId', '')}-a1B2c3"), {})]
     tagged = _groups(fields) if call.service == "autoscaling" else _instances_and_volumes(fields)
     return [
         (action, call.arn(name), {f"aws:ResourceTag/{key}": tags[key] for key in tags})

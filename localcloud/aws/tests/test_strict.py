@@ -16,6 +16,8 @@ from test_stacks import Stack
 COMPONENTS = os.environ.get("VP_COMPONENTS") or LAUNCHER.parents[2] / "build/components"
 # Enough for an outage.
 ATTEMPTS = 10
+# A new volume is unlisted for this time, and an attachment takes as long (strict/delays.py).
+DELAY_S = 5
 
 
 def until(what: str, condition):
@@ -89,11 +91,11 @@ def test_a_worker_reaches_neither_accounts_nor_ec2_nor_the_sealing_key(cluster):
         s3.get_object(**account)
     with pytest.raises(ClientError, match="UnauthorizedOperation"):
         cluster.client("workers", "ec2").describe_instances()
-    secret = {"Name": f"/vp/{cluster.name}/sealing-key"}
-    cluster.region.client("ssm").put_parameter(**secret, Value="key", Type="SecureString")
-    cluster.client("coordinator-1", "ssm").get_parameter(**secret)
+    secret = f"/vp/{cluster.name}/sealing-key"
+    cluster.region.client("secretsmanager").create_secret(Name=secret, SecretString="key")
+    cluster.client("coordinator-1", "secretsmanager").get_secret_value(SecretId=secret)
     with pytest.raises(ClientError, match="AccessDenied"):
-        cluster.client("workers", "ssm").get_parameter(**secret)
+        cluster.client("workers", "secretsmanager").get_secret_value(SecretId=secret)
     report = cluster.ask("calls")
     assert "WorkersRole may not call ec2:DescribeInstances on *" in report["denied"]
     assert report["calls"]["WorkersRole"]["s3:PutObject"] == 1
@@ -131,8 +133,9 @@ def test_a_missing_object_is_403_for_a_role_that_may_not_list(cluster):
 
 
 def test_keys_need_their_token_and_expire(cluster):
-    keys = cluster.ask("keys?seconds=5", "POST").values()
-    keys = dict(zip(("AccessKeyId", "SecretAccessKey", "Token"), keys, strict=True))
+    def issue(seconds: int) -> dict:
+        values = cluster.ask(f"keys?seconds={seconds}", "POST").values()
+        return dict(zip(("AccessKeyId", "SecretAccessKey", "Token"), values, strict=True))
 
     def accepted(keys) -> list[bool]:
         s3, sts = (
@@ -142,9 +145,13 @@ def test_keys_need_their_token_and_expire(cluster):
         calls = [lambda: s3.head_bucket(Bucket=cluster.bucket("uploads")), sts.get_caller_identity]
         return [succeeds(call) for call in calls]
 
+    keys = issue(3600)
     assert accepted(keys) == [True, True]
     assert accepted(keys | {"Token": None}) == [False, False]
-    until("they expire", lambda: accepted(keys) == [False, False])
+    begun = time.monotonic()
+    expiring = issue(3)
+    until("they expire", lambda: accepted(expiring) == [False, False])
+    assert time.monotonic() - begun >= 3
 
 
 def succeeds(call) -> bool:
@@ -164,6 +171,7 @@ def test_instances_have_the_hop_limit_and_the_security_groups_of_the_template(cl
 
 def test_a_volume_is_listed_late_and_stays_attached_while_it_is_mounted(cluster):
     core = cluster.member("core-1")
+    begun = time.monotonic()
     volume = cluster.ec2.create_volume(AvailabilityZone=core["zone"], Size=1)["VolumeId"]
     place = {"VolumeId": volume, "InstanceId": core["id"], "Device": "/dev/sdf"}
 
@@ -172,10 +180,11 @@ def test_a_volume_is_listed_late_and_stays_attached_while_it_is_mounted(cluster)
         found = cluster.ec2.describe_volumes(Filters=[{"Name": "volume-id", "Values": [volume]}])
         return [(one["Attachments"] or [one])[0]["State"] for one in found["Volumes"]]
 
-    assert states() == []
+    assert states() == [] or time.monotonic() - begun >= DELAY_S
+    begun = time.monotonic()
     assert cluster.ec2.attach_volume(**place)["State"] == "attaching"
-    assert volume not in cluster.member("core-1")["volumes"]
     until("the keeper attaches it", lambda: volume in cluster.member("core-1")["volumes"])
+    assert time.monotonic() - begun >= DELAY_S
     serial = cluster.region.state / "instances" / core["id"] / "block/loop1/device/serial"
     serial.parent.mkdir(parents=True)
     serial.write_text(volume.replace("-", ""))

@@ -1,5 +1,5 @@
 //! The smallest region in which real coordinators and agents run: instance metadata on each
-//! instance's address, and the few EC2, Auto Scaling, SSM and S3 calls that they make, answered
+//! instance's address, and the few EC2, Auto Scaling, S3 and other calls that they make, answered
 //! from memory over HTTP. The test controls every answer; system tests use `localcloud`.
 //! Signatures of requests are not checked.
 
@@ -38,7 +38,7 @@ pub struct Instance {
 struct World {
     instances: BTreeMap<String, Instance>,
     objects: BTreeMap<String, Bytes>,
-    /// The value of every parameter in SSM.
+    /// The value of every secret in Secrets Manager.
     secret: String,
     /// How often EC2 was asked about each instance.
     asked: BTreeMap<String, u64>,
@@ -179,10 +179,9 @@ async fn answer(State(world): State<Arc<Mutex<World>>>, request: Request<Body>) 
         return StatusCode::PAYLOAD_TOO_LARGE.into_response();
     };
     let mut world = lock(&world);
-    if parts.headers.get("x-amz-target").is_some_and(|call| call == "AmazonSSM.GetParameter") {
-        return serde_json::json!({"Parameter": {"Value": world.secret}})
-            .to_string()
-            .into_response();
+    let target = parts.headers.get("x-amz-target");
+    if target.is_some_and(|call| call == "secretsmanager.GetSecretValue") {
+        return serde_json::json!({"SecretString": world.secret}).to_string().into_response();
     }
     if parts.uri.path() == "/" {
         return control(&mut world, &String::from_utf8_lossy(&body));

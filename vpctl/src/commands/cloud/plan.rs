@@ -5,10 +5,10 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use serde::Serialize;
-use vp_cloud::account::{VCPU_QUOTA, missing_rights, vcpu_quota};
+use vp_cloud::account::{VCPU_QUOTA, vcpu_quota};
 use vp_cloud::ec2::Launch;
 use vp_config::user_data::Aws;
-use vp_deploy::{Change, Deployment, GROUPS, Names, Release, Usage, Wanted, needed_rights};
+use vp_deploy::{Change, Deployment, GROUPS, Names, Release, Usage, Wanted};
 
 use super::Cloud;
 use crate::failure::Failure;
@@ -155,9 +155,10 @@ async fn own_address(endpoint: Option<&str>) -> Result<String, Failure> {
 
 /// Returns a warning, if there is one. It is no error, because a policy may allow an action only
 /// for some resources, and the request names none.
+#[cfg(feature = "iam")]
 async fn check_rights(cloud: &Cloud) -> Option<String> {
-    let needed = needed_rights(cloud.config.iam_role.is_some());
-    let missing = match missing_rights(cloud.session.shared(), &needed).await {
+    let needed = vp_deploy::needed_rights(cloud.config.iam_role.is_some());
+    let missing = match vp_cloud::iam::missing_rights(cloud.session.shared(), &needed).await {
         Ok(missing) if missing.is_empty() => return None,
         Ok(missing) => missing.join(", "),
         Err(error) => return Some(format!("The keys' rights cannot be checked ({error}).")),
@@ -168,6 +169,11 @@ async fn check_rights(cloud: &Cloud) -> Option<String> {
         "Use keys with AdministratorAccess."
     };
     Some(format!("The deployment will probably fail: IAM does not allow {missing}. {next}"))
+}
+
+#[cfg(not(feature = "iam"))]
+async fn check_rights(_: &Cloud) -> Option<String> {
+    Some("The keys' rights are not checked, because this vpctl is not a release build.".to_owned())
 }
 
 /// Returns a warning, if there is one. Other instances of the account count against the quota too.
