@@ -22,25 +22,45 @@ pub struct RecordedProcess {
     pub start_time: u64,
 }
 
-/// State letter and start time (clock ticks since the machine started) of a process; `None` when
-/// there is none.
-fn stat(pid: i32) -> Option<(char, u64)> {
-    let text = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+/// Fields of `/proc/PID/stat`.
+struct Stat {
+    state: char,
+    parent: i32,
+    /// In clock ticks since the machine started.
+    start_time: u64,
+}
+
+/// `None` if there is no such process.
+fn stat(pid: i32) -> Option<Stat> {
+    let bytes = std::fs::read(format!("/proc/{pid}/stat")).ok()?;
+    let text = String::from_utf8_lossy(&bytes);
     // The name is in parentheses and may contain spaces and parentheses.
     let mut fields = text.rsplit_once(')')?.1.split_whitespace();
     let state = fields.next()?.chars().next()?;
-    Some((state, fields.nth(18)?.parse().ok()?))
+    let parent = fields.next()?.parse().ok()?;
+    let start_time = fields.nth(17)?.parse().ok()?;
+    Some(Stat { state, parent, start_time })
+}
+
+fn list_pids() -> impl Iterator<Item = i32> {
+    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+}
+
+/// The pids of a process's children, including zombies.
+pub fn children(parent: i32) -> impl Iterator<Item = i32> {
+    list_pids().filter(move |pid| stat(*pid).is_some_and(|stat| stat.parent == parent))
 }
 
 /// The process with this pid; `None` if there is none (pids start at 1).
 pub fn record(pid: i32) -> Option<RecordedProcess> {
-    stat(pid).map(|(_, start_time)| RecordedProcess { pid, start_time })
+    stat(pid).map(|stat| RecordedProcess { pid, start_time: stat.start_time })
 }
 
 /// Whether it is alive: same pid, same start time, and not a zombie.
 pub fn alive(process: &RecordedProcess) -> bool {
-    stat(process.pid).is_some_and(|(state, start_time)| {
-        start_time == process.start_time && !matches!(state, 'Z' | 'X')
+    stat(process.pid).is_some_and(|stat| {
+        stat.start_time == process.start_time && !matches!(stat.state, 'Z' | 'X')
     })
 }
 
@@ -107,11 +127,8 @@ pub async fn end(process: &RecordedProcess, grace: Duration) -> io::Result<bool>
 /// Running processes whose command line or environment satisfies `wanted` (both as in /proc,
 /// NUL-separated), except this one.
 pub fn find(wanted: impl Fn(&[&OsStr], &[u8]) -> bool) -> Vec<RecordedProcess> {
-    let Ok(entries) = std::fs::read_dir("/proc") else { return Vec::new() };
     let own = i32::try_from(std::process::id()).unwrap_or(0);
-    entries
-        .flatten()
-        .filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok())
+    list_pids()
         .filter(|pid| *pid != own)
         .filter_map(|pid| {
             let process = record(pid)?;

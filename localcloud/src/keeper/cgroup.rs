@@ -15,6 +15,10 @@ const BASE: &str = "/sys/fs/cgroup";
 /// small JVMs count against the group.
 const MEMORY_FACTOR: u64 = 2;
 const MAX_PROCESSES: u64 = 8192;
+/// A region competes for the host's CPUs like this many processes. With the default weight all
+/// instances together get as much as one compiler, and lose quorums. With much more, a busy region
+/// starves its host.
+const REGION_CPU_WEIGHT: u64 = 4;
 
 /// The folders of one instance's group, one for each hierarchy; empty if it has no group.
 #[derive(Debug, Clone)]
@@ -96,6 +100,9 @@ impl Cgroup {
                     set(&at.join("cgroup.subtree_control"), "+cpu +memory +pids");
                 }
             }
+            if let Some(region) = folder.parent() {
+                set_region_weight(region);
+            }
             for (file, limit) in limits.iter().filter(|(file, _)| folder.join(file).exists()) {
                 set(&folder.join(file), &limit.to_string());
             }
@@ -145,6 +152,16 @@ impl Cgroup {
     pub fn remove(&self) {
         for folder in &self.folders {
             remove_tree(folder);
+        }
+    }
+}
+
+fn set_region_weight(group: &Path) {
+    // These are the files of cgroup v1 and v2, with their defaults.
+    for (name, default) in [("cpu.shares", 1024), ("cpu.weight", 100)] {
+        let file = group.join(name);
+        if file.exists() {
+            set(&file, &(default * REGION_CPU_WEIGHT).to_string());
         }
     }
 }

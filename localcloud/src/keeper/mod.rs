@@ -17,6 +17,7 @@ pub mod launcher;
 pub mod machines;
 mod mode;
 pub mod processes;
+mod subreaper;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

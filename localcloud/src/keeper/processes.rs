@@ -8,6 +8,9 @@
 //! outer:  writes init.json (host pid, start time) durably; sends "go"; ends
 //! PID 1:  mounts /proc; starts the boot program; reaps orphans
 //! ```
+//!
+//! Where the host forbids namespaces, as in a container, "PID 1" is an ordinary process, and a
+//! [`subreaper`] kills the instance's other processes after it.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -20,15 +23,16 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
-use nix::sys::wait::{WaitStatus, waitpid};
-use nix::unistd::{ForkResult, Pid, fork, getegid, geteuid, pipe, setsid};
+use nix::sys::signal::{SigSet, Signal};
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+use nix::unistd::{ForkResult, Pid, fork, getegid, geteuid, getpid, getppid, pipe, setsid};
 use serde::{Deserialize, Serialize};
 
 use super::cgroup::Cgroup;
 use super::config::Config;
 use super::disk::Disk;
 use super::launcher::Listed;
-use super::{imds, mode::Mode};
+use super::{imds, mode::Mode, subreaper};
 use crate::process;
 
 /// Timeout for creating the namespaces and the record.
@@ -46,6 +50,19 @@ struct InitSpec {
     environment: BTreeMap<String, String>,
     /// Files to which the pid is written to join the instance's control group.
     cgroup_procs_paths: Vec<PathBuf>,
+    /// The answer of [`has_namespaces`].
+    has_namespaces: bool,
+}
+
+/// Whether this user can create a PID namespace with its own `/proc`. Another process tries it,
+/// because hosts refuse different steps, and those before cannot be undone.
+pub fn has_namespaces() -> bool {
+    let mut probe = std::process::Command::new("unshare");
+    if !geteuid().is_root() {
+        probe.arg("--map-current-user");
+    }
+    probe.args(["--pid", "--fork", "--mount-proc", "true"]).stderr(Stdio::null());
+    probe.status().is_ok_and(|status| status.success())
 }
 
 /// The instances of one region, as processes.
@@ -77,6 +94,7 @@ impl Mode for Processes<'_> {
             boot,
             environment: environment.map(|(name, value)| (name.to_owned(), value)).into(),
             cgroup_procs_paths: Cgroup::create(&self.config.name, instance).cgroup_procs_paths(),
+            has_namespaces: has_namespaces(),
         };
         crate::write_json(&disk.folder.join("birth.json"), &spec)?;
         let console = crate::open_log(&disk.console())?;
@@ -94,13 +112,19 @@ impl Mode for Processes<'_> {
     }
 
     async fn terminate(&self, disk: &Disk, instance: &Listed) -> anyhow::Result<()> {
-        if let Some(init) = disk.init()? {
-            // PID 1 ends only after every process of its namespace.
-            process::kill(&init).await?;
-        }
+        kill_instance(disk).await?;
         Cgroup::of(&self.config.name, &instance.id).remove();
         Ok(())
     }
+}
+
+/// Kills an instance, and waits until none of its processes is left. Returns whether it ran.
+pub async fn kill_instance(disk: &Disk) -> anyhow::Result<bool> {
+    let Some(init) = disk.init()? else { return Ok(false) };
+    // PID 1 of a namespace ends after all its other processes. A subreaper ends after PID 1.
+    let was_running = process::kill(&init).await?;
+    subreaper::wait_for_exit(disk).await?;
+    Ok(was_running)
 }
 
 /// The program `instance-init FOLDER`: returns the exit code of the outer process; PID 1 never
@@ -115,7 +139,12 @@ pub fn spawn_init(folder: &Path) -> anyhow::Result<i32> {
     // A new session: no terminal, and no signals from the instance manager's process group.
     setsid().context("starting a session")?;
     enter_cgroup(&spec.cgroup_procs_paths)?;
-    enter_namespaces()?;
+    if spec.has_namespaces {
+        enter_namespaces()?;
+    }
+
+    let disk = Disk { folder: folder.to_path_buf() };
+    let _inherited_lock = subreaper::lock(&disk)?;
     let (wait, go) = pipe().context("making a pipe")?;
     // SAFETY: the process has one thread, so the child may continue like an ordinary program.
     match unsafe { fork() }.context("starting PID 1")? {
@@ -125,7 +154,7 @@ pub fn spawn_init(folder: &Path) -> anyhow::Result<i32> {
         }
         ForkResult::Parent { child } => {
             drop(wait);
-            release(&Disk { folder: folder.to_path_buf() }, child, go)
+            release(&disk, child, go)
         }
     }
 }
@@ -146,7 +175,7 @@ fn enter_namespaces() -> anyhow::Result<()> {
             .context("making namespaces");
     }
     let all = CloneFlags::CLONE_NEWUSER | CloneFlags::CLONE_NEWPID | CloneFlags::CLONE_NEWNS;
-    unshare(all).context("making namespaces without root (are user namespaces allowed?)")?;
+    unshare(all).context("making namespaces without root")?;
     write(Path::new("/proc/self/setgroups"), "deny".to_owned())?;
     write(Path::new("/proc/self/uid_map"), format!("{user} {user} 1"))?;
     write(Path::new("/proc/self/gid_map"), format!("{group} {group} 1"))
@@ -169,22 +198,47 @@ fn be_init(spec: &InitSpec, wait: OwnedFd) -> ! {
     if !matches!(std::fs::File::from(wait).read(&mut go), Ok(1)) {
         std::process::exit(0);
     }
-    if let Err(error) = prepare_mounts() {
-        println!("instance: /proc could not be mounted: {error}");
-        std::process::exit(1);
-    }
     let _ = nix::sys::prctl::set_name(c"init");
+
+    if let Err(error) = run_instance(spec) {
+        println!("instance: {error:#}");
+    }
+    std::process::exit(1)
+}
+
+/// Starts the boot program, and reaps orphans as long as the instance lives.
+fn run_instance(spec: &InitSpec) -> anyhow::Result<()> {
+    let init = getpid();
+    if spec.has_namespaces {
+        prepare_mounts().context("mounting /proc")?;
+    } else {
+        subreaper::start().context("starting the subreaper")?;
+    }
+    let boot = start_boot_program(spec);
+
+    // The signal is blocked only now, so that the boot program does not inherit the mask.
+    let wake_up = SigSet::from(Signal::SIGCHLD);
+    wake_up.thread_block()?;
+    while spec.has_namespaces || getppid() == init {
+        reap(boot);
+        wake_up.wait()?;
+    }
+
+    subreaper::kill_descendants();
+    Ok(())
+}
+
+fn start_boot_program(spec: &InitSpec) -> Option<Pid> {
     println!("instance: starting {}", spec.boot.display());
     let mut command = std::process::Command::new(&spec.boot);
     command.env_clear().envs(&spec.environment).stdin(Stdio::null()).process_group(0);
-    let boot = match command.spawn() {
-        Ok(child) => i32::try_from(child.id()).ok(),
+    match command.spawn() {
+        Ok(child) => i32::try_from(child.id()).ok().map(Pid::from_raw),
         Err(error) => {
             println!("instance: boot program could not be started: {error}");
             None
         }
-    };
-    reap(boot)
+    }
 }
 
 /// Makes mounts private to this namespace, and mounts a /proc that shows only its processes.
@@ -195,19 +249,16 @@ fn prepare_mounts() -> nix::Result<()> {
     mount(Some("proc"), "/proc", Some("proc"), flags, none)
 }
 
-/// Reaps orphans as long as the instance lives.
-fn reap(boot: Option<i32>) -> ! {
+/// Reaps the children that have ended.
+fn reap(boot: Option<Pid>) {
     loop {
-        match waitpid(None, None) {
-            Ok(status) if boot.is_some() && status.pid().map(Pid::as_raw) == boot => match status {
-                WaitStatus::Exited(_, code) => {
-                    println!("instance: boot program ended with code {code}")
-                }
-                other => println!("instance: boot program ended: {other:?}"),
-            },
-            Ok(_) | Err(nix::Error::EINTR) => {}
-            // No child is left: wait for SIGKILL.
-            Err(_) => nix::unistd::pause(),
+        match waitpid(None, Some(WaitPidFlag::WNOHANG)) {
+            Ok(WaitStatus::StillAlive) | Err(_) => return,
+            Ok(status) if status.pid() != boot => {}
+            Ok(WaitStatus::Exited(_, code)) => {
+                println!("instance: boot program ended with code {code}")
+            }
+            Ok(other) => println!("instance: boot program ended: {other:?}"),
         }
     }
 }

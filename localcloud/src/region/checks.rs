@@ -14,7 +14,7 @@ use vp_config::user_data::SpecFile;
 use super::roles;
 use super::spec::check_type;
 use super::{RegionError, UpOptions};
-use crate::keeper::imds;
+use crate::keeper::{imds, processes};
 
 const FIRST_NETWORK: u8 = 20;
 const LAST_NETWORK: u8 = 254;
@@ -92,21 +92,23 @@ pub(super) fn machine(options: &UpOptions) -> Result<(), RegionError> {
     if missing.is_empty() { Ok(()) } else { Err(RegionError::Unready(missing)) }
 }
 
+/// Whether this process may boot machines. Root in an unprivileged container may not.
+pub(super) fn has_privileges() -> bool {
+    nix::unistd::geteuid().is_root() && processes::has_namespaces()
+}
+
 /// Additional requirements if instances are machines.
 fn missing_for_machines(image: &Path) -> Vec<String> {
     let mut missing = Vec::new();
-    if !nix::unistd::geteuid().is_root() {
+    if !has_privileges() {
         missing.push(
-            "only root can boot machines: run as root, or with --instances processes".to_owned(),
+            "only root outside a container can boot machines: use --instances processes".to_owned(),
         );
     }
     missing.extend(missing_tool("systemd-nspawn", "systemd-container", "make image"));
     missing.extend(missing_tool("ip", "iproute2", "make image"));
     if !image.join("sbin/init").exists() {
-        missing.push(format!(
-            "the image is not in {}: run make image, which needs micromamba",
-            image.display()
-        ));
+        missing.push(format!("the image is not in {}: run make image", image.display()));
     }
     missing
 }

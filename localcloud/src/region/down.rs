@@ -12,7 +12,7 @@ use super::record::MARK;
 use super::services::{CONTROL_API, KEEPER, LAMBDA, LOAD_BALANCER, RESOLVER, S3};
 use super::{DownOptions, Progress, Record, RecordedProcess, RegionError, Report, lock};
 use crate::keeper::disk::Disk;
-use crate::keeper::{cgroup, config::Config, devices};
+use crate::keeper::{cgroup, config::Config, devices, processes};
 use crate::lambda::process::RUNTIME_API;
 use crate::process;
 
@@ -60,8 +60,8 @@ pub async fn down(
 
     let mut step = Step::begin(progress, "keeper");
     let mut changed = end(state, record.as_ref(), KEEPER).await.context(doing)?;
-    // Also ends instances that are being started. No others start without the instance manager.
-    for starting in ["instance-init", "machine-init"].map(|name| orphans(state, name)).concat() {
+    // Also ends machines that are being started. No others start without the instance manager.
+    for starting in orphans(state, "machine-init") {
         changed |= process::kill(&starting).await.context(doing)?;
     }
     step.done(progress, changed);
@@ -69,13 +69,16 @@ pub async fn down(
     step = Step::begin(progress, "instances");
     changed = false;
     for disk in Disk::all(state) {
-        if let Ok(Some(init)) = disk.init() {
-            changed |= process::kill(&init).await.context(doing)?;
+        // This stops an instance that is being started. A full disk must not prevent the removal.
+        let _ = disk.mark_never_boot();
+        if disk.init().is_ok() {
+            changed |= processes::kill_instance(&disk).await.context(doing)?;
         }
     }
     // systemd-nspawn ends after its machine. The control groups cannot be removed before.
-    for nspawn in orphans(state, NSPAWN) {
-        changed |= process::kill(&nspawn).await.context(doing)?;
+    // An init is left only if its record is damaged.
+    for left in [NSPAWN, "instance-init"].map(|name| orphans(state, name)).concat() {
+        changed |= process::kill(&left).await.context(doing)?;
     }
     devices::release_all(state).await?;
     step.done(progress, changed);

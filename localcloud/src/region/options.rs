@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::Record;
+use super::checks::has_privileges;
 
 /// Options of `up`. [`UpOptions::new`] gives the default region.
 #[derive(Debug, Clone)]
@@ -89,7 +90,7 @@ impl UpOptions {
     /// if possible.
     pub fn set_instances(&mut self, machines: Option<bool>) {
         let image = self.components.parent().unwrap_or(&self.components).join("image");
-        let possible = || nix::unistd::geteuid().is_root() && image.join("sbin/init").exists();
+        let possible = || has_privileges() && image.join("sbin/init").exists();
         let recorded = || Record::load(&self.state).ok().map(|record| record.machines);
         if machines.or_else(recorded).unwrap_or_else(possible) {
             self.machines = Some(image);

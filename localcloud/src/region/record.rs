@@ -36,7 +36,7 @@ pub struct Record {
     /// E.g. `us-east-1`.
     pub aws_region: String,
     pub lease_ms: u64,
-    /// Control API (CloudFormation, EC2, Auto Scaling, SQS, SSM, STS).
+    /// Control API (CloudFormation, EC2, Auto Scaling, SQS, Secrets Manager, STS).
     pub endpoint_url: String,
     /// S3.
     pub s3_endpoint_url: String,

@@ -8,7 +8,7 @@ use vp_config::role::{self, Role};
 /// Begin of a path in the components' folder, in the files of a role.
 const COMPONENTS: &str = "{{ components }}/";
 
-/// The only component that may be missing, because it needs micromamba.
+/// The only component that may be missing, because it comes from conda-forge.
 pub(super) const MEDIAMTX: &str = "mediamtx/bin/mediamtx";
 
 /// Needs of all roles of a catalogue.

@@ -9,6 +9,10 @@ use std::{
 };
 
 use vp_localcloud::{
+    keeper::{
+        disk::Disk,
+        processes::{has_namespaces, kill_instance},
+    },
     process,
     region::{InstanceStatus, RecordedProcess, Region},
 };
@@ -48,7 +52,7 @@ async fn an_instance_boots_once_in_its_zone_with_the_agreed_environment() {
         let endpoint = format!("AWS_EC2_METADATA_SERVICE_ENDPOINT=http://{}:1338\n", one.address);
         assert!(environment.contains(&endpoint), "{environment}");
         let pid: u32 = read("boot-pid").trim().parse().unwrap();
-        assert!(pid < 100, "pid {pid} is not in a PID namespace of its own");
+        assert!(pid < 100 || !has_namespaces(), "pid {pid} is not in a PID namespace of its own");
     }
 }
 
@@ -61,7 +65,9 @@ async fn an_instance_whose_pid_1_is_killed_has_no_process_left_and_ec2_shows_it_
     let processes = sleepers(&root);
     let init = process::record(one.pid.unwrap()).unwrap();
     assert!(process::kill(&init).await.unwrap());
-    assert!(all_ended(&processes));
+    // A subreaper needs a moment, but the kernel ends PID 1 of a namespace last.
+    assert!(all_ended(&processes) || !has_namespaces());
+    until("no process is left", async || all_ended(&processes).then_some(())).await;
     let log = fixture.state().join("logs/keeper.log");
     until("the keeper has noticed it", async || {
         fs::read_to_string(&log).unwrap().contains("ended by itself").then_some(())
@@ -147,7 +153,17 @@ async fn a_volume_of_a_terminated_instance_is_attached_to_another_with_its_data(
 
 #[tokio::test]
 #[ignore = "needs a region: run make test"]
-async fn a_user_without_root_gets_isolated_instances_too() {
+async fn with_namespaces_a_user_without_root_gets_isolated_instances_too() {
+    boot_and_kill(true).await;
+}
+
+#[tokio::test]
+#[ignore = "needs a region: run make test"]
+async fn without_namespaces_a_killed_instance_leaves_no_process_not_even_in_another_session() {
+    boot_and_kill(false).await;
+}
+
+async fn boot_and_kill(has_namespaces: bool) {
     let folder = tempfile::tempdir().unwrap();
     let [disk, program, boot] =
         ["disk", "vp-localcloud", "boot"].map(|name| folder.path().join(name));
@@ -156,26 +172,29 @@ async fn a_user_without_root_gets_isolated_instances_too() {
     fs::copy(env!("CARGO_BIN_EXE_vp-localcloud"), &program).unwrap();
     fs::write(&boot, BOOT).unwrap();
     let environment = serde_json::json!({"PATH": "/usr/bin:/bin", "VP_INSTANCE_ROOT": root});
-    let birth =
-        serde_json::json!({"boot": boot, "environment": environment, "cgroup_procs_paths": []});
+    let birth = serde_json::json!({
+        "boot": boot,
+        "environment": environment,
+        "cgroup_procs_paths": [],
+        "has_namespaces": has_namespaces,
+    });
     fs::write(disk.join("birth.json"), birth.to_string()).unwrap();
     for path in [folder.path(), &disk, &root, &program, &boot] {
         fs::set_permissions(path, PermissionsExt::from_mode(0o777)).unwrap();
     }
     let mut command = Command::new(&program);
     command.arg("instance-init").arg(&disk).current_dir(&disk);
-    if nix::unistd::geteuid().is_root() {
+    // Root in a container may not read the environment of another user's processes.
+    if has_namespaces && nix::unistd::geteuid().is_root() {
         command.uid(65534).gid(65534);
     }
     // A process that another test forks may still have the copied program open for writing.
     let status = until("the program can be executed", async || command.status().ok()).await;
     assert!(status.success());
-    let init: RecordedProcess =
-        serde_json::from_slice(&fs::read(disk.join("init.json")).unwrap()).unwrap();
     let processes =
         until("booted", async || Some(sleepers(&root)).filter(|found| found.len() == 3)).await;
     let again = command.status().unwrap().code();
-    assert!(process::kill(&init).await.unwrap());
+    assert!(kill_instance(&Disk { folder: disk }).await.unwrap());
     assert!(all_ended(&processes));
     assert_eq!(again, Some(3), "booted a second time");
     assert_eq!(fs::read_to_string(root.join("boots")).unwrap(), "booted\n");
