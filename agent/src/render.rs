@@ -131,7 +131,7 @@ impl Renderer {
         // A JVM ignores TMPDIR. The second flag stops it from writing data for `jps` to /tmp, which
         // it would leave there when it is killed. Quotes: a path can contain blanks.
         let mut java_flags = format!(
-            "\"-Djava.io.tmpdir={}\" -XX:+PerfDisableSharedMem \
+            "\"-Djava.io.tmpdir={}\" -XX:-UsePerfData \
              -Dsun.net.inetaddr.ttl=1 -Dsun.net.inetaddr.negative.ttl=0",
             context.temp_dir.display(),
         );

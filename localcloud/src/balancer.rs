@@ -31,7 +31,7 @@ use tokio::task::JoinSet;
 use crate::deployed::{self, Deployed, Targets};
 use crate::keeper::launcher::Launcher;
 
-const CHECK: Duration = Duration::from_millis(500);
+const CHECK: Duration = Duration::from_secs(1);
 const CONNECT: Duration = Duration::from_secs(1);
 /// How long a request is retried while no node accepts it.
 const RETRY: Duration = Duration::from_secs(4);

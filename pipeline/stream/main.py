@@ -31,6 +31,7 @@ QUERY_RESTARTS = 5
 QUERY_WINDOW_S = 300.0
 # No event announces a new worker. Passes in between do not ask the JVM, so they are cheap.
 REFRESH_EVERY_S = 0.25
+IDLE_REFRESH_EVERY_S = 1.0
 
 stopping = threading.Event()
 
@@ -90,13 +91,14 @@ def main() -> int:
         pool.submit(run_intake, spark, given, folder, processor),
         pool.submit(cluster.check_registration, given.master_uis, app),
     ]
-    refresh_at = -math.inf
+    refreshed_at = -math.inf
+    interval_s = REFRESH_EVERY_S
     while not stopping.is_set():
         processor.wake.clear()
         now = time.monotonic()
-        is_refresh = now >= refresh_at
+        is_refresh = now >= refreshed_at + interval_s
         if is_refresh:
-            refresh_at = now + REFRESH_EVERY_S
+            refreshed_at = now
             executors.refresh()
         try:
             processor.step(now)
@@ -112,7 +114,8 @@ def main() -> int:
                 return 1
             facts = (processor.describe_alarm(), processor.estimate_demand(now), executors.busy)
             progress.write(given.run_dir, given.generation, len(processor.jobs), *facts)
-        processor.wake.wait(refresh_at - time.monotonic())
+        interval_s = REFRESH_EVERY_S if processor.markers else IDLE_REFRESH_EVERY_S
+        processor.wake.wait(refreshed_at + interval_s - time.monotonic())
     log("stopping")
     return 0
 

@@ -26,6 +26,8 @@ command:
   - "{{ config_dir }}/server.properties"
 # On TERM the broker first hands over the leadership of its partitions.
 stop: {signal: TERM, timeout_ms: 20000}
+# A broker that gets no CPU time for 6 s loses its session in ZooKeeper.
+nice: 0
 start_timeout_ms: 90000
 probe:
   every_ms: 2000
@@ -43,4 +45,4 @@ liveness:
   deadline_ms: 30000
   # The agent closes its side of the connection, and a network thread of the broker must close the
   # other. This works in a ZooKeeper outage, when all threads that handle requests may wait.
-  probe: {every_ms: 2000, timeout_ms: 10000, tcp: {port: 9092, hang_up: true, expect: "^$"}}
+  probe: {every_ms: 5000, timeout_ms: 10000, tcp: {port: 9092, hang_up: true, expect: "^$"}}

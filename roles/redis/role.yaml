@@ -27,7 +27,7 @@ liveness:
   startup_deadline_ms: 60000
   deadline_ms: 30000
   probe:
-    every_ms: 2000
+    every_ms: 5000
     timeout_ms: 10000
     # The refusal shows that Redis responds.
     tcp: {port: 6379, send: "PING\r\n", expect: "NOAUTH"}

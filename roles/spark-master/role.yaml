@@ -67,6 +67,6 @@ liveness:
   deadline_ms: 30000
   # A static file. Unlike /json/, it does not wait for the thread that calls ZooKeeper.
   probe:
-    every_ms: 2000
+    every_ms: 5000
     timeout_ms: 10000
     http: {port: 8080, path: /static/package.json, expect: spark-ui}

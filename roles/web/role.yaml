@@ -27,7 +27,7 @@ liveness:
   startup_deadline_ms: 120000
   deadline_ms: 30000
   # Does not depend on S3.
-  probe: {every_ms: 2000, timeout_ms: 10000, http: {port: 8088, path: /healthz, expect: "^ok"}}
+  probe: {every_ms: 5000, timeout_ms: 10000, http: {port: 8088, path: /healthz, expect: "^ok"}}
 # On TERM it reports that it is not ready, and answers requests for 2 s more.
 stop: {signal: TERM, timeout_ms: 5000}
 start_timeout_ms: 60000

@@ -19,6 +19,8 @@ files:
   start.sh: start.sh.j2
 command: ["/bin/sh", "{{ config_dir }}/start.sh"]
 stop: {signal: TERM, timeout_ms: 5000}
+# A server that gets no CPU time for 4 s leaves the quorum, so it must not yield to other work.
+nice: 0
 start_timeout_ms: 60000
 probe:
   every_ms: 1000
@@ -30,4 +32,4 @@ liveness:
   startup_deadline_ms: 600000
   deadline_ms: 30000
   # A server answers `ruok` also without a quorum, so a lost quorum does not restart it.
-  probe: {every_ms: 2000, timeout_ms: 10000, tcp: {port: 2181, send: "ruok", expect: "imok"}}
+  probe: {every_ms: 5000, timeout_ms: 10000, tcp: {port: 2181, send: "ruok", expect: "imok"}}

@@ -3,11 +3,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
+use futures::FutureExt;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::json;
+use tokio::task::unconstrained;
 use vp_cluster::{ObservedKafka, ObservedPartition, ensembles::kafka::Reassignment};
-use zookeeper_client::{Acls, Client, CreateMode, CreateOptions, Error};
+use zookeeper_client::{
+    Acls, AddWatchMode, Client, CreateMode, CreateOptions, Error, PersistentWatcher,
+};
 
 /// A reassignment in progress: Kafka's controller deletes it when it is done.
 const REASSIGNMENT: &str = "/admin/reassign_partitions";
@@ -64,13 +68,44 @@ impl Config {
     }
 }
 
+#[derive(Clone)]
 pub struct Records {
     pub seen: ObservedKafka,
     /// Topics that are still throttled by an earlier reassignment.
     pub throttled_topics: Vec<String>,
 }
 
-pub async fn read_all(client: &Client) -> anyhow::Result<Records> {
+/// Keeps the records until ZooKeeper reports a change, because reading them takes a request for
+/// each partition.
+#[derive(Default)]
+pub struct Cache {
+    watcher: Option<PersistentWatcher>,
+    records: Option<Records>,
+}
+
+impl Cache {
+    /// The records are at least as new as the client's last answer, because ZooKeeper sends a
+    /// change's event before any later answer. After an error, use a new client and a new cache.
+    pub async fn read(&mut self, client: &Client) -> anyhow::Result<Records> {
+        let watcher = match &mut self.watcher {
+            Some(watcher) => watcher,
+            none => none.insert(client.watch("/", AddWatchMode::PersistentRecursive).await?),
+        };
+
+        // A reconnect may lose events (ZOOKEEPER-4698), but it is an event itself.
+        while let Some(event) = unconstrained(watcher.changed()).now_or_never() {
+            ensure!(!event.session_state.is_terminated(), "the session has ended");
+            self.records = None;
+        }
+
+        match &mut self.records {
+            Some(records) => Ok(records.clone()),
+            none => Ok(none.insert(read_all(client).await?).clone()),
+        }
+    }
+}
+
+async fn read_all(client: &Client) -> anyhow::Result<Records> {
     let mut kafka = ObservedKafka {
         reassigning: client.check_stat(REASSIGNMENT).await?.is_some(),
         ..ObservedKafka::default()

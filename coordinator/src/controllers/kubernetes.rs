@@ -34,6 +34,8 @@ use super::{evictions, workloads};
 use crate::{leader::Leader, trust::Trust};
 
 const INTERVAL: Duration = Duration::from_secs(1);
+/// While all nodes and pods are ready and the state is unchanged, they are listed only this often.
+const SETTLED_INTERVAL_MS: u64 = 4000;
 const TIMEOUT: Duration = Duration::from_secs(3);
 const MANAGER: &str = "vp";
 
@@ -48,6 +50,8 @@ struct Connection {
     server: String,
     /// The addresses that the service `kubernetes` has.
     published: Vec<String>,
+    /// The state's revision when nodes and pods were listed last.
+    listed_revision: Option<u64>,
 }
 
 impl KubernetesController {
@@ -108,7 +112,23 @@ impl KubernetesController {
             client: client(serde_json::from_value(settings)?).await?,
             server: server.to_owned(),
             published: Vec::new(),
+            listed_revision: None,
         })
+    }
+
+    /// Whether all nodes are ready, and a recent list has shown that all pods are.
+    fn is_settled(&self) -> bool {
+        let state = self.leader.state();
+        let now_ms = self.leader.sessions.now_ms();
+        let observed = &self.leader.external.lock().observed;
+
+        let is_recent =
+            observed.workloads_read_ms.is_some_and(|at_ms| now_ms < at_ms + SETTLED_INTERVAL_MS);
+        let are_nodes_ready = state.nodes.values().all(|node| node.lifecycle == Lifecycle::Ready);
+        let are_pods_ready = observed.workloads.values().all(|workload| {
+            workload.pods.len() == workload.wanted && workload.pods.iter().all(|pod| pod.ready)
+        });
+        is_recent && are_nodes_ready && are_pods_ready && !observed.workloads.is_empty()
     }
 
     async fn reconcile(
@@ -122,6 +142,13 @@ impl KubernetesController {
             info!(?healthy, "addresses of API servers written to Kubernetes");
             connection.published = healthy;
         }
+
+        let revision = Some(self.leader.state().revision);
+        if connection.listed_revision == revision && self.is_settled() {
+            return Ok(());
+        }
+        connection.listed_revision = revision;
+
         let nodes = Api::<Node>::all(connection.client.clone());
         let listed = nodes.list(&ListParams::default()).await?.items;
         let names: Vec<String> = listed.iter().map(ResourceExt::name_any).collect();

@@ -66,7 +66,11 @@ impl StatusRecord {
     }
 
     async fn write(&self, status: &Value) -> Result<(), String> {
+        let state = self.leader.state();
+        let first = state.events.len().saturating_sub(EVENTS);
+
         let mut record = status.clone();
+        record["events"] = state.events.range(first..).map(|event| json!(**event)).collect();
         record["written_unix_ms"] = (self.leader.unix_ms)().into();
         let body = record.to_string().into();
         let put =
@@ -126,7 +130,6 @@ impl StatusRecord {
         });
         let driver = health::service(&state, &obs, &DRIVER.into());
         let jobs_blocked = driver.is_none_or(|driver| driver.healthy == 0).then_some(NO_DRIVER);
-        let first = state.events.len().saturating_sub(EVENTS);
         json!({
             "health": health.name(),
             "reasons": reasons,
@@ -137,7 +140,8 @@ impl StatusRecord {
             "groups": groups.collect::<BTreeMap<_, _>>(),
             "nodes": nodes.collect::<Vec<_>>(),
             "kubernetes_parts": vp_config::kubernetes::PARTS,
-            "events": state.events.range(first..).map(|event| json!(**event)).collect::<Vec<_>>(),
+            // `write` adds the older events, which are too many to compare every second.
+            "events": [state.events.back().map(|event| json!(**event))],
         })
     }
 }

@@ -60,6 +60,7 @@ impl ZooKeeperController {
     /// Runs for ever; does nothing unless this coordinator leads and an ensemble exists.
     pub async fn run(self) {
         let mut connected: Option<(String, Client)> = None;
+        let mut cache = kafka_records::Cache::default();
         loop {
             tokio::time::sleep(INTERVAL).await;
             let state = self.leader.state();
@@ -72,6 +73,7 @@ impl ZooKeeperController {
                 continue;
             }
             if connected.as_ref().is_none_or(|(to, _)| *to != addresses) {
+                cache = kafka_records::Cache::default();
                 connected =
                     self.connect(&addresses).await.map(|client| (addresses.clone(), client));
             }
@@ -79,7 +81,7 @@ impl ZooKeeperController {
                 self.clear_observations();
                 continue;
             };
-            let failure = match timeout(TIMEOUT, self.reconcile(client, &role)).await {
+            let failure = match timeout(TIMEOUT, self.reconcile(client, &mut cache, &role)).await {
                 Ok(Ok(())) => continue,
                 Ok(Err(error)) => error.to_string(),
                 Err(_) => "no answer".to_owned(),
@@ -105,13 +107,18 @@ impl ZooKeeperController {
         timeout(TIMEOUT, connector.connect(addresses)).await.ok()?.ok()
     }
 
-    async fn reconcile(&self, client: &Client, role: &RoleName) -> anyhow::Result<()> {
+    async fn reconcile(
+        &self,
+        client: &Client,
+        cache: &mut kafka_records::Cache,
+        role: &RoleName,
+    ) -> anyhow::Result<()> {
         let (data, _) = client.get_config().await?;
         let mut ensemble = parse_config(&String::from_utf8_lossy(&data));
         if let Some(seen) = &mut ensemble {
             seen.active_version = self.written_under(client, seen.version).await?;
         }
-        let kafka = kafka_records::read_all(client).await?;
+        let kafka = cache.read(client).await?;
         let (throttled, reassigning) = (kafka.throttled_topics, kafka.seen.reassigning);
         let changed = {
             let seen = &mut self.leader.external.lock().observed;

@@ -41,7 +41,7 @@ pub struct ClusterReport {
 /// Subject of the alarm that EC2 does not answer.
 pub const EC2: &str = "EC2";
 
-/// How long a report of the pods counts. The leader asks for one every second.
+/// How long a report of the pods counts. The leader asks for one every 1 to 5 seconds.
 const PODS_KNOWN_MS: u64 = 10_000;
 
 impl ClusterReport {

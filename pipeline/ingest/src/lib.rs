@@ -10,5 +10,6 @@
 
 pub mod intake;
 pub mod produce;
+mod producer;
 pub mod register;
 pub mod settings;

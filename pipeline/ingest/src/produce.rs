@@ -18,13 +18,14 @@ use rdkafka::{
     client::DefaultClientContext,
     error::RDKafkaErrorCode,
     message::{Header, OwnedHeaders},
-    producer::{FutureProducer, FutureRecord},
 };
 use serde::Deserialize;
 use tokio::sync::Mutex;
 use vp_cloud::s3::ObjectStore;
 use vp_convert::{Converter, Failure};
 use vp_jobs::{JobId, Plan};
+
+use crate::producer::Producer;
 
 pub const TOPIC: &str = "video-segments";
 const PARTITIONS: i32 = 6;
@@ -39,7 +40,7 @@ struct Brokers {
 }
 
 /// The brokers' addresses and their producer.
-type Connection = (Vec<String>, FutureProducer);
+type Connection = (Vec<String>, Producer);
 
 /// All jobs share one producer until it fails or the brokers move, because an
 /// idempotent producer needs up to two seconds before its first record.
@@ -58,7 +59,7 @@ impl Kafka {
         Self { store, cluster_bucket, replication, connection: Arc::default() }
     }
 
-    async fn producer(&self) -> anyhow::Result<FutureProducer> {
+    async fn producer(&self) -> anyhow::Result<Producer> {
         let key = vp_config::keys::BROKERS;
         let (bytes, _) = self.store.get(&self.cluster_bucket, key).await?;
         let Brokers { brokers } = serde_json::from_slice(&bytes).context(key)?;
@@ -68,7 +69,7 @@ impl Kafka {
         }
         let config = config(&brokers);
         ensure_topic(&config, self.replication).await?;
-        let producer: FutureProducer = config.create()?;
+        let producer = Producer::new(&config)?;
         *kept = Some((brokers, producer.clone()));
         Ok(producer)
     }
@@ -152,7 +153,7 @@ impl Kafka {
 
 /// `range`: the bytes of the upload that the block stands for.
 async fn send_record(
-    producer: &FutureProducer,
+    producer: &Producer,
     job: &JobId,
     block: u64,
     range: Range<u64>,
@@ -163,9 +164,7 @@ async fn send_record(
         headers.insert(Header { key, value: Some(&number.to_string()) })
     });
     // With one key, the blocks arrive in about the order in which the tasks need them.
-    let record = FutureRecord::to(TOPIC).key(job.as_str()).payload(value).headers(headers);
-    producer.send(record, ACK_WITHIN).await.map_err(|(error, _)| error)?;
-    Ok(())
+    producer.send(TOPIC, job.as_str(), headers, value).await
 }
 
 fn config(brokers: &[String]) -> ClientConfig {

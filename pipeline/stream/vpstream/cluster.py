@@ -142,7 +142,8 @@ def start_session(settings: Settings) -> SparkSession:
         "spark.sql.shuffle.partitions": "2",
         "spark.sql.adaptive.enabled": "false",
         "spark.sql.streaming.minBatchesToRetain": "20",
-        "spark.sql.streaming.pollingDelay": "200ms",
+        # Each poll of an idle query asks every broker, and costs about 10 ms of CPU time in all.
+        "spark.sql.streaming.pollingDelay": "500ms",
         # Hadoop buffers each checkpoint here. It ignores TMPDIR and java.io.tmpdir.
         "spark.hadoop.hadoop.tmp.dir": "${java.io.tmpdir}/hadoop",
         # The default is derived from the folder above, and fails if the path has a space.
