@@ -13,13 +13,11 @@ FROM --platform=$PLATFORM rust:1.95.0-slim-bookworm AS build
 COPY --from=go /usr/local/go /usr/local/go
 COPY --from=micromamba /bin/micromamba /usr/local/bin/
 ENV PATH=$PATH:/usr/local/go/bin
-# Java's package needs the folder of its manual pages.
-RUN mkdir -p /usr/share/man/man1 && apt-get update -qq && \
-    DEBIAN_FRONTEND=noninteractive apt-get install -qq --no-install-recommends \
-    default-jdk-headless make python3-venv rsync >/dev/null
+RUN apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qq \
+    --no-install-recommends make rsync >/dev/null
 WORKDIR /source
-COPY ami/prerequisites ami/
-RUN ami/prerequisites release machines
+COPY ami/prerequisites ami/versions.sh ami/
+RUN ami/prerequisites region machines release
 # With these caches, the build of another version makes only what has changed. rsync gives a new
 # time to each file with another content, so this also holds for an older version.
 RUN --mount=type=bind,target=/context \

@@ -5,47 +5,71 @@ SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help demo build image programs release pins clean
+.PHONY: help demo demo-full build image crates programs release pins clean
 MAKEFLAGS += --no-print-directory
 
-export PATH := $(CURDIR)/build/tools/bin:$(CURDIR)/build/uv/bin:$(PATH)
-export PATH := $(CURDIR)/build/components/node/bin:$(PATH)
-# Without the flags Cargo uses all cores, instead of make's jobs.
+# What the set-up has installed comes before the programs of this computer.
+INSTALLED := components/node tools uv $(addprefix toolchains/,debian go micromamba rust)
+export PATH := $(shell printf '%s:' $(INSTALLED:%='$(CURDIR)/build/%/bin'))$(PATH)
+
+JOBS := $(shell ami/host jobs)
+export CARGO_BUILD_JOBS ?= $(JOBS)
+# Without make's flags, Cargo does not share make's jobs.
 CARGO := MAKEFLAGS= cargo
 CARGO_TARGET_DIR ?= target
+# With only some crates, Cargo would choose other features and compile the dependencies again.
+WORKSPACE = --workspace --locked $(FEATURES)
+RELEASE_FEATURES := --features vpctl/iam
 PROGRAMS := vpctl vp-agent vp-coordinator vp-localcloud vp-ingest vp-publish vp-convert vp-live
 
-MICROMAMBA := $(shell command -v micromamba)
-# Set if instances can be machines with Kubernetes. Otherwise they are groups of processes.
-MACHINES := $(and $(MICROMAMBA),$(filter 0,$(shell id -u)))
+# Set once ami/toolchains has reached conda-forge. So it is reliable only in a make that starts
+# after the set-up.
+CONDA := $(wildcard build/conda-forge)
 
-# $(call ensure,TARGETS,PURPOSE): checks the prerequisites, then makes the targets in parallel.
-# Roles, pods and Lambdas have other users, and must be able to read the results.
-ensure = ami/prerequisites $(2) $(if $(MACHINES),machines) && umask 022 && mkdir -p build && \
-	flock build $(MAKE) --silent --jobs=3 $(1)
+# $(call set-up,PURPOSES,STEPS): installs the packages and toolchains for these purposes, and then
+# runs further steps. Roles, pods and Lambdas have other users, and must be able to read it all.
+define set-up
+@ami/prerequisites --ask $(1)
+@umask 022; mkdir -p build; flock --close build ami/steps build/logs/set-up.log \
+	'Installing Debian packages' 'ami/prerequisites $(1)' \
+	'Installing toolchains' 'ami/toolchains $(1)' $(2)
+@[ -e build/conda-forge ] || echo "Left out, because conda-forge cannot be reached: live streams," \
+	"nextest, lychee, shellcheck and cargo-deny."
+endef
+# $(call step,TITLE,TARGETS): a step that makes targets, in parallel if the memory allows it.
+step = '$(1)' '$(MAKE) --silent --jobs=$(if $(filter 1,$(JOBS)),1,4) $(2)'
+# The downloads are in the same step as the compilers, so that no core waits for the network.
+BUILD_STEPS = $(call step,Downloading Rust crates,crates) \
+	$(call step,Building vp and its components,programs components)
+IMAGE_STEP = $(call step,Building the machine image,$(IMAGE))
 
 include ami/components.mk ami/image.mk ami/release.mk tests/tests.mk
 
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 	@echo
-	@echo "After make image: bin/vpctl dev up && bin/vpctl submit VIDEO --wait"
+	@echo "After make build: bin/vpctl dev up && bin/vpctl submit VIDEO --wait"
 
-demo: image ## start a region, convert videos, add workers and terminate an instance
-	@tests/demo/run
+demo: build ## start a region, transcode videos, add workers and terminate an instance
+	@tests/demo/run processes
 
-build: ## compile the programs into bin/, and get Kafka, Spark and the other components
-	@$(call ensure,programs $(COMPONENTS),build)
+demo-full: image ## as root: the same with machines that boot the image, systemd and Kubernetes
+	@tests/demo/run machines
 
-image: ## the same, and as root the file system that machines boot, with Kubernetes
-	@$(call ensure,programs $(COMPONENTS) $(if $(MACHINES),$(IMAGE)),build)
-	@$(if $(MACHINES),,echo "Left out: machines and Kubernetes. They need root and micromamba" \
-		"(https://mamba.readthedocs.io). All other roles run as processes.")
-	@$(if $(MICROMAMBA),,echo "Left out: live streams. They need micromamba.")
+build: ## compile the binaries into bin/, and get Kafka, Spark and the other components
+	@ami/host check
+	$(call set-up,region,$(BUILD_STEPS))
 
-# Replaces only programs that changed, by rename, because a running region uses the old files.
+image: ## as root: the same, and the file system that machines boot
+	@ami/host check machines
+	$(call set-up,region machines,$(BUILD_STEPS) $(IMAGE_STEP))
+
+crates:
+	$(CARGO) fetch --locked --target host-tuple
+
+# Replaces only binaries that changed, by rename, because a running region uses the old files.
 programs:
-	$(CARGO) build --workspace --locked
+	$(CARGO) build $(WORKSPACE) $(addprefix --bin ,$(PROGRAMS))
 	mkdir -p bin; chmod --recursive go+rX pipeline/recipes
 	for name in $(PROGRAMS); do \
 		cmp -s "$(CARGO_TARGET_DIR)/debug/$$name" "bin/$$name" && continue; \
@@ -53,7 +77,7 @@ programs:
 	done
 
 pins: ## update the committed hashes after a change of a *.in file or a pom.xml
-	@$(call ensure,build/uv,build)
+	$(call set-up,region,$(call step,Downloading uv,build/uv))
 	ami/pins
 
 clean: ## remove everything that was downloaded into the clone or built

@@ -3,9 +3,10 @@
 R := build/release
 
 release: ## as root: optimised programs, their disk and the functions' zips, in build/release
-	@$(if $(MACHINES),,$(error make release needs root and micromamba))
-	@$(call ensure,$(IMAGE) build/ffmpeg $C/samples,release)
-	$(CARGO) build --release --locked --workspace $(addprefix --bin ,$(PROGRAMS))
+	@[ "$$(id -u)" = 0 ] || { echo "make release needs root."; exit 1; }
+	$(call set-up,region machines release,$(IMAGE_STEP) \
+		$(call step,Compiling ffprobe for Lambda,build/ffmpeg $C/samples))
+	$(CARGO) build --release $(WORKSPACE) $(RELEASE_FEATURES) $(addprefix --bin ,$(PROGRAMS))
 	rm -rf $R && mkdir -p $R/bin
 	cd "$(CARGO_TARGET_DIR)/release" && install $(PROGRAMS) "$(CURDIR)/$R/bin/"
 	cp --archive --link build/image $R/root

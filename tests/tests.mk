@@ -1,133 +1,202 @@
-# The targets that test, lint and measure. The Makefile includes this file.
+# The targets that test, lint and measure. The Makefile includes this file. docs/testing.md explains
+# the tiers.
 
-.PHONY: test test-all lint audit sim mutants fuzz chaos bench
+.PHONY: check test e2e test-all fixtures tools speech-model lint audit sim mutants fuzz chaos bench
 SEEDS ?= 20000
 SECONDS ?= 600
-TOOLS := $(if $(MICROMAMBA),build/tools)
+PRIVILEGED := $(shell ami/host privileged && echo yes)
+NAMESPACES := $(shell ami/host namespaces && echo yes)
 
-# The number of skipped tests in the summaries of nextest and pytest, and of node. That of
-# `cargo test` counts only where it replaces nextest.
-SKIPPED := \b[1-9]\d*(?= skipped)|skipped \K[1-9]\d*$$
-SKIPPED := $(SKIPPED)$(if $(MICROMAMBA),,|^test result.* \K[1-9]\d*(?= filtered))
-# A suite is one command. This rule runs `suite.NAME`, and adds its result to the summary.
+# ---- Tiers
+
+TEST_TOOLS := tools build/python-tests web/node_modules
+TEST_STEPS = $(call step,Downloading test tools,$(TEST_TOOLS)) \
+	$(call step,Compiling tests,compile-$@)
+E2E_PURPOSES = region test $(if $(PRIVILEGED),machines)
+E2E_STEPS = $(BUILD_STEPS) $(if $(PRIVILEGED),$(IMAGE_STEP)) \
+	$(call step,Preparing clips and a speech model,$(LONG_CLIP) speech-model)
+
+check: ## run unit and table tests, and a short simulation; needs no components
+	@ami/host check
+	$(call set-up,,$(TEST_STEPS))
+	@$(MAKE) run-$@
+
+test: ## also test real daemons, ffmpeg, the browser and one region; SUITES='web aws': only these
+	@ami/host check
+	$(call set-up,region test,$(BUILD_STEPS) $(TEST_STEPS))
+	@$(MAKE) run-$@
+
+e2e: ## run the slow tests and all scenarios on regions; as root with machines and Kubernetes
+test-all: ## run all tiers, and for hours: chaos, mutants, the deployment, containers
+test-all: export VP_TEST_FULL := 1
+test-all: export FEATURES := $(RELEASE_FEATURES)
+e2e test-all:
+	@ami/host check
+	$(call set-up,$(E2E_PURPOSES),$(E2E_STEPS) $(TEST_STEPS))
+	@$(MAKE) run-$@
+
+# A test that is started by hand calls this. It updates the image only if there is one.
+fixtures: $(if $(wildcard build/image),image,build)
+	@umask 022; flock build $(MAKE) --silent $(LONG_CLIP)
+
+tools: $(if $(CONDA),build/tools)
+
+# The image's Python has no pip, so a test cannot do this there.
+speech-model:
+	python3 pipeline/captions/prepare.py openai/whisper-tiny \
+		$(subst python,,$(shell readlink build/image/usr/bin/python3))
+
+# The suites of each tier that run side by side, the longest first, and those that then run alone.
+together.check := unit stream web-unit web-types set-up
+together.test := conversion daemons browser aws web $(together.check)
+alone.test := smoke
+together.e2e := slow conversion-full stream-region
+alone.e2e := system machines
+together.test-all := $(together.test) $(together.e2e)
+alone.test-all := $(alone.test) $(alone.e2e) cloud strict disk container first-run demo \
+	demo-full sim mutants chaos
+
+not-run.test := make e2e (slow tests, scenarios, machines), make test-all (chaos, deployment)
+not-run.check := make test, make e2e, make test-all
+not-run.e2e := make test, make test-all
+
+# The Rust test binaries of each tier. tests/setup/ checks that none is forgotten.
+DAEMON_TESTS := agent attacks clusters coordinator lambda process_ingest region sandbox vpctl
+binaries.check := fuzz rules schema simulation
+binaries.test := $(binaries.check) $(DAEMON_TESTS) conversion smoke
+binaries.e2e := $(binaries.test) machines system
+binaries.test-all := $(binaries.e2e) cloud strict
+select = $(addprefix --test ,$(1))
+UNIT_TESTS := --lib --bin vpctl --bin chaos $(call select,$(binaries.check))
+
+# No suite runs beside the compiler, which would make it miss its deadlines.
+compile-%:
+	$(CARGO) test $(WORKSPACE) --no-run $(UNIT_TESTS) $(call select,$(binaries.$*))
+
+# ---- What this computer cannot run
+
+# The name of a Rust test says what it needs.
+UNMET := $(if $(PRIVILEGED),,as_root_ with_machines_) $(if $(NAMESPACES),,with_namespaces_) \
+	$(if $(CONDA),,with_mediamtx_)
+IMPOSSIBLE := $(if $(PRIVILEGED),,machines strict disk container first-run demo-full) \
+	$(if $(CONDA),,links shellcheck cargo-deny)
+left-out = $(strip $(filter $(IMPOSSIBLE),$(together.$*) $(alone.$*)) \
+	$(if $(filter-out lint,$*),$(UNMET:%=%*)))
+
+# ---- Running suites
+
+# A suite is one command. This rule runs `suite.NAME`, and adds its result to the summary. A test of
+# node or pytest that skips itself fails its suite.
 suite-%:
-	@$(if $(suite.$*),,$(error there is no suite $*; tests/tests.mk lists them))
 	@log=build/logs/$*.log begun=$$SECONDS result=ok; \
 	($(suite.$*)) </dev/null >$$log 2>&1 || result=FAILED; \
-	skipped=$$(grep -aoP '$(SKIPPED)' $$log | \
-		awk '{ sum += $$1 } END { print ", " sum " skipped" }') || skipped=; \
-	[ -z "$$skipped" ] || [ -z "$${CI:-}" ] || result=FAILED skipped+=", which CI forbids"; \
+	! grep -aqE 'skipped [1-9][0-9]*$$|[0-9] skipped.* in [0-9.]+s' $$log || result=FAILED; \
 	[ $$result = ok ] || cat $$log; \
-	printf '%-7s %s, %d s%s\n' $$result $* $$((SECONDS - begun)) "$$skipped" | tee -a $(SUMMARY)
+	printf '%-7s %s, %d s\n' $$result $* $$((SECONDS - begun)) | tee -a $(SUMMARY)
 
+# With more suites than processors, servers have missed their deadlines to start.
+AT_ONCE := $(shell n=$$(nproc); echo $$((n < 4 ? n : 4)))
+chosen = $(filter $(or $(SUITES),%),$(filter-out $(IMPOSSIBLE),$(1)))
 # $(call run,JOBS,NAMES): runs these suites, or those of them that SUITES names.
-chosen = $(addprefix suite-,$(filter $(or $(SUITES),%),$(1)))
-run = $(if $(call chosen,$(2)),$(MAKE) --jobs=$(1) --output-sync $(call chosen,$(2)))
-begin-suites = mkdir -p build/logs; rm -f $(SUMMARY)
-end-suites = [ -e $(SUMMARY) ] || { echo "tests/tests.mk has no such suite"; exit 1; }; \
-	printf '\nSummary (the output is in build/logs/):\n'; sort -r $(SUMMARY); \
-	! grep -q ^FAILED $(SUMMARY)
-export SUMMARY ?= build/logs/summary-of-$(firstword $(MAKECMDGOALS))
+run = $(if $(call chosen,$(2)),$(MAKE) --jobs=$(1) --output-sync \
+	$(addprefix suite-,$(call chosen,$(2))))
+unknown = $(filter-out $(together.$*) $(alone.$*),$(SUITES))
 
-RUST_TESTS := --workspace --locked --tests
-# The name of a Rust test says if it needs root, machines or MediaMTX.
-RUST_FILTER := -- --include-ignored $(if $(MACHINES),,--skip with_machines_) \
-	$(if $(filter 0,$(shell id -u)),,--skip as_root_) $(if $(MICROMAMBA),,--skip with_mediamtx_)
-# These test programs measure times.
-TIMED := binary(=attacks) | binary(=machines) | binary(=system)
-OF_TEST_ALL := binary(=cloud) | binary(=strict)
-ifdef MICROMAMBA
-suite.rust = $(CARGO) nextest run $(RUST_TESTS) \
-	-E 'not ($(TIMED) | $(OF_TEST_ALL) | binary(=conversion))' $(RUST_FILTER)
-# With an image, conversions are tested with its ffmpeg, because that one ships.
-suite.conversion = $(CARGO) test --workspace --locked --test conversion \
-	$(if $(MACHINES),--config 'target."cfg(unix)".runner="tests/helpers/in-image"') -- --ignored
-suite.rust-alone = $(CARGO) nextest run $(RUST_TESTS) -E '$(TIMED)' $(RUST_FILTER)
-else
-suite.rust-alone = $(CARGO) test $(RUST_TESTS) --no-fail-fast $(RUST_FILTER) \
-	--skip a_cluster_is_deployed
-endif
+run-%: export SUMMARY = build/logs/summary-of-$*
+run-%: export VP_BIN := $(CURDIR)/bin
+run-%:
+	@$(if $(unknown),$(error make $* has no suite $(unknown), only $(together.$*) $(alone.$*)))
+	@echo "Running $(call chosen,$(together.$*) $(alone.$*))"; : >$(SUMMARY)
+	@$(call run,$(AT_ONCE),$(together.$*))
+	@$(call run,1,$(alone.$*))
+	@printf '\nSummary (the output is in build/logs/):\n'; sort -r $(SUMMARY)
+	@$(if $(not-run.$*),echo "Tiers not run: $(not-run.$*)")
+	@$(if $(left-out),echo "Left out for lack of privileges or of conda-forge: $(left-out)")
+	@$(if $(and $(CI),$(left-out)),echo "CI must leave out nothing."; false)
+	@[ -s $(SUMMARY) ] && ! grep -q ^FAILED $(SUMMARY)
+
+# ---- Suites
+
+skip = $(addprefix --skip ,$(1) bench_ $(UNMET))
+cargo-test = $(CARGO) test $(WORKSPACE) --no-fail-fast
+# nextest also runs the tests of different binaries side by side.
+nextest = $(if $(CONDA),$(CARGO) nextest run $(WORKSPACE),$(cargo-test))
+OF_E2E := slow_ with_machines_
+# Some unit tests need ffmpeg or root. They are marked as ignored, and `make check` omits them.
+run-test run-test-all: export IGNORED_UNITS := --include-ignored
+suite.unit = $(nextest) $(UNIT_TESTS) -- $(IGNORED_UNITS) $(call skip,$(OF_E2E))
+suite.daemons = $(nextest) $(call select,$(DAEMON_TESTS)) -- --include-ignored \
+	$(call skip,$(OF_E2E))
+suite.slow = $(nextest) $(UNIT_TESTS) $(call select,$(DAEMON_TESTS)) -- --include-ignored \
+	$(OF_E2E) $(call skip)
+suite.conversion = $(cargo-test) --test conversion -- --include-ignored $(call skip,$(OF_E2E))
+# This suite uses the image's ffmpeg where it can, because that one ships.
+suite.conversion-full = $(cargo-test) --test conversion \
+	$(if $(PRIVILEGED),--config 'target."cfg(unix)".runner="tests/helpers/in-image"') \
+	-- --include-ignored $(call skip)
 
 pytest = $(1)/bin/python -m pytest --quiet -p no:cacheprovider
 STREAM_APART := pipeline/stream/tests/test_end_to_end.py
 suite.stream-region = $(call pytest,build/python-tests) $(STREAM_APART)
 suite.stream = $(call pytest,build/python-tests) pipeline/stream/tests --ignore=$(STREAM_APART)
 suite.aws = $(call pytest,build/components/moto) localcloud/aws/tests
+suite.set-up = $(call pytest,build/python-tests) tests/setup
 
 node-test = cd web && node --test --test-concurrency=1 --test-reporter=spec $(1:web/%=%)
-# The Rust tests with a region run all but the first on it.
-WEB_APART := $(patsubst %,web/tests/%.test.ts,browser live region rolling-update upload)
-suite.browser = $(call node-test,$(firstword $(WEB_APART)))
+# The scenarios run the last four on their regions.
+WEB_APART := $(patsubst %,web/tests/%.test.ts,browser units live region rolling-update upload)
+suite.browser = $(call node-test,tests/browser.test.ts)
+suite.web-unit = $(call node-test,tests/units.test.ts)
 suite.web = $(call node-test,$(filter-out $(WEB_APART),$(wildcard web/tests/*.test.ts)))
 suite.web-types = web/node_modules/.bin/tsc --project web
 
-region-test = $(CARGO) test --workspace --locked --test $(1) -- --ignored
-# These suites need root, and further packages.
-of-release = $(if $(MACHINES),ami/prerequisites test-release machines && $(1),echo "1 skipped")
+# The scenarios of one process share a region, so they do not run under nextest.
+region-test = $(cargo-test) --test $(1) -- --ignored --test-threads=1 --nocapture \
+	$(call skip,$(if $(VP_TEST_FULL),,long_))
+suite.smoke = $(call region-test,smoke)
+suite.system = $(call region-test,system)
+suite.machines = $(call region-test,machines)
 suite.cloud = $(call region-test,cloud) --skip with_machines_
-suite.strict = $(if $(MACHINES),$(call region-test,strict),echo "1 skipped")
-suite.disk = $(call of-release,$(call pytest,build/python-tests) tests/disk)
-suite.container = $(call of-release,tests/container/build && \
-	$(call region-test,cloud) with_machines_)
-suite.demo = DEMO_REGION=test-all DEMO_KEEP=0 tests/demo/run
+suite.strict = $(call region-test,strict)
+suite.disk = ami/prerequisites test-release && $(call pytest,build/python-tests) tests/disk
+suite.container = ami/prerequisites test-release && tests/container/build && \
+	$(call region-test,cloud) with_machines_
+suite.first-run = tests/container/first-run root && tests/container/first-run user
+suite.demo = DEMO_REGION=test-all DEMO_KEEP=0 tests/demo/run processes
+suite.demo-full = DEMO_REGION=test-all DEMO_KEEP=0 tests/demo/run machines
 suite.sim = tests/simulator/run --seeds 20000 --seconds 1200
 suite.mutants = tests/mutants/run
 suite.chaos = tests/chaos/run
 
-# For the Python of the image, if there is one. It has no pip, so a test cannot do this there.
-prepare-captions = python3 pipeline/captions/prepare.py openai/whisper-tiny \
-	$(if $(MACHINES),$(subst python,,$(shell readlink build/image/usr/bin/python3)))
-
-# With more suites than processors, servers have missed their deadlines to start.
-AT_ONCE := $(shell n=$$(nproc); echo $$((n < 4 ? n : 4)))
-# The longest come first.
-TOGETHER := $(if $(MICROMAMBA),rust conversion) browser stream-region stream web aws web-types
-ALONE := rust-alone
-test-all: ALONE += cloud strict disk container demo sim mutants chaos
-test-all: export VP_TEST_FULL := 1
-test test-all: export VP_BIN := $(CURDIR)/bin
-test: ## run the tests that decide whether a change is good; SUITES='web aws': only these
-test-all: ## run all tests, for hours: longer loops, more failures, and the deployment
-# No suite runs beside the compiler, which would make it miss its deadlines.
-test test-all: image
-	@$(call ensure,$(TOOLS) build/python-tests web/node_modules,test)
-	@$(if $(call chosen,rust conversion rust-alone),$(CARGO) test $(RUST_TESTS) --no-run --quiet)
-	@$(if $(call chosen,conversion rust-alone),$(prepare-captions) >/dev/null)
-	@$(begin-suites)
-	@$(call run,$(AT_ONCE),$(TOGETHER))
-	@$(call run,1,$(ALONE))
-	@$(end-suites)
+# ---- Lints and other targets
 
 TEMPLATE := deploy/cluster.yaml
-from-conda = $(if $(MICROMAMBA),$(1),echo "1 skipped: this lint needs micromamba")
 suite.files = tests/lint/files && tests/mutants/run --check
-suite.links = $(call from-conda,git ls-files '*.md' | \
-	xargs lychee --offline --include-fragments --no-progress)
-suite.shellcheck = $(call from-conda,git grep --untracked -lIE '^#!.*\b(ba)?sh$$' -- ':!*.j2' | \
-	xargs shellcheck)
-suite.cargo-deny = $(call from-conda,$(CARGO) deny --locked check bans licenses sources)
+suite.links = git ls-files '*.md' | xargs lychee --offline --include-fragments --no-progress
+suite.shellcheck = git grep --untracked -lIE '^\#(!| shellcheck shell).*\b(ba)?sh$$' -- ':!*.j2' | \
+	xargs shellcheck
+suite.cargo-deny = $(CARGO) deny --locked --all-features check bans licenses sources
 suite.ruff = build/python-lint/bin/ruff check --no-cache
 suite.ruff-format = build/python-lint/bin/ruff format --check --no-cache
 suite.mypy = build/python-lint/bin/mypy --config-file pipeline/stream/mypy.ini
 suite.cfn-lint = build/components/moto/bin/cfn-lint --regions us-east-1 eu-west-1 -- $(TEMPLATE)
 suite.prettier = web/node_modules/.bin/prettier --check 'web/**/*.{ts,tsx}'
 suite.rustfmt = $(CARGO) fmt --all --check
-suite.clippy = $(CARGO) clippy --workspace --all-targets --locked -- -D warnings
+suite.clippy = $(CARGO) clippy $(WORKSPACE) $(RELEASE_FEATURES) --all-targets -- -D warnings
 
-LINTS := files links shellcheck cargo-deny cfn-lint ruff ruff-format mypy prettier rustfmt clippy
+alone.lint := files links shellcheck cargo-deny cfn-lint ruff ruff-format mypy prettier rustfmt \
+	clippy
+LINTERS := tools build/python-lint $C/moto $C/spark web/node_modules
 lint: ## check formats, code style, links and licenses; SUITES=clippy: only this
-	@$(call ensure,$(TOOLS) build/python-lint $C/moto $C/spark web/node_modules,lint)
-	@$(if $(MICROMAMBA),,echo "Left out: lychee, shellcheck and cargo-deny. They need micromamba.")
-	@$(begin-suites)
-	@$(call run,1,$(LINTS))
-	@$(end-suites)
+	$(call set-up,region,$(call step,Downloading linters,$(LINTERS)))
+	@$(MAKE) run-$@
 
 # Not in build/tools, because it is large and only this target uses it.
 build/grype: $(PINS)/conda/grype.txt
 	$(begin); $(conda); $(finish)
 
-audit: image ## look for security advisories about all dependencies; needs the internet
-	@$(if $(MICROMAMBA),$(call ensure,$(TOOLS) build/grype,lint))
+audit: $(if $(PRIVILEGED),image,build) ## look for security advisories; needs the internet
+	@[ ! -e build/conda-forge ] || $(MAKE) --silent tools build/grype
 	@PATH="$(CURDIR)/build/grype/bin:$$PATH" tests/lint/audit
 
 sim: ## simulate clusters with random failures; SEEDS=20000 SECONDS=600
@@ -145,7 +214,12 @@ fuzz: ## give ten million random inputs to each parser
 chaos: ## inject faults into real coordinators and agents, up to an hour; CHAOS='--seconds 60'
 	@tests/chaos/run $(CHAOS)
 
-bench: image ## measure recovery, the agent, video conversion and scaling
+bench: export VP_BIN := $(CURDIR)/bin
+bench: ## check the limits on speed, and measure recovery, the agent, transcoding and scaling
+	$(call set-up,$(E2E_PURPOSES),$(E2E_STEPS))
+	@$(cargo-test) --tests --quiet -- --ignored --test-threads=1 bench_ \
+		$(addprefix --skip ,$(UNMET))
+	@$(call node-test,tests/speed.bench.ts)
 	@$(CARGO) build --locked --quiet --release -p vp-agent
 	@tests/bench/run
 	@tests/simulator/run --seed 1 --workers 200

@@ -54,7 +54,7 @@ pub fn repository() -> &'static Path {
 /// programs. `make test` has done that already, and says so by setting `VP_BIN`.
 ///
 /// # Panics
-/// `make image` fails.
+/// `make fixtures` fails.
 pub fn build() -> PathBuf {
     static MADE: Once = Once::new();
     MADE.call_once(|| {
@@ -69,8 +69,8 @@ pub fn build() -> PathBuf {
                 make.env_remove(name);
             }
         }
-        let status = make.arg("image").current_dir(repository()).status();
-        assert!(status.as_ref().is_ok_and(ExitStatus::success), "make image: {status:?}");
+        let status = make.arg("fixtures").current_dir(repository()).status();
+        assert!(status.as_ref().is_ok_and(ExitStatus::success), "make fixtures: {status:?}");
     });
     repository().join("build")
 }

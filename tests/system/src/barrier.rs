@@ -76,6 +76,11 @@ impl<'a> Barrier<'a> {
     /// Lets all tasks run.
     pub fn open(self) {}
 
+    /// Frees the barrier's address and returns it, so that another process can hold the tasks.
+    pub fn hand_over(self) -> anyhow::Result<String> {
+        Ok(self.listener.local_addr()?.to_string())
+    }
+
     /// Admits `count` tasks of the job, and holds the next one. Until then the tasks of other jobs
     /// pass, because they might occupy all cores.
     fn hold_after(&mut self, job: &str, count: usize) -> anyhow::Result<()> {

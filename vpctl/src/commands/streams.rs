@@ -102,7 +102,7 @@ impl Streams {
         else {
             return Err(Failure::not_now(
                 "this cluster takes no live streams",
-                "on AWS, set `live: true` in config.yaml; a local region needs micromamba",
+                "on AWS, set `live: true` in config.yaml; a local region needs conda-forge",
             ));
         };
         let (key, Stream { id, owner, name, .. }) = (random(), stream.clone());

@@ -5,7 +5,7 @@ use std::{fs, net::TcpStream, process::Command};
 use anyhow::ensure;
 use nix::sys::signal::{Signal, killpg};
 use vp_jobs::JobId;
-use vp_system_tests::{region::sample, wait_until};
+use vp_system_tests::{barrier::Barrier, region::sample, wait_until};
 use vp_testkit::components;
 use vp_testkit::program::Program;
 
@@ -15,7 +15,10 @@ use crate::{JOB_LIMIT, run_scenario};
 #[test]
 #[ignore = "needs a region: run make e2e"]
 fn a_person_uploads_a_video_in_the_web_app_and_plays_it() -> anyhow::Result<()> {
-    run_scenario(|region| region.run_browser_test("tests/region.test.ts", &[]))
+    run_scenario(|region| {
+        let barrier = Barrier::close(region)?.hand_over()?;
+        region.run_browser_test("tests/region.test.ts", &[("VP_BARRIER", &barrier)])
+    })
 }
 
 const APPLICATION: &str = r#"

@@ -20,7 +20,9 @@ use vp_system_tests::{
 use vp_testkit::processes::{Process, Signal, all, command_line, variable};
 
 use crate::{
-    CORE, JOB_LIMIT, WORKERS, recipes::transcode_with_every_recipe, run_scenario, seconds,
+    CORE, JOB_LIMIT, WORKERS,
+    recipes::{Reference, transcode_with_every_recipe},
+    run_scenario, seconds,
     spark::Masters,
 };
 
@@ -63,83 +65,90 @@ fn wait_for_busy_worker(region: &Region) -> anyhow::Result<String> {
     })
 }
 
-/// Kills two core nodes or more during jobs, until each role has lost one. EC2 does not know that
-/// the first one is dead. A worker dies with the second one. Another video is uploaded before the
-/// cluster is healthy again. Each failure also hits a job of every recipe.
 #[test]
 #[ignore = "needs a region: run make e2e"]
 fn instances_are_killed_during_jobs() -> anyhow::Result<()> {
-    run_scenario(|region| {
-        let undisturbed = region.transcode_once(CLIP, RECIPE)?;
-        let references = transcode_with_every_recipe(region)?;
+    run_scenario(|region| kill_instances(region, &[]))
+}
 
-        let mut left: BTreeSet<&str> = ROLES.into();
-        let mut rounds = 0;
-        while rounds < 2 || !left.is_empty() {
-            let mut barrier = Barrier::close(region)?;
-            let job = region.submit(CLIP, RECIPE)?;
-            barrier.hold_midway(&job)?;
+#[test]
+#[ignore = "needs a region: run make test-all"]
+fn long_instances_are_killed_during_jobs_of_every_recipe() -> anyhow::Result<()> {
+    run_scenario(|region| kill_instances(region, &transcode_with_every_recipe(region)?))
+}
 
-            let slots = region.slots()?;
-            let covered = |instance: &str| roles_on(&slots, instance).intersection(&left).count();
-            let masters = Masters::of(region)?;
-            // Among equal instances, the one with the standby master: then no other master is left.
-            let rank = |instance: &str| (covered(instance), masters.has_standby_on(instance));
-            let victim = region.members("core")?.into_iter().max_by_key(|node| rank(&node.id));
-            let victim = victim.context("there are no nodes")?.id;
+/// Kills two core nodes or more during jobs, until each role has lost one. EC2 does not know that
+/// the first one is dead. A worker dies with the second one. Another video is uploaded before the
+/// cluster is healthy again. Each failure also hits a job for each of the `references`.
+fn kill_instances(region: &Region, references: &[Reference]) -> anyhow::Result<()> {
+    let undisturbed = region.transcode_once(CLIP, RECIPE)?;
 
-            let mut others = Vec::new();
-            for reference in &references {
-                let other = region.submit(&reference.clip, &reference.recipe)?;
-                others.push((other, &reference.hashes));
-            }
-            if rounds == 1 {
-                let worker = wait_for_busy_worker(region)?;
-                region.kill_instance(&worker)?;
-                region.wait_dead(&worker)?;
-            }
+    let mut left: BTreeSet<&str> = ROLES.into();
+    let mut rounds = 0;
+    while rounds < 2 || !left.is_empty() {
+        let mut barrier = Barrier::close(region)?;
+        let job = region.submit(CLIP, RECIPE)?;
+        barrier.hold_midway(&job)?;
 
-            let killed = Instant::now();
-            if rounds == 0 {
-                region.kill_silently(&victim)?;
-            } else {
-                region.kill_instance(&victim)?;
-            }
-            region.wait_dead(&victim)?;
-            barrier.open();
+        let slots = region.slots()?;
+        let covered = |instance: &str| roles_on(&slots, instance).intersection(&left).count();
+        let masters = Masters::of(region)?;
+        // Among equal instances, the one with the standby master: then no other master is left.
+        let rank = |instance: &str| (covered(instance), masters.has_standby_on(instance));
+        let victim = region.members("core")?.into_iter().max_by_key(|node| rank(&node.id));
+        let victim = victim.context("there are no nodes")?.id;
 
-            let (uploaded, placed) = masters.survive(region, (&victim, killed), || {
-                if rounds == 0 {
-                    let terminated = region.wait_terminated(&victim, killed, HEALED)?;
-                    check_limit("a dead node is terminated", terminated, seconds(20))?;
-                    // The last heartbeat was sent at most a quarter of a lease before the failure.
-                    ensure!(terminated >= LEASE * 3 / 4, "terminated after {terminated:?}");
-                }
-                let uploaded = region.submit("clip-10s.mp4", "360p")?;
-                Ok((uploaded, region.wait_healed(&victim, killed, HEALED)?))
-            })?;
-            let healed = killed.elapsed();
-            let lost = roles_on(&slots, &victim);
-            println!("   {lost:?}: placed after {placed:.1?}, healthy after {healed:.1?}");
-            check_limit("the slots of a dead node are placed", placed, PLACED)?;
-
-            for slot in slots.iter().filter(|slot| slot.is_on(&victim)) {
-                if ["zookeeper", "kafka"].contains(&&*slot.role) {
-                    ensure_kept(region, slot, healed)?;
-                }
-            }
-            for (job, wanted) in others.into_iter().chain([(job, &undisturbed)]) {
-                let hashes = region.wait_job(&job, JOB_LIMIT)?;
-                ensure!(hashes == *wanted, "{wanted:?} became {hashes:?}");
-            }
-            region.wait_job(&uploaded, JOB_LIMIT)?;
-            region.wait_size("core", CORE, HEALED)?;
-            region.wait_size("workers", WORKERS, HEALED)?;
-            left.retain(|role| !lost.contains(role));
-            rounds += 1;
+        let mut others = Vec::new();
+        for reference in references {
+            let other = region.submit(&reference.clip, &reference.recipe)?;
+            others.push((other, &reference.hashes));
         }
-        Ok(())
-    })
+        if rounds == 1 {
+            let worker = wait_for_busy_worker(region)?;
+            region.kill_instance(&worker)?;
+            region.wait_dead(&worker)?;
+        }
+
+        let killed = Instant::now();
+        if rounds == 0 {
+            region.kill_silently(&victim)?;
+        } else {
+            region.kill_instance(&victim)?;
+        }
+        region.wait_dead(&victim)?;
+        barrier.open();
+
+        let (uploaded, placed) = masters.survive(region, (&victim, killed), || {
+            if rounds == 0 {
+                let terminated = region.wait_terminated(&victim, killed, HEALED)?;
+                check_limit("a dead node is terminated", terminated, seconds(20))?;
+                // The last heartbeat was sent at most a quarter of a lease before the failure.
+                ensure!(terminated >= LEASE * 3 / 4, "terminated after {terminated:?}");
+            }
+            let uploaded = region.submit("clip-10s.mp4", "360p")?;
+            Ok((uploaded, region.wait_healed(&victim, killed, HEALED)?))
+        })?;
+        let healed = killed.elapsed();
+        let lost = roles_on(&slots, &victim);
+        println!("   {lost:?}: placed after {placed:.1?}, healthy after {healed:.1?}");
+        check_limit("the slots of a dead node are placed", placed, PLACED)?;
+
+        for slot in slots.iter().filter(|slot| slot.is_on(&victim)) {
+            if ["zookeeper", "kafka"].contains(&&*slot.role) {
+                ensure_kept(region, slot, healed)?;
+            }
+        }
+        for (job, wanted) in others.into_iter().chain([(job, &undisturbed)]) {
+            let hashes = region.wait_job(&job, JOB_LIMIT)?;
+            ensure!(hashes == *wanted, "{wanted:?} became {hashes:?}");
+        }
+        region.wait_job(&uploaded, JOB_LIMIT)?;
+        region.wait_size("core", CORE, HEALED)?;
+        region.wait_size("workers", WORKERS, HEALED)?;
+        left.retain(|role| !lost.contains(role));
+        rounds += 1;
+    }
+    Ok(())
 }
 
 fn ensure_unmoved(region: &Region, generations: &BTreeMap<String, u64>) -> anyhow::Result<()> {

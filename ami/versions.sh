@@ -1,0 +1,19 @@
+# shellcheck shell=bash
+# The oldest toolchains that build vp. Each function takes the program that it should try.
+
+# The PATH of an instance in a local region, without the directories of administrators.
+export SYSTEM_PATH=/usr/local/bin:/usr/bin:/bin
+
+# is_at_least VERSION COMMAND...: compares the first version number that the command prints.
+is_at_least() {
+    local output
+    output=$("${@:2}" 2>/dev/null) || return
+    [[ $output =~ [0-9]+(\.[0-9]+)* ]] || return
+    printf '%s\n' "$1" "${BASH_REMATCH[0]}" | sort --check=quiet --version-sort
+}
+
+has_rust() { is_at_least 1.95 "$1" --version; }
+has_go() { is_at_least 1.26 "$1" version; }
+has_jdk() { is_at_least 17 "$1" -version; }
+has_micromamba() { is_at_least 2.0 "$1" --version; }
+has_python() { is_at_least 3.11 "$1" --version && "$1" -c 'import ensurepip' 2>/dev/null; }

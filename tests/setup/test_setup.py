@@ -1,0 +1,181 @@
+"""The scripts that set a computer up, with the answers that other computers would give them."""
+
+import json
+import os
+import re
+import signal
+import subprocess
+from pathlib import Path
+
+import pytest
+
+CLONE = Path(__file__).resolve().parents[2]
+GIB = 2**30
+
+
+class Computer:
+    """A working directory, with programs that hide the real ones. At first it lacks nothing."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.set_memory(32)
+        self.set_programs(
+            uname="echo Linux x86_64",
+            df="echo Avail 100",
+            id="echo 0",
+            nproc="echo 16",
+            perl="true",
+            unshare="true",
+            cargo="echo cargo 1.100.0",
+            go="echo go version go1.26.3",
+            javac="echo javac 21",
+            micromamba="echo 2.9.0",
+            make='echo "$1"; mkdir -p "$1"',
+        )
+        self.write("ami/prerequisites", '#!/bin/sh\necho "apt:$1"')
+
+    def write(self, name: str, text: str) -> None:
+        path = self.directory / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(text)
+        path.chmod(0o755)
+
+    def set_memory(self, gib: int, container_limit: int | str = "max") -> None:
+        kib = gib * GIB // 1024
+        self.write("proc/meminfo", f"MemTotal: {kib} kB\nMemAvailable: {kib * 9 // 10} kB\n")
+        self.write("sys/fs/cgroup/memory.max", f"{container_limit}\n")
+
+    def set_programs(self, **scripts: str) -> None:
+        for name, script in scripts.items():
+            self.write(f"path/{name}", f"#!/bin/sh\n{script}\n")
+
+    def run(self, script: str, *arguments: str) -> subprocess.CompletedProcess[str]:
+        environment = os.environ | {
+            "PATH": f"{self.directory}/path:{os.environ['PATH']}",
+            "VP_KERNEL_FILES": str(self.directory),
+        }
+        command = [CLONE / script, *arguments]
+        return subprocess.run(
+            command, cwd=self.directory, env=environment, capture_output=True, text=True
+        )
+
+
+@pytest.fixture
+def computer(tmp_path: Path) -> Computer:
+    return Computer(tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("programs", "advice"),
+    [
+        ({"uname": "echo Linux aarch64"}, "x86-64"),
+        ({"perl": "false"}, "Landlock"),
+        ({"df": "echo Avail 9"}, "9 GiB are free"),
+        ({"unshare": "false"}, "Only root outside a container"),
+        ({"id": "echo 1000"}, "Only root outside a container"),
+    ],
+)
+def test_the_check_stops_with_advice(computer: Computer, programs: dict[str, str], advice: str):
+    assert computer.run("ami/host", "check", "machines").returncode == 0
+    computer.set_programs(**programs)
+
+    result = computer.run("ami/host", "check", "machines")
+
+    assert result.returncode == 1
+    assert advice in result.stderr
+
+
+def test_a_container_needs_memory_but_no_namespaces(computer: Computer):
+    computer.set_programs(unshare="false")
+    result = computer.run("ami/host", "check")
+    assert result.returncode == 0
+    assert "no namespaces" in result.stdout
+
+    computer.set_memory(64, container_limit=4 * GIB)
+    result = computer.run("ami/host", "check")
+    assert result.returncode == 1
+    assert "4096 MiB" in result.stderr
+
+
+@pytest.mark.parametrize(
+    ("gib", "limit", "jobs"),
+    [(4, "max", 1), (8, "max", 1), (16, "max", 6), (64, "max", 16), (64, 8 * GIB, 1)],
+)
+def test_compilers_fit_into_the_memory(computer: Computer, gib: int, limit: int | str, jobs: int):
+    computer.set_memory(gib, limit)
+    assert int(computer.run("ami/host", "jobs").stdout) == jobs
+
+
+@pytest.mark.parametrize(
+    ("programs", "installed"),
+    [
+        ({}, []),
+        ({"cargo": "echo cargo 1.63.0"}, ["rust"]),
+        ({"cargo": "echo toolchain 1.95.0 is not installed; false"}, ["rust"]),
+        ({"go": "echo go version go1.19.8", "micromamba": "exit 127"}, ["micromamba", "go"]),
+    ],
+)
+def test_only_missing_and_old_toolchains_are_installed(
+    computer: Computer, programs: dict[str, str], installed: list[str]
+):
+    computer.set_programs(**programs)
+
+    result = computer.run("ami/toolchains", "region")
+
+    assert result.returncode == 0
+    assert re.findall(r"build/toolchains/(\w+)", result.stdout) == installed
+
+
+def test_without_conda_forge_the_installed_toolchains_are_enough(computer: Computer):
+    computer.set_programs(make="false")
+    result = computer.run("ami/toolchains", "region")
+    assert result.returncode == 0
+    assert result.stdout == "apt:npm\n"
+
+    computer.set_programs(cargo="exit 127")
+    result = computer.run("ami/toolchains", "region")
+    assert result.returncode == 1
+    assert "Rust 1.95" in result.stderr
+
+
+def test_steps_show_only_the_end_of_the_output_of_a_failure(computer: Computer):
+    steps = ["First", "echo noise", "Second", "seq 1000; false", "Third", "true"]
+
+    result = computer.run("ami/steps", "log", *steps)
+
+    assert result.returncode == 1
+    shown = re.findall(r"\[(\d/\d)\] (\w+) +\d+:\d\d  (\w+)", result.stdout)
+    assert shown == [("1/3", "First", "done"), ("2/3", "Second", "FAILED")]
+    assert "noise" not in result.stdout + result.stderr
+    assert "\n1000\n" in result.stderr and "\n900\n" not in result.stderr
+    assert "noise" in (computer.directory / "log").read_text()
+
+
+def test_ctrl_c_ends_the_steps_and_says_how_to_continue(tmp_path: Path):
+    result = subprocess.run(
+        [CLONE / "ami/steps", tmp_path / "log", "First", "kill -INT 0", "Second", "true"],
+        capture_output=True,
+        text=True,
+        start_new_session=True,
+        # Tests that run in the background have inherited that this signal is ignored.
+        preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
+    )
+
+    assert result.returncode == 130
+    assert "again to continue" in result.stdout
+    assert "Second" not in result.stdout
+
+
+def read_output(command: str) -> str:
+    environment = os.environ | {"MAKEFLAGS": ""}
+    return subprocess.check_output(command.split(), cwd=CLONE, env=environment, text=True)
+
+
+def test_every_rust_test_binary_is_in_a_tier():
+    metadata = json.loads(read_output("cargo metadata --format-version 1 --no-deps --offline"))
+    targets = [target for package in metadata["packages"] for target in package["targets"]]
+    tested = {(target["kind"][0], target["name"]) for target in targets if target["test"]}
+
+    selected = re.findall(r"--(test|bin) (\S+)", read_output("make --dry-run compile-test-all"))
+
+    assert set(selected) == {(kind, name) for kind, name in tested if kind != "lib"}
