@@ -23,7 +23,7 @@ use kube::{
 use serde_json::json;
 use tokio::time::timeout;
 use tracing::{info, warn};
-use vp_cluster::{ClusterState, Lifecycle, NodeId, Observations, health::is_healthy};
+use vp_cluster::{ClusterState, Lifecycle, NodeId, Observations, Revision, health::is_healthy};
 use vp_config::ports::KUBE_APISERVER_PORT;
 use vp_config::{
     clock::unix_ms,
@@ -51,7 +51,7 @@ struct Connection {
     /// The addresses that the service `kubernetes` has.
     published: Vec<String>,
     /// The state's revision when nodes and pods were listed last.
-    listed_revision: Option<u64>,
+    listed_revision: Option<Revision>,
 }
 
 impl KubernetesController {
