@@ -2,22 +2,23 @@
 #![allow(clippy::unwrap_used, reason = "a test's unwrap is its assertion, in its helpers too")]
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs,
     net::{Ipv4Addr, TcpStream},
     os::unix::fs::PermissionsExt,
-    path::{Path, PathBuf},
+    path::Path,
     process::Command,
     time::Duration,
 };
 
+use serde::Deserialize;
 use serde_json::json;
 use tempfile::TempDir;
 use vp_cloud::{Endpoints, Session, s3::ObjectStore};
 use vp_localcloud::lambda::config::Config;
 use vp_testkit::{
     components,
-    processes::{all, variable},
+    processes::alive,
     program::Program,
     s3::{self, KEY},
     wait_until,
@@ -29,60 +30,77 @@ fn host() -> Ipv4Addr {
 }
 
 /// A Lambda function that does what the object's key says at the first attempt: crash, error, hang,
-/// or succeed. Each attempt adds a line to the file `seen`.
+/// or succeed. It adds a [`Step`] to the file `seen` for each attempt and each accepted response.
 const FUNCTION: &str = r#"#!/usr/bin/env python3
 import json, os, sys, time, urllib.request
 assert os.geteuid() != 0, "a function is never root"
 api = os.environ["AWS_LAMBDA_RUNTIME_API"] + "/2018-06-01/runtime/invocation"
 def call(path, body=None):
     return urllib.request.urlopen(urllib.request.Request(api + path, data=body))
+def note(key, message, name):
+    step = {"key": key, "message": message["messageId"], "name": name, "pid": os.getpid()}
+    with open(os.environ["SEEN"], "a") as seen:
+        seen.write(json.dumps(step) + "\n")
 while True:
     with call("/next") as answer:
         request, event = answer.headers["Lambda-Runtime-Aws-Request-Id"], json.load(answer)
     (message,) = event["Records"]
     key = json.loads(message["body"])["Records"][0]["s3"]["object"]["key"]
-    attempt = message["attributes"]["ApproximateReceiveCount"]
-    with open(os.environ["SEEN"], "a") as seen:
-        seen.write(f"{key} {attempt}\n")
-    if attempt != "1":
-        key = "fine"
-    if key.startswith("crash"):
+    with open(os.environ["SEEN"]) as seen:
+        action = "succeed" if json.dumps(key) in seen.read() else key
+    note(key, message, message["attributes"]["ApproximateReceiveCount"])
+    if action == "crash":
         os._exit(3)
-    if key.startswith("hang"):
+    if action in ("hang", "timeout"):
         time.sleep(1000)
-    if key.startswith("error"):
+    if action == "error":
         call(f"/{request}/error", b'{"errorType": "E", "errorMessage": "no"}')
     else:
         call(f"/{request}/response", b"{}")
+        note(key, message, "done")
 "#;
+
+#[derive(Deserialize)]
+struct Step {
+    key: String,
+    /// The id of the SQS message.
+    message: String,
+    /// The number of the attempt, or `done`.
+    name: String,
+    pid: i32,
+}
 
 /// Begins an upload, never completes it, and prints its age in seconds when S3 has aborted it.
 const ABANDON: &str = r#"
-import boto3, sys, time
+import boto3, contextlib, sys, time
 s3 = boto3.client("s3", endpoint_url=sys.argv[1], region_name="us-east-1",
                   aws_access_key_id="test", aws_secret_access_key="testtest")
 video = {"Bucket": "shell", "Key": "ada/abandoned.mp4"}
 begun = time.time()
 upload = s3.create_multipart_upload(**video)["UploadId"]
-s3.upload_part(**video, UploadId=upload, PartNumber=1, Body=b"x" * (5 << 20))
+with contextlib.suppress(s3.exceptions.NoSuchUpload):  # on a busy machine it may be old already
+    s3.upload_part(**video, UploadId=upload, PartNumber=1, Body=b"x")
 while s3.list_multipart_uploads(Bucket="shell").get("Uploads") and time.time() < begun + 60:
-    time.sleep(0.05)
+    time.sleep(0.2)
 print(time.time() - begun)
 "#;
 
-/// Creates a queue and prints its URL.
-const QUEUE: &str = r#"
+/// Creates two queues and prints their URLs.
+const QUEUES: &str = r#"
 import boto3, sys
 sqs = boto3.client("sqs", endpoint_url=sys.argv[1], region_name="us-east-1",
                    aws_access_key_id="test", aws_secret_access_key="testtest")
-print(sqs.create_queue(QueueName="events")["QueueUrl"])
+for name in ("patient", "impatient"):
+    print(sqs.create_queue(QueueName=name)["QueueUrl"])
 "#;
 
-/// Long enough to see that a younger upload is not aborted.
-const ABANDONED_AFTER: Duration = Duration::from_secs(4);
+/// The sweep gives a webhook this long to arrive, and so does the S3 server.
+const SWEEP_EVERY_MS: u64 = 3_000;
+/// This is longer than a sweep, to show that a younger upload is not aborted.
+const ABANDONED_AFTER: Duration = Duration::from_secs(5);
 
 async fn until(what: &str, holds: impl Fn() -> bool) {
-    wait_until(what, Duration::from_secs(60), async || holds().then_some(())).await;
+    wait_until(what, Duration::from_secs(120), async || holds().then_some(())).await;
 }
 
 struct Fixture {
@@ -101,8 +119,8 @@ fn start_service(folder: &TempDir) -> Program {
     Program::start(command, &folder.path().join("service.log")).unwrap()
 }
 
-/// Starts the control API, and returns it with the URL of a new queue.
-async fn start_queue(folder: &Path) -> (Program, String) {
+/// Starts the control API, and returns it with the URLs of two new queues.
+async fn start_queues(folder: &Path) -> (Program, Vec<String>) {
     let (host, python) = (host(), components().join("moto/bin/python"));
     let mut command = Command::new(&python);
     command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/aws/launcher.py"));
@@ -110,8 +128,9 @@ async fn start_queue(folder: &Path) -> (Program, String) {
     command.arg("--state").arg(folder);
     let program = Program::start(command, &folder.join("control-api.log")).unwrap();
     until("the control API listens", || TcpStream::connect((host, 5000)).is_ok()).await;
-    let output = Command::new(python).args(["-c", QUEUE, &format!("http://{host}:5000")]).output();
-    (program, String::from_utf8(output.unwrap().stdout).unwrap().trim().to_owned())
+    let output = Command::new(python).args(["-c", QUEUES, &format!("http://{host}:5000")]).output();
+    let urls = String::from_utf8(output.unwrap().stdout).unwrap();
+    (program, urls.lines().map(str::to_owned).collect())
 }
 
 impl Fixture {
@@ -124,14 +143,24 @@ impl Fixture {
         fs::write(&seen, "").unwrap();
         fs::set_permissions(&seen, PermissionsExt::from_mode(0o666)).unwrap();
         let path = std::env::var("PATH").unwrap();
-        let (control_api, queue) = start_queue(folder.path()).await;
-        let deployed = json!({
-            "functions": [{
-                "handler": "act", "bucket": "shell", "code": "functions/local/act.zip",
+        let (control_api, queues) = start_queues(folder.path()).await;
+        let function = |handler: &str, queue: &str, timeout_s: u64| {
+            json!({
+                "handler": handler, "bucket": "shell", "code": "functions/local/act.zip",
                 "environment": {"SEEN": seen}, "keys": {},
-                "timeout_s": 2, "queue": queue, "batch_size": 1, "concurrency": 1,
-            }],
-            "notifications": [{"bucket": "shell", "prefix": "", "suffix": "", "queue": queue}],
+                "timeout_s": timeout_s, "queue": queue, "batch_size": 1, "concurrency": 1,
+            })
+        };
+        // Only the key `timeout` gets a short timeout, so that no other invocation races one.
+        let deployed = json!({
+            "functions": [
+                function("patient", &queues[0], 900),
+                function("impatient", &queues[1], 2),
+            ],
+            "notifications": [
+                {"bucket": "shell", "prefix": "timeout", "suffix": "", "queue": queues[1]},
+                {"bucket": "shell", "prefix": "", "suffix": "", "queue": queues[0]},
+            ],
             "buckets": [{"name": "shell", "abort_after_s": ABANDONED_AFTER.as_secs()}],
             "targets": [],
         });
@@ -144,7 +173,7 @@ impl Fixture {
             environment: BTreeMap::from([("PATH".into(), path)]),
             folders: BTreeMap::new(),
             s3_log: "s3.log".into(),
-            sweep_every_ms: 1_000,
+            sweep_every_ms: SWEEP_EVERY_MS,
         };
         fs::write(folder.path().join("lambda.json"), serde_json::to_vec(&config).unwrap()).unwrap();
         let service = Some(start_service(&folder));
@@ -166,20 +195,22 @@ impl Fixture {
         self.store.put("shell", key, key.to_owned().into(), "text/plain").await.unwrap();
     }
 
-    fn seen(&self) -> PathBuf {
-        self.folder.path().join("seen")
+    fn steps(&self, key: &str) -> Vec<Step> {
+        let seen = fs::read_to_string(self.folder.path().join("seen")).unwrap();
+        // The last line may be incomplete.
+        let steps = seen.lines().filter_map(|line| serde_json::from_str::<Step>(line).ok());
+        steps.filter(|step| step.key == key).collect()
     }
 
-    /// The number of each attempt for this key.
-    fn attempts(&self, key: &str) -> Vec<String> {
-        let seen = fs::read_to_string(self.seen()).unwrap_or_default();
-        let lines = seen.lines().filter_map(|line| line.split_once(' '));
-        lines.filter(|(found, _)| *found == key).map(|(_, id)| id.to_owned()).collect()
+    /// The steps of the first message for this key. A restarted service sends a second message.
+    fn history(&self, key: &str) -> Vec<String> {
+        let steps = self.steps(key);
+        let of_first = steps.iter().filter(|step| step.message == steps[0].message);
+        of_first.map(|step| step.name.clone()).collect()
     }
 
-    fn function_runs(&self) -> bool {
-        let seen = self.seen();
-        all().any(|pid| variable(pid, "SEEN").is_some_and(|value| Path::new(&value) == seen))
+    async fn until_done(&self, key: &str) {
+        until(&format!("{key} is done"), || self.history(key).contains(&"done".into())).await;
     }
 }
 
@@ -195,11 +226,7 @@ impl Drop for Fixture {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the S3 server and moto: run make test"]
-async fn every_event_is_delivered_until_it_succeeds_also_after_the_service_was_killed() {
-    let mut lambda = Fixture::start().await;
-
+fn check_that_an_abandoned_upload_is_aborted() {
     let output = Command::new(components().join("moto/bin/python"))
         .args(["-c", ABANDON, &format!("http://{}:7070", host())])
         .output()
@@ -209,31 +236,44 @@ async fn every_event_is_delivered_until_it_succeeds_also_after_the_service_was_k
     // S3 stores the start time in whole seconds.
     let expected = ABANDONED_AFTER.as_secs_f64() - 1.0..60.0;
     assert!(expected.contains(&age), "the abandoned upload was aborted after {age} s");
+}
 
-    // The key is encoded as AWS encodes it.
-    lambda.put("fine ä+1").await;
-    until("the event is delivered", || lambda.attempts("fine+%C3%A4%2B1").len() == 1).await;
-
-    for key in ["crash", "error", "hang"] {
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the S3 server and moto: run make test"]
+async fn every_event_is_delivered_until_it_succeeds_also_after_the_service_was_killed() {
+    let mut lambda = Fixture::start().await;
+    for key in ["fine ä+1", "crash", "error", "timeout"] {
         lambda.put(key).await;
-        until(&format!("{key} is repeated"), || lambda.attempts(key) == ["1", "2"]).await;
     }
-    lambda.put("fine-2").await;
-    until("the event after the failed ones", || lambda.attempts("fine-2").len() == 1).await;
-
-    for key in ["crash", "error", "hang"] {
-        assert_eq!(lambda.attempts(key).len(), 2, "{key} was delivered after its success");
+    // The key is encoded as AWS encodes it.
+    let fine = "fine+%C3%A4%2B1";
+    for key in [fine, "crash", "error", "timeout"] {
+        lambda.until_done(key).await;
     }
-    assert_eq!(lambda.attempts("fine+%C3%A4%2B1").len(), 1, "the sweep repeated an event");
+    let after_timeout = lambda.history("timeout");
+    assert!(after_timeout.len() >= 3, "{after_timeout:?}");
 
-    lambda.put("hang-again").await;
-    until("an event is in progress", || lambda.attempts("hang-again").len() == 1).await;
-    assert!(lambda.function_runs());
+    // The sweep aborts the upload, so afterwards it has also seen the objects above.
+    check_that_an_abandoned_upload_is_aborted();
+    lambda.put("hang").await;
+    until("an event is in progress", || !lambda.steps("hang").is_empty()).await;
+    let messages = BTreeSet::from_iter(lambda.steps(fine).into_iter().map(|step| step.message));
+    assert_eq!(messages.len(), 1, "the sweep repeated an event");
+
+    let function = lambda.steps("hang")[0].pid;
+    assert!(alive(function));
     drop(lambda.service.take()); // SIGKILL
-    until("the function has ended with the service", || !lambda.function_runs()).await;
-    // The event of this object is lost: nobody listens.
+    until("the function has ended with the service", || !alive(function)).await;
+    // The event of this object is lost, because nobody listens. The sweep must find it.
     lambda.put("lost ä").await;
     lambda.service = Some(start_service(&lambda.folder));
-    until("the event is repeated", || lambda.attempts("hang-again").contains(&"2".into())).await;
-    until("the sweep finds the lost event", || !lambda.attempts("lost+%C3%A4").is_empty()).await;
+    lambda.until_done("lost+%C3%A4").await;
+    lambda.until_done("hang").await;
+
+    // A visibility timeout has passed, so a message that was not deleted would have come again.
+    assert_eq!(lambda.history(fine), ["1", "done"]);
+    for key in ["crash", "error", "hang"] {
+        assert_eq!(lambda.history(key), ["1", "2", "done"], "{key}");
+    }
+    assert_eq!(lambda.history("timeout"), after_timeout);
 }

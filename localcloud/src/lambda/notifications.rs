@@ -30,21 +30,27 @@ const ABORT_CHECKS: u64 = 100;
 /// Bucket and prefix of keys that were written → no object before this time was.
 type Writes = BTreeMap<(String, String), u64>;
 
+/// The state of an object's message.
+#[derive(Clone, Copy)]
+enum Message {
+    InFlight,
+    Sent { at_unix_ms: u64 },
+}
+
 pub struct Notifications {
     region: String,
     deployed: watch::Receiver<Deployed>,
     queues: Queues,
-    /// The objects whose message was sent, each with the time of that.
-    sent: Mutex<BTreeMap<Object, u64>>,
+    messages: Mutex<BTreeMap<Object, Message>>,
 }
 
 impl Notifications {
     pub fn new(region: String, deployed: watch::Receiver<Deployed>, queues: Queues) -> Self {
-        Self { region, deployed, queues, sent: Mutex::default() }
+        Self { region, deployed, queues, messages: Mutex::default() }
     }
 
-    fn sent(&self) -> MutexGuard<'_, BTreeMap<Object, u64>> {
-        self.sent.lock().unwrap_or_else(PoisonError::into_inner)
+    fn messages(&self) -> MutexGuard<'_, BTreeMap<Object, Message>> {
+        self.messages.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sends the message for an object, if a notification matches it. False if that has failed.
@@ -56,11 +62,13 @@ impl Notifications {
         let found = self.deployed.borrow().notifications.iter().find(matches).cloned();
         let Some(Notification { queue, .. }) = found else { return true };
         let payload = created.payload(&self.region).to_string();
+        self.messages().insert(created.object.clone(), Message::InFlight);
         if let Err(error) = self.queues.send(&queue, &payload, None).await {
             warn!(bucket, key, %error, "event not sent; the sweep will try again");
+            self.messages().remove(&created.object);
             return false;
         }
-        self.sent().insert(created.object, unix_ms());
+        self.messages().insert(created.object, Message::Sent { at_unix_ms: unix_ms() });
         true
     }
 
@@ -81,7 +89,10 @@ impl Notifications {
                     writes.insert(place, since_ms);
                 }
             }
-            self.sent().retain(|_, sent_ms| *sent_ms + FORGET_MS > unix_ms());
+            self.messages().retain(|_, message| match *message {
+                Message::InFlight => true,
+                Message::Sent { at_unix_ms } => at_unix_ms + FORGET_MS > unix_ms(),
+            });
             let buckets = self.deployed.borrow().buckets.clone();
             for Bucket { name, abort_after_s } in buckets {
                 let last_ms = aborted_ms.entry(name.clone()).or_default();
@@ -112,8 +123,13 @@ impl Notifications {
         let Ok(listed) = store.list(bucket, prefix).await else { return false };
         for found in listed.into_iter().filter(|found| found.modified_unix_ms >= since_ms) {
             let object = Object { bucket: bucket.clone(), key: found.key, etag: found.etag };
-            if self.sent().contains_key(&object) || object.key.ends_with('/') {
-                continue;
+            let message = self.messages().get(&object).copied();
+            match message {
+                // The webhook's attempt may still fail, so the next sweep looks again.
+                Some(Message::InFlight) => return false,
+                Some(Message::Sent { .. }) => continue,
+                None if object.key.ends_with('/') => continue,
+                None => {}
             }
             info!(bucket, key = object.key, "sweep found an object without an event");
             let (size, at_unix_ms) = (found.size, unix_ms());

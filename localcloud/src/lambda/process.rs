@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::{process::Stdio, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
+use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::prctl;
@@ -101,18 +102,28 @@ fn temporary_folder(path: &Path, limit_mib: Option<u64>) -> anyhow::Result<File>
     if !geteuid().is_root() {
         return Ok(File::open(path)?);
     }
-    let opened = if let Some(mib) = limit_mib {
-        let options = format!("size={mib}m,mode=755");
-        mount(Some("tmpfs"), path, Some("tmpfs"), MsFlags::empty(), Some(options.as_str()))?;
-        let opened = File::open(path);
-        // So it ends with its last descriptor, also if this service is killed.
-        umount2(path, MntFlags::MNT_DETACH)?;
-        opened?
-    } else {
-        File::open(path)?
+    let opened = match limit_mib {
+        Some(mib) => open_with_limit(path, mib)?,
+        None => File::open(path)?,
     };
     std::os::unix::fs::fchown(&opened, Some(NOBODY), Some(NOBODY))?;
     Ok(opened)
+}
+
+/// Opens a tmpfs of this size, or the directory itself where root may not mount, as in a container.
+fn open_with_limit(path: &Path, mib: u64) -> anyhow::Result<File> {
+    let options = format!("size={mib}m,mode=755");
+    match mount(Some("tmpfs"), path, Some("tmpfs"), MsFlags::empty(), Some(options.as_str())) {
+        Err(error @ (Errno::EPERM | Errno::EACCES | Errno::ENOSYS)) => {
+            info!(%error, "function runs without a disk limit, because mounting is not allowed");
+            return Ok(File::open(path)?);
+        }
+        mounted => mounted?,
+    }
+    let opened = File::open(path);
+    // A detached file system ends with its last descriptor, also if this service is killed.
+    umount2(path, MntFlags::MNT_DETACH)?;
+    Ok(opened?)
 }
 
 fn start(
