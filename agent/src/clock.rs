@@ -40,8 +40,10 @@ mod tests {
 
     #[test]
     fn now_is_on_the_clock_that_nobody_sets() {
+        let before = Instant::now().0 / 1_000_000_000;
         let uptime = std::fs::read_to_string("/proc/uptime").unwrap();
         let seconds: u64 = uptime.split('.').next().unwrap().parse().unwrap();
-        assert!((Instant::now().0 / 1_000_000_000).abs_diff(seconds) <= 1);
+        let after = Instant::now().0 / 1_000_000_000;
+        assert!((before..=after).contains(&seconds));
     }
 }

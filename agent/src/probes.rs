@@ -324,7 +324,7 @@ mod tests {
     async fn named_groups_become_facts_and_the_question_comes_from_the_nodes_address() {
         let (port, server) = answering(b"Zookeeper version: 3\nMode: leader\n").await;
         let probe = probe(&format!(
-            "{{timeout_ms: 2000, tcp: {{port: {port}, send: \"srvr\\n\", \
+            "{{timeout_ms: 60000, tcp: {{port: {port}, send: \"srvr\\n\", \
              expect: \"Mode: (?<mode>leader|follower)\"}}}}"
         ));
         assert_eq!(probe.ask().await, Ok(BTreeMap::from([("mode".into(), "leader".into())])));
@@ -334,8 +334,10 @@ mod tests {
     #[tokio::test]
     async fn binary_answers_match_byte_by_byte() {
         let (port, _server) = answering(&[0, 0, 0xff, 0x80]).await;
-        let probe =
-            probe(&format!("{{tcp: {{port: {port}, send_hex: \"00 ff\", expect: '\\xff\\x80'}}}}"));
+        let probe = probe(&format!(
+            "{{timeout_ms: 60000, \
+             tcp: {{port: {port}, send_hex: \"00 ff\", expect: '\\xff\\x80'}}}}"
+        ));
         assert!(probe.ask().await.is_ok());
     }
 
@@ -352,11 +354,11 @@ mod tests {
     async fn only_a_process_that_closes_the_connection_after_us_counts_as_responding() {
         let listener = TcpListener::bind((ME, 0)).await.unwrap();
         let port = listener.local_addr().unwrap().port();
-        let probe = probe(&format!(
-            "{{timeout_ms: 300, tcp: {{port: {port}, hang_up: true, expect: '^$'}}}}"
-        ));
+        let check = format!("tcp: {{port: {port}, hang_up: true, expect: '^$'}}");
+        let impatient = probe(&format!("{{timeout_ms: 300, {check}}}"));
+        let patient = probe(&format!("{{timeout_ms: 60000, {check}}}"));
         assert!(
-            probe.ask().await.unwrap_err().contains("no answer"),
+            impatient.ask().await.unwrap_err().contains("no answer"),
             "only the kernel accepted the connection"
         );
         let process = async {
@@ -365,7 +367,7 @@ mod tests {
                 assert_eq!(stream.read(&mut [0; 9]).await.unwrap(), 0);
             }
         };
-        assert!(tokio::join!(probe.ask(), process).0.is_ok());
+        assert!(tokio::join!(patient.ask(), process).0.is_ok());
     }
 
     #[tokio::test]
@@ -377,7 +379,8 @@ mod tests {
         ] {
             let (port, _server) = answering(answer).await;
             let probe = probe(&format!(
-                "{{http: {{port: {port}, path: /json/, expect: 'status\":\"(?<mode>ALIVE)'}}}}"
+                "{{timeout_ms: 60000, \
+                 http: {{port: {port}, path: /json/, expect: 'status\":\"(?<mode>ALIVE)'}}}}"
             ));
             assert_eq!(probe.ask().await.is_ok(), good);
         }
@@ -399,13 +402,13 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("progress.json");
         let probe = probe(&format!(
-            "{{file: {{path: {}, max_age_ms: 1000, expect: 'batch\": (?<batch>[0-9]+)'}}}}",
+            "{{file: {{path: {}, max_age_ms: 60000, expect: 'batch\": (?<batch>[0-9]+)'}}}}",
             path.display()
         ));
         assert!(probe.ask().await.is_err());
         std::fs::write(&path, "{\"batch\": 12}").unwrap();
         assert_eq!(probe.ask().await, Ok(BTreeMap::from([("batch".into(), "12".into())])));
-        let old = SystemTime::now() - Duration::from_secs(5);
+        let old = SystemTime::now() - Duration::from_secs(65);
         std::fs::File::options().write(true).open(&path).unwrap().set_modified(old).unwrap();
         assert!(probe.ask().await.unwrap_err().contains("was last written"));
     }

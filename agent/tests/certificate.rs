@@ -1,6 +1,6 @@
 //! The agent's certificate is requested, stored, renewed, and replaced after it has expired.
 
-use std::{sync::atomic::Ordering::Relaxed, time::Duration};
+use std::sync::atomic::Ordering::Relaxed;
 
 use vp_trust::{Credentials, Name};
 
@@ -29,9 +29,7 @@ fn a_certificate_is_renewed_at_half_its_lifetime_and_the_session_continues() {
     node.enroller.lifetime_s.store(4, Relaxed);
     node.start_agent();
     // After three renewals the first certificate has expired.
-    node.within(Duration::from_secs(30), "three renewals", || {
-        (node.enroller.issued.load(Relaxed) >= 4).then_some(())
-    });
+    node.eventually("three renewals", || (node.enroller.issued.load(Relaxed) >= 4).then_some(()));
     assert_eq!(node.sessions(), 1);
 }
 
@@ -42,7 +40,7 @@ fn an_agent_whose_certificate_has_expired_enrols_again() {
     node.start_agent();
     let expired = node.eventually("an expired certificate on disk", || stored(&node));
     node.enroller.age_s.store(0, Relaxed);
-    node.within(Duration::from_secs(30), "another certificate", || {
+    node.eventually("another certificate", || {
         stored(&node).filter(|stored| stored.leaf() != expired.leaf())
     });
     node.eventually("a session", || (node.sessions() > 0).then_some(()));

@@ -13,7 +13,7 @@ use vp_testkit::processes::{Signal, alive, signal};
 use crate::cluster::{Node, assignment};
 
 /// Answers on a port after `DELAY` seconds. While it is stopped, the kernel still accepts
-/// connections.
+/// connections. It is ready only after a liveness probe, which ends its startup deadline.
 const SERVER: &str = r#"summary: Speaks a line protocol.
 fencing: quorum
 ports: {line: 2181}
@@ -25,8 +25,12 @@ command:
     print('before it serves')
     time.sleep(DELAY)
     s = socket.create_server(('{{ node.address }}', {{ ports.line }}))
+    is_live = False
     while 1:
-        c, _ = s.accept(); c.recv(99); c.sendall(b'imok'); c.close()
+        c, _ = s.accept()
+        is_live |= c.recv(99) == b'ruok'
+        c.sendall(b'imok' if is_live else b'no')
+        c.close()
 probe: {every_ms: 100, timeout_ms: 300, tcp: {port: 2181, send: "srvr", expect: "imok"}}
 liveness:
   startup_deadline_ms: STARTUP
@@ -37,7 +41,7 @@ liveness:
 /// It has a watchdog, and its probe reads a file.
 const WRITER: &str = r#"summary: Keeps a file fresh.
 fencing: exclusive
-command: [sh, -c, "while :; do echo alive > {{ run_dir }}/beat; sleep 0.1; done"]
+command: [sh, -c, "while :; do echo alive >> {{ run_dir }}/beat; sleep 0.1; done"]
 probe: {every_ms: 100, file: {path: "{{ run_dir }}/beat", max_age_ms: 600000, expect: alive}}
 liveness:
   startup_deadline_ms: 60000
@@ -45,7 +49,7 @@ liveness:
   probe:
     every_ms: 100
     timeout_ms: 300
-    file: {path: "{{ run_dir }}/beat", max_age_ms: 500, expect: alive}
+    file: {path: "{{ run_dir }}/beat", max_age_ms: 2000, expect: alive}
 "#;
 
 /// A node on which a server is wanted.
@@ -61,11 +65,11 @@ fn start_server(delay_s: &str, startup_deadline_ms: &str) -> Node {
 fn a_stopped_process_is_killed_and_restarted() {
     let mut node = start_server("0", "60000");
     node.want(vec![assignment("server", 7, "quorum"), assignment("writer", 8, "exclusive")]);
-    let stopped = [("server-1", "socket"), ("writer-1", "while")].map(|(slot, text)| {
+    let stopped = ["server-1", "writer-1"].map(|slot| {
         let seen = node.reported(slot, Phase::Healthy);
         assert_eq!(seen.hang, None);
         // The process of an exclusive role is a child of its watchdog.
-        let role = node.processes(slot, text).into_iter().max().unwrap();
+        let role = if slot == "writer-1" { node.shell_under(slot, seen.pid) } else { seen.pid };
         signal(role, Signal::SIGSTOP);
         (slot, seen.pid, role)
     });
@@ -124,8 +128,8 @@ fn a_process_that_starts_slowly_is_not_killed() {
 #[test]
 #[ignore = "needs Python: run make test"]
 fn a_process_that_never_responds_is_killed_after_its_startup_deadline() {
-    let node = start_server("1000", "2000");
     let begun = Instant::now();
+    let node = start_server("1000", "2000");
     node.eventually("it is killed", || node.observation("server-1")?.hang);
     assert!(begun.elapsed() >= Duration::from_millis(1900), "{:?}", begun.elapsed());
 }
@@ -144,7 +148,7 @@ fn an_agent_that_was_paused_does_not_kill_a_process_that_responds() {
     let already = heartbeats();
     signal(node.agent_pid(), Signal::SIGCONT);
     // Long enough to kill a process and to report it.
-    node.eventually("more heartbeats", || (heartbeats() > already + 8).then_some(()));
+    node.eventually("more heartbeats", || (heartbeats() > already + 4).then_some(()));
     let after = node.reported("server-1", Phase::Healthy);
     assert_eq!((after.pid, after.restarts, after.hang), (before.pid, 0, None));
 }

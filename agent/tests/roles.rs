@@ -12,7 +12,7 @@ use rustix::process::{Pid, getpriority_process};
 use vp_proto::v1::{Assignment, Phase};
 use vp_testkit::processes::{Signal, alive, signal};
 
-use crate::cluster::{CLUSTER, INSTANCE, Node, SOLID, assignment, quorum};
+use crate::cluster::{CLUSTER, INSTANCE, LEASE_AND_MARGIN, Node, SOLID, assignment, quorum};
 
 const STUBBORN: &str = r#"summary: Ignores its stop signal.
 fencing: quorum
@@ -103,7 +103,7 @@ fn agent_watchdog_and_reaper_have_priority_over_roles() {
     node.want(both());
     let [watchdog, calm] =
         ["solid-1", "calm-1"].map(|slot| node.reported(slot, Phase::Healthy).pid);
-    let solid = *node.processes("solid-1", "while").iter().find(|pid| **pid != watchdog).unwrap();
+    let solid = node.shell_under("solid-1", watchdog);
     let reaper = node.processes("solid-1", "reaper")[0];
     let all = [node.agent_pid(), watchdog, reaper, solid, calm];
 
@@ -116,6 +116,7 @@ fn agent_watchdog_and_reaper_have_priority_over_roles() {
     };
     let spared = if may_raise_limits { -900 } else { oom_score(own) };
     assert!(spared < 200, "{spared}");
+    node.eventually("the watchdog has set the score", || (oom_score(solid) == 200).then_some(()));
     assert_eq!(all.map(oom_score), [spared, spared, spared, 200, 200]);
 
     let niceness = |pid| getpriority_process(Pid::from_raw(pid)).unwrap();
@@ -167,13 +168,12 @@ fn without_a_coordinator_an_exclusive_role_ends_and_a_quorum_role_is_still_resta
 
 /// The agent is paused, so only the reaper can kill the role's children. One of them has a session
 /// of its own.
-#[test]
-fn a_role_and_its_children_die_with_their_watchdog_and_with_their_process_group() {
+fn check_death_with_watchdog(limit: Duration) {
     let (node, mut watchdog) = start_exclusive();
     for (restarts, is_group) in [(1, false), (2, true)] {
         signal(node.agent_pid(), Signal::SIGSTOP);
         signal(if is_group { -watchdog } else { watchdog }, Signal::SIGKILL);
-        node.within(Duration::from_secs(1), "all have died", || {
+        node.within(limit, "all have died", || {
             node.processes("solid-1", "").is_empty().then_some(())
         });
         signal(node.agent_pid(), Signal::SIGCONT);
@@ -183,17 +183,31 @@ fn a_role_and_its_children_die_with_their_watchdog_and_with_their_process_group(
     }
 }
 
-#[test]
-fn a_role_dies_with_the_reaper_of_its_watchdog_and_is_restarted() {
+fn check_death_with_reaper(limit: Duration) {
     let (node, watchdog) = start_exclusive();
     let all = node.processes("solid-1", "");
     let reapers = node.processes("solid-1", "reaper");
     assert_eq!(reapers.len(), 1, "{reapers:?} of {all:?}");
     signal(reapers[0], Signal::SIGKILL);
-    node.within(Duration::from_secs(2), "all have died", || {
-        all.iter().all(|pid| !alive(*pid)).then_some(())
-    });
+    node.within(limit, "all have died", || all.iter().all(|pid| !alive(*pid)).then_some(()));
     assert_eq!(node.restarted("solid-1", watchdog).restarts, 1);
+}
+
+#[test]
+fn a_role_and_its_children_die_with_their_watchdog_and_with_their_process_group() {
+    check_death_with_watchdog(LEASE_AND_MARGIN);
+}
+
+#[test]
+fn a_role_dies_with_the_reaper_of_its_watchdog_and_is_restarted() {
+    check_death_with_reaper(LEASE_AND_MARGIN);
+}
+
+#[test]
+#[ignore = "needs an idle machine: run make bench"]
+fn bench_a_role_dies_at_once_with_its_watchdog_or_its_reaper() {
+    check_death_with_watchdog(Duration::from_secs(1));
+    check_death_with_reaper(Duration::from_secs(2));
 }
 
 #[test]
@@ -220,7 +234,10 @@ fn an_older_generation_and_an_older_desired_set_are_refused_after_a_restart() {
     node.eventually("the older set is ignored", || {
         node.log().contains("older desired set ignored").then_some(())
     });
-    assert_eq!(node.processes("calm-1", "while"), [before.pid]);
+    // Each child of the shell has the shell's command line for a moment.
+    node.eventually("only the first process runs", || {
+        (node.processes("calm-1", "while") == [before.pid]).then_some(())
+    });
     // The set is newer, but its generation is older.
     node.want_at(6, vec![assignment("calm", 7, "quorum")]);
     node.eventually("the set is stored", || {
@@ -286,8 +303,8 @@ fn a_slot_that_is_to_stop_is_reported_as_released_until_it_is_no_longer_assigned
 #[test]
 fn a_role_that_ends_is_restarted_after_growing_pauses_and_without_its_old_files() {
     let mut node = Node::new(&[("crashing", CRASHING)]);
-    node.want(vec![assignment("crashing", 8, "quorum")]);
     let begun = Instant::now();
+    node.want(vec![assignment("crashing", 8, "quorum")]);
     let seen = node.reported("crashing-1", Phase::Backoff);
     assert!(seen.message.contains("code 3"), "{}", seen.message);
     let log = node.path("root/slots/crashing-1/log/found");

@@ -161,7 +161,7 @@ async fn fill_disk(folder: &Path) {
 
 #[tokio::test]
 #[ignore = "needs a mount namespace: run make test"]
-async fn process_a_full_disk_stops_the_member_and_loses_nothing_acknowledged() {
+async fn with_namespaces_a_full_disk_stops_the_member_and_loses_nothing_acknowledged() {
     if let Some(folder) = std::env::var_os("VP_TEST_CHILD") {
         return fill_disk(Path::new(&folder)).await;
     }
@@ -169,7 +169,8 @@ async fn process_a_full_disk_stops_the_member_and_loses_nothing_acknowledged() {
     // The small file system is in a mount namespace of its own, so it ends with the process.
     let mut child = Command::new("unshare");
     child.arg("--mount");
-    if !nix::unistd::geteuid().is_root() {
+    // Without CAP_SYS_ADMIN, root needs a user namespace too.
+    if !Command::new("unshare").args(["--mount", "true"]).output().unwrap().status.success() {
         child.arg("--map-root-user");
     }
     child
@@ -177,7 +178,7 @@ async fn process_a_full_disk_stops_the_member_and_loses_nothing_acknowledged() {
         .arg("mount -t tmpfs -o size=12m tmpfs \"$VP_TEST_CHILD\" && exec \"$@\"")
         .arg("sh")
         .arg(std::env::current_exe().unwrap())
-        .args(["--ignored", "raft::process_a_full_disk_stops_the_member"])
+        .args(["--ignored", "raft::with_namespaces_a_full_disk_stops_the_member"])
         .env("VP_TEST_CHILD", dir.path());
     let output = child.output().unwrap();
     let has_run = String::from_utf8_lossy(&output.stdout).contains("1 passed");

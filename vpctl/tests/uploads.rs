@@ -3,7 +3,7 @@
 use std::{
     fs,
     path::{Path, PathBuf},
-    process::Stdio,
+    process::{Child, Stdio},
     time::Duration,
 };
 
@@ -27,32 +27,50 @@ fn size(folder: &Path) -> u64 {
     paths.map(bytes).sum()
 }
 
+/// Starts an upload, and returns when S3 has stored a part of it. `None` if vpctl ends before that.
+async fn begin_upload(store: &Store, options: &[&str]) -> Option<Child> {
+    // This counts the uploaded parts, wherever the server keeps them.
+    let stored = || size(&store.folder.path().join("s3"));
+    let before = stored();
+    let video = store.folder.path().join("long.mp4");
+    fs::File::create(&video).unwrap().set_len(BYTES).unwrap();
+    let mut command = store.vpctl();
+    command.arg("submit").args(options).arg(&video).stdout(Stdio::null()).stderr(Stdio::piped());
+    let mut child = command.spawn().unwrap();
+    let outcome = async || {
+        let has_part = stored() > before + (8 << 20);
+        (has_part || child.try_wait().unwrap().is_some()).then_some(has_part)
+    };
+    let has_part = wait_until("a part has arrived", Duration::from_secs(120), outcome).await;
+    has_part.then_some(child)
+}
+
+async fn check_that_nothing_is_left(store: &Store, vpctl: Child, code: i32) {
+    let ended = vpctl.wait_with_output().unwrap();
+    assert_eq!(ended.status.code(), Some(code), "{ended:?}");
+    assert!(String::from_utf8_lossy(&ended.stderr).contains("submit it again"), "{ended:?}");
+    assert_eq!(store.objects.list("uploads", "").await.unwrap(), []);
+    assert_eq!(store.objects.abort_uploads("uploads", "", u64::MAX).await.unwrap(), [""; 0]);
+}
+
 #[tokio::test]
 #[ignore = "needs the S3 server: run make test"]
 async fn an_interrupted_upload_leaves_nothing_in_s3() {
     let store = Store::start().await;
-    // Parts that were uploaded, wherever the server keeps them.
-    let stored = || size(&store.folder.path().join("s3"));
-    let video = store.folder.path().join("long.mp4");
-    fs::File::create(&video).unwrap().set_len(BYTES).unwrap();
+    let vpctl = begin_upload(&store, &[]).await.unwrap();
+    signal(vpctl.id().cast_signed(), Signal::SIGINT);
+    check_that_nothing_is_left(&store, vpctl, 130).await;
+}
 
-    for (options, interrupted, code) in
-        [(&["submit"][..], true, 130), (&["submit", "--wait", "--timeout", "1"], false, 1)]
-    {
-        let before = stored();
-        let mut command = store.vpctl();
-        command.args(options).arg(&video).stdout(Stdio::null()).stderr(Stdio::piped());
-        let child = command.spawn().unwrap();
-        let has_part = async || (stored() > before + (8 << 20)).then_some(());
-        wait_until("a part has arrived", Duration::from_secs(30), has_part).await;
-        if interrupted {
-            signal(child.id().cast_signed(), Signal::SIGINT);
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn an_upload_that_times_out_leaves_nothing_in_s3() {
+    // A timeout before the first part would prove nothing, so a busy machine gets a longer one.
+    for timeout_s in ["1", "3", "10", "60"] {
+        let store = Store::start().await;
+        if let Some(vpctl) = begin_upload(&store, &["--wait", "--timeout", timeout_s]).await {
+            return check_that_nothing_is_left(&store, vpctl, 1).await;
         }
-        let ended = child.wait_with_output().unwrap();
-        assert_eq!(ended.status.code(), Some(code), "{ended:?}");
-        assert!(String::from_utf8_lossy(&ended.stderr).contains("submit it again"), "{ended:?}");
-        assert_eq!(store.objects.list("uploads", "").await.unwrap(), []);
-        let left = store.objects.abort_uploads("uploads", "", u64::MAX).await.unwrap();
-        assert_eq!(left, [""; 0], "left by {options:?}");
     }
+    panic!("vpctl always ended before its first part");
 }

@@ -52,7 +52,9 @@ use enrolment::Enroller;
 
 pub const CLUSTER: &str = "t";
 pub const INSTANCE: &str = "i-0test";
-const LEASE_MS: u64 = 1000;
+/// The agent derives its timeouts from the lease. With a shorter one it loses sessions on a busy
+/// machine, and cannot restart before the lease ends.
+const LEASE_MS: u64 = 4000;
 
 /// Host numbers of the coordinators in the user data. Only the last one leads, and only it runs in
 /// most tests.
@@ -62,13 +64,13 @@ const LEADER: u8 = 13;
 const BEHIND: u8 = 113;
 const AGENT: u8 = 20;
 
-/// Updates the file that its probe reads. It has a child in its session, and another one in a
-/// session of its own.
+/// Appends to the file that its probe reads, so that the probe never finds it truncated. It has a
+/// child in its session, and another one in a session of its own.
 pub const SOLID: &str = r#"summary: Keeps a file fresh.
 fencing: exclusive
 fenced_sinks: true
 command: [sh, -c, "sleep 4001 & setsid sleep 4002 &
-  while :; do echo \"beat=$VP_GENERATION\" > {{ run_dir }}/beat; sleep 0.1; done"]
+  while :; do echo \"beat=$VP_GENERATION\" >> {{ run_dir }}/beat; sleep 0.1; done"]
 stop: {signal: TERM, timeout_ms: 1000}
 probe:
   every_ms: 50
@@ -433,6 +435,16 @@ impl Node {
         pids.filter(|pid| command_line(*pid).contains(text)).collect()
     }
 
+    /// The shell that runs an exclusive role. Its children have the same command line until they
+    /// execute their own, so only the parent identifies it.
+    pub fn shell_under(&self, slot: &str, watchdog: i32) -> i32 {
+        let is_child = |pid: &i32| {
+            let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+            status.contains(&format!("PPid:\t{watchdog}\n"))
+        };
+        self.processes(slot, "while").into_iter().find(is_child).unwrap()
+    }
+
     /// Waits until no process of an exclusive slot is left. `since`: the last possible
     /// acknowledgement.
     pub fn dies_by_its_lease(&self, slot: &str, since: Instant) {
@@ -449,7 +461,7 @@ impl Node {
     }
 
     pub fn eventually<T>(&self, what: &str, condition: impl FnMut() -> Option<T>) -> T {
-        self.within(Duration::from_secs(15), what, condition)
+        self.within(Duration::from_secs(60), what, condition)
     }
 
     /// Waits until `condition` returns a value; fails with the agent's log.
@@ -461,17 +473,19 @@ impl Node {
     ) -> T {
         let deadline = Instant::now() + limit;
         loop {
+            // The clock is read first, so that a delay of the test is not blamed on the agent.
+            let is_in_time = Instant::now() <= deadline;
             if let Some(value) = condition() {
                 return value;
             }
-            assert!(Instant::now() <= deadline, "not within {limit:?}: {what}\n{}", self.log());
-            thread::sleep(Duration::from_millis(5));
+            assert!(is_in_time, "not within {limit:?}: {what}\n{}", self.log());
+            thread::sleep(Duration::from_millis(50));
         }
     }
 }
 
 /// A lease, the watchdog's own time, and delays on two busy cores.
-const LEASE_AND_MARGIN: Duration = Duration::from_millis(LEASE_MS + 700);
+pub const LEASE_AND_MARGIN: Duration = Duration::from_millis(LEASE_MS + 700);
 
 pub fn assignment(role: &str, generation: u64, fencing: &str) -> Assignment {
     Assignment {

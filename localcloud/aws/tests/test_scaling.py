@@ -120,19 +120,20 @@ def test_a_new_template_version_changes_type_and_image_and_keeps_the_user_data(r
 
 
 def test_only_a_spot_notice_ends_with_a_termination(region):
-    group = region.group(1, **hook())
-    (victim,) = group.members()
+    group = region.group(2, **hook())
+    warned, victim = group.members()
     for kind in ("maintenance", "rebalance"):
-        assert region.post(victim, f"{kind}?seconds=0") == 200
-    assert region.post(victim, "spot?seconds=1") == 200
-    listed = region.instances()[victim]
+        assert region.post(warned, f"{kind}?seconds=0") == 200
+    assert region.post(warned, "spot?seconds=3600") == 200
+    listed = region.instances()[warned]
     assert listed["state"] == "running"
     notices = {path.rpartition("/")[2]: text for path, text in listed["notices"].items()}
     assert json.loads(notices["instance-action"])["action"] == "terminate"
     assert json.loads(notices["scheduled"])[0]["State"] == "active"
     assert "noticeTime" in json.loads(notices["rebalance"])
+    assert region.post(victim, "spot?seconds=1") == 200
     region.wait_for(victim, "shutting-down")
-    assert len(group.members()) == 1 and victim not in group.members()
+    assert len(group.members()) == 2 and victim not in group.members()
 
 
 def test_a_lost_zone_gets_no_instances_until_it_is_back(region):

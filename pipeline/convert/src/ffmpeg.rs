@@ -264,7 +264,7 @@ mod tests {
     use std::fs;
     use std::os::unix::fs::PermissionsExt;
 
-    use vp_testkit::processes::{Signal, all, signal};
+    use vp_testkit::processes::{Signal, all, command_line, signal};
 
     use super::*;
 
@@ -295,14 +295,13 @@ mod tests {
     async fn a_crash_or_a_kill_is_no_verdict_on_the_video() {
         for end in [Signal::SIGSEGV, Signal::SIGKILL] {
             let folder = Scratch::new().unwrap();
-            let is_in_folder = |pid: &i32| {
-                fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|cwd| cwd == folder.path(""))
-            };
-            let pid = async || all().find(is_in_folder);
+            // The command line identifies it, because reading that needs no CAP_SYS_PTRACE.
+            let script = format!("while :; do :; done # {}", folder.path("").display());
+            let pid = async || all().find(|pid| command_line(*pid).contains(&script));
             let kill = async {
                 signal(vp_testkit::wait_until("it runs", Duration::from_secs(30), pid).await, end);
             };
-            let ended = tokio::join!(shell(&folder, "while :; do :; done"), kill).0;
+            let ended = tokio::join!(shell(&folder, &script), kill).0;
             match ended.err().unwrap() {
                 Failure::Crashed(_) => assert_eq!(end, Signal::SIGSEGV),
                 Failure::Exhausted(_) => assert_eq!(end, Signal::SIGKILL),

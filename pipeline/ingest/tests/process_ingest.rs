@@ -48,6 +48,8 @@ async fn java(folder: &Path, name: &str, main: &str, port: u16, settings: &str) 
     fs::write(&file, settings).unwrap();
     let mut command = Command::new("java");
     let classes = components().join(name).join("lib/*");
+    // The optimising compiler would cost more than it saves in so short a run.
+    command.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]);
     command.args(["-Xmx320m", "-cp"]).arg(classes).arg(main).arg(file);
     let program = Program::start(command, &folder.join(format!("{name}.log"))).unwrap();
     let listens = async || TcpStream::connect((host(), port)).ok();
@@ -99,7 +101,7 @@ fn topic() -> (Topic, usize) {
     consumer.assign(&partitions).unwrap();
     let (mut ends, mut records, mut found) = (0, 0, Topic::new());
     while ends < 6 {
-        let message = match consumer.poll(Duration::from_secs(20)).expect("Kafka answers") {
+        let message = match consumer.poll(Duration::from_secs(90)).expect("Kafka answers") {
             Err(KafkaError::PartitionEOF(_)) => {
                 ends += 1;
                 continue;

@@ -121,7 +121,7 @@ def test_a_broadcast_asks_for_its_cores_also_between_segments(scene):
     assert scene.demand == Demand(3 * TARGET_S, 3, "")
 
 
-def test_workers_that_are_too_slow_drop_sizes_but_never_the_last(scene):
+def test_workers_that_fall_behind_drop_sizes_but_never_the_last(scene):
     scene.cores = 1
     seen = set()
     for _ in range(40):

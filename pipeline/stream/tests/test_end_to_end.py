@@ -40,6 +40,14 @@ def region(tmp_path):
 
 
 def test_workers_come_and_go_a_suspended_driver_is_replaced_and_the_bytes_stay(region, tmp_path):
+    run_scenario(region, tmp_path, report_within_s=180, leave_within_s=180)
+
+
+def test_bench_work_is_reported_and_an_idle_worker_leaves_within_seconds(region, tmp_path):
+    run_scenario(region, tmp_path, report_within_s=15, leave_within_s=20)
+
+
+def run_scenario(region, tmp_path, report_within_s, leave_within_s):
     first = region.driver(1)
     until("the first driver reads the topic", lambda: region.logged(1, "query started"))
     until("it is healthy without workers", lambda: region.facts(1).get("tasks") == "0")
@@ -49,10 +57,11 @@ def test_workers_come_and_go_a_suspended_driver_is_replaced_and_the_bytes_stay(r
     job, tasks = region.submit(clip, "a.mp4", "360p")
     ranges = len(tasks["ranges"])
     assert ranges > 2
-    until("the driver reports the work", lambda: region.facts(1)["tasks"] == str(ranges), 15)
+    until("the work is reported", lambda: region.facts(1)["tasks"] == str(ranges), report_within_s)
     assert int(region.facts(1)["work_s"]) >= ranges
-    leaver = region.worker(6)
-    until("the worker is busy", lambda: region.facts(1)["busy"] == f"{region.net}.6=2")
+    with region.barrier.holding(after_tasks=0):
+        leaver = region.worker(6)
+        until("the worker is busy", lambda: region.facts(1)["busy"] == f"{region.net}.6=2")
     alone = until("the first job", lambda: region.ended(job), 240)
     assert sum(line["count"] for line in region.logged(1, "malformed records skipped")) == 3
 
@@ -60,11 +69,11 @@ def test_workers_come_and_go_a_suspended_driver_is_replaced_and_the_bytes_stay(r
         return sum(line["job"] == job for line in region.logged(generation, "task done"))
 
     # The driver is suspended between 20 % and 60 % of a second job.
-    job, tasks = region.submit(f"{CLIPS}/clip-90s.mp4", "b.mp4", "web")
-    ranges = len(tasks["ranges"])
-    until("a fifth of the ranges", lambda: count_done(1, job) >= ranges / 5, 300)
-    os.killpg(first.pid, signal.SIGSTOP)
-    assert count_done(1, job) <= 0.6 * ranges
+    with region.barrier.holding(after_tasks=5):
+        job, tasks = region.submit(f"{CLIPS}/clip-90s.mp4", "b.mp4", "web")
+        until("five ranges are done", lambda: count_done(1, job) >= 5, 300)
+        os.killpg(first.pid, signal.SIGSTOP)
+    assert 0.2 <= count_done(1, job) / len(tasks["ranges"]) <= 0.6
     # A short clip arrives meanwhile: it does not wait behind the long one.
     short_job, tasks = region.submit(f"{CLIPS}/clip-10s.mp4", "c.mp4", "360p")
     assert not tasks["ranges"]
@@ -80,16 +89,17 @@ def test_workers_come_and_go_a_suspended_driver_is_replaced_and_the_bytes_stay(r
 
     # The worker leaves while it runs tasks of both applications. A new one takes the rest.
     until("the other application runs beside the driver", (tmp_path / "starts").exists)
-    moved_job, _ = region.submit(clip, "d.mp4", "360p")
-    until("a task is done", lambda: count_done(2, moved_job))
-    until("tasks run", lambda: region.facts(2)["busy"].startswith(f"{region.net}.6="))
-    leaver.send_signal(signal.SIGPWR)
-    added = region.worker(7)
-    until("the new worker has work", lambda: f"{region.net}.7=" in region.facts(2)["busy"])
+    with region.barrier.holding(after_tasks=1):
+        moved_job, _ = region.submit(clip, "d.mp4", "360p")
+        until("a task is done", lambda: count_done(2, moved_job))
+        until("tasks run", lambda: region.facts(2)["busy"].startswith(f"{region.net}.6="))
+        leaver.send_signal(signal.SIGPWR)
+        added = region.worker(7)
+        until("the new worker has work", lambda: f"{region.net}.7=" in region.facts(2)["busy"])
     moved = until("the job of two workers", lambda: region.ended(moved_job))
     assert leaver.poll() is None
     (tmp_path / "end").touch()
-    assert leaver.wait(60) == 0
+    assert leaver.wait(180) == 0
     until("the other application has its result", (tmp_path / "done").exists)
     assert (tmp_path / "starts").read_text() == "x"
     lines = (tmp_path / "driver-2.log").read_text(errors="replace").splitlines()
@@ -98,18 +108,18 @@ def test_workers_come_and_go_a_suspended_driver_is_replaced_and_the_bytes_stay(r
     assert not region.logged(2, "task failed")
     until("no work is left", lambda: region.facts(2)["tasks"] == "0")
     added.send_signal(signal.SIGPWR)
-    assert added.wait(20) == 0, "an idle worker leaves at once"
+    assert added.wait(leave_within_s) == 0, "an idle worker leaves"
 
     # A new master does not know the driver. The driver must exit, so that the agent restarts it.
     region.master.kill()
     region.master.wait()
     region.start_master()
-    assert second.wait(60) == 1
+    assert second.wait(180) == 1
     assert "does not list" in region.logged(2, "driver failed")[0]["cause"]
     third = region.driver(3)
     until("the third driver works", lambda: region.facts(3))
     os.killpg(third.pid, signal.SIGTERM)
-    assert third.wait(60) == 0
+    assert third.wait(180) == 0
 
     for result, generation in ((alone, 1), (short, 2), (long, 2), (moved, 2)):
         assert (result["state"], result["generation"]) == ("done", generation), result["reason"]

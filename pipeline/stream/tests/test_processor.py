@@ -282,7 +282,7 @@ def test_a_job_whose_tasks_always_fail_is_an_alarm_and_counts_as_one_task(scene)
 
 def test_every_core_gets_a_task_in_a_thread_as_soon_as_it_is_there(scene):
     scene.add(ranges=150)
-    together = threading.Barrier(128 + 1, timeout=20)
+    together = threading.Barrier(128 + 1, timeout=120)
     workers = SimpleNamespace(cores=2, run=lambda *_: together.wait())
     driver = processor.Processor(workers, scene.store, 5, TIMEOUT_S, TARGET_S)
     driver.step(0)
@@ -301,7 +301,7 @@ def test_a_job_near_its_end_is_less_nice(scene):
 
 
 @pytest.mark.parametrize("winner", [0, 1])
-def test_a_slow_task_gets_one_copy_and_the_first_outcome_counts(scene, winner):
+def test_a_straggler_gets_one_copy_and_the_first_outcome_counts(scene, winner):
     scene.add()
     scene.cores, scene.outcomes["r1"] = 4, RUNS
     scene.wait(9)

@@ -1,14 +1,23 @@
-//! The part of the simulation that every test run has: some hundred seeds, and the replay.
+//! The part of the simulation that runs with the other tests: the first seeds, and the replay.
 
 use std::time::Duration;
 
 use vp_sim::{run, run_large, run_seeds, scenario::scaling_seed};
 
+const FIRST_SEEDS: u64 = 25;
 const SEEDS: u64 = 200;
 
 #[test]
-fn no_seed_breaks_a_rule() {
-    let total = run_seeds(0..SEEDS, Duration::from_secs(600), false);
+fn the_first_seeds_break_no_rule() {
+    let total = run_seeds(0..FIRST_SEEDS, Duration::MAX, false);
+    assert!(total.violations.is_empty(), "{total}");
+    assert!(total.elections > FIRST_SEEDS, "{total}");
+}
+
+#[test]
+#[ignore = "takes minutes without optimisation: run make e2e"]
+fn slow_no_seed_breaks_a_rule() {
+    let total = run_seeds(0..SEEDS, Duration::MAX, false);
     println!("{total}");
     assert!(total.violations.is_empty());
     assert_eq!(total.seeds, SEEDS);

@@ -17,8 +17,8 @@ fn durations(made: &Made, playlist: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg and the S3 server: run make test"]
-async fn av1_has_the_frames_of_h264_and_is_beside_it_in_one_master_playlist() {
+#[ignore = "needs ffmpeg and the S3 server: run make e2e"]
+async fn slow_av1_has_the_frames_of_h264_and_is_beside_it_in_one_master_playlist() {
     let cluster = Cluster::start().await;
     let clip = cluster.make("clip.mp4", "LONG_VIDEO LONG_SOUND X264 -g 50");
     let outputs = format!("{FILM}, {AV1}, {BOTH}");
@@ -44,7 +44,7 @@ async fn av1_has_the_frames_of_h264_and_is_beside_it_in_one_master_playlist() {
 
 #[tokio::test]
 #[ignore = "needs ffmpeg and the S3 server: run make test"]
-async fn av1_takes_tiny_slow_and_fast_pictures() {
+async fn av1_takes_tiny_frames_and_extreme_frame_rates() {
     let cluster = Cluster::start().await;
     for (source, width, seconds) in [
         ("size=32x18:rate=25:d=1", 114, 1.0),
@@ -61,8 +61,8 @@ async fn av1_takes_tiny_slow_and_fast_pictures() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg and the S3 server: run make test"]
-async fn by_default_av1_has_the_quality_of_h264_and_is_a_quarter_smaller() {
+#[ignore = "needs ffmpeg and the S3 server: run make e2e"]
+async fn slow_by_default_av1_has_the_quality_of_h264_and_is_a_quarter_smaller() {
     let cluster = Cluster::start().await;
     let sample = cluster.path("bikes.mp4");
     fs::copy(vp_testkit::components().join("samples/bikes.mp4"), &sample).unwrap();

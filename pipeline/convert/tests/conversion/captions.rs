@@ -72,8 +72,8 @@ fn check_speech(made: &Made) {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg, the S3 server and a model: run make test"]
-async fn speech_becomes_captions_after_the_video_but_silence_and_music_do_not() {
+#[ignore = "needs ffmpeg, the S3 server and a model: run make e2e"]
+async fn slow_speech_becomes_captions_after_the_video_but_silence_and_music_do_not() {
     let cluster = Cluster::start().await;
     let (mut inputs, mut graph) = (String::new(), String::new());
     for (number, (start_s, text, _)) in SENTENCES.iter().enumerate() {

@@ -45,8 +45,8 @@ fn check_trim(made: &Made, kept: Range<u32>, rate: f64, what: &str) {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg and the S3 server: run make test"]
-async fn a_trim_is_exact_to_the_frame_and_keeps_the_sound_in_its_place() {
+#[ignore = "needs ffmpeg and the S3 server: run make e2e"]
+async fn slow_a_trim_is_exact_to_the_frame_and_keeps_the_sound_in_its_place() {
     let mut cluster = Cluster::start().await;
     let source = NUMBERED.replace("RATE", "30000/1001");
     let rate = 30000.0 / 1001.0;
@@ -144,29 +144,35 @@ fn check_colour(file: &Path, (x, y): (f64, f64), wanted: [u8; 3]) {
     assert!(!found.is_empty() && wrong.is_none(), "{wrong:?} at {x}, {y} of {}", file.display());
 }
 
+const SMALL_AND_POSTER: &str =
+    "{name: small.mp4, kind: transcode, height: 180}, {name: a.jpg, kind: poster}";
+
+/// Returns an orange PNG whose right half is transparent.
+fn make_logo(cluster: &Cluster) -> Vec<u8> {
+    let logo = "-f lavfi -i color=0xf08010:size=90x90,format=rgba,pad=160:90:0:0:black@0";
+    fs::read(cluster.make("logo.png", &format!("{logo} -frames:v 1"))).unwrap()
+}
+
+/// Returns the hash by which edits name the image.
+async fn store_watermark(cluster: &Cluster, image: Vec<u8>) -> String {
+    let sha256 = hash::of_bytes(&image);
+    let key = keys::watermark("ada", &sha256);
+    cluster.converter.store.put("results", &key, image.into(), "image/png").await.unwrap();
+    sha256
+}
+
 #[tokio::test]
 #[ignore = "needs ffmpeg and the S3 server: run make test"]
 async fn a_watermark_is_on_every_picture_and_changes_nothing_else() {
     let mut cluster = Cluster::start().await;
     const BLUE: [u8; 3] = [32, 64, 160];
     const ORANGE: [u8; 3] = [240, 128, 16];
-    // Its right half is transparent.
-    let logo = "-f lavfi -i color=0xf08010:size=90x90,format=rgba,pad=160:90:0:0:black@0";
-    let logo = cluster.make("logo.png", &format!("{logo} -frames:v 1"));
-    let (image, store) = (fs::read(&logo).unwrap(), cluster.converter.store.clone());
-    let put = async |image: Vec<u8>| {
-        let sha256 = hash::of_bytes(&image);
-        let key = keys::watermark("ada", &sha256);
-        store.put("results", &key, image.into(), "image/png").await.unwrap();
-        sha256
-    };
-    let sha256 = put([&image[..], b"what follows is ignored"].concat()).await;
+    let image = make_logo(&cluster);
+    let sha256 = store_watermark(&cluster, [&image[..], b"what follows is ignored"].concat()).await;
     let picture = "-f lavfi -i color=0x2040a0:size=1280x720:rate=2:duration=18";
     let tags = "-vf scale=out_color_matrix=bt709 -colorspace bt709";
     let clip = cluster.make("clip.mp4", &format!("{picture} {tags} X264 -g 4"));
-    let outputs = format!(
-        "{FILM}, {{name: small.mp4, kind: transcode, height: 180}}, {{name: a.jpg, kind: poster}}"
-    );
+    let outputs = format!("{FILM}, {SMALL_AND_POSTER}");
     let plain = cluster.whole(&clip, FILM).await;
     edit(&mut cluster, &json!({"watermark": {"image": sha256}}));
     for made in [cluster.whole(&clip, &outputs).await, cluster.in_ranges(&clip, &outputs).await] {
@@ -191,28 +197,35 @@ async fn a_watermark_is_on_every_picture_and_changes_nothing_else() {
     check_colour(&made.film(), (0.25, 0.45), ORANGE);
     assert!(frames(&made.film()).len() > 40);
 
-    // With a source of pictures inside its filters, ffmpeg 7 hangs in one of seven such runs.
-    let thinned = "LONG_VIDEO -vf select='lt(mod(n,100),20)' -fps_mode vfr X264";
-    let thinned = cluster.make("thinned.mp4", thinned);
-    edit(&mut cluster, &json!({"start_s": 7, "end_s": 13.5, "watermark": watermark}));
-    let stills = format!("{outputs}, {{name: b.jpg, kind: contact_sheet}}");
-    for _ in 0..vp_testkit::rounds(5, 50) {
-        let converted = cluster.in_ranges(&thinned, &stills);
-        tokio::time::timeout(Duration::from_secs(120), converted).await.unwrap();
-    }
-
     let mut damaged = image;
     let middle = damaged.len() - 40;
     damaged[middle..][..8].fill(255);
     for (image, sentence) in [
-        (put(damaged).await, "the watermark is damaged"),
-        (put(b"GIF89a".to_vec()).await, "not a complete PNG"),
+        (store_watermark(&cluster, damaged).await, "the watermark is damaged"),
+        (store_watermark(&cluster, b"GIF89a".to_vec()).await, "not a complete PNG"),
         ("0".repeat(64), "no longer stored"),
         ("../bert/a".to_owned(), "must be a SHA-256"),
     ] {
         edit(&mut cluster, &json!({"watermark": {"image": image}}));
         let refusal = cluster.plan(&clip, FILM).await.err().unwrap().1;
         assert!(refusal.contains(sentence), "{refusal}");
+    }
+}
+
+/// With a source of frames inside its filters, ffmpeg 7 hangs in one of seven such runs.
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make e2e"]
+async fn slow_a_watermark_on_a_trimmed_video_with_gaps_never_hangs() {
+    let mut cluster = Cluster::start().await;
+    let sha256 = store_watermark(&cluster, make_logo(&cluster)).await;
+    let watermark = json!({"image": sha256, "position": "top-left", "size_percent": 50});
+    let thinned = "LONG_VIDEO -vf select='lt(mod(n,100),20)' -fps_mode vfr X264";
+    let thinned = cluster.make("thinned.mp4", thinned);
+    edit(&mut cluster, &json!({"start_s": 7, "end_s": 13.5, "watermark": watermark}));
+    let stills = format!("{FILM}, {SMALL_AND_POSTER}, {{name: b.jpg, kind: contact_sheet}}");
+    for _ in 0..vp_testkit::rounds(5, 50) {
+        let converted = cluster.in_ranges(&thinned, &stills);
+        tokio::time::timeout(Duration::from_secs(120), converted).await.unwrap();
     }
 }
 
@@ -240,8 +253,8 @@ fn loudness_lufs(file: &Path, track: usize) -> f64 {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg and the S3 server: run make test"]
-async fn each_sound_track_gets_its_loudness_by_one_gain() {
+#[ignore = "needs ffmpeg and the S3 server: run make e2e"]
+async fn slow_each_sound_track_gets_its_loudness_by_one_gain() {
     let mut cluster = Cluster::start().await;
     // The second half of the first track is 6 dB louder. The third track is silent.
     let tracks = "-filter_complex [1]volume='0.1+0.1*gte(t,13)':eval=frame[a];[1]volume=6[b];\

@@ -8,7 +8,7 @@ use vp_jobs::keys;
 use vp_jobs::tasks::TaskState;
 use vp_media::index::{OwnIndex, ReadAt};
 use vp_media::limits::Limits;
-use vp_testkit::processes::{all, command_line};
+use vp_testkit::processes::{Signal, alive, all, command_line, signal};
 use vp_testkit::wait_until;
 
 use crate::fixture::{Cluster, FILM};
@@ -125,32 +125,38 @@ async fn the_readable_part_of_a_truncated_file_is_converted_with_a_warning() {
     }
 }
 
-#[tokio::test]
-#[ignore = "needs ffmpeg and the S3 server: run make test"]
-async fn ffmpeg_ends_within_seconds_when_its_job_is_cancelled() {
+/// The file name `extension` identifies the test's ffmpeg among all processes.
+async fn check_cancellation(extension: &str, limit: Duration) {
     let cluster = Cluster::start().await;
-    cluster.make("part.mp4", "PICTURES -s 1280x720 X264");
-    let clip = cluster.make("clip.ended", "-stream_loop 200 -i part.mp4 -c copy -f mp4");
+    // The file is small, but takes long to transcode.
+    cluster.make("part.mp4", "-f lavfi -i color=size=1280x720:duration=2 X264");
+    let name = format!("clip.{extension}");
+    let clip = cluster.make(&name, "-stream_loop 200 -i part.mp4 -c copy -f mp4");
     let job = cluster.plan(&clip, FILM).await.unwrap();
-    let runs = || {
-        let command = |pid| fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        all()
-            .map(command)
-            .any(|line| line.starts_with("/") && line.contains("source.ended\0-filter"))
-    };
+    let arguments = format!("source.{extension}\0-filter");
+    let find = async || all().find(|pid| command_line(*pid).contains(&arguments));
     let cancel = async {
-        wait_until("ffmpeg runs", Duration::from_secs(60), async || runs().then_some(())).await;
-        cluster
-            .converter
-            .store
-            .write_once("results", &keys::cancel(&job.plan.job), &())
-            .await
-            .unwrap();
-        wait_until("ffmpeg has ended", Duration::from_secs(5), async || (!runs()).then_some(()))
-            .await;
+        let ffmpeg = wait_until("ffmpeg runs", Duration::from_secs(60), find).await;
+        // A stopped ffmpeg cannot end by finishing its work.
+        signal(ffmpeg, Signal::SIGSTOP);
+        let store = &cluster.converter.store;
+        store.write_once("results", &keys::cancel(&job.plan.job), &()).await.unwrap();
+        wait_until("ffmpeg has ended", limit, async || (!alive(ffmpeg)).then_some(())).await;
     };
     let (ended, ()) = tokio::join!(cluster.run(&job, &job.tasks.whole), cancel);
     assert_eq!(ended.unwrap_err().0, TaskState::Cancelled);
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn ffmpeg_ends_when_its_job_is_cancelled() {
+    check_cancellation("ended", Duration::from_secs(60)).await;
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make bench"]
+async fn bench_ffmpeg_ends_within_seconds_when_its_job_is_cancelled() {
+    check_cancellation("timed", Duration::from_secs(5)).await;
 }
 
 #[tokio::test]

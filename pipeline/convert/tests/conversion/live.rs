@@ -18,6 +18,12 @@ const RATE: u32 = 48_000;
 /// The brightness of frame N is 20 + 2 × (N mod 101).
 const COUNTER: &str = "color=s=2x2:r=25,geq=lum=20+2*mod(N\\,101):cb=128:cr=128";
 
+fn is_recording(server: &Program) -> bool {
+    let descriptors = fs::read_dir(format!("/proc/{}/fd", server.pid())).unwrap().flatten();
+    let mut files = descriptors.filter_map(|descriptor| fs::read_link(descriptor.path()).ok());
+    files.any(|file| file.iter().any(|name| name == "recordings"))
+}
+
 /// Sends these files one after another in real time, and returns the recordings.
 async fn record(cluster: &Cluster, protocol: &str, files: &[&str]) -> Vec<Vec<u8>> {
     let address = vp_testkit::address(vp_testkit::next_subnet(), 3);
@@ -43,8 +49,11 @@ async fn record(cluster: &Cluster, protocol: &str, files: &[&str]) -> Vec<Vec<u8
         };
         call("ffmpeg", &cluster.path(""), &format!("-nostdin -re -i {file} -c copy -f {target}"));
     }
+    // On a busy machine the server may still be reading what the publisher has sent.
+    let has_finished = async || (!is_recording(&server)).then_some(());
+    vp_testkit::wait_until("it has closed its files", limit, has_finished).await;
     server.signal(vp_testkit::processes::Signal::SIGINT);
-    vp_testkit::wait_until("it has closed its files", limit, async || server.ended()).await;
+    vp_testkit::wait_until("it has ended", limit, async || server.ended()).await;
     let folders = (0..files.len()).map(|number| cluster.path(&format!("recordings/ada/{number}")));
     let mut paths: Vec<_> = folders
         .flat_map(|folder| fs::read_dir(folder).unwrap())

@@ -169,8 +169,8 @@ async fn the_preview_lists_what_the_tasks_write_and_the_first_two_make_it_playab
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg and the S3 server: run make test"]
-async fn a_large_file_is_written_in_parts_and_each_step_can_be_repeated() {
+#[ignore = "needs ffmpeg and the S3 server: run make e2e"]
+async fn slow_a_large_file_is_written_in_parts_and_each_step_can_be_repeated() {
     let mut cluster = Cluster::start().await;
     let clip = cluster.make(
         "clip.mp4",

@@ -1,9 +1,12 @@
 //! Reads files as a player would.
 
+use std::cell::RefCell;
+use std::collections::HashMap;
 use std::path::Path;
 use std::process::Command;
 
 use serde_json::Value;
+use vp_jobs::hash;
 
 const SMALL: (usize, usize) = (32, 18);
 
@@ -20,35 +23,44 @@ pub fn call(program: &str, folder: &Path, arguments: &str) -> Vec<u8> {
     output.stdout
 }
 
-fn read(program: &str, path: &Path, options: &str) -> Vec<u8> {
-    call(
-        program,
-        path.parent().unwrap(),
-        &format!("-i {} {options}", path.file_name().unwrap().display()),
-    )
+/// Runs each command only once for an unchanged file, because checks often repeat a question, and
+/// starting ffmpeg or ffprobe costs more than reading a small file.
+pub fn read(program: &str, path: &Path, options: &str) -> Vec<u8> {
+    thread_local! {
+        static OUTPUTS: RefCell<HashMap<String, Vec<u8>>> = RefCell::default();
+    }
+    let content = hash::of_file(path, None).unwrap();
+    let key = format!("{program} {} {content} {options}", path.display());
+    let arguments = format!("-i {} {options}", path.file_name().unwrap().display());
+    let run = || call(program, path.parent().unwrap(), &arguments);
+    OUTPUTS.with_borrow_mut(|outputs| outputs.entry(key).or_insert_with(run).clone())
 }
 
 pub fn decode(path: &Path, options: &str) -> Vec<u8> {
     read("ffmpeg", path, &format!("-nostdin {options} -"))
 }
 
-/// One section of ffprobe's output, such as `streams`.
-pub fn probe(path: &Path, section: &str, options: &str) -> Vec<Value> {
-    let json: Value = serde_json::from_slice(&read(
-        "ffprobe",
-        path,
-        &format!("-show_{section} {options} -of json"),
-    ))
-    .unwrap();
-    json[section].as_array().unwrap().clone()
+fn read_section(path: &Path, section: &str, options: &str) -> Vec<Value> {
+    let output = read("ffprobe", path, &format!("{options} -of json=compact=1"));
+    let mut json: Value = serde_json::from_slice(&output).unwrap();
+    std::mem::take(json[section].as_array_mut().unwrap())
 }
 
+/// One section of ffprobe's output, such as `streams`.
+pub fn probe(path: &Path, section: &str, options: &str) -> Vec<Value> {
+    read_section(path, section, &format!("-show_{section} {options}"))
+}
+
+/// With these options, [`video`] and [`packets`] share one run of ffprobe.
+const VIDEO_STREAM: &str = "-select_streams v:0 -show_streams \
+    -show_entries packet=pts,dts,pts_time,duration_time,flags,pos,size";
+
 pub fn video(path: &Path) -> Value {
-    probe(path, "streams", "-select_streams v:0").remove(0)
+    read_section(path, "streams", VIDEO_STREAM).remove(0)
 }
 
 pub fn packets(path: &Path) -> Vec<Value> {
-    probe(path, "packets", "-select_streams v:0")
+    read_section(path, "packets", VIDEO_STREAM)
 }
 
 /// ffprobe prints numbers as texts.

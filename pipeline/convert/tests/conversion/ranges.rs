@@ -4,19 +4,20 @@
 use std::fs;
 use std::path::Path;
 
+use vp_convert::planning::Settings;
 use vp_jobs::keys;
 use vp_jobs::tasks::TaskState;
 
 use crate::fixture::{Cluster, FILM, Made, patch, turn};
 use crate::player::{
-    assert_near, decode, largest_time_error_s, length_s, number, packets, peak, probe, samples,
-    times,
+    assert_near, decode, largest_time_error_s, length_s, packets, peak, read, samples, times,
 };
 
 /// Without loss, so that the frames can be compared by their checksums. It has no B-frames.
 const EXACT: &str =
     "{name: exact.mp4, kind: transcode, mute: true, video: {crf: 0, preset: ultrafast}}";
 const X265: &str = "-c:v libx265 -preset ultrafast -x265-params log-level=none:keyint=50";
+const PLAIN: &str = "LONG_VIDEO LONG_SOUND X264 -g 50";
 const INTERLACED: &str = "-flags +ildct+ilme -vf setfield=tff";
 
 fn checksums(made: &Made) -> String {
@@ -27,8 +28,8 @@ fn checksums(made: &Made) -> String {
 
 /// The largest jump in a tone of 333 Hz, as a share of its peak. Each sample of a sine is the same
 /// multiple of the mean of the two samples at a given distance.
-fn largest_click(film: &Path) -> f64 {
-    let (all, distance) = (samples(film, 0, 48_000), 24);
+fn largest_click(all: &[f64]) -> f64 {
+    let distance = 24;
     let factor = 2.0 * (std::f64::consts::TAU * 333.0 * distance as f64 / 48_000.0).cos();
     let inner = &all[2 * 48_000..all.len() - 48_000];
     let errors = inner
@@ -37,11 +38,18 @@ fn largest_click(film: &Path) -> f64 {
     peak(&errors.collect::<Vec<_>>()) / peak(inner)
 }
 
-async fn compare(cluster: &Cluster, clip: &Path) {
-    let (outputs, name) = (format!("{FILM}, {EXACT}"), &clip.display().to_string());
-    let (whole, ranges) =
-        (cluster.whole(clip, &outputs).await, cluster.in_ranges(clip, &outputs).await);
-    let (wanted, found) = (checksums(&whole), checksums(&ranges));
+/// Returns the result of the whole file.
+async fn compare(cluster: &Cluster, clip: &Path) -> Made {
+    let whole = cluster.whole(clip, &format!("{FILM}, {EXACT}")).await;
+    compare_with(cluster, clip, &whole).await;
+    whole
+}
+
+async fn compare_with(cluster: &Cluster, clip: &Path, whole: &Made) {
+    let name = &clip.display().to_string();
+    let ranges = cluster.in_ranges(clip, &format!("{FILM}, {EXACT}")).await;
+    let wanted = checksums(whole);
+    let found = checksums(&ranges);
     let pairs = wanted.lines().zip(found.lines()).enumerate();
     let differing = Vec::from_iter(pairs.filter(|(_, (a, b))| a != b).map(|(line, _)| line));
     assert!(wanted == found, "{name} has other frames, in the lines {differing:?}");
@@ -51,12 +59,12 @@ async fn compare(cluster: &Cluster, clip: &Path) {
     assert_near(times(&ranges.film())[0], times(&whole.film())[0], 0.0011, name);
     assert_near(length_s(&ranges.film()), length_s(&whole.film()), 0.002, name);
     if whole.finished.audio.is_some() {
-        let [wanted, found] = [&whole, &ranges].map(|made| samples(&made.film(), 0, 48_000));
+        let [wanted, found] = [whole, &ranges].map(|made| samples(&made.film(), 0, 48_000));
         assert_near(found.len() as f64, wanted.len() as f64, 2048.0, name);
         let start =
             |all: &[f64]| all.iter().position(|sample| sample.abs() > 1000.0).unwrap() as f64;
         assert_near(start(&found), start(&wanted), 96.0, name);
-        let clicks = [&whole, &ranges].map(|made| largest_click(&made.film()));
+        let clicks = [largest_click(&wanted), largest_click(&found)];
         assert!(clicks[1] < clicks[0] + 0.03, "{name} has a click: {clicks:?}");
     }
 }
@@ -67,14 +75,34 @@ async fn compare_all(cluster: &Cluster, sources: &[(&str, &str)]) {
     }
 }
 
+/// With these settings every upload counts as large, so its plan comes from its index alone.
+fn index_only() -> Settings {
+    Settings { kafka_bytes: 0, scan_bytes: 0, ..Settings::default() }
+}
+
+async fn compare_by_packets_and_by_cues(cluster: &mut Cluster, name: &str, arguments: &str) {
+    let clip = cluster.make(name, arguments);
+    let whole = compare(cluster, &clip).await;
+    cluster.settings = index_only();
+    compare_with(cluster, &clip, &whole).await;
+    cluster.settings = Settings::default();
+}
+
 #[tokio::test]
 #[ignore = "needs ffmpeg and the S3 server: run make test"]
-async fn mp4_of_every_kind_is_divided() {
+async fn mp4_is_divided() {
     let mut cluster = Cluster::start().await;
-    cluster.settings.kafka_bytes = 0;
-    cluster.settings.scan_bytes = 0;
+    cluster.settings = index_only();
+    compare_all(&cluster, &[("plain.mp4", PLAIN)]).await;
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make e2e"]
+async fn slow_mp4_of_every_kind_is_divided() {
+    let mut cluster = Cluster::start().await;
+    cluster.settings = index_only();
+    cluster.make("plain.mp4", PLAIN);
     let sources = [
-        ("plain.mp4", "LONG_VIDEO LONG_SOUND X264 -g 50"),
         ("trimmed.mp4", "-ss 3.3 -i plain.mp4 -t 20 -c copy"),
         ("late-picture.mp4", "-itsoffset 1.5 -i plain.mp4 -i plain.mp4 -map 0:v -map 1:a -c copy"),
         ("late-sound.mp4", "-i plain.mp4 -itsoffset 0.3 -i plain.mp4 -map 0:v -map 1:a -c copy"),
@@ -103,27 +131,37 @@ async fn mp4_of_every_kind_is_divided() {
 async fn matroska_is_divided_by_its_packets_and_by_its_cues_alone() {
     let mut cluster = Cluster::start().await;
     let film = "-f lavfi -i testsrc2=size=128x72:rate=24000/1001:duration=26";
+    let arguments = format!("{film} LONG_SOUND X264 -g 48 -c:a aac -ar 44100");
+    compare_by_packets_and_by_cues(&mut cluster, "aac.mkv", &arguments).await;
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make e2e"]
+async fn slow_matroska_of_every_kind_is_divided() {
+    let mut cluster = Cluster::start().await;
     let sources = [
-        ("aac.mkv", &*format!("{film} LONG_SOUND X264 -g 48 -c:a aac -ar 44100")),
         ("opus.webm", "LONG_VIDEO LONG_SOUND -deadline realtime -cpu-used 8 -g 125 -c:a libopus"),
         ("surround.mkv", &format!("LONG_VIDEO LONG_SOUND {X265} -c:a ac3 -ac 6")),
         ("vorbis.mkv", &format!("LONG_VIDEO LONG_SOUND X264 -g 300 {INTERLACED} -c:a libvorbis")),
     ];
-    compare_all(&cluster, &sources).await;
-    compare_all(&cluster, &[("browser.webm", "-i opus.webm -c copy -live 1")]).await;
-    cluster.settings.kafka_bytes = 0;
-    cluster.settings.scan_bytes = 0;
-    for (name, _) in sources {
-        compare(&cluster, &cluster.path(name)).await;
+    for (name, arguments) in sources {
+        compare_by_packets_and_by_cues(&mut cluster, name, arguments).await;
     }
+    compare_all(&cluster, &[("browser.webm", "-i opus.webm -c copy -live 1")]).await;
 }
 
 #[tokio::test]
 #[ignore = "needs ffmpeg and the S3 server: run make test"]
-async fn streams_are_divided() {
+async fn a_transport_stream_is_divided() {
+    let arguments = format!("{PLAIN} -c:a aac -output_ts_offset 10");
+    compare_all(&Cluster::start().await, &[("late.ts", &arguments)]).await;
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make e2e"]
+async fn slow_streams_of_every_kind_are_divided() {
     let sources = [
-        ("late.ts", "LONG_VIDEO LONG_SOUND X264 -g 50 -c:a aac -output_ts_offset 10"),
-        ("hevc.ts", &format!("LONG_VIDEO {X265}")),
+        ("hevc.ts", &*format!("LONG_VIDEO {X265}")),
         (
             "dvd.mpg",
             &format!("LONG_VIDEO LONG_SOUND -s 352x288 -c:v mpeg2video -q:v 2 -bf 2 {INTERLACED}"),
@@ -215,11 +253,10 @@ async fn tasks_convert_the_bytes_from_kafka_and_do_not_trust_them() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg and the S3 server: run make test"]
-async fn what_a_task_reads_does_not_grow_with_the_video() {
+#[ignore = "needs ffmpeg and the S3 server: run make e2e"]
+async fn slow_what_a_task_reads_does_not_grow_with_the_video() {
     let mut cluster = Cluster::start().await;
-    cluster.settings.kafka_bytes = 0;
-    cluster.settings.scan_bytes = 0;
+    cluster.settings = index_only();
     cluster.make("part.mp4", "LONG_VIDEO LONG_SOUND X264 -g 50");
     for ending in ["mp4", "mkv"] {
         let mut largest = Vec::new();
@@ -234,12 +271,11 @@ async fn what_a_task_reads_does_not_grow_with_the_video() {
                 input.ranges.iter().chain([&input.header]).map(|at| at.end - at.start).sum::<u64>()
             });
             largest.push(bytes.max().unwrap() as f64);
-            assert_near(
-                job.plan.duration_s.unwrap(),
-                number(&probe(&clip, "packets", "-select_streams v").pop().unwrap()["pts_time"]),
-                0.5,
-                ending,
-            );
+            // Parsing so many packets as JSON would take longer than the rest of the test.
+            let options = "-select_streams v -show_entries packet=pts_time -of csv=p=0";
+            let times = String::from_utf8(read("ffprobe", &clip, options)).unwrap();
+            let last_s = times.lines().next_back().unwrap().parse().unwrap();
+            assert_near(job.plan.duration_s.unwrap(), last_s, 0.5, ending);
         }
         assert_near(largest[1], largest[0], largest[0] / 10.0, ending);
     }

@@ -173,8 +173,8 @@ fn check_tracks(made: &Made) {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg and the S3 server: run make test"]
-async fn all_languages_subtitles_and_chapters_are_kept_but_not_the_location() {
+#[ignore = "needs ffmpeg and the S3 server: run make e2e"]
+async fn slow_all_languages_subtitles_and_chapters_are_kept_but_not_the_location() {
     let mut cluster = Cluster::start().await;
     fs::write(cluster.path("text.srt"), SUBTITLES).unwrap();
     fs::write(cluster.path("metadata.txt"), METADATA).unwrap();

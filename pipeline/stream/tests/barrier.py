@@ -1,0 +1,55 @@
+#!/usr/bin/env python3
+"""Holds tasks on the workers, so that a test acts in the middle of a job without racing it.
+
+Workers run this script in the place of `vp-convert`, to which it forwards their requests.
+"""
+
+import contextlib
+import json
+import os
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+
+class Barrier:
+    def __init__(self, directory):
+        self.directory = Path(directory)
+        self.limit = self.directory / "limit"
+
+    @contextlib.contextmanager
+    def holding(self, after_tasks):
+        """Lets this many tasks of each job pass. The others wait until the block ends."""
+        self.limit.write_text(str(after_tasks))
+        try:
+            yield
+        finally:
+            self.limit.unlink()
+
+    def admits(self, request):
+        try:
+            limit = int(self.limit.read_text() or 0)
+        except FileNotFoundError:
+            return True
+        job = request["plan"]["job"]
+        # Tasks are counted by name, so that a copy of a task does not take the place of another.
+        ticket = self.directory / f"{job}-{request['task']['name']}"
+        if len(list(self.directory.glob(f"{job}-*"))) < limit:
+            ticket.touch()
+        return ticket.exists()
+
+
+def main():
+    barrier = Barrier(os.environ["VP_TEST_BARRIER"])
+    with subprocess.Popen([os.environ["VP_TEST_CONVERT"]], stdin=subprocess.PIPE) as converter:
+        for line in sys.stdin.buffer:
+            request = json.loads(line)
+            while not barrier.admits(request):
+                time.sleep(0.05)
+            converter.stdin.write(line)
+            converter.stdin.flush()
+
+
+if __name__ == "__main__":
+    main()
