@@ -7,6 +7,10 @@ SHELL := bash
 .DELETE_ON_ERROR:
 .PHONY: help demo demo-full build image crates programs release pins clean
 MAKEFLAGS += --no-print-directory
+# The goals that a person names run in turn, even with -j. They start parallel makes themselves.
+ifeq ($(MAKELEVEL),0)
+.NOTPARALLEL:
+endif
 
 # What the set-up has installed comes before the programs of this computer.
 INSTALLED := components/node tools uv $(addprefix toolchains/,debian go micromamba rust)
@@ -30,7 +34,7 @@ CONDA := $(wildcard build/conda-forge)
 # runs further steps. Roles, pods and Lambdas have other users, and must be able to read it all.
 define set-up
 @ami/prerequisites --ask $(1)
-@umask 022; mkdir -p build; flock --close build ami/steps build/logs/set-up.log \
+@umask 022; exec ami/steps build/logs/set-up.log \
 	'Installing Debian packages' 'ami/prerequisites $(1)' \
 	'Installing toolchains' 'ami/toolchains $(1)' $(2)
 @[ -e build/conda-forge ] || echo "Left out, because conda-forge cannot be reached: live streams," \

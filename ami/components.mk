@@ -33,12 +33,13 @@ build/uv: $(PINS)/uv/requirements.txt
 build/toolchains/micromamba: $(PINS)/rattler/requirements.txt $(PINS)/conda/micromamba.txt \
 		| build/uv
 	$(begin); $(venv)
-	timeout 300 $@.new/bin/python $(PINS)/rattler/install.py $(word 2,$^) $@.new/prefix
+	timeout --foreground 300 $@.new/bin/python $(PINS)/rattler/install.py \
+		$(word 2,$^) $@.new/prefix
 	rm -rf $@; mv $@.new/prefix $@; rm -r $@.new
 
 # This file records that conda-forge has answered, so later builds also work offline.
 build/conda-forge: $(PINS)/conda/micromamba.txt
-	$(begin); timeout 300 $(conda) --dry-run; touch $@
+	$(begin); timeout --foreground 300 $(conda) --dry-run; touch $@
 
 build/toolchains/rust build/toolchains/go: build/toolchains/%: $(PINS)/conda/%.txt
 	$(begin); $(conda); $(finish)
@@ -139,7 +140,8 @@ $C/bin/%: export GOGC := 400
 $C/bin/%: export CGO_ENABLED := 0
 $C/bin/%: $(PINS)/go/%.pin
 	$(begin); rm -rf $@.source
-	read -r module hash _ <$<; found=$$(go mod download -json "$$module"); \
+	read -r module hash _ <$<; \
+	found=$$(go mod download -json "$$module") || { echo "$$found"; exit 1; }; \
 	grep -qF "\"Sum\": \"$$hash\"" <<<"$$found" || { echo "$$module: wrong hash"; exit 1; }; \
 	cp -r --no-preserve=mode "$$(sed -n 's/^\t"Dir": "\(.*\)",$$/\1/p' <<<"$$found")" $@.source
 	$(if $(configure.$*),cd $@.source && $(configure.$*))

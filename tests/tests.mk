@@ -17,12 +17,12 @@ E2E_STEPS = $(BUILD_STEPS) $(if $(PRIVILEGED),$(IMAGE_STEP)) \
 	$(call step,Preparing clips and a speech model,$(LONG_CLIP) speech-model)
 
 check: ## run unit and table tests, and a short simulation; needs no components
-	@ami/host check
+	@$(check-suites) ami/host check
 	$(call set-up,,$(TEST_STEPS))
 	@$(MAKE) run-$@
 
 test: ## also test real daemons, ffmpeg, the browser and one region; SUITES='web aws': only these
-	@ami/host check
+	@$(check-suites) ami/host check
 	$(call set-up,region test,$(BUILD_STEPS) $(TEST_STEPS))
 	@$(MAKE) run-$@
 
@@ -31,7 +31,7 @@ test-all: ## run all tiers, and for hours: chaos, mutants, the deployment, conta
 test-all: export VP_TEST_FULL := 1
 test-all: export FEATURES := $(RELEASE_FEATURES)
 e2e test-all:
-	@ami/host check
+	@$(check-suites) ami/host check
 	$(call set-up,$(E2E_PURPOSES),$(E2E_STEPS) $(TEST_STEPS))
 	@$(MAKE) run-$@
 
@@ -100,12 +100,13 @@ chosen = $(filter $(or $(SUITES),%),$(filter-out $(IMPOSSIBLE),$(1)))
 # $(call run,JOBS,NAMES): runs these suites, or those of them that SUITES names.
 run = $(if $(call chosen,$(2)),$(MAKE) --jobs=$(1) --output-sync \
 	$(addprefix suite-,$(call chosen,$(2))))
-unknown = $(filter-out $(together.$*) $(alone.$*),$(SUITES))
+unknown = $(filter-out $(together.$@) $(alone.$@),$(SUITES))
+check-suites = $(if $(unknown),$(error $@ has no suite $(unknown), only $(together.$@) $(alone.$@)))
 
-run-%: export SUMMARY = build/logs/summary-of-$*
+# The name has the pid of make, so that another run cannot hide a failure of this one.
+run-%: export SUMMARY := build/logs/summary-$(shell echo $$PPID)
 run-%: export VP_BIN := $(CURDIR)/bin
 run-%:
-	@$(if $(unknown),$(error make $* has no suite $(unknown), only $(together.$*) $(alone.$*)))
 	@echo "Running $(call chosen,$(together.$*) $(alone.$*))"; : >$(SUMMARY)
 	@$(call run,$(AT_ONCE),$(together.$*))
 	@$(call run,1,$(alone.$*))
@@ -113,7 +114,7 @@ run-%:
 	@$(if $(not-run.$*),echo "Tiers not run: $(not-run.$*)")
 	@$(if $(left-out),echo "Left out for lack of privileges or of conda-forge: $(left-out)")
 	@$(if $(and $(CI),$(left-out)),echo "CI must leave out nothing."; false)
-	@[ -s $(SUMMARY) ] && ! grep -q ^FAILED $(SUMMARY)
+	@results=$$(cat $(SUMMARY)); rm $(SUMMARY); [[ -n $$results && $$results != *FAILED* ]]
 
 # ---- Suites
 
@@ -137,7 +138,7 @@ suite.conversion-full = $(cargo-test) --test conversion \
 
 pytest = $(1)/bin/python -m pytest --quiet -p no:cacheprovider
 STREAM_APART := pipeline/stream/tests/test_end_to_end.py
-suite.stream-region = $(call pytest,build/python-tests) $(STREAM_APART)
+suite.stream-region = $(call pytest,build/python-tests) $(STREAM_APART) -k 'not test_bench_'
 suite.stream = $(call pytest,build/python-tests) pipeline/stream/tests --ignore=$(STREAM_APART)
 suite.aws = $(call pytest,build/components/moto) localcloud/aws/tests
 suite.set-up = $(call pytest,build/python-tests) tests/setup
@@ -188,6 +189,7 @@ alone.lint := files links shellcheck cargo-deny cfn-lint ruff ruff-format mypy p
 	clippy
 LINTERS := tools build/python-lint $C/moto $C/spark web/node_modules
 lint: ## check formats, code style, links and licenses; SUITES=clippy: only this
+	@$(check-suites)
 	$(call set-up,region,$(call step,Downloading linters,$(LINTERS)))
 	@$(MAKE) run-$@
 
@@ -216,9 +218,10 @@ chaos: ## inject faults into real coordinators and agents, up to an hour; CHAOS=
 
 bench: export VP_BIN := $(CURDIR)/bin
 bench: ## check the limits on speed, and measure recovery, the agent, transcoding and scaling
-	$(call set-up,$(E2E_PURPOSES),$(E2E_STEPS))
+	$(call set-up,$(E2E_PURPOSES),$(E2E_STEPS) $(call step,Downloading test tools,$(TEST_TOOLS)))
 	@$(cargo-test) --tests --quiet -- --ignored --test-threads=1 bench_ \
 		$(addprefix --skip ,$(UNMET))
+	@$(call pytest,build/python-tests) $(STREAM_APART) -k test_bench_
 	@$(call node-test,tests/speed.bench.ts)
 	@$(CARGO) build --locked --quiet --release -p vp-agent
 	@tests/bench/run

@@ -4,6 +4,7 @@ It exists to install micromamba, which neither Debian nor PyPI has.
 """
 
 import asyncio
+import os
 import sys
 from pathlib import Path
 
@@ -22,3 +23,5 @@ async def install(pins: Path, prefix: Path) -> None:
 
 
 asyncio.run(install(Path(sys.argv[1]), Path(sys.argv[2])))
+# rattler's threads can crash an interpreter that is shutting down.
+os._exit(0)

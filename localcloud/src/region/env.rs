@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn demo_and_bench_unset_every_exported_variable() {
+    fn demo_and_benchmarks_unset_every_exported_variable() {
         let names = names();
         for script in ["demo/run", "bench/run"] {
             let text = std::fs::read_to_string(
