@@ -45,7 +45,7 @@ step = '$(1)' '$(MAKE) --silent --jobs=$(if $(filter 1,$(JOBS)),1,4) $(2)'
 # The downloads are in the same step as the compilers, so that no core waits for the network.
 BUILD_STEPS = $(call step,Downloading Rust crates,crates) \
 	$(call step,Building vp and its components,programs components)
-IMAGE_STEP = $(call step,Building the machine image,$(IMAGE))
+IMAGE_STEP = $(call step,Building the machine image,machine-image)
 
 include ami/components.mk ami/image.mk ami/release.mk tests/tests.mk
 
@@ -66,7 +66,7 @@ build: ## compile the binaries into bin/, and get Kafka, Spark and the other com
 
 image: ## as root: the same, and the file system that machines boot
 	@ami/host check machines
-	$(call set-up,region machines,$(BUILD_STEPS) $(IMAGE_STEP))
+	$(call set-up,region machines kubernetes,$(BUILD_STEPS) $(IMAGE_STEP))
 
 crates:
 	$(CARGO) fetch --locked --target host-tuple

@@ -33,13 +33,13 @@ build/uv: $(PINS)/uv/requirements.txt
 build/toolchains/micromamba: $(PINS)/rattler/requirements.txt $(PINS)/conda/micromamba.txt \
 		| build/uv
 	$(begin); $(venv)
-	timeout --foreground 300 $@.new/bin/python $(PINS)/rattler/install.py \
+	timeout --foreground 120 $@.new/bin/python $(PINS)/rattler/install.py \
 		$(word 2,$^) $@.new/prefix
 	rm -rf $@; mv $@.new/prefix $@; rm -r $@.new
 
 # This file records that conda-forge has answered, so later builds also work offline.
 build/conda-forge: $(PINS)/conda/micromamba.txt
-	$(begin); timeout --foreground 300 $(conda) --dry-run; touch $@
+	$(begin); timeout --foreground 120 $(conda) --dry-run; touch $@
 
 build/toolchains/rust build/toolchains/go: build/toolchains/%: $(PINS)/conda/%.txt
 	$(begin); $(conda); $(finish)
@@ -124,6 +124,7 @@ $(LONG_CLIP): | $C/samples
 	$(begin); $(PINS)/clip $(@D)/bigbuckbunny.mp4 $@.new 90 75; $(finish)
 
 # flannel loses two backends that vp does not use: one needs a cloud's SDK, the other a C compiler.
+# Its pin is the last release that the Go of conda/go.txt may compile.
 configure.flanneld = sed -i -E '/backend\/(tencentvpc|udp)/d' main.go
 # CoreDNS gets only the plugins of deploy/kubernetes/dns.yaml.j2 and of a local region's resolver.
 DNS_PLUGINS := bind|cache|errors|forward|health|hosts|kubernetes|loadbalance|ready|template

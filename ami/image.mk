@@ -1,7 +1,8 @@
 # Rules for the root file system that machines boot, and for the images of their pods.
 # `ami/install` adds the files of this clone. Nothing here mounts or needs a loop device.
 
-IMAGE := build/image build/containers.tar
+.PHONY: machine-image
+machine-image: $(if $(CONDA),build/image build/containers.tar)
 
 # mmdebstrap checks the signatures of Debian's archive.
 debian = mmdebstrap --mode=root --skip=chroot/mount --aptopt='Apt::Install-Recommends "false"' \

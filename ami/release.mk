@@ -4,7 +4,7 @@ R := build/release
 
 release: ## as root: optimised programs, their disk and the functions' zips, in build/release
 	@[ "$$(id -u)" = 0 ] || { echo "make release needs root."; exit 1; }
-	$(call set-up,region machines release,$(IMAGE_STEP) \
+	$(call set-up,region machines kubernetes release,$(IMAGE_STEP) \
 		$(call step,Compiling ffprobe for Lambda,build/ffmpeg $C/samples))
 	$(CARGO) build --release $(WORKSPACE) $(RELEASE_FEATURES) $(addprefix --bin ,$(PROGRAMS))
 	rm -rf $R && mkdir -p $R/bin

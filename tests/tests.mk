@@ -5,6 +5,7 @@
 SEEDS ?= 20000
 SECONDS ?= 600
 PRIVILEGED := $(shell ami/host privileged && echo yes)
+MACHINES := $(and $(PRIVILEGED),$(CONDA))
 NAMESPACES := $(shell ami/host namespaces && echo yes)
 
 # ---- Tiers
@@ -36,7 +37,7 @@ e2e test-all:
 	@$(MAKE) run-$@
 
 # A test that is started by hand calls this. It updates the image only if there is one.
-fixtures: $(if $(wildcard build/image),image,build)
+fixtures: $(if $(and $(MACHINES),$(wildcard build/image)),image,build)
 	@umask 022; flock build $(MAKE) --silent $(LONG_CLIP)
 
 tools: $(if $(CONDA),build/tools)
@@ -76,9 +77,9 @@ compile-%:
 # ---- What this computer cannot run
 
 # The name of a Rust test says what it needs.
-UNMET := $(if $(PRIVILEGED),,as_root_ with_machines_) $(if $(NAMESPACES),,with_namespaces_) \
-	$(if $(CONDA),,with_mediamtx_)
-IMPOSSIBLE := $(if $(PRIVILEGED),,machines strict disk container first-run demo-full) \
+UNMET := $(if $(PRIVILEGED),,as_root_) $(if $(MACHINES),,with_machines_) \
+	$(if $(NAMESPACES),,with_namespaces_) $(if $(CONDA),,with_mediamtx_)
+IMPOSSIBLE := $(if $(MACHINES),,machines strict disk container first-run demo-full) \
 	$(if $(CONDA),,links shellcheck cargo-deny)
 left-out = $(strip $(filter $(IMPOSSIBLE),$(together.$*) $(alone.$*)) \
 	$(if $(filter-out lint,$*),$(UNMET:%=%*)))
@@ -133,7 +134,7 @@ suite.slow = $(nextest) $(UNIT_TESTS) $(call select,$(DAEMON_TESTS)) -- --includ
 suite.conversion = $(cargo-test) --test conversion -- --include-ignored $(call skip,$(OF_E2E))
 # This suite uses the image's ffmpeg where it can, because that one ships.
 suite.conversion-full = $(cargo-test) --test conversion \
-	$(if $(PRIVILEGED),--config 'target."cfg(unix)".runner="tests/helpers/in-image"') \
+	$(if $(MACHINES),--config 'target."cfg(unix)".runner="tests/helpers/in-image"') \
 	-- --include-ignored $(call skip)
 
 pytest = $(1)/bin/python -m pytest --quiet -p no:cacheprovider

@@ -1,9 +1,14 @@
 //! Client of Secrets Manager. Parameter Store would do too, but SSM's SDK is many times as large.
 
+use std::time::{Duration, Instant};
+
 use aws_config::SdkConfig;
 use aws_sdk_secretsmanager::Client;
 
 use crate::error::{CloudError, translate};
+
+const DELETION_TIMEOUT: Duration = Duration::from_secs(120);
+const RETRY_AFTER: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone)]
 pub struct Secrets {
@@ -23,12 +28,24 @@ impl Secrets {
         Ok(answer.secret_string.unwrap_or_default())
     }
 
-    /// Stores a value, unless the name has one.
-    pub async fn put_if_absent(&self, name: &str, value: &str) -> Result<(), CloudError> {
-        let answer = self.client.create_secret().name(name).secret_string(value).send().await;
-        match answer.map_err(|e| translate("CreateSecret", e)) {
-            Err(error) if error.code() == Some("ResourceExistsException") => Ok(()),
-            answer => answer.map(drop),
+    /// Stores a value unless the name has one, and returns the value that it has now.
+    pub async fn get_or_create(&self, name: &str, value: &str) -> Result<String, CloudError> {
+        let begun = Instant::now();
+        loop {
+            let answer = self.client.create_secret().name(name).secret_string(value).send().await;
+            let Err(error) = answer.map_err(|e| translate("CreateSecret", e)) else {
+                // A read might not find it yet.
+                return Ok(value.to_owned());
+            };
+
+            match error.code() {
+                Some("ResourceExistsException") => return self.get(name).await,
+                // AWS is still deleting an earlier secret with this name.
+                Some("InvalidRequestException") if begun.elapsed() < DELETION_TIMEOUT => {
+                    tokio::time::sleep(RETRY_AFTER).await;
+                }
+                _ => return Err(error),
+            }
         }
     }
 

@@ -189,7 +189,7 @@ fn state_with_draining(draining: &str) -> ClusterState {
 }
 
 #[tokio::test]
-#[ignore = "needs Kubernetes and the image: run make test"]
+#[ignore = "needs Kubernetes and the image: run make e2e"]
 async fn with_machines_a_drain_evicts_a_pod_only_while_another_one_serves_and_can_be_undone() {
     let plane = ControlPlane::start().await;
     plane.create(&objects());

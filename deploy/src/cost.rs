@@ -94,7 +94,7 @@ mod tests {
         let [at_rest, largest] =
             [config.workers().min, config.workers().max].map(|count| Usage::of(&config, count));
         assert!(at_rest.vcpus <= 16 && largest.instances < 9, "{at_rest:?} {largest:?}");
-        assert_eq!(at_rest.dollars_per_month.round(), 372.0);
+        assert_eq!(at_rest.dollars_per_month.round(), 373.0);
         let live = Config::parse("live: true").unwrap();
         assert_eq!(
             (Usage::of(&live, 1).dollars_per_month - at_rest.dollars_per_month).round(),

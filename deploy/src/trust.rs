@@ -67,8 +67,9 @@ impl Deployment {
             return Ok(());
         }
         let key = SealingKey::generate().map_err(|error| DeployError::unusable(ROOT, &error))?;
-        self.secrets.put_if_absent(&sealing_key(cluster), &key.to_base64()).await?;
-        let key = self.sealing_key().await?;
+        let stored = self.secrets.get_or_create(&sealing_key(cluster), &key.to_base64()).await?;
+        let key = SealingKey::from_base64(&stored)
+            .map_err(|error| DeployError::unusable(ROOT, &error))?;
         let sealed = Authority::create(cluster).and_then(|authority| authority.seal(&key));
         let sealed = sealed.map_err(|error| DeployError::unusable(ROOT, &error))?;
         self.store.put_if(&bucket, ROOT, None, sealed.into()).await?;

@@ -12,8 +12,8 @@ from region import can_boot_machines
 # These are the filters for each test binary. Without one, all its tests run.
 TESTS = {
     "attacks": [],
-    "system": ["instances_are_killed_during_jobs", "an_upload_does_not_wait"],
-    "machines": ["the_pods_of_a_terminated_instance", "a_paused_machine_resumes"],
+    "system": ["::instances_are_killed_during_jobs", "an_upload_does_not_wait"],
+    "machines": ["the_pods_of_a_terminated_instance"],
 }
 MEASUREMENT = re.compile(r"speed: (.+): (\d+) ms of (\d+) ms")
 

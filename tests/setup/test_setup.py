@@ -99,7 +99,7 @@ def test_a_container_needs_memory_but_no_namespaces(computer: Computer):
 
 @pytest.mark.parametrize(
     ("gib", "limit", "jobs"),
-    [(4, "max", 1), (8, "max", 1), (16, "max", 6), (64, "max", 16), (64, 8 * GIB, 1)],
+    [(4, "max", 1), (8, "max", 1), (16, "max", 4), (64, "max", 16), (64, 8 * GIB, 1)],
 )
 def test_compilers_fit_into_the_memory(computer: Computer, gib: int, limit: int | str, jobs: int):
     computer.set_memory(gib, limit)

@@ -560,7 +560,7 @@ test("phone and desktop show the cluster, its changes, and that a report is old"
     const page = await open(
       await newPage(browser, { viewport, colorScheme, reducedMotion: "reduce" }),
     );
-    await page.getByText("6 instances, 1 can fail without downtime").waitFor();
+    await page.getByText(/\b6 instances, 1 can fail without downtime/).waitFor();
     const zone = page.getByRole("list", { name: "Instances in us-east-1b" });
     assert.deepEqual(await zone.getByRole("listitem").allInnerTexts(), [
       "i-0119f · leader\ncoordinator 2",

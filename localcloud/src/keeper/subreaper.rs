@@ -5,8 +5,9 @@
 //! if somebody kills the subreaper itself, they keep running unnoticed.
 
 use std::fs::File;
+use std::time::{Duration, Instant};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use nix::errno::Errno;
 use nix::sys::prctl;
 use nix::sys::signal::{Signal, kill};
@@ -15,6 +16,9 @@ use nix::unistd::{ForkResult, Pid, fork, getpid};
 
 use super::disk::Disk;
 use crate::process;
+
+const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL: Duration = Duration::from_millis(10);
 
 /// Locks the instance's directory. The subreaper inherits the lock, and holds it until it exits.
 pub(super) fn lock(disk: &Disk) -> anyhow::Result<File> {
@@ -26,8 +30,12 @@ pub(super) fn lock(disk: &Disk) -> anyhow::Result<File> {
 /// Waits until the instance has no subreaper.
 pub(super) async fn wait_for_exit(disk: &Disk) -> anyhow::Result<()> {
     let directory = open(disk)?;
-    let locked = tokio::task::spawn_blocking(move || directory.lock()).await?;
-    locked.context("waiting for the instance's processes")
+    let begun = Instant::now();
+    while directory.try_lock().is_err() {
+        ensure!(begun.elapsed() < EXIT_TIMEOUT, "processes of {} still run", disk.folder.display());
+        tokio::time::sleep(POLL).await;
+    }
+    Ok(())
 }
 
 fn open(disk: &Disk) -> anyhow::Result<File> {

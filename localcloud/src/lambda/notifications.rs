@@ -26,6 +26,8 @@ const LOGGED_MS: u64 = 60_000;
 const FORGET_MS: u64 = 600_000;
 /// Incomplete uploads are looked at so many times within their allowed age.
 const ABORT_CHECKS: u64 = 100;
+/// The server logs a request byte by byte, so the line that begins like this can land inside it.
+const WEBHOOK_ERROR: &[u8] = b"failed to send webhook event: ";
 
 /// Bucket and prefix of keys that were written → no object before this time was.
 type Writes = BTreeMap<(String, String), u64>;
@@ -154,7 +156,11 @@ fn read_writes(
         *position = 0;
     }
     while file.read_until(b'\n', &mut line)? > 0 && line.ends_with(b"\n") {
-        *position += line.len() as u64;
+        if let Some(start) = line.windows(WEBHOOK_ERROR.len()).position(|at| at == WEBHOOK_ERROR) {
+            line.truncate(start);
+            continue;
+        }
+        *position = file.stream_position()?;
         parse_write(&String::from_utf8_lossy(&line)).into_iter().for_each(&mut add);
         line.clear();
     }
@@ -175,5 +181,29 @@ async fn abort_old_uploads(store: &ObjectStore, name: &str, age_s: u64) {
     match store.abort_uploads(name, "", unix_ms().saturating_sub(age_s * 1000)).await {
         Ok(keys) => keys.iter().for_each(|key| info!(bucket = name, key, "old upload aborted")),
         Err(error) => debug!(bucket = name, %error, "uploads not listed"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_is_found_wherever_the_error_of_its_webhook_interrupts_its_line() {
+        let request = "12:57:13 | vgw | 200 | 894µs | 127.0.0.1 | PUT | /uploads/a.mp4 | - | \n";
+        let error = b"failed to send webhook event: connection refused\n";
+        let log = tempfile::NamedTempFile::new().unwrap();
+
+        for cut in 0..=request.len() {
+            let (before, after) = request.as_bytes().split_at(cut);
+            let mut position = 0;
+            let mut writes = Vec::new();
+            for content in [[before, error].concat(), [before, error, after].concat()] {
+                std::fs::write(&log, content).unwrap();
+                read_writes(log.path(), &mut position, |write| writes.push(write)).unwrap();
+            }
+
+            assert_eq!(writes, [("uploads".to_owned(), "a.mp4".to_owned())], "cut at {cut}");
+        }
     }
 }

@@ -18,7 +18,7 @@ const DEFECTS: [(&str, &str, u32, &str); 8] = [
 ];
 
 #[test]
-#[ignore = "needs root and the image: run make test"]
+#[ignore = "needs root and the image: run make e2e"]
 fn with_machines_the_image_is_accepted_and_each_defect_is_found() {
     // On the same file system as the image, because the copy consists of hard links.
     let folder = tempfile::tempdir_in(build()).unwrap();

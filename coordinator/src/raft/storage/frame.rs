@@ -136,7 +136,7 @@ pub fn read(segment: &[u8], at: usize, sequence: u64) -> Found<'_> {
         return Found::Frame { sequence, payload, next };
     }
     let rest = segment.get(at..).unwrap_or_default();
-    if rest.iter().all(|byte| *byte == 0) {
+    if is_zeroed(rest) {
         return Found::End;
     }
     // A later frame exists only if this one was synced completely.
@@ -155,7 +155,7 @@ pub fn read(segment: &[u8], at: usize, sequence: u64) -> Found<'_> {
         let length = HEADER + u32_at(header, 4) as usize + 1;
         (length, rest.get(length - 1) == Some(&0))
     } else {
-        (header.len(), rest[header.len()..].iter().all(|byte| *byte == 0))
+        (header.len(), is_zeroed(&rest[header.len()..]))
     };
     if begun || zero_sector(segment, at, (at + length).min(segment.len())) {
         Found::Torn
@@ -170,7 +170,7 @@ fn zero_sector(segment: &[u8], from: usize, to: usize) -> bool {
     let mut start = from;
     while start < to {
         let end = to.min((start / SECTOR + 1) * SECTOR);
-        if segment[start..end].iter().all(|byte| *byte == 0) {
+        if is_zeroed(&segment[start..end]) {
             return true;
         }
         start = end;
@@ -190,6 +190,11 @@ pub fn records(mut payload: &[u8]) -> Result<Vec<(Kind, &[u8])>, String> {
         payload = &payload[end..];
     }
     Ok(records)
+}
+
+/// Compares whole sectors, because the unused part of a segment has megabytes.
+fn is_zeroed(bytes: &[u8]) -> bool {
+    bytes.chunks(SECTOR).all(|chunk| chunk == &[0; SECTOR][..chunk.len()])
 }
 
 #[cfg(test)]

@@ -12,7 +12,6 @@ use vp_system_tests::{
     get,
     jobs::{CLIP, RECIPE},
     slots::Slot,
-    speed::check_limit,
     wait_until,
 };
 use vp_testkit::processes::{Process, Signal};
@@ -102,11 +101,9 @@ fn long_with_machines_a_paused_machine_resumes_after_its_roles_have_moved() -> a
 
         old.wait_elsewhere(region)?;
         drop(paused);
-        let resumed = Instant::now();
-        wait_until("the watchdog has killed the old stream", HEALED, || {
+        wait_until("the watchdog has killed the old stream", KILLED_AFTER_PAUSE, || {
             Ok(old.has_ended().then_some(()))
         })?;
-        check_limit("a resumed driver is killed", resumed.elapsed(), KILLED_AFTER_PAUSE)?;
 
         drop((agent, ec2));
         healed(region, &old.machine.id, since)?;
