@@ -6,6 +6,7 @@ SEEDS ?= 20000
 SECONDS ?= 600
 PRIVILEGED := $(shell ami/host privileged && echo yes)
 MACHINES := $(and $(PRIVILEGED),$(CONDA))
+HAS_IMAGE := $(and $(MACHINES),$(wildcard build/image))
 NAMESPACES := $(shell ami/host namespaces && echo yes)
 
 # ---- Tiers
@@ -37,7 +38,7 @@ e2e test-all:
 	@$(MAKE) run-$@
 
 # A test that is started by hand calls this. It updates the image only if there is one.
-fixtures: $(if $(and $(MACHINES),$(wildcard build/image)),image,build)
+fixtures: $(if $(HAS_IMAGE),image,build)
 	@umask 022; flock build $(MAKE) --silent $(LONG_CLIP)
 
 tools: $(if $(CONDA),build/tools)
@@ -51,7 +52,7 @@ speech-model:
 together.check := unit stream web-unit web-types set-up
 together.test := conversion daemons browser aws web $(together.check)
 alone.test := smoke
-together.e2e := slow conversion-full stream-region
+together.e2e := conversion-slow stream-region slow
 alone.e2e := system machines
 together.test-all := $(together.test) $(together.e2e)
 alone.test-all := $(alone.test) $(alone.e2e) cloud strict disk container first-run demo \
@@ -131,11 +132,12 @@ suite.daemons = $(nextest) $(call select,$(DAEMON_TESTS)) -- --include-ignored \
 	$(call skip,$(OF_E2E))
 suite.slow = $(nextest) $(UNIT_TESTS) $(call select,$(DAEMON_TESTS)) -- --include-ignored \
 	$(OF_E2E) $(call skip)
-suite.conversion = $(cargo-test) --test conversion -- --include-ignored $(call skip,$(OF_E2E))
-# This suite uses the image's ffmpeg where it can, because that one ships.
-suite.conversion-full = $(cargo-test) --test conversion \
-	$(if $(MACHINES),--config 'target."cfg(unix)".runner="tests/helpers/in-image"') \
-	-- --include-ignored $(call skip)
+# Once there is an image, media are tested with its ffmpeg, because that one ships.
+media-test = $(cargo-test) --test conversion \
+	$(if $(HAS_IMAGE),--config 'target."cfg(unix)".runner="tests/helpers/in-image"') \
+	-- --include-ignored
+suite.conversion = $(media-test) $(call skip,$(OF_E2E))
+suite.conversion-slow = $(media-test) $(OF_E2E) $(call skip)
 
 pytest = $(1)/bin/python -m pytest --quiet -p no:cacheprovider
 STREAM_APART := pipeline/stream/tests/test_end_to_end.py

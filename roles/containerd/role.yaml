@@ -13,4 +13,5 @@ start_timeout_ms: 60000
 probe:
   every_ms: 2000
   timeout_ms: 2000
-  http: {port: 1339, path: /v1/metrics, expect: "go_goroutines"}
+  # A request for the metrics would make it measure every container.
+  tcp: {port: 1339, hang_up: true, expect: "^$"}

@@ -17,6 +17,6 @@ nice: 0
 stop: {signal: TERM, timeout_ms: 5000}
 start_timeout_ms: 60000
 probe:
-  every_ms: 1000
+  every_ms: 2000
   timeout_ms: 2000
   http: {port: 2381, path: /health, expect: '"health":"true"'}

@@ -20,4 +20,4 @@ stop: {signal: TERM, timeout_ms: 2000}
 start_timeout_ms: 90000
 probe:
   every_ms: 2000
-  file: {path: "{{ run_dir }}/applied", max_age_ms: 90000, expect: "configured|created|unchanged"}
+  file: {path: "{{ run_dir }}/applied", max_age_ms: 180000, expect: "configured|created|unchanged"}
