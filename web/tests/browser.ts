@@ -29,6 +29,8 @@ export function openBrowser(): Promise<Browser> {
   return chromium.launch({
     executablePath: process.env["CHROMIUM"] ?? CHROMIUM,
     args: quiet,
+    // Without a locale, as in a bare container, Chromium takes only ASCII in the names of files.
+    env: { ...process.env, LC_ALL: "C.UTF-8" },
   });
 }
 

@@ -150,13 +150,13 @@ async fn check_cancellation(extension: &str, limit: Duration) {
 #[tokio::test]
 #[ignore = "needs ffmpeg and the S3 server: run make test"]
 async fn ffmpeg_ends_when_its_job_is_cancelled() {
-    check_cancellation("ended", Duration::from_secs(60)).await;
+    Box::pin(check_cancellation("ended", Duration::from_secs(60))).await;
 }
 
 #[tokio::test]
 #[ignore = "needs ffmpeg and the S3 server: run make bench"]
 async fn bench_ffmpeg_ends_within_seconds_when_its_job_is_cancelled() {
-    check_cancellation("timed", Duration::from_secs(5)).await;
+    Box::pin(check_cancellation("timed", Duration::from_secs(5))).await;
 }
 
 #[tokio::test]
