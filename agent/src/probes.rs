@@ -202,9 +202,7 @@ fn file(path: &PathBuf, max_age: Duration) -> Result<String, String> {
     let age =
         SystemTime::now().duration_since(metadata.modified().map_err(failed)?).unwrap_or_default();
     if age > max_age {
-        // The whole path would push the age out of its column in `vpctl status`.
-        let name = path.file_name().unwrap_or_default();
-        return Err(format!("{} was last written {:.1} s ago", name.display(), age.as_secs_f64()));
+        return Err(format!("{} was last written {:.1} s ago", path.display(), age.as_secs_f64()));
     }
     if metadata.len() > MOST_BYTES as u64 {
         return Err(format!("{} is larger than {MOST_BYTES} bytes", path.display()));

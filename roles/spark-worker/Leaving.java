@@ -60,9 +60,7 @@ final class Leaving {
                 if (polls % POLLS_PER_REMINDER == 0) {
                     for (ProcessHandle executor : executors) {
                         killIfHung(executor, usages);
-                        // Its driver has heard nothing if no master served, or if the executor
-                        // was still starting.
-                        decommission(executor);
+                        remind(executor);
                     }
                 }
             }
@@ -88,13 +86,16 @@ final class Leaving {
         });
     }
 
-    /** Sends SIGPWR to the worker or to an executor. */
-    static void decommission(ProcessHandle process) throws InterruptedException {
+    /**
+     * Decommissions an executor directly. Its driver has heard nothing if no master served, or if
+     * the executor was still starting.
+     */
+    private static void remind(ProcessHandle executor) throws InterruptedException {
         try {
-            String command = "kill -s PWR " + process.pid();
+            String command = "kill -s PWR " + executor.pid();
             new ProcessBuilder("/bin/sh", "-c", command).inheritIO().start().waitFor();
         } catch (IOException error) {
-            System.err.println("Cannot signal process " + process.pid() + ": " + error);
+            System.err.println("Cannot signal executor process " + executor.pid() + ": " + error);
         }
     }
 }

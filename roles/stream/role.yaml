@@ -55,8 +55,7 @@ probe:
     max_age_ms: 15000
     # docs/roles/stream.md explains the facts.
     expect: >-
-      "generation": {{ slot.generation }},.*"events": "(?<events>[^"]*)",
-      "alarm": "(?<alarm>[^"]*)",
+      "generation": {{ slot.generation }},.*"alarm": "(?<alarm>[^"]*)",
       "work_s": "(?<work_s>[0-9]*)", "tasks": "(?<tasks>[0-9]*)",
       "stuck": "(?<stuck>[^"]*)", "busy": "(?<busy>[^"]*)"
 liveness:

@@ -122,7 +122,6 @@ impl StatusRecord {
                 "size": report.size,
                 "ready": report.ready,
                 "booting": report.booting,
-                "unhealthy": report.unhealthy,
                 "leaving": report.leaving,
                 "min": report.min,
                 "max": report.max,

@@ -1,33 +1,31 @@
 //! The API of MediaMTX.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use reqwest::{Client, Method, Response, StatusCode};
 use serde::Deserialize;
-use vp_media::live::Protocol;
+
+use crate::streams::Address;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A connection that sends to a stream.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Sender {
-    pub protocol: Protocol,
+    /// `rtmpConn` or `srtConn`.
+    r#type: String,
     pub id: String,
 }
 
-impl Sender {
-    fn path(&self, action: &str) -> String {
-        match self.protocol {
-            Protocol::Rtmp => format!("rtmpconns/{action}/{}", self.id),
-            Protocol::Srt => format!("srtconns/{action}/{}", self.id),
-        }
-    }
+#[derive(Deserialize)]
+struct Paths {
+    items: Vec<Path>,
 }
 
 #[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Details {
-    remote_addr: SocketAddr,
+struct Path {
+    name: String,
+    source: Option<Sender>,
 }
 
 #[derive(Clone)]
@@ -56,15 +54,16 @@ impl MediaMtx {
         matches!(self.call(Method::GET, "paths/list?itemsPerPage=1").await, Ok(Some(_)))
     }
 
-    /// Where MediaMTX sees the connection come from. `None` if it has ended.
-    pub async fn find_source(&self, sender: &Sender) -> reqwest::Result<Option<SocketAddr>> {
-        let Some(answer) = self.call(Method::GET, &sender.path("get")).await? else {
+    pub async fn find_sender(&self, stream: &Address) -> reqwest::Result<Option<Sender>> {
+        // A request for one path would log an error each time that it has no sender.
+        let Some(answer) = self.call(Method::GET, "paths/list?itemsPerPage=100000").await? else {
             return Ok(None);
         };
-        Ok(Some(answer.json::<Details>().await?.remote_addr))
+        let mut paths = answer.json::<Paths>().await?.items.into_iter();
+        Ok(paths.find(|path| path.name == stream.to_string()).and_then(|path| path.source))
     }
 
-    pub async fn disconnect(&self, sender: &Sender) -> reqwest::Result<()> {
-        self.call(Method::POST, &sender.path("kick")).await.map(drop)
+    pub async fn disconnect(&self, Sender { r#type, id }: &Sender) -> reqwest::Result<()> {
+        self.call(Method::POST, &format!("{}s/kick/{id}", r#type.to_lowercase())).await.map(drop)
     }
 }

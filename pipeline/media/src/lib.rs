@@ -11,8 +11,6 @@
 //! ```
 
 pub mod assemble;
-mod audio_clock;
-pub mod bitrate;
 pub mod captions;
 pub mod command;
 pub mod edits;

@@ -82,7 +82,6 @@ class Fallback:
     """`fallback.json`: why the video is converted as a whole."""
 
     task: str
-    state: TaskState
     cause: str | None
 
 
@@ -94,8 +93,6 @@ class Attempt:
     task: str
     group: str
     begun_at: float
-    # Counts the runs of its task, from 1.
-    number: int
 
 
 class Job:
@@ -114,8 +111,6 @@ class Job:
         self.later: deque[list[Task]] = deque()
         # Task → its attempts; two if it is slow.
         self.running: dict[str, list[Attempt]] = {}
-        # Task → the number of its latest attempt.
-        self.attempt_numbers: Counter[str] = Counter()
         # The processor has yet to write these to S3. No task starts meanwhile.
         self.ending: Ending | None = None
         self.fallback: Fallback | None = None
@@ -195,13 +190,11 @@ class Job:
         tries = self.tries[name, state]
         # The whole file needs no less memory or disk space than a range.
         range_failed = self.stage in (Stage.MEASURE, Stage.RANGES) and state != "exhausted"
-        # `assemble` is broken if what a range has left on S3 is damaged or missing.
-        joins_ranges = self.stage is Stage.ASSEMBLE and self.ranges and not self.ready
-        ranges_misfit = joins_ranges and state in ("failed", "broken")
+        ranges_misfit = self.stage is Stage.ASSEMBLE and self.ranges and state == "failed"
         if state not in TRIES or tries < TRIES[state]:
             self.retry_at[name] = now + min(10.0, 0.25 * 2 ** min(tries, 6))
         elif range_failed or ranges_misfit:
-            self.fallback = Fallback(name, state, reason)
+            self.fallback = Fallback(name, reason)
         else:
             self.ending = Ending("failed", SENTENCES.get(state, "{}").format(reason))
 
@@ -255,7 +248,8 @@ class Job:
     def waits_for_blocks(self) -> bool:
         return not all(map(self._has_input, self.todo.values()))
 
-    def estimate_live_cores(self, now: float) -> int:
+    @property
+    def live_cores(self) -> int:
         """The cores that it needs all the time."""
         return 0
 

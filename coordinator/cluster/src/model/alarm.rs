@@ -77,12 +77,14 @@ impl fmt::Display for AlarmKind {
                 write!(f, "{healthy} slots are healthy, at least {min} are needed")
             }
             Self::NotServing { slot, node, others } => {
-                match (node, others) {
-                    (_, 1..) => write!(f, "{slot} and {others} more do not serve")?,
-                    (Some(node), 0) => write!(f, "{slot} does not serve on {node}")?,
-                    (None, 0) => write!(f, "{slot} does not serve")?,
+                write!(f, "{slot} does not serve")?;
+                if let Some(node) = node {
+                    write!(f, " on {node}")?;
                 }
-                write!(f, "; see 'vpctl explain {slot}'")
+                if *others > 0 {
+                    write!(f, ", nor do {others} more")?;
+                }
+                write!(f, "; 'vpctl explain {slot}' says why")
             }
             Self::HangLoop { hangs, log } => {
                 let hangs: Vec<String> =

@@ -11,6 +11,5 @@ mod live;
 mod outputs;
 mod pictures;
 mod player;
-mod processors;
 mod ranges;
 mod sound;

@@ -74,7 +74,6 @@ pub async fn up(
         .await?;
         wait_until_healthy(deployment, &cluster, aside, timeout).await?;
     }
-    deployment.publish_recipes(release).await?;
     step(aside, "open jobs", async |_| deployment.resume_jobs().await).await?;
 
     // The same at each `up`, so that an interrupted one loses nothing.
@@ -172,7 +171,6 @@ async fn convert_sample(deployment: &Deployment, release: &Release, screen: &Scr
         uploads: buckets.uploads,
         results: buckets.results,
         cluster: Some(buckets.cluster),
-        local_recipes: None,
     };
     let options = SubmitArguments {
         files: vec![release.sample()],
