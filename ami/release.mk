@@ -16,6 +16,7 @@ release: ## as root: optimised programs, their disk and the functions' zips, in 
 	ami/function $R/ingest.zip $R/bin/vp-ingest build/ffmpeg/bin pipeline/recipes
 	ami/function $R/publish.zip $R/bin/vp-publish
 	cp $C/samples/clip-10s.mp4 $R/sample.mp4
+	cp --recursive pipeline/recipes $R/
 
 # For the function `ingest`, which only examines. Debian's ffprobe with its libraries is too large
 # for Lambda. This is the source of the image's ffmpeg, so both see the same streams and times.

@@ -69,7 +69,7 @@ binaries.test := $(binaries.check) $(DAEMON_TESTS) conversion smoke
 binaries.e2e := $(binaries.test) machines system
 binaries.test-all := $(binaries.e2e) cloud strict
 select = $(addprefix --test ,$(1))
-UNIT_TESTS := --lib --bin vpctl --bin chaos $(call select,$(binaries.check))
+UNIT_TESTS := --lib --bin vpctl --bin vp-live --bin chaos $(call select,$(binaries.check))
 
 # No suite runs beside the compiler, which would make it miss its deadlines.
 compile-%:

@@ -202,7 +202,9 @@ fn file(path: &PathBuf, max_age: Duration) -> Result<String, String> {
     let age =
         SystemTime::now().duration_since(metadata.modified().map_err(failed)?).unwrap_or_default();
     if age > max_age {
-        return Err(format!("{} was last written {:.1} s ago", path.display(), age.as_secs_f64()));
+        // The whole path would push the age out of its column in `vpctl status`.
+        let name = path.file_name().unwrap_or_default();
+        return Err(format!("{} was last written {:.1} s ago", name.display(), age.as_secs_f64()));
     }
     if metadata.len() > MOST_BYTES as u64 {
         return Err(format!("{} is larger than {MOST_BYTES} bytes", path.display()));

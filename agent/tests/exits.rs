@@ -40,8 +40,17 @@ fn every_exit_is_reported_with_its_code_and_log_and_counts_as_a_crash() {
         });
         let exit = seen.last_exit.unwrap();
         assert_eq!((exit.end, exit.number), (Some(end), seen.consecutive_exits), "{role}");
-        assert!(exit.log.ends_with("first\nlast"), "{role}: {}", exit.log);
+        assert_eq!(exit.log, "first\nlast", "{role}: only the last run counts");
     }
+}
+
+#[test]
+fn an_error_is_reported_although_many_lines_follow_it() {
+    let role = ENDING.replace("FENCING", "quorum").replace("END", "echo KeyError; seq 99; exit 1");
+    let mut node = Node::new(&[("noisy", &role)]);
+    node.want(vec![assignment("noisy", 7, "quorum")]);
+    let log = last_exit(&node, "noisy-1").log;
+    assert!(log.starts_with("KeyError\n") && log.ends_with("99"), "{log}");
 }
 
 /// The threads of a JVM end one after another, and the first one is not the last.

@@ -16,6 +16,8 @@ pub mod user_data;
 pub mod keys {
     pub const BROKERS: &str = "kafka/brokers.json";
     pub const PAGE_SETTINGS: &str = "web/settings.json";
+    /// The names of the recipes that are deployed on AWS, as a JSON array.
+    pub const RECIPES: &str = "recipes.json";
     /// The cluster's incarnation: its founders, or the snapshot from which it was restored.
     pub const RECORD: &str = "coordinators/cluster.json";
     /// The root certificate, with its encrypted key.

@@ -1,9 +1,12 @@
 //! `config.yaml`. `config.example.yaml` explains its keys.
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_saphyr::Spanned;
 use vp_config::instance_type::{self, FAMILIES};
 use vp_config::user_data::{Count, GroupFile, SpecFile};
 
@@ -92,45 +95,79 @@ impl Default for Config {
     }
 }
 
+/// The position of each value of a YAML mapping.
+type Positions = BTreeMap<String, Spanned<IgnoredAny>>;
+
+#[derive(Deserialize)]
+struct GroupPositions {
+    groups: BTreeMap<String, Positions>,
+}
+
 impl Config {
     /// # Errors
     /// One sentence that begins with the line.
     pub fn parse(text: &str) -> Result<Self, String> {
         let config = vp_config::parse_yaml::<Option<Self>>(text)?.unwrap_or_default();
         let Some((key, problem)) = config.problem() else { return Ok(config) };
-        Err(format!("line {}: {problem}", Self::line_of(text, key)))
+        Err(Self::describe_problem(text, key, &problem))
     }
 
-    /// The number of the first line of `text` that contains `key` outside of a comment.
-    pub fn line_of(text: &str, key: &str) -> usize {
-        let has_key = |line: &str| line.split('#').next().is_some_and(|line| line.contains(key));
-        text.lines().position(has_key).unwrap_or_default() + 1
+    /// Puts the line and the key before a problem. `key` is a path in the YAML `text`, such as
+    /// `region` or `groups.core.min`.
+    pub fn describe_problem(text: &str, key: &str, problem: &str) -> String {
+        match find_line(text, key) {
+            Some(line) => format!("line {line}: {key}: {problem}"),
+            None => format!("{key}: {problem}"),
+        }
     }
 
-    /// The first wrong value, with a text that its line contains.
-    fn problem(&self) -> Option<(&str, String)> {
+    /// The key of the first wrong value, and what is wrong with it.
+    fn problem(&self) -> Option<(&'static str, String)> {
         if let Some(refusal) = Names::refusal(&self.name) {
             return Some(("name", refusal));
         }
-        let Groups { coordinators, core, workers } = &self.groups;
-        let mut types = [&coordinators.r#type, &core.r#type, &workers.r#type].into_iter().flatten();
-        if let Some(kind) = types.find(|kind| instance_type::size(kind).is_none()) {
-            return Some((kind, format!("type {kind}: the families {FAMILIES} are allowed")));
+        for (key, kind) in [
+            ("groups.coordinators.type", &self.groups.coordinators.r#type),
+            ("groups.core.type", &self.groups.core.r#type),
+            ("groups.workers.type", &self.groups.workers.r#type),
+        ] {
+            if let Some(kind) = kind.as_ref().filter(|kind| instance_type::size(kind).is_none()) {
+                return Some((key, format!("{kind}: the families {FAMILIES} are allowed")));
+            }
         }
-        let (core, workers) = (self.core(), self.workers());
-        let (min, pref) = (self.zookeeper_min_nodes, self.zookeeper_pref_nodes);
+
+        let core = self.core();
+        let workers = self.workers();
+        let min = self.zookeeper_min_nodes;
+        let pref = self.zookeeper_pref_nodes;
+        let max = self.zookeeper_max_nodes;
         let is_region = self.region.split('-').count() == 3
             && self.region.ends_with(|last: char| last.is_ascii_digit());
+
+        // If two values contradict each other, the one that is not the default gets the blame.
+        let default = Self::default();
+        let core_key = match self.groups.core.min {
+            Some(min) if min != default.core().min => "groups.core.min",
+            _ => "groups.core.max",
+        };
+        let workers_key = match self.groups.workers.min {
+            Some(min) if min != default.workers().min => "groups.workers.min",
+            _ => "groups.workers.max",
+        };
+        let has_own_pref = pref != default.zookeeper_pref_nodes;
+        let pref_or = |other| if has_own_pref { "zookeeper_pref_nodes" } else { other };
+
         let rules = [
             ("region", is_region, "write a region such as eu-west-1"),
-            ("core", core.min == core.max, "its size is fixed, so min and max must be equal"),
-            ("core", core.min >= 3, "Kafka and ZooKeeper need at least 3 nodes"),
-            ("core", !core.spot, "only workers can be spot instances"),
-            ("workers", workers.min <= workers.max, "min must not be above max"),
-            ("workers", workers.max > 0, "max must be at least 1"),
-            ("zookeeper_", (1..=pref).contains(&min), "min must be between 1 and pref"),
-            ("zookeeper_", pref <= self.zookeeper_max_nodes, "pref must not be above max"),
-            ("zookeeper_", min <= core.min, "min must not be above the size of core"),
+            (core_key, core.min == core.max, "the size is fixed, so min and max must be equal"),
+            (core_key, core.min >= 3, "Kafka and ZooKeeper need at least 3 nodes"),
+            ("groups.core.spot", !core.spot, "only workers can be spot instances"),
+            (workers_key, workers.min <= workers.max, "min must not be above max"),
+            ("groups.workers.max", workers.max > 0, "max must be at least 1"),
+            ("zookeeper_min_nodes", min > 0, "min must be at least 1"),
+            (pref_or("zookeeper_min_nodes"), min <= pref, "min must not be above pref"),
+            (pref_or("zookeeper_max_nodes"), pref <= max, "pref must not be above max"),
+            ("zookeeper_min_nodes", min <= core.min, "min must not be above the size of core"),
             ("operators", self.operators.as_deref().is_none_or(is_network), "write ADDRESS/BITS"),
             (
                 "certificate",
@@ -148,7 +185,7 @@ impl Config {
             ("kafka_max_mb", self.kafka_max_mb <= 1000, "0 to 1000 are allowed"),
         ];
         let (key, _, advice) = rules.into_iter().find(|(_, holds, _)| !holds)?;
-        Some((key, format!("{}: {advice}", key.trim_end_matches('_'))))
+        Some((key, advice.to_owned()))
     }
 
     pub fn network(&self) -> Option<[u8; 2]> {
@@ -184,6 +221,18 @@ impl Config {
     }
 }
 
+/// Finds the line of a key's value, counted from 1. Returns `None` if `text` does not set the key.
+fn find_line(text: &str, key: &str) -> Option<u64> {
+    let position = match key.split('.').collect::<Vec<_>>()[..] {
+        ["groups", group, field] => {
+            let mut positions: GroupPositions = vp_config::parse_yaml(text).ok()?;
+            positions.groups.remove(group)?.remove(field)?
+        }
+        _ => vp_config::parse_yaml::<Positions>(text).ok()?.remove(key)?,
+    };
+    Some(position.referenced.line())
+}
+
 fn is_network(text: &str) -> bool {
     text.split_once('/').is_some_and(|(address, bits)| {
         address.parse::<Ipv4Addr>().is_ok() && bits.parse().is_ok_and(|bits: u8| bits <= 32)
@@ -202,6 +251,25 @@ mod tests {
         assert_eq!(example.spec(), empty.spec());
         assert_eq!(example.coordinators_type(), empty.coordinators_type());
         assert!(empty.spec().roles.contains_key("kubelet"));
+    }
+
+    #[test]
+    fn a_similar_key_or_value_does_not_get_the_blame() {
+        for text in [
+            "zookeeper_min_nodes: 3\nzookeeper_pref_nodes: 7 # wrong\nzookeeper_max_nodes: 5",
+            "zookeeper_min_nodes: 3\nzookeeper_pref_nodes: 2 # wrong",
+            "zookeeper_pref_nodes: 3\nzookeeper_max_nodes: 2 # wrong",
+            "zookeeper_pref_nodes: 3\nzookeeper_min_nodes: 4 # wrong",
+            "name: my-region\noperators:\nregion: Ireland # wrong",
+            "name: core\ngroups:\n  workers: {}\n  core:\n    min: 3\n    spot: true # wrong",
+            "groups:\n  core:\n    min: 3\n    max: 4 # wrong",
+            "groups:\n  core: {max: 3}\n  workers:\n    min: 1\n    max: 0 # wrong",
+            "groups:\n  core: {type: t3.large}\n  workers: {type: t3.l} # wrong",
+        ] {
+            let line = 1 + text.lines().position(|line| line.ends_with("# wrong")).unwrap();
+            let error = Config::parse(text).unwrap_err();
+            assert!(error.starts_with(&format!("line {line}: ")), "{text}\n{error}");
+        }
     }
 
     #[test]

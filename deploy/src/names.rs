@@ -25,8 +25,8 @@ impl Names {
             && !name.ends_with('-');
         (!is_name).then(|| {
             format!(
-                "name {name:?}: 2 to {MAX_NAME} lowercase letters, digits and hyphens are \
-                 allowed, beginning with a letter"
+                "{name:?} is no valid name: 2 to {MAX_NAME} lowercase letters, digits and hyphens \
+                 are allowed, beginning with a letter"
             )
         })
     }

@@ -15,6 +15,8 @@ use crate::{DeployError, Deployment, Report};
 const DISK: &str = "disk.img";
 const ZIPS: [&str; 2] = ["ingest.zip", "publish.zip"];
 const SAMPLE: &str = "sample.mp4";
+/// This directory has a copy of the recipes in `ingest.zip`.
+const RECIPES: &str = "recipes";
 /// Few, because many connections from outside AWS stall.
 const BLOCKS_AT_ONCE: usize = 8;
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1200);
@@ -24,6 +26,7 @@ pub struct Release {
     folder: PathBuf,
     disk_hash: String,
     zips_hash: String,
+    recipes: Vec<String>,
 }
 
 impl Release {
@@ -38,7 +41,14 @@ impl Release {
             Ok::<_, DeployError>(hex::encode(&hash.finalize()[..10]))
         };
         hash(&[SAMPLE])?;
-        Ok(Self { folder: folder.to_owned(), disk_hash: hash(&[DISK])?, zips_hash: hash(&ZIPS)? })
+        let recipes = vp_jobs::recipe::known(&folder.join(RECIPES))
+            .map_err(|error| DeployError::unusable(folder.display().to_string(), &error))?;
+        Ok(Self {
+            folder: folder.to_owned(),
+            disk_hash: hash(&[DISK])?,
+            zips_hash: hash(&ZIPS)?,
+            recipes,
+        })
     }
 
     /// The folder of its zips in the cluster's bucket.
@@ -85,6 +95,17 @@ impl Deployment {
         progress("waiting for the snapshot");
         self.wait_for_snapshot(&snapshot).await?;
         Ok(self.compute.ensure_image(&self.image_name(&release.disk_hash), Some(&snapshot)).await?)
+    }
+
+    /// Stores the names of the release's recipes, so that `vpctl submit` can refuse others.
+    ///
+    /// # Errors
+    /// The cluster's bucket cannot be written.
+    pub async fn publish_recipes(&self, release: &Release) -> Result<(), DeployError> {
+        let bucket = self.names.buckets().cluster;
+        let names = serde_json::json!(release.recipes).to_string();
+        self.store.put(&bucket, vp_config::keys::RECIPES, names.into(), "application/json").await?;
+        Ok(())
     }
 
     /// Returns the snapshot's id. Blocks of zeros are sent too, because on an encrypted volume a

@@ -21,6 +21,12 @@ from tokenizers import Tokenizer
 WEIGHTS = ["model.safetensors", "model-*.safetensors"]
 COPIED = ["tokenizer.json", "preprocessor_config.json"]
 SETTINGS = ["config.json", "generation_config.json"]
+# The commits of the default model and of the one in tests. Whoever can write to their repositories
+# cannot change what vp downloads. Other models come from their main branch.
+REVISIONS = {
+    "openai/whisper-small": "973afd24965f72e36ca33b3055d56a652f456b4d",
+    "openai/whisper-tiny": "169d4a4341b33bc18d8881c4b69c2e104e1cc0af",
+}
 
 
 class Weights:
@@ -104,7 +110,8 @@ def main(model: str, target: Path) -> None:
     try:
         if not source.is_dir():
             wanted, source = WEIGHTS + COPIED + SETTINGS, target.with_name("download")
-            snapshot_download(model, allow_patterns=wanted, local_dir=source)
+            revision = REVISIONS.get(model)
+            snapshot_download(model, revision=revision, allow_patterns=wanted, local_dir=source)
     except Exception as error:  # the client has many types of errors
         sys.exit(f"{model} is no folder, and cannot be downloaded from Hugging Face: {error}")
     try:

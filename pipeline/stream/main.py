@@ -11,14 +11,17 @@ import signal
 import sys
 import threading
 import time
+import traceback
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import TypeVar
 
 from pyspark import SparkContext
 from pyspark.sql import SparkSession
 
-from vpstream import cluster, fence, heartbeat, intake, progress, settings
+from vpstream import cluster, events, fence, heartbeat, intake, progress, settings
+from vpstream.checkpoint import Checkpoint
 from vpstream.errors import Fenced, Interrupted
 from vpstream.executors import Executors
 from vpstream.log import log
@@ -52,18 +55,27 @@ def retry(what: str, work: Callable[[], T]) -> T:
 
 def run_intake(spark: SparkSession, given: Settings, folder: str, processor: Processor) -> None:
     """Restarts the query when it ends, for example because Kafka fails. Tasks run meanwhile."""
+    checkpoint = Checkpoint(given.store, folder)
+    cause = ""
     restarts: list[float] = []
     while len(restarts) <= QUERY_RESTARTS:
         brokers = retry("kafka", lambda: cluster.prepare_kafka(spark, given))
-        query = intake.start(spark, given, brokers, folder, processor.announce, processor.deliver)
-        log("query started", brokers=brokers)
         try:
+            query = intake.start(
+                spark, given, brokers, checkpoint, processor.announce, processor.deliver
+            )
+            log("query started", brokers=brokers)
             query.awaitTermination()
-        except Exception as error:  # the query failed; it restarts from its checkpoint
-            log("query ended", cause=str(error)[:500])
+        except Exception as error:  # py4j and PySpark wrap all errors of the JVM
+            # Spark puts the ids of the query around the cause. They would fill an event.
+            message = str(error).split("terminated with exception: ", 1)[-1]
+            cause = message.partition(" SQLSTATE")[0][:500]
+            log("query ended", cause=cause)
+
         now = time.monotonic()
+        retry("s3", partial(checkpoint.note_failure, cause, now))
         restarts = [at for at in restarts if now - at < QUERY_WINDOW_S] + [now]
-    raise RuntimeError("the query failed too often")
+    raise RuntimeError(f"the query failed too often: {cause}")
 
 
 def main() -> int:
@@ -112,8 +124,15 @@ def main() -> int:
             if executors.scala.isStopped():
                 log("spark application has ended")
                 return 1
-            facts = (processor.describe_alarm(), processor.estimate_demand(now), executors.busy)
-            progress.write(given.run_dir, given.generation, len(processor.jobs), *facts)
+            progress.write(
+                given.run_dir,
+                given.generation,
+                open_jobs=len(processor.jobs),
+                alarm=processor.describe_alarm(),
+                demand=processor.estimate_demand(now),
+                busy=executors.busy,
+                events=events.offer(now),
+            )
         interval_s = REFRESH_EVERY_S if processor.markers else IDLE_REFRESH_EVERY_S
         processor.wake.wait(refreshed_at + interval_s - time.monotonic())
     log("stopping")
@@ -130,5 +149,6 @@ if __name__ == "__main__":
     except SystemExit as error:
         code = error.code if isinstance(error.code, int) else 1
     except Exception as error:  # the JVM has ended, or there is a bug; the agent restarts it
+        traceback.print_exc()
         log("driver failed", cause=f"{type(error).__name__}: {error}"[:2000])
     os._exit(code)  # at once: threads that wait for Spark must not keep a fenced driver alive

@@ -4,11 +4,15 @@ summary: "the entrance of live streams: takes RTMP and SRT, and sends the bytes 
 fencing: disposable
 spread: none
 resources: {memory_mib: 200}
-# The port of SRT is for UDP.
-ports: {rtmp: 1935, srt: 8890, admission: 8891, api: 8892}
+# The ports of SRT are for UDP. vp-live relays from the public ports to those of MediaMTX.
+ports: {rtmp: 1935, srt: 8890, admission: 8891, api: 8892, mediamtx_rtmp: 8893, mediamtx_srt: 8894}
 files: {mediamtx.yml: mediamtx.yml.j2}
 environment:
   VP_LIVE_LISTEN: "{{ node.address }}:{{ ports.admission }}"
+  VP_RTMP_LISTEN: "{{ node.address }}:{{ ports.rtmp }}"
+  VP_SRT_LISTEN: "{{ node.address }}:{{ ports.srt }}"
+  VP_MEDIAMTX_RTMP: "{{ node.address }}:{{ ports.mediamtx_rtmp }}"
+  VP_MEDIAMTX_SRT: "{{ node.address }}:{{ ports.mediamtx_srt }}"
   VP_MEDIAMTX_API: "{{ node.address }}:{{ ports.api }}"
   VP_RECORDINGS: "{{ data_dir }}/recordings"
   VP_UPLOADS_BUCKET: "{{ buckets.uploads }}"

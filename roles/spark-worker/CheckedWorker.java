@@ -8,6 +8,7 @@ import java.net.InetAddress;
 import java.net.Proxy;
 import java.net.URL;
 import java.net.URLConnection;
+import java.nio.file.Path;
 import java.util.Optional;
 import org.apache.spark.deploy.worker.Worker;
 
@@ -17,7 +18,7 @@ import org.apache.spark.deploy.worker.Worker;
  * <p>A worker that misses a change of master only calls the old one, for about ten minutes. A
  * worker also keeps the executors of an application that the new master has not recovered.
  *
- * <p>It also exits after it was decommissioned: see {@link Leaving}.
+ * <p>It also exits after it was decommissioned: see {@link Leaving} and {@link DiskCheck}.
  */
 public final class CheckedWorker {
     /** EX_TEMPFAIL of sysexits.h. Spark does not use it. */
@@ -34,6 +35,7 @@ public final class CheckedWorker {
         URL worker = new URL(System.getProperty("vp.check.worker"));
         URL masters = new URL(System.getProperty("vp.check.masters"));
         Leaving.install();
+        DiskCheck.install(Path.of(System.getProperty("java.io.tmpdir")));
         Thread check = new Thread(() -> exitOnDisagreement(worker, masters), "master-check");
         check.setDaemon(true);
         check.start();

@@ -60,7 +60,9 @@ final class Leaving {
                 if (polls % POLLS_PER_REMINDER == 0) {
                     for (ProcessHandle executor : executors) {
                         killIfHung(executor, usages);
-                        remind(executor);
+                        // Its driver has heard nothing if no master served, or if the executor
+                        // was still starting.
+                        decommission(executor);
                     }
                 }
             }
@@ -86,16 +88,13 @@ final class Leaving {
         });
     }
 
-    /**
-     * Decommissions an executor directly. Its driver has heard nothing if no master served, or if
-     * the executor was still starting.
-     */
-    private static void remind(ProcessHandle executor) throws InterruptedException {
+    /** Sends SIGPWR to the worker or to an executor. */
+    static void decommission(ProcessHandle process) throws InterruptedException {
         try {
-            String command = "kill -s PWR " + executor.pid();
+            String command = "kill -s PWR " + process.pid();
             new ProcessBuilder("/bin/sh", "-c", command).inheritIO().start().waitFor();
         } catch (IOException error) {
-            System.err.println("Cannot signal executor process " + executor.pid() + ": " + error);
+            System.err.println("Cannot signal process " + process.pid() + ": " + error);
         }
     }
 }

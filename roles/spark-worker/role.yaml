@@ -27,6 +27,8 @@ environment:
   SPARK_LOCAL_DIRS: "{{ temp_dir }}"
   SPARK_NO_DAEMONIZE: "1"
   PYSPARK_PYTHON: "{{ components }}/spark/bin/python"
+  # A job names the worker on which an attempt has failed.
+  VP_INSTANCE_ID: "{{ node.instance_id }}"
   VP_CONVERT: "{{ image }}/bin/vp-convert"
   # All executors share the recognizer and the model for captions.
   VP_CACHE: "{{ temp_dir }}/cache"

@@ -55,7 +55,8 @@ probe:
     max_age_ms: 15000
     # docs/roles/stream.md explains the facts.
     expect: >-
-      "generation": {{ slot.generation }},.*"alarm": "(?<alarm>[^"]*)",
+      "generation": {{ slot.generation }},.*"events": "(?<events>[^"]*)",
+      "alarm": "(?<alarm>[^"]*)",
       "work_s": "(?<work_s>[0-9]*)", "tasks": "(?<tasks>[0-9]*)",
       "stuck": "(?<stuck>[^"]*)", "busy": "(?<busy>[^"]*)"
 liveness:

@@ -194,7 +194,7 @@ def scaling(region: Region, turns: int) -> bool:
             samples, first_task_ms = record(region, burst)
         # Spark repeats a task without telling the streaming job, so the lines of both count.
         lines = log.readlines()
-        repeated = sum("Lost task" in line or "task failed" in line for line in lines)
+        repeated = sum("task failed" in line for line in lines)
     joins = [event for event in region.events(before["revision"]) if event["kind"] == "node_joined"]
     joined_ms = {event["fields"]["address"]: event["unix_ms"] for event in joins}
     starts = [first_task_ms[at] - ms for at, ms in joined_ms.items() if at in first_task_ms]

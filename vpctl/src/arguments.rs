@@ -388,7 +388,7 @@ pub enum JobsCommand {
 pub enum UserCommand {
     /// Add a user or set a new password; prints the password
     ///
-    /// A new password ends the user's sessions and deletes the tokens
+    /// A new password ends the user's sessions, tokens, share links and stream keys
     Add {
         /// Letters, digits, - and _; also the owner of the user's videos
         name: String,

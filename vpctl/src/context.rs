@@ -31,6 +31,8 @@ pub struct Pipeline {
     pub results: String,
     /// The coordinators' bucket, if it is known. It has the cluster's status.
     pub cluster: Option<String>,
+    /// The directory with the recipes, if the buckets are those of a local region.
+    pub local_recipes: Option<PathBuf>,
 }
 
 impl Context {
@@ -178,7 +180,10 @@ impl Context {
         let uploads = self.bucket("VP_UPLOADS_BUCKET", |local| &local.uploads)?;
         let results = self.bucket("VP_RESULTS_BUCKET", |local| &local.results)?;
         let cluster = self.bucket("VP_CLUSTER_BUCKET", |local| &local.cluster).ok();
-        Ok(Pipeline { store: ObjectStore::new(&self.session().await?), uploads, results, cluster })
+        let owns_uploads = |region: &&Region| region.record().names().buckets().uploads == uploads;
+        let local_recipes = self.region.as_ref().ok().filter(owns_uploads).map(Region::recipes);
+        let store = ObjectStore::new(&self.session().await?);
+        Ok(Pipeline { store, uploads, results, cluster, local_recipes })
     }
 
     /// Client of S3, with the coordinators' bucket.

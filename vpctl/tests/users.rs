@@ -14,6 +14,13 @@ async fn a_removed_user_keeps_the_name_and_tokens_end_with_the_password() {
     let user = |arguments: &[&str], code, errors: &[&str]| {
         run(store.vpctl().args(["-o", "json", "user"]).args(arguments), code, errors)
     };
+    let streams = |arguments: &[&str], code, errors: &[&str]| {
+        run(
+            store.vpctl().args(["-o", "json", "streams", "--owner", "ada"]).args(arguments),
+            code,
+            errors,
+        )
+    };
     let read = async |key: &str| -> Value {
         store.objects.read("cluster", key).await.unwrap().expect("the record exists")
     };
@@ -23,10 +30,17 @@ async fn a_removed_user_keeps_the_name_and_tokens_end_with_the_password() {
     user(&["token", "ada", "--days", "2"], 0, &[]);
     let expires = read(&tokens().await[0].key).await["expires_unix_ms"].as_u64().unwrap();
     assert_eq!((expires - unix_ms()).div_ceil(24 * 3600 * 1000), 2);
+    let entrance = json!({"rtmp": "host:1935", "srt": "host:8890"});
+    store.objects.write_once("cluster", "web/entrance.json", &entrance).await.unwrap();
+    streams(&["create", "talk"], 0, &[]);
     user(&["add", "ada"], 0, &[]);
+    assert!(streams(&["list"], 0, &[]).contains("Replace the key"));
+    streams(&["replace-key", "talk"], 0, &[]);
+    assert!(!streams(&["list"], 0, &[]).contains("Replace the key"));
     assert!(tokens().await.is_empty());
 
     user(&["token", "ada"], 0, &[]);
+    assert_eq!(read(&tokens().await[0].key).await["epoch"], 1);
     let stream = "web/streams/ada/0123456789ab";
     store.objects.put("cluster", stream, "{}".into(), "application/json").await.unwrap();
     user(&["remove", "ada", "--delete-videos"], 0, &[]);
@@ -34,12 +48,13 @@ async fn a_removed_user_keeps_the_name_and_tokens_end_with_the_password() {
     assert!(store.objects.find("cluster", stream).await.unwrap().is_none());
     let record = read("web/users/ada.json").await;
     assert_eq!(record["removed"], json!({"delete_videos": true}));
-    assert_eq!((&record["keep_days"], &record["sign_outs"]), (&json!(7), &json!(1)));
+    assert_eq!((&record["keep_days"], &record["epoch"]), (&json!(7), &json!(2)));
     let listed: Value = serde_json::from_str(&user(&["list"], 0, &[])).unwrap();
     assert_eq!(listed, json!([{"user": "ada", "removed": true}]));
     for command in ["add", "token"] {
         user(&[command, "ada"], 1, &["vpctl user restore ada"]);
     }
+    streams(&["create", "talk"], 1, &["vpctl user restore ada"]);
 
     user(&["restore", "ada"], 0, &[]);
     let identity = "https://id.example 42";

@@ -142,7 +142,8 @@ function Tokens() {
       </form>
       <p role="alert">{problem}</p>
       <p>
-        Scripts send it as <code>Authorization: Bearer TOKEN</code>.{" "}
+        Deleting a token also ends the links and stream keys that it has made. Scripts send it as{" "}
+        <code>Authorization: Bearer TOKEN</code>.{" "}
         <a href="/api/openapi.json">Description of the API</a>
       </p>
     </>

@@ -33,7 +33,7 @@ export function ClusterHealth({ cluster }: { cluster: Cluster }) {
     <>
       <b class={HEALTH[health].class}>{HEALTH[health].word}</b>{" "}
       <span>
-        {health === "quorum_lost" ? "Processing continues when enough instances are back" : spare}
+        {health === "quorum_lost" ? "Processing continues when the cluster has recovered" : spare}
       </span>
     </>
   );
@@ -73,7 +73,7 @@ function Instances({ box: { instances, entries } }: { box: Box }) {
         entries.map(({ name, healthy }) => (
           <div key={name} class={healthy ? "entry" : "entry soft"}>
             <Name name={name} />
-            {!healthy && (state === "leaving" ? " (stopping)" : " (starting)")}
+            {!healthy && (state === "leaving" ? " (stopping)" : " (not ready)")}
           </div>
         ))}
     </li>
@@ -83,7 +83,9 @@ function Instances({ box: { instances, entries } }: { box: Box }) {
 /** A booting worker has no box yet, because its zone is not known. */
 function WorkerCount({ workers }: { workers: Workers }) {
   const { min, max } = workers;
-  const states = (["ready", "booting", "leaving"] as const).filter((state) => workers[state] > 0);
+  const states = (["ready", "unhealthy", "booting", "leaving"] as const).filter(
+    (state) => workers[state] > 0,
+  );
   const marks = states.flatMap((state) => Array<string>(workers[state]).fill(state));
   const counts = states.map((state) => `${workers[state]} ${state}`).join(", ");
   return (

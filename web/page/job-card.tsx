@@ -23,9 +23,6 @@ const act = (job: Job, action: "cancel" | "retry") =>
 /** The driver's reason while the cluster grows from zero workers. That is no fault. */
 const WORKER_STARTS = "Waiting for a worker to start.";
 
-/** A broadcast has no original, and takes as long as it is sent. */
-const isRecording = (job: Job) => job.recipe === "live stream";
-
 export function JobCard({ job }: { job: Job }) {
   // The player keeps its place among the children, so it is the same element when the job ends.
   return (
@@ -33,6 +30,7 @@ export function JobCard({ job }: { job: Job }) {
       {isOver(job) ? <Outcome job={job} /> : <OpenCard job={job} />}
       <Player job={job} />
       {(isOver(job) || job.outputs.length > 0) && <Results job={job} />}
+      <FailedAttempts job={job} />
     </article>
   );
 }
@@ -72,6 +70,27 @@ function OpenCard({ job }: { job: Job }) {
       {(job.state === "queued" || job.state === "processing") && <WhyItWaits job={job} />}
     </>
   );
+}
+
+function FailedAttempts({ job }: { job: Job }) {
+  if (!job.failed_attempts.length) return null;
+  return (
+    <details>
+      <summary>{job.state === "done" ? "Steps that were repeated" : "Failed attempts"}</summary>
+      <ul>
+        {describeFailedAttempts(job).map((line) => (
+          <li key={line}>{line}</li>
+        ))}
+      </ul>
+    </details>
+  );
+}
+
+function describeFailedAttempts(job: Job): string[] {
+  return job.failed_attempts.map((failure) => {
+    const worker = failure.worker ?? "an unknown worker";
+    return `Attempt ${failure.attempt} of ${failure.task} failed on ${worker}: ${failure.reason}`;
+  });
 }
 
 function Edited({ job }: { job: Job }) {
@@ -209,7 +228,7 @@ function Outcome({ job }: { job: Job }) {
           <b>Done.</b>{" "}
           {[
             job.duration_s && contents(result, job.duration_s),
-            took && !isRecording(job) && `processed in ${span(took)}`,
+            took && !job.is_broadcast && `processed in ${span(took)}`,
           ]
             .filter(Boolean)
             .join(", ")}
@@ -266,7 +285,7 @@ function Results({ job }: { job: Job }) {
           </a>
         )}
         {isOwn(job) && job.outputs.length > 0 && <ShareButton job={job} />}
-        {isOwn(job) && isOver(job) && job.state !== "done" && !isRecording(job) && (
+        {isOwn(job) && isOver(job) && job.state !== "done" && !job.is_broadcast && (
           <button
             type="button"
             onClick={() => act(job, "retry")}
@@ -332,6 +351,7 @@ async function copyDetails(job: Job): Promise<void> {
     `recipe: ${job.recipe}`,
     `job: ${job.job}`,
     `reason: ${job.reason}`,
+    ...describeFailedAttempts(job),
   ];
   await copyText(lines.join("\n"));
   tell("The error details are in the clipboard.");

@@ -124,6 +124,7 @@ export function connect(): void {
     cluster.value = JSON.parse(event.data);
   });
   stream.addEventListener("gone", (event) => drop(JSON.parse(event.data)));
+  stream.addEventListener("renew", connect);
   stream.onerror = lost;
 }
 

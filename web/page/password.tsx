@@ -30,7 +30,7 @@ export function PasswordForm({ changed }: { changed: () => void }) {
     <details class="password">
       <summary>Change password</summary>
       <form onSubmit={submit}>
-        <p>This signs you out on other devices and deletes your tokens.</p>
+        <p>This signs you out on other devices, and ends your tokens, links and stream keys.</p>
         {/* Password managers need the name. */}
         <input hidden readOnly autocomplete="username" value={user.value} />
         <label>

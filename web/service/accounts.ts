@@ -6,6 +6,8 @@ import { isOwner, SHARED } from "./ids.ts";
 import { Limiter } from "./limiter.ts";
 import { log } from "./log.ts";
 import { hashed, isPassword, NOBODY } from "./passwords.ts";
+import { keys } from "./records.ts";
+import type { Grant } from "./records.ts";
 import { Refusal } from "./refusal.ts";
 import type { Store } from "./s3.ts";
 import type { Signer } from "./signer.ts";
@@ -29,8 +31,16 @@ interface User {
   keep_days?: number | null;
   /** Sessions end when this number changes. */
   sign_outs?: number;
+  /** Sessions, tokens, stream keys and links end when this number changes. Missing: 0. */
+  epoch?: number;
   /** The record of a removed user stays, so that nobody else gets the name and the videos. */
   removed?: { delete_videos: boolean };
+}
+
+/** Who makes a call, and with which access. */
+export interface Caller {
+  owner: string;
+  grant: Grant;
 }
 
 export interface Session {
@@ -53,6 +63,8 @@ export class Accounts {
   readonly #users = new Map<string, { user: User | undefined; until: number }>();
   readonly #keepDays = new Map<string, { etag: string; days: number | null }>();
   readonly #attempts = new Limiter(MAX_FAILURES, MAX_FAILURES / 60);
+  /** Also a right password costs a hash. */
+  readonly #hashes = new Limiter(30, 0.5);
 
   constructor(store: Store, buckets: { cluster: string; uploads: string }, signer: Signer) {
     this.#store = store;
@@ -66,7 +78,7 @@ export class Accounts {
     return this.#session(name, user, PASSWORD_SECONDS);
   }
 
-  /** Ends all sessions of the user, and returns a new one. */
+  /** Ends all sessions, tokens, stream keys and links of the user. Returns a new session. */
   async changePassword(name: string, old: string, next: string, address: string): Promise<Session> {
     const wrong = new Refusal(403, "wrong-password", "The current password is wrong.");
     const checked = await this.#withPassword(name, old, address);
@@ -75,7 +87,7 @@ export class Accounts {
     const user = await this.#change(name, (user) => {
       // An administrator may have set another password meanwhile.
       if (user.password !== checked.password) throw wrong;
-      return { ...user, password };
+      return { ...user, password, epoch: (user.epoch ?? 0) + 1 };
     });
     return this.#session(name, user, PASSWORD_SECONDS);
   }
@@ -88,6 +100,7 @@ export class Accounts {
   async #withPassword(name: string, password: string, address: string): Promise<User | undefined> {
     // With a limit for the name alone, anybody could lock the user out.
     const attempt = `${address} ${name}`;
+    this.#hashes.take(attempt);
     this.#attempts.take(attempt);
     const user = await this.#active(name, true);
     const isRight = await isPassword(user?.password ?? NOBODY, password);
@@ -130,7 +143,7 @@ export class Accounts {
     }
     // An S3 client can upload videos for an owner who has no record.
     if ((await this.#store.list(this.#buckets.uploads, `${name}/`, { limit: 1 })).length) return;
-    await this.#store.putIfAbsent(this.#buckets.cluster, userKey(name), JSON.stringify({ oidc }));
+    await this.#store.putIfAbsent(this.#buckets.cluster, keys.user(name), JSON.stringify({ oidc }));
   }
 
   /** Signs in with the token in the address that `vpctl dev up` prints. It works once. */
@@ -138,10 +151,11 @@ export class Accounts {
     const { cluster } = this.#buckets;
     const key = `web/tokens/${sha256(token)}`;
     const text = (await this.#store.read(cluster, `${key}.json`)) ?? "{}";
-    const { user: name = "", expires_unix_ms = 0 } = JSON.parse(text);
+    const { user: name = "", expires_unix_ms = 0, epoch = 0 } = JSON.parse(text);
     const user = expires_unix_ms > Date.now() ? await this.#active(name, true) : undefined;
+    const isValid = user && (user.epoch ?? 0) === epoch;
     // If several visitors use the token, only one can create this object.
-    if (!user || !(await this.#store.putIfAbsent(cluster, `${key}.used`, "{}"))) {
+    if (!isValid || !(await this.#store.putIfAbsent(cluster, `${key}.used`, "{}"))) {
       const next = "Sign in with a password, or get a new address with `vpctl dev up`.";
       const problem = "This address was used already, or has expired.";
       throw new Refusal(403, "token-used", `${problem} ${next}`);
@@ -149,15 +163,17 @@ export class Accounts {
     return this.#session(name, user, PASSWORD_SECONDS);
   }
 
-  /** The user of a session cookie, if it is valid. */
-  async user(cookie: string | undefined): Promise<string | undefined> {
+  /** The user of a session cookie, if it is valid. `skipsCache`: as S3 has the user now. */
+  async authenticate(cookie: string | undefined, skipsCache = false): Promise<Caller | undefined> {
     const [name, expires, signature] = cookie?.split("~") ?? [];
     if (!name || !expires || !signature || Number(expires) < Date.now()) return undefined;
     // Another instance may have made the cookie after a change that is not in the cache yet.
-    for (const isFresh of [false, true]) {
+    for (const isFresh of skipsCache ? [true] : [false, true]) {
       const user = await this.#active(name, isFresh);
       if (!user) continue;
-      if (await this.#signer.isSigned(signed(name, expires, user), signature)) return name;
+      if (await this.#signer.isSigned(signed(name, expires, user), signature)) {
+        return { owner: name, grant: { epoch: user.epoch ?? 0 } };
+      }
     }
     return undefined;
   }
@@ -187,16 +203,22 @@ export class Accounts {
     return owners;
   }
 
-  async canSignIn(name: string): Promise<boolean> {
-    return (await this.#active(name)) !== undefined;
+  async canSignIn(name: string, skipsCache = false): Promise<boolean> {
+    return (await this.#active(name, skipsCache)) !== undefined;
   }
 
   async hasPassword(name: string): Promise<boolean> {
     return (await this.#active(name))?.password !== undefined;
   }
 
-  async isRemoved(name: string): Promise<boolean> {
-    return (await this.#read(name))?.removed !== undefined;
+  /** Whether the access with which a token, a stream key or a link was made has ended. */
+  async isRevoked(name: string, { epoch, token }: Grant = { epoch: 0 }): Promise<boolean> {
+    let user = await this.#read(name);
+    // The credential may be newer than the cache.
+    if (epoch > (user?.epoch ?? 0)) user = await this.#read(name, true);
+    if (user?.removed || epoch !== (user?.epoch ?? 0)) return true;
+    if (!token) return false;
+    return !(await this.#store.head(this.#buckets.cluster, keys.api_token(name, token)));
   }
 
   /** The record of a user who can sign in. */
@@ -208,7 +230,7 @@ export class Accounts {
   async #read(name: string, isFresh = false): Promise<User | undefined> {
     const cached = this.#users.get(name);
     if (cached && cached.until > Date.now() && !isFresh) return cached.user;
-    const text = isOwner(name) && (await this.#store.read(this.#buckets.cluster, userKey(name)));
+    const text = isOwner(name) && (await this.#store.read(this.#buckets.cluster, keys.user(name)));
     const user = text ? (JSON.parse(text) as User) : undefined;
     if (this.#users.size > 10_000) this.#users.clear();
     this.#users.set(name, { user, until: Date.now() + CACHE_MS });
@@ -216,7 +238,7 @@ export class Accounts {
   }
 
   async #change(name: string, change: (user: User) => User): Promise<User> {
-    const user = await this.#store.update<User>(this.#buckets.cluster, userKey(name), (user) => {
+    const user = await this.#store.update<User>(this.#buckets.cluster, keys.user(name), (user) => {
       if (!user) throw new Refusal(401, "signed-out", "Your account no longer exists.");
       return change(user);
     });
@@ -230,11 +252,10 @@ function keepDaysOf(user: User | undefined): number | null {
 }
 
 const USERS = "web/users/";
-const userKey = (name: string) => `${USERS}${name}.json`;
 const sha256 = (text: string) => createHash("sha256").update(text).digest("hex");
 
 /** What a cookie's signature covers. A change of any field ends the session. */
 function signed(name: string, expires: string, user: User): string[] {
-  const { password = "", oidc = "", sign_outs = 0 } = user;
-  return ["session", name, expires, password, oidc, String(sign_outs)];
+  const { password = "", oidc = "", sign_outs = 0, epoch = 0 } = user;
+  return ["session", name, expires, password, oidc, String(sign_outs), String(epoch)];
 }

@@ -2,7 +2,7 @@
 
 import { randomBytes, randomUUID } from "node:crypto";
 import path from "node:path";
-import type { Accounts } from "./accounts.ts";
+import type { Accounts, Caller } from "./accounts.ts";
 import { MASTER, masterOf, mediaPlaylist } from "./broadcast.ts";
 import { isJobId, isVisible, keyName, shareKey } from "./ids.ts";
 import { isCurrent, isOver } from "./job.ts";
@@ -30,7 +30,7 @@ const DOWNLOAD_SECONDS = 5 * 60;
  * A file that the service sends itself, because it names other files relative to its own address.
  */
 export interface TextFile {
-  text: string;
+  text: string | Buffer[];
   contentType: string;
 }
 const IS_TEXT = /\.(m3u8|vtt)$/;
@@ -69,8 +69,8 @@ export class Actions {
   readonly #accounts: Accounts;
   readonly #quota: Quota;
   readonly #buckets: Needs["buckets"];
-  /** Key → a complete playlist of a preview. */
-  readonly #playlists = new Recent<string | undefined>(16);
+  /** Playlists and subtitles. All answers with one of them share its bytes. */
+  readonly #texts = new Recent<Buffer[] | undefined>(16);
 
   constructor({ store, index, accounts, quota, buckets }: Needs) {
     this.#store = store;
@@ -198,7 +198,7 @@ export class Actions {
   }
 
   /** Creates a link with which anybody can watch the video. An earlier link stops working. */
-  async share(owner: string, id: string, days: number): Promise<Job> {
+  async share({ owner, grant }: Caller, id: string, days: number): Promise<Job> {
     const job = await this.#own(owner, id);
     if (!job.outputs.length && !job.live)
       throw new Refusal(409, "job-open", "A video can be shared when it is done.");
@@ -206,6 +206,7 @@ export class Actions {
       secret: randomBytes(SECRET_BYTES).toString("base64url"),
       expires_unix_ms: Date.now() + days * DAY_MS,
       submitted_unix_ms: job.submitted_unix_ms,
+      grant,
     };
     await this.#store.put(this.#buckets.cluster, shareKey(id), JSON.stringify(record));
     return this.job(owner, id);
@@ -225,7 +226,11 @@ export class Actions {
     if (share && share.secret === secret) {
       let job = await this.#index.job(id, UNCHANGED_MS);
       if (job?.state !== "done" || !isCurrent(share, job)) job = await this.#index.job(id, LIVE_MS);
-      if (job && isCurrent(share, job) && !(await this.#accounts.isRemoved(job.owner))) {
+      if (
+        job &&
+        isCurrent(share, job) &&
+        !(await this.#accounts.isRevoked(job.owner, share.grant))
+      ) {
         const { expires_unix_ms } = share;
         return { ...job, share: { path: `/watch/${id}/${secret}`, expires_unix_ms } };
       }
@@ -251,7 +256,7 @@ export class Actions {
     }
     const [key, contentType] = [keys.output(id, name), contentTypeOf(name)];
     if (IS_TEXT.test(name) && !download) {
-      const text = await this.#store.read(this.#buckets.results, key, MAX_TEXT_BYTES);
+      const text = await this.#readText(key, output.sha256);
       if (text !== undefined) return { text, contentType };
     }
     const as = { contentType, ...(download ? { downloadAs: downloadName(job.file, name) } : {}) };
@@ -283,9 +288,8 @@ export class Actions {
     const [key, contentType] = [keys.piece(id, name), contentTypeOf(name)];
     if (!name.endsWith(".m3u8"))
       return this.#store.signGet(results, key, { contentType }, DOWNLOAD_SECONDS, origin);
-    const read = () => this.#store.read(results, key, MAX_TEXT_BYTES);
-    const whole = await this.#playlists.get(key, UNCHANGED_MS, read);
-    const text = whole && cut(whole, playable_s);
+    const whole = await this.#readText(key);
+    const text = whole && cut(Buffer.concat(whole).toString(), playable_s);
     if (!text) throw unknown;
     return { text, contentType };
   }
@@ -299,11 +303,18 @@ export class Actions {
     const [key, contentType] = [keys.piece(job.job, name), contentTypeOf(name)];
     if (!name.endsWith(".m3u8"))
       return this.#store.signGet(results, key, { contentType }, DOWNLOAD_SECONDS, origin);
-    const read = () => this.#store.read(results, key, MAX_TEXT_BYTES);
-    const stored = name === MASTER && (await this.#playlists.get(key, UNCHANGED_MS, read));
-    const text = stored ? masterOf(stored, live) : mediaPlaylist(name, live);
+    const stored = name === MASTER && (await this.#readText(key));
+    const text = stored
+      ? masterOf(Buffer.concat(stored).toString(), live)
+      : mediaPlaylist(name, live);
     if (!text) throw unknown;
     return { text, contentType };
+  }
+
+  /** `sha256` tells the versions apart: a video that is uploaded again can get the same keys. */
+  #readText(key: string, sha256 = ""): Promise<Buffer[] | undefined> {
+    const read = () => this.#store.readChunks(this.#buckets.results, key, MAX_TEXT_BYTES);
+    return this.#texts.get(`${key} ${sha256}`, UNCHANGED_MS, read);
   }
 }
 

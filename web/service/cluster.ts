@@ -48,8 +48,8 @@ function stateOf({ lifecycle, leaving, slots }: Status["nodes"][0]): Instance["s
 
 function workersOf({ groups: { workers } }: Status): Workers | null {
   if (!workers) return null;
-  const { ready, booting, leaving, min, max } = workers;
-  return { ready, booting, leaving, min, max };
+  const { ready, unhealthy, booting, leaving, min, max } = workers;
+  return { ready, unhealthy, booting, leaving, min, max };
 }
 
 export function clusterOf(status: Status, nowUnixMs: number): Cluster {

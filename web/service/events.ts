@@ -1,9 +1,12 @@
 // Live changes for one page, as server-sent events: first the first page of jobs, then each change.
 // A page that reconnects gets the first page again. So it misses nothing, and events need no ids.
 
+import type { Context } from "hono";
+import type { Caller } from "./accounts.ts";
 import type { ClusterWatch } from "./cluster.ts";
 import { FRESH_MS } from "./job-index.ts";
 import type { JobIndex } from "./job-index.ts";
+import { Capacity } from "./limiter.ts";
 import { log } from "./log.ts";
 import { Refusal } from "./refusal.ts";
 import type { Job } from "./schema.ts";
@@ -12,54 +15,92 @@ import type { Job } from "./schema.ts";
 const KEEP_ALIVE_MS = 10_000;
 /** After this time, a page shows that a link was made through another instance of the service. */
 const CLOSED_MS = 60_000;
+/** A proxy can keep a stream open for a client that has gone. So the client must renew it. */
+const RENEW_MS = 5 * 60_000;
+/** A stream ends when so many events wait for its client. A job's event has about 1 kB. */
+const MAX_QUEUED_EVENTS = 500;
+
+/** Each visible browser tab has one. */
+const streamsPerUser = new Capacity(20);
 
 type Send = (event: string, data: unknown) => void;
 
 /** `authenticate` returns the user. The stream ends when it throws a refusal. */
 export async function eventStream(
+  context: Context,
   index: JobIndex,
   cluster: ClusterWatch,
-  authenticate: () => Promise<string>,
+  authenticate: () => Promise<Caller>,
 ): Promise<Response> {
-  const owner = await authenticate();
-  const encoder = new TextEncoder();
+  // Hono answers HEAD with the handler of GET.
+  if (context.req.method !== "GET") {
+    context.header("allow", "GET");
+    throw new Refusal(405, "method-not-allowed", "Use GET to follow the events.");
+  }
+  const { owner } = await authenticate();
+  const request = context.get("request");
+  request.hold(streamsPerUser, owner, 1);
   const first = await index.page(owner);
-  let end = (): void => undefined;
-  const stream = new ReadableStream<Uint8Array>({
-    start(controller) {
-      let isOpen = true;
-      const send: Send = (event, data) => {
-        const text = `event: ${event}\ndata: ${JSON.stringify(data)}\n\n`;
-        if (isOpen) controller.enqueue(encoder.encode(text));
-      };
-      const timer = setInterval(() => {
-        send("alive", null);
-        authenticate().catch((error: unknown) => {
-          // While S3 does not answer, the stream has no news to protect.
-          if (!isOpen || !(error instanceof Refusal)) return;
-          end();
-          controller.close();
-        });
-      }, KEEP_ALIVE_MS);
-      end = () => {
-        isOpen = false;
-        stopJobs();
-        stopCluster();
-        clearInterval(timer);
-      };
-      send("state", first);
-      const stopJobs = followJobs(index, owner, first.jobs, send);
-      const stopCluster = cluster.watch((status) => send("cluster", status));
-    },
-    cancel: () => end(),
+
+  const queue = new EventQueue();
+  const { send, end } = queue;
+  void request.closed.then(end);
+  send("state", first);
+
+  const stopJobs = followJobs(index, owner, first.jobs, send);
+  const stopCluster = cluster.watch((status) => send("cluster", status));
+  const keepAlive = setInterval(() => {
+    send("alive", null);
+    authenticate().catch((error: unknown) => {
+      // While S3 does not answer, the stream has no news to protect.
+      if (error instanceof Refusal) end();
+    });
+  }, KEEP_ALIVE_MS);
+  void queue.ended.then(() => {
+    stopJobs();
+    stopCluster();
+    clearInterval(keepAlive);
   });
-  return new Response(stream, {
-    headers: {
-      "content-type": "text/event-stream",
-      "cache-control": "no-store",
-      "x-accel-buffering": "no",
-    },
+
+  return context.body(queue.body, 200, {
+    "content-type": "text/event-stream",
+    "x-accel-buffering": "no",
   });
+}
+
+/** The events that wait for a client. It ends by itself when it is full or must be renewed. */
+export class EventQueue {
+  /** Undefined after the end. */
+  #controller: ReadableStreamDefaultController<Uint8Array> | undefined;
+  readonly #ending = Promise.withResolvers<void>();
+  readonly ended = this.#ending.promise;
+  readonly body = new ReadableStream<Uint8Array>(
+    {
+      start: (controller) => void (this.#controller = controller),
+      cancel: () => this.#detach(),
+    },
+    { highWaterMark: MAX_QUEUED_EVENTS },
+  );
+  readonly #renewal = setTimeout(() => {
+    this.send("renew", null);
+    this.end();
+  }, RENEW_MS);
+
+  readonly send: Send = (event, data) => {
+    if ((this.#controller?.desiredSize ?? 0) <= 0) return this.end();
+    this.#controller?.enqueue(Buffer.from(`event: ${event}\ndata: ${JSON.stringify(data)}\n\n`));
+  };
+
+  readonly end = (): void => {
+    this.#controller?.close();
+    this.#detach();
+  };
+
+  #detach(): void {
+    this.#controller = undefined;
+    clearTimeout(this.#renewal);
+    this.#ending.resolve();
+  }
 }
 
 /** Sends each change of the user's first page, until the returned function is called. */

@@ -1,12 +1,13 @@
 // Finds jobs by their markers and reads their records. Nothing here lists all jobs, and nothing is
 // read unless somebody asks.
 
-import { isJobId, isVisible, jobId, SHARED, shareKey } from "./ids.ts";
+import type { Accounts } from "./accounts.ts";
+import { isJobId, isVisible, jobId, ownerOf, SHARED, shareKey } from "./ids.ts";
 import type { Settings } from "./ids.ts";
 import { isCurrent, isOver, jobOf, submittedNow } from "./job.ts";
 import type { Records, Share } from "./job.ts";
 import { log } from "./log.ts";
-import { markersOf, ownedBy, parseMarker } from "./markers.ts";
+import { markersOf, parseMarker } from "./markers.ts";
 import type { Marker } from "./markers.ts";
 import { Recent } from "./recent.ts";
 import { keys } from "./records.ts";
@@ -38,6 +39,7 @@ interface Entry extends Records {
 export class JobIndex {
   readonly #store: Store;
   readonly #buckets: Buckets;
+  readonly #accounts: Accounts;
   readonly #entries = new Recent<Entry | undefined>(5000);
   /** Prefix → the keys of `open/`, or the first ones of an owner. */
   readonly #lists = new Recent<string[]>(1000);
@@ -46,9 +48,10 @@ export class JobIndex {
   /** Until then markers can change without an event, as `performance.now()`. */
   #unsettledUntil = 0;
 
-  constructor(store: Store, buckets: Buckets) {
+  constructor(store: Store, buckets: Buckets, accounts: Accounts) {
     this.#store = store;
     this.#buckets = buckets;
+    this.#accounts = accounts;
   }
 
   /** A job as S3 has it now, or had it at most `maxAgeMs` ago. */
@@ -79,7 +82,7 @@ export class JobIndex {
    */
   async page(user: string, after?: string, closedMs = CLOSED_MS): Promise<Snapshot> {
     const lists = await Promise.all(
-      [user, SHARED].map(ownedBy).map((prefix) => {
+      [user, SHARED].map(keys.owned_by).map((prefix) => {
         // The dot sorts after the hyphen that follows the position in a key.
         if (after) return this.#list(prefix, PAGE + 1, `${prefix}${after}.`);
         return this.#lists.get(prefix, this.#listMs(), () => this.#list(prefix, PAGE + 1));
@@ -215,7 +218,10 @@ export class JobIndex {
   async #share(submitted: Submitted): Promise<Share | undefined> {
     const text = await this.#store.read(this.#buckets.cluster, shareKey(submitted.job));
     const share = text ? (JSON.parse(text) as Share) : undefined;
-    return share && isCurrent(share, submitted) ? share : undefined;
+    if (!share || !isCurrent(share, submitted)) return undefined;
+    return (await this.#accounts.isRevoked(ownerOf(submitted.key), share.grant))
+      ? undefined
+      : share;
   }
 }
 

@@ -3,7 +3,7 @@
 import { hasEnded } from "./broadcast.ts";
 import { encodedName, fileName, jobId, ownerOf } from "./ids.ts";
 import type { Settings } from "./ids.ts";
-import type { Closed, JobResult, Plan, Submitted } from "./records.ts";
+import type { Closed, Grant, JobResult, Plan, Submitted } from "./records.ts";
 import { Edits } from "./schema.ts";
 import type { Job, JobState } from "./schema.ts";
 
@@ -14,6 +14,7 @@ export interface Share {
   expires_unix_ms: number;
   /** Of the job. A video that is deleted and uploaded again can get the same job id. */
   submitted_unix_ms: number;
+  grant?: Grant;
 }
 
 export function isCurrent(share: Share, job: { submitted_unix_ms: number }): boolean {
@@ -59,6 +60,12 @@ export function jobOf(records: Records): Job {
     progress: running?.progress ?? null,
     playable_s: running?.playable_s || null,
     live: liveOf(records),
+    // Only the plan can tell, because an uploader chooses the name of the recipe.
+    is_broadcast: Boolean(plan?.live_sizes),
+    failed_attempts: (result?.failed_attempts ?? []).map((failure) => ({
+      ...failure,
+      worker: failure.worker ?? null,
+    })),
     cancel_requested: records.cancelRequested && !closed,
     reason: result?.reason ?? null,
     outputs: (result?.outputs ?? []).map((output) => {

@@ -1,4 +1,4 @@
-// Rate limits. Each instance of the service counts separately.
+// Limits on rates, and on what is held. Each instance of the service counts separately.
 
 import { Refusal } from "./refusal.ts";
 
@@ -46,5 +46,31 @@ export class Limiter {
   #forget(): void {
     for (const key of this.#spent.keys()) if (!this.#now(key)) this.#spent.delete(key);
     if (this.#spent.size >= MAX_KEYS) this.#spent.clear();
+  }
+}
+
+/** Limits how much each key holds at the same time. */
+export class Capacity {
+  readonly #limit: number;
+  readonly #held = new Map<string, number>();
+
+  constructor(limit: number) {
+    this.#limit = limit;
+  }
+
+  /** Returns a function that gives the amount back. Throws a refusal if too little is left. */
+  take(key: string, amount: number): () => void {
+    if ((this.#held.get(key) ?? 0) + amount > this.#limit) {
+      const problem = "Too many requests are open. Wait until some have ended, and try again.";
+      throw new Refusal(429, "too-many-requests", problem, 1);
+    }
+    this.#add(key, amount);
+    return () => this.#add(key, -amount);
+  }
+
+  #add(key: string, amount: number): void {
+    const held = (this.#held.get(key) ?? 0) + amount;
+    if (held > 0) this.#held.set(key, held);
+    else this.#held.delete(key);
   }
 }

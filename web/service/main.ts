@@ -38,7 +38,8 @@ const { buckets } = settings;
 const store = new Store({ region: settings.awsRegion, endpoint: settings.s3Endpoint });
 const { redisPrimary, redisReplicas, redisAccess } = settings;
 const signer = new Signer(store, buckets.cluster);
-const index = new JobIndex(store, buckets);
+const accounts = new Accounts(store, buckets, signer);
+const index = new JobIndex(store, buckets, accounts);
 const cluster = new ClusterWatch(store, buckets.cluster);
 // Tries the replicas first, then the primary.
 const feed = new Feed(
@@ -49,7 +50,6 @@ const feed = new Feed(
     lost: () => index.setFeed(false),
   },
 );
-const accounts = new Accounts(store, buckets, signer);
 const sharedSettings = new SharedSettings(store, buckets.cluster);
 const quota = new Quota({ store, index, accounts, settings: sharedSettings, buckets });
 const actions = new Actions({ store, index, accounts, quota, buckets });
@@ -68,7 +68,7 @@ const app = createApp({
   quota,
   proxies: settings.proxies,
   tokens: new Tokens(store, buckets.cluster),
-  streams: new Streams(store, buckets.cluster, sharedSettings),
+  streams: new Streams(store, buckets.cluster, sharedSettings, accounts),
   settings: sharedSettings,
   s3Origins: settings.isS3SameOrigin
     ? "same"
@@ -85,8 +85,16 @@ const stopBackground = startBackground({
   buckets,
 });
 
+/** A request must arrive within this time. Videos go to S3, so all bodies are small. */
+const REQUEST_MS = 60_000;
+
 const server = serve(
-  { fetch: app.fetch, hostname: settings.host, port: settings.port },
+  {
+    fetch: app.fetch,
+    hostname: settings.host,
+    port: settings.port,
+    serverOptions: { requestTimeout: REQUEST_MS },
+  },
   ({ port }) => {
     log.info("serving", { url: `http://${settings.host}:${port}/` });
   },
@@ -109,7 +117,7 @@ function close(): void {
   feed.stop();
   cluster.stop();
   server.close(() => process.exit(0));
-  // Streams of live events never end by themselves.
+  // Streams of live events last for minutes.
   setTimeout(() => process.exit(0), 1000).unref();
 }
 process.on("SIGTERM", stop);

@@ -27,17 +27,7 @@ export function markersOf({ job, key, size, submitted_unix_ms }: Submitted): str
   return [keys.open(job), keys.newest(rank, job), ...owned];
 }
 
-/** The prefix of an owner's markers. */
-export function ownedBy(owner: string): string {
-  return keys.owned(owner, "", "", "").replace(/[^/]*$/, "");
-}
-
-/** The prefix of the markers that `publish` writes for an owner's outputs. */
-export function madeFor(owner: string): string {
-  return keys.made(owner, "", "", "").replace(/[^/]*$/, "");
-}
-
-/** The prefix of such a marker of one job. */
+/** The prefix of the marker that `publish` writes for the outputs of one job. */
 export function madeBy({ job, key, submitted_unix_ms }: Submitted): string {
   return keys.made(ownerOf(key), rankOf(submitted_unix_ms), job, "");
 }

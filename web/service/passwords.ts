@@ -28,9 +28,12 @@ export async function isPassword(stored: string, password: string): Promise<bool
   return timingSafeEqual(found, expected);
 }
 
+/** Hashes take turns. Each needs 19 MiB and one of the four threads that DNS lookups need too. */
+let lastHash: Promise<unknown> = Promise.resolve();
+
 function digest(password: string, cost: string, nonce: Buffer, tagLength: number): Promise<Buffer> {
   const costs = new Map(cost.split(",").map((one) => one.split("=") as [string, string]));
-  return hash("argon2id", {
+  const parameters = {
     // Keyboards send the same character in different forms (NIST SP 800-63B, 5.1.1.2).
     message: Buffer.from(password.normalize("NFKC")),
     nonce,
@@ -38,5 +41,8 @@ function digest(password: string, cost: string, nonce: Buffer, tagLength: number
     passes: Number(costs.get("t")),
     parallelism: Number(costs.get("p")),
     tagLength,
-  });
+  };
+  const result = lastHash.then(() => hash("argon2id", parameters));
+  lastHash = result.catch(() => undefined);
+  return result;
 }

@@ -2,13 +2,14 @@
 //
 // All reservations of a user are one object, which is replaced with a conditional write. So calls
 // at the same time cannot exceed a limit together, also not in different instances of the service.
+// pipeline/live/src/quota.rs applies the same limits to broadcasts.
 
 import type { Accounts } from "./accounts.ts";
 import { jobId } from "./ids.ts";
 import { settingsOf } from "./job.ts";
 import type { JobIndex } from "./job-index.ts";
-import { madeFor, ownedBy } from "./markers.ts";
 import type { Marker } from "./markers.ts";
+import { keys } from "./records.ts";
 import { Refusal } from "./refusal.ts";
 import type { Store } from "./s3.ts";
 import type { SharedSettings } from "./shared-settings.ts";
@@ -80,7 +81,10 @@ export class Quota {
   }
 
   async reservations(owner: string): Promise<Reservation[]> {
-    const text = await this.#needs.store.read(this.#needs.buckets.cluster, keyOf(owner));
+    const text = await this.#needs.store.read(
+      this.#needs.buckets.cluster,
+      keys.reservations(owner),
+    );
     return current(text ? JSON.parse(text) : undefined);
   }
 
@@ -91,7 +95,7 @@ export class Quota {
     await this.#change(owner, async (reservations) => {
       let usage = await this.#usage(owner, reservations);
       if (quota !== null && usage.bytes + wanted.bytes > quota && !usage.isExact) {
-        const sums = [ownedBy(owner), madeFor(owner)].map(sumKey);
+        const sums = [keys.owned_by(owner), keys.made_for(owner)].map(sumKey);
         await this.#needs.store.delete(this.#needs.buckets.cluster, sums);
         usage = await this.#usage(owner, reservations);
       }
@@ -123,8 +127,8 @@ export class Quota {
   async #usage(owner: string, reservations: Reservation[]): Promise<Usage> {
     const { store, buckets } = this.#needs;
     const [uploads, results] = await Promise.all([
-      this.#count(ownedBy(owner)),
-      this.#count(madeFor(owner)),
+      this.#count(keys.owned_by(owner)),
+      this.#count(keys.made_for(owner)),
     ]);
     const unfinished: Reservation[] = [];
     for (const one of reservations) {
@@ -168,14 +172,13 @@ export class Quota {
 
   #change(owner: string, change: (all: Reservation[]) => Promise<Reservation[]>) {
     const { store, buckets } = this.#needs;
-    return store.update<Stored>(buckets.cluster, keyOf(owner), async (old) => ({
+    return store.update<Stored>(buckets.cluster, keys.reservations(owner), async (old) => ({
       version: (old?.version ?? 0) + 1,
       reservations: await change(current(old)),
     }));
   }
 }
 
-const keyOf = (owner: string) => `web/reservations/${owner}.json`;
 const sumKey = (prefix: string) => `web/usage/${prefix}sum.json`;
 const total = (all: { bytes: number }[]) => all.reduce((sum, one) => sum + one.bytes, 0);
 

@@ -9,6 +9,8 @@ export interface AudioFacts {
 export interface Closed {
   audio?: AudioFacts | null;
   closed_unix_ms: number;
+  // The newest ones, oldest first. A job that is done can have some too.
+  failed_attempts?: FailedAttempt[];
   // Generation of the driver that wrote it; 0 if ingest wrote it.
   generation: number;
   job: JobId;
@@ -43,6 +45,16 @@ export interface Entrance {
   srt: string;
 }
 
+// A run of a task that has ended without a result.
+export interface FailedAttempt {
+  // Counts the runs of this task, from 1.
+  attempt: number;
+  reason: string;
+  task: string;
+  // The worker's instance, or its address if it has never answered.
+  worker?: string | null;
+}
+
 // The fields of the `JobResult` of a job that is done.
 export interface Finished {
   audio?: AudioFacts | null;
@@ -50,6 +62,14 @@ export interface Finished {
   // A warning for the user.
   reason?: string | null;
   video?: VideoFacts | null;
+}
+
+// The access with which a stream key or a share link was made. They end when it ends.
+export interface Grant {
+  // From the user's record. A new password and a removal raise it there.
+  epoch: number;
+  // The id of the token, if a script made the call. Its record must still exist.
+  token?: string | null;
 }
 
 // A job: the first 20 hex digits of SHA-256 over bucket, key, entity tag, recipe name and edits.
@@ -62,6 +82,8 @@ export type JobId =
 // `result.json`: the state of the job, and its outputs.
 export interface JobResult {
   audio?: AudioFacts | null;
+  // The newest ones, oldest first. A job that is done can have some too.
+  failed_attempts?: FailedAttempt[];
   // Generation of the driver that wrote it; 0 if ingest wrote it.
   generation: number;
   job: JobId;
@@ -124,6 +146,8 @@ export interface Outcome {
   state: TaskState;
   // Bytes that it has read from the upload, and not from blocks.
   upload_bytes: number;
+  // Where it ran. The driver adds this.
+  worker?: string | null;
 }
 
 export interface Output {
@@ -217,6 +241,7 @@ export type State =
 // In the cluster's bucket. The page and `vpctl` write it.
 export interface Stream {
   created_unix_ms: number;
+  grant?: Grant;
   // 12 hex digits.
   id: string;
   // Of the secret key, in hex.
@@ -313,6 +338,12 @@ export const keys = {
   // Empty. The same for a job that is done, with the size of all outputs.
   made: (owner: string, rank: string, job: string, size: string) =>
     `made/${owner}/${rank}-${job}-${size}`,
+  // Prefix of an owner's keys `owned`.
+  owned_by: (owner: string) =>
+    `owners/${owner}/`,
+  // Prefix of an owner's keys `made`.
+  made_for: (owner: string) =>
+    `made/${owner}/`,
   // `Manifest`.
   manifest: (job: string) =>
     `results/${job}/manifest.json`,
@@ -358,4 +389,13 @@ export const keys = {
   // `Notice`, in the cluster's bucket.
   notice: (owner: string, stream: string) =>
     `web/notices/${owner}/${stream}`,
+  // A user's record, in the cluster's bucket.
+  user: (name: string) =>
+    `web/users/${name}.json`,
+  // A token for scripts, by the hash of its secret, in the cluster's bucket.
+  api_token: (user: string, sha256: string) =>
+    `web/api-tokens/${user}/${sha256}`,
+  // An owner's unfinished uploads, in the cluster's bucket.
+  reservations: (owner: string) =>
+    `web/reservations/${owner}.json`,
 };

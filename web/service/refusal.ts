@@ -1,6 +1,6 @@
 // An error whose text is written for the user of the page.
 
-export type RefusalStatus = 400 | 401 | 403 | 404 | 409 | 410 | 413 | 429 | 503;
+export type RefusalStatus = 400 | 401 | 403 | 404 | 405 | 409 | 410 | 413 | 429 | 503;
 
 export class Refusal extends Error {
   readonly status: RefusalStatus;

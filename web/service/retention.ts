@@ -4,7 +4,8 @@ import type { Accounts } from "./accounts.ts";
 import type { Actions } from "./actions.ts";
 import type { JobIndex } from "./job-index.ts";
 import { log } from "./log.ts";
-import { ownedBy, rankOf } from "./markers.ts";
+import { rankOf } from "./markers.ts";
+import { keys } from "./records.ts";
 
 const DAY_MS = 24 * 3600 * 1000;
 
@@ -35,7 +36,7 @@ export class Retention {
   /** Returns when to look again. It looks a day ahead, so an idle owner costs a request a day. */
   async #deleteExpired(owner: string, days: number): Promise<number> {
     const { index, actions } = this.#needs;
-    const [prefix, keepMs] = [ownedBy(owner), days * DAY_MS];
+    const [prefix, keepMs] = [keys.owned_by(owner), days * DAY_MS];
     // The user was removed with all videos.
     if (days === 0) await actions.removeWatermarks(owner);
     let next = Date.now() + DAY_MS;

@@ -1,7 +1,7 @@
 // The API as one table. `app.ts` serves it, `openapi.ts` describes it.
 
 import { z } from "zod";
-import type { Accounts } from "./accounts.ts";
+import type { Accounts, Caller } from "./accounts.ts";
 import type { Actions, TextFile } from "./actions.ts";
 import type { ClusterWatch } from "./cluster.ts";
 import { isOver } from "./job.ts";
@@ -36,8 +36,7 @@ import type { Tokens } from "./tokens.ts";
 import type { Uploads } from "./uploads.ts";
 import type { Watermarks } from "./watermarks.ts";
 
-export interface Call<Body> {
-  owner: string;
+export interface Call<Body> extends Caller {
   /** A parameter of the path. */
   parameter: (name: string) => string;
   /** A parameter of the query string. */
@@ -139,7 +138,7 @@ export function publicRoutes({ actions }: Services): Route[] {
   ];
 }
 
-/** A token cannot make tokens. So a stolen token is useless once it is deleted. */
+/** A token cannot make tokens, and its stream keys and links end when it is deleted. */
 function tokenRoutes({ tokens }: Services): Route[] {
   return [
     route(
@@ -154,12 +153,12 @@ function tokenRoutes({ tokens }: Services): Route[] {
       "/api/tokens",
       "Makes a token for scripts.",
       { body: NewToken, answer: MadeToken },
-      (call) => tokens.make(call.owner, call.body.name, call.body.days),
+      (call) => tokens.make(call, call.body.name, call.body.days),
     ),
     route(
       "DELETE",
       "/api/tokens/:token",
-      "Deletes a token by its id.",
+      "Deletes a token by its id. The stream keys and links that it has made end too.",
       { answer: Nothing },
       async (call) => {
         await tokens.end(call.owner, call.parameter("token"));
@@ -179,14 +178,14 @@ function streamRoutes({ streams, actions }: Services): Route[] {
       "/api/streams",
       "Makes a live stream. Each broadcast that is sent to it becomes a job.",
       { body: NewStream, answer: StreamWithKey },
-      ({ owner, body }) => streams.create(owner, body.name),
+      (call) => streams.create(call, call.body.name),
     ),
     route(
       "POST",
       "/api/streams/:stream/key",
       "Replaces the key. A broadcast that runs ends, and its recording stays.",
       { answer: StreamWithKey },
-      ({ owner, parameter }) => streams.replaceKey(owner, parameter("stream")),
+      (call) => streams.replaceKey(call, call.parameter("stream")),
     ),
     route(
       "DELETE",
@@ -364,7 +363,7 @@ export function routes(services: Services): Route[] {
       "/api/jobs/:job/share",
       "Makes a page on which anybody with its address can watch the video.",
       { body: Days, answer: Job },
-      (call) => actions.share(call.owner, call.parameter("job"), call.body.days),
+      (call) => actions.share(call, call.parameter("job"), call.body.days),
     ),
     route("DELETE", "/api/jobs/:job/share", "Stops sharing.", { answer: Job }, (call) =>
       actions.stopSharing(call.owner, call.parameter("job")),

@@ -1,5 +1,6 @@
 // The S3 client. Only this file imports the AWS SDK.
 
+import type { Readable } from "node:stream";
 import { setTimeout as pause } from "node:timers/promises";
 import {
   AbortMultipartUploadCommand,
@@ -80,7 +81,7 @@ export class Store {
   }
 
   #connect(endpoint: string | undefined): S3Client {
-    return new S3Client({
+    const client = new S3Client({
       region: this.#options.region,
       // The metadata service answers slowly on a busy machine. The default is one attempt of a
       // second.
@@ -91,6 +92,14 @@ export class Store {
       requestChecksumCalculation: "WHEN_REQUIRED",
       responseChecksumValidation: "WHEN_REQUIRED",
     });
+    client.middlewareStack.add(
+      (next) => (request) => {
+        checkPaths(request.input as Paths);
+        return next(request);
+      },
+      { step: "initialize" },
+    );
+    return client;
   }
 
   /** Each origin needs its own client, because a signature covers the host name. */
@@ -140,23 +149,29 @@ export class Store {
     } while (token && left > 0);
   }
 
-  /** The object's text, or undefined if there is none, or if it is too large. */
-  async read(bucket: string, key: string, maxBytes = Infinity): Promise<string | undefined> {
-    return (await this.readVersion(bucket, key, maxBytes))?.text;
+  /** The object's text, or undefined if there is none. */
+  async read(bucket: string, key: string): Promise<string | undefined> {
+    return (await this.readVersion(bucket, key))?.text;
+  }
+
+  /** The object's content, or undefined if there is none, or if it is too large. */
+  async readChunks(bucket: string, key: string, maxBytes: number): Promise<Buffer[] | undefined> {
+    return orAbsent(async () => {
+      const answer = await this.#client.send(new GetObjectCommand({ Bucket: bucket, Key: key }));
+      const body = answer.Body as Readable;
+      if ((answer.ContentLength ?? 0) <= maxBytes) return body.toArray();
+      body.destroy();
+      return undefined;
+    });
   }
 
   /** The object's text and the ETag of this version. */
   async readVersion(
     bucket: string,
     key: string,
-    maxBytes = Infinity,
   ): Promise<{ text: string; etag: string } | undefined> {
     return orAbsent(async () => {
       const answer = await this.#client.send(new GetObjectCommand({ Bucket: bucket, Key: key }));
-      if ((answer.ContentLength ?? 0) > maxBytes) {
-        await answer.Body?.transformToWebStream().cancel();
-        return undefined;
-      }
       return {
         text: (await answer.Body?.transformToString("utf-8")) ?? "",
         etag: unquoted(answer.ETag),
@@ -431,6 +446,27 @@ export function attachment(name: string): string {
   return `attachment; filename="${plain}"; filename*=UTF-8''${encoded}`;
 }
 
+/** The fields of a request that name objects. */
+interface Paths {
+  Key?: string;
+  Prefix?: string;
+  CopySource?: string;
+  UploadId?: string;
+  Delete?: { Objects?: { Key?: string }[] };
+}
+
+/** To a read, such an object does not exist. A write fails. */
+class UnsafePath extends Error {}
+
+/** Some S3 servers resolve the segments `.` and `..`, and would reach another owner's object. */
+function checkPaths({ Key, Prefix, CopySource, UploadId, Delete }: Paths): void {
+  const deleted = Delete?.Objects?.map((object) => object.Key) ?? [];
+  for (const path of [Key, Prefix, CopySource, UploadId, ...deleted]) {
+    if (path?.split("/").some((segment) => segment === "." || segment === ".."))
+      throw new UnsafePath(`${path} has the segment . or ..`);
+  }
+}
+
 function unquoted(etag: string | undefined): string {
   return (etag ?? "").replaceAll('"', "");
 }
@@ -443,7 +479,7 @@ async function orAbsent<T>(request: () => Promise<T>): Promise<T | undefined> {
   try {
     return await request();
   } catch (error) {
-    if (statusOf(error) === 404) return undefined;
+    if (statusOf(error) === 404 || error instanceof UnsafePath) return undefined;
     throw error;
   }
 }

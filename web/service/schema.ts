@@ -84,6 +84,17 @@ export const Job = z.object({
     })
     .nullable()
     .describe("set for the broadcast of a live stream until it is over"),
+  is_broadcast: z.boolean().describe("it comes from a live stream, and has no original"),
+  failed_attempts: z
+    .array(
+      z.object({
+        task: z.string(),
+        attempt: z.number().describe("counts the runs of this task, from 1"),
+        worker: z.string().nullable().describe("its instance or address"),
+        reason: z.string(),
+      }),
+    )
+    .describe("the newest ones, oldest first. A job that is done can have some too"),
   cancel_requested: z.boolean(),
   reason: z
     .string()
@@ -241,6 +252,7 @@ export const Change = z.object({
 
 const Workers = z.object({
   ready: z.number().int(),
+  unhealthy: z.number().int().describe("they have booted, but do not serve"),
   booting: z.number().int().describe("requested or started, and not ready yet"),
   leaving: z.number().int().describe("they finish their tasks first"),
   min: z.number().int(),

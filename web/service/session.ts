@@ -1,9 +1,10 @@
 // The user, body and addresses of a request, and the sign-in routes.
 
+import type { HttpBindings } from "@hono/node-server";
 import type { Context, Hono } from "hono";
 import { deleteCookie, getCookie, setCookie } from "hono/cookie";
 import { z } from "zod";
-import type { Accounts, Session } from "./accounts.ts";
+import type { Accounts, Caller, Session } from "./accounts.ts";
 import { Limiter } from "./limiter.ts";
 import * as oidc from "./oidc.ts";
 import { addressOf, isSecure, originOf } from "./proxies.ts";
@@ -48,23 +49,43 @@ export function tokenOf(request: Request): string | undefined {
   return /^Bearer +(\S+)$/i.exec(request.headers.get("authorization") ?? "")?.[1];
 }
 
-/** `isPersonal`: a token is not enough. */
-export async function userOf(
+/** Throws a refusal without a valid cookie or token. `isPersonal`: a token is not enough. */
+export async function authenticate(
   context: Context,
-  { accounts, tokens }: Doors,
+  doors: Doors,
   isPersonal = false,
-): Promise<string> {
+): Promise<Caller> {
+  // Access that has just ended must not change anything.
+  const skipsCache = !isReadOnly(context.req.raw);
   const token = tokenOf(context.req.raw);
-  if (token === undefined) {
-    const user = await accounts.user(getCookie(context, cookieOf(context)));
-    if (!user) throw new Refusal(401, "signed-out", SIGNED_OUT);
-    return user;
-  }
-  const user = await tokens.user(token);
-  if (!user || !(await accounts.canSignIn(user))) throw new Refusal(401, "token-invalid", NO_TOKEN);
-  if (isPersonal)
+  const caller =
+    token === undefined
+      ? await doors.accounts.authenticate(getCookie(context, cookieOf(context)), skipsCache)
+      : await checkToken(token, doors, skipsCache);
+  if (!caller) throw new Refusal(401, "signed-out", SIGNED_OUT);
+  if (isPersonal && token !== undefined)
     throw new Refusal(403, "token-not-enough", "A token cannot do this. Sign in on the page.");
-  return user;
+
+  context.get("request").setUser(caller.owner);
+  return caller;
+}
+
+async function checkToken(
+  token: string,
+  { accounts, tokens }: Doors,
+  skipsCache: boolean,
+): Promise<Caller> {
+  const caller = await tokens.find(token, skipsCache);
+  const isValid =
+    caller &&
+    (await accounts.canSignIn(caller.owner, skipsCache)) &&
+    !(await accounts.isRevoked(caller.owner, { epoch: caller.grant.epoch }));
+  if (!isValid) throw new Refusal(401, "token-invalid", NO_TOKEN);
+  return caller;
+}
+
+export function isReadOnly(request: Request): boolean {
+  return request.method === "GET" || request.method === "HEAD";
 }
 
 /** Browsers accept the prefix `__Host-` only with https. */
@@ -96,7 +117,8 @@ function forget(context: Context, name: string): void {
 export function signInRoutes(app: Hono, doors: Doors): void {
   const { accounts, tokens, settings } = doors;
   app.get("/api/session", async (context) => {
-    const user = (await accounts.user(getCookie(context, cookieOf(context)))) ?? null;
+    const caller = await accounts.authenticate(getCookie(context, cookieOf(context)));
+    const user = caller?.owner ?? null;
     return context.json({ user, provider: (await settings.read()).oidc?.name ?? null });
   });
   app.post("/api/session", async (context) => {
@@ -112,17 +134,17 @@ export function signInRoutes(app: Hono, doors: Doors): void {
     return context.json({ user: session.user });
   });
   app.delete("/api/session", async (context) => {
-    const user = await accounts.user(getCookie(context, cookieOf(context)));
-    if (user) await accounts.signOut(user);
+    const caller = await accounts.authenticate(getCookie(context, cookieOf(context)), true);
+    if (caller) await accounts.signOut(caller.owner);
     forget(context, "vp");
     return context.json({});
   });
   app.post("/api/session/password", async (context) => {
-    const user = await userOf(context, doors, true);
+    const { owner: user } = await authenticate(context, doors, true);
     const body = (await readBody(context, NewPassword)) as z.infer<typeof NewPassword>;
     const address = addressOf(context);
     keepSession(context, await accounts.changePassword(user, body.current, body.password, address));
-    // A person who knew the old password may have created tokens.
+    // The revoked tokens would otherwise stay in the user's list.
     await tokens.endAll(user);
     return context.json({});
   });
@@ -135,6 +157,7 @@ export function signInRoutes(app: Hono, doors: Doors): void {
   );
   app.get(oidc.CALLBACK, (context) =>
     navigated(context, async () => {
+      signIns.take(addressOf(context));
       const url = new URL(oidc.CALLBACK + new URL(context.req.url).search, originOf(context));
       const person = await oidc.finish(
         await providerOf(settings),
@@ -143,6 +166,7 @@ export function signInRoutes(app: Hono, doors: Doors): void {
       );
       forget(context, "vp-oidc");
       keepSession(context, await accounts.signInAs(person.name, person.identity));
+      signIns.giveBack(addressOf(context));
       return "/";
     }),
   );
@@ -167,10 +191,48 @@ async function navigated(context: Context, run: () => Promise<string>): Promise<
   }
 }
 
-export async function readBody(context: Context, type: z.ZodType): Promise<unknown> {
-  const value: unknown = await context.req.json().catch(() => {
+/**
+ * Undefined if there are more than `maxBytes`. It copies into one buffer, because a list of tiny
+ * chunks would need many times their size.
+ */
+async function collect(
+  chunks: AsyncIterable<Buffer>,
+  maxBytes: number,
+): Promise<Buffer | undefined> {
+  const buffer = Buffer.allocUnsafe(maxBytes);
+  let length = 0;
+  for await (const chunk of chunks) {
+    if (length + chunk.length > maxBytes) return undefined;
+    length += chunk.copy(buffer, length);
+  }
+  return buffer.subarray(0, length);
+}
+
+async function readJson(context: Context, maxBytes: number): Promise<unknown> {
+  const problem = `The body of this call can have at most ${maxBytes} bytes.`;
+  const tooLarge = new Refusal(413, "too-large", `${problem} Send videos to S3 in parts.`);
+  const bytes = Number(context.req.header("content-length") ?? maxBytes);
+  if (bytes > maxBytes) throw tooLarge;
+  context.get("request").holdMemory(bytes);
+
+  // The connection must stay open for a refusal.
+  const chunks = (context.env as HttpBindings).incoming.iterator({ destroyOnReturn: false });
+  try {
+    const body = await collect(chunks, bytes);
+    if (body) return JSON.parse(new TextDecoder().decode(body));
+  } catch {
     throw new Refusal(400, "bad-request", "Expected a JSON body.");
-  });
+  }
+  throw tooLarge;
+}
+
+/** Authenticate first, if the route needs a user: a body holds memory while it arrives. */
+export async function readBody(
+  context: Context,
+  type: z.ZodType,
+  maxBytes = MAX_BODY,
+): Promise<unknown> {
+  const value = await readJson(context, maxBytes);
   const parsed = type.safeParse(value);
   if (parsed.success) return parsed.data;
   const issue = parsed.error.issues[0];

@@ -1,6 +1,7 @@
 // Live streams: addresses with a secret key (docs/live.md). S3 stores only the key's hash.
 
 import { createHash, randomBytes } from "node:crypto";
+import type { Accounts, Caller } from "./accounts.ts";
 import { keys } from "./records.ts";
 import type { Entrance, Notice, Stream as Stored } from "./records.ts";
 import { Refusal } from "./refusal.ts";
@@ -10,16 +11,19 @@ import type { SharedSettings } from "./shared-settings.ts";
 
 const ID_BYTES = 6;
 const KEY_BYTES = 16;
+const REVOKED = "The key has ended with the password or token that made it. Replace the key.";
 
 export class Streams {
   readonly #store: Store;
   readonly #bucket: string;
   readonly #settings: SharedSettings;
+  readonly #accounts: Accounts;
 
-  constructor(store: Store, clusterBucket: string, settings: SharedSettings) {
+  constructor(store: Store, clusterBucket: string, settings: SharedSettings, accounts: Accounts) {
     this.#store = store;
     this.#bucket = clusterBucket;
     this.#settings = settings;
+    this.#accounts = accounts;
   }
 
   /** The oldest first. */
@@ -28,8 +32,10 @@ export class Streams {
     const found = await Promise.all(
       ids.map(async (id) => {
         const stream = await this.#read<Stored>(keys.stream(owner, id));
-        const notice = (await this.#read<Notice>(keys.notice(owner, id))) ?? null;
         if (!stream) return [];
+        const notice = (await this.#accounts.isRevoked(owner, stream.grant))
+          ? { text: REVOKED, is_problem: true, unix_ms: Date.now() }
+          : ((await this.#read<Notice>(keys.notice(owner, id))) ?? null);
         return [{ id, name: stream.name, created_unix_ms: stream.created_unix_ms, notice }];
       }),
     );
@@ -37,10 +43,10 @@ export class Streams {
     return { is_on: entrance !== undefined, streams };
   }
 
-  async create(owner: string, name: string): Promise<StreamWithKey> {
+  async create({ owner, grant }: Caller, name: string): Promise<StreamWithKey> {
     const { streams: limit } = (await this.#settings.read()).limits;
     const id = randomBytes(ID_BYTES).toString("hex");
-    const made = await this.#setKey({ id, owner, name, created_unix_ms: Date.now() });
+    const made = await this.#setKey({ id, owner, name, grant, created_unix_ms: Date.now() });
     // After the write, so that calls at the same time cannot exceed the limit together.
     if ((await this.#ids(owner)).length <= limit) return made;
     await this.#store.delete(this.#bucket, [keys.stream(owner, id)]);
@@ -48,8 +54,8 @@ export class Streams {
     throw new Refusal(409, "too-many-streams", `Your limit of live streams is ${limit}. ${next}`);
   }
 
-  async replaceKey(owner: string, id: string): Promise<StreamWithKey> {
-    return this.#setKey(await this.#find(owner, id));
+  async replaceKey({ owner, grant }: Caller, id: string): Promise<StreamWithKey> {
+    return this.#setKey({ ...(await this.#find(owner, id)), grant });
   }
 
   async delete(owner: string, id: string): Promise<void> {

@@ -3,7 +3,7 @@
 // reservation (quota.ts).
 
 import { randomUUID } from "node:crypto";
-import { keyName, ownerOf } from "./ids.ts";
+import { keyName } from "./ids.ts";
 import { DEFAULT_RECIPE, settingsOf, uploadMetadata } from "./job.ts";
 import type { JobIndex } from "./job-index.ts";
 import type { Quota, Reservation } from "./quota.ts";
@@ -17,6 +17,7 @@ const MIN_PART = 8 * MIB;
 /** S3's limit. */
 const MAX_PARTS = 10_000;
 const URL_SECONDS = 15 * 60;
+const UUID = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
 
 export function partBytes(bytes: number): number {
   return Math.max(MIN_PART, Math.ceil(bytes / MAX_PARTS / MIB) * MIB);
@@ -88,7 +89,7 @@ export class Uploads {
     origin: Origin,
   ): Promise<PartUrl> {
     const { key, uploadId } = placeOf(owner, upload);
-    const total = await this.#reserved(owner, key);
+    const total = await this.#reserved(owner, { key, uploadId });
     const bytes = Math.min(partBytes(total), total - (part.number - 1) * partBytes(total));
     if (bytes <= 0) {
       const problem = `An upload of ${total} bytes has no part ${part.number}.`;
@@ -124,7 +125,7 @@ export class Uploads {
     const place = placeOf(owner, upload);
     const parts = await this.#parts(place);
     if (parts) {
-      const bytes = await this.#reserved(owner, place.key);
+      const bytes = await this.#reserved(owner, place);
       const received = parts.reduce((sum, part) => sum + part.bytes, 0);
       const arrived = `${received} of ${bytes} bytes have arrived.`;
       if (received > bytes) {
@@ -149,8 +150,9 @@ export class Uploads {
   }
 
   /** The size that was declared and checked at the beginning. */
-  async #reserved(owner: string, key: string): Promise<number> {
-    const found = (await this.#quota.reservations(owner)).find((one) => one.key === key);
+  async #reserved(owner: string, { key, uploadId }: Place): Promise<number> {
+    const reservations = await this.#quota.reservations(owner);
+    const found = reservations.find((one) => one.key === key && one.upload_id === uploadId);
     if (!found) throw new Refusal(410, "upload-gone", GONE);
     return found.bytes;
   }
@@ -164,17 +166,12 @@ function nameOf(place: Place): string {
   return Buffer.from(`${place.key}\n${place.uploadId}`).toString("base64url");
 }
 
-/** The name comes from the client, so only the owner's own keys are accepted. */
+/** The name comes from the client, so its key must be one that `begin` makes for this owner. */
 function placeOf(owner: string, upload: string): Place {
-  const [key, uploadId, ...rest] = Buffer.from(upload, "base64url").toString().split("\n");
-  const isOwn =
-    key &&
-    uploadId &&
-    !rest.length &&
-    /^[\w.-]+(\/[\w.-]+){2}$/.test(key) &&
-    key.startsWith(`${owner}/`) &&
-    ownerOf(key) === owner;
-  if (!isOwn) throw new Refusal(404, "upload-unknown", GONE);
+  const [key = "", uploadId, ...rest] = Buffer.from(upload, "base64url").toString().split("\n");
+  const [, directory = "", name = ""] = key.split("/");
+  const isOwn = UUID.test(directory) && key === `${owner}/${directory}/${keyName(name)}`;
+  if (!isOwn || !uploadId || rest.length) throw new Refusal(404, "upload-unknown", GONE);
   return { key, uploadId };
 }
 

@@ -5,6 +5,7 @@ import { createHash } from "node:crypto";
 import { request } from "node:http";
 import type { IncomingMessage } from "node:http";
 import { after, test } from "node:test";
+import type { StreamList } from "../service/schema.ts";
 import { client } from "./client.ts";
 import { video } from "./records.ts";
 import { buckets, FAKE_CLOCK, follow, stand, until } from "./stand.ts";
@@ -149,6 +150,65 @@ test("a removed user loses sessions, tokens and links, and videos are still dele
   assert.deepEqual(await left(), []);
   assert.deepEqual(await on.store.list(buckets.results, "watermarks/"), []);
   assert.deepEqual(await on.store.list(buckets.cluster, "web/shares/"), []);
+});
+
+/** Makes a link and a stream key. Returns a function that tells which of them are still valid. */
+async function makeLinkAndKey(owner: string, headers: Record<string, string>) {
+  await on.put(buckets.cluster, "web/entrance.json", '{"rtmp": "h:1935", "srt": "h:8890"}');
+  const clip = await video(on, "clip.mp4", Date.now(), owner);
+  await clip.finish();
+  const { ask } = client(on.url, "");
+  const { share } = (await ask("POST", `/api/jobs/${clip.id}/share`, { days: 1 }, headers)).body;
+  const { id } = (await ask("POST", "/api/streams", { name: "talk" }, headers)).body;
+
+  return async (cookie: string) => {
+    const get = (path: string) => ask("GET", path, undefined, { cookie });
+    const { streams } = (await get("/api/streams")).body as StreamList;
+    return {
+      link: (await get(share.path.replace("/watch/", "/api/shared/"))).status === 200,
+      shownLink: (await get(`/api/jobs/${clip.id}`)).body.share !== null,
+      key: streams.find((stream) => stream.id === id)?.notice === null,
+    };
+  };
+}
+
+test("links and stream keys end with the token or the password that made them", async () => {
+  const valid = { link: true, shownLink: true, key: true };
+  const ended = { link: false, shownLink: false, key: false };
+  const cookie = await on.user("kira");
+  const { id, token } = await (await post("/api/tokens", { name: "backup" }, cookie)).json();
+  const checkOfToken = await makeLinkAndKey("kira", { authorization: `Bearer ${token}` });
+  const checkOfCookie = await makeLinkAndKey("kira", { cookie });
+  assert.deepEqual(await checkOfToken(cookie), valid);
+
+  await client(on.url, cookie).ask("DELETE", `/api/tokens/${id}`);
+  assert.deepEqual(await checkOfToken(cookie), ended);
+  assert.deepEqual(await checkOfCookie(cookie), valid);
+
+  const passwords = { current: "kira", password: "a new password" };
+  const next = cookieOf(await post("/api/session/password", passwords, cookie));
+  assert.deepEqual(await checkOfCookie(next), ended);
+  const checkOfNext = await makeLinkAndKey("kira", { cookie: next });
+  assert.deepEqual(await checkOfNext(next), valid);
+});
+
+test("revoked access changes nothing, also if it is cached and was not deleted", async () => {
+  for (const header of ["cookie", "authorization"]) {
+    const name = `with-${header}`;
+    const cookie = await on.user(name);
+    const { token } = await (await post("/api/tokens", { name: "backup" }, cookie)).json();
+    const headers = { [header]: header === "cookie" ? cookie : `Bearer ${token}` };
+    assert.equal(await status(headers), 200);
+
+    await change(name, { epoch: 1 });
+    const answer = await client(on.url, "").ask("POST", "/api/streams", { name }, headers);
+    assert.equal(answer.status, 401, header);
+  }
+
+  const hash = createHash("sha256").update("invitation").digest("hex");
+  const invitation = JSON.stringify({ user: "with-cookie", expires_unix_ms: 9e12, epoch: 0 });
+  await on.put(buckets.cluster, `web/tokens/${hash}.json`, invitation);
+  await assert.rejects(on.parts().accounts.signInOnce("invitation"), { code: "token-used" });
 });
 
 test("OpenID gives nobody a removed user's name or access, or another owner's videos", async () => {

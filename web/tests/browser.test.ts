@@ -443,6 +443,8 @@ test("a failure says why, and one click tries again", async () => {
   await clip.fail("This MP4 file is incomplete: its index is missing.");
   const page = await open();
   await card(page, "holiday.mp4").getByText("its index is missing").waitFor();
+  await card(page, "holiday.mp4").getByText("Failed attempts").click();
+  await card(page, "holiday.mp4").getByText("Attempt 2 of whole failed on i-7: no space").waitFor();
   await page.getByRole("button", { name: "Try again: holiday.mp4" }).click();
   await card(page, "holiday.mp4").getByText("The video is being read").waitFor();
 });
@@ -455,7 +457,7 @@ test("a job says why it makes no progress, and a warning is not shown as a failu
   await clip.stall("Waiting for a worker to start.");
   await cut.getByText("Waiting for a worker to start.").waitFor();
   assert.equal(await cut.locator(".warning").count(), 0);
-  await page.getByText("Workers: 2 ready, 3 booting, 1 leaving (up to 8)").waitFor();
+  await page.getByText("Workers: 2 ready, 1 unhealthy, 2 booting, 1 leaving (up to 8)").waitFor();
   await page.getByText("spark-worker-6 (stopping)").waitFor();
   assert.deepEqual(await accessibilityFaults(page), []);
   await clip.stall("No worker runs.");
@@ -512,7 +514,7 @@ test("60 workers fit on a screen, no name is broken or cut, and a click lists al
     await picture.getByText("Not ready: redis-1, kube-proxy-63.").waitFor();
     const zone = picture.getByRole("list", { name: "Instances in us-east-1c" });
     assert.deepEqual((await zone.getByRole("listitem").allInnerTexts()).slice(2), [
-      "i-0e159\nspark-worker-63\nkubernetes (starting)",
+      "i-0e159\nspark-worker-63\nkubernetes (not ready)",
       "19 instances\nspark-worker\nkubernetes",
     ]);
     const height = (await picture.boundingBox())?.height ?? Infinity;
@@ -565,7 +567,7 @@ test("phone and desktop show the cluster, its changes, and that a report is old"
     assert.deepEqual(await zone.getByRole("listitem").allInnerTexts(), [
       "i-0119f · leader\ncoordinator 2",
       "i-07c41 · failed",
-      "i-0f1a7\nkafka-2\nspark-worker-2\nzookeeper-2\nredis-1 (starting)\nkubernetes",
+      "i-0f1a7\nkafka-2\nspark-worker-2\nzookeeper-2\nredis-1 (not ready)\nkubernetes",
     ]);
     await card(page, "Ørsted.mov").waitFor();
     assert.deepEqual(await accessibilityFaults(page), []);

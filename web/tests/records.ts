@@ -212,6 +212,9 @@ export async function video(
     },
     finish: async (warning: string | null = null) =>
       end({ state: "done", reason: warning, outputs: await publish(), video: facts }),
-    fail: (reason: string) => end({ state: "failed", reason, outputs: [] }),
+    fail: (reason: string) => {
+      const failed_attempts = [{ task: "whole", attempt: 2, worker: "i-7", reason: "no space" }];
+      return end({ state: "failed", reason, outputs: [], failed_attempts });
+    },
   };
 }

@@ -71,8 +71,8 @@ const answers = (url: string) =>
 
 /** Parts of another instance of the service, with empty caches. */
 function parts(store: Store) {
-  const index = new JobIndex(store, buckets);
   const accounts = new Accounts(store, buckets, new Signer(store, buckets.cluster));
+  const index = new JobIndex(store, buckets, accounts);
   const settings = new SharedSettings(store, buckets.cluster);
   const quota = new Quota({ store, index, accounts, settings, buckets });
   const actions = new Actions({ store, index, accounts, quota, buckets });

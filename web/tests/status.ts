@@ -46,7 +46,15 @@ export function status(nowUnixMs: number, workers = 0): Status {
       answers: true,
     })),
     groups: {
-      workers: { size: workers, ready: workers, booting: 0, leaving: 0, min: 0, max: 64 },
+      workers: {
+        size: workers,
+        ready: workers,
+        unhealthy: 0,
+        booting: 0,
+        leaving: 0,
+        min: 0,
+        max: 64,
+      },
     },
     nodes: [
       node("i-0a46b1f8d23c5e790", "a", core(1, controls(1, "stream-1"), ["coredns", "web"])),
@@ -97,7 +105,9 @@ export function scaling(nowUnixMs: number): Status {
   ];
   return {
     ...region,
-    groups: { workers: { size: 5, ready: 2, booting: 3, leaving: 1, min: 1, max: 8 } },
+    groups: {
+      workers: { size: 5, ready: 2, unhealthy: 1, booting: 2, leaving: 1, min: 1, max: 8 },
+    },
     events: events.map(([subject, event], at) => {
       return { unix_ms: nowUnixMs - 1000 * (events.length - at), subject, event };
     }),

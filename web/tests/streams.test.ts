@@ -47,6 +47,22 @@ test("streams need an entrance, have a limit, and only their owner has them", as
   assert.equal(await stored(), undefined);
 });
 
+test("its plan makes a job a broadcast, and not the name of its recipe", async () => {
+  const write = (key: string, value: object) => on.put(buckets.results, key, JSON.stringify(value));
+  for (const [recipe, live_sizes] of [
+    ["live", null],
+    ["live stream", null],
+    ["live stream", 2],
+  ] as const) {
+    const source = { bucket: buckets.uploads, key: `anna/${live_sizes}/clip`, etag: "1", recipe };
+    const job = jobId(source.bucket, source.key, source.etag, source);
+    await write(keys.submitted(job), { ...source, job, size: 0, submitted_unix_ms: 1 });
+    await write(keys.plan(job), { outputs: [], live_sizes });
+    const { body } = await anna.ask("GET", `/api/jobs/${job}`);
+    assert.equal(body.is_broadcast, live_sizes !== null, recipe);
+  }
+});
+
 test("the playlists of a broadcast have the segments and sizes that the driver lists", async () => {
   const source = { bucket: buckets.uploads, key: "anna/0/talk", etag: "1", recipe: "live stream" };
   const job = jobId(source.bucket, source.key, source.etag, source);

@@ -255,7 +255,7 @@ test("a slot that moves on demand, hangs or is removed", () => {
 
 test("a worker that leaves is no failure, and its slot does not move", () => {
   const { zones, changes, workers } = clusterOf(scaling(1e12), 1e12);
-  assert.deepEqual(workers, { ready: 2, booting: 3, leaving: 1, min: 1, max: 8 });
+  assert.deepEqual(workers, { ready: 2, unhealthy: 1, booting: 2, leaving: 1, min: 1, max: 8 });
   const shown = zones.flatMap((zone) => zone.instances).filter(({ name }) => /^i-0e/.test(name));
   assert.deepEqual(
     shown.map(({ state }) => state),

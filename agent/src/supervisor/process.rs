@@ -23,6 +23,7 @@ use super::{End, Exit, Status, Supervisor, Unit, ended};
 use crate::clock::Instant;
 use crate::durable::{FileError, make_folder, replace};
 use crate::layout::Layout;
+use crate::logs;
 use crate::reconcile::Process;
 use crate::slot::Slot;
 use crate::watchdog::{SELF_EXE, SIGNAL_LEASE_EXPIRED};
@@ -173,6 +174,7 @@ fn command(layout: &Layout, unit: &Unit) -> Result<Command, FileError> {
     // In append mode, so that the file can be truncated while the role writes.
     let log = OpenOptions::new().create(true).append(true).open(&path);
     let log = log.map_err(FileError::of("open", &path))?;
+    logs::mark_start(&log);
     let error_log = log.try_clone().map_err(FileError::of("open", &path))?;
     let mut command = unit.prepare(layout, &command_line(unit))?;
     command.stdin(Stdio::null()).stdout(log).stderr(error_log);

@@ -40,8 +40,9 @@ pub fn record_unhealthy(
     }
 }
 
+/// Returns the current alarms, causes before their effects.
 pub fn active_alarms(state: &ClusterState, obs: &Observations) -> Vec<Alarm> {
-    let roles = state.spec.roles.iter().filter_map(|(name, role)| {
+    let roles = health::sort_roles_by_dependency(state).into_iter().filter_map(|(name, role)| {
         let kind =
             below_minimum(state, obs, name, role).or_else(|| not_serving(state, obs, name))?;
         Some(Alarm { subject: name.to_string(), kind })
@@ -52,8 +53,11 @@ pub fn active_alarms(state: &ClusterState, obs: &Observations) -> Vec<Alarm> {
             .or_else(|| health::reported_alarm(obs, id, slot))?;
         Some(Alarm { subject: id.to_string(), kind })
     });
-    let others = groups::alarms(state, obs).into_iter().chain(health::low_disks(state, obs));
-    roles.chain(slots).chain(others).collect()
+    // What a running process reports, such as stalled jobs, usually follows from the others.
+    let (reported, restart_loops): (Vec<_>, Vec<_>) =
+        slots.partition(|alarm| matches!(alarm.kind, AlarmKind::Reported { .. }));
+    let instances = health::low_disks(state, obs).into_iter().chain(groups::alarms(state, obs));
+    instances.chain(restart_loops).chain(roles).chain(reported).collect()
 }
 
 /// Disposable roles have no such alarm: their slots move as soon as a lease has expired.

@@ -1,12 +1,12 @@
 //! The health of the cluster: which roles serve, and how many more failures each one tolerates.
 
-use std::collections::BTreeSet;
+use std::{cmp::Reverse, collections::BTreeSet};
 
 use crate::{
     failure_detector::Brake,
     model::{
         Alarm, AlarmKind, CLUSTER, ClusterState, ExternalText, Fencing, Group, Lifecycle,
-        Membership, NodeId, Observations, ObservedPod, Phase, RoleName, Slot, SlotId,
+        Membership, NodeId, Observations, ObservedPod, Phase, RoleName, RoleSpec, Slot, SlotId,
     },
 };
 
@@ -170,15 +170,52 @@ pub fn tolerates(state: &ClusterState, obs: &Observations, coordinators: Coordin
     services.chain([spare]).min().unwrap_or(0)
 }
 
-/// The health, and a sentence for each reason. The most serious is first: a screen shows few.
+/// Returns the roles, each after those that it needs, because their failure explains its own.
+pub(crate) fn sort_roles_by_dependency(state: &ClusterState) -> Vec<(&RoleName, &RoleSpec)> {
+    // The recursion ends, because a spec with a cycle is refused.
+    fn measure_depth(state: &ClusterState, role: &RoleSpec) -> usize {
+        let needed = role.after.iter().filter_map(|name| state.spec.roles.get(name));
+        needed.map(|role| 1 + measure_depth(state, role)).max().unwrap_or(0)
+    }
+
+    let mut roles: Vec<_> = state.spec.roles.iter().collect();
+    roles.sort_by_cached_key(|(_, role)| measure_depth(state, role));
+    roles
+}
+
+/// How serious a problem is, and a sentence about it.
+type Reason = (Health, String);
+
+/// The health, and a sentence for each reason. A screen shows few, so causes come first: problems
+/// of instances, then those of services. Each part begins with the most serious.
 pub fn evaluate_health(
     state: &ClusterState,
     obs: &Observations,
     coordinators: Coordinators,
     brake: &Brake,
 ) -> (Health, Vec<String>) {
+    let mut causes = check_instances(state, obs, coordinators, brake);
+    let mut effects = check_services(state, obs);
+    // Busy CPUs are no problem as long as the services are healthy.
+    if !effects.is_empty() {
+        causes.extend(check_cpus(state, obs));
+    }
+    causes.sort_by_key(|(health, _)| Reverse(*health));
+    effects.sort_by_key(|(health, _)| Reverse(*health));
+
+    let (healths, reasons): (Vec<_>, Vec<_>) = causes.into_iter().chain(effects).unzip();
+    (healths.into_iter().max().unwrap_or(Health::Healthy), reasons)
+}
+
+fn check_instances(
+    state: &ClusterState,
+    obs: &Observations,
+    coordinators: Coordinators,
+    brake: &Brake,
+) -> Vec<Reason> {
     let mut reasons = Vec::new();
     let mut report = |health: Health, reason: String| reasons.push((health, reason));
+
     let Coordinators { wanted, reachable } = coordinators;
     let quorum = wanted / 2 + 1;
     let counts = format!("{reachable} of {wanted} coordinators are reachable");
@@ -189,29 +226,25 @@ pub fn evaluate_health(
     } else if reachable < wanted {
         report(Health::Degraded, counts);
     }
-    for (id, node) in &state.nodes {
-        match node.lifecycle {
-            Lifecycle::Ready => {}
-            _ if node.group == Group::Workers && node.leaving.is_some() => {}
-            Lifecycle::Draining => report(Health::Degraded, format!("node {id} is draining")),
-            Lifecycle::Lost => report(
-                Health::Degraded,
-                format!("node {id} is lost; its instance is being terminated"),
-            ),
-            Lifecycle::Fenced => {
-                report(Health::Degraded, format!("node {id} is terminated; its slots are moving"))
-            }
+
+    for (lifecycle, problem) in [
+        (Lifecycle::Lost, "lost and being terminated"),
+        (Lifecycle::Fenced, "terminated; the slots are moving"),
+        (Lifecycle::Draining, "draining"),
+    ] {
+        let affected = state.nodes.iter().filter(|(_, node)| {
+            let leaves_as_planned = node.group == Group::Workers && node.leaving.is_some();
+            node.lifecycle == lifecycle && !leaves_as_planned
+        });
+        if let Some(reason) = describe_nodes(affected.map(|(id, _)| id), problem) {
+            report(Health::Degraded, reason);
         }
     }
     let nodes = state.nodes_of(Group::Core).count();
     if let Some(core) = state.groups.get(&Group::Core).filter(|core| nodes < core.size as usize) {
         report(Health::Degraded, format!("core has {nodes} of {} nodes", core.size));
     }
-    for (id, slot) in &state.slots {
-        if let Some(alarm) = reported_alarm(obs, id, slot) {
-            report(Health::Degraded, format!("{id}: {alarm}"));
-        }
-    }
+
     if let Some(alarm) = low_disks(state, obs) {
         report(Health::Degraded, alarm.to_string());
     }
@@ -220,36 +253,71 @@ pub fn evaluate_health(
         let health = if is_core { Health::NoTolerance } else { Health::Degraded };
         report(health, format!("the brake is on: {reason}"));
     }
-    for role in state.spec.roles.keys() {
+    reasons
+}
+
+/// From this load on, a node has no CPU time to spare. A sample rarely shows the full 1000.
+const SATURATED_CPU_PERMILLE: u32 = 950;
+
+/// Names the nodes on which probes fail while the CPUs are saturated.
+fn check_cpus(state: &ClusterState, obs: &Observations) -> Option<Reason> {
+    let is_saturated = |id: &&NodeId| {
+        let is_live = state.nodes.get(*id).is_some_and(|node| node.is_live());
+        let load = obs.nodes.get(*id).map_or(0, |node| node.cpu_used_permille);
+        is_live && load >= SATURATED_CPU_PERMILLE
+    };
+    let failing =
+        state.slots.iter().filter(|(id, slot)| obs.phase(id, slot.generation) == Phase::Unhealthy);
+    let holders: BTreeSet<_> = failing.filter_map(|(_, slot)| slot.holder.as_ref()).collect();
+    let overloaded = holders.into_iter().filter(is_saturated);
+    let reason = describe_nodes(overloaded, "at full CPU load, and probes fail there")?;
+    Some((Health::Degraded, reason))
+}
+
+/// Makes one sentence for all nodes with a problem, so that they do not crowd out other reasons.
+fn describe_nodes<'a>(
+    mut nodes: impl Iterator<Item = &'a NodeId>,
+    problem: &str,
+) -> Option<String> {
+    let first = nodes.next()?;
+    Some(match nodes.count() {
+        0 => format!("node {first} is {problem}"),
+        others => format!("node {first} and {others} more are {problem}"),
+    })
+}
+
+fn check_services(state: &ClusterState, obs: &Observations) -> Vec<Reason> {
+    let mut reasons = Vec::new();
+    let mut report = |health: Health, reason: String| reasons.push((health, reason));
+
+    for (role, spec) in sort_roles_by_dependency(state) {
         let Some(service) = service(state, obs, role) else { continue };
-        let quorum = service.wanted > 0 && state.spec.roles[role].fencing == Fencing::Quorum;
+        let needs_quorum = service.wanted > 0 && spec.fencing == Fencing::Quorum;
         let counts = format!("{} of {} {role} healthy", service.healthy, service.wanted);
-        if !service.serving {
-            report(
-                if quorum { Health::QuorumLost } else { Health::Degraded },
-                format!("{counts}; it does not serve"),
-            );
-        } else if quorum && service.tolerates == 0 && service.wanted > 1 {
+        let min = spec.min as usize;
+        if !service.serving && needs_quorum {
+            report(Health::QuorumLost, format!("{counts}; it has no quorum"));
+        } else if !service.serving {
+            report(Health::Degraded, format!("{counts}; it does not serve"));
+        } else if needs_quorum && service.tolerates == 0 && service.wanted > 1 {
             // As for the coordinators: a spec with one member asks for no redundancy.
             report(Health::NoTolerance, format!("{counts}; one more failure stops it"));
+        } else if service.healthy < min && min > 1 {
+            report(Health::Degraded, format!("{counts}; at least {min} are needed"));
         } else if service.healthy < service.wanted {
             report(Health::Degraded, counts);
         }
-        let min = state.spec.roles[role].min as usize;
-        if service.healthy < min && min > 1 {
-            report(
-                Health::Degraded,
-                format!("{} {role} healthy, at least {min} are needed", service.healthy),
-            );
-        }
     }
+
     for Service { role, healthy, wanted, .. } in workloads(state, obs) {
         if healthy < wanted {
             report(Health::Degraded, format!("{healthy} of {wanted} {role} pods healthy"));
         }
     }
-    // The sort is stable, so a cause such as a lost node stays before its effects on the roles.
-    reasons.sort_by_key(|(health, _)| std::cmp::Reverse(*health));
-    let worst = reasons.first().map_or(Health::Healthy, |(health, _)| *health);
-    (worst, reasons.into_iter().map(|(_, reason)| reason).collect())
+    for (id, slot) in &state.slots {
+        if let Some(alarm) = reported_alarm(obs, id, slot) {
+            report(Health::Degraded, format!("{id}: {alarm}"));
+        }
+    }
+    reasons
 }

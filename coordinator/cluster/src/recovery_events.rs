@@ -1,8 +1,11 @@
-//! Finds slots that are healthy again after they were assigned to another node.
+//! Finds slots that are healthy again after they were assigned to another node, and what their
+//! processes have repaired themselves.
 
 use std::collections::BTreeMap;
 
-use crate::model::{ClusterState, EventKind, Generation, Observations, Phase, SlotId};
+use crate::model::{
+    ClusterState, EventKind, ExternalText, Generation, Observations, Phase, SlotId,
+};
 
 /// Slots that this leader has seen start, with their generation and whether their recovery was
 /// reported.
@@ -44,4 +47,27 @@ pub fn recovered_slots(
         }
     }
     recovered
+}
+
+/// The most texts that are read from one fact. With more than the history keeps, they would push
+/// each other out, and be recorded for ever.
+const MAX_REPORTED: usize = 10;
+
+/// The events that slots report in the fact `events`, separated by `|`, and that the history lacks.
+pub fn find_reported(state: &ClusterState, obs: &Observations) -> Vec<(SlotId, EventKind)> {
+    let mut reported = Vec::new();
+    for (id, slot) in &state.slots {
+        let generation = slot.generation;
+        let fact = obs.slot(id, generation).and_then(|seen| seen.facts.get("events"));
+        let Some(fact) = fact else { continue };
+
+        for text in fact.split_terminator('|').take(MAX_REPORTED) {
+            let subject = id.to_string();
+            let event = EventKind::SlotReported { generation, text: ExternalText::new(text) };
+            if !state.events.iter().any(|old| old.kind == event && old.subject == subject) {
+                reported.push((id.clone(), event));
+            }
+        }
+    }
+    reported
 }

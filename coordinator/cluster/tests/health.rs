@@ -107,6 +107,33 @@ fn the_most_serious_reason_is_first_and_a_node_comes_before_its_roles() {
     }
 }
 
+#[test]
+fn under_overload_causes_come_before_their_effects() {
+    let mut s = Fixture::healthy();
+    s.obs.nodes.values_mut().for_each(|node| node.cpu_used_permille = 1000);
+    assert_eq!(health(&s, ALL).0, Health::Healthy, "busy CPUs alone are no problem");
+
+    for id in ["kafka-1", "kafka-2", "zookeeper-1", "zookeeper-2"] {
+        s.set_phase(id, Phase::Unhealthy);
+    }
+    s.observed_slot("stream-1").facts.insert("alarm".to_owned(), "a job is stalled".to_owned());
+    let (health, reasons) = evaluate_health(&s.state, &s.obs, ALL, &Brake::Off);
+    assert_eq!(health, Health::QuorumLost);
+    assert!(reasons[0].contains("more are at full CPU load"), "{reasons:?}");
+    let effects = [
+        "1 of 3 zookeeper healthy; it has no quorum",
+        "1 of 3 kafka healthy; it has no quorum",
+        "stream-1: a job is stalled",
+    ];
+    assert_eq!(reasons[1..], effects);
+
+    s.observed_node("i-1").disk_free_bytes = Some(0);
+    alarms_after(&mut s, 0);
+    let alarms = alarms_after(&mut s, ALARM_DELAY_MS);
+    let subjects: Vec<_> = alarms.iter().map(|alarm| alarm.subject.as_str()).collect();
+    assert_eq!(subjects, [CLUSTER, "zookeeper", "kafka", "stream-1"]);
+}
+
 // Alarms. `zookeeper_rules.rs` has the one for too few members, in rule 9.
 
 #[test]
@@ -171,5 +198,5 @@ fn an_unhealthy_slot_is_an_alarm_after_a_delay_which_is_longer_before_its_first_
     assert_eq!(alarms_after(&mut s, FIRST_START_ALARM_DELAY_MS - 1), []);
     let alarms = alarms_after(&mut s, 1);
     let kind = AlarmKind::NotServing { slot: slot("kafka-1"), node: None, others: 2 };
-    assert_eq!((alarms.len(), &alarms[0].kind), (5, &kind));
+    assert_eq!((alarms.len(), &alarms[4].kind), (5, &kind));
 }

@@ -1,8 +1,8 @@
 //! Events about slots that are healthy again.
 use crate::fixture::{Fixture, slot};
 use vp_cluster::{
-    EventKind, Generation, Phase, SlotId,
-    recovery_events::{SlotStarts, recovered_slots},
+    Command, EventKind, Generation, Phase, SlotId,
+    recovery_events::{SlotStarts, find_reported, recovered_slots},
 };
 
 /// The events while kafka-1 goes through these phases.
@@ -31,4 +31,18 @@ fn a_slot_that_starts_and_becomes_healthy_is_recorded_once_per_generation() {
 fn a_slot_that_a_new_leader_has_not_seen_start_is_not_recorded() {
     let phases = [Phase::Unknown, Phase::Healthy, Phase::Unhealthy, Phase::Healthy];
     assert_eq!(events(&mut Fixture::healthy(), &mut SlotStarts::default(), &phases), []);
+}
+
+#[test]
+fn each_text_that_a_slot_reports_is_recorded_once() {
+    let mut s = Fixture::healthy();
+    for (fact, wanted) in [("", &[][..]), ("a|b", &["a", "b"]), ("a|b", &[]), ("b|c", &["c"])] {
+        s.observed_slot("stream-1").facts.insert("events".to_owned(), fact.to_owned());
+        let mut texts = Vec::new();
+        for (slot, event) in find_reported(&s.state, &s.obs) {
+            texts.push(event.to_string());
+            s.ok(Command::RecordEvent { subject: slot.to_string(), event });
+        }
+        assert_eq!(texts, wanted, "{fact}");
+    }
 }

@@ -2,7 +2,8 @@
 //! autoscalers; `docs/scaling.md` lists them.
 
 use vp_cluster::{
-    Command, EventKind, Group, InstanceLifecycle, Leave, Lifecycle, NodeId, Notice, ResizeStatus,
+    Command, EventKind, Group, InstanceLifecycle, Leave, Lifecycle, NodeId, Notice, Phase,
+    ResizeStatus,
     failure_detector::{Brake, detect_failures, expired_after_ms},
     groups,
     health::{Coordinators, Health, evaluate_health},
@@ -55,6 +56,27 @@ fn workers_follow_the_work_within_their_bounds_and_the_cluster_stays_healthy() {
     w.pass_checking(IDLE_S, is_healthy);
     assert_eq!((w.nodes(Group::Workers).len(), w.launched.len()), (1, 3 + 8));
     assert_eq!(w.count_events(|kind| matches!(kind, EventKind::NodeLost { .. })), 0);
+}
+
+#[test]
+fn a_node_is_booting_only_during_its_first_start() {
+    let mut w = with_workers(2);
+    for (has_served, phase, waited_ms, booting, unhealthy) in [
+        (false, Phase::Starting, 1_000, 1, 0),
+        (false, Phase::Unhealthy, 1_000, 0, 1),
+        (false, Phase::Waiting, 900_000, 0, 1),
+        (true, Phase::Starting, 1_000, 0, 1),
+    ] {
+        w.s.set_phase("worker-1", phase);
+        w.s.slot_mut("worker-1").initialized = has_served;
+        w.s.obs.unhealthy_since_ms.insert(slot("worker-1"), w.s.obs.now_ms);
+        w.s.obs.now_ms += waited_ms;
+
+        let reports = groups::report(&w.s.state, &w.s.obs);
+        let workers = reports.iter().find(|report| report.group == Group::Workers).unwrap();
+        let counts = (workers.ready, workers.booting, workers.unhealthy);
+        assert_eq!(counts, (1, booting, unhealthy), "{has_served} {phase:?}");
+    }
 }
 
 #[test]

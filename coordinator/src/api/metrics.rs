@@ -113,9 +113,12 @@ fn collect_groups(registry: &mut Registry, reports: &[groups::GroupReport]) {
     for report in reports {
         let group = [("group", report.group.to_string())];
         size.get_or_create(&group).set(report.size.into());
-        for (state, count) in
-            [("ready", report.ready), ("booting", report.booting), ("leaving", report.leaving)]
-        {
+        for (state, count) in [
+            ("ready", report.ready),
+            ("booting", report.booting),
+            ("unhealthy", report.unhealthy),
+            ("leaving", report.leaving),
+        ] {
             nodes.get_or_create(&[group[0].clone(), ("state", state.to_owned())]).set(count.into());
         }
         if let Some(demand) = &report.demand {

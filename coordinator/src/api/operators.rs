@@ -65,7 +65,11 @@ impl Operators for OperatorsApi {
         let age_ms = self.leader.raft.age_ms().unwrap_or(u64::MAX);
         if raft.leader == 0 {
             health = Health::QuorumLost;
-            reasons.insert(0, "no coordinator leads".to_owned());
+            // Without reports from agents, every service would seem to have failed.
+            reasons = vec![
+                "no coordinator leads".to_owned(),
+                "only a leader knows the health of slots and nodes".to_owned(),
+            ];
         }
         let mut wire = wire_health(health);
         if stale && !raft.leads() && raft.leader != 0 {
@@ -87,6 +91,11 @@ impl Operators for OperatorsApi {
                     None => format!("{id} waits for a node"),
                 },
             );
+        let unhealthy = groups::find_unhealthy_nodes(&state, &obs);
+        let nodes = state
+            .nodes
+            .keys()
+            .map(|id| self.node(&state, id, raft.leads() && unhealthy.contains(id)));
         Ok(Response::new(v1::ClusterStatus {
             cluster: self.leader.settings.user_data.cluster.clone(),
             revision: state.revision.0,
@@ -95,7 +104,7 @@ impl Operators for OperatorsApi {
             health: wire.into(),
             reasons,
             coordinators,
-            nodes: state.nodes.keys().map(|id| self.node(&state, id)).collect(),
+            nodes: nodes.collect(),
             services: services(&state, &obs),
             slots: state.slots.iter().map(|(id, slot)| self.slot(&state, id, slot)).collect(),
             pods: pods(&state, &obs),
@@ -325,7 +334,7 @@ impl OperatorsApi {
         Ok(Response::new(v1::Accepted { revision, note }))
     }
 
-    fn node(&self, state: &ClusterState, id: &NodeId) -> v1::NodeStatus {
+    fn node(&self, state: &ClusterState, id: &NodeId, unhealthy: bool) -> v1::NodeStatus {
         let node = &state.nodes[id];
         let view = self.leader.sessions.view(id);
         v1::NodeStatus {
@@ -343,6 +352,7 @@ impl OperatorsApi {
             agent_version: node.agent_version.clone(),
             group: node.group.to_string(),
             leaving: wire_leave(node.leaving),
+            unhealthy,
         }
     }
 

@@ -28,7 +28,12 @@ pub fn statuses(leader: &Leader, state: &ClusterState, obs: &Observations) -> Ve
     let mut reports = groups::report(state, obs);
     if !reports.is_empty() {
         let gates = leader.external.lock().coordinator_gates.clone();
-        reports.push(resize::report(state, &obs.auto_scaling, gates));
+        let mut coordinators = resize::report(state, &obs.auto_scaling, gates);
+        // That report counts every voter as ready, whether or not it answers.
+        let answering: u32 = obs.coordinators.iter().map(|one| u32::from(one.answers)).sum();
+        coordinators.unhealthy = coordinators.ready.saturating_sub(answering);
+        coordinators.ready -= coordinators.unhealthy;
+        reports.push(coordinators);
     }
     reports.into_iter().map(wire_group).collect()
 }
@@ -212,6 +217,7 @@ fn wire_group(report: GroupReport) -> v1::GroupStatus {
         size: report.size,
         ready: report.ready,
         booting: report.booting,
+        unhealthy: report.unhealthy,
         leaving: report.leaving,
         demand: report.demand.map(|demand| v1::Demand {
             work_s: demand.work_s,

@@ -122,6 +122,7 @@ impl StatusRecord {
                 "size": report.size,
                 "ready": report.ready,
                 "booting": report.booting,
+                "unhealthy": report.unhealthy,
                 "leaving": report.leaving,
                 "min": report.min,
                 "max": report.max,

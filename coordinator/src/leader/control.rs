@@ -54,7 +54,7 @@ impl ClusterReport {
     ) -> (Health, Vec<String>) {
         let (health, mut reasons) = health::evaluate_health(state, obs, coordinators, &self.brake);
         if self.alarms.iter().any(|alarm| alarm.subject == EC2) {
-            reasons.push("EC2 does not answer".to_owned());
+            reasons.insert(0, "EC2 does not answer".to_owned());
         }
         let has_kubernetes = state.slots_of(&API_SERVER.into()).next().is_some();
         if has_kubernetes && obs.workloads_read_ms.is_none_or(|at| at + PODS_KNOWN_MS < obs.now_ms)
@@ -202,7 +202,7 @@ impl Control {
             obs,
             &mut self.leader.external.lock().slot_starts,
         );
-        for (slot, event) in healed {
+        for (slot, event) in healed.into_iter().chain(recovery_events::find_reported(state, obs)) {
             self.leader.record_event(slot, event).await;
         }
         let among = |alarm: &Alarm, others: &[Alarm]| {
@@ -229,9 +229,9 @@ impl Control {
         }
         let cloud = self.leader.external.ec2_alarm(self.leader.sessions.now_ms());
         let cloud = cloud.map(|kind| Alarm { subject: EC2.to_owned(), kind });
-        alarms::active_alarms(state, obs)
+        cloud
             .into_iter()
-            .chain(cloud)
+            .chain(alarms::active_alarms(state, obs))
             .chain(resize::alarm(state))
             .collect()
     }

@@ -49,6 +49,7 @@ impl Entry {
         seen.notice = self.notice;
         let measured = self.measures.filter(|measures| measures.disk_total_bytes > 0);
         seen.disk_free_bytes = measured.map(|measures| measures.disk_free_bytes);
+        seen.cpu_used_permille = self.measures.map_or(0, |measures| measures.cpu_used_permille);
     }
 }
 

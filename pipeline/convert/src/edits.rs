@@ -119,14 +119,20 @@ impl Attempt<'_> {
         self.converter.require(&keys::report(&self.plan.job, &gain_task(turn).name)).await
     }
 
-    /// Makes all measurements of a whole file in the temporary folder.
+    /// Makes all measurements of a whole file in the temporary folder. Returns the gain of each
+    /// track, and the loudness that each audio rendition has with it.
     pub async fn measure_whole(
         &self,
         commands: &Commands<'_>,
         file: &str,
-    ) -> Result<Vec<Gain>, Failure> {
-        let (Commands { source, renditions, .. }, mut gains) = (commands, Vec::new());
-        for _ in 0..renditions.loudness_lufs.map_or(0, |_| MEASUREMENTS) {
+    ) -> Result<(Vec<Gain>, Vec<Blocks>), Failure> {
+        let Commands { source, renditions, .. } = commands;
+        if renditions.loudness_lufs.is_none() {
+            return Ok(Default::default());
+        }
+
+        let mut gains = Vec::new();
+        for _ in 0..MEASUREMENTS {
             self.tools
                 .ffmpeg(commands.measure_whole(file, &gains), &Cell::default())
                 .await?
@@ -134,7 +140,42 @@ impl Attempt<'_> {
             let collector = Collector::new(source, renditions, self.tools.folder, self.name);
             gains = find_gains(renditions, &gains, &collector.loudness(None, &gains)?);
         }
-        Ok(gains)
+
+        let arguments = |gains: &[Gain]| commands.whole_audio(file, gains);
+        let loudness = self.encode_audio(commands, None, &mut gains, arguments).await?;
+        Ok((gains, loudness))
+    }
+
+    /// Runs ffmpeg with `arguments`, and again with lower ceilings while true peaks are too high.
+    /// Returns the loudness of each audio rendition. Without gains, nothing is measured.
+    pub async fn encode_audio(
+        &self,
+        commands: &Commands<'_>,
+        range: Option<&SoundRange>,
+        gains: &mut [Gain],
+        arguments: impl Fn(&[Gain]) -> Vec<String>,
+    ) -> Result<Vec<Blocks>, Failure> {
+        let Commands { source, renditions, .. } = commands;
+        let collector = Collector::new(source, renditions, self.tools.folder, self.name);
+        loop {
+            self.tools.ffmpeg(arguments(gains), &Cell::default()).await?.check()?;
+
+            let mut loudness = Vec::new();
+            let mut must_repeat = false;
+            for (number, audio) in renditions.audios.iter().enumerate() {
+                let Some(gain) = gains.get_mut(audio.sound) else { break };
+                // ffmpeg fails if the track is empty here. Then it has no blocks and no peak.
+                let measure = command::measure_encoded(&source.sounds[audio.sound], number);
+                self.tools.ffmpeg(measure, &Cell::default()).await?;
+
+                let (blocks, peak_db) = collector.read_meters(range, number)?;
+                loudness.push(blocks);
+                must_repeat |= gain.lower_ceiling(peak_db);
+            }
+            if !must_repeat {
+                return Ok(loudness);
+            }
+        }
     }
 }
 

@@ -17,7 +17,8 @@ const BEGINNING: &str = "beginning";
 
 async fn read_header(tools: &Tools<'_>, name: &str) -> Result<Header, Failure> {
     let mut json = String::new();
-    let run = tools.ffprobe(command::header(name), |line| json.push_str(line)).await?;
+    let arguments = command::header(name, tools.limits);
+    let run = tools.ffprobe(arguments, |line| json.push_str(line)).await?;
     let is_mp4 = mp4::begins_as_mp4(&mut tools.folder.file(name)?)?;
     Ok(Header::parse(&json, &run.errors(), is_mp4)?)
 }
@@ -25,7 +26,8 @@ async fn read_header(tools: &Tools<'_>, name: &str) -> Result<Header, Failure> {
 /// Also returns the errors that ffprobe has logged.
 async fn read_packets(tools: &Tools<'_>, name: &str) -> Result<(Packets, String), Failure> {
     let mut packets = Packets::default();
-    let run = tools.ffprobe(command::packets(name), |line| packets.add_line(line)).await?;
+    let arguments = command::packets(name, tools.limits);
+    let run = tools.ffprobe(arguments, |line| packets.add_line(line)).await?;
     Ok((packets, run.errors()))
 }
 

@@ -30,6 +30,9 @@ const NOT_THE_VIDEO: [i32; 2] = [127, 255];
 /// Messages about the machine. ffprobe also reports a truncated file as an I/O error.
 const NO_MEMORY: &str = "Cannot allocate memory";
 const NO_DISK: [&str; 2] = ["No space left on device", "Input/output error"];
+/// The first is the message of ffmpeg 5, the others are those of ffmpeg 7.
+const NOT_DECODED: [&str; 3] =
+    ["Error while decoding stream", "Error submitting packet to decoder", "Decoding error"];
 
 pub struct Tools<'a> {
     pub folder: &'a Scratch,
@@ -51,6 +54,8 @@ pub struct Run {
     /// The last ones.
     errors: VecDeque<String>,
     exceeds_pixels: bool,
+    /// ffmpeg skips a packet that it cannot decode, and still succeeds.
+    pub has_skipped_packets: bool,
     pub largest_frame: Option<Size>,
 }
 
@@ -62,6 +67,7 @@ impl Run {
         // ffmpeg logs the titles of a file, and they can look like errors.
         if let Some((_, message)) = error.filter(|(before, _)| !before.contains("[info] ")) {
             self.exceeds_pixels |= message.contains("exceeds specified max pixel count");
+            self.has_skipped_packets |= NOT_DECODED.iter().any(|words| message.contains(words));
             self.errors.push_back(message.chars().take(300).collect());
             self.errors.drain(..self.errors.len().saturating_sub(KEPT_ERRORS));
         }
@@ -138,18 +144,10 @@ impl Tools<'_> {
             "pipe:1",
         ];
         let input_bytes = self.folder.bytes()?;
-        let run = tokio::select! {
-            run = self.run("ffmpeg", &options, arguments, take) => run?,
-            Err(failure) = self.watch("ffmpeg", input_bytes, position) => return Err(failure),
-        };
-        // ffmpeg skips such pictures and may still succeed.
-        if run.exceeds_pixels {
-            return bad(format!(
-                "The picture is too large: the limit is {} pixels.",
-                self.limits.pixels
-            ));
+        tokio::select! {
+            run = self.run("ffmpeg", &options, arguments, take) => run,
+            Err(failure) = self.watch("ffmpeg", input_bytes, position) => Err(failure),
         }
-        Ok(run)
     }
 
     /// Runs a command of [`vp_sandbox`]. Returns the lines that it prints, without empty ones.
@@ -214,7 +212,16 @@ impl Tools<'_> {
         if let Ok(command) = &mut command {
             command.args(options).args(arguments);
         }
-        self.supervise(program, command, take).await
+        let run = self.supervise(program, command, take).await?;
+
+        // Decoders skip such frames, so the program may still succeed.
+        if run.exceeds_pixels {
+            return bad(format!(
+                "The picture is too large: the limit is {} pixels. Choose a lower resolution.",
+                self.limits.pixels
+            ));
+        }
+        Ok(run)
     }
 
     async fn supervise(

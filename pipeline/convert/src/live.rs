@@ -14,7 +14,7 @@ use vp_jobs::{JobId, Plan, hash, keys};
 use vp_media::command::{self, Commands, LiveInputs};
 use vp_media::hls;
 use vp_media::limits::Limits;
-use vp_media::live::{self, Appended, LiveRange, Timeline};
+use vp_media::live::{self, Appended, LiveRange, Loss, Losses, Timeline, Totals};
 use vp_media::plan::{Conversion, Work, cost_s};
 use vp_media::renditions::Renditions;
 use vp_media::report::{Collector, Piece, Report, WHOLE};
@@ -57,11 +57,11 @@ fn range_of(segment: &Segment) -> Result<&LiveRange, Failure> {
 pub fn segments(plan: &Plan, appended: &Appended, blocks: &[u64]) -> Result<Vec<Segment>, Failure> {
     let ((source, renditions), sha256) = (parts(plan)?, hash::of_bytes(&appended.input));
     let segment = |range: &LiveRange| {
-        let own = live::with_length(source, range.frame_count());
+        let own = live::with_length(source, range.video_s(), range.frame_count(), range.rate);
         let (pictures_s, sound_s) = cost_s(&own, &renditions);
         let work = Work::Live { range: range.clone(), sha256: sha256.clone() };
         let task = Task {
-            start_s: live::with_length(source, range.frames.start).length_s,
+            start_s: range.start_s(),
             blocks: blocks.to_vec(),
             ..task(&LiveRange::task_name(range.number), pictures_s + sound_s, work)
         };
@@ -176,8 +176,12 @@ impl Attempt<'_> {
             match self.encode(range, dropped, LiveInputs { has_pictures, has_sound }).await {
                 Err(Failure::Bad(_) | Failure::Crashed(_)) if choices.peek().is_some() => {}
                 encoded => {
-                    let ((report, pieces), is_damaged) = (encoded?, tried > 0 || input.is_none());
-                    return self.store(&Report { is_damaged, ..report }, &pieces).await;
+                    let (mut report, pieces) = encoded?;
+                    if tried > 0 || input.is_none() {
+                        report.losses = Losses::default();
+                        report.losses.add(Loss::EmptySegments, 1);
+                    }
+                    return self.store(&report, &pieces).await;
                 }
             }
         }
@@ -209,9 +213,13 @@ impl Attempt<'_> {
         let picture = live::picture(source)?;
         let commands = Commands { source, renditions, limits: self.tools.limits };
         let arguments = commands.live_range(picture, range, dropped, inputs);
-        self.tools.ffmpeg(arguments, &Cell::default()).await?.check()?;
+        let run = self.tools.ffmpeg(arguments, &Cell::default()).await?;
+        run.check()?;
+
         let collector = Collector::new(source, renditions, self.tools.folder, PIECES);
-        Ok(collector.live_range(picture, range, dropped)?)
+        let (mut report, pieces) = collector.live_range(picture, range, dropped)?;
+        report.losses.add(Loss::DamagedSegments, run.has_skipped_packets.into());
+        Ok((report, pieces))
     }
 
     pub async fn read_ended(&self) -> Result<Ended, Failure> {
@@ -220,7 +228,14 @@ impl Attempt<'_> {
         let last =
             last.ok_or_else(|| Failure::Broken("the broadcast has no segment".to_owned()))?;
         let tasks = (0..=last.number).map(LiveRange::task_name).collect();
-        Ok(Ended { source: live::with_length(source, last.frames.end), renditions, tasks })
+
+        let length_s = last.start_s() + last.video_s();
+        let Totals { frames, highest_rate, mut losses } = last.totals;
+        // If live ingest never returns, the driver ends the broadcast without its last range.
+        losses.add(Loss::IngestFailures, (!last.frames.is_empty()).into());
+        let mut source = live::with_length(source, length_s, frames, highest_rate);
+        source.warnings = losses.explain();
+        Ok(Ended { source, renditions, tasks })
     }
 
     /// The tasks of the segments that were skipped, or converted without some sizes.

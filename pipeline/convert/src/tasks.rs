@@ -7,13 +7,14 @@ use std::time::{Duration, Instant};
 use futures::{StreamExt, TryStreamExt, stream};
 use vp_jobs::tasks::{Outcome, Progress, Request, TaskState};
 use vp_jobs::{JobId, Plan, keys};
+use vp_media::bitrate::{MAX_CORRECTIONS, lower_caps};
 use vp_media::command::{self, Commands};
 use vp_media::index::Slice;
-use vp_media::loudness::MEASUREMENTS;
+use vp_media::loudness::{Gain, MEASUREMENTS};
 use vp_media::plan::{Conversion, Input, SoundRange, VideoRange, Work};
 use vp_media::probe::frame_times;
 use vp_media::renditions::{Renditions, enlarge};
-use vp_media::report::{Collector, Piece, Report, Seams};
+use vp_media::report::{Collected, Collector, Piece, Report, Seams};
 use vp_media::source::Source;
 use vp_media::time::float;
 
@@ -112,8 +113,7 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    /// Runs ffmpeg on a slice.
-    pub async fn convert(&self, input: &Input, arguments: Vec<String>) -> Result<Run, Failure> {
+    async fn fetch_input(&self, input: &Input) -> Result<(), Failure> {
         let Converter { store, results_bucket, .. } = self.converter;
         let mut slice = Slice { header: Vec::new(), ranges: input.ranges.clone() };
         if !input.header.is_empty() {
@@ -121,7 +121,12 @@ impl Attempt<'_> {
             slice.header =
                 store.get_range(results_bucket, &key, None, input.header.clone()).await?.into();
         }
-        self.fetch(&slice, command::INPUT).await?;
+        self.fetch(&slice, command::INPUT).await
+    }
+
+    /// Runs ffmpeg on a slice.
+    pub async fn convert(&self, input: &Input, arguments: Vec<String>) -> Result<Run, Failure> {
+        self.fetch_input(input).await?;
         let run = self.tools.ffmpeg(arguments, &Cell::default()).await?;
         run.check()?;
         Ok(run)
@@ -140,8 +145,11 @@ impl Attempt<'_> {
         {
             return bad("The picture grows midway.");
         }
-        let collector = Collector::new(source, renditions, self.tools.folder, self.name);
-        let (report, pieces) = collector.video_range(picture, range)?;
+        let encode = async |commands: &Commands<'_>| {
+            self.tools.ffmpeg(commands.video_range(picture, range), &Cell::default()).await
+        };
+        let collect = |collector: Collector<'_>| collector.video_range(picture, range);
+        let (report, pieces) = self.enforce_bitrates(source, renditions, encode, collect).await?;
         self.store(&report, &pieces).await?;
         // After its own report is stored. So the later one of two neighbours always sees the other.
         let neighbour = async |number: Option<u32>| {
@@ -159,11 +167,13 @@ impl Attempt<'_> {
     async fn sound_range(&self, range: &SoundRange) -> Result<(), Failure> {
         let (source, renditions) = &self.examined()?;
         let commands = Commands { source, renditions, limits: self.tools.limits };
-        let gains = self.read_gains(renditions, MEASUREMENTS).await?;
-        self.convert(&range.input, commands.sound_range(range, &gains)).await?;
+        let mut gains = self.read_gains(renditions, MEASUREMENTS).await?;
+        self.fetch_input(&range.input).await?;
+        let arguments = |gains: &[Gain]| commands.sound_range(range, gains);
+        let loudness = self.encode_audio(&commands, Some(range), &mut gains, arguments).await?;
         let collector = Collector::new(source, renditions, self.tools.folder, self.name);
         let (report, pieces) = collector.sound_range(range)?;
-        self.store(&Report { gains, ..report }, &pieces).await
+        self.store(&Report { loudness, ..report }, &pieces).await
     }
 
     async fn whole(&self) -> Result<(), Failure> {
@@ -178,33 +188,66 @@ impl Attempt<'_> {
         }
         drop(packets);
         // Each repetition has fewer tracks or a larger picture.
-        let (renditions, gains) = loop {
+        let (renditions, gains, loudness) = loop {
             let renditions = Renditions::new(recipe, &source)?;
             limits.check(&source, &renditions)?;
             let commands = Commands { source: &source, renditions: &renditions, limits };
             if let Some(arguments) = commands.extract_amr(&file) {
                 self.tools.ffmpeg(arguments, &Cell::default()).await?.check()?;
             }
-            let gains = match self.measure_whole(&commands, &file).await {
+            let (gains, loudness) = match self.measure_whole(&commands, &file).await {
                 Err(Failure::Bad(_)) if source.drop_extra_tracks() => continue,
                 measured => measured?,
             };
             let commands = Commands { source: &source, renditions: &renditions, limits };
-            let position = Cell::default();
-            let run = tokio::select! {
-                run = self.tools.ffmpeg(commands.whole(&file, &gains), &position) => run?,
-                never = self.report_progress(&source, &position) => match never {},
-            };
+            let run = self.run_with_progress(&source, commands.whole(&file, &gains)).await?;
             match (run.check(), run.largest_frame.and_then(|seen| enlarge(recipe, &source, seen))) {
-                (Ok(()), None) => break (renditions, gains),
+                (Ok(()), None) => break (renditions, gains, loudness),
                 (Ok(()), Some(larger)) => source = larger,
                 (Err(_), _) if source.drop_extra_tracks() => {}
                 (Err(error), _) => return Err(error.into()),
             }
         };
-        let (report, pieces) =
-            Collector::new(&source, &renditions, self.tools.folder, self.name).whole()?;
-        self.store(&Report { gains, ..report }, &pieces).await
+        let encode = async |commands: &Commands<'_>| {
+            self.run_with_progress(&source, commands.whole(&file, &gains)).await
+        };
+        let collect = |collector: Collector<'_>| collector.whole();
+        let (report, pieces) = self.enforce_bitrates(&source, &renditions, encode, collect).await?;
+        self.store(&Report { loudness, ..report }, &pieces).await
+    }
+
+    /// Collects what ffmpeg has written. While a video exceeds its limit, `encode` writes it anew.
+    async fn enforce_bitrates(
+        &self,
+        source: &Source,
+        planned: &Renditions,
+        encode: impl AsyncFn(&Commands<'_>) -> Result<Run, Failure>,
+        collect: impl Fn(Collector<'_>) -> Collected,
+    ) -> Result<(Report, Vec<Piece>), Failure> {
+        let read_files = || collect(Collector::new(source, planned, self.tools.folder, self.name));
+        let (mut report, mut pieces) = read_files()?;
+        let mut used = planned.clone();
+
+        for _ in 0..MAX_CORRECTIONS {
+            let Some(lowered) = lower_caps(source, planned, &used, &report) else { break };
+            used = lowered;
+            let commands = Commands { source, renditions: &used, limits: self.tools.limits };
+            encode(&commands).await?.check()?;
+            (report, pieces) = read_files()?;
+        }
+        Ok((report, pieces))
+    }
+
+    async fn run_with_progress(
+        &self,
+        source: &Source,
+        arguments: Vec<String>,
+    ) -> Result<Run, Failure> {
+        let position = Cell::default();
+        tokio::select! {
+            run = self.tools.ffmpeg(arguments, &position) => run,
+            never = self.report_progress(source, &position) => match never {},
+        }
     }
 
     async fn report_progress(

@@ -38,6 +38,10 @@ keys! {
     owned(owner: &str, rank: u64, job: &JobId, size: u64) = "owners/{owner}/{rank}-{job}-{size}";
     /// Empty. The same for a job that is done, with the size of all outputs.
     made(owner: &str, rank: u64, job: &JobId, size: u64) = "made/{owner}/{rank}-{job}-{size}";
+    /// Prefix of an owner's keys `owned`.
+    owned_by(owner: &str) = "owners/{owner}/";
+    /// Prefix of an owner's keys `made`.
+    made_for(owner: &str) = "made/{owner}/";
     /// `Manifest`.
     manifest(job: &JobId) = "results/{job}/manifest.json";
     /// A file of the result.
@@ -68,6 +72,12 @@ keys! {
     stream(owner: &str, stream: &str) = "web/streams/{owner}/{stream}";
     /// `Notice`, in the cluster's bucket.
     notice(owner: &str, stream: &str) = "web/notices/{owner}/{stream}";
+    /// A user's record, in the cluster's bucket.
+    user(name: &str) = "web/users/{name}.json";
+    /// A token for scripts, by the hash of its secret, in the cluster's bucket.
+    api_token(user: &str, sha256: &str) = "web/api-tokens/{user}/{sha256}";
+    /// An owner's unfinished uploads, in the cluster's bucket.
+    reservations(owner: &str) = "web/reservations/{owner}.json";
 }
 
 pub const JOBS: &str = "jobs/";
@@ -75,6 +85,8 @@ pub const OPEN: &str = "open/";
 pub const NEWEST: &str = "newest/";
 /// `Captions`. It exists while captions are on.
 pub const CAPTIONS: &str = "captions/settings.json";
+/// Prefix of all keys [`stream`].
+pub const STREAMS: &str = "web/streams/";
 /// `Entrance`, in the cluster's bucket.
 pub const ENTRANCE: &str = "web/entrance.json";
 
@@ -110,6 +122,12 @@ pub fn parse_record(key: &str) -> Option<(JobId, &str)> {
 /// The job of a key [`open`] or [`newest`].
 pub fn parse_marker(key: &str) -> Option<JobId> {
     key.rsplit(['/', '-']).next()?.parse().ok()
+}
+
+/// The job and the size in bytes of a key [`owned`] or [`made`].
+pub fn parse_sized_marker(key: &str) -> Option<(JobId, u64)> {
+    let (marker, size) = key.rsplit_once('-')?;
+    Some((parse_marker(marker)?, size.parse().ok()?))
 }
 
 #[cfg(test)]

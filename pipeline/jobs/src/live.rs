@@ -3,6 +3,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::tasks::Task;
 
@@ -17,7 +18,30 @@ pub struct Stream {
     pub name: String,
     /// Of the secret key, in hex.
     pub key_sha256: String,
+    #[serde(default)]
+    pub grant: Grant,
     pub created_unix_ms: u64,
+}
+
+/// The access with which a stream key or a share link was made. They end when it ends.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Grant {
+    /// From the user's record. A new password and a removal raise it there.
+    pub epoch: u64,
+    /// The id of the token, if a script made the call. Its record must still exist.
+    pub token: Option<String>,
+}
+
+impl Grant {
+    /// The present access of the user with this record, which is null for an owner without one.
+    pub fn from_user(user: &Value) -> Self {
+        Self { epoch: user["epoch"].as_u64().unwrap_or(0), token: None }
+    }
+
+    /// Whether the user with this record still has this access. The caller must check `token`.
+    pub fn is_current(&self, user: &Value) -> bool {
+        user.get("removed").is_none() && self.epoch == Self::from_user(user).epoch
+    }
 }
 
 /// Whether a stream can have this id.

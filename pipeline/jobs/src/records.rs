@@ -117,6 +117,17 @@ pub struct AudioFacts {
     pub duration_s: f64,
 }
 
+/// A run of a task that has ended without a result.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FailedAttempt {
+    pub task: String,
+    /// Counts the runs of this task, from 1.
+    pub attempt: u64,
+    /// The worker's instance, or its address if it has never answered.
+    pub worker: Option<String>,
+    pub reason: String,
+}
+
 /// `result.json`: the state of the job, and its outputs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct JobResult {
@@ -139,6 +150,9 @@ pub struct JobResult {
     /// Of a broadcast that is not over.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub live: Option<Live>,
+    /// The newest ones, oldest first. A job that is done can have some too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failed_attempts: Vec<FailedAttempt>,
     #[serde(default)]
     pub outputs: Vec<Output>,
     pub video: Option<VideoFacts>,
@@ -157,6 +171,7 @@ impl JobResult {
             segments: None,
             playable_s: None,
             live: None,
+            failed_attempts: Vec::new(),
             outputs: Vec::new(),
             video: None,
             audio: None,
@@ -217,6 +232,7 @@ mod tests {
             segments: None,
             playable_s: None,
             live: None,
+            failed_attempts: Vec::new(),
             outputs: vec![Output {
                 name: "a".into(),
                 key: "results/x/a".into(),

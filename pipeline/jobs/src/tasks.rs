@@ -80,6 +80,8 @@ pub struct Outcome {
     pub state: TaskState,
     /// Why it is not done. For `failed` and `crashed` it is a sentence for the user.
     pub reason: Option<String>,
+    /// Where it ran. The driver adds this.
+    pub worker: Option<String>,
     /// How long it ran.
     pub spent_s: f64,
     /// Bytes that it has read from the upload, and not from blocks.

@@ -1,24 +1,35 @@
 //! Answers MediaMTX's question whether a connection is allowed, and the agent's probe.
 
+use std::io::Cursor;
 use std::sync::Arc;
+use std::time::Instant;
 
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use serde::Deserialize;
-use tokio::sync::mpsc::UnboundedSender;
+use tokio::io::AsyncReadExt;
+use tokio::sync::Mutex;
+use tokio::sync::mpsc::{Receiver, UnboundedSender};
 use vp_jobs::hash;
+use vp_media::live::Protocol;
 
-use crate::mediamtx::MediaMtx;
-use crate::streams::{Address, Streams};
+use crate::access::Access;
+use crate::mediamtx::{MediaMtx, Sender};
+use crate::relay::{Connection, Relay};
+use crate::rtmp;
+use crate::streams::Address;
 
-const WRONG_KEY: &str = "A sender was refused, because its key is wrong or has been replaced.";
+/// The handshake and the commands of RTMP are within so many bytes.
+const COMMAND_BYTES: u64 = 16 << 10;
 
 /// A connection that has the key of a stream. MediaMTX still refuses it if there is another.
 pub struct Admitted {
     pub address: Address,
-    pub connection: String,
+    pub connection: Connection,
+    /// `None` if MediaMTX has closed the connection without asking.
+    pub sender: Option<Sender>,
     pub key_sha256: String,
 }
 
@@ -26,6 +37,7 @@ pub struct Admitted {
 #[serde(default)]
 struct Question {
     action: String,
+    protocol: String,
     path: String,
     /// RTMP has the key here.
     query: String,
@@ -35,13 +47,27 @@ struct Question {
 }
 
 struct Admission {
-    streams: Streams,
+    access: Mutex<Access>,
     mediamtx: MediaMtx,
+    relay: Relay,
     admit: UnboundedSender<Admitted>,
 }
 
-pub fn router(streams: Streams, mediamtx: MediaMtx, admit: UnboundedSender<Admitted>) -> Router {
-    let state = Arc::new(Admission { streams, mediamtx, admit });
+/// Also starts a task for `ended`, the RTMP connections that have ended without an admission.
+pub fn router(
+    access: Access,
+    mediamtx: MediaMtx,
+    relay: Relay,
+    mut ended: Receiver<Connection>,
+    admit: UnboundedSender<Admitted>,
+) -> Router {
+    let state = Arc::new(Admission { access: Mutex::new(access), mediamtx, relay, admit });
+    let admission = state.clone();
+    tokio::spawn(async move {
+        while let Some(connection) = ended.recv().await {
+            admission.admit_ended(connection).await;
+        }
+    });
     Router::new().route("/admit", post(decide)).route("/healthz", get(health)).with_state(state)
 }
 
@@ -63,20 +89,42 @@ async fn decide(
 }
 
 impl Admission {
-    async fn admit_sender(
-        &self,
-        Question { path, query, password, id, .. }: Question,
-    ) -> Option<()> {
-        let address = Address::parse(&path)?;
-        let stream = self.streams.read(&address).await;
-        let stream =
-            stream.inspect_err(|error| tracing::warn!(%error, "stream not read")).ok()??;
+    async fn admit_sender(&self, question: Question) -> Option<()> {
+        let address = Address::parse(&question.path)?;
+        let key_sha256 = self.check_key(&address, &question.query, question.password).await?;
+
+        let protocol = if question.protocol == "srt" { Protocol::Srt } else { Protocol::Rtmp };
+        let sender = Sender { protocol, id: question.id? };
+        let source = self.mediamtx.find_source(&sender).await;
+        let source = source.inspect_err(|error| tracing::warn!(%error, "publisher not found"));
+        let connection = self.relay.claim(protocol, source.ok()??).await?;
+        self.admit.send(Admitted { address, connection, sender: Some(sender), key_sha256 }).ok()
+    }
+
+    /// MediaMTX never asks about a stream that is shorter than 2 s, or has a codec that it does not
+    /// know. The first must still be recorded, and the owner must learn of the second.
+    async fn admit_ended(&self, mut connection: Connection) -> Option<()> {
+        let mut head = Vec::new();
+        (&mut connection.copy).take(COMMAND_BYTES).read_to_end(&mut head).await.ok()?;
+        let target = rtmp::find_target(&head)?;
+        let (path, query) = target.split_once('?')?;
+        let address = Address::parse(path)?;
+        let key_sha256 = self.check_key(&address, query, String::new()).await?;
+
+        connection.copy = Box::new(Cursor::new(head).chain(connection.copy));
+        self.admit.send(Admitted { address, connection, sender: None, key_sha256 }).ok()
+    }
+
+    /// Returns the hash of the key if it allows publishing.
+    async fn check_key(&self, address: &Address, query: &str, password: String) -> Option<String> {
         let key = form_urlencoded::parse(query.as_bytes()).find(|(name, _)| name == "key");
         let key_sha256 = hash::of_bytes(key.map_or(password, |(_, key)| key.into()).as_bytes());
-        if key_sha256 != stream.key_sha256 {
-            self.streams.tell(&address, WRONG_KEY, true).await;
+
+        let mut access = self.access.lock().await;
+        let verdict = Box::pin(access.may_publish(address, &key_sha256, Instant::now())).await;
+        if !verdict.inspect_err(|error| tracing::warn!(%error, "publisher not checked")).ok()? {
             return None;
         }
-        self.admit.send(Admitted { address, connection: id?, key_sha256 }).ok()
+        Some(key_sha256)
     }
 }

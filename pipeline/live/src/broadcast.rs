@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 
-use anyhow::Context;
 use serde::de::IgnoredAny;
 use vp_config::clock::{moment, unix_ms};
 use vp_convert::Failure;
@@ -10,9 +9,10 @@ use vp_convert::planning::BLOCK_BYTES;
 use vp_jobs::live::Segment;
 use vp_jobs::records::Submitted;
 use vp_jobs::{Plan, keys};
-use vp_media::live::{Appended, RECIPE, Timeline};
+use vp_media::live::{Appended, Losses, RECIPE, Timeline};
 
 use crate::Services;
+use crate::quota::QuotaWatch;
 use crate::streams::Address;
 
 /// Block numbers follow the clock. So an entrance does not reuse a number that the one before it
@@ -26,6 +26,7 @@ pub struct Broadcast {
     /// Kafka has their blocks, and S3 does not have them yet.
     unrecorded: VecDeque<Segment>,
     next_block: u64,
+    pub quota: QuotaWatch,
 }
 
 impl Broadcast {
@@ -47,7 +48,9 @@ impl Broadcast {
 
     async fn open(services: &Services, plan: Plan) -> Result<Self, Failure> {
         let timeline = services.converter.read_timeline(&plan).await?;
-        Ok(Self { plan, timeline, unrecorded: VecDeque::new(), next_block: 0 })
+        let address = Address::from_job_key(&plan.key);
+        let quota = address.map(|address| services.quota.watch(address)).unwrap_or_default();
+        Ok(Self { plan, timeline, unrecorded: VecDeque::new(), next_block: 0, quota })
     }
 
     /// The broadcasts that an earlier entrance has not ended.
@@ -59,7 +62,7 @@ impl Broadcast {
             let Some((bytes, _)) = store.find(bucket, &keys::plan(&job)).await? else { continue };
             let plan = serde_json::from_slice::<Plan>(&bytes).ok();
             let Some(plan) = plan.filter(|plan| plan.live_sizes.is_some()) else { continue };
-            let address = plan.key.rsplit_once('/').and_then(|(path, _)| Address::parse(path));
+            let address = Address::from_job_key(&plan.key);
             let broadcast = Self::open(services, plan).await?;
             if !broadcast.has_ended() && !broadcast.is_aborted(services).await? {
                 found.extend(address.map(|address| (address, broadcast)));
@@ -84,34 +87,50 @@ impl Broadcast {
             || store.read::<IgnoredAny>(bucket, &keys::cancel(&self.plan.job)).await?.is_some())
     }
 
-    /// Sends a recording to Kafka. After an error nothing has changed. Then call `record`.
+    /// The next segment records them.
+    pub fn count(&mut self, losses: &Losses) {
+        if let Some(timeline) = &mut self.timeline {
+            timeline.count(losses);
+        }
+    }
+
+    /// Changes the timeline, and sends the new ranges to Kafka. Then call `record`.
     ///
     /// # Errors
-    /// `Failure::Bad` if the recording is unusable. After others the caller can try again.
-    pub async fn append(&mut self, services: &Services, recording: &[u8]) -> anyhow::Result<()> {
-        let mut timeline = self.timeline.clone().context("the broadcast has ended")?;
-        self.send(services, &timeline.append(recording).map_err(Failure::from)?).await?;
+    /// Kafka is unavailable. Nothing has changed, and the caller can try again.
+    pub async fn extend<Ranges: IntoIterator<Item = Appended>>(
+        &mut self,
+        services: &Services,
+        change: impl FnOnce(&mut Timeline) -> Ranges,
+    ) -> anyhow::Result<()> {
+        let Some(mut timeline) = self.timeline.clone() else { return Ok(()) };
+        let mut segments = Vec::new();
+        for appended in change(&mut timeline) {
+            segments.extend(self.send(services, &appended).await?);
+        }
+        self.unrecorded.extend(segments);
         self.timeline = Some(timeline);
         Ok(())
     }
 
     /// The same for the last segment.
     pub async fn end(&mut self, services: &Services) -> anyhow::Result<()> {
-        if let Some(mut timeline) = self.timeline.clone() {
-            self.send(services, &timeline.end()).await?;
-        }
+        self.extend(services, Timeline::end).await?;
         self.timeline = None;
         Ok(())
     }
 
-    async fn send(&mut self, services: &Services, appended: &Appended) -> anyhow::Result<()> {
+    async fn send(
+        &mut self,
+        services: &Services,
+        appended: &Appended,
+    ) -> anyhow::Result<Vec<Segment>> {
         let first = self.next_block.max(unix_ms() * BLOCKS_PER_MS);
         let blocks: Vec<_> = (first..).zip(appended.input.chunks(BLOCK_BYTES as usize)).collect();
         self.next_block = first + blocks.len() as u64;
         services.kafka.send_live(&self.plan.job, &blocks).await?;
         let numbers = Vec::from_iter(first..self.next_block);
-        self.unrecorded.extend(vp_convert::live::segments(&self.plan, appended, &numbers)?);
-        Ok(())
+        Ok(vp_convert::live::segments(&self.plan, appended, &numbers)?)
     }
 
     /// Writes the records of the segments that Kafka has.

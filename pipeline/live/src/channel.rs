@@ -1,35 +1,34 @@
 //! Follows one stream while it is in use: its sender, its recordings and its broadcast.
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::collections::VecDeque;
+use std::fs;
+use std::path::Path;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
-use std::{fs, io};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use tokio::sync::mpsc::UnboundedReceiver;
-use vp_config::clock::unix_ms;
 use vp_convert::Failure;
 use vp_media::in_words;
+use vp_media::live::{Loss, Recording, Timeline, begins_run};
 
 use crate::admission::Admitted;
 use crate::broadcast::Broadcast;
 use crate::mediamtx::Sender;
+use crate::recorder::Recorder;
+use crate::relay::Closed;
 use crate::streams::Address;
 use crate::{RETRY_AFTER, Services};
 
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-const ASK_MEDIAMTX_EVERY: Duration = Duration::from_secs(1);
 const READ_RECORDS_EVERY: Duration = Duration::from_secs(5);
 /// A sender that returns within this time continues the broadcast.
 const RECONNECT: Duration = Duration::from_secs(60);
-/// Without a sender, a recording that has not changed for this time is complete.
-const SETTLED: Duration = Duration::from_secs(1);
 /// Below `vp_media::live::LONGEST_S`, so that the recording can still be used.
 const LONGEST_RECORDING: Duration = Duration::from_secs(20);
 /// 25 Mbit/s for the longest recording. A recording is held in memory.
 const LARGEST_RECORDING_BYTES: u64 = 64 << 20;
-/// Five minutes. They wait on the disk of a node that has other roles.
-const MOST_RECORDINGS: usize = 150;
+/// Five minutes or more. They wait on the disk of a node that has other roles.
+const MOST_RECORDINGS: usize = 330;
 const MOST_WAITING_BYTES: u64 = 500_000_000;
 
 const CONNECTED: &str = "A sender is connected.";
@@ -40,6 +39,9 @@ const SECOND_SENDER: &str = "A second sender was refused, because another one is
 const NO_KEY_FRAME: &str = "It sent no key frame for 20 s or 64 MB. Set the interval to 2 s.";
 const OVERLOADED: &str = "The sender was disconnected, because the cluster cannot take in the \
     stream now. What has arrived is kept.";
+const BROKEN: &str = "The connection was closed, because the publisher sent nothing for 10 s, or \
+    something invalid such as a new track. What it sent after that is lost.";
+const CLOSING: &str = "The publisher was disconnected, because the broadcast was ended.";
 const REVOKED: &str = "The broadcast has ended, because the key was replaced.";
 const ABORTED: &str = "The sender was disconnected, because the job was cancelled or has failed.";
 
@@ -47,8 +49,8 @@ pub struct Channel {
     services: Rc<Services>,
     address: Address,
     broadcast: Option<Broadcast>,
-    /// Connection → the hash of its key, and when it was admitted.
-    admitted: BTreeMap<String, (String, Instant)>,
+    /// The oldest first. Only the last one can have a connected publisher.
+    recorders: VecDeque<Recorder>,
     sender: Option<Sender>,
     /// Of the last sender.
     key_sha256: Option<String>,
@@ -60,7 +62,6 @@ pub struct Channel {
     problem: Option<String>,
     /// Senders are disconnected until the broadcast has ended.
     is_closing: bool,
-    asked_at: Option<Instant>,
     read_at: Instant,
 }
 
@@ -70,14 +71,13 @@ impl Channel {
             services,
             address,
             broadcast,
-            admitted: BTreeMap::new(),
+            recorders: VecDeque::new(),
             sender: None,
             key_sha256: None,
             active_at: Instant::now(),
             appended_at: Instant::now(),
             problem: None,
             is_closing: false,
-            asked_at: None,
             read_at: Instant::now(),
         }
     }
@@ -98,7 +98,7 @@ impl Channel {
     }
 
     fn is_abandoned(&self) -> bool {
-        self.active_at.elapsed() > RECONNECT && self.recordings().is_ok_and(|all| all.is_empty())
+        self.active_at.elapsed() > RECONNECT && self.recorders.is_empty()
     }
 
     async fn tell(&self, text: &str, is_problem: bool) {
@@ -106,97 +106,129 @@ impl Channel {
     }
 
     async fn step(&mut self, admitted: Option<Admitted>) -> anyhow::Result<()> {
-        if let Some(Admitted { connection, key_sha256, .. }) = admitted {
-            self.active_at = Instant::now();
-            self.admitted.insert(connection.clone(), (key_sha256, self.active_at));
-            self.follow_sender().await?;
-            if self.sender.as_ref().is_some_and(|sender| sender.id != connection) {
-                self.tell(SECOND_SENDER, true).await;
-            }
+        // First, so that a publisher that returns at once is not taken for a second one.
+        let followed = self.follow_sender().await;
+        if let Some(admitted) = admitted {
+            self.admit(admitted).await?;
         }
-        if self.asked_at.is_none_or(|at| at.elapsed() >= ASK_MEDIAMTX_EVERY) {
-            self.follow_sender().await?;
-        }
-        let recordings = self.recordings()?;
-        self.limit_sender(&recordings).await?;
+        followed?;
+        self.limit_sender().await?;
         if self.read_at.elapsed() >= READ_RECORDS_EVERY {
             self.follow_records().await?;
             self.read_at = Instant::now();
         }
+
         self.record().await?;
-        match recordings.as_slice() {
-            // MediaMTX closes a file before it begins the next.
-            [oldest, _, ..] => self.take_in(oldest).await?,
-            [last] if self.sender.is_none() && is_settled(last)? => self.take_in(last).await?,
-            [] if self.sender.is_none() && (self.is_closing || self.is_abandoned()) => {
-                self.end().await?;
-            }
-            _ => {}
+        if self.recorders.is_empty() && (self.is_closing || self.is_abandoned()) {
+            self.end().await?;
         }
+        self.drain_oldest_recorder().await?;
         self.record().await
     }
 
-    /// The oldest first: their names are the times at which they began.
-    fn recordings(&self) -> io::Result<Vec<PathBuf>> {
-        let entries = match fs::read_dir(self.services.recordings.join(self.address.to_string())) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            entries => entries?,
+    async fn admit(&mut self, admitted: Admitted) -> anyhow::Result<()> {
+        let Admitted { connection, sender, key_sha256, .. } = admitted;
+        self.active_at = Instant::now();
+        let started = if self.is_closing {
+            Err(CLOSING)
+        } else if self.sender.is_some() {
+            Err(SECOND_SENDER)
+        } else if self.is_overloaded().unwrap_or(true) {
+            Err(OVERLOADED)
+        } else {
+            Recorder::start(connection, &self.services.recordings)
+                .inspect_err(|error| tracing::warn!(%error, "recorder not started"))
+                .or(Err(OVERLOADED))
         };
-        let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
-        paths.sort();
-        Ok(paths)
-    }
 
-    async fn follow_sender(&mut self) -> anyhow::Result<()> {
-        let sender = self.services.mediamtx.find_sender(&self.address).await?;
-        self.asked_at = Some(Instant::now());
-        if let Some(sender) = &sender {
-            self.active_at = Instant::now();
-            if let Some((key_sha256, _)) = self.admitted.remove(&sender.id) {
+        match started {
+            Ok(recorder) => {
+                self.recorders.push_back(recorder);
+                self.sender = sender;
                 self.key_sha256 = Some(key_sha256);
+                self.appended_at = Instant::now();
+                self.problem = None;
+                self.tell(if self.sender.is_some() { CONNECTED } else { DISCONNECTED }, false)
+                    .await;
             }
-            if self.is_closing {
-                return self.disconnect(sender.clone()).await;
+            Err(reason) => {
+                // The notice that says why the broadcast ends must stay.
+                if !self.is_closing {
+                    self.tell(reason, true).await;
+                }
+                if let Some(sender) = &sender {
+                    self.services.mediamtx.disconnect(sender).await?;
+                }
             }
-        }
-        self.admitted.retain(|_, (_, at)| at.elapsed() < RECONNECT);
-        if std::mem::replace(&mut self.sender, sender.clone()) != sender {
-            (self.appended_at, self.problem) = (Instant::now(), None);
-            self.tell(if sender.is_some() { CONNECTED } else { DISCONNECTED }, false).await;
         }
         Ok(())
     }
 
-    async fn disconnect(&mut self, sender: Sender) -> anyhow::Result<()> {
-        self.services.mediamtx.disconnect(&sender).await?;
+    /// Notices the end of the connection, and of recorders.
+    async fn follow_sender(&mut self) -> anyhow::Result<()> {
+        let mut failure = None;
+        for recorder in &mut self.recorders {
+            failure = recorder.poll().await;
+        }
+        if let Some(reason) = failure {
+            return self.refuse(&reason).await;
+        }
+        let Some(recorder) = self.recorders.back().filter(|_| self.sender.is_some()) else {
+            return Ok(());
+        };
+
+        self.active_at = Instant::now();
+        match recorder.closed() {
+            Some(Closed::ByPublisher) => {
+                self.sender = None;
+                self.tell(DISCONNECTED, false).await;
+            }
+            Some(Closed::ByServer) => self.refuse(BROKEN).await?,
+            None if self.is_closing || recorder.has_ended() => self.disconnect(CLOSING).await?,
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Disconnects the sender, if there is one. The job gets the reason.
+    async fn disconnect(&mut self, reason: &str) -> anyhow::Result<()> {
+        if let Some((sender, recorder)) = self.sender.as_ref().zip(self.recorders.back_mut()) {
+            recorder.losses.disconnection.get_or_insert_with(|| reason.to_owned());
+            self.services.mediamtx.disconnect(sender).await?;
+        }
         self.sender = None;
         Ok(())
     }
 
-    /// Disconnects the sender, if there is one, and says why.
+    /// The same, and the stream gets the reason too.
     async fn refuse(&mut self, reason: &str) -> anyhow::Result<()> {
-        if let Some(sender) = self.sender.clone() {
-            self.disconnect(sender).await?;
-        }
+        self.disconnect(reason).await?;
         self.tell(reason, true).await;
         Ok(())
     }
 
     /// Disconnects a sender that gives nothing usable, or more than the disk should hold.
-    async fn limit_sender(&mut self, recordings: &[PathBuf]) -> anyhow::Result<()> {
-        if self.sender.is_none() {
+    async fn limit_sender(&mut self) -> anyhow::Result<()> {
+        let Some(recorder) = self.recorders.back().filter(|_| self.sender.is_some()) else {
             return Ok(());
-        }
-        let sizes = recordings.iter().map(|path| Ok(path.metadata()?.len()));
-        let sizes = sizes.collect::<io::Result<Vec<u64>>>()?;
+        };
+        let sizes = recorder.list_sizes()?;
         let is_idle = sizes.len() <= 1 && self.appended_at.elapsed() > LONGEST_RECORDING;
         if is_idle || sizes.last().is_some_and(|bytes| *bytes > LARGEST_RECORDING_BYTES) {
             let problem = self.problem.take().unwrap_or_else(|| NO_KEY_FRAME.to_owned());
             self.refuse(&format!("The sender was disconnected. {problem}")).await?;
-        } else if sizes.len() > MOST_RECORDINGS || sizes.iter().sum::<u64>() > MOST_WAITING_BYTES {
+        } else if self.is_overloaded()? {
             self.refuse(OVERLOADED).await?;
         }
         Ok(())
+    }
+
+    fn is_overloaded(&self) -> anyhow::Result<bool> {
+        let mut sizes = Vec::new();
+        for recorder in &self.recorders {
+            sizes.extend(recorder.list_sizes()?);
+        }
+        Ok(sizes.len() > MOST_RECORDINGS || sizes.iter().sum::<u64>() > MOST_WAITING_BYTES)
     }
 
     /// Applies what users and administrators have changed.
@@ -218,6 +250,8 @@ impl Channel {
             // The next pass disconnects the sender. Nobody would see a notice.
         } else if self.key_sha256.is_some() && self.key_sha256 != key {
             self.refuse(REVOKED).await?;
+        } else if let Some(limit) = self.broadcast.as_mut().and_then(|it| it.quota.poll()) {
+            self.refuse(&limit.explain("The broadcast has ended")).await?;
         } else if length_s >= limit_s {
             let limit = in_words(limit_s);
             self.refuse(&format!("The broadcast has ended at its limit of {limit}.")).await?;
@@ -228,15 +262,36 @@ impl Channel {
         Ok(())
     }
 
-    /// Deletes the recording when Kafka has it, or if it cannot be used. The first ones of a sender
-    /// that begins between two key frames have only sound.
+    /// Takes in its oldest complete recording, or removes it if it has ended and has no more.
+    async fn drain_oldest_recorder(&mut self) -> anyhow::Result<()> {
+        let Some(recorder) = self.recorders.front_mut() else { return Ok(()) };
+        if let Some(broadcast) = &mut self.broadcast {
+            broadcast.count(&recorder.take_losses());
+        }
+        match (recorder.list_files()?.as_slice(), recorder.has_ended()) {
+            // ffmpeg closes a file before it begins the next.
+            ([oldest, _, ..], _) | ([oldest], true) => self.take_in(oldest).await?,
+            ([], true) => {
+                if let Some(broadcast) = &mut self.broadcast {
+                    broadcast.extend(&self.services, Timeline::disconnect).await?;
+                }
+                self.recorders.pop_front();
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Deletes a recording of the oldest recorder when the broadcast has it, or if it is unusable.
     async fn take_in(&mut self, path: &Path) -> anyhow::Result<()> {
         if self.broadcast.is_some() || !self.is_closing {
             match self.append(path).await {
                 Ok(()) => (self.appended_at, self.problem) = (Instant::now(), None),
                 Err(error) if is_unusable(&error) => {
-                    // Without a sender, the notice says why it has gone.
-                    if self.sender.is_some() {
+                    let losses = &mut self.recorders[0].losses;
+                    losses.add(Loss::UnusableRecordings, 1);
+                    // The notice that says why the sender was disconnected must stay.
+                    if losses.disconnection.is_none() {
                         self.tell(&format!("A part of the stream is left out. {error}"), true)
                             .await;
                     }
@@ -254,19 +309,27 @@ impl Channel {
         if metadata.len() > 2 * LARGEST_RECORDING_BYTES {
             return Err(Failure::Bad(vp_media::BadVideo("Its bit rate is too high.".into())).into());
         }
-        let (services, recording) = (&self.services, fs::read(path)?);
+        let services = &self.services;
+        let file = fs::read(path)?;
+        let recording = Recording::parse(&file).map_err(Failure::from)?;
+        let completed_at = metadata.modified()?;
+
         if self.broadcast.is_none() {
             let Some(stream) = services.streams.read(&self.address).await? else {
                 self.is_closing = true;
                 return Ok(());
             };
-            let (stream, begun) = ((&self.address, &*stream.name), begun_unix_ms(path));
-            self.broadcast = Some(Broadcast::begin(services, stream, begun, &recording).await?);
+            let stream = (&self.address, &*stream.name);
+            let begun = completed_at.duration_since(UNIX_EPOCH)?.as_millis() as u64;
+            self.broadcast = Some(Broadcast::begin(services, stream, begun, &file).await?);
         }
-        match &mut self.broadcast {
-            Some(broadcast) => broadcast.append(services, &recording).await,
-            None => Ok(()),
+        let Some(broadcast) = &mut self.broadcast else { return Ok(()) };
+
+        if begins_run(&path.to_string_lossy()) {
+            broadcast.extend(services, Timeline::interrupt).await?;
         }
+        let connected_s = self.recorders[0].connected_s(completed_at);
+        broadcast.extend(services, |timeline| timeline.append(recording, connected_s)).await
     }
 
     async fn end(&mut self) -> anyhow::Result<()> {
@@ -294,14 +357,4 @@ fn is_unusable(error: &anyhow::Error) -> bool {
         error.downcast_ref(),
         Some(Failure::Bad(_) | Failure::Crashed(_) | Failure::Exhausted(_))
     )
-}
-
-fn is_settled(path: &Path) -> io::Result<bool> {
-    Ok(path.metadata()?.modified()?.elapsed().is_ok_and(|age| age > SETTLED))
-}
-
-/// From the name of a recording, `SECONDS-MICROSECONDS.mp4`.
-fn begun_unix_ms(path: &Path) -> u64 {
-    let digits = path.file_stem().unwrap_or_default().to_string_lossy().replace('-', "");
-    digits.parse::<u64>().map_or_else(|_| unix_ms(), |microseconds| microseconds / 1000)
 }

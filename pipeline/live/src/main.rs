@@ -1,14 +1,20 @@
 //! The entrance of live streams (`docs/live.md`). It runs MediaMTX, and ends when that ends.
 //!
 //! ```text
-//! MediaMTX ─ asks ─> admission ─> a channel for each stream ─> broadcast ─> Kafka, S3
-//!    └─ writes recordings ────────┘
+//! relay ─> MediaMTX ─ asks ─> admission ─> a channel for each stream ─> broadcast ─> Kafka, S3
+//!   └─ a copy ─> recorder ─ recordings ────┘
 //! ```
 
+mod access;
 mod admission;
 mod broadcast;
 mod channel;
 mod mediamtx;
+mod quota;
+mod recorder;
+mod relay;
+mod rtmp;
+mod srt;
 mod streams;
 
 use std::collections::BTreeMap;
@@ -18,7 +24,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use tokio::net::TcpListener;
+use nix::sys::socket::{setsockopt, sockopt};
+use tokio::net::{TcpListener, UdpSocket};
 use tokio::process::Command;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::task::{LocalSet, spawn_local};
@@ -26,14 +33,21 @@ use vp_cloud::{Session, s3::ObjectStore};
 use vp_convert::Converter;
 use vp_ingest::produce::Kafka;
 
+use access::Access;
 use admission::Admitted;
 use broadcast::Broadcast;
 use channel::Channel;
 use mediamtx::MediaMtx;
+use quota::Quota;
+use relay::Relay;
 use streams::{Address, Streams};
 
 const USAGE: &str = "usage: vp-live MEDIAMTX CONFIG_FILE; roles/live/role.yaml has its variables";
 const REPLICATION: i32 = 3;
+/// So many connections that have ended without an admission can wait for one.
+const ENDED_CONNECTIONS: usize = 8;
+/// The default holds less than a large keyframe. Linux grants at most `net.core.rmem_max`.
+const SRT_BUFFER_BYTES: usize = 4 << 20;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// What all channels share.
@@ -42,8 +56,9 @@ struct Services {
     kafka: Kafka,
     mediamtx: MediaMtx,
     streams: Streams,
+    quota: Quota,
     uploads_bucket: String,
-    /// MediaMTX writes a folder for each stream into it.
+    /// Each recorder has a directory in it.
     recordings: PathBuf,
 }
 
@@ -51,18 +66,27 @@ fn variable(name: &str) -> anyhow::Result<String> {
     vp_ingest::settings::needed(name).map_err(anyhow::Error::msg)
 }
 
-#[tokio::main(flavor = "current_thread")]
+// The relay has the worker thread, so that no channel delays its packets.
+#[tokio::main(worker_threads = 1)]
 async fn main() -> anyhow::Result<()> {
     let arguments = Vec::from_iter(std::env::args().skip(1));
     let [program, config] = arguments.as_slice() else { bail!(USAGE) };
     tracing_subscriber::fmt().with_ansi(false).with_target(false).init();
     let store = ObjectStore::new(&Session::from_environment().await);
     let cluster_bucket = variable("VP_CLUSTER_BUCKET")?;
+    let streams = Streams::new(store.clone(), cluster_bucket.clone());
     let services = Rc::new(Services {
         converter: Converter::new(store.clone(), variable("VP_RESULTS_BUCKET")?),
         kafka: Kafka::new(store.clone(), cluster_bucket.clone(), REPLICATION),
         mediamtx: MediaMtx::new(variable("VP_MEDIAMTX_API")?)?,
-        streams: Streams::new(store, cluster_bucket),
+        streams: streams.clone(),
+        quota: Quota {
+            store,
+            streams,
+            cluster_bucket,
+            uploads_bucket: variable("VP_UPLOADS_BUCKET")?,
+            results_bucket: variable("VP_RESULTS_BUCKET")?,
+        },
         uploads_bucket: variable("VP_UPLOADS_BUCKET")?,
         recordings: variable("VP_RECORDINGS")?.into(),
     });
@@ -73,7 +97,10 @@ async fn main() -> anyhow::Result<()> {
     let address = variable("VP_LIVE_LISTEN")?;
     let listener = TcpListener::bind(&address).await.with_context(|| address.clone())?;
     let (admit, admissions) = mpsc::unbounded_channel();
-    let router = admission::router(services.streams.clone(), services.mediamtx.clone(), admit);
+    let access = Access::new(services.quota.clone());
+    let (report_ended, ended) = mpsc::channel(ENDED_CONNECTIONS);
+    let relay = start_relay(report_ended).await?;
+    let router = admission::router(access, services.mediamtx.clone(), relay, ended, admit);
     let mut child = Command::new(program);
     child.arg(config).env_clear().kill_on_drop(true);
     let mut child = child.spawn().with_context(|| program.clone())?;
@@ -85,6 +112,17 @@ async fn main() -> anyhow::Result<()> {
         status = child.wait() => bail!("MediaMTX has ended with {}", status?),
         never = channels.run_until(dispatch(services, admissions)) => match never {},
     }
+}
+
+async fn start_relay(ended: mpsc::Sender<relay::Connection>) -> anyhow::Result<Relay> {
+    let rtmp = TcpListener::bind(variable("VP_RTMP_LISTEN")?).await.context("the port of RTMP")?;
+    let srt = UdpSocket::bind(variable("VP_SRT_LISTEN")?).await.context("the port of SRT")?;
+    setsockopt(&srt, sockopt::RcvBuf, &SRT_BUFFER_BYTES)?;
+
+    let relay = Relay::default();
+    tokio::spawn(relay.clone().serve_rtmp(rtmp, variable("VP_MEDIAMTX_RTMP")?.parse()?, ended));
+    tokio::spawn(relay.clone().serve_srt(srt, variable("VP_MEDIAMTX_SRT")?.parse()?));
+    Ok(relay)
 }
 
 /// Continues the open broadcasts, and then passes each admission to the channel of its stream.

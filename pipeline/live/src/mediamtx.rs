@@ -1,31 +1,33 @@
 //! The API of MediaMTX.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use reqwest::{Client, Method, Response, StatusCode};
 use serde::Deserialize;
-
-use crate::streams::Address;
+use vp_media::live::Protocol;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A connection that sends to a stream.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Sender {
-    /// `rtmpConn` or `srtConn`.
-    r#type: String,
+    pub protocol: Protocol,
     pub id: String,
 }
 
-#[derive(Deserialize)]
-struct Paths {
-    items: Vec<Path>,
+impl Sender {
+    fn path(&self, action: &str) -> String {
+        match self.protocol {
+            Protocol::Rtmp => format!("rtmpconns/{action}/{}", self.id),
+            Protocol::Srt => format!("srtconns/{action}/{}", self.id),
+        }
+    }
 }
 
 #[derive(Deserialize)]
-struct Path {
-    name: String,
-    source: Option<Sender>,
+#[serde(rename_all = "camelCase")]
+struct Details {
+    remote_addr: SocketAddr,
 }
 
 #[derive(Clone)]
@@ -54,16 +56,15 @@ impl MediaMtx {
         matches!(self.call(Method::GET, "paths/list?itemsPerPage=1").await, Ok(Some(_)))
     }
 
-    pub async fn find_sender(&self, stream: &Address) -> reqwest::Result<Option<Sender>> {
-        // A request for one path would log an error each time that it has no sender.
-        let Some(answer) = self.call(Method::GET, "paths/list?itemsPerPage=100000").await? else {
+    /// Where MediaMTX sees the connection come from. `None` if it has ended.
+    pub async fn find_source(&self, sender: &Sender) -> reqwest::Result<Option<SocketAddr>> {
+        let Some(answer) = self.call(Method::GET, &sender.path("get")).await? else {
             return Ok(None);
         };
-        let mut paths = answer.json::<Paths>().await?.items.into_iter();
-        Ok(paths.find(|path| path.name == stream.to_string()).and_then(|path| path.source))
+        Ok(Some(answer.json::<Details>().await?.remote_addr))
     }
 
-    pub async fn disconnect(&self, Sender { r#type, id }: &Sender) -> reqwest::Result<()> {
-        self.call(Method::POST, &format!("{}s/kick/{id}", r#type.to_lowercase())).await.map(drop)
+    pub async fn disconnect(&self, sender: &Sender) -> reqwest::Result<()> {
+        self.call(Method::POST, &sender.path("kick")).await.map(drop)
     }
 }

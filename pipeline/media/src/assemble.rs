@@ -1,11 +1,14 @@
 //! Makes the files of the result from the reports of all tasks. No sample is read here: a file is a
 //! new header and a list of bytes of pieces, which any number of tasks can copy at once.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
 use crate::hls::{self, Presentation, Variant};
+use crate::live::Losses;
+use crate::loudness::Blocks;
 use crate::mp4::write::{self, Content, Track};
 use crate::mp4::{Sample, codec_name, video_configuration};
 use crate::recipe::Codec;
@@ -186,16 +189,26 @@ pub fn assemble(
     if source.has_other_sounds {
         warnings.push("A sound track that cannot be decoded is left out.".to_owned());
     }
-    if reports.iter().any(|report| report.is_damaged) {
-        warnings.push("Parts of the stream could not be decoded, and are left empty.".to_owned());
-    }
-    if reports.iter().flat_map(|report| &report.gains).any(|gain| gain.is_too_low) {
-        warnings.push("The sound is quieter than the setting: its peaks are too high.".to_owned());
-    }
+    let mut losses = Losses::default();
+    reports.iter().for_each(|report| losses.merge(&report.losses));
+    warnings.extend(losses.explain());
+    warnings.extend(check_loudness(renditions, reports));
     if renditions.lacks_captions {
         warnings.push("The video has no sound, so there are no captions.".to_owned());
     }
     Ok(Assembly { warnings, ..assembler.result })
+}
+
+/// Sentences for the user about the audio renditions that miss the loudness of the job.
+fn check_loudness(renditions: &Renditions, reports: &[Report]) -> BTreeSet<String> {
+    let check = |audio: usize| {
+        let mut all = Blocks::default();
+        for blocks in reports.iter().filter_map(|report| report.loudness.get(audio)) {
+            all.add(blocks);
+        }
+        all.explain_miss(renditions.loudness_lufs?).map(str::to_owned)
+    };
+    (0..renditions.audios.len()).filter_map(check).collect()
 }
 
 impl<'a> Assembler<'a> {

@@ -1,16 +1,19 @@
 //! The arguments of ffprobe and ffmpeg. One decode feeds all renditions.
 //!
-//! All files are in the working folder. The results have the same bytes on every machine: thread
-//! counts are fixed, and they get no metadata of the source, so never its location.
+//! All files are in the working folder. The results get no metadata of the source, so never its
+//! location. Thread counts are fixed and exact algorithms chosen, so that other machines write the
+//! same bytes. `docs/video.md` says how far that goes.
 
 use std::ops::Range;
 
+use crate::audio_clock::input_scale;
+use crate::bitrate::AV1_OVERSHOOT_PERCENT;
 use crate::captions;
 use crate::edits::MAX_IMAGE_SIDE;
-use crate::filters::{self, Chain, Target};
-use crate::limits::Limits;
+use crate::filters::{self, Chain, SCALER, Target};
+use crate::limits::{Limits, pad_pixel_limit};
 use crate::live::{LiveRange, SOUND_RATE};
-use crate::loudness::{Gain, trials_db};
+use crate::loudness::{Gain, list_trials};
 use crate::plan::{SoundRange, VideoRange};
 use crate::recipe::{Codec, Effect};
 use crate::renditions::{Audio, Renditions, Video};
@@ -33,8 +36,6 @@ const EXACT: &str = "-map_metadata -1 -map_chapters -1 -flags +bitexact -fflags 
 /// Keeps the time stamps as they are. Without `frag_discont` they would begin at 0.
 const FRAGMENTED: &str = "-movflags +empty_moov+default_base_moof+skip_trailer+frag_discont \
     -frag_duration 4000000 -use_editlist 0 -avoid_negative_ts disabled -write_btrt 0";
-/// Decoders compare the limit with the size of their buffers, whose sides are rounded up.
-const PADDING_PIXELS: u64 = 1 << 20;
 /// The distance of key frames in the variants of a video that is converted as a whole.
 const KEY_FRAME_S: f64 = 5.99;
 
@@ -42,6 +43,8 @@ const KEY_FRAME_S: f64 = 5.99;
 pub const INPUT: &str = "input";
 /// The sound that a task for a live range reads. Its pictures are in [`INPUT`].
 pub const SOUND_INPUT: &str = "sound";
+/// Lists the frames that a task for a live range has decoded.
+pub const DECODED_FRAMES: &str = "decoded.txt";
 /// The checksums of the first frame of a range, and of the first one after it.
 pub const FIRST_FRAME: &str = "first.txt";
 pub const NEXT_FRAME: &str = "next.txt";
@@ -79,6 +82,11 @@ pub fn loudness_file(sound: usize, trial: usize) -> String {
     format!("loudness-{sound}-{trial}.txt")
 }
 
+/// Has the `loudness` or the `peak` of an encoded audio rendition.
+pub fn meter_file(audio: usize, quantity: &str) -> String {
+    format!("audio-{audio}-{quantity}.txt")
+}
+
 fn amr_file(sound: usize) -> String {
     format!("sound-{sound}.amr")
 }
@@ -94,21 +102,24 @@ fn allow(containers: &str) -> String {
 }
 
 /// For ffprobe. [`crate::probe::Header`] reads what it prints.
-pub fn header(file: &str) -> Vec<String> {
+pub fn header(file: &str, limits: &Limits) -> Vec<String> {
     let entries = "-show_streams -show_format -show_chapters -of json";
-    words(&format!("{} {entries} {file}", allow(CONTAINERS)))
+    let pixels = pad_pixel_limit(limits.pixels);
+    words(&format!("{} -max_pixels {pixels} {entries} {file}", allow(CONTAINERS)))
 }
 
 /// For ffprobe. [`crate::probe::Packets`] reads what it prints.
-pub fn packets(file: &str) -> Vec<String> {
+pub fn packets(file: &str, limits: &Limits) -> Vec<String> {
     let entries = "-show_entries packet=stream_index,pts,dts,duration,pos,flags -of csv=p=0";
-    words(&format!("{} {entries} {file}", allow(CONTAINERS)))
+    let pixels = pad_pixel_limit(limits.pixels);
+    words(&format!("{} -max_pixels {pixels} {entries} {file}", allow(CONTAINERS)))
 }
 
 /// For ffprobe. It prints a line if [`WATERMARK`] can be decoded.
 pub fn watermark_frames() -> Vec<String> {
     let entries = "-err_detect crccheck+explode -show_entries frame=width -of csv=p=0";
-    let (input, pixels) = (allow("png_pipe"), u64::from(MAX_IMAGE_SIDE).pow(2) + PADDING_PIXELS);
+    let input = allow("png_pipe");
+    let pixels = pad_pixel_limit(u64::from(MAX_IMAGE_SIDE).pow(2));
     words(&format!("{input} -max_pixels {pixels} -f png_pipe {entries} {WATERMARK}"))
 }
 
@@ -179,13 +190,13 @@ impl Commands<'_> {
     }
 
     /// The sound track with this number: its stream in [`Self::whole_input`], and its filters.
-    fn whole_sound(&self, number: usize, gain_db: Option<f64>) -> (String, Chain) {
+    fn whole_sound(&self, number: usize, gain: Option<&Gain>) -> (String, Chain) {
         let sound = &self.source.sounds[number];
         let stream = match self.amr_sounds().position(|(other, _)| other == number) {
             Some(input) => format!("{}:0", input + 1),
             None => format!("0:{}", sound.stream.index),
         };
-        (stream, filters::whole_sound(sound, self.source.trim, gain_db))
+        (stream, filters::whole_sound(sound, self.source.trim, gain))
     }
 
     /// The same in the slice of a range, if that has it. It overlaps its neighbours.
@@ -193,7 +204,7 @@ impl Commands<'_> {
         &self,
         range: &SoundRange,
         number: usize,
-        gain_db: Option<f64>,
+        gain: Option<&Gain>,
     ) -> Option<(String, Chain)> {
         let sound = &self.source.sounds[number];
         let stream = range.input.stream(&sound.stream)?;
@@ -204,32 +215,32 @@ impl Commands<'_> {
         } else {
             Some(sound_boundary(sound, range.segments.end) + OVERLAP.1 * AAC_FRAME)
         };
-        let chain = filters::sound_range(sound, stream.shift, (start.max(0), end), gain_db);
+        let chain = filters::sound_range(sound, stream.shift, (start.max(0), end), gain);
         Some((format!("0:{}", stream.specifier), chain))
     }
 
     /// Measures the loudness of a whole file. `earlier`: from the measurement before, if any.
     pub fn measure_whole(&self, file: &str, earlier: &[Gain]) -> Vec<String> {
-        let outputs = self.measure(earlier, |sound, db| Some(self.whole_sound(sound, db)));
+        let outputs = self.measure(earlier, |sound, gain| Some(self.whole_sound(sound, gain)));
         words(&(self.whole_input(file) + &outputs + &self.use_first_stream()))
     }
 
     pub fn measure_range(&self, range: &SoundRange, earlier: &[Gain]) -> Vec<String> {
-        let outputs = self.measure(earlier, |sound, db| self.sound_of(range, sound, db));
-        words(&(self.range_input() + &outputs))
+        let outputs = self.measure(earlier, |sound, gain| self.sound_of(range, sound, gain));
+        words(&(self.audio_range_input(range) + &outputs))
     }
 
     /// `amplified` returns the stream and the filters for a track's number and a gain.
     fn measure(
         &self,
         earlier: &[Gain],
-        amplified: impl Fn(usize, Option<f64>) -> Option<(String, Chain)>,
+        amplified: impl Fn(usize, Option<&Gain>) -> Option<(String, Chain)>,
     ) -> String {
         let mut outputs = String::new();
-        for (sound, _) in self.renditions.sounds(self.source) {
-            for (trial, gain_db) in trials_db(earlier.get(sound)).into_iter().enumerate() {
-                let Some((stream, mut chain)) = amplified(sound, gain_db) else { continue };
-                chain.push(filters::measured(&loudness_file(sound, trial)));
+        for (sound, track) in self.renditions.sounds(self.source) {
+            for (trial, gain) in list_trials(earlier.get(sound)).into_iter().enumerate() {
+                let Some((stream, mut chain)) = amplified(sound, gain.as_ref()) else { continue };
+                chain.push(filters::measured(track, &loudness_file(sound, trial)));
                 outputs += &format!(" -map {stream} -af {} -f null -", chain.join(","));
             }
         }
@@ -239,8 +250,10 @@ impl Commands<'_> {
     /// All renditions of a whole file. ffmpeg places them on the timeline by its own rules.
     /// `gains`: one for each sound track, or none.
     pub fn whole(&self, file: &str, gains: &[Gain]) -> Vec<String> {
-        let Self { source, renditions, .. } = *self;
-        let mut line = self.whole_input(file) + &self.watermark_input();
+        let source = self.source;
+        let inputs = self.whole_input(file) + &self.watermark_input();
+        // By default there is a thread for each core, and their number changes what zscale gives.
+        let mut line = format!("-filter_complex_threads 2 -threads 2 {inputs}");
         if let Some(picture) = &source.picture {
             let clock = picture.timing.clock();
             let branches = self.branches(picture, clock.at(-clock.ticks(source.skipped_s())), None);
@@ -249,12 +262,21 @@ impl Commands<'_> {
             let counted = Vec::from_iter(end_s.map(|end_s| format!("trim=end={end_s:.6}")));
             line += &graphs(picture, &picture.stream.index.to_string(), counted, branches);
         }
-        for (number, audio) in renditions.audios.iter().enumerate() {
-            let sound = self.whole_sound(audio.sound, gains.get(audio.sound).map(|gain| gain.db));
-            line += &aac(sound, audio, number);
-        }
+        line += &self.audio_outputs(gains);
         line += &self.subtitles(|stream| Some(stream.index.to_string()));
         words(&(line + &self.use_first_stream()))
+    }
+
+    /// Only the audio renditions of [`Self::whole`].
+    pub fn whole_audio(&self, file: &str, gains: &[Gain]) -> Vec<String> {
+        words(&(self.whole_input(file) + &self.audio_outputs(gains) + &self.use_first_stream()))
+    }
+
+    fn audio_outputs(&self, gains: &[Gain]) -> String {
+        let output = |(number, audio): (usize, &Audio)| {
+            aac(self.whole_sound(audio.sound, gains.get(audio.sound)), audio, number)
+        };
+        self.renditions.audios.iter().enumerate().map(output).collect()
     }
 
     /// The videos and stills of a range, and the checksums that its neighbours compare.
@@ -282,10 +304,9 @@ impl Commands<'_> {
 
     /// The audios and subtitles of a range. `gains`: one for each sound track, or none.
     pub fn sound_range(&self, range: &SoundRange, gains: &[Gain]) -> Vec<String> {
-        let mut line = self.range_input();
+        let mut line = self.audio_range_input(range);
         for (number, audio) in self.renditions.audios.iter().enumerate() {
-            let sound =
-                self.sound_of(range, audio.sound, gains.get(audio.sound).map(|gain| gain.db));
+            let sound = self.sound_of(range, audio.sound, gains.get(audio.sound));
             line.extend(sound.map(|sound| aac(sound, audio, number)));
         }
         for (number, sound) in self.source.sounds.iter().enumerate() {
@@ -327,8 +348,10 @@ impl Commands<'_> {
         let mut outputs = format!(" -map [sound] {}", aac_options(audio, 0));
         let videos = self.renditions.videos.iter().enumerate().skip(dropped);
         if !range.frames.is_empty() {
-            let chain = filters::live_frames(picture, range).join(",");
-            graph += &format!(" -filter_complex {pictures}{chain},split={}", videos.len());
+            let origin_s = if has_pictures { LiveRange::VIDEO_ORIGIN_S } else { 0.0 };
+            let chain = filters::live_frames(picture, range, origin_s, DECODED_FRAMES).join(",");
+            graph += &format!(" -filter_complex sws_{SCALER};");
+            graph += &format!("{pictures}{chain},split={}", videos.len());
             graph.extend(videos.clone().map(|(number, _)| format!("[in{number}]")));
             for (number, video) in videos {
                 let chain = filters::shown(picture, video.size, Target::Video(Effect::None));
@@ -341,12 +364,12 @@ impl Commands<'_> {
     }
 
     fn input_options(&self) -> String {
-        let pixels = self.limits.pixels.saturating_add(PADDING_PIXELS).min(i32::MAX as u64);
+        let pixels = pad_pixel_limit(self.limits.pixels);
         let of_picture = self.source.picture.as_ref().map(|picture| {
             // When ffmpeg 7 builds its filters anew for another size, it loses a few frames. Only
             // the filters that turn or deinterlace need that.
             let rebuilds = u8::from(picture.is_turned || picture.may_be_interlaced);
-            format!("-max_pixels {pixels} -reinit_filter:v {rebuilds}")
+            format!("-max_pixels {pixels} -flags:v +bitexact -reinit_filter:v {rebuilds}")
         });
         format!("{} {}", of_picture.unwrap_or_default(), allow(&self.source.container))
     }
@@ -354,6 +377,14 @@ impl Commands<'_> {
     fn range_input(&self) -> String {
         let container = self.source.container.split(',').next().unwrap_or_default();
         format!("-copyts {} -f {container} -i {INPUT}", self.input_options())
+    }
+
+    fn audio_range_input(&self, range: &SoundRange) -> String {
+        let scale = |sound: &Sound| {
+            let stream = range.input.stream(&sound.stream)?;
+            Some(format!("-itsscale:{} {} ", stream.specifier, input_scale(sound)))
+        };
+        self.source.sounds.iter().filter_map(scale).chain([self.range_input()]).collect()
     }
 
     /// The videos and stills of a range, or of everything.
@@ -445,7 +476,8 @@ fn graphs(picture: &Picture, stream: &str, mut counted: Chain, branches: Vec<Bra
             graph += &format!(";[in{number}]{}[out{number}]", chain.join(","));
             outputs += &format!(" -map [out{number}] {options}");
         }
-        format!(" -filter_complex {graph}{outputs}")
+        // These flags are for the scalers that ffmpeg inserts by itself.
+        format!(" -filter_complex sws_{SCALER};{graph}{outputs}")
     };
     [&dense[..]].into_iter().chain(sparse.chunks(1)).map(graph).collect()
 }
@@ -474,14 +506,17 @@ fn av1(timing: &Timing, video: &Video, is_range: bool, threads: u32) -> String {
     let distance =
         if is_range { -1.0 } else { (KEY_FRAME_S * float(timing.encoder_rate())).ceil() };
     parameters += &format!(":keyint={distance}");
-    parameters.extend(video.max_kbps.map(|kbps| format!(":mbr={kbps}")));
+    if let Some(kbps) = video.max_kbps {
+        parameters += &format!(":mbr={kbps}:mbr-overshoot-pct={AV1_OVERSHOOT_PERCENT}");
+    }
     format!("-c:v libsvtav1 -svtav1-params {parameters}")
 }
 
 fn h264(timing: &Timing, video: &Video, is_range: bool, threads: u32) -> String {
     let rate = timing.encoder_rate();
     // With `stitchable`, all ranges have the same parameter sets.
-    let mut parameters = format!("stitchable=1:fps={}/{}", rate.numer(), rate.denom());
+    let mut parameters = "stitchable=1:cpu-independent=1".to_owned();
+    parameters += &format!(":fps={}/{}", rate.numer(), rate.denom());
     let mut options = format!("-c:v libx264 -threads:v {threads}");
     if timing.is_constant {
         parameters += ":force-cfr=1";
@@ -526,9 +561,18 @@ pub fn sheets(stills: &Stills) -> Vec<String> {
     let tile = if columns * rows > 1 { &tile } else { "null" };
     words(&format!(
         "-f rawvideo -pix_fmt yuvj420p -video_size {width}x{height} -i {INPUT} -vf setsar=1,{tile} \
-         -c:v mjpeg -q:v 3 -threads:v 1 {EXACT} -f image2 -start_number 0 {}",
+         -c:v mjpeg -q:v 3 -dct int -threads:v 1 {EXACT} -f image2 -start_number 0 {}",
         sheet_file("%d")
     ))
+}
+
+/// Measures the encoded audio rendition with this number, which was made from `sound`.
+pub fn measure_encoded(sound: &Sound, audio: usize) -> Vec<String> {
+    let input = format!("-copyts {} -f mov -i {}", allow("mov"), audio_file(audio));
+    let to_timeline = format!("asetpts=PTS-{SEGMENT_OFFSET_S}/TB");
+    let loudness = filters::measured(sound, &meter_file(audio, "loudness"));
+    let peak = filters::measure_peak(sound, &meter_file(audio, "peak"));
+    words(&format!("{input} -af {to_timeline},{loudness} -f null - -af {peak} -f null -"))
 }
 
 /// [`PCM`] from the segments in [`INPUT`]. It begins at 0 of the timeline.
@@ -536,6 +580,7 @@ pub fn pcm() -> Vec<String> {
     let (rate, input) = (captions::RATE, allow("mov"));
     let first = SEGMENT_OFFSET_S.cast_unsigned() * rate;
     // `first_pts` counts samples of the input, so the rate is changed before.
-    let filters = format!("aresample={rate},aresample=async=1:first_pts={first}");
-    words(&format!("-copyts {input} -f mov -i {INPUT} -af {filters} -ac 1 -f s16le {PCM}"))
+    let resample = format!("aresample={rate},aresample=async=1:first_pts={first}");
+    let mix = filters::mix_for_speech();
+    words(&format!("-copyts {input} -f mov -i {INPUT} -af {resample},{mix} -f s16le {PCM}"))
 }

@@ -5,8 +5,10 @@
 
 use std::ops::Range;
 
+use crate::audio_clock::{self, PREROLL_S};
 use crate::edits::{Position, Watermark};
 use crate::live::{LiveRange, SOUND_RATE};
+use crate::loudness::Gain;
 use crate::probe::ROUNDING_S;
 use crate::recipe::Effect;
 use crate::segments::AAC_FRAME;
@@ -17,15 +19,20 @@ use crate::trim::Trim;
 
 /// Reference white of HDR in cd/m² (ITU-R BT.2408). It becomes the white of SDR.
 const WHITE: u32 = 203;
-const SCALER: &str = "flags=bicubic+accurate_rnd+full_chroma_int+bitexact";
+/// Without `accurate_rnd` and `bitexact` the result depends on the processor.
+pub const SCALER: &str = "flags=bicubic+accurate_rnd+full_chroma_int+bitexact";
+/// Unlike [`SCALER`] it does not overshoot, which would draw a halo along the edges of a logo.
+const WATERMARK_SCALER: &str = "flags=area+accurate_rnd+full_chroma_int+full_chroma_inp+bitexact";
 /// A frame whose shape differs by less than this share is scaled without bars.
 const SAME_SHAPE: f64 = 0.02;
 /// Frames per second of [`repeated`].
 const REPEATED_RATE: u32 = 30;
 /// Of the picture's shorter side.
 const WATERMARK_MARGIN: f64 = 0.03;
-/// -1.5 dBFS. EBU R 128 allows true peaks up to -1 dBTP, and these lie between the samples.
-const PEAK_LIMIT: f64 = 0.84;
+/// True peaks lie between the samples, and show at this multiple of the rate (ITU-R BS.1770).
+const OVERSAMPLING: u32 = 4;
+/// The loudness meter needs 0.4 s for its first block. A track that is shorter than this is looped.
+const SHORT_TRACK_S: f64 = 0.6;
 /// Gaps and overlaps of sound below this are ignored.
 const RESAMPLE: &str = "async=1:min_hard_comp=0.03";
 
@@ -140,12 +147,34 @@ pub fn watermarked(
         Position::BottomRight => (right, bottom),
         Position::Center => ("(W-w)/2".to_owned(), "(H-h)/2".to_owned()),
     };
+    let scale = scale_watermark(&sides, &colours, label);
     // The first repetition is before all frames, and the second after all. The others are for the
     // case that ffmpeg builds its filters anew. With the filter `movie` instead, ffmpeg 7 can hang.
     format!(
-        "null[below{label}];[{input}:0]setpts=(N*1e7-1)/TB,format=rgba,\
-         scale={sides}:{colours}:{SCALER},format=yuva420p[above{label}];\
+        "null[below{label}];[{input}:0]setpts=(N*1e7-1)/TB,{scale}[above{label}];\
          [below{label}][above{label}]overlay=shortest=1:x='{x}':y='{y}'"
+    )
+}
+
+/// Scales an image to `yuva420p`. `sides` and `colours` are options of the filter `scale`.
+///
+/// Transparent pixels have a colour too, mostly black, which must not bleed into their neighbours.
+/// So pixels are mixed only while they are premultiplied by alpha. Chroma subsampling also mixes
+/// them, so the chroma planes come from a copy of half the size.
+fn scale_watermark(sides: &str, colours: &str, label: usize) -> String {
+    let premultiply = "format=rgba,format=gbrap,premultiply=inplace=1";
+    let resize = format!("scale={sides}:{WATERMARK_SCALER},format=gbrap");
+    let make_even = "pad=2*ceil(iw/2):2*ceil(ih/2):color=black@0";
+    let halve = format!("scale=iw/2:ih/2:{WATERMARK_SCALER},format=gbrap");
+    let to_yuv =
+        format!("unpremultiply=inplace=1,scale={colours}:{WATERMARK_SCALER},format=yuva444p");
+
+    // For each plane of the output, `mergeplanes` takes the number of an input and of its plane.
+    format!(
+        "{premultiply},{resize},{make_even},setsar=1,split[full{label}][half{label}];\
+         [full{label}]{to_yuv}[luma{label}];\
+         [half{label}]{halve},{to_yuv}[chroma{label}];\
+         [luma{label}][chroma{label}]mergeplanes=0x00111203:yuva420p"
     )
 }
 
@@ -216,10 +245,18 @@ pub fn sampled(
 }
 
 /// Exactly the frames of a live range, from the time 0. Missing ones repeat the one before.
-pub fn live_frames(picture: &Picture, range: &LiveRange) -> Chain {
-    let [start, end] = [range.frames.start, range.frames.end].map(|at| at - range.first_frame);
+/// `origin_s` is the time of the frame 0 in the input. The file `listing` gets all input frames.
+pub fn live_frames(picture: &Picture, range: &LiveRange, origin_s: f64, listing: &str) -> Chain {
+    let Range { start, end } = range.frames;
     vec![
-        format!("setpts=PTS-STARTPTS,fps={}", picture.timing.rate),
+        format!("setpts=PTS-round({origin_s}/TB)"),
+        // The filter lists only frames that have metadata.
+        format!("metadata=add:key=decoded:value=1,metadata=print:key=decoded:file={listing}"),
+        format!("fps={}:start_time=0:eof_action=pass", range.rate),
+        match range.black_until {
+            0 => "null".to_owned(),
+            until => format!("drawbox=color=black:thickness=fill:enable='lt(n,{until})'"),
+        },
         format!("tpad=stop_mode=clone:stop={end},trim=start_frame={start}:end_frame={end}"),
         format!("setpts=PTS-STARTPTS,settb={}", picture.timing.clock().0),
     ]
@@ -247,26 +284,54 @@ fn downmix(sound: &Sound) -> String {
     format!("aformat={filters}")
 }
 
-/// The limiter changes only the peaks that would exceed [`PEAK_LIMIT`].
-fn amplify(gain_db: f64) -> String {
-    let limiter = format!("alimiter=limit={PEAK_LIMIT}:level=0:latency=1");
-    format!("aformat=sample_fmts=fltp,volume={gain_db}dB,{limiter}")
+/// The limiter changes only the true peaks that would exceed the ceiling.
+fn amplify(sound: &Sound, gain: &Gain) -> String {
+    let rate = sound.output_rate();
+    let volume = format!("aformat=sample_fmts=fltp,volume={}dB", gain.db);
+    let limiter = format!("alimiter=limit={:.1}dB:release=20:level=0:latency=1", gain.ceiling_db);
+    format!("{volume},aresample={},{limiter},aresample={rate}", OVERSAMPLING * rate)
 }
 
 /// Writes the loudness of each block to a file, for [`crate::loudness::Blocks::parse`].
-pub fn measured(file: &str) -> String {
-    format!("ebur128=metadata=1,ametadata=print:key=lavfi.r128.M:file={file}")
+pub fn measured(sound: &Sound, file: &str) -> String {
+    let meter = format!("ebur128=metadata=1,ametadata=print:key=lavfi.r128.M:file={file}");
+    let start_s = sound.start_s.max(0.0);
+    let length_s = sound.end_s - start_s;
+    // The length is 0 if the packets do not tell it.
+    if length_s <= 0.0 || length_s >= SHORT_TRACK_S {
+        return meter;
+    }
+
+    let loops = (2.0 * SHORT_TRACK_S / length_s).ceil();
+    let samples = (length_s * f64::from(sound.output_rate())).ceil();
+    format!("atrim=start={start_s:.6},aloop=loop={loops}:size={samples},{meter}")
+}
+
+/// Writes the highest true peak so far to a file each second, for [`crate::loudness::parse_peak`].
+pub fn measure_peak(sound: &Sound, file: &str) -> String {
+    let rate = OVERSAMPLING * sound.output_rate();
+    let meter = "astats=metadata=1:measure_perchannel=none:measure_overall=Peak_level";
+    format!("aresample={rate},asetnsamples={rate},{meter},ametadata=print:file={file}")
+}
+
+/// From mono or stereo to mono. In a plain sum, channels of opposite phase cancel out. With one of
+/// them shifted by 90°, equal and opposite channels both keep their level.
+pub fn mix_for_speech() -> &'static str {
+    "asplit[left][right];\
+     [left]pan=mono|c0=FL+FC,aphaseshift=shift=0[unshifted];\
+     [right]pan=mono|c0=FR+FC,aphaseshift=shift=0.5[shifted];\
+     [unshifted][shifted]amix,volume=3dB"
 }
 
 /// All of a sound track. Silence fills gaps, so that sound and picture stay in sync.
-pub fn whole_sound(sound: &Sound, trim: Option<Trim>, gain_db: Option<f64>) -> Chain {
-    let mut chain = vec![format!("aresample={}:{RESAMPLE}", sound.output_rate())];
+pub fn whole_sound(sound: &Sound, trim: Option<Trim>, gain: Option<&Gain>) -> Chain {
+    let mut chain = audio_clock::synchronize(sound, None);
     if let Some(Trim { start_s, length_s, .. }) = trim {
         let end: String = length_s.iter().map(|it| format!(":end={:.6}", start_s + it)).collect();
         chain.push(format!("atrim=start={start_s:.6}{end},asetpts=PTS-round({start_s:.6}/TB)"));
     }
     chain.push(downmix(sound));
-    chain.extend(gain_db.map(amplify));
+    chain.extend(gain.map(|gain| amplify(sound, gain)));
     chain
 }
 
@@ -275,39 +340,24 @@ pub fn sound_range(
     sound: &Sound,
     shift: Timestamp,
     (start, end): (i64, Option<i64>),
-    gain_db: Option<f64>,
+    gain: Option<&Gain>,
 ) -> Chain {
     let rate = i64::from(sound.output_rate());
-    let mut chain = vec![format!("asetpts=PTS+round({:.9}/TB)", shift.seconds())];
-    if sound.stream.time_base.seconds(1) * f64::from(sound.sample_rate) > 2.0 {
-        chain.push(undo_rounding(sound));
-    }
+    let mut chain = Vec::from_iter(audio_clock::undo_input_scale(sound));
+    chain.push(format!("asetpts=PTS+round({:.9}/TB)", shift.seconds()));
+
     // At a whole second the samples of both rates coincide, so all ranges resample alike.
     let second = start / rate;
+    let first_second = (second - PREROLL_S as i64).max(0);
     let until = end.map(|end| format!(":end={}", end / rate + 2)).unwrap_or_default();
-    chain.push(format!("atrim=start={:.6}{until}", sound.start_s.max(second as f64)));
-    let first = second * i64::from(sound.sample_rate);
-    chain.push(format!("aresample={rate}:{RESAMPLE}:min_comp=0:first_pts={first}"));
+    chain.push(format!("atrim=start={:.6}{until}", sound.start_s.max(first_second as f64)));
+    chain.extend(audio_clock::synchronize(sound, Some(first_second)));
+
     chain.push(downmix(sound));
-    chain.extend(gain_db.map(amplify));
+    chain.extend(gain.map(|gain| amplify(sound, gain)));
     chain.push(match end {
         Some(end) => format!("apad,atrim=start_pts={start}:end_pts={end}"),
         None => format!("atrim=start_pts={start}"),
     });
     chain
-}
-
-/// Matroska and FLV round the time of a frame to milliseconds, which would shift each range against
-/// its neighbours. Frames of continuous sound end at multiples of their length.
-fn undo_rounding(sound: &Sound) -> String {
-    // These decoders shorten their first frame, or have frames of several lengths.
-    let step = match sound.codec.as_str() {
-        "opus" => "480",
-        "mp3" => "576",
-        "vorbis" => "64",
-        _ => "NB_SAMPLES",
-    };
-    let start = (sound.start_s * f64::from(sound.sample_rate)).round();
-    let place = format!("{start}+round((PTS+NB_SAMPLES-({start}))/{step})*{step}-NB_SAMPLES");
-    format!("asetpts='if(lte(abs({place}-PTS),{}/TB),{place},PTS)'", 2.0 * ROUNDING_S)
 }

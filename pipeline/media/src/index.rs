@@ -15,7 +15,7 @@ use std::os::unix::fs::FileExt;
 
 use crate::edits::Edits;
 use crate::length::Timeline;
-use crate::matroska::Matroska;
+use crate::matroska::{CuePoint, Matroska};
 use crate::mp4::{Movie, begins_as_mp4};
 use crate::probe::{self, Header, Packet, Packets};
 use crate::source::{Source, Stream};
@@ -73,8 +73,8 @@ pub struct OwnIndex {
     /// ffprobe must examine this.
     pub beginning: Slice,
     container: Container,
-    /// Of each stream of a Matroska file: time and position.
-    cues: Vec<Vec<(u64, u64)>>,
+    /// Of each stream of a Matroska file.
+    cues: Vec<Vec<CuePoint>>,
 }
 
 enum Container {
@@ -149,15 +149,35 @@ impl OwnIndex {
     /// The cues of one stream stand for the packets of all, because clusters are in order of time.
     fn with_cues(self, source: Source) -> Result<(Source, Index), BadVideo> {
         let main = streams(&source).next().and_then(|stream| self.cues.get(stream.index));
-        let packet = |&(time, position): &(u64, u64)| {
-            let (pts, position) = (Some(time.cast_signed()), Some(position));
-            Packet { pts, position, is_key: true, ..Packet::default() }
+        let packet = |cue: &CuePoint| Packet {
+            pts: Some(cue.time),
+            position: Some(cue.position),
+            is_key: true,
+            ..Packet::default()
         };
         let cues: Vec<Packet> = main.into_iter().flatten().map(packet).collect();
-        let packets =
+        let mut packets =
             Packets(streams(&source).map(|stream| (stream.index, cues.clone())).collect());
+        for stream in source.subtitles.iter().map(|track| track.stream.index) {
+            let subtitles = self.cues.get(stream).map_or(&[][..], Vec::as_slice);
+            extend_over_subtitles(packets.0.entry(stream).or_default(), subtitles);
+        }
         let index = Index::new(self.container, &source, &packets, true)?;
         Ok((source, index))
+    }
+}
+
+/// Each of `packets` stands for the clusters up to the next one. Makes it last until all subtitles
+/// in those clusters have ended. What the index does not tell may last for ever.
+fn extend_over_subtitles(packets: &mut [Packet], subtitles: &[CuePoint]) {
+    let unknown = [CuePoint { time: 0, duration: None, position: 0 }];
+    let subtitles = if subtitles.is_empty() { &unknown } else { subtitles };
+
+    for subtitle in subtitles {
+        let next = packets.partition_point(|packet| packet.position <= Some(subtitle.position));
+        let Some(packet) = packets.get_mut(next.saturating_sub(1)) else { return };
+        let end = subtitle.duration.map_or(END, |duration| subtitle.time + duration);
+        packet.duration = packet.duration.max(end - packet.pts.unwrap_or_default());
     }
 }
 
@@ -210,6 +230,8 @@ pub(crate) struct Entries {
     origin: i64,
     /// For each packet: the earliest time of it and all after it. So this list is sorted.
     earliest: Vec<i64>,
+    /// When each packet ends. Subtitles overlap, so this list is not sorted.
+    ends: Vec<i64>,
     positions: Vec<u64>,
     /// The time of the first packet minus its time in the container, without the edit list.
     edit: i64,
@@ -243,9 +265,11 @@ impl Entries {
             packets.iter().filter(|packet| !packet.is_hidden).filter_map(time).collect();
         shown.sort_unstable();
         let hidden = packets.iter().filter(|packet| packet.is_hidden).filter_map(time);
+        let end = |packet: &Packet| time(packet).map_or(-END, |start| start + packet.duration);
         Self {
             origin,
             earliest,
+            ends: packets.iter().map(end).collect(),
             positions: positions.collect(),
             edit: packets.first().and_then(|first| first.dts).unwrap_or_default(),
             keys: keys.filter_map(|(packet, number)| Some((time(packet)?, number))).collect(),
@@ -258,8 +282,13 @@ impl Entries {
     fn shift(&mut self, origin: i64) {
         let keys = self.keys.iter_mut().map(|key| &mut key.0);
         let times = self.earliest.iter_mut().chain(&mut self.shown).chain(keys);
-        times.chain([&mut self.end]).for_each(|time| *time -= origin);
+        times.chain(&mut self.ends).chain([&mut self.end]).for_each(|time| *time -= origin);
         self.origin += origin;
+    }
+
+    /// The number of packets before the first one that has not ended at `time`.
+    pub fn count_ended(&self, time: i64) -> usize {
+        self.ends.iter().take_while(|end| **end <= time).count()
     }
 
     /// The number of packets up to the last one that is shown at `time` or before.
@@ -420,5 +449,29 @@ impl Index {
         let rest =
             if spare > 0 && packets.end + spare > positions.len() { LAST_PACKET_BYTES } else { 0 };
         start..after.map_or(data.end, |after| data.end.min(after + rest))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_clusters_whose_subtitles_are_known_to_have_ended_are_skipped() {
+        let subtitle = |time: i64, duration| CuePoint { time, duration, position: time as u64 };
+        for (subtitles, skipped) in [
+            (vec![subtitle(12, Some(3))], 3),
+            (vec![subtitle(12, Some(20)), subtitle(13, Some(1))], 1),
+            (vec![subtitle(12, None)], 1),
+            (vec![], 0),
+        ] {
+            let mut keyframes = [0, 10, 20, 30].map(|time| Packet {
+                pts: Some(time),
+                position: Some(time as u64),
+                ..Packet::default()
+            });
+            extend_over_subtitles(&mut keyframes, &subtitles);
+            assert_eq!(Entries::new(&keyframes, 0).count_ended(25), skipped);
+        }
     }
 }

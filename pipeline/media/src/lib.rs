@@ -11,6 +11,8 @@
 //! ```
 
 pub mod assemble;
+mod audio_clock;
+pub mod bitrate;
 pub mod captions;
 pub mod command;
 pub mod edits;

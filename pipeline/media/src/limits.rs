@@ -84,6 +84,13 @@ impl Limits {
     }
 }
 
+/// The value of ffmpeg's `-max_pixels` that allows frames of this many pixels. Decoders compare it
+/// with the size of their buffers, whose sides are rounded up.
+pub(crate) fn pad_pixel_limit(pixels: u64) -> u64 {
+    const PADDING_PIXELS: u64 = 1 << 20;
+    pixels.saturating_add(PADDING_PIXELS).min(i32::MAX as u64)
+}
+
 /// The size of all renditions for ordinary content.
 fn estimate_bytes(source: &Source, renditions: &Renditions) -> f64 {
     let frames = source.picture.as_ref().map_or(0.0, |picture| picture.timing.frames as f64);

@@ -2,7 +2,8 @@
 //! can be added, so tasks measure their ranges at once, and the result is that of the whole track.
 //!
 //! A limiter keeps the peaks below full scale, and that costs loudness. So a track is measured
-//! twice: as it is, and after the limiter with several gains.
+//! twice: as it is, and after the limiter with several gains. The AAC encoder raises peaks
+//! again, by an amount that depends on the audio and the bit rate, so its output is measured too.
 
 use std::collections::BTreeMap;
 
@@ -15,44 +16,96 @@ const RELATIVE_GATE_LU: f64 = 10.0;
 const STEPS_PER_LU: f64 = 10.0;
 /// The second measurement adds each of these to the gain of the first. More would flatten it.
 const EXTRAS_DB: [f64; 4] = [0.0, 2.0, 5.0, 9.0];
-/// Of EBU R 128.
-const TOLERANCE_LU: f64 = 1.0;
+/// EBU R 128 allows 1 LU, and meters differ by 0.1 LU.
+const TOLERANCE_LU: f64 = 0.9;
+/// EBU R 128 allows -1 dBTP. The rest is for the differences between meters.
+const MAX_PEAK_DB: f64 = -1.2;
+/// At 128 kbit/s the encoder raises most peaks by less than the distance to [`MAX_PEAK_DB`].
+const FIRST_CEILING_DB: f64 = -2.0;
+/// The ceiling falls by this more than a peak was too high, so that few encodes are needed.
+const CEILING_MARGIN_DB: f64 = 0.3;
+/// It bounds the number of encodes.
+const LOWEST_CEILING_DB: f64 = -12.0;
 pub const MEASUREMENTS: usize = 2;
 
 /// Of one sound track.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Gain {
     pub db: f64,
-    /// The track stays clearly quieter than the setting.
-    pub is_too_low: bool,
+    /// The limiter keeps the true peaks below this level, in dBTP.
+    pub ceiling_db: f64,
+    /// The gains that the next measurement tries, in ascending order.
+    trials_db: Vec<f64>,
 }
 
 /// The gains with which a track is measured, after the measurement that has found `earlier`.
-pub(crate) fn trials_db(earlier: Option<&Gain>) -> Vec<Option<f64>> {
-    earlier.map_or(vec![None], |gain| EXTRAS_DB.map(|extra| Some(gain.db + extra)).into())
+/// `None` stands for the track as it is, without the limiter.
+pub(crate) fn list_trials(earlier: Option<&Gain>) -> Vec<Option<Gain>> {
+    match earlier {
+        None => vec![None, Some(Gain::new(0.0))],
+        Some(earlier) => earlier.trials_db.iter().map(|db| Some(Gain::new(*db))).collect(),
+    }
 }
 
 impl Gain {
-    /// What leads to `target_lufs`. `measured`: one for each of [`trials_db`]. Silence gets none.
-    pub fn find(earlier: Option<&Self>, measured: &[Blocks], target_lufs: f64) -> Self {
-        let trials = trials_db(earlier).into_iter().zip(measured);
-        // Each gain, with how much louder than the target it is.
-        let points = trials
-            .filter_map(|(db, blocks)| Some((db.unwrap_or(0.0), blocks.lufs()? - target_lufs)));
-        let points: Vec<(f64, f64)> = points.collect();
-        let (db, excess_lu) = match points.iter().position(|(_, excess_lu)| *excess_lu >= 0.0) {
-            Some(0) => (points[0].0 - points[0].1, 0.0),
-            Some(enough) => {
-                let [(low_db, low), (high_db, high)] = [points[enough - 1], points[enough]];
-                (low_db + (high_db - low_db) * low / (low - high), 0.0)
-            }
-            None => match (earlier, points.last().copied().unwrap_or_default()) {
-                (None, (db, excess_lu)) => (db - excess_lu, 0.0),
-                (Some(_), highest) => highest,
-            },
-        };
-        Self { db: (db * 10.0).round() / 10.0, is_too_low: excess_lu < -TOLERANCE_LU }
+    fn new(db: f64) -> Self {
+        let db = (db * 10.0).round() / 10.0;
+        Self { db, ceiling_db: FIRST_CEILING_DB, trials_db: vec![db] }
     }
+
+    /// What leads to `target_lufs`. `measured`: one for each trial. Silence gets 0 dB.
+    pub fn find(earlier: Option<&Self>, measured: &[Blocks], target_lufs: f64) -> Self {
+        let excesses_lu: Vec<Option<f64>> =
+            measured.iter().map(|blocks| Some(blocks.lufs()? - target_lufs)).collect();
+        match earlier {
+            None => Self::estimate(&excesses_lu),
+            Some(earlier) => Self::new(interpolate(&earlier.trials_db, &excesses_lu)),
+        }
+    }
+
+    /// Floating-point samples can exceed full scale. If one does, it hides the rest of the track
+    /// from the meter unless it is limited. If most do, only the unlimited measurement is right.
+    /// So the gains of both are tried.
+    fn estimate(excesses_lu: &[Option<f64>]) -> Self {
+        let [Some(unlimited_lu), Some(limited_lu)] = *excesses_lu else { return Self::new(0.0) };
+        let mut trials_db = EXTRAS_DB.map(|extra| extra - limited_lu).to_vec();
+        if unlimited_lu > limited_lu + TOLERANCE_LU {
+            trials_db.insert(0, -unlimited_lu);
+        }
+        Self { trials_db, ..Self::new(-limited_lu) }
+    }
+
+    /// Lowers the ceiling if the true peak of the encoded track, in dBTP, is too high. Returns
+    /// whether the track must be encoded again.
+    pub fn lower_ceiling(&mut self, peak_db: f64) -> bool {
+        let excess_db = peak_db - MAX_PEAK_DB;
+        if excess_db <= 0.0 || self.ceiling_db <= LOWEST_CEILING_DB {
+            return false;
+        }
+        self.ceiling_db = (self.ceiling_db - excess_db - CEILING_MARGIN_DB).max(LOWEST_CEILING_DB);
+        true
+    }
+}
+
+/// The gain at which the track is as loud as the target, or else the highest that was tried.
+fn interpolate(trials_db: &[f64], excesses_lu: &[Option<f64>]) -> f64 {
+    let trials = trials_db.iter().zip(excesses_lu);
+    let points: Vec<(f64, f64)> = trials.filter_map(|(db, lu)| Some((*db, (*lu)?))).collect();
+    let Some(enough) = points.iter().position(|(_, excess_lu)| *excess_lu >= 0.0) else {
+        return points.last().map_or(0.0, |(db, _)| *db);
+    };
+
+    let (high_db, high_lu) = points[enough];
+    match points[..enough].last() {
+        Some((low_db, low_lu)) => low_db + (high_db - low_db) * low_lu / (low_lu - high_lu),
+        None => high_db - high_lu,
+    }
+}
+
+/// The highest level that the filter `astats` has reported, in dB. Silence has minus infinity.
+pub(crate) fn parse_peak(text: &str) -> f64 {
+    let levels = text.lines().filter_map(|line| line.split_once("Peak_level=")?.1.parse().ok());
+    levels.fold(f64::NEG_INFINITY, f64::max)
 }
 
 /// The number of blocks for each step of loudness.
@@ -76,6 +129,20 @@ impl Blocks {
     pub fn add(&mut self, other: &Self) {
         for (step, count) in &other.0 {
             *self.0.entry(*step).or_default() += count;
+        }
+    }
+
+    /// A sentence for the user if an encoded track with these blocks misses `target_lufs`.
+    pub(crate) fn explain_miss(&self, target_lufs: f64) -> Option<&'static str> {
+        match self.lufs() {
+            None => Some("The loudness of a sound track was not set: it is too quiet to measure."),
+            Some(lufs) if lufs < target_lufs - TOLERANCE_LU => {
+                Some("The sound is quieter than the setting: its peaks are too high.")
+            }
+            Some(lufs) if lufs > target_lufs + TOLERANCE_LU => {
+                Some("The sound is louder than the setting: its level is too uneven to measure.")
+            }
+            Some(_) => None,
         }
     }
 
@@ -110,16 +177,15 @@ mod tests {
             let of_neighbour = "frame:0 pts:0 pts_time:4.9\nlavfi.r128.M=-3.000\n".to_owned();
             all.add(&Blocks::parse(&(of_neighbour + &block(5).repeat(10 * seconds)), 5.0));
         }
-        let gain_db = |blocks| Gain::find(None, &[blocks], -16.0).db;
+        let gain_db = |blocks| Gain::find(None, &vec![blocks; 2], -16.0).db;
         assert_eq!((gain_db(all), gain_db(Blocks::default())), (7.0, 0.0));
     }
 
     #[test]
-    fn the_second_measurement_makes_up_for_the_limiter_or_says_that_it_cannot() {
+    fn the_second_measurement_makes_up_for_the_limiter_as_far_as_it_can() {
         let measured = [-180, -170, -160, -155].map(|step| Blocks([(step, 1)].into()));
-        let first = Gain { db: 6.0, is_too_low: false };
+        let first = Gain::estimate(&[Some(-6.0); 2]);
         let gains = [-18.0, -16.5, -14.0].map(|lufs| Gain::find(Some(&first), &measured, lufs));
-        let found = gains.map(|gain| (gain.db, gain.is_too_low));
-        assert_eq!(found, [(6.0, false), (9.5, false), (15.0, true)]);
+        assert_eq!(gains.map(|gain| gain.db), [6.0, 9.5, 15.0]);
     }
 }

@@ -22,6 +22,7 @@ const CHAPTERS: u64 = 0x1043_A770;
 const CUES: u64 = 0x1C53_BB6B;
 const CUE_TIME: u64 = 0xB3;
 const CUE_TRACK_POSITIONS: u64 = 0xB7;
+const CUE_DURATION: u64 = 0xB2;
 const CUE_TRACK: u64 = 0xF7;
 const CUE_CLUSTER_POSITION: u64 = 0xF1;
 /// The beginning of a segment of unknown size.
@@ -75,6 +76,20 @@ fn element(file: &mut dyn ReadAt, position: u64) -> Result<Option<(u64, Range<u6
         let start = position + (bytes.len() - rest.len()) as u64;
         (id, start..start + content_bytes.unwrap_or(0))
     }))
+}
+
+/// An entry of the file's index. Times are ticks of its stream.
+pub struct CuePoint {
+    pub time: i64,
+    /// Muxers write it for subtitles.
+    pub duration: Option<i64>,
+    /// Where its cluster begins in the file.
+    pub position: u64,
+}
+
+/// With this limit no sum of a few timestamps overflows.
+fn read_ticks(parent: &[u8], id: u64) -> Option<i64> {
+    field(parent, id).filter(|ticks| *ticks < 1 << 56).map(u64::cast_signed)
 }
 
 pub struct Matroska {
@@ -138,20 +153,21 @@ impl Matroska {
         self.whole(file, CHAPTERS)
     }
 
-    /// For each stream in ffmpeg's order: the time of each cue in its ticks, and the position of
-    /// the cluster.
-    pub fn cues(&self, file: &mut dyn ReadAt) -> Result<Vec<Vec<(u64, u64)>>, MediaError> {
+    /// The cue points of each stream, in ffmpeg's order of streams.
+    pub fn cues(&self, file: &mut dyn ReadAt) -> Result<Vec<Vec<CuePoint>>, MediaError> {
         if self.segment.end > file.size() {
             return Err(invalid("the file is cut off"));
         }
         let (tracks, cues) = (self.whole(file, TRACKS)?, self.whole(file, CUES)?);
         let mut by_track = BTreeMap::<_, Vec<_>>::new();
         for (_, point) in inside(&cues) {
-            let time = field(point, CUE_TIME).filter(|time| *time < 1 << 56);
+            let time = read_ticks(point, CUE_TIME);
             for (_, place) in children(point).filter(|child| child.0 == CUE_TRACK_POSITIONS) {
                 let cluster = field(place, CUE_CLUSTER_POSITION)
                     .map(|at| self.segment.start.saturating_add(at));
-                by_track.entry(field(place, CUE_TRACK)).or_default().extend(time.zip(cluster));
+                let Some((time, position)) = time.zip(cluster) else { continue };
+                let cue = CuePoint { time, duration: read_ticks(place, CUE_DURATION), position };
+                by_track.entry(field(place, CUE_TRACK)).or_default().push(cue);
             }
         }
         let entries = inside(&tracks).filter(|child| child.0 == TRACK_ENTRY);

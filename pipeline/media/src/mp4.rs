@@ -50,7 +50,7 @@ fn children(mut rest: &[u8]) -> impl Iterator<Item = ([u8; 4], &[u8])> {
 }
 
 /// The content of the box at the end of this path.
-fn find<'a>(content: &'a [u8], path: &[&[u8; 4]]) -> Option<&'a [u8]> {
+pub(crate) fn find<'a>(content: &'a [u8], path: &[&[u8; 4]]) -> Option<&'a [u8]> {
     let child = |content, kind: &&[u8; 4]| Some(children(content).find(|one| one.0 == **kind)?.1);
     path.iter().try_fold(content, child)
 }
@@ -79,7 +79,7 @@ pub(crate) fn wrap(kind: &[u8; 4], parts: &[&[u8]]) -> Vec<u8> {
 }
 
 /// The only sample entry in the content of a box `stsd`.
-fn sample_entry(description: &[u8]) -> Option<([u8; 4], &[u8])> {
+pub(crate) fn sample_entry(description: &[u8]) -> Option<([u8; 4], &[u8])> {
     children(description.strip_prefix(&[0, 0, 0, 0, 0, 0, 0, 1])?).next()
 }
 

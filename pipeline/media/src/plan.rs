@@ -6,6 +6,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use crate::assemble::Part;
+use crate::audio_clock::PREROLL_S;
 use crate::captions::Step;
 use crate::index::{END, Entries, Index};
 use crate::limits::Limits;
@@ -321,13 +322,19 @@ impl Division {
                 sounds.iter().filter(|one| segments.start < sound_segments(one.end_s))
             {
                 let own = packets(stream, segments.end >= sound_segments(*end_s));
-                wanted.push((*stream, own.start.saturating_sub(1)..own.end.max(1)));
+                let first_s = (start_s - PREROLL_S).max(0.0) - SOUND_MARGIN_S;
+                let first = index.entries(stream).count_until(stream.time_base.ticks(first_s));
+                wanted.push((*stream, first.min(own.start).saturating_sub(1)..own.end.max(1)));
             }
             for stream in subtitles.iter().map(|subtitles| subtitles.stream) {
                 let mut own = packets(&stream, segments.end == count);
                 // Only a cue that begins in the range is needed, and cues say nothing about that.
-                if index.is_estimated || segments.start == 0 {
+                if index.is_estimated {
                     own.start = own.start.saturating_sub(1);
+                }
+                // A subtitle that began long before a trim may still be showing.
+                if segments.start == 0 {
+                    own.start = own.start.min(index.entries(&stream).count_ended(0));
                 }
                 wanted.extend((!own.is_empty()).then_some((stream, own)));
             }

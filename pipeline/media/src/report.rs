@@ -6,10 +6,11 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
+use crate::audio_clock::input_scale;
 use crate::command;
 use crate::index::ReadAt;
-use crate::live::LiveRange;
-use crate::loudness::{Blocks, Gain, trials_db};
+use crate::live::{LiveRange, Loss, Losses};
+use crate::loudness::{Blocks, Gain, list_trials, parse_peak};
 use crate::mp4::write::{self, Content};
 use crate::mp4::{Movie, Sample};
 use crate::plan::{SoundRange, VideoRange};
@@ -17,7 +18,7 @@ use crate::renditions::Renditions;
 use crate::segments::{self, AAC_FRAME, Ends, SOUND_SEGMENT_S};
 use crate::source::{Label, Picture, Sound, Source};
 use crate::text::{self, Cue};
-use crate::time::{SEGMENT_OFFSET_S, TimeBase, float, parse_ratio};
+use crate::time::{SEGMENT_OFFSET_S, TimeBase, parse_ratio};
 use crate::{BadVideo, MediaError, bad};
 
 /// Far more than the subtitles of any film, and enough for the loudness of two days.
@@ -99,11 +100,10 @@ pub struct Report {
     pub stills: Vec<Still>,
     /// By the number of their track.
     pub cues: BTreeMap<usize, Vec<Cue>>,
-    /// Of a live range that is black or silent, because its input is lost or damaged.
-    #[serde(default)]
-    pub is_damaged: bool,
-    /// Those of its sound tracks, if the job sets their loudness.
-    pub gains: Vec<Gain>,
+    /// What the task of a live range could not read or decode.
+    pub losses: Losses,
+    /// The loudness of each encoded audio rendition, if the job sets it.
+    pub loudness: Vec<Blocks>,
 }
 
 /// The decoded frames at both ends of a range. Each task also decodes the first frame of the next
@@ -203,7 +203,8 @@ pub struct Collector<'a> {
     pieces: Vec<Piece>,
 }
 
-type Collected = Result<(Report, Vec<Piece>), MediaError>;
+/// The report of a task, and the pieces that it must store.
+pub type Collected = Result<(Report, Vec<Piece>), MediaError>;
 
 impl<'a> Collector<'a> {
     pub fn new(
@@ -284,15 +285,28 @@ impl<'a> Collector<'a> {
             Ok(Blocks::parse(&self.read_text(&command::loudness_file(sound, trial))?, start_s))
         };
         let trials = |sound| {
-            (0..trials_db(earlier.get(sound)).len()).map(|trial| read(sound, trial)).collect()
+            (0..list_trials(earlier.get(sound)).len()).map(|trial| read(sound, trial)).collect()
         };
         (0..self.source.sounds.len()).map(trials).collect()
     }
 
+    /// The loudness, and the true peak in dBTP, that [`command::measure_encoded`] has found.
+    pub fn read_meters(
+        &self,
+        range: Option<&SoundRange>,
+        audio: usize,
+    ) -> io::Result<(Blocks, f64)> {
+        let start_s = range.map_or(f64::MIN, SoundRange::start_s);
+        let loudness = self.read_text(&command::meter_file(audio, "loudness"))?;
+        let peak = self.read_text(&command::meter_file(audio, "peak"))?;
+        Ok((Blocks::parse(&loudness, start_s), parse_peak(&peak)))
+    }
+
     /// Without the `dropped` largest videos.
     pub fn live_range(mut self, picture: &Picture, range: &LiveRange, dropped: usize) -> Collected {
-        let ticks =
-            |frame: u64| picture.timing.clock().ticks(frame as f64 / float(picture.timing.rate));
+        let undecoded = range.count_undecoded(&self.read_text(command::DECODED_FRAMES)?);
+        self.report.losses.add(Loss::UndecodedFrames, undecoded);
+
         let videos = if range.frames.is_empty() { 0 } else { self.renditions.videos.len() };
         for (number, video) in self.renditions.videos[..videos].iter().enumerate().skip(dropped) {
             let rendition = Rendition::Video(number);
@@ -300,8 +314,8 @@ impl<'a> Collector<'a> {
             if samples.len() as u64 != range.frame_count() {
                 return Ok(bad(format!("Segment {} lacks frames.", range.number))?);
             }
-            samples.iter_mut().for_each(|sample| sample.dts += ticks(range.frames.start));
-            let ends = Ends { start: None, next: Some(ticks(range.frames.end)) };
+            samples.iter_mut().for_each(|sample| sample.dts += range.ticks.start);
+            let ends = Ends { start: None, next: Some(range.ticks.end) };
             let segments = segments::of_video(video, &picture.timing, &samples, &ends, true);
             self.add_segments(rendition, description, &segments, range.number);
         }
@@ -334,7 +348,7 @@ impl<'a> Collector<'a> {
         shift_s: f64,
     ) -> Result<(), MediaError> {
         let (packets, base) = self.read_frames(&command::packets_file(number))?;
-        let time_s = |packet: &Frame| base.seconds(packet.pts) + shift_s;
+        let time_s = |packet: &Frame| base.seconds(packet.pts / input_scale(sound)) + shift_s;
         let [start_s, end_s] =
             [range.segments.start, range.segments.end].map(|at| at as f64 * SOUND_SEGMENT_S);
         let begins =

@@ -7,6 +7,7 @@ Workers run this script in the place of `vp-convert`, to which it forwards their
 import contextlib
 import json
 import os
+import signal
 import subprocess
 import sys
 import time
@@ -17,6 +18,8 @@ class Barrier:
     def __init__(self, directory):
         self.directory = Path(directory)
         self.limit = self.directory / "limit"
+        # If this file exists, the next task that passes loses its Python worker.
+        self.kill = self.directory / "kill"
 
     @contextlib.contextmanager
     def holding(self, after_tasks):
@@ -47,6 +50,10 @@ def main():
             request = json.loads(line)
             while not barrier.admits(request):
                 time.sleep(0.05)
+            with contextlib.suppress(FileNotFoundError):
+                barrier.kill.unlink()
+                os.kill(os.getppid(), signal.SIGKILL)
+                return
             converter.stdin.write(line)
             converter.stdin.flush()
 

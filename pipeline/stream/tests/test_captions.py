@@ -2,11 +2,11 @@
 
 import pytest
 
-from test_processor import FINISHED, JOB, RUNS, Scene, done, make_task
+from test_processor import FINISHED, JOB, OUTPUT, RUNS, Scene, done, make_task
 from vpstream import keys
 from vpstream.converter import fail
 
-VIDEO, CAPTIONS = FINISHED["outputs"], [{"name": "captions.vtt"}]
+VIDEO, CAPTIONS = FINISHED["outputs"], [OUTPUT | {"name": "captions.vtt"}]
 
 
 @pytest.fixture

@@ -62,7 +62,10 @@ def run_scenario(region, tmp_path, report_within_s, leave_within_s):
     with region.barrier.holding(after_tasks=0):
         leaver = region.worker(6)
         until("the worker is busy", lambda: region.facts(1)["busy"] == f"{region.net}.6=2")
+        region.barrier.kill.touch()
     alone = until("the first job", lambda: region.ended(job), 240)
+    [lost] = alone["failed_attempts"]
+    assert (lost["attempt"], lost["worker"]) == (1, f"{region.net}.6")
     assert sum(line["count"] for line in region.logged(1, "malformed records skipped")) == 3
 
     def count_done(generation, job):

@@ -19,7 +19,19 @@ from vpstream.progress import Demand
 
 JOB, SONG = "0123456789abcdef0123", "e" * 20
 TIMEOUT_S, TARGET_S = 100, 60
-FINISHED = {"outputs": [{"name": "360p.mp4"}], "reason": "The file is cut off."}
+OUTPUT = {"name": "360p.mp4", "key": "k", "bytes": 1, "sha256": "0", "content_type": "video/mp4"}
+# The fields of a plan that the driver only passes on.
+PLAN = {
+    "bucket": "b",
+    "key": "k",
+    "etag": "e",
+    "size": 1,
+    "block_bytes": 1,
+    "block_sha256": [],
+    "outputs": [],
+    "conversion": {},
+}
+FINISHED = {"outputs": [OUTPUT], "reason": "The file is cut off."}
 # In place of an outcome: the task keeps running.
 RUNS = None
 
@@ -68,7 +80,7 @@ class Scene:
             "assemble": make_task("assemble"),
             "has_preview": has_preview,
         }
-        plan = {"job": job, "owner": "ada", "duration_s": 30} | plan
+        plan = PLAN | {"job": job, "owner": "ada", "duration_s": 30} | plan
         self.submit(job)
         self.store.objects |= {keys.plan(job): to_json(plan), keys.tasks(job): to_json(tasks)}
         self.store.objects |= {keys.block(job, str(n)): b"x" for n in range(ranges)}
@@ -380,7 +392,8 @@ def test_a_video_whose_range_fails_is_converted_as_a_whole(scene, state, tries):
     scene.cores = 3
     scene.until(lambda: "whole" in scene.tasks)
     assert scene.tasks.count("r1") == tries and scene.cancelled == [scene.started[2].group]
-    assert json.loads(scene.store.objects[keys.fallback(JOB)]) == {"task": "r1", "cause": "why"}
+    fallback = json.loads(scene.store.objects[keys.fallback(JOB)])
+    assert fallback == {"task": "r1", "state": state, "cause": "why"}
     assert not {"segments", "playable_s"} & scene.read().keys()
     scene.start_driver(6)
     del scene.outcomes["whole"]
@@ -464,12 +477,6 @@ def test_a_task_that_sees_the_cancellation_first_ends_the_job(scene):
     assert scene.end()["state"] == "cancelled"
 
 
-def test_a_broken_plan_ends_as_a_failed_job(scene):
-    scene.add()
-    scene.store.objects[keys.plan(JOB)] = b'{"version": 9}'
-    assert scene.end()["state"] == "failed"
-
-
 def test_foreign_objects_among_the_intermediate_files_are_ignored(scene):
     scene.add()
     scene.store.objects |= {keys.block(JOB, "x"): b"", keys.progress(JOB): b'{"a": 1}'}
@@ -537,6 +544,8 @@ def test_an_upload_that_gets_no_plan_does_not_stay_open_for_ever(scene, end):
     assert (scene.read()["reason"], scene.alarm) == ("The upload has not been examined yet.", "")
     scene.step(900)
     assert JOB in scene.alarm
+    scene.step(13 * 24 * 3600)
+    assert scene.read()["state"] == "processing", "SQS still has its event"
     if end == "failed":
         scene.now += processor.UNPLANNED_LIMIT_S
     elif end == "cancelled":

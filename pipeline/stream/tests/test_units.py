@@ -101,7 +101,7 @@ def test_a_film_gets_half_of_the_cores_beside_the_endless_backlog_of_another_own
 
 def test_the_fact_busy_is_cut_between_workers_and_unknown_work_is_empty(tmp_path):
     busy = {f"10.0.{n // 200}.{n % 200}": 16 for n in range(900)}
-    progress.write(tmp_path, 1, 0, "", None, busy)
+    progress.write(tmp_path, 1, 0, "", None, busy, "")
     state = json.loads((tmp_path / "progress.json").read_text())
     assert 4000 < len(state["busy"]) <= progress.FACT_LENGTH
     assert all(entry.endswith("=16") for entry in state["busy"].split(","))
@@ -119,6 +119,7 @@ def make_result(generation, state="processing"):
         (make_result(4), True),
         (make_result(5), True),
         ("junk", True),
+        (make_result(4, "junk"), True),
         (make_result(4, "done"), False),
         (make_result(0, "failed"), False),
     ],

@@ -18,6 +18,8 @@ BEHIND_S, BEHIND_TASKS = 8.0, 5
 MAX_DELAY_S = 30.0
 # Cores for each one that its tasks use, so that it catches up after a failure.
 HEADROOM = 1.5
+# After five usual segments have failed to arrive, no core is kept free for the next one.
+PAUSED_AFTER_S = 10.0
 # The entrance ends a broadcast. After so long without a segment there is no entrance any more.
 SILENCE_S = 1800.0
 DROPPED = (
@@ -115,15 +117,18 @@ class Broadcast(Job):
         if not self.expects_segments:
             self._begin(Stage.ASSEMBLE, [self.tasks["assemble"]])
 
-    @property
-    def live_cores(self) -> int:
-        if self.stage is not Stage.LIVE:
+    def estimate_live_cores(self, now: float) -> int:
+        is_paused = not self.todo and now - self.idle_since > PAUSED_AFTER_S
+        if self.stage is not Stage.LIVE or is_paused:
             return 0
         if not self.newest or _is_last(self.newest["durations"]):
             return 1
         # A short segment before a pause costs about as much as a whole one.
         length_s = max(self.newest["durations"]["video_s"], 2.0)
-        return max(1, math.ceil(HEADROOM * self._expect_s(self.newest["task"]) / length_s))
+        cores = HEADROOM * self._expect_s(self.newest["task"]) / length_s
+        # More segments than this never wait, because the playlist skips them.
+        usable_cores = MAX_DELAY_S / length_s
+        return max(1, math.ceil(min(cores, usable_cores)))
 
     @property
     def nice(self) -> int:

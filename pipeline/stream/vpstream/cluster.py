@@ -15,23 +15,30 @@ import urllib.parse
 import zipfile
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, TypedDict
 
 import pyspark
 from pyspark import SparkConf
 from pyspark.sql import SparkSession
 
+from . import validation
 from .errors import Interrupted
-from .intake import TOPIC
+from .executors import MAX_RUNS
+from .intake import PARTITIONS, TOPIC
 from .log import log
 from .objects import Store
 from .settings import Settings
 
 APP = "vp-stream"
-PARTITIONS = 6
 CHECK_EVERY_S = 4.0
 # An old master may still say that it serves.
 MISSES_IN_A_ROW = 3
+
+
+class Brokers(TypedDict):
+    """`kafka/brokers.json` in the cluster's bucket."""
+
+    brokers: list[str]
 
 
 def _ask(ui: str, path: str, form: dict[str, str] | None = None) -> bytes:
@@ -132,7 +139,7 @@ def start_session(settings: Settings) -> SparkSession:
         "spark.scheduler.mode": "FAIR",
         "spark.scheduler.minRegisteredResourcesRatio": "0",
         "spark.locality.wait": "0",
-        "spark.task.maxFailures": "8",
+        "spark.task.maxFailures": str(MAX_RUNS),
         "spark.python.worker.reuse": "true",
         "spark.executor.heartbeatInterval": "3s",
         "spark.network.timeout": "30s",
@@ -164,7 +171,9 @@ def start_session(settings: Settings) -> SparkSession:
 def prepare_kafka(spark: SparkSession, settings: Settings) -> str:
     """Creates the topic if it does not exist, and returns the brokers. Raises Interrupted."""
     addresses = settings.brokers.split(",") if settings.brokers else _read_brokers(settings)
-    if not any(map(_is_reachable, addresses)):
+    # With names, the addresses only spare it a long wait for brokers that are away.
+    has_only_names = settings.broker_names and not addresses
+    if not has_only_names and not any(map(_is_reachable, addresses)):
         raise Interrupted("no broker is published and reachable")
     # A broker keeps its name when it moves. Kafka clients on all workers resolve it when they
     # connect.
@@ -179,16 +188,16 @@ def prepare_kafka(spark: SparkSession, settings: Settings) -> str:
 
 def _read_brokers(settings: Settings) -> list[str]:
     store = Store(settings.s3_endpoint, settings.region, settings.cluster_bucket)
-    value, _ = store.get_json("kafka/brokers.json")
-    names = value.get("brokers") if isinstance(value, dict) else None
-    return [name for name in map(str, names or ()) if re.fullmatch(r"[\w.\-]+:\d+", name)]
+    record = validation.read_derivable(store, "kafka/brokers.json", Brokers)
+    names = record["brokers"] if record else []
+    return [name for name in names if re.fullmatch(r"[\w.\-]+:\d+", name)]
 
 
 def _is_reachable(address: str) -> bool:
     host, _, port = address.rpartition(":")
     try:
         socket.create_connection((host, int(port)), timeout=2).close()
-    except OSError:
+    except (OSError, OverflowError, ValueError):
         return False
     return True
 

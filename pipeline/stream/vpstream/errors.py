@@ -1,4 +1,4 @@
-"""The errors that end a pass of the driver."""
+"""The errors that the driver expects. Any other one is a bug."""
 
 
 class Interrupted(Exception):
@@ -7,3 +7,12 @@ class Interrupted(Exception):
 
 class Fenced(Exception):
     """A driver with a higher generation exists, so this one must not publish any more."""
+
+
+class Damaged(Exception):
+    """A record on S3 does not have the form of its type."""
+
+    def __init__(self, key: str, fault: str) -> None:
+        super().__init__(f"{key}: {fault}")
+        self.key = key
+        self.fault = fault

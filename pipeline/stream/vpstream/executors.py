@@ -3,7 +3,9 @@
 Spark's public status API lags by seconds, and does not show which executors are decommissioned.
 """
 
+import contextlib
 import json
+import os
 import sys
 from collections import Counter
 
@@ -13,6 +15,8 @@ from . import converter
 from .records import Outcome, Request
 
 REQUEST = "vp.request"
+# How often Spark runs a task that does not answer.
+MAX_RUNS = 8
 
 
 class Executors:
@@ -29,15 +33,40 @@ class Executors:
         # Worker's address → running tasks.
         self.busy: Counter[str] = Counter()
         self.hosts: dict[str, str | None] = {}
+        # Worker's address → its instance, once it has answered. Spark knows only addresses.
+        self.instances: dict[str, str] = {}
 
     def run(self, group: str, request: Request) -> Outcome:
         """Runs one task as one Spark job, and waits for it."""
         try:
             self.context.setJobGroup(group, group)
             self.context.setLocalProperty(REQUEST, json.dumps(request))
-            return self.rdd.collect()[0]
+            answer = self.rdd.collect()[0]
         except Exception as error:  # it is cancelled, or Spark's own retries are used up
-            return converter.fail("interrupted", str(error)[:300])
+            return self._describe_loss(group, str(error))
+        if answer is None:
+            return self._describe_loss(group, "Spark has lost the task")
+
+        address, instance, outcome = answer
+        self.instances[address] = instance
+        return {**outcome, "worker": instance}
+
+    def _describe_loss(self, group: str, default_reason: str) -> Outcome:
+        """Asks Spark where and why the first run of a task has ended without an answer."""
+        reason = default_reason
+        worker = None
+        # Spark's history may not have the task yet, or not any more. py4j wraps these errors.
+        with contextlib.suppress(Exception):
+            history = self.scala.statusStore()
+            job = self.scala.statusTracker().getJobIdsForGroup(group)[0]
+            stage = history.job(job).stageIds().head()
+            first_run = history.taskList(stage, 0, MAX_RUNS).head()
+            address = first_run.host()
+            worker = self.instances.get(address, address)
+            reason = first_run.errorMessage().get()
+
+        without_stack, _, _ = reason.partition("\n\tat ")
+        return {**converter.fail("interrupted", without_stack[:300]), "worker": worker}
 
     def cancel(self, group: str) -> None:
         # "Future", because the task's thread may not have submitted it yet.
@@ -64,12 +93,23 @@ class Executors:
         return host.get() if host.isDefined() else None
 
 
-def _convert(environment: dict[str, str]) -> Outcome:
-    """Runs on an executor. This module must not import boto3, which is slow to load."""
+def _convert(environment: dict[str, str]) -> tuple[str, str, Outcome] | None:
+    """Runs on an executor. This module must not import boto3, which is slow to load.
+
+    Returns the worker's address and instance with the outcome. Returns None if Spark repeats a lost
+    task: the driver does that itself, so that the job can say which attempt has failed.
+    """
     task = TaskContext.get()
-    request = task.getLocalProperty(REQUEST) if task else None
+    assert task
+    if task.attemptNumber() > 0:
+        return None
+
+    request = task.getLocalProperty(REQUEST)
     assert request
     # Before each task PySpark refreshes all importers. Up to Python 3.12, each one of an archive
     # then reads its whole directory: 0.2 s in all.
     sys.path_importer_cache.clear()
-    return converter.convert(request, environment)
+
+    address = os.environ["SPARK_LOCAL_IP"]
+    instance = os.environ.get("VP_INSTANCE_ID", address)
+    return address, instance, converter.convert(request, environment)

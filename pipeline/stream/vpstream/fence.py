@@ -5,7 +5,7 @@ All writes that other programs act on are conditional, so those of an older driv
 only makes it stop sooner. Each generation has its own checkpoint folder.
 """
 
-from . import keys
+from . import keys, validation
 from .errors import Fenced
 from .objects import Store, to_json
 from .records import JobResult
@@ -25,8 +25,12 @@ def write(store: Store, result: JobResult, etag: str | None) -> str | None:
                 raise Fenced(f"job {result['job']} is claimed by generation {found['generation']}")
             if found == result:  # the answer to our write was lost
                 return etag
-            if found.get("state") != "processing":
-                return None
+        if etag is None:
+            continue
+        if fault := validation.find_fault(found, JobResult):
+            validation.report_discarded(key, fault)
+        elif found["state"] != "processing":
+            return None
     return written
 
 

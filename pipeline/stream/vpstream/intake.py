@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from . import keys
+from . import events, keys
 from .log import log
 from .objects import CONNECTIONS, Store
 from .settings import Settings
@@ -21,7 +21,10 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
     from pyspark.sql.streaming.query import StreamingQuery
 
+    from .checkpoint import Checkpoint
+
 TOPIC = "video-segments"
+PARTITIONS = 6
 MAX_VALUE_BYTES = 1_000_000
 JOB = re.compile(rb"[0-9a-f]{20}")
 NUMBER = re.compile(rb"0|[1-9][0-9]{0,14}")
@@ -75,12 +78,12 @@ def start(
     spark: SparkSession,
     settings: Settings,
     brokers: str,
-    folder: str,
+    checkpoint: Checkpoint,
     announce: Callable[[], None],
     deliver: Callable[[list[Block]], None],
 ) -> StreamingQuery:
-    """Starts the query with its checkpoint under `folder`. Each batch calls `announce` when it
-    begins, even without workers, and `deliver` when its blocks are on S3.
+    """Starts the query from its checkpoint. Each batch calls `announce` when it begins, even
+    without workers, and `deliver` when its blocks are on S3.
     """
     store = settings.store
 
@@ -92,7 +95,7 @@ def start(
         blocks = [block for block in records if block]
         deliver(blocks)
         if malformed := len(records) - len(blocks):
-            log("malformed records skipped", batch=number, count=malformed)
+            events.record("malformed records skipped", TOPIC, f"batch {number}", count=malformed)
         log("batch stored", batch=number, records=len(records), malformed=malformed)
 
     source = (
@@ -100,7 +103,7 @@ def start(
         .option("kafka.bootstrap.servers", brokers)
         .option("subscribe", TOPIC)
         .option("includeHeaders", "true")
-        .option("startingOffsets", "earliest")
+        .option("startingOffsets", checkpoint.starting_offsets)
         .option("maxOffsetsPerTrigger", str(settings.offsets_per_trigger))
         .option("failOnDataLoss", "false")
         .option("kafka.max.partition.fetch.bytes", str(4 * 1024 * 1024))
@@ -108,7 +111,7 @@ def start(
     )
     return (
         source.writeStream.foreachBatch(store_batch)
-        .option("checkpointLocation", f"s3a://{store.bucket}/{folder}q")
+        .option("checkpointLocation", f"s3a://{store.bucket}/{checkpoint.prefix}")
         .queryName(f"intake-{settings.generation}")
         .start()
     )

@@ -82,6 +82,7 @@ class Fallback:
     """`fallback.json`: why the video is converted as a whole."""
 
     task: str
+    state: TaskState
     cause: str | None
 
 
@@ -93,6 +94,8 @@ class Attempt:
     task: str
     group: str
     begun_at: float
+    # Counts the runs of its task, from 1.
+    number: int
 
 
 class Job:
@@ -111,6 +114,8 @@ class Job:
         self.later: deque[list[Task]] = deque()
         # Task → its attempts; two if it is slow.
         self.running: dict[str, list[Attempt]] = {}
+        # Task → the number of its latest attempt.
+        self.attempt_numbers: Counter[str] = Counter()
         # The processor has yet to write these to S3. No task starts meanwhile.
         self.ending: Ending | None = None
         self.fallback: Fallback | None = None
@@ -190,11 +195,13 @@ class Job:
         tries = self.tries[name, state]
         # The whole file needs no less memory or disk space than a range.
         range_failed = self.stage in (Stage.MEASURE, Stage.RANGES) and state != "exhausted"
-        ranges_misfit = self.stage is Stage.ASSEMBLE and self.ranges and state == "failed"
+        # `assemble` is broken if what a range has left on S3 is damaged or missing.
+        joins_ranges = self.stage is Stage.ASSEMBLE and self.ranges and not self.ready
+        ranges_misfit = joins_ranges and state in ("failed", "broken")
         if state not in TRIES or tries < TRIES[state]:
             self.retry_at[name] = now + min(10.0, 0.25 * 2 ** min(tries, 6))
         elif range_failed or ranges_misfit:
-            self.fallback = Fallback(name, reason)
+            self.fallback = Fallback(name, state, reason)
         else:
             self.ending = Ending("failed", SENTENCES.get(state, "{}").format(reason))
 
@@ -248,8 +255,7 @@ class Job:
     def waits_for_blocks(self) -> bool:
         return not all(map(self._has_input, self.todo.values()))
 
-    @property
-    def live_cores(self) -> int:
+    def estimate_live_cores(self, now: float) -> int:
         """The cores that it needs all the time."""
         return 0
 

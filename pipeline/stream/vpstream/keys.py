@@ -57,6 +57,16 @@ def made(owner: str, rank: str, job: str, size: str) -> str:
     return f"made/{owner}/{rank}-{job}-{size}"
 
 
+# Prefix of an owner's keys `owned`.
+def owned_by(owner: str) -> str:
+    return f"owners/{owner}/"
+
+
+# Prefix of an owner's keys `made`.
+def made_for(owner: str) -> str:
+    return f"made/{owner}/"
+
+
 # `Manifest`.
 def manifest(job: str) -> str:
     return f"results/{job}/manifest.json"
@@ -130,3 +140,18 @@ def stream(owner: str, stream: str) -> str:
 # `Notice`, in the cluster's bucket.
 def notice(owner: str, stream: str) -> str:
     return f"web/notices/{owner}/{stream}"
+
+
+# A user's record, in the cluster's bucket.
+def user(name: str) -> str:
+    return f"web/users/{name}.json"
+
+
+# A token for scripts, by the hash of its secret, in the cluster's bucket.
+def api_token(user: str, sha256: str) -> str:
+    return f"web/api-tokens/{user}/{sha256}"
+
+
+# An owner's unfinished uploads, in the cluster's bucket.
+def reservations(owner: str) -> str:
+    return f"web/reservations/{owner}.json"

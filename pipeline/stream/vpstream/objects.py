@@ -74,7 +74,7 @@ class Store:
         body, etag = self.get(key) or (b"", None)
         try:
             return json.loads(body), etag
-        except ValueError:
+        except (ValueError, RecursionError):
             return None, etag
 
     def exists(self, key: str) -> bool:

@@ -3,26 +3,40 @@
 All state is on S3, so a new driver continues where the old one stopped.
 """
 
+import contextlib
 import itertools
 import math
 import sys
 import threading
 import time
-from collections import defaultdict, deque
+import traceback
+from collections import deque
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from typing import Protocol
 
-from . import fence, keys, stalls
+from . import events, fence, keys, stalls, validation
+from .allocator import Allocator
 from .broadcast import Broadcast
+from .errors import Damaged, Fenced, Interrupted
 from .intake import Block
 from .job import CANCELLED, SHORTEST_S, Attempt, Ending, Job, Stage
 from .log import log
 from .objects import Store, to_json
 from .progress import Demand
-from .records import Finished, JobResult, Outcome, Plan, Request, Task, Tasks
-from .scheduler import Scheduler, Share
+from .records import (
+    FailedAttempt,
+    Finished,
+    JobResult,
+    Outcome,
+    Plan,
+    Progress,
+    Request,
+    Segment,
+    Task,
+    Tasks,
+)
 from .stalls import Stall
 
 # The idle periods keep a driver without open jobs at 10 requests a minute.
@@ -34,16 +48,26 @@ CHECK_EVERY_S = 5.0
 # After each listing it looks again at so many markers, so that a large batch of uploads without
 # plans does not delay the tasks.
 MARKERS_AT_ONCE = 10
-# When the Lambda's time is over, a plan is unlikely.
+# How often it looks at a job that is an alarm, and runs no tasks.
 OVERDUE_EVERY_S = 60.0
-# Lambda drops an event after six hours. Then no plan will come.
-UNPLANNED_LIMIT_S = 6 * 3600
+# SQS keeps the event of an upload so long (`IngestQueue` in deploy/cluster.yaml).
+UNPLANNED_LIMIT_S = 14 * 24 * 3600
 # How often it looks for the next segment of a broadcast, besides when blocks arrive.
 SEGMENTS_EVERY_S = 1.0
 # After an outage it reads so many in one pass.
 SEGMENTS_AT_ONCE = 50
-NEVER_PLANNED = Ending("failed", "The upload could not be examined within six hours. Try it again.")
-UNREADABLE = Ending("failed", "The job's plan cannot be read. Delete the job, and try it again.")
+# result.json is written every second, so it has only the newest failures, with short reasons.
+MAX_FAILED_ATTEMPTS = 10
+MAX_REASON_LENGTH = 300
+NEVER_PLANNED = Ending("failed", "The upload could not be examined within 14 days. Try it again.")
+DAMAGED = "The job's record {} is damaged. Send the video again."
+# These two tasks need only the plan, so they can replace a damaged tasks.json.
+UNDIVIDED = Tasks(
+    ranges=[],
+    whole=Task(name="whole", work="whole", start_s=0, cost_s=0, blocks=[]),
+    assemble=Task(name="assemble", work="assemble", start_s=0, cost_s=0, blocks=[]),
+    has_preview=False,
+)
 
 
 class Workers(Protocol):
@@ -69,6 +93,7 @@ class Marker:
     checked_at: float = -math.inf
     segments_read_at: float = -math.inf
     alarm: Stall | None = None
+    failed_attempts: list[FailedAttempt] = field(default_factory=list)
 
 
 class Processor:
@@ -88,7 +113,8 @@ class Processor:
         self.jobs: dict[str, Job] = {}
         # Those that it will look at, one in each pass, so that tasks start in between.
         self.unread: deque[str] = deque()
-        self.scheduler, self.serials = Scheduler(), itertools.count()
+        self.allocator = Allocator()
+        self.serials = itertools.count()
         # It starts a thread only if none is idle.
         self.pool = ThreadPoolExecutor(max_workers=sys.maxsize, thread_name_prefix="task")
         # Other threads write these four.
@@ -121,12 +147,14 @@ class Processor:
             fence.check(self.store, self.generation)
             self.fenced_at = now
         self._collect(now)
-        for job in self.jobs.values():
-            self._read_segments(job, now)
+        for job in list(self.jobs.values()):
+            with self._contain_errors(job.name, now):
+                self._read_segments(job, now)
         self._launch(now)
         self._discover(now)
         for job in list(self.jobs.values()):
-            self._maintain(job, now)
+            with self._contain_errors(job.name, now):
+                self._maintain(job, now)
         self.knows_all = knew_all or not self.unread
 
     def estimate_demand(self, now: float) -> Demand | None:
@@ -139,7 +167,9 @@ class Processor:
             job = self.jobs.get(name)
             if job and not job.ending and name not in stuck:
                 # This much work keeps one core (docs/scaling.md).
-                costs += [self.target_s] * job.live_cores or job.estimate_costs()
+                live_costs = [self.target_s] * job.estimate_live_cores(now)
+                # A paused broadcast has no task, but keeps a worker for its next segment.
+                costs += live_costs or job.estimate_costs() or [SHORTEST_S]
             elif not marker.is_over:
                 costs.append(SHORTEST_S)
         return Demand(round(sum(costs)), len(costs), min(stuck, default=""))
@@ -156,7 +186,40 @@ class Processor:
     def _measure_wait(self, job: Job, now: float) -> float:
         return now - max(job.idle_since, self.workers_changed_at)
 
-    # Tasks. Nothing here calls S3.
+    @contextlib.contextmanager
+    def _contain_errors(self, name: str, now: float) -> Iterator[None]:
+        """Keeps a damaged record or a bug that concerns one job from stopping the others."""
+        try:
+            yield
+        except (Fenced, Interrupted):
+            raise
+        except Damaged as damage:
+            events.record("job ended by a damaged record", damage.key, damage.fault)
+            ending = Ending("failed", DAMAGED.format(damage.key))
+            if job := self.jobs.get(name):
+                job.ending = ending
+            else:
+                self._finish(name, ending.add_to(_find_ready(self._read_claim(name))), now)
+        except Exception as error:
+            trace = traceback.format_exc()
+            events.record("job suspended by a bug", name, repr(error), traceback=trace)
+            self._suspend(name, now)
+
+    def _suspend(self, name: str, now: float) -> None:
+        """Forgets a job's state in memory. It is opened again later, as by a new driver."""
+        if job := self.jobs.pop(name, None):
+            self._cancel(job, *job.running)
+        marker = self.markers[name]
+        marker.alarm = Stall.BUG
+        marker.look_at = now + OVERDUE_EVERY_S
+
+        ours = JobResult(job=name, state="processing", generation=self.generation)
+        claim = self._read_claim(name) or ours
+        # Beside outputs, the reason is a warning about them, which must stay.
+        if not claim.get("outputs"):
+            self._write({**claim, **ours, "reason": Stall.BUG.value.sentence}, now)
+
+    # Tasks. They cause no requests to S3.
 
     def _collect(self, now: float) -> None:
         while self.arrivals:
@@ -171,44 +234,31 @@ class Processor:
             job = self.jobs.get(attempt.job)
             if not job or attempt not in job.running.get(attempt.task, ()):
                 continue  # the driver has cancelled it
-            job.running[attempt.task].remove(attempt)
-            _log_outcome(attempt, outcome, all_s)
-            if job.running[attempt.task] and outcome["state"] in ("interrupted", "exhausted"):
-                continue  # the other attempt may be on a better machine
-            self._cancel(job, attempt.task)
-            job.settle(attempt.task, outcome, now)
+            with self._contain_errors(job.name, now):
+                self._settle(job, attempt, outcome, all_s, now)
+
+    def _settle(
+        self, job: Job, attempt: Attempt, outcome: Outcome, all_s: float, now: float
+    ) -> None:
+        job.running[attempt.task].remove(attempt)
+        _log_outcome(attempt, outcome, all_s)
+        if outcome["state"] not in ("done", "cancelled"):
+            failure = FailedAttempt(
+                task=attempt.task,
+                attempt=attempt.number,
+                worker=outcome.get("worker"),
+                reason=(outcome.get("reason") or outcome["state"])[:MAX_REASON_LENGTH],
+            )
+            marker = self.markers[job.name]
+            marker.failed_attempts = [*marker.failed_attempts, failure][-MAX_FAILED_ATTEMPTS:]
+
+        if job.running[attempt.task] and outcome["state"] in ("interrupted", "exhausted"):
+            return  # the other attempt may be on a better machine
+        self._cancel(job, attempt.task)
+        job.settle(attempt.task, outcome, now)
 
     def _launch(self, now: float) -> None:
-        live = [job for job in self.jobs.values() if job.stage is Stage.LIVE]
-        jobs = [job for job in self.jobs.values() if job.stage is not Stage.LIVE]
-        free = self.workers.cores - sum(job.busy_cores for job in self.jobs.values())
-        # The broadcasts take turns. One that waits for a slow task is stopped, so copies are first.
-        tasks = [[(it, t) for t in (*it.find_slow(now), *it.find_ready(now))] for it in live]
-        in_turn = filter(None, itertools.chain(*itertools.zip_longest(*tasks)))
-        for job, task in itertools.islice(in_turn, max(0, free)):
-            self._start(job, task, now)
-            free -= 1
-        # Otherwise the next segment would wait for the task of a file.
-        free -= sum(max(0, job.live_cores - job.busy_cores) for job in live)
-        if free <= 0:
-            return
-        # Long whole files and captions leave one core to the other jobs.
-        long_room = max(1, self.workers.cores - 1) - sum(j.busy_cores for j in jobs if j.is_long)
-
-        def offer(job: Job) -> Iterator[tuple[Job, Task]]:
-            nonlocal long_room
-            for task in job.find_ready(now):
-                long_room -= job.is_long
-                if long_room >= 0 or not job.is_long:
-                    yield job, task
-
-        shares: dict[str, dict[str, Share[tuple[Job, Task]]]] = defaultdict(dict)
-        for job in jobs:
-            shares[job.owner][job.name] = Share(job.busy_cores, job.left, offer(job))
-        # Copies get only the cores that no other task wants.
-        copies = ((job, task) for job in jobs for task in job.find_slow(now))
-        chosen = itertools.chain(self.scheduler.choose(shares), copies)
-        for job, task in itertools.islice(chosen, free):
+        for job, task in self.allocator.choose(self.jobs.values(), self.workers.cores, now):
             self._start(job, task, now)
 
     def _start(self, job: Job, task: Task, now: float) -> None:
@@ -218,7 +268,9 @@ class Processor:
             log("task duplicated", job=job.name, task=name)
         if not job.running and not job.failures_in_a_row:
             job.idle_since = now
-        attempt = Attempt(job.name, name, f"{job.name} {name} {next(self.serials)}", now)
+        job.attempt_numbers[name] += 1
+        group = f"{job.name} {name} {next(self.serials)}"
+        attempt = Attempt(job.name, name, group, now, job.attempt_numbers[name])
         job.running.setdefault(name, []).append(attempt)
         dropped = job.dropped if isinstance(job, Broadcast) and job.stage is Stage.LIVE else 0
         request = Request(plan=job.plan, task=task, nice=job.nice, dropped=dropped)
@@ -245,13 +297,15 @@ class Processor:
             self._list(now)
             self.listed_at = now
         if self.unread:
-            self._look(self.unread[0], now)
+            with self._contain_errors(self.unread[0], now):
+                self._look(self.unread[0], now)
             self.unread.popleft()
             self._launch(now)
             self.wake.set()
 
     def _list(self, now: float) -> None:
-        listed = self.store.list_names(keys.OPEN) | self.jobs.keys()
+        # S3 may refuse a key that is made from the name of a foreign object.
+        listed = set(filter(str.isalnum, self.store.list_names(keys.OPEN))) | self.jobs.keys()
         new = sorted(listed - self.markers.keys())
         self.markers = {name: self.markers.get(name) or Marker(now) for name in listed}
         self.unread = deque(new + [name for name in self.unread if name in listed])
@@ -268,17 +322,25 @@ class Processor:
             self.store.delete(keys.open(name))
             del self.markers[name]
             return
-        if self.markers[name].is_over and keys.result(name) not in records:
-            self.markers[name] = Marker(now)  # it was deleted, and submitted again
+
+        claim = self._read_claim(name) if keys.result(name) in records else None
+        if self.markers[name].is_over and not claim:
+            # Its result is damaged, or it was deleted and submitted again.
+            self.markers[name] = Marker(now)
         marker = self.markers[name]
+        if claim:
+            marker.failed_attempts = claim.get("failed_attempts", [])
+        else:
+            marker.claim = None
+
         if marker.is_over:
             is_overdue = Stall.UNCLOSED.is_alarm(now - marker.seen_at)
             marker.alarm = Stall.UNCLOSED if is_overdue else None
             marker.look_at = now + (OVERDUE_EVERY_S if is_overdue else CHECK_EVERY_S)
         elif keys.cancel(name) in records:
-            self._finish(name, CANCELLED.add_to(self._read_ready(name)), now)
+            self._finish(name, CANCELLED.add_to(_find_ready(claim)), now)
         elif keys.plan(name) in records:
-            self._open(name, now)
+            self._open(name, claim, now)
         else:
             self._await_plan(name, now)
 
@@ -293,40 +355,47 @@ class Processor:
             claim = JobResult(job=name, state="processing", generation=self.generation)
             self._write({**claim, "reason": reason}, now)
 
-    def _open(self, name: str, now: float) -> None:
-        plan, _ = self.store.get_json(keys.plan(name))
-        tasks, _ = self.store.get_json(keys.tasks(name))
-        try:
-            job = self._load(name, plan, tasks, now)
-            self._read_segments(job, now)
-            # Before the claim, which would otherwise take back the progress of the last driver.
-            self._read_progress(job, now)
-        except (AttributeError, KeyError, TypeError):
-            self._finish(name, UNREADABLE, now)
-            return
+    def _open(self, name: str, claim: JobResult | None, now: float) -> None:
+        job = self._load(name, claim, now)
+        for failure in self.markers[name].failed_attempts:
+            job.attempt_numbers[failure["task"]] = failure["attempt"]
+
+        self._read_segments(job, now)
+        # Before the claim, which would otherwise take back the progress of the last driver.
+        self._read_progress(job, now)
         if self._write(job.to_claim(self.generation, None), now):
             marker = self.markers[name]
             marker.checked_at = marker.reported_at = now
             self.jobs[name] = job
             log("job opened", job=name, ranges=len(job.ranges), todo=len(job.todo))
 
-    def _load(self, name: str, plan: Plan, tasks: Tasks, now: float) -> Job:
+    def _load(self, name: str, claim: JobResult | None, now: float) -> Job:
+        plan = validation.read(self.store, keys.plan(name), Plan)
+        if not plan or plan["job"] != name:
+            raise Damaged(keys.plan(name), "it is not the plan of this job")
+        tasks = self._read_tasks(name)
+
         if plan.get("live_sizes"):
-            claim, _ = self.store.get_json(keys.result(name))
-            return Broadcast(plan, tasks, claim and claim.get("live"), now)
+            return Broadcast(plan, tasks, claim.get("live") if claim else None, now)
         done = self.store.list_names(keys.report(name, ""))
         job = Job(plan, tasks, done, self.store.exists(keys.fallback(name)), now)
         if tasks["assemble"]["name"] in done:
-            job.ready = self._read_ready(name)
+            job.ready = _find_ready(claim)
         return job
 
-    def _read_ready(self, name: str) -> Finished | None:
-        """The outputs that the last driver has published before the captions."""
-        claim, _ = self.store.get_json(keys.result(name))
-        if not isinstance(claim, dict) or not claim.get("outputs"):
-            return None
-        outputs, video, audio = claim["outputs"], claim.get("video"), claim.get("audio")
-        return Finished(outputs=outputs, video=video, audio=audio, reason=claim.get("reason"))
+    def _read_tasks(self, name: str) -> Tasks:
+        key = keys.tasks(name)
+        try:
+            if tasks := validation.read(self.store, key, Tasks):
+                return tasks
+            fault = "it is missing"
+        except Damaged as damage:
+            fault = damage.fault
+        validation.report_discarded(key, fault)
+        return UNDIVIDED
+
+    def _read_claim(self, name: str) -> JobResult | None:
+        return validation.read_derivable(self.store, keys.result(name), JobResult)
 
     # Running jobs.
 
@@ -336,17 +405,14 @@ class Processor:
             return
         for _ in range(SEGMENTS_AT_ONCE):
             key = keys.segment(job.name, str(job.next_number))
-            if not job.expects_segments or not (segment := self.store.get_json(key)[0]):
+            is_expected = job.expects_segments and not job.ending
+            segment = validation.read(self.store, key, Segment) if is_expected else None
+            if not segment:
                 marker.segments_read_at = now
                 job.end_if_silent(now)
                 break
-            try:
-                job.add(segment)
-                skipped = job.skip()
-            except (KeyError, TypeError):
-                job.ending = UNREADABLE
-                return
-            if skipped:
+            job.add(segment)
+            if skipped := job.skip():
                 log("segments skipped", job=job.name, count=len(skipped))
                 self._cancel(job, *(name for name in skipped if name in job.running))
 
@@ -366,6 +432,8 @@ class Processor:
         if job.fallback:
             self.store.put_if_absent(keys.fallback(job.name), to_json(asdict(job.fallback)))
             log("converting the job as a whole", job=job.name, **asdict(job.fallback))
+            if job.fallback.state == "broken":
+                events.record("chunks discarded", job.name, str(job.fallback.cause))
             self._cancel(job, *job.running)
             job.fall_back()
             self.wake.set()
@@ -393,9 +461,9 @@ class Processor:
             job.give_up_blocks()
             log("blocks are missing, starting without them", job=job.name)
         if job.stage is Stage.WHOLE and (job.running or job.name not in self.jobs):
-            found, _ = self.store.get_json(keys.progress(job.name))
-            share = found.get("progress") if isinstance(found, dict) else None
-            if isinstance(share, float) and share != job.progress:
+            found = validation.read_derivable(self.store, keys.progress(job.name), Progress)
+            share = found["progress"] if found else None
+            if share is not None and 0 <= share <= 1 and share != job.progress:
                 job.progress, job.idle_since, job.failures_in_a_row = share, now, 0
 
     def _has_block(self, job: Job, number: int) -> bool:
@@ -421,6 +489,8 @@ class Processor:
         """Writes result.json if it changes. False if the job was over before."""
         name = result["job"]
         marker = self.markers[name]
+        if marker.failed_attempts:
+            result = {**result, "failed_attempts": marker.failed_attempts}
         if result != marker.claim:
             marker.etag, marker.claim = fence.write(self.store, result, marker.etag), result
         if not marker.etag or result["state"] != "processing":
@@ -429,8 +499,25 @@ class Processor:
         return marker.etag is not None
 
 
+def _find_ready(claim: JobResult | None) -> Finished | None:
+    """The outputs that the last driver has published before the captions."""
+    if not claim or not claim.get("outputs"):
+        return None
+    return Finished(
+        outputs=claim["outputs"],
+        video=claim.get("video"),
+        audio=claim.get("audio"),
+        reason=claim.get("reason"),
+    )
+
+
 def _log_outcome(attempt: Attempt, outcome: Outcome, all_s: float) -> None:
-    names = {"job": attempt.job, "task": attempt.task}
+    names = {
+        "job": attempt.job,
+        "task": attempt.task,
+        "attempt": attempt.number,
+        "worker": outcome.get("worker"),
+    }
     if outcome["state"] == "done":
         times = {"spent_s": round(outcome["spent_s"], 3), "all_s": round(all_s, 3)}
         log("task done", **names, **times, upload_bytes=outcome["upload_bytes"])

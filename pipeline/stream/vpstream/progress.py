@@ -26,9 +26,10 @@ def write(
     alarm: str,
     demand: Demand | None,
     busy: Mapping[str, int],
+    events: str,
 ) -> None:
     """`alarm`: a problem for the operator, or empty. `demand`: None if it is unknown. `busy`:
-    worker's address → running tasks.
+    worker's address → running tasks. `events`: see events.py.
     """
     workers = "".join(f"{address}={tasks}," for address, tasks in sorted(busy.items()))
     # The probe in roles/stream/role.yaml depends on the order of the keys.
@@ -36,6 +37,7 @@ def write(
         "generation": generation,
         "updated_unix_ms": time.time_ns() // 1_000_000,
         "open_jobs": open_jobs,
+        "events": events,
         "alarm": alarm,
         "work_s": str(demand.work_s) if demand else "",
         "tasks": str(demand.tasks) if demand else "",

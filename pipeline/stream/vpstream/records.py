@@ -14,6 +14,8 @@ class AudioFacts(TypedDict):
 class Closed(TypedDict):
     audio: NotRequired[AudioFacts | None]
     closed_unix_ms: int
+    # The newest ones, oldest first. A job that is done can have some too.
+    failed_attempts: NotRequired[list[FailedAttempt]]
     # Generation of the driver that wrote it; 0 if ingest wrote it.
     generation: int
     job: JobId
@@ -48,6 +50,16 @@ class Entrance(TypedDict):
     srt: str
 
 
+# A run of a task that has ended without a result.
+class FailedAttempt(TypedDict):
+    # Counts the runs of this task, from 1.
+    attempt: int
+    reason: str
+    task: str
+    # The worker's instance, or its address if it has never answered.
+    worker: NotRequired[str | None]
+
+
 # The fields of the `JobResult` of a job that is done.
 class Finished(TypedDict):
     audio: NotRequired[AudioFacts | None]
@@ -55,6 +67,14 @@ class Finished(TypedDict):
     # A warning for the user.
     reason: NotRequired[str | None]
     video: NotRequired[VideoFacts | None]
+
+
+# The access with which a stream key or a share link was made. They end when it ends.
+class Grant(TypedDict):
+    # From the user's record. A new password and a removal raise it there.
+    epoch: int
+    # The id of the token, if a script made the call. Its record must still exist.
+    token: NotRequired[str | None]
 
 
 # A job: the first 20 hex digits of SHA-256 over bucket, key, entity tag, recipe name and edits.
@@ -67,6 +87,8 @@ JobId = str
 # `result.json`: the state of the job, and its outputs.
 class JobResult(TypedDict):
     audio: NotRequired[AudioFacts | None]
+    # The newest ones, oldest first. A job that is done can have some too.
+    failed_attempts: NotRequired[list[FailedAttempt]]
     # Generation of the driver that wrote it; 0 if ingest wrote it.
     generation: int
     job: JobId
@@ -129,6 +151,8 @@ class Outcome(TypedDict):
     state: TaskState
     # Bytes that it has read from the upload, and not from blocks.
     upload_bytes: int
+    # Where it ran. The driver adds this.
+    worker: NotRequired[str | None]
 
 
 class Output(TypedDict):
@@ -224,6 +248,7 @@ State = Literal[
 # In the cluster's bucket. The page and `vpctl` write it.
 class Stream(TypedDict):
     created_unix_ms: int
+    grant: NotRequired[Grant]
     # 12 hex digits.
     id: str
     # Of the secret key, in hex.

@@ -24,6 +24,7 @@ class Stall(Enum):
     # The alarm comes after the longest time that a Lambda can run.
     UNPLANNED = Rule("The upload has not been examined yet.", 60, 900)
     UNCLOSED = Rule("The Lambda `publish` has not closed it.", 900, 900)
+    BUG = Rule("A bug in vp holds up this job. It is tried again every minute.", 0, 0)
 
     def explain(self, waited_s: float) -> str | None:
         return self.value.sentence if waited_s >= self.value.shown_s else None

@@ -85,12 +85,14 @@ impl Operator {
         let disk = File::create(self.folder.join("disk.img")).unwrap();
         disk.write_all_at(version.as_bytes(), 3 << 20).unwrap();
         fs::copy(sample("clip-10s.mp4"), self.folder.join("sample.mp4")).unwrap();
+        let recipes = repository().join("pipeline/recipes");
+        succeed(Command::new("cp").arg("--recursive").arg(&recipes).arg(&self.folder));
         fs::create_dir_all(self.folder.join(version)).unwrap();
         fs::write(self.folder.join(version).join("version"), version).unwrap();
         for name in ["ingest", "publish"] {
             let mut pack = Command::new(repository().join("ami/function"));
             pack.arg(format!("{name}.zip")).arg(programs().join(format!("vp-{name}")));
-            pack.arg(repository().join("pipeline/recipes")).arg(version);
+            pack.arg(&recipes).arg(version);
             succeed(pack.current_dir(&self.folder));
         }
     }
@@ -278,7 +280,7 @@ fn a_cluster_is_deployed_changed_removed_and_deployed_again_with_its_videos() {
     operator.refused("up --yes", "", "config.yaml: line 8: ssh_path");
     fs::rename(moved, key).unwrap();
     operator.configure("core: {type: t9.huge}");
-    operator.refused("up --yes", "", "config.yaml: line 7: type t9.huge");
+    operator.refused("up --yes", "", "config.yaml: line 7: groups.core.type: t9.huge");
     operator.configure("core: {type: m5.4xlarge}");
     operator.refused("up --yes", "", "may run 32 vCPUs");
     operator.configure("");
@@ -295,6 +297,7 @@ fn a_cluster_is_deployed_changed_removed_and_deployed_again_with_its_videos() {
     assert_eq!(operator.paid_for(), [7, 6, 1, 1]);
     assert_eq!(operator.run("diff")["changes"], json!([]));
     assert_eq!(operator.run("shell vpctl -o json status")["health"], "healthy");
+    operator.refused("shell vpctl submit --recipe wbe sample.mp4", "", "contact-sheet");
     let before = region.submit("clip-10s.mp4", "web").unwrap();
     let hashes = region.wait_job(&before, JOB_LIMIT).unwrap();
 

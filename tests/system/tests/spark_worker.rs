@@ -25,6 +25,7 @@ const LIMIT: Duration = Duration::from_secs(90);
 struct Worker {
     program: Program,
     id: Value,
+    page_address: String,
     master: TcpListener,
     folder: TempDir,
 }
@@ -33,14 +34,25 @@ impl Worker {
     /// Returns when the worker runs. The name `spark-master` does not exist yet.
     /// `before`: shell commands, whose processes become children of the worker.
     fn start(before: &str) -> Self {
+        let mut worker = Self::launch(before);
+        let id = wait_until("the worker's page answers", LIMIT, || {
+            let mut page: Value = serde_json::from_str(&get(&worker.page_address, "/json/")?)?;
+            Ok(Some(page["id"].take()))
+        });
+        worker.id = id.unwrap();
+        worker
+    }
+
+    fn launch(before: &str) -> Self {
         let (folder, subnet) = (tempfile::tempdir().unwrap(), next_subnet());
         let (own, at) = (address(subnet, 20).to_string(), folder.path().display().to_string());
         fs::write(folder.path().join("hosts"), "").unwrap();
+        fs::create_dir(folder.path().join("tmp")).unwrap();
         let here = |text: &String| {
             text.replace("/components", &components().to_string_lossy())
                 .replace("127.36.2.20", &own)
                 .replace("=/h\"", &format!("={at}/hosts\""))
-                .replace("=/t\"", &format!("={at}\""))
+                .replace("=/t\"", &format!("={at}/tmp\""))
                 .replace("/r/work", &format!("{at}/work"))
         };
         let role = render(&shipped(), "spark-worker");
@@ -52,11 +64,13 @@ impl Worker {
         let program = Program::start(java, &folder.path().join("log")).unwrap();
         let master = TcpListener::bind((address(subnet, 21), 8080)).unwrap();
         master.set_nonblocking(true).unwrap();
-        let id = wait_until("the worker's page answers", LIMIT, || {
-            let mut page: Value = serde_json::from_str(&get(&format!("{own}:8081"), "/json/")?)?;
-            Ok(Some(page["id"].take()))
-        });
-        Self { program, id: id.unwrap(), master, folder }
+        Self { program, id: Value::Null, page_address: format!("{own}:8081"), master, folder }
+    }
+
+    /// Returns its exit status and its log.
+    fn wait_for_exit(&mut self) -> (String, String) {
+        let status = wait_until("the worker exits", LIMIT, || Ok(self.program.ended())).unwrap();
+        (status, fs::read_to_string(self.folder.path().join("log")).unwrap())
     }
 
     fn page(&self, state: &str, cores: u32) -> Value {
@@ -130,4 +144,23 @@ fn a_worker_exits_if_the_master_counts_other_executors() {
     let mut worker = Worker::start("");
     let page = worker.page("ALIVE", 2);
     worker.ensure_exits(&page, "its executors use 0 cores, the master counts 2");
+}
+
+#[test]
+#[ignore = "needs Java and Spark: run make test"]
+fn a_worker_does_not_start_on_a_full_disk() {
+    let mut worker = Worker::launch("export JAVA_TOOL_OPTIONS=-Dvp.disk.min_free_mib=9999999999;");
+    let (status, log) = worker.wait_for_exit();
+    assert_eq!(status, "exit status: 74", "{log}");
+    assert!(log.contains("its disk is full"), "{log}");
+}
+
+#[test]
+#[ignore = "needs Java and Spark: run make test"]
+fn a_worker_leaves_when_its_disk_refuses_new_files() {
+    let mut worker = Worker::start("");
+    fs::rename(worker.folder.path().join("tmp"), worker.folder.path().join("gone")).unwrap();
+    let (status, log) = worker.wait_for_exit();
+    assert_eq!(status, "exit status: 0", "{log}");
+    assert!(log.contains("takes no more tasks"), "{log}");
 }

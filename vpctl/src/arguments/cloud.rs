@@ -16,7 +16,7 @@ pub struct CloudArguments {
     /// Folder with .env and config.yaml
     #[arg(long, global = true, value_name = "DIR", default_value = ".")]
     pub folder: PathBuf,
-    /// Folder with disk.img, ingest.zip, publish.zip and sample.mp4
+    /// Folder with disk.img, ingest.zip, publish.zip, sample.mp4 and recipes/
     #[arg(long, global = true, value_name = "DIR", env = "VP_RELEASE")]
     pub release: Option<PathBuf>,
     #[command(subcommand)]

@@ -5,7 +5,7 @@ use indicatif::MultiProgress;
 use serde_json::json;
 use vp_cloud::s3::StoreError;
 use vp_config::clock::{moment, unix_ms};
-use vp_jobs::records::{Output, Submitted};
+use vp_jobs::records::{FailedAttempt, Output, Submitted};
 use vp_jobs::{JobId, keys};
 
 use super::results::{self, Job};
@@ -103,12 +103,8 @@ fn list_text(jobs: &[Job], screen: &Screen, now_unix_ms: u64) -> String {
         .render(screen)
 }
 
-fn is_broadcast(job: &Job) -> bool {
-    job.recipe.as_deref() == Some(vp_jobs::live::RECIPE)
-}
-
 fn upload_size(job: &Job) -> Option<String> {
-    job.bytes.filter(|_| !is_broadcast(job)).map(size)
+    job.bytes.filter(|_| !job.is_broadcast).map(size)
 }
 
 fn state(job: &Job) -> Cell {
@@ -136,7 +132,7 @@ fn show_text(job: &Job, screen: &Screen) -> String {
     row(label, reason(job));
     row("owner", job.owner.clone());
     let source = job.bucket.as_ref().zip(job.key.as_ref()).map(|(b, k)| format!("s3://{b}/{k}"));
-    row("source", if is_broadcast(job) { job.file.clone() } else { source });
+    row("source", if job.is_broadcast { job.file.clone() } else { source });
     row("size", upload_size(job));
     row("recipe", job.recipe.clone());
     row("edits", job.edits.as_ref().map(ToString::to_string));
@@ -147,6 +143,11 @@ fn show_text(job: &Job, screen: &Screen) -> String {
     row("closed", job.closed_unix_ms.map(|at| format!("{} UTC", moment(at))));
     let period = job.submitted_unix_ms.zip(job.closed_unix_ms);
     row("took", period.map(|(from, to)| span(to.saturating_sub(from))));
+    for FailedAttempt { task, attempt, worker, reason } in &job.failed_attempts {
+        let worker = worker.as_deref().unwrap_or("an unknown worker");
+        let reason = reason.replace(char::is_control, " ");
+        row("attempt", Some(format!("{attempt} of {task} failed on {worker}: {reason}")));
+    }
     for Output { name, bytes, sha256, part_bytes, .. } in &job.outputs {
         let kind = if part_bytes.is_some() { "sha256 of parts" } else { "sha256" };
         row("output", Some(format!("{name}  {}  {kind} {sha256}", size(*bytes))));
@@ -220,7 +221,7 @@ async fn delete(pipeline: &Pipeline, screen: &Screen, name: &str) -> Exit {
 
 async fn retry(pipeline: &Pipeline, screen: &Screen, name: &str, wait: bool) -> Exit {
     let (id, old) = results::named(pipeline, name).await?;
-    if is_broadcast(&old) {
+    if old.is_broadcast {
         let problem = format!("job {id} is a broadcast, and vp has no original of it");
         return Err(Failure::not_now(
             problem,
@@ -296,6 +297,28 @@ it is not a video
             let job = Job { reason: Some("Why.".to_owned()), ..job(state) };
             let text = show_text(&job, &Screen::plain());
             assert!(text.contains(&format!("\n{label:9}  Why.\n")), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_job_says_which_attempt_failed_where() {
+        let failure = FailedAttempt {
+            task: "video-3".to_owned(),
+            attempt: 2,
+            worker: Some("i-7".to_owned()),
+            reason: "no\nspace".to_owned(),
+        };
+        let job = Job { failed_attempts: vec![failure], ..job("done") };
+        let text = show_text(&job, &Screen::plain());
+        assert!(text.contains("attempt    2 of video-3 failed on i-7: no space\n"), "{text}");
+    }
+
+    #[test]
+    fn no_name_of_a_recipe_makes_an_upload_a_broadcast() {
+        for recipe in ["live", vp_jobs::live::RECIPE] {
+            let job = Job { recipe: Some(recipe.to_owned()), ..job("failed") };
+            let text = show_text(&job, &Screen::plain());
+            assert!(text.contains("s3://dev-uploads/") && text.contains("4.0 MiB"), "{text}");
         }
     }
 

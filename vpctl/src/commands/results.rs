@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use vp_cloud::s3::StoreError;
 use vp_config::keys::STATUS;
-use vp_jobs::records::{Closed, JobResult, Manifest, Output, State, Submitted};
+use vp_jobs::records::{Closed, FailedAttempt, JobResult, Manifest, Output, State, Submitted};
 use vp_jobs::{JobId, hash, keys};
 
 use crate::context::Pipeline;
@@ -23,6 +24,8 @@ pub struct Job {
     pub key: Option<String>,
     pub bytes: Option<u64>,
     pub recipe: Option<String>,
+    /// Only the plan can tell, because an uploader chooses the name of the recipe.
+    pub is_broadcast: bool,
     /// Those of this job, without those of its recipe.
     pub edits: Option<serde_json::Value>,
     pub submitted_unix_ms: Option<u64>,
@@ -33,6 +36,7 @@ pub struct Job {
     pub progress: Option<f64>,
     pub cancel_requested: bool,
     pub reason: Option<String>,
+    pub failed_attempts: Vec<FailedAttempt>,
     pub closed_unix_ms: Option<u64>,
     pub outputs: Vec<Output>,
     /// Names of the outputs that were deleted since.
@@ -75,16 +79,25 @@ pub async fn register(pipeline: &Pipeline, submitted: &Submitted) -> JobId {
     submitted.job.clone()
 }
 
+/// What `vpctl` needs of a plan.
+#[derive(Deserialize)]
+struct PlanSummary {
+    live_sizes: Option<usize>,
+}
+
 /// Reads all records of a job.
 pub async fn read(pipeline: &Pipeline, job: &JobId) -> Result<Job, Failure> {
-    let (submitted, closed) = tokio::try_join!(
+    let (submitted, plan, closed) = tokio::try_join!(
         fetch::<Submitted>(pipeline, keys::submitted(job)),
+        fetch_intact::<PlanSummary>(pipeline, keys::plan(job)),
         fetch::<Closed>(pipeline, keys::closed(job))
     )?;
     let mut view = blank(job, submitted);
+    view.is_broadcast = plan.as_ref().is_some_and(|plan| plan.live_sizes.is_some());
     if let Some(closed) = closed {
         view.state = state_word(closed.result.state).to_owned();
         view.reason = closed.result.reason;
+        view.failed_attempts = closed.result.failed_attempts;
         view.outputs = closed.result.outputs;
         view.closed_unix_ms = Some(closed.closed_unix_ms);
         if !view.outputs.is_empty() {
@@ -97,9 +110,8 @@ pub async fn read(pipeline: &Pipeline, job: &JobId) -> Result<Job, Failure> {
         }
         return Ok(view);
     }
-    let (plan, result, cancel) = tokio::try_join!(
-        fetch::<serde::de::IgnoredAny>(pipeline, keys::plan(job)),
-        fetch::<JobResult>(pipeline, keys::result(job)),
+    let (result, cancel) = tokio::try_join!(
+        fetch_intact::<JobResult>(pipeline, keys::result(job)),
         fetch::<serde::de::IgnoredAny>(pipeline, keys::cancel(job))
     )?;
     view.cancel_requested = cancel.is_some();
@@ -107,6 +119,7 @@ pub async fn read(pipeline: &Pipeline, job: &JobId) -> Result<Job, Failure> {
         // After a final result, `publish` closes the job.
         view.state = if result.state.is_final() { "closing" } else { "processing" }.to_owned();
         view.reason = result.reason;
+        view.failed_attempts = result.failed_attempts;
         view.progress = result.progress;
         view.outputs = result.outputs;
         view.segments_total = result.segments.as_ref().map(|all| all.len() as u64);
@@ -157,6 +170,17 @@ async fn fetch<T: DeserializeOwned>(
     key: String,
 ) -> Result<Option<T>, Failure> {
     Ok(pipeline.store.read(&pipeline.results, &key).await?)
+}
+
+/// Takes a damaged record for a missing one. The driver replaces it, or says why the job fails.
+async fn fetch_intact<T: DeserializeOwned>(
+    pipeline: &Pipeline,
+    key: String,
+) -> Result<Option<T>, Failure> {
+    match pipeline.store.read(&pipeline.results, &key).await {
+        Err(StoreError::Malformed { .. }) => Ok(None),
+        read => Ok(read?),
+    }
 }
 
 /// Reads the job whose id begins with `name`.

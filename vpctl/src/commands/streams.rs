@@ -2,13 +2,14 @@
 //! (web/service/streams.ts).
 
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use vp_cloud::s3::ObjectStore;
 use vp_config::clock::unix_ms;
-use vp_jobs::live::{Entrance, Notice, Stream};
+use vp_jobs::live::{Entrance, Grant, Notice, Stream};
 use vp_jobs::{hash, keys};
 
 use crate::arguments::{StreamsArguments, StreamsCommand};
+use crate::commands::user::not_removed;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::terminal::Screen;
@@ -17,12 +18,15 @@ use crate::view::table::Table;
 use crate::view::units::span;
 
 const MAX_NAME_CHARACTERS: usize = 100;
+const REVOKED: &str = "The key has ended with the password or token that made it. Replace the key.";
 
 /// The streams of one owner.
 struct Streams {
     store: ObjectStore,
     bucket: String,
     owner: String,
+    /// The owner's record, or null if there is none.
+    user: Value,
 }
 
 #[derive(Serialize)]
@@ -38,7 +42,8 @@ pub async fn streams(context: &Context, screen: &Screen, arguments: StreamsArgum
         return Err(Failure::Usage(format!("{owner:?} is not the name of a user")));
     }
     let (store, bucket) = context.cluster_bucket().await?;
-    let streams = Streams { store, bucket, owner };
+    let user = store.read(&bucket, &keys::user(&owner)).await?.unwrap_or_default();
+    let streams = Streams { store, bucket, owner, user };
     match arguments.command {
         StreamsCommand::Create { name } => streams.set_key(screen, streams.make(&name)?).await,
         StreamsCommand::List => streams.list(screen).await,
@@ -73,7 +78,14 @@ impl Streams {
             return Err(Failure::Usage(problem));
         }
         let (id, owner) = (random()[..12].to_owned(), self.owner.clone());
-        Ok(Stream { id, owner, name, key_sha256: String::new(), created_unix_ms: unix_ms() })
+        Ok(Stream {
+            id,
+            owner,
+            name,
+            key_sha256: String::new(),
+            grant: Grant::default(),
+            created_unix_ms: unix_ms(),
+        })
     }
 
     /// The oldest first.
@@ -106,7 +118,8 @@ impl Streams {
             ));
         };
         let (key, Stream { id, owner, name, .. }) = (random(), stream.clone());
-        let record = json!(Stream { key_sha256: hash::of_bytes(key.as_bytes()), ..stream });
+        let grant = Grant::from_user(&not_removed(&owner, self.user.clone())?);
+        let record = json!(Stream { key_sha256: hash::of_bytes(key.as_bytes()), grant, ..stream });
         let body = record.to_string().into();
         self.store.put(&self.bucket, &keys::stream(&owner, &id), body, "application/json").await?;
         let rtmp = format!("rtmp://{rtmp}/{owner}/{id}?key={key}");
@@ -116,10 +129,23 @@ impl Streams {
         view::show(screen, &answer, &format!("{rtmp}\n"))
     }
 
+    async fn is_revoked(&self, grant: &Grant) -> Result<bool, Failure> {
+        if let Some(token) = &grant.token
+            && self.store.find(&self.bucket, &keys::api_token(&self.owner, token)).await?.is_none()
+        {
+            return Ok(true);
+        }
+        Ok(!grant.is_current(&self.user))
+    }
+
     async fn list(&self, screen: &Screen) -> Exit {
         let mut all = Vec::new();
-        for Stream { id, owner, name, .. } in self.read().await? {
-            let notice = self.store.read(&self.bucket, &keys::notice(&owner, &id)).await?;
+        for Stream { id, owner, name, grant, .. } in self.read().await? {
+            let notice = if self.is_revoked(&grant).await? {
+                Some(Notice { text: REVOKED.to_owned(), is_problem: true, unix_ms: unix_ms() })
+            } else {
+                self.store.read(&self.bucket, &keys::notice(&owner, &id)).await?
+            };
             all.push(Listed { id, name, notice });
         }
         if all.is_empty() {

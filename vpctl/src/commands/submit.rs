@@ -10,7 +10,7 @@ use serde::Serialize;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use vp_cloud::s3::{StoreError, percent_encoded};
-use vp_jobs::recipe::is_recipe_name;
+use vp_jobs::recipe::{self, RecipeError, is_recipe_name};
 use vp_jobs::records::{Output, Submitted};
 use vp_jobs::{JobId, keys};
 
@@ -71,12 +71,7 @@ pub async fn submit(
     options: SubmitArguments,
     first_user: &str,
 ) -> Exit {
-    if !is_recipe_name(&options.recipe) {
-        return Err(Failure::Usage(format!(
-            "recipe {:?}: lower-case letters, digits and - are allowed; 40 at most",
-            options.recipe
-        )));
-    }
+    check_recipe(pipeline, &options.recipe).await?;
     let owner = options.owner.as_deref().unwrap_or(first_user);
     if !keys::is_owner(owner) {
         return Err(Failure::Usage(format!(
@@ -135,6 +130,32 @@ pub async fn submit(
     // Without JSON, a line was already printed for each file.
     view::show(screen, &submissions, "")?;
     Ok(code)
+}
+
+/// Refuses a recipe that the cluster does not have.
+async fn check_recipe(pipeline: &Pipeline, name: &str) -> Result<(), Failure> {
+    if !is_recipe_name(name) {
+        return Err(Failure::Usage(format!(
+            "recipe {name:?}: lower-case letters, digits and - are allowed; 40 at most"
+        )));
+    }
+    match list_recipes(pipeline).await {
+        Some(known) if !known.iter().any(|recipe| recipe == name) => {
+            let error = RecipeError::Unknown { name: name.to_owned(), known: known.join(", ") };
+            Err(Failure::Usage(error.to_string()))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Returns `None` if the names cannot be read. That must not stop an upload, because the right to
+/// upload does not include the cluster's bucket. An unknown recipe then fails the job.
+async fn list_recipes(pipeline: &Pipeline) -> Option<Vec<String>> {
+    if let Some(directory) = &pipeline.local_recipes {
+        return recipe::known(directory).ok();
+    }
+    let bucket = pipeline.cluster.as_ref()?;
+    pipeline.store.read(bucket, vp_config::keys::RECIPES).await.ok().flatten()
 }
 
 impl Batch<'_> {

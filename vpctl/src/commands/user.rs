@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use vp_cloud::s3::ObjectStore;
 use vp_config::clock::unix_ms;
-use vp_jobs::keys::{SHARED, is_owner};
+use vp_jobs::keys::{self, SHARED, is_owner};
+use vp_jobs::live::Grant;
 
 use crate::arguments::UserCommand;
 use crate::context::Context;
@@ -17,8 +18,6 @@ use crate::terminal::Screen;
 use crate::view;
 
 const USERS: &str = "web/users/";
-/// Tokens for scripts, by user and hash (web/service/tokens.ts).
-const TOKENS: &str = "web/api-tokens/";
 /// The user of each person at the OpenID provider, by hash (web/service/accounts.ts).
 const IDENTITIES: &str = "web/identities/";
 const JSON: &str = "application/json";
@@ -36,12 +35,14 @@ pub async fn user(context: &Context, screen: &Screen, command: UserCommand) -> E
             let hash = hashed(&password)?;
             let add = |found: Option<Value>| {
                 let mut user = not_removed(&name, found.unwrap_or_else(|| json!({})))?;
+                if user.get("password").or(user.get("oidc")).is_some() {
+                    revoke_credentials(&mut user);
+                }
                 user["password"] = json!(hash);
                 limit(&mut user, quota_gb, keep_days);
                 Ok(user)
             };
             users.change(&name, add).await?;
-            // A person who knew the old password may have created tokens.
             users.delete_tokens(&name).await?;
             let generated = given.is_none().then_some(&password);
             let text = match generated {
@@ -145,6 +146,9 @@ impl Users {
             let mut user = found.or(nobody).ok_or_else(|| unknown(name))?;
             limit(&mut user, quota_gb, keep_days);
             if let Some(identity) = identity {
+                if user.get("oidc").is_some_and(|old| old != identity) {
+                    revoke_credentials(&mut user);
+                }
                 user["oidc"] = json!(identity);
             }
             Ok(user)
@@ -159,11 +163,15 @@ impl Users {
     }
 
     async fn token(&self, name: &str, purpose: &str, expires: u64) -> Result<String, Failure> {
-        not_removed(name, self.read(name).await?)?;
+        let user = not_removed(name, self.read(name).await?)?;
         let secret = random();
-        let record =
-            json!({"name": purpose, "created_unix_ms": unix_ms(), "expires_unix_ms": expires});
-        let key = format!("{TOKENS}{name}/{}", hex::encode(Sha256::digest(&secret)));
+        let record = json!({
+            "name": purpose,
+            "epoch": Grant::from_user(&user).epoch,
+            "created_unix_ms": unix_ms(),
+            "expires_unix_ms": expires,
+        });
+        let key = keys::api_token(name, &hex::encode(Sha256::digest(&secret)));
         self.store.put(&self.bucket, &key, record.to_string().into(), JSON).await?;
         Ok(format!("{name}~{secret}"))
     }
@@ -174,24 +182,28 @@ impl Users {
             let mut user = found.ok_or_else(|| unknown(name))?;
             let delete_videos = delete_videos || user["removed"]["delete_videos"] == true;
             user["removed"] = json!({"delete_videos": delete_videos});
-            // Old cookies stay invalid after `restore`.
-            user["sign_outs"] = json!(user["sign_outs"].as_u64().unwrap_or(0) + 1);
+            // They stay invalid after `restore`.
+            revoke_credentials(&mut user);
             Ok(user)
         };
         self.change(name, remove).await?;
-        self.store.delete_all(&self.bucket, &vp_jobs::keys::stream(name, "")).await?;
+        self.store.delete_all(&self.bucket, &keys::stream(name, "")).await?;
         self.delete_tokens(name).await
     }
 
+    /// Revoked tokens would otherwise stay in the user's list.
     async fn delete_tokens(&self, name: &str) -> Result<(), Failure> {
-        for token in self.store.list(&self.bucket, &format!("{TOKENS}{name}/")).await? {
-            self.store.delete(&self.bucket, &token.key).await?;
-        }
-        Ok(())
+        Ok(self.store.delete_all(&self.bucket, &keys::api_token(name, "")).await?)
     }
 }
 
-fn not_removed(name: &str, user: Value) -> Result<Value, Failure> {
+/// Ends all sessions, tokens, stream keys and share links, also those that are being made now.
+fn revoke_credentials(user: &mut Value) {
+    user["epoch"] = json!(Grant::from_user(user).epoch + 1);
+}
+
+/// Returns the record, or fails if it is that of a removed user.
+pub fn not_removed(name: &str, user: Value) -> Result<Value, Failure> {
     if user.get("removed").is_none() {
         return Ok(user);
     }
@@ -220,7 +232,9 @@ pub async fn invite(
 ) -> Result<String, Failure> {
     create_if_absent(store, bucket, name, password).await?;
     let token = random();
-    let invitation = json!({"user": name, "expires_unix_ms": unix_ms() + TOKEN_MS});
+    let user: Value = store.read(bucket, &key(name)?).await?.unwrap_or_default();
+    let epoch = Grant::from_user(&user).epoch;
+    let invitation = json!({"user": name, "epoch": epoch, "expires_unix_ms": unix_ms() + TOKEN_MS});
     // Only the hash is stored: reading the bucket does not reveal the token.
     let key = format!("web/tokens/{}.json", hex::encode(Sha256::digest(&token)));
     store.put(bucket, &key, invitation.to_string().into(), JSON).await?;
@@ -233,7 +247,7 @@ fn key(name: &str) -> Result<String, Failure> {
             "user {name:?}: letters, digits, - and _ are allowed, and dots inside; 64 at most"
         )));
     }
-    Ok(format!("{USERS}{name}.json"))
+    Ok(keys::user(name))
 }
 
 fn unknown(name: &str) -> Failure {

@@ -23,6 +23,7 @@ pub struct Group {
     pub size: u32,
     pub ready: u32,
     pub booting: u32,
+    pub unhealthy: u32,
     pub leaving: u32,
     /// Only for workers, and only while the driver's report is current.
     pub demand: Option<Demand>,
@@ -87,6 +88,7 @@ impl From<v1::GroupStatus> for Group {
             size: raw.size,
             ready: raw.ready,
             booting: raw.booting,
+            unhealthy: raw.unhealthy,
             leaving: raw.leaving,
             demand: raw.demand.map(demand),
             signal_age_ms: raw.signal_age_ms,
@@ -149,10 +151,14 @@ impl Resize {
 
 impl Group {
     /// `4 ready, 2 booting, 1 leaving  (1..8, c7a.4xlarge)`.
-    fn summary(&self) -> String {
+    fn summary(&self, has_reports: bool) -> String {
         let mut counts = vec![format!("{} ready", self.ready)];
-        let changing = [(self.booting, "booting"), (self.leaving, "leaving")];
+        let changing =
+            [(self.unhealthy, "unhealthy"), (self.booting, "booting"), (self.leaving, "leaving")];
         counts.extend(changing.iter().filter(|(n, _)| *n > 0).map(|(n, is)| format!("{n} {is}")));
+        if !has_reports {
+            counts = vec![format!("? of {} ready", self.size)];
+        }
         let mut settings = match self.min == self.max {
             true => format!("fixed at {}", self.min),
             false => format!("{}..{}", self.min, self.max),
@@ -193,7 +199,7 @@ pub fn texts(groups: &[Group], has_reports: bool, screen: &Screen) -> Vec<String
     let width = groups.iter().map(|group| group.name.len()).max().unwrap_or(0);
     let indent = " ".repeat(width + 4);
     let text = |group: &Group| {
-        let mut text = format!("  {:<width$}  {}\n", group.name, group.summary());
+        let mut text = format!("  {:<width$}  {}\n", group.name, group.summary(has_reports));
         let signal = group.signal_note().filter(|_| has_reports);
         for (style, note) in group.resize_note().into_iter().chain(signal) {
             let lines = page::wrapped(&note, COLUMNS - indent.len(), NOTE_LINES);

@@ -34,6 +34,9 @@ pub struct Status {
     pub answered_by: Option<u64>,
     /// Age of its copy of the state; 0 if it leads.
     pub age_ms: u64,
+    /// Whether the leader answered. Only it receives reports from agents.
+    #[serde(skip)]
+    pub has_reports: bool,
 }
 
 #[derive(Debug, Clone, Serialize)]
@@ -64,6 +67,8 @@ pub struct Node {
     pub leaving: Option<String>,
     /// ready, draining, lost, fenced
     pub lifecycle: String,
+    /// It has booted, but one of its per-node slots is not healthy.
+    pub unhealthy: bool,
     pub cordoned: bool,
     pub session: u64,
     /// Time since its last heartbeat; null if the coordinator that answered never received one.
@@ -213,7 +218,8 @@ pub fn health_code(health: Health) -> u8 {
 impl From<v1::ClusterStatus> for Status {
     fn from(raw: v1::ClusterStatus) -> Self {
         let health = raw.health();
-        let has_reports = health != Health::Unspecified;
+        let is_leaderless = health == Health::QuorumLost && raw.leader_id == 0;
+        let has_reports = health != Health::Unspecified && !is_leaderless;
         let mut status = Self {
             health: word(health.as_str_name()),
             cluster: raw.cluster,
@@ -231,6 +237,7 @@ impl From<v1::ClusterStatus> for Status {
             alarms: raw.alarms,
             answered_by: (raw.answered_by != 0).then_some(raw.answered_by),
             age_ms: raw.age_ms,
+            has_reports,
         };
         for node in &mut status.nodes {
             let own =
@@ -242,13 +249,6 @@ impl From<v1::ClusterStatus> for Status {
         status.nodes.sort_by_cached_key(|n| (n.group.clone(), n.zone.clone(), n.instance.clone()));
         status.slots.sort_by(|a, b| order(&a.slot).cmp(&order(&b.slot)));
         status
-    }
-}
-
-impl Status {
-    /// Only the leader receives reports from agents.
-    pub(super) fn has_reports(&self) -> bool {
-        self.health != "unknown"
     }
 }
 
@@ -289,6 +289,7 @@ impl From<v1::NodeStatus> for Node {
             instance_type: raw.instance_type,
             group: raw.group,
             leaving: some(raw.leaving),
+            unhealthy: raw.unhealthy,
             cordoned: raw.cordoned,
             session: raw.session,
             silent_ms: raw.seen.then_some(raw.silent_ms),

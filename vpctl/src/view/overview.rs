@@ -13,41 +13,54 @@ use super::table::{Cell, Table};
 use super::units::span;
 use crate::terminal::{Screen, Style};
 
-/// The first reasons are the most serious. The tables repeat the others.
+/// The first reasons are the causes. The tables repeat the others.
 const REASONS: usize = 4;
+/// This many alarms stay as long as anything else can be omitted.
+const ALARMS: usize = 6;
+/// The message of a probe is cut to this many characters. `vpctl explain` shows all of it.
+const MESSAGE_WIDTH: usize = 44;
 /// Up to this many similar nodes have a row each.
 const MAX_SIMILAR: usize = 3;
-/// Lines for one reason, alarm or row.
+/// One reason, alarm or row has at most this many lines.
 const ENTRY_LINES: usize = 3;
 /// Slots that are named for one problem of a service.
 const NAMES: usize = 3;
 
 pub fn screen(status: &Status, screen: &Screen) -> String {
-    let titles = Titles { screen };
-    let (reasons, others) = status.reasons.split_at(status.reasons.len().min(REASONS));
-    let mut sections = vec![
-        Section {
-            head: status::headline(status, screen),
-            entries: sentences(reasons, Style::Plain, screen),
-            omitted: others.len(),
-            kept: 0,
-        },
-        coordinators(status, screen),
-        groups(status, screen),
-        nodes(titles.nodes(&status.nodes), &status.nodes, screen),
-        services(status, screen),
-    ];
-    if !status.alarms.is_empty() {
-        let head = titles.title("ALARMS", &status.alarms.len().to_string());
-        let entries = sentences(&status.alarms, Style::Bad, screen);
-        sections.push(Section { head, entries, ..Section::default() });
-    }
-    page::fitted(sections, screen)
+    // Shorter entries are better than hidden ones.
+    let mut layouts =
+        (2..=ENTRY_LINES).rev().map(|entry_lines| lay_out(status, entry_lines, screen));
+    let complete = layouts.find(|sections| page::fits(sections));
+    page::fitted(complete.unwrap_or_else(|| lay_out(status, 1, screen)), screen)
 }
 
-fn sentences(texts: &[String], style: Style, screen: &Screen) -> Vec<Entry> {
+/// Makes all sections, with at most `entry_lines` lines for each alarm and row.
+fn lay_out(status: &Status, entry_lines: usize, screen: &Screen) -> Vec<Section> {
+    let titles = Titles { screen };
+    let (reasons, others) = status.reasons.split_at(status.reasons.len().min(REASONS));
+    let mut sections = vec![Section {
+        head: status::headline(status, screen),
+        entries: sentences(reasons, Style::Plain, ENTRY_LINES, screen),
+        omitted: others.len(),
+        kept: REASONS,
+    }];
+    if !status.alarms.is_empty() {
+        let head = titles.title("ALARMS", &status.alarms.len().to_string());
+        let entries = sentences(&status.alarms, Style::Bad, entry_lines, screen);
+        sections.push(Section { head, entries, omitted: 0, kept: ALARMS });
+    }
+    sections.extend([
+        coordinators(status, screen),
+        groups(status, screen),
+        nodes(titles.nodes(&status.nodes), &status.nodes, entry_lines, screen),
+        services(status, entry_lines, screen),
+    ]);
+    sections
+}
+
+fn sentences(texts: &[String], style: Style, entry_lines: usize, screen: &Screen) -> Vec<Entry> {
     let entry = |text: &String| {
-        let lines = page::wrapped(text, COLUMNS - 4, ENTRY_LINES);
+        let lines = page::wrapped(text, COLUMNS - 4, entry_lines);
         let lines: Vec<_> = lines.iter().map(|line| screen.paint(style, line)).collect();
         Entry { text: format!("  {}\n", lines.join("\n    ")), is_important: true }
     };
@@ -70,13 +83,13 @@ fn coordinators(status: &Status, screen: &Screen) -> Section {
     });
     Section {
         head: Titles { screen }.coordinators(&status.coordinators),
-        entries: sentences(&missing.collect::<Vec<_>>(), Style::Warn, screen),
+        entries: sentences(&missing.collect::<Vec<_>>(), Style::Warn, ENTRY_LINES, screen),
         ..Section::default()
     }
 }
 
 fn groups(status: &Status, screen: &Screen) -> Section {
-    let texts = groups::texts(&status.groups, status.has_reports(), screen);
+    let texts = groups::texts(&status.groups, status.has_reports, screen);
     if texts.is_empty() {
         return Section::default();
     }
@@ -110,6 +123,7 @@ fn state(node: &Node) -> (Style, &str) {
             (Style::Plain, "leaving")
         }
         "ready" if status::silent_ms(node).is_some() => (Style::Warn, "silent"),
+        "ready" if node.unhealthy => (Style::Warn, "unhealthy"),
         "ready" if node.cordoned => (Style::Warn, "cordoned"),
         "ready" => (Style::Good, "ready"),
         gone if is_gone(node) => (Style::Bad, gone),
@@ -124,7 +138,8 @@ fn is_gone(node: &Node) -> bool {
 /// What runs on a node, after the facts that [`state`] leaves out.
 fn details(node: &Node) -> String {
     let silent = status::silent_ms(node).map(|ms| format!("(no heartbeat for {})", span(ms)));
-    let cordoned = (node.cordoned && state(node).1 == "silent").then_some("(cordoned)");
+    let cordoned =
+        (node.cordoned && matches!(state(node).1, "silent" | "unhealthy")).then_some("(cordoned)");
     let leaving = status::why_it_leaves(node).map(|why| format!("({why})"));
     let notes = leaving.as_deref().into_iter().chain(silent.as_deref()).chain(cordoned);
     notes.chain(running(node, |name| name)).collect::<Vec<_>>().join(" ")
@@ -146,7 +161,7 @@ pub fn all_nodes(nodes: &[Node], screen: &Screen) -> String {
     text
 }
 
-fn nodes(title: String, nodes: &[Node], screen: &Screen) -> Section {
+fn nodes(title: String, nodes: &[Node], entry_lines: usize, screen: &Screen) -> Section {
     let kinds: Vec<_> = nodes.iter().map(|node| (state(node).1, running(node, role_of))).collect();
     let (mut rows, mut shared) = (Vec::new(), Vec::new());
     for (at, (node, kind)) in nodes.iter().zip(&kinds).enumerate() {
@@ -160,7 +175,7 @@ fn nodes(title: String, nodes: &[Node], screen: &Screen) -> Section {
     }
     rows.extend(shared);
     let important = rows.iter().map(|row| row.len() > 1 || state(row[0]).0 != Style::Good);
-    section(title, node_table(&rows, false).wrapped(screen, ENTRY_LINES), important)
+    section(title, node_table(&rows, false).wrapped(screen, entry_lines), important)
 }
 
 /// Each row has one node, or several similar ones.
@@ -199,7 +214,7 @@ fn mean_percent(nodes: &[&Node], percent: fn(&Node) -> Option<u128>) -> Option<S
     Some(format!("{} %", known.iter().sum::<u128>().checked_div(known.len() as u128)?))
 }
 
-fn services(status: &Status, screen: &Screen) -> Section {
+fn services(status: &Status, entry_lines: usize, screen: &Screen) -> Section {
     let (parts, mut services): (Vec<_>, Vec<_>) =
         status.services.iter().cloned().partition(|one| kubernetes::PARTS.contains(&&*one.role));
     services.extend(as_one(&parts));
@@ -211,7 +226,7 @@ fn services(status: &Status, screen: &Screen) -> Section {
     });
     let kept = important.clone().filter(|is_important| *is_important).count();
     let title = Titles { screen }.services(&services);
-    Section { kept, ..section(title, table.wrapped(screen, ENTRY_LINES), important) }
+    Section { kept, ..section(title, table.wrapped(screen, entry_lines), important) }
 }
 
 /// Kubernetes is as good as the worst part that it needs.
@@ -235,47 +250,82 @@ fn problems(status: &Status, service: &str) -> String {
         true => service == kubernetes::NAME,
         false => service == role,
     };
-    let with_message = |state: &str, message: &str| match message {
-        "" => state.to_owned(),
-        _ => format!("{state} ({message})"),
-    };
     let is_lost = |instance: &String| {
         status.nodes.iter().any(|node| node.instance == *instance && is_gone(node))
     };
     let leaves = |instance: &String| {
         status.nodes.iter().any(|node| node.instance == *instance && node.leaving.is_some())
     };
-    // A follower knows no phases.
-    let has_reports = status.has_reports();
-    let slots = status.slots.iter().filter(|slot| belongs(&slot.role)).filter_map(|slot| {
+    let has_quorum =
+        |role: &str| status.services.iter().any(|one| one.role == role && one.fencing == "quorum");
+
+    // etcd comes first, because the other parts of Kubernetes fail with it.
+    let mut slots: Vec<_> = status.slots.iter().filter(|slot| belongs(&slot.role)).collect();
+    slots.sort_by_key(|slot| !has_quorum(&slot.role));
+    let slots = slots.into_iter().filter_map(|slot| {
         let prefix = format!("{} ", slot.slot);
         let moves = status.moves.iter().any(|text| text.starts_with(&prefix));
-        let state = match &slot.instance {
-            None => "waiting for a node".to_owned(),
-            Some(instance) if is_lost(instance) => "on a lost node".to_owned(),
-            Some(instance) if moves && leaves(instance) => "its node leaves".to_owned(),
-            Some(_) if moves => "moving".to_owned(),
-            Some(_) if slot.phase == "healthy" || !has_reports => return None,
-            Some(_) => with_message(&slot.phase, &slot.message),
+        let (state, message) = match &slot.instance {
+            None => ("waiting for a node", ""),
+            Some(instance) if is_lost(instance) => ("on a lost node", ""),
+            Some(instance) if moves && leaves(instance) => ("on a leaving node", ""),
+            Some(_) if moves => ("moving", ""),
+            // A follower knows no phases.
+            Some(_) if slot.phase == "healthy" || !status.has_reports => return None,
+            Some(_) => (slot.phase.as_str(), slot.message.as_str()),
         };
-        Some((state, slot.slot.as_str()))
+        Some(Problem { names: vec![&slot.slot], state, message })
     });
     let pods = status.pods.iter().filter(|pod| belongs(&pod.service) && !pod.healthy);
-    let pods = pods.map(|pod| (with_message("not ready", &pod.message), pod.app.as_str()));
-    let mut states: Vec<(String, Vec<&str>)> = Vec::new();
-    for (state, name) in slots.chain(pods) {
-        match states.iter_mut().find(|(known, _)| *known == state) {
-            Some((_, names)) => names.push(name),
-            None => states.push((state, vec![name])),
+    let pods = pods.map(|pod| Problem {
+        names: vec![&pod.app],
+        state: "not ready",
+        message: &pod.message,
+    });
+
+    let mut merged: Vec<Problem<'_>> = Vec::new();
+    for problem in slots.chain(pods) {
+        match merged.iter_mut().find(|known| known.state == problem.state) {
+            Some(known) => known.merge(problem),
+            None => merged.push(problem),
         }
     }
-    let texts = states.iter().map(|(state, names)| match names.split_at_checked(NAMES) {
-        Some((first, rest @ [_, ..])) => {
-            format!("{} and {} more: {state}", first.join(" "), rest.len())
+    merged.iter().map(Problem::describe).collect::<Vec<_>>().join("; ")
+}
+
+/// Slots or pods that are in the same state.
+struct Problem<'a> {
+    names: Vec<&'a str>,
+    state: &'a str,
+    /// It is empty unless all of them report the same.
+    message: &'a str,
+}
+
+impl Problem<'_> {
+    fn merge(&mut self, other: Self) {
+        self.names.extend(other.names);
+        if self.message != other.message {
+            self.message = "";
         }
-        _ => format!("{}: {state}", names.join(" ")),
-    });
-    texts.collect::<Vec<_>>().join("; ")
+    }
+
+    fn describe(&self) -> String {
+        let mut state = self.state.to_owned();
+        if let Some(message) = page::wrapped(self.message, MESSAGE_WIDTH, 1).first() {
+            state += &format!(" ({message})");
+        }
+        if let [name] = self.names[..] {
+            return format!("{name}: {state}");
+        }
+
+        // Several names come last, so that the state remains if the row is cut.
+        let (named, others) = self.names.split_at(self.names.len().min(NAMES));
+        let mut text = format!("{} {state}: {}", self.names.len(), named.join(" "));
+        if !others.is_empty() {
+            text += &format!(" and {} more", others.len());
+        }
+        text
+    }
 }
 
 #[cfg(test)]

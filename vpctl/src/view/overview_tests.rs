@@ -81,9 +81,10 @@ fn region(workers: usize, lost: &[usize]) -> v1::ClusterStatus {
         }));
         add_service(&mut raw, service, &pods.map(|(_, at)| *at).collect::<Vec<_>>(), lost, 1);
     }
-    let of_nodes = lost.iter().map(|at| format!("node {} is lost", instance(*at)));
-    raw.reasons.extend(of_nodes.map(|text| text + "; its instance is being terminated"));
-    raw.reasons.sort_by_key(|text| (!text.ends_with("stops it"), !text.starts_with("node")));
+    raw.reasons.sort_by_key(|text| !text.ends_with("stops it"));
+    if let Some(first) = lost.first() {
+        raw.reasons.insert(0, format!("node {} is lost and being terminated", instance(*first)));
+    }
     raw
 }
 
@@ -122,6 +123,7 @@ fn add_service(raw: &mut v1::ClusterStatus, role: &str, on: &[usize], lost: &[us
         healthy,
         tolerates: healthy.saturating_sub(needed),
         serving: healthy >= needed,
+        fencing: if needed > 1 { v1::Fencing::Quorum } else { v1::Fencing::Disposable }.into(),
         ..Default::default()
     });
 }
@@ -170,11 +172,11 @@ SERVICES  8 of 8 serving
 #[test]
 fn a_lost_instance_is_shown_with_what_ran_on_it() {
     let golden = "\
-demo  NO TOLERANCE LEFT  revision 412, term 3, leader coordinator 1
+demo  NO TOLERANCE LEFT: etcd, kafka, zookeeper  revision 412, term 3, leader coordinator 1
+  node i-0001b1f8d23c5e790 is lost and being terminated
   2 of 3 etcd healthy; one more failure stops it
   2 of 3 kafka healthy; one more failure stops it
   2 of 3 zookeeper healthy; one more failure stops it
-  node i-0001b1f8d23c5e790 is lost; its instance is being terminated
   and 14 more; -o wide shows all
 
 COORDINATORS  3 of 3 reachable
@@ -197,8 +199,8 @@ SERVICES  7 of 8 serving
   stream        not serving  0 of 1    -           stream-1: waiting for a node
   web           serving      1 of 2    no failure  web: not ready
   zookeeper     serving      2 of 3    no failure  zookeeper-2: on a lost node
-  kubernetes    serving      14 of 24  no failure  containerd-2 flannel-2 kube-addons-1 and 5 more:
-                                                   waiting for a node; etcd-2: on a lost node;
+  kubernetes    serving      14 of 24  no failure  etcd-2: on a lost node; 8 waiting for a node:
+                                                   containerd-2 flannel-2 kube-addons-1 and 5 more;
                                                    coredns: not ready
 ";
     assert_eq!(shown(region(0, &[1])), golden);
@@ -300,6 +302,107 @@ fn all_groups_are_shown_if_not_everything_fits() {
     ] {
         assert!(text.contains(wanted), "{wanted}\n{text}");
     }
+}
+
+/// All instances run, but their CPUs are saturated and many probes fail.
+fn overloaded_region() -> v1::ClusterStatus {
+    let mut raw = region(2, &[]);
+    raw.set_health(v1::Health::QuorumLost);
+    for (at, node) in raw.nodes.iter_mut().enumerate() {
+        node.measures.as_mut().unwrap().cpu_used_permille = 1_000;
+        node.unhealthy = at >= 3;
+    }
+    raw.groups = vec![
+        group("core", "t3.large", 3, 3, 3),
+        v1::GroupStatus { unhealthy: 2, ..group("workers", "c6i.large", 1, 2, 0) },
+        group("coordinators", "t3.small", 3, 3, 3),
+    ];
+    raw.reasons.push(format!("node {} and 4 more are at full CPU load", instance(0)));
+
+    for (role, healthy, serving) in [
+        ("zookeeper", 1, false),
+        ("kafka", 2, true),
+        ("spark-master", 0, false),
+        ("spark-worker", 3, true),
+        ("stream", 0, false),
+    ] {
+        let service = raw.services.iter_mut().find(|service| service.role == role).unwrap();
+        *service = v1::ServiceStatus { healthy, serving, tolerates: 0, ..service.clone() };
+        raw.reasons.push(format!("{healthy} of {} {role} healthy", service.wanted));
+
+        let slots = raw.slots.iter_mut().filter(|slot| slot.slot.as_ref().unwrap().role == role);
+        for slot in slots.skip(healthy as usize) {
+            slot.set_phase(v1::Phase::Unhealthy);
+            slot.message = "no answer within 2000 ms".to_owned();
+        }
+        let slot = vp_cluster::SlotId::new(role, healthy + 1);
+        let node = Some(vp_cluster::NodeId(instance(1)));
+        let alarm = vp_cluster::AlarmKind::NotServing { slot, node, others: 1 };
+        raw.alarms.push(format!("{role}: {alarm}"));
+    }
+    raw
+}
+
+#[test]
+fn under_overload_the_lost_quorum_is_named_and_no_alarm_is_hidden() {
+    let golden = "\
+demo  QUORUM LOST: zookeeper  revision 412, term 3, leader coordinator 1
+  node i-0000b1f8d23c5e790 and 4 more are at full CPU load
+  1 of 3 zookeeper healthy
+  2 of 3 kafka healthy
+  0 of 2 spark-master healthy
+  and 2 more; -o wide shows all
+
+ALARMS  5
+  zookeeper: zookeeper-2 and 1 more do not serve; see 'vpctl explain zookeeper-2'
+  kafka: kafka-3 and 1 more do not serve; see 'vpctl explain kafka-3'
+  spark-master: spark-master-1 and 1 more do not serve; see 'vpctl explain spark-master-1'
+  spark-worker: spark-worker-4 and 1 more do not serve; see 'vpctl explain spark-worker-4'
+  stream: stream-1 and 1 more do not serve; see 'vpctl explain stream-1'
+
+COORDINATORS  3 of 3 reachable
+
+GROUPS
+  core          3 ready  (fixed at 3, t3.large)
+  workers       0 ready, 2 unhealthy  (1..2, c6i.large)
+                the waiting work is unknown: the driver has not reported yet
+  coordinators  3 ready  (fixed at 3, t3.small)
+
+NODES  3 of 5 ready
+  ZONE        INSTANCE             STATE      CPU    MEMORY  RUNS
+  us-east-1a  i-0000b1f8d23c5e790  ready      100 %  38 %    kafka-1 spark-master-1 spark-worker-1 …
+  us-east-1a  i-0003b1f8d23c5e790  unhealthy  100 %  38 %    spark-worker-4 kubernetes
+  us-east-1b  i-0001b1f8d23c5e790  ready      100 %  38 %    kafka-2 spark-master-2 spark-worker-2 …
+  us-east-1b  i-0004b1f8d23c5e790  unhealthy  100 %  38 %    spark-worker-5 kubernetes
+  us-east-1c  i-0002b1f8d23c5e790  ready      100 %  38 %    kafka-3 spark-worker-3 zookeeper-3 …
+
+SERVICES  5 of 8 serving
+  SERVICE       STATE        HEALTHY   TOLERATES   DETAILS
+  kafka         serving      2 of 3    no failure  kafka-3: unhealthy (no answer within 2000 ms)
+  redis         serving      2 of 2    1 failure
+  spark-master  not serving  0 of 2    -           2 unhealthy (no answer within 2000 ms): …
+  spark-worker  serving      3 of 5    no failure  2 unhealthy (no answer within 2000 ms): …
+  stream        not serving  0 of 1    -           stream-1: unhealthy (no answer within 2000 ms)
+  zookeeper     not serving  1 of 3    -           2 unhealthy (no answer within 2000 ms): …
+  and 2 more; -o wide shows all
+";
+    assert_eq!(shown(overloaded_region()), golden);
+}
+
+#[test]
+fn the_message_of_a_probe_is_cut() {
+    let mut raw = region(0, &[]);
+    raw.slots[0].set_phase(v1::Phase::Unhealthy);
+    raw.slots[0].message = "mismatch ".repeat(30);
+    let text = shown(raw);
+    assert_eq!(text.matches("mismatch").count(), 4, "{text}");
+}
+
+#[test]
+fn without_a_leader_only_the_coordinators_are_blamed() {
+    let text = shown(v1::ClusterStatus { leader_id: 0, ..overloaded_region() });
+    assert!(text.starts_with("demo  QUORUM LOST: coordinators  "), "{text}");
+    assert!(!text.contains("not serving") && !text.contains("2 unhealthy"), "{text}");
 }
 
 #[test]

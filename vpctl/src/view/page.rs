@@ -41,9 +41,14 @@ impl Section {
     }
 }
 
+/// Whether the sections have at most [`LINES`] lines.
+pub fn fits(sections: &[Section]) -> bool {
+    sections.iter().map(Section::lines).sum::<usize>() <= LINES
+}
+
 /// The sections in at most [`LINES`] lines. Entries of the longest section are omitted first.
 pub fn fitted(mut sections: Vec<Section>, screen: &Screen) -> String {
-    while sections.iter().map(Section::lines).sum::<usize>() > LINES {
+    while !fits(&sections) {
         let shortenable = sections.iter_mut().filter(|section| section.entries.len() > 1);
         let rank = |one: &&mut Section| (one.entries.len() > one.kept, one.entry_lines());
         let Some(longest) = shortenable.max_by_key(rank) else { break };

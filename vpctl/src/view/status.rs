@@ -15,10 +15,11 @@ pub fn screen(status: &Status, screen: &Screen) -> String {
     }
     let titles = Titles { screen };
     let list = |items: &[String], style| lines("  ", items.iter().map(|i| screen.paint(style, i)));
-    let groups = groups::texts(&status.groups, status.has_reports(), screen);
+    let groups = groups::texts(&status.groups, status.has_reports, screen);
     [
         headline(status, screen),
         lines("  ", &status.reasons),
+        screen.section("ALARMS", &list(&status.alarms, Style::Bad)),
         titles.coordinators(&status.coordinators),
         coordinators(&status.coordinators, screen),
         screen.section("GROUPS", &groups.concat()),
@@ -29,7 +30,6 @@ pub fn screen(status: &Status, screen: &Screen) -> String {
         screen.section("SLOTS", &slots(&status.slots, screen, true)),
         screen.section("PODS", &pods(&status.pods, screen)),
         screen.section("MOVES", &list(&status.moves, Style::Warn)),
-        screen.section("ALARMS", &list(&status.alarms, Style::Bad)),
     ]
     .concat()
 }
@@ -50,7 +50,7 @@ impl Titles<'_> {
     }
 
     pub fn nodes(&self, all: &[Node]) -> String {
-        let ready = all.iter().filter(|node| node.lifecycle == "ready").count();
+        let ready = all.iter().filter(|node| node.lifecycle == "ready" && !node.unhealthy).count();
         self.title("NODES", &format!("{ready} of {} ready", all.len()))
     }
 
@@ -60,7 +60,8 @@ impl Titles<'_> {
     }
 }
 
-pub(super) fn headline(status: &Status, screen: &Screen) -> String {
+/// Describes the health in a few words that name the affected quorums: `QUORUM LOST: zookeeper`.
+fn describe_health(status: &Status) -> (Style, String) {
     let (style, word) = match status.health.as_str() {
         "healthy" => (Style::Good, "HEALTHY"),
         "degraded" => (Style::Warn, "DEGRADED"),
@@ -68,6 +69,38 @@ pub(super) fn headline(status: &Status, screen: &Screen) -> String {
         "quorum_lost" => (Style::Bad, "QUORUM LOST"),
         _ => (Style::Warn, "HEALTH UNKNOWN"),
     };
+    let quorums = find_affected_quorums(status).join(", ");
+    (style, if quorums.is_empty() { word.to_owned() } else { format!("{word}: {quorums}") })
+}
+
+/// Finds the quorums that the health refers to: the lost ones, or those without tolerance.
+fn find_affected_quorums(status: &Status) -> Vec<&str> {
+    let is_affected = |has_quorum: bool, is_at_limit: bool| match status.health.as_str() {
+        "quorum_lost" => !has_quorum,
+        "no_tolerance" => is_at_limit,
+        _ => false,
+    };
+    let mut names = Vec::new();
+
+    let reachable = status.coordinators.iter().filter(|one| one.reachable).count();
+    let majority = status.coordinators.len() / 2 + 1;
+    let has_quorum = status.leader.is_some() && reachable >= majority;
+    let is_at_limit = reachable == majority && status.coordinators.len() > 1;
+    if is_affected(has_quorum, is_at_limit) {
+        names.push("coordinators");
+    }
+
+    for service in status.services.iter().filter(|service| service.fencing == "quorum") {
+        let is_at_limit = service.tolerates == Some(0) && service.wanted > 1;
+        if service.serving.is_some_and(|has_quorum| is_affected(has_quorum, is_at_limit)) {
+            names.push(&service.role);
+        }
+    }
+    names
+}
+
+pub(super) fn headline(status: &Status, screen: &Screen) -> String {
+    let (style, health) = describe_health(status);
     let leader = status
         .leader
         .map_or_else(|| "no leader".to_owned(), |id| format!("leader coordinator {id}"));
@@ -78,9 +111,13 @@ pub(super) fn headline(status: &Status, screen: &Screen) -> String {
     };
     let facts = format!("revision {}, term {}, {leader}{copy}", status.revision, status.term);
     let cluster = screen.paint(Style::Bold, &status.cluster);
-    let fits = status.cluster.len() + word.len() + facts.len() + 4 <= super::page::COLUMNS;
+    let fits = status.cluster.len() + health.len() + facts.len() + 4 <= super::page::COLUMNS;
     let gap = if fits { "  " } else { "\n  " };
-    format!("{cluster}  {}{gap}{}\n", screen.paint(style, word), screen.paint(Style::Dim, &facts))
+    format!(
+        "{cluster}  {}{gap}{}\n",
+        screen.paint(style, &health),
+        screen.paint(Style::Dim, &facts)
+    )
 }
 
 /// Coordinators with their Raft role.
@@ -153,7 +190,8 @@ pub(super) fn why_it_leaves(node: &Node) -> Option<String> {
 }
 
 fn lifecycle(node: &Node) -> Cell {
-    let style = match node.lifecycle.as_str() {
+    let state = if node.unhealthy { "unhealthy" } else { node.lifecycle.as_str() };
+    let style = match state {
         "ready" => Style::Good,
         "lost" | "fenced" => Style::Bad,
         _ => Style::Warn,
@@ -163,7 +201,7 @@ fn lifecycle(node: &Node) -> Cell {
     let leaving = why_it_leaves(node).map(|why| format!(", leaving ({why})")).unwrap_or_default();
     Cell::new(
         if silent.is_some() && style == Style::Good { Style::Warn } else { style },
-        format!("{}{leaving}{cordoned}{}", node.lifecycle, silent.unwrap_or_default()),
+        format!("{state}{leaving}{cordoned}{}", silent.unwrap_or_default()),
     )
 }
 

@@ -11,7 +11,7 @@ use super::{Record, role_unit, user};
 use crate::layout::Layout;
 use crate::slot::Slot;
 use crate::supervisor::Unit;
-use crate::{volume, watchdog};
+use crate::{logs, volume, watchdog};
 
 const NOT_ASSIGNED: &str = "only the agent starts this unit";
 /// In the working folder of `vp-volume@SLOT`, because the slot's record may be gone at its end.
@@ -20,6 +20,7 @@ const UNMOUNT_RETRY: Duration = Duration::from_secs(2);
 
 /// `vp-role@SLOT` and `vp-root-role@SLOT`: starts as root, and becomes the role's process.
 pub fn role(layout: &Layout, slot: &Slot) -> Result<Infallible> {
+    logs::mark_start(std::io::stderr());
     let unit: Unit = Record::read(slot).context(NOT_ASSIGNED)?.unit;
     if let Some(deadline) = unit.deadline {
         // This extends nothing. It proves that a watchdog runs, which will find this process.

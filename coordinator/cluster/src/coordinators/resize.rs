@@ -211,6 +211,7 @@ pub fn report(state: &ClusterState, auto_scaling: &AutoScaling, gates: Vec<Gate>
         size,
         ready,
         booting: size.saturating_sub(ready + leaving),
+        unhealthy: 0,
         leaving,
         demand: None,
         signal_age_ms: None,

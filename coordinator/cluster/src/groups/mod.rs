@@ -19,7 +19,7 @@ mod report;
 pub use calls::{Call, calls};
 pub use demand::{Demand, demand};
 pub use leaving::check_resize;
-pub use report::{GroupReport, alarms, explain, report};
+pub use report::{GroupReport, alarms, explain, find_unhealthy_nodes, report};
 
 use crate::model::{
     ClusterState, Command, ExternalText, Gate, GateReason, Group, GroupSpec, GroupState, NodeId,

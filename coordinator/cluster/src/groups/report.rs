@@ -1,9 +1,13 @@
 //! What operators see of a group: its numbers, their explanation, and its alarm.
 
+use std::collections::BTreeSet;
+
 use super::{Demand, Managed, demand, leaving::unready, managed};
+use crate::alarms::FIRST_START_ALARM_DELAY_MS;
+use crate::health::is_healthy;
 use crate::model::{
-    Alarm, AlarmKind, ClusterState, ExternalText, Gate, GateReason, Group, Lifecycle, Observations,
-    Resize,
+    Alarm, AlarmKind, ClusterState, ExternalText, Gate, GateReason, Group, Lifecycle, NodeId,
+    Observations, Phase, Resize,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,6 +21,8 @@ pub struct GroupReport {
     pub ready: u32,
     /// Requested from AWS or started, and not ready yet.
     pub booting: u32,
+    /// Nodes that stay and have booted, but are not ready (see [`find_unhealthy_nodes`]).
+    pub unhealthy: u32,
     pub leaving: u32,
     /// Only for workers.
     pub demand: Option<Demand>,
@@ -32,13 +38,34 @@ pub(super) fn count<T>(items: impl Iterator<Item = T>) -> u32 {
     u32::try_from(items.count()).unwrap_or(u32::MAX)
 }
 
+/// Finds the nodes with a per-node slot that is not healthy although its first start is over: it
+/// has served before, or it has used up its time to start.
+pub fn find_unhealthy_nodes<'a>(
+    state: &'a ClusterState,
+    obs: &Observations,
+) -> BTreeSet<&'a NodeId> {
+    let failing = state.slots.iter().filter(|(id, slot)| {
+        let since_ms = obs.unhealthy_since_ms.get(*id).copied().unwrap_or(obs.now_ms);
+        let is_overdue = obs.now_ms.saturating_sub(since_ms) >= FIRST_START_ALARM_DELAY_MS;
+        let has_failed_probe = obs.phase(id, slot.generation) == Phase::Unhealthy;
+        !is_healthy(obs, id, slot) && (slot.initialized || has_failed_probe || is_overdue)
+    });
+    // The slots of other nodes are expected to stop.
+    let is_in_service = |id: &&NodeId| {
+        state.nodes.get(*id).is_some_and(|node| node.lifecycle == Lifecycle::Ready && node.stays())
+    };
+    failing.filter_map(|(_, slot)| slot.node.as_ref()).filter(is_in_service).collect()
+}
+
 /// A report for each managed node group.
 pub fn report(state: &ClusterState, obs: &Observations) -> Vec<GroupReport> {
     let unready = unready(state, obs);
+    let unhealthy_nodes = find_unhealthy_nodes(state, obs);
     let report = |managed: Managed<'_>| {
         let Managed { group, spec, now, .. } = managed;
         let staying = state.staying(group, None);
         let ready = count(staying.iter().filter(|(id, _)| !unready.contains(id)));
+        let unhealthy = count(staying.iter().filter(|(id, _)| unhealthy_nodes.contains(id)));
         let drained = count(staying.iter().filter(|(_, node)| node.lifecycle != Lifecycle::Ready));
         let gates = managed.decide().gates;
         let signal_ms = obs.scaling.signal_ms.filter(|_| group == Group::Workers);
@@ -49,7 +76,8 @@ pub fn report(state: &ClusterState, obs: &Observations) -> Vec<GroupReport> {
             max: spec.max,
             size: now.size,
             ready,
-            booting: now.size.saturating_sub(ready + drained),
+            booting: now.size.saturating_sub(ready + unhealthy + drained),
+            unhealthy,
             leaving: count(state.nodes_of(group).filter(|(_, node)| node.leaving.is_some())),
             demand: demand(state, obs).filter(|_| group == Group::Workers),
             signal_age_ms: signal_ms.map(|at_ms| obs.now_ms.saturating_sub(at_ms)),

@@ -77,14 +77,12 @@ impl fmt::Display for AlarmKind {
                 write!(f, "{healthy} slots are healthy, at least {min} are needed")
             }
             Self::NotServing { slot, node, others } => {
-                write!(f, "{slot} does not serve")?;
-                if let Some(node) = node {
-                    write!(f, " on {node}")?;
+                match (node, others) {
+                    (_, 1..) => write!(f, "{slot} and {others} more do not serve")?,
+                    (Some(node), 0) => write!(f, "{slot} does not serve on {node}")?,
+                    (None, 0) => write!(f, "{slot} does not serve")?,
                 }
-                if *others > 0 {
-                    write!(f, ", nor do {others} more")?;
-                }
-                write!(f, "; 'vpctl explain {slot}' says why")
+                write!(f, "; see 'vpctl explain {slot}'")
             }
             Self::HangLoop { hangs, log } => {
                 let hangs: Vec<String> =

@@ -16,6 +16,7 @@ use thiserror::Error;
 use super::{
     alarm::AlarmKind,
     exit::End,
+    external_text::ExternalText,
     group::{Group, Halt, Launch, Leave},
     ids::{Generation, MemberId, NodeId, Revision, Session, VolumeId, Zone},
     join_refusal::JoinRefusal,
@@ -119,6 +120,9 @@ pub enum EventKind {
     /// The slot's process has not hung for ten minutes.
     #[error("its process has not hung for ten minutes")]
     SlotResponds,
+    /// The slot's process tells of something that needs no alarm, such as discarded state.
+    #[error("{text}")]
+    SlotReported { generation: Generation, text: ExternalText },
     /// Fewer slots are wanted. A volume is kept.
     #[error("{}", kept_volume(.volume, .zone))]
     SlotRemoved { volume: Option<VolumeId>, zone: Option<Zone> },

@@ -36,7 +36,7 @@ pub struct Exit {
     /// Wall clock of the node, ms since the epoch. It also tells exits with equal numbers apart.
     pub unix_ms: u64,
     pub end: End,
-    /// The last lines of the slot's log at that time.
+    /// The errors and the last lines that this run logged.
     pub log: Vec<ExternalText>,
 }
 

@@ -30,6 +30,8 @@ pub struct ObservedNode {
     pub instance: Ec2State,
     /// Free bytes on the file system of the roles. None: not measured.
     pub disk_free_bytes: Option<u64>,
+    /// The load of all CPUs, from 0 to 1000. It is 0 until it is measured.
+    pub cpu_used_permille: u32,
     pub notice: Option<Notice>,
 }
 

@@ -78,6 +78,29 @@ async fn slow_by_default_av1_has_the_quality_of_h264_and_is_a_quarter_smaller() 
     assert!(av1.0 < equal_size * 0.75, "{av1:?} against {equal_size}, from {h264:?}, {better:?}");
 }
 
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn av1_keeps_its_limit_where_frames_come_faster_than_on_average() {
+    const LIMIT_KBPS: f64 = 200.0;
+    let cluster = Cluster::start().await;
+    let grain = "-f lavfi -i color=gray:s=128x72:r=25:d=16,noise=c0s=50:c0f=t";
+    let two_slides = "-vf select='gte(t,12)+not(mod(n,150))' -fps_mode vfr";
+    let clip = cluster.make("clip.mp4", &format!("{grain} {two_slides} X264 -bf 0"));
+    let hls = "{name: hls.m3u8, kind: hls, video: {codec: av1, preset: 12}}";
+
+    for made in [cluster.whole(&clip, hls).await, cluster.in_ranges(&clip, hls).await] {
+        let playlist = made.text("hls-av1-72p.m3u8");
+        let read_number = |text: &str, end| text.split_once(end).unwrap().0.parse::<f64>().unwrap();
+        let segment_kbps = playlist.split("BYTERANGE:").skip(1).map(|segment| {
+            let bytes = read_number(segment, '@');
+            let duration_s = read_number(segment.split_once("EXTINF:").unwrap().1, ',');
+            bytes * 8.0 / 1000.0 / duration_s
+        });
+        let peak_kbps = segment_kbps.reduce(f64::max).unwrap();
+        assert!(peak_kbps < 1.3 * LIMIT_KBPS, "{playlist}");
+    }
+}
+
 /// The mean of all frames.
 fn measure_ssim(file: &Path, source: &Path) -> f64 {
     let lines = decode(file, &format!("-i {} -lavfi ssim=stats_file=- -f null", source.display()));

@@ -131,6 +131,25 @@ async fn a_trim_of_a_transport_stream_counts_from_a_stream_that_is_not_used() {
     assert_eq!(numbers(&whole.film())[0], 100);
 }
 
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn a_trim_keeps_a_subtitle_that_began_long_before_it() {
+    let mut cluster = Cluster::start().await;
+    let cue = |(start, end, text)| format!("1\n0:00:{start},000 --> 0:00:{end},000\n{text}\n\n");
+    let cues = [(10, 42, "sign"), (20, 21, "gone"), (30, 31, "gone")].map(cue);
+    fs::write(cluster.path("text.srt"), cues.concat()).unwrap();
+    let clip = cluster.make("clip.mkv", "-f lavfi -i color=s=32x18:r=1:d=50 -i text.srt X264 -g 2");
+    edit(&mut cluster, &json!({"start_s": 40, "end_s": 41}));
+
+    // Of an upload that is too large for Kafka, the plan knows only the index.
+    for kafka_bytes in [u64::MAX, 0] {
+        cluster.settings.kafka_bytes = kafka_bytes;
+        let made = cluster.in_ranges(&clip, FILM).await;
+        let text = String::from_utf8(decode(&made.film(), "-map 0:s -f webvtt")).unwrap();
+        assert_eq!(text.trim(), "WEBVTT\n\n00:00.000 --> 00:01.000\nsign");
+    }
+}
+
 /// Red, green and blue at a share of the width and the height, in each frame.
 fn colours(file: &Path, x: f64, y: f64) -> Vec<[u8; 3]> {
     let filters = format!("format=rgb24,crop=1:1:iw*{x}:ih*{y}");
@@ -212,6 +231,24 @@ async fn a_watermark_is_on_every_picture_and_changes_nothing_else() {
     }
 }
 
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn a_scaled_watermark_is_invisible_on_its_own_colour() {
+    let mut cluster = Cluster::start().await;
+    let stripes =
+        "format=gbrap,geq=r=240*ON:g=128*ON:b=16*ON:a=255*ON".replace("ON", "'lt(mod(X+Y,40),13)'");
+    let logo = cluster.make("logo.png", &format!("-f lavfi -i color,{stripes} -frames:v 1"));
+    let sha256 = store_watermark(&cluster, fs::read(logo).unwrap()).await;
+    let clip = cluster.make("clip.mp4", "-f lavfi -i color=0xf08010:s=160x90:d=0.04 X264");
+    edit(&mut cluster, &json!({"watermark": {"image": sha256, "size_percent": 50}}));
+
+    let made = cluster.whole(&clip, "{name: film.mp4, kind: transcode, video: {crf: 1}}").await;
+    let plain = decode(&clip, "-f rawvideo");
+    let marked = decode(&made.film(), "-f rawvideo");
+    let largest_change = plain.iter().zip(marked).map(|(a, b)| a.abs_diff(b)).max().unwrap();
+    assert!(largest_change <= 3, "{largest_change}");
+}
+
 /// With a source of frames inside its filters, ffmpeg 7 hangs in one of seven such runs.
 #[tokio::test]
 #[ignore = "needs ffmpeg and the S3 server: run make e2e"]
@@ -244,12 +281,52 @@ async fn a_recipe_has_edits_and_its_watermark_beside_it() {
     assert_eq!(frames(&made.film()).len(), 25);
 }
 
-/// By ffmpeg's own summary.
-fn loudness_lufs(file: &Path, track: usize) -> f64 {
-    let options = format!("-nostats -map 0:a:{track} -af ebur128 -f null -");
+/// A value from the summary of ffmpeg's own meter. `filters` must end with it.
+fn read_meter(file: &Path, track: usize, filters: &str, label: &str) -> f64 {
+    let options = format!("-nostats -map 0:a:{track} -af {filters} -f null -");
     let log = Command::new("ffmpeg").arg("-i").arg(file).args(options.split(' ')).output().unwrap();
     let log = String::from_utf8(log.stderr).unwrap();
-    log.rsplit_once(" I:").unwrap().1.split_whitespace().next().unwrap().parse().unwrap()
+    log.rsplit_once(label).unwrap().1.split_whitespace().next().unwrap().parse().unwrap()
+}
+
+fn loudness_lufs(file: &Path, track: usize) -> f64 {
+    read_meter(file, track, "ebur128", " I:")
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn true_peaks_stay_below_the_limit_after_the_encoder() {
+    let mut cluster = Cluster::start().await;
+    let bursts = "-f lavfi -i aevalsrc='(random(0)-0.5)*exp(-20*mod(t,0.2))/9':d=2";
+    let clip = cluster.make("bursts.wav", bursts);
+    edit(&mut cluster, &json!({"loudness_lufs": -12}));
+
+    let output = "{name: film.mp4, kind: transcode, audio: {bitrate_kbps: 48}}";
+    let made = cluster.whole(&clip, output).await;
+    let peak_db = read_meter(&made.film(), 0, "ebur128=peak=true", " Peak:");
+    assert!((-4.0..=-1.0).contains(&peak_db), "{peak_db} dBTP");
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn a_track_that_is_hard_to_measure_gets_its_loudness_or_a_warning() {
+    let mut cluster = Cluster::start().await;
+    let short = "sin(3000*t)/50:d=0.3";
+    let spike = "'sin(3000*t)/50+900*eq(n,40000)':d=2";
+    let above_full_scale = "sin(3000*t)*20:d=1";
+    let faint = "sin(3000*t)/9000:d=1";
+    let inputs = [short, spike, above_full_scale, faint].join(" -f lavfi -i aevalsrc=");
+    let tracks = "-map 0 -map 1 -map 2 -map 3 -c:a pcm_f32le";
+    let clip = cluster.make("clip.mov", &format!("-f lavfi -i aevalsrc={inputs} {tracks}"));
+    edit(&mut cluster, &json!({"loudness_lufs": -16}));
+
+    let made = cluster.whole(&clip, FILM).await;
+    for track in 0..3 {
+        let lufs = read_meter(&made.film(), track, "aloop=9:12000,ebur128", " I:");
+        assert_near(lufs, -16.0, 0.5, &format!("track {track}"));
+    }
+    let warning = "The loudness of a sound track was not set: it is too quiet to measure.";
+    assert_eq!(made.finished.reason.unwrap(), warning);
 }
 
 #[tokio::test]

@@ -240,3 +240,15 @@ fn peak_memory_kib(pid: i32) -> Option<u64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     status.split_once("VmHWM:")?.1.split_whitespace().next()?.parse().ok()
 }
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn ffprobe_does_not_decode_a_frame_that_is_too_large() {
+    let mut cluster = Cluster::start().await;
+    cluster.settings.limits.pixels = 64 * 36;
+    let clip = cluster.make("clip.mp4", "-f lavfi -i color=size=1920x1080:duration=0.04 X264");
+
+    // The check after a successful probe would name the size of the frame.
+    let (_, reason) = cluster.plan(&clip, FILM).await.err().unwrap();
+    assert!(reason.starts_with("The picture is too large: the limit is 2304 pixels"), "{reason}");
+}

@@ -1,76 +1,50 @@
-//! Broadcasts, from the recordings of a real MediaMTX with the settings of its role.
+//! Broadcasts, from the FLV or MPEG-TS of a publisher to the result.
 
 use std::fs;
-use std::net::TcpStream;
 use std::process::Command;
-use std::time::Duration;
 
 use vp_jobs::keys;
 use vp_jobs::live::Segment;
 use vp_jobs::records::Submitted;
 use vp_jobs::tasks::{Request, TaskState};
-use vp_testkit::program::Program;
+use vp_media::live::{self, Protocol, Recording};
 
 use crate::fixture::{Cluster, Job, Made};
-use crate::player::{assert_near, call, frames, length_s, peak, samples, times, video};
+use crate::player::{assert_near, frames, length_s, peak, samples, times, video};
 
 const RATE: u32 = 48_000;
 /// The brightness of frame N is 20 + 2 × (N mod 101).
 const COUNTER: &str = "color=s=2x2:r=25,geq=lum=20+2*mod(N\\,101):cb=128:cr=128";
 
-fn is_recording(server: &Program) -> bool {
-    let descriptors = fs::read_dir(format!("/proc/{}/fd", server.pid())).unwrap().flatten();
-    let mut files = descriptors.filter_map(|descriptor| fs::read_link(descriptor.path()).ok());
-    files.any(|file| file.iter().any(|name| name == "recordings"))
-}
+/// The recordings of a connection that sends what ffmpeg makes with these arguments.
+fn record(cluster: &Cluster, protocol: Protocol, arguments: &str) -> Vec<Vec<u8>> {
+    let name = if protocol == Protocol::Rtmp { "sent.flv" } else { "sent.ts" };
+    let sent = fs::File::open(cluster.make(name, arguments)).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let mut ffmpeg = Command::new("ffmpeg");
+    ffmpeg.args(live::record(protocol, 0)).current_dir(&directory).stdin(sent);
+    let output = ffmpeg.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
 
-/// Sends these files one after another in real time, and returns the recordings.
-async fn record(cluster: &Cluster, protocol: &str, files: &[&str]) -> Vec<Vec<u8>> {
-    let address = vp_testkit::address(vp_testkit::next_subnet(), 3);
-    let template = include_str!("../../../../roles/live/mediamtx.yml.j2");
-    let is_kept = |line: &&str| !line.starts_with("auth") && !line.starts_with("api");
-    let settings = Vec::from_iter(template.lines().filter(is_kept)).join("\n");
-    let settings = settings
-        .replace("{{ node.address }}", &address.to_string())
-        .replace("{{ ports.rtmp }}", "1935")
-        .replace("{{ ports.srt }}", "8890")
-        .replace("{{ data_dir }}", &cluster.path("").to_string_lossy());
-    fs::write(cluster.path("mediamtx.yml"), settings).unwrap();
-    let mut command = Command::new(vp_testkit::components().join("mediamtx/bin/mediamtx"));
-    command.arg(cluster.path("mediamtx.yml"));
-    let mut server = Program::start(command, &cluster.path("mediamtx.log")).unwrap();
-    let limit = Duration::from_secs(60);
-    vp_testkit::wait_until("it listens", limit, async || TcpStream::connect((address, 1935)).ok())
-        .await;
-    for (number, file) in files.iter().enumerate() {
-        let target = match protocol {
-            "rtmp" => format!("flv rtmp://{address}/ada/{number}"),
-            _ => format!("mpegts srt://{address}:8890?pkt_size=1316&streamid=publish:ada/{number}"),
-        };
-        call("ffmpeg", &cluster.path(""), &format!("-nostdin -re -i {file} -c copy -f {target}"));
-    }
-    // On a busy machine the server may still be reading what the publisher has sent.
-    let has_finished = async || (!is_recording(&server)).then_some(());
-    vp_testkit::wait_until("it has closed its files", limit, has_finished).await;
-    server.signal(vp_testkit::processes::Signal::SIGINT);
-    vp_testkit::wait_until("it has ended", limit, async || server.ended()).await;
-    let folders = (0..files.len()).map(|number| cluster.path(&format!("recordings/ada/{number}")));
-    let mut paths: Vec<_> = folders
-        .flat_map(|folder| fs::read_dir(folder).unwrap())
-        .map(|it| it.unwrap().path())
-        .collect();
+    let mut paths = Vec::from_iter(fs::read_dir(&directory).unwrap().map(|it| it.unwrap().path()));
     paths.sort();
     paths.iter().map(|path| fs::read(path).unwrap()).collect()
 }
 
 /// Does the work of the entrance and of Kafka.
-async fn take_in(cluster: &Cluster, recordings: &[Vec<u8>]) -> (Job, Vec<Segment>) {
+async fn take_in(cluster: &Cluster, connections: &[Vec<Vec<u8>>]) -> (Job, Vec<Segment>) {
     let (converter, store) = (&cluster.converter, &cluster.converter.store);
     let submitted = Submitted::now("uploads", "ada/0/talk", "0", 0, vp_jobs::live::RECIPE);
-    let plan = Box::pin(converter.begin_broadcast(submitted, &recordings[0])).await.unwrap();
+    let plan = Box::pin(converter.begin_broadcast(submitted, &connections[0][0])).await.unwrap();
     let mut timeline = converter.read_timeline(&plan).await.unwrap().unwrap();
-    let mut all: Vec<_> = recordings.iter().map(|one| timeline.append(one).unwrap()).collect();
-    all.push(timeline.end());
+    let mut all = Vec::new();
+    for recordings in connections {
+        for recording in recordings {
+            all.extend(timeline.append(Recording::parse(recording).unwrap(), 60.0));
+        }
+        all.extend(timeline.disconnect());
+    }
+    all.extend(timeline.end());
     let mut segments = Vec::new();
     for (block, appended) in (0_u64..).zip(all) {
         segments.extend(vp_convert::live::segments(&plan, &appended, &[block]).unwrap());
@@ -96,49 +70,74 @@ fn counted(made: &Made) -> Vec<i64> {
     frames(&made.file("recording.mp4")).iter().map(|frame| number(frame).round() as i64).collect()
 }
 
-#[tokio::test]
-#[ignore = "needs ffmpeg, MediaMTX and the S3 server: run make test"]
-async fn with_mediamtx_a_recording_has_every_frame_once_and_sound_without_seams() {
-    for protocol in ["rtmp", "srt"] {
-        let cluster = Cluster::start().await;
-        let source = format!("-f lavfi -i {COUNTER},scale=320:180 -f lavfi -i sine=333:r=44100");
-        cluster.make("sent.mp4", &format!("{source} -t 7 X264 -g 50 -sc_threshold 0"));
-        let (job, segments) =
-            take_in(&cluster, &record(&cluster, protocol, &["sent.mp4"]).await).await;
-        assert!(segments.iter().all(|segment| segment.notes.is_empty()), "{segments:?}");
-        let made = convert(&cluster, &job, &segments).await;
-        let (found, file) = (counted(&made), made.file("recording.mp4"));
-        // MediaMTX does not write the last frames of a connection.
-        assert!(found.len() >= 160, "{protocol}: {} frames", found.len());
-        assert_eq!(found[..160], Vec::from_iter((0..160).map(|number| number % 101)), "{protocol}");
-        assert_near(times(&file)[159], 159.0 / 25.0, 1e-3, "the time of a frame");
-        assert_eq!(made.finished.reason, None);
-        assert!(made.text("hls.m3u8").contains("RESOLUTION=320x180"));
+/// Broadcasts 4 s of the frames that `select` keeps. Checks the audio, and that no loss is
+/// reported.
+async fn check_complete(protocol: Protocol, select: &str, codecs: &str) -> Made {
+    let cluster = Cluster::start().await;
+    let video = format!("-f lavfi -i {COUNTER},select='{select}',scale=320:180");
+    let arguments = format!("{video} -f lavfi -i sine=333:r=44100 -t 4 -fps_mode vfr {codecs}");
+    let (job, segments) = take_in(&cluster, &[record(&cluster, protocol, &arguments)]).await;
+    assert!(segments.iter().all(|segment| segment.notes.is_empty()), "{segments:?}");
+    let made = convert(&cluster, &job, &segments).await;
+    assert_eq!(made.finished.reason, None);
+    assert!(made.text("hls.m3u8").contains("RESOLUTION=320x180"));
 
-        // Each sample of a tone follows from the two before it. A seam would not.
-        let sound = &samples(&file, 0, RATE)[RATE as usize / 4..6 * RATE as usize];
-        let factor = 2.0 * (std::f64::consts::TAU * 333.0 / f64::from(RATE)).cos();
-        let errors: Vec<f64> = sound.windows(3).map(|it| it[2] - factor * it[1] + it[0]).collect();
-        assert!(peak(&errors) < 0.01 * peak(sound), "{protocol}: {}", peak(&errors));
-        let quietest = sound.chunks_exact(200).map(peak).fold(f64::MAX, f64::min);
-        assert!(quietest > 0.7 * 4096.0, "{protocol}: the sound has a gap: {quietest}");
+    // Each sample of a tone follows from the two before it. A seam would not.
+    let sound = samples(&made.file("recording.mp4"), 0, RATE);
+    let sound = &sound[RATE as usize / 4..15 * RATE as usize / 4];
+    let factor = 2.0 * (std::f64::consts::TAU * 333.0 / f64::from(RATE)).cos();
+    let errors: Vec<f64> = sound.windows(3).map(|it| it[2] - factor * it[1] + it[0]).collect();
+    assert!(peak(&errors) < 0.01 * peak(sound), "a seam of {}", peak(&errors));
+    let quietest = sound.chunks_exact(200).map(peak).fold(f64::MAX, f64::min);
+    assert!(quietest > 0.7 * 4096.0, "the sound has a gap: {quietest}");
+    made
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn a_recording_has_every_frame_once_also_with_open_gops() {
+    let h264 = "X264 -g 50 -sc_threshold 0 -x264-params open-gop=1:bframes=3:b-adapt=0";
+    let hevc = "-c:v libx265 -preset ultrafast -x265-params keyint=50:lossless=1 -c:a mp2";
+    for (protocol, codecs) in
+        [(Protocol::Rtmp, &*format!("{h264} -c:a aac")), (Protocol::Srt, hevc)]
+    {
+        let made = check_complete(protocol, "1", codecs).await;
+        assert_eq!(counted(&made), Vec::from_iter(0..100), "{codecs}");
+        assert_near(times(&made.file("recording.mp4"))[99], 99.0 / 25.0, 1e-3, "the last frame");
     }
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg, MediaMTX and the S3 server: run make test"]
-async fn with_mediamtx_a_sender_returns_with_another_size_rare_key_frames_and_no_sound() {
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn a_rising_frame_rate_loses_no_frame_and_leaves_mp3_without_seams() {
+    let codecs = "X264 -g 25 -sc_threshold 0 -c:a libmp3lame -b:a 192k";
+    let made = check_complete(Protocol::Rtmp, "gte(n,50)+not(mod(n,2))", codecs).await;
+    let mut found = counted(&made);
+    found.dedup();
+    assert_eq!(found, Vec::from_iter((0..50).step_by(2).chain(50..100)));
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn frames_that_cannot_be_decoded_are_counted() {
     let cluster = Cluster::start().await;
-    cluster.make(
-        "first.mp4",
-        &format!("-f lavfi -i {COUNTER},scale=320:180,setsar=1 -f lavfi -i sine -t 4 X264"),
-    );
-    cluster.make(
-        "second.mp4",
-        &format!("-f lavfi -i {COUNTER},scale=240:240,setsar=1 -t 7 X264 -sc_threshold 0"),
-    );
-    let recordings = record(&cluster, "rtmp", &["first.mp4", "second.mp4"]).await;
-    let (job, segments) = take_in(&cluster, &recordings).await;
+    cluster.make("good.mp4", &format!("-f lavfi -i {COUNTER},scale=64:36 -t 1 X264 -bf 0"));
+    let damaged = "-i good.mp4 -c copy -bsf:v noise=amount=gte(n\\,22)";
+    let (job, segments) = take_in(&cluster, &[record(&cluster, Protocol::Rtmp, damaged)]).await;
+    let reason = convert(&cluster, &job, &segments).await.finished.reason.unwrap();
+    assert!(reason.starts_with("3 frames could not be decoded."), "{reason}");
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn a_sender_returns_with_another_size_rare_key_frames_and_no_sound() {
+    let cluster = Cluster::start().await;
+    let connections = [
+        format!("-f lavfi -i {COUNTER},scale=320:180,setsar=1 -f lavfi -i sine -t 4 X264"),
+        format!("-f lavfi -i {COUNTER},scale=240:240,setsar=1 -t 7 X264 -sc_threshold 0"),
+    ];
+    let connections = connections.map(|arguments| record(&cluster, Protocol::Rtmp, &arguments));
+    let (job, segments) = take_in(&cluster, &connections).await;
     let notes = segments[segments.len() - 2].notes.join(" ");
     for wanted in ["no sound", "Key frames are 7 s apart", "changed to 240 × 240"] {
         assert!(notes.contains(wanted), "{notes}");
@@ -147,7 +146,7 @@ async fn with_mediamtx_a_sender_returns_with_another_size_rare_key_frames_and_no
     let made = convert(&cluster, &job, &segments).await;
     let (file, found) = (made.file("recording.mp4"), counted(&made));
     let second = 1 + found[1..].iter().position(|number| *number == 0).unwrap();
-    assert!((98..=100).contains(&second), "{found:?}");
+    assert_eq!(second, 100, "{found:?}");
     assert_eq!(found[second..][..170], Vec::from_iter((0..170).map(|number| number % 101)));
     assert_eq!(video(&file)["width"], 320);
     // The encoder is lossy. A stretched picture would have 98 there.
@@ -158,14 +157,11 @@ async fn with_mediamtx_a_sender_returns_with_another_size_rare_key_frames_and_no
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg, MediaMTX and the S3 server: run make test"]
-async fn with_mediamtx_dropped_sizes_are_made_at_the_end_and_a_lost_segment_is_black() {
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn dropped_sizes_are_made_at_the_end_and_a_lost_segment_is_black() {
     let cluster = Cluster::start().await;
-    cluster.make(
-        "sent.mp4",
-        &format!("-f lavfi -i {COUNTER},scale=854:480 -t 5 X264 -g 50 -sc_threshold 0"),
-    );
-    let (job, segments) = take_in(&cluster, &record(&cluster, "rtmp", &["sent.mp4"]).await).await;
+    let arguments = format!("-f lavfi -i {COUNTER},scale=854:480 -t 5 X264 -g 50 -sc_threshold 0");
+    let (job, segments) = take_in(&cluster, &[record(&cluster, Protocol::Rtmp, &arguments)]).await;
     let (store, id) = (&cluster.converter.store, &job.plan.job);
     assert_eq!(job.plan.live_sizes, Some(2));
     // The record of another entrance stays.
@@ -193,5 +189,5 @@ async fn with_mediamtx_dropped_sizes_are_made_at_the_end_and_a_lost_segment_is_b
 /// A segment 0 that differs from any with pictures.
 fn empty_first(job: &Job) -> vp_media::live::Appended {
     let source = job.plan.conversion.source.as_ref().unwrap();
-    vp_media::live::Timeline::new(source.picture.as_ref().unwrap(), None).end()
+    vp_media::live::Timeline::new(source.picture.as_ref().unwrap(), None).end().remove(0)
 }

@@ -11,5 +11,6 @@ mod live;
 mod outputs;
 mod pictures;
 mod player;
+mod processors;
 mod ranges;
 mod sound;

@@ -38,6 +38,30 @@ fn largest_click(all: &[f64]) -> f64 {
     peak(&errors.collect::<Vec<_>>()) / peak(inner)
 }
 
+/// The boundaries are at 8 s and at 24 s. Only the chunk after the second one begins to decode in
+/// the middle of the file.
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn inexact_audio_timestamps_cause_no_click_and_keep_the_sync() {
+    let cluster = Cluster::start().await;
+    cluster.make("tone.mp4", "LONG_SOUND -c:a aac -aac_coder fast");
+    cluster.make("tone.mkv", "-i tone.mp4 -c copy");
+    for (format, timestamp, end_s) in [
+        ("mp4", r"TS*1.004+gt(N\,2)*sin(N*N)*0.003/TB", 26.104),
+        // Matroska rounds to milliseconds, and the frames before the gap do not tell by how much.
+        ("mkv", r"TS+gt(N\,20)*0.5073/TB", 26.529),
+    ] {
+        let name = &format!("clip.{format}");
+        let arguments = format!("-i tone.{format} -c copy -bsf:a setts=ts={timestamp}");
+        let clip = cluster.make(name, &arguments);
+        let tone = samples(&cluster.in_ranges(&clip, FILM).await.film(), 0, 48_000);
+
+        assert_near(largest_click(&tone), 0.0, 0.05, name);
+        let last = tone.iter().rposition(|sample| sample.abs() > 2000.0).unwrap();
+        assert_near(last as f64 / 48_000.0, end_s, 0.015, name);
+    }
+}
+
 /// Returns the result of the whole file.
 async fn compare(cluster: &Cluster, clip: &Path) -> Made {
     let whole = cluster.whole(clip, &format!("{FILM}, {EXACT}")).await;

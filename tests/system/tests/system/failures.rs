@@ -65,6 +65,28 @@ fn wait_for_busy_worker(region: &Region) -> anyhow::Result<String> {
     })
 }
 
+/// Overwrites the offsets of the newest batch that the driver of `generation` has committed.
+fn damage_checkpoint(region: &Region, generation: u64) -> anyhow::Result<()> {
+    let store = region.store();
+    let bucket = region.bucket("results");
+    let checkpoint = format!("stream/checkpoints/{generation}/q");
+
+    let commits = region.block_on(store.list(&bucket, &format!("{checkpoint}/commits/")))?;
+    let batches = commits.iter().filter_map(|file| file.key.rsplit('/').next()?.parse().ok());
+    let newest: u64 = batches.max().context("the driver has committed no batch")?;
+
+    let key = format!("{checkpoint}/offsets/{newest}");
+    region.block_on(store.put(&bucket, &key, "damaged".into(), "text/plain"))?;
+    Ok(())
+}
+
+fn wait_for_event(region: &Region, text: &str) -> anyhow::Result<()> {
+    wait_until(&format!("an event says: {text}"), HEALED, || {
+        let events = region.ctl(&["events", "--after", "0"])?;
+        Ok(events.stdout.contains(text).then_some(()))
+    })
+}
+
 #[test]
 #[ignore = "needs a region: run make e2e"]
 fn instances_are_killed_during_jobs() -> anyhow::Result<()> {
@@ -80,6 +102,7 @@ fn long_instances_are_killed_during_jobs_of_every_recipe() -> anyhow::Result<()>
 /// Kills two core nodes or more during jobs, until each role has lost one. EC2 does not know that
 /// the first one is dead. A worker dies with the second one. Another video is uploaded before the
 /// cluster is healthy again. Each failure also hits a job for each of the `references`.
+/// The driver leaves a damaged checkpoint.
 fn kill_instances(region: &Region, references: &[Reference]) -> anyhow::Result<()> {
     let undisturbed = region.transcode_once(CLIP, RECIPE)?;
 
@@ -109,6 +132,7 @@ fn kill_instances(region: &Region, references: &[Reference]) -> anyhow::Result<(
             region.wait_dead(&worker)?;
         }
 
+        let driver = region.slot("stream-1")?;
         let killed = Instant::now();
         if rounds == 0 {
             region.kill_silently(&victim)?;
@@ -116,6 +140,9 @@ fn kill_instances(region: &Region, references: &[Reference]) -> anyhow::Result<(
             region.kill_instance(&victim)?;
         }
         region.wait_dead(&victim)?;
+        if driver.is_on(&victim) {
+            damage_checkpoint(region, driver.generation)?;
+        }
         barrier.open();
 
         let (uploaded, placed) = masters.survive(region, (&victim, killed), || {
@@ -148,6 +175,7 @@ fn kill_instances(region: &Region, references: &[Reference]) -> anyhow::Result<(
         left.retain(|role| !lost.contains(role));
         rounds += 1;
     }
+    wait_for_event(region, "checkpoint discarded")?;
     Ok(())
 }
 

@@ -186,6 +186,11 @@ fn long_with_mediamtx_a_stream_ends_without_a_good_sender() -> anyhow::Result<()
             (Stream::create(region, "Slides")?, Stream::create(region, "Rehearsal")?);
         let radio = Stream::create(region, "Radio")?;
         let clip = make_clip(region, "counter.mp4", WITH_SOUND)?;
+        // MediaMTX closes this connection before it asks about the key.
+        let url = radio.addresses["rtmp"].as_str().context("no address")?;
+        ffmpeg("-i", &clip, &format!("-t 1 -c:v flv -f flv {url}")).output()?;
+        radio.wait_notice("video codec is not supported", seconds(30))?;
+
         let mut senders = [
             slides.send(&make_clip(region, "slides.mp4", "-t 60 -s 160x90 -g 9999")?, "rtmp")?,
             cancelled.send(&clip, "rtmp")?,

@@ -4,7 +4,7 @@ use std::{fs, path::Path, process::Command, time::Instant};
 
 use anyhow::{Context, ensure};
 use serde_json::Value;
-use vp_jobs::Plan;
+use vp_jobs::{JobId, Plan};
 use vp_system_tests::{
     barrier::Barrier, features, jobs::RECIPE, region::sample, speed::check_limit, topics::Topic,
     wait_until,
@@ -82,15 +82,41 @@ fn a_job_continues_when_vpctl_stops_waiting() -> anyhow::Result<()> {
 
 #[test]
 #[ignore = "needs a region: run make e2e"]
-fn vpctl_reports_a_failed_job() -> anyhow::Result<()> {
+fn vpctl_refuses_an_unknown_recipe_and_reports_a_failed_job() -> anyhow::Result<()> {
     run_scenario(|region| {
         let clip = sample("clip-10s.mp4");
         let clip = clip.to_string_lossy();
         let answer = region.ctl(&["submit", "--wait", "--recipe", "no-such-recipe", &clip])?;
+        let refusal = format!("{answer:?}");
+        ensure!(answer.code == 64, "{refusal}");
+        ensure!(
+            refusal.contains("no-such-recipe") && refusal.contains("contact-sheet"),
+            "{refusal}"
+        );
+
+        // Other clients of S3 learn it from the job.
+        let bucket = region.bucket("uploads");
+        let key = "other-client/clip.mp4";
+        let metadata = [("vp-recipe".to_owned(), "no-such-recipe".to_owned())].into();
+        let etag = region.block_on(region.store().upload_file(
+            &bucket,
+            key,
+            Path::new(&*clip),
+            "video/mp4",
+            &metadata,
+            &mut |_| (),
+        ))?;
+        let job = JobId::of(&bucket, key, &etag, "no-such-recipe");
+        let failure = region.wait_job(job.as_str(), JOB_LIMIT).err().context("it is done")?;
+        ensure!(failure.to_string().contains("contact-sheet"), "{failure}");
+
+        let no_video = region.scratch().join("no-video.mp4");
+        fs::write(&no_video, "This is text.")?;
+        let answer = region.ctl(&["submit", "--wait", &no_video.to_string_lossy()])?;
         let job = &answer.json()?[0];
         let reason = job["reason"].as_str().unwrap_or_default();
         ensure!(answer.code == 1 && job["state"] == "failed", "{answer:?}");
-        ensure!(reason.contains("no-such-recipe") && reason.contains("contact-sheet"), "{reason}");
+        ensure!(reason.contains("not a video"), "{reason}");
         Ok(())
     })
 }

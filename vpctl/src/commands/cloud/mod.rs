@@ -115,8 +115,8 @@ impl Cloud {
         vp_deploy::public_key(&self.folder.join(path)).map(Some).map_err(|reason| {
             let file = self.folder.join(CONFIG);
             let text = std::fs::read_to_string(&file).unwrap_or_default();
-            let line = Config::line_of(&text, "ssh_path");
-            Failure::Setting(format!("{}: line {line}: ssh_path: {reason}", file.display()))
+            let problem = Config::describe_problem(&text, "ssh_path", &reason);
+            Failure::Setting(format!("{}: {problem}", file.display()))
         })
     }
 
@@ -186,10 +186,15 @@ async fn status(cloud: &Cloud, screen: &Screen) -> Exit {
     let state = stack.describe().await?.map(|stack| stack.status);
     let instances = compute.instances_of(&names.cluster).await?;
     let (mut page, mut health) = (None, "not running".to_owned());
+    let mut reasons = Vec::new();
     if stack.launches().await?.is_some() {
         page = cloud.page().await.ok();
         health = match async { cloud.cluster().await?.status().await }.await {
-            Ok(status) => view::model::Status::from(status).health.to_string(),
+            Ok(status) => {
+                let status = view::model::Status::from(status);
+                reasons = status.reasons;
+                status.health
+            }
             Err(failure) => with_causes(&failure),
         };
     }
@@ -203,6 +208,7 @@ async fn status(cloud: &Cloud, screen: &Screen) -> Exit {
         .column("IMAGE", |one| &one.image);
     let Names { cluster, account, region } = names;
     let mut text = format!("{cluster} in {region}, account {account}: {health}\n");
+    text += &view::lines("  ", &reasons);
     text += &view::lines("  stack: ", state.as_deref().or(Some("none")));
     text += &view::lines("  page:  ", &page);
     if !instances.is_empty() {

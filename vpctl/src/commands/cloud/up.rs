@@ -74,6 +74,7 @@ pub async fn up(
         .await?;
         wait_until_healthy(deployment, &cluster, aside, timeout).await?;
     }
+    deployment.publish_recipes(release).await?;
     step(aside, "open jobs", async |_| deployment.resume_jobs().await).await?;
 
     // The same at each `up`, so that an interrupted one loses nothing.
@@ -171,6 +172,7 @@ async fn convert_sample(deployment: &Deployment, release: &Release, screen: &Scr
         uploads: buckets.uploads,
         results: buckets.results,
         cluster: Some(buckets.cluster),
+        local_recipes: None,
     };
     let options = SubmitArguments {
         files: vec![release.sample()],

@@ -1,0 +1,52 @@
+//! Other processors write the same bytes.
+
+use std::fs;
+use std::path::Path;
+
+use vp_jobs::hash;
+use vp_media::command::{self, Commands};
+use vp_media::plan::Conversion;
+use vp_media::renditions::Renditions;
+
+use crate::fixture::{Cluster, FILM};
+use crate::player::call;
+
+/// Runs ffmpeg on this processor, and as if on one with seven cores and no SIMD instructions.
+fn assert_equal_bytes(folder: &Path, arguments: &[String], outputs: &[String]) {
+    let native = arguments.join(" ");
+    // The encoders detect the processor by themselves.
+    let restricted = format!("-cpuflags 0 -cpucount 7 {native}")
+        .replace("-x264-params ", "-x264-params asm=0:")
+        .replace("-svtav1-params ", "-svtav1-params asm=c:");
+
+    let run = |arguments: &str| {
+        call("ffmpeg", folder, &format!("-nostdin -y {arguments}"));
+        Vec::from_iter(outputs.iter().map(|name| hash::of_file(&folder.join(name), None).unwrap()))
+    };
+    assert_eq!(run(&native), run(&restricted), "{outputs:?}");
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn videos_and_stills_do_not_depend_on_the_processor() {
+    let cluster = Cluster::start().await;
+    // The decoder of H.263 has inexact shortcuts, and this matrix is converted by zscale.
+    let frames = "-f lavfi -i testsrc2=s=352x288:d=0.6 -c:v h263p -colorspace bt709";
+    let clip = cluster.make("clip.mkv", frames);
+    let av1 = "{name: av1.mp4, kind: transcode, height: 144, video: {codec: av1, preset: 12}}";
+    let outputs = format!("{FILM}, {av1}, {{name: poster.jpg, kind: poster}}");
+
+    let job = cluster.plan(&clip, &outputs).await.unwrap();
+    let Conversion { recipe, limits, source } = &job.plan.conversion;
+    let source = source.as_ref().unwrap();
+    let renditions = &Renditions::new(recipe, source).unwrap();
+
+    let folder = &cluster.path("");
+    let transcode = Commands { source, renditions, limits }.whole("clip.mkv", &[]);
+    let still = command::still_file(0, 0);
+    let files = [command::video_file(0), command::video_file(1), still.clone()];
+    assert_equal_bytes(folder, &transcode, &files);
+
+    fs::rename(folder.join(still), folder.join(command::INPUT)).unwrap();
+    assert_equal_bytes(folder, &command::sheets(&renditions.stills[0]), &[command::sheet_file(0)]);
+}

@@ -1,0 +1,119 @@
+//! Follows an SRT connection and puts its payload in order, without I/O. MediaMTX acknowledges the
+//! packets and asks for missing ones. The formats are in section 3 of draft-sharabayko-srt-01.
+
+use std::collections::BTreeMap;
+
+const HEADER_BYTES: usize = 16;
+/// Sequence numbers have 31 bits.
+const SEQUENCE_MASK: u64 = (1 << 31) - 1;
+/// A packet that seems further ahead is an old one.
+const MAX_DISTANCE: u64 = 1 << 20;
+/// So many packets wait behind a missing one. It is the default receive buffer of libsrt.
+const MAX_WAITING: usize = 8192;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Packet<'a> {
+    Data {
+        sequence: u32,
+        payload: &'a [u8],
+    },
+    Handshake {
+        first_sequence: u32,
+        socket: u32,
+    },
+    /// The receiver waits for no packet before `next`.
+    Ack {
+        next: u32,
+    },
+    /// A shutdown, or the rejection of a handshake.
+    End,
+}
+
+impl<'a> Packet<'a> {
+    /// `None` for packets of other types.
+    pub fn parse(datagram: &'a [u8]) -> Option<Self> {
+        let word =
+            |index: usize| Some(u32::from_be_bytes(*datagram.get(4 * index..)?.first_chunk()?));
+        let payload = datagram.get(HEADER_BYTES..)?;
+        match word(0)? >> 16 {
+            ..0x8000 => Some(Self::Data { sequence: word(0)?, payload }),
+            // In the place of the handshake's type, the reasons for a rejection begin at 1000.
+            0x8000 if word(9)?.cast_signed() >= 1000 => Some(Self::End),
+            0x8000 => Some(Self::Handshake { first_sequence: word(6)?, socket: word(10)? }),
+            0x8002 => Some(Self::Ack { next: word(4)? }),
+            0x8005 => Some(Self::End),
+            _ => None,
+        }
+    }
+}
+
+pub struct Reorderer {
+    /// The sequence number of the next payload. Unlike those in packets, it does not wrap around.
+    next: u64,
+    waiting: BTreeMap<u64, Vec<u8>>,
+    pub lost_packets: u64,
+}
+
+impl Reorderer {
+    pub fn new(first_sequence: u32) -> Self {
+        Self { next: first_sequence.into(), waiting: BTreeMap::new(), lost_packets: 0 }
+    }
+
+    /// Takes a packet of either side. Returns the bytes that need not wait any longer.
+    pub fn push(&mut self, packet: Packet) -> Vec<u8> {
+        let mut awaited_from = self.next;
+        match packet {
+            Packet::Data { sequence, payload } => {
+                self.waiting.extend(self.locate(sequence).map(|at| (at, payload.to_vec())));
+            }
+            Packet::Ack { next } => awaited_from = self.locate(next).unwrap_or(self.next),
+            Packet::End => awaited_from = u64::MAX,
+            Packet::Handshake { .. } => {}
+        }
+
+        let mut bytes = Vec::new();
+        while let Some(&first) = self.waiting.keys().next()
+            && (first <= awaited_from.max(self.next) || self.waiting.len() > MAX_WAITING)
+        {
+            bytes.append(&mut self.waiting.remove(&first).unwrap_or_default());
+            self.lost_packets += first - self.next;
+            self.next = first + 1;
+        }
+        bytes
+    }
+
+    /// `None` if the number is before the next one.
+    fn locate(&self, sequence: u32) -> Option<u64> {
+        let distance = u64::from(sequence).wrapping_sub(self.next) & SEQUENCE_MASK;
+        (distance < MAX_DISTANCE).then_some(self.next + distance)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn packets_are_put_in_order_and_missing_ones_are_counted() {
+        let data =
+            |sequence, text: &'static str| Packet::Data { sequence, payload: text.as_bytes() };
+        let highest = SEQUENCE_MASK as u32;
+        // The packet, the bytes that it releases, and the losses so far.
+        let steps = [
+            ("in order", data(highest, "a"), "a", 0),
+            ("early, after the wrap", data(1, "c"), "", 0),
+            ("still awaited", Packet::Ack { next: 0 }, "", 0),
+            ("retransmitted", data(0, "b"), "bc", 0),
+            ("twice", data(0, "b"), "", 0),
+            ("after a gap", data(4, "f"), "", 0),
+            ("given up", Packet::Ack { next: 5 }, "f", 2),
+            ("after another gap", data(6, "h"), "", 2),
+            ("the end", Packet::End, "h", 3),
+        ];
+        let mut reorderer = Reorderer::new(highest);
+        for (name, packet, released, lost) in steps {
+            assert_eq!(reorderer.push(packet), released.as_bytes(), "{name}");
+            assert_eq!(reorderer.lost_packets, lost, "{name}");
+        }
+    }
+}

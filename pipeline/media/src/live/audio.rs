@@ -1,0 +1,104 @@
+//! The audio of a broadcast. Its packets follow each other sample by sample, whatever rounding,
+//! jitter or drift their timestamps have.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::recording::{AudioFormat, Packet};
+use super::write_track;
+use crate::mp4::Sample;
+use crate::mp4::write::Content;
+use crate::time::TimeBase;
+
+/// A packet that is nearer than this to the end of the last one follows it without a gap.
+const JITTER_S: f64 = 0.06;
+/// Ten times what the longest recording of good audio has. Further packets are dropped.
+const MAX_BYTES: usize = 10_000_000;
+
+/// The packets that later ranges need.
+#[derive(Clone, Default)]
+pub(super) struct AudioBuffer {
+    format: AudioFormat,
+    /// Their times count samples on the timeline.
+    packets: Vec<(Sample, Arc<[u8]>)>,
+}
+
+/// What has become of the packets of one recording.
+#[derive(Default)]
+pub(super) struct Placement {
+    pub dropped_s: f64,
+    /// How much later than their timestamps they are played, on average.
+    pub drift_s: f64,
+}
+
+impl AudioBuffer {
+    fn clock(&self) -> TimeBase {
+        TimeBase::per_second(self.format.sample_rate)
+    }
+
+    /// On the timeline. 0 without packets.
+    pub fn end_s(&self) -> f64 {
+        let end = self.packets.last().map_or(0, |(last, _)| last.dts + i64::from(last.duration));
+        self.clock().seconds(end)
+    }
+
+    /// Adds the packets whose times, on the timeline, are `allowed_s`. Another format replaces all
+    /// earlier packets.
+    pub fn add(
+        &mut self,
+        format: &AudioFormat,
+        packets: &[Packet],
+        allowed_s: Range<f64>,
+    ) -> Placement {
+        let mut placement = Placement::default();
+        if packets.is_empty() {
+            return placement;
+        }
+        if self.format.codec != format.codec || self.format.sample_rate != format.sample_rate {
+            placement.dropped_s = (self.end_s() - allowed_s.start).max(0.0);
+            self.packets.clear();
+        }
+        self.format = format.clone();
+
+        let clock = self.clock();
+        let duration = format.packet_samples;
+        let cost = |data: &[u8]| data.len() + size_of::<Sample>();
+        let mut bytes: usize = self.packets.iter().map(|(_, data)| cost(data)).sum();
+        for packet in packets {
+            bytes += cost(&packet.data);
+            let gap_s = packet.time_s - self.end_s();
+            if bytes > MAX_BYTES || gap_s < -JITTER_S || !allowed_s.contains(&packet.time_s) {
+                placement.dropped_s += clock.seconds(duration.into());
+                continue;
+            }
+
+            let mut dts = clock.ticks(packet.time_s);
+            match self.packets.last_mut() {
+                Some((last, _)) if gap_s < JITTER_S => {
+                    dts = last.dts + i64::from(last.duration);
+                    placement.drift_s -= gap_s / packets.len() as f64;
+                }
+                // ffmpeg fills the gap with silence.
+                Some((last, _)) => last.duration = (dts - last.dts) as u32,
+                None => {}
+            }
+            let sample = Sample { dts, duration, is_key: true, ..Sample::default() };
+            self.packets.push((sample, packet.data.clone()));
+        }
+        placement
+    }
+
+    /// Forgets the packets before `origin_s`, and returns the others as an MP4 whose time 0 is
+    /// there. It is empty if there are none.
+    pub fn write_from(&mut self, origin_s: i64) -> Vec<u8> {
+        let AudioFormat { description, sample_rate, .. } = &self.format;
+        let origin = origin_s * i64::from(*sample_rate);
+        self.packets.retain(|(sample, _)| sample.dts >= origin);
+
+        let moved = self
+            .packets
+            .iter()
+            .map(|(sample, data)| (Sample { dts: sample.dts - origin, ..*sample }, &**data));
+        write_track(Content::Audio, *sample_rate, description, moved)
+    }
+}

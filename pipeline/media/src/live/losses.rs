@@ -1,0 +1,111 @@
+//! Counts what a publisher has sent and the result lacks, and explains it.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// A way to lose input. Its name says what is counted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Loss {
+    FramesAheadOfTime,
+    FramesWithoutKeyframe,
+    FramesAboveMaxRate,
+    MisplacedAudioMs,
+    ExtraTrackMs,
+    TimestampJumps,
+    NetworkPackets,
+    UnusableRecordings,
+    EndsAheadOfTime,
+    Reconnects,
+    IngestFailures,
+    UndecodedFrames,
+    DamagedSegments,
+    EmptySegments,
+}
+
+impl Loss {
+    fn explain(self, amount: u64) -> String {
+        let count = |noun| format!("{amount} {noun}{}", if amount == 1 { "" } else { "s" });
+        let frames = count("frame");
+        let segments = count("segment");
+        let times = count("time");
+        let seconds = amount as f64 / 1000.0;
+
+        match self {
+            Self::FramesAheadOfTime => format!(
+                "The stream ran ahead of real time, so the recording lacks {frames}. \
+                 Send in real time (ffmpeg: -re), or upload the file."
+            ),
+            Self::FramesWithoutKeyframe => {
+                format!("The recording lacks {frames} whose keyframe is missing.")
+            }
+            Self::FramesAboveMaxRate => {
+                format!("The frame rate was above 60, so the recording lacks {frames}.")
+            }
+            Self::MisplacedAudioMs => format!(
+                "The recording lacks {seconds:.2} s of audio that overlapped other audio, \
+                 or was too far from its video."
+            ),
+            Self::ExtraTrackMs => format!(
+                "The recording lacks {seconds:.0} s of further tracks. \
+                 Send one video track and one audio track."
+            ),
+            Self::TimestampJumps => {
+                format!("The timestamps jumped ahead of real time {times}. The gaps are left out.")
+            }
+            Self::NetworkPackets => {
+                format!("The network lost {}. Raise the latency of SRT.", count("packet"))
+            }
+            Self::UnusableRecordings => {
+                format!("The recording lacks {} of the stream without usable video.", count("part"))
+            }
+            Self::EndsAheadOfTime => format!(
+                "{} ended far ahead of real time, so the publisher may not have sent everything.",
+                count("connection")
+            ),
+            Self::Reconnects => {
+                format!("The publisher reconnected {times}. The time in between is left out.")
+            }
+            Self::IngestFailures => {
+                format!("Live ingest was interrupted {times}. What was sent then is lost.")
+            }
+            Self::UndecodedFrames => format!("{frames} could not be decoded."),
+            Self::DamagedSegments => format!("Damaged packets were skipped in {segments}."),
+            Self::EmptySegments => format!(
+                "The video or audio of {segments} was lost or could not be decoded, \
+                 and is left empty."
+            ),
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Losses {
+    amounts: BTreeMap<Loss, u64>,
+    /// Why a publisher was last disconnected against its will, as sentences for the user.
+    pub disconnection: Option<String>,
+}
+
+impl Losses {
+    pub fn add(&mut self, loss: Loss, amount: u64) {
+        if amount > 0 {
+            *self.amounts.entry(loss).or_default() += amount;
+        }
+    }
+
+    pub fn merge(&mut self, later: &Self) {
+        for (loss, amount) in &later.amounts {
+            self.add(*loss, *amount);
+        }
+        if later.disconnection.is_some() {
+            self.disconnection.clone_from(&later.disconnection);
+        }
+    }
+
+    /// Sentences for the `reason` of the job. There are none if nothing was lost.
+    pub fn explain(&self) -> Vec<String> {
+        let counted = self.amounts.iter().map(|(loss, amount)| loss.explain(*amount));
+        counted.chain(self.disconnection.clone()).collect()
+    }
+}

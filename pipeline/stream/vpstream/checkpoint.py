@@ -1,0 +1,64 @@
+"""Discards a checkpoint from which the query cannot continue.
+
+Only Spark knows which files it accepts, so a checkpoint is judged by whether the query advances.
+To discard a good one does no harm: a record that is read again is stored under the same key.
+"""
+
+import json
+
+from . import events
+from .intake import PARTITIONS, TOPIC
+from .objects import Store
+from .validation import find_fault
+
+# Failures further apart have separate causes, although an idle query commits nothing in between.
+RELATED_WITHIN_S = 120.0
+
+
+class Checkpoint:
+    def __init__(self, store: Store, folder: str) -> None:
+        """`folder`: the key prefix of this driver's generation."""
+        self.store = store
+        self.prefix = f"{folder}q/"
+        # Spark's option `startingOffsets`, which applies only while the checkpoint is empty.
+        self.starting_offsets = "earliest"
+        self.failed_at = 0.0
+        self.commits_at_failure: set[str] | None = None
+
+    def note_failure(self, cause: str, now: float) -> None:
+        """Discards the checkpoint if the query has failed twice without a commit in between.
+
+        The query must have ended. Raises Interrupted: then call it again with the same arguments.
+        """
+        commits = self.store.list_names(f"{self.prefix}commits/")
+        if commits == self.commits_at_failure and now - self.failed_at < RELATED_WITHIN_S:
+            self._discard(commits, cause)
+            self.commits_at_failure = None
+        else:
+            self.commits_at_failure = commits
+        self.failed_at = now
+
+    def _discard(self, commits: set[str], cause: str) -> None:
+        # Otherwise new blocks would wait behind all that Kafka has kept of the last day.
+        newest_first = sorted((int(name) for name in commits if name.isdecimal()), reverse=True)
+        intact = filter(None, map(self._read_offsets, newest_first))
+        self.starting_offsets = next(intact, self.starting_offsets)
+
+        events.record("checkpoint discarded", self.prefix, cause)
+        # In this order the marker of a directory is deleted after its files.
+        for name in sorted(self.store.list_names(self.prefix), reverse=True):
+            self.store.delete(self.prefix + name)
+
+    def _read_offsets(self, batch: int) -> str | None:
+        """Returns where a batch has ended, as JSON, or None if its file is missing or damaged."""
+        body, _ = self.store.get(f"{self.prefix}offsets/{batch}") or (b"", None)
+        try:
+            # The lines before the last one have Spark's version and settings.
+            stored = json.loads(body.splitlines()[-1])[TOPIC]
+            offsets = {partition: stored[str(partition)] for partition in range(PARTITIONS)}
+        except (LookupError, RecursionError, TypeError, ValueError):
+            return None
+
+        if find_fault(list(offsets.values()), list[int]):
+            return None
+        return json.dumps({TOPIC: offsets})
