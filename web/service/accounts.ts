@@ -228,12 +228,15 @@ export class Accounts {
   }
 
   async #read(name: string, isFresh = false): Promise<User | undefined> {
+    // A stranger chooses the name in a cookie, and must not fill the cache with long ones.
+    if (!isOwner(name)) return undefined;
     const cached = this.#users.get(name);
     if (cached && cached.until > Date.now() && !isFresh) return cached.user;
-    const text = isOwner(name) && (await this.#store.read(this.#buckets.cluster, keys.user(name)));
+    const text = await this.#store.read(this.#buckets.cluster, keys.user(name));
     const user = text ? (JSON.parse(text) as User) : undefined;
     if (this.#users.size > 10_000) this.#users.clear();
-    this.#users.set(name, { user, until: Date.now() + CACHE_MS });
+    // Without the copy, V8 would keep the whole header from which the name was cut.
+    this.#users.set(structuredClone(name), { user, until: Date.now() + CACHE_MS });
     return user;
   }
 

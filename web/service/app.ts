@@ -10,7 +10,7 @@ import type { Assets, Asset } from "./assets.ts";
 import { eventStream } from "./events.ts";
 import type { JobIndex } from "./job-index.ts";
 import { log } from "./log.ts";
-import { limitOpenRequests } from "./open-requests.ts";
+import { limitOpenRequests, limitPipelining } from "./open-requests.ts";
 import { openapi } from "./openapi.ts";
 import { findClient, isSecure, originOf } from "./proxies.ts";
 import { Refusal } from "./refusal.ts";
@@ -65,6 +65,7 @@ export function createApp(options: AppOptions): Hono {
     "frame-ancestors 'none'",
   ].join("; ");
 
+  app.use(limitPipelining);
   app.use(findClient(options.proxies));
   app.use(async (context, next) => {
     // A header that is set after the handler would make Hono copy the body of each answer.
@@ -161,7 +162,7 @@ function sendText(context: Context, { text, contentType }: TextFile): Response {
   const chunks = typeof text === "string" ? [text] : text;
   const bytes = chunks.reduce((sum, chunk) => sum + Buffer.byteLength(chunk), 0);
   // A change that has been made can no longer be refused.
-  if (isReadOnly(context.req.raw)) context.get("request").holdMemory(bytes);
+  if (isReadOnly(context.req.raw)) context.get("request").holdContent(bytes);
 
   const body = typeof text === "string" ? text : (NodeStream.from(text) as ReadableStream);
   return context.body(body, 200, { "content-type": contentType, "content-length": String(bytes) });

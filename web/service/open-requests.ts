@@ -1,6 +1,7 @@
 // Limits the memory that open requests hold. A rate limit cannot do that, because the client
 // decides how slowly it sends a request and reads the answer.
 
+import type { Socket } from "node:net";
 import type { HttpBindings } from "@hono/node-server";
 import type { Context, MiddlewareHandler } from "hono";
 import { Capacity } from "./limiter.ts";
@@ -17,11 +18,17 @@ const MIB = 1024 ** 2;
 const REQUEST_BYTES = 64 * 1024;
 /** The connection is closed if the client reads nothing of an answer for this long. */
 const UNREAD_MS = 60_000;
+/** Browsers and load balancers send one request at a time on a connection. */
+const MAX_PIPELINED = 8;
 
 /** For each address and each user: 256 small requests, or four of the largest answers. */
 const clientMemory = new Capacity(16 * MIB);
 /** A pod has 1 GiB (deploy/kubernetes/web.yaml.j2). */
 const totalMemory = new Capacity(400 * MIB);
+/** The part of it for bodies and answers without a sign-in, so that users keep the rest. */
+const anonymousMemory = new Capacity(200 * MIB);
+/** How many requests of each connection wait for their answer. */
+const unanswered = new WeakMap<Socket, number>();
 
 /** What one request holds. Its methods throw a refusal if a limit would be exceeded. */
 export class OpenRequest {
@@ -29,6 +36,7 @@ export class OpenRequest {
   readonly closed: Promise<void>;
   readonly #clients: string[];
   readonly #releases: (() => void)[] = [];
+  #isAnonymous = true;
 
   constructor(address: string, closed: Promise<void>) {
     this.#clients = [`address ${address}`];
@@ -45,18 +53,43 @@ export class OpenRequest {
     this.hold(totalMemory, "", bytes);
   }
 
+  /** Holds memory for a body or an answer, with which the client can keep the request open. */
+  holdContent(bytes: number): void {
+    if (this.#isAnonymous) this.hold(anonymousMemory, "", REQUEST_BYTES + bytes);
+    this.holdMemory(bytes);
+  }
+
   /** From now on the request counts for this user too, who may have many addresses. */
   setUser(user: string): void {
     const client = `user ${user}`;
     if (this.#clients.includes(client)) return;
     this.hold(clientMemory, client, REQUEST_BYTES);
     this.#clients.push(client);
+    this.#isAnonymous = false;
   }
 
   release(): void {
     for (const release of this.#releases.splice(0)) release();
   }
 }
+
+/**
+ * Closes a connection that sends many requests without reading the answers. Refusing them would not
+ * help, because each refusal waits in memory too.
+ */
+export const limitPipelining: MiddlewareHandler = async (context, next) => {
+  const { incoming, outgoing } = context.env as HttpBindings;
+  const { socket } = incoming;
+  const count = () => unanswered.get(socket) ?? 0;
+  if (count() >= MAX_PIPELINED) {
+    socket.destroy();
+    return context.body(null, 429);
+  }
+
+  unanswered.set(socket, count() + 1);
+  outgoing.once("close", () => unanswered.set(socket, count() - 1));
+  return next();
+};
 
 export const limitOpenRequests: MiddlewareHandler = async (context, next) => {
   const request = new OpenRequest(addressOf(context), waitForClose(context));

@@ -213,7 +213,7 @@ async function readJson(context: Context, maxBytes: number): Promise<unknown> {
   const tooLarge = new Refusal(413, "too-large", `${problem} Send videos to S3 in parts.`);
   const bytes = Number(context.req.header("content-length") ?? maxBytes);
   if (bytes > maxBytes) throw tooLarge;
-  context.get("request").holdMemory(bytes);
+  context.get("request").holdContent(bytes);
 
   // The connection must stay open for a refusal.
   const chunks = (context.env as HttpBindings).incoming.iterator({ destroyOnReturn: false });

@@ -6,6 +6,7 @@ import { connect } from "node:net";
 import type { Socket } from "node:net";
 import { after, afterEach, test } from "node:test";
 import { EventQueue } from "../service/events.ts";
+import { OpenRequest } from "../service/open-requests.ts";
 import { keys } from "../service/records.ts";
 import { client } from "./client.ts";
 import { video } from "./records.ts";
@@ -69,6 +70,28 @@ test("unsent answers count for their address until the connection is closed", as
   assert.equal(await readFrom("198.51.100.2"), 200);
   closeAll();
   await until("it is served again", async () => (await readFrom("198.51.100.1")) === 200);
+});
+
+test("a connection with too many unanswered requests is closed", async () => {
+  const socket = connect(Number(new URL(on.url).port), "127.0.0.1").on("error", () => undefined);
+  let answers = "";
+  socket.on("data", (data) => (answers += data));
+  socket.write(formatHead("GET /healthz").repeat(100));
+  await until("it is closed", () => socket.closed);
+  assert.ok((answers.match(/200 OK/g) ?? []).length <= 8);
+});
+
+test("strangers with many addresses leave memory for users", () => {
+  const requests: OpenRequest[] = [];
+  const open = (user?: string) => {
+    const request = new OpenRequest(`address-${requests.length}`, Promise.resolve());
+    requests.push(request);
+    if (user) request.setUser(user);
+    request.holdContent(4e6);
+  };
+  assert.throws(() => Array.from({ length: 200 }, () => open()), /Too many requests/);
+  assert.doesNotThrow(() => open("anna"));
+  for (const request of requests) request.release();
 });
 
 test("right passwords have a limit too", async () => {
