@@ -9,6 +9,8 @@ import type { Store } from "./s3.ts";
 import type { StreamList, StreamWithKey } from "./schema.ts";
 import type { SharedSettings } from "./shared-settings.ts";
 
+/** Without `linger`, ffmpeg closes the connection before its last frames have left. */
+const SRT_OPTIONS = "pkt_size=1316&linger=2";
 const ID_BYTES = 6;
 const KEY_BYTES = 16;
 const REVOKED = "The key has ended with the password or token that made it. Replace the key.";
@@ -77,7 +79,7 @@ export class Streams {
       id,
       name,
       rtmp: `rtmp://${entrance.rtmp}/${owner}/${id}?key=${key}`,
-      srt: `srt://${entrance.srt}?streamid=publish:${owner}/${id}:${owner}:${key}&pkt_size=1316`,
+      srt: `srt://${entrance.srt}?streamid=publish:${owner}/${id}:${owner}:${key}&${SRT_OPTIONS}`,
     };
   }
 

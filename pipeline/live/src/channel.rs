@@ -142,14 +142,22 @@ impl Channel {
         };
 
         match started {
-            Ok(recorder) => {
+            Ok(mut recorder) => {
+                // `follow_sender` never sees a connection that has ended before its admission.
+                let is_broken = sender.is_none() && recorder.closed() == Some(Closed::ByServer);
+                recorder.losses.disconnection = is_broken.then(|| BROKEN.to_owned());
+                let notice = match sender {
+                    Some(_) => CONNECTED,
+                    None if is_broken => BROKEN,
+                    None => DISCONNECTED,
+                };
+
                 self.recorders.push_back(recorder);
                 self.sender = sender;
                 self.key_sha256 = Some(key_sha256);
                 self.appended_at = Instant::now();
                 self.problem = None;
-                self.tell(if self.sender.is_some() { CONNECTED } else { DISCONNECTED }, false)
-                    .await;
+                self.tell(notice, is_broken).await;
             }
             Err(reason) => {
                 // The notice that says why the broadcast ends must stay.

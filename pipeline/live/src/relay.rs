@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
@@ -21,8 +21,10 @@ use crate::srt::{Packet, Reorderer};
 
 /// MediaMTX reads 2 s of RTMP before it asks about the key. This holds them at 60 Mbit/s.
 const COPY_BYTES: usize = 16 << 20;
-/// So many connections of each protocol can wait for their admission.
-const MAX_UNCLAIMED: usize = 64;
+/// What the connections of one protocol may hold together while they wait for their admission.
+const MAX_UNCLAIMED_BYTES: usize = 64 << 20;
+/// Each counts as at least this, which limits their number to 64.
+const MIN_CONNECTION_BYTES: usize = 1 << 20;
 /// The largest packet of SRT.
 const DATAGRAM_BYTES: usize = 1500;
 const QUEUED_DATAGRAMS: usize = 4096;
@@ -41,6 +43,9 @@ pub struct Status {
     pub opened_at: SystemTime,
     pub closed: OnceLock<(Closed, SystemTime)>,
     pub lost_packets: AtomicU64,
+    is_claimed: AtomicBool,
+    /// What it has sent before it was claimed.
+    unclaimed_bytes: AtomicUsize,
 }
 
 impl Status {
@@ -64,6 +69,8 @@ impl Connection {
             opened_at: SystemTime::now(),
             closed: OnceLock::new(),
             lost_packets: 0.into(),
+            is_claimed: false.into(),
+            unclaimed_bytes: 0.into(),
         };
         (Self { protocol, copy: Box::new(copy), status: Arc::new(status) }, writer)
     }
@@ -89,7 +96,17 @@ impl Relay {
         let mut unclaimed = self.unclaimed.lock().await;
         let waiting = unclaimed.get_mut(&protocol)?;
         let index = waiting.iter().rposition(|one| one.source == source)?;
-        Some(waiting.remove(index).connection)
+        let connection = waiting.remove(index).connection;
+        connection.status.is_claimed.store(true, Ordering::Relaxed);
+        Some(connection)
+    }
+
+    /// Counts bytes that an RTMP connection has sent. That can end it, or another unclaimed one.
+    async fn charge(&self, status: &Status, bytes: usize) {
+        if !status.is_claimed.load(Ordering::Relaxed) {
+            status.unclaimed_bytes.fetch_add(bytes, Ordering::Relaxed);
+            evict(self.unclaimed.lock().await.entry(Protocol::Rtmp).or_default());
+        }
     }
 
     /// Runs `task`, and offers its connection to [`Self::claim`].
@@ -104,11 +121,7 @@ impl Relay {
         let waiting = unclaimed.entry(connection.protocol).or_default();
         let task = tokio::spawn(task).abort_handle();
         waiting.push(Unclaimed { connection, publisher, source, task });
-
-        let publishers = Vec::from_iter(waiting.iter().map(|one| one.publisher));
-        if let Some(index) = choose_evicted(&publishers, MAX_UNCLAIMED) {
-            waiting.remove(index).task.abort();
-        }
+        evict(waiting);
     }
 
     /// `ended` gets the connections that have ended before anybody claimed them.
@@ -144,7 +157,7 @@ impl Relay {
         let status = connection.status.clone();
         let relay = self.clone();
         let task = async move {
-            relay_rtmp(publisher, server, copy, &status).await;
+            relay_rtmp(&relay, publisher, server, copy, &status).await;
             if let Some(connection) = relay.claim(Protocol::Rtmp, source).await {
                 let _ = ended.try_send(connection);
             }
@@ -161,10 +174,10 @@ impl Relay {
         loop {
             let Ok((size, publisher)) = listener.recv_from(&mut buffer).await else { continue };
             let datagram = &buffer[..size];
-            if let Some(Packet::Handshake { first_sequence, socket }) = Packet::parse(datagram) {
+            if let Some(Packet::Handshake { socket, .. }) = Packet::parse(datagram) {
                 sessions.retain(|_, (_, queue)| !queue.is_closed());
                 if sessions.get(&publisher).is_none_or(|(known, _)| *known != socket) {
-                    match self.accept_srt(&listener, publisher, server, first_sequence).await {
+                    match self.accept_srt(&listener, publisher, server).await {
                         Ok(queue) => drop(sessions.insert(publisher, (socket, queue))),
                         Err(error) => tracing::info!(%error, "SRT connection not relayed"),
                     }
@@ -182,7 +195,6 @@ impl Relay {
         listener: &Arc<UdpSocket>,
         publisher: SocketAddr,
         server: SocketAddr,
-        first_sequence: u32,
     ) -> io::Result<mpsc::Sender<Vec<u8>>> {
         let socket = UdpSocket::bind((server.ip(), 0)).await?;
         socket.connect(server).await?;
@@ -194,7 +206,7 @@ impl Relay {
             listener: listener.clone(),
             publisher,
             server: socket,
-            reorderer: Reorderer::new(first_sequence),
+            reorderer: Reorderer::new(0),
             copy,
             status: connection.status.clone(),
         };
@@ -208,17 +220,34 @@ impl Relay {
     }
 }
 
-/// Above the limit: the oldest connection of the address that has the most. So a stranger who opens
-/// many displaces only their own.
-fn choose_evicted(publishers: &[IpAddr], limit: usize) -> Option<usize> {
-    if publishers.len() <= limit {
+/// Ends connections until the others are within [`MAX_UNCLAIMED_BYTES`].
+fn evict(waiting: &mut Vec<Unclaimed>) {
+    let measure = |one: &Unclaimed| {
+        let bytes = one.connection.status.unclaimed_bytes.load(Ordering::Relaxed);
+        (one.publisher, bytes.max(MIN_CONNECTION_BYTES))
+    };
+    let mut sizes = Vec::from_iter(waiting.iter().map(measure));
+    while let Some(index) = choose_evicted(&sizes, MAX_UNCLAIMED_BYTES) {
+        sizes.remove(index);
+        waiting.remove(index).task.abort();
+    }
+}
+
+/// Above the limit: the oldest connection of the address that holds the most bytes. So a stranger
+/// who opens many displaces only their own.
+fn choose_evicted(sizes: &[(IpAddr, usize)], limit: usize) -> Option<usize> {
+    let mut held = BTreeMap::<IpAddr, usize>::new();
+    for (publisher, bytes) in sizes {
+        *held.entry(*publisher).or_default() += bytes;
+    }
+    if held.values().sum::<usize>() <= limit {
         return None;
     }
-    let count = |index: &usize| publishers.iter().filter(|one| **one == publishers[*index]).count();
-    (0..publishers.len()).rev().max_by_key(count)
+    (0..sizes.len()).rev().max_by_key(|index| held[&sizes[*index].0])
 }
 
 async fn relay_rtmp(
+    relay: &Relay,
     mut publisher: TcpStream,
     mut server: TcpStream,
     mut copy: DuplexStream,
@@ -229,6 +258,7 @@ async fn relay_rtmp(
     let forward = async {
         let mut buffer = vec![0; 1 << 16];
         while let Ok(size @ 1..) = from_publisher.read(&mut buffer).await {
+            relay.charge(status, size).await;
             // The copy of a refused publisher has no reader, and `answer` sees the server's end.
             let _ = copy.write_all(&buffer[..size]).await;
             let _ = to_server.write_all(&buffer[..size]).await;
@@ -271,11 +301,11 @@ impl SrtSession {
             tokio::select! {
                 datagram = datagrams.recv() => {
                     let Some(datagram) = datagram else { break Closed::ByPublisher };
+                    let packet = Packet::parse(&datagram);
+                    self.receive(packet).await;
                     let _ = self.server.send(&datagram).await;
-                    match Packet::parse(&datagram) {
-                        Some(Packet::End) => break Closed::ByPublisher,
-                        Some(data @ Packet::Data { .. }) => self.follow(data).await,
-                        _ => {}
+                    if packet == Some(Packet::End) {
+                        break Closed::ByPublisher;
                     }
                 }
                 answer = timeout_at(answered_at + FORGOTTEN, self.server.recv(&mut buffer)) => {
@@ -294,6 +324,19 @@ impl SrtSession {
         self.follow(Packet::End).await;
     }
 
+    /// MediaMTX asks about the key during the handshake, so only strangers send data before that.
+    async fn receive(&mut self, packet: Option<Packet<'_>>) {
+        let is_claimed = self.status.is_claimed.load(Ordering::Relaxed);
+        match packet {
+            // A handshake has two rounds, and only the number in the second one is binding.
+            Some(Packet::Handshake { first_sequence, .. }) if !is_claimed => {
+                self.reorderer = Reorderer::new(first_sequence);
+            }
+            Some(data @ Packet::Data { .. }) if is_claimed => self.follow(data).await,
+            _ => {}
+        }
+    }
+
     async fn follow(&mut self, packet: Packet<'_>) {
         let bytes = self.reorderer.push(packet);
         let lost = std::mem::take(&mut self.reorderer.lost_packets);
@@ -309,11 +352,48 @@ mod tests {
 
     #[test]
     fn a_flood_of_connections_displaces_its_own() {
-        let cases: [(&[u8], _); 3] =
-            [(&[1, 2, 2], None), (&[1, 2, 2, 3], Some(1)), (&[1, 2, 3, 4], Some(0))];
+        // The host and the bytes of each connection.
+        let cases: [(&[(u8, usize)], _); 4] = [
+            (&[(1, 1), (2, 1), (2, 1)], None),
+            (&[(1, 1), (2, 1), (2, 1), (3, 1)], Some(1)),
+            (&[(1, 1), (2, 1), (3, 1), (4, 1)], Some(0)),
+            (&[(1, 1), (1, 1), (2, 3)], Some(2)),
+        ];
         for (hosts, expected) in cases {
-            let publishers = Vec::from_iter(hosts.iter().map(|host| [10, 0, 0, *host].into()));
-            assert_eq!(choose_evicted(&publishers, 3), expected, "{hosts:?}");
+            let sizes = hosts.iter().map(|(host, bytes)| ([10, 0, 0, *host].into(), *bytes));
+            assert_eq!(choose_evicted(&Vec::from_iter(sizes), 3), expected, "{hosts:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn srt_is_copied_only_after_its_admission_and_from_its_last_handshake() {
+        let bind = async || UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let (mut connection, copy) = Connection::new(Protocol::Srt);
+        let mut session = SrtSession {
+            listener: Arc::new(bind().await),
+            publisher: ([127, 0, 0, 1], 1).into(),
+            server: bind().await,
+            reorderer: Reorderer::new(0),
+            copy,
+            status: connection.status.clone(),
+        };
+        let handshake = |first_sequence| Packet::Handshake { first_sequence, socket: 1 };
+        let steps = [
+            (false, handshake(0)),
+            (false, Packet::Data { sequence: 0, payload: b"stranger" }),
+            (false, handshake(7)),
+            (true, Packet::Data { sequence: 7, payload: b"a" }),
+            (true, handshake(7)),
+            (true, Packet::Data { sequence: 8, payload: b"b" }),
+        ];
+        for (is_claimed, packet) in steps {
+            connection.status.is_claimed.store(is_claimed, Ordering::Relaxed);
+            session.receive(Some(packet)).await;
+        }
+        drop(session);
+
+        let mut copied = String::new();
+        connection.copy.read_to_string(&mut copied).await.unwrap();
+        assert_eq!(copied, "ab");
     }
 }

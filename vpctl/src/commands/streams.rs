@@ -123,7 +123,9 @@ impl Streams {
         let body = record.to_string().into();
         self.store.put(&self.bucket, &keys::stream(&owner, &id), body, "application/json").await?;
         let rtmp = format!("rtmp://{rtmp}/{owner}/{id}?key={key}");
-        let srt = format!("srt://{srt}?streamid=publish:{owner}/{id}:{owner}:{key}&pkt_size=1316");
+        // Without `linger`, ffmpeg closes the connection before its last frames have left.
+        let options = "pkt_size=1316&linger=2";
+        let srt = format!("srt://{srt}?streamid=publish:{owner}/{id}:{owner}:{key}&{options}");
         screen.note(&format!("stream {name} ({id}); its key is shown only now. For SRT:\n{srt}"));
         let answer = json!({"id": id, "name": name, "rtmp": rtmp, "srt": srt});
         view::show(screen, &answer, &format!("{rtmp}\n"))

@@ -12,6 +12,7 @@ pub enum Loss {
     FramesWithoutKeyframe,
     FramesAboveMaxRate,
     MisplacedAudioMs,
+    MistimedAudioMs,
     ExtraTrackMs,
     TimestampJumps,
     NetworkPackets,
@@ -46,6 +47,10 @@ impl Loss {
             Self::MisplacedAudioMs => format!(
                 "The recording lacks {seconds:.2} s of audio that overlapped other audio, \
                  or was too far from its video."
+            ),
+            Self::MistimedAudioMs => format!(
+                "{seconds:.0} s of audio are distorted, because their timestamps do not match \
+                 their sample rate. Reconnect when the audio format changes."
             ),
             Self::ExtraTrackMs => format!(
                 "The recording lacks {seconds:.0} s of further tracks. \

@@ -80,6 +80,24 @@ impl Recording {
         }
         Ok(recording)
     }
+
+    /// Whether its audio is too fast or too slow throughout, unlike with jitter or a gap. ffmpeg
+    /// keeps the first sample rate of AAC in MPEG-TS, so only this shows that it has changed.
+    pub(super) fn has_mistimed_audio(&self) -> bool {
+        // In MPEG-TS several packets share one timestamp.
+        const PACKETS: usize = 16;
+        // The nearest usual rates, 44.1 and 48 kHz, differ by 8 %.
+        const TOLERANCE: f64 = 0.03;
+
+        let AudioFormat { packet_samples, sample_rate, .. } = self.audio_format;
+        let expected_s = PACKETS as f64 * f64::from(packet_samples) / f64::from(sample_rate);
+        let spans = self.audio.windows(PACKETS + 1);
+        let mut errors =
+            spans.map(|span| (span[PACKETS].time_s - span[0].time_s) / expected_s - 1.0);
+        errors.len() > PACKETS
+            && (errors.clone().all(|error| error > TOLERANCE)
+                || errors.all(|error| error < -TOLERANCE))
+    }
 }
 
 fn read_packets(track: &Track, file: &[u8]) -> Vec<Packet> {

@@ -343,6 +343,9 @@ impl Timeline {
     /// Notes what is unusual about the recording.
     fn explain(&mut self, recording: &Recording) {
         let length_s = last_time_s(&recording.frames) - first_time_s(&recording.frames);
+        if recording.has_mistimed_audio() {
+            self.totals.losses.add(Loss::MistimedAudioMs, (length_s * 1000.0) as u64);
+        }
         if recording.has_extra_tracks {
             self.totals.losses.add(Loss::ExtraTrackMs, (length_s * 1000.0) as u64);
         }

@@ -104,12 +104,13 @@ fn a_reconnect_gains_no_lead_and_a_restart_keeps_the_counts() {
 #[test]
 fn what_a_recording_cannot_contribute_is_counted() {
     type Change = fn(&mut Recording);
-    let cases: [(Change, _); 6] = [
+    let cases: [(Change, _); 7] = [
         (|it| it.frames[49].time_s = 600.0, (Loss::TimestampJumps, 1)),
         (|it| it.frames.rotate_right(3), (Loss::FramesWithoutKeyframe, 3)),
         (|it| it.frames[1].time_s = -0.04, (Loss::FramesWithoutKeyframe, 1)),
         (|it| it.frames = packets(0.0, 240, 2.0), (Loss::FramesAboveMaxRate, 118)),
         (|it| it.audio[50].time_s = 0.5, (Loss::MisplacedAudioMs, 20)),
+        (|it| it.audio = packets(0.0, 92, 2.0), (Loss::MistimedAudioMs, 1960)),
         (|it| it.has_extra_tracks = true, (Loss::ExtraTrackMs, 1960)),
     ];
     for (change, lost) in cases {
