@@ -105,6 +105,15 @@ impl Kind {
             Self::Captions { .. } => "captions",
         }
     }
+
+    fn find_av1_preset(&self) -> Option<&str> {
+        let videos = match self {
+            Self::Transcode { video, .. } => std::slice::from_ref(video),
+            Self::Hls { videos, .. } => videos,
+            _ => &[],
+        };
+        videos.iter().find(|video| video.codec == Codec::Av1).map(|video| video.preset.as_str())
+    }
 }
 
 /// A part of the video.
@@ -467,6 +476,14 @@ impl Recipe {
             let is_captions = |output: &Output| matches!(output.kind, Kind::Captions { .. });
             if is_captions(&output) && outputs.iter().any(is_captions) {
                 return Err(invalid((line, "only one output can be captions".to_owned())));
+            }
+            // SVT-AV1 2.3 can crash if the encoders of one process have different presets.
+            if let Some(preset) = output.kind.find_av1_preset()
+                && let Some(first) = outputs.iter().find_map(|other| other.kind.find_av1_preset())
+                && preset != first
+            {
+                let problem = format!("all AV1 outputs need the same video.preset; use {first}");
+                return Err(invalid((line, problem)));
             }
             outputs.push(output);
         }

@@ -95,6 +95,12 @@ fn a_wrong_recipe_is_refused_with_file_line_and_what_is_allowed() {
         ("{name: a.mp4, kind: transcode, video: [{}, {codec: av1}]}", 3, "a list only for hls"),
         ("{name: a.m3u8, kind: hls, video: [{}, {crf: 20}]}", 3, "with each codec once"),
         ("{name: a.m3u8, kind: hls, video: [{},\n     {codec: av1, crf: 64}]}", 4, "1 to 63"),
+        (
+            "{name: a.m3u8, kind: hls, video: [{}, {codec: av1}]}\n  \
+             - {name: b.mp4, kind: transcode, video: {codec: av1, preset: 12}}",
+            4,
+            "the same video.preset; use 7",
+        ),
         ("{name: a.vtt, kind: captions, language: German}", 3, "a code such as en or de"),
         ("{name: a.vtt, kind: captions}\n  - {name: b.vtt, kind: captions}", 4, "only one output"),
         ("{name: a.mp4, kind: transcode, height: tall}", 3, ""),
