@@ -192,6 +192,9 @@ pub fn assemble(
     let mut losses = Losses::default();
     reports.iter().for_each(|report| losses.merge(&report.losses));
     warnings.extend(losses.explain());
+    if source.sounds.iter().any(|track| track.has_overlapping_packets) {
+        warnings.push("An audio track has damaged timestamps, so most of it is left out.".into());
+    }
     warnings.extend(check_loudness(renditions, reports));
     if renditions.lacks_captions {
         warnings.push("The video has no sound, so there are no captions.".to_owned());

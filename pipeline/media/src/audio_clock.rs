@@ -38,6 +38,10 @@ pub fn synchronize(sound: &Sound, first_second: Option<i64>) -> Chain {
         resample += &format!(":first_pts={}", second * i64::from(sound.sample_rate));
     }
 
+    // Smoothing would take these overlaps for jitter, and the audio would lag.
+    if sound.has_overlapping_packets {
+        return vec![resample];
+    }
     vec![format!("asettb=1/{TICKS_PER_S}"), smooth_timestamps(), resample]
 }
 

@@ -238,6 +238,7 @@ pub fn describe(first: Source) -> Result<Source, BadVideo> {
         sample_rate: SOUND_RATE as u32,
         start_s: 0.0,
         end_s: 0.0,
+        has_overlapping_packets: false,
     };
     Ok(Source {
         picture: Some(picture),

@@ -183,6 +183,9 @@ impl Header {
     }
 }
 
+/// No codec compresses audio in shorter packets. Those of TrueHD have 0.83 ms.
+const MIN_PACKET_S: f64 = 0.0005;
+
 /// Describes a file of which all packets are known.
 ///
 /// # Errors
@@ -197,6 +200,8 @@ pub fn describe(header: &Header, packets: &Packets) -> Result<Source, BadVideo> 
     let sound = |stream: &StreamHeader| {
         let (start_s, end_s) = timeline.extent_s(stream.index).unwrap_or((origin_s, origin_s));
         let origin_s = origin_of(stream.time_base());
+        let is_compressed = !stream.codec_name.starts_with("pcm");
+        let packet_s = (end_s - start_s) / packets.of(stream.index).len() as f64;
         Sound {
             stream: stream.stream(),
             label: stream.label(),
@@ -205,6 +210,7 @@ pub fn describe(header: &Header, packets: &Packets) -> Result<Source, BadVideo> 
             sample_rate: stream.sample_rate.parse().ok().filter(|rate| *rate > 0).unwrap_or(48_000),
             start_s: start_s - origin_s,
             end_s: end_s - origin_s,
+            has_overlapping_packets: is_compressed && packet_s > 0.0 && packet_s < MIN_PACKET_S,
         }
     };
     let sound_streams = || header.of_kind("audio").filter(|one| one.channels > 0);

@@ -272,6 +272,8 @@ pub struct Sound {
     /// Of its first packet, on the timeline.
     pub start_s: f64,
     pub end_s: f64,
+    /// Its timestamps advance far more slowly than its samples, so most samples are dropped.
+    pub has_overlapping_packets: bool,
 }
 
 impl Sound {

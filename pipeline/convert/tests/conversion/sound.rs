@@ -49,6 +49,17 @@ async fn no_chapter_is_added_before_the_first() {
     }
 }
 
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn audio_that_is_lost_to_overlapping_timestamps_is_reported() {
+    let cluster = Cluster::start().await;
+    let clip = cluster.make("clip.nut", "PICTURES TONE X264 -c:a mp2 -bsf:a setts=ts=N");
+    let made = cluster.whole(&clip, FILM).await;
+
+    assert!(number(&probe(&made.film(), "streams", "")[1]["duration"]) < 0.1);
+    assert!(made.finished.reason.unwrap().contains("damaged timestamps"));
+}
+
 /// Old phones put many AMR frames into one packet. ffmpeg cannot write such packets.
 #[tokio::test]
 #[ignore = "needs ffmpeg and the S3 server: run make test"]
