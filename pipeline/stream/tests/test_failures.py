@@ -94,6 +94,20 @@ def test_a_final_result_that_is_damaged_before_the_job_is_closed_is_made_again()
     scene.until(lambda: scene.read() == result)
 
 
+def test_a_claim_of_a_driver_that_never_existed_holds_up_only_its_job():
+    scene = Scene()
+    scene.add()
+    scene.add(SONG)
+    claim = {"job": JOB, "state": "processing", "generation": 999}
+    scene.store.objects[keys.result(JOB)] = to_json(claim)
+    assert scene.end(SONG)["state"] == "done"
+    assert scene.read() == claim
+    assert keys.result(JOB) in events.offer(0)
+
+    del scene.store.objects[keys.result(JOB)]
+    assert scene.end()["state"] == "done"
+
+
 def test_chunks_that_cannot_be_read_are_replaced_by_the_whole():
     scene = Scene()
     scene.add()

@@ -506,10 +506,13 @@ def test_a_deleted_job_can_be_submitted_again(scene):
         assert scene.end()["state"] == "done"
 
 
-@pytest.mark.parametrize("key", [keys.result(JOB), "stream/checkpoints/6/owner.json"])
-def test_a_higher_generation_stops_the_processor(scene, key):
+@pytest.mark.parametrize("is_noticed_by_claim", [True, False])
+def test_a_higher_generation_stops_the_processor(scene, is_noticed_by_claim, monkeypatch):
     scene.add()
-    scene.store.objects[key] = b'{"generation": 6, "state": "processing"}'
+    scene.store.objects["stream/checkpoints/6/owner.json"] = b"{}"
+    if is_noticed_by_claim:
+        monkeypatch.setattr("vpstream.fence.check", lambda *_: None)
+        scene.store.objects[keys.result(JOB)] = b'{"generation": 6, "state": "processing"}'
     with pytest.raises(Fenced):
         scene.step()
     assert not scene.tasks

@@ -133,6 +133,7 @@ def test_a_job_is_claimed_unless_it_is_over(found, is_claimed):
 def test_an_old_driver_claims_and_publishes_nothing():
     store = MemoryStore()
     old = fence.write(store, make_result(6), None)
+    fence.take_folder(store, 7, "i-2")
     new = fence.write(store, make_result(7), None)
     for result, etag in ((make_result(6), None), (make_result(6, "done"), old)):
         with pytest.raises(Fenced):

@@ -5,7 +5,7 @@ All writes that other programs act on are conditional, so those of an older driv
 only makes it stop sooner. Each generation has its own checkpoint folder.
 """
 
-from . import keys, validation
+from . import events, keys, validation
 from .errors import Fenced
 from .objects import Store, to_json
 from .records import JobResult
@@ -15,13 +15,17 @@ ROOT = "stream/checkpoints/"
 
 def write(store: Store, result: JobResult, etag: str | None) -> str | None:
     """Writes a claim or a final result over the claim of this or a lower generation. `etag`: of our
-    last write, if any. Returns the new ETag, or None if the job is over. Raises Fenced.
+    last write, if any. Returns the new ETag, or None if the job is over or not ours. Raises Fenced.
     """
     key = keys.result(result["job"])
     while not (written := store.swap(key, result, etag)):
         found, etag = store.get_json(key)
         if isinstance(found, dict) and isinstance(found.get("generation"), int):
             if found["generation"] > result["generation"]:
+                if found["generation"] not in list_generations(store):
+                    # The claim is respected, but it must not stop every driver, and so all jobs.
+                    events.record("job claimed by an unknown driver", key, "delete this record")
+                    return None
                 raise Fenced(f"job {result['job']} is claimed by generation {found['generation']}")
             if found == result:  # the answer to our write was lost
                 return etag
