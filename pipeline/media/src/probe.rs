@@ -201,7 +201,10 @@ pub fn describe(header: &Header, packets: &Packets) -> Result<Source, BadVideo> 
         let (start_s, end_s) = timeline.extent_s(stream.index).unwrap_or((origin_s, origin_s));
         let origin_s = origin_of(stream.time_base());
         let is_compressed = !stream.codec_name.starts_with("pcm");
-        let packet_s = (end_s - start_s) / packets.of(stream.index).len() as f64;
+        let packets = Vec::from_iter(packets.of(stream.index).iter().filter(|it| !it.is_hidden));
+        let last_s = packets.last().map_or(0.0, |last| stream.time_base().seconds(last.duration));
+        let step_s = (end_s - last_s - start_s) / packets.len() as f64;
+        let is_crowded = packets.len() > 2 && step_s > 0.0 && step_s < MIN_PACKET_S;
         Sound {
             stream: stream.stream(),
             label: stream.label(),
@@ -210,7 +213,7 @@ pub fn describe(header: &Header, packets: &Packets) -> Result<Source, BadVideo> 
             sample_rate: stream.sample_rate.parse().ok().filter(|rate| *rate > 0).unwrap_or(48_000),
             start_s: start_s - origin_s,
             end_s: end_s - origin_s,
-            has_overlapping_packets: is_compressed && packet_s > 0.0 && packet_s < MIN_PACKET_S,
+            has_overlapping_packets: is_compressed && is_crowded,
         }
     };
     let sound_streams = || header.of_kind("audio").filter(|one| one.channels > 0);
