@@ -19,8 +19,6 @@ pub const MAX_CORRECTIONS: usize = 2;
 const TOLERANCE: f64 = 1.25;
 /// A shorter segment is mostly its keyframe, and may be as large as one of this length.
 const SHORTEST_S: f64 = 1.0;
-/// A peak bitrate is measured over at least half the target duration of 6 s (RFC 8216, 4.1).
-const SHORTEST_PEAK_S: f64 = 3.0;
 
 /// The renditions for another encode, or `None` if all segments of `report` are within the limits
 /// of `planned`. `used` has the caps with which the report was made.
@@ -46,25 +44,11 @@ pub fn lower_caps(
             && let Some(limit_kbps) = planned.videos[number].max_kbps
             && let Some(cap_kbps) = video.max_kbps
         {
-            let usages = encoded.segments.iter().map(measure).collect();
-            video.max_kbps = Some(choose_cap(usages, cap_kbps, limit_kbps));
+            let usages = encoded.segments.iter().map(measure);
+            video.max_kbps = usages.map(|usage| usage.correct_cap(cap_kbps, limit_kbps)).min();
         }
     }
     (lowered != *used).then_some(lowered)
-}
-
-/// The cap in kbit/s with which these consecutive segments should keep the limit.
-fn choose_cap(mut usages: Vec<Usage>, cap_kbps: u32, limit_kbps: u32) -> u32 {
-    // The keyframe of a short last segment must not lower the quality of the whole video.
-    if let [.., previous, last] = &mut usages[..]
-        && last.duration_s < SHORTEST_PEAK_S
-    {
-        last.kilobits += previous.kilobits;
-        last.duration_s += previous.duration_s;
-        last.assumed_duration_s += previous.assumed_duration_s;
-    }
-
-    usages.iter().map(|usage| usage.correct_cap(cap_kbps, limit_kbps)).fold(cap_kbps, u32::min)
 }
 
 /// What the encoder has spent on one segment.
@@ -94,22 +78,6 @@ impl Usage {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_short_last_segment_counts_together_with_the_previous_one() {
-        for (segments, cap_kbps) in [
-            ([(1200.0, 6.0), (600.0, 1.0)], 300),
-            ([(1200.0, 6.0), (3000.0, 1.0)], 150),
-            ([(1200.0, 6.0), (1800.0, 3.0)], 150),
-        ] {
-            let usages = segments.map(|(kilobits, duration_s)| Usage {
-                kilobits,
-                duration_s,
-                assumed_duration_s: duration_s,
-            });
-            assert_eq!(choose_cap(usages.into(), 300, 300), cap_kbps, "{segments:?}");
-        }
-    }
 
     #[test]
     fn the_cap_falls_by_the_excess_of_a_segment() {
