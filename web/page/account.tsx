@@ -142,7 +142,7 @@ function Tokens() {
       </form>
       <p role="alert">{problem}</p>
       <p>
-        Deleting a token also ends the links and stream keys that it has made. Scripts send it as{" "}
+        Deleting a token also ends the links and stream keys made with it. Scripts send it as{" "}
         <code>Authorization: Bearer TOKEN</code>.{" "}
         <a href="/api/openapi.json">Description of the API</a>
       </p>
