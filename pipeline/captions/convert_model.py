@@ -21,7 +21,7 @@ from tokenizers import Tokenizer
 WEIGHTS = ["model.safetensors", "model-*.safetensors"]
 COPIED = ["tokenizer.json", "preprocessor_config.json"]
 SETTINGS = ["config.json", "generation_config.json"]
-# The commits of the default model and of the one in tests. Whoever can write to their repositories
+# The commits of the default model and of the one in tests. Anyone who can change their repositories
 # cannot change what vp downloads. Other models come from their main branch.
 REVISIONS = {
     "openai/whisper-small": "973afd24965f72e36ca33b3055d56a652f456b4d",

@@ -228,7 +228,7 @@ export class Accounts {
   }
 
   async #read(name: string, isFresh = false): Promise<User | undefined> {
-    // A stranger chooses the name in a cookie, and must not fill the cache with long ones.
+    // The client chooses the name in a cookie, and must not fill the cache with long ones.
     if (!isOwner(name)) return undefined;
     const cached = this.#users.get(name);
     if (cached && cached.until > Date.now() && !isFresh) return cached.user;

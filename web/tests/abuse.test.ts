@@ -81,7 +81,7 @@ test("a connection with too many unanswered requests is closed", async () => {
   assert.ok((answers.match(/200 OK/g) ?? []).length <= 8);
 });
 
-test("strangers with many addresses leave memory for users", () => {
+test("anonymous clients with many addresses leave memory for users", () => {
   const requests: OpenRequest[] = [];
   const open = (user?: string) => {
     const request = new OpenRequest(`address-${requests.length}`, Promise.resolve());

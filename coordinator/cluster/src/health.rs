@@ -274,7 +274,7 @@ fn check_cpus(state: &ClusterState, obs: &Observations) -> Option<Reason> {
     Some((Health::Degraded, reason))
 }
 
-/// Makes one sentence for all nodes with a problem, so that they do not crowd out other reasons.
+/// Makes one sentence for all nodes with a problem, so that they do not hide other reasons.
 fn describe_nodes<'a>(
     mut nodes: impl Iterator<Item = &'a NodeId>,
     problem: &str,

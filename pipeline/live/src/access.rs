@@ -56,13 +56,13 @@ pub struct Access {
     quota: Quota,
     cache: BTreeMap<Address, CachedStream>,
     /// For all connections without a valid key. A load balancer can hide their IP addresses.
-    strangers: Budget,
+    unauthenticated: Budget,
 }
 
 impl Access {
     pub fn new(quota: Quota) -> Self {
         let streams = quota.streams.clone();
-        Self { streams, quota, cache: BTreeMap::new(), strangers: Budget::default() }
+        Self { streams, quota, cache: BTreeMap::new(), unauthenticated: Budget::default() }
     }
 
     /// Whether the key is valid, and its owner within the limits. If not, a notice says why.
@@ -99,7 +99,7 @@ impl Access {
         if self.has_key(address, key_sha256).await? {
             return Ok(true);
         }
-        if self.strangers.is_spent(now) {
+        if self.unauthenticated.is_spent(now) {
             return Ok(false);
         }
 
@@ -107,7 +107,7 @@ impl Access {
         self.list_streams().await?;
         let is_found = self.has_key(address, key_sha256).await?;
         if !is_found {
-            self.strangers.charge(now, started.elapsed());
+            self.unauthenticated.charge(now, started.elapsed());
         }
         Ok(is_found)
     }

@@ -233,8 +233,8 @@ fn evict(waiting: &mut Vec<Unclaimed>) {
     }
 }
 
-/// Above the limit: the oldest connection of the address that holds the most bytes. So a stranger
-/// who opens many displaces only their own.
+/// Above the limit: the oldest connection of the address that holds the most bytes. So a client
+/// that opens many displaces only its own.
 fn choose_evicted(sizes: &[(IpAddr, usize)], limit: usize) -> Option<usize> {
     let mut held = BTreeMap::<IpAddr, usize>::new();
     for (publisher, bytes) in sizes {
@@ -324,7 +324,7 @@ impl SrtSession {
         self.follow(Packet::End).await;
     }
 
-    /// MediaMTX asks about the key during the handshake, so only strangers send data before that.
+    /// MediaMTX asks about the key during the handshake, so earlier data is unauthenticated.
     async fn receive(&mut self, packet: Option<Packet<'_>>) {
         let is_claimed = self.status.is_claimed.load(Ordering::Relaxed);
         match packet {
@@ -380,7 +380,7 @@ mod tests {
         let handshake = |first_sequence| Packet::Handshake { first_sequence, socket: 1 };
         let steps = [
             (false, handshake(0)),
-            (false, Packet::Data { sequence: 0, payload: b"stranger" }),
+            (false, Packet::Data { sequence: 0, payload: b"unauthenticated" }),
             (false, handshake(7)),
             (true, Packet::Data { sequence: 7, payload: b"a" }),
             (true, handshake(7)),

@@ -204,7 +204,7 @@ pub fn describe(header: &Header, packets: &Packets) -> Result<Source, BadVideo> 
         let packets = Vec::from_iter(packets.of(stream.index).iter().filter(|it| !it.is_hidden));
         let last_s = packets.last().map_or(0.0, |last| stream.time_base().seconds(last.duration));
         let step_s = (end_s - last_s - start_s) / packets.len() as f64;
-        let is_crowded = packets.len() > 2 && step_s > 0.0 && step_s < MIN_PACKET_S;
+        let is_too_dense = packets.len() > 2 && step_s > 0.0 && step_s < MIN_PACKET_S;
         Sound {
             stream: stream.stream(),
             label: stream.label(),
@@ -213,7 +213,7 @@ pub fn describe(header: &Header, packets: &Packets) -> Result<Source, BadVideo> 
             sample_rate: stream.sample_rate.parse().ok().filter(|rate| *rate > 0).unwrap_or(48_000),
             start_s: start_s - origin_s,
             end_s: end_s - origin_s,
-            has_overlapping_packets: is_compressed && is_crowded,
+            has_overlapping_packets: is_compressed && is_too_dense,
         }
     };
     let sound_streams = || header.of_kind("audio").filter(|one| one.channels > 0);

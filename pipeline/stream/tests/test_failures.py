@@ -1,4 +1,4 @@
-"""Damaged records, bugs and failed attempts: they stop no other job, and somebody is told."""
+"""Damaged records, bugs and failed attempts: they stop no other job, and each is reported."""
 
 import json
 import re

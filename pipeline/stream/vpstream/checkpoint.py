@@ -1,6 +1,6 @@
 """Discards a checkpoint from which the query cannot continue.
 
-Only Spark knows which files it accepts, so a checkpoint is judged by whether the query advances.
+Only Spark knows which files it accepts, so a checkpoint counts as valid if the query advances.
 To discard a good one does no harm: a record that is read again is stored under the same key.
 """
 
