@@ -53,7 +53,7 @@ $C/mediamtx: $(PINS)/conda/mediamtx.txt
 build/python-lint: $(PINS)/lint/requirements.txt | build/uv
 	$(begin); $(venv); $(finish)
 
-build/python-tests: pipeline/stream/requirements-test.txt | build/uv
+build/python-tests: pipeline/driver/requirements-test.txt | build/uv
 	$(begin); $(venv); $(finish)
 
 $C/moto: localcloud/aws/requirements.txt | build/uv
@@ -63,7 +63,7 @@ $C/zookeeper $C/kafka: $C/%: $(PINS)/%/pom.xml $(PINS)/%/jars.sha256
 	$(begin); $(call jars,$*,$@.new/lib); $(finish)
 
 # The packages are pure Python. In a folder of their own, the image's Python can use them too.
-$C/spark: pipeline/stream/requirements.txt $(wildcard $(PINS)/spark/*) | build/uv
+$C/spark: pipeline/driver/requirements.txt $(wildcard $(PINS)/spark/*) | build/uv
 	$(begin)
 	uv venv --quiet --relocatable --python python3 $@.new
 	$(pip) --python $@.new --target $@.new/packages

@@ -5,7 +5,7 @@ roles:
   kafka: {min: 3, pref: 3}
   spark-master: {pref: 2}
   spark-worker: {}
-  stream: {pref: 1}
+  driver: {pref: 1}
   etcd: {min: 1, pref: 1, max: 1}
   kube-apiserver: {pref: 1}
   kube-controller-manager: {pref: 1}

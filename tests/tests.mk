@@ -49,10 +49,10 @@ speech-model:
 		$(subst python,,$(shell readlink build/image/usr/bin/python3))
 
 # The suites of each tier that run side by side, the longest first, and those that then run alone.
-together.check := unit stream web-unit web-types set-up
+together.check := unit driver web-unit web-types set-up
 together.test := conversion daemons browser aws web $(together.check)
 alone.test := smoke
-together.e2e := conversion-slow stream-region slow
+together.e2e := conversion-slow driver-region slow
 alone.e2e := system machines
 together.test-all := $(together.test) $(together.e2e)
 alone.test-all := $(alone.test) $(alone.e2e) cloud strict disk container first-run demo \
@@ -140,9 +140,9 @@ suite.conversion = $(media-test) $(call skip,$(OF_E2E))
 suite.conversion-slow = $(media-test) $(OF_E2E) $(call skip)
 
 pytest = $(1)/bin/python -m pytest --quiet -p no:cacheprovider
-STREAM_APART := pipeline/stream/tests/test_end_to_end.py
-suite.stream-region = $(call pytest,build/python-tests) $(STREAM_APART) -k 'not test_bench_'
-suite.stream = $(call pytest,build/python-tests) pipeline/stream/tests --ignore=$(STREAM_APART)
+DRIVER_APART := pipeline/driver/tests/test_end_to_end.py
+suite.driver-region = $(call pytest,build/python-tests) $(DRIVER_APART) -k 'not test_bench_'
+suite.driver = $(call pytest,build/python-tests) pipeline/driver/tests --ignore=$(DRIVER_APART)
 suite.aws = $(call pytest,build/components/moto) localcloud/aws/tests
 suite.set-up = $(call pytest,build/python-tests) tests/setup
 
@@ -182,7 +182,7 @@ suite.shellcheck = git grep --untracked -lIE '^\#(!| shellcheck shell).*\b(ba)?s
 suite.cargo-deny = $(CARGO) deny --locked --all-features check bans licenses sources
 suite.ruff = build/python-lint/bin/ruff check --no-cache
 suite.ruff-format = build/python-lint/bin/ruff format --check --no-cache
-suite.mypy = build/python-lint/bin/mypy --config-file pipeline/stream/mypy.ini
+suite.mypy = build/python-lint/bin/mypy --config-file pipeline/driver/mypy.ini
 suite.cfn-lint = build/components/moto/bin/cfn-lint --regions us-east-1 eu-west-1 -- $(TEMPLATE)
 suite.prettier = web/node_modules/.bin/prettier --check 'web/**/*.{ts,tsx}'
 suite.rustfmt = $(CARGO) fmt --all --check
@@ -224,7 +224,7 @@ bench: ## check the limits on speed, and measure recovery, the agent, transcodin
 	$(call set-up,$(E2E_PURPOSES),$(E2E_STEPS) $(call step,Downloading test tools,$(TEST_TOOLS)))
 	@$(cargo-test) --tests --quiet -- --ignored --test-threads=1 bench_ \
 		$(addprefix --skip ,$(UNMET))
-	@$(call pytest,build/python-tests) $(STREAM_APART) -k test_bench_
+	@$(call pytest,build/python-tests) $(DRIVER_APART) -k test_bench_
 	@$(call node-test,tests/speed.bench.ts)
 	@$(CARGO) build --locked --quiet --release -p vp-agent
 	@tests/bench/run

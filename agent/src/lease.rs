@@ -88,7 +88,7 @@ mod tests {
     const LEASE: Duration = Duration::from_secs(4);
 
     fn slot() -> Slot {
-        Slot::new("stream", 1).unwrap()
+        Slot::new("driver", 1).unwrap()
     }
 
     fn at(seconds: u64) -> Instant {

@@ -107,7 +107,7 @@ impl Deployment {
         for prefix in ["coordinators/", "kafka/", STATUS] {
             self.store.delete_all(&cluster, prefix).await?;
         }
-        self.store.delete_all(&results, "stream/").await?;
+        self.store.delete_all(&results, "driver/").await?;
         for job in self.open_jobs().await? {
             let result = self.store.read::<JobResult>(&results, &keys::result(&job)).await?;
             if result.is_some_and(|result| !result.state.is_final()) {

@@ -23,7 +23,7 @@ const ROLES: &str = "roles:
   kafka: {min: 3, pref: 3}
   spark-master: {pref: 2}
   spark-worker: {}
-  stream: {pref: 1}
+  driver: {pref: 1}
 ";
 
 /// The web page without Kubernetes.

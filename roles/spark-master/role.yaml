@@ -45,7 +45,7 @@ command:
   - "-Dspark.ui.killEnabled=true"
   # It would run any program for anybody who can connect.
   - "-Dspark.master.rest.enabled=false"
-  # Each worker has one core that the streaming job cannot use. An application that requests no
+  # Each worker has one core that the driver cannot use. An application that requests no
   # more never keeps the job from a worker.
   - "-Dspark.deploy.defaultCores=1"
   - "-Dspark.decommission.enabled=true"

@@ -56,11 +56,11 @@ command:
   - "{{ ports.worker }}"
   - "--webui-port"
   - "{{ ports.web }}"
-  # An executor of the streaming job has two cores. There is one for every two vCPUs, if it gets
+  # An executor of the driver has two cores. There is one for every two vCPUs, if it gets
   # 3 GiB with its two ffmpegs. The odd core is always left for other applications.
   - "--cores"
   - "{{ 2 * ([1, [node.vcpus // 2, node.memory_mib // 3072] | min] | max) + 1 }}"
-  # At least the heaps of one executor of the streaming job and of one with Spark's default.
+  # At least the heaps of one executor of the driver and of one with Spark's default.
   - "--memory"
   - "{{ [512 + 1024, node.memory_mib * 3 // 4] | max }}m"
   - "--work-dir"

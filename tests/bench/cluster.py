@@ -29,7 +29,7 @@ while capacity() == 1:
     time.sleep(0.1)
 print(time.time())
 """
-ROLES = ("zookeeper", "kafka", "spark-master", "spark-worker", "stream")
+ROLES = ("zookeeper", "kafka", "spark-master", "spark-worker", "driver")
 MOMENTS = ("detected_ms", "fenced_ms", "placed_ms", "healthy_ms")
 PICTURES = "ffmpeg -nostdin -v error -f lavfi -i testsrc2=s=1280x720:r=200 -c:v libx264 -f null -"
 # Two programs that only compute, and two that compute and move memory.
@@ -114,7 +114,7 @@ def machines(turns: int) -> None:
     with start("--instances", "machines", "--workers", "1") as region:
         at_rest(["vp-agent", "kubelet", "containerd"])
         for role in (
-            "stream",
+            "driver",
             "kube-apiserver",
             "kube-controller-manager",
             "kube-addons",
@@ -166,7 +166,7 @@ def record(region: Region, submit: concurrent.futures.Future) -> tuple[list[Samp
         work_s = group["demand"] and group["demand"]["work_s"]
         at_s = time.monotonic() - begun
         samples.append(Sample(at_s, work_s, group["size"], healthy_workers(status)))
-        driver = next(slot for slot in status["slots"] if slot["role"] == "stream")
+        driver = next(slot for slot in status["slots"] if slot["role"] == "driver")
         for entry in filter(None, driver["facts"].get("busy", "").split(",")):
             first_task_ms.setdefault(entry.split("=")[0], time.time() * 1000)
         if submit.done() and has_workers(status, 1):
@@ -186,13 +186,13 @@ def scaling(region: Region, turns: int) -> bool:
     requests = [request_ms(region) for _ in range(turns)]
     region.scale_workers(1, 4)
     before = region.json("status")
-    driver = next(slot["instance"] for slot in before["slots"] if slot["role"] == "stream")
-    with open(region.state / "instances" / driver / "root/slots/stream-1/log/stream-1.log") as log:
+    driver = next(slot["instance"] for slot in before["slots"] if slot["role"] == "driver")
+    with open(region.state / "instances" / driver / "root/slots/driver-1/log/driver-1.log") as log:
         log.read()
         with concurrent.futures.ThreadPoolExecutor() as pool:
             burst = pool.submit(convert, BURST)
             samples, first_task_ms = record(region, burst)
-        # Spark repeats a task without telling the streaming job, so the lines of both count.
+        # Spark repeats a task without telling the driver, so the lines of both count.
         lines = log.readlines()
         repeated = sum("task failed" in line for line in lines)
     joins = [event for event in region.events(before["revision"]) if event["kind"] == "node_joined"]

@@ -57,7 +57,7 @@ def restart_ms(region: Region) -> tuple[float, float]:
         lines = (line for line in region.driver_log() if line["message"] == "spark session started")
         return [line["time_unix_ms"] for line in lines if line["time_unix_ms"] > begun_ms]
 
-    with subprocess.Popen([*region.vpctl, "move", "stream-1"], stdout=subprocess.DEVNULL) as move:
+    with subprocess.Popen([*region.vpctl, "move", "driver-1"], stdout=subprocess.DEVNULL) as move:
         try:
             started_ms = until("the new driver has started", find_session, 180)[0]
             return started_ms - begun_ms, region.convert_clip() * 1000

@@ -20,7 +20,7 @@ RELEASE_AGENT = TARGET / "release/vp-agent"
 SMALL_TYPE = "t3.medium"
 SMALL = ("--instances", "processes", "--workers", "1", "--instance-type", SMALL_TYPE)
 CLIP = SAMPLES / "clip-10s.mp4"
-DRIVER_LOGS = "instances/*/*/slots/stream-1/log/stream-1.log"
+DRIVER_LOGS = "instances/*/*/slots/driver-1/log/driver-1.log"
 
 
 class Region:
@@ -114,7 +114,7 @@ class Region:
 @contextlib.contextmanager
 def start(*options: str, change: Callable[[Path], None] | None = None) -> Iterator[Region]:
     """A new, healthy region, with the release build of the agent if there is one. `change` may edit
-    the region's own copies of the roles and of the streaming job.
+    the region's own copies of the roles and of the driver.
     """
     with tempfile.TemporaryDirectory(prefix="vp-bench-") as name:
         folder = Path(name)

@@ -75,7 +75,7 @@ def adapt(clone: Path, prefix: Path) -> None:
     role = clone / "roles/spark-worker/role.yaml"
     replace(role, r"^environment:$", f'environment:\n  PATH: "{prefix}/bin:{PATH}"')
     replace(role, r'(?<="--cores"\n  - ).*', '"{{ node.vcpus }}"')
-    replace(clone / "pipeline/stream/vpstream/cluster.py", r'"spark.executor.cores": .*', "")
+    replace(clone / "pipeline/driver/vpdriver/cluster.py", r'"spark.executor.cores": .*', "")
 
 
 def with_lengths(runs: list[dict], length_s: int) -> Iterator[tuple[str, float, dict]]:
@@ -208,7 +208,7 @@ def time_ffmpeg(length_s: int) -> float:
 
 def report(simulation: Simulation, replays: list[tuple[int, int]]) -> None:
     record_s = simulation.record_s
-    key = digest(tasks.key(), HERE / "pipeline/stream/vpstream", Path(__file__), simulation.real)
+    key = digest(tasks.key(), HERE / "pipeline/driver/vpdriver", Path(__file__), simulation.real)
     # With the key of the recording, because the speed of a machine changes between days.
     plain_s = cached_value("one-ffmpeg", digest(simulation.real), lambda: time_ffmpeg(record_s))
     real_s = cached_value("real-run", key, simulation.convert_really)["total_s"]

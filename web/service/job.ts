@@ -96,7 +96,7 @@ function liveOf({ plan, result, closed }: Records): Job["live"] {
 
 function stateOf({ plan, result, closed }: Records): JobState {
   if (closed) return closed.state === "processing" ? "closing" : closed.state;
-  // If the streaming job has finished, `publish` still has to close the job.
+  // If the driver has finished, `publish` still has to close the job.
   if (result) return result.state === "processing" ? "processing" : "closing";
   return plan ? "queued" : "uploaded";
 }

@@ -57,7 +57,7 @@ export function status(nowUnixMs: number, workers = 0): Status {
       },
     },
     nodes: [
-      node("i-0a46b1f8d23c5e790", "a", core(1, controls(1, "stream-1"), ["coredns", "web"])),
+      node("i-0a46b1f8d23c5e790", "a", core(1, controls(1, "driver-1"), ["coredns", "web"])),
       { ...node(LOST, "b", []), lifecycle: "fenced" },
       node(NEW, "b", [...core(2, [], []), { name: "redis-1", healthy: false }]),
       node(

@@ -239,7 +239,7 @@ test("a slot that moves on demand, hangs or is removed", () => {
     },
     { unix_ms: 4000, subject: "kafka-4", event: { kind: "slot_released", node: "i-aaaaaaaa" } },
     { unix_ms: 4001, subject: "kafka-4", event: { kind: "slot_removed" } },
-    { unix_ms: 5000, subject: "stream-1", event: { kind: "slot_hung", node: "i-aaaaaaaa" } },
+    { unix_ms: 5000, subject: "driver-1", event: { kind: "slot_hung", node: "i-aaaaaaaa" } },
     { unix_ms: 6000, subject: "redis-1", event: { kind: "slot_unassigned", node: "i-aaaaaaaa" } },
   ];
   const changes = changesOf(events, new Map([["redis-1", "i-cccccccc"]]));
@@ -247,7 +247,7 @@ test("a slot that moves on demand, hangs or is removed", () => {
     changes.map(({ subject, text }) => `${subject} ${text}`),
     [
       "redis-1 moved from i-aaaaa to i-ccccc.",
-      "stream-1 did not respond and was restarted.",
+      "driver-1 did not respond and was restarted.",
       "web-1 moved from i-aaaaa to i-bbbbb in 2.0\u00a0s.",
     ],
   );

@@ -103,7 +103,7 @@ fn scenario_1_no_worker_leaves_between_bursts() {
     assert_eq!(w.instances(Group::Workers), 1);
 }
 
-/// The driver's part is in `pipeline/stream/tests`.
+/// The driver's part is in `pipeline/driver/tests`.
 #[test]
 fn scenario_2_a_job_that_never_advances_keeps_one_worker_and_is_named() {
     let mut w = World::new(spec_with_groups(0));

@@ -437,7 +437,7 @@ mod tests {
 
     #[test]
     fn an_acknowledgement_names_only_what_the_state_grants_to_this_node_at_this_generation() {
-        let slot = SlotId::new("stream", 1);
+        let slot = SlotId::new("driver", 1);
         let held =
             Slot { holder: Some("i-1".into()), generation: Generation(7), ..Slot::default() };
         let state =
@@ -447,6 +447,6 @@ mod tests {
         };
         assert!(granted("i-1", 7));
         assert!(!granted("i-1", 6) && !granted("i-1", 8) && !granted("i-2", 7));
-        assert!(!is_granted(&state, &"i-1".into(), &(SlotId::new("stream", 2), Generation(7))));
+        assert!(!is_granted(&state, &"i-1".into(), &(SlotId::new("driver", 2), Generation(7))));
     }
 }

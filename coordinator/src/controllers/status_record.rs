@@ -23,8 +23,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 /// How many of the newest events the status contains.
 const EVENTS: usize = 200;
-/// The role of the streaming job's driver. Only a driver that runs can say why a job waits.
-const DRIVER: &str = "stream";
+/// The role of the driver's driver. Only a driver that runs can say why a job waits.
+const DRIVER: &str = "driver";
 const NO_DRIVER: &str = "The service that converts videos is not running.";
 
 pub struct StatusRecord {

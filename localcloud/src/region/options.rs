@@ -35,7 +35,7 @@ pub struct UpOptions {
     pub programs: PathBuf,
     /// Folder of the image's roles.
     pub roles: PathBuf,
-    /// The clone, with the streaming job, the web page and the recipes.
+    /// The clone, with the driver, the web page and the recipes.
     pub sources: PathBuf,
     /// Additional address of the load balancer, `address:port`.
     pub listen: Option<String>,

@@ -239,7 +239,7 @@ fn image_files(folder: &Path, options: &UpOptions) -> std::io::Result<bool> {
         ("boot", options.image.join("boot")),
         ("bin", options.programs.clone()),
         ("roles", options.roles.clone()),
-        ("stream", options.sources.join("pipeline/stream")),
+        ("driver", options.sources.join("pipeline/driver")),
         ("recipes", options.sources.join("pipeline/recipes")),
     ];
     for (name, target) in files {

@@ -2,7 +2,7 @@
 //!
 //! The leader publishes the brokers' addresses in an S3 object. After a failure, ingest reads them
 //! again and resends the records that were not acknowledged, until the deadline. Duplicates do no
-//! harm: the streaming job stores a block once.
+//! harm: the driver stores a block once.
 
 use std::{
     ops::Range,
@@ -27,7 +27,7 @@ use vp_jobs::{JobId, Plan};
 
 use crate::producer::Producer;
 
-pub const TOPIC: &str = "video-segments";
+pub const TOPIC: &str = "video-blocks";
 const PARTITIONS: i32 = 6;
 /// Maximum number of unacknowledged records, to limit memory.
 const IN_FLIGHT: usize = 8;

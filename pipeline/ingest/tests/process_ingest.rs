@@ -96,7 +96,7 @@ fn topic() -> (Topic, usize) {
         .unwrap();
     let mut partitions = TopicPartitionList::new();
     for partition in 0..6 {
-        partitions.add_partition_offset("video-segments", partition, Offset::Beginning).unwrap();
+        partitions.add_partition_offset("video-blocks", partition, Offset::Beginning).unwrap();
     }
     consumer.assign(&partitions).unwrap();
     let (mut ends, mut records, mut found) = (0, 0, Topic::new());
@@ -251,7 +251,7 @@ async fn uploads_become_plans_and_records_or_are_refused_with_a_reason() {
     check_large_upload(&mut uploads, &clip).await;
     check_refusals(&mut uploads, &clip).await;
 
-    // Twenty writers with one entity tag: one wins. The stream's fence depends on this.
+    // Twenty writers with one entity tag: one wins. The driver's fence depends on this.
     for round in 0..10 {
         let start = format!("start {round}").into();
         let etag = store.put("cluster", "race", start, "text/plain").await.unwrap();

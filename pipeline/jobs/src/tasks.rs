@@ -1,4 +1,4 @@
-//! What the streaming job knows about tasks. The program `vp-convert` runs them.
+//! What the driver knows about tasks. The program `vp-convert` runs them.
 //!
 //! ```text
 //! measurements and ranges, or whole ──> assemble ──> the stages in its outcome ──> `finished`

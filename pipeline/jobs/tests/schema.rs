@@ -150,8 +150,8 @@ fn typescript() -> String {
 #[test]
 fn python_and_typescript_have_the_records_and_keys_of_rust() {
     for (name, wanted) in [
-        ("pipeline/stream/vpstream/records.py", python_records()),
-        ("pipeline/stream/vpstream/keys.py", python_keys()),
+        ("pipeline/driver/vpdriver/records.py", python_records()),
+        ("pipeline/driver/vpdriver/keys.py", python_keys()),
         ("web/service/records.ts", typescript()),
     ] {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(name);

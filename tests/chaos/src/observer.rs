@@ -133,7 +133,7 @@ mod tests {
     fn holder(folder: &std::path::Path, instance: &str, generation: u64) -> Child {
         Command::new("sleep")
             .arg("600")
-            .env("VP_SLOT_DIR", folder.join(instance).join("root/slots/stream-1"))
+            .env("VP_SLOT_DIR", folder.join(instance).join("root/slots/driver-1"))
             .env("VP_GENERATION", generation.to_string())
             .spawn()
             .unwrap()
@@ -147,7 +147,7 @@ mod tests {
     #[test]
     fn two_holders_at_once_are_a_violation_and_one_after_another_are_not() {
         let folder = tempfile::tempdir().unwrap();
-        let observer = Observer::watch(folder.path().to_owned(), "stream-1");
+        let observer = Observer::watch(folder.path().to_owned(), "driver-1");
         let wait = |what, condition: &dyn Fn() -> bool| {
             wait_until(what, Duration::from_secs(10), || Ok(condition().then_some(())))
         };

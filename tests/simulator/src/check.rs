@@ -216,7 +216,7 @@ impl World {
         }
         let is_true = match proof {
             Some(Proof::InstanceTerminated { node }) => node == holder && self.is_terminated(node),
-            Some(Proof::LeaseExpired { node }) => node == holder && id.role.0 == "stream",
+            Some(Proof::LeaseExpired { node }) => node == holder && id.role.0 == "driver",
             Some(Proof::StoppedByAgent { node }) => node == holder,
             _ => false,
         };

@@ -56,7 +56,7 @@ impl World {
     /// lease must protect it.
     fn victim(&mut self, fault: Fault) -> Option<Machine> {
         let mut processes = self.processes.values();
-        let exclusive = processes.find(|p| p.slot.role() == "stream" && p.is_running());
+        let exclusive = processes.find(|p| p.slot.role() == "driver" && p.is_running());
         let holder = exclusive.map(|process| process.host);
         let hits_coordinator = match fault {
             Fault::LateAcks | Fault::LeaderWithHolder | Fault::LeaseEnd => return holder,

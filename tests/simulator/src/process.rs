@@ -166,7 +166,7 @@ impl World {
         if is_healthy != process.is_healthy() {
             self.wake_agent(host);
         }
-        let driver = self.processes.get(&pid).filter(|process| process.slot.role() == "stream");
+        let driver = self.processes.get(&pid).filter(|process| process.slot.role() == "driver");
         let facts = driver.map(|driver| self.driver_facts(driver)).unwrap_or_default();
         let Some(process) = self.processes.get_mut(&pid) else { return };
         process.health.facts = facts;

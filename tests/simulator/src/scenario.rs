@@ -246,11 +246,11 @@ pub fn role(pref: u32, fencing: Fencing, membership: Membership, volume: bool) -
 /// Roles of each fencing class, with and without volumes.
 fn spec(volume_wait_ms: u64) -> Spec {
     let kafka = role(3, Fencing::Quorum, Membership::Kafka, true);
-    let stream = role(1, Fencing::Exclusive, Membership::None, false);
+    let driver = role(1, Fencing::Exclusive, Membership::None, false);
     let roles = [
         ("zookeeper", role(3, Fencing::Quorum, Membership::ZooKeeper, true)),
         ("kafka", RoleSpec { after: vec!["zookeeper".into()], ..kafka }),
-        ("stream", RoleSpec { after: vec!["kafka".into()], fenced_sinks: true, ..stream }),
+        ("driver", RoleSpec { after: vec!["kafka".into()], fenced_sinks: true, ..driver }),
         ("vault", role(1, Fencing::Exclusive, Membership::None, true)),
         ("worker", role(2, Fencing::Disposable, Membership::None, false)),
     ];

@@ -58,7 +58,7 @@ impl Region {
 
     /// The addresses of the workers on which the driver has running tasks.
     pub fn busy_workers(&self) -> anyhow::Result<BTreeSet<String>> {
-        let busy = self.slot("stream-1")?.facts.remove("busy").unwrap_or_default();
+        let busy = self.slot("driver-1")?.facts.remove("busy").unwrap_or_default();
         let addresses = busy.split(',').filter_map(|entry| entry.split_once('='));
         Ok(addresses.map(|(address, _)| address.to_owned()).collect())
     }

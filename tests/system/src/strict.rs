@@ -17,7 +17,7 @@ use vp_testkit::processes::{all, variable};
 use crate::{Region, request};
 
 /// The roles of which a slot never runs twice.
-const FENCED: [&str; 4] = ["etcd-", "kafka-", "stream-", "zookeeper-"];
+const FENCED: [&str; 4] = ["etcd-", "kafka-", "driver-", "zookeeper-"];
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 impl Region {

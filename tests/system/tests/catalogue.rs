@@ -106,7 +106,7 @@ fn every_shipped_role_loads_and_renders() {
             assert!(options.contains("-XX:-UsePerfData"), "{role}: {options}");
         }
     }
-    for role in ["kafka", "spark-master", "spark-worker", "stream", "zookeeper"] {
+    for role in ["kafka", "spark-master", "spark-worker", "driver", "zookeeper"] {
         let environment = render(&catalogue, role).environment;
         assert!(environment.contains_key("JDK_JAVA_OPTIONS"), "{role}");
     }
@@ -123,7 +123,7 @@ fn kafka_and_the_streaming_job_find_other_roles_by_the_names_of_their_slots() {
     ] {
         assert!(properties.lines().any(|line| line == expected), "{expected}: {properties}");
     }
-    let environment = render(&catalogue, "stream").environment;
+    let environment = render(&catalogue, "driver").environment;
     assert_eq!(environment["VP_KAFKA_BROKER_NAMES"], "kafka-1:9092,kafka-2:9092,kafka-3:9092");
     let master = &environment["VP_SPARK_MASTER"];
     assert!(master.starts_with("spark://spark-master-1:7077"), "{master}");
@@ -131,7 +131,7 @@ fn kafka_and_the_streaming_job_find_other_roles_by_the_names_of_their_slots() {
 
 #[test]
 fn the_probe_of_the_driver_reads_the_signal_and_an_unknown_one() {
-    let pattern = shipped()["stream"].probe.file.clone().unwrap().expect;
+    let pattern = shipped()["driver"].probe.file.clone().unwrap().expect;
     let expect = vp_agent::probes::Expect::new(&pattern.replace("{{ slot.generation }}", "4"));
     let expect = expect.unwrap();
     for values in [["90", "7", "7f3", "10.0.0.1=2,10.0.0.2=1"], [""; 4]] {
@@ -183,7 +183,7 @@ fn a_role_uses_more_of_a_bigger_instance() {
     for (role, vcpus, memory_mib, expected) in [
         ("kafka", 2, 2048, "-Xmx341m"),
         ("kafka", 2, 8192, "-Xmx1365m"),
-        // Two cores for each executor of the streaming job, and one for other applications.
+        // Two cores for each executor of the driver, and one for other applications.
         ("spark-worker", 1, 2048, "--cores 3 --memory 1536m"),
         ("spark-worker", 2, 2048, "--cores 3 --memory 1536m"),
         ("spark-worker", 16, 31_000, "--cores 17 --memory 23250m"),

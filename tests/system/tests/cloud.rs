@@ -237,7 +237,7 @@ fn with_machines_the_container_runs_the_whole_life_of_a_cluster_in_a_strict_regi
     });
 
     run_step(region, "a video is converted while the driver's zone is lost", || {
-        let zone = region.instance(&region.holder("stream-1")?)?.zone;
+        let zone = region.instance(&region.holder("driver-1")?)?.zone;
         region.control("POST", &format!("zones/{zone}?seconds=3600"))?;
         let is_empty = || Ok(region.instances()?.iter().all(|one| one.zone != zone).then_some(()));
         wait_until("the zone has no instance", CHANGE_LIMIT, is_empty)?;

@@ -22,7 +22,7 @@ roles:
   kafka: {min: 3, pref: 3}
   spark-master: {pref: 1}
   spark-worker: {}
-  stream: {pref: 1}
+  driver: {pref: 1}
   web: {pref: 1}
   redis: {pref: 1}
 ";

@@ -104,7 +104,7 @@ fn with_machines_the_slots_of_a_terminated_node_move_with_their_volumes() -> any
         let job = region.submit("clip-10s.mp4", "360p")?;
         barrier.hold(&job)?;
 
-        let first = region.instance(&region.holder("stream-1")?)?;
+        let first = region.instance(&region.holder("driver-1")?)?;
         let core_of_zone = || {
             let mut core = region.members("core")?.into_iter();
             core.find(|one| one.zone == first.zone).context("the zone has no core node")

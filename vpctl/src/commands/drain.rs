@@ -118,7 +118,7 @@ mod tests {
         };
         let plan =
             PlanReport { gates: vec![gate("kafka-1"), gate("kafka-2")], ..Default::default() };
-        let lines = blocked_moves(&plan, &["kafka-1".to_owned(), "stream-1".to_owned()]);
+        let lines = blocked_moves(&plan, &["kafka-1".to_owned(), "driver-1".to_owned()]);
         assert_eq!(
             lines,
             ["kafka-1 cannot move now: nodes are still joining. \

@@ -229,7 +229,7 @@ mod tests {
 
     fn cluster() -> ClusterStatus {
         let nodes = vec![
-            node("i-3", Lifecycle::Ready, &[("kafka", 1), ("stream", 1)]),
+            node("i-3", Lifecycle::Ready, &[("kafka", 1), ("driver", 1)]),
             node("i-2", Lifecycle::Ready, &[("kafka", 2), ("zookeeper", 1)]),
             node("i-1", Lifecycle::Lost, &[("kafka", 3), ("zookeeper", 2), ("spark-worker", 1)]),
         ];
@@ -239,7 +239,7 @@ mod tests {
     #[test]
     fn the_ready_node_with_most_slots_is_chosen_and_of_several_the_lowest_id() {
         assert_eq!(most_loaded(&cluster(), None).expect("one"), "i-2");
-        assert_eq!(most_loaded(&cluster(), Some("stream")).expect("one"), "i-3");
+        assert_eq!(most_loaded(&cluster(), Some("driver")).expect("one"), "i-3");
         assert_eq!(most_loaded(&cluster(), Some("redis")).expect_err("none").exit_code(), 1);
     }
 

@@ -16,7 +16,7 @@ const PLACES: [(&str, &[usize]); 9] = [
     ("kube-scheduler", &[1, 2]),
     ("spark-master", &[0, 1]),
     ("kube-addons", &[1]),
-    ("stream", &[1]),
+    ("driver", &[1]),
 ];
 const PODS: [(&str, usize); 6] =
     [("coredns", 0), ("coredns", 1), ("redis-1", 1), ("redis-2", 2), ("web", 1), ("web", 2)];
@@ -150,7 +150,7 @@ NODES  63 of 63 ready
   us-east-1a  i-0000b1f8d23c5e790  ready  13 %   38 %    kafka-1 spark-master-1 spark-worker-1
                                                          zookeeper-1 kubernetes
   us-east-1b  i-0001b1f8d23c5e790  ready  13 %   38 %    kafka-2 spark-master-2 spark-worker-2
-                                                         stream-1 zookeeper-2 redis-1 web kubernetes
+                                                         driver-1 zookeeper-2 redis-1 web kubernetes
   us-east-1c  i-0002b1f8d23c5e790  ready  13 %   38 %    kafka-3 spark-worker-3 zookeeper-3 redis-2
                                                          web kubernetes
   3 zones     60 nodes             ready  100 %  38 %    spark-worker kubernetes
@@ -161,7 +161,7 @@ SERVICES  8 of 8 serving
   redis         serving  2 of 2      1 failure
   spark-master  serving  2 of 2      1 failure
   spark-worker  serving  63 of 63    62 failures
-  stream        serving  1 of 1      moves
+  driver        serving  1 of 1      moves
   web           serving  2 of 2      1 failure
   zookeeper     serving  3 of 3      1 failure
   kubernetes    serving  264 of 264  1 failure
@@ -196,7 +196,7 @@ SERVICES  7 of 8 serving
   redis         serving      1 of 2    no failure  redis-1: not ready
   spark-master  serving      1 of 2    no failure  spark-master-2: waiting for a node
   spark-worker  serving      2 of 3    1 failure   spark-worker-2: waiting for a node
-  stream        not serving  0 of 1    -           stream-1: waiting for a node
+  driver        not serving  0 of 1    -           driver-1: waiting for a node
   web           serving      1 of 2    no failure  web: not ready
   zookeeper     serving      2 of 3    no failure  zookeeper-2: on a lost node
   kubernetes    serving      14 of 24  no failure  etcd-2: on a lost node; 8 waiting for a node:
@@ -324,7 +324,7 @@ fn overloaded_region() -> v1::ClusterStatus {
         ("kafka", 2, true),
         ("spark-master", 0, false),
         ("spark-worker", 3, true),
-        ("stream", 0, false),
+        ("driver", 0, false),
     ] {
         let service = raw.services.iter_mut().find(|service| service.role == role).unwrap();
         *service = v1::ServiceStatus { healthy, serving, tolerates: 0, ..service.clone() };
@@ -358,7 +358,7 @@ ALARMS  5
   kafka: kafka-3 and 1 more do not serve; see 'vpctl explain kafka-3'
   spark-master: spark-master-1 and 1 more do not serve; see 'vpctl explain spark-master-1'
   spark-worker: spark-worker-4 and 1 more do not serve; see 'vpctl explain spark-worker-4'
-  stream: stream-1 and 1 more do not serve; see 'vpctl explain stream-1'
+  driver: driver-1 and 1 more do not serve; see 'vpctl explain driver-1'
 
 COORDINATORS  3 of 3 reachable
 
@@ -382,7 +382,7 @@ SERVICES  5 of 8 serving
   redis         serving      2 of 2    1 failure
   spark-master  not serving  0 of 2    -           2 unhealthy (no answer within 2000 ms): …
   spark-worker  serving      3 of 5    no failure  2 unhealthy (no answer within 2000 ms): …
-  stream        not serving  0 of 1    -           stream-1: unhealthy (no answer within 2000 ms)
+  driver        not serving  0 of 1    -           driver-1: unhealthy (no answer within 2000 ms)
   zookeeper     not serving  1 of 3    -           2 unhealthy (no answer within 2000 ms): …
   and 2 more; -o wide shows all
 ";

@@ -1,5 +1,5 @@
 //! How many workers the waiting work needs. The driver reports the work in the facts of its probe
-//! (`roles/stream/role.yaml`).
+//! (`roles/driver/role.yaml`).
 
 use std::collections::BTreeMap;
 

@@ -141,7 +141,7 @@ impl Cluster {
     }
 
     pub async fn run(&self, job: &Job, task: &Task) -> Result<Outcome, Refusal> {
-        // Through JSON, as the streaming job sends it.
+        // Through JSON, as the driver sends it.
         let request = serde_json::to_string(&Request {
             plan: job.plan.clone(),
             task: task.clone(),

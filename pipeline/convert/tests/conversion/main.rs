@@ -1,5 +1,5 @@
 //! Whatever ffmpeg converts, vp converts, and the result looks and sounds like the source. ffmpeg
-//! makes every source. The tasks run with a real S3 server, in the order of the streaming job.
+//! makes every source. The tasks run with a real S3 server, in the order of the driver.
 #![allow(clippy::unwrap_used, reason = "a test's unwrap is its assertion, in its helpers too")]
 
 mod av1;

@@ -27,9 +27,9 @@ use crate::{
 const HEALED: Duration = Duration::from_secs(180);
 /// From the end of a pause until a watchdog, whose timer has expired, has killed a JVM.
 const KILLED_AFTER_PAUSE: Duration = Duration::from_secs(10);
-const STREAM: &str = "stream-1";
+const STREAM: &str = "driver-1";
 
-/// Waits until everything is healthy without `dead`, and checks that the streaming job runs once.
+/// Waits until everything is healthy without `dead`, and checks that the driver runs once.
 fn healed(region: &Region, dead: &str, since: Instant) -> anyhow::Result<()> {
     region.wait_healed(dead, since, HEALED)?;
     region.wait_healthy(HEALED.saturating_sub(since.elapsed()))?;
@@ -44,7 +44,7 @@ fn healed(region: &Region, dead: &str, since: Instant) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The streaming job's processes on the machine that has it.
+/// The driver's processes on the machine that has it.
 struct Stream {
     generation: u64,
     machine: Machine,
@@ -54,7 +54,7 @@ struct Stream {
 impl Stream {
     fn of(region: &Region) -> anyhow::Result<Self> {
         let slot = region.slot(STREAM)?;
-        let machine = Machine::of(region, &slot.instance.context("the stream has a holder")?)?;
+        let machine = Machine::of(region, &slot.instance.context("the driver has a holder")?)?;
         let processes = machine.slot_processes(STREAM);
         ensure!(!processes.is_empty(), "{STREAM} has no process on {}", machine.id);
         Ok(Self { generation: slot.generation, machine, processes })
@@ -65,7 +65,7 @@ impl Stream {
     }
 
     fn wait_elsewhere(&self, region: &Region) -> anyhow::Result<()> {
-        wait_until("the stream runs elsewhere", HEALED, || {
+        wait_until("the driver runs elsewhere", HEALED, || {
             let now = region.slot(STREAM)?;
             ensure!(now.healthy() && now.generation > self.generation, "{now:?}");
             Ok(Some(()))
@@ -82,7 +82,7 @@ fn without_ec2(region: &Region) -> anyhow::Result<Paused> {
 }
 
 /// The machine's roles have moved when it continues. Its agent continues last, so that the watchdog
-/// alone ends the streaming job.
+/// alone ends the driver.
 #[test]
 #[ignore = "needs root and the image: run make test-all"]
 fn long_with_machines_a_paused_machine_resumes_after_its_roles_have_moved() -> anyhow::Result<()> {
@@ -101,7 +101,7 @@ fn long_with_machines_a_paused_machine_resumes_after_its_roles_have_moved() -> a
 
         old.wait_elsewhere(region)?;
         drop(paused);
-        wait_until("the watchdog has killed the old stream", KILLED_AFTER_PAUSE, || {
+        wait_until("the watchdog has killed the old driver", KILLED_AFTER_PAUSE, || {
             Ok(old.has_ended().then_some(()))
         })?;
 
@@ -123,14 +123,14 @@ fn long_with_machines_the_packets_for_a_machine_get_lost() -> anyhow::Result<()>
     run_scenario(|region| cut_network(region, Cut::Received))
 }
 
-/// The holder of the streaming job still runs, but its packets, or those for it, get lost.
+/// The holder of the driver still runs, but its packets, or those for it, get lost.
 fn cut_network(region: &Region, cut: Cut) -> anyhow::Result<()> {
     let old = Stream::of(region)?;
     let ec2 = without_ec2(region)?;
     let since = Instant::now();
     old.machine.cut(cut)?;
     old.wait_elsewhere(region)?;
-    ensure!(old.has_ended(), "the stream runs on both machines");
+    ensure!(old.has_ended(), "the driver runs on both machines");
     drop(ec2);
     healed(region, &old.machine.id, since)
 }

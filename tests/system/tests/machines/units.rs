@@ -110,7 +110,7 @@ pub fn ensure_limits(region: &Region, slot: &str, mib: u64) -> anyhow::Result<()
 #[ignore = "needs root and the image: run make e2e"]
 fn with_machines_a_restart_of_the_agent_stops_no_role() -> anyhow::Result<()> {
     run_scenario(|region| {
-        let machine = machine_of(region, "stream-1")?;
+        let machine = machine_of(region, "driver-1")?;
         let pids = || machine.run("systemctl show --property=MainPID 'vp-*@*' | sort");
         let (before, generations) = (pids()?, region.generations()?);
         ensure!(before.matches("MainPID").count() > 5, "{before}");
@@ -133,11 +133,11 @@ fn with_machines_a_restart_of_the_agent_stops_no_role() -> anyhow::Result<()> {
 #[ignore = "needs root and the image: run make e2e"]
 fn with_machines_an_exclusive_role_ends_with_its_lease_or_its_watchdog() -> anyhow::Result<()> {
     run_scenario(|region| {
-        let machine = machine_of(region, "stream-1")?;
-        let first_pid = region.slot("stream-1")?.pid;
+        let machine = machine_of(region, "driver-1")?;
+        let first_pid = region.slot("driver-1")?.pid;
         let kills = |failure: &str| {
             let old = wait_until("the role runs", seconds(30), || {
-                Ok(Some(machine.slot_processes("stream-1")).filter(|found| !found.is_empty()))
+                Ok(Some(machine.slot_processes("driver-1")).filter(|found| !found.is_empty()))
             })?;
             machine.run(failure)?;
             wait_until(&format!("the role ends after `{failure}`"), seconds(8), || {
@@ -148,18 +148,18 @@ fn with_machines_an_exclusive_role_ends_with_its_lease_or_its_watchdog() -> anyh
         let init = region.instance(&machine.id)?.pid.and_then(Process::of);
         let mut systemd = Paused::default();
         systemd.stop(init.context("the machine runs")?);
-        kills("rm /var/lib/vp/slots/stream-1/run/watchdog.sock")?;
+        kills("rm /var/lib/vp/slots/driver-1/run/watchdog.sock")?;
         let alone = machine.run(
             "set -a; . /usr/lib/vp/environment; . /etc/vp/environment; \
-             timeout 5 vp-agent role stream-1",
+             timeout 5 vp-agent role driver-1",
         );
         ensure!(format!("{alone:?}").contains("does not start without its watchdog"), "{alone:?}");
         drop(systemd);
-        kills("systemctl kill --signal=KILL vp-watchdog@stream-1")?;
+        kills("systemctl kill --signal=KILL vp-watchdog@driver-1")?;
 
         // The status lags behind, and the next test must not find a driver that is still starting.
         wait_until("a new driver is healthy", seconds(180), || {
-            let slot = region.slot("stream-1")?;
+            let slot = region.slot("driver-1")?;
             ensure!(slot.healthy() && slot.pid != first_pid, "{slot:?}");
             Ok(Some(()))
         })

@@ -28,7 +28,7 @@ numbers = spark.sparkContext.parallelize(range(1000), 4)
 print("sum", numbers.map(lambda number: number * number).sum())
 "#;
 
-/// Another Spark application must finish while the streaming job runs. It gets the core of a
+/// Another Spark application must finish while the driver runs. It gets the core of a
 /// worker that the job cannot use.
 #[test]
 #[ignore = "needs a region: run make e2e"]

@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// The roles of the group `core`.
-const ROLES: [&str; 4] = ["zookeeper", "kafka", "stream", "spark-master"];
+const ROLES: [&str; 4] = ["zookeeper", "kafka", "driver", "spark-master"];
 const LEASE: Duration = Duration::from_millis(4000);
 /// From the failure until the slots are on other instances. It contains the lease.
 const PLACED: Duration = Duration::from_secs(10);
@@ -69,7 +69,7 @@ fn wait_for_busy_worker(region: &Region) -> anyhow::Result<String> {
 fn damage_checkpoint(region: &Region, generation: u64) -> anyhow::Result<()> {
     let store = region.store();
     let bucket = region.bucket("results");
-    let checkpoint = format!("stream/checkpoints/{generation}/q");
+    let checkpoint = format!("driver/checkpoints/{generation}/q");
 
     let commits = region.block_on(store.list(&bucket, &format!("{checkpoint}/commits/")))?;
     let batches = commits.iter().filter_map(|file| file.key.rsplit('/').next()?.parse().ok());
@@ -132,7 +132,7 @@ fn kill_instances(region: &Region, references: &[Reference]) -> anyhow::Result<(
             region.wait_dead(&worker)?;
         }
 
-        let driver = region.slot("stream-1")?;
+        let driver = region.slot("driver-1")?;
         let killed = Instant::now();
         if rounds == 0 {
             region.kill_silently(&victim)?;
@@ -260,7 +260,7 @@ fn kill_coordinator(region: &Region, leads: bool) -> anyhow::Result<()> {
     ensure_unmoved(region, &generations)
 }
 
-/// The JVMs of the streaming job and of a broker are stopped during a job. Both are killed and
+/// The JVMs of the driver and of a broker are stopped during a job. Both are killed and
 /// restarted on the same nodes.
 #[test]
 #[ignore = "needs a region: run make test-all"]
@@ -274,7 +274,7 @@ fn long_processes_that_do_not_respond_are_restarted() -> anyhow::Result<()> {
         barrier.hold_midway(&job)?;
 
         let mut stopped = Vec::new();
-        for slot in ["stream-1", "kafka-2"] {
+        for slot in ["driver-1", "kafka-2"] {
             let mut processes = region.slot_processes(&region.holder(slot)?, slot).into_iter();
             let jvm = processes.find(|process| {
                 let name = fs::read_to_string(format!("/proc/{}/comm", process.pid));

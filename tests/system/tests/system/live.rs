@@ -141,7 +141,7 @@ fn with_mediamtx_a_stream_outlasts_a_broker_the_driver_and_its_server() -> anyho
         let job = find_job(region, stream.name)?;
         wait_live(region, &job, |live| count(live) >= 2)?;
         kill(region, "kafka-1")?;
-        kill(region, "stream-1")?;
+        kill(region, "driver-1")?;
         let killed_at = count(&wait_live(region, &job, |_| true)?);
         let shown = count(&wait_live(region, &job, |live| count(live) >= killed_at + 10)?);
 

@@ -36,7 +36,7 @@ roles:
   kafka: {min: 3, pref: 3, max: 4}
   spark-master: {pref: 2}
   spark-worker: {}
-  stream: {pref: 1}
+  driver: {pref: 1}
   web: {pref: 2}
   redis: {pref: 2}
   status-page: {pref: 1}
@@ -72,7 +72,7 @@ fn start_region() -> anyhow::Result<Fixture> {
         Fixture::new(Region::up_with_binaries("system", &options, programs_with_role)?);
 
     fixture.network = network;
-    fixture.observer = Some(Observer::watch(fixture.region.state().join("instances"), "stream-1"));
+    fixture.observer = Some(Observer::watch(fixture.region.state().join("instances"), "driver-1"));
     fixture.writers = Some(Writers::start(&fixture.region)?);
     fixture.final_check = host::ensure_no_secret_leaked;
     Ok(fixture)

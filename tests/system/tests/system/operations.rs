@@ -90,7 +90,7 @@ fn zookeeper_and_kafka_are_scaled() -> anyhow::Result<()> {
 
 /// The brokers that have a replica of the topic for videos. One that still copies does not count.
 fn brokers_with_videos(region: &Region) -> anyhow::Result<BTreeSet<u64>> {
-    let record = Topic { region, name: "video-segments" }.record("brokers")?;
+    let record = Topic { region, name: "video-blocks" }.record("brokers")?;
     let copying = record["adding_replicas"].as_object();
     let partitions = record["partitions"].as_object().context("the topic has no partitions")?;
     let complete = partitions

@@ -54,7 +54,7 @@ fn a_job_continues_when_vpctl_stops_waiting() -> anyhow::Result<()> {
             tasks.len() >= 12 && tasks.iter().all(|task| task["upload_bytes"] == 0),
             "{tasks:?}"
         );
-        let copies = Topic { region, name: "video-segments" }.copies()?;
+        let copies = Topic { region, name: "video-blocks" }.copies()?;
         ensure!(copies.len() == 3, "segments are only on brokers {copies:?}");
 
         let result = region.scratch().join("360p.mp4");

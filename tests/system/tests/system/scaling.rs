@@ -32,8 +32,8 @@ pub struct DriverLog {
 
 impl DriverLog {
     pub fn follow(region: &Region) -> anyhow::Result<Self> {
-        let instance = region.state().join("instances").join(region.holder("stream-1")?);
-        let path = instance.join("root/slots/stream-1/log/stream-1.log");
+        let instance = region.state().join("instances").join(region.holder("driver-1")?);
+        let path = instance.join("root/slots/driver-1/log/driver-1.log");
         Ok(Self { from: fs::read(&path)?.len(), path })
     }
 
@@ -50,7 +50,7 @@ impl DriverLog {
         Ok(records.filter(|record| record["message"] == "task done").collect())
     }
 
-    /// Spark repeats a task without telling the streaming job, so the lines of both count.
+    /// Spark repeats a task without telling the driver, so the lines of both count.
     fn ensure_each_task_ran_once(&self) -> anyhow::Result<()> {
         for line in self.text()?.lines() {
             let bad = ["Lost task", "task failed", "spark session started"];
@@ -129,7 +129,7 @@ fn workers_are_resized_leave_and_start_for_a_job_without_records() -> anyhow::Re
         region.scale_workers(0, 2)?;
         region.wait_size("workers", 0, LIMIT)?;
         let job = submit_without_workers(region)?;
-        delete_records(region, "video-segments", 6)?;
+        delete_records(region, "video-blocks", 6)?;
 
         let log = DriverLog::follow(region)?;
         let mut barrier = Barrier::close(region)?;

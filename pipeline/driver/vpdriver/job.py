@@ -19,7 +19,7 @@ from .scheduler import NEAR
 TRIES: dict[TaskState, int] = {"failed": 1, "crashed": 2, "broken": 3, "exhausted": 6}
 SENTENCES: dict[TaskState, str] = {
     "exhausted": "The workers have too little memory or disk space for this video: {}.",
-    "broken": "A defect of the streaming job stopped this video, please report it: {}.",
+    "broken": "A defect of the driver stopped this video, please report it: {}.",
 }
 NICE, NICE_NEAR = 15, 10
 # Whole files up to this length are converted fast, so they may take the last free core.

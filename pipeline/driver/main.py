@@ -1,4 +1,4 @@
-"""The driver of the streaming job: kills the applications of older drivers, then reads records and
+"""The driver of the driver: kills the applications of older drivers, then reads records and
 processes jobs.
 
 Exit codes: 0 stopped by a signal, 1 an error that a restart may fix, 2 wrong settings, 3 fenced by
@@ -20,13 +20,13 @@ from typing import TypeVar
 from pyspark import SparkContext
 from pyspark.sql import SparkSession
 
-from vpstream import cluster, events, fence, heartbeat, intake, progress, settings
-from vpstream.checkpoint import Checkpoint
-from vpstream.errors import Fenced, Interrupted
-from vpstream.executors import Executors
-from vpstream.log import log
-from vpstream.processor import Processor
-from vpstream.settings import Settings
+from vpdriver import cluster, events, fence, heartbeat, intake, progress, settings
+from vpdriver.checkpoint import Checkpoint
+from vpdriver.errors import Fenced, Interrupted
+from vpdriver.executors import Executors
+from vpdriver.log import log
+from vpdriver.processor import Processor
+from vpdriver.settings import Settings
 
 T = TypeVar("T")
 

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
     from .checkpoint import Checkpoint
 
-TOPIC = "video-segments"
+TOPIC = "video-blocks"
 PARTITIONS = 6
 MAX_VALUE_BYTES = 1_000_000
 JOB = re.compile(rb"[0-9a-f]{20}")

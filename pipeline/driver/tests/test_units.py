@@ -13,10 +13,10 @@ import pytest
 from botocore.exceptions import NoCredentialsError
 
 from fakes import MemoryStore, make_record
-from vpstream import converter, fence, heartbeat, intake, keys, objects, progress
-from vpstream.errors import Fenced, Interrupted
-from vpstream.intake import Block
-from vpstream.scheduler import FAR_EVERY, Scheduler, Share
+from vpdriver import converter, fence, heartbeat, intake, keys, objects, progress
+from vpdriver.errors import Fenced, Interrupted
+from vpdriver.intake import Block
+from vpdriver.scheduler import FAR_EVERY, Scheduler, Share
 
 JOB = "0123456789abcdef0123"
 OPEN = {keys.open(JOB): b""}
@@ -151,7 +151,7 @@ def test_a_result_is_published_although_its_claim_was_deleted_or_the_answer_lost
 
 
 def test_a_new_generation_is_seeded_from_the_newest_committed_lower_one():
-    below = "stream/checkpoints/"
+    below = "driver/checkpoints/"
     store = MemoryStore(
         {
             f"{below}3/q/offsets/0": b"3",
@@ -237,7 +237,7 @@ def test_a_task_does_not_import_boto3():
     script = """
 import sys, unittest.mock
 sys.modules.update(pyspark=unittest.mock.Mock(), boto3=None)
-import vpstream.executors
+import vpdriver.executors
 """
     subprocess.run(
         [sys.executable, "-c", script], cwd=f"{os.path.dirname(__file__)}/..", check=True

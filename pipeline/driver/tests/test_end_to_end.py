@@ -88,7 +88,7 @@ def run_scenario(region, tmp_path, report_within_s, leave_within_s):
     os.killpg(first.pid, signal.SIGCONT)
     assert first.wait(120) == 3
     long = until("the long job", lambda: region.ended(job), 600)
-    assert json.loads(region.object("stream/checkpoints/2/seeded.json")) == {"from": 1}
+    assert json.loads(region.object("driver/checkpoints/2/seeded.json")) == {"from": 1}
 
     # The worker leaves while it runs tasks of both applications. A new one takes the rest.
     until("the other application runs beside the driver", (tmp_path / "starts").exists)

@@ -3,11 +3,11 @@
 import pytest
 
 from test_processor import JOB, RUNS, SONG, TARGET_S, Scene, done, make_task
-from vpstream import keys, processor
-from vpstream.converter import fail
-from vpstream.intake import Block
-from vpstream.objects import to_json
-from vpstream.progress import Demand
+from vpdriver import keys, processor
+from vpdriver.converter import fail
+from vpdriver.intake import Block
+from vpdriver.objects import to_json
+from vpdriver.progress import Demand
 
 
 class LiveScene(Scene):

@@ -32,7 +32,7 @@ def write(
     worker's address → running tasks. `events`: see events.py.
     """
     workers = "".join(f"{address}={tasks}," for address, tasks in sorted(busy.items()))
-    # The probe in roles/stream/role.yaml depends on the order of the keys.
+    # The probe in roles/driver/role.yaml depends on the order of the keys.
     state = {
         "generation": generation,
         "updated_unix_ms": time.time_ns() // 1_000_000,

@@ -1,5 +1,5 @@
 """The heartbeat file. It shows the agent that the driver's Python process and JVM respond
-(`liveness` in roles/stream/role.yaml).
+(`liveness` in roles/driver/role.yaml).
 
 A separate thread writes it, because the main thread may wait for S3 for minutes. That is no
 failure.

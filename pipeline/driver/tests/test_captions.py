@@ -3,8 +3,8 @@
 import pytest
 
 from test_processor import FINISHED, JOB, OUTPUT, RUNS, Scene, done, make_task
-from vpstream import keys
-from vpstream.converter import fail
+from vpdriver import keys
+from vpdriver.converter import fail
 
 VIDEO, CAPTIONS = FINISHED["outputs"], [OUTPUT | {"name": "captions.vtt"}]
 

@@ -18,7 +18,7 @@ from kafka import KafkaProducer
 from barrier import Barrier
 from fakes import make_record
 from network import Network
-from vpstream import keys
+from vpdriver import keys
 
 STREAM = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 
@@ -168,7 +168,7 @@ class Region:
         return {}
 
     def driver(self, generation):
-        """Starts the streaming job's driver on 127.N.0.(10 + generation)."""
+        """Starts the driver's driver on 127.N.0.(10 + generation)."""
         address = f"{self.net}.{10 + generation}"
         return self.spawn(
             f"driver-{generation}",
@@ -211,7 +211,7 @@ class Region:
             bootstrap_servers=f"{self.net}.4:9092", acks="all", max_request_size=2_000_000
         )
         for sent in [
-            producer.send("video-segments", key=key, value=value, headers=headers)
+            producer.send("video-blocks", key=key, value=value, headers=headers)
             for key, value, headers in messages
         ]:
             sent.get(timeout=30)

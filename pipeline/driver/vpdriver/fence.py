@@ -10,7 +10,7 @@ from .errors import Fenced
 from .objects import Store, to_json
 from .records import JobResult
 
-ROOT = "stream/checkpoints/"
+ROOT = "driver/checkpoints/"
 
 
 def write(store: Store, result: JobResult, etag: str | None) -> str | None:

@@ -2,8 +2,8 @@
 
 import hashlib
 
-from vpstream.errors import Interrupted
-from vpstream.objects import Store, to_json
+from vpdriver.errors import Interrupted
+from vpdriver.objects import Store, to_json
 
 
 def make_record(job, block, value, offset=0, length=None):

@@ -10,12 +10,12 @@ from types import SimpleNamespace
 import pytest
 
 from fakes import MemoryStore
-from vpstream import keys, processor
-from vpstream.converter import fail
-from vpstream.errors import Fenced, Interrupted
-from vpstream.intake import Block
-from vpstream.objects import to_json
-from vpstream.progress import Demand
+from vpdriver import keys, processor
+from vpdriver.converter import fail
+from vpdriver.errors import Fenced, Interrupted
+from vpdriver.intake import Block
+from vpdriver.objects import to_json
+from vpdriver.progress import Demand
 
 JOB, SONG = "0123456789abcdef0123", "e" * 20
 TIMEOUT_S, TARGET_S = 100, 60
@@ -509,9 +509,9 @@ def test_a_deleted_job_can_be_submitted_again(scene):
 @pytest.mark.parametrize("is_noticed_by_claim", [True, False])
 def test_a_higher_generation_stops_the_processor(scene, is_noticed_by_claim, monkeypatch):
     scene.add()
-    scene.store.objects["stream/checkpoints/6/owner.json"] = b"{}"
+    scene.store.objects["driver/checkpoints/6/owner.json"] = b"{}"
     if is_noticed_by_claim:
-        monkeypatch.setattr("vpstream.fence.check", lambda *_: None)
+        monkeypatch.setattr("vpdriver.fence.check", lambda *_: None)
         scene.store.objects[keys.result(JOB)] = b'{"generation": 6, "state": "processing"}'
     with pytest.raises(Fenced):
         scene.step()

@@ -1,4 +1,4 @@
-"""The driver's settings: environment variables (roles/stream/role.yaml), or flags for a start by
+"""The driver's settings: environment variables (roles/driver/role.yaml), or flags for a start by
 hand.
 """
 
@@ -44,7 +44,7 @@ class Settings:
 
 def parse(arguments: list[str]) -> Settings:
     """Ends the process with a message if something is missing or wrong."""
-    parser = argparse.ArgumentParser(prog="vp-stream", description="the streaming job's driver")
+    parser = argparse.ArgumentParser(prog="vp-driver", description="the driver's driver")
 
     def add(
         flag: str, variable: str, default: str | None = None, kind: Callable[[str], object] = str

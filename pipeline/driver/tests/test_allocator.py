@@ -5,10 +5,10 @@ from collections import Counter
 import pytest
 
 from test_processor import make_task
-from vpstream.allocator import Allocator
-from vpstream.broadcast import Broadcast
-from vpstream.job import Attempt, Job
-from vpstream.processor import UNDIVIDED
+from vpdriver.allocator import Allocator
+from vpdriver.broadcast import Broadcast
+from vpdriver.job import Attempt, Job
+from vpdriver.processor import UNDIVIDED
 
 
 def make_job(number, description):

@@ -1,4 +1,4 @@
-summary: the streaming job's driver; reads videos from Kafka, converts them on the Spark workers
+summary: the driver's driver; reads videos from Kafka, converts them on the Spark workers
 fencing: exclusive
 # Claims, results and checkpoints contain the generation. A write with a lower one fails.
 fenced_sinks: true
@@ -40,7 +40,7 @@ environment:
   # The java launcher reads this variable, so it applies to the JVM of spark-submit too. Executors
   # get theirs from the role spark-worker, with the hosts file of their own node.
   JDK_JAVA_OPTIONS: "{{ java_flags }}"
-command: ["{{ components }}/spark/bin/python", "{{ image }}/stream/main.py"]
+command: ["{{ components }}/spark/bin/python", "{{ image }}/driver/main.py"]
 stop: {signal: TERM, timeout_ms: 3000}
 # Every job waits for it, and it converts nothing itself. At 10 it got a ninth of the CPU time of
 # each part of Kubernetes, and needed three minutes to start beside them.
@@ -53,7 +53,7 @@ probe:
   file:
     path: "{{ run_dir }}/progress.json"
     max_age_ms: 15000
-    # docs/roles/stream.md explains the facts.
+    # docs/roles/driver.md explains the facts.
     expect: >-
       "generation": {{ slot.generation }},.*"events": "(?<events>[^"]*)",
       "alarm": "(?<alarm>[^"]*)",
@@ -63,7 +63,7 @@ liveness:
   startup_deadline_ms: 300000
   deadline_ms: 30000
   # A thread of the driver renews this file every second while the JVM responds
-  # (vpstream/heartbeat.py). The thread does not depend on S3, Kafka or the workers.
+  # (vpdriver/heartbeat.py). The thread does not depend on S3, Kafka or the workers.
   probe:
     every_ms: 2000
     file: {path: "{{ run_dir }}/heartbeat", max_age_ms: 5000, expect: "alive"}

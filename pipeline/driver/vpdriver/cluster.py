@@ -29,7 +29,7 @@ from .log import log
 from .objects import Store
 from .settings import Settings
 
-APP = "vp-stream"
+APP = "vp-driver"
 CHECK_EVERY_S = 4.0
 # An old master may still say that it serves.
 MISSES_IN_A_ROW = 3
@@ -92,10 +92,10 @@ def kill_older(uis: list[str]) -> None:
 
 def _zip_package(run_dir: str) -> str:
     """Packs this package for the workers."""
-    path = os.path.join(run_dir, "vpstream.zip")
+    path = os.path.join(run_dir, "vpdriver.zip")
     with zipfile.ZipFile(path, "w", zipfile.ZIP_DEFLATED) as out:
         for file in sorted(Path(__file__).parent.glob("*.py")):
-            out.write(file, f"vpstream/{file.name}")
+            out.write(file, f"vpdriver/{file.name}")
     return path
 
 

@@ -9,12 +9,12 @@ import pytest
 from fakes import MemoryStore
 from test_broadcast import LiveScene
 from test_processor import JOB, SONG, Scene
-from vpstream import events, keys, processor
-from vpstream.checkpoint import Checkpoint
-from vpstream.converter import fail
-from vpstream.intake import PARTITIONS, TOPIC
-from vpstream.job import Job
-from vpstream.objects import to_json
+from vpdriver import events, keys, processor
+from vpdriver.checkpoint import Checkpoint
+from vpdriver.converter import fail
+from vpdriver.intake import PARTITIONS, TOPIC
+from vpdriver.job import Job
+from vpdriver.objects import to_json
 
 JUNK = [
     b"",

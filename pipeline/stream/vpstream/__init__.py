@@ -1,1 +1,0 @@
-"""The streaming job: stores the blocks from Kafka, and schedules the tasks of `vp-convert`."""
