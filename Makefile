@@ -24,7 +24,7 @@ CARGO_TARGET_DIR ?= target
 # With only some crates, Cargo would choose other features and compile the dependencies again.
 WORKSPACE = --workspace --locked $(FEATURES)
 RELEASE_FEATURES := --features vpctl/iam
-PROGRAMS := vpctl vp-agent vp-coordinator vp-localcloud vp-ingest vp-publish vp-convert vp-live
+PROGRAMS := vpctl vp-agent vp-coordinator vp-localcloud vp-ingest vp-publish vp-worker vp-live
 
 # Set once ami/toolchains has reached conda-forge. So it is reliable only in a make that starts
 # after the set-up.

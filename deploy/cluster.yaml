@@ -323,7 +323,7 @@ Resources:
       DefaultActions: [{Type: forward, TargetGroupArn: !Ref Page}]
 
   # Live streams. Whoever may open the page may send, with the key of a stream.
-  LiveEntrance:
+  LiveIngest:
     Type: AWS::EC2::SecurityGroup
     Condition: HasLive
     Properties: {GroupDescription: Load balancer of vp for live streams, VpcId: !Ref Vpc}
@@ -334,14 +334,14 @@ Resources:
     Properties:
       Type: network
       Subnets: [!Ref Subnet1, !Ref Subnet2, !Ref Subnet3]
-      SecurityGroups: [!Ref LiveEntrance]
+      SecurityGroups: [!Ref LiveIngest]
       # Only one node has the role.
       LoadBalancerAttributes: [{Key: load_balancing.cross_zone.enabled, Value: "true"}]
-  RtmpSenders:
+  RtmpPublishers:
     Type: AWS::EC2::SecurityGroupIngress
     Condition: HasLive
     Properties:
-      GroupId: !Ref LiveEntrance
+      GroupId: !Ref LiveIngest
       IpProtocol: tcp
       FromPort: 1935
       ToPort: 1935
@@ -351,7 +351,7 @@ Resources:
     Condition: HasLive
     Properties:
       {GroupId: !Ref CoreAccess, IpProtocol: tcp, FromPort: 1935, ToPort: 1935,
-        SourceSecurityGroupId: !Ref LiveEntrance}
+        SourceSecurityGroupId: !Ref LiveIngest}
   RtmpTargets:
     Type: AWS::ElasticLoadBalancingV2::TargetGroup
     Condition: HasLive
@@ -374,11 +374,11 @@ Resources:
       Protocol: TCP
       Port: 1935
       DefaultActions: [{Type: forward, TargetGroupArn: !Ref RtmpTargets}]
-  SrtSenders:
+  SrtPublishers:
     Type: AWS::EC2::SecurityGroupIngress
     Condition: HasLive
     Properties:
-      GroupId: !Ref LiveEntrance
+      GroupId: !Ref LiveIngest
       IpProtocol: udp
       FromPort: 8890
       ToPort: 8890
@@ -388,7 +388,7 @@ Resources:
     Condition: HasLive
     Properties:
       {GroupId: !Ref CoreAccess, IpProtocol: udp, FromPort: 8890, ToPort: 8890,
-        SourceSecurityGroupId: !Ref LiveEntrance}
+        SourceSecurityGroupId: !Ref LiveIngest}
   SrtTargets:
     Type: AWS::ElasticLoadBalancingV2::TargetGroup
     Condition: HasLive

@@ -50,9 +50,9 @@ speech-model:
 
 # The suites of each tier that run side by side, the longest first, and those that then run alone.
 together.check := unit driver web-unit web-types set-up
-together.test := conversion daemons browser aws web $(together.check)
+together.test := media daemons browser aws web $(together.check)
 alone.test := smoke
-together.e2e := conversion-slow driver-region slow
+together.e2e := media-slow driver-region slow
 alone.e2e := system machines
 together.test-all := $(together.test) $(together.e2e)
 alone.test-all := $(alone.test) $(alone.e2e) cloud strict disk container first-run demo \
@@ -65,7 +65,7 @@ not-run.e2e := make test, make test-all
 # The Rust test binaries of each tier. tests/setup/ checks that none is forgotten.
 DAEMON_TESTS := agent attacks clusters coordinator lambda process_ingest region sandbox vpctl
 binaries.check := fuzz rules schema simulation
-binaries.test := $(binaries.check) $(DAEMON_TESTS) conversion smoke
+binaries.test := $(binaries.check) $(DAEMON_TESTS) media smoke
 binaries.e2e := $(binaries.test) machines system
 binaries.test-all := $(binaries.e2e) cloud strict
 select = $(addprefix --test ,$(1))
@@ -133,11 +133,11 @@ suite.daemons = $(nextest) $(call select,$(DAEMON_TESTS)) -- --include-ignored \
 suite.slow = $(nextest) $(UNIT_TESTS) $(call select,$(DAEMON_TESTS)) -- --include-ignored \
 	$(OF_E2E) $(call skip)
 # Once there is an image, media are tested with its ffmpeg, because that one ships.
-media-test = $(cargo-test) --test conversion \
+media-test = $(cargo-test) --test media \
 	$(if $(HAS_IMAGE),--config 'target."cfg(unix)".runner="tests/helpers/in-image"') \
 	-- --include-ignored
-suite.conversion = $(media-test) $(call skip,$(OF_E2E))
-suite.conversion-slow = $(media-test) $(OF_E2E) $(call skip)
+suite.media = $(media-test) $(call skip,$(OF_E2E))
+suite.media-slow = $(media-test) $(OF_E2E) $(call skip)
 
 pytest = $(1)/bin/python -m pytest --quiet -p no:cacheprovider
 DRIVER_APART := pipeline/driver/tests/test_end_to_end.py

@@ -40,7 +40,7 @@ use vp_cloud::error::CloudError;
 use vp_cloud::s3::{ObjectStore, StoreError};
 use vp_cloud::{Session, queues::Queues, secrets::Secrets, snapshots::Snapshots};
 use vp_config::ports::{RTMP_PORT, SRT_PORT};
-use vp_jobs::{keys::ENTRANCE, live::Entrance};
+use vp_jobs::{keys::LIVE_INGEST, live::LiveIngest};
 
 /// Why a deployment failed.
 #[derive(Debug, thiserror::Error)]
@@ -132,7 +132,7 @@ impl Deployment {
         let changed = self.stack.update(wanted.parameters(&self.names, trust)?, progress).await?;
         // AWS would terminate workers that have tasks. A template cannot say this.
         self.groups.suspend(&self.names.workers_group(), "AZRebalance").await?;
-        self.publish_entrance(wanted).await?;
+        self.publish_live_ingest(wanted).await?;
         if !was_running {
             // The leader would do this too, but only after the coordinators have booted.
             for (group, size, limit) in wanted.first_capacities(&self.names) {
@@ -143,16 +143,16 @@ impl Deployment {
     }
 
     /// Tells the page and `vpctl` where senders of live streams connect, if anywhere.
-    async fn publish_entrance(&self, wanted: &Wanted) -> Result<(), DeployError> {
+    async fn publish_live_ingest(&self, wanted: &Wanted) -> Result<(), DeployError> {
         let bucket = self.names.buckets().cluster;
         if !wanted.has_live() {
-            return Ok(self.store.delete(&bucket, ENTRANCE).await?);
+            return Ok(self.store.delete(&bucket, LIVE_INGEST).await?);
         }
         let [host] = self.stack.outputs(["Live"]).await?;
         let [rtmp, srt] = [RTMP_PORT, SRT_PORT].map(|port| format!("{host}:{port}"));
-        let record = serde_json::to_vec(&Entrance { rtmp, srt });
-        let record = record.map_err(|error| DeployError::unusable(ENTRANCE, &error))?;
-        self.store.put(&bucket, ENTRANCE, record.into(), "application/json").await?;
+        let record = serde_json::to_vec(&LiveIngest { rtmp, srt });
+        let record = record.map_err(|error| DeployError::unusable(LIVE_INGEST, &error))?;
+        self.store.put(&bucket, LIVE_INGEST, record.into(), "application/json").await?;
         Ok(())
     }
 }

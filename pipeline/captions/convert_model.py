@@ -2,7 +2,7 @@
 
     convert_model.py MODEL FOLDER
 
-CTranslate2's own converter needs PyTorch, which is larger than all else together.
+CTranslate2's own transcoder needs PyTorch, which is larger than all else together.
 """
 
 import json

@@ -21,7 +21,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
-REQUIREMENTS, CONVERTER = HERE / "requirements.txt", HERE / "convert_model.py"
+REQUIREMENTS, TRANSCODER = HERE / "requirements.txt", HERE / "convert_model.py"
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "vp/captions"
 OWN_PYTHON = f"{sys.version_info.major}.{sys.version_info.minor}"
 
@@ -83,7 +83,7 @@ def pack(folder: Path, archive: Path) -> None:
             tar.add(folder, ".", filter=normalize)
 
 
-def make_recognizer(python: str) -> Path:
+def build_runtime(python: str) -> Path:
     name = f"recognizer-{python}-{digest(REQUIREMENTS)}.tar.gz"
     return cached(name, lambda archive: pack(install(python), archive))
 
@@ -92,11 +92,11 @@ def make_model(model: str) -> Path:
     def make(archive: Path) -> None:
         packages, folder = install(OWN_PYTHON), archive.with_name("model")
         print(f"converting the model {model}", file=sys.stderr)
-        run(sys.executable, "-B", CONVERTER, model, folder, PYTHONPATH=str(packages))
+        run(sys.executable, "-B", TRANSCODER, model, folder, PYTHONPATH=str(packages))
         pack(folder, archive)
 
     files = sorted(filter(Path.is_file, Path(model).iterdir())) if Path(model).is_dir() else []
-    return cached(f"model-{digest(REQUIREMENTS, CONVERTER, *files or [model])}.tar.gz", make)
+    return cached(f"model-{digest(REQUIREMENTS, TRANSCODER, *files or [model])}.tar.gz", make)
 
 
 def main(model: str, python: str = "") -> None:
@@ -105,7 +105,7 @@ def main(model: str, python: str = "") -> None:
     with (CACHE / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         converted = make_model(model)
-        print(make_recognizer(python), converted, sep="\n")
+        print(build_runtime(python), converted, sep="\n")
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Recognizes speech. `vp-convert` runs it in the sandbox, and reads the lines that it prints.
+"""Recognizes speech. `vp-worker` runs it in the sandbox, and reads the lines that it prints.
 
     recognize.py MODEL detect FILE...       prints the language, or nothing without speech
     recognize.py MODEL LANGUAGE FILE        prints each word as JSON, with times in seconds
@@ -38,18 +38,18 @@ def load(folder: str) -> WhisperModel:
 
 def detect_language(folder: str, paths: list[str]) -> None:
     speech: list[Any] = []
-    for sound in map(read, paths):
-        speech += [sound[it["start"] : it["end"]] for it in get_speech_timestamps(sound, SPEECH)]
+    for audio in map(read, paths):
+        speech += [audio[it["start"] : it["end"]] for it in get_speech_timestamps(audio, SPEECH)]
         print(flush=True)
         if sum(map(len, speech)) >= DETECTION_WINDOWS * 30 * RATE:
             break
     if not speech:
         return
-    model, sound = load(folder), numpy.concatenate(speech)
+    model, audio = load(folder), numpy.concatenate(speech)
     if not model.model.is_multilingual:
         print("en")
         return
-    print(model.detect_language(sound, language_detection_segments=DETECTION_WINDOWS)[0])
+    print(model.detect_language(audio, language_detection_segments=DETECTION_WINDOWS)[0])
 
 
 def transcribe(folder: str, language: str, path: str) -> None:

@@ -1,4 +1,4 @@
-# Only the sound, as M4A.
-summary: Sound only (M4A)
+# Only the audio, as M4A.
+summary: Audio only (M4A)
 outputs:
   - {name: audio.m4a, kind: audio, audio: {bitrate_kbps: 160}}

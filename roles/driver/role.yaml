@@ -1,4 +1,4 @@
-summary: the driver's driver; reads videos from Kafka, converts them on the Spark workers
+summary: the driver's driver; reads videos from Kafka, transcodes them on the Spark workers
 fencing: exclusive
 # Claims, results and checkpoints contain the generation. A write with a lower one fails.
 fenced_sinks: true
@@ -42,7 +42,7 @@ environment:
   JDK_JAVA_OPTIONS: "{{ java_flags }}"
 command: ["{{ components }}/spark/bin/python", "{{ image }}/driver/main.py"]
 stop: {signal: TERM, timeout_ms: 3000}
-# Every job waits for it, and it converts nothing itself. At 10 it got a ninth of the CPU time of
+# Every job waits for it, and it transcodes nothing itself. At 10 it got a ninth of the CPU time of
 # each part of Kubernetes, and needed three minutes to start beside them.
 nice: 0
 start_timeout_ms: 90000

@@ -29,7 +29,7 @@ environment:
   PYSPARK_PYTHON: "{{ components }}/spark/bin/python"
   # A job names the worker on which an attempt has failed.
   VP_INSTANCE_ID: "{{ node.instance_id }}"
-  VP_CONVERT: "{{ image }}/bin/vp-convert"
+  VP_TRANSCODER: "{{ image }}/bin/vp-worker"
   # All executors share the recognizer and the model for captions.
   VP_CACHE: "{{ temp_dir }}/cache"
   AWS_REGION: "{{ region }}"

@@ -178,11 +178,11 @@ def record(region: Region, submit: concurrent.futures.Future) -> tuple[list[Samp
 def scaling(region: Region, turns: int) -> bool:
     """True if a burst of videos repeats no task and has the results of a fixed cluster."""
 
-    def convert(count: int) -> list[dict[str, str]]:
+    def transcode(count: int) -> list[dict[str, str]]:
         jobs = region.json("submit", *[str(SAMPLES / "clip-10s.mp4")] * count, "--wait")
         return [{one["name"]: one["sha256"] for one in job["outputs"]} for job in jobs]
 
-    (fixed,) = convert(1)
+    (fixed,) = transcode(1)
     requests = [request_ms(region) for _ in range(turns)]
     region.scale_workers(1, 4)
     before = region.json("status")
@@ -190,7 +190,7 @@ def scaling(region: Region, turns: int) -> bool:
     with open(region.state / "instances" / driver / "root/slots/driver-1/log/driver-1.log") as log:
         log.read()
         with concurrent.futures.ThreadPoolExecutor() as pool:
-            burst = pool.submit(convert, BURST)
+            burst = pool.submit(transcode, BURST)
             samples, first_task_ms = record(region, burst)
         # Spark repeats a task without telling the driver, so the lines of both count.
         lines = log.readlines()
@@ -208,7 +208,7 @@ def scaling(region: Region, turns: int) -> bool:
     row("tasks interrupted or repeated", repeated, 0)
     row("slow tasks that got a copy", sum("task duplicated" in line for line in lines), "")
     row("results with the bytes of a fixed cluster", equal, BURST)
-    (HERE / "docs/pictures/scaling.svg").write_text(chart(samples))
+    (HERE / "docs/images/scaling.svg").write_text(chart(samples))
     region.scale_workers(2, 2)
     return repeated == 0 and equal == BURST
 

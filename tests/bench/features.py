@@ -44,8 +44,8 @@ def make_speech(folder: Path) -> None:
     (folder / "talk.txt").write_text("\n".join(spoken))
     (folder / "talk.pcm").write_bytes(pcm)
     pictures = f"-f lavfi -i testsrc2=s=320x180:d={len(pcm) / 32_000}"
-    sound = ("-f s16le -ar 16000 -i", folder / "talk.pcm", "-ar 48000")
-    inputs.ffmpeg(pictures, *sound, "-preset ultrafast -g 50", folder / "talk.mp4")
+    audio = ("-f s16le -ar 16000 -i", folder / "talk.pcm", "-ar 48000")
+    inputs.ffmpeg(pictures, *audio, "-preset ultrafast -g 50", folder / "talk.mp4")
 
 
 def speech() -> Path:
@@ -76,7 +76,7 @@ def recognize_at_once(pcm: Path) -> list[tuple[str, float]]:
     return [(word, it["start_s"]) for it in printed for word in words_of(it["text"])]
 
 
-def convert(region: Region, clip: Path, folder: str, *options: str) -> dict:
+def transcode(region: Region, clip: Path, folder: str, *options: str) -> dict:
     (job,) = region.json("submit", str(clip), "--wait", "--output", folder, *options)
     if job["state"] != "done" or job["reason"]:
         sys.exit(f"bench: job {job['job']} is {job['state']}: {job['reason']}")
@@ -86,7 +86,7 @@ def convert(region: Region, clip: Path, folder: str, *options: str) -> dict:
 def captions(region: Region) -> None:
     region.json("captions", "on", "--model", MODEL)
     with tempfile.TemporaryDirectory() as folder:
-        convert(region, speech() / "talk.mp4", folder, "--recipe", "captions")
+        transcode(region, speech() / "talk.mp4", folder, "--recipe", "captions")
         cues = Path(folder, "captions.vtt").read_text().split("\n\n")[1:]
     ours: list[str] = []
     # Number of a cue's first word → its start.
@@ -118,7 +118,7 @@ def read_log(*words: str | Path) -> str:
     return subprocess.run(command, stderr=subprocess.PIPE, text=True, check=True).stderr
 
 
-def measure_sound(file: Path) -> tuple[float, float]:
+def measure_audio(file: Path) -> tuple[float, float]:
     """Integrated loudness and true peak."""
     summary = read_log("-i", file, "-vn", "-af", "ebur128=peak=true").rpartition("Summary")[2]
     loudness, peak = re.findall(r"(?:I|Peak): +(\S+)", summary)
@@ -126,13 +126,13 @@ def measure_sound(file: Path) -> tuple[float, float]:
 
 
 def loudness(region: Region) -> None:
-    table("sound", "before", "setting", "result", "true peak")
+    table("audio", "before", "setting", "result", "true peak")
     clips = {"film": SAMPLES / "clip-60s.mp4", "speech": speech() / "talk.mp4"}
     for (name, clip), lufs in itertools.product(clips.items(), ("-23", "-16", "-14")):
         with tempfile.TemporaryDirectory() as folder:
-            convert(region, clip, folder, "--recipe", "audio", "--loudness", lufs)
-            result, peak = measure_sound(Path(folder, "audio.m4a"))
-        row(name, f"{measure_sound(clip)[0]} LUFS", lufs, f"{result} LUFS", f"{peak} dBTP")
+            transcode(region, clip, folder, "--recipe", "audio", "--loudness", lufs)
+            result, peak = measure_audio(Path(folder, "audio.m4a"))
+        row(name, f"{measure_audio(clip)[0]} LUFS", lufs, f"{result} LUFS", f"{peak} dBTP")
 
 
 def encode(clip: Path) -> list[tuple[int, float]]:
@@ -144,10 +144,10 @@ def encode(clip: Path) -> list[tuple[int, float]]:
     ]
     with tempfile.NamedTemporaryFile("w", suffix=".yaml") as recipe:
         print(f"summary: s\noutputs: [{', '.join(outputs)}]", file=recipe, flush=True)
-        with tasks.planned(clip, Path(recipe.name)) as job, tasks.converter(job) as converter:
+        with tasks.planned(clip, Path(recipe.name)) as job, tasks.transcoder(job) as transcoder:
             for task in [*(job.tasks["ranges"] or [job.tasks["whole"]]), job.tasks["assemble"]]:
-                converter.send(task)
-                converter.receive()
+                transcoder.send(task)
+                transcoder.receive()
             results = job.folder / "s3/results/results" / job.plan["job"]
             files = [results / f"{number}.mp4" for number in range(len(videos))]
             logs = (read_log("-i", file, "-i", clip, "-lavfi", "ssim") for file in files)

@@ -60,7 +60,7 @@ def restart_ms(region: Region) -> tuple[float, float]:
     with subprocess.Popen([*region.vpctl, "move", "driver-1"], stdout=subprocess.DEVNULL) as move:
         try:
             started_ms = until("the new driver has started", find_session, 180)[0]
-            return started_ms - begun_ms, region.convert_clip() * 1000
+            return started_ms - begun_ms, region.transcode_clip() * 1000
         finally:
             move.terminate()
 
@@ -70,7 +70,7 @@ def clips_ms(region: Region, turns: int) -> list[tuple[float, ...]]:
     times = []
     for _ in range(turns):
         start_ms, first_ms = restart_ms(region)
-        times.append((region.convert_clip() * 1000, first_ms, start_ms))
+        times.append((region.transcode_clip() * 1000, first_ms, start_ms))
         note("warm, after a restart, start: " + ", ".join(f"{ms / 1000:.1f} s" for ms in times[-1]))
     return list(zip(*times, strict=True))
 

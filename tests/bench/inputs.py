@@ -1,4 +1,4 @@
-"""Long videos, made by repeating the sample of 10 s. Each has a key frame every two seconds."""
+"""Long videos, made by repeating the sample of 10 s. Each has a keyframe every two seconds."""
 
 import functools
 import struct
@@ -9,7 +9,7 @@ from common import cached, digest
 from region import CLIP
 
 FFMPEG = ["ffmpeg", "-nostdin", "-v", "error", "-y"]
-# Above `kafka_bytes` in pipeline/convert/src/planning.rs.
+# Above `kafka_bytes` in pipeline/transcode/src/planning.rs.
 LARGE_BYTES = 257_000_000
 X264 = "-an -c:v libx264 -preset veryfast -g 50 -sc_threshold 0"
 # An hour has 1 GB.
@@ -43,18 +43,18 @@ def five_minutes(lines: int) -> Path:
 def large(length_s: int, is_twin: bool = False) -> Path:
     """1080p that takes the path of large uploads: a short one is padded, and no task reads that.
 
-    A twin has the same frames and key frames, so its plan has the same tasks. But its pictures are
+    A twin has the same frames and keyframes, so its plan has the same tasks. But its pictures are
     tiny, and it is silent.
     """
-    name, (pictures, sound) = ("twin", TWIN) if is_twin else ("real", REAL)
+    name, (pictures, audio) = ("twin", TWIN) if is_twin else ("real", REAL)
 
     def encode(folder: Path) -> None:
-        ffmpeg("-i", CLIP, pictures, folder / "one.mp4", "-vn", sound, folder / "one.aac")
+        ffmpeg("-i", CLIP, pictures, folder / "one.mp4", "-vn", audio, folder / "one.aac")
 
     def repeat(folder: Path) -> None:
         sample, film = cached(f"{name}-sample", key(), encode), folder / "film.mp4"
         # Apart from the pictures. It is a little longer, and would put gaps between them.
-        track = folder / "sound.aac"
+        track = folder / "audio.aac"
         track.write_bytes((sample / "one.aac").read_bytes() * (length_s // 10 + 1))
         count = f"-stream_loop {(length_s - 1) // 10} -i"
         ffmpeg(count, sample / "one.mp4", "-i", track, f"-c copy -t {length_s}", film)

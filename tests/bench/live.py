@@ -13,12 +13,12 @@ from common import SAMPLES, cached, row, table, until
 from region import Region
 
 LENGTH_S = 300
-RATE, KEY_FRAME_S = 25, 2
+RATE, KEYFRAME_S = 25, 2
 OPTIONS = ("--instances", "processes", "--workers", "2", "--instance-type", "t3.medium")
 
 
 def make_clip(folder: Path) -> None:
-    encoder = f"-r {RATE} -c:v libx264 -preset veryfast -g {RATE * KEY_FRAME_S} -sc_threshold 0"
+    encoder = f"-r {RATE} -c:v libx264 -preset veryfast -g {RATE * KEYFRAME_S} -sc_threshold 0"
     words = f"-t {LENGTH_S} -vf scale=640:360 {encoder} -c:a aac -ac 2".split()
     source = ["-stream_loop", "-1", "-i", SAMPLES / "clip-10s.mp4"]
     subprocess.run(["ffmpeg", "-v", "error", *source, *words, folder / "clip.mp4"], check=True)
@@ -35,16 +35,16 @@ def follow(
     delays_s: list[float] = []
     with contextlib.ExitStack() as running:
         begun = time.monotonic()
-        sender = running.enter_context(subprocess.Popen(["ffmpeg", *words, "-f", "flv", url]))
-        running.callback(sender.kill)
+        publisher = running.enter_context(subprocess.Popen(["ffmpeg", *words, "-f", "flv", url]))
+        running.callback(publisher.kill)
         marker = until("the job exists", lambda: list((region.results / "open").glob("*")), 60)
         job, shown = marker[0].name, 0
         playlist = urllib.request.Request(
             f"{region.environment['VP_WEB_URL'].rstrip('/')}/api/jobs/{job}/live/live-v0.m3u8",
             headers={"Authorization": f"Bearer {token}"},
         )
-        # The last recording is complete only when the sender has gone.
-        while shown < length_s // KEY_FRAME_S - 1:
+        # The last recording is complete only when the publisher has gone.
+        while shown < length_s // KEYFRAME_S - 1:
             time.sleep(0.2)
             if fail_at_s is not None and time.monotonic() - begun > fail_at_s:
                 drill = [*region.vpctl, "drill", "--role", "spark-worker"]
@@ -55,16 +55,16 @@ def follow(
             with contextlib.suppress(urllib.error.HTTPError):
                 text = urllib.request.urlopen(playlist).read().decode()
                 shown = 1 + int(re.findall(r"-(\d+)\.m4s", text)[-1])
-            new = range(len(delays_s), shown * KEY_FRAME_S * RATE)
+            new = range(len(delays_s), shown * KEYFRAME_S * RATE)
             delays_s += [time.monotonic() - begun - frame / RATE for frame in new]
-        sender.wait()
+        publisher.wait()
     region.run("streams", "delete", name)
     region.finish(job)
     return delays_s, job
 
 
 def measure(region: Region) -> None:
-    region.convert_clip()
+    region.transcode_clip()
     table("live stream, 360p", "median", "p95", "longest", "frames sent", "in the recording")
     for what, length_s, fail_at_s in [
         ("5 min", LENGTH_S, None),

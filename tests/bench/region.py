@@ -100,7 +100,7 @@ class Region:
             sys.exit(f"bench: job {job} is {closed['state']}: {closed['reason']}")
         return (closed["closed_unix_ms"] - self.record(job, "submitted")["submitted_unix_ms"]) / 1e3
 
-    def convert_clip(self) -> float:
+    def transcode_clip(self) -> float:
         """The first job starts the workers' Python processes, so this also warms them."""
         return self.finish(self.submit(CLIP))
 

@@ -1,7 +1,7 @@
-"""Measures one video on many cores, with real Kafka, Spark, driver, `vp-convert` and S3, and with
+"""Measures one video on many cores, with real Kafka, Spark, driver, `vp-worker` and S3, and with
 simulated encoders.
 
-The region converts a twin of the video (inputs.py). In the place of each ffmpeg, stand-in.c writes
+The region transcodes a twin of the video (inputs.py). In the place of each ffmpeg, stand-in.c writes
 the twin's outputs, and takes the time that a task of that length took on real 1080p.
 """
 
@@ -79,7 +79,7 @@ def adapt(clone: Path, prefix: Path) -> None:
 
 
 def with_lengths(runs: list[dict], length_s: int) -> Iterator[tuple[str, float, dict]]:
-    """Each run with its kind, and the seconds of video that it converts."""
+    """Each run with its kind, and the seconds of video that it transcodes."""
     for kind, group in itertools.groupby(runs, lambda run: run["task"].split("-")[0]):
         own = list(group)
         for run, end_s in zip(own, [*(run["start_s"] for run in own[1:]), length_s], strict=True):
@@ -135,7 +135,7 @@ class Simulation:
             (self.prefix / "lib" / f"{key}.run").write_text(f"{seconds:f}\n")
 
     def warm(self, twin: Path, cores: int, keys: list[str]) -> None:
-        """Runs a task on each core at once, so that each has its Python and its `vp-convert`."""
+        """Runs a task on each core at once, so that each has its Python and its `vp-worker`."""
         note("warming the workers")
         self.set_times(dict.fromkeys(keys, max(1, cores / 6)))
         job = self.region.submit(twin)
@@ -154,18 +154,18 @@ class Simulation:
         """Returns what the driver has logged about a job, unless the job has left its ranges."""
         lines = [line for line in self.region.driver_log() if line.get("job") == job]
         for line in lines:
-            if line["message"] == "converting the job as a whole":
+            if line["message"] == "transcoding the job as a whole":
                 sys.exit(f"bench: {line['task']} has failed: {line['cause']}")
         return lines
 
-    def convert(self, film: Path) -> dict[str, float]:
+    def transcode(self, film: Path) -> dict[str, float]:
         region = self.region
         job = region.submit(film)
         wall_s, cpu_s = timed(region.finish, job, 4 * HOUR_S)
         total_s, lines = region.finish(job), self.check(job)
         zero_s = region.record(job, "submitted")["submitted_unix_ms"] / 1000
         done = [line for line in lines if line["message"] == "task done"]
-        ranges = [line for line in done if line["task"].startswith(("video-", "sound-"))]
+        ranges = [line for line in done if line["task"].startswith(("video-", "audio-"))]
         ends_s = [line["time_unix_ms"] / 1000 - zero_s for line in ranges]
         region.discard(job)
         return {
@@ -177,10 +177,10 @@ class Simulation:
             "extra": sum(line["message"] in ("task failed", "task duplicated") for line in lines),
         }
 
-    def convert_really(self) -> dict[str, float]:
+    def transcode_really(self) -> dict[str, float]:
         self.provide(2)
-        self.region.convert_clip()
-        return self.convert(inputs.large(self.record_s))
+        self.region.transcode_clip()
+        return self.transcode(inputs.large(self.record_s))
 
     def replay(self, cores: int, length_s: int) -> dict[str, float]:
         twin = inputs.large(length_s, is_twin=True)
@@ -192,7 +192,7 @@ class Simulation:
         self.warm(twin, cores, list(times))
         self.set_times(times)
         note(f"replaying on {cores} cores, for at least {sum(times.values()) / cores:.0f} s")
-        measured = self.convert(twin)
+        measured = self.transcode(twin)
         (self.prefix / "bin/ffmpeg").unlink()
         shutil.rmtree(self.prefix / "lib")
         result_bytes = sum(run["result_bytes"] for run in self.real) * length_s / self.record_s
@@ -211,7 +211,7 @@ def report(simulation: Simulation, replays: list[tuple[int, int]]) -> None:
     key = digest(tasks.key(), HERE / "pipeline/driver/vpdriver", Path(__file__), simulation.real)
     # With the key of the recording, because the speed of a machine changes between days.
     plain_s = cached_value("one-ffmpeg", digest(simulation.real), lambda: time_ffmpeg(record_s))
-    real_s = cached_value("real-run", key, simulation.convert_really)["total_s"]
+    real_s = cached_value("real-run", key, simulation.transcode_really)["total_s"]
     replayed_s = cached_value("calibration", key, lambda: simulation.replay(2, record_s))["total_s"]
     error = replayed_s / real_s - 1
     is_calibrated = abs(error) <= MOST_ERROR
@@ -244,7 +244,7 @@ def report(simulation: Simulation, replays: list[tuple[int, int]]) -> None:
         (points / str(cores)).write_text(json.dumps([cores, factor, label]))
         drawn = sorted(json.loads(file.read_text()) for file in points.iterdir())
         picture = speed_up_chart(drawn, TARGETS, is_calibrated)
-        (HERE / "docs/pictures/speed-up.svg").write_text(picture)
+        (HERE / "docs/images/speed-up.svg").write_text(picture)
     print(NOTES, flush=True)
 
 
@@ -261,5 +261,5 @@ def measure(replays: list[tuple[int, int]], record_s: int) -> None:
         (prefix / "bin").mkdir()
         with start(*SMALL, change=lambda clone: adapt(clone, prefix)) as region:
             # The JVMs of a new region are busy until they have had a job.
-            region.convert_clip()
+            region.transcode_clip()
             report(Simulation(region, prefix, record_s), replays)

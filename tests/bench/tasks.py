@@ -1,4 +1,4 @@
-"""Runs tasks through `vp-convert` without a region, to record their ffmpegs and measure their size.
+"""Runs tasks through `vp-worker` without a region, to record their ffmpegs and measure their size.
 
 They use an S3 of their own: the driver of a region would take the job.
 """
@@ -22,7 +22,7 @@ from pathlib import Path
 import inputs
 from common import CACHE, COMPONENTS, HERE, HOUR_S, cached, digest, minutes, note, row, table, until
 
-CONVERT = HERE / "bin/vp-convert"
+CONVERT = HERE / "bin/vp-worker"
 RECIPE = HERE / "pipeline/recipes/web.yaml"
 STAND_IN = Path(__file__).with_name("stand-in.c")
 # Like the task that a busy worker would have on its other core.
@@ -40,7 +40,7 @@ class Job:
 @functools.cache
 def key() -> str:
     """Changes when a recording would."""
-    sources = (HERE / "pipeline" / crate / "src" for crate in ("media", "convert"))
+    sources = (HERE / "pipeline" / crate / "src" for crate in ("media", "transcode"))
     return digest(inputs.key(), RECIPE, STAND_IN, Path(__file__), *sources)
 
 
@@ -94,8 +94,8 @@ def planned(film: Path, recipe: Path = RECIPE) -> Iterator[Job]:
             yield Job(folder, environment, plan, tasks)
 
 
-class Converter:
-    """A running `vp-convert`."""
+class Transcoder:
+    """A running `vp-worker`."""
 
     def __init__(self, job: Job, process: subprocess.Popen, prefix: Path) -> None:
         self.job, self.process, self.prefix = job, process, prefix
@@ -106,12 +106,12 @@ class Converter:
         self.process.stdin.flush()
 
     def receive(self) -> None:
-        outcome = json.loads(self.process.stdout.readline() or sys.exit("bench: vp-convert ended"))
+        outcome = json.loads(self.process.stdout.readline() or sys.exit("bench: vp-worker ended"))
         if outcome["state"] != "done":
             sys.exit(f"bench: a task is {outcome['state']}: {outcome['reason']}")
 
     def measure(self, task: dict) -> list[int]:
-        """Runs a task. Returns the peak bytes of `vp-convert`, of ffmpeg, and on the disk."""
+        """Runs a task. Returns the peak bytes of `vp-worker`, of ffmpeg, and on the disk."""
         self.send(task)
         peaks = [0, 0, 0]
         while not select.select([self.process.stdout], [], [], 0.01)[0]:
@@ -124,7 +124,7 @@ class Converter:
 
 
 @contextlib.contextmanager
-def converter(job: Job, records: bool = False) -> Iterator[Converter]:
+def transcoder(job: Job, records: bool = False) -> Iterator[Transcoder]:
     """If it `records`, each run of ffmpeg leaves its files in PREFIX/lib (stand-in.c)."""
     prefix = Path(tempfile.mkdtemp(dir=job.folder))
     for name in ("bin", "lib", "tmp"):
@@ -137,7 +137,7 @@ def converter(job: Job, records: bool = False) -> Iterator[Converter]:
     # It ends, and kills its ffmpeg, when its input is closed.
     with subprocess.Popen([CONVERT], stdin=pipe, stdout=pipe, env=environment) as process:
         try:
-            yield Converter(job, process, prefix)
+            yield Transcoder(job, process, prefix)
         finally:
             process.stdin.close()
             process.wait()
@@ -183,7 +183,7 @@ def record(film: Path, folder: Path) -> None:
     with planned(film) as job, ThreadPoolExecutor() as pool:
         todo = deque(job.tasks["ranges"])
 
-        def work(own: Converter) -> None:
+        def work(own: Transcoder) -> None:
             with contextlib.suppress(IndexError):
                 while task := todo.popleft():
                     own.send(task)
@@ -192,14 +192,14 @@ def record(film: Path, folder: Path) -> None:
                     if len(runs) % (len(job.tasks["ranges"]) // 10 + 1) == 0:
                         note(f"{len(runs)} of {len(job.tasks['ranges'])} ranges are recorded")
 
-        with converter(job, records=True) as one, converter(job, records=True) as other:
+        with transcoder(job, records=True) as one, transcoder(job, records=True) as other:
             both = [pool.submit(work, one), pool.submit(work, other)]
             for first in wait(both, return_when=FIRST_COMPLETED).done:
                 first.result()
             with running([*inputs.FFMPEG, *FILLER.split()]):
                 for future in both:
                     future.result()
-        with converter(job, records=True) as last:
+        with transcoder(job, records=True) as last:
             peaks = last.measure(job.tasks["assemble"])
             runs += keep_runs(last.prefix / "lib", job.tasks["assemble"], outputs)
     runs.sort(key=lambda run: run["task"])
@@ -220,9 +220,9 @@ def task_size() -> None:
         row(task, minutes(length_s), *cells)
 
     films = {length_s: inputs.large(length_s) for length_s in (300, HOUR_S)}
-    table("task", "video", "peak memory", "of vp-convert", "of ffmpeg", "peak scratch disk")
+    table("task", "video", "peak memory", "of vp-worker", "of ffmpeg", "peak scratch disk")
     for length_s, film in films.items():
-        with planned(film) as job, converter(job) as one:
+        with planned(film) as job, transcoder(job) as one:
             videos = [task for task in job.tasks["ranges"] if "video" in task["work"]]
             # The first after the middle that begins with the sample: both have the same pictures.
             task = min(videos[len(videos) // 2 :], key=lambda task: round(task["start_s"]) % 10)

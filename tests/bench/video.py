@@ -1,4 +1,4 @@
-"""Measures conversions with real encoders: against one ffmpeg, and until the page plays."""
+"""Measures transcodes with real encoders: against one ffmpeg, and until the page plays."""
 
 import json
 import os
@@ -33,9 +33,9 @@ def compare(region: Region, clip: Path) -> tuple[float, ...]:
 
 
 def against_ffmpeg(region: Region, turns: int, titles: list[str]) -> None:
-    """Converts videos alternately with the cluster, from upload to download, and one ffmpeg."""
+    """Transcodes videos alternately with the cluster, from upload to download, and one ffmpeg."""
     clips = {one: inputs.five_minutes(lines) if (lines := CLIPS[one]) else CLIP for one in titles}
-    region.convert_clip()
+    region.transcode_clip()
     table("video", "ffmpeg: time, CPU time", "vp: time, CPU time", "time", "CPU time", "size")
     for title, clip in clips.items():
         columns = zip(*(compare(region, clip) for _ in range(turns)), strict=True)
@@ -63,7 +63,7 @@ def watch(region: Region, film: Path) -> list[float]:
             note("the page uploads the video")
             uploaded = read()
             job = uploaded["job"]
-            until("the beginning is converted", is_playable, 180, every_s=0.05)
+            until("the beginning is transcoded", is_playable, 180, every_s=0.05)
             playable_ms = time.time() * 1000
             played_ms = read()["unix_ms"]
         except BaseException:
@@ -80,7 +80,7 @@ def watch(region: Region, film: Path) -> list[float]:
 
 def first_frame(region: Region, turns: int) -> None:
     film = inputs.large(HOUR_S)
-    region.convert_clip()
+    region.transcode_clip()
     planned, playable, played = zip(*(watch(region, film) for _ in range(turns)), strict=True)
     size = f"{film.stat().st_size / 1e9:.1f} GB"
     table(f"an hour of 1080p ({size}) on 2 cores: upload complete →", "measured", "target")

@@ -202,7 +202,7 @@ function LiveStatus({ live, seconds }: { live: NonNullable<Job["live"]>; seconds
   return (
     <p>
       <b class="on-air">Live.</b>{" "}
-      {live.is_playable ? `It began ${span(seconds)} ago` : "The first seconds are being converted"}
+      {live.is_playable ? `It began ${span(seconds)} ago` : "The first seconds are being transcoded"}
     </p>
   );
 }
@@ -255,7 +255,7 @@ function Results({ job }: { job: Job }) {
       job: job.job,
       source: addressOf(result, media),
       seconds,
-      isSound: media.kind === "audio",
+      isAudio: media.kind === "audio",
       poster: picture,
     };
   };
@@ -362,7 +362,7 @@ function contents(result: Result, seconds: number): string {
   const media = playable(result);
   const height = /^\d+p\b/.exec(media?.name ?? "")?.[0];
   const what = {
-    audio: "sound",
+    audio: "audio",
     excerpt: "video, shown in a short preview",
     transcode: height ? `${height} video` : "video",
     hls: "video in several sizes",

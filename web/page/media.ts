@@ -13,7 +13,7 @@ const RELOAD_S = 2;
 /** Only Safari plays HLS itself. Some other browsers claim that they can, and then fail. */
 const isSafari = navigator.vendor.startsWith("Apple");
 
-/** The sound tracks or the subtitles of an HLS video. */
+/** The audio tracks or the subtitles of an HLS video. */
 export interface Choice {
   names: string[];
   /** -1: none. */
@@ -22,15 +22,15 @@ export interface Choice {
 }
 
 export interface Tracks {
-  sound: Choice;
+  audio: Choice;
   subtitles: Choice;
 }
 
 interface Options {
   /** Start here. */
   seconds?: number;
-  /** Name of the sound track to start with. */
-  sound?: string;
+  /** Name of the audio track to start with. */
+  audio?: string;
   /** Called for each change. Safari has its own menus, and does not call it. */
   onTracks: (tracks: Tracks) => void;
 }
@@ -99,11 +99,11 @@ function loadPlaylist(element: HTMLMediaElement, source: string, options: Option
       startPosition: isLive ? -1 : (options.seconds ?? 0),
       capLevelToPlayerSize: true,
       pLoader: PlaylistLoader as HlsConfig["pLoader"],
-      audioPreference: options.sound ? { name: options.sound } : undefined,
+      audioPreference: options.audio ? { name: options.audio } : undefined,
     });
     const report = () =>
       options.onTracks({
-        sound: {
+        audio: {
           names: player.audioTracks.map(({ name }) => name),
           chosen: player.audioTrack,
           choose: (index) => (player.audioTrack = index),

@@ -1,5 +1,5 @@
 // The browser's own player, inside the card. It opens by itself when the beginning of a video is
-// converted, and continues with the result when the job is done.
+// transcoded, and continues with the result when the job is done.
 
 import { signal } from "@preact/signals";
 import type { Signal } from "@preact/signals";
@@ -17,7 +17,7 @@ interface Playing {
   source: string;
   /** Start here. Undefined: the player has opened by itself. */
   seconds?: number;
-  isSound?: boolean;
+  isAudio?: boolean;
   poster?: string | undefined;
 }
 
@@ -89,10 +89,10 @@ function Media({ job, shown }: { job: Job; shown: Playing }) {
   }, []);
   useLayoutEffect(() => {
     const element = player.current!;
-    const sound = tracks?.sound.names[tracks.sound.chosen];
+    const audio = tracks?.audio.names[tracks.audio.chosen];
     const seconds = shown.seconds ?? stopped.current;
     onTracks(undefined);
-    const stop = load(element, shown.source, { seconds, sound, onTracks });
+    const stop = load(element, shown.source, { seconds, audio, onTracks });
     return () => {
       stopped.current = element.currentTime;
       element.defaultPlaybackRate = element.playbackRate;
@@ -136,7 +136,7 @@ function Media({ job, shown }: { job: Job; shown: Playing }) {
   };
   return (
     <div class="player">
-      {shown.isSound ? (
+      {shown.isAudio ? (
         <audio {...common} />
       ) : (
         <video {...common} playsinline poster={shown.poster} onLoadedMetadata={keepShape}>

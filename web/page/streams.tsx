@@ -1,4 +1,4 @@
-// Live streams: their addresses and keys, and what last happened to their senders. A broadcast has
+// Live streams: their addresses and keys, and what last happened to their publishers. A broadcast has
 // the card of a job.
 
 import { signal } from "@preact/signals";
@@ -138,7 +138,7 @@ function Addresses({ stream: { rtmp, srt } }: { stream: StreamWithKey }) {
   };
   return (
     <div class="made addresses" role="status">
-      <p>Copy what your sender needs now. The key is not shown again.</p>
+      <p>Copy what your publisher needs now. The key is not shown again.</p>
       <dl>
         {Object.entries(values).map(([name, value]) => (
           <div key={name}>
@@ -157,7 +157,7 @@ function Addresses({ stream: { rtmp, srt } }: { stream: StreamWithKey }) {
           </div>
         ))}
       </dl>
-      <p>Send H.264 and AAC, with a key frame every 2&nbsp;s.</p>
+      <p>Send H.264 and AAC, with a keyframe every 2&nbsp;s.</p>
     </div>
   );
 }

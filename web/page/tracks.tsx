@@ -1,17 +1,17 @@
-// Menus for the sound track and the subtitles of an HLS video.
+// Menus for the audio track and the subtitles of an HLS video.
 
 import type { Choice, Tracks } from "./media.ts";
 
 export function TrackMenus({ tracks }: { tracks: Tracks | undefined }) {
   if (!tracks) return null;
-  const [hasSound, hasSubtitles] = [
-    tracks.sound.names.length > 1,
+  const [hasAudio, hasSubtitles] = [
+    tracks.audio.names.length > 1,
     tracks.subtitles.names.length > 0,
   ];
-  if (!hasSound && !hasSubtitles) return null;
+  if (!hasAudio && !hasSubtitles) return null;
   return (
     <div class="tracks">
-      {hasSound && <Menu label="Sound" choice={tracks.sound} />}
+      {hasAudio && <Menu label="Audio" choice={tracks.audio} />}
       {hasSubtitles && <Menu label="Subtitles" choice={tracks.subtitles} none="Off" />}
     </div>
   );

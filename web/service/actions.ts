@@ -10,7 +10,7 @@ import type { Share } from "./job.ts";
 import { FRESH_MS } from "./job-index.ts";
 import type { JobIndex } from "./job-index.ts";
 import { madeBy, markersOf } from "./markers.ts";
-import { cut, isPieceName } from "./preview.ts";
+import { cut, isArtifactName } from "./preview.ts";
 import type { Quota } from "./quota.ts";
 import { Recent } from "./recent.ts";
 import { keys } from "./records.ts";
@@ -20,7 +20,7 @@ import type { Origin, Store } from "./s3.ts";
 import type { Job } from "./schema.ts";
 
 /**
- * Players load a long video piece by piece, always from the first URL. When it has expired, the
+ * Players load a long video artifact by artifact, always from the first URL. When it has expired, the
  * page gets a new one.
  */
 const PLAY_SECONDS = 3600;
@@ -269,7 +269,7 @@ export class Actions {
     );
   }
 
-  /** A playlist of a video that is being converted, or the URL of one of its segments. */
+  /** A playlist of a video that is being transcoded, or the URL of one of its segments. */
   async preview(
     user: string,
     id: string,
@@ -283,9 +283,9 @@ export class Actions {
       known?.playable_s ? known : await this.#index.job(id),
     );
     const unknown = new Refusal(404, "preview-unknown", "This video has no such preview now.");
-    if (!playable_s || !isPieceName(name)) throw unknown;
+    if (!playable_s || !isArtifactName(name)) throw unknown;
     const { results } = this.#buckets;
-    const [key, contentType] = [keys.piece(id, name), contentTypeOf(name)];
+    const [key, contentType] = [keys.artifact(id, name), contentTypeOf(name)];
     if (!name.endsWith(".m3u8"))
       return this.#store.signGet(results, key, { contentType }, DOWNLOAD_SECONDS, origin);
     const whole = await this.#readText(key);
@@ -298,9 +298,9 @@ export class Actions {
   async live(job: Job, name: string, origin: Origin): Promise<string | TextFile> {
     const live = job.live?.is_playable && this.#index.live(job.job);
     const unknown = new Refusal(404, "live-unknown", "This broadcast has no such file now.");
-    if (!live || !isPieceName(name)) throw unknown;
+    if (!live || !isArtifactName(name)) throw unknown;
     const { results } = this.#buckets;
-    const [key, contentType] = [keys.piece(job.job, name), contentTypeOf(name)];
+    const [key, contentType] = [keys.artifact(job.job, name), contentTypeOf(name)];
     if (!name.endsWith(".m3u8"))
       return this.#store.signGet(results, key, { contentType }, DOWNLOAD_SECONDS, origin);
     const stored = name === MASTER && (await this.#readText(key));

@@ -1,7 +1,7 @@
 // The playlists of a broadcast, from the segments that the driver lists (docs/live.md). The names
-// are those of pipeline/media: `hls::live` and `Rendition::segment_piece`.
+// are those of pipeline/media: `hls::live` and `Rendition::segment_artifact`.
 
-import { namesOnlyPieces } from "./preview.ts";
+import { namesOnlyArtifacts } from "./preview.ts";
 import type { Live } from "./records.ts";
 
 export const MASTER = "live.m3u8";
@@ -14,7 +14,7 @@ export function hasEnded(live: Live): boolean {
 
 /** The stored master playlist without the sizes that are dropped. */
 export function masterOf(stored: string, { dropped }: Live): string | undefined {
-  if (!stored.split(/\r\n|\r|\n/).every(namesOnlyPieces)) return undefined;
+  if (!stored.split(/\r\n|\r|\n/).every(namesOnlyArtifacts)) return undefined;
   return stored.replace(/^#EXT-X-STREAM-INF:.*\nlive-v(\d+)\.m3u8\n/gm, (variant, number) =>
     Number(number) < dropped ? "" : variant,
   );
@@ -26,9 +26,9 @@ export function mediaPlaylist(name: string, live: Live): string | undefined {
   if (!kind || (kind === "v" && Number(number) < live.dropped)) return undefined;
   const [rendition, first] = [kind + number, Number(live.first)];
   const segments = live.segments.flatMap((durations, index) => {
-    const seconds = Number(kind === "v" ? durations.video_s : durations.sound_s);
-    const piece = `live-${rendition}-${first + index}.m4s`;
-    return seconds ? [`#EXTINF:${seconds.toFixed(5)},`, piece] : [];
+    const seconds = Number(kind === "v" ? durations.video_s : durations.audio_s);
+    const artifact = `live-${rendition}-${first + index}.m4s`;
+    return seconds ? [`#EXTINF:${seconds.toFixed(5)},`, artifact] : [];
   });
   return [
     "#EXTM3U",

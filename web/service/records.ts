@@ -19,12 +19,12 @@ export interface Closed {
   outputs?: Output[];
   // All segments of `preview.m3u8` that begin before this time exist.
   playable_s?: number | null;
-  // From 0 to 1; only for a video that is converted as a whole, and for captions.
+  // From 0 to 1; only for a video that is transcoded as a whole, and for captions.
   progress?: number | null;
   // A sentence for the user: why the job failed, was cancelled or makes no progress. For a job
   // that is done, it is a warning.
   reason?: string | null;
-  // While it is converted in ranges: `1` for each of them that is done, `0` for the others.
+  // While it is transcoded in ranges: `1` for each of them that is done, `0` for the others.
   segments?: string | null;
   state: State;
   video?: VideoFacts | null;
@@ -32,13 +32,13 @@ export interface Closed {
 
 // The length of a segment.
 export interface Durations {
-  sound_s: number;
-  // 0 in the last segment of a broadcast, which has only sound.
+  audio_s: number;
+  // 0 in the last segment of a broadcast, which has only audio.
   video_s: number;
 }
 
-// Where senders connect. It exists while live input is on.
-export interface Entrance {
+// Where publishers connect. It exists while live input is on.
+export interface LiveIngest {
   // `HOST:PORT`.
   rtmp: string;
   // `HOST:PORT`.
@@ -92,12 +92,12 @@ export interface JobResult {
   outputs?: Output[];
   // All segments of `preview.m3u8` that begin before this time exist.
   playable_s?: number | null;
-  // From 0 to 1; only for a video that is converted as a whole, and for captions.
+  // From 0 to 1; only for a video that is transcoded as a whole, and for captions.
   progress?: number | null;
   // A sentence for the user: why the job failed, was cancelled or makes no progress. For a job
   // that is done, it is a warning.
   reason?: string | null;
-  // While it is converted in ranges: `1` for each of them that is done, `0` for the others.
+  // While it is transcoded in ranges: `1` for each of them that is done, `0` for the others.
   segments?: string | null;
   state: State;
   video?: VideoFacts | null;
@@ -111,7 +111,7 @@ export interface Live {
   first: number;
   // Sentences for the user.
   notes: string[];
-  // The newest ones that are converted.
+  // The newest ones that are transcoded.
   segments: Durations[];
 }
 
@@ -123,7 +123,7 @@ export interface Manifest {
   source: Source;
 }
 
-// The last thing that happened to a sender of a stream. The entrance writes it.
+// The last thing that happened to a publisher of a stream. The entrance writes it.
 export interface Notice {
   // Whether the user may have to act.
   is_problem: boolean;
@@ -132,7 +132,7 @@ export interface Notice {
   unix_ms: number;
 }
 
-// The line with which `vp-convert` answers a request.
+// The line with which `vp-worker` answers a request.
 export interface Outcome {
   // Set by the last task of the job. With `stages`, these outputs are ready, and the stages
   // can only add captions.
@@ -173,8 +173,8 @@ export interface Plan {
   // Bucket of the upload.
   bucket: string;
   // Only Rust reads it.
-  conversion: unknown;
-  // Unknown if the upload was not examined.
+  spec: unknown;
+  // Unknown if the upload was not probed.
   duration_s?: number | null;
   // Entity tag of the upload, no quotes.
   etag: string;
@@ -207,7 +207,7 @@ export interface Progress {
   progress: number;
 }
 
-// One line on the standard input of `vp-convert`.
+// One line on the standard input of `vp-worker`.
 export interface Request {
   // A live task leaves out so many of the largest sizes.
   dropped?: number;
@@ -220,7 +220,7 @@ export interface Request {
 // The entrance writes it when Kafka has the blocks of its task.
 export interface Segment {
   durations: Durations;
-  // Sentences for the user about what the sender sends.
+  // Sentences for the user about what the publisher sends.
   notes: string[];
   task: Task;
 }
@@ -307,7 +307,7 @@ export const keys = {
   OPEN: "open/",
   NEWEST: "newest/",
   CAPTIONS: "captions/settings.json",
-  ENTRANCE: "web/entrance.json",
+  LIVE_INGEST: "web/live-ingest.json",
   // Prefix of the records of a job.
   records: (job: string) =>
     `jobs/${job}/`,
@@ -362,13 +362,13 @@ export const keys = {
   // The value of the Kafka record with this number.
   block: (job: string, block: string) =>
     `work/${job}/in/${block}`,
-  // A segment or another piece of an output. `preview.m3u8` is a master playlist of them.
-  piece: (job: string, name: string) =>
+  // A segment or another artifact of an output. `preview.m3u8` is a master playlist of them.
+  artifact: (job: string, name: string) =>
     `work/${job}/out/${name}`,
   // What a task has made. It is written last, so it also says that the task is done.
   report: (job: string, task: string) =>
     `work/${job}/done/${task}`,
-  // Says that a task of a range has failed, so the video is converted as a whole.
+  // Says that a task of a range has failed, so the video is transcoded as a whole.
   fallback: (job: string) =>
     `work/${job}/fallback.json`,
   // `Progress` of the task `whole`.

@@ -233,7 +233,7 @@ export function routes(services: Services): Route[] {
     route(
       "GET",
       "/api/recipes",
-      "The recipes for converting a video. The first one is the default.",
+      "The recipes for transcoding a video. The first one is the default.",
       { answer: z.array(Recipe) },
       recipes,
     ),

@@ -66,12 +66,12 @@ export const Job = z.object({
     .nullable()
     .describe(
       "while the job is processing, one digit for each segment: 1 is finished. " +
-        "Null if the video is converted as a whole",
+        "Null if the video is transcoded as a whole",
     ),
   progress: z
     .number()
     .nullable()
-    .describe("0 to 1, of a video that is converted as a whole, or of captions"),
+    .describe("0 to 1, of a video that is transcoded as a whole, or of captions"),
   playable_s: z
     .number()
     .nullable()

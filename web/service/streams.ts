@@ -3,7 +3,7 @@
 import { createHash, randomBytes } from "node:crypto";
 import type { Accounts, Caller } from "./accounts.ts";
 import { keys } from "./records.ts";
-import type { Entrance, Notice, Stream as Stored } from "./records.ts";
+import type { LiveIngest, Notice, Stream as Stored } from "./records.ts";
 import { Refusal } from "./refusal.ts";
 import type { Store } from "./s3.ts";
 import type { StreamList, StreamWithKey } from "./schema.ts";
@@ -30,7 +30,7 @@ export class Streams {
 
   /** The oldest first. */
   async list(owner: string): Promise<StreamList> {
-    const [entrance, ids] = await Promise.all([this.#read(keys.ENTRANCE), this.#ids(owner)]);
+    const [entrance, ids] = await Promise.all([this.#read(keys.LIVE_INGEST), this.#ids(owner)]);
     const found = await Promise.all(
       ids.map(async (id) => {
         const stream = await this.#read<Stored>(keys.stream(owner, id));
@@ -66,7 +66,7 @@ export class Streams {
   }
 
   async #setKey(stream: Omit<Stored, "key_sha256">): Promise<StreamWithKey> {
-    const entrance = await this.#read<Entrance>(keys.ENTRANCE);
+    const entrance = await this.#read<LiveIngest>(keys.LIVE_INGEST);
     if (!entrance)
       throw new Refusal(409, "live-off", "Live streams are turned off. Ask your administrator.");
     const [{ id, owner, name }, key] = [stream, randomBytes(KEY_BYTES).toString("hex")];

@@ -154,7 +154,7 @@ test("a removed user loses sessions, tokens and links, and videos are still dele
 
 /** Makes a link and a stream key. Returns a function that tells which of them are still valid. */
 async function makeLinkAndKey(owner: string, headers: Record<string, string>) {
-  await on.put(buckets.cluster, "web/entrance.json", '{"rtmp": "h:1935", "srt": "h:8890"}');
+  await on.put(buckets.cluster, "web/live-ingest.json", '{"rtmp": "h:1935", "srt": "h:8890"}');
   const clip = await video(on, "clip.mp4", Date.now(), owner);
   await clip.finish();
   const { ask } = client(on.url, "");

@@ -112,7 +112,7 @@ test("an open page gets the state, then every change", async () => {
   await until("the state", () => job()?.state === "uploaded");
   await clip.plan();
   await until("the plan", () => job()?.segments === "0".repeat(24));
-  await clip.convert(3);
+  await clip.transcode(3);
   await until("the segments", () => job()?.segments?.startsWith("1110") && job()?.playable_s === 6);
   await clip.finish();
   await until("the end", () => job()?.state === "done");
@@ -128,7 +128,7 @@ test("the preview has the segments that exist, and only while the job says so", 
     (await fetch(on.url + folder + name, { headers: { cookie } })).text();
   await clip.plan();
   assert.equal((await ask("GET", `${folder}preview.m3u8`)).status, 404);
-  await clip.convert(2);
+  await clip.transcode(2);
   assert.match(await read("preview.m3u8"), /^video\.m3u8$/m);
   assert.match(await read("video.m3u8"), /\nvideo-1\.m4s\n$/);
   const segment = await fetch((await ask("GET", `${folder}video-1.m4s`)).body);
@@ -139,7 +139,7 @@ test("the preview has the segments that exist, and only while the job says so", 
   const other = { cookie: await on.user("olaf") };
   for (const name of ["video.m3u8", "video-1.m4s"])
     assert.equal((await ask("GET", folder + name, undefined, other)).status, 404, name);
-  await clip.convert(24);
+  await clip.transcode(24);
   await until("its end", async () => (await read("video.m3u8")).endsWith("#EXT-X-ENDLIST\n"));
   await clip.report({ progress: 0.1 });
   await until("it is gone", async () => (await ask("GET", `${folder}video.m3u8`)).status === 404);
@@ -185,7 +185,7 @@ test("a failed job is tried again as a new one, an open one is cancelled", async
 test("a deleted video leaves nothing behind", async () => {
   const clip = await video(on, "private.mp4", Date.now(), "anna");
   await clip.plan();
-  await clip.convert(1);
+  await clip.transcode(1);
   assert.equal((await ask("DELETE", `/api/jobs/${clip.id}`)).body.code, "job-open");
   await clip.finish();
   assert.equal((await listed(clip.id)).state, "done");

@@ -23,7 +23,7 @@ import {
   startIn,
 } from "./browser.ts";
 import type { Page } from "playwright-core";
-import { hls, plain, sound, thumbnails, video } from "./records.ts";
+import { hls, plain, audio, thumbnails, video } from "./records.ts";
 import { buckets, freePort, stand, until } from "./stand.ts";
 import { scaling, status } from "./status.ts";
 import { uploadBarrier } from "./upload-barrier.ts";
@@ -300,9 +300,9 @@ test("HLS plays in the page and on a shared one, and its player is loaded only t
   await plays(guest);
 });
 
-test("sound plays, and thumbnails show their frames", async () => {
+test("audio plays, and thumbnails show their frames", async () => {
   for (const [name, made] of [
-    ["song.flac", sound()],
+    ["song.flac", audio()],
     ["lecture.mp4", thumbnails()],
   ] as const) {
     const clip = await video(on, name, Date.now(), "anna", made);

@@ -163,7 +163,7 @@ test("with 100,000 finished jobs, a start, the list and an upload stay cheap", a
 test("the players of a preview share their reads", async () => {
   const clip = await video(on, "early.mp4", Date.now(), "anna");
   await clip.plan();
-  await clip.convert(2);
+  await clip.transcode(2);
   const playlist = () => ask("GET", `/api/jobs/${clip.id}/preview/video.m3u8`);
   assert.equal((await playlist()).status, 200);
   // The cached job expires, so one of the players must read it again.

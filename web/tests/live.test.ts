@@ -16,9 +16,9 @@ after(() => browser.close());
 
 function send(url: string) {
   const words = ["-v", "quiet", "-re", "-i", VP_CLIP, "-c", "copy", "-f", "flv", url];
-  const sender = spawn("ffmpeg", words, { stdio: "ignore" });
-  after(() => end(sender, "SIGKILL"));
-  return { ended: once(sender, "exit"), runs: () => sender.exitCode === null };
+  const publisher = spawn("ffmpeg", words, { stdio: "ignore" });
+  after(() => end(publisher, "SIGKILL"));
+  return { ended: once(publisher, "exit"), runs: () => publisher.exitCode === null };
 }
 
 test("a live stream plays while a worker is terminated, and then its recording does", async () => {
@@ -35,14 +35,14 @@ test("a live stream plays while a worker is terminated, and then its recording d
 
   send(url.replace("key=", "key=0"));
   await stream.getByText("its key is wrong").waitFor();
-  const sender = send(url);
+  const publisher = send(url);
   const card = page.locator("article[data-job]", { hasText: "Concert" });
   await card.getByText("Live. It began").waitFor();
   const passes = (seconds: number) =>
     until(`it plays past ${seconds} s`, async () => (await positionIn(card)) > seconds);
   await passes(1);
   const second = send(url);
-  await stream.getByText("A second sender was refused").waitFor();
+  await stream.getByText("A second publisher was refused").waitFor();
   await second.ended;
   assert.deepEqual(await accessibilityFaults(page), []);
 
@@ -61,11 +61,11 @@ test("a live stream plays while a worker is terminated, and then its recording d
   const before = await positionIn(card);
   await vpctl("drill", "--role", "spark-worker");
   await passes(before + 30);
-  assert.ok(sender.runs());
+  assert.ok(publisher.runs());
 
   await stream.getByRole("button", { name: "Replace key: Concert" }).click();
   await stream.getByRole("button", { name: "Replace key", exact: true }).click();
-  await sender.ended;
+  await publisher.ended;
   await stream.getByText("because the key was replaced").waitFor();
   await card.getByRole("button", { name: /^Play Concert/ }).click();
   await passes(1);

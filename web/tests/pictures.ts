@@ -1,4 +1,4 @@
-// Takes the pictures in docs/pictures from a running region. First send it a live stream, as the
+// Takes the pictures in docs/images from a running region. First send it a live stream, as the
 // README shows, and keep it running:
 //
 //     eval "$(vpctl dev env)"
@@ -11,7 +11,7 @@ import { until } from "./stand.ts";
 
 const { VP_WEB_URL = "", VP_WEB_USER = "", VP_WEB_PASSWORD = "" } = process.env;
 const large = process.argv[2] ?? "";
-const folder = path.join(import.meta.dirname, "../../docs/pictures");
+const folder = path.join(import.meta.dirname, "../../docs/images");
 /** Slow enough that the upload is still under way when the picture is taken. */
 const NETWORK = { offline: false, latency: 0, downloadThroughput: -1, uploadThroughput: 12e6 };
 

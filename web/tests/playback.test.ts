@@ -1,4 +1,4 @@
-// Playback in a real browser, while a video is converted and afterwards.
+// Playback in a real browser, while a video is transcoded and afterwards.
 
 import assert from "node:assert/strict";
 import { after, afterEach, test } from "node:test";
@@ -48,7 +48,7 @@ test("a video plays while its playlist grows, and continues with the result", as
   const { page, card } = await open("anna");
   await card.getByText("0 of 24 segments done").waitFor();
   assert.equal(await card.locator("video").count(), 0);
-  await clip.convert(1);
+  await clip.transcode(1);
   await passes(card, 1.5);
   const element = await card.locator(".player video").elementHandle();
 
@@ -56,7 +56,7 @@ test("a video plays while its playlist grows, and continues with the result", as
   for (let count = 0; count < 4; count++) await page.waitForRequest(/video\.m3u8$/);
   assert.ok((await positionIn(card)) > 1.5, "it has jumped back");
   await until("the controls with their spinner are hidden", async () => !(await hasControls(page)));
-  await clip.convert(20);
+  await clip.transcode(20);
   await passes(card, 3);
   const played = await ask(card, ({ played }) => [played.length, Math.floor(played.start(0))]);
   assert.deepEqual(played, [1, 0], "it has skipped a part");
@@ -82,7 +82,7 @@ test("a video plays while its playlist grows, and continues with the result", as
 test("a long preview begins at its start, stays paused in HLS, and has its tracks", async () => {
   const clip = await video(on, "keynote.mkv", Date.now(), "bert", hls());
   await clip.plan();
-  await clip.convert(22);
+  await clip.transcode(22);
   const { page, card } = await open("bert");
   await passes(card, 1);
   assert.ok((await ask(card, ({ played }) => played.start(0))) < 0.5);
@@ -90,9 +90,9 @@ test("a long preview begins at its start, stays paused in HLS, and has its track
   const before = await positionIn(card);
   await clip.finish();
   await hasResult(card);
-  const sound = page.waitForRequest(/hls-de\.m4s/);
-  await card.getByLabel("Sound").selectOption("Deutsch");
-  await sound;
+  const audio = page.waitForRequest(/hls-de\.m4s/);
+  await card.getByLabel("Audio").selectOption("Deutsch");
+  await audio;
   assert.ok(await ask(card, (video) => video.paused));
   assert.ok(Math.abs((await positionIn(card)) - before) < 0.2);
 
@@ -153,10 +153,10 @@ for (const [kind, made] of [
     );
   });
 
-test("the player goes away when the video is converted again as a whole", async () => {
+test("the player goes away when the video is transcoded again as a whole", async () => {
   const clip = await video(on, "odd.avi", Date.now(), "carl", plain("hologram"));
   await clip.plan();
-  await clip.convert(2);
+  await clip.transcode(2);
   const { page, card } = await open("carl");
   await passes(card, 0.5);
   await clip.report({ progress: 0.25 });

@@ -15,7 +15,7 @@ import type { Stand } from "./stand.ts";
 const SEGMENTS = 24;
 const SECONDS = 48;
 const PICTURES = "testsrc2=s=320x180:r=5:d=";
-const SOUND = `sine=frequency=440:sample_rate=16000:duration=${SECONDS}`;
+const AUDIO = `sine=frequency=440:sample_rate=16000:duration=${SECONDS}`;
 const H264 = "-c:v libx264 -preset ultrafast -crf 35 -pix_fmt yuv420p -g 20";
 const AAC = "-c:a aac -aac_coder fast -b:a 16k";
 const SHEET = { kind: "contact_sheet", name: "contact-sheet.jpg", columns: 4, rows: 4 };
@@ -64,14 +64,14 @@ const playlist = (...lines: string[]) => Buffer.from(["#EXTM3U", ...lines, ""].j
 
 let ladder: Made | undefined;
 
-/** It has two sound tracks and subtitles. */
+/** It has two audio tracks and subtitles. */
 export const hls = (): Made => (ladder ??= makeHls());
 
 function makeHls(): Made {
   const single = `${FMP4} -hls_time 4 -hls_playlist_type vod -hls_flags single_file`;
   const files = ffmpeg(
     `${PICTURES}${SECONDS} ${H264} ${single} hls-360p.m3u8`,
-    ...["en", "de"].map((language) => `${SOUND} ${AAC} ${single} hls-${language}.m3u8`),
+    ...["en", "de"].map((language) => `${AUDIO} ${AAC} ${single} hls-${language}.m3u8`),
   );
   files["hls.m3u8"] = playlist(
     rendition("AUDIO", "English", "hls-en.m3u8", ",DEFAULT=YES"),
@@ -96,22 +96,22 @@ export function withCaptions({ outputs, files }: Made = (small ??= makeSmall()))
   };
 }
 
-let pieces: Record<string, Buffer> | undefined;
+let artifacts: Record<string, Buffer> | undefined;
 
 /** The preview: segments of 2 s with time stamps from 10 s, and a larger target duration. */
-function makePieces(): Record<string, Buffer> {
+function makeArtifacts(): Record<string, Buffer> {
   const options = (name: string) =>
     `-output_ts_offset 10 ${FMP4} -hls_time 2 -hls_playlist_type event ` +
     `-hls_segment_options movflags=+frag_discont:use_editlist=0:avoid_negative_ts=disabled ` +
     `-hls_fmp4_init_filename ${name}.mp4 -hls_segment_filename ${name}-%d.m4s ${name}.m3u8`;
   const files = ffmpeg(
     `${PICTURES}${SECONDS} ${H264} -g 10 ${options("video")}`,
-    `${SOUND} ${AAC} ${options("sound")}`,
+    `${AUDIO} ${AAC} ${options("audio")}`,
   );
-  for (const name of ["video.m3u8", "sound.m3u8"])
+  for (const name of ["video.m3u8", "audio.m3u8"])
     files[name] = Buffer.from(String(files[name]).replace(/(?<=TARGETDURATION:)\d+/, "10"));
-  const sound = rendition("AUDIO", "English", "sound.m3u8", ",DEFAULT=YES");
-  return { ...files, "preview.m3u8": playlist(sound, VARIANT, "video.m3u8") };
+  const audio = rendition("AUDIO", "English", "audio.m3u8", ",DEFAULT=YES");
+  return { ...files, "preview.m3u8": playlist(audio, VARIANT, "video.m3u8") };
 }
 
 /** A recipe with one MP4 file and no picture. It is black at first, then red. */
@@ -120,8 +120,8 @@ export function plain(kind = "transcode"): Made {
   return { outputs: [{ kind, name: "plain.mp4" }], files };
 }
 
-export function sound(): Made {
-  const files = ffmpeg(`${SOUND} ${AAC} audio.m4a`);
+export function audio(): Made {
+  const files = ffmpeg(`${AUDIO} ${AAC} audio.m4a`);
   return { outputs: [{ kind: "audio", name: "audio.m4a" }], files };
 }
 
@@ -193,10 +193,10 @@ export async function video(
       await report({ segments: "0".repeat(SEGMENTS) });
     },
     /** The first `count` segments are done. */
-    convert: async (count: number) => {
-      for (const [name, content] of Object.entries((pieces ??= makePieces()))) {
+    transcode: async (count: number) => {
+      for (const [name, content] of Object.entries((artifacts ??= makeArtifacts()))) {
         if (written.has(name) || Number(/-(\d+)\.m4s$/.exec(name)?.[1]) >= count) continue;
-        await on.put(buckets.results, keys.piece(id, name), content);
+        await on.put(buckets.results, keys.artifact(id, name), content);
         written.add(name);
       }
       const segments = "1".repeat(count).padEnd(SEGMENTS, "0");

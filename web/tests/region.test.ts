@@ -54,7 +54,7 @@ test("a person uploads a video and plays the result, while the web service moves
   await card.getByText("Done. 10 s of video").waitFor();
   assert.deepEqual(await accessibilityFaults(page), []);
   await vpctl("move", "web-2");
-  // The button appears when the video that began during the conversion has ended.
+  // The button appears when the video that began during the transcode has ended.
   await card.getByRole("button", { name: "Play clip-10s.mp4" }).click();
   await page.waitForFunction(
     () => (document.querySelector<HTMLVideoElement>(".player video")?.currentTime ?? 0) > 1,
@@ -91,7 +91,7 @@ async function holdAssembly(): Promise<() => void> {
   };
 }
 
-test("a long video plays while it is being converted", async (t) => {
+test("a long video plays while it is being transcoded", async (t) => {
   const release = VP_BARRIER ? await holdAssembly() : () => undefined;
   t.after(release);
   const page = await newPage(browser);

@@ -46,13 +46,13 @@ test("an open web app learns of changes soon, with and without Redis", async (t)
   t.after(page.stop);
   const shown = () => page.jobs.get(clip.id)?.segments?.indexOf("0");
 
-  await clip.convert(1);
+  await clip.transcode(1);
   await redis.report(keys.result(clip.id));
   await within(t, 1000, "a segment with Redis", () => shown() === 1);
   await redis.killPrimary();
-  await clip.convert(2);
+  await clip.transcode(2);
   await within(t, 5000, "a segment while Redis fails", () => shown() === 2);
-  await clip.convert(3);
+  await clip.transcode(3);
   await within(t, 1500, "a segment without Redis", () => shown() === 3);
   await on.put(buckets.cluster, "status.json", JSON.stringify(status(Date.now())));
   await within(t, 2000, "the cluster's status", () => page.last["cluster"]);
@@ -90,7 +90,7 @@ test("the web app in a browser", async (t) => {
   await isCheap("while a job runs", 5, (second) =>
     clip.report({ segments: "1".repeat(second).padEnd(24, "0") }),
   );
-  await clip.convert(1);
+  await clip.transcode(1);
   await until("the preview plays", async () => (await positionIn(card)) > 1.5);
   await t.test("reloads a growing playlist often", async (t) => {
     // The playlist's target duration is 10 s. With it, hls.js would wait for up to 5 s each time.

@@ -99,8 +99,8 @@ export async function follow(url: string, cookie: string) {
   const jobs = new Map<string, Job>();
   const read = async () => {
     let text = "";
-    for await (const piece of answer.body!.pipeThrough(new TextDecoderStream())) {
-      const events = (text + piece).split("\n\n");
+    for await (const artifact of answer.body!.pipeThrough(new TextDecoderStream())) {
+      const events = (text + artifact).split("\n\n");
       text = events.pop() ?? "";
       for (const event of events) {
         const [, name = "", data = ""] = /^event: (\w+)\ndata: (.*)$/s.exec(event) ?? [];

@@ -18,7 +18,7 @@ test("streams need an entrance, have a limit, and only their owner has them", as
   const create = (name: string) => anna.ask("POST", "/api/streams", { name });
   assert.deepEqual((await anna.ask("GET", "/api/streams")).body, { is_on: false, streams: [] });
   assert.equal((await create("talk")).body.code, "live-off");
-  await on.put(buckets.cluster, keys.ENTRANCE, JSON.stringify({ rtmp: "h:1935", srt: "h:8890" }));
+  await on.put(buckets.cluster, keys.LIVE_INGEST, JSON.stringify({ rtmp: "h:1935", srt: "h:8890" }));
   assert.equal((await create("two\nlines")).status, 400);
 
   const { id, rtmp, srt } = (await create("talk")).body;
@@ -72,10 +72,10 @@ test("the playlists of a broadcast have the segments and sizes that the driver l
   const variant = (number: number) => `#EXT-X-STREAM-INF:BANDWIDTH=1\nlive-v${number}.m3u8\n`;
   await on.put(
     buckets.results,
-    keys.piece(job, "live.m3u8"),
+    keys.artifact(job, "live.m3u8"),
     `#EXTM3U\n${variant(0)}${variant(1)}`,
   );
-  const segments = [2, 0].map((video_s) => ({ video_s, sound_s: 0.5 }));
+  const segments = [2, 0].map((video_s) => ({ video_s, audio_s: 0.5 }));
   const live: Live = { first: 7, segments, dropped: 1, notes: ["A note."] };
   await write(keys.result(job), { job, state: "processing", generation: 1, live });
 

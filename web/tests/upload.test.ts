@@ -23,7 +23,7 @@ test("a person uploads a video and plays the result", async () => {
     .locator("article", { has: page.getByRole("heading", { name: "clip-10s.mp4" }) })
     .first();
   await card.getByText("Done. 10 s of video").waitFor();
-  // The button appears when the video that began during the conversion has ended.
+  // The button appears when the video that began during the transcode has ended.
   await card.getByRole("button", { name: "Play clip-10s.mp4" }).click();
   await page.waitForFunction(
     () => (document.querySelector<HTMLVideoElement>(".player video")?.currentTime ?? 0) > 1,

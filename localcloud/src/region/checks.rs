@@ -117,7 +117,7 @@ fn missing_programs(options: &UpOptions) -> Vec<String> {
     let mut missing = Vec::new();
     let mut programs = vec!["vp-localcloud"];
     if options.coordinators {
-        programs.extend([COORDINATOR, "vp-agent", "vp-convert", "vp-live"]);
+        programs.extend([COORDINATOR, "vp-agent", "vp-worker", "vp-live"]);
     }
     if options.lambda {
         programs.extend(["vp-ingest", "vp-publish"]);

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Holds tasks on the workers, so that a test acts in the middle of a job without racing it.
 
-Workers run this script in the place of `vp-convert`, to which it forwards their requests.
+Workers run this script in the place of `vp-worker`, to which it forwards their requests.
 """
 
 import contextlib
@@ -45,7 +45,7 @@ class Barrier:
 
 def main():
     barrier = Barrier(os.environ["VP_TEST_BARRIER"])
-    with subprocess.Popen([os.environ["VP_TEST_CONVERT"]], stdin=subprocess.PIPE) as converter:
+    with subprocess.Popen([os.environ["VP_TEST_TRANSCODER"]], stdin=subprocess.PIPE) as transcoder:
         for line in sys.stdin.buffer:
             request = json.loads(line)
             while not barrier.admits(request):
@@ -54,8 +54,8 @@ def main():
                 barrier.kill.unlink()
                 os.kill(os.getppid(), signal.SIGKILL)
                 return
-            converter.stdin.write(line)
-            converter.stdin.flush()
+            transcoder.stdin.write(line)
+            transcoder.stdin.flush()
 
 
 if __name__ == "__main__":

@@ -6,7 +6,7 @@ import sys
 
 HERE = os.path.dirname(__file__)
 sys.path[:0] = [HERE, os.path.dirname(HERE), os.path.join(HERE, "../../../tests/helpers")]
-os.environ["VP_CONVERT"] = os.path.abspath(os.path.join(HERE, "../../../bin/vp-convert"))
+os.environ["VP_TRANSCODER"] = os.path.abspath(os.path.join(HERE, "../../../bin/vp-worker"))
 os.environ.setdefault(
     "VP_COMPONENTS", os.path.abspath(os.path.join(HERE, "../../../build/components"))
 )

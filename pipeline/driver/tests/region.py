@@ -46,9 +46,9 @@ class Region:
             "AWS_REGION": "us-east-1",
             "AWS_EC2_METADATA_DISABLED": "true",
             "PYSPARK_PYTHON": self.python,
-            "VP_CONVERT": f"{STREAM}/tests/barrier.py",
+            "VP_TRANSCODER": f"{STREAM}/tests/barrier.py",
             "VP_TEST_BARRIER": str(self.barrier.directory),
-            "VP_TEST_CONVERT": os.environ["VP_CONVERT"],
+            "VP_TEST_TRANSCODER": os.environ["VP_TRANSCODER"],
             "TMPDIR": self.path("tmp"),
             "JDK_JAVA_OPTIONS": f"-Djava.io.tmpdir={self.path('tmp')} -XX:+PerfDisableSharedMem "
             "-XX:+UseSerialGC -XX:TieredStopAtLevel=1",
@@ -225,7 +225,7 @@ class Region:
         self.client.put_object(Bucket="uploads", Key=name, Body=data)
         recipe = f"{STREAM}/../recipes/{recipe}.yaml"
         s3 = {"AWS_ENDPOINT_URL_S3": f"http://{self.net}.2:7070", "VP_RESULTS_BUCKET": "results"}
-        command = [os.environ["VP_CONVERT"], "plan", recipe, "uploads", name]
+        command = [os.environ["VP_TRANSCODER"], "plan", recipe, "uploads", name]
         plan = json.loads(subprocess.check_output(command, env=self.env | s3))
         job, size = plan["job"], plan["block_bytes"]
         tasks = json.loads(self.object(keys.tasks(job)))

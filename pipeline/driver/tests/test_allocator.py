@@ -8,7 +8,7 @@ from test_processor import make_task
 from vpdriver.allocator import Allocator
 from vpdriver.broadcast import Broadcast
 from vpdriver.job import Attempt, Job
-from vpdriver.processor import UNDIVIDED
+from vpdriver.processor import UNCHUNKED
 
 
 def make_job(number, description):
@@ -17,12 +17,12 @@ def make_job(number, description):
     plan = {"job": str(number), "owner": owner}
     tasks = [make_task(str(index)) for index in range(10)]
     if kind in ("file", "whole"):
-        return Job(plan, UNDIVIDED | {"ranges": tasks}, set(), kind == "whole", 0)
+        return Job(plan, UNCHUNKED | {"ranges": tasks}, set(), kind == "whole", 0)
 
-    broadcast = Broadcast(plan, UNDIVIDED, None, 0)
+    broadcast = Broadcast(plan, UNCHUNKED, None, 0)
     if kind == "busy":
         for task in tasks:
-            broadcast.add({"task": task, "durations": {"video_s": 2, "sound_s": 2}, "notes": []})
+            broadcast.add({"task": task, "durations": {"video_s": 2, "audio_s": 2}, "notes": []})
     return broadcast
 
 

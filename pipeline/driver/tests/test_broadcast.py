@@ -4,7 +4,7 @@ import pytest
 
 from test_processor import JOB, RUNS, SONG, TARGET_S, Scene, done, make_task
 from vpdriver import keys, processor
-from vpdriver.converter import fail
+from vpdriver.transcoder import fail
 from vpdriver.intake import Block
 from vpdriver.objects import to_json
 from vpdriver.progress import Demand
@@ -30,7 +30,7 @@ class LiveScene(Scene):
     def send(self, count=1, video_s=2.0, notes=(), has_arrived=True):
         for number in range(self.count, self.count + count):
             task = make_task(f"live-{number}", 2 * number, [number]) | {"cost_s": 1}
-            durations = {"video_s": video_s, "sound_s": 2.0}
+            durations = {"video_s": video_s, "audio_s": 2.0}
             segment = {"task": task, "durations": durations, "notes": list(notes)}
             self.store.objects[keys.segment(JOB, str(number))] = to_json(segment)
             if has_arrived:
@@ -54,10 +54,10 @@ def scene(monkeypatch):
 
 
 def test_a_segment_is_shown_without_a_wait_and_only_after_those_before_it(scene):
-    scene.send(notes=["The stream has no sound."])
+    scene.send(notes=["The stream has no audio."])
     scene.step()
     scene.step()
-    assert scene.shown == range(1) and scene.read()["live"]["notes"] == ["The stream has no sound."]
+    assert scene.shown == range(1) and scene.read()["live"]["notes"] == ["The stream has no audio."]
     scene.outcomes["live-1"] = RUNS
     scene.send(2)
     scene.wait(3)

@@ -4,7 +4,7 @@ import pytest
 
 from test_processor import FINISHED, JOB, OUTPUT, RUNS, Scene, done, make_task
 from vpdriver import keys
-from vpdriver.converter import fail
+from vpdriver.transcoder import fail
 
 VIDEO, CAPTIONS = FINISHED["outputs"], [OUTPUT | {"name": "captions.vtt"}]
 

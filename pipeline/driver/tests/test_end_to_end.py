@@ -1,4 +1,4 @@
-"""The real path: Kafka → Spark Structured Streaming → vp-convert on a worker → S3, while workers
+"""The real path: Kafka → Spark Structured Streaming → vp-worker on a worker → S3, while workers
 come and go, and the driver is suspended and replaced.
 """
 
@@ -133,7 +133,7 @@ def run_scenario(region, tmp_path, report_within_s, leave_within_s):
     done = region.logged(1, "task done") + region.logged(2, "task done")
     assert {line["upload_bytes"] for line in done} == {0}, "the video did not come through Kafka"
     for generation in (1, 2):
-        assert not region.logged(generation, "converting the job as a whole")
+        assert not region.logged(generation, "transcoding the job as a whole")
 
 
 def hash_output(data, output):

@@ -11,7 +11,7 @@ from test_broadcast import LiveScene
 from test_processor import JOB, SONG, Scene
 from vpdriver import events, keys, processor
 from vpdriver.checkpoint import Checkpoint
-from vpdriver.converter import fail
+from vpdriver.transcoder import fail
 from vpdriver.intake import PARTITIONS, TOPIC
 from vpdriver.job import Job
 from vpdriver.objects import to_json

@@ -11,7 +11,7 @@ import pytest
 
 from fakes import MemoryStore
 from vpdriver import keys, processor
-from vpdriver.converter import fail
+from vpdriver.transcoder import fail
 from vpdriver.errors import Fenced, Interrupted
 from vpdriver.intake import Block
 from vpdriver.objects import to_json
@@ -29,7 +29,7 @@ PLAN = {
     "block_bytes": 1,
     "block_sha256": [],
     "outputs": [],
-    "conversion": {},
+    "spec": {},
 }
 FINISHED = {"outputs": [OUTPUT], "reason": "The file is cut off."}
 # In place of an outcome: the task keeps running.
@@ -386,7 +386,7 @@ def test_a_write_is_repeated_after_s3_was_unreachable(scene, key):
 
 
 @pytest.mark.parametrize(("state", "tries"), [("failed", 1), ("crashed", 2), ("broken", 3)])
-def test_a_video_whose_range_fails_is_converted_as_a_whole(scene, state, tries):
+def test_a_video_whose_range_fails_is_transcoded_as_a_whole(scene, state, tries):
     scene.add()
     scene.outcomes |= {"r1": fail(state, "why"), "r2": RUNS, "whole": RUNS}
     scene.cores = 3
@@ -544,7 +544,7 @@ def test_waiting_behind_other_jobs_is_said_but_is_no_alarm(scene):
 def test_an_upload_that_gets_no_plan_does_not_stay_open_for_ever(scene, end):
     scene.submit()
     scene.wait(61)
-    assert (scene.read()["reason"], scene.alarm) == ("The upload has not been examined yet.", "")
+    assert (scene.read()["reason"], scene.alarm) == ("The upload has not been probed yet.", "")
     scene.step(900)
     assert JOB in scene.alarm
     scene.step(13 * 24 * 3600)

@@ -1,4 +1,4 @@
-"""Intake, scheduling, fencing, checkpoints, and the conversation with `vp-convert`."""
+"""Intake, scheduling, fencing, checkpoints, and the conversation with `vp-worker`."""
 
 import itertools
 import json
@@ -13,7 +13,7 @@ import pytest
 from botocore.exceptions import NoCredentialsError
 
 from fakes import MemoryStore, make_record
-from vpdriver import converter, fence, heartbeat, intake, keys, objects, progress
+from vpdriver import transcoder, fence, heartbeat, intake, keys, objects, progress
 from vpdriver.errors import Fenced, Interrupted
 from vpdriver.intake import Block
 from vpdriver.scheduler import FAR_EVERY, Scheduler, Share
@@ -220,17 +220,17 @@ done
 """
 
 
-def test_the_converter_is_reused_and_replaced_when_it_dies(tmp_path, monkeypatch):
-    program = tmp_path / "vp-convert"
+def test_the_transcoder_is_reused_and_replaced_when_it_dies(tmp_path, monkeypatch):
+    program = tmp_path / "vp-worker"
     program.write_text(PROGRAM)
     program.chmod(0o755)
-    monkeypatch.setenv("VP_CONVERT", str(program))
+    monkeypatch.setenv("VP_TRANSCODER", str(program))
     monkeypatch.setenv("SPARK_LOCAL_DIRS", "/first,/second")
     given = {"VP_RESULTS_BUCKET": "results"}
-    pid, environment = converter.convert("{}", given)
-    assert environment == "/first results" and converter.convert("{}", given)[0] == pid
-    assert converter.convert("die", given)["state"] == "exhausted"
-    assert converter.convert("{}", given)[0] != pid
+    pid, environment = transcoder.transcode("{}", given)
+    assert environment == "/first results" and transcoder.transcode("{}", given)[0] == pid
+    assert transcoder.transcode("die", given)["state"] == "exhausted"
+    assert transcoder.transcode("{}", given)[0] != pid
 
 
 def test_a_task_does_not_import_boto3():

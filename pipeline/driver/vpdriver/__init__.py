@@ -1,1 +1,1 @@
-"""The driver: stores the blocks from Kafka, and schedules the tasks of `vp-convert`."""
+"""The driver: stores the blocks from Kafka, and schedules the tasks of `vp-worker`."""

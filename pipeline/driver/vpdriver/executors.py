@@ -11,7 +11,7 @@ from collections import Counter
 
 from pyspark import SparkContext, TaskContext
 
-from . import converter
+from . import transcoder
 from .records import Outcome, Request
 
 REQUEST = "vp.request"
@@ -21,13 +21,13 @@ MAX_RUNS = 8
 
 class Executors:
     def __init__(self, context: SparkContext, environment: dict[str, str]) -> None:
-        """`environment`: variables for `vp-convert`."""
+        """`environment`: variables for `vp-worker`."""
         self.context, self.scala = context, context._jsc.sc()
         self.scheduler, self.backend = self.scala.taskScheduler(), self.scala.schedulerBackend()
         self.profile = self.scala.resourceProfileManager().defaultResourceProfile()
         # All tasks share this RDD and get their request as a local property, because a new RDD
         # costs a temporary file and many round trips to the JVM.
-        self.rdd = context.parallelize([environment], 1).map(_convert)
+        self.rdd = context.parallelize([environment], 1).map(_transcode)
         # How many tasks can run at once.
         self.cores = 0
         # Worker's address → running tasks.
@@ -66,7 +66,7 @@ class Executors:
             reason = first_run.errorMessage().get()
 
         without_stack, _, _ = reason.partition("\n\tat ")
-        return {**converter.fail("interrupted", without_stack[:300]), "worker": worker}
+        return {**transcoder.fail("interrupted", without_stack[:300]), "worker": worker}
 
     def cancel(self, group: str) -> None:
         # "Future", because the task's thread may not have submitted it yet.
@@ -93,7 +93,7 @@ class Executors:
         return host.get() if host.isDefined() else None
 
 
-def _convert(environment: dict[str, str]) -> tuple[str, str, Outcome] | None:
+def _transcode(environment: dict[str, str]) -> tuple[str, str, Outcome] | None:
     """Runs on an executor. This module must not import boto3, which is slow to load.
 
     Returns the worker's address and instance with the outcome. Returns None if Spark repeats a lost
@@ -112,4 +112,4 @@ def _convert(environment: dict[str, str]) -> tuple[str, str, Outcome] | None:
 
     address = os.environ["SPARK_LOCAL_IP"]
     instance = os.environ.get("VP_INSTANCE_ID", address)
-    return address, instance, converter.convert(request, environment)
+    return address, instance, transcoder.transcode(request, environment)

@@ -22,7 +22,7 @@ SENTENCES: dict[TaskState, str] = {
     "broken": "A defect of the driver stopped this video, please report it: {}.",
 }
 NICE, NICE_NEAR = 15, 10
-# Whole files up to this length are converted fast, so they may take the last free core.
+# Whole files up to this length are transcoded fast, so they may take the last free core.
 SHORT_S = 60
 # A task is slow after twice the expected time, but not before this: a new executor starts slowly.
 SLOW_FLOOR_S = 5.0
@@ -79,7 +79,7 @@ CANCELLED = Ending("cancelled", "The job was cancelled.")
 
 @dataclass(frozen=True)
 class Fallback:
-    """`fallback.json`: why the video is converted as a whole."""
+    """`fallback.json`: why the video is transcoded as a whole."""
 
     task: str
     state: TaskState
@@ -109,7 +109,7 @@ class Job:
         """`done`: the tasks that have a report on S3."""
         self.plan, self.tasks = plan, tasks
         self.name, self.owner = plan["job"], plan["owner"]
-        # Empty if the video is converted as a whole.
+        # Empty if the video is transcoded as a whole.
         self.ranges = [] if has_fallen_back else tasks["ranges"]
         self.later: deque[list[Task]] = deque()
         # Task → its attempts; two if it is slow.
@@ -132,11 +132,11 @@ class Job:
         self.ready: Finished | None = None
         first = [task for task in self.ranges or [tasks["whole"]] if task["name"] not in done]
         # The stages up to `assemble`.
-        self.conversion = deque([(Stage.RANGES if self.ranges else Stage.WHOLE, first)])
+        self.spec = deque([(Stage.RANGES if self.ranges else Stage.WHOLE, first)])
         for stage in reversed(tasks.get("measurements", []) if self.ranges else []):
             left = [task for task in stage if task["name"] not in done]
-            self.conversion.appendleft((Stage.MEASURE, left))
-        self._begin(*self.conversion.popleft())
+            self.spec.appendleft((Stage.MEASURE, left))
+        self._begin(*self.spec.popleft())
 
     def _begin(self, stage: Stage, tasks: list[Task]) -> None:
         self.stage = stage
@@ -153,7 +153,7 @@ class Job:
         if self.todo:
             return
         if self.stage is Stage.MEASURE:
-            self._begin(*self.conversion.popleft())
+            self._begin(*self.spec.popleft())
         elif self.stage in (Stage.RANGES, Stage.WHOLE):
             self._begin(Stage.ASSEMBLE, [self.tasks["assemble"]])
         elif self.later:
@@ -163,7 +163,7 @@ class Job:
 
     def fall_back(self) -> None:
         self.ranges, self.fallback = [], None
-        self.conversion.clear()
+        self.spec.clear()
         self._begin(Stage.WHOLE, [self.tasks["whole"]])
 
     def settle(self, name: str, outcome: Outcome, now: float) -> None:
@@ -194,13 +194,13 @@ class Job:
         self.tries[name, state] += 1
         tries = self.tries[name, state]
         # The whole file needs no less memory or disk space than a range.
-        range_failed = self.stage in (Stage.MEASURE, Stage.RANGES) and state != "exhausted"
+        chunk_failed = self.stage in (Stage.MEASURE, Stage.RANGES) and state != "exhausted"
         # `assemble` is broken if what a range has left on S3 is damaged or missing.
-        joins_ranges = self.stage is Stage.ASSEMBLE and self.ranges and not self.ready
-        ranges_misfit = joins_ranges and state in ("failed", "broken")
+        joins_chunks = self.stage is Stage.ASSEMBLE and self.ranges and not self.ready
+        chunks_misfit = joins_chunks and state in ("failed", "broken")
         if state not in TRIES or tries < TRIES[state]:
             self.retry_at[name] = now + min(10.0, 0.25 * 2 ** min(tries, 6))
-        elif range_failed or ranges_misfit:
+        elif chunk_failed or chunks_misfit:
             self.fallback = Fallback(name, state, reason)
         else:
             self.ending = Ending("failed", SENTENCES.get(state, "{}").format(reason))
@@ -248,7 +248,7 @@ class Job:
     @property
     def unfinished(self) -> dict[str, Task]:
         """As `todo`, but during the measurements also with the ranges."""
-        waiting = {task["name"]: task for _, tasks in self.conversion for task in tasks}
+        waiting = {task["name"]: task for _, tasks in self.spec for task in tasks}
         return self.todo | waiting if waiting else self.todo
 
     @property
@@ -266,7 +266,7 @@ class Job:
     @property
     def left(self) -> int:
         """The unfinished tasks. The later stages count as one."""
-        left = len(self.todo) + sum(len(tasks) for _, tasks in self.conversion) + 1
+        left = len(self.todo) + sum(len(tasks) for _, tasks in self.spec) + 1
         # Captions are not preferred to the videos of other jobs.
         return left + NEAR if self.ready else left
 

@@ -4,7 +4,7 @@ JOBS = "jobs/"
 OPEN = "open/"
 NEWEST = "newest/"
 CAPTIONS = "captions/settings.json"
-ENTRANCE = "web/entrance.json"
+LIVE_INGEST = "web/live-ingest.json"
 
 
 # Prefix of the records of a job.
@@ -97,8 +97,8 @@ def block(job: str, block: str) -> str:
     return f"work/{job}/in/{block}"
 
 
-# A segment or another piece of an output. `preview.m3u8` is a master playlist of them.
-def piece(job: str, name: str) -> str:
+# A segment or another artifact of an output. `preview.m3u8` is a master playlist of them.
+def artifact(job: str, name: str) -> str:
     return f"work/{job}/out/{name}"
 
 
@@ -107,7 +107,7 @@ def report(job: str, task: str) -> str:
     return f"work/{job}/done/{task}"
 
 
-# Says that a task of a range has failed, so the video is converted as a whole.
+# Says that a task of a range has failed, so the video is transcoded as a whole.
 def fallback(job: str) -> str:
     return f"work/{job}/fallback.json"
 

@@ -59,10 +59,10 @@ SEGMENTS_AT_ONCE = 50
 # result.json is written every second, so it has only the newest failures, with short reasons.
 MAX_FAILED_ATTEMPTS = 10
 MAX_REASON_LENGTH = 300
-NEVER_PLANNED = Ending("failed", "The upload could not be examined within 14 days. Try it again.")
+NEVER_PLANNED = Ending("failed", "The upload could not be probed within 14 days. Try it again.")
 DAMAGED = "The job's record {} is damaged. Send the video again."
 # These two tasks need only the plan, so they can replace a damaged tasks.json.
-UNDIVIDED = Tasks(
+UNCHUNKED = Tasks(
     ranges=[],
     whole=Task(name="whole", work="whole", start_s=0, cost_s=0, blocks=[]),
     assemble=Task(name="assemble", work="assemble", start_s=0, cost_s=0, blocks=[]),
@@ -392,7 +392,7 @@ class Processor:
         except Damaged as damage:
             fault = damage.fault
         validation.report_discarded(key, fault)
-        return UNDIVIDED
+        return UNCHUNKED
 
     def _read_claim(self, name: str) -> JobResult | None:
         return validation.read_derivable(self.store, keys.result(name), JobResult)
@@ -431,7 +431,7 @@ class Processor:
             return
         if job.fallback:
             self.store.put_if_absent(keys.fallback(job.name), to_json(asdict(job.fallback)))
-            log("converting the job as a whole", job=job.name, **asdict(job.fallback))
+            log("transcoding the job as a whole", job=job.name, **asdict(job.fallback))
             if job.fallback.state == "broken":
                 events.record("chunks discarded", job.name, str(job.fallback.cause))
             self._cancel(job, *job.running)

@@ -24,12 +24,12 @@ class Closed(TypedDict):
     outputs: NotRequired[list[Output]]
     # All segments of `preview.m3u8` that begin before this time exist.
     playable_s: NotRequired[float | None]
-    # From 0 to 1; only for a video that is converted as a whole, and for captions.
+    # From 0 to 1; only for a video that is transcoded as a whole, and for captions.
     progress: NotRequired[float | None]
     # A sentence for the user: why the job failed, was cancelled or makes no progress. For a job
     # that is done, it is a warning.
     reason: NotRequired[str | None]
-    # While it is converted in ranges: `1` for each of them that is done, `0` for the others.
+    # While it is transcoded in ranges: `1` for each of them that is done, `0` for the others.
     segments: NotRequired[str | None]
     state: State
     video: NotRequired[VideoFacts | None]
@@ -37,13 +37,13 @@ class Closed(TypedDict):
 
 # The length of a segment.
 class Durations(TypedDict):
-    sound_s: float
-    # 0 in the last segment of a broadcast, which has only sound.
+    audio_s: float
+    # 0 in the last segment of a broadcast, which has only audio.
     video_s: float
 
 
-# Where senders connect. It exists while live input is on.
-class Entrance(TypedDict):
+# Where publishers connect. It exists while live input is on.
+class LiveIngest(TypedDict):
     # `HOST:PORT`.
     rtmp: str
     # `HOST:PORT`.
@@ -97,12 +97,12 @@ class JobResult(TypedDict):
     outputs: NotRequired[list[Output]]
     # All segments of `preview.m3u8` that begin before this time exist.
     playable_s: NotRequired[float | None]
-    # From 0 to 1; only for a video that is converted as a whole, and for captions.
+    # From 0 to 1; only for a video that is transcoded as a whole, and for captions.
     progress: NotRequired[float | None]
     # A sentence for the user: why the job failed, was cancelled or makes no progress. For a job
     # that is done, it is a warning.
     reason: NotRequired[str | None]
-    # While it is converted in ranges: `1` for each of them that is done, `0` for the others.
+    # While it is transcoded in ranges: `1` for each of them that is done, `0` for the others.
     segments: NotRequired[str | None]
     state: State
     video: NotRequired[VideoFacts | None]
@@ -116,7 +116,7 @@ class Live(TypedDict):
     first: int
     # Sentences for the user.
     notes: list[str]
-    # The newest ones that are converted.
+    # The newest ones that are transcoded.
     segments: list[Durations]
 
 
@@ -128,7 +128,7 @@ class Manifest(TypedDict):
     source: Source
 
 
-# The last thing that happened to a sender of a stream. The entrance writes it.
+# The last thing that happened to a publisher of a stream. The entrance writes it.
 class Notice(TypedDict):
     # Whether the user may have to act.
     is_problem: bool
@@ -137,7 +137,7 @@ class Notice(TypedDict):
     unix_ms: int
 
 
-# The line with which `vp-convert` answers a request.
+# The line with which `vp-worker` answers a request.
 class Outcome(TypedDict):
     # Set by the last task of the job. With `stages`, these outputs are ready, and the stages
     # can only add captions.
@@ -178,8 +178,8 @@ class Plan(TypedDict):
     # Bucket of the upload.
     bucket: str
     # Only Rust reads it.
-    conversion: object
-    # Unknown if the upload was not examined.
+    spec: object
+    # Unknown if the upload was not probed.
     duration_s: NotRequired[float | None]
     # Entity tag of the upload, no quotes.
     etag: str
@@ -212,7 +212,7 @@ class Progress(TypedDict):
     progress: float
 
 
-# One line on the standard input of `vp-convert`.
+# One line on the standard input of `vp-worker`.
 class Request(TypedDict):
     # A live task leaves out so many of the largest sizes.
     dropped: NotRequired[int]
@@ -225,7 +225,7 @@ class Request(TypedDict):
 # The entrance writes it when Kafka has the blocks of its task.
 class Segment(TypedDict):
     durations: Durations
-    # Sentences for the user about what the sender sends.
+    # Sentences for the user about what the publisher sends.
     notes: list[str]
     task: Task
 

@@ -22,7 +22,7 @@ class Stall(Enum):
     # Longer than any range takes. ffmpeg itself is stopped after five minutes without progress.
     SLOW = Rule("A task takes unusually long.", 1800, 1800)
     # The alarm comes after the longest time that a Lambda can run.
-    UNPLANNED = Rule("The upload has not been examined yet.", 60, 900)
+    UNPLANNED = Rule("The upload has not been probed yet.", 60, 900)
     UNCLOSED = Rule("The Lambda `publish` has not closed it.", 900, 900)
     BUG = Rule("A bug in vp holds up this job. It is tried again every minute.", 0, 0)
 

@@ -6,11 +6,11 @@ use std::time::Instant;
 use anyhow::Context;
 use bytes::Bytes;
 use vp_cloud::s3::ObjectStore;
-use vp_convert::planning::{self, identify};
-use vp_convert::{Converter, FOLDER_PREFIX, Failure};
 use vp_jobs::recipe::RecipeError;
 use vp_jobs::records::{JobResult, State, Submitted};
 use vp_jobs::{JobId, Plan, Recipe, keys};
+use vp_transcode::planning::{self, identify};
+use vp_transcode::{FOLDER_PREFIX, Failure, Transcoder};
 
 use crate::{produce::Kafka, settings::Settings};
 
@@ -41,7 +41,7 @@ pub fn remove_old_folders() {
 
 pub struct Ingest {
     store: ObjectStore,
-    converter: Converter,
+    transcoder: Transcoder,
     settings: Settings,
     pub kafka: Kafka,
 }
@@ -50,8 +50,8 @@ impl Ingest {
     pub fn new(store: ObjectStore, settings: Settings) -> Self {
         let kafka =
             Kafka::new(store.clone(), settings.cluster_bucket.clone(), settings.topic_replication);
-        let converter = Converter::new(store.clone(), settings.results_bucket.clone());
-        Self { store, converter, settings, kafka }
+        let transcoder = Transcoder::new(store.clone(), settings.results_bucket.clone());
+        Self { store, transcoder, settings, kafka }
     }
 
     /// Makes the attempt with this number, from 1. If the last one fails, so does the job. It stops
@@ -77,7 +77,7 @@ impl Ingest {
         if number <= ATTEMPTS {
             // The earlier attempts may have failed for Lambda's limits of time, memory or disk.
             let settings =
-                planning::Settings { examines: number < ATTEMPTS, ..self.settings.planning };
+                planning::Settings { probes: number < ATTEMPTS, ..self.settings.planning };
             match Box::pin(self.take_in(&upload, settings, deadline)).await {
                 Err(error) if number == ATTEMPTS => {
                     tracing::error!(key, error = format!("{error:#}"), "giving up")
@@ -126,7 +126,7 @@ impl Ingest {
                     }
                     loaded => loaded.context("recipe")?,
                 };
-                match self.converter.plan(upload, recipe, settings).await {
+                match self.transcoder.plan(upload, recipe, settings).await {
                     Err(Failure::Bad(reason)) => {
                         return self.refuse(job, State::Failed, reason.0).await;
                     }
@@ -136,7 +136,7 @@ impl Ingest {
             }
         };
         tracing::info!(%job, ms = begun.elapsed().as_millis(), "video is planned");
-        self.kafka.send(&self.converter, &plan, deadline).await?;
+        self.kafka.send(&self.transcoder, &plan, deadline).await?;
         Ok(Outcome::Planned { job })
     }
 

@@ -1,7 +1,7 @@
 //! Ingest: an upload becomes a plan on S3 and records on Kafka.
 //!
 //! ```text
-//! S3 event -> register (the job) -> intake (plan and tasks, by vp-convert) -> produce (Kafka)
+//! S3 event -> register (the job) -> intake (plan and tasks, by vp-worker) -> produce (Kafka)
 //! ```
 //!
 //! If an event is delivered twice, the second run changes nothing. If the file is not a usable

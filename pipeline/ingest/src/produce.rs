@@ -22,8 +22,8 @@ use rdkafka::{
 use serde::Deserialize;
 use tokio::sync::Mutex;
 use vp_cloud::s3::ObjectStore;
-use vp_convert::{Converter, Failure};
 use vp_jobs::{JobId, Plan};
+use vp_transcode::{Failure, Transcoder};
 
 use crate::producer::Producer;
 
@@ -86,13 +86,13 @@ impl Kafka {
     /// Sends one record for each block. After success, all are acknowledged.
     pub async fn send(
         &self,
-        converter: &Converter,
+        transcoder: &Transcoder,
         plan: &Plan,
         deadline: Instant,
     ) -> anyhow::Result<()> {
         let (mut sent, mut attempt) = (0, 0);
         loop {
-            let reason = match self.try_send(converter, plan, &mut sent).await {
+            let reason = match self.try_send(transcoder, plan, &mut sent).await {
                 Ok(()) => return Ok(()),
                 // A retry repairs neither a deleted upload nor an invalid list of brokers.
                 Err(error)
@@ -134,13 +134,13 @@ impl Kafka {
 
     async fn try_send(
         &self,
-        converter: &Converter,
+        transcoder: &Transcoder,
         plan: &Plan,
         sent: &mut u64,
     ) -> anyhow::Result<()> {
         let producer = self.producer().await?;
         let send = async |block: u64| {
-            let (value, range) = (converter.record_value(plan, block).await?, plan.block(block));
+            let (value, range) = (transcoder.record_value(plan, block).await?, plan.block(block));
             send_record(&producer, &plan.job, block, range, &value).await
         };
         let mut acknowledged = stream::iter(*sent..plan.blocks()).map(send).buffered(IN_FLIGHT);

@@ -4,9 +4,9 @@ use anyhow::Context;
 use sha2::{Digest, Sha256};
 use vp_cloud::queues::{Ordering, Queues};
 use vp_cloud::s3::ObjectStore;
-use vp_convert::{Converter, planning::identify};
 use vp_jobs::event::{self, Created};
 use vp_jobs::keys;
+use vp_transcode::{Transcoder, planning::identify};
 
 use crate::settings::needed;
 
@@ -15,7 +15,7 @@ use crate::settings::needed;
 const GROUPS_PER_OWNER: u8 = 2;
 
 pub struct Register {
-    converter: Converter,
+    transcoder: Transcoder,
     queues: Queues,
     /// URL of the queue of `ingest`.
     queue: String,
@@ -25,7 +25,7 @@ impl Register {
     /// Reads `VP_RESULTS_BUCKET` and `VP_INGEST_QUEUE`.
     pub fn from_environment(store: ObjectStore, queues: Queues) -> Result<Self, String> {
         let (results_bucket, queue) = (needed("VP_RESULTS_BUCKET")?, needed("VP_INGEST_QUEUE")?);
-        Ok(Self { converter: Converter::new(store, results_bucket), queues, queue })
+        Ok(Self { transcoder: Transcoder::new(store, results_bucket), queues, queue })
     }
 
     /// Records the upload of an S3 event, and passes the event to `ingest`. `id` is that of its
@@ -36,9 +36,9 @@ impl Register {
     pub async fn event(&self, id: &str, body: &str) -> anyhow::Result<()> {
         let mut group = None;
         for Created { bucket, key } in event::objects(body) {
-            let upload = identify(&self.converter.store, &bucket, &key).await;
+            let upload = identify(&self.transcoder.store, &bucket, &key).await;
             if let Some(upload) = upload.with_context(|| format!("s3://{bucket}/{key}"))? {
-                let upload = self.converter.register(upload).await?;
+                let upload = self.transcoder.register(upload).await?;
                 tracing::info!(bucket, key, job = %upload.job, "upload is registered");
                 group = Some(message_group(&key));
             }

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use vp_convert::planning;
 use vp_media::limits::Limits;
+use vp_transcode::planning;
 
 const MB: u64 = 1_000_000;
 

@@ -19,7 +19,6 @@ use rdkafka::{
     message::Headers,
 };
 use vp_cloud::{Endpoints, Session, s3::ObjectStore};
-use vp_convert::{Converter, planning};
 use vp_ingest::{
     intake::{Ingest, Outcome},
     settings::Settings,
@@ -36,6 +35,7 @@ use vp_testkit::{
     s3::{self, KEY},
     wait_until,
 };
+use vp_transcode::{Transcoder, planning};
 
 /// Where S3, ZooKeeper and Kafka listen.
 fn host() -> Ipv4Addr {
@@ -131,7 +131,7 @@ impl Uploads {
         let (kind, metadata) = ("video/mp4", BTreeMap::new());
         self.store.upload_file("uploads", key, file, kind, &metadata, &mut |_| {}).await.unwrap();
         let upload = planning::identify(&self.store, "uploads", key).await.unwrap().unwrap();
-        Converter::new(self.store.clone(), "results".into()).register(upload).await.unwrap().job
+        Transcoder::new(self.store.clone(), "results".into()).register(upload).await.unwrap().job
     }
 
     async fn attempt(&self, number: u32, key: &str) -> anyhow::Result<Outcome> {

@@ -54,11 +54,11 @@ keys! {
     headers(job: &JobId) = "work/{job}/headers";
     /// The value of the Kafka record with this number.
     block(job: &JobId, block: &str) = "work/{job}/in/{block}";
-    /// A segment or another piece of an output. `preview.m3u8` is a master playlist of them.
-    piece(job: &JobId, name: &str) = "work/{job}/out/{name}";
+    /// A segment or another artifact of an output. `preview.m3u8` is a master playlist of them.
+    artifact(job: &JobId, name: &str) = "work/{job}/out/{name}";
     /// What a task has made. It is written last, so it also says that the task is done.
     report(job: &JobId, task: &str) = "work/{job}/done/{task}";
-    /// Says that a task of a range has failed, so the video is converted as a whole.
+    /// Says that a task of a range has failed, so the video is transcoded as a whole.
     fallback(job: &JobId) = "work/{job}/fallback.json";
     /// `Progress` of the task `whole`.
     progress(job: &JobId) = "work/{job}/progress.json";
@@ -87,8 +87,8 @@ pub const NEWEST: &str = "newest/";
 pub const CAPTIONS: &str = "captions/settings.json";
 /// Prefix of all keys [`stream`].
 pub const STREAMS: &str = "web/streams/";
-/// `Entrance`, in the cluster's bucket.
-pub const ENTRANCE: &str = "web/entrance.json";
+/// `LiveIngest`, in the cluster's bucket.
+pub const LIVE_INGEST: &str = "web/live-ingest.json";
 
 /// The metadata of an upload that has its `Edits`, as JSON.
 pub const EDITS_METADATA: &str = "vp-edits";

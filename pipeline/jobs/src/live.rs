@@ -1,5 +1,5 @@
 //! The records of live streams (`docs/live.md`). A stream is an address with a key. A broadcast is
-//! the job that converts what is sent to it.
+//! the job that transcodes what is sent to it.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -49,7 +49,7 @@ pub fn is_stream_id(text: &str) -> bool {
     text.len() == 12 && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'))
 }
 
-/// The last thing that happened to a sender of a stream. The entrance writes it.
+/// The last thing that happened to a publisher of a stream. The entrance writes it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Notice {
     /// A sentence for the user.
@@ -59,9 +59,9 @@ pub struct Notice {
     pub unix_ms: u64,
 }
 
-/// Where senders connect. It exists while live input is on.
+/// Where publishers connect. It exists while live input is on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Entrance {
+pub struct LiveIngest {
     /// `HOST:PORT`.
     pub rtmp: String,
     /// `HOST:PORT`.
@@ -71,9 +71,9 @@ pub struct Entrance {
 /// The length of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Durations {
-    /// 0 in the last segment of a broadcast, which has only sound.
+    /// 0 in the last segment of a broadcast, which has only audio.
     pub video_s: f64,
-    pub sound_s: f64,
+    pub audio_s: f64,
 }
 
 /// The entrance writes it when Kafka has the blocks of its task.
@@ -81,7 +81,7 @@ pub struct Durations {
 pub struct Segment {
     pub task: Task,
     pub durations: Durations,
-    /// Sentences for the user about what the sender sends.
+    /// Sentences for the user about what the publisher sends.
     pub notes: Vec<String>,
 }
 
@@ -90,7 +90,7 @@ pub struct Segment {
 pub struct Live {
     /// The number of the first of `segments`.
     pub first: u64,
-    /// The newest ones that are converted.
+    /// The newest ones that are transcoded.
     pub segments: Vec<Durations>,
     /// So many of the largest sizes are left out.
     pub dropped: usize,

@@ -2,7 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use vp_media::plan::Conversion;
+use vp_media::plan::JobSpec;
 use vp_media::recipe::{Kind, Output};
 
 use crate::ids::JobId;
@@ -26,13 +26,13 @@ pub struct Plan {
     pub block_sha256: Vec<String>,
     /// In the order of the recipe.
     pub outputs: Vec<PlannedOutput>,
-    /// Unknown if the upload was not examined.
+    /// Unknown if the upload was not probed.
     pub duration_s: Option<f64>,
     /// Set for a broadcast, which has no upload: the number of its sizes.
     pub live_sizes: Option<usize>,
     /// Only Rust reads it.
     #[schemars(with = "serde_json::Value")]
-    pub conversion: Conversion,
+    pub spec: JobSpec,
 }
 
 /// What the page must know of an output of the recipe.

@@ -138,10 +138,10 @@ pub struct JobResult {
     /// A sentence for the user: why the job failed, was cancelled or makes no progress. For a job
     /// that is done, it is a warning.
     pub reason: Option<String>,
-    /// From 0 to 1; only for a video that is converted as a whole, and for captions.
+    /// From 0 to 1; only for a video that is transcoded as a whole, and for captions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress: Option<f64>,
-    /// While it is converted in ranges: `1` for each of them that is done, `0` for the others.
+    /// While it is transcoded in ranges: `1` for each of them that is done, `0` for the others.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub segments: Option<String>,
     /// All segments of `preview.m3u8` that begin before this time exist.
@@ -195,7 +195,7 @@ pub struct Captions {
     pub model_sha256: String,
     /// Of its archive.
     pub model_bytes: u64,
-    pub recognizer_sha256: String,
+    pub runtime_sha256: String,
 }
 
 /// The upload that a job processed.

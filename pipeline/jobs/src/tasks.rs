@@ -1,4 +1,4 @@
-//! What the driver knows about tasks. The program `vp-convert` runs them.
+//! What the driver knows about tasks. The program `vp-worker` runs them.
 //!
 //! ```text
 //! measurements and ranges, or whole ──> assemble ──> the stages in its outcome ──> `finished`
@@ -43,7 +43,7 @@ pub struct Task {
     pub work: Work,
 }
 
-/// One line on the standard input of `vp-convert`.
+/// One line on the standard input of `vp-worker`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Request {
     pub plan: Plan,
@@ -60,7 +60,7 @@ pub struct Request {
 pub enum TaskState {
     #[default]
     Done,
-    // The video cannot be converted this way.
+    // The video cannot be transcoded this way.
     Failed,
     // The job is cancelled or over.
     Cancelled,
@@ -74,7 +74,7 @@ pub enum TaskState {
     Broken,
 }
 
-/// The line with which `vp-convert` answers a request.
+/// The line with which `vp-worker` answers a request.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Outcome {
     pub state: TaskState,

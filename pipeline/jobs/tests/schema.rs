@@ -15,7 +15,7 @@ const CONSTANTS: [(&str, &str); 5] = [
     ("OPEN", keys::OPEN),
     ("NEWEST", keys::NEWEST),
     ("CAPTIONS", keys::CAPTIONS),
-    ("ENTRANCE", keys::ENTRANCE),
+    ("LIVE_INGEST", keys::LIVE_INGEST),
 ];
 
 /// How a language writes types. `{}` stands for another type.
@@ -71,7 +71,7 @@ fn definitions() -> Map<String, Value> {
     let mut generator = SchemaSettings::default().into_generator();
     generator.subschema_for::<(Submitted, Closed, Manifest, vp_jobs::records::JobResult)>();
     generator.subschema_for::<(tasks::Tasks, tasks::Request, tasks::Outcome, tasks::Progress)>();
-    generator.subschema_for::<(live::Stream, live::Notice, live::Entrance, live::Segment)>();
+    generator.subschema_for::<(live::Stream, live::Notice, live::LiveIngest, live::Segment)>();
     generator.take_definitions(true)
 }
 

@@ -12,7 +12,7 @@ use vp_cloud::s3::StoreError;
 use crate::quota::Quota;
 use crate::streams::{Address, Streams};
 
-const WRONG_KEY: &str = "A sender was refused, because its key is wrong or has been replaced.";
+const WRONG_KEY: &str = "A publisher was refused, because its key is wrong or has been replaced.";
 const NOTICE_EVERY: Duration = Duration::from_secs(60);
 /// Half of the time for which MediaMTX waits for the answer by default.
 const QUOTA_TIMEOUT: Duration = Duration::from_secs(5);
@@ -323,7 +323,7 @@ mod tests {
         fixture.store.delete(BUCKET, &keys::open(&done)).await.unwrap();
         fixture.put(&keys::made("ada", 1, &done, 100), Value::Null).await;
         let broadcast = fixture.open_job(&format!("ada/{ID}/talk"), 0).await;
-        fixture.put(&keys::piece(&broadcast, "four-bytes"), json!(1234)).await;
+        fixture.put(&keys::artifact(&broadcast, "four-bytes"), json!(1234)).await;
         fixture.put("ada/1/open.mp4", Value::Null).await;
         let reservations = json!([
             {"key": "ada/1/open.mp4", "bytes": 1000, "expires_unix_ms": u64::MAX},

@@ -11,12 +11,12 @@ use axum::{Json, Router};
 use serde::Deserialize;
 use tokio::io::AsyncReadExt;
 use tokio::sync::Mutex;
-use tokio::sync::mpsc::{Receiver, UnboundedSender};
+use tokio::sync::mpsc::{Receiver, UnboundedPublisher};
 use vp_jobs::hash;
 use vp_media::live::Protocol;
 
 use crate::access::Access;
-use crate::mediamtx::{MediaMtx, Sender};
+use crate::mediamtx::{MediaMtx, Publisher};
 use crate::relay::{Connection, Relay};
 use crate::rtmp;
 use crate::streams::Address;
@@ -29,7 +29,7 @@ pub struct Admitted {
     pub address: Address,
     pub connection: Connection,
     /// `None` if MediaMTX has closed the connection without asking.
-    pub sender: Option<Sender>,
+    pub publisher: Option<Publisher>,
     pub key_sha256: String,
 }
 
@@ -82,23 +82,25 @@ async fn decide(
 ) -> StatusCode {
     let is_allowed = match question.action.as_str() {
         "api" => question.password == admission.mediamtx.password,
-        "publish" => admission.admit_sender(question).await.is_some(),
+        "publish" => admission.admit_publisher(question).await.is_some(),
         _ => false,
     };
     if is_allowed { StatusCode::OK } else { StatusCode::UNAUTHORIZED }
 }
 
 impl Admission {
-    async fn admit_sender(&self, question: Question) -> Option<()> {
+    async fn admit_publisher(&self, question: Question) -> Option<()> {
         let address = Address::parse(&question.path)?;
         let key_sha256 = self.check_key(&address, &question.query, question.password).await?;
 
         let protocol = if question.protocol == "srt" { Protocol::Srt } else { Protocol::Rtmp };
-        let sender = Sender { protocol, id: question.id? };
-        let source = self.mediamtx.find_source(&sender).await;
+        let publisher = Publisher { protocol, id: question.id? };
+        let source = self.mediamtx.find_source(&publisher).await;
         let source = source.inspect_err(|error| tracing::warn!(%error, "publisher not found"));
         let connection = self.relay.claim(protocol, source.ok()??).await?;
-        self.admit.send(Admitted { address, connection, sender: Some(sender), key_sha256 }).ok()
+        self.admit
+            .send(Admitted { address, connection, publisher: Some(publisher), key_sha256 })
+            .ok()
     }
 
     /// MediaMTX never asks about a stream that is shorter than 2 s, or has a codec that it does not
@@ -112,7 +114,7 @@ impl Admission {
         let key_sha256 = self.check_key(&address, query, String::new()).await?;
 
         connection.copy = Box::new(Cursor::new(head).chain(connection.copy));
-        self.admit.send(Admitted { address, connection, sender: None, key_sha256 }).ok()
+        self.admit.send(Admitted { address, connection, publisher: None, key_sha256 }).ok()
     }
 
     /// Returns the hash of the key if it allows publishing.

@@ -4,12 +4,12 @@ use std::collections::VecDeque;
 
 use serde::de::IgnoredAny;
 use vp_config::clock::{moment, unix_ms};
-use vp_convert::Failure;
-use vp_convert::planning::BLOCK_BYTES;
 use vp_jobs::live::Segment;
 use vp_jobs::records::Submitted;
 use vp_jobs::{Plan, keys};
 use vp_media::live::{Appended, Losses, RECIPE, Timeline};
+use vp_transcode::Failure;
+use vp_transcode::planning::BLOCK_BYTES;
 
 use crate::Services;
 use crate::quota::QuotaWatch;
@@ -43,11 +43,11 @@ impl Broadcast {
         let key = format!("{address}/{name}, {} UTC", &begun[..16]);
         let job =
             Submitted::now(&services.uploads_bucket, &key, &begun_unix_ms.to_string(), 0, RECIPE);
-        Self::open(services, services.converter.begin_broadcast(job, recording).await?).await
+        Self::open(services, services.transcoder.begin_broadcast(job, recording).await?).await
     }
 
     async fn open(services: &Services, plan: Plan) -> Result<Self, Failure> {
-        let timeline = services.converter.read_timeline(&plan).await?;
+        let timeline = services.transcoder.read_timeline(&plan).await?;
         let address = Address::from_job_key(&plan.key);
         let quota = address.map(|address| services.quota.watch(address)).unwrap_or_default();
         Ok(Self { plan, timeline, unrecorded: VecDeque::new(), next_block: 0, quota })
@@ -55,7 +55,7 @@ impl Broadcast {
 
     /// The broadcasts that an earlier entrance has not ended.
     pub async fn find_open(services: &Services) -> anyhow::Result<Vec<(Address, Self)>> {
-        let (store, bucket) = (&services.converter.store, &services.converter.results_bucket);
+        let (store, bucket) = (&services.transcoder.store, &services.transcoder.results_bucket);
         let mut found = Vec::new();
         for marker in store.list(bucket, keys::OPEN).await? {
             let Some(job) = keys::parse_marker(&marker.key) else { continue };
@@ -81,7 +81,7 @@ impl Broadcast {
 
     /// Whether its job was cancelled or has failed.
     pub async fn is_aborted(&self, services: &Services) -> anyhow::Result<bool> {
-        let (store, bucket) = (&services.converter.store, &services.converter.results_bucket);
+        let (store, bucket) = (&services.transcoder.store, &services.transcoder.results_bucket);
         let is_open = !store.list(bucket, &keys::open(&self.plan.job)).await?.is_empty();
         Ok(!is_open
             || store.read::<IgnoredAny>(bucket, &keys::cancel(&self.plan.job)).await?.is_some())
@@ -130,19 +130,19 @@ impl Broadcast {
         self.next_block = first + blocks.len() as u64;
         services.kafka.send_live(&self.plan.job, &blocks).await?;
         let numbers = Vec::from_iter(first..self.next_block);
-        Ok(vp_convert::live::segments(&self.plan, appended, &numbers)?)
+        Ok(vp_transcode::live::segments(&self.plan, appended, &numbers)?)
     }
 
     /// Writes the records of the segments that Kafka has.
     pub async fn record(&mut self, services: &Services) -> anyhow::Result<()> {
         while let Some(segment) = self.unrecorded.front() {
-            if services.converter.add_segment(&self.plan.job, segment).await? {
+            if services.transcoder.add_segment(&self.plan.job, segment).await? {
                 self.unrecorded.pop_front();
             } else {
                 tracing::warn!(job = %self.plan.job, "another entrance has added a segment");
-                // This one has no sender if it wanted to end the broadcast, but the other has.
+                // This one has no publisher if it wanted to end the broadcast, but the other has.
                 if self.timeline.is_some() {
-                    self.timeline = services.converter.read_timeline(&self.plan).await?;
+                    self.timeline = services.transcoder.read_timeline(&self.plan).await?;
                 }
                 self.unrecorded.clear();
             }

@@ -1,4 +1,4 @@
-//! Follows one stream while it is in use: its sender, its recordings and its broadcast.
+//! Follows one stream while it is in use: its publisher, its recordings and its broadcast.
 
 use std::collections::VecDeque;
 use std::fs;
@@ -7,9 +7,9 @@ use std::rc::Rc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use tokio::sync::mpsc::UnboundedReceiver;
-use vp_convert::Failure;
 use vp_media::in_words;
 use vp_media::live::{Loss, Recording, Timeline, begins_run};
+use vp_transcode::Failure;
 
 use crate::admission::Admitted;
 use crate::broadcast::Broadcast;
@@ -21,7 +21,7 @@ use crate::{RETRY_AFTER, Services};
 
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 const READ_RECORDS_EVERY: Duration = Duration::from_secs(5);
-/// A sender that returns within this time continues the broadcast.
+/// A publisher that returns within this time continues the broadcast.
 const RECONNECT: Duration = Duration::from_secs(60);
 /// Below `vp_media::live::LONGEST_S`, so that the recording can still be used.
 const LONGEST_RECORDING: Duration = Duration::from_secs(20);
@@ -31,19 +31,20 @@ const LARGEST_RECORDING_BYTES: u64 = 64 << 20;
 const MOST_RECORDINGS: usize = 330;
 const MOST_WAITING_BYTES: u64 = 500_000_000;
 
-const CONNECTED: &str = "A sender is connected.";
+const CONNECTED: &str = "A publisher is connected.";
 const DISCONNECTED: &str =
-    "The sender has disconnected. If it returns within a minute, the broadcast continues.";
+    "The publisher has disconnected. If it returns within a minute, the broadcast continues.";
 const ENDED: &str = "The last broadcast has ended.";
-const SECOND_SENDER: &str = "A second sender was refused, because another one is connected.";
-const NO_KEY_FRAME: &str = "It sent no key frame for 20 s or 64 MB. Set the interval to 2 s.";
-const OVERLOADED: &str = "The sender was disconnected, because the cluster cannot take in the \
+const SECOND_PUBLISHER: &str = "A second publisher was refused, because another one is connected.";
+const NO_KEYFRAME: &str = "It sent no keyframe for 20 s or 64 MB. Set the interval to 2 s.";
+const OVERLOADED: &str = "The publisher was disconnected, because the cluster cannot take in the \
     stream now. What has arrived is kept.";
 const BROKEN: &str = "The connection was closed, because the publisher sent nothing for 10 s, or \
     something invalid such as a new track. What it sent after that is lost.";
 const CLOSING: &str = "The publisher was disconnected, because the broadcast was ended.";
 const REVOKED: &str = "The broadcast has ended, because the key was replaced.";
-const ABORTED: &str = "The sender was disconnected, because the job was cancelled or has failed.";
+const ABORTED: &str =
+    "The publisher was disconnected, because the job was cancelled or has failed.";
 
 pub struct Channel {
     services: Rc<Services>,
@@ -51,16 +52,16 @@ pub struct Channel {
     broadcast: Option<Broadcast>,
     /// The oldest first. Only the last one can have a connected publisher.
     recorders: VecDeque<Recorder>,
-    sender: Option<Sender>,
-    /// Of the last sender.
+    publisher: Option<Publisher>,
+    /// Of the last publisher.
     key_sha256: Option<String>,
-    /// When a sender was last admitted or seen.
+    /// When a publisher was last admitted or seen.
     active_at: Instant,
-    /// When the sender has connected, or its last usable recording was complete.
+    /// When the publisher has connected, or its last usable recording was complete.
     appended_at: Instant,
     /// Why the recordings since then were not usable.
     problem: Option<String>,
-    /// Senders are disconnected until the broadcast has ended.
+    /// Publishers are disconnected until the broadcast has ended.
     is_closing: bool,
     read_at: Instant,
 }
@@ -72,7 +73,7 @@ impl Channel {
             address,
             broadcast,
             recorders: VecDeque::new(),
-            sender: None,
+            publisher: None,
             key_sha256: None,
             active_at: Instant::now(),
             appended_at: Instant::now(),
@@ -82,7 +83,7 @@ impl Channel {
         }
     }
 
-    /// Returns when the stream has no broadcast, and has had no sender for a while.
+    /// Returns when the stream has no broadcast, and has had no publisher for a while.
     pub async fn run(mut self, mut admissions: UnboundedReceiver<Admitted>) {
         while self.broadcast.is_some() || !self.is_abandoned() || !admissions.is_empty() {
             let pause = match self.step(admissions.try_recv().ok()).await {
@@ -107,12 +108,12 @@ impl Channel {
 
     async fn step(&mut self, admitted: Option<Admitted>) -> anyhow::Result<()> {
         // First, so that a publisher that returns at once is not taken for a second one.
-        let followed = self.follow_sender().await;
+        let followed = self.follow_publisher().await;
         if let Some(admitted) = admitted {
             self.admit(admitted).await?;
         }
         followed?;
-        self.limit_sender().await?;
+        self.limit_publisher().await?;
         if self.read_at.elapsed() >= READ_RECORDS_EVERY {
             self.follow_records().await?;
             self.read_at = Instant::now();
@@ -127,12 +128,12 @@ impl Channel {
     }
 
     async fn admit(&mut self, admitted: Admitted) -> anyhow::Result<()> {
-        let Admitted { connection, sender, key_sha256, .. } = admitted;
+        let Admitted { connection, publisher, key_sha256, .. } = admitted;
         self.active_at = Instant::now();
         let started = if self.is_closing {
             Err(CLOSING)
-        } else if self.sender.is_some() {
-            Err(SECOND_SENDER)
+        } else if self.publisher.is_some() {
+            Err(SECOND_PUBLISHER)
         } else if self.is_overloaded().unwrap_or(true) {
             Err(OVERLOADED)
         } else {
@@ -143,17 +144,17 @@ impl Channel {
 
         match started {
             Ok(mut recorder) => {
-                // `follow_sender` never sees a connection that has ended before its admission.
-                let is_broken = sender.is_none() && recorder.closed() == Some(Closed::ByServer);
+                // `follow_publisher` never sees a connection that has ended before its admission.
+                let is_broken = publisher.is_none() && recorder.closed() == Some(Closed::ByServer);
                 recorder.losses.disconnection = is_broken.then(|| BROKEN.to_owned());
-                let notice = match sender {
+                let notice = match publisher {
                     Some(_) => CONNECTED,
                     None if is_broken => BROKEN,
                     None => DISCONNECTED,
                 };
 
                 self.recorders.push_back(recorder);
-                self.sender = sender;
+                self.publisher = publisher;
                 self.key_sha256 = Some(key_sha256);
                 self.appended_at = Instant::now();
                 self.problem = None;
@@ -164,8 +165,8 @@ impl Channel {
                 if !self.is_closing {
                     self.tell(reason, true).await;
                 }
-                if let Some(sender) = &sender {
-                    self.services.mediamtx.disconnect(sender).await?;
+                if let Some(publisher) = &publisher {
+                    self.services.mediamtx.disconnect(publisher).await?;
                 }
             }
         }
@@ -173,7 +174,7 @@ impl Channel {
     }
 
     /// Notices the end of the connection, and of recorders.
-    async fn follow_sender(&mut self) -> anyhow::Result<()> {
+    async fn follow_publisher(&mut self) -> anyhow::Result<()> {
         let mut failure = None;
         for recorder in &mut self.recorders {
             failure = recorder.poll().await;
@@ -181,14 +182,14 @@ impl Channel {
         if let Some(reason) = failure {
             return self.refuse(&reason).await;
         }
-        let Some(recorder) = self.recorders.back().filter(|_| self.sender.is_some()) else {
+        let Some(recorder) = self.recorders.back().filter(|_| self.publisher.is_some()) else {
             return Ok(());
         };
 
         self.active_at = Instant::now();
         match recorder.closed() {
             Some(Closed::ByPublisher) => {
-                self.sender = None;
+                self.publisher = None;
                 self.tell(DISCONNECTED, false).await;
             }
             Some(Closed::ByServer) => self.refuse(BROKEN).await?,
@@ -198,13 +199,14 @@ impl Channel {
         Ok(())
     }
 
-    /// Disconnects the sender, if there is one. The job gets the reason.
+    /// Disconnects the publisher, if there is one. The job gets the reason.
     async fn disconnect(&mut self, reason: &str) -> anyhow::Result<()> {
-        if let Some((sender, recorder)) = self.sender.as_ref().zip(self.recorders.back_mut()) {
+        if let Some((publisher, recorder)) = self.publisher.as_ref().zip(self.recorders.back_mut())
+        {
             recorder.losses.disconnection.get_or_insert_with(|| reason.to_owned());
-            self.services.mediamtx.disconnect(sender).await?;
+            self.services.mediamtx.disconnect(publisher).await?;
         }
-        self.sender = None;
+        self.publisher = None;
         Ok(())
     }
 
@@ -215,16 +217,16 @@ impl Channel {
         Ok(())
     }
 
-    /// Disconnects a sender that gives nothing usable, or more than the disk should hold.
-    async fn limit_sender(&mut self) -> anyhow::Result<()> {
-        let Some(recorder) = self.recorders.back().filter(|_| self.sender.is_some()) else {
+    /// Disconnects a publisher that gives nothing usable, or more than the disk should hold.
+    async fn limit_publisher(&mut self) -> anyhow::Result<()> {
+        let Some(recorder) = self.recorders.back().filter(|_| self.publisher.is_some()) else {
             return Ok(());
         };
         let sizes = recorder.list_sizes()?;
         let is_idle = sizes.len() <= 1 && self.appended_at.elapsed() > LONGEST_RECORDING;
         if is_idle || sizes.last().is_some_and(|bytes| *bytes > LARGEST_RECORDING_BYTES) {
-            let problem = self.problem.take().unwrap_or_else(|| NO_KEY_FRAME.to_owned());
-            self.refuse(&format!("The sender was disconnected. {problem}")).await?;
+            let problem = self.problem.take().unwrap_or_else(|| NO_KEYFRAME.to_owned());
+            self.refuse(&format!("The publisher was disconnected. {problem}")).await?;
         } else if self.is_overloaded()? {
             self.refuse(OVERLOADED).await?;
         }
@@ -248,14 +250,14 @@ impl Channel {
             self.refuse(ABORTED).await?;
             (self.broadcast, self.is_closing) = (None, true);
         }
-        if self.is_closing || self.broadcast.is_none() && self.sender.is_none() {
+        if self.is_closing || self.broadcast.is_none() && self.publisher.is_none() {
             return Ok(());
         }
         let length_s = self.broadcast.as_ref().map_or(0.0, Broadcast::length_s);
         let limit_s = services.streams.read_limit_s().await?;
         let key = services.streams.read(&self.address).await?.map(|stream| stream.key_sha256);
         if key.is_none() {
-            // The next pass disconnects the sender. Nobody would see a notice.
+            // The next pass disconnects the publisher. Nobody would see a notice.
         } else if self.key_sha256.is_some() && self.key_sha256 != key {
             self.refuse(REVOKED).await?;
         } else if let Some(limit) = self.broadcast.as_mut().and_then(|it| it.quota.poll()) {
@@ -298,7 +300,7 @@ impl Channel {
                 Err(error) if is_unusable(&error) => {
                     let losses = &mut self.recorders[0].losses;
                     losses.add(Loss::UnusableRecordings, 1);
-                    // The notice that says why the sender was disconnected must stay.
+                    // The notice that says why the publisher was disconnected must stay.
                     if losses.disconnection.is_none() {
                         self.tell(&format!("A part of the stream is left out. {error}"), true)
                             .await;
@@ -313,7 +315,7 @@ impl Channel {
 
     async fn append(&mut self, path: &Path) -> anyhow::Result<()> {
         let metadata = path.metadata()?;
-        // With a margin, because a recording grows until its sender is disconnected.
+        // With a margin, because a recording grows until its publisher is disconnected.
         if metadata.len() > 2 * LARGEST_RECORDING_BYTES {
             return Err(Failure::Bad(vp_media::BadVideo("Its bit rate is too high.".into())).into());
         }

@@ -27,11 +27,11 @@ use anyhow::{Context, bail};
 use nix::sys::socket::{setsockopt, sockopt};
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::process::Command;
-use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
+use tokio::sync::mpsc::{self, UnboundedPublisher, UnboundedReceiver};
 use tokio::task::{LocalSet, spawn_local};
 use vp_cloud::{Session, s3::ObjectStore};
-use vp_convert::Converter;
 use vp_ingest::produce::Kafka;
+use vp_transcode::Transcoder;
 
 use access::Access;
 use admission::Admitted;
@@ -52,7 +52,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// What all channels share.
 struct Services {
-    converter: Converter,
+    transcoder: Transcoder,
     kafka: Kafka,
     mediamtx: MediaMtx,
     streams: Streams,
@@ -76,7 +76,7 @@ async fn main() -> anyhow::Result<()> {
     let cluster_bucket = variable("VP_CLUSTER_BUCKET")?;
     let streams = Streams::new(store.clone(), cluster_bucket.clone());
     let services = Rc::new(Services {
-        converter: Converter::new(store.clone(), variable("VP_RESULTS_BUCKET")?),
+        transcoder: Transcoder::new(store.clone(), variable("VP_RESULTS_BUCKET")?),
         kafka: Kafka::new(store.clone(), cluster_bucket.clone(), REPLICATION),
         mediamtx: MediaMtx::new(variable("VP_MEDIAMTX_API")?)?,
         streams: streams.clone(),
@@ -131,10 +131,10 @@ async fn dispatch(
     mut admissions: UnboundedReceiver<Admitted>,
 ) -> Infallible {
     let start = |address: &Address, broadcast| {
-        let (sender, receiver) = mpsc::unbounded_channel();
+        let (publisher, receiver) = mpsc::unbounded_channel();
         let channel = Channel::new(services.clone(), address.clone(), broadcast);
         spawn_local(Box::pin(channel.run(receiver)));
-        sender
+        publisher
     };
     let open = loop {
         match Box::pin(Broadcast::find_open(&services)).await {

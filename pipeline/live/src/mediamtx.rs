@@ -10,12 +10,12 @@ use vp_media::live::Protocol;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A connection that sends to a stream.
-pub struct Sender {
+pub struct Publisher {
     pub protocol: Protocol,
     pub id: String,
 }
 
-impl Sender {
+impl Publisher {
     fn path(&self, action: &str) -> String {
         match self.protocol {
             Protocol::Rtmp => format!("rtmpconns/{action}/{}", self.id),
@@ -57,14 +57,14 @@ impl MediaMtx {
     }
 
     /// Where MediaMTX sees the connection come from. `None` if it has ended.
-    pub async fn find_source(&self, sender: &Sender) -> reqwest::Result<Option<SocketAddr>> {
-        let Some(answer) = self.call(Method::GET, &sender.path("get")).await? else {
+    pub async fn find_source(&self, publisher: &Publisher) -> reqwest::Result<Option<SocketAddr>> {
+        let Some(answer) = self.call(Method::GET, &publisher.path("get")).await? else {
             return Ok(None);
         };
         Ok(Some(answer.json::<Details>().await?.remote_addr))
     }
 
-    pub async fn disconnect(&self, sender: &Sender) -> reqwest::Result<()> {
-        self.call(Method::POST, &sender.path("kick")).await.map(drop)
+    pub async fn disconnect(&self, publisher: &Publisher) -> reqwest::Result<()> {
+        self.call(Method::POST, &publisher.path("kick")).await.map(drop)
     }
 }

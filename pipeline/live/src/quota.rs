@@ -153,7 +153,7 @@ impl Quota {
             usage.open_jobs += 1;
             // A broadcast has no original. Its segments count until they become its result.
             if *bytes == 0 {
-                let segments = self.list(&keys::piece(job, "")).await?;
+                let segments = self.list(&keys::artifact(job, "")).await?;
                 usage.bytes += segments.iter().map(|segment| segment.size).sum::<u64>();
                 has_broadcast |= self.find_stream(job).await?.as_ref() == Some(address);
             }

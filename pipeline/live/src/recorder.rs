@@ -51,7 +51,7 @@ impl Recorder {
     pub async fn poll(&mut self) -> Option<String> {
         let ended = self.task.take_if(|task| task.is_finished())?.await;
         let error = ended.unwrap_or_else(|panic| Err(panic.into())).err()?;
-        self.losses.disconnection = Some(format!("The sender was disconnected. {error:#}"));
+        self.losses.disconnection = Some(format!("The publisher was disconnected. {error:#}"));
         self.losses.disconnection.clone()
     }
 

@@ -1,5 +1,5 @@
 //! Makes the files of the result from the reports of all tasks. No sample is read here: a file is a
-//! new header and a list of bytes of pieces, which any number of tasks can copy at once.
+//! new header and a list of bytes of artifacts, which any number of tasks can copy at once.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -12,7 +12,7 @@ use crate::loudness::Blocks;
 use crate::mp4::write::{self, Content, Track};
 use crate::mp4::{Sample, codec_name, video_configuration};
 use crate::recipe::Codec;
-use crate::renditions::{Package, Renditions, Video};
+use crate::renditions::{Package, Renditions, VideoRendition};
 use crate::report::{Rendition, Report, Segment};
 use crate::source::{Label, Source};
 use crate::stills::{Purpose, Stills};
@@ -22,18 +22,18 @@ use crate::{BadVideo, bad};
 /// S3 allows at most 10,000 parts.
 const MAX_PARTS: u64 = 10_000;
 
-/// Bytes of a piece.
+/// Bytes of an artifact.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Extent {
-    pub piece: String,
-    /// Of all of it. Two versions of ffmpeg could run the same task, and write different pieces.
-    pub piece_bytes: u64,
+    pub artifact: String,
+    /// Of all of it. Two versions of ffmpeg could run the same task, and write different artifacts.
+    pub artifact_bytes: u64,
     pub bytes: Range<u64>,
 }
 
 impl Extent {
-    fn all(piece: &str, piece_bytes: u64) -> Self {
-        Self { piece: piece.to_owned(), piece_bytes, bytes: 0..piece_bytes }
+    fn all(artifact: &str, artifact_bytes: u64) -> Self {
+        Self { artifact: artifact.to_owned(), artifact_bytes, bytes: 0..artifact_bytes }
     }
 }
 
@@ -67,10 +67,10 @@ impl File {
     }
 
     /// The size of all parts but the last, which is at least `part_bytes`, and the extents of each.
-    /// The header must be stored as the piece `header_piece`.
-    pub fn parts(&self, header_piece: &str, part_bytes: u64) -> (u64, Vec<Vec<Extent>>) {
+    /// The header must be stored as the artifact `header_artifact`.
+    pub fn parts(&self, header_artifact: &str, part_bytes: u64) -> (u64, Vec<Vec<Extent>>) {
         let part_bytes = part_bytes.max(self.bytes().div_ceil(MAX_PARTS));
-        let header = Extent::all(header_piece, self.header.len() as u64);
+        let header = Extent::all(header_artifact, self.header.len() as u64);
         let (mut parts, mut position) =
             (vec![Vec::new(); self.bytes().div_ceil(part_bytes) as usize], 0);
         for extent @ Extent { bytes, .. } in [&header].into_iter().chain(&self.extents) {
@@ -104,14 +104,14 @@ pub struct Sheets {
     pub name: String,
     pub stills: Stills,
     /// One for each still.
-    pub pieces: Vec<Extent>,
+    pub artifacts: Vec<Extent>,
 }
 
-/// Sound that must become captions.
+/// Audio that must become captions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Speech {
     /// A fragmented MP4. It has the name of the output.
-    pub sound: File,
+    pub audio_track: File,
     pub language: Option<String>,
 }
 
@@ -136,7 +136,7 @@ impl Joined<'_> {
     /// One file with the unchanged segments.
     fn to_file(&self, name: &str) -> File {
         let extents =
-            self.segments.iter().map(|one| Extent::all(&one.piece, one.bytes())).collect();
+            self.segments.iter().map(|one| Extent::all(&one.artifact, one.bytes())).collect();
         File { name: name.to_owned(), header: write::initialization(&self.track), extents }
     }
 }
@@ -172,9 +172,11 @@ pub fn assemble(
             Package::Hls { videos, audios } => assembler.add_hls(name, videos, audios)?,
             Package::Sheets { stills } => assembler.add_sheets(name, *stills)?,
             Package::Captions { audio, language } => {
-                let sound = assembler.join(Rendition::Audio(*audio))?.map(|one| one.to_file(name));
+                let audio_track =
+                    assembler.join(Rendition::Audio(*audio))?.map(|one| one.to_file(name));
                 let language = language.clone();
-                assembler.result.speech = sound.map(|sound| Speech { sound, language });
+                assembler.result.speech =
+                    audio_track.map(|audio_track| Speech { audio_track, language });
             }
         }
     }
@@ -186,18 +188,18 @@ pub fn assemble(
     if source.has_other_subtitles && renditions.has_subtitles() {
         warnings.push("Subtitles that are not plain text are left out.".to_owned());
     }
-    if source.has_other_sounds {
-        warnings.push("A sound track that cannot be decoded is left out.".to_owned());
+    if source.has_other_audio_tracks {
+        warnings.push("An audio track that cannot be decoded is left out.".to_owned());
     }
     let mut losses = Losses::default();
     reports.iter().for_each(|report| losses.merge(&report.losses));
     warnings.extend(losses.explain());
-    if source.sounds.iter().any(|track| track.has_overlapping_packets) {
+    if source.audio_tracks.iter().any(|track| track.has_overlapping_packets) {
         warnings.push("An audio track has damaged timestamps, so most of it is left out.".into());
     }
     warnings.extend(check_loudness(renditions, reports));
     if renditions.lacks_captions {
-        warnings.push("The video has no sound, so there are no captions.".to_owned());
+        warnings.push("The video has no audio, so there are no captions.".to_owned());
     }
     Ok(Assembly { warnings, ..assembler.result })
 }
@@ -323,7 +325,7 @@ impl<'a> Assembler<'a> {
             let Some(codec) = codec_name(&joined.track.description) else {
                 return bad("The encoder has not described its video.");
             };
-            let Video { size, ref settings, .. } = self.renditions.videos[video];
+            let VideoRendition { size, ref settings, .. } = self.renditions.videos[video];
             let infix = if settings.codec == Codec::Av1 { "-av1" } else { "" };
             all.variants.push(Variant {
                 stream: self.add_stream(format!("{stem}{infix}-{}p", size.lines()), &joined),
@@ -333,8 +335,8 @@ impl<'a> Assembler<'a> {
         }
         for &audio in audios {
             let Some(joined) = self.join(Rendition::Audio(audio))? else { continue };
-            let stream = self.add_stream(format!("{stem}-sound-{}", all.audios.len() + 1), &joined);
-            all.audios.push((stream, self.renditions.audios[audio].sound));
+            let stream = self.add_stream(format!("{stem}-audio-{}", all.audios.len() + 1), &joined);
+            all.audios.push((stream, self.renditions.audios[audio].audio_track));
         }
         for (number, (label, cues)) in (1..).zip(self.subtitles()) {
             let name = format!("{stem}-subtitles-{number}");
@@ -372,23 +374,23 @@ impl<'a> Assembler<'a> {
             .flat_map(|report| &report.stills)
             .filter(|one| one.stills == index)
             .collect();
-        let (Some(picture), false) = (&self.source.picture, made.is_empty()) else {
+        let (Some(video_track), false) = (&self.source.video_track, made.is_empty()) else {
             return bad("No picture of the video can be decoded.");
         };
-        let piece = |number| {
+        let artifact = |number| {
             Extent::all(
-                &made[made.partition_point(|one| one.number <= number).max(1) - 1].piece,
+                &made[made.partition_point(|one| one.number <= number).max(1) - 1].artifact,
                 stills.bytes(),
             )
         };
         if stills.purpose == Purpose::Thumbnails {
-            self.add_webvtt(name.to_owned(), "", &stills.cues(name, picture.timing.end_s()));
+            self.add_webvtt(name.to_owned(), "", &stills.cues(name, video_track.timing.end_s()));
         }
         if self.renditions.videos.is_empty() {
-            self.result.frames = picture.timing.frames;
+            self.result.frames = video_track.timing.frames;
         }
-        let pieces = (0..stills.count).map(piece).collect();
-        self.result.sheets.push(Sheets { name: name.to_owned(), stills, pieces });
+        let artifacts = (0..stills.count).map(artifact).collect();
+        self.result.sheets.push(Sheets { name: name.to_owned(), stills, artifacts });
         Ok(())
     }
 }
@@ -430,7 +432,7 @@ fn interleave(media: &mut [Joined], mut position: u64) -> Vec<Extent> {
         let second = |sample: &Sample| sample.dts / i64::from(track.timescale);
         for segment in segments {
             let samples: Vec<Sample> = segment.samples().collect();
-            let all = Extent::all(&segment.piece, segment.bytes());
+            let all = Extent::all(&segment.artifact, segment.bytes());
             let runs = samples.chunk_by(|one, next| second(one) == second(next));
             chunks.extend(runs.map(|run| (second(&run[0]), index, all.clone(), run.to_vec())));
         }

@@ -9,7 +9,7 @@
 //! [`PREROLL_S`] before its start has its samples where the previous chunk would have put them.
 
 use crate::filters::Chain;
-use crate::source::Sound;
+use crate::source::AudioTrack;
 
 /// After `t` seconds, `(1 + t) / e^t` of an initial error is left. Of [`GAP_S`] that is 2.4 µs, or
 /// a ninth of a sample at 48 kHz.
@@ -26,20 +26,20 @@ const TICKS_PER_S: u32 = 705_600_000;
 
 /// Resamples to the output rate, with continuous timestamps. With `first_second` the output begins
 /// at that time, with silence if necessary.
-pub fn synchronize(sound: &Sound, first_second: Option<i64>) -> Chain {
+pub fn synchronize(audio_track: &AudioTrack, first_second: Option<i64>) -> Chain {
     // `flags=res` allows stretching between equal rates. The correction is a whole number of
     // samples in `comp_duration` seconds, so a long duration makes it fine.
     let stretch = "flags=res:min_comp=0:max_soft_comp=0.1:comp_duration=100";
     // The resampler lags a little, and must still see each jump that the smoothing has kept.
     let jump_s = 0.8 * GAP_S;
     let mut resample =
-        format!("aresample={}:{stretch}:min_hard_comp={jump_s}", sound.output_rate());
+        format!("aresample={}:{stretch}:min_hard_comp={jump_s}", audio_track.output_rate());
     if let Some(second) = first_second {
-        resample += &format!(":first_pts={}", second * i64::from(sound.sample_rate));
+        resample += &format!(":first_pts={}", second * i64::from(audio_track.sample_rate));
     }
 
     // Smoothing would take these overlaps for jitter, and the audio would lag.
-    if sound.has_overlapping_packets {
+    if audio_track.has_overlapping_packets {
         return vec![resample];
     }
     vec![format!("asettb=1/{TICKS_PER_S}"), smooth_timestamps(), resample]
@@ -71,15 +71,15 @@ fn smooth_timestamps() -> String {
 /// If a tick is longer than a sample, as in Matroska and FLV, ffmpeg guesses where in its tick a
 /// frame begins. The guess depends on the first frame that it has read, so neighbouring chunks
 /// would disagree for ever. It does not guess if each tick is scaled to a second.
-pub fn input_scale(sound: &Sound) -> i64 {
-    let ticks_per_s = sound.stream.time_base.ticks(1.0).max(1);
-    if ticks_per_s < i64::from(sound.sample_rate) / 2 { ticks_per_s } else { 1 }
+pub fn input_scale(audio_track: &AudioTrack) -> i64 {
+    let ticks_per_s = audio_track.stream.time_base.ticks(1.0).max(1);
+    if ticks_per_s < i64::from(audio_track.sample_rate) / 2 { ticks_per_s } else { 1 }
 }
 
 /// Undoes [`input_scale`]. What the decoder has added, for example for priming, was not scaled.
-pub fn undo_input_scale(sound: &Sound) -> Option<String> {
-    let scale = input_scale(sound);
-    let tick = sound.stream.time_base.0;
+pub fn undo_input_scale(audio_track: &AudioTrack) -> Option<String> {
+    let scale = input_scale(audio_track);
+    let tick = audio_track.stream.time_base.0;
     let ticks = format!("round(T/({scale}*{tick}))");
     (scale > 1).then(|| format!("asetpts=PTS-round({ticks}*({scale}-1)*{tick}/TB)"))
 }

@@ -28,7 +28,7 @@ pub fn lower_caps(
     used: &Renditions,
     report: &Report,
 ) -> Option<Renditions> {
-    let timing = &source.picture.as_ref()?.timing;
+    let timing = &source.video_track.as_ref()?.timing;
     let assumed_rate = float(timing.encoder_rate()).max(1.0);
     let measure = |segment: &Segment| Usage {
         kilobits: (segment.bytes() - segment.header_bytes) as f64 * 8.0 / 1000.0,

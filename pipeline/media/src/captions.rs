@@ -1,4 +1,4 @@
-//! Automatic captions: where the sound is cut into pieces, and how words become cues.
+//! Automatic captions: where the audio is cut into pieces, and how words become cues.
 
 use std::io;
 use std::ops::Range;
@@ -31,7 +31,7 @@ const PAUSE_S: f64 = 0.8;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Step {
-    /// Cuts the sound into pieces, and detects its language.
+    /// Cuts the audio into pieces, and detects its language.
     Split,
     /// Of the piece with this number, from 0.
     Recognize(usize),

@@ -12,13 +12,13 @@ use crate::captions;
 use crate::edits::MAX_IMAGE_SIDE;
 use crate::filters::{self, Chain, SCALER, Target};
 use crate::limits::{Limits, pad_pixel_limit};
-use crate::live::{LiveRange, SOUND_RATE};
+use crate::live::{AUDIO_RATE, LiveChunk};
 use crate::loudness::{Gain, list_trials};
-use crate::plan::{SoundRange, VideoRange};
+use crate::plan::{AudioChunk, VideoChunk};
 use crate::recipe::{Codec, Effect};
-use crate::renditions::{Audio, Renditions, Video};
-use crate::segments::{AAC_FRAME, OVERLAP, sound_boundary};
-use crate::source::{Picture, Size, Sound, Source, Stream, Subtitles, Timing};
+use crate::renditions::{AudioRendition, Renditions, VideoRendition};
+use crate::segments::{AAC_FRAME, OVERLAP, audio_boundary};
+use crate::source::{AudioTrack, Size, Source, Stream, Subtitles, Timing, VideoTrack};
 use crate::stills::{Purpose, Stills};
 use crate::time::{SEGMENT_OFFSET_S, Timestamp, float};
 
@@ -36,21 +36,21 @@ const EXACT: &str = "-map_metadata -1 -map_chapters -1 -flags +bitexact -fflags 
 /// Keeps the time stamps as they are. Without `frag_discont` they would begin at 0.
 const FRAGMENTED: &str = "-movflags +empty_moov+default_base_moof+skip_trailer+frag_discont \
     -frag_duration 4000000 -use_editlist 0 -avoid_negative_ts disabled -write_btrt 0";
-/// The distance of key frames in the variants of a video that is converted as a whole.
-const KEY_FRAME_S: f64 = 5.99;
+/// The distance of keyframes in the variants of a video that is transcoded as a whole.
+const KEYFRAME_S: f64 = 5.99;
 
 /// The file that a task for a range reads.
 pub const INPUT: &str = "input";
-/// The sound that a task for a live range reads. Its pictures are in [`INPUT`].
-pub const SOUND_INPUT: &str = "sound";
+/// The audio that a task for a live range reads. Its pictures are in [`INPUT`].
+pub const AUDIO_INPUT: &str = "audio";
 /// Lists the frames that a task for a live range has decoded.
 pub const DECODED_FRAMES: &str = "decoded.txt";
 /// The checksums of the first frame of a range, and of the first one after it.
 pub const FIRST_FRAME: &str = "first.txt";
 pub const NEXT_FRAME: &str = "next.txt";
 pub const WATERMARK: &str = "watermark.png";
-/// The sound that the recognizer gets.
-pub const PCM: &str = "sound.pcm";
+/// The audio that the recognizer gets.
+pub const PCM: &str = "audio.pcm";
 
 pub fn video_file(video: usize) -> String {
     format!("video-{video}.mp4")
@@ -72,14 +72,14 @@ pub fn sheet_file(sheet: impl std::fmt::Display) -> String {
     format!("sheet-{sheet}.jpg")
 }
 
-/// Lists the packets of a sound track that a task has read.
-pub fn packets_file(sound: usize) -> String {
-    format!("packets-{sound}.txt")
+/// Lists the packets of an audio track that a task has read.
+pub fn packets_file(audio_track: usize) -> String {
+    format!("packets-{audio_track}.txt")
 }
 
-/// Has the loudness of each block of a sound track.
-pub fn loudness_file(sound: usize, trial: usize) -> String {
-    format!("loudness-{sound}-{trial}.txt")
+/// Has the loudness of each block of an audio track.
+pub fn loudness_file(audio_track: usize, trial: usize) -> String {
+    format!("loudness-{audio_track}-{trial}.txt")
 }
 
 /// Has the `loudness` or the `peak` of an encoded audio rendition.
@@ -87,8 +87,8 @@ pub fn meter_file(audio: usize, quantity: &str) -> String {
     format!("audio-{audio}-{quantity}.txt")
 }
 
-fn amr_file(sound: usize) -> String {
-    format!("sound-{sound}.amr")
+fn amr_file(audio_track: usize) -> String {
+    format!("audio-{audio_track}.amr")
 }
 
 /// No argument contains a space.
@@ -123,7 +123,7 @@ pub fn watermark_frames() -> Vec<String> {
     words(&format!("{input} -max_pixels {pixels} -f png_pipe {entries} {WATERMARK}"))
 }
 
-/// The size of a frame, from a line that ffmpeg logs during a conversion.
+/// The size of a frame, from a line that ffmpeg logs during a transcode.
 pub fn logged_size(line: &str) -> Option<Size> {
     let (_, rest) = line.strip_prefix("[Parsed_showinfo")?.split_once(" s:")?;
     let (width, height) = rest.split(' ').next()?.split_once('x')?;
@@ -140,8 +140,8 @@ pub struct Commands<'a> {
 /// Which files a task for a live range has. Without them it is black, or silent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LiveInputs {
-    pub has_pictures: bool,
-    pub has_sound: bool,
+    pub has_video: bool,
+    pub has_audio: bool,
 }
 
 /// A chain of filters that begins with the decoded frames, and the options of its output.
@@ -153,29 +153,31 @@ struct Branch {
 }
 
 impl Commands<'_> {
-    /// Must run before [`Self::whole`], if there is one. See [`Sound::is_amr`].
+    /// Must run before [`Self::whole`], if there is one. See [`AudioTrack::is_amr`].
     pub fn extract_amr(&self, file: &str) -> Option<Vec<String>> {
-        let copy = |(number, sound): (usize, &Sound)| {
-            format!(" -map 0:{} -c copy {}", sound.stream.index, amr_file(number))
+        let copy = |(number, audio_track): (usize, &AudioTrack)| {
+            format!(" -map 0:{} -c copy {}", audio_track.stream.index, amr_file(number))
         };
-        let outputs: String = self.amr_sounds().map(copy).collect();
+        let outputs: String = self.amr_audio_tracks().map(copy).collect();
         let input = format!("{} -i {file}", allow(&self.source.container));
         (!outputs.is_empty()).then(|| words(&(input + &outputs)))
     }
 
-    fn amr_sounds(&self) -> impl Iterator<Item = (usize, &Sound)> {
-        self.source.sounds.iter().enumerate().filter(|(_, sound)| sound.is_amr())
+    fn amr_audio_tracks(&self) -> impl Iterator<Item = (usize, &AudioTrack)> {
+        self.source.audio_tracks.iter().enumerate().filter(|(_, audio_track)| audio_track.is_amr())
     }
 
-    fn whole_input(&self, file: &str) -> String {
-        let raw = self.source.picture.iter().filter(|picture| !picture.timing.has_stamps);
-        let rate: String = raw.map(|picture| format!("-r {}", picture.timing.rate)).collect();
+    fn unchunked_input(&self, file: &str) -> String {
+        let raw =
+            self.source.video_track.iter().filter(|video_track| !video_track.timing.has_stamps);
+        let rate: String =
+            raw.map(|video_track| format!("-r {}", video_track.timing.rate)).collect();
         let mut line = format!("{} {rate} -i {file}", self.input_options());
-        line.extend(self.amr_sounds().map(|(number, _)| format!(" -i {}", amr_file(number))));
+        line.extend(self.amr_audio_tracks().map(|(number, _)| format!(" -i {}", amr_file(number))));
         line
     }
 
-    /// An output for [`Self::whole_input`]. In a transport stream ffmpeg counts the time from the
+    /// An output for [`Self::unchunked_input`]. In a transport stream ffmpeg counts the time from the
     /// first stream that it uses, but a trim counts from the first of all.
     fn use_first_stream(&self) -> String {
         let Source { trim, first_stream, .. } = self.source;
@@ -189,45 +191,49 @@ impl Commands<'_> {
         if self.renditions.watermark.is_some() { input } else { String::new() }
     }
 
-    /// The sound track with this number: its stream in [`Self::whole_input`], and its filters.
-    fn whole_sound(&self, number: usize, gain: Option<&Gain>) -> (String, Chain) {
-        let sound = &self.source.sounds[number];
-        let stream = match self.amr_sounds().position(|(other, _)| other == number) {
+    /// The audio track with this number: its stream in [`Self::unchunked_input`], and its filters.
+    fn unchunked_audio_output(&self, number: usize, gain: Option<&Gain>) -> (String, Chain) {
+        let audio_track = &self.source.audio_tracks[number];
+        let stream = match self.amr_audio_tracks().position(|(other, _)| other == number) {
             Some(input) => format!("{}:0", input + 1),
-            None => format!("0:{}", sound.stream.index),
+            None => format!("0:{}", audio_track.stream.index),
         };
-        (stream, filters::whole_sound(sound, self.source.trim, gain))
+        (stream, filters::unchunked_audio_output(audio_track, self.source.trim, gain))
     }
 
     /// The same in the slice of a range, if that has it. It overlaps its neighbours.
-    fn sound_of(
+    fn audio_of(
         &self,
-        range: &SoundRange,
+        range: &AudioChunk,
         number: usize,
         gain: Option<&Gain>,
     ) -> Option<(String, Chain)> {
-        let sound = &self.source.sounds[number];
-        let stream = range.input.stream(&sound.stream)?;
-        let start = sound_boundary(sound, range.segments.start) - OVERLAP.0 * AAC_FRAME;
-        let end = if range.has_end_of(sound) {
+        let audio_track = &self.source.audio_tracks[number];
+        let stream = range.input.stream(&audio_track.stream)?;
+        let start = audio_boundary(audio_track, range.segments.start) - OVERLAP.0 * AAC_FRAME;
+        let end = if range.has_end_of(audio_track) {
             let is_cut = self.source.trim.is_some_and(|trim| trim.length_s.is_some());
-            is_cut.then(|| (sound.end_s * f64::from(sound.output_rate())).round() as i64)
+            is_cut
+                .then(|| (audio_track.end_s * f64::from(audio_track.output_rate())).round() as i64)
         } else {
-            Some(sound_boundary(sound, range.segments.end) + OVERLAP.1 * AAC_FRAME)
+            Some(audio_boundary(audio_track, range.segments.end) + OVERLAP.1 * AAC_FRAME)
         };
-        let chain = filters::sound_range(sound, stream.shift, (start.max(0), end), gain);
+        let chain = filters::audio_chunk(audio_track, stream.shift, (start.max(0), end), gain);
         Some((format!("0:{}", stream.specifier), chain))
     }
 
     /// Measures the loudness of a whole file. `earlier`: from the measurement before, if any.
-    pub fn measure_whole(&self, file: &str, earlier: &[Gain]) -> Vec<String> {
-        let outputs = self.measure(earlier, |sound, gain| Some(self.whole_sound(sound, gain)));
-        words(&(self.whole_input(file) + &outputs + &self.use_first_stream()))
+    pub fn measure_unchunked(&self, file: &str, earlier: &[Gain]) -> Vec<String> {
+        let outputs = self.measure(earlier, |audio_track, gain| {
+            Some(self.unchunked_audio_output(audio_track, gain))
+        });
+        words(&(self.unchunked_input(file) + &outputs + &self.use_first_stream()))
     }
 
-    pub fn measure_range(&self, range: &SoundRange, earlier: &[Gain]) -> Vec<String> {
-        let outputs = self.measure(earlier, |sound, gain| self.sound_of(range, sound, gain));
-        words(&(self.audio_range_input(range) + &outputs))
+    pub fn measure_chunk(&self, range: &AudioChunk, earlier: &[Gain]) -> Vec<String> {
+        let outputs =
+            self.measure(earlier, |audio_track, gain| self.audio_of(range, audio_track, gain));
+        words(&(self.audio_chunk_input(range) + &outputs))
     }
 
     /// `amplified` returns the stream and the filters for a track's number and a gain.
@@ -237,10 +243,12 @@ impl Commands<'_> {
         amplified: impl Fn(usize, Option<&Gain>) -> Option<(String, Chain)>,
     ) -> String {
         let mut outputs = String::new();
-        for (sound, track) in self.renditions.sounds(self.source) {
-            for (trial, gain) in list_trials(earlier.get(sound)).into_iter().enumerate() {
-                let Some((stream, mut chain)) = amplified(sound, gain.as_ref()) else { continue };
-                chain.push(filters::measured(track, &loudness_file(sound, trial)));
+        for (audio_track, track) in self.renditions.audio_tracks(self.source) {
+            for (trial, gain) in list_trials(earlier.get(audio_track)).into_iter().enumerate() {
+                let Some((stream, mut chain)) = amplified(audio_track, gain.as_ref()) else {
+                    continue;
+                };
+                chain.push(filters::measured(track, &loudness_file(audio_track, trial)));
                 outputs += &format!(" -map {stream} -af {} -f null -", chain.join(","));
             }
         }
@@ -248,19 +256,20 @@ impl Commands<'_> {
     }
 
     /// All renditions of a whole file. ffmpeg places them on the timeline by its own rules.
-    /// `gains`: one for each sound track, or none.
+    /// `gains`: one for each audio track, or none.
     pub fn whole(&self, file: &str, gains: &[Gain]) -> Vec<String> {
         let source = self.source;
-        let inputs = self.whole_input(file) + &self.watermark_input();
+        let inputs = self.unchunked_input(file) + &self.watermark_input();
         // By default there is a thread for each core, and their number changes what zscale gives.
         let mut line = format!("-filter_complex_threads 2 -threads 2 {inputs}");
-        if let Some(picture) = &source.picture {
-            let clock = picture.timing.clock();
-            let branches = self.branches(picture, clock.at(-clock.ticks(source.skipped_s())), None);
+        if let Some(video_track) = &source.video_track {
+            let clock = video_track.timing.clock();
+            let branches =
+                self.branches(video_track, clock.at(-clock.ticks(source.skipped_s())), None);
             // So that ffmpeg stops after a trim's end.
             let end_s = source.trim.and_then(|trim| Some(trim.start_s + trim.length_s?));
             let counted = Vec::from_iter(end_s.map(|end_s| format!("trim=end={end_s:.6}")));
-            line += &graphs(picture, &picture.stream.index.to_string(), counted, branches);
+            line += &graphs(video_track, &video_track.stream.index.to_string(), counted, branches);
         }
         line += &self.audio_outputs(gains);
         line += &self.subtitles(|stream| Some(stream.index.to_string()));
@@ -269,49 +278,54 @@ impl Commands<'_> {
 
     /// Only the audio renditions of [`Self::whole`].
     pub fn whole_audio(&self, file: &str, gains: &[Gain]) -> Vec<String> {
-        words(&(self.whole_input(file) + &self.audio_outputs(gains) + &self.use_first_stream()))
+        words(&(self.unchunked_input(file) + &self.audio_outputs(gains) + &self.use_first_stream()))
     }
 
     fn audio_outputs(&self, gains: &[Gain]) -> String {
-        let output = |(number, audio): (usize, &Audio)| {
-            aac(self.whole_sound(audio.sound, gains.get(audio.sound)), audio, number)
+        let output = |(number, audio): (usize, &AudioRendition)| {
+            aac(
+                self.unchunked_audio_output(audio.audio_track, gains.get(audio.audio_track)),
+                audio,
+                number,
+            )
         };
         self.renditions.audios.iter().enumerate().map(output).collect()
     }
 
     /// The videos and stills of a range, and the checksums that its neighbours compare.
-    pub fn video_range(&self, picture: &Picture, range: &VideoRange) -> Vec<String> {
-        let Some(stream) = range.input.stream(&picture.stream) else { return Vec::new() };
+    pub fn video_chunk(&self, video_track: &VideoTrack, range: &VideoChunk) -> Vec<String> {
+        let Some(stream) = range.input.stream(&video_track.stream) else { return Vec::new() };
         let Range { start, end } = range.input_ticks(stream.shift);
         let checksum = |ticks: Range<i64>, file| {
             let chain =
-                [vec![filters::trim(ticks)], filters::timed(picture, stream.shift)].concat();
-            let clock = picture.timing.timescale();
+                [vec![filters::trim(ticks)], filters::timed(video_track, stream.shift)].concat();
+            let clock = video_track.timing.timescale();
             let options = "-frames:v 1 -fps_mode passthrough -noautoscale -f framecrc";
             let options = format!("-enc_time_base 1:{clock} {options} {file}");
             Branch { chain, options, is_sparse: true }
         };
-        let mut branches = self.branches(picture, stream.shift, Some(range));
+        let mut branches = self.branches(video_track, stream.shift, Some(range));
         branches.push(checksum(start..end, FIRST_FRAME));
         if !range.is_last {
             branches.push(checksum(end..i64::MAX / 2, NEXT_FRAME));
         }
-        let graphs = graphs(picture, &stream.specifier, vec![filters::trim(start..end)], branches);
+        let graphs =
+            graphs(video_track, &stream.specifier, vec![filters::trim(start..end)], branches);
         // Each core has a task of its own, so more threads would only cost memory.
-        let inputs = self.range_input() + &self.watermark_input();
+        let inputs = self.chunk_input() + &self.watermark_input();
         words(&format!("-filter_complex_threads 1 -threads 1 {inputs}{graphs}"))
     }
 
-    /// The audios and subtitles of a range. `gains`: one for each sound track, or none.
-    pub fn sound_range(&self, range: &SoundRange, gains: &[Gain]) -> Vec<String> {
-        let mut line = self.audio_range_input(range);
+    /// The audios and subtitles of a range. `gains`: one for each audio track, or none.
+    pub fn audio_chunk(&self, range: &AudioChunk, gains: &[Gain]) -> Vec<String> {
+        let mut line = self.audio_chunk_input(range);
         for (number, audio) in self.renditions.audios.iter().enumerate() {
-            let sound = self.sound_of(range, audio.sound, gains.get(audio.sound));
-            line.extend(sound.map(|sound| aac(sound, audio, number)));
+            let audio_track = self.audio_of(range, audio.audio_track, gains.get(audio.audio_track));
+            line.extend(audio_track.map(|audio_track| aac(audio_track, audio, number)));
         }
-        for (number, sound) in self.source.sounds.iter().enumerate() {
+        for (number, audio_track) in self.source.audio_tracks.iter().enumerate() {
             if let Some(stream) =
-                range.input.stream(&sound.stream).filter(|_| range.input.is_estimated)
+                range.input.stream(&audio_track.stream).filter(|_| range.input.is_estimated)
             {
                 let (stream, file) = (&stream.specifier, packets_file(number));
                 line += &format!(" -map 0:{stream} -c copy -f framecrc {file}");
@@ -322,41 +336,43 @@ impl Commands<'_> {
     }
 
     /// A live range, without the `dropped` largest videos. Its outputs begin at 0.
-    pub fn live_range(
+    pub fn live_chunk(
         &self,
-        picture: &Picture,
-        range: &LiveRange,
+        video_track: &VideoTrack,
+        range: &LiveChunk,
         dropped: usize,
-        LiveInputs { has_pictures, has_sound }: LiveInputs,
+        LiveInputs { has_video, has_audio }: LiveInputs,
     ) -> Vec<String> {
         let mut line = "-filter_complex_threads 1 -threads 1 ".to_owned();
-        let Size { width, height } = picture.size;
+        let Size { width, height } = video_track.size;
         let mut pictures = format!("color=black:s={width}x{height},");
-        let mut sound = format!("anullsrc=r={SOUND_RATE},");
-        if has_pictures {
-            line += &self.range_input();
+        let mut audio_track = format!("anullsrc=r={AUDIO_RATE},");
+        if has_video {
+            line += &self.chunk_input();
             pictures = "[0:v:0]".to_owned();
-            pictures.extend(filters::decoded(picture).iter().map(|filter| format!("{filter},")));
+            pictures
+                .extend(filters::decoded(video_track).iter().map(|filter| format!("{filter},")));
         }
-        if has_sound {
-            line += &format!(" -copyts {} -f mov -i {SOUND_INPUT}", allow(&self.source.container));
-            sound = format!("[{}:a:0]", u8::from(has_pictures));
+        if has_audio {
+            line += &format!(" -copyts {} -f mov -i {AUDIO_INPUT}", allow(&self.source.container));
+            audio_track = format!("[{}:a:0]", u8::from(has_video));
         }
         let audio = &self.renditions.audios[0];
-        let chain = filters::live_sound(&self.source.sounds[audio.sound], range);
-        let mut graph = format!("{sound}{}[sound]", chain.join(","));
-        let mut outputs = format!(" -map [sound] {}", aac_options(audio, 0));
+        let chain = filters::live_audio(&self.source.audio_tracks[audio.audio_track], range);
+        let mut graph = format!("{audio_track}{}[audio]", chain.join(","));
+        let mut outputs = format!(" -map [audio] {}", aac_options(audio, 0));
         let videos = self.renditions.videos.iter().enumerate().skip(dropped);
         if !range.frames.is_empty() {
-            let origin_s = if has_pictures { LiveRange::VIDEO_ORIGIN_S } else { 0.0 };
-            let chain = filters::live_frames(picture, range, origin_s, DECODED_FRAMES).join(",");
+            let origin_s = if has_video { LiveChunk::VIDEO_ORIGIN_S } else { 0.0 };
+            let chain =
+                filters::live_frames(video_track, range, origin_s, DECODED_FRAMES).join(",");
             graph += &format!(" -filter_complex sws_{SCALER};");
             graph += &format!("{pictures}{chain},split={}", videos.len());
             graph.extend(videos.clone().map(|(number, _)| format!("[in{number}]")));
             for (number, video) in videos {
-                let chain = filters::shown(picture, video.size, Target::Video(Effect::None));
+                let chain = filters::shown(video_track, video.size, Target::Video(Effect::None));
                 graph += &format!(";[in{number}]{}[out{number}]", chain.join(","));
-                let (options, file) = (encoder(picture, video, true), mp4(&video_file(number)));
+                let (options, file) = (encoder(video_track, video, true), mp4(&video_file(number)));
                 outputs += &format!(" -map [out{number}] {options} {file}");
             }
         }
@@ -365,43 +381,43 @@ impl Commands<'_> {
 
     fn input_options(&self) -> String {
         let pixels = pad_pixel_limit(self.limits.pixels);
-        let of_picture = self.source.picture.as_ref().map(|picture| {
+        let of_picture = self.source.video_track.as_ref().map(|video_track| {
             // When ffmpeg 7 builds its filters anew for another size, it loses a few frames. Only
             // the filters that turn or deinterlace need that.
-            let rebuilds = u8::from(picture.is_turned || picture.may_be_interlaced);
+            let rebuilds = u8::from(video_track.is_turned || video_track.may_be_interlaced);
             format!("-max_pixels {pixels} -flags:v +bitexact -reinit_filter:v {rebuilds}")
         });
         format!("{} {}", of_picture.unwrap_or_default(), allow(&self.source.container))
     }
 
-    fn range_input(&self) -> String {
+    fn chunk_input(&self) -> String {
         let container = self.source.container.split(',').next().unwrap_or_default();
         format!("-copyts {} -f {container} -i {INPUT}", self.input_options())
     }
 
-    fn audio_range_input(&self, range: &SoundRange) -> String {
-        let scale = |sound: &Sound| {
-            let stream = range.input.stream(&sound.stream)?;
-            Some(format!("-itsscale:{} {} ", stream.specifier, input_scale(sound)))
+    fn audio_chunk_input(&self, range: &AudioChunk) -> String {
+        let scale = |audio_track: &AudioTrack| {
+            let stream = range.input.stream(&audio_track.stream)?;
+            Some(format!("-itsscale:{} {} ", stream.specifier, input_scale(audio_track)))
         };
-        self.source.sounds.iter().filter_map(scale).chain([self.range_input()]).collect()
+        self.source.audio_tracks.iter().filter_map(scale).chain([self.chunk_input()]).collect()
     }
 
     /// The videos and stills of a range, or of everything.
     fn branches(
         &self,
-        picture: &Picture,
+        video_track: &VideoTrack,
         shift: Timestamp,
-        range: Option<&VideoRange>,
+        range: Option<&VideoChunk>,
     ) -> Vec<Branch> {
         let (span, clock) =
-            (range.map_or(f64::MIN..f64::MAX, VideoRange::span), picture.timing.clock());
+            (range.map_or(f64::MIN..f64::MAX, VideoChunk::span), video_track.timing.clock());
         let mut branches = Vec::new();
         // A file with AMR has no ranges.
-        let input = 1 + self.amr_sounds().count();
+        let input = 1 + self.amr_audio_tracks().count();
         let watermark = |look, label| {
             let watermark = self.renditions.watermark.as_ref()?;
-            Some(filters::watermarked(picture, look, watermark, (input, label)))
+            Some(filters::watermarked(video_track, look, watermark, (input, label)))
         };
         for (number, video) in self.renditions.videos.iter().enumerate() {
             if !video.overlaps(&span) {
@@ -410,19 +426,19 @@ impl Commands<'_> {
             let mut chain =
                 Vec::from_iter(range.map(|range| filters::trim(range.input_ticks(shift))));
             let timed = if video.repeats_frames { filters::repeated } else { filters::timed };
-            chain.extend(timed(picture, shift));
+            chain.extend(timed(video_track, shift));
             match (&video.excerpt, &self.source.trim) {
                 (Some(at), _) => {
                     chain.push(filters::trim(clock.ticks(at.start)..clock.ticks(at.end)))
                 }
-                (None, Some(trim)) => chain.extend(filters::kept(picture, trim)),
+                (None, Some(trim)) => chain.extend(filters::kept(video_track, trim)),
                 (None, None) => {}
             }
             let target = Target::Video(video.settings.effect);
-            chain.extend(filters::shown(picture, video.size, target));
+            chain.extend(filters::shown(video_track, video.size, target));
             chain.extend(watermark((video.size, target), branches.len()));
             let options =
-                [encoder(picture, video, range.is_some()), mp4(&video_file(number))].join(" ");
+                [encoder(video_track, video, range.is_some()), mp4(&video_file(number))].join(" ");
             branches.push(Branch { chain, options, is_sparse: video.excerpt.is_some() });
         }
         for (number, stills) in self.renditions.stills.iter().enumerate() {
@@ -435,7 +451,7 @@ impl Commands<'_> {
                 numbers.end - numbers.start,
                 still_file(number, "%d")
             );
-            let mut chain = filters::sampled(picture, shift, stills, &numbers);
+            let mut chain = filters::sampled(video_track, shift, stills, &numbers);
             chain.extend(watermark((stills.size, Target::Still), branches.len()));
             branches.push(Branch { chain, options, is_sparse: true });
         }
@@ -454,12 +470,17 @@ impl Commands<'_> {
 
 /// The filter graphs and the outputs of these branches. The first output gets each frame that
 /// passes `counted`: ffmpeg reports its progress by that output, and logs the size of its frames.
-fn graphs(picture: &Picture, stream: &str, mut counted: Chain, branches: Vec<Branch>) -> String {
+fn graphs(
+    video_track: &VideoTrack,
+    stream: &str,
+    mut counted: Chain,
+    branches: Vec<Branch>,
+) -> String {
     if branches.is_empty() {
         return String::new();
     }
     counted.push("showinfo=checksum=0".to_owned());
-    let clock = picture.timing.timescale();
+    let clock = video_track.timing.timescale();
     let options = format!("-fps_mode vfr -enc_time_base 1:{clock} -noautoscale -f null -");
     let counter = Branch { chain: counted, options, is_sparse: false };
     // While one output of a graph waits for a frame, ffmpeg 7 keeps the frames of all its other
@@ -467,7 +488,7 @@ fn graphs(picture: &Picture, stream: &str, mut counted: Chain, branches: Vec<Bra
     let all = (0..).zip([counter].into_iter().chain(branches));
     let (sparse, dense): (Vec<_>, Vec<_>) = all.partition(|(_, branch)| branch.is_sparse);
     let graph = |branches: &[(u32, Branch)]| {
-        let mut common = filters::decoded(picture);
+        let mut common = filters::decoded(video_track);
         common.push(format!("split={}", branches.len()));
         let mut graph = format!("[0:{stream}]{}", common.join(","));
         graph.extend(branches.iter().map(|(number, _)| format!("[in{number}]")));
@@ -482,13 +503,13 @@ fn graphs(picture: &Picture, stream: &str, mut counted: Chain, branches: Vec<Bra
     [&dense[..]].into_iter().chain(sparse.chunks(1)).map(graph).collect()
 }
 
-fn encoder(picture: &Picture, video: &Video, is_range: bool) -> String {
-    let (timing, settings) = (&picture.timing, &video.settings);
+fn encoder(video_track: &VideoTrack, video: &VideoRendition, is_chunk: bool) -> String {
+    let (timing, settings) = (&video_track.timing, &video.settings);
     // With a limit of the bit rate, the bytes of several threads depend on their speed.
-    let threads = if is_range || video.max_kbps.is_some() { 1 } else { settings.threads };
+    let threads = if is_chunk || video.max_kbps.is_some() { 1 } else { settings.threads };
     let options = match settings.codec {
-        Codec::H264 => h264(timing, video, is_range, threads),
-        Codec::Av1 => av1(timing, video, is_range, threads),
+        Codec::H264 => h264(timing, video, is_chunk, threads),
+        Codec::Av1 => av1(timing, video, is_chunk, threads),
     };
     let clock = timing.timescale();
     format!(
@@ -498,13 +519,12 @@ fn encoder(picture: &Picture, video: &Video, is_range: bool) -> String {
     )
 }
 
-fn av1(timing: &Timing, video: &Video, is_range: bool, threads: u32) -> String {
+fn av1(timing: &Timing, video: &VideoRendition, is_chunk: bool, threads: u32) -> String {
     let rate = timing.encoder_rate().max(1.into());
     let mut parameters =
         format!("lp={threads}:fps-num={}:fps-denom={}", rate.numer(), rate.denom());
-    // Counted in frames, because ffmpeg 5 cannot force a key frame of this encoder.
-    let distance =
-        if is_range { -1.0 } else { (KEY_FRAME_S * float(timing.encoder_rate())).ceil() };
+    // Counted in frames, because ffmpeg 5 cannot force a keyframe of this encoder.
+    let distance = if is_chunk { -1.0 } else { (KEYFRAME_S * float(timing.encoder_rate())).ceil() };
     parameters += &format!(":keyint={distance}");
     if let Some(kbps) = video.max_kbps {
         parameters += &format!(":mbr={kbps}:mbr-overshoot-pct={AV1_OVERSHOOT_PERCENT}");
@@ -512,7 +532,7 @@ fn av1(timing: &Timing, video: &Video, is_range: bool, threads: u32) -> String {
     format!("-c:v libsvtav1 -svtav1-params {parameters}")
 }
 
-fn h264(timing: &Timing, video: &Video, is_range: bool, threads: u32) -> String {
+fn h264(timing: &Timing, video: &VideoRendition, is_chunk: bool, threads: u32) -> String {
     let rate = timing.encoder_rate();
     // With `stitchable`, all ranges have the same parameter sets.
     let mut parameters = "stitchable=1:cpu-independent=1".to_owned();
@@ -521,13 +541,13 @@ fn h264(timing: &Timing, video: &Video, is_range: bool, threads: u32) -> String 
     if timing.is_constant {
         parameters += ":force-cfr=1";
     }
-    if is_range || video.max_kbps.is_some() {
+    if is_chunk || video.max_kbps.is_some() {
         parameters += ":keyint=infinite";
     }
     if let Some(kbps) = video.max_kbps {
         parameters += &format!(":scenecut=0:vbv-maxrate={kbps}:vbv-bufsize={kbps}");
-        if !is_range {
-            let is_due = format!("if(isnan(prev_forced_t),1,gte(t,prev_forced_t+{KEY_FRAME_S}))");
+        if !is_chunk {
+            let is_due = format!("if(isnan(prev_forced_t),1,gte(t,prev_forced_t+{KEYFRAME_S}))");
             options += &format!(" -force_key_frames expr:{is_due}");
         }
     }
@@ -537,11 +557,11 @@ fn h264(timing: &Timing, video: &Video, is_range: bool, threads: u32) -> String 
     format!("{options} -x264-params {parameters}")
 }
 
-fn aac((stream, chain): (String, Chain), audio: &Audio, number: usize) -> String {
+fn aac((stream, chain): (String, Chain), audio: &AudioRendition, number: usize) -> String {
     format!(" -map {stream} -af {} {}", chain.join(","), aac_options(audio, number))
 }
 
-fn aac_options(audio: &Audio, number: usize) -> String {
+fn aac_options(audio: &AudioRendition, number: usize) -> String {
     let (kbps, output) = (audio.settings.bitrate_kbps, mp4(&audio_file(number)));
     // The default coder raises peaks of loud speech by up to 3.5 dB, and they clip. This one stays
     // within 0.3 dB, and ffmpeg's manual recommends it from 64 kbit/s up.
@@ -566,12 +586,12 @@ pub fn sheets(stills: &Stills) -> Vec<String> {
     ))
 }
 
-/// Measures the encoded audio rendition with this number, which was made from `sound`.
-pub fn measure_encoded(sound: &Sound, audio: usize) -> Vec<String> {
+/// Measures the encoded audio rendition with this number, which was made from `audio`.
+pub fn measure_encoded(audio_track: &AudioTrack, audio: usize) -> Vec<String> {
     let input = format!("-copyts {} -f mov -i {}", allow("mov"), audio_file(audio));
     let to_timeline = format!("asetpts=PTS-{SEGMENT_OFFSET_S}/TB");
-    let loudness = filters::measured(sound, &meter_file(audio, "loudness"));
-    let peak = filters::measure_peak(sound, &meter_file(audio, "peak"));
+    let loudness = filters::measured(audio_track, &meter_file(audio, "loudness"));
+    let peak = filters::measure_peak(audio_track, &meter_file(audio, "peak"));
     words(&format!("{input} -af {to_timeline},{loudness} -f null - -af {peak} -f null -"))
 }
 

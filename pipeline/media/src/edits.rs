@@ -25,7 +25,7 @@ pub struct Edits {
     /// It ends with the last frame that begins before this time of the source.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub end_s: Option<f64>,
-    /// The integrated loudness of each sound track (EBU R 128).
+    /// The integrated loudness of each audio track (EBU R 128).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub loudness_lufs: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -1,4 +1,4 @@
-//! ffmpeg's filters for time stamps, size and colours, and for sound.
+//! ffmpeg's filters for time stamps, size and colours, and for audio.
 //!
 //! When the size of the frames changes, ffmpeg may build its filters anew. So no filter for
 //! pictures may depend on the frames before.
@@ -7,12 +7,12 @@ use std::ops::Range;
 
 use crate::audio_clock::{self, PREROLL_S};
 use crate::edits::{Position, Watermark};
-use crate::live::{LiveRange, SOUND_RATE};
+use crate::live::{AUDIO_RATE, LiveChunk};
 use crate::loudness::Gain;
 use crate::probe::ROUNDING_S;
 use crate::recipe::Effect;
 use crate::segments::AAC_FRAME;
-use crate::source::{Matrix, Picture, Size, Sound, Transfer};
+use crate::source::{AudioTrack, Matrix, Size, Transfer, VideoTrack};
 use crate::stills::Stills;
 use crate::time::Timestamp;
 use crate::trim::Trim;
@@ -33,27 +33,27 @@ const WATERMARK_MARGIN: f64 = 0.03;
 const OVERSAMPLING: u32 = 4;
 /// The loudness meter needs 0.4 s for its first block. A track that is shorter than this is looped.
 const SHORT_TRACK_S: f64 = 0.6;
-/// Gaps and overlaps of sound below this are ignored.
+/// Gaps and overlaps of audio below this are ignored.
 const RESAMPLE: &str = "async=1:min_hard_comp=0.03";
 
 /// Filters in the order in which they are applied.
 pub type Chain = Vec<String>;
 
 /// The frames as all outputs get them. ffmpeg itself rotates and mirrors them before.
-pub fn decoded(picture: &Picture) -> Chain {
-    if !picture.may_be_interlaced {
+pub fn decoded(video_track: &VideoTrack) -> Chain {
+    if !video_track.may_be_interlaced {
         return Vec::new();
     }
     // bwdif halves the time base.
-    let (bwdif, base) = ("bwdif=mode=send_frame:deint=interlaced", picture.stream.time_base.0);
-    let restore = picture.timing.has_stamps.then(|| format!("settb={base}"));
+    let (bwdif, base) = ("bwdif=mode=send_frame:deint=interlaced", video_track.stream.time_base.0);
+    let restore = video_track.timing.has_stamps.then(|| format!("settb={base}"));
     [bwdif.to_owned()].into_iter().chain(restore).collect()
 }
 
 /// From the input's time stamps to the timeline, in ticks of the result's clock. At a constant rate
 /// it undoes the rounding of containers that count milliseconds.
-pub fn timed(picture: &Picture, shift: Timestamp) -> Chain {
-    let (timing, clock) = (&picture.timing, picture.timing.clock());
+pub fn timed(video_track: &VideoTrack, shift: Timestamp) -> Chain {
+    let (timing, clock) = (&video_track.timing, video_track.timing.clock());
     // In seconds, because ffmpeg chooses the time base of a stream without time stamps.
     let moved = format!("setpts=PTS+round({}/TB)", shift.seconds());
     let mut chain = vec![moved, format!("settb={}", clock.0)];
@@ -72,8 +72,8 @@ pub fn trim(ticks: Range<i64>) -> String {
 }
 
 /// After [`timed`]: the frames that a trim keeps. The first one is shown from 0 at the earliest.
-pub fn kept(picture: &Picture, kept: &Trim) -> Chain {
-    let (clock, Range { start, end }) = (picture.timing.clock(), kept.frames_s());
+pub fn kept(video_track: &VideoTrack, kept: &Trim) -> Chain {
+    let (clock, Range { start, end }) = (video_track.timing.clock(), kept.frames_s());
     vec![trim(clock.ticks(start)..clock.ticks(end)), "setpts='max(PTS,0)'".to_owned()]
 }
 
@@ -86,22 +86,22 @@ pub enum Target {
 }
 
 /// Size, colours and effect. All kinds of outputs use them, so that they look the same.
-pub fn shown(picture: &Picture, size: Size, target: Target) -> Chain {
+pub fn shown(video_track: &VideoTrack, size: Size, target: Target) -> Chain {
     let is_still = matches!(target, Target::Still);
     let matrix = if is_still { Matrix::Smpte170m } else { Matrix::assumed(size) };
     let Size { width, height } = size;
     // A frame of another shape than the first ones gets bars.
-    let relative = format!("(dar/{:.6})", picture.shape());
+    let relative = format!("(dar/{:.6})", video_track.shape());
     let scale = format!(
         "scale=w='if(lt({relative},1-{SAME_SHAPE}),2*ceil({width}*{relative}/2),{width})'\
          :h='if(gt({relative},1+{SAME_SHAPE}),2*ceil({height}/{relative}/2),{height})'\
          :eval=frame:{SCALER}"
     );
-    let mut chain = convert_colours(picture, scale, matrix, is_still);
+    let mut chain = convert_colours(video_track, scale, matrix, is_still);
     // Directly after `scale`, because `zscale` would stretch the frame to its first size.
     chain.insert(1, format!("pad={width}:{height}:-1:-1:eval=frame"));
     chain.push(format!("format={}", if is_still { "yuvj420p" } else { "yuv420p" }));
-    let pixel_aspect = if is_still { 1.0 } else { picture.pixel_aspect_at(size) };
+    let pixel_aspect = if is_still { 1.0 } else { video_track.pixel_aspect_at(size) };
     chain.push(format!("setsar={pixel_aspect:.12}:max=4096"));
     let Target::Video(effect) = target else { return chain };
     chain.extend(match effect {
@@ -110,7 +110,7 @@ pub fn shown(picture: &Picture, size: Size, target: Target) -> Chain {
         Effect::Edges => Some("edgedetect=low=0.08:high=0.2,format=yuv420p".to_owned()),
     });
     // Encoder and file take their colour tags from the frames.
-    let primaries = picture.colours.primaries.replace("bt2020", "bt709");
+    let primaries = video_track.colours.primaries.replace("bt2020", "bt709");
     let [matrix, ..] = matrix.names();
     chain.push(format!(
         "setparams=range=tv:colorspace={matrix}:color_trc=bt709:color_primaries={primaries}"
@@ -121,13 +121,13 @@ pub fn shown(picture: &Picture, size: Size, target: Target) -> Chain {
 /// After [`shown`] with the same arguments. `input` is the number of ffmpeg's input that repeats
 /// the image. `label` must be unique in the command.
 pub fn watermarked(
-    picture: &Picture,
+    video_track: &VideoTrack,
     (size, target): (Size, Target),
     Watermark { position, size_percent, .. }: &Watermark,
     (input, label): (usize, usize),
 ) -> String {
     let (matrix, range, pixel_aspect) = match target {
-        Target::Video(_) => (Matrix::assumed(size), "tv", picture.pixel_aspect_at(size)),
+        Target::Video(_) => (Matrix::assumed(size), "tv", video_track.pixel_aspect_at(size)),
         Target::Still => (Matrix::Smpte170m, "pc", 1.0),
     };
     let [width, height] = [size.width, size.height].map(|side| side * size_percent / 100);
@@ -179,8 +179,13 @@ fn scale_watermark(sides: &str, colours: &str, label: usize) -> String {
 }
 
 /// `scale`, then what leads to this matrix, and to full or limited range.
-fn convert_colours(picture: &Picture, scale: String, matrix: Matrix, to_full: bool) -> Chain {
-    let colours = &picture.colours;
+fn convert_colours(
+    video_track: &VideoTrack,
+    scale: String,
+    matrix: Matrix,
+    to_full: bool,
+) -> Chain {
+    let colours = &video_track.colours;
     let ([_, from_scale, from_zscale], [_, to_scale, to_zscale]) =
         (colours.matrix.names(), matrix.names());
     let scale_range = |is_full| if is_full { "pc" } else { "tv" };
@@ -216,37 +221,42 @@ fn convert_colours(picture: &Picture, scale: String, matrix: Matrix, to_full: bo
 
 /// Repeats the last frame until its end. It must be first, because it needs the frame rate, which
 /// setpts removes since ffmpeg 7.
-fn lasting(picture: &Picture) -> String {
-    format!("tpad=stop_mode=clone:stop_duration={:.6}", picture.timing.last_frame_s)
+fn lasting(video_track: &VideoTrack) -> String {
+    format!("tpad=stop_mode=clone:stop_duration={:.6}", video_track.timing.last_frame_s)
 }
 
 /// As [`timed`], but each frame is repeated for as long as it is shown.
-pub fn repeated(picture: &Picture, shift: Timestamp) -> Chain {
-    let clock = picture.timing.clock().0;
+pub fn repeated(video_track: &VideoTrack, shift: Timestamp) -> Chain {
+    let clock = video_track.timing.clock().0;
     let repeat = vec![format!("fps={REPEATED_RATE}"), format!("settb={clock}")];
-    [vec![lasting(picture)], timed(picture, shift), repeat].concat()
+    [vec![lasting(video_track)], timed(video_track, shift), repeat].concat()
 }
 
 /// The frames that are shown at the times of these stills. The time stamp of each is its number.
 pub fn sampled(
-    picture: &Picture,
+    video_track: &VideoTrack,
     shift: Timestamp,
     stills: &Stills,
     numbers: &Range<u64>,
 ) -> Chain {
-    let first = picture.timing.clock().ticks(stills.first_ms as f64 / 1000.0);
+    let first = video_track.timing.clock().ticks(stills.first_ms as f64 / 1000.0);
     let pick = [
         format!("setpts=PTS-{first}"),
         format!("fps=fps=1000/{}:round=up", stills.step_ms),
         trim(numbers.start.cast_signed()..numbers.end.cast_signed()),
     ];
-    let still = shown(picture, stills.size, Target::Still);
-    [vec![lasting(picture)], timed(picture, shift), pick.into(), still].concat()
+    let still = shown(video_track, stills.size, Target::Still);
+    [vec![lasting(video_track)], timed(video_track, shift), pick.into(), still].concat()
 }
 
 /// Exactly the frames of a live range, from the time 0. Missing ones repeat the one before.
 /// `origin_s` is the time of the frame 0 in the input. The file `listing` gets all input frames.
-pub fn live_frames(picture: &Picture, range: &LiveRange, origin_s: f64, listing: &str) -> Chain {
+pub fn live_frames(
+    video_track: &VideoTrack,
+    range: &LiveChunk,
+    origin_s: f64,
+    listing: &str,
+) -> Chain {
     let Range { start, end } = range.frames;
     vec![
         format!("setpts=PTS-round({origin_s}/TB)"),
@@ -258,24 +268,24 @@ pub fn live_frames(picture: &Picture, range: &LiveRange, origin_s: f64, listing:
             until => format!("drawbox=color=black:thickness=fill:enable='lt(n,{until})'"),
         },
         format!("tpad=stop_mode=clone:stop={end},trim=start_frame={start}:end_frame={end}"),
-        format!("setpts=PTS-STARTPTS,settb={}", picture.timing.clock().0),
+        format!("setpts=PTS-STARTPTS,settb={}", video_track.timing.clock().0),
     ]
 }
 
 /// Exactly the samples that are encoded for a live range, from the time 0.
-pub fn live_sound(sound: &Sound, range: &LiveRange) -> Chain {
-    let Range { start, end } = range.encoded_sound();
-    let [start, end] = [start, end].map(|at| at * AAC_FRAME - range.sound_origin_s * SOUND_RATE);
+pub fn live_audio(audio_track: &AudioTrack, range: &LiveChunk) -> Chain {
+    let Range { start, end } = range.encoded_audio();
+    let [start, end] = [start, end].map(|at| at * AAC_FRAME - range.audio_origin_s * AUDIO_RATE);
     vec![
-        format!("aresample={SOUND_RATE}:{RESAMPLE}:min_comp=0:first_pts=0"),
-        downmix(sound),
+        format!("aresample={AUDIO_RATE}:{RESAMPLE}:min_comp=0:first_pts=0"),
+        downmix(audio_track),
         format!("apad,atrim=start_sample={start}:end_sample={end},asetpts=N/SR/TB"),
     ]
 }
 
 /// To mono or stereo, also if the channels have other names or change midway.
-fn downmix(sound: &Sound) -> String {
-    let filters = match sound.channels {
+fn downmix(audio_track: &AudioTrack) -> String {
+    let filters = match audio_track.channels {
         1 => "channel_layouts=mono",
         2 => "channel_layouts=stereo",
         // The sum of all channels of a loud film exceeds full scale.
@@ -285,31 +295,31 @@ fn downmix(sound: &Sound) -> String {
 }
 
 /// The limiter changes only the true peaks that would exceed the ceiling.
-fn amplify(sound: &Sound, gain: &Gain) -> String {
-    let rate = sound.output_rate();
+fn amplify(audio_track: &AudioTrack, gain: &Gain) -> String {
+    let rate = audio_track.output_rate();
     let volume = format!("aformat=sample_fmts=fltp,volume={}dB", gain.db);
     let limiter = format!("alimiter=limit={:.1}dB:release=20:level=0:latency=1", gain.ceiling_db);
     format!("{volume},aresample={},{limiter},aresample={rate}", OVERSAMPLING * rate)
 }
 
 /// Writes the loudness of each block to a file, for [`crate::loudness::Blocks::parse`].
-pub fn measured(sound: &Sound, file: &str) -> String {
+pub fn measured(audio_track: &AudioTrack, file: &str) -> String {
     let meter = format!("ebur128=metadata=1,ametadata=print:key=lavfi.r128.M:file={file}");
-    let start_s = sound.start_s.max(0.0);
-    let length_s = sound.end_s - start_s;
+    let start_s = audio_track.start_s.max(0.0);
+    let length_s = audio_track.end_s - start_s;
     // The length is 0 if the packets do not tell it.
     if length_s <= 0.0 || length_s >= SHORT_TRACK_S {
         return meter;
     }
 
     let loops = (2.0 * SHORT_TRACK_S / length_s).ceil();
-    let samples = (length_s * f64::from(sound.output_rate())).ceil();
+    let samples = (length_s * f64::from(audio_track.output_rate())).ceil();
     format!("atrim=start={start_s:.6},aloop=loop={loops}:size={samples},{meter}")
 }
 
 /// Writes the highest true peak so far to a file each second, for [`crate::loudness::parse_peak`].
-pub fn measure_peak(sound: &Sound, file: &str) -> String {
-    let rate = OVERSAMPLING * sound.output_rate();
+pub fn measure_peak(audio_track: &AudioTrack, file: &str) -> String {
+    let rate = OVERSAMPLING * audio_track.output_rate();
     let meter = "astats=metadata=1:measure_perchannel=none:measure_overall=Peak_level";
     format!("aresample={rate},asetnsamples={rate},{meter},ametadata=print:file={file}")
 }
@@ -323,38 +333,42 @@ pub fn mix_for_speech() -> &'static str {
      [unshifted][shifted]amix,volume=3dB"
 }
 
-/// All of a sound track. Silence fills gaps, so that sound and picture stay in sync.
-pub fn whole_sound(sound: &Sound, trim: Option<Trim>, gain: Option<&Gain>) -> Chain {
-    let mut chain = audio_clock::synchronize(sound, None);
+/// All of an audio track. Silence fills gaps, so that audio and picture stay in sync.
+pub fn unchunked_audio_output(
+    audio_track: &AudioTrack,
+    trim: Option<Trim>,
+    gain: Option<&Gain>,
+) -> Chain {
+    let mut chain = audio_clock::synchronize(audio_track, None);
     if let Some(Trim { start_s, length_s, .. }) = trim {
         let end: String = length_s.iter().map(|it| format!(":end={:.6}", start_s + it)).collect();
         chain.push(format!("atrim=start={start_s:.6}{end},asetpts=PTS-round({start_s:.6}/TB)"));
     }
-    chain.push(downmix(sound));
-    chain.extend(gain.map(|gain| amplify(sound, gain)));
+    chain.push(downmix(audio_track));
+    chain.extend(gain.map(|gain| amplify(audio_track, gain)));
     chain
 }
 
 /// Exactly the samples of the result from `start` to `end`, or to the end of the track.
-pub fn sound_range(
-    sound: &Sound,
+pub fn audio_chunk(
+    audio_track: &AudioTrack,
     shift: Timestamp,
     (start, end): (i64, Option<i64>),
     gain: Option<&Gain>,
 ) -> Chain {
-    let rate = i64::from(sound.output_rate());
-    let mut chain = Vec::from_iter(audio_clock::undo_input_scale(sound));
+    let rate = i64::from(audio_track.output_rate());
+    let mut chain = Vec::from_iter(audio_clock::undo_input_scale(audio_track));
     chain.push(format!("asetpts=PTS+round({:.9}/TB)", shift.seconds()));
 
     // At a whole second the samples of both rates coincide, so all ranges resample alike.
     let second = start / rate;
     let first_second = (second - PREROLL_S as i64).max(0);
     let until = end.map(|end| format!(":end={}", end / rate + 2)).unwrap_or_default();
-    chain.push(format!("atrim=start={:.6}{until}", sound.start_s.max(first_second as f64)));
-    chain.extend(audio_clock::synchronize(sound, Some(first_second)));
+    chain.push(format!("atrim=start={:.6}{until}", audio_track.start_s.max(first_second as f64)));
+    chain.extend(audio_clock::synchronize(audio_track, Some(first_second)));
 
-    chain.push(downmix(sound));
-    chain.extend(gain.map(|gain| amplify(sound, gain)));
+    chain.push(downmix(audio_track));
+    chain.extend(gain.map(|gain| amplify(audio_track, gain)));
     chain.push(match end {
         Some(end) => format!("apad,atrim=start_pts={start}:end_pts={end}"),
         None => format!("atrim=start_pts={start}"),

@@ -5,11 +5,11 @@ use m3u8_rs::{
     MediaPlaylistType, MediaSegment, Playlist, Resolution, VariantStream,
 };
 
-use crate::plan::{Division, Work};
+use crate::plan::{ChunkPlan, Work};
 use crate::recipe::Codec;
-use crate::renditions::{Renditions, Video};
+use crate::renditions::{Renditions, VideoRendition};
 use crate::report::Rendition;
-use crate::segments::{sound_boundary, sound_segments};
+use crate::segments::{audio_boundary, audio_segments};
 use crate::source::{Label, Size, Source};
 use crate::time::{SEGMENT_OFFSET_S, float};
 
@@ -46,7 +46,7 @@ pub(crate) struct Variant {
 pub(crate) struct Presentation<'a> {
     pub source: &'a Source,
     pub variants: Vec<Variant>,
-    /// With the index of their sound in the source.
+    /// With the index of their audio in the source.
     pub audios: Vec<(Stream, usize)>,
     /// The name of each WebVTT file without its ending.
     pub subtitles: Vec<(String, &'a Label)>,
@@ -109,7 +109,7 @@ fn group(kind: &AlternativeMediaType, members: &[(String, &Label)]) -> Vec<Alter
         let language = known.map(|one| one.to_639_1().unwrap_or(one.to_639_3()).to_owned());
         let name = label.title.as_deref().or(known.map(|one| one.to_name()));
         let mut name =
-            name.unwrap_or(if is_audio { "Sound" } else { "Subtitles" }).replace('"', "'");
+            name.unwrap_or(if is_audio { "Audio" } else { "Subtitles" }).replace('"', "'");
         while group.iter().any(|other| other.name == name) {
             name += &format!(" {}", number + 1);
         }
@@ -198,26 +198,31 @@ impl Presentation<'_> {
     }
 
     fn master(&self, target: u64) -> Vec<u8> {
-        let sounds =
-            || self.audios.iter().map(|(stream, sound)| (stream, &self.source.sounds[*sound]));
-        let labelled: Vec<_> = sounds()
-            .map(|(stream, sound)| (format!("{}.m3u8", stream.name), &sound.label))
+        let audio_tracks = || {
+            self.audios
+                .iter()
+                .map(|(stream, audio_track)| (stream, &self.source.audio_tracks[*audio_track]))
+        };
+        let labelled: Vec<_> = audio_tracks()
+            .map(|(stream, audio_track)| (format!("{}.m3u8", stream.name), &audio_track.label))
             .collect();
         let mut audios = group(&AlternativeMediaType::Audio, &labelled);
-        for (audio, (_, sound)) in audios.iter_mut().zip(sounds()) {
-            audio.channels = Some(sound.channels.min(2).to_string());
+        for (audio, (_, audio_track)) in audios.iter_mut().zip(audio_tracks()) {
+            audio.channels = Some(audio_track.channels.min(2).to_string());
         }
         let labelled: Vec<_> =
             self.subtitles.iter().map(|(name, label)| (format!("{name}.m3u8"), *label)).collect();
         let subtitles = group(&AlternativeMediaType::Subtitles, &labelled);
-        let rates = sounds().map(|(stream, _)| stream.bit_rates(target));
-        let sound = rates.fold((0, 0), |most, rates| (most.0.max(rates.0), most.1.max(rates.1)));
-        let rate = self.source.picture.as_ref().map(|picture| float(picture.timing.rate));
+        let rates = audio_tracks().map(|(stream, _)| stream.bit_rates(target));
+        let audio_track =
+            rates.fold((0, 0), |most, rates| (most.0.max(rates.0), most.1.max(rates.1)));
+        let rate =
+            self.source.video_track.as_ref().map(|video_track| float(video_track.timing.rate));
         let variant = |Variant { stream, size, codec }: &Variant| {
             let (peak, average) = stream.bit_rates(target);
             VariantStream {
-                bandwidth: peak + sound.0,
-                average_bandwidth: Some(average + sound.1),
+                bandwidth: peak + audio_track.0,
+                average_bandwidth: Some(average + audio_track.1),
                 frame_rate: rate.map(|rate| (rate * 1000.0).round() / 1000.0),
                 subtitles: subtitles.first().map(|first| first.group_id.clone()),
                 ..variant(format!("{}.m3u8", stream.name), *size, codec, &audios)
@@ -245,44 +250,47 @@ fn variant(uri: String, size: Size, codec: &str, audios: &[AlternativeMedia]) ->
     }
 }
 
-/// The name and the content of playlists of the pieces that these tasks will write. The page serves
+/// The name and the content of playlists of the artifacts that these tasks will write. The page serves
 /// the part of them that exists. Empty if no output is the whole video.
 pub fn preview(
     source: &Source,
     renditions: &Renditions,
-    division: &Division,
+    chunk_plan: &ChunkPlan,
 ) -> Vec<(String, Vec<u8>)> {
-    let Some(((video, audios), picture)) = renditions.preview().zip(source.picture.as_ref()) else {
+    let Some(((video, audios), video_track)) =
+        renditions.preview().zip(source.video_track.as_ref())
+    else {
         return Vec::new();
     };
     let all = [Rendition::Video(video)]
         .into_iter()
         .chain(audios.iter().map(|audio| Rendition::Audio(*audio)));
-    // For each rendition: the piece and the seconds of each segment.
+    // For each rendition: the artifact and the seconds of each segment.
     let mut lists: Vec<(Rendition, Vec<(String, f64)>)> =
         all.map(|one| (one, Vec::new())).collect();
     for (rendition, list) in &mut lists {
-        for task in &division.tasks {
+        for task in &chunk_plan.tasks {
             match (&task.work, *rendition) {
                 (Work::Video(range), Rendition::Video(_)) => {
-                    let end_s = range.span().end.min(picture.timing.end_s());
+                    let end_s = range.span().end.min(video_track.timing.end_s());
                     list.push((
-                        rendition.segment_piece(&task.name, range.number.into()),
+                        rendition.segment_artifact(&task.name, range.number.into()),
                         end_s - task.start_s,
                     ));
                 }
-                (Work::Sound(range), Rendition::Audio(audio)) => {
-                    let sound = &source.sounds[renditions.audios[audio].sound];
-                    let count = sound_segments(sound.end_s);
+                (Work::Audio(range), Rendition::Audio(audio)) => {
+                    let audio_track = &source.audio_tracks[renditions.audios[audio].audio_track];
+                    let count = audio_segments(audio_track.end_s);
                     let start_s = |number| match number == count {
-                        true => sound.end_s,
+                        true => audio_track.end_s,
                         false => {
-                            sound_boundary(sound, number) as f64 / f64::from(sound.output_rate())
+                            audio_boundary(audio_track, number) as f64
+                                / f64::from(audio_track.output_rate())
                         }
                     };
                     let segment = |number| {
                         (
-                            rendition.segment_piece(&task.name, number),
+                            rendition.segment_artifact(&task.name, number),
                             start_s(number + 1) - start_s(number),
                         )
                     };
@@ -295,7 +303,7 @@ pub fn preview(
     let name = |rendition: Rendition| format!("preview-{}.m3u8", rendition.name());
     let target = target_duration(lists.iter().flat_map(|(_, list)| list).map(|segment| segment.1));
     let playlist = |(rendition, list): (Rendition, Vec<(String, f64)>)| {
-        let mut map = Some(Map { uri: rendition.initialization_piece(), ..Map::default() });
+        let mut map = Some(Map { uri: rendition.initialization_artifact(), ..Map::default() });
         let segment = |(uri, seconds): (String, f64)| MediaSegment {
             uri,
             duration: seconds as f32,
@@ -312,10 +320,13 @@ pub fn preview(
         )
     };
     let label = |audio: &usize| {
-        (name(Rendition::Audio(*audio)), &source.sounds[renditions.audios[*audio].sound].label)
+        (
+            name(Rendition::Audio(*audio)),
+            &source.audio_tracks[renditions.audios[*audio].audio_track].label,
+        )
     };
     let audios = group(&AlternativeMediaType::Audio, &Vec::from_iter(audios.iter().map(label)));
-    let Video { size, settings, .. } = &renditions.videos[video];
+    let VideoRendition { size, settings, .. } = &renditions.videos[video];
     let codec = if settings.codec == Codec::Av1 { ASSUMED_AV1 } else { ASSUMED_H264 };
     let variant = variant(name(Rendition::Video(video)), *size, codec, &audios);
     let master = (PREVIEW.to_owned(), master_playlist(vec![variant], audios));
@@ -327,9 +338,9 @@ pub fn live(renditions: &Renditions) -> Vec<u8> {
     let name = |rendition: Rendition| format!("live-{}.m3u8", rendition.name());
     let audios = [(name(Rendition::Audio(0)), &Label::default())];
     let audios = group(&AlternativeMediaType::Audio, &audios);
-    let sound_kbps: u32 = renditions.audios.iter().map(|audio| audio.settings.bitrate_kbps).sum();
+    let audio_kbps: u32 = renditions.audios.iter().map(|audio| audio.settings.bitrate_kbps).sum();
     let variants = renditions.videos.iter().enumerate().map(|(number, video)| VariantStream {
-        bandwidth: 1000 * u64::from(video.max_kbps.unwrap_or_default() + sound_kbps),
+        bandwidth: 1000 * u64::from(video.max_kbps.unwrap_or_default() + audio_kbps),
         ..variant(name(Rendition::Video(number)), video.size, ASSUMED_H264, &audios)
     });
     master_playlist(variants.collect(), audios.clone())

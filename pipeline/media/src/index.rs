@@ -33,7 +33,7 @@ const MPEG_TICKS: Range<i64> = 0..(1 << 33) - 60 * 90_000;
 const SPARE_PACKETS: usize = 2;
 /// No spare packet follows the last one of a stream. It ends within so many bytes.
 const LAST_PACKET_BYTES: u64 = 8 << 20;
-/// A trimmed sound track is read so much further than its end.
+/// A trimmed audio track is read so much further than its end.
 const DECODER_MARGIN_S: f64 = 1.0;
 /// Later than every time stamp.
 pub(crate) const END: i64 = 1 << 60;
@@ -70,7 +70,7 @@ pub struct Slice {
 
 /// The index that a file has itself. With it, most of the file need not be read.
 pub struct OwnIndex {
-    /// ffprobe must examine this.
+    /// ffprobe must probe this.
     pub beginning: Slice,
     container: Container,
     /// Of each stream of a Matroska file.
@@ -87,7 +87,7 @@ enum Container {
 }
 
 impl OwnIndex {
-    /// Cues list only key frames. `is_local`: the packets can be read instead.
+    /// Cues list only keyframes. `is_local`: the packets can be read instead.
     ///
     /// # Errors
     /// The file cannot be read, or has no usable index.
@@ -191,19 +191,19 @@ fn estimate(header: &Header, packets: &mut Packets) -> Result<Source, BadVideo> 
     let mut source = probe::describe(header, packets)?;
     let is_seen = |stream: &Stream| packets.of(stream.index).len() > 1;
     let media = source
-        .picture
+        .video_track
         .iter()
         .map(|one| &one.stream)
-        .chain(source.sounds.iter().map(|one| &one.stream));
+        .chain(source.audio_tracks.iter().map(|one| &one.stream));
     let (Ok(end_s), true) = (header.format.duration.parse::<f64>(), media.into_iter().all(is_seen))
     else {
         return bad("The beginning of the file does not describe all of it.");
     };
     source.length_s = end_s - source.origin_s;
-    for sound in &mut source.sounds {
-        sound.end_s = source.length_s;
+    for audio_track in &mut source.audio_tracks {
+        audio_track.end_s = source.length_s;
     }
-    if let Some(timing) = source.picture.as_mut().map(|picture| &mut picture.timing) {
+    if let Some(timing) = source.video_track.as_mut().map(|video_track| &mut video_track.timing) {
         timing.duration_s = source.length_s - timing.start_s;
         timing.frames = (timing.duration_s * float(timing.rate)).round() as u64;
     }
@@ -211,16 +211,18 @@ fn estimate(header: &Header, packets: &mut Packets) -> Result<Source, BadVideo> 
 }
 
 fn streams(source: &Source) -> impl Iterator<Item = &Stream> {
-    let picture = source.picture.iter().map(|picture| &picture.stream);
-    let sounds = source.sounds.iter().map(|sound| &sound.stream);
-    picture.chain(sounds).chain(source.subtitles.iter().map(|subtitles| &subtitles.stream))
+    let video_track = source.video_track.iter().map(|video_track| &video_track.stream);
+    let audio_tracks = source.audio_tracks.iter().map(|audio_track| &audio_track.stream);
+    video_track
+        .chain(audio_tracks)
+        .chain(source.subtitles.iter().map(|subtitles| &subtitles.stream))
 }
 
 pub struct Index {
     container: Container,
     /// By the index of their stream.
     streams: BTreeMap<usize, Entries>,
-    /// Only cues are known. So a range may begin between frames, and a slice may lack sound.
+    /// Only cues are known. So a range may begin between frames, and a slice may lack audio.
     pub(crate) is_estimated: bool,
 }
 
@@ -235,7 +237,7 @@ pub(crate) struct Entries {
     positions: Vec<u64>,
     /// The time of the first packet minus its time in the container, without the edit list.
     edit: i64,
-    /// The time of each key frame, and the number of its packet.
+    /// The time of each keyframe, and the number of its packet.
     pub keys: Vec<(i64, usize)>,
     /// The times of all packets that are shown, sorted.
     pub shown: Vec<i64>,
@@ -370,8 +372,8 @@ impl Index {
     /// # Errors
     /// Nothing would be left.
     pub fn apply_trim(&mut self, source: &mut Source, edits: &Edits) -> Result<(), BadVideo> {
-        let picture = source.picture.as_ref().map(|picture| picture.stream);
-        let known = picture.iter().filter(|_| edits.has_trim() && !self.is_estimated);
+        let video_track = source.video_track.as_ref().map(|video_track| video_track.stream);
+        let known = video_track.iter().filter(|_| edits.has_trim() && !self.is_estimated);
         let shown_s = known.flat_map(|stream| {
             self.entries(stream).shown.iter().map(|time| stream.time_base.seconds(*time))
         });
@@ -379,7 +381,7 @@ impl Index {
         let Some(trim) = source.trim else { return Ok(()) };
         for stream in streams(source) {
             let Some(entries) = self.streams.get_mut(&stream.index) else { continue };
-            let margin_s = if Some(*stream) == picture { 0.0 } else { DECODER_MARGIN_S };
+            let margin_s = if Some(*stream) == video_track { 0.0 } else { DECODER_MARGIN_S };
             let end = stream.time_base.ticks(trim.frames_s().end + margin_s);
             entries.shift(stream.time_base.ticks(trim.start_s));
             entries.end = entries.end.min(end);

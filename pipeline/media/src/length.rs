@@ -121,13 +121,13 @@ impl Timeline {
     }
 
     /// ffmpeg fills a gap with silence, all at once in memory.
-    pub fn check_sound_gaps(&self, header: &Header) -> Result<(), BadVideo> {
+    pub fn check_audio_gaps(&self, header: &Header) -> Result<(), BadVideo> {
         for stream in header.of_kind("audio") {
             let gap_s = self.streams.get(&stream.index).map_or(0.0, |extent| extent.longest_step_s);
             let rate = stream.sample_rate.parse().unwrap_or(0.0);
             if gap_s * rate * f64::from(stream.channels) > MAX_GAP_SAMPLES {
                 return bad(format!(
-                    "The sound has a gap of {}, which is too long to be filled with silence. \
+                    "The audio has a gap of {}, which is too long to be filled with silence. \
                      Upload the parts before and after it separately.",
                     in_words(gap_s)
                 ));

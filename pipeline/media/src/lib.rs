@@ -1,4 +1,4 @@
-//! Every decision about media. The functions start no program and open no file: `vp-convert` does
+//! Every decision about media. The functions start no program and open no file: `vp-worker` does
 //! that for them. `docs/video.md` explains the design.
 //!
 //! ```text
@@ -7,7 +7,7 @@
 //! live      recordings ─> live: a task for each range
 //! a task    command, with filters ─> ffmpeg ─> segments ─> report
 //! the end   reports ─> assemble, with mp4, hls, stills and text ─> the files of the result
-//! captions  the sound of the result ─> captions: pieces ─> the recognizer ─> cues
+//! captions  the audio of the result ─> captions: artifacts ─> the recognizer ─> cues
 //! ```
 
 pub mod assemble;
@@ -39,7 +39,7 @@ pub mod trim;
 
 pub use length::in_words;
 
-/// The video cannot be converted this way. The sentence is for the person who uploaded it.
+/// The video cannot be transcoded this way. The sentence is for the person who uploaded it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct BadVideo(pub String);

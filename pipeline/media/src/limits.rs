@@ -12,7 +12,7 @@ const VIDEO_BITS_PER_PIXEL: f64 = 0.1;
 /// What JPEG needs at the quality of the stills.
 const STILL_BITS_PER_PIXEL: f64 = 2.0;
 
-/// The most work that one job may cause. Tasks also check what only the conversion shows: a picture
+/// The most work that one job may cause. Tasks also check what only the transcode shows: a picture
 /// that grows midway, and the real size of the outputs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
@@ -50,7 +50,7 @@ impl Limits {
                 in_words(self.duration_s as f64)
             ));
         }
-        let size = source.picture.as_ref().map(|picture| picture.size);
+        let size = source.video_track.as_ref().map(|video_track| video_track.size);
         if let Some(size) = size.filter(|size| size.pixels() > self.pixels) {
             return bad(format!(
                 "The picture is too large: it has {} × {} pixels, and the limit is {} pixels. \
@@ -93,7 +93,8 @@ pub(crate) fn pad_pixel_limit(pixels: u64) -> u64 {
 
 /// The size of all renditions for ordinary content.
 fn estimate_bytes(source: &Source, renditions: &Renditions) -> f64 {
-    let frames = source.picture.as_ref().map_or(0.0, |picture| picture.timing.frames as f64);
+    let frames =
+        source.video_track.as_ref().map_or(0.0, |video_track| video_track.timing.frames as f64);
     let videos = renditions.videos.iter().map(|video| {
         let shown_s = video.excerpt.as_ref().map(|span| span.end - span.start);
         let share = shown_s.map_or(1.0, |shown_s| shown_s / source.duration_s());

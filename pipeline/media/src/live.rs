@@ -22,7 +22,7 @@ use crate::mp4::write::{self, Content};
 use crate::recipe::Recipe;
 use crate::renditions::{Package, Renditions};
 use crate::segments::{AAC_FRAME, OVERLAP};
-use crate::source::{Label, Picture, Sound, Source, Timing};
+use crate::source::{AudioTrack, Label, Source, Timing, VideoTrack};
 use crate::time::{TimeBase, float};
 use crate::{BadVideo, bad};
 
@@ -36,7 +36,7 @@ pub const RECIPE: &str = "live stream";
 pub const MP4: &str = "recording.mp4";
 /// A recording may last so long.
 pub const LONGEST_S: f64 = 30.0;
-pub const SOUND_RATE: i64 = 48_000;
+pub const AUDIO_RATE: i64 = 48_000;
 const OUTPUTS: &str = "{summary: Live stream, outputs: [{name: hls.m3u8, kind: hls}]}";
 /// The advice for a publisher whose stream cannot be recorded.
 pub const SUPPORTED_CODECS: &str =
@@ -119,7 +119,7 @@ pub struct Totals {
 
 /// One segment of all renditions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LiveRange {
+pub struct LiveChunk {
     /// From 0.
     pub number: u64,
     /// Its video on the timeline. Empty in the last range, which has the rest of the audio.
@@ -133,15 +133,15 @@ pub struct LiveRange {
     /// The frames before this number are black, because the audio has begun before the video.
     pub black_until: u64,
     /// The numbers of its frames of AAC. Never empty.
-    pub sound: Range<i64>,
+    pub audio_track: Range<i64>,
     /// Its input is an MP4 of this size with the video, then one with the audio if there is any.
     pub recording_bytes: u64,
-    /// The time on the timeline that is 0 in the MP4 with the sound.
-    pub sound_origin_s: i64,
+    /// The time on the timeline that is 0 in the MP4 with the audio.
+    pub audio_origin_s: i64,
     pub totals: Totals,
 }
 
-impl LiveRange {
+impl LiveChunk {
     /// The time of the frame 0 in its input. So no decoding time is negative.
     pub(crate) const VIDEO_ORIGIN_S: f64 = 100.0;
 
@@ -172,18 +172,18 @@ impl LiveRange {
         self.received_frames.saturating_sub(decoded.len() as u64)
     }
 
-    pub fn sound_s(&self) -> f64 {
-        sound_s(self.sound.end - self.sound.start)
+    pub fn audio_s(&self) -> f64 {
+        audio_s(self.audio_track.end - self.audio_track.start)
     }
 
     /// The frames of AAC that are encoded: its own, and those that overlap its neighbours.
-    pub(crate) fn encoded_sound(&self) -> Range<i64> {
-        (self.sound.start - OVERLAP.0).max(0)..self.sound.end + OVERLAP.1
+    pub(crate) fn encoded_audio(&self) -> Range<i64> {
+        (self.audio_track.start - OVERLAP.0).max(0)..self.audio_track.end + OVERLAP.1
     }
 }
 
-fn sound_s(frames: i64) -> f64 {
-    (frames * AAC_FRAME) as f64 / SOUND_RATE as f64
+fn audio_s(frames: i64) -> f64 {
+    (frames * AAC_FRAME) as f64 / AUDIO_RATE as f64
 }
 
 pub fn recipe() -> Recipe {
@@ -202,8 +202,8 @@ pub fn renditions(recipe: &Recipe, source: &Source) -> Result<Renditions, BadVid
 
 /// # Errors
 /// The source has no pictures.
-pub fn picture(source: &Source) -> Result<&Picture, BadVideo> {
-    source.picture.as_ref().map_or_else(|| bad(NO_VIDEO), Ok)
+pub fn video_track(source: &Source) -> Result<&VideoTrack, BadVideo> {
+    source.video_track.as_ref().map_or_else(|| bad(NO_VIDEO), Ok)
 }
 
 /// What all ranges of a broadcast become, from its first recording: the lowest frame rate, and
@@ -212,15 +212,15 @@ pub fn picture(source: &Source) -> Result<&Picture, BadVideo> {
 /// # Errors
 /// The recording has no pictures.
 pub fn describe(first: Source) -> Result<Source, BadVideo> {
-    let mut picture = picture(&first)?.clone();
-    let Timing { frames, duration_s, last_frame_s, .. } = picture.timing;
+    let mut video_track = video_track(&first)?.clone();
+    let Timing { frames, duration_s, last_frame_s, .. } = video_track.timing;
     let measured =
         if frames > 1 { (frames - 1) as f64 / (duration_s - last_frame_s) } else { 30.0 };
     let rates = RATES.map(Rational64::from).into_iter();
     let rates = rates.chain(NTSC_RATES.map(|rate| Rational64::new(rate, 1001)));
     let distance = |rate: &Rational64| (float(*rate) - measured.min(1e3)).abs();
     let rate = rates.min_by(|a, b| distance(a).total_cmp(&distance(b))).unwrap_or(30.into());
-    picture.timing = Timing {
+    video_track.timing = Timing {
         rate,
         is_constant: false,
         frames: 0,
@@ -230,19 +230,19 @@ pub fn describe(first: Source) -> Result<Source, BadVideo> {
         longest_frame_s: 1.0 / float(rate),
         has_stamps: true,
     };
-    let sound = Sound {
-        stream: picture.stream,
+    let audio_track = AudioTrack {
+        stream: video_track.stream,
         label: Label::default(),
         codec: String::new(),
-        channels: first.sounds.first().map_or(2, |sound| sound.channels.min(2)),
-        sample_rate: SOUND_RATE as u32,
+        channels: first.audio_tracks.first().map_or(2, |audio_track| audio_track.channels.min(2)),
+        sample_rate: AUDIO_RATE as u32,
         start_s: 0.0,
         end_s: 0.0,
         has_overlapping_packets: false,
     };
     Ok(Source {
-        picture: Some(picture),
-        sounds: vec![sound],
+        video_track: Some(video_track),
+        audio_tracks: vec![audio_track],
         subtitles: Vec::new(),
         chapters: Vec::new(),
         length_s: 0.0,
@@ -254,7 +254,7 @@ pub fn describe(first: Source) -> Result<Source, BadVideo> {
 /// A source from [`describe`] with this length, and this highest frame rate.
 pub fn with_length(source: &Source, length_s: f64, frames: u64, rate: Rational64) -> Source {
     let mut source = Source { length_s, ..source.clone() };
-    if let Some(Picture { timing, .. }) = &mut source.picture {
+    if let Some(VideoTrack { timing, .. }) = &mut source.video_track {
         timing.duration_s = length_s;
         timing.frames = frames;
         timing.rate = timing.rate.max(rate);
@@ -266,7 +266,7 @@ pub fn with_length(source: &Source, length_s: f64, frames: u64, rate: Rational64
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Appended {
     pub input: Vec<u8>,
-    pub ranges: Vec<LiveRange>,
+    pub ranges: Vec<LiveChunk>,
     /// Sentences for the user about the recording.
     pub notes: Vec<String>,
 }

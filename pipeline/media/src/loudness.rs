@@ -28,7 +28,7 @@ const CEILING_MARGIN_DB: f64 = 0.3;
 const LOWEST_CEILING_DB: f64 = -12.0;
 pub const MEASUREMENTS: usize = 2;
 
-/// Of one sound track.
+/// Of one audio track.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Gain {
     pub db: f64,
@@ -135,12 +135,12 @@ impl Blocks {
     /// A sentence for the user if an encoded track with these blocks misses `target_lufs`.
     pub(crate) fn explain_miss(&self, target_lufs: f64) -> Option<&'static str> {
         match self.lufs() {
-            None => Some("The loudness of a sound track was not set: it is too quiet to measure."),
+            None => Some("The loudness of an audio track was not set: it is too quiet to measure."),
             Some(lufs) if lufs < target_lufs - TOLERANCE_LU => {
-                Some("The sound is quieter than the setting: its peaks are too high.")
+                Some("The audio is quieter than the setting: its peaks are too high.")
             }
             Some(lufs) if lufs > target_lufs + TOLERANCE_LU => {
-                Some("The sound is louder than the setting: its level is too uneven to measure.")
+                Some("The audio is louder than the setting: its level is too uneven to measure.")
             }
             Some(_) => None,
         }

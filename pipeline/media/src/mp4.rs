@@ -13,7 +13,7 @@ use crate::source::Size;
 
 pub use read::{Movie, Track, begins_as_mp4, incomplete_fragment};
 
-/// A frame of video, a frame of sound or a line of text. Times are ticks of its track.
+/// A frame of video, a frame of audio or a line of text. Times are ticks of its track.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sample {
     /// In the file, bytes.

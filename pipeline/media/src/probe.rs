@@ -10,8 +10,8 @@ use serde_json::Value;
 
 use crate::length::{JOINED, Timeline};
 use crate::source::{
-    Chapter, Colours, Label, Mapping, Matrix, Picture, Projection, Size, Sound, Source, Stream,
-    Subtitles, Timing, Transfer,
+    AudioTrack, Chapter, Colours, Label, Mapping, Matrix, Projection, Size, Source, Stream,
+    Subtitles, Timing, Transfer, VideoTrack,
 };
 use crate::time::{TimeBase, float, parse_ratio};
 use crate::{BadVideo, bad};
@@ -25,7 +25,7 @@ const MAYBE_INTERLACED: &[&str] =
 const MAX_RATE: i64 = 1000;
 /// How far a frame may be from its place at a constant rate. Some containers count milliseconds.
 pub(crate) const ROUNDING_S: f64 = 0.0015;
-/// Of each kind. Every sound track needs an encoder.
+/// Of each kind. Every audio track needs an encoder.
 const MAX_TRACKS: usize = 64;
 const MAX_CHAPTERS: usize = 1000;
 const MAX_TITLE_CHARACTERS: usize = 200;
@@ -189,15 +189,15 @@ const MIN_PACKET_S: f64 = 0.0005;
 /// Describes a file of which all packets are known.
 ///
 /// # Errors
-/// It has nothing that can be converted.
+/// It has nothing that can be transcoded.
 pub fn describe(header: &Header, packets: &Packets) -> Result<Source, BadVideo> {
     let timeline = Timeline::new(header, packets);
-    timeline.check_sound_gaps(header)?;
+    timeline.check_audio_gaps(header)?;
     let origin_s = header.format.start_time.parse().unwrap_or(0.0);
     let length_s = timeline.length_s(header);
     // The origin as a whole number of the stream's ticks, so that tasks can subtract it exactly.
     let origin_of = |base: TimeBase| base.seconds(base.ticks(origin_s));
-    let sound = |stream: &StreamHeader| {
+    let audio_track = |stream: &StreamHeader| {
         let (start_s, end_s) = timeline.extent_s(stream.index).unwrap_or((origin_s, origin_s));
         let origin_s = origin_of(stream.time_base());
         let is_compressed = !stream.codec_name.starts_with("pcm");
@@ -205,7 +205,7 @@ pub fn describe(header: &Header, packets: &Packets) -> Result<Source, BadVideo> 
         let last_s = packets.last().map_or(0.0, |last| stream.time_base().seconds(last.duration));
         let step_s = (end_s - last_s - start_s) / packets.len() as f64;
         let is_too_dense = packets.len() > 2 && step_s > 0.0 && step_s < MIN_PACKET_S;
-        Sound {
+        AudioTrack {
             stream: stream.stream(),
             label: stream.label(),
             codec: stream.codec_name.clone(),
@@ -216,32 +216,32 @@ pub fn describe(header: &Header, packets: &Packets) -> Result<Source, BadVideo> 
             has_overlapping_packets: is_compressed && is_too_dense,
         }
     };
-    let sound_streams = || header.of_kind("audio").filter(|one| one.channels > 0);
+    let audio_streams = || header.of_kind("audio").filter(|one| one.channels > 0);
     // Without a decoder, a stream has no sample format.
-    let audible = sound_streams().filter(|one| !one.sample_fmt.is_empty());
-    let mut sounds: Vec<Sound> = audible.take(MAX_TRACKS).map(sound).collect();
-    sounds.sort_by_key(|sound| !sound.label.is_default);
-    let mut picture = None;
+    let audible = audio_streams().filter(|one| !one.sample_fmt.is_empty());
+    let mut audio_tracks: Vec<AudioTrack> = audible.take(MAX_TRACKS).map(audio_track).collect();
+    audio_tracks.sort_by_key(|audio_track| !audio_track.label.is_default);
+    let mut video_track = None;
     if let Some(stream) = header.video()? {
         let mut timing = stream.timing(packets.of(stream.index), &timeline)?;
         timing.start_s = (timing.start_s - origin_of(stream.time_base())).max(0.0);
         if stream.is("attached_pic") {
             timing.start_s = 0.0;
         }
-        if timing.frames == 1 && !sounds.is_empty() {
+        if timing.frames == 1 && !audio_tracks.is_empty() {
             // A song with one picture, which is shown until the song ends.
             timing.duration_s = timing.duration_s.max(length_s);
             (timing.last_frame_s, timing.longest_frame_s) = (timing.duration_s, timing.duration_s);
         }
-        picture = Some(stream.picture(timing));
-    } else if sounds.is_empty() {
-        return bad("The file holds neither pictures nor sound that can be decoded.");
+        video_track = Some(stream.video_track(timing));
+    } else if audio_tracks.is_empty() {
+        return bad("The file holds neither pictures nor audio that can be decoded.");
     }
     let is_text = |stream: &&StreamHeader| TEXT_SUBTITLES.contains(&&*stream.codec_name);
     let texts = header.of_kind("subtitle").filter(is_text);
     let text = |stream: &StreamHeader| Subtitles { stream: stream.stream(), label: stream.label() };
     let chapter = |chapter: &ChapterHeader| {
-        // The origin is negative if sound has priming samples. A chapter at 0 stays there.
+        // The origin is negative if audio has priming samples. A chapter at 0 stays there.
         let start_s = Some(chapter.start_time.parse().unwrap_or(0.0)).filter(|at| *at > 0.0);
         Chapter {
             start_s: start_s.map_or(0.0, |at| (at - origin_s).max(0.0)),
@@ -255,13 +255,13 @@ pub fn describe(header: &Header, packets: &Packets) -> Result<Source, BadVideo> 
         container: header.format.format_name.clone(),
         origin_s,
         first_stream: header.first_stream(),
-        picture,
-        sounds,
+        video_track,
+        audio_tracks,
         subtitles: texts.take(MAX_TRACKS).map(text).collect(),
         chapters,
         length_s,
         has_other_subtitles: header.of_kind("subtitle").any(|one| !is_text(&one)),
-        has_other_sounds: sound_streams().any(|one| one.sample_fmt.is_empty()),
+        has_other_audio_tracks: audio_streams().any(|one| one.sample_fmt.is_empty()),
         warnings: Vec::new(),
         trim: None,
     })
@@ -269,7 +269,7 @@ pub fn describe(header: &Header, packets: &Packets) -> Result<Source, BadVideo> 
 
 /// When each frame of a source from [`describe`] is shown, sorted. Empty without time stamps.
 pub fn frame_times(header: &Header, packets: &Packets, source: &Source) -> Vec<f64> {
-    let Some(Picture { stream, .. }) = &source.picture else { return Vec::new() };
+    let Some(VideoTrack { stream, .. }) = &source.video_track else { return Vec::new() };
     let shown: Vec<&Packet> =
         packets.of(stream.index).iter().filter(|one| !one.is_hidden).collect();
     let frames = Timeline::new(header, packets).frames(stream.time_base, &shown);
@@ -336,7 +336,7 @@ impl StreamHeader {
         self.side_data_list.iter().find(|data| data["side_data_type"] == kind)
     }
 
-    fn picture(&self, timing: Timing) -> Picture {
+    fn video_track(&self, timing: Timing) -> VideoTrack {
         let mut size = Size { width: self.width, height: self.height };
         let mut pixel_aspect = parse_ratio(&self.sample_aspect_ratio).unwrap_or(1.into());
         let turn = self.side_data("Display Matrix").and_then(|data| data["rotation"].as_f64());
@@ -355,7 +355,7 @@ impl StreamHeader {
             _ => None,
         };
         let (stream, colours, projection) = (self.stream(), self.colours(size), self.projection());
-        Picture {
+        VideoTrack {
             stream,
             size,
             pixel_aspect,

@@ -158,7 +158,7 @@ pub struct VideoSettings {
     pub preset: String,
     /// Constant rate factor, on the scale of the encoder.
     pub crf: u32,
-    /// For a video that is converted as a whole. The bytes depend on it.
+    /// For a video that is transcoded as a whole. The bytes depend on it.
     pub threads: u32,
 }
 
@@ -409,7 +409,7 @@ impl RawOutput {
         if let (Some(start), false) = (&self.start_percent, excerpt) {
             return Err((at(start), "start_percent is only allowed with seconds".to_owned()));
         }
-        // The sound of an excerpt would begin and end in the middle of a word.
+        // The audio of an excerpt would begin and end in the middle of a word.
         let muted = self.mute.as_ref().is_some_and(|mute| mute.value) || excerpt;
         if let (Some(audio), true) = (&self.audio, muted) {
             return Err((at(audio), "audio is not allowed with mute or seconds".to_owned()));
@@ -418,9 +418,9 @@ impl RawOutput {
         let audio = self.audio.map(|audio| audio.value).unwrap_or_default();
         choice("audio.codec", audio.codec.as_ref(), "aac", &["aac"])?;
         let bitrate_kbps = optional("audio.bitrate_kbps", &audio.bitrate_kbps, 32..=512)?;
-        let sound =
+        let audio_track =
             AudioSettings { bitrate_kbps: bitrate_kbps.unwrap_or(AudioSettings::DEFAULT_KBPS) };
-        let audio = (!muted).then_some(sound);
+        let audio = (!muted).then_some(audio_track);
         let height = optional("height", &self.height, 90..=4320)?;
         let start_percent = optional("start_percent", &self.start_percent, 0..=100)?.unwrap_or(10);
         let seconds = optional("seconds", &self.seconds, 1..=600)?;
@@ -439,7 +439,7 @@ impl RawOutput {
         let kind = match kind.as_str() {
             "transcode" => Kind::Transcode { height, excerpt, video: videos.remove(0), audio },
             "hls" => Kind::Hls { heights, videos, audio },
-            "audio" => Kind::Audio { audio: sound },
+            "audio" => Kind::Audio { audio: audio_track },
             "poster" => Kind::Poster { height },
             "contact_sheet" => Kind::ContactSheet { grid: grid(4)? },
             "thumbnails" => Kind::Thumbnails { every_s, grid: grid(10)? },

@@ -1,4 +1,4 @@
-//! What a task has made. It reads ffmpeg's files, checks them, and names the *pieces* to store.
+//! What a task has made. It reads ffmpeg's files, checks them, and names the *artifacts* to store.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,21 +9,21 @@ use serde::{Deserialize, Serialize};
 use crate::audio_clock::input_scale;
 use crate::command;
 use crate::index::ReadAt;
-use crate::live::{LiveRange, Loss, Losses};
+use crate::live::{LiveChunk, Loss, Losses};
 use crate::loudness::{Blocks, Gain, list_trials, parse_peak};
 use crate::mp4::write::{self, Content};
 use crate::mp4::{Movie, Sample};
-use crate::plan::{SoundRange, VideoRange};
+use crate::plan::{AudioChunk, VideoChunk};
 use crate::renditions::Renditions;
-use crate::segments::{self, AAC_FRAME, Ends, SOUND_SEGMENT_S};
-use crate::source::{Label, Picture, Sound, Source};
+use crate::segments::{self, AAC_FRAME, AUDIO_SEGMENT_S, Ends};
+use crate::source::{AudioTrack, Label, Source, VideoTrack};
 use crate::text::{self, Cue};
 use crate::time::{SEGMENT_OFFSET_S, TimeBase, parse_ratio};
 use crate::{BadVideo, MediaError, bad};
 
 /// Far more than the subtitles of any film, and enough for the loudness of two days.
 const MAX_TEXT_BYTES: u64 = 128 << 20;
-/// The name of the task that converts the whole file.
+/// The name of the task that transcodes the whole file.
 pub const WHOLE: &str = "whole";
 
 /// The working folder of ffmpeg.
@@ -49,11 +49,11 @@ impl Rendition {
         }
     }
 
-    pub(crate) fn initialization_piece(self) -> String {
+    pub(crate) fn initialization_artifact(self) -> String {
         format!("{}.mp4", self.name())
     }
 
-    pub(crate) fn segment_piece(self, task: &str, number: u64) -> String {
+    pub(crate) fn segment_artifact(self, task: &str, number: u64) -> String {
         format!("{task}-{}-{number}.m4s", self.name())
     }
 
@@ -66,18 +66,24 @@ impl Rendition {
     ) -> Option<write::Track<'a>> {
         let (content, label, timescale) = match self {
             Self::Video(number) => {
-                let (picture, label) =
-                    (source.picture.as_ref()?, Label { is_default: true, ..Label::default() });
+                let (video_track, label) =
+                    (source.video_track.as_ref()?, Label { is_default: true, ..Label::default() });
                 (
-                    Content::Video(picture, all.videos[number].size),
+                    Content::Video(video_track, all.videos[number].size),
                     label,
-                    picture.timing.timescale(),
+                    video_track.timing.timescale(),
                 )
             }
             Self::Audio(number) => {
-                let (sound, is_default) =
-                    (&source.sounds[all.audios[number].sound], all.audios[number].sound == 0);
-                (Content::Audio, Label { is_default, ..sound.label.clone() }, sound.output_rate())
+                let (audio_track, is_default) = (
+                    &source.audio_tracks[all.audios[number].audio_track],
+                    all.audios[number].audio_track == 0,
+                );
+                (
+                    Content::Audio,
+                    Label { is_default, ..audio_track.label.clone() },
+                    audio_track.output_rate(),
+                )
             }
         };
         Some(write::Track {
@@ -92,7 +98,7 @@ impl Rendition {
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Report {
-    /// Only of the task for the whole file, which examines it anew.
+    /// Only of the task for the whole file, which probes it anew.
     pub source: Option<Source>,
     /// Only of a range of video.
     pub seams: Option<Seams>,
@@ -107,7 +113,7 @@ pub struct Report {
 }
 
 /// The decoded frames at both ends of a range. Each task also decodes the first frame of the next
-/// range. If the two differ, a decoder has begun at a frame that only claims to be a key frame.
+/// range. If the two differ, a decoder has begun at a frame that only claims to be a keyframe.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seams {
     pub number: u32,
@@ -145,7 +151,7 @@ pub struct Encoded {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Segment {
-    pub piece: String,
+    pub artifact: String,
     /// Before its samples.
     pub header_bytes: u64,
     /// Of its first sample, on the timeline.
@@ -155,7 +161,7 @@ pub struct Segment {
 }
 
 impl Segment {
-    /// With their positions in the piece.
+    /// With their positions in the artifact.
     pub fn samples(&self) -> impl Iterator<Item = Sample> {
         self.samples.iter().scan(
             (self.header_bytes, self.dts),
@@ -181,12 +187,12 @@ pub struct Still {
     /// Index in [`Renditions::stills`].
     pub stills: usize,
     pub number: u64,
-    pub piece: String,
+    pub artifact: String,
 }
 
 /// An object to store: `header`, then these bytes of a file in the folder.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Piece {
+pub struct Artifact {
     pub name: String,
     pub header: Vec<u8>,
     pub file: String,
@@ -200,11 +206,11 @@ pub struct Collector<'a> {
     folder: &'a dyn Folder,
     task: String,
     report: Report,
-    pieces: Vec<Piece>,
+    artifacts: Vec<Artifact>,
 }
 
-/// The report of a task, and the pieces that it must store.
-pub type Collected = Result<(Report, Vec<Piece>), MediaError>;
+/// The report of a task, and the artifacts that it must store.
+pub type Collected = Result<(Report, Vec<Artifact>), MediaError>;
 
 impl<'a> Collector<'a> {
     pub fn new(
@@ -219,46 +225,49 @@ impl<'a> Collector<'a> {
             folder,
             task: task.to_owned(),
             report: Report::default(),
-            pieces: Vec::new(),
+            artifacts: Vec::new(),
         }
     }
 
     pub fn whole(mut self) -> Collected {
-        if let Some(picture) = &self.source.picture {
-            self.add_pictures(picture, None, None)?;
+        if let Some(video_track) = &self.source.video_track {
+            self.add_pictures(video_track, None, None)?;
         }
         for (number, audio) in self.renditions.audios.iter().enumerate() {
             let (description, samples) = self.read_track(Rendition::Audio(number))?;
-            let segments = segments::of_whole_sound(&self.source.sounds[audio.sound], &samples);
+            let segments = segments::of_unchunked_audio(
+                &self.source.audio_tracks[audio.audio_track],
+                &samples,
+            );
             self.add_segments(Rendition::Audio(number), description, &segments, 0);
         }
         for number in 0..self.source.subtitles.len() {
             self.add_cues(number, -self.source.skipped_s())?;
         }
-        Ok((Report { source: Some(self.source.clone()), ..self.report }, self.pieces))
+        Ok((Report { source: Some(self.source.clone()), ..self.report }, self.artifacts))
     }
 
-    pub fn video_range(mut self, picture: &Picture, range: &VideoRange) -> Collected {
+    pub fn video_chunk(mut self, video_track: &VideoTrack, range: &VideoChunk) -> Collected {
         let [first, next] =
             [command::FIRST_FRAME, command::NEXT_FRAME].map(|name| self.read_frames(name));
         let (first, next) = (first?.0.into_iter().next(), next?.0.into_iter().next());
         let Some(first) = first.filter(|_| next.is_some() != range.is_last) else {
             return Ok(bad(format!("Range {} lacks its first or last frames.", range.number))?);
         };
-        self.add_pictures(picture, Some(range), next.as_ref().map(|frame| frame.pts))?;
+        self.add_pictures(video_track, Some(range), next.as_ref().map(|frame| frame.pts))?;
         let seams = Some(Seams { number: range.number, first, next });
-        Ok((Report { seams, ..self.report }, self.pieces))
+        Ok((Report { seams, ..self.report }, self.artifacts))
     }
 
-    pub fn sound_range(mut self, range: &SoundRange) -> Collected {
+    pub fn audio_chunk(mut self, range: &AudioChunk) -> Collected {
         for (number, audio) in self.renditions.audios.iter().enumerate() {
-            let sound = &self.source.sounds[audio.sound];
-            let Some(stream) = range.input.stream(&sound.stream) else { continue };
+            let audio_track = &self.source.audio_tracks[audio.audio_track];
+            let Some(stream) = range.input.stream(&audio_track.stream) else { continue };
             if range.input.is_estimated {
-                self.check_slice(range, audio.sound, sound, stream.shift.seconds())?;
+                self.check_slice(range, audio.audio_track, audio_track, stream.shift.seconds())?;
             }
             let (description, samples) = self.read_track(Rendition::Audio(number))?;
-            let segments = segments::of_sound_range(sound, &samples, range.segments.clone())?;
+            let segments = segments::of_audio_chunk(audio_track, &samples, range.segments.clone())?;
             self.add_segments(
                 Rendition::Audio(number),
                 description,
@@ -271,39 +280,49 @@ impl<'a> Collector<'a> {
                 self.add_cues(number, stream.shift.seconds())?;
             }
         }
-        Ok((self.report, self.pieces))
+        Ok((self.report, self.artifacts))
     }
 
-    /// For each sound track the measurement of each trial, in a range or in all of it.
+    /// For each audio track the measurement of each trial, in a range or in all of it.
     pub fn loudness(
         &self,
-        range: Option<&SoundRange>,
+        range: Option<&AudioChunk>,
         earlier: &[Gain],
     ) -> io::Result<Vec<Vec<Blocks>>> {
-        let start_s = range.map_or(f64::MIN, SoundRange::start_s);
-        let read = |sound, trial| {
-            Ok(Blocks::parse(&self.read_text(&command::loudness_file(sound, trial))?, start_s))
+        let start_s = range.map_or(f64::MIN, AudioChunk::start_s);
+        let read = |audio_track, trial| {
+            Ok(Blocks::parse(
+                &self.read_text(&command::loudness_file(audio_track, trial))?,
+                start_s,
+            ))
         };
-        let trials = |sound| {
-            (0..list_trials(earlier.get(sound)).len()).map(|trial| read(sound, trial)).collect()
+        let trials = |audio_track| {
+            (0..list_trials(earlier.get(audio_track)).len())
+                .map(|trial| read(audio_track, trial))
+                .collect()
         };
-        (0..self.source.sounds.len()).map(trials).collect()
+        (0..self.source.audio_tracks.len()).map(trials).collect()
     }
 
     /// The loudness, and the true peak in dBTP, that [`command::measure_encoded`] has found.
     pub fn read_meters(
         &self,
-        range: Option<&SoundRange>,
+        range: Option<&AudioChunk>,
         audio: usize,
     ) -> io::Result<(Blocks, f64)> {
-        let start_s = range.map_or(f64::MIN, SoundRange::start_s);
+        let start_s = range.map_or(f64::MIN, AudioChunk::start_s);
         let loudness = self.read_text(&command::meter_file(audio, "loudness"))?;
         let peak = self.read_text(&command::meter_file(audio, "peak"))?;
         Ok((Blocks::parse(&loudness, start_s), parse_peak(&peak)))
     }
 
     /// Without the `dropped` largest videos.
-    pub fn live_range(mut self, picture: &Picture, range: &LiveRange, dropped: usize) -> Collected {
+    pub fn live_chunk(
+        mut self,
+        video_track: &VideoTrack,
+        range: &LiveChunk,
+        dropped: usize,
+    ) -> Collected {
         let undecoded = range.count_undecoded(&self.read_text(command::DECODED_FRAMES)?);
         self.report.losses.add(Loss::UndecodedFrames, undecoded);
 
@@ -316,13 +335,14 @@ impl<'a> Collector<'a> {
             }
             samples.iter_mut().for_each(|sample| sample.dts += range.ticks.start);
             let ends = Ends { start: None, next: Some(range.ticks.end) };
-            let segments = segments::of_video(video, &picture.timing, &samples, &ends, true);
+            let segments = segments::of_video(video, &video_track.timing, &samples, &ends, true);
             self.add_segments(rendition, description, &segments, range.number);
         }
         let (description, samples) = self.read_track(Rendition::Audio(0))?;
         // The first frame of the encoder is its priming. Only the first range keeps it.
-        let numbered = (range.encoded_sound().start - 1..).zip(samples);
-        let own = if range.number == 0 { -1 } else { range.sound.start }..range.sound.end;
+        let numbered = (range.encoded_audio().start - 1..).zip(samples);
+        let own =
+            if range.number == 0 { -1 } else { range.audio_track.start }..range.audio_track.end;
         let samples: Vec<Sample> = numbered
             .filter(|(number, _)| own.contains(number))
             .map(|(number, one)| Sample {
@@ -332,45 +352,46 @@ impl<'a> Collector<'a> {
             })
             .collect();
         if samples.len() as i64 != own.end - own.start {
-            return Ok(bad(format!("Segment {} lacks sound.", range.number))?);
+            return Ok(bad(format!("Segment {} lacks audio.", range.number))?);
         }
         self.add_segments(Rendition::Audio(0), description, &[samples], range.number);
-        Ok((self.report, self.pieces))
+        Ok((self.report, self.artifacts))
     }
 
-    /// In a badly interleaved file, sound is far from the pictures of its time. Then the slice
+    /// In a badly interleaved file, audio is far from the pictures of its time. Then the slice
     /// lacks it, and the encoder would get silence.
     fn check_slice(
         &self,
-        range: &SoundRange,
+        range: &AudioChunk,
         number: usize,
-        sound: &Sound,
+        audio_track: &AudioTrack,
         shift_s: f64,
     ) -> Result<(), MediaError> {
         let (packets, base) = self.read_frames(&command::packets_file(number))?;
-        let time_s = |packet: &Frame| base.seconds(packet.pts / input_scale(sound)) + shift_s;
+        let time_s = |packet: &Frame| base.seconds(packet.pts / input_scale(audio_track)) + shift_s;
         let [start_s, end_s] =
-            [range.segments.start, range.segments.end].map(|at| at as f64 * SOUND_SEGMENT_S);
-        let begins =
-            packets.first().is_some_and(|first| time_s(first) <= start_s.max(sound.start_s + 0.1));
-        let ends =
-            range.has_end_of(sound) || packets.last().is_some_and(|last| time_s(last) >= end_s);
+            [range.segments.start, range.segments.end].map(|at| at as f64 * AUDIO_SEGMENT_S);
+        let begins = packets
+            .first()
+            .is_some_and(|first| time_s(first) <= start_s.max(audio_track.start_s + 0.1));
+        let ends = range.has_end_of(audio_track)
+            || packets.last().is_some_and(|last| time_s(last) >= end_s);
         Ok(if begins && ends {
             Ok(())
         } else {
-            bad("The sound is far from its pictures in the file.")
+            bad("The audio is far from its pictures in the file.")
         }?)
     }
 
     /// `next`: the time of the frame after the range.
     fn add_pictures(
         &mut self,
-        picture: &Picture,
-        range: Option<&VideoRange>,
+        video_track: &VideoTrack,
+        range: Option<&VideoChunk>,
         next: Option<i64>,
     ) -> Result<(), MediaError> {
-        let (timing, clock) = (&picture.timing, picture.timing.clock());
-        let number_of_range = range.map_or(0, |range| range.number);
+        let (timing, clock) = (&video_track.timing, video_track.timing.clock());
+        let number_of_chunk = range.map_or(0, |range| range.number);
         for (number, video) in self.renditions.videos.iter().enumerate() {
             let (description, samples) = self.read_track(Rendition::Video(number))?;
             let ends = match &video.excerpt {
@@ -384,7 +405,7 @@ impl<'a> Collector<'a> {
                     return Ok(bad("No picture of the video can be decoded.")?);
                 }
                 None => Ends {
-                    start: (number_of_range == 0).then(|| clock.ticks(timing.start_s)),
+                    start: (number_of_chunk == 0).then(|| clock.ticks(timing.start_s)),
                     next: next.or(self.source.trim.map(|_| clock.ticks(timing.end_s()))),
                 },
             };
@@ -393,16 +414,25 @@ impl<'a> Collector<'a> {
                 Rendition::Video(number),
                 description,
                 &segments,
-                number_of_range.into(),
+                number_of_chunk.into(),
             );
         }
         for (index, stills) in self.renditions.stills.iter().enumerate() {
-            for number in stills.between(&range.map_or(f64::MIN..f64::MAX, VideoRange::span)) {
+            for number in stills.between(&range.map_or(f64::MIN..f64::MAX, VideoChunk::span)) {
                 let file = command::still_file(index, number);
                 if self.folder.open(&file)?.is_some_and(|still| still.size() == stills.bytes()) {
                     let (name, all) = (format!("{}-{file}", self.task), 0..stills.bytes());
-                    self.report.stills.push(Still { stills: index, number, piece: name.clone() });
-                    self.pieces.push(Piece { name, header: Vec::new(), file, ranges: vec![all] });
+                    self.report.stills.push(Still {
+                        stills: index,
+                        number,
+                        artifact: name.clone(),
+                    });
+                    self.artifacts.push(Artifact {
+                        name,
+                        header: Vec::new(),
+                        file,
+                        ranges: vec![all],
+                    });
                 }
             }
         }
@@ -438,28 +468,28 @@ impl<'a> Collector<'a> {
     ) {
         let track = rendition.track(self.source, self.renditions, &description);
         let Some(track) = track.filter(|_| !segments.is_empty()) else { return };
-        let mut add_piece = |name, header, samples: &[Sample]| {
+        let mut add_artifact = |name, header, samples: &[Sample]| {
             let ranges = samples.chunk_by(|one, next| one.bytes().end == next.position);
             let ranges =
                 ranges.map(|run| run[0].position..run[run.len() - 1].bytes().end).collect();
-            self.pieces.push(Piece { name, header, file: Self::file_of(rendition), ranges });
+            self.artifacts.push(Artifact { name, header, file: Self::file_of(rendition), ranges });
         };
         if first == 0 && self.task != WHOLE {
-            add_piece(rendition.initialization_piece(), write::initialization(&track), &[]);
+            add_artifact(rendition.initialization_artifact(), write::initialization(&track), &[]);
         }
         let mut encoded = Encoded { rendition, description, segments: Vec::new() };
         for (number, samples) in (first..).zip(segments) {
-            let (piece, dts) = (rendition.segment_piece(&self.task, number), samples[0].dts);
+            let (artifact, dts) = (rendition.segment_artifact(&self.task, number), samples[0].dts);
             let decode_time =
                 (dts + SEGMENT_OFFSET_S * i64::from(track.timescale)).max(0).cast_unsigned();
             let header = write::segment_header(number as u32, decode_time, samples);
             let header_bytes = header.len() as u64;
-            add_piece(piece.clone(), header, samples);
+            add_artifact(artifact.clone(), header, samples);
             let samples = samples
                 .iter()
                 .map(|one| (one.size, one.duration, one.offset, one.is_key))
                 .collect();
-            encoded.segments.push(Segment { piece, header_bytes, dts, samples });
+            encoded.segments.push(Segment { artifact, header_bytes, dts, samples });
         }
         self.report.encoded.push(encoded);
     }

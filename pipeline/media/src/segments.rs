@@ -6,40 +6,40 @@
 use std::ops::Range;
 
 use crate::mp4::Sample;
-use crate::renditions::Video;
-use crate::source::{Sound, Timing};
+use crate::renditions::VideoRendition;
+use crate::source::{AudioTrack, Timing};
 use crate::time::float;
 use crate::{BadVideo, bad};
 
-/// Samples in a frame of AAC. The encoder puts one frame of priming before the sound.
+/// Samples in a frame of AAC. The encoder puts one frame of priming before the audio.
 pub const AAC_FRAME: i64 = 1024;
 /// Frames of AAC that are encoded before and after a range, and then dropped. With them the error
 /// at a seam is 2 dB above that of one continuous encode, without them 26 dB (measured on film
-/// sound).
+/// audio).
 pub(crate) const OVERLAP: (i64, i64) = (47, 4);
-pub const SOUND_SEGMENT_S: f64 = 8.0;
+pub const AUDIO_SEGMENT_S: f64 = 8.0;
 /// A track's last segment also has a rest of this length. So its existence does not depend on the
 /// exact end of the track.
-const SOUND_REST_S: f64 = 1.0;
-/// A segment of a video that is converted as a whole ends at the first key frame after this time.
+const AUDIO_REST_S: f64 = 1.0;
+/// A segment of a video that is transcoded as a whole ends at the first keyframe after this time.
 const SHORTEST_S: f64 = 4.0;
 /// x264 decodes a frame at most this many frames before it shows it.
 const REORDER_DEPTH: usize = 2;
 
-/// The number of segments of sound that ends at this time.
-pub fn sound_segments(end_s: f64) -> u64 {
-    ((end_s - SOUND_REST_S) / SOUND_SEGMENT_S).ceil().max(1.0) as u64
+/// The number of segments of audio that ends at this time.
+pub fn audio_segments(end_s: f64) -> u64 {
+    ((end_s - AUDIO_REST_S) / AUDIO_SEGMENT_S).ceil().max(1.0) as u64
 }
 
-/// The sample at which a segment of sound begins. It is the beginning of a frame.
-pub fn sound_boundary(sound: &Sound, segment: u64) -> i64 {
-    let samples = segment as f64 * SOUND_SEGMENT_S * f64::from(sound.output_rate());
+/// The sample at which a segment of audio begins. It is the beginning of a frame.
+pub fn audio_boundary(audio_track: &AudioTrack, segment: u64) -> i64 {
+    let samples = segment as f64 * AUDIO_SEGMENT_S * f64::from(audio_track.output_rate());
     (samples / AAC_FRAME as f64).round() as i64 * AAC_FRAME
 }
 
-/// Divides all sound of a track.
-pub fn of_whole_sound(sound: &Sound, samples: &[Sample]) -> Vec<Vec<Sample>> {
-    let segment_samples = sound_boundary(sound, 1);
+/// Divides all audio of a track.
+pub fn of_unchunked_audio(audio_track: &AudioTrack, samples: &[Sample]) -> Vec<Vec<Sample>> {
+    let segment_samples = audio_boundary(audio_track, 1);
     let segment = |sample: &Sample| sample.dts.max(0) / segment_samples;
     samples.chunk_by(|one, next| segment(one) == segment(next)).map(<[_]>::to_vec).collect()
 }
@@ -48,29 +48,29 @@ pub fn of_whole_sound(sound: &Sound, samples: &[Sample]) -> Vec<Vec<Sample>> {
 ///
 /// # Errors
 /// The frames are not where the neighbours expect them.
-pub fn of_sound_range(
-    sound: &Sound,
+pub fn of_audio_chunk(
+    audio_track: &AudioTrack,
     samples: &[Sample],
     numbers: Range<u64>,
 ) -> Result<Vec<Vec<Sample>>, BadVideo> {
-    let count = sound_segments(sound.end_s);
+    let count = audio_segments(audio_track.end_s);
     let is_even = samples.windows(2).all(|pair| pair[1].dts - pair[0].dts == AAC_FRAME);
     let frame_at = |time: i64| samples.binary_search_by_key(&time, |sample| sample.dts).ok();
     let first_of = |number: u64| match number {
         0 => frame_at(-AAC_FRAME),
         _ if number == count => Some(samples.len()),
-        _ => frame_at(sound_boundary(sound, number)),
+        _ => frame_at(audio_boundary(audio_track, number)),
     };
     let segment = |number| Some(samples[first_of(number)?..first_of(number + 1)?].to_vec());
     match (numbers.start..numbers.end.min(count)).map(segment).collect() {
         Some(segments) if is_even => Ok(segments),
-        _ => bad("The sound of a range does not fit to its neighbours."),
+        _ => bad("The audio of a range does not fit to its neighbours."),
     }
 }
 
 /// What is known about the ends of some video, in ticks of its clock.
 pub struct Ends {
-    /// Set at the beginning of the video. A recording may begin between two key frames: then the
+    /// Set at the beginning of the video. A recording may begin between two keyframes: then the
     /// first frame that can be decoded is shown from this time on.
     pub start: Option<i64>,
     /// The time of the frame after the last one, if there is one.
@@ -79,16 +79,16 @@ pub struct Ends {
 
 /// One segment for a range, or several for a whole video. `samples` are in decoding order.
 pub fn of_video(
-    video: &Video,
+    video: &VideoRendition,
     timing: &Timing,
     samples: &[Sample],
     ends: &Ends,
-    is_range: bool,
+    is_chunk: bool,
 ) -> Vec<Vec<Sample>> {
     let clock = timing.clock();
     let mut groups = Vec::<Vec<(i64, Sample)>>::new();
     for sample in samples {
-        let is_due = |start| !is_range && clock.seconds(sample.pts() - start) >= SHORTEST_S;
+        let is_due = |start| !is_chunk && clock.seconds(sample.pts() - start) >= SHORTEST_S;
         match groups.last_mut() {
             Some(group) if !(sample.is_key && is_due(group[0].0)) => {
                 group.push((sample.pts(), *sample))

@@ -25,9 +25,9 @@ pub struct Source {
     pub origin_s: f64,
     /// The index of the stream that begins first. Only for containers that can join recordings.
     pub first_stream: Option<usize>,
-    pub picture: Option<Picture>,
+    pub video_track: Option<VideoTrack>,
     /// The default track is the first, because some players play that one.
-    pub sounds: Vec<Sound>,
+    pub audio_tracks: Vec<AudioTrack>,
     /// Only those that are text.
     pub subtitles: Vec<Subtitles>,
     pub chapters: Vec<Chapter>,
@@ -36,7 +36,7 @@ pub struct Source {
     /// The pictures of Blu-ray, DVD or DVB, or teletext. No output can hold them.
     pub has_other_subtitles: bool,
     /// A track for which ffmpeg has no decoder.
-    pub has_other_sounds: bool,
+    pub has_other_audio_tracks: bool,
     /// Sentences for the user about damage.
     pub warnings: Vec<String>,
     /// With it, all times here are those of the part that is kept.
@@ -46,8 +46,10 @@ pub struct Source {
 impl Source {
     /// Of the stream that ends last.
     pub fn end_s(&self) -> f64 {
-        let picture = self.picture.iter().map(|picture| picture.timing.end_s());
-        picture.chain(self.sounds.iter().map(|sound| sound.end_s)).fold(self.length_s, f64::max)
+        let video_track = self.video_track.iter().map(|video_track| video_track.timing.end_s());
+        video_track
+            .chain(self.audio_tracks.iter().map(|audio_track| audio_track.end_s))
+            .fold(self.length_s, f64::max)
     }
 
     /// What a trim has removed at the beginning.
@@ -57,15 +59,15 @@ impl Source {
 
     /// Of the picture if there is one.
     pub fn duration_s(&self) -> f64 {
-        self.picture.as_ref().map_or(self.length_s, |picture| picture.timing.duration_s)
+        self.video_track.as_ref().map_or(self.length_s, |video_track| video_track.timing.duration_s)
     }
 
-    /// Leaves only the picture and the first sound track. Returns whether there was more.
+    /// Leaves only the picture and the first audio track. Returns whether there was more.
     pub fn drop_extra_tracks(&mut self) -> bool {
-        let has_more = self.sounds.len() > 1 || !self.subtitles.is_empty();
-        self.sounds.truncate(1);
+        let has_more = self.audio_tracks.len() > 1 || !self.subtitles.is_empty();
+        self.audio_tracks.truncate(1);
         self.subtitles.clear();
-        let warning = "Subtitles and further sound tracks are left out: one of them is damaged.";
+        let warning = "Subtitles and further audio tracks are left out: one of them is damaged.";
         self.warnings.extend(has_more.then(|| warning.to_owned()));
         has_more
     }
@@ -98,7 +100,7 @@ impl Size {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Picture {
+pub struct VideoTrack {
     pub stream: Stream,
     /// After rotation, before the pixel aspect.
     pub size: Size,
@@ -115,7 +117,7 @@ pub struct Picture {
     pub stereo_mode: Option<u8>,
 }
 
-impl Picture {
+impl VideoTrack {
     /// Width divided by height, as a player shows it.
     pub fn shape(&self) -> f64 {
         f64::from(self.size.width) * float(self.pixel_aspect) / f64::from(self.size.height)
@@ -262,7 +264,7 @@ pub enum Mapping {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Sound {
+pub struct AudioTrack {
     pub stream: Stream,
     pub label: Label,
     /// As ffmpeg names it.
@@ -276,7 +278,7 @@ pub struct Sound {
     pub has_overlapping_packets: bool,
 }
 
-impl Sound {
+impl AudioTrack {
     /// The sample rate of the results.
     pub fn output_rate(&self) -> u32 {
         if self.sample_rate == 44_100 { 44_100 } else { 48_000 }

@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use crate::recipe::Grid;
-use crate::source::{Picture, Size, even};
+use crate::source::{Size, VideoTrack, even};
 use crate::text::Cue;
 use crate::time::float;
 
@@ -40,42 +40,43 @@ fn ms(seconds: f64) -> u64 {
 }
 
 impl Stills {
-    pub(crate) fn poster(picture: &Picture, height: Option<u32>) -> Self {
-        let Size { width, height } = picture.fit(height);
-        let step_s = picture.timing.duration_s / (POSTER_CANDIDATES + 1) as f64;
+    pub(crate) fn poster(video_track: &VideoTrack, height: Option<u32>) -> Self {
+        let Size { width, height } = video_track.fit(height);
+        let step_s = video_track.timing.duration_s / (POSTER_CANDIDATES + 1) as f64;
         Self {
             purpose: Purpose::Poster,
             count: POSTER_CANDIDATES,
-            first_ms: ms(picture.timing.start_s + step_s) + LATE_MS,
+            first_ms: ms(video_track.timing.start_s + step_s) + LATE_MS,
             step_ms: ms(step_s).max(1),
-            size: Size { width: even(f64::from(width) * float(picture.pixel_aspect)), height },
+            size: Size { width: even(f64::from(width) * float(video_track.pixel_aspect)), height },
             columns: 1,
             rows: 1,
         }
     }
 
-    pub(crate) fn contact_sheet(picture: &Picture, grid: Grid) -> Self {
-        let count = picture.timing.frames.clamp(1, u64::from(grid.columns * grid.rows));
+    pub(crate) fn contact_sheet(video_track: &VideoTrack, grid: Grid) -> Self {
+        let count = video_track.timing.frames.clamp(1, u64::from(grid.columns * grid.rows));
         let columns = count.min(grid.columns.into());
-        let step_s = picture.timing.duration_s / count as f64;
+        let step_s = video_track.timing.duration_s / count as f64;
         Self {
             purpose: Purpose::ContactSheet,
             count,
-            first_ms: ms(picture.timing.start_s + step_s / 2.0) + LATE_MS,
+            first_ms: ms(video_track.timing.start_s + step_s / 2.0) + LATE_MS,
             step_ms: ms(step_s).max(1),
-            size: tile_size(picture, grid),
+            size: tile_size(video_track, grid),
             columns,
             rows: count.div_ceil(columns),
         }
     }
 
-    pub(crate) fn thumbnails(picture: &Picture, every_s: u32, grid: Grid) -> Self {
+    pub(crate) fn thumbnails(video_track: &VideoTrack, every_s: u32, grid: Grid) -> Self {
         Self {
             purpose: Purpose::Thumbnails,
-            count: (picture.timing.duration_s / f64::from(every_s) + 0.49).round().max(1.0) as u64,
-            first_ms: ms(picture.timing.start_s) + LATE_MS,
+            count: (video_track.timing.duration_s / f64::from(every_s) + 0.49).round().max(1.0)
+                as u64,
+            first_ms: ms(video_track.timing.start_s) + LATE_MS,
             step_ms: u64::from(every_s) * 1000,
-            size: tile_size(picture, grid),
+            size: tile_size(video_track, grid),
             columns: grid.columns.into(),
             rows: grid.rows.into(),
         }
@@ -132,19 +133,23 @@ impl Stills {
     }
 }
 
-fn tile_size(picture: &Picture, grid: Grid) -> Size {
+fn tile_size(video_track: &VideoTrack, grid: Grid) -> Size {
     let width = f64::from(even(grid.tile_width.into()));
-    Size { width: width as u32, height: even((width / picture.shape()).min(4.0 * width)) }
+    Size { width: width as u32, height: even((width / video_track.shape()).min(4.0 * width)) }
 }
 
 /// The first raw picture that has at least half the contrast of the best one. So a poster is not
 /// black or in the middle of a fade. Among pictures of one colour, brightness decides.
 pub fn choose_poster<T: AsRef<[u8]>>(candidates: &[T]) -> usize {
-    let contrast = |picture: &T| {
-        let picture = picture.as_ref();
+    let contrast = |video_track: &T| {
+        let video_track = video_track.as_ref();
         // A prime, so that the samples do not lie in few columns.
-        let luma =
-            || picture[..picture.len() * 2 / 3].iter().step_by(7).map(|value| f64::from(*value));
+        let luma = || {
+            video_track[..video_track.len() * 2 / 3]
+                .iter()
+                .step_by(7)
+                .map(|value| f64::from(*value))
+        };
         let count = luma().count().max(1) as f64;
         let mean = luma().sum::<f64>() / count;
         luma().map(|value| (value - mean).abs()).sum::<f64>() / count + mean / 16.0

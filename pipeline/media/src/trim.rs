@@ -54,16 +54,17 @@ impl Source {
         let overlaps = |start_s: f64, end_s: f64, kept: &Range<f64>| {
             start_s.max(kept.start) + ROUNDING_S < end_s.min(kept.end)
         };
-        self.picture.take_if(|one| !overlaps(one.timing.start_s, one.timing.end_s(), &kept));
-        let timing = self.picture.as_mut().map(|picture| &mut picture.timing);
+        self.video_track.take_if(|one| !overlaps(one.timing.start_s, one.timing.end_s(), &kept));
+        let timing = self.video_track.as_mut().map(|video_track| &mut video_track.timing);
         let first_frame_s = timing.map_or(0.0, |timing| timing.trim(&mut kept, shown_s));
-        self.sounds.retain(|sound| overlaps(sound.start_s, sound.end_s, &kept));
-        if self.picture.is_none() && self.sounds.is_empty() {
-            return bad("The file has neither pictures nor sound between the start and the end.");
+        self.audio_tracks
+            .retain(|audio_track| overlaps(audio_track.start_s, audio_track.end_s, &kept));
+        if self.video_track.is_none() && self.audio_tracks.is_empty() {
+            return bad("The file has neither pictures nor audio between the start and the end.");
         }
-        for sound in &mut self.sounds {
-            (sound.start_s, sound.end_s) =
-                (sound.start_s - kept.start, sound.end_s.min(kept.end) - kept.start);
+        for audio_track in &mut self.audio_tracks {
+            (audio_track.start_s, audio_track.end_s) =
+                (audio_track.start_s - kept.start, audio_track.end_s.min(kept.end) - kept.start);
         }
         let current = self.chapters.iter().rposition(|chapter| chapter.start_s <= kept.start);
         self.chapters.drain(..current.unwrap_or(0));

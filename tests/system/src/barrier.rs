@@ -2,7 +2,7 @@
 //! fast the host is.
 //!
 //! ```text
-//! executor ── request ──> barrier.sh ── request ──> vp-convert
+//! executor ── request ──> barrier.sh ── request ──> vp-worker
 //!                             └── waits until the test closes its connection
 //! ```
 //!
@@ -44,7 +44,7 @@ impl<'a> Barrier<'a> {
     pub fn close(region: &'a Region) -> anyhow::Result<Self> {
         let host = region.record().addresses().services();
         for directory in find_binary_directories(region)? {
-            wrap_converter(region, &directory, &host)?;
+            wrap_transcoder(region, &directory, &host)?;
         }
 
         let listener = TcpListener::bind((host, PORT))?;
@@ -107,7 +107,7 @@ fn read_request(connection: &TcpStream) -> anyhow::Result<Request> {
     Ok(serde_json::from_str(&line)?)
 }
 
-/// Returns the directories from which workers start `vp-convert`. Only this region uses them.
+/// Returns the directories from which workers start `vp-worker`. Only this region uses them.
 fn find_binary_directories(region: &Region) -> anyhow::Result<Vec<PathBuf>> {
     if !region.record().machines {
         return Ok(vec![detach_binaries(&region.state().join(DEFAULT_IMAGE))?]);
@@ -141,25 +141,25 @@ fn detach_binaries(image: &Path) -> anyhow::Result<PathBuf> {
     Ok(directory)
 }
 
-/// Puts `barrier.sh` in the place of `vp-convert`, unless an earlier barrier has done so.
-fn wrap_converter(region: &Region, directory: &Path, host: &str) -> anyhow::Result<()> {
-    let converter = directory.join("vp-convert");
-    let real = directory.join("vp-convert.real");
+/// Puts `barrier.sh` in the place of `vp-worker`, unless an earlier barrier has done so.
+fn wrap_transcoder(region: &Region, directory: &Path, host: &str) -> anyhow::Result<()> {
+    let transcoder = directory.join("vp-worker");
+    let real = directory.join("vp-worker.real");
     if real.exists() {
         return Ok(());
     }
 
     let script = include_str!("barrier.sh").replace("HOST/PORT", &format!("{host}/{PORT}"));
-    fs::rename(&converter, real)?;
-    fs::write(&converter, script)?;
-    fs::set_permissions(&converter, Permissions::from_mode(0o755))?;
+    fs::rename(&transcoder, real)?;
+    fs::write(&transcoder, script)?;
+    fs::set_permissions(&transcoder, Permissions::from_mode(0o755))?;
 
-    // Executors keep their converters between tasks, and those would bypass the script.
+    // Executors keep their transcoders between tasks, and those would bypass the script.
     let bucket = region.bucket("results");
-    let converters = all()
-        .filter(|pid| command_line(*pid).ends_with("/vp-convert\0"))
+    let transcoders = all()
+        .filter(|pid| command_line(*pid).ends_with("/vp-worker\0"))
         .filter(|pid| variable(*pid, "VP_RESULTS_BUCKET").as_ref() == Some(&bucket));
-    for process in converters.filter_map(Process::of) {
+    for process in transcoders.filter_map(Process::of) {
         // It may have ended meanwhile.
         let _ = process.signal(Signal::SIGKILL);
     }

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Takes the place of vp-convert in a test's region. barrier.rs fills in the address.
+# Takes the place of vp-worker in a test's region. barrier.rs fills in the address.
 
 relay_requests() {
     while IFS= read -r request; do

@@ -54,9 +54,9 @@ pub fn check_edits(region: &Region) -> anyhow::Result<()> {
     let pixels =
         ffmpeg(region, "-i edited/video.mp4 -vf crop=2:2:20:20,format=gray -f rawvideo -")?;
     ensure!(pixels.len() == 4 * 500 && pixels.iter().all(|gray| *gray > 240), "{pixels:?}");
-    let sound = ffmpeg(region, "-ss 5 -t 10 -i edited/video.mp4 -f s8 -")?;
+    let audio = ffmpeg(region, "-ss 5 -t 10 -i edited/video.mp4 -f s8 -")?;
     // A sine of 1 kHz at full scale has -3 LUFS.
-    let peak = sound.iter().map(|sample| sample.cast_signed()).max().unwrap_or_default();
+    let peak = audio.iter().map(|sample| sample.cast_signed()).max().unwrap_or_default();
     ensure!(peak.abs_diff(40) <= 2, "the tone has {peak} of 127");
 
     let again =

@@ -17,7 +17,7 @@ pub const JOB_LIMIT: Duration = Duration::from_secs(300);
 pub type Hashes = BTreeMap<String, String>;
 
 impl Region {
-    /// Uploads a sample, to be converted with a recipe. Returns the job's id.
+    /// Uploads a sample, to be transcoded with a recipe. Returns the job's id.
     pub fn submit(&self, clip: &str, recipe: &str) -> anyhow::Result<String> {
         let submitted =
             self.json(&["submit", &sample(clip).to_string_lossy(), "--recipe", recipe])?;

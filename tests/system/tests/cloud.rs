@@ -236,18 +236,18 @@ fn with_machines_the_container_runs_the_whole_life_of_a_cluster_in_a_strict_regi
         Ok(())
     });
 
-    run_step(region, "a video is converted while the driver's zone is lost", || {
+    run_step(region, "a video is transcoded while the driver's zone is lost", || {
         let zone = region.instance(&region.holder("driver-1")?)?.zone;
         region.control("POST", &format!("zones/{zone}?seconds=3600"))?;
         let is_empty = || Ok(region.instances()?.iter().all(|one| one.zone != zone).then_some(()));
         wait_until("the zone has no instance", CHANGE_LIMIT, is_empty)?;
         let job = submit()?;
-        let converted = region.wait_job(&job, CHANGE_LIMIT);
+        let transcoded = region.wait_job(&job, CHANGE_LIMIT);
         jobs.push(job);
         region.control("POST", &format!("zones/{zone}?seconds=0"))?;
         region.wait_healthy(CHANGE_LIMIT)?;
         assert_eq!(region.volumes()?, volumes);
-        converted.map(drop)
+        transcoded.map(drop)
     });
 
     run_step(region, "after down and up, each video has the same result", || {

@@ -16,9 +16,9 @@ const ALLOWED: &str = "
     vp-media:
     vp-jobs: vp-media
     vp-sandbox: vp-config
-    vp-convert: vp-cloud vp-config vp-jobs vp-media vp-sandbox
-    vp-ingest: vp-cloud vp-config vp-convert vp-jobs vp-media
-    vp-live: vp-cloud vp-config vp-convert vp-ingest vp-jobs vp-media vp-sandbox
+    vp-transcode: vp-cloud vp-config vp-jobs vp-media vp-sandbox
+    vp-ingest: vp-cloud vp-config vp-transcode vp-jobs vp-media
+    vp-live: vp-cloud vp-config vp-transcode vp-ingest vp-jobs vp-media vp-sandbox
     vp-publish: vp-cloud vp-config vp-jobs
     vp-deploy: vp-cloud vp-config vp-jobs vp-trust
     vp-localcloud: vp-cloud vp-config vp-deploy vp-jobs vp-trust

@@ -6,7 +6,7 @@ const EXAMPLES: &str = "\
 Examples:
   url=$(vpctl streams create talk)
   ffmpeg -re -i video.mp4 -c:v libx264 -preset veryfast -g 50 -c:a aac -f flv \"$url\"
-Each broadcast is a job. It plays on the page, and ends a minute after its sender has stopped.";
+Each broadcast is a job. It plays on the page, and ends a minute after its publisher has stopped.";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
@@ -25,7 +25,7 @@ pub enum StreamsCommand {
         /// Its recordings get this name
         name: String,
     },
-    /// List the streams, and what last happened to their senders
+    /// List the streams, and what last happened to their publishers
     List,
     /// Replace the key; a broadcast that runs ends, and its recording stays
     ReplaceKey {

@@ -63,9 +63,9 @@ fn show(screen: &Screen, captions: Option<&Captions>) -> Exit {
 /// `has_image`: the workers boot the image. Otherwise they are processes of this machine.
 async fn turn_on(pipeline: &Pipeline, model: String, has_image: bool) -> Result<Captions, Failure> {
     let archives = prepare(&model, has_image).await?;
-    let (recognizer_sha256, _) = upload(pipeline, &archives.recognizer, "recognizer").await?;
+    let (runtime_sha256, _) = upload(pipeline, &archives.recognizer, "recognizer").await?;
     let (model_sha256, model_bytes) = upload(pipeline, &archives.model, "model").await?;
-    let captions = Captions { model, model_sha256, model_bytes, recognizer_sha256 };
+    let captions = Captions { model, model_sha256, model_bytes, runtime_sha256 };
     let body = json!(captions).to_string().into();
     pipeline.store.put(&pipeline.results, keys::CAPTIONS, body, "application/json").await?;
     Ok(captions)

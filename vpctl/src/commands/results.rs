@@ -30,9 +30,9 @@ pub struct Job {
     pub edits: Option<serde_json::Value>,
     pub submitted_unix_ms: Option<u64>,
     pub segments_done: u64,
-    /// null unless it is processing, and for a video that is converted as a whole.
+    /// null unless it is processing, and for a video that is transcoded as a whole.
     pub segments_total: Option<u64>,
-    /// Progress of a video that is converted as a whole, or of its captions, from 0 to 1.
+    /// Progress of a video that is transcoded as a whole, or of its captions, from 0 to 1.
     pub progress: Option<f64>,
     pub cancel_requested: bool,
     pub reason: Option<String>,

@@ -5,7 +5,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use vp_cloud::s3::ObjectStore;
 use vp_config::clock::unix_ms;
-use vp_jobs::live::{Entrance, Grant, Notice, Stream};
+use vp_jobs::live::{Grant, LiveIngest, Notice, Stream};
 use vp_jobs::{hash, keys};
 
 use crate::arguments::{StreamsArguments, StreamsCommand};
@@ -110,7 +110,8 @@ impl Streams {
 
     /// Stores the stream with a new key. Only the address for RTMP goes to the standard output.
     async fn set_key(&self, screen: &Screen, stream: Stream) -> Exit {
-        let Some(Entrance { rtmp, srt }) = self.store.read(&self.bucket, keys::ENTRANCE).await?
+        let Some(LiveIngest { rtmp, srt }) =
+            self.store.read(&self.bucket, keys::LIVE_INGEST).await?
         else {
             return Err(Failure::not_now(
                 "this cluster takes no live streams",

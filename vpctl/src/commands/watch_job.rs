@@ -52,7 +52,7 @@ pub async fn until_over(
 }
 
 /// The job's state, with the reason why it makes no progress, or with the percentage for a video
-/// that is converted as a whole.
+/// that is transcoded as a whole.
 fn state(view: &Job) -> String {
     match (view.state.as_str(), &view.reason, view.progress) {
         (_, _, Some(progress)) if view.lacks_only_captions() => {

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::Serialize;
 use vp_proto::v1::{self, ResizePhase};
 
-use super::model::{Event, Gate, converted};
+use super::model::{Event, Gate, transcoded};
 use super::page::{self, COLUMNS};
 use super::units::span;
 use crate::terminal::{Screen, Style};
@@ -93,7 +93,7 @@ impl From<v1::GroupStatus> for Group {
             demand: raw.demand.map(demand),
             signal_age_ms: raw.signal_age_ms,
             resize: raw.resize.map(Resize::from),
-            gates: converted(raw.gates),
+            gates: transcoded(raw.gates),
             is_alarm: raw.is_alarm,
         }
     }
@@ -129,7 +129,7 @@ impl From<v1::ResizeStatus> for Resize {
 impl From<v1::GroupExplanation> for GroupExplanation {
     fn from(raw: v1::GroupExplanation) -> Self {
         let group = raw.group.unwrap_or_default().into();
-        Self { group, sentences: raw.sentences, history: converted(raw.history) }
+        Self { group, sentences: raw.sentences, history: transcoded(raw.history) }
     }
 }
 

@@ -193,11 +193,11 @@ fn some(text: String) -> Option<String> {
     (!text.is_empty()).then_some(text)
 }
 
-pub(super) fn converted<T>(raw: Vec<impl Into<T>>) -> Vec<T> {
+pub(super) fn transcoded<T>(raw: Vec<impl Into<T>>) -> Vec<T> {
     raw.into_iter().map(Into::into).collect()
 }
 
-/// Converts the name of a wire enum: `HEALTH_NO_TOLERANCE` becomes `no_tolerance`.
+/// Transcodes the name of a wire enum: `HEALTH_NO_TOLERANCE` becomes `no_tolerance`.
 fn word(name: &str) -> String {
     match name.split_once('_') {
         Some((_, word)) if word != "UNSPECIFIED" => word.to_lowercase(),
@@ -227,12 +227,12 @@ impl From<v1::ClusterStatus> for Status {
             revision: raw.revision,
             term: raw.term,
             leader: (raw.leader_id != 0).then_some(raw.leader_id),
-            coordinators: converted(raw.coordinators),
-            groups: converted(raw.groups),
-            nodes: converted(raw.nodes),
+            coordinators: transcoded(raw.coordinators),
+            groups: transcoded(raw.groups),
+            nodes: transcoded(raw.nodes),
             services: raw.services.into_iter().map(|one| Service::of(one, has_reports)).collect(),
-            slots: converted(raw.slots),
-            pods: converted(raw.pods),
+            slots: transcoded(raw.slots),
+            pods: transcoded(raw.pods),
             moves: raw.moves,
             alarms: raw.alarms,
             answered_by: (raw.answered_by != 0).then_some(raw.answered_by),
@@ -410,14 +410,14 @@ impl From<v1::BrakeStatus> for Brake {
             released_by: some(raw.released_by),
             released_unix_ms: (raw.released_unix_ms != 0).then_some(raw.released_unix_ms),
             released: raw.released,
-            gates: converted(raw.gates),
+            gates: transcoded(raw.gates),
         }
     }
 }
 
 impl From<v1::PlanReport> for Plan {
     fn from(raw: v1::PlanReport) -> Self {
-        Self { revision: raw.revision, actions: raw.actions, gates: converted(raw.gates) }
+        Self { revision: raw.revision, actions: raw.actions, gates: transcoded(raw.gates) }
     }
 }
 
@@ -426,8 +426,8 @@ impl From<v1::Explanation> for Explanation {
         Self {
             slot: raw.slot.map(Slot::from),
             sentences: raw.sentences,
-            gates: converted(raw.gates),
-            history: converted(raw.history),
+            gates: transcoded(raw.gates),
+            history: transcoded(raw.history),
             last_exit: raw.last_exit.map(|exit| {
                 let v1::LastExit { unix_ms, instance_id: instance, end, log } = exit;
                 LastExit { unix_ms, instance, end, log }

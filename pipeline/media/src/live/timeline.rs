@@ -6,13 +6,13 @@ use super::audio::AudioBuffer;
 use super::grid::Grid;
 use super::recording::Packet;
 use super::{
-    Appended, CLOCK, LONGEST_S, LiveRange, Loss, Losses, RANGE_S, Recording, Totals, sound_s,
+    Appended, CLOCK, LONGEST_S, LiveChunk, Loss, Losses, RANGE_S, Recording, Totals, audio_s,
     write_track,
 };
 use crate::mp4::write::Content;
 use crate::mp4::{Sample, coded_size};
 use crate::segments::OVERLAP;
-use crate::source::{Picture, Size};
+use crate::source::{Size, VideoTrack};
 use crate::time::float;
 
 /// A broadcast may last so much longer than its publishers were connected. It covers the buffer
@@ -31,16 +31,16 @@ const EDGE_S: f64 = 0.15;
 /// The video follows the clock of the audio when they have drifted so far apart.
 const MAX_DRIFT_S: f64 = 0.01;
 /// Keyframes that are further apart get a note.
-const RARE_KEY_FRAMES_S: f64 = 4.5;
+const RARE_KEYFRAMES_S: f64 = 4.5;
 
 /// The end of a broadcast so far.
 #[derive(Clone)]
 pub struct Timeline {
-    picture: Picture,
+    video_track: VideoTrack,
     /// Of the next range.
     number: u64,
     ticks: i64,
-    sound_frames: i64,
+    audio_frames: i64,
     totals: Totals,
     notes: Vec<String>,
 
@@ -72,15 +72,15 @@ fn last_time_s(packets: &[Packet]) -> f64 {
 impl Timeline {
     /// `picture` is from [`super::describe`]. The timeline continues after the range `last`, which
     /// another process has written. What that process still held is lost.
-    pub fn new(picture: &Picture, last: Option<&LiveRange>) -> Self {
+    pub fn new(video_track: &VideoTrack, last: Option<&LiveChunk>) -> Self {
         let ticks = last.map_or(0, |last| last.ticks.end);
         let mut totals = last.map(|last| last.totals.clone()).unwrap_or_default();
         totals.losses.add(Loss::IngestFailures, last.is_some().into());
         Self {
-            picture: picture.clone(),
+            video_track: video_track.clone(),
             number: last.map_or(0, |last| last.number + 1),
             ticks,
-            sound_frames: last.map_or(0, |last| last.sound.end),
+            audio_frames: last.map_or(0, |last| last.audio_track.end),
             totals,
             notes: Vec::new(),
             shift_s: None,
@@ -159,16 +159,16 @@ impl Timeline {
     /// The remaining ranges. The last one has only the rest of the audio.
     pub fn end(&mut self) -> Vec<Appended> {
         let rest = self.interrupt();
-        let sound_origin_s = self.audio_origin_s();
-        let input = self.audio.write_from(sound_origin_s);
-        let range = LiveRange { sound_origin_s, ..self.advance(self.ticks, 0.0) };
+        let audio_origin_s = self.audio_origin_s();
+        let input = self.audio.write_from(audio_origin_s);
+        let range = LiveChunk { audio_origin_s, ..self.advance(self.ticks, 0.0) };
         let last = Appended { input, ranges: vec![range], notes: Vec::new() };
         rest.into_iter().chain([last]).collect()
     }
 
     /// Removes a jump of the timestamps before or in the recording, if there is one.
     fn close_gap(&mut self, Recording { frames, audio, .. }: &mut Recording) {
-        let frame_s = 1.0 / float(self.picture.timing.rate);
+        let frame_s = 1.0 / float(self.video_track.timing.rate);
         let mut times_s = Vec::from_iter(frames.iter().map(|frame| frame.time_s));
         times_s.push(last_time_s(&self.pending).max(self.length_s() - frame_s));
         times_s.sort_by(f64::total_cmp);
@@ -215,7 +215,7 @@ impl Timeline {
     }
 
     fn add_audio(&mut self, recording: &Recording, limit_s: f64) {
-        let allowed_s = sound_s(self.sound_frames)..limit_s + EDGE_S;
+        let allowed_s = audio_s(self.audio_frames)..limit_s + EDGE_S;
         let placement = self.audio.add(&recording.audio_format, &recording.audio, allowed_s);
         self.totals.losses.add(Loss::MisplacedAudioMs, (placement.dropped_s * 1000.0) as u64);
         if placement.drift_s.abs() > MAX_DRIFT_S {
@@ -242,7 +242,7 @@ impl Timeline {
         let frames = mem::take(&mut self.pending);
         let mut times_s = Vec::from_iter(frames.iter().map(|frame| frame.time_s - self.length_s()));
         times_s.sort_by(f64::total_cmp);
-        let grid = Grid::choose(&times_s, self.picture.timing.rate);
+        let grid = Grid::choose(&times_s, self.video_track.timing.rate);
         let rate = float(grid.rate);
         let slot_count = grid.end().max((shortest_s * rate).ceil() as u64);
         if slot_count == 0 {
@@ -255,26 +255,26 @@ impl Timeline {
         let pre_roll = if needs_pre_roll(&frames, &grid) { &self.previous_gop[..] } else { &[] };
         let first_slot = pre_roll.len() as u64;
         let video = self.write_video(pre_roll, &frames, &grid);
-        let sound_origin_s = self.audio_origin_s();
-        let audio = self.audio.write_from(sound_origin_s);
+        let audio_origin_s = self.audio_origin_s();
+        let audio = self.audio.write_from(audio_origin_s);
         let last_keyframe = frames.iter().rposition(|frame| frame.is_key).unwrap_or_default();
         self.previous_gop = frames[last_keyframe..].to_vec();
 
         let start = self.ticks;
         let black_until = grid.filled().next().filter(|_| start == 0).unwrap_or(0);
-        let range_count = (slot_count as f64 / rate / RANGE_S).round().max(1.0) as u64;
+        let chunk_count = (slot_count as f64 / rate / RANGE_S).round().max(1.0) as u64;
         let mut ranges = Vec::new();
-        for index in 0..range_count {
-            let slots = slot_count * index / range_count..slot_count * (index + 1) / range_count;
+        for index in 0..chunk_count {
+            let slots = slot_count * index / chunk_count..slot_count * (index + 1) / chunk_count;
             let end = start + CLOCK.ticks(slots.end as f64 / rate);
             self.totals.frames += slots.end - slots.start;
-            ranges.push(LiveRange {
+            ranges.push(LiveChunk {
                 rate: grid.rate,
                 frames: first_slot + slots.start..first_slot + slots.end,
                 received_frames: grid.filled().filter(|slot| slots.contains(slot)).count() as u64,
                 black_until,
                 recording_bytes: video.len() as u64,
-                sound_origin_s,
+                audio_origin_s,
                 ..self.advance(end, self.audio_delay_s)
             });
         }
@@ -282,30 +282,30 @@ impl Timeline {
     }
 
     /// The range up to the tick `end`. It has no input yet.
-    fn advance(&mut self, end: i64, audio_delay_s: f64) -> LiveRange {
-        let sound_end_s = CLOCK.seconds(end) - audio_delay_s;
-        let sound_end = ((sound_end_s / sound_s(1)).ceil() as i64).max(self.sound_frames + 1);
-        let range = LiveRange {
+    fn advance(&mut self, end: i64, audio_delay_s: f64) -> LiveChunk {
+        let audio_end_s = CLOCK.seconds(end) - audio_delay_s;
+        let audio_end = ((audio_end_s / audio_s(1)).ceil() as i64).max(self.audio_frames + 1);
+        let range = LiveChunk {
             number: self.number,
             ticks: self.ticks..end,
-            rate: self.picture.timing.rate,
+            rate: self.video_track.timing.rate,
             frames: 0..0,
             received_frames: 0,
             black_until: 0,
-            sound: self.sound_frames..sound_end,
+            audio_track: self.audio_frames..audio_end,
             recording_bytes: 0,
-            sound_origin_s: 0,
+            audio_origin_s: 0,
             totals: self.totals.clone(),
         };
         self.number += 1;
         self.ticks = end;
-        self.sound_frames = sound_end;
+        self.audio_frames = audio_end;
         range
     }
 
     /// The whole second from which the next range needs audio.
     fn audio_origin_s(&self) -> i64 {
-        sound_s((self.sound_frames - OVERLAP.0).max(0)) as i64
+        audio_s((self.audio_frames - OVERLAP.0).max(0)) as i64
     }
 
     /// An MP4 in which the frames of `pre_roll` have the first slots, and the grid follows.
@@ -326,7 +326,7 @@ impl Timeline {
         let samples = pre_roll.iter().chain(frames).enumerate().map(|(index, frame)| {
             let dts = times[index] - delay;
             let sample = Sample {
-                dts: dts + CLOCK.ticks(LiveRange::VIDEO_ORIGIN_S),
+                dts: dts + CLOCK.ticks(LiveChunk::VIDEO_ORIGIN_S),
                 duration: (times[index + 1] - times[index]) as u32,
                 offset: (shown[index] - dts) as i32,
                 is_key: frame.is_key,
@@ -336,8 +336,8 @@ impl Timeline {
         });
 
         // Without a size in the track's header, ffmpeg takes the shape from the frames.
-        let content = Content::Video(&self.picture, Size { width: 0, height: 0 });
-        write_track(content, self.picture.timing.timescale(), &self.description, samples)
+        let content = Content::Video(&self.video_track, Size { width: 0, height: 0 });
+        write_track(content, self.video_track.timing.timescale(), &self.description, samples)
     }
 
     /// Notes what is unusual about the recording.
@@ -353,15 +353,15 @@ impl Timeline {
         self.notes.clear();
         // A very short recording can be between two packets of audio.
         if recording.audio.is_empty() && length_s > EDGE_S {
-            self.notes.push("The stream has no sound.".to_owned());
+            self.notes.push("The stream has no audio.".to_owned());
         }
-        if length_s > RARE_KEY_FRAMES_S {
+        if length_s > RARE_KEYFRAMES_S {
             self.notes.push(format!(
-                "Key frames are {length_s:.0} s apart, which delays the stream. \
-                 Set the key frame interval of the sender to 2 s."
+                "Keyframes are {length_s:.0} s apart, which delays the stream. \
+                 Set the keyframe interval of the publisher to 2 s."
             ));
         }
-        let first = self.picture.size;
+        let first = self.video_track.size;
         if let Some(Size { width, height }) =
             coded_size(&recording.description).filter(|size| *size != first)
         {

@@ -6,7 +6,7 @@ use crate::mp4::Movie;
 use crate::source::{Colours, Matrix, Size, Transfer};
 
 /// 25 frames per second.
-fn new_timeline(last: Option<&LiveRange>) -> Timeline {
+fn new_timeline(last: Option<&LiveChunk>) -> Timeline {
     let colours = Colours {
         is_rgb: false,
         is_full_range: false,
@@ -14,7 +14,7 @@ fn new_timeline(last: Option<&LiveRange>) -> Timeline {
         primaries: String::new(),
         transfer: Transfer::Sdr,
     };
-    let picture = json!({
+    let video_track = json!({
         "stream": {"index": 0, "time_base": CLOCK},
         "size": Size { width: 16, height: 16 },
         "pixel_aspect": [1, 1], "is_turned": false, "may_be_interlaced": false,
@@ -24,7 +24,7 @@ fn new_timeline(last: Option<&LiveRange>) -> Timeline {
             "start_s": 0, "duration_s": 0, "last_frame_s": 0, "longest_frame_s": 0,
         },
     });
-    Timeline::new(&serde_json::from_value(picture).unwrap(), last)
+    Timeline::new(&serde_json::from_value(video_track).unwrap(), last)
 }
 
 fn packets(start_s: f64, count: u32, length_s: f64) -> Vec<Packet> {
@@ -52,7 +52,7 @@ fn gop(start_s: f64, length_s: f64) -> Recording {
     }
 }
 
-fn end(mut timeline: Timeline) -> LiveRange {
+fn end(mut timeline: Timeline) -> LiveChunk {
     timeline.end().pop().unwrap().ranges.remove(0)
 }
 

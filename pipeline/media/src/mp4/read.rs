@@ -13,7 +13,7 @@ use crate::probe::Packet;
 use crate::time::TimeBase;
 use crate::{BadVideo, MediaError};
 
-/// Two days of 30 frames per second with sound have 13 million samples, in an index of 190 MB.
+/// Two days of 30 frames per second with audio have 13 million samples, in an index of 190 MB.
 const MAX_SAMPLES: usize = 16_000_000;
 const MAX_TRACKS: usize = 1000;
 const MAX_INDEX_BYTES: u64 = 256 << 20;
@@ -39,7 +39,7 @@ fn required<T: Atom>(parent: &[u8]) -> Result<T, MediaError> {
 pub struct Movie {
     /// The content of the box `moov`.
     pub(super) moov: Vec<u8>,
-    /// Only those with pictures, sound or text.
+    /// Only those with pictures, audio or text.
     pub tracks: Vec<Track>,
 }
 
@@ -280,7 +280,7 @@ impl Track {
             StszSamples::Identical { size, .. } if counts_samples => {
                 let bytes = if size > 1 { Some(size) } else { pcm_bytes(entry) };
                 let bytes = bytes.filter(|bytes| *bytes < 1 << 16);
-                let bytes = bytes.ok_or_else(|| invalid("its sound has an old format"))?;
+                let bytes = bytes.ok_or_else(|| invalid("its audio has an old format"))?;
                 (place_pcm(&chunks, bytes).take(room + 1).collect(), Some(size))
             }
             StszSamples::Identical { count, size } => {
@@ -383,7 +383,7 @@ fn place(chunks: &[(u64, u32)], mut sizes: impl Iterator<Item = u32>) -> Vec<Sam
     samples
 }
 
-/// The same with durations, for sound with so many `bytes` in a sample of all channels.
+/// The same with durations, for audio with so many `bytes` in a sample of all channels.
 fn place_pcm(chunks: &[(u64, u32)], bytes: u32) -> impl Iterator<Item = Sample> {
     chunks.iter().flat_map(move |&(position, count)| {
         (0..count).step_by(PCM_RUN as usize).map(move |first| {
@@ -394,7 +394,7 @@ fn place_pcm(chunks: &[(u64, u32)], bytes: u32) -> impl Iterator<Item = Sample> 
     })
 }
 
-/// The size of a sample of all channels, from a sound description of QuickTime.
+/// The size of a sample of all channels, from an audio description of QuickTime.
 fn pcm_bytes((kind, fields): ([u8; 4], &[u8])) -> Option<u32> {
     let short = |at: usize| Some(u32::from(u16::from_be_bytes(*fields.get(at..)?.first_chunk()?)));
     let long = |at: usize| Some(u32::from_be_bytes(*fields.get(at..)?.first_chunk()?));

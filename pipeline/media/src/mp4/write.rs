@@ -7,7 +7,7 @@ use mp4_atom::{
 };
 
 use super::{NOT_KEY, Sample, box_header, encode, is_av1, sample_entry, wrap};
-use crate::source::{Label, Mapping, Picture, Size};
+use crate::source::{Label, Mapping, Size, VideoTrack};
 use crate::text::Cue;
 use crate::time::TimeBase;
 
@@ -20,7 +20,7 @@ const INDEPENDENT: u32 = 2 << 24;
 
 #[derive(Clone, Copy)]
 pub enum Content<'a> {
-    Video(&'a Picture, Size),
+    Video(&'a VideoTrack, Size),
     Audio,
     Subtitles,
     /// The titles of chapters, as Apple's players read them.
@@ -190,10 +190,10 @@ impl Track<'_> {
         let samples: Vec<Sample> = self.samples.iter().map(moved).collect();
         let mut stbl = sample_table(&self.spherical_description(), &samples, None);
         match self.content {
-            Content::Video(picture, size) => {
+            Content::Video(video_track, size) => {
                 let fixed =
                     |value: f64| FixedPoint::new(value as u16, (value.fract() * 65536.0) as u16);
-                tkhd.width = fixed(f64::from(size.width) * picture.pixel_aspect_at(size));
+                tkhd.width = fixed(f64::from(size.width) * video_track.pixel_aspect_at(size));
                 tkhd.height = fixed(size.height.into());
             }
             Content::Audio => {
@@ -218,13 +218,13 @@ impl Track<'_> {
 
     /// The description with the boxes of Google's Spherical Video V2, if the source had such data.
     fn spherical_description(&self) -> Vec<u8> {
-        let (Content::Video(picture, _), Some((kind, entry))) =
+        let (Content::Video(video_track, _), Some((kind, entry))) =
             (self.content, sample_entry(&self.description))
         else {
             return self.description.clone();
         };
-        let stereo = picture.stereo_mode.map(|mode| wrap(b"st3d", &[FULL_BOX, &[mode]]));
-        let sphere = picture.projection.as_ref().map(|projection| {
+        let stereo = video_track.stereo_mode.map(|mode| wrap(b"st3d", &[FULL_BOX, &[mode]]));
+        let sphere = video_track.projection.as_ref().map(|projection| {
             let pose = projection.pose.map(|degrees| (degrees << 16).to_be_bytes());
             let mapping = match projection.mapping {
                 Mapping::Equirectangular { bounds } => {

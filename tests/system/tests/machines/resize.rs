@@ -10,7 +10,7 @@ use crate::{
     wait_pods_ready,
 };
 
-/// Videos are converted and the page is requested all the time. The fixture checks what
+/// Videos are transcoded and the page is requested all the time. The fixture checks what
 /// Kafka has acknowledged meanwhile.
 #[test]
 #[ignore = "needs root and the image: run make test-all"]
@@ -19,17 +19,17 @@ fn long_with_machines_every_core_node_is_resized_under_load() -> anyhow::Result<
         wait_pods_ready(region, seconds(180))?;
         let map = WrittenBefore::create(region, "resized")?;
         let visitor = Visitor::begin(region)?;
-        let converted = thread::scope(|scope| {
+        let transcoded = thread::scope(|scope| {
             let resize = scope.spawn(|| region.resize("core", "r6i.large", seconds(1200)));
-            let mut converted = 0;
+            let mut transcoded = 0;
             while !resize.is_finished() {
                 transcode_clip(region)?;
-                converted += 1;
+                transcoded += 1;
             }
-            resize.join().ok().context("the thread panicked")?.map(|()| converted)
+            resize.join().ok().context("the thread panicked")?.map(|()| transcoded)
         });
-        let (visit, converted) = (visitor.end()?, converted?);
-        println!("   {converted} videos were converted");
+        let (visit, transcoded) = (visitor.end()?, transcoded?);
+        println!("   {transcoded} videos were transcoded");
         ensure!(visit.failed == 0, "requests failed during the resize: {visit:?}");
         wait_pods_ready(region, seconds(60))?;
         // Half of 16 GiB.

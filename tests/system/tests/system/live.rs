@@ -17,7 +17,7 @@ use crate::{JOB_LIMIT, WORKERS, run_scenario, seconds};
 
 /// The brightness of frame N is 20 + 2 × (N mod 101).
 const COUNTER: &str = "-f lavfi -i color=s=2x2:r=25,geq=lum=20+2*mod(N\\,101):cb=128:cr=128";
-const WITH_SOUND: &str = "-f lavfi -i sine -t 300 -s 160x90 -g 50";
+const WITH_AUDIO: &str = "-f lavfi -i sine -t 300 -s 160x90 -g 50";
 const FRAMES_PER_SEGMENT: usize = 50;
 
 /// Whether micromamba has installed it.
@@ -58,7 +58,7 @@ impl<'a> Stream<'a> {
         let url = self.addresses[protocol].as_str().context("no address")?;
         let format = if protocol == "srt" { "mpegts" } else { "flv" };
         let command = ffmpeg("-re -i", clip, &format!("-c copy -f {format} {url}"));
-        Program::start(command, &self.region.scratch().join("senders.log"))
+        Program::start(command, &self.region.scratch().join("publishers.log"))
     }
 
     fn wait_notice(&self, words: &str, limit: Duration) -> anyhow::Result<()> {
@@ -111,10 +111,10 @@ fn runs_of_frames(region: &Region, job: &JobId) -> anyhow::Result<Vec<usize>> {
 #[ignore = "needs a region with MediaMTX: run make e2e"]
 fn with_mediamtx_a_stream_plays_while_a_worker_is_terminated() -> anyhow::Result<()> {
     run_scenario(|region| {
-        let clip = make_clip(region, "counter.mp4", WITH_SOUND)?;
+        let clip = make_clip(region, "counter.mp4", WITH_AUDIO)?;
         region.run_browser_test("tests/live.test.ts", &[("VP_CLIP", &clip.to_string_lossy())])?;
         let runs = runs_of_frames(region, &find_job(region, "Concert")?)?;
-        // The sender is disconnected in the middle of a group of reordered frames.
+        // The publisher is disconnected in the middle of a group of reordered frames.
         ensure!(
             runs[0] > 30 * 25 && runs[1..].iter().sum::<usize>() <= 4,
             "frames are missing: {runs:?}"
@@ -131,13 +131,13 @@ fn kill(region: &Region, slot: &str) -> anyhow::Result<()> {
 }
 
 /// A broker and the driver are killed while SRT arrives. Then the entrance is killed, and another
-/// sender continues with RTMP until the limit of the length.
+/// publisher continues with RTMP until the limit of the length.
 #[test]
 #[ignore = "needs a region with MediaMTX: run make e2e"]
 fn with_mediamtx_a_stream_outlasts_a_broker_the_driver_and_its_server() -> anyhow::Result<()> {
     run_scenario(|region| {
         let stream = Stream::create(region, "Lecture")?;
-        let sender = stream.send(&make_clip(region, "counter.mp4", WITH_SOUND)?, "srt")?;
+        let publisher = stream.send(&make_clip(region, "counter.mp4", WITH_AUDIO)?, "srt")?;
         let job = find_job(region, stream.name)?;
         wait_live(region, &job, |live| count(live) >= 2)?;
         kill(region, "kafka-1")?;
@@ -146,12 +146,12 @@ fn with_mediamtx_a_stream_outlasts_a_broker_the_driver_and_its_server() -> anyho
         let shown = count(&wait_live(region, &job, |live| count(live) >= killed_at + 10)?);
 
         kill(region, "live-1")?;
-        drop(sender);
+        drop(publisher);
         let odd = make_clip(region, "odd.mp4", "-t 120 -s 120x120 -g 150")?;
-        let mut sender = stream.send(&odd, "rtmp")?;
-        wait_until("the sender is connected again", seconds(60), || {
-            if !sender.runs() {
-                sender = stream.send(&odd, "rtmp")?;
+        let mut publisher = stream.send(&odd, "rtmp")?;
+        wait_until("the publisher is connected again", seconds(60), || {
+            if !publisher.runs() {
+                publisher = stream.send(&odd, "rtmp")?;
             }
             let (store, bucket) = (region.store(), region.bucket("results"));
             let result: Option<JobResult> =
@@ -171,27 +171,27 @@ fn with_mediamtx_a_stream_outlasts_a_broker_the_driver_and_its_server() -> anyho
         let runs = runs_of_frames(region, &job)?;
         let is_complete =
             runs[0] >= shown * FRAMES_PER_SEGMENT && runs[1..].iter().any(|run| *run >= 150);
-        ensure!(is_complete && !sender.runs(), "{shown} segments became {runs:?}");
+        ensure!(is_complete && !publisher.runs(), "{shown} segments became {runs:?}");
         ensure!(find_job(region, stream.name)? == job, "the broadcast did not continue");
         region.must_succeed(&["streams", "delete", stream.name])
     })
 }
 
-/// The cases that take long: no key frames, a sender that stays away, and a cancelled job.
+/// The cases that take long: no keyframes, a publisher that stays away, and a cancelled job.
 #[test]
 #[ignore = "needs a region with MediaMTX: run make test-all"]
-fn long_with_mediamtx_a_stream_ends_without_a_good_sender() -> anyhow::Result<()> {
+fn long_with_mediamtx_a_stream_ends_without_a_good_publisher() -> anyhow::Result<()> {
     run_scenario(|region| {
         let (slides, cancelled) =
             (Stream::create(region, "Slides")?, Stream::create(region, "Rehearsal")?);
         let radio = Stream::create(region, "Radio")?;
-        let clip = make_clip(region, "counter.mp4", WITH_SOUND)?;
+        let clip = make_clip(region, "counter.mp4", WITH_AUDIO)?;
         // MediaMTX closes this connection before it asks about the key.
         let url = radio.addresses["rtmp"].as_str().context("no address")?;
         ffmpeg("-i", &clip, &format!("-t 1 -c:v flv -f flv {url}")).output()?;
         radio.wait_notice("video codec is not supported", seconds(30))?;
 
-        let mut senders = [
+        let mut publishers = [
             slides.send(&make_clip(region, "slides.mp4", "-t 60 -s 160x90 -g 9999")?, "rtmp")?,
             cancelled.send(&clip, "rtmp")?,
             radio.send(&make_clip(region, "radio.mp4", "-f lavfi -i sine -t 60 -vn")?, "rtmp")?,
@@ -199,9 +199,12 @@ fn long_with_mediamtx_a_stream_ends_without_a_good_sender() -> anyhow::Result<()
         region.must_succeed(&["jobs", "cancel", find_job(region, cancelled.name)?.as_str()])?;
         cancelled.wait_notice("was cancelled", seconds(30))?;
         radio.wait_notice("disconnected. The stream has no pictures", seconds(40))?;
-        slides.wait_notice("no key frame for 20 s", seconds(40))?;
+        slides.wait_notice("no keyframe for 20 s", seconds(40))?;
         slides.wait_notice("has ended", seconds(75))?;
-        ensure!(senders.iter_mut().all(|sender| !sender.runs()), "a sender is still connected");
+        ensure!(
+            publishers.iter_mut().all(|publisher| !publisher.runs()),
+            "a publisher is still connected"
+        );
         let runs = runs_of_frames(region, &find_job(region, slides.name)?)?;
         ensure!(runs[0] >= 20 * 25, "{runs:?}");
 

@@ -12,7 +12,7 @@ use vp_system_tests::{
 
 use crate::{JOB_LIMIT, run_scenario, scaling::DriverLog, seconds};
 
-/// The video and the sound of a file. Every frame is decoded.
+/// The video and the audio of a file. Every frame is decoded.
 fn streams(file: &Path) -> anyhow::Result<[Value; 2]> {
     let mut ffprobe = Command::new("ffprobe");
     ffprobe.args(["-v", "error", "-count_frames", "-show_streams", "-of", "json"]).arg(file);
@@ -23,7 +23,7 @@ fn streams(file: &Path) -> anyhow::Result<[Value; 2]> {
     Ok(serde_json::from_value(found["streams"].take())?)
 }
 
-/// `vpctl` stops waiting, and the job continues. Its tasks convert the bytes that came through
+/// `vpctl` stops waiting, and the job continues. Its tasks transcode the bytes that came through
 /// Kafka. The result has the frames and the length of the source.
 #[test]
 #[ignore = "needs a region: run make e2e"]

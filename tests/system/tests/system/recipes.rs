@@ -1,5 +1,5 @@
-//! Every recipe of `pipeline/recipes/`, on a video that is converted as a whole and on one that is
-//! converted in ranges. The results are decoded and compared with the source.
+//! Every recipe of `pipeline/recipes/`, on a video that is transcoded as a whole and on one that is
+//! transcoded in ranges. The results are decoded and compared with the source.
 
 use std::{
     fs,
@@ -78,14 +78,14 @@ impl Clip {
         ffmpeg("", file, &options)?.chunks(BLOCKS).map(second_of).collect()
     }
 
-    fn check_sound(&self, file: &Path) -> anyhow::Result<()> {
+    fn check_audio(&self, file: &Path) -> anyhow::Result<()> {
         let samples = ffmpeg("", file, "-map 0:a:0 -ac 1 -ar 8000 -f s8 -")?;
         let length_s = samples.len() as f64 / 8000.0;
-        ensure!((length_s - self.seconds as f64).abs() < 0.1, "the sound lasts {length_s} s");
+        ensure!((length_s - self.seconds as f64).abs() < 0.1, "the audio lasts {length_s} s");
         let signs: Vec<bool> = samples.iter().map(|sample| sample.cast_signed() > 4).collect();
         let pitch_hz =
             signs.windows(2).filter(|pair| pair == &[false, true]).count() / self.seconds;
-        ensure!(pitch_hz.abs_diff(TONE_HZ) < 10, "the sound has {pitch_hz} Hz");
+        ensure!(pitch_hz.abs_diff(TONE_HZ) < 10, "the audio has {pitch_hz} Hz");
         Ok(())
     }
 
@@ -150,7 +150,7 @@ impl Clip {
         | Kind::Hls { audio: Some(_), .. }
         | Kind::Audio { .. } = kind
         {
-            self.check_sound(file)?;
+            self.check_audio(file)?;
         }
         match kind {
             Kind::Transcode { video, excerpt, .. } => {

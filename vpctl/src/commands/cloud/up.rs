@@ -81,13 +81,13 @@ pub async fn up(
     let password = &trust.sealing_key.derive_password("first user")[..24];
     let bucket = deployment.names.buckets().cluster;
     user::create_if_absent(&deployment.store, &bucket, FIRST_USER, password).await?;
-    match convert_sample(deployment, release, aside).await? {
+    match transcode_sample(deployment, release, aside).await? {
         0 => {}
         code => return Ok(code),
     }
     let page = cloud.page().await?;
     let mut text = format!(
-        "{} is up, and has converted a video\n  page:     {page}\n  user:     {FIRST_USER}\n  \
+        "{} is up, and has transcoded a video\n  page:     {page}\n  user:     {FIRST_USER}\n  \
          password: {password} (unless you have changed it)\n  \
          next: `vpctl cloud shell`, then `vpctl status`; `vpctl cloud down` ends the cost\n",
         deployment.names.cluster
@@ -165,7 +165,7 @@ async fn wait_until_healthy(
     ))
 }
 
-async fn convert_sample(deployment: &Deployment, release: &Release, screen: &Screen) -> Exit {
+async fn transcode_sample(deployment: &Deployment, release: &Release, screen: &Screen) -> Exit {
     let buckets = deployment.names.buckets();
     let pipeline = Pipeline {
         store: deployment.store.clone(),

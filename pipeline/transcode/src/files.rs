@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use tempfile::TempDir;
 use vp_media::index::ReadAt;
-use vp_media::report::{Folder, Piece};
+use vp_media::report::{Artifact, Folder};
 
 /// It is deleted when this is dropped. The sandbox lets ffmpeg create no links in it.
 pub struct Scratch(TempDir);
@@ -30,9 +30,9 @@ impl Scratch {
         Ok(entries.filter_map(|entry| Some(entry.metadata().ok()?.len())).sum())
     }
 
-    pub fn read_piece(&self, piece: &Piece) -> io::Result<Vec<u8>> {
-        let (mut file, mut bytes) = (self.file(&piece.file)?, piece.header.clone());
-        for range in &piece.ranges {
+    pub fn read_artifact(&self, artifact: &Artifact) -> io::Result<Vec<u8>> {
+        let (mut file, mut bytes) = (self.file(&artifact.file)?, artifact.header.clone());
+        for range in &artifact.ranges {
             bytes.extend(file.read(range.clone())?);
         }
         Ok(bytes)

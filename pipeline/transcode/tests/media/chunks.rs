@@ -1,12 +1,12 @@
-//! A video that is converted in ranges has exactly the frames, the times and the sound of one that
-//! is converted as a whole.
+//! A video that is transcoded in ranges has exactly the frames, the times and the audio of one that
+//! is transcoded as a whole.
 
 use std::fs;
 use std::path::Path;
 
-use vp_convert::planning::Settings;
 use vp_jobs::keys;
 use vp_jobs::tasks::TaskState;
+use vp_transcode::planning::Settings;
 
 use crate::fixture::{Cluster, FILM, Made, patch, turn};
 use crate::player::{
@@ -17,7 +17,7 @@ use crate::player::{
 const EXACT: &str =
     "{name: exact.mp4, kind: transcode, mute: true, video: {crf: 0, preset: ultrafast}}";
 const X265: &str = "-c:v libx265 -preset ultrafast -x265-params log-level=none:keyint=50";
-const PLAIN: &str = "LONG_VIDEO LONG_SOUND X264 -g 50";
+const PLAIN: &str = "LONG_VIDEO LONG_AUDIO X264 -g 50";
 const INTERLACED: &str = "-flags +ildct+ilme -vf setfield=tff";
 
 fn checksums(made: &Made) -> String {
@@ -44,7 +44,7 @@ fn largest_click(all: &[f64]) -> f64 {
 #[ignore = "needs ffmpeg and the S3 server: run make test"]
 async fn inexact_audio_timestamps_cause_no_click_and_keep_the_sync() {
     let cluster = Cluster::start().await;
-    cluster.make("tone.mp4", "LONG_SOUND -c:a aac -aac_coder fast");
+    cluster.make("tone.mp4", "LONG_AUDIO -c:a aac -aac_coder fast");
     cluster.make("tone.mkv", "-i tone.mp4 -c copy");
     for (format, timestamp, end_s) in [
         ("mp4", r"TS*1.004+gt(N\,2)*sin(N*N)*0.003/TB", 26.104),
@@ -54,7 +54,7 @@ async fn inexact_audio_timestamps_cause_no_click_and_keep_the_sync() {
         let name = &format!("clip.{format}");
         let arguments = format!("-i tone.{format} -c copy -bsf:a setts=ts={timestamp}");
         let clip = cluster.make(name, &arguments);
-        let tone = samples(&cluster.in_ranges(&clip, FILM).await.film(), 0, 48_000);
+        let tone = samples(&cluster.in_chunks(&clip, FILM).await.film(), 0, 48_000);
 
         assert_near(largest_click(&tone), 0.0, 0.05, name);
         let last = tone.iter().rposition(|sample| sample.abs() > 2000.0).unwrap();
@@ -71,7 +71,7 @@ async fn compare(cluster: &Cluster, clip: &Path) -> Made {
 
 async fn compare_with(cluster: &Cluster, clip: &Path, whole: &Made) {
     let name = &clip.display().to_string();
-    let ranges = cluster.in_ranges(clip, &format!("{FILM}, {EXACT}")).await;
+    let ranges = cluster.in_chunks(clip, &format!("{FILM}, {EXACT}")).await;
     let wanted = checksums(whole);
     let found = checksums(&ranges);
     let pairs = wanted.lines().zip(found.lines()).enumerate();
@@ -129,12 +129,12 @@ async fn slow_mp4_of_every_kind_is_divided() {
     let sources = [
         ("trimmed.mp4", "-ss 3.3 -i plain.mp4 -t 20 -c copy"),
         ("late-picture.mp4", "-itsoffset 1.5 -i plain.mp4 -i plain.mp4 -map 0:v -map 1:a -c copy"),
-        ("late-sound.mp4", "-i plain.mp4 -itsoffset 0.3 -i plain.mp4 -map 0:v -map 1:a -c copy"),
+        ("late-audio.mp4", "-i plain.mp4 -itsoffset 0.3 -i plain.mp4 -map 0:v -map 1:a -c copy"),
         ("fragments.mp4", "-i plain.mp4 -c copy -movflags +frag_keyframe+empty_moov"),
         ("negative.mp4", "-i plain.mp4 -an -c copy -movflags +negative_cts_offsets"),
         ("pcm.mov", "-i plain.mp4 -c:v copy -c:a pcm_s24le -ar 96000"),
         ("open-gop.mp4", "LONG_VIDEO X264 -x264-params open-gop=1:keyint=48:scenecut=0"),
-        ("one-key-frame.mp4", "LONG_VIDEO X264 -g 9999 -sc_threshold 0"),
+        ("one-keyframe.mp4", "LONG_VIDEO X264 -g 9999 -sc_threshold 0"),
         ("hevc.mp4", &format!("LONG_VIDEO {X265}")),
         ("interlaced.mp4", &format!("LONG_VIDEO X264 -g 50 {INTERLACED}")),
         (
@@ -155,7 +155,7 @@ async fn slow_mp4_of_every_kind_is_divided() {
 async fn matroska_is_divided_by_its_packets_and_by_its_cues_alone() {
     let mut cluster = Cluster::start().await;
     let film = "-f lavfi -i testsrc2=size=128x72:rate=24000/1001:duration=26";
-    let arguments = format!("{film} LONG_SOUND X264 -g 48 -c:a aac -ar 44100");
+    let arguments = format!("{film} LONG_AUDIO X264 -g 48 -c:a aac -ar 44100");
     compare_by_packets_and_by_cues(&mut cluster, "aac.mkv", &arguments).await;
 }
 
@@ -164,9 +164,9 @@ async fn matroska_is_divided_by_its_packets_and_by_its_cues_alone() {
 async fn slow_matroska_of_every_kind_is_divided() {
     let mut cluster = Cluster::start().await;
     let sources = [
-        ("opus.webm", "LONG_VIDEO LONG_SOUND -deadline realtime -cpu-used 8 -g 125 -c:a libopus"),
-        ("surround.mkv", &format!("LONG_VIDEO LONG_SOUND {X265} -c:a ac3 -ac 6")),
-        ("vorbis.mkv", &format!("LONG_VIDEO LONG_SOUND X264 -g 300 {INTERLACED} -c:a libvorbis")),
+        ("opus.webm", "LONG_VIDEO LONG_AUDIO -deadline realtime -cpu-used 8 -g 125 -c:a libopus"),
+        ("surround.mkv", &format!("LONG_VIDEO LONG_AUDIO {X265} -c:a ac3 -ac 6")),
+        ("vorbis.mkv", &format!("LONG_VIDEO LONG_AUDIO X264 -g 300 {INTERLACED} -c:a libvorbis")),
     ];
     for (name, arguments) in sources {
         compare_by_packets_and_by_cues(&mut cluster, name, arguments).await;
@@ -188,9 +188,9 @@ async fn slow_streams_of_every_kind_are_divided() {
         ("hevc.ts", &*format!("LONG_VIDEO {X265}")),
         (
             "dvd.mpg",
-            &format!("LONG_VIDEO LONG_SOUND -s 352x288 -c:v mpeg2video -q:v 2 -bf 2 {INTERLACED}"),
+            &format!("LONG_VIDEO LONG_AUDIO -s 352x288 -c:v mpeg2video -q:v 2 -bf 2 {INTERLACED}"),
         ),
-        ("obs.flv", "LONG_VIDEO LONG_SOUND X264 -g 50 -c:a aac"),
+        ("obs.flv", "LONG_VIDEO LONG_AUDIO X264 -g 50 -c:a aac"),
     ];
     compare_all(&Cluster::start().await, &sources).await;
 }
@@ -213,7 +213,7 @@ async fn a_file_that_cannot_be_read_from_the_middle_gets_one_task() {
 
 #[tokio::test]
 #[ignore = "needs ffmpeg and the S3 server: run make test"]
-async fn neighbours_notice_a_frame_that_only_claims_to_be_a_key_frame() {
+async fn neighbours_notice_a_frame_that_only_claims_to_be_a_keyframe() {
     let cluster = Cluster::start().await;
     let clip = cluster.make(
         "clip.mov",
@@ -239,7 +239,7 @@ async fn neighbours_notice_a_frame_that_only_claims_to_be_a_key_frame() {
 
 #[tokio::test]
 #[ignore = "needs ffmpeg and the S3 server: run make test"]
-async fn sound_that_is_far_from_its_pictures_is_not_replaced_by_silence() {
+async fn audio_that_is_far_from_its_pictures_is_not_replaced_by_silence() {
     let mut cluster = Cluster::start().await;
     cluster.settings.kafka_bytes = 0;
     let long = "-f lavfi -i testsrc2=size=64x36:rate=5:duration=60 -f lavfi -i sine=d=60 \
@@ -253,11 +253,11 @@ async fn sound_that_is_far_from_its_pictures_is_not_replaced_by_silence() {
 
 #[tokio::test]
 #[ignore = "needs ffmpeg and the S3 server: run make test"]
-async fn tasks_convert_the_bytes_from_kafka_and_do_not_trust_them() {
+async fn tasks_transcode_the_bytes_from_kafka_and_do_not_trust_them() {
     let cluster = Cluster::start().await;
     let clip = cluster
-        .make("clip.mp4", "LONG_VIDEO LONG_SOUND -vf noise=alls=30:allf=t X264 -g 50 -crf 10");
-    let (store, job) = (&cluster.converter.store, cluster.plan(&clip, FILM).await.unwrap());
+        .make("clip.mp4", "LONG_VIDEO LONG_AUDIO -vf noise=alls=30:allf=t X264 -g 50 -crf 10");
+    let (store, job) = (&cluster.transcoder.store, cluster.plan(&clip, FILM).await.unwrap());
     assert!(job.plan.blocks() > 1 && job.tasks.ranges[0].blocks == [0]);
     let forged = cluster.plan(&clip, FILM).await.unwrap();
     store.delete("uploads", &job.plan.key).await.unwrap();
@@ -281,7 +281,7 @@ async fn tasks_convert_the_bytes_from_kafka_and_do_not_trust_them() {
 async fn slow_what_a_task_reads_does_not_grow_with_the_video() {
     let mut cluster = Cluster::start().await;
     cluster.settings = index_only();
-    cluster.make("part.mp4", "LONG_VIDEO LONG_SOUND X264 -g 50");
+    cluster.make("part.mp4", "LONG_VIDEO LONG_AUDIO X264 -g 50");
     for ending in ["mp4", "mkv"] {
         let mut largest = Vec::new();
         for repeats in [9, 199] {

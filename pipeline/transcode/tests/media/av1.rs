@@ -20,9 +20,9 @@ fn durations(made: &Made, playlist: &str) -> Vec<String> {
 #[ignore = "needs ffmpeg and the S3 server: run make e2e"]
 async fn slow_av1_has_the_frames_of_h264_and_is_beside_it_in_one_master_playlist() {
     let cluster = Cluster::start().await;
-    let clip = cluster.make("clip.mp4", "LONG_VIDEO LONG_SOUND X264 -g 50");
+    let clip = cluster.make("clip.mp4", "LONG_VIDEO LONG_AUDIO X264 -g 50");
     let outputs = format!("{FILM}, {AV1}, {BOTH}");
-    let ranges = cluster.in_ranges(&clip, &outputs).await;
+    let ranges = cluster.in_chunks(&clip, &outputs).await;
     for made in [&cluster.whole(&clip, &outputs).await, &ranges] {
         for file in ["av1.mp4", "hls-av1-72p.m3u8"].map(|name| made.file(name)) {
             assert_eq!(video(&file)["codec_name"], "av1");
@@ -39,7 +39,7 @@ async fn slow_av1_has_the_frames_of_h264_and_is_beside_it_in_one_master_playlist
     }
     let hashes =
         |made: &Made| Vec::from_iter(made.finished.outputs.iter().map(|one| one.sha256.clone()));
-    assert_eq!(hashes(&ranges), hashes(&cluster.in_ranges(&clip, &outputs).await));
+    assert_eq!(hashes(&ranges), hashes(&cluster.in_chunks(&clip, &outputs).await));
 }
 
 #[tokio::test]
@@ -88,7 +88,7 @@ async fn av1_keeps_its_limit_where_frames_come_faster_than_on_average() {
     let clip = cluster.make("clip.mp4", &format!("{grain} {two_slides} X264 -bf 0"));
     let hls = "{name: hls.m3u8, kind: hls, video: {codec: av1, preset: 12}}";
 
-    for made in [cluster.whole(&clip, hls).await, cluster.in_ranges(&clip, hls).await] {
+    for made in [cluster.whole(&clip, hls).await, cluster.in_chunks(&clip, hls).await] {
         let playlist = made.text("hls-av1-72p.m3u8");
         let read_number = |text: &str, end| text.split_once(end).unwrap().0.parse::<f64>().unwrap();
         let segment_kbps = playlist.split("BYTERANGE:").skip(1).map(|segment| {

@@ -38,32 +38,32 @@ fn check_trim(made: &Made, kept: Range<u32>, rate: f64, what: &str) {
     assert_eq!(numbers(&film), Vec::from_iter(kept.clone()), "{what}");
     assert_eq!(times(&film)[0], 0.0, "{what}");
     assert_near(length_s(&film), length, 0.001, what);
-    let sound = probe(&film, "streams", "-select_streams a").remove(0);
-    assert_near(number(&sound["duration"]), length, 0.025, what);
+    let audio = probe(&film, "streams", "-select_streams a").remove(0);
+    assert_near(number(&audio["duration"]), length, 0.025, what);
     let tone = samples(&film, 0, 8000).iter().position(|sample| sample.abs() > 4000.0).unwrap();
     assert_near(tone as f64 / 8000.0, 12.0 - f64::from(kept.start) / rate, 0.003, what);
 }
 
 #[tokio::test]
 #[ignore = "needs ffmpeg and the S3 server: run make e2e"]
-async fn slow_a_trim_is_exact_to_the_frame_and_keeps_the_sound_in_its_place() {
+async fn slow_a_trim_is_exact_to_the_frame_and_keeps_the_audio_in_its_place() {
     let mut cluster = Cluster::start().await;
     let source = NUMBERED.replace("RATE", "30000/1001");
     let rate = 30000.0 / 1001.0;
     let mp4 = cluster.make("clip.mp4", &format!("{source} X264 -g 60"));
     let matroska = cluster.make("clip.mkv", &format!("{source} X264 -g 60 -c:a flac"));
-    // Frame 300 is a key frame and begins at 10.01 s. Frame 308 is shown at 10.3 s.
+    // Frame 300 is a keyframe and begins at 10.01 s. Frame 308 is shown at 10.3 s.
     for (start_s, end_s, kept) in [(10.3, 21.0, 308..630), (10.01, 14.014, 300..420)] {
         edit(&mut cluster, &json!({"start_s": start_s, "end_s": end_s}));
         for clip in [&mp4, &matroska] {
             let what = format!("{} from {start_s} s", clip.display());
-            check_trim(&cluster.in_ranges(clip, FILM).await, kept.clone(), rate, &what);
+            check_trim(&cluster.in_chunks(clip, FILM).await, kept.clone(), rate, &what);
             check_trim(&cluster.whole(clip, FILM).await, kept.clone(), rate, &what);
         }
     }
     // Of a large Matroska file only the cues are known.
     cluster.settings.kafka_bytes = 0;
-    check_trim(&cluster.in_ranges(&matroska, FILM).await, 300..420, rate, "by its cues");
+    check_trim(&cluster.in_chunks(&matroska, FILM).await, 300..420, rate, "by its cues");
 
     let job = cluster.plan(&mp4, FILM).await.unwrap();
     let inputs = job.tasks.ranges.iter().filter(|task| task.name.starts_with("video"));
@@ -72,7 +72,7 @@ async fn slow_a_trim_is_exact_to_the_frame_and_keeps_the_sound_in_its_place() {
     assert!(bytes < job.plan.size / 2, "{bytes} of {} bytes are read", job.plan.size);
 
     edit(&mut cluster, &json!({"start_s": 11.5, "end_s": 100}));
-    assert_eq!(numbers(&cluster.in_ranges(&mp4, FILM).await.film()), Vec::from_iter(344..780));
+    assert_eq!(numbers(&cluster.in_chunks(&mp4, FILM).await.film()), Vec::from_iter(344..780));
     for (edits, sentence) in [
         (json!({"start_s": 30}), "The start is at 30 s, but the video lasts only 26.03 s."),
         (json!({"end_s": -1}), "The edits are not valid: the end is -1;"),
@@ -98,7 +98,7 @@ async fn a_trim_shortens_slides_and_moves_subtitles_chapters_and_stills() {
     let clip = cluster.make("slides.mp4", &format!("{source} {more}"));
     edit(&mut cluster, &json!({"start_s": 7, "end_s": 18}));
     let outputs = format!("{FILM}, {{name: sheet.jpg, kind: contact_sheet, columns: 3, rows: 1}}");
-    for made in [cluster.whole(&clip, &outputs).await, cluster.in_ranges(&clip, &outputs).await] {
+    for made in [cluster.whole(&clip, &outputs).await, cluster.in_chunks(&clip, &outputs).await] {
         let film = made.film();
         assert_eq!((numbers(&film), times(&film)), (vec![1, 2, 3], vec![0.0, 3.0, 8.0]));
         assert_near(length_s(&film), 11.0, 0.001, "length");
@@ -126,7 +126,7 @@ async fn a_trim_of_a_transport_stream_counts_from_a_stream_that_is_not_used() {
     edit(&mut cluster, &json!({"start_s": 5.02, "end_s": 9}));
     let muted = "{name: film.mp4, kind: transcode, mute: true}";
     let (whole, ranges) =
-        (cluster.whole(&clip, muted).await, cluster.in_ranges(&clip, muted).await);
+        (cluster.whole(&clip, muted).await, cluster.in_chunks(&clip, muted).await);
     assert_eq!(numbers(&whole.film()), numbers(&ranges.film()));
     assert_eq!(numbers(&whole.film())[0], 100);
 }
@@ -144,7 +144,7 @@ async fn a_trim_keeps_a_subtitle_that_began_long_before_it() {
     // Of an upload that is too large for Kafka, the plan knows only the index.
     for kafka_bytes in [u64::MAX, 0] {
         cluster.settings.kafka_bytes = kafka_bytes;
-        let made = cluster.in_ranges(&clip, FILM).await;
+        let made = cluster.in_chunks(&clip, FILM).await;
         let text = String::from_utf8(decode(&made.film(), "-map 0:s -f webvtt")).unwrap();
         assert_eq!(text.trim(), "WEBVTT\n\n00:00.000 --> 00:01.000\nsign");
     }
@@ -176,7 +176,7 @@ fn make_logo(cluster: &Cluster) -> Vec<u8> {
 async fn store_watermark(cluster: &Cluster, image: Vec<u8>) -> String {
     let sha256 = hash::of_bytes(&image);
     let key = keys::watermark("ada", &sha256);
-    cluster.converter.store.put("results", &key, image.into(), "image/png").await.unwrap();
+    cluster.transcoder.store.put("results", &key, image.into(), "image/png").await.unwrap();
     sha256
 }
 
@@ -194,7 +194,7 @@ async fn a_watermark_is_on_every_picture_and_changes_nothing_else() {
     let outputs = format!("{FILM}, {SMALL_AND_POSTER}");
     let plain = cluster.whole(&clip, FILM).await;
     edit(&mut cluster, &json!({"watermark": {"image": sha256}}));
-    for made in [cluster.whole(&clip, &outputs).await, cluster.in_ranges(&clip, &outputs).await] {
+    for made in [cluster.whole(&clip, &outputs).await, cluster.in_chunks(&clip, &outputs).await] {
         for file in ["film.mp4", "small.mp4", "a.jpg"].map(|name| made.file(name)) {
             check_colour(&file, (0.83, 0.87), ORANGE);
             for beside in [(0.95, 0.87), (0.75, 0.87), (0.83, 0.72), (0.1, 0.1)] {
@@ -261,8 +261,8 @@ async fn slow_a_watermark_on_a_trimmed_video_with_gaps_never_hangs() {
     edit(&mut cluster, &json!({"start_s": 7, "end_s": 13.5, "watermark": watermark}));
     let stills = format!("{FILM}, {SMALL_AND_POSTER}, {{name: b.jpg, kind: contact_sheet}}");
     for _ in 0..vp_testkit::rounds(5, 50) {
-        let converted = cluster.in_ranges(&thinned, &stills);
-        tokio::time::timeout(Duration::from_secs(120), converted).await.unwrap();
+        let transcoded = cluster.in_chunks(&thinned, &stills);
+        tokio::time::timeout(Duration::from_secs(120), transcoded).await.unwrap();
     }
 }
 
@@ -325,25 +325,25 @@ async fn a_track_that_is_hard_to_measure_gets_its_loudness_or_a_warning() {
         let lufs = read_meter(&made.film(), track, "aloop=9:12000,ebur128", " I:");
         assert_near(lufs, -16.0, 0.5, &format!("track {track}"));
     }
-    let warning = "The loudness of a sound track was not set: it is too quiet to measure.";
+    let warning = "The loudness of an audio track was not set: it is too quiet to measure.";
     assert_eq!(made.finished.reason.unwrap(), warning);
 }
 
 #[tokio::test]
 #[ignore = "needs ffmpeg and the S3 server: run make e2e"]
-async fn slow_each_sound_track_gets_its_loudness_by_one_gain() {
+async fn slow_each_audio_track_gets_its_loudness_by_one_gain() {
     let mut cluster = Cluster::start().await;
     // The second half of the first track is 6 dB louder. The third track is silent.
     let tracks = "-filter_complex [1]volume='0.1+0.1*gte(t,13)':eval=frame[a];[1]volume=6[b];\
         [1]volume=0[c] -map 0 -map [a] -map [b] -map [c]";
-    let clip = cluster.make("clip.mp4", &format!("LONG_VIDEO LONG_SOUND {tracks} X264"));
+    let clip = cluster.make("clip.mp4", &format!("LONG_VIDEO LONG_AUDIO {tracks} X264"));
     edit(&mut cluster, &json!({"loudness_lufs": -20}));
-    for made in [cluster.whole(&clip, FILM).await, cluster.in_ranges(&clip, FILM).await] {
+    for made in [cluster.whole(&clip, FILM).await, cluster.in_chunks(&clip, FILM).await] {
         for track in [0, 1] {
             assert_near(loudness_lufs(&made.film(), track), -20.0, 0.3, "loudness");
         }
-        let sound = samples(&made.film(), 0, 8000);
-        let [quiet, loud] = [4, 20].map(|second| peak(&sound[second * 8000..][..8000]));
+        let audio = samples(&made.film(), 0, 8000);
+        let [quiet, loud] = [4, 20].map(|second| peak(&audio[second * 8000..][..8000]));
         assert_near(loud / quiet, 2.0, 0.05, "the ratio of the halves");
         assert_eq!(peak(&samples(&made.film(), 2, 8000)), 0.0);
     }
@@ -353,12 +353,12 @@ async fn slow_each_sound_track_gets_its_loudness_by_one_gain() {
     fs::write(cluster.path("text.txt"), text).unwrap();
     let talk = cluster.make("talk.m4a", "-f lavfi -i flite=textfile=text.txt -ar 48000");
     edit(&mut cluster, &json!({"loudness_lufs": -14, "start_s": 1}));
-    for made in [cluster.whole(&talk, FILM).await, cluster.in_ranges(&talk, FILM).await] {
+    for made in [cluster.whole(&talk, FILM).await, cluster.in_chunks(&talk, FILM).await] {
         assert_near(loudness_lufs(&made.film(), 0), -14.0, 1.0, "loudness of speech");
         assert_eq!(made.finished.reason, None);
         assert!(peak(&samples(&made.film(), 0, 48000)) < 32_700.0);
     }
     let clicks = cluster.make("clicks.wav", "-f lavfi -i aevalsrc=lt(mod(t\\,0.3)\\,0.0005)/9:d=4");
     let warning = cluster.whole(&clicks, FILM).await.finished.reason.unwrap();
-    assert!(warning.starts_with("The sound is quieter than the setting"), "{warning}");
+    assert!(warning.starts_with("The audio is quieter than the setting"), "{warning}");
 }

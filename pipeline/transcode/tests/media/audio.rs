@@ -1,4 +1,4 @@
-//! Sound, subtitles, chapters and other metadata.
+//! Audio, subtitles, chapters and other metadata.
 
 use std::fs;
 
@@ -7,11 +7,11 @@ use serde_json::Value;
 use crate::fixture::{Cluster, FILM, Made, patch};
 use crate::player::{assert_near, decode, frames, number, peak, probe, samples, times, video};
 
-const SOUND: &str = "{name: sound.m4a, kind: audio}";
+const AUDIO: &str = "{name: audio.m4a, kind: audio}";
 
 #[tokio::test]
 #[ignore = "needs ffmpeg and the S3 server: run make test"]
-async fn dialogue_of_surround_sound_stays_audible() {
+async fn dialogue_of_surround_audio_stays_audible() {
     let cluster = Cluster::start().await;
     let clip = cluster
         .make("clip.mp4", "PICTURES -f lavfi -i aevalsrc=0|0|0.5*sin(3000*t)|0|0|0:c=5.1:d=2 X264");
@@ -24,7 +24,7 @@ async fn dialogue_of_surround_sound_stays_audible() {
 
 #[tokio::test]
 #[ignore = "needs ffmpeg and the S3 server: run make test"]
-async fn a_track_for_one_loudspeaker_and_a_very_late_one_are_converted() {
+async fn a_track_for_one_loudspeaker_and_a_very_late_one_are_transcoded() {
     let cluster = Cluster::start().await;
     let left = cluster.make("left.mov", "PICTURES TONE -af channelmap=0:FL X264 -c:a pcm_s16le");
     assert!(peak(&samples(&cluster.whole(&left, FILM).await.film(), 0, 8000)) > 2000.0);
@@ -63,16 +63,16 @@ async fn audio_that_is_lost_to_overlapping_timestamps_is_reported() {
 /// Old phones put many AMR frames into one packet. ffmpeg cannot write such packets.
 #[tokio::test]
 #[ignore = "needs ffmpeg and the S3 server: run make test"]
-async fn all_frames_of_an_old_phones_sound_are_heard() {
+async fn all_frames_of_an_old_phones_audio_are_heard() {
     let cluster = Cluster::start().await;
     let frame: Vec<u8> = [4].into_iter().chain((7..247).step_by(20)).collect();
-    fs::write(cluster.path("sound.amr"), [b"#!AMR\n", &frame.repeat(200)[..]].concat()).unwrap();
-    let clip = cluster.make("clip.3gp", "-i sound.amr -c copy");
+    fs::write(cluster.path("audio.amr"), [b"#!AMR\n", &frame.repeat(200)[..]].concat()).unwrap();
+    let clip = cluster.make("clip.3gp", "-i audio.amr -c copy");
     patch(&clip, b"stsz", 4, &[50 * 13, 4]);
     patch(&clip, b"stts", 8, &[4, 50 * 160]);
     patch(&clip, b"stsc", 12, &[4]);
     assert_eq!(probe(&clip, "packets", "").len(), 4);
-    let heard = samples(&cluster.whole(&clip, SOUND).await.file("sound.m4a"), 0, 8000);
+    let heard = samples(&cluster.whole(&clip, AUDIO).await.file("audio.m4a"), 0, 8000);
     let blocks: Vec<f64> = heard[1600..heard.len() - 1600].chunks_exact(1600).map(peak).collect();
     assert!(
         blocks.iter().all(|block| *block > peak(&blocks) / 10.0),
@@ -83,21 +83,21 @@ async fn all_frames_of_an_old_phones_sound_are_heard() {
 /// After a second of black and silence, white and a tone begin together. One track begins late.
 #[tokio::test]
 #[ignore = "needs ffmpeg and the S3 server: run make test"]
-async fn sound_stays_with_the_picture() {
+async fn audio_stays_with_the_picture() {
     let cluster = Cluster::start().await;
     let inputs = "-f lavfi -i color=white:rate=25:duration=2,fade=in:24:1 \
         -f lavfi -i aevalsrc='gte(t,1)*sin(3000*t)':d=2";
     cluster.make("both.mov", &format!("{inputs} X264 -c:a pcm_s16le"));
     let (all, late) = ("-i both.mov", "-itsoffset 0.5 -ss 0.5 -i both.mov");
-    for (picture, sound) in [(late, all), (all, late)] {
+    for (picture, audio) in [(late, all), (all, late)] {
         let clip = cluster
-            .make("clip.mov", &format!("{picture} {sound} -map 0:v -map 1:a X264 -c:a pcm_s16le"));
+            .make("clip.mov", &format!("{picture} {audio} -map 0:v -map 1:a X264 -c:a pcm_s16le"));
         let made = cluster.whole(&clip, FILM).await;
         let bright = frames(&made.film()).iter().position(|frame| frame[0] > 128).unwrap();
         let loud =
             samples(&made.film(), 0, 8000).iter().position(|sample| sample.abs() > 8000.0).unwrap();
         assert_near(times(&made.film())[bright], 1.0, 0.04, "picture");
-        assert_near(loud as f64 / 8000.0, 1.0, 0.01, "sound");
+        assert_near(loud as f64 / 8000.0, 1.0, 0.01, "audio");
     }
 }
 
@@ -109,7 +109,7 @@ async fn an_output_needs_only_its_own_streams() {
         (cluster.make("song.mp3", "TONE"), cluster.make("mute.mp4", "PICTURES X264"));
     let poster = "{name: poster.jpg, kind: poster}";
     for (clip, outputs, advice) in
-        [(&song, poster, "choose the recipe audio"), (&mute, SOUND, "pictures but no sound")]
+        [(&song, poster, "choose the recipe audio"), (&mute, AUDIO, "pictures but no audio")]
     {
         assert!(cluster.plan(clip, outputs).await.err().unwrap().1.contains(advice));
     }
@@ -120,8 +120,8 @@ async fn an_output_needs_only_its_own_streams() {
             && made.finished.audio.is_some()
     );
     let made =
-        cluster.in_ranges(&cluster.make("clip.mp4", "LONG_VIDEO LONG_SOUND X264"), SOUND).await;
-    let streams = probe(&made.file("sound.m4a"), "streams", "");
+        cluster.in_chunks(&cluster.make("clip.mp4", "LONG_VIDEO LONG_AUDIO X264"), AUDIO).await;
+    let streams = probe(&made.file("audio.m4a"), "streams", "");
     assert!(streams.len() == 1 && made.finished.video.is_none());
     assert_near(number(&streams[0]["duration"]), 26.0, 0.03, "length");
 }
@@ -189,7 +189,7 @@ async fn slow_all_languages_subtitles_and_chapters_are_kept_but_not_the_location
     let mut cluster = Cluster::start().await;
     fs::write(cluster.path("text.srt"), SUBTITLES).unwrap();
     fs::write(cluster.path("metadata.txt"), METADATA).unwrap();
-    let arguments = "LONG_VIDEO LONG_SOUND -i text.srt -i metadata.txt -map 0 -map 1 -map 1 -map 2 \
+    let arguments = "LONG_VIDEO LONG_AUDIO -i text.srt -i metadata.txt -map 0 -map 1 -map 1 -map 2 \
         -map_metadata 3 -filter:a:1 volume=0.2 X264 -g 50 -metadata:s:a:0 language=eng \
         -metadata:s:a:1 language=spa -metadata:s:s language=ger -disposition:a:0 0 \
         -disposition:a:1 default";
@@ -203,10 +203,10 @@ async fn slow_all_languages_subtitles_and_chapters_are_kept_but_not_the_location
                 .contains("location")
         );
         check_tracks(&cluster.whole(clip, &outputs).await);
-        check_tracks(&cluster.in_ranges(clip, &outputs).await);
+        check_tracks(&cluster.in_chunks(clip, &outputs).await);
     }
     cluster.settings.kafka_bytes = 0;
-    check_tracks(&cluster.in_ranges(&matroska, &outputs).await);
+    check_tracks(&cluster.in_chunks(&matroska, &outputs).await);
 }
 
 /// The first version of Google's specification, which ffmpeg reads but cannot write.
@@ -235,7 +235,7 @@ async fn a_video_of_360_degrees_stays_one() {
     // The result has the second version, and gets another direction.
     fs::copy(cluster.whole(&clip, FILM).await.film(), &clip).unwrap();
     patch(&clip, b"prhd", 4, &[90 << 16]);
-    for made in [cluster.whole(&clip, FILM).await, cluster.in_ranges(&clip, FILM).await] {
+    for made in [cluster.whole(&clip, FILM).await, cluster.in_chunks(&clip, FILM).await] {
         let data = video(&made.film())["side_data_list"].to_string();
         assert!(
             ["equirectangular", r#""yaw":90"#, "top and bottom"]

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use vp_jobs::hash;
 use vp_media::command::{self, Commands};
-use vp_media::plan::Conversion;
+use vp_media::plan::JobSpec;
 use vp_media::renditions::Renditions;
 
 use crate::fixture::{Cluster, FILM};
@@ -30,14 +30,14 @@ fn assert_equal_bytes(folder: &Path, arguments: &[String], outputs: &[String]) {
 #[ignore = "needs ffmpeg and the S3 server: run make test"]
 async fn videos_and_stills_do_not_depend_on_the_processor() {
     let cluster = Cluster::start().await;
-    // The decoder of H.263 has inexact shortcuts, and this matrix is converted by zscale.
+    // The decoder of H.263 has inexact shortcuts, and this matrix is transcoded by zscale.
     let frames = "-f lavfi -i testsrc2=s=352x288:d=0.6 -c:v h263p -colorspace bt709";
     let clip = cluster.make("clip.mkv", frames);
     let av1 = "{name: av1.mp4, kind: transcode, height: 144, video: {codec: av1, preset: 12}}";
     let outputs = format!("{FILM}, {av1}, {{name: poster.jpg, kind: poster}}");
 
     let job = cluster.plan(&clip, &outputs).await.unwrap();
-    let Conversion { recipe, limits, source } = &job.plan.conversion;
+    let JobSpec { recipe, limits, source } = &job.plan.spec;
     let source = source.as_ref().unwrap();
     let renditions = &Renditions::new(recipe, source).unwrap();
 

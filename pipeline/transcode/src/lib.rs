@@ -4,13 +4,13 @@
 
 mod captions;
 mod edits;
-mod examine;
 mod ffmpeg;
 mod files;
 pub mod live;
 mod outputs;
 pub mod planning;
-mod recognizer;
+mod probing;
+mod speech_to_text;
 mod tasks;
 mod upload;
 
@@ -23,7 +23,7 @@ use vp_media::{BadVideo, MediaError};
 /// So many requests of one task run at a time.
 const AT_ONCE: usize = 8;
 /// Of the temporary folders.
-pub const FOLDER_PREFIX: &str = "vp-convert-";
+pub const FOLDER_PREFIX: &str = "vp-worker-";
 
 /// Why work has ended without a result. `vp_jobs::tasks::TaskState` explains the kinds.
 #[derive(Debug, thiserror::Error)]
@@ -79,7 +79,7 @@ impl From<serde_json::Error> for Failure {
 }
 
 #[derive(Clone, Debug)]
-pub struct Converter {
+pub struct Transcoder {
     pub store: ObjectStore,
     pub results_bucket: String,
     /// A larger file of a result is written in parts of this size, each by a task. At least 5 MiB.
@@ -88,7 +88,7 @@ pub struct Converter {
     pub cache: PathBuf,
 }
 
-impl Converter {
+impl Transcoder {
     pub fn new(store: ObjectStore, results_bucket: String) -> Self {
         let default = || std::env::temp_dir().join("vp-cache");
         let cache = std::env::var_os("VP_CACHE").map_or_else(default, PathBuf::from);

@@ -27,7 +27,7 @@ use vp_media::stills::{Purpose, choose_poster};
 
 use crate::planning::{ASSEMBLE, task};
 use crate::tasks::Attempt;
-use crate::{AT_ONCE, Converter, Failure, bad, captions};
+use crate::{AT_ONCE, Failure, Transcoder, bad, captions};
 
 /// Reports are small, so the time of a request counts.
 const REPORTS_AT_ONCE: usize = 32;
@@ -64,7 +64,7 @@ impl Attempt<'_> {
     pub async fn assemble(&self) -> Result<Outcome, Failure> {
         let key = keys::report(&self.plan.job, ASSEMBLE);
         // All parts must go to the same multipart uploads, so the first report counts.
-        let assembled: Assembled = match self.converter.read(&key).await? {
+        let assembled: Assembled = match self.transcoder.read(&key).await? {
             Some(assembled) => assembled,
             None if self.plan.live_sizes.is_some() => {
                 let ended = self.read_ended().await?;
@@ -75,9 +75,9 @@ impl Attempt<'_> {
                 }
                 let reports = self.read_reports(ended.tasks.into_iter()).await?;
                 let written = self.write_files(&ended.source, &ended.renditions, &reports).await?;
-                self.converter.settle(&key, written).await?
+                self.transcoder.settle(&key, written).await?
             }
-            None => self.converter.settle(&key, self.assemble_upload().await?).await?,
+            None => self.transcoder.settle(&key, self.assemble_upload().await?).await?,
         };
         if assembled.parts.is_empty() {
             return Ok(assembled.into_outcome());
@@ -90,33 +90,34 @@ impl Attempt<'_> {
 
     pub async fn read_speech(&self) -> Result<Speech, Failure> {
         let Assembled { speech, .. } =
-            self.converter.require(&keys::report(&self.plan.job, ASSEMBLE)).await?;
-        speech.ok_or_else(|| Failure::Broken("the job has no sound for captions".to_owned()))
+            self.transcoder.require(&keys::report(&self.plan.job, ASSEMBLE)).await?;
+        speech.ok_or_else(|| Failure::Broken("the job has no audio for captions".to_owned()))
     }
 
     pub async fn read_reports<T: DeserializeOwned>(
         &self,
         tasks: impl Iterator<Item = String>,
     ) -> Result<Vec<T>, Failure> {
-        let read =
-            async |task: String| self.converter.require(&keys::report(&self.plan.job, &task)).await;
+        let read = async |task: String| {
+            self.transcoder.require(&keys::report(&self.plan.job, &task)).await
+        };
         stream::iter(tasks).map(read).buffered(REPORTS_AT_ONCE).try_collect().await
     }
 
     async fn assemble_upload(&self) -> Result<Assembled, Failure> {
-        let (job, conversion) = (&self.plan.job, &self.plan.conversion);
-        let reports = match self.converter.read::<Report>(&keys::report(job, WHOLE)).await? {
+        let (job, spec) = (&self.plan.job, &self.plan.spec);
+        let reports = match self.transcoder.read::<Report>(&keys::report(job, WHOLE)).await? {
             Some(report) => vec![report],
             None => {
-                let tasks: Tasks = self.converter.require(&keys::tasks(job)).await?;
+                let tasks: Tasks = self.transcoder.require(&keys::tasks(job)).await?;
                 self.read_reports(tasks.ranges.into_iter().map(|task| task.name)).await?
             }
         };
         let source = match reports.first().and_then(|report| report.source.as_ref()) {
             Some(source) => source,
-            None => self.examined()?.0,
+            None => self.probed()?.0,
         };
-        self.write_files(source, &Renditions::new(&conversion.recipe, source)?, &reports).await
+        self.write_files(source, &Renditions::new(&spec.recipe, source)?, &reports).await
     }
 
     async fn write_files(
@@ -151,16 +152,16 @@ impl Attempt<'_> {
     }
 
     /// Writes them into the temporary folder.
-    async fn make_sheets(&self, Sheets { stills, pieces, .. }: &Sheets) -> Result<(), Failure> {
+    async fn make_sheets(&self, Sheets { stills, artifacts, .. }: &Sheets) -> Result<(), Failure> {
         let mut input = fs::File::create(self.tools.folder.path(command::INPUT))?;
         let mut pictures =
-            stream::iter(pieces).map(|still| self.read_piece(still)).buffered(AT_ONCE);
+            stream::iter(artifacts).map(|still| self.read_artifact(still)).buffered(AT_ONCE);
         if stills.purpose == Purpose::Poster {
             let candidates: Vec<_> = pictures.try_collect().await?;
             input.write_all(&candidates[choose_poster(&candidates)])?;
         } else {
-            while let Some(picture) = pictures.try_next().await? {
-                input.write_all(&picture)?;
+            while let Some(video_track) = pictures.try_next().await? {
+                input.write_all(&video_track)?;
             }
         }
         Ok(self.tools.ffmpeg(command::sheets(stills), &Cell::default()).await?.check()?)
@@ -180,8 +181,8 @@ impl Attempt<'_> {
     }
 
     pub async fn write_small_file(&self, file: &File) -> Result<Output, Failure> {
-        let (Converter { store, results_bucket, .. }, output) =
-            (self.converter, self.describe(file));
+        let (Transcoder { store, results_bucket, .. }, output) =
+            (self.transcoder, self.describe(file));
         let bytes = [&file.header[..], &self.read_extents(&file.extents).await?].concat();
         let sha256 = hash::of_bytes(&bytes);
         store.put(results_bucket, &output.key, bytes.into(), file.content_type()).await?;
@@ -190,14 +191,14 @@ impl Attempt<'_> {
 
     /// A large file is only begun: its parts are added to `parts`.
     async fn write_file(&self, file: &File, parts: &mut Vec<Part>) -> Result<Output, Failure> {
-        let (Converter { store, results_bucket, part_bytes, .. }, job) =
-            (self.converter, &self.plan.job);
+        let (Transcoder { store, results_bucket, part_bytes, .. }, job) =
+            (self.transcoder, &self.plan.job);
         if file.bytes() <= *part_bytes {
             return self.write_small_file(file).await;
         }
         let (name, content_type, output) = (&file.name, file.content_type(), self.describe(file));
         let header = format!("header-{name}");
-        self.converter.put(&keys::piece(job, &header), file.header.clone()).await?;
+        self.transcoder.put(&keys::artifact(job, &header), file.header.clone()).await?;
         let upload_id =
             store.begin_upload(results_bucket, &output.key, content_type, &BTreeMap::new()).await?;
         let (part_bytes, all) = file.parts(&header, *part_bytes);
@@ -211,36 +212,36 @@ impl Attempt<'_> {
         Ok(Output { part_bytes: Some(part_bytes), ..output })
     }
 
-    /// All of the piece, not only the extent.
-    pub async fn read_piece(
+    /// All of the artifact, not only the extent.
+    pub async fn read_artifact(
         &self,
-        Extent { piece, piece_bytes, .. }: &Extent,
+        Extent { artifact, artifact_bytes, .. }: &Extent,
     ) -> Result<bytes::Bytes, Failure> {
-        let key = keys::piece(&self.plan.job, piece);
-        let (bytes, _) = self.converter.store.get(&self.converter.results_bucket, &key).await?;
-        if bytes.len() as u64 != *piece_bytes {
-            return bad("Two versions of ffmpeg have converted the same part. Try the job again.");
+        let key = keys::artifact(&self.plan.job, artifact);
+        let (bytes, _) = self.transcoder.store.get(&self.transcoder.results_bucket, &key).await?;
+        if bytes.len() as u64 != *artifact_bytes {
+            return bad("Two versions of ffmpeg have transcoded the same part. Try the job again.");
         }
         Ok(bytes)
     }
 
     async fn read_extents(&self, extents: &[Extent]) -> Result<Vec<u8>, Failure> {
         let mut seen = BTreeSet::new();
-        let distinct = extents.iter().filter(|extent| seen.insert(&extent.piece));
+        let distinct = extents.iter().filter(|extent| seen.insert(&extent.artifact));
         let read = async |extent: &Extent| {
-            Ok::<_, Failure>((extent.piece.clone(), self.read_piece(extent).await?))
+            Ok::<_, Failure>((extent.artifact.clone(), self.read_artifact(extent).await?))
         };
-        let pieces: BTreeMap<_, _> =
+        let artifacts: BTreeMap<_, _> =
             stream::iter(distinct).map(read).buffer_unordered(AT_ONCE).try_collect().await?;
-        let slices = extents.iter().map(|Extent { piece, bytes, .. }| {
-            &pieces[piece][bytes.start as usize..bytes.end as usize]
+        let slices = extents.iter().map(|Extent { artifact, bytes, .. }| {
+            &artifacts[artifact][bytes.start as usize..bytes.end as usize]
         });
         Ok(slices.collect::<Vec<_>>().concat())
     }
 
     pub async fn write_part(&self, part: &Part) -> Result<(), Failure> {
-        let (Converter { store, results_bucket, .. }, job) = (self.converter, &self.plan.job);
-        if self.converter.read::<Written>(&keys::report(job, self.name)).await?.is_some() {
+        let (Transcoder { store, results_bucket, .. }, job) = (self.transcoder, &self.plan.job);
+        if self.transcoder.read::<Written>(&keys::report(job, self.name)).await?.is_some() {
             return Ok(());
         }
         let (bytes, key) = (self.read_extents(&part.extents).await?, keys::output(job, &part.file));
@@ -251,9 +252,9 @@ impl Attempt<'_> {
     }
 
     pub async fn complete(&self) -> Result<Outcome, Failure> {
-        let Converter { store, results_bucket, .. } = self.converter;
+        let Transcoder { store, results_bucket, .. } = self.transcoder;
         let mut assembled: Assembled =
-            self.converter.require(&keys::report(&self.plan.job, ASSEMBLE)).await?;
+            self.transcoder.require(&keys::report(&self.plan.job, ASSEMBLE)).await?;
         for output in &mut assembled.finished.outputs {
             let own = || assembled.parts.iter().filter(|part| part.file == output.name);
             let Some(Part { upload_id, .. }) = own().next() else { continue };

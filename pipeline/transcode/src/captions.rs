@@ -1,7 +1,7 @@
 //! The tasks for captions (`docs/captions.md`).
 //!
 //! ```text
-//! split ─> a task for each piece of the sound ─> join ─> finished
+//! split ─> a task for each piece of the audio ─> join ─> finished
 //! ```
 
 use std::cell::Cell;
@@ -72,9 +72,9 @@ impl Attempt<'_> {
     pub async fn captions(&self, step: Step) -> Result<Outcome, Failure> {
         let key = keys::report(&self.plan.job, &task_name(Step::Split));
         // The first report counts, because the other tasks depend on it.
-        let split = match self.converter.read(&key).await? {
+        let split = match self.transcoder.read(&key).await? {
             Some(split) => split,
-            None => self.converter.settle(&key, self.split().await?).await?,
+            None => self.transcoder.settle(&key, self.split().await?).await?,
         };
         let Split { language: Some(language), settings, pieces, .. } = &split else {
             return Ok(no_speech());
@@ -98,16 +98,16 @@ impl Attempt<'_> {
     }
 
     async fn split(&self) -> Result<Split, Failure> {
-        let Some(settings) = self.converter.read::<Captions>(keys::CAPTIONS).await? else {
+        let Some(settings) = self.transcoder.read::<Captions>(keys::CAPTIONS).await? else {
             return bad("Captions are off. An operator turns them on with `vpctl captions on`.");
         };
-        let Speech { sound, language } = self.read_speech().await?;
-        let (folder, ranges) = (self.tools.folder, self.decode(&sound).await?);
+        let Speech { audio_track, language } = self.read_speech().await?;
+        let (folder, ranges) = (self.tools.folder, self.decode(&audio_track).await?);
         let names: Vec<String> = (0..ranges.len()).map(piece_name).collect();
         for (name, range) in names.iter().zip(&ranges) {
             let pcm = folder.file(command::PCM)?.read(range.clone())?;
             fs::write(folder.path(name), &pcm)?;
-            self.converter.put(&keys::piece(&self.plan.job, name), pcm).await?;
+            self.transcoder.put(&keys::artifact(&self.plan.job, name), pcm).await?;
         }
         // The recognizer gets nothing but PCM.
         fs::remove_file(folder.path(command::INPUT))?;
@@ -115,25 +115,26 @@ impl Attempt<'_> {
             Some(language) => Some(language),
             None => {
                 let arguments = [vec!["detect".to_owned()], names].concat();
-                let lines = self.converter.recognize(&self.tools, &settings, &arguments).await?;
+                let lines = self.transcoder.recognize(&self.tools, &settings, &arguments).await?;
                 lines.into_iter().find(|line| captions::is_language(line))
             }
         };
         let span =
             |bytes: &Range<u64>| captions::seconds(bytes.start)..captions::seconds(bytes.end);
         Ok(Split {
-            name: sound.name,
+            name: audio_track.name,
             settings,
             language,
             pieces: ranges.iter().map(span).collect(),
         })
     }
 
-    /// Writes the sound as PCM into the temporary folder. Returns the bytes of each piece.
-    async fn decode(&self, sound: &File) -> Result<Vec<Range<u64>>, Failure> {
+    /// Writes the audio as PCM into the temporary folder. Returns the bytes of each piece.
+    async fn decode(&self, audio_track: &File) -> Result<Vec<Range<u64>>, Failure> {
         let mut input = fs::File::create(self.tools.folder.path(command::INPUT))?;
-        input.write_all(&sound.header)?;
-        let segments = stream::iter(&sound.extents).map(|segment| self.read_piece(segment));
+        input.write_all(&audio_track.header)?;
+        let segments =
+            stream::iter(&audio_track.extents).map(|segment| self.read_artifact(segment));
         let mut segments = segments.buffered(AT_ONCE);
         while let Some(segment) = segments.try_next().await? {
             input.write_all(&segment)?;
@@ -143,15 +144,15 @@ impl Attempt<'_> {
     }
 
     async fn recognize(&self, split: &Split, language: &str, number: usize) -> Result<(), Failure> {
-        let (converter, job, name) = (self.converter, &self.plan.job, piece_name(number));
+        let (transcoder, job, name) = (self.transcoder, &self.plan.job, piece_name(number));
         // A new driver starts all pieces again.
-        if converter.read::<Vec<Word>>(&keys::report(job, self.name)).await?.is_some() {
+        if transcoder.read::<Vec<Word>>(&keys::report(job, self.name)).await?.is_some() {
             return Ok(());
         }
-        let (key, path) = (keys::piece(job, &name), self.tools.folder.path(&name));
-        converter.store.get_to_file(&converter.results_bucket, &key, None, &path).await?;
+        let (key, path) = (keys::artifact(job, &name), self.tools.folder.path(&name));
+        transcoder.store.get_to_file(&transcoder.results_bucket, &key, None, &path).await?;
         let arguments = [language.to_owned(), name];
-        let lines = converter.recognize(&self.tools, &split.settings, &arguments).await?;
+        let lines = transcoder.recognize(&self.tools, &split.settings, &arguments).await?;
         let words = lines.iter().map(|line| serde_json::from_str(line));
         self.finish(&words.collect::<Result<Vec<Word>, _>>()?).await
     }

@@ -1,4 +1,4 @@
-"""Runs a task on an executor: one line to the program `vp-convert`, and one line back.
+"""Runs a task on an executor: one line to the program `vp-worker`, and one line back.
 
 Each Python worker keeps one process, which keeps its connections to S3. The process exits when its
 standard input closes, so also when Spark kills the Python worker.
@@ -14,7 +14,7 @@ from .records import Outcome, TaskState
 _process: Popen[bytes] | None = None
 
 
-def convert(request: str, environment: dict[str, str]) -> Outcome:
+def transcode(request: str, environment: dict[str, str]) -> Outcome:
     """`request`: a `Request` as JSON. `environment` is added to that of the executor."""
     global _process
     if _process is None or _process.poll() is not None:
@@ -25,7 +25,7 @@ def convert(request: str, environment: dict[str, str]) -> Outcome:
         _process.stdin.flush()
     line = _process.stdout.readline()
     if not line.endswith(b"\n"):
-        return fail("exhausted", f"vp-convert ended with code {_process.wait()}")
+        return fail("exhausted", f"vp-worker ended with code {_process.wait()}")
     outcome: Outcome = json.loads(line)
     return outcome
 
@@ -40,4 +40,4 @@ def _start(environment: dict[str, str]) -> Popen[bytes]:
     # Spark deletes this folder with the application, so a killed task leaves nothing for long.
     if folders := os.environ.get("SPARK_LOCAL_DIRS"):
         environment["TMPDIR"] = folders.split(",")[0]
-    return Popen([os.environ["VP_CONVERT"]], stdin=PIPE, stdout=PIPE, env=environment)
+    return Popen([os.environ["VP_TRANSCODER"]], stdin=PIPE, stdout=PIPE, env=environment)

@@ -14,22 +14,22 @@ use vp_jobs::{JobId, Plan, hash, keys};
 use vp_media::command::{self, Commands, LiveInputs};
 use vp_media::hls;
 use vp_media::limits::Limits;
-use vp_media::live::{self, Appended, LiveRange, Loss, Losses, Timeline, Totals};
-use vp_media::plan::{Conversion, Work, cost_s};
+use vp_media::live::{self, Appended, LiveChunk, Loss, Losses, Timeline, Totals};
+use vp_media::plan::{JobSpec, Work, cost_s};
 use vp_media::renditions::Renditions;
-use vp_media::report::{Collector, Piece, Report, WHOLE};
+use vp_media::report::{Artifact, Collector, Report, WHOLE};
 use vp_media::source::Source;
 
 use crate::ffmpeg::Tools;
 use crate::files::Scratch;
 use crate::planning::{ASSEMBLE, BLOCK_BYTES, task};
 use crate::tasks::Attempt;
-use crate::{AT_ONCE, Converter, Failure, examine};
+use crate::{AT_ONCE, Failure, Transcoder, probe};
 
 /// 4K of the cinema. A task must be faster than its segment plays.
 const MAX_PIXELS: u64 = 4096 * 2160;
-/// In the names of all pieces, so that the page can compute them.
-const PIECES: &str = "live";
+/// In the names of all artifacts, so that the page can compute them.
+const ARTIFACTS: &str = "live";
 
 /// The entrance limits the length. To refuse the result would lose the recording.
 fn limits() -> Limits {
@@ -38,12 +38,12 @@ fn limits() -> Limits {
 
 /// The source and the renditions of a broadcast.
 fn parts(plan: &Plan) -> Result<(&Source, Renditions), Failure> {
-    let Conversion { recipe, source, .. } = &plan.conversion;
+    let JobSpec { recipe, source, .. } = &plan.spec;
     let source = source.as_ref().ok_or_else(|| Failure::Broken("the plan has no source".into()))?;
     Ok((source, live::renditions(recipe, source)?))
 }
 
-fn range_of(segment: &Segment) -> Result<&LiveRange, Failure> {
+fn range_of(segment: &Segment) -> Result<&LiveChunk, Failure> {
     match &segment.task.work {
         Work::Live { range, .. } => Ok(range),
         _ => Err(Failure::Broken("a segment has no live task".to_owned())),
@@ -56,31 +56,31 @@ fn range_of(segment: &Segment) -> Result<&LiveRange, Failure> {
 /// The plan is not that of a broadcast.
 pub fn segments(plan: &Plan, appended: &Appended, blocks: &[u64]) -> Result<Vec<Segment>, Failure> {
     let ((source, renditions), sha256) = (parts(plan)?, hash::of_bytes(&appended.input));
-    let segment = |range: &LiveRange| {
+    let segment = |range: &LiveChunk| {
         let own = live::with_length(source, range.video_s(), range.frame_count(), range.rate);
-        let (pictures_s, sound_s) = cost_s(&own, &renditions);
+        let (pictures_s, audio_s) = cost_s(&own, &renditions);
         let work = Work::Live { range: range.clone(), sha256: sha256.clone() };
         let task = Task {
             start_s: range.start_s(),
             blocks: blocks.to_vec(),
-            ..task(&LiveRange::task_name(range.number), pictures_s + sound_s, work)
+            ..task(&LiveChunk::task_name(range.number), pictures_s + audio_s, work)
         };
-        let durations = Durations { video_s: own.length_s, sound_s: range.sound_s() };
+        let durations = Durations { video_s: own.length_s, audio_s: range.audio_s() };
         Segment { task, durations, notes: appended.notes.clone() }
     };
     Ok(appended.ranges.iter().map(segment).collect())
 }
 
-impl Converter {
+impl Transcoder {
     /// Makes a broadcast a job, unless it is one. `recording` is its first.
     ///
     /// # Errors
-    /// `Failure::Bad` if it cannot be converted. After other errors the caller can try again.
+    /// `Failure::Bad` if it cannot be transcoded. After other errors the caller can try again.
     pub async fn begin_broadcast(&self, job: Submitted, recording: &[u8]) -> Result<Plan, Failure> {
         let (folder, limits) = (Scratch::new()?, limits());
         fs::write(folder.path(command::INPUT), recording)?;
         let tools = Tools { folder: &folder, limits: &limits, nice: 0 };
-        let source = live::describe(examine::scan(&tools, command::INPUT).await?.0)?;
+        let source = live::describe(probing::scan(&tools, command::INPUT).await?.0)?;
         let recipe = live::recipe();
         let renditions = live::renditions(&recipe, &source)?;
         limits.check(&source, &renditions)?;
@@ -98,17 +98,17 @@ impl Converter {
             outputs: recipe.outputs.iter().map(Into::into).chain([mp4]).collect(),
             duration_s: None,
             live_sizes: Some(renditions.videos.len()),
-            conversion: Conversion { recipe, limits, source: Some(source) },
+            spec: JobSpec { recipe, limits, source: Some(source) },
         };
         let tasks = Tasks {
             measurements: Vec::new(),
             ranges: Vec::new(),
-            whole: task(WHOLE, 0.0, Work::Whole),
+            whole: task(WHOLE, 0.0, Work::Unchunked),
             assemble: task(ASSEMBLE, 0.0, Work::Assemble),
             has_preview: false,
         };
         self.put(&keys::tasks(&plan.job), serde_json::to_vec(&tasks)?).await?;
-        self.put(&keys::piece(&plan.job, hls::LIVE), hls::live(&renditions)).await?;
+        self.put(&keys::artifact(&plan.job, hls::LIVE), hls::live(&renditions)).await?;
         let plan = self.settle(&keys::plan(&plan.job), plan).await?;
         // Last, so that every open broadcast has a plan.
         self.register(job).await?;
@@ -120,8 +120,8 @@ impl Converter {
     /// # Errors
     /// S3 is unavailable.
     pub async fn read_timeline(&self, plan: &Plan) -> Result<Option<Timeline>, Failure> {
-        let last = self.last_range(&plan.job).await?;
-        let timeline = Timeline::new(live::picture(parts(plan)?.0)?, last.as_ref());
+        let last = self.last_chunk(&plan.job).await?;
+        let timeline = Timeline::new(live::video_track(parts(plan)?.0)?, last.as_ref());
         Ok(last.is_none_or(|last| !last.frames.is_empty()).then_some(timeline))
     }
 
@@ -138,7 +138,7 @@ impl Converter {
         self.require(&keys::segment(job, &number.to_string())).await
     }
 
-    async fn last_range(&self, job: &JobId) -> Result<Option<LiveRange>, Failure> {
+    async fn last_chunk(&self, job: &JobId) -> Result<Option<LiveChunk>, Failure> {
         let count = self.store.list(&self.results_bucket, &keys::segment(job, "")).await?.len();
         let Some(number) = count.checked_sub(1) else { return Ok(None) };
         Ok(Some(range_of(&self.segment(job, number as u64).await?)?.clone()))
@@ -155,33 +155,33 @@ pub(crate) struct Ended {
 
 impl Attempt<'_> {
     /// An input that is lost or damaged does not fail the broadcast: its segment is left empty.
-    pub async fn live_range(
+    pub async fn live_chunk(
         &self,
-        range: &LiveRange,
+        range: &LiveChunk,
         input: Option<Vec<u8>>,
         dropped: usize,
     ) -> Result<(), Failure> {
-        let (recording, sound) = input
+        let (recording, audio_track) = input
             .as_ref()
             .and_then(|input| input.split_at_checked(range.recording_bytes as usize))
             .unwrap_or_default();
         fs::write(self.tools.folder.path(command::INPUT), recording)?;
-        fs::write(self.tools.folder.path(command::SOUND_INPUT), sound)?;
-        let (pictures, sound) = (!recording.is_empty(), !sound.is_empty());
+        fs::write(self.tools.folder.path(command::AUDIO_INPUT), audio_track)?;
+        let (pictures, audio_track) = (!recording.is_empty(), !audio_track.is_empty());
         let mut choices =
-            vec![(pictures, sound), (pictures, false), (false, sound), (false, false)];
+            vec![(pictures, audio_track), (pictures, false), (false, audio_track), (false, false)];
         choices.dedup();
         let mut choices = choices.into_iter().enumerate().peekable();
-        while let Some((tried, (has_pictures, has_sound))) = choices.next() {
-            match self.encode(range, dropped, LiveInputs { has_pictures, has_sound }).await {
+        while let Some((tried, (has_video, has_audio))) = choices.next() {
+            match self.encode(range, dropped, LiveInputs { has_video, has_audio }).await {
                 Err(Failure::Bad(_) | Failure::Crashed(_)) if choices.peek().is_some() => {}
                 encoded => {
-                    let (mut report, pieces) = encoded?;
+                    let (mut report, artifacts) = encoded?;
                     if tried > 0 || input.is_none() {
                         report.losses = Losses::default();
                         report.losses.add(Loss::EmptySegments, 1);
                     }
-                    return self.store(&report, &pieces).await;
+                    return self.store(&report, &artifacts).await;
                 }
             }
         }
@@ -194,7 +194,7 @@ impl Attempt<'_> {
         blocks: &[u64],
         sha256: &str,
     ) -> Result<Option<Vec<u8>>, Failure> {
-        let Converter { store, results_bucket, .. } = self.converter;
+        let Transcoder { store, results_bucket, .. } = self.transcoder;
         let read = async |block: &u64| {
             store.find(results_bucket, &keys::block(&self.plan.job, &block.to_string())).await
         };
@@ -205,29 +205,29 @@ impl Attempt<'_> {
 
     async fn encode(
         &self,
-        range: &LiveRange,
+        range: &LiveChunk,
         dropped: usize,
         inputs: LiveInputs,
-    ) -> Result<(Report, Vec<Piece>), Failure> {
+    ) -> Result<(Report, Vec<Artifact>), Failure> {
         let (source, renditions) = &parts(self.plan)?;
-        let picture = live::picture(source)?;
+        let video_track = live::video_track(source)?;
         let commands = Commands { source, renditions, limits: self.tools.limits };
-        let arguments = commands.live_range(picture, range, dropped, inputs);
+        let arguments = commands.live_chunk(video_track, range, dropped, inputs);
         let run = self.tools.ffmpeg(arguments, &Cell::default()).await?;
         run.check()?;
 
-        let collector = Collector::new(source, renditions, self.tools.folder, PIECES);
-        let (mut report, pieces) = collector.live_range(picture, range, dropped)?;
+        let collector = Collector::new(source, renditions, self.tools.folder, ARTIFACTS);
+        let (mut report, artifacts) = collector.live_chunk(video_track, range, dropped)?;
         report.losses.add(Loss::DamagedSegments, run.has_skipped_packets.into());
-        Ok((report, pieces))
+        Ok((report, artifacts))
     }
 
     pub async fn read_ended(&self) -> Result<Ended, Failure> {
         let (source, renditions) = parts(self.plan)?;
-        let last = self.converter.last_range(&self.plan.job).await?;
+        let last = self.transcoder.last_chunk(&self.plan.job).await?;
         let last =
             last.ok_or_else(|| Failure::Broken("the broadcast has no segment".to_owned()))?;
-        let tasks = (0..=last.number).map(LiveRange::task_name).collect();
+        let tasks = (0..=last.number).map(LiveChunk::task_name).collect();
 
         let length_s = last.start_s() + last.video_s();
         let Totals { frames, highest_rate, mut losses } = last.totals;
@@ -238,17 +238,18 @@ impl Attempt<'_> {
         Ok(Ended { source, renditions, tasks })
     }
 
-    /// The tasks of the segments that were skipped, or converted without some sizes.
+    /// The tasks of the segments that were skipped, or transcoded without some sizes.
     pub async fn find_unconverted(
         &self,
         Ended { tasks, .. }: &Ended,
     ) -> Result<Vec<Task>, Failure> {
-        let (Converter { store, results_bucket, .. }, job) = (self.converter, &self.plan.job);
+        let (Transcoder { store, results_bucket, .. }, job) = (self.transcoder, &self.plan.job);
         let reports = store.list(results_bucket, &keys::report(job, "")).await?;
         let reports: BTreeSet<String> = reports.into_iter().map(|report| report.key).collect();
         let missing =
             (0..).zip(tasks).filter(|(_, name)| !reports.contains(&keys::report(job, name)));
-        let segments = stream::iter(missing).map(|(number, _)| self.converter.segment(job, number));
+        let segments =
+            stream::iter(missing).map(|(number, _)| self.transcoder.segment(job, number));
         segments.buffered(AT_ONCE).map_ok(|segment| segment.task).try_collect().await
     }
 }

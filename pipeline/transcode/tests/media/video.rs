@@ -1,4 +1,4 @@
-//! Frames, times and colours of files that are converted as a whole.
+//! Frames, times and colours of files that are transcoded as a whole.
 
 use std::fs;
 use std::path::Path;
@@ -117,7 +117,7 @@ async fn frames_that_cannot_be_decoded_do_not_change_the_length() {
     fs::write(&clip, &fs::read(whole).unwrap()[start..]).unwrap();
     let made = cluster.whole(&clip, FILM).await;
     assert!(frames(&made.film()).len() < packets(&clip).len(), "all frames can be decoded");
-    assert_near(length_s(&made.film()), 4.6, 0.15, "a recording that begins between key frames");
+    assert_near(length_s(&made.film()), 4.6, 0.15, "a recording that begins between keyframes");
 
     let clip = cluster.make("clip.mp4", "PICTURES X264 -g 10 -bf 0");
     let (mut bytes, packet) = (fs::read(&clip).unwrap(), &packets(&clip)[13]);

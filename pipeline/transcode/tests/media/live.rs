@@ -33,10 +33,10 @@ fn record(cluster: &Cluster, protocol: Protocol, arguments: &str) -> Vec<Vec<u8>
 
 /// Does the work of the entrance and of Kafka.
 async fn take_in(cluster: &Cluster, connections: &[Vec<Vec<u8>>]) -> (Job, Vec<Segment>) {
-    let (converter, store) = (&cluster.converter, &cluster.converter.store);
+    let (transcoder, store) = (&cluster.transcoder, &cluster.transcoder.store);
     let submitted = Submitted::now("uploads", "ada/0/talk", "0", 0, vp_jobs::live::RECIPE);
-    let plan = Box::pin(converter.begin_broadcast(submitted, &connections[0][0])).await.unwrap();
-    let mut timeline = converter.read_timeline(&plan).await.unwrap().unwrap();
+    let plan = Box::pin(transcoder.begin_broadcast(submitted, &connections[0][0])).await.unwrap();
+    let mut timeline = transcoder.read_timeline(&plan).await.unwrap().unwrap();
     let mut all = Vec::new();
     for recordings in connections {
         for recording in recordings {
@@ -47,19 +47,19 @@ async fn take_in(cluster: &Cluster, connections: &[Vec<Vec<u8>>]) -> (Job, Vec<S
     all.extend(timeline.end());
     let mut segments = Vec::new();
     for (block, appended) in (0_u64..).zip(all) {
-        segments.extend(vp_convert::live::segments(&plan, &appended, &[block]).unwrap());
+        segments.extend(vp_transcode::live::segments(&plan, &appended, &[block]).unwrap());
         let key = keys::block(&plan.job, &block.to_string());
         store.put("results", &key, appended.input.into(), "video/mp4").await.unwrap();
     }
     for segment in &segments {
-        assert!(converter.add_segment(&plan.job, segment).await.unwrap());
+        assert!(transcoder.add_segment(&plan.job, segment).await.unwrap());
     }
-    assert!(converter.read_timeline(&plan).await.unwrap().is_none(), "it has ended");
+    assert!(transcoder.read_timeline(&plan).await.unwrap().is_none(), "it has ended");
     let tasks = store.read("results", &keys::tasks(&plan.job)).await.unwrap().unwrap();
     (Job { plan, tasks }, segments)
 }
 
-async fn convert(cluster: &Cluster, job: &Job, segments: &[Segment]) -> Made {
+async fn transcode(cluster: &Cluster, job: &Job, segments: &[Segment]) -> Made {
     let tasks: Vec<_> = segments.iter().map(|segment| segment.task.clone()).collect();
     cluster.finish(job, &tasks).await.unwrap()
 }
@@ -78,18 +78,18 @@ async fn check_complete(protocol: Protocol, select: &str, codecs: &str) -> Made 
     let arguments = format!("{video} -f lavfi -i sine=333:r=44100 -t 4 -fps_mode vfr {codecs}");
     let (job, segments) = take_in(&cluster, &[record(&cluster, protocol, &arguments)]).await;
     assert!(segments.iter().all(|segment| segment.notes.is_empty()), "{segments:?}");
-    let made = convert(&cluster, &job, &segments).await;
+    let made = transcode(&cluster, &job, &segments).await;
     assert_eq!(made.finished.reason, None);
     assert!(made.text("hls.m3u8").contains("RESOLUTION=320x180"));
 
     // Each sample of a tone follows from the two before it. A seam would not.
-    let sound = samples(&made.file("recording.mp4"), 0, RATE);
-    let sound = &sound[RATE as usize / 4..15 * RATE as usize / 4];
+    let audio = samples(&made.file("recording.mp4"), 0, RATE);
+    let audio = &audio[RATE as usize / 4..15 * RATE as usize / 4];
     let factor = 2.0 * (std::f64::consts::TAU * 333.0 / f64::from(RATE)).cos();
-    let errors: Vec<f64> = sound.windows(3).map(|it| it[2] - factor * it[1] + it[0]).collect();
-    assert!(peak(&errors) < 0.01 * peak(sound), "a seam of {}", peak(&errors));
-    let quietest = sound.chunks_exact(200).map(peak).fold(f64::MAX, f64::min);
-    assert!(quietest > 0.7 * 4096.0, "the sound has a gap: {quietest}");
+    let errors: Vec<f64> = audio.windows(3).map(|it| it[2] - factor * it[1] + it[0]).collect();
+    assert!(peak(&errors) < 0.01 * peak(audio), "a seam of {}", peak(&errors));
+    let quietest = audio.chunks_exact(200).map(peak).fold(f64::MAX, f64::min);
+    assert!(quietest > 0.7 * 4096.0, "the audio has a gap: {quietest}");
     made
 }
 
@@ -124,13 +124,13 @@ async fn frames_that_cannot_be_decoded_are_counted() {
     cluster.make("good.mp4", &format!("-f lavfi -i {COUNTER},scale=64:36 -t 1 X264 -bf 0"));
     let damaged = "-i good.mp4 -c copy -bsf:v noise=amount=gte(n\\,22)";
     let (job, segments) = take_in(&cluster, &[record(&cluster, Protocol::Rtmp, damaged)]).await;
-    let reason = convert(&cluster, &job, &segments).await.finished.reason.unwrap();
+    let reason = transcode(&cluster, &job, &segments).await.finished.reason.unwrap();
     assert!(reason.starts_with("3 frames could not be decoded."), "{reason}");
 }
 
 #[tokio::test]
 #[ignore = "needs ffmpeg and the S3 server: run make test"]
-async fn a_sender_returns_with_another_size_rare_key_frames_and_no_sound() {
+async fn a_publisher_returns_with_another_size_rare_keyframes_and_no_audio() {
     let cluster = Cluster::start().await;
     let connections = [
         format!("-f lavfi -i {COUNTER},scale=320:180,setsar=1 -f lavfi -i sine -t 4 X264"),
@@ -139,11 +139,11 @@ async fn a_sender_returns_with_another_size_rare_key_frames_and_no_sound() {
     let connections = connections.map(|arguments| record(&cluster, Protocol::Rtmp, &arguments));
     let (job, segments) = take_in(&cluster, &connections).await;
     let notes = segments[segments.len() - 2].notes.join(" ");
-    for wanted in ["no sound", "Key frames are 7 s apart", "changed to 240 × 240"] {
+    for wanted in ["no audio", "Keyframes are 7 s apart", "changed to 240 × 240"] {
         assert!(notes.contains(wanted), "{notes}");
     }
     assert!(segments.iter().all(|segment| segment.durations.video_s <= 3.0), "{segments:?}");
-    let made = convert(&cluster, &job, &segments).await;
+    let made = transcode(&cluster, &job, &segments).await;
     let (file, found) = (made.file("recording.mp4"), counted(&made));
     let second = 1 + found[1..].iter().position(|number| *number == 0).unwrap();
     assert_eq!(second, 100, "{found:?}");
@@ -151,9 +151,9 @@ async fn a_sender_returns_with_another_size_rare_key_frames_and_no_sound() {
     assert_eq!(video(&file)["width"], 320);
     // The encoder is lossy. A stretched picture would have 98 there.
     assert_near(f64::from(frames(&file)[140][9 * 32]), 0.0, 3.0, "the brightness of a bar");
-    let sound = samples(&file, 0, RATE);
-    assert_near(sound.len() as f64 / f64::from(RATE), length_s(&file), 0.05, "length of the sound");
-    assert!(peak(&sound[..RATE as usize]) > 3000.0 && peak(&sound[5 * RATE as usize..]) < 10.0);
+    let audio = samples(&file, 0, RATE);
+    assert_near(audio.len() as f64 / f64::from(RATE), length_s(&file), 0.05, "length of the audio");
+    assert!(peak(&audio[..RATE as usize]) > 3000.0 && peak(&audio[5 * RATE as usize..]) < 10.0);
 }
 
 #[tokio::test]
@@ -162,19 +162,22 @@ async fn dropped_sizes_are_made_at_the_end_and_a_lost_segment_is_black() {
     let cluster = Cluster::start().await;
     let arguments = format!("-f lavfi -i {COUNTER},scale=854:480 -t 5 X264 -g 50 -sc_threshold 0");
     let (job, segments) = take_in(&cluster, &[record(&cluster, Protocol::Rtmp, &arguments)]).await;
-    let (store, id) = (&cluster.converter.store, &job.plan.job);
+    let (store, id) = (&cluster.transcoder.store, &job.plan.job);
     assert_eq!(job.plan.live_sizes, Some(2));
     // The record of another entrance stays.
-    let mut other = vp_convert::live::segments(&job.plan, &empty_first(&job), &[9]).unwrap();
-    assert!(!cluster.converter.add_segment(id, &other.remove(0)).await.unwrap());
+    let mut other = vp_transcode::live::segments(&job.plan, &empty_first(&job), &[9]).unwrap();
+    assert!(!cluster.transcoder.add_segment(id, &other.remove(0)).await.unwrap());
 
     store.put("results", &keys::block(id, "1"), "wrong".into(), "video/mp4").await.unwrap();
     let task = segments[0].task.clone();
-    let reduced =
-        cluster.converter.run(&Request { plan: job.plan.clone(), task, nice: 0, dropped: 1 }).await;
+    let reduced = cluster
+        .transcoder
+        .run(&Request { plan: job.plan.clone(), task, nice: 0, dropped: 1 })
+        .await;
     assert_eq!(reduced.state, TaskState::Done);
-    let pieces = store.list("results", &keys::piece(id, "")).await.unwrap();
-    let names = Vec::from_iter(pieces.iter().filter_map(|piece| piece.key.rsplit('/').next()));
+    let artifacts = store.list("results", &keys::artifact(id, "")).await.unwrap();
+    let names =
+        Vec::from_iter(artifacts.iter().filter_map(|artifact| artifact.key.rsplit('/').next()));
     assert_eq!(names, ["a0.mp4", "live-a0-0.m4s", "live-v1-0.m4s", "live.m3u8", "v1.mp4"]);
 
     // `assemble` asks for all segments.
@@ -188,6 +191,6 @@ async fn dropped_sizes_are_made_at_the_end_and_a_lost_segment_is_black() {
 
 /// A segment 0 that differs from any with pictures.
 fn empty_first(job: &Job) -> vp_media::live::Appended {
-    let source = job.plan.conversion.source.as_ref().unwrap();
-    vp_media::live::Timeline::new(source.picture.as_ref().unwrap(), None).end().remove(0)
+    let source = job.plan.spec.source.as_ref().unwrap();
+    vp_media::live::Timeline::new(source.video_track.as_ref().unwrap(), None).end().remove(0)
 }

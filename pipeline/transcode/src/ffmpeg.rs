@@ -22,7 +22,7 @@ use crate::{Failure, bad};
 const STALLED: Duration = Duration::from_secs(300);
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 const KEPT_ERRORS: usize = 20;
-/// Far more than the words in a piece of speech.
+/// Far more than the words in an artifact of speech.
 const MAX_LINES: usize = 10_000;
 const CRASHES: [Signal; 5] = [Signal::SEGV, Signal::ABORT, Signal::BUS, Signal::FPE, Signal::ILL];
 /// Exit codes of the dynamic linker, and of an ffmpeg that got SIGTERM or SIGINT.
@@ -84,7 +84,7 @@ impl Run {
     /// # Errors
     /// ffmpeg has given up.
     pub fn check(&self) -> Result<(), BadVideo> {
-        let refusal = BadVideo(format!("ffmpeg cannot convert this file: {}", self.reason()));
+        let refusal = BadVideo(format!("ffmpeg cannot transcode this file: {}", self.reason()));
         if self.has_succeeded { Ok(()) } else { Err(refusal) }
     }
 }
@@ -113,7 +113,7 @@ impl Tools<'_> {
         tokio::time::timeout(limit, run).await.unwrap_or_else(|_| {
             let limit = in_words(limit.as_secs_f64());
             bad(format!(
-                "The file cannot be examined within the limit of {limit}: \
+                "The file cannot be probed within the limit of {limit}: \
                  it is damaged or too large."
             ))
         })

@@ -9,7 +9,7 @@ use vp_media::command::{self, Commands, WATERMARK};
 use vp_media::edits::check_image;
 use vp_media::limits::Limits;
 use vp_media::loudness::{Blocks, Gain, MEASUREMENTS};
-use vp_media::plan::{SoundRange, Work};
+use vp_media::plan::{AudioChunk, Work};
 use vp_media::renditions::Renditions;
 use vp_media::report::Collector;
 
@@ -17,7 +17,7 @@ use crate::ffmpeg::Tools;
 use crate::files::Scratch;
 use crate::planning::task;
 use crate::tasks::Attempt;
-use crate::{Converter, Failure, bad};
+use crate::{Failure, Transcoder, bad};
 
 /// It ends the measurement with this number.
 pub(crate) fn gain_task(turn: usize) -> Task {
@@ -28,7 +28,7 @@ fn refuse<T>(problem: impl std::fmt::Display) -> Result<T, Failure> {
     bad(format!("The edits are not valid: {problem}."))
 }
 
-impl Converter {
+impl Transcoder {
     /// Adds the edits of an upload to the plan's recipe. Returns the image of the watermark.
     pub(crate) async fn add_edits(
         &self,
@@ -37,7 +37,7 @@ impl Converter {
     ) -> Result<Option<Vec<u8>>, Failure> {
         let own: Edits = serde_json::from_str(json.unwrap_or("{}")).or_else(refuse)?;
         own.check().or_else(refuse)?;
-        let edits = &mut plan.conversion.recipe.edits;
+        let edits = &mut plan.spec.recipe.edits;
         let image = match (&own.watermark, &edits.watermark) {
             (Some(own), _) => Some(self.read_watermark(&plan.owner, &own.image).await?),
             (None, Some(of_recipe)) => Some(fs::read(&of_recipe.image)?),
@@ -46,7 +46,7 @@ impl Converter {
         *edits = own.or(std::mem::take(edits));
         let Some(image) = image else { return Ok(None) };
         let image = check_image(&image).or_else(refuse)?;
-        check_decoding(image, &plan.conversion.limits).await?;
+        check_decoding(image, &plan.spec.limits).await?;
         Ok(Some(image.to_vec()))
     }
 
@@ -74,27 +74,27 @@ async fn check_decoding(image: &[u8], limits: &Limits) -> Result<(), Failure> {
 impl Attempt<'_> {
     /// Puts the watermark into the temporary folder, if the job has one.
     pub async fn fetch_watermark(&self) -> Result<(), Failure> {
-        if self.plan.conversion.recipe.edits.watermark.is_some() {
-            let Converter { store, results_bucket, .. } = self.converter;
+        if self.plan.spec.recipe.edits.watermark.is_some() {
+            let Transcoder { store, results_bucket, .. } = self.transcoder;
             let (key, path) =
-                (keys::piece(&self.plan.job, WATERMARK), self.tools.folder.path(WATERMARK));
+                (keys::artifact(&self.plan.job, WATERMARK), self.tools.folder.path(WATERMARK));
             store.get_to_file(results_bucket, &key, None, &path).await?;
         }
         Ok(())
     }
 
-    pub async fn measure_range(&self, range: &SoundRange, turn: usize) -> Result<(), Failure> {
-        let (source, renditions) = &self.examined()?;
+    pub async fn measure_chunk(&self, range: &AudioChunk, turn: usize) -> Result<(), Failure> {
+        let (source, renditions) = &self.probed()?;
         let commands = Commands { source, renditions, limits: self.tools.limits };
         let earlier = self.read_gains(renditions, turn).await?;
-        self.convert(&range.input, commands.measure_range(range, &earlier)).await?;
+        self.transcode(&range.input, commands.measure_chunk(range, &earlier)).await?;
         let collector = Collector::new(source, renditions, self.tools.folder, self.name);
         self.finish(&collector.loudness(Some(range), &earlier)?).await
     }
 
     pub async fn join_measurement(&self, turn: usize) -> Result<(), Failure> {
-        let renditions = self.examined()?.1;
-        let tasks: Tasks = self.converter.require(&keys::tasks(&self.plan.job)).await?;
+        let renditions = self.probed()?.1;
+        let tasks: Tasks = self.transcoder.require(&keys::tasks(&self.plan.job)).await?;
         let is_own =
             |task: &Task| matches!(task.work, Work::Measure { turn: own, .. } if own == turn);
         let names = tasks.measurements.into_iter().flatten().filter(is_own).map(|task| task.name);
@@ -108,7 +108,7 @@ impl Attempt<'_> {
         self.finish(&find_gains(&renditions, &earlier, &tracks)).await
     }
 
-    /// What so many measurements have found: a gain for each sound track, or none.
+    /// What so many measurements have found: a gain for each audio track, or none.
     pub async fn read_gains(
         &self,
         renditions: &Renditions,
@@ -116,12 +116,12 @@ impl Attempt<'_> {
     ) -> Result<Vec<Gain>, Failure> {
         let turn = measurements.checked_sub(1).filter(|_| renditions.loudness_lufs.is_some());
         let Some(turn) = turn else { return Ok(Vec::new()) };
-        self.converter.require(&keys::report(&self.plan.job, &gain_task(turn).name)).await
+        self.transcoder.require(&keys::report(&self.plan.job, &gain_task(turn).name)).await
     }
 
     /// Makes all measurements of a whole file in the temporary folder. Returns the gain of each
     /// track, and the loudness that each audio rendition has with it.
-    pub async fn measure_whole(
+    pub async fn measure_unchunked(
         &self,
         commands: &Commands<'_>,
         file: &str,
@@ -134,7 +134,7 @@ impl Attempt<'_> {
         let mut gains = Vec::new();
         for _ in 0..MEASUREMENTS {
             self.tools
-                .ffmpeg(commands.measure_whole(file, &gains), &Cell::default())
+                .ffmpeg(commands.measure_unchunked(file, &gains), &Cell::default())
                 .await?
                 .check()?;
             let collector = Collector::new(source, renditions, self.tools.folder, self.name);
@@ -151,7 +151,7 @@ impl Attempt<'_> {
     pub async fn encode_audio(
         &self,
         commands: &Commands<'_>,
-        range: Option<&SoundRange>,
+        range: Option<&AudioChunk>,
         gains: &mut [Gain],
         arguments: impl Fn(&[Gain]) -> Vec<String>,
     ) -> Result<Vec<Blocks>, Failure> {
@@ -163,9 +163,10 @@ impl Attempt<'_> {
             let mut loudness = Vec::new();
             let mut must_repeat = false;
             for (number, audio) in renditions.audios.iter().enumerate() {
-                let Some(gain) = gains.get_mut(audio.sound) else { break };
+                let Some(gain) = gains.get_mut(audio.audio_track) else { break };
                 // ffmpeg fails if the track is empty here. Then it has no blocks and no peak.
-                let measure = command::measure_encoded(&source.sounds[audio.sound], number);
+                let measure =
+                    command::measure_encoded(&source.audio_tracks[audio.audio_track], number);
                 self.tools.ffmpeg(measure, &Cell::default()).await?;
 
                 let (blocks, peak_db) = collector.read_meters(range, number)?;
@@ -180,8 +181,8 @@ impl Attempt<'_> {
 }
 
 fn find_gains(renditions: &Renditions, earlier: &[Gain], tracks: &[Vec<Blocks>]) -> Vec<Gain> {
-    let find = |(sound, trials): (usize, &Vec<Blocks>)| {
-        Some(Gain::find(earlier.get(sound), trials, renditions.loudness_lufs?))
+    let find = |(audio_track, trials): (usize, &Vec<Blocks>)| {
+        Some(Gain::find(earlier.get(audio_track), trials, renditions.loudness_lufs?))
     };
     tracks.iter().enumerate().filter_map(find).collect()
 }

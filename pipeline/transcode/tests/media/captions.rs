@@ -21,7 +21,7 @@ const SENTENCES: [(f64, &str, &str); 3] = [
 ];
 
 async fn turn_on(cluster: &Cluster) {
-    let store = &cluster.converter.store;
+    let store = &cluster.transcoder.store;
     let upload = async |path: &Path| {
         let sha256 = hash::of_file(path, None).unwrap();
         let (key, bytes) = (keys::archive(&sha256), fs::read(path).unwrap());
@@ -33,7 +33,7 @@ async fn turn_on(cluster: &Cluster) {
         model: vp_testkit::MODEL.to_owned(),
         model_sha256: upload(&model).await,
         model_bytes: 1,
-        recognizer_sha256: upload(&recognizer).await,
+        runtime_sha256: upload(&recognizer).await,
     };
     let body = json!(settings).to_string().into();
     store.put("results", keys::CAPTIONS, body, "application/json").await.unwrap();
@@ -92,7 +92,7 @@ async fn slow_speech_becomes_captions_after_the_video_but_silence_and_music_do_n
 
     let mute = cluster.make("mute.mp4", "PICTURES X264");
     let note = cluster.whole(&mute, &format!("{FILM}, {CAPTIONS}")).await.finished.reason;
-    assert!(note.unwrap().contains("no sound, so there are no captions"));
+    assert!(note.unwrap().contains("no audio, so there are no captions"));
 
     turn_on(&cluster).await;
     let (made, pieces) = captions(&cluster, &talk, CAPTIONS).await.unwrap();

@@ -10,7 +10,7 @@ use vp_jobs::{Plan, Recipe, hash, keys};
 use vp_media::command::WATERMARK;
 use vp_media::index::{Index, ReadAt};
 use vp_media::limits::Limits;
-use vp_media::plan::{Conversion, Division, RangeTask, TASK_OVERHEAD_S, Work, cost_s};
+use vp_media::plan::{ChunkPlan, ChunkTask, JobSpec, TASK_OVERHEAD_S, Work, cost_s};
 use vp_media::renditions::Renditions;
 use vp_media::source::Source;
 use vp_media::{hls, report};
@@ -19,7 +19,7 @@ use crate::edits::gain_task;
 use crate::ffmpeg::Tools;
 use crate::files::Scratch;
 use crate::upload::{Original, blocks_of};
-use crate::{Converter, Failure, bad, examine};
+use crate::{Failure, Transcoder, bad, probe};
 
 const DEFAULT_RECIPE: &str = "web";
 /// Largest value of a Kafka record.
@@ -28,7 +28,7 @@ pub const BLOCK_BYTES: u64 = 1_000_000;
 const RANGE_RECORDS: u64 = 16;
 /// The limit for ffprobe applies to each part of this size, because a pass reads the whole file.
 const PROBE_BYTES: u64 = 10_000_000_000;
-/// For the cost of an upload that was not examined: 1080p at 8 Mbit/s.
+/// For the cost of an upload that was not probed: 1080p at 8 Mbit/s.
 const ASSUMED_BYTES_PER_CPU_S: f64 = 700_000.0;
 pub(crate) const ASSEMBLE: &str = "assemble";
 
@@ -37,11 +37,11 @@ pub struct Settings {
     pub limits: Limits,
     /// Up to this size, the bytes of an upload travel through Kafka.
     pub kafka_bytes: u64,
-    /// Up to this size, an upload without an index is downloaded to find its key frames. It must
+    /// Up to this size, an upload without an index is downloaded to find its keyframes. It must
     /// fit on Lambda's disk of 10 GB.
     pub scan_bytes: u64,
-    /// If not, a worker examines the upload and converts it as a whole.
-    pub examines: bool,
+    /// If not, a worker probes the upload and transcodes it as a whole.
+    pub probes: bool,
 }
 
 impl Default for Settings {
@@ -50,7 +50,7 @@ impl Default for Settings {
             limits: Limits::default(),
             kafka_bytes: 256_000_000,
             scan_bytes: 4_000_000_000,
-            examines: true,
+            probes: true,
         }
     }
 }
@@ -73,7 +73,7 @@ pub async fn identify(
     Ok(Some(Submitted::now(bucket, key, &head.etag, head.size, recipe).with_edits(edits)))
 }
 
-impl Converter {
+impl Transcoder {
     /// Makes an upload a job, unless it is one. The markers are written again, because the first
     /// writer may have died before them.
     ///
@@ -86,7 +86,7 @@ impl Converter {
         Ok(stored)
     }
 
-    /// Examines an upload and writes its plan, unless it has one.
+    /// Probes an upload and writes its plan, unless it has one.
     ///
     /// # Errors
     /// `Failure::Bad` if the job must fail. After other errors the caller can try again.
@@ -123,36 +123,31 @@ impl Converter {
             outputs: recipe.outputs.iter().map(Into::into).collect(),
             duration_s: None,
             live_sizes: None,
-            conversion: Conversion {
-                recipe,
-                limits: Limits { probe_s, ..settings.limits },
-                source: None,
-            },
+            spec: JobSpec { recipe, limits: Limits { probe_s, ..settings.limits }, source: None },
         };
         let watermark = self.add_edits(&mut plan, upload.edits.as_deref()).await?;
-        let examined =
-            if settings.examines { self.examine(&mut plan, settings).await? } else { None };
-        let (mut division, mut preview) = (Division::default(), Vec::new());
+        let probed = if settings.probes { self.probe(&mut plan, settings).await? } else { None };
+        let (mut chunk_plan, mut preview) = (ChunkPlan::default(), Vec::new());
         let mut whole_s = size as f64 / ASSUMED_BYTES_PER_CPU_S;
-        if let Some((mut source, mut index)) = examined {
-            let edits = &plan.conversion.recipe.edits;
+        if let Some((mut source, mut index)) = probed {
+            let edits = &plan.spec.recipe.edits;
             match &mut index {
                 Ok(index) => index.apply_trim(&mut source, edits)?,
                 Err(_) => source.apply_trim(edits, &[])?,
             }
-            let renditions = Renditions::new(&plan.conversion.recipe, &source)?;
-            plan.conversion.limits.check(&source, &renditions)?;
-            match index.and_then(|index| Ok(Division::new(&source, &renditions, &index)?)) {
+            let renditions = Renditions::new(&plan.spec.recipe, &source)?;
+            plan.spec.limits.check(&source, &renditions)?;
+            match index.and_then(|index| Ok(ChunkPlan::new(&source, &renditions, &index)?)) {
                 Ok(found) => {
-                    (preview, division) = (hls::preview(&source, &renditions, &found), found)
+                    (preview, chunk_plan) = (hls::preview(&source, &renditions, &found), found)
                 }
                 Err(reason) => {
-                    tracing::info!(job = %plan.job, reason, "one task converts the video")
+                    tracing::info!(job = %plan.job, reason, "one task transcodes the video")
                 }
             }
-            let (pictures_s, sound_s) = cost_s(&source, &renditions);
-            (whole_s, plan.duration_s) = (pictures_s + sound_s, Some(source.duration_s()));
-            plan.conversion.source = Some(source);
+            let (pictures_s, audio_s) = cost_s(&source, &renditions);
+            (whole_s, plan.duration_s) = (pictures_s + audio_s, Some(source.duration_s()));
+            plan.spec.source = Some(source);
         }
         // The job may have been cancelled or deleted meanwhile. Nothing would remove its files.
         let (submitted, cancel) = (keys::submitted(&plan.job), keys::cancel(&plan.job));
@@ -161,27 +156,29 @@ impl Converter {
         {
             return Err(Failure::Cancelled);
         }
-        let with_blocks = |tasks: Vec<RangeTask>| {
-            Vec::from_iter(tasks.into_iter().map(|task| range_task(task, plan.block_bytes)))
+        let with_blocks = |tasks: Vec<ChunkTask>| {
+            Vec::from_iter(tasks.into_iter().map(|task| chunk_task(task, plan.block_bytes)))
         };
-        let measurements = (0..).zip(division.measurements).filter(|(_, tasks)| !tasks.is_empty());
+        let measurements =
+            (0..).zip(chunk_plan.measurements).filter(|(_, tasks)| !tasks.is_empty());
         let stages = |(turn, tasks)| [with_blocks(tasks), vec![gain_task(turn)]];
         let tasks = Tasks {
             measurements: measurements.flat_map(stages).collect(),
-            ranges: with_blocks(division.tasks),
+            ranges: with_blocks(chunk_plan.tasks),
             whole: Task {
                 blocks: (0..plan.blocks()).collect(),
-                ..task(report::WHOLE, whole_s, Work::Whole)
+                ..task(report::WHOLE, whole_s, Work::Unchunked)
             },
             assemble: task(ASSEMBLE, 0.0, Work::Assemble),
             has_preview: !preview.is_empty(),
         };
-        let pieces = preview.into_iter().chain(watermark.map(|png| (WATERMARK.to_owned(), png)));
+        let artifacts = preview.into_iter().chain(watermark.map(|png| (WATERMARK.to_owned(), png)));
         let mut objects: Vec<_> =
-            pieces.map(|(name, bytes)| (keys::piece(&plan.job, &name), bytes)).collect();
+            artifacts.map(|(name, bytes)| (keys::artifact(&plan.job, &name), bytes)).collect();
         objects.push((keys::tasks(&plan.job), serde_json::to_vec(&tasks)?));
         objects.extend(
-            (!division.headers.is_empty()).then(|| (keys::headers(&plan.job), division.headers)),
+            (!chunk_plan.headers.is_empty())
+                .then(|| (keys::headers(&plan.job), chunk_plan.headers)),
         );
         try_join_all(objects.into_iter().map(async |(key, bytes)| self.put(&key, bytes).await))
             .await?;
@@ -189,14 +186,14 @@ impl Converter {
     }
 
     /// The source with its index, or with the reason why it has none. `None` if it is too large to
-    /// be examined here. The plan of a small upload gets the hashes of its blocks.
-    async fn examine(
+    /// be probed here. The plan of a small upload gets the hashes of its blocks.
+    async fn probe(
         &self,
         plan: &mut Plan,
         settings: Settings,
     ) -> Result<Option<(Source, Result<Index, String>)>, Failure> {
         let (folder, limits, original) =
-            (Scratch::new()?, plan.conversion.limits, Original::of(self, plan));
+            (Scratch::new()?, plan.spec.limits, Original::of(self, plan));
         let (tools, name) =
             (Tools { folder: &folder, limits: &limits, nice: 0 }, original.file_name());
         let is_small = plan.size <= settings.kafka_bytes;
@@ -208,7 +205,7 @@ impl Converter {
                 .map(|number| Ok(hash::of_bytes(&file.read(plan.block(number))?)));
             plan.block_sha256 = hashes.collect::<std::io::Result<_>>()?;
         }
-        match examine::by_index(&tools, &original, is_small.then_some(&name)).await {
+        match probing::by_index(&tools, &original, is_small.then_some(&name)).await {
             Err(Failure::Bad(reason)) => tracing::debug!(%reason, "the index is not used"),
             found => return found.map(|(source, index)| Some((source, Ok(index)))),
         }
@@ -218,7 +215,7 @@ impl Converter {
             }
             original.download(&original.whole(), &folder.path(&name)).await?;
         }
-        let (source, header, packets) = examine::scan(&tools, &name).await?;
+        let (source, header, packets) = probing::scan(&tools, &name).await?;
         match Index::of_packets(&mut folder.file(&name)?, &header, packets, &source) {
             Err(vp_media::MediaError::Io(error)) => Err(error.into()),
             index => Ok(Some((source, index.map_err(|reason| reason.to_string())))),
@@ -248,7 +245,7 @@ pub(crate) fn task(name: &str, cost_s: f64, work: Work) -> Task {
     }
 }
 
-fn range_task(RangeTask { name, start_s, cost_s, work }: RangeTask, block_bytes: u64) -> Task {
+fn chunk_task(ChunkTask { name, start_s, cost_s, work }: ChunkTask, block_bytes: u64) -> Task {
     let ranges = work.input().into_iter().flat_map(|input| &input.ranges);
     let mut blocks: Vec<u64> = ranges.flat_map(|range| blocks_of(range, block_bytes)).collect();
     blocks.dedup();

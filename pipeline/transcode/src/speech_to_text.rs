@@ -10,25 +10,25 @@ use vp_jobs::records::Captions;
 use vp_jobs::{hash, keys};
 
 use crate::ffmpeg::Tools;
-use crate::{Converter, Failure, bad};
+use crate::{Failure, Transcoder, bad};
 
 /// Debian's. Another one in `PATH` may be a script, or be where the sandbox cannot read.
 const PYTHON: &str = "/usr/bin/python3";
 const SCRIPT: &str = include_str!("../../captions/recognize.py");
 
-impl Converter {
+impl Transcoder {
     /// Runs `recognize.py` with these arguments after the model, and returns its lines.
     pub(crate) async fn recognize(
         &self,
         tools: &Tools<'_>,
-        Captions { recognizer_sha256, model_sha256, .. }: &Captions,
+        Captions { runtime_sha256, model_sha256, .. }: &Captions,
         arguments: &[String],
     ) -> Result<Vec<String>, Failure> {
-        self.unpack(recognizer_sha256).await?;
+        self.unpack(runtime_sha256).await?;
         self.unpack(model_sha256).await?;
         let confined = vp_sandbox::command_reading(PYTHON, &tools.folder.path(""), &self.cache);
         let command = confined.map(|(mut command, cache)| {
-            command.env("PYTHONPATH", cache.join(recognizer_sha256)).env("OMP_NUM_THREADS", "1");
+            command.env("PYTHONPATH", cache.join(runtime_sha256)).env("OMP_NUM_THREADS", "1");
             // Without the system's packages, and without writing compiled files.
             command.args(["-S", "-B", "-c", SCRIPT]).arg(cache.join(model_sha256)).args(arguments);
             command.into()

@@ -10,7 +10,7 @@ use crate::player::{
     probe, times,
 };
 
-const OTHERS: &str = "{name: sound.m4a, kind: audio}, {name: poster.jpg, kind: poster}, \
+const OTHERS: &str = "{name: audio.m4a, kind: audio}, {name: poster.jpg, kind: poster}, \
     {name: sheet.jpg, kind: contact_sheet}, {name: hls.m3u8, kind: hls, heights: [720, 180, 90]}, \
     {name: part.mp4, kind: transcode, effect: grayscale, seconds: 3, start_percent: 20}, \
     {name: thumbnails.vtt, kind: thumbnails, every_s: 2, columns: 2, rows: 2, tile_width: 80}";
@@ -32,8 +32,8 @@ fn check_hls(made: &Made) {
         "{master}"
     );
     assert_eq!(probe(&made.file("hls.m3u8"), "streams", "").len(), 3);
-    let [large, small, sound] =
-        ["180p", "90p", "sound-1"].map(|name| made.text(&format!("hls-{name}.m3u8")));
+    let [large, small, audio] =
+        ["180p", "90p", "audio-1"].map(|name| made.text(&format!("hls-{name}.m3u8")));
     assert_eq!(numbers(&large, "#EXTINF:"), numbers(&small, "#EXTINF:"));
     let target = numbers(&large, "TARGETDURATION:")[0];
     let rates = |playlist: &String| {
@@ -45,10 +45,10 @@ fn check_hls(made: &Made) {
         let peak = counted.map(|(seconds, bytes)| 8.0 * bytes / seconds).fold(0.0, f64::max);
         (peak, 8.0 * bytes.iter().sum::<f64>() / seconds.iter().sum::<f64>())
     };
-    let (video, sound) = (rates(&large), rates(&sound));
+    let (video, audio) = (rates(&large), rates(&audio));
     let peak = numbers(&master, ":BANDWIDTH=")[0];
-    assert!((1.0..1.1).contains(&((peak + 2.0) / (video.0 + sound.0))), "{master}");
-    assert_near(numbers(&master, "AVERAGE-BANDWIDTH=")[0], video.1 + sound.1, 10.0, "average");
+    assert!((1.0..1.1).contains(&((peak + 2.0) / (video.0 + audio.0))), "{master}");
+    assert_near(numbers(&master, "AVERAGE-BANDWIDTH=")[0], video.1 + audio.1, 10.0, "average");
 }
 
 #[tokio::test]
@@ -63,7 +63,7 @@ async fn ranges_give_every_kind_of_output_as_the_whole_file_does() {
     turn(&clip, [0, 1, -1, 0]);
     let outputs = format!("{FILM}, {OTHERS}");
     let (whole, ranges) =
-        (cluster.whole(&clip, &outputs).await, cluster.in_ranges(&clip, &outputs).await);
+        (cluster.whole(&clip, &outputs).await, cluster.in_chunks(&clip, &outputs).await);
     let names =
         |made: &Made| Vec::from_iter(made.finished.outputs.iter().map(|one| one.name.clone()));
     assert_eq!((names(&whole), &whole.finished.video), (names(&ranges), &ranges.finished.video));
@@ -142,17 +142,17 @@ async fn a_poster_is_not_black() {
 #[ignore = "needs ffmpeg and the S3 server: run make test"]
 async fn the_preview_lists_what_the_tasks_write_and_the_first_two_make_it_playable() {
     let cluster = Cluster::start().await;
-    let clip = cluster.make("clip.mp4", "LONG_VIDEO LONG_SOUND X264");
-    let (store, job) = (&cluster.converter.store, cluster.plan(&clip, FILM).await.unwrap());
+    let clip = cluster.make("clip.mp4", "LONG_VIDEO LONG_AUDIO X264");
+    let (store, job) = (&cluster.transcoder.store, cluster.plan(&clip, FILM).await.unwrap());
     let starts = Vec::from_iter(job.tasks.ranges.iter().map(|task| task.start_s));
     assert!(
         job.tasks.has_preview && starts[..3] == [0.0, 0.0, 1.0] && starts.is_sorted(),
         "{starts:?}"
     );
     let made = cluster.finish(&job, &job.tasks.ranges).await.unwrap();
-    for piece in store.list("results", &keys::piece(&job.plan.job, "")).await.unwrap() {
-        let path = made.file(piece.key.rsplit('/').next().unwrap());
-        store.get_to_file("results", &piece.key, None, &path).await.unwrap();
+    for artifact in store.list("results", &keys::artifact(&job.plan.job, "")).await.unwrap() {
+        let path = made.file(artifact.key.rsplit('/').next().unwrap());
+        store.get_to_file("results", &artifact.key, None, &path).await.unwrap();
     }
     let preview = made.file("preview.m3u8");
     assert!(
@@ -174,12 +174,12 @@ async fn slow_a_large_file_is_written_in_parts_and_each_step_can_be_repeated() {
     let mut cluster = Cluster::start().await;
     let clip = cluster.make(
         "clip.mp4",
-        "-f lavfi -i testsrc2=size=192x108:duration=20 LONG_SOUND \
+        "-f lavfi -i testsrc2=size=192x108:duration=20 LONG_AUDIO \
          -vf noise=alls=99:allf=t X264 -preset ultrafast -g 50",
     );
     let outputs = "{name: film.mp4, kind: transcode, video: {crf: 0, preset: ultrafast}}";
-    let at_once = cluster.in_ranges(&clip, outputs).await;
-    cluster.converter.part_bytes = 5 << 20;
+    let at_once = cluster.in_chunks(&clip, outputs).await;
+    cluster.transcoder.part_bytes = 5 << 20;
     let job = cluster.plan(&clip, outputs).await.unwrap();
     let (made, again) = (
         cluster.finish(&job, &job.tasks.ranges).await.unwrap(),

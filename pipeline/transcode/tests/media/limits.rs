@@ -46,20 +46,20 @@ async fn a_file_that_is_no_usable_video_is_refused_with_a_reason() {
 
 #[tokio::test]
 #[ignore = "needs ffmpeg and the S3 server: run make test"]
-async fn each_limit_holds_at_the_plan_and_for_an_upload_that_only_a_worker_examines() {
+async fn each_limit_holds_at_the_plan_and_for_an_upload_that_only_a_worker_probes() {
     let mut cluster = Cluster::start().await;
     let (clip, default) = (cluster.make("clip.mp4", "PICTURES X264"), Limits::default());
     for (limits, sentence) in [
         (Limits { duration_s: 1, ..default }, "it lasts 2 s, and the limit is 1 s"),
         (Limits { pixels: 3000, ..default }, "it has 320 × 180 pixels"),
         (Limits { output_bytes: 1000, ..default }, "The result would be too large"),
-        (Limits { probe_s: 0, ..default }, "cannot be examined within the limit of 0 s"),
+        (Limits { probe_s: 0, ..default }, "cannot be probed within the limit of 0 s"),
     ] {
-        for examines in [true, false] {
-            (cluster.settings.limits, cluster.settings.examines) = (limits, examines);
-            let (state, reason) = cluster.try_whole(&clip, FILM).await.err().unwrap();
+        for probes in [true, false] {
+            (cluster.settings.limits, cluster.settings.probes) = (limits, probes);
+            let (state, reason) = cluster.try_unchunked(&clip, FILM).await.err().unwrap();
             assert!(state == TaskState::Failed && reason.contains(sentence), "{reason}");
-            assert_eq!(reason.starts_with("whole: "), !examines, "{reason}");
+            assert_eq!(reason.starts_with("whole: "), !probes, "{reason}");
         }
     }
 }
@@ -81,14 +81,14 @@ async fn a_task_enforces_what_only_the_conversion_shows() {
         (noise, Limits { output_bytes: 100_000, ..default }, "result is too large"),
     ] {
         cluster.settings.limits = limits;
-        let (_, reason) = cluster.try_whole(&clip, FILM).await.err().unwrap();
+        let (_, reason) = cluster.try_unchunked(&clip, FILM).await.err().unwrap();
         assert!(reason.contains(sentence), "{reason}");
     }
 }
 
 #[tokio::test]
 #[ignore = "needs ffmpeg and the S3 server: run make test"]
-async fn the_readable_part_of_a_truncated_file_is_converted_with_a_warning() {
+async fn the_readable_part_of_a_truncated_file_is_transcoded_with_a_warning() {
     let cluster = Cluster::start().await;
     cluster.make(
         "source.mp4",
@@ -139,7 +139,7 @@ async fn check_cancellation(extension: &str, limit: Duration) {
         let ffmpeg = wait_until("ffmpeg runs", Duration::from_secs(60), find).await;
         // A stopped ffmpeg cannot end by finishing its work.
         signal(ffmpeg, Signal::SIGSTOP);
-        let store = &cluster.converter.store;
+        let store = &cluster.transcoder.store;
         store.write_once("results", &keys::cancel(&job.plan.job), &()).await.unwrap();
         wait_until("ffmpeg has ended", limit, async || (!alive(ffmpeg)).then_some(())).await;
     };
@@ -164,7 +164,7 @@ async fn bench_ffmpeg_ends_within_seconds_when_its_job_is_cancelled() {
 async fn a_task_that_outlives_its_job_leaves_nothing() {
     let cluster = Cluster::start().await;
     let (store, job) = (
-        &cluster.converter.store,
+        &cluster.transcoder.store,
         cluster.plan(&cluster.make("clip.mp4", "PICTURES X264"), FILM).await.unwrap(),
     );
     store.delete("results", &keys::open(&job.plan.job)).await.unwrap();

@@ -13,7 +13,7 @@ use vp_cloud::s3::{ObjectStore, StoreError};
 use vp_jobs::{Plan, hash, keys};
 use vp_media::index::{ReadAt, Slice};
 
-use crate::{AT_ONCE, Converter, Failure, bad};
+use crate::{AT_ONCE, Failure, Transcoder, bad};
 
 /// Of the uploaded object.
 const REQUEST_BYTES: u64 = 4 << 20;
@@ -33,15 +33,15 @@ pub struct Original {
 }
 
 impl Original {
-    pub fn of(converter: &Converter, plan: &Plan) -> Self {
+    pub fn of(transcoder: &Transcoder, plan: &Plan) -> Self {
         let (bucket, key, etag) = (plan.bucket.clone(), plan.key.clone(), plan.etag.clone());
-        Self { store: converter.store.clone(), bucket, key, etag, size: plan.size }
+        Self { store: transcoder.store.clone(), bucket, key, etag, size: plan.size }
     }
 
     pub async fn read(&self, range: Range<u64>) -> Result<Bytes, Failure> {
         match self.store.get_range(&self.bucket, &self.key, Some(&self.etag), range).await {
             Err(StoreError::NotFound { .. } | StoreError::PreconditionFailed { .. }) => {
-                bad("The uploaded file was deleted or replaced before it was converted.")
+                bad("The uploaded file was deleted or replaced before it was transcoded.")
             }
             read => Ok(read?),
         }
@@ -99,12 +99,12 @@ pub fn blocks_of(range: &Range<u64>, block_bytes: u64) -> Range<u64> {
 
 /// Writes a slice for a task. Returns how many bytes came from the original.
 pub async fn fetch(
-    converter: &Converter,
+    transcoder: &Transcoder,
     plan: &Plan,
     slice: &Slice,
     path: &Path,
 ) -> Result<u64, Failure> {
-    let original = &Original::of(converter, plan);
+    let original = &Original::of(transcoder, plan);
     if plan.block_sha256.is_empty() {
         original.download(slice, path).await?;
         return Ok(slice.ranges.iter().map(|range| range.end - range.start).sum());
@@ -113,7 +113,7 @@ pub async fn fetch(
     let read = |range: Range<u64>| async move {
         let number = range.start / plan.block_bytes;
         let key = keys::block(&plan.job, &number.to_string());
-        let stored = converter.store.find(&converter.results_bucket, &key).await?;
+        let stored = transcoder.store.find(&transcoder.results_bucket, &key).await?;
         // Anybody in the cluster's network can write to Kafka, and Kafka can lose records.
         let wanted = plan.block_sha256.get(number as usize);
         if let Some((block, _)) = stored.filter(|(block, _)| wanted == Some(&hash::of_bytes(block)))

@@ -1,4 +1,4 @@
-//! Runs one task of a job. Those that convert are here; those that write the result are in
+//! Runs one task of a job. Those that transcode are here; those that write the result are in
 //! `outputs.rs`.
 
 use std::cell::Cell;
@@ -11,17 +11,17 @@ use vp_media::bitrate::{MAX_CORRECTIONS, lower_caps};
 use vp_media::command::{self, Commands};
 use vp_media::index::Slice;
 use vp_media::loudness::{Gain, MEASUREMENTS};
-use vp_media::plan::{Conversion, Input, SoundRange, VideoRange, Work};
+use vp_media::plan::{AudioChunk, Input, JobSpec, VideoChunk, Work};
 use vp_media::probe::frame_times;
 use vp_media::renditions::{Renditions, enlarge};
-use vp_media::report::{Collected, Collector, Piece, Report, Seams};
+use vp_media::report::{Artifact, Collected, Collector, Report, Seams};
 use vp_media::source::Source;
 use vp_media::time::float;
 
 use crate::ffmpeg::{Position, Run, Tools};
 use crate::files::Scratch;
 use crate::upload::{self, Original};
-use crate::{AT_ONCE, Converter, Failure, bad, examine};
+use crate::{AT_ONCE, Failure, Transcoder, bad, probe};
 
 /// One request to S3 for each running task. A cancelled job's ffmpegs end after about this time.
 const CANCEL_CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -29,7 +29,7 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 
 /// A task while it runs.
 pub(crate) struct Attempt<'a> {
-    pub converter: &'a Converter,
+    pub transcoder: &'a Transcoder,
     pub plan: &'a Plan,
     pub name: &'a str,
     pub tools: Tools<'a>,
@@ -42,7 +42,7 @@ struct OnlySeams {
     seams: Option<Seams>,
 }
 
-impl Converter {
+impl Transcoder {
     /// Runs a task. ffmpeg is killed and the temporary files are deleted if the future is dropped.
     pub async fn run(&self, request: &Request) -> Outcome {
         let begun = Instant::now();
@@ -76,19 +76,18 @@ impl Converter {
         let Request { plan, task, nice, dropped } = request;
         // A report under the task's name would say that the segment has all sizes.
         let name = if *dropped > 0 { "reduced" } else { &task.name };
-        let tools =
-            Tools { folder: &Scratch::new()?, limits: &plan.conversion.limits, nice: *nice };
-        let attempt = Attempt { converter: self, plan, name, tools, upload_bytes: Cell::new(0) };
+        let tools = Tools { folder: &Scratch::new()?, limits: &plan.spec.limits, nice: *nice };
+        let attempt = Attempt { transcoder: self, plan, name, tools, upload_bytes: Cell::new(0) };
         match &task.work {
-            Work::Video(range) => Box::pin(attempt.video_range(range)).await?,
-            Work::Sound(range) => attempt.sound_range(range).await?,
-            Work::Measure { range, turn } => attempt.measure_range(range, *turn).await?,
+            Work::Video(range) => Box::pin(attempt.video_chunk(range)).await?,
+            Work::Audio(range) => attempt.audio_chunk(range).await?,
+            Work::Measure { range, turn } => attempt.measure_chunk(range, *turn).await?,
             Work::Gain { turn } => attempt.join_measurement(*turn).await?,
             Work::Live { range, sha256 } => {
                 let input = attempt.read_blocks(&task.blocks, sha256).await?;
-                attempt.live_range(range, input, *dropped).await?;
+                attempt.live_chunk(range, input, *dropped).await?;
             }
-            Work::Whole => attempt.whole().await?,
+            Work::Unchunked => attempt.whole().await?,
             Work::Part(part) => attempt.write_part(part).await?,
             Work::Assemble => return Box::pin(attempt.assemble()).await,
             Work::Complete => return attempt.complete().await,
@@ -100,8 +99,8 @@ impl Converter {
 
 impl Attempt<'_> {
     /// What `ingest` has found out.
-    pub fn examined(&self) -> Result<(&Source, Renditions), Failure> {
-        let Conversion { recipe, source, .. } = &self.plan.conversion;
+    pub fn probed(&self) -> Result<(&Source, Renditions), Failure> {
+        let JobSpec { recipe, source, .. } = &self.plan.spec;
         let source =
             source.as_ref().ok_or_else(|| Failure::Broken("the plan has no source".to_owned()))?;
         Ok((source, Renditions::new(recipe, source)?))
@@ -109,12 +108,12 @@ impl Attempt<'_> {
 
     async fn fetch(&self, slice: &Slice, name: &str) -> Result<(), Failure> {
         let path = self.tools.folder.path(name);
-        self.upload_bytes.set(upload::fetch(self.converter, self.plan, slice, &path).await?);
+        self.upload_bytes.set(upload::fetch(self.transcoder, self.plan, slice, &path).await?);
         Ok(())
     }
 
     async fn fetch_input(&self, input: &Input) -> Result<(), Failure> {
-        let Converter { store, results_bucket, .. } = self.converter;
+        let Transcoder { store, results_bucket, .. } = self.transcoder;
         let mut slice = Slice { header: Vec::new(), ranges: input.ranges.clone() };
         if !input.header.is_empty() {
             let key = keys::headers(&self.plan.job);
@@ -125,37 +124,40 @@ impl Attempt<'_> {
     }
 
     /// Runs ffmpeg on a slice.
-    pub async fn convert(&self, input: &Input, arguments: Vec<String>) -> Result<Run, Failure> {
+    pub async fn transcode(&self, input: &Input, arguments: Vec<String>) -> Result<Run, Failure> {
         self.fetch_input(input).await?;
         let run = self.tools.ffmpeg(arguments, &Cell::default()).await?;
         run.check()?;
         Ok(run)
     }
 
-    async fn video_range(&self, range: &VideoRange) -> Result<(), Failure> {
-        let (source, renditions) = &self.examined()?;
-        let Some(picture) = &source.picture else { return bad("The file has no pictures.") };
+    async fn video_chunk(&self, range: &VideoChunk) -> Result<(), Failure> {
+        let (source, renditions) = &self.probed()?;
+        let Some(video_track) = &source.video_track else {
+            return bad("The file has no pictures.");
+        };
         let commands = Commands { source, renditions, limits: self.tools.limits };
         self.fetch_watermark().await?;
-        let run = self.convert(&range.input, commands.video_range(picture, range)).await?;
+        let run = self.transcode(&range.input, commands.video_chunk(video_track, range)).await?;
         if run
             .largest_frame
-            .and_then(|seen| enlarge(&self.plan.conversion.recipe, source, seen))
+            .and_then(|seen| enlarge(&self.plan.spec.recipe, source, seen))
             .is_some()
         {
             return bad("The picture grows midway.");
         }
         let encode = async |commands: &Commands<'_>| {
-            self.tools.ffmpeg(commands.video_range(picture, range), &Cell::default()).await
+            self.tools.ffmpeg(commands.video_chunk(video_track, range), &Cell::default()).await
         };
-        let collect = |collector: Collector<'_>| collector.video_range(picture, range);
-        let (report, pieces) = self.enforce_bitrates(source, renditions, encode, collect).await?;
-        self.store(&report, &pieces).await?;
+        let collect = |collector: Collector<'_>| collector.video_chunk(video_track, range);
+        let (report, artifacts) =
+            self.enforce_bitrates(source, renditions, encode, collect).await?;
+        self.store(&report, &artifacts).await?;
         // After its own report is stored. So the later one of two neighbours always sees the other.
         let neighbour = async |number: Option<u32>| {
-            let Some(name) = number.map(VideoRange::task_name) else { return Ok(None) };
+            let Some(name) = number.map(VideoChunk::task_name) else { return Ok(None) };
             let report =
-                self.converter.read::<OnlySeams>(&keys::report(&self.plan.job, &name)).await?;
+                self.transcoder.read::<OnlySeams>(&keys::report(&self.plan.job, &name)).await?;
             Ok::<_, Failure>(report.and_then(|report| report.seams))
         };
         let numbers = (range.number.checked_sub(1), (!range.is_last).then_some(range.number + 1));
@@ -164,25 +166,25 @@ impl Attempt<'_> {
         Ok(all.windows(2).try_for_each(|pair| pair[0].check(&pair[1]))?)
     }
 
-    async fn sound_range(&self, range: &SoundRange) -> Result<(), Failure> {
-        let (source, renditions) = &self.examined()?;
+    async fn audio_chunk(&self, range: &AudioChunk) -> Result<(), Failure> {
+        let (source, renditions) = &self.probed()?;
         let commands = Commands { source, renditions, limits: self.tools.limits };
         let mut gains = self.read_gains(renditions, MEASUREMENTS).await?;
         self.fetch_input(&range.input).await?;
-        let arguments = |gains: &[Gain]| commands.sound_range(range, gains);
+        let arguments = |gains: &[Gain]| commands.audio_chunk(range, gains);
         let loudness = self.encode_audio(&commands, Some(range), &mut gains, arguments).await?;
         let collector = Collector::new(source, renditions, self.tools.folder, self.name);
-        let (report, pieces) = collector.sound_range(range)?;
-        self.store(&Report { loudness, ..report }, &pieces).await
+        let (report, artifacts) = collector.audio_chunk(range)?;
+        self.store(&Report { loudness, ..report }, &artifacts).await
     }
 
     async fn whole(&self) -> Result<(), Failure> {
-        let (Conversion { recipe, limits, .. }, original) =
-            (&self.plan.conversion, Original::of(self.converter, self.plan));
+        let (JobSpec { recipe, limits, .. }, original) =
+            (&self.plan.spec, Original::of(self.transcoder, self.plan));
         let file = original.file_name();
         self.fetch(&original.whole(), &file).await?;
         self.fetch_watermark().await?;
-        let (mut source, header, packets) = examine::scan(&self.tools, &file).await?;
+        let (mut source, header, packets) = probing::scan(&self.tools, &file).await?;
         if recipe.edits.has_trim() {
             source.apply_trim(&recipe.edits, &frame_times(&header, &packets, &source))?;
         }
@@ -195,7 +197,7 @@ impl Attempt<'_> {
             if let Some(arguments) = commands.extract_amr(&file) {
                 self.tools.ffmpeg(arguments, &Cell::default()).await?.check()?;
             }
-            let (gains, loudness) = match self.measure_whole(&commands, &file).await {
+            let (gains, loudness) = match self.measure_unchunked(&commands, &file).await {
                 Err(Failure::Bad(_)) if source.drop_extra_tracks() => continue,
                 measured => measured?,
             };
@@ -212,8 +214,9 @@ impl Attempt<'_> {
             self.run_with_progress(&source, commands.whole(&file, &gains)).await
         };
         let collect = |collector: Collector<'_>| collector.whole();
-        let (report, pieces) = self.enforce_bitrates(&source, &renditions, encode, collect).await?;
-        self.store(&Report { loudness, ..report }, &pieces).await
+        let (report, artifacts) =
+            self.enforce_bitrates(&source, &renditions, encode, collect).await?;
+        self.store(&Report { loudness, ..report }, &artifacts).await
     }
 
     /// Collects what ffmpeg has written. While a video exceeds its limit, `encode` writes it anew.
@@ -223,9 +226,9 @@ impl Attempt<'_> {
         planned: &Renditions,
         encode: impl AsyncFn(&Commands<'_>) -> Result<Run, Failure>,
         collect: impl Fn(Collector<'_>) -> Collected,
-    ) -> Result<(Report, Vec<Piece>), Failure> {
+    ) -> Result<(Report, Vec<Artifact>), Failure> {
         let read_files = || collect(Collector::new(source, planned, self.tools.folder, self.name));
-        let (mut report, mut pieces) = read_files()?;
+        let (mut report, mut artifacts) = read_files()?;
         let mut used = planned.clone();
 
         for _ in 0..MAX_CORRECTIONS {
@@ -233,9 +236,9 @@ impl Attempt<'_> {
             used = lowered;
             let commands = Commands { source, renditions: &used, limits: self.tools.limits };
             encode(&commands).await?.check()?;
-            (report, pieces) = read_files()?;
+            (report, artifacts) = read_files()?;
         }
-        Ok((report, pieces))
+        Ok((report, artifacts))
     }
 
     async fn run_with_progress(
@@ -257,11 +260,11 @@ impl Attempt<'_> {
     ) -> std::convert::Infallible {
         loop {
             tokio::time::sleep(PROGRESS_EVERY).await;
-            let share = match (&source.picture, position.get()) {
-                (Some(picture), Position { frames: frames @ 1.., .. }) => {
+            let share = match (&source.video_track, position.get()) {
+                (Some(video_track), Position { frames: frames @ 1.., .. }) => {
                     // The frames before a trim's start are counted too.
-                    let skipped = source.skipped_s() * float(picture.timing.rate);
-                    frames as f64 / (skipped + picture.timing.frames as f64)
+                    let skipped = source.skipped_s() * float(video_track.timing.rate);
+                    frames as f64 / (skipped + video_track.timing.frames as f64)
                 }
                 (_, Position { seconds, .. }) => seconds / source.length_s,
             };
@@ -269,25 +272,25 @@ impl Attempt<'_> {
                 serde_json::to_vec(&Progress { progress: if share < 1.0 { share } else { 1.0 } });
             // The next one may succeed.
             let _ = self
-                .converter
+                .transcoder
                 .put(&keys::progress(&self.plan.job), record.unwrap_or_default())
                 .await;
         }
     }
 
-    pub async fn store(&self, report: &Report, pieces: &[Piece]) -> Result<(), Failure> {
-        let put = async |piece: &Piece| {
-            let bytes = self.tools.folder.read_piece(piece)?;
-            self.converter.put(&keys::piece(&self.plan.job, &piece.name), bytes).await
+    pub async fn store(&self, report: &Report, artifacts: &[Artifact]) -> Result<(), Failure> {
+        let put = async |artifact: &Artifact| {
+            let bytes = self.tools.folder.read_artifact(artifact)?;
+            self.transcoder.put(&keys::artifact(&self.plan.job, &artifact.name), bytes).await
         };
-        stream::iter(pieces).map(put).buffer_unordered(AT_ONCE).try_collect::<()>().await?;
+        stream::iter(artifacts).map(put).buffer_unordered(AT_ONCE).try_collect::<()>().await?;
         self.finish(report).await
     }
 
     /// Writes the report of this task.
     pub async fn finish(&self, report: &impl serde::Serialize) -> Result<(), Failure> {
-        let (Converter { store, results_bucket, .. }, job) = (self.converter, &self.plan.job);
-        self.converter.put(&keys::report(job, self.name), serde_json::to_vec(report)?).await?;
+        let (Transcoder { store, results_bucket, .. }, job) = (self.transcoder, &self.plan.job);
+        self.transcoder.put(&keys::report(job, self.name), serde_json::to_vec(report)?).await?;
         // A duplicate of a task can outlive its job. `publish` deletes the marker before the work,
         // so one of the two deletes what was just written.
         if store.list(results_bucket, &keys::open(job)).await?.is_empty() {

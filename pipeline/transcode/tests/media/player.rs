@@ -122,7 +122,7 @@ pub fn largest_time_error_s(one: &Path, other: &Path) -> f64 {
         .fold(0.0, f64::max)
 }
 
-/// A sound track in mono, from the time 0.
+/// An audio track in mono, from the time 0.
 pub fn samples(path: &Path, track: usize, rate: u32) -> Vec<f64> {
     let raw = decode(
         path,

@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use futures::future::try_join_all;
 use tempfile::TempDir;
 use vp_cloud::{Endpoints, Session, s3::ObjectStore};
-use vp_convert::Converter;
-use vp_convert::planning::{Settings, identify};
 use vp_jobs::tasks::{Finished, Outcome, Request, Task, TaskState, Tasks};
 use vp_jobs::{Plan, Recipe, hash, keys};
 use vp_testkit::program::Program;
 use vp_testkit::s3::{self, KEY};
+use vp_transcode::Transcoder;
+use vp_transcode::planning::{Settings, identify};
 
 use crate::player::call;
 
@@ -22,7 +22,7 @@ const WORDS: [(&str, &str); 5] = [
     ("PICTURES", "-f lavfi -i testsrc2=size=320x180:rate=25:duration=2"),
     ("TONE", "-f lavfi -i sine=duration=2"),
     ("LONG_VIDEO", "-f lavfi -i testsrc2=size=128x72:rate=25:duration=26"),
-    ("LONG_SOUND", "-f lavfi -i sine=333:duration=26:sample_rate=48000"),
+    ("LONG_AUDIO", "-f lavfi -i sine=333:duration=26:sample_rate=48000"),
     ("X264", "-c:v libx264 -preset veryfast -pix_fmt yuv420p"),
 ];
 
@@ -30,7 +30,7 @@ const WORDS: [(&str, &str); 5] = [
 pub type Refusal = (TaskState, String);
 
 pub struct Cluster {
-    pub converter: Converter,
+    pub transcoder: Transcoder,
     pub settings: Settings,
     /// Of the next uploads, as JSON.
     pub edits: Option<String>,
@@ -78,9 +78,9 @@ impl Cluster {
             store.create_bucket(bucket).await.unwrap();
         }
         Self {
-            converter: Converter {
+            transcoder: Transcoder {
                 cache: folder.path().join("cache"),
-                ..Converter::new(store, "results".into())
+                ..Transcoder::new(store, "results".into())
             },
             settings: Settings::default(),
             edits: None,
@@ -120,15 +120,15 @@ impl Cluster {
     }
 
     pub async fn plan_with(&self, clip: &Path, recipe: Recipe) -> Result<Job, Refusal> {
-        let (store, name) = (&self.converter.store, clip.file_name().unwrap().display());
+        let (store, name) = (&self.transcoder.store, clip.file_name().unwrap().display());
         let key = format!("ada/{}/{name}", store.list("uploads", "").await.unwrap().len());
         store.put("uploads", &key, fs::read(clip).unwrap().into(), "video/mp4").await.unwrap();
         let upload = identify(store, "uploads", &key).await.unwrap().unwrap();
-        let upload = self.converter.register(upload.with_edits(self.edits.clone())).await.unwrap();
-        let plan = self.converter.plan(&upload, recipe, self.settings).await;
+        let upload = self.transcoder.register(upload.with_edits(self.edits.clone())).await.unwrap();
+        let plan = self.transcoder.plan(&upload, recipe, self.settings).await;
         let plan = plan.map_err(|failure| (TaskState::Failed, failure.to_string()))?;
         for block in 0..plan.blocks() {
-            let value = self.converter.record_value(&plan, block).await.unwrap();
+            let value = self.transcoder.record_value(&plan, block).await.unwrap();
             store
                 .put("results", &keys::block(&plan.job, &block.to_string()), value, "video/mp4")
                 .await
@@ -148,7 +148,7 @@ impl Cluster {
             nice: 0,
             dropped: 0,
         });
-        let outcome = self.converter.run(&serde_json::from_str(&request.unwrap()).unwrap()).await;
+        let outcome = self.transcoder.run(&serde_json::from_str(&request.unwrap()).unwrap()).await;
         match outcome.state {
             TaskState::Done => Ok(outcome),
             state => Err((state, format!("{}: {}", task.name, outcome.reason.unwrap()))),
@@ -184,7 +184,7 @@ impl Cluster {
         for output in &made.finished.outputs {
             let path = made.file(&output.name);
             let bytes = self
-                .converter
+                .transcoder
                 .store
                 .get_to_file("results", &output.key, None, &path)
                 .await
@@ -197,18 +197,18 @@ impl Cluster {
         Ok(made)
     }
 
-    pub async fn try_whole(&self, clip: &Path, outputs: &str) -> Result<Made, Refusal> {
+    pub async fn try_unchunked(&self, clip: &Path, outputs: &str) -> Result<Made, Refusal> {
         let job = self.plan(clip, outputs).await?;
         self.finish(&job, std::slice::from_ref(&job.tasks.whole)).await
     }
 
     pub async fn whole(&self, clip: &Path, outputs: &str) -> Made {
-        self.try_whole(clip, outputs)
+        self.try_unchunked(clip, outputs)
             .await
             .unwrap_or_else(|error| panic!("{}: {error:?}", clip.display()))
     }
 
-    pub async fn in_ranges(&self, clip: &Path, outputs: &str) -> Made {
+    pub async fn in_chunks(&self, clip: &Path, outputs: &str) -> Made {
         let job = self.plan(clip, outputs).await.unwrap();
         assert!(job.tasks.ranges.len() > 1, "{} is not divided", clip.display());
         for task in job.tasks.measurements.concat() {

@@ -8,41 +8,41 @@ use anyhow::{Context, bail};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::unix::pipe::Receiver;
 use vp_cloud::{Session, s3::ObjectStore};
-use vp_convert::Converter;
-use vp_convert::planning::{Settings, identify};
 use vp_jobs::Recipe;
 use vp_jobs::records::Submitted;
 use vp_jobs::tasks::{Outcome, TaskState};
+use vp_transcode::Transcoder;
+use vp_transcode::planning::{Settings, identify};
 
 const USAGE: &str = "usage:
-  vp-convert                               answers each request on its input with an outcome
-  vp-convert plan RECIPE_FILE BUCKET KEY   makes an upload a job without Kafka, and prints the plan
+  vp-worker                               answers each request on its input with an outcome
+  vp-worker plan RECIPE_FILE BUCKET KEY   makes an upload a job without Kafka, and prints the plan
 Both need VP_RESULTS_BUCKET, and the usual variables of AWS. docs/video.md explains them.";
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> anyhow::Result<()> {
-    let converter = async || {
+    let transcoder = async || {
         let bucket = std::env::var("VP_RESULTS_BUCKET").context("VP_RESULTS_BUCKET is not set")?;
-        anyhow::Ok(Converter::new(ObjectStore::new(&Session::from_environment().await), bucket))
+        anyhow::Ok(Transcoder::new(ObjectStore::new(&Session::from_environment().await), bucket))
     };
     match Vec::from_iter(std::env::args().skip(1)).as_slice() {
-        [] => Box::pin(serve(&converter().await?)).await,
+        [] => Box::pin(serve(&transcoder().await?)).await,
         [verb, recipe, bucket, key] if verb == "plan" => {
-            Box::pin(plan(&converter().await?, recipe, bucket, key)).await
+            Box::pin(plan(&transcoder().await?, recipe, bucket, key)).await
         }
         _ => bail!(USAGE),
     }
 }
 
 /// Ends when its input is closed, also during a task: then nobody waits for the outcome.
-async fn serve(converter: &Converter) -> anyhow::Result<()> {
+async fn serve(transcoder: &Transcoder) -> anyhow::Result<()> {
     let input = std::io::stdin().as_fd().try_clone_to_owned()?;
     let input = Receiver::from_owned_fd(input).context("the input must be a pipe")?;
     let mut lines = BufReader::new(input).lines();
     while let Some(line) = lines.next_line().await? {
         let outcome = match serde_json::from_str(&line) {
             Ok(request) => tokio::select! {
-                outcome = converter.run(&request) => outcome,
+                outcome = transcoder.run(&request) => outcome,
                 _ = lines.next_line() => break,
             },
             Err(error) => {
@@ -55,16 +55,16 @@ async fn serve(converter: &Converter) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn plan(converter: &Converter, file: &str, bucket: &str, key: &str) -> anyhow::Result<()> {
+async fn plan(transcoder: &Transcoder, file: &str, bucket: &str, key: &str) -> anyhow::Result<()> {
     let name = Path::new(file).file_stem().unwrap_or_default().to_string_lossy();
     let recipe =
         Recipe::parse(&name, file, &std::fs::read_to_string(file).context(file.to_owned())?)?;
-    let found = identify(&converter.store, bucket, key).await?;
+    let found = identify(&transcoder.store, bucket, key).await?;
     let Submitted { etag, size, edits, .. } =
         found.with_context(|| format!("s3://{bucket}/{key} does not exist"))?;
     let upload = Submitted::now(bucket, key, &etag, size, &name).with_edits(edits);
-    let upload = converter.register(upload).await?;
-    let plan = converter.plan(&upload, recipe, Settings::default()).await?;
+    let upload = transcoder.register(upload).await?;
+    let plan = transcoder.plan(&upload, recipe, Settings::default()).await?;
     println!("{}", serde_json::to_string(&plan)?);
     Ok(())
 }
