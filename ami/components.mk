@@ -11,7 +11,7 @@ components: $(addprefix $C/,spark-roles zookeeper kafka moto web redis samples b
 begin = echo "set-up: $@"; rm -rf $@.new; mkdir -p $(@D)
 # The old result stays until the next one replaces it, because a running region may use it.
 finish = rm -rf $@.old; [ ! -e $@ ] || mv $@ $@.old; touch $@.new; mv $@.new $@
-# $(call jars,NAME,FOLDER): downloads the jars that NAME's pom.xml lists, and checks their hashes.
+# $(call jars,NAME,DIRECTORY): downloads the jars that NAME's pom.xml lists, and checks their hashes.
 jars = mvn --quiet --batch-mode --strict-checksums \
 	--file $(PINS)/$(1)/pom.xml dependency:copy-dependencies -DoutputDirectory="$(CURDIR)/$(2)"; \
 	(cd $(2) && sha256sum --quiet --check "$(CURDIR)/$(PINS)/$(1)/jars.sha256")
@@ -20,7 +20,7 @@ conda = micromamba create --yes --quiet --override-channels --channel conda-forg
 	--prefix "$(CURDIR)/$@.new" --file $< >/dev/null
 pip = uv pip install --quiet --require-hashes --requirements $<
 venv = uv venv --quiet --relocatable --python python3 $@.new; $(pip) --python $@.new
-# $(call python,FOLDER): makes Spark's packages importable in the environment FOLDER.
+# $(call python,DIRECTORY): makes Spark's packages importable in the environment DIRECTORY.
 python = echo ../../../packages >"$$(echo $(1)/lib/python3*/site-packages)/spark.pth"
 
 build/uv: $(PINS)/uv/requirements.txt
@@ -62,7 +62,7 @@ $C/moto: localcloud/aws/requirements.txt | build/uv
 $C/zookeeper $C/kafka: $C/%: $(PINS)/%/pom.xml $(PINS)/%/jars.sha256
 	$(begin); $(call jars,$*,$@.new/lib); $(finish)
 
-# The packages are pure Python. In a folder of their own, the image's Python can use them too.
+# The packages are pure Python. In a directory of their own, the image's Python can use them too.
 $C/spark: pipeline/driver/requirements.txt $(wildcard $(PINS)/spark/*) | build/uv
 	$(begin)
 	uv venv --quiet --relocatable --python python3 $@.new
@@ -134,7 +134,7 @@ GO_FLAGS = -p $(JOBS) -buildvcs=false -trimpath -gcflags='all=-dwarf=false $(UNO
 # The S3 server runs only in local regions.
 $C/bin/versitygw: UNOPTIMISED := -N -l
 
-# A pin names a release, its hash and the program's folder. The release's go.sum pins the rest.
+# A pin names a release, its hash and the program's directory. The release's go.sum pins the rest.
 # Go runs at a low priority, so that it fills the cores that Cargo's largest crates leave idle.
 # With the default of GOGC, its compiler spends much of its time on collecting garbage.
 $C/bin/%: export GOGC := 400

@@ -6,7 +6,7 @@ machine-image: $(if $(CONDA),build/image build/containers.tar)
 
 # mmdebstrap checks the signatures of Debian's archive.
 debian = mmdebstrap --mode=root --skip=chroot/mount --aptopt='Apt::Install-Recommends "false"' \
-	$(foreach folder,doc locale man,--dpkgopt='path-exclude=/usr/share/$(folder)/*')
+	$(foreach directory,doc locale man,--dpkgopt='path-exclude=/usr/share/$(directory)/*')
 PACKAGES := $(shell grep -v '^\#' ami/packages | paste -sd,)
 CONTAINER_PACKAGES := base-files,ca-certificates,dash,libc6
 VP := /usr/lib/vp
@@ -22,7 +22,7 @@ build/checked/%: ami/packages
 build/debian-versions: build/checked/$(shell date +%F)
 	cmp -s $(<D)/newest $@ || cp $(<D)/newest $@
 
-# Java's package needs the folder of its manual pages. It also asks `mountpoint` for /proc, only
+# Java's package needs the directory of its manual pages. It also asks `mountpoint` for /proc, only
 # because Java finds its libraries there. The variable does the same.
 build/debian: build/debian-versions
 	$(begin)
@@ -50,13 +50,13 @@ build/image: build/debian $(addprefix $C/,zookeeper kafka spark spark-roles kube
 	chmod --recursive go=u-w $@.new$(VP)
 	ln $C/kubernetes/bin/kube{-apiserver,-controller-manager,-proxy,-scheduler,ctl,let} \
 		$C/bin/flanneld $@.new/usr/local/bin/
-	: "Debian's containerd brings an older runc. This folder is earlier in PATH."
+	: "Debian's containerd brings an older runc. This directory is earlier in PATH."
 	ln $C/kubernetes/bin/runc $@.new/usr/local/sbin/
 	cat build/debian-versions $(PINS)/conda/{kubernetes,mediamtx}.txt $(PINS)/go/*.pin \
 		>$@.new$(VP)/versions
 	: "Each machine writes its own at its first boot."
 	cd $@.new/etc && rm -f hostname machine-id resolv.conf && touch machine-id resolv.conf
-	: "Debian gives these folders to polkit's user, which only needs to read them."
+	: "Debian gives these directories to polkit's user, which only needs to read them."
 	install --directory --owner=root --mode=755 $@.new/{etc,usr/share}/polkit-1/rules.d
 	systemctl --quiet --root=$@.new mask containerd.service etcd.service \
 		{apt-daily,apt-daily-upgrade,dpkg-db-backup,fstrim}.timer

@@ -28,7 +28,7 @@ Parameters:
   WorkersImage: {Type: String, Default: ami-00000000}
   WorkersSpot: {Type: String, AllowedValues: ["true", "false"], Default: "false"}
   UserData: {Type: String, Default: "", Description: What all instances read, as YAML}
-  Functions: {Type: String, Default: none, Description: Folder of the zips in the cluster's bucket}
+  Functions: {Type: String, Default: none, Description: Directory of the zips in the cluster's bucket}
   KafkaMaxMb: {Type: String, Default: "256", Description: Larger videos bypass Kafka}
   RedisPassword: {Type: String, Default: "", NoEcho: true}
 

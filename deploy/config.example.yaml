@@ -16,7 +16,7 @@ zookeeper_min_nodes: 3
 zookeeper_pref_nodes: 3
 zookeeper_max_nodes: 5
 
-# A key for `ssh root@INSTANCE`: its .pub file, or the private key, in this folder. Only the public
+# A key for `ssh root@INSTANCE`: its .pub file, or the private key, in this directory. Only the public
 # half is sent to AWS. Without it, ssh is off. A changed key reaches only new instances.
 # ssh_path: key.pem
 

@@ -1,7 +1,7 @@
-// Builds the service and its page: node web/build.ts FOLDER. The result needs only Node.
+// Builds the service and its page: node web/build.ts DIRECTORY. The result needs only Node.
 //
-//   FOLDER/service.mjs   the service, with its packages
-//   FOLDER/page/         the page's files; each also as NAME.gz and NAME.br
+//   DIRECTORY/service.mjs   the service, with its packages
+//   DIRECTORY/page/         the page's files; each also as NAME.gz and NAME.br
 
 import { mkdir, readFile, writeFile } from "node:fs/promises";
 import path from "node:path";
@@ -9,7 +9,7 @@ import { brotliCompressSync, gzipSync } from "node:zlib";
 import { build } from "esbuild";
 
 const target = process.argv[2];
-if (!target) throw new Error("usage: node web/build.ts FOLDER");
+if (!target) throw new Error("usage: node web/build.ts DIRECTORY");
 const source = (name: string) => path.join(import.meta.dirname, name);
 
 await build({

@@ -11,7 +11,7 @@ use vp_config::role::{self, Liveness, Probe, Role};
 use crate::durable::FileError;
 use crate::render;
 
-/// A role folder that cannot be used.
+/// A role directory that cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum CatalogueError {
     #[error(transparent)]
@@ -34,23 +34,23 @@ pub fn parse_signal(name: &str) -> Option<Signal> {
 /// Every role of the image, by name.
 pub type Catalogue = BTreeMap<String, Role>;
 
-/// Reads and validates `folder/*/role.yaml`.
-pub fn load(folder: &Path) -> Result<Catalogue, CatalogueError> {
+/// Reads and validates `directory/*/role.yaml`.
+pub fn load(directory: &Path) -> Result<Catalogue, CatalogueError> {
     let mut catalogue = Catalogue::new();
-    for (name, path) in role::files(folder).map_err(FileError::of("read", folder))? {
+    for (name, path) in role::files(directory).map_err(FileError::of("read", directory))? {
         let text = fs::read_to_string(&path).map_err(FileError::of("read", &path))?;
         if !role::is_name(&name) {
             return Err(CatalogueError::Wrong { path, reason: role::NAME_RULE.into() });
         }
-        let role = parse(&text, &folder.join(&name))
+        let role = parse(&text, &directory.join(&name))
             .map_err(|reason| CatalogueError::Wrong { path, reason })?;
         catalogue.insert(name, role);
     }
     Ok(catalogue)
 }
 
-/// Parses and validates one role; `folder` contains its templates.
-pub fn parse(text: &str, folder: &Path) -> Result<Role, String> {
+/// Parses and validates one role; `directory` contains its templates.
+pub fn parse(text: &str, directory: &Path) -> Result<Role, String> {
     let mut role: Role = vp_config::parse_yaml(text)?;
     let at = |key: &str, reason: String| match text
         .lines()
@@ -87,7 +87,7 @@ pub fn parse(text: &str, folder: &Path) -> Result<Role, String> {
         if Path::new(target).components().count() != 1 || target.starts_with('.') {
             return Err(at("files", format!("{target:?} is not a plain file name")));
         }
-        let path = folder.join(template);
+        let path = directory.join(template);
         let body = fs::read_to_string(&path)
             .map_err(|error| at("files", format!("cannot read {}: {error}", path.display())))?;
         render::check(&body).map_err(|reason| format!("{}: {reason}", path.display()))?;

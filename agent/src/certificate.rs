@@ -52,7 +52,7 @@ fn failed<E: std::error::Error>(what: &str) -> impl FnOnce(E) -> CallError {
 
 pub struct Certificates {
     settings: Arc<Settings>,
-    folder: PathBuf,
+    directory: PathBuf,
     /// The configuration of connections with the certificate.
     current: watch::Sender<Option<Arc<ClientConfig>>>,
     refused: Notify,
@@ -61,11 +61,11 @@ pub struct Certificates {
 impl Certificates {
     /// Starts with the certificate from an earlier run, if there is one on disk.
     pub fn open(settings: Arc<Settings>) -> Self {
-        let folder = settings.layout.agent().join("certificate");
+        let directory = settings.layout.agent().join("certificate");
         let stored =
-            Credentials::load(&folder).ok().filter(|stored| stored.root() == settings.root);
+            Credentials::load(&directory).ok().filter(|stored| stored.root() == settings.root);
         let current = stored.and_then(|stored| tls::client(settings.root, Some(&stored)).ok());
-        Self { settings, folder, current: watch::Sender::new(current), refused: Notify::new() }
+        Self { settings, directory, current: watch::Sender::new(current), refused: Notify::new() }
     }
 
     pub async fn ready(&self) -> Arc<ClientConfig> {
@@ -184,10 +184,10 @@ impl Certificates {
         let current = tls::client(self.settings.root, Some(&credentials))
             .map_err(failed("the certificate does not match the request"))?;
         self.current.send_replace(Some(current));
-        let folder = self.folder.clone();
+        let directory = self.directory.clone();
         // Saved on another thread, because this one sends the heartbeats. If saving fails, the next
         // start enrols again.
-        let saved = tokio::task::spawn_blocking(move || credentials.save(&folder)).await;
+        let saved = tokio::task::spawn_blocking(move || credentials.save(&directory)).await;
         if let Ok(Err(error)) = saved {
             tracing::warn!(%error, "certificate not saved for the next start");
         }

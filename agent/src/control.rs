@@ -292,12 +292,12 @@ mod tests {
             Self { dir, control, now: Instant(1_000_000_000) }
         }
 
-        /// Makes writes of a file fail, even for root: a folder takes the place of its temporary
+        /// Makes writes of a file fail, even for root: a directory takes the place of its temporary
         /// file.
         fn refuse(&self, file: &str) -> PathBuf {
-            let folder = self.dir.path().join("agent").join(format!("{file}.tmp"));
-            fs::create_dir(&folder).unwrap();
-            folder
+            let directory = self.dir.path().join("agent").join(format!("{file}.tmp"));
+            fs::create_dir(&directory).unwrap();
+            directory
         }
 
         /// One round, a second after the previous one.

@@ -61,11 +61,11 @@ pub fn remove_file(path: &Path) -> Result<(), FileError> {
     if_there(fs::remove_file(path)).map(drop).map_err(FileError::of("remove", path))
 }
 
-/// Removes a folder with everything in it, if there is one.
-pub fn remove_folder(path: &Path) -> Result<(), FileError> {
+/// Removes a directory with everything in it, if there is one.
+pub fn remove_directory(path: &Path) -> Result<(), FileError> {
     if_there(fs::remove_dir_all(path)).map(drop).map_err(FileError::of("remove", path))
 }
 
-pub fn make_folder(path: &Path) -> Result<(), FileError> {
+pub fn make_directory(path: &Path) -> Result<(), FileError> {
     fs::create_dir_all(path).map_err(FileError::of("make", path))
 }

@@ -17,7 +17,7 @@ use vp_proto::v1;
 
 use crate::catalogue::{Catalogue, parse_signal};
 use crate::clock::Instant;
-use crate::durable::{FileError, make_folder, replace_volatile, update_volatile};
+use crate::durable::{FileError, make_directory, replace_volatile, update_volatile};
 use crate::generations::{Generations, GenerationsError};
 use crate::liveness::{self, Hang, is_hung};
 use crate::logs::last_lines;
@@ -281,8 +281,8 @@ impl<S: Supervisor> Executor<S> {
         let probes = Probes::new(role, &renderer, self.settings.node.address)?;
         let volume = wanted.assignments.get(slot).and_then(|a| a.volume.as_deref());
         let (config, temporary) = (layout.config_dir(slot), layout.temp_dir(slot));
-        for folder in [&config, &layout.run_dir(slot), &layout.log_dir(slot)] {
-            make_folder(folder)?;
+        for directory in [&config, &layout.run_dir(slot), &layout.log_dir(slot)] {
+            make_directory(directory)?;
         }
         fs::set_permissions(&config, fs::Permissions::from_mode(0o700))
             .map_err(FileError::of("protect", &config))?;

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use fail::fail_point;
 use serde::{Deserialize, Serialize};
 
-use crate::durable::{FileError, make_folder, read_if_there, replace};
+use crate::durable::{FileError, make_directory, read_if_there, replace};
 use crate::slot::Slot;
 
 /// The file cannot be read; the agent must not act without it.
@@ -82,11 +82,11 @@ pub struct Generations {
 }
 
 impl Generations {
-    /// Reads the file in `folder`, or starts a new one.
-    pub fn open(folder: PathBuf) -> Result<Self, GenerationsError> {
-        make_folder(&folder)?;
+    /// Reads the file in `directory`, or starts a new one.
+    pub fn open(directory: PathBuf) -> Result<Self, GenerationsError> {
+        make_directory(&directory)?;
         fail_point!("generations::open");
-        let path = folder.join("generations.json");
+        let path = directory.join("generations.json");
         let memory = match read_if_there(&path)? {
             Some(bytes) => StoredGenerations::decode(&bytes)
                 .map_err(|source| GenerationsError::Damaged { path: path.clone(), source })?,

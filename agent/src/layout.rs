@@ -8,7 +8,7 @@ use crate::slot::Slot;
 pub struct Layout {
     /// The instance's disk.
     pub root: PathBuf,
-    /// The folder in which attached volumes appear.
+    /// The directory in which attached volumes appear.
     pub volumes: PathBuf,
     /// The image this instance booted; `roles/` is in it.
     pub image: PathBuf,

@@ -192,8 +192,8 @@ mod tests {
 
     #[test]
     fn a_log_is_read_in_parts_and_from_its_start_after_it_was_rotated() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("a.log");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("a.log");
         std::fs::write(&path, "x".repeat(PART_BYTES as usize) + "the end").unwrap();
         let part = |from| file_part(&path, from, PART_BYTES).unwrap();
         let (data, next) = part(None);

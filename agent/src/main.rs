@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow};
 use clap::{Parser, Subcommand};
-use vp_agent::durable::make_folder;
+use vp_agent::durable::make_directory;
 use vp_agent::settings::{Places, Settings};
 use vp_agent::shared::Shared;
 use vp_agent::slot::Slot;
@@ -95,7 +95,7 @@ async fn agent() -> Result<()> {
     let places = Places::from_environment()?;
     let metadata = imds::read(&places.imds_endpoint)?;
     let settings = Arc::new(Settings::new(places, metadata)?);
-    make_folder(&settings.layout.agent())?;
+    make_directory(&settings.layout.agent())?;
     tracing::info!(
         instance = settings.node.instance_id,
         address = %settings.node.address,

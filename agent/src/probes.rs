@@ -390,8 +390,8 @@ mod tests {
 
     #[test]
     fn a_link_or_a_pipe_is_not_read() {
-        let folder = tempfile::tempdir().unwrap();
-        let [key, link, pipe] = ["key", "link", "pipe"].map(|name| folder.path().join(name));
+        let directory = tempfile::tempdir().unwrap();
+        let [key, link, pipe] = ["key", "link", "pipe"].map(|name| directory.path().join(name));
         std::fs::write(&key, "secret").unwrap();
         std::os::unix::fs::symlink(&key, &link).unwrap();
         nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();

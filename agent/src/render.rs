@@ -56,7 +56,7 @@ pub struct Context {
     pub region: String,
     pub aws: Aws,
     pub buckets: Buckets,
-    /// Folder of the rendered files.
+    /// Directory of the rendered files.
     pub config_dir: PathBuf,
     /// Data, on the volume when the role has one.
     pub data_dir: PathBuf,
@@ -89,7 +89,7 @@ pub struct Rendered {
     pub command: Vec<String>,
     /// The role's own variables.
     pub environment: BTreeMap<String, String>,
-    /// File name in the config folder → content.
+    /// File name in the config directory → content.
     pub files: BTreeMap<String, String>,
 }
 

@@ -1,4 +1,4 @@
-//! A slot's name inside the agent: ordered, printable, safe as a folder name.
+//! A slot's name inside the agent: ordered, printable, safe as a directory name.
 
 use std::fmt;
 
@@ -19,7 +19,7 @@ pub struct Slot {
 pub struct BadSlot(String);
 
 impl Slot {
-    /// Checks that the role's name, which comes over the wire, is safe as a folder and host name.
+    /// Checks that the role's name, which comes over the wire, is safe as a directory and host name.
     pub fn new(role: &str, index: u32) -> Result<Self, BadSlot> {
         if !vp_config::role::is_name(role) {
             return Err(BadSlot(format!("{role}-{index}")));
@@ -27,7 +27,7 @@ impl Slot {
         Ok(Self { role: role.to_owned(), index })
     }
 
-    /// The role's name, which is also the name of its folder in `roles/`.
+    /// The role's name, which is also the name of its directory in `roles/`.
     pub fn role(&self) -> &str {
         &self.role
     }
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_role_name_that_leaves_its_folder_is_refused() {
+    fn a_role_name_that_leaves_its_directory_is_refused() {
         for role in ["", "..", "a/b", "../etc", "-a", "a-", "A", "a b", "1a"] {
             assert!(Slot::new(role, 1).is_err(), "{role}");
         }

@@ -25,7 +25,7 @@ fn slot(wire: Option<&v1::SlotRef>) -> Option<Slot> {
     slot.inspect_err(|error| tracing::warn!(%error, "slot skipped")).ok()
 }
 
-/// A volume's id becomes a folder's name.
+/// A volume's id becomes a directory's name.
 fn safe_volume(id: &str) -> bool {
     id.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
 }
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_would_leave_their_folder_are_left_out() {
+    fn names_that_would_leave_their_directory_are_left_out() {
         let assignments = vec![
             assignment("kafka", "vol-1"),
             assignment("../x", ""),

@@ -1,4 +1,4 @@
-//! EBS volumes, which an instance sees as NVMe devices. In a local region volumes are folders.
+//! EBS volumes, which an instance sees as NVMe devices. In a local region volumes are directories.
 //!
 //! The unit `vp-volume@SLOT` mounts a volume before its role starts. The agent releases a slot only
 //! after this unit has unmounted it, and the leader detaches it only after the release.
@@ -32,19 +32,19 @@ fn find(devices: &Path, volume: &str) -> Option<PathBuf> {
     Some(Path::new("/dev").join(found.file_name()))
 }
 
-/// Mounts the volume at `folder`, and formats it before if it is blank. Needs root.
+/// Mounts the volume at `directory`, and formats it before if it is blank. Needs root.
 ///
 /// # Errors
 /// It is not attached, or has something else than an intact ext4. Its content is unchanged then.
-pub fn mount(volume: &str, folder: &Path) -> Result<()> {
+pub fn mount(volume: &str, directory: &Path) -> Result<()> {
     let device = device(volume).with_context(|| format!("{volume} is not attached"))?;
     if is_blank(&device)? {
         let made = run("mkfs.ext4 -q -m 0 -b 4096", &device)?;
         ensure!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
     }
-    fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
+    fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
     let flags = MsFlags::MS_NOATIME | MsFlags::MS_NODEV | MsFlags::MS_NOSUID;
-    nix::mount::mount(Some(&device), folder, Some("ext4"), flags, None::<&str>).with_context(|| {
+    nix::mount::mount(Some(&device), directory, Some("ext4"), flags, None::<&str>).with_context(|| {
         format!(
             "{volume} has data, but no intact ext4; repair it, or give the slot a new volume with \
              `vpctl move --empty-disk`"
@@ -52,15 +52,15 @@ pub fn mount(volume: &str, folder: &Path) -> Result<()> {
     })
 }
 
-/// Also removes the folder, because the agent takes a folder for an attached volume.
-pub fn unmount(folder: &Path) -> Result<()> {
-    match umount(folder) {
+/// Also removes the directory, because the agent takes a directory for an attached volume.
+pub fn unmount(directory: &Path) -> Result<()> {
+    match umount(directory) {
         // The last two mean that it is not mounted.
         Ok(()) | Err(Errno::EINVAL | Errno::ENOENT) => {}
-        Err(error) => bail!("cannot unmount {}: {error}", folder.display()),
+        Err(error) => bail!("cannot unmount {}: {error}", directory.display()),
     }
     // If it stays, the next start fails for the missing device.
-    let _ = fs::remove_dir(folder);
+    let _ = fs::remove_dir(directory);
     Ok(())
 }
 
@@ -88,9 +88,9 @@ mod tests {
     fn a_volume_is_found_by_its_whole_serial_number() {
         let devices = tempfile::tempdir().unwrap();
         for (name, serial) in [("nvme0n1", "vol0abc1    \n"), ("nvme1n1", "vol0abc     \n")] {
-            let folder = devices.path().join(name).join("device");
-            fs::create_dir_all(&folder).unwrap();
-            fs::write(folder.join("serial"), serial).unwrap();
+            let directory = devices.path().join(name).join("device");
+            fs::create_dir_all(&directory).unwrap();
+            fs::write(directory.join("serial"), serial).unwrap();
         }
         fs::create_dir(devices.path().join("loop0")).unwrap();
         assert_eq!(find(devices.path(), "vol-0abc"), Some("/dev/nvme1n1".into()));

@@ -42,7 +42,7 @@ use crate::supervisor::process_tree::{ProcessTree, SLOT_ENV, of_unit, pidfd, sta
 /// version as the agent that started it, and the reaper the same as the watchdog.
 pub const SELF_EXE: &str = "/proc/self/exe";
 
-/// The socket's name in the slot's run folder.
+/// The socket's name in the slot's run directory.
 pub const SOCKET: &str = "watchdog.sock";
 
 /// The exit code of a watchdog that runs beside its role.
@@ -54,7 +54,7 @@ pub const SIGNAL_LEASE_EXPIRED: Signal = Signal::SIGALRM;
 /// Longest renewal that is accepted: a damaged message must not disable the watchdog.
 const MAX_RENEWAL: Duration = Duration::from_secs(120);
 
-/// Arguments of a watchdog; its working folder is the slot's run folder.
+/// Arguments of a watchdog; its working directory is the slot's run directory.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Options {
     /// The slot, shown in the process list
@@ -138,7 +138,7 @@ pub fn exit_as(end: &End) -> ! {
 }
 
 /// Waits until the lease expires, then kills all processes of the systemd unit `role`. The working
-/// folder must be the slot's run folder. If this process dies first, systemd kills them.
+/// directory must be the slot's run directory. If this process dies first, systemd kills them.
 pub fn run_beside(role: &str, generation: u64, deadline: Instant) -> Result<i32, WatchdogError> {
     vp_config::process::protect();
     let mut lease = LeaseTimer::start(generation, deadline)?;
@@ -307,10 +307,10 @@ fn arm(timer: &TimerFd, deadline: Instant) -> Result<(), WatchdogError> {
 
 /// Renews the watchdog in `run_dir`. Never blocks.
 pub fn renew(run_dir: &Path, generation: u64, deadline: Instant) -> io::Result<()> {
-    // A socket's path is limited to 107 bytes; through an open folder any path works.
-    let folder = fs::File::open(run_dir)?;
+    // A socket's path is limited to 107 bytes; through an open directory any path works.
+    let directory = fs::File::open(run_dir)?;
     let socket = UnixDatagram::unbound()?;
     socket.set_nonblocking(true)?;
-    let path = format!("/proc/self/fd/{}/{SOCKET}", folder.as_raw_fd());
+    let path = format!("/proc/self/fd/{}/{SOCKET}", directory.as_raw_fd());
     socket.send_to(format!("{generation} {}", deadline.0).as_bytes(), path).map(drop)
 }

@@ -21,12 +21,12 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     fail_point!("durable::rename", |_| Err(io::Error::other("fail point")));
     fs::rename(&new, path)?;
     fail_point!("durable::renamed");
-    // A path without a folder is relative to the current one.
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-    File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
+    // A path without a directory is relative to the current one.
+    let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty());
+    File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
 }
 
-/// Gives a file, or a folder with its content, to a user and a group. Follows no links. A folder
+/// Gives a file, or a directory with its content, to a user and a group. Follows no links. A directory
 /// comes after its content, so its owner shows whether an earlier call was interrupted.
 pub fn change_owner(path: &Path, uid: u32, gid: u32) -> io::Result<()> {
     if path.symlink_metadata()?.is_dir() {
@@ -43,13 +43,13 @@ mod tests {
 
     #[test]
     fn a_file_is_replaced_after_an_interrupted_write() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("a.json");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("a.json");
         fs::write(&path, "old").unwrap();
-        fs::write(folder.path().join("a.json.tmp"), "half of someth").unwrap();
+        fs::write(directory.path().join("a.json.tmp"), "half of someth").unwrap();
         replace(&path, b"new").unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"new");
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
     }
 }

@@ -22,7 +22,7 @@ pub mod keys {
     pub const RECORD: &str = "coordinators/cluster.json";
     /// The root certificate, with its encrypted key.
     pub const ROOT: &str = "trust/root.json";
-    /// Folder of the hourly snapshots of the coordinators' state.
+    /// Directory of the hourly snapshots of the coordinators' state.
     pub const SNAPSHOTS: &str = "snapshots/";
     pub const STATUS: &str = "status.json";
 

@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 
-/// The rule for role names, which are part of the names of folders, hosts and users.
+/// The rule for role names, which are part of the names of directories, hosts and users.
 pub const NAME_RULE: &str =
     "a role name has lower-case letters, digits and hyphens, 28 at most; a letter is first";
 
@@ -50,11 +50,11 @@ pub struct Role {
     /// Whether the role runs only on instances that are machines.
     #[serde(default)]
     pub machine: bool,
-    /// Certificates that the coordinators issue: `NAME.crt` and `NAME.key` in the config folder,
+    /// Certificates that the coordinators issue: `NAME.crt` and `NAME.key` in the config directory,
     /// and the root certificate in `root.crt`.
     #[serde(default)]
     pub certificates: BTreeMap<String, CertificateSubject>,
-    /// Private keys from the coordinators: `NAME.key` in the config folder. All slots of the
+    /// Private keys from the coordinators: `NAME.key` in the config directory. All slots of the
     /// cluster that request NAME get the same key.
     #[serde(default)]
     pub shared_keys: Vec<String>,
@@ -67,7 +67,7 @@ pub struct Role {
     /// Environment variables; the values are templates.
     #[serde(default)]
     pub environment: BTreeMap<String, String>,
-    /// File in the config folder → its template, next to `role.yaml`.
+    /// File in the config directory → its template, next to `role.yaml`.
     #[serde(default)]
     pub files: BTreeMap<String, String>,
     /// Program and arguments; each is a template.
@@ -270,10 +270,10 @@ pub struct FileProbe {
     pub expect: String,
 }
 
-/// The `role.yaml` of every role in `folder`, by the role's name.
-pub fn files(folder: &Path) -> io::Result<BTreeMap<String, PathBuf>> {
+/// The `role.yaml` of every role in `directory`, by the role's name.
+pub fn files(directory: &Path) -> io::Result<BTreeMap<String, PathBuf>> {
     let mut files = BTreeMap::new();
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let file = entry.path().join("role.yaml");
         if file.is_file() {

@@ -22,10 +22,10 @@ pub enum CatalogueError {
     #[error("{path}: {reason}")]
     Bad { path: PathBuf, reason: String },
     #[error(
-        "the spec contains the role '{role}', which the catalogue in {folder} does not have; \
+        "the spec contains the role '{role}', which the catalogue in {directory} does not have; \
          it has: {known}"
     )]
-    Unknown { role: String, folder: PathBuf, known: String },
+    Unknown { role: String, directory: PathBuf, known: String },
     /// Otherwise a cluster would try to initialize itself from the same empty spec for ever.
     #[error(
         "the spec contains no role; \
@@ -54,24 +54,24 @@ pub fn group(group: role::Group) -> Group {
 }
 
 /// Like [`changed_spec`], for a cluster that does not exist yet. Its groups have no zones.
-pub fn spec(folder: &Path, wanted: &SpecFile) -> Result<Spec, CatalogueError> {
+pub fn spec(directory: &Path, wanted: &SpecFile) -> Result<Spec, CatalogueError> {
     let auto_scaling = [role::Group::Core, role::Group::Workers].map(|group| AutoScalingGroup {
         name: String::new(),
         group,
         zone: None,
     });
-    changed_spec(folder, wanted, &auto_scaling, &Spec::default())
+    changed_spec(directory, wanted, &auto_scaling, &Spec::default())
 }
 
 /// Combines a spec file with the catalogue into the replicated spec. A group or a type that the
 /// file omits stays as it is `now`.
 pub fn changed_spec(
-    folder: &Path,
+    directory: &Path,
     wanted: &SpecFile,
     auto_scaling: &[AutoScalingGroup],
     now: &Spec,
 ) -> Result<Spec, CatalogueError> {
-    let known = read(folder)?;
+    let known = read(directory)?;
     let mut counts: BTreeMap<String, Count> = wanted.roles.clone();
     let flat =
         (wanted.zookeeper_min_nodes, wanted.zookeeper_pref_nodes, wanted.zookeeper_max_nodes);
@@ -90,26 +90,26 @@ pub fn changed_spec(
             let known = known.keys().cloned().collect::<Vec<_>>().join(", ");
             return Err(CatalogueError::Unknown {
                 role: name.clone(),
-                folder: folder.to_owned(),
+                directory: directory.to_owned(),
                 known,
             });
         };
         if !role::is_name(name) {
             return Err(CatalogueError::Bad {
-                path: folder.join(name),
+                path: directory.join(name),
                 reason: role::NAME_RULE.to_owned(),
             });
         }
         let Some(resources) = file.resources else {
             return Err(CatalogueError::Bad {
-                path: folder.join(name).join("role.yaml"),
+                path: directory.join(name).join("role.yaml"),
                 reason: "resources are missing".to_owned(),
             });
         };
         let has_keys = !(file.certificates.is_empty() && file.shared_keys.is_empty());
         if file.group == role::Group::Workers && has_keys {
             return Err(CatalogueError::Bad {
-                path: folder.join(name).join("role.yaml"),
+                path: directory.join(name).join("role.yaml"),
                 reason: "workers get no certificates or shared keys: use the group core".to_owned(),
             });
         }
@@ -188,8 +188,8 @@ fn groups(
 }
 
 /// Checks whether a new cluster can start with this spec.
-pub fn check(folder: &Path, wanted: &SpecFile) -> Result<(), CatalogueError> {
-    let spec = spec(folder, wanted)?;
+pub fn check(directory: &Path, wanted: &SpecFile) -> Result<(), CatalogueError> {
+    let spec = spec(directory, wanted)?;
     vp_cluster::apply(&mut ClusterState::default(), 1, 0, &Command::SetSpec { spec })?;
     Ok(())
 }
@@ -198,10 +198,10 @@ pub fn check(folder: &Path, wanted: &SpecFile) -> Result<(), CatalogueError> {
 ///
 /// # Errors
 /// A role.yaml that cannot be read or is invalid.
-pub fn read(folder: &Path) -> Result<BTreeMap<String, Role>, CatalogueError> {
+pub fn read(directory: &Path) -> Result<BTreeMap<String, Role>, CatalogueError> {
     let mut roles = BTreeMap::new();
-    for (name, path) in role::files(folder)
-        .map_err(|source| CatalogueError::Read { path: folder.to_owned(), source })?
+    for (name, path) in role::files(directory)
+        .map_err(|source| CatalogueError::Read { path: directory.to_owned(), source })?
     {
         let text = std::fs::read_to_string(&path)
             .map_err(|source| CatalogueError::Read { path: path.clone(), source })?;
@@ -223,12 +223,12 @@ mod tests {
         "fencing: quorum\nmembership: zookeeper\nresources: {memory_mib: 200}\n";
 
     fn catalogue(files: &[(&str, &str)]) -> tempfile::TempDir {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         for (name, text) in files {
-            std::fs::create_dir(folder.path().join(name)).unwrap();
-            std::fs::write(folder.path().join(name).join("role.yaml"), text).unwrap();
+            std::fs::create_dir(directory.path().join(name)).unwrap();
+            std::fs::write(directory.path().join(name).join("role.yaml"), text).unwrap();
         }
-        folder
+        directory
     }
 
     fn wanted(names: &[&str]) -> SpecFile {
@@ -242,9 +242,9 @@ mod tests {
     }
 
     #[test]
-    fn a_role_combines_its_folder_and_the_spec() {
-        let folder = catalogue(&[("kafka", KAFKA), ("zookeeper", ZOOKEEPER)]);
-        let spec = spec(folder.path(), &wanted(&["kafka", "zookeeper"])).unwrap();
+    fn a_role_combines_its_directory_and_the_spec() {
+        let directory = catalogue(&[("kafka", KAFKA), ("zookeeper", ZOOKEEPER)]);
+        let spec = spec(directory.path(), &wanted(&["kafka", "zookeeper"])).unwrap();
         let kafka = &spec.roles[&RoleName("kafka".to_owned())];
         assert_eq!((kafka.min, kafka.pref, kafka.max), (1, 3, 3));
         assert_eq!(
@@ -256,9 +256,10 @@ mod tests {
 
     #[test]
     fn a_role_that_is_not_wanted_gates_nothing() {
-        let folder = catalogue(&[("kafka", KAFKA), ("zookeeper", ZOOKEEPER)]);
+        let directory = catalogue(&[("kafka", KAFKA), ("zookeeper", ZOOKEEPER)]);
         assert_eq!(
-            spec(folder.path(), &wanted(&["kafka"])).unwrap().roles[&RoleName("kafka".to_owned())]
+            spec(directory.path(), &wanted(&["kafka"])).unwrap().roles
+                [&RoleName("kafka".to_owned())]
                 .after,
             []
         );
@@ -266,7 +267,7 @@ mod tests {
 
     #[test]
     fn the_flat_zookeeper_keys_win_over_the_roles_own() {
-        let folder = catalogue(&[("zookeeper", ZOOKEEPER)]);
+        let directory = catalogue(&[("zookeeper", ZOOKEEPER)]);
         let flat = SpecFile {
             zookeeper_min_nodes: Some(3),
             zookeeper_pref_nodes: Some(5),
@@ -274,13 +275,13 @@ mod tests {
             ..wanted(&["zookeeper"])
         };
         let role =
-            spec(folder.path(), &flat).unwrap().roles[&RoleName("zookeeper".to_owned())].clone();
+            spec(directory.path(), &flat).unwrap().roles[&RoleName("zookeeper".to_owned())].clone();
         assert_eq!((role.min, role.pref, role.max), (3, 5, 7));
     }
 
     #[test]
     fn a_group_has_the_zones_of_the_user_data_and_keeps_what_a_file_omits() {
-        let folder = catalogue(&[("zookeeper", ZOOKEEPER)]);
+        let directory = catalogue(&[("zookeeper", ZOOKEEPER)]);
         let auto_scaling: Vec<AutoScalingGroup> = vp_config::parse_yaml(
             "[{name: a, group: core, zone: a}, {name: b, group: core, zone: b}, \
               {name: w, group: workers}]",
@@ -288,7 +289,12 @@ mod tests {
         .unwrap();
         let changed = |groups: &str, auto_scaling: &[AutoScalingGroup], now: &Spec| {
             let text = format!("{{zookeeper_pref_nodes: 3, groups: {{{groups}}}}}");
-            changed_spec(folder.path(), &vp_config::parse_yaml(&text).unwrap(), auto_scaling, now)
+            changed_spec(
+                directory.path(),
+                &vp_config::parse_yaml(&text).unwrap(),
+                auto_scaling,
+                now,
+            )
         };
         let both = "core: {type: c, min: 3, max: 3}, workers: {type: w, min: 0, max: 4}";
         let first = changed(both, &auto_scaling, &Spec::default()).unwrap();
@@ -330,8 +336,8 @@ mod tests {
                 "{text}: {refused}"
             );
         }
-        let folder = catalogue(&[("kafka", KAFKA)]);
-        let refused = spec(folder.path(), &wanted(&["kafak"])).unwrap_err().to_string();
+        let directory = catalogue(&[("kafka", KAFKA)]);
+        let refused = spec(directory.path(), &wanted(&["kafak"])).unwrap_err().to_string();
         assert!(refused.contains("'kafak'") && refused.contains("it has: kafka"), "{refused}");
     }
 }

@@ -55,7 +55,7 @@ impl Settings {
         )
     }
 
-    /// Validates the user data. `disk` is the folder of the instance's disk, `image` that of its
+    /// Validates the user data. `disk` is the directory of the instance's disk, `image` that of its
     /// image.
     pub fn new(metadata: Metadata, disk: &Path, image: &Path) -> Result<Self, SettingsError> {
         let user_data: UserData =

@@ -144,7 +144,7 @@ fn instance(root: &Path, coordinator: u32, id: &str) -> InstanceInfo {
         cluster: "test".to_owned(),
         coordinator,
         instance_id: id.to_owned(),
-        folder: root.join(id).join("coordinator"),
+        directory: root.join(id).join("coordinator"),
         slots: slots(&[1, 2, 3]),
         restore_wait: Duration::from_millis(1),
         again: Duration::from_millis(1),
@@ -189,7 +189,8 @@ async fn check_founding(faults: [Vec<(u64, Fault)>; 3], seed: u64) {
         assert_eq!(identity.cluster_id, identities[0].cluster_id);
         assert_eq!(identity.first, identities[0].first);
         let (machine, state, _) = ClusterMachine::new();
-        nodes.insert(identity.member, (identity.open(&me.folder, 4000, machine).unwrap(), state));
+        nodes
+            .insert(identity.member, (identity.open(&me.directory, 4000, machine).unwrap(), state));
     }
     assert!(nodes.keys().eq(&[1, 2, 3]));
     Cluster::new(vec![1, 2, 3], nodes).becomes(&[1, 2, 3], "they form a cluster");
@@ -254,7 +255,7 @@ async fn a_successor_gets_a_new_member_id_whenever_it_has_a_fault_and_never_a_se
             let claim =
                 claims::read::<MemberClaim>(&store, &claim_key(2)).await.unwrap().unwrap().0;
             assert_eq!((claim.instance_id.as_str(), claim.member), ("i-new", joined.member));
-            std::fs::remove_dir_all(&new.folder).unwrap();
+            std::fs::remove_dir_all(&new.directory).unwrap();
             let emptied = acquire_identity(&store, &leader, &new).await;
             assert_refused(emptied, "Emptied { coordinator: 2");
         }
@@ -281,8 +282,8 @@ async fn a_disk_of_another_cluster_is_refused_and_one_from_before_a_restore_is_a
     let after = start_founder(&objects, &me).await;
     assert_eq!((after.cluster_id.as_str(), after.member), ("test#next", 1));
     assert_ne!(before.cluster_id, after.cluster_id);
-    let folders = std::fs::read_dir(root.path().join("i-1")).unwrap().count();
-    assert_eq!(folders, 2, "the old disk is still there");
+    let directories = std::fs::read_dir(root.path().join("i-1")).unwrap().count();
+    assert_eq!(directories, 2, "the old disk is still there");
 }
 
 #[tokio::test]
@@ -290,8 +291,8 @@ async fn a_disk_that_is_lost_after_the_start_is_not_created_again() {
     let (root, objects) = (tempfile::tempdir().unwrap(), Objects::default());
     let me = instance(root.path(), 1, "i-1");
     let identity = start_founder(&objects, &me).await;
-    std::fs::remove_dir_all(&me.folder).unwrap();
-    assert_refused(identity.open(&me.folder, 4000, ClusterMachine::new().0), "Emptied");
+    std::fs::remove_dir_all(&me.directory).unwrap();
+    assert_refused(identity.open(&me.directory, 4000, ClusterMachine::new().0), "Emptied");
 }
 
 #[tokio::test]
@@ -299,7 +300,7 @@ async fn a_member_whose_state_was_not_the_majoritys_never_starts_again() {
     let (root, objects) = (tempfile::tempdir().unwrap(), Objects::default());
     let me = instance(root.path(), 1, "i-1");
     start_founder(&objects, &me).await;
-    mark_diverged(&me.folder, 7).unwrap();
+    mark_diverged(&me.directory, 7).unwrap();
     for _ in 0..2 {
         let store = Store::without_faults(&objects);
         let refused = acquire_identity(&store, &Leader::default(), &me).await;

@@ -21,15 +21,15 @@ const SEGMENT_BYTES: usize = 16 * 1024;
 /// Entries between snapshots: more than any test adds.
 const NEVER: u64 = 1_000_000;
 
-fn open(folder: &Path) -> Result<DiskStore, StorageError> {
+fn open(directory: &Path) -> Result<DiskStore, StorageError> {
     let options = StoreOptions { segment_bytes: SEGMENT_BYTES, ..StoreOptions::default() };
-    DiskStore::open(folder, &identity(1), options)
+    DiskStore::open(directory, &identity(1), options)
 }
 
 /// Adds numbers to a log of small segments.
-async fn add(folder: &Path, numbers: Range<u64>, snapshot_every: u64) {
+async fn add(directory: &Path, numbers: Range<u64>, snapshot_every: u64) {
     let settings = Config { snapshot_every, keep_entries: 20, cache_every: 50, ..config(1) };
-    let alone = Alone::start(open(folder).unwrap(), settings).await;
+    let alone = Alone::start(open(directory).unwrap(), settings).await;
     alone.add(numbers, 500).await;
     alone.stop().await;
 }

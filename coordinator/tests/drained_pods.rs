@@ -26,12 +26,13 @@ const SERVICES: [(&str, &str, &str); 3] = [
 struct ControlPlane {
     client: Client,
     programs: Vec<Program>,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl ControlPlane {
     async fn start() -> Self {
-        let (at, folder) = (network::address(network::next_subnet(), 1), TempDir::new().unwrap());
+        let (at, directory) =
+            (network::address(network::next_subnet(), 1), TempDir::new().unwrap());
         let settings = json!({
             "clusters": [{"name": "vp", "cluster": {
                 "server": format!("https://{at}:6443"), "insecure-skip-tls-verify": true,
@@ -40,10 +41,10 @@ impl ControlPlane {
             "contexts": [{"name": "vp", "context": {"cluster": "vp", "user": "vp"}}],
             "current-context": "vp",
         });
-        fs::write(folder.path().join("kubeconfig"), settings.to_string()).unwrap();
-        fs::write(folder.path().join("tokens"), "test,test,test,system:masters").unwrap();
+        fs::write(directory.path().join("kubeconfig"), settings.to_string()).unwrap();
+        fs::write(directory.path().join("tokens"), "test,test,test,system:masters").unwrap();
         let client = kubernetes::client(serde_json::from_value(settings).unwrap()).await.unwrap();
-        let mut new = Self { client, programs: Vec::new(), folder };
+        let mut new = Self { client, programs: Vec::new(), directory };
         new.spawn(&format!(
             "etcd --unsafe-no-fsync --listen-client-urls=http://{at}:2379 \
              --advertise-client-urls=http://{at}:2379 --listen-peer-urls=http://{at}:2380"
@@ -73,17 +74,17 @@ impl ControlPlane {
             "etcd" => build().join("image/usr/bin/etcd"),
             name => components().join("kubernetes/bin").join(name),
         });
-        command.args(words).current_dir(self.folder.path());
+        command.args(words).current_dir(self.directory.path());
         command
     }
 
     fn spawn(&mut self, line: &str) {
-        let log = self.folder.path().join("log");
+        let log = self.directory.path().join("log");
         self.programs.push(Program::start(self.command(line), &log).unwrap());
     }
 
     fn create(&self, objects: &[String]) {
-        fs::write(self.folder.path().join("objects"), objects.join("\n---\n")).unwrap();
+        fs::write(self.directory.path().join("objects"), objects.join("\n---\n")).unwrap();
         let line =
             "kubectl --kubeconfig=kubeconfig --cache-dir=. create --validate=false -f objects";
         let output = self.command(line).output().unwrap();

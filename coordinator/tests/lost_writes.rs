@@ -20,10 +20,10 @@ use crate::ledger::{Alone, command, config, fill, identity, open_disk};
 const CHILD: &str = "lost_writes::process_a_power_cut_loses_nothing_acknowledged";
 
 /// Child process: proposes until its disk fails, and prints each acknowledged number.
-async fn propose_until_the_power_fails(folder: &Path) {
+async fn propose_until_the_power_fails(directory: &Path) {
     let settings =
         Config { snapshot_every: 90, keep_entries: 20, cache_every: 1_000_000, ..config(1) };
-    let alone = Alone::start(open_disk(folder, 1), settings).await;
+    let alone = Alone::start(open_disk(directory, 1), settings).await;
     let first = alone.ledger.numbers().len() as u64;
     for number in first.. {
         if alone.handle.propose(command(number, 300)).await.is_err() {
@@ -40,13 +40,13 @@ async fn propose_until_the_power_fails(folder: &Path) {
 /// has acknowledged.
 fn cut_power_after(
     wanted: usize,
-    folder: &Path,
+    directory: &Path,
     library: &Path,
     fault: Option<(&str, &str)>,
 ) -> Vec<u64> {
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", CHILD, "--nocapture"])
-        .env("VP_TEST_CHILD", folder)
+        .env("VP_TEST_CHILD", directory)
         .env("LD_PRELOAD", library)
         .envs(fault)
         .stdout(Stdio::null())
@@ -70,8 +70,8 @@ fn cut_power_after(
 
 #[tokio::test]
 async fn process_a_power_cut_loses_nothing_acknowledged() {
-    if let Some(folder) = std::env::var_os("VP_TEST_CHILD") {
-        return propose_until_the_power_fails(Path::new(&folder)).await;
+    if let Some(directory) = std::env::var_os("VP_TEST_CHILD") {
+        return propose_until_the_power_fails(Path::new(&directory)).await;
     }
     let dir = tempfile::tempdir().unwrap();
     let (library, disk) = (lossy(dir.path()).unwrap(), dir.path().join("disk"));

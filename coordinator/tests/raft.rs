@@ -12,8 +12,8 @@ use crate::ledger::{Alone, assert_refused, command, config, fill, identity, open
 
 const SEGMENT: &str = "log/0000000000000001.seg";
 
-fn reopen(folder: &Path, identity: &Identity) -> Result<DiskStore, StorageError> {
-    DiskStore::open(folder, identity, StoreOptions::default())
+fn reopen(directory: &Path, identity: &Identity) -> Result<DiskStore, StorageError> {
+    DiskStore::open(directory, identity, StoreOptions::default())
 }
 
 /// Where the synced frames of a segment end.
@@ -118,8 +118,8 @@ async fn a_lost_or_damaged_cache_of_applied_state_is_rebuilt() {
     }
 }
 
-fn each_file(folder: &Path, change: fn(&mut Vec<u8>)) {
-    for item in fs::read_dir(folder).unwrap() {
+fn each_file(directory: &Path, change: fn(&mut Vec<u8>)) {
+    for item in fs::read_dir(directory).unwrap() {
         let path = item.unwrap().path();
         if path.is_dir() {
             each_file(&path, change);
@@ -132,9 +132,9 @@ fn each_file(folder: &Path, change: fn(&mut Vec<u8>)) {
 }
 
 /// Child process of the next test, on a file system of 12 MiB.
-async fn fill_disk(folder: &Path) {
+async fn fill_disk(directory: &Path) {
     let settings = || Config { snapshot_every: 1_000_000, cache_every: 1_000_000, ..config(1) };
-    let alone = Alone::start(open_disk(folder, 1), settings()).await;
+    let alone = Alone::start(open_disk(directory, 1), settings()).await;
     let mut acknowledged = 0;
     let refused = loop {
         match alone.handle.propose(command(acknowledged, 64 * 1024)).await {
@@ -152,8 +152,8 @@ async fn fill_disk(folder: &Path) {
     let mut mount = Command::new("mount");
     // Otherwise mount repeats the old options. Their user id is not valid in a user namespace.
     mount.args(["--options-mode", "ignore"]);
-    assert!(mount.args(["-o", "remount,size=64m"]).arg(folder).status().unwrap().success());
-    let again = Alone::start(open_disk(folder, 1), settings()).await;
+    assert!(mount.args(["-o", "remount,size=64m"]).arg(directory).status().unwrap().success());
+    let again = Alone::start(open_disk(directory, 1), settings()).await;
     again.add(99_999..100_000, 8).await;
     assert_eq!(again.stop().await[..acknowledged as usize], numbers(acknowledged));
     assert!(acknowledged > 20, "only {acknowledged} before the disk was full");
@@ -162,8 +162,8 @@ async fn fill_disk(folder: &Path) {
 #[tokio::test]
 #[ignore = "needs a mount namespace: run make test"]
 async fn with_namespaces_a_full_disk_stops_the_member_and_loses_nothing_acknowledged() {
-    if let Some(folder) = std::env::var_os("VP_TEST_CHILD") {
-        return fill_disk(Path::new(&folder)).await;
+    if let Some(directory) = std::env::var_os("VP_TEST_CHILD") {
+        return fill_disk(Path::new(&directory)).await;
     }
     let dir = tempfile::tempdir().unwrap();
     // The small file system is in a mount namespace of its own, so it ends with the process.

@@ -30,9 +30,9 @@ struct Member {
     sent: Sent,
 }
 
-fn start(folder: &Path) -> Vec<Member> {
+fn start(directory: &Path) -> Vec<Member> {
     let member = |id: u64| {
-        let disk = open_disk(&folder.join(id.to_string()), id);
+        let disk = open_disk(&directory.join(id.to_string()), id);
         let disk = founded(disk, &[1, 2, 3], Vec::new());
         let node = Node::new(config(id), disk, Ledger::default()).unwrap();
         let sent = Sent::default();
@@ -64,8 +64,8 @@ fn deliver_all(members: &mut [Member]) {
 }
 
 /// The first member leads; the third never receives anything.
-fn start_led(folder: &Path) -> Vec<Member> {
-    let mut members = start(folder);
+fn start_led(directory: &Path) -> Vec<Member> {
+    let mut members = start(directory);
     while !members[0].handle.status().leads() {
         run_once(&mut members[0], true);
         deliver_all(&mut members);
@@ -75,8 +75,8 @@ fn start_led(folder: &Path) -> Vec<Member> {
 
 #[tokio::test]
 async fn a_read_that_came_during_a_round_gets_a_round_of_its_own_as_soon_as_that_ends() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = start_led(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let mut members = start_led(directory.path());
     let leader = members[0].handle.clone();
     let (mut first, mut second) = (pin!(leader.read_index()), pin!(leader.read_index()));
     assert!((&mut first).now_or_never().is_none());
@@ -93,8 +93,8 @@ async fn a_read_that_came_during_a_round_gets_a_round_of_its_own_as_soon_as_that
 
 #[tokio::test]
 async fn a_read_that_is_refused_while_its_member_is_elected_does_not_block_later_ones() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = start(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let mut members = start(directory.path());
     let leader = members[0].handle.clone();
     let mut reads = Vec::new();
     while !leader.status().leads() {
@@ -122,8 +122,8 @@ fn heartbeat(from: u64, to: u64, term: u64, commit: u64) -> Message {
 
 #[tokio::test]
 async fn the_outcome_of_a_proposal_is_unknown_when_leadership_is_lost() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = start_led(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let mut members = start_led(directory.path());
     let leader = members[0].handle.clone();
     let mut proposal = pin!(leader.propose(command(1, 10)));
     assert!((&mut proposal).now_or_never().is_none());
@@ -138,8 +138,8 @@ async fn the_outcome_of_a_proposal_is_unknown_when_leadership_is_lost() {
 
 #[tokio::test]
 async fn only_a_message_of_the_leader_that_leaves_nothing_to_apply_renews_a_state() {
-    let folder = tempfile::tempdir().unwrap();
-    let members = start_led(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let members = start_led(directory.path());
     let [leader, follower, outsider] = [0, 1, 2].map(|member| &members[member].handle);
     assert_eq!((leader.age_ms(), outsider.age_ms()), (Some(0), None));
     let known = follower.status();

@@ -27,7 +27,7 @@ pub struct Config {
     pub operators: Option<String>,
     pub certificate: Option<String>,
     pub iam_role: Option<String>,
-    /// Relative to the folder of `config.yaml`.
+    /// Relative to the directory of `config.yaml`.
     pub ssh_path: Option<PathBuf>,
     network: String,
     pub lease_ms: u64,

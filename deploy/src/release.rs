@@ -23,7 +23,7 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1200);
 
 #[derive(Debug, Clone)]
 pub struct Release {
-    folder: PathBuf,
+    directory: PathBuf,
     disk_hash: String,
     zips_hash: String,
     recipes: Vec<String>,
@@ -31,34 +31,34 @@ pub struct Release {
 
 impl Release {
     /// Reads all files, which takes seconds.
-    pub fn open(folder: &Path) -> Result<Self, DeployError> {
+    pub fn open(directory: &Path) -> Result<Self, DeployError> {
         let hash = |names: &[&str]| {
             let mut hash = Sha256::new();
-            for path in names.iter().map(|name| folder.join(name)) {
+            for path in names.iter().map(|name| directory.join(name)) {
                 let read = File::open(&path).and_then(|mut file| io::copy(&mut file, &mut hash));
                 read.map_err(|error| DeployError::unusable(path.display().to_string(), &error))?;
             }
             Ok::<_, DeployError>(hex::encode(&hash.finalize()[..10]))
         };
         hash(&[SAMPLE])?;
-        let recipes = vp_jobs::recipe::known(&folder.join(RECIPES))
-            .map_err(|error| DeployError::unusable(folder.display().to_string(), &error))?;
+        let recipes = vp_jobs::recipe::known(&directory.join(RECIPES))
+            .map_err(|error| DeployError::unusable(directory.display().to_string(), &error))?;
         Ok(Self {
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
             disk_hash: hash(&[DISK])?,
             zips_hash: hash(&ZIPS)?,
             recipes,
         })
     }
 
-    /// The folder of its zips in the cluster's bucket.
+    /// The directory of its zips in the cluster's bucket.
     pub fn functions(&self) -> String {
         format!("functions/{}", self.zips_hash)
     }
 
     /// A short video, to try a cluster.
     pub fn sample(&self) -> PathBuf {
-        self.folder.join(SAMPLE)
+        self.directory.join(SAMPLE)
     }
 }
 
@@ -83,7 +83,7 @@ impl Deployment {
         let stored = self.store.list(&bucket, &functions).await?;
         for name in ZIPS.iter().filter(|name| !stored.iter().any(|one| one.key.ends_with(*name))) {
             progress(name);
-            let (key, path) = (format!("{functions}/{name}"), release.folder.join(name));
+            let (key, path) = (format!("{functions}/{name}"), release.directory.join(name));
             self.store
                 .upload_file(&bucket, &key, &path, "application/zip", &[].into(), &mut |_| ())
                 .await?;
@@ -91,7 +91,7 @@ impl Deployment {
         if let Some(image) = self.find_image(release).await? {
             return Ok(image);
         }
-        let snapshot = self.upload_disk(&release.folder.join(DISK), progress).await?;
+        let snapshot = self.upload_disk(&release.directory.join(DISK), progress).await?;
         progress("waiting for the snapshot");
         self.wait_for_snapshot(&snapshot).await?;
         Ok(self.compute.ensure_image(&self.image_name(&release.disk_hash), Some(&snapshot)).await?)

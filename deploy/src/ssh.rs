@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 pub fn public_key(path: &Path) -> Result<String, String> {
     let name = path.display();
     let content = std::fs::read(path).map_err(|error| {
-        format!("{name}: {error}; in a container, the key must be in the folder of config.yaml")
+        format!("{name}: {error}; in a container, the key must be in the directory of config.yaml")
     })?;
     let public = keygen("-l", &content).filter(|_| !content.starts_with(b"-----"));
     let line = public.map(|_| content.clone()).or_else(|| keygen("-y", &content));
@@ -44,9 +44,9 @@ mod tests {
     #[test]
     #[ignore = "needs ssh-keygen: run make test"]
     fn both_halves_of_a_key_give_the_public_one() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let made = |name: &str, options: &[&str]| {
-            let path = folder.path().join(name);
+            let path = directory.path().join(name);
             let mut command = Command::new("ssh-keygen");
             assert!(command.args(options).arg("-qf").arg(&path).status().unwrap().success());
             (public_key(&path), public_key(&path.with_extension("pub")).unwrap())
@@ -58,6 +58,6 @@ mod tests {
             assert_eq!(private, Ok(public));
         }
         assert!(made("locked", &["-N", "passphrase"]).0.unwrap_err().contains("its .pub file"));
-        assert!(public_key(&folder.path().join("none")).unwrap_err().contains("container"));
+        assert!(public_key(&directory.path().join("none")).unwrap_err().contains("container"));
     }
 }

@@ -28,25 +28,25 @@ impl Trust {
         self.sealing_key.derive_password("redis")
     }
 
-    /// Makes sure that `folder` has a certificate that is valid for another month. `name` is shown
+    /// Makes sure that `directory` has a certificate that is valid for another month. `name` is shown
     /// in the cluster's events. Returns whether it is new.
     pub fn renew_operator(
         &self,
         rank: Rank,
         name: &str,
-        folder: &Path,
+        directory: &Path,
     ) -> Result<bool, DeployError> {
         let now_s = vp_config::clock::unix_ms() / 1000;
         let is_good = |kept: Credentials| {
             kept.root() == self.authority.hash() && expires_soon(&kept, now_s).is_none()
         };
-        if Credentials::load(folder).is_ok_and(is_good) {
+        if Credentials::load(directory).is_ok_and(is_good) {
             return Ok(false);
         }
-        let what = folder.display().to_string();
+        let what = directory.display().to_string();
         let made = self.authority.operator(rank, name, now_s);
         let made = made.map_err(|error| DeployError::unusable(&what, &error))?;
-        made.save(folder).map(|()| true).map_err(|error| DeployError::unusable(what, &error))
+        made.save(directory).map(|()| true).map_err(|error| DeployError::unusable(what, &error))
     }
 }
 

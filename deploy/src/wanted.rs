@@ -63,7 +63,7 @@ pub struct Wanted {
     /// The public key that may log in. Only new instances get a changed one.
     pub ssh_key: Option<String>,
     pub launches: Launches,
-    /// Folder of the functions' zips in the cluster's bucket.
+    /// Directory of the functions' zips in the cluster's bucket.
     pub functions: String,
     /// The spec at the first start.
     pub spec: SpecFile,

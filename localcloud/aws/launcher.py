@@ -1,5 +1,5 @@
 """Starts the control API of a local region: moto with corrections, a lock for its state,
-CloudFormation, SQS, and endpoints for the keeper.
+CloudFormation, SQS, and endpoints for the instance manager.
 """
 
 import argparse
@@ -22,7 +22,7 @@ os.environ.setdefault("MOTO_EC2_LOAD_DEFAULT_AMIS", "false")
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
 
 import corrections  # noqa: E402
-import keeper_api  # noqa: E402
+import instance_manager_api  # noqa: E402
 from sqs import Sqs  # noqa: E402
 from stacks.api import CloudFormation  # noqa: E402
 from stacks.resources import Aws  # noqa: E402
@@ -49,8 +49,8 @@ class Application:
             if f"/{name}/aws4_request" in environ.get("HTTP_AUTHORIZATION", ""):
                 return service(environ, start_response)
         with self.lock:
-            if environ.get("PATH_INFO", "").startswith("/_keeper/"):
-                return keeper_api.answer(environ, start_response, self.strict)
+            if environ.get("PATH_INFO", "").startswith("/_instance_manager/"):
+                return instance_manager_api.answer(environ, start_response, self.strict)
             return self.moto(environ, start_response)
 
 
@@ -59,7 +59,7 @@ def main() -> None:
     parser.add_argument("--address", required=True, help="address to listen on, e.g. 127.20.0.2")
     parser.add_argument("--port", type=int, default=5000)
     parser.add_argument(
-        "--state", type=pathlib.Path, required=True, help="state folder of the region"
+        "--state", type=pathlib.Path, required=True, help="state directory of the region"
     )
     parser.add_argument(
         "--network",

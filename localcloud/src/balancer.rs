@@ -29,7 +29,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::deployed::{self, Deployed, Targets};
-use crate::keeper::launcher::Launcher;
+use crate::instance_manager::launcher::Launcher;
 
 const CHECK: Duration = Duration::from_secs(1);
 const CONNECT: Duration = Duration::from_secs(1);

@@ -4,7 +4,7 @@
 
 pub mod balancer;
 mod deployed;
-pub mod keeper;
+pub mod instance_manager;
 pub mod lambda;
 mod network;
 pub mod process;

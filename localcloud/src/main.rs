@@ -5,42 +5,42 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::{Parser, ValueEnum};
-use vp_localcloud::{balancer, keeper, lambda};
+use vp_localcloud::{balancer, instance_manager, lambda};
 
 /// Programs of a local region; `vpctl dev up` starts them.
 #[derive(Parser)]
 #[command(name = "vp-localcloud", version)]
 struct Arguments {
     program: Program,
-    /// State folder of the region, with the program's configuration
-    folder: PathBuf,
+    /// State directory of the region, with the program's configuration
+    directory: PathBuf,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
 enum Program {
     /// Start and terminate instances for the control API
-    Keeper,
+    InstanceManager,
     /// Invoke functions on S3 events
     Lambda,
     /// Serve the web page and S3 at one address
     LoadBalancer,
-    /// Start the instance with this folder in new namespaces (the keeper calls this)
+    /// Start the instance with this directory in new namespaces (the instance manager calls this)
     #[value(hide = true)]
     InstanceInit,
-    /// Boot the instance with this folder as a machine (the keeper calls this)
+    /// Boot the instance with this directory as a machine (the instance manager calls this)
     #[value(hide = true)]
     MachineInit,
 }
 
 fn main() -> anyhow::Result<()> {
-    let Arguments { program, folder } = Arguments::parse();
+    let Arguments { program, directory } = Arguments::parse();
     // They fork, so no other thread may exist yet.
     match program {
         Program::InstanceInit => std::process::exit(
-            keeper::processes::spawn_init(&folder).context("instance not started")?,
+            instance_manager::processes::spawn_init(&directory).context("instance not started")?,
         ),
         Program::MachineInit => {
-            match keeper::machines::enter(&folder).context("machine not started")? {}
+            match instance_manager::machines::enter(&directory).context("machine not started")? {}
         }
         _ => {}
     }
@@ -58,9 +58,11 @@ fn main() -> anyhow::Result<()> {
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     runtime.block_on(async {
         match program {
-            Program::Keeper => keeper::run(&folder).await.context("keeper ended"),
-            Program::Lambda => Box::pin(lambda::run(&folder)).await,
-            Program::LoadBalancer => balancer::run(&folder).await,
+            Program::InstanceManager => {
+                instance_manager::run(&directory).await.context("instance_manager ended")
+            }
+            Program::Lambda => Box::pin(lambda::run(&directory)).await,
+            Program::LoadBalancer => balancer::run(&directory).await,
             Program::InstanceInit | Program::MachineInit => Ok(()),
         }
     })

@@ -107,26 +107,26 @@ struct Fixture {
     service: Option<Program>,
     _servers: [Program; 2],
     store: ObjectStore,
-    folder: TempDir,
+    directory: TempDir,
 }
 
-fn start_service(folder: &TempDir) -> Program {
+fn start_service(directory: &TempDir) -> Program {
     let mut command = Command::new(env!("CARGO_BIN_EXE_vp-localcloud"));
-    command.arg("lambda").arg(folder.path()).env_clear();
+    command.arg("lambda").arg(directory.path()).env_clear();
     command.env("AWS_ENDPOINT_URL_S3", format!("http://{}:7070", host()));
     command.env("AWS_ENDPOINT_URL", format!("http://{}:5000", host()));
     command.env("AWS_ACCESS_KEY_ID", KEY.0).env("AWS_SECRET_ACCESS_KEY", KEY.1);
-    Program::start(command, &folder.path().join("service.log")).unwrap()
+    Program::start(command, &directory.path().join("service.log")).unwrap()
 }
 
 /// Starts the control API, and returns it with the URLs of two new queues.
-async fn start_queues(folder: &Path) -> (Program, Vec<String>) {
+async fn start_queues(directory: &Path) -> (Program, Vec<String>) {
     let (host, python) = (host(), components().join("moto/bin/python"));
     let mut command = Command::new(&python);
     command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/aws/launcher.py"));
     command.args(["--address", &host.to_string(), "--network", &host.octets()[1].to_string()]);
-    command.arg("--state").arg(folder);
-    let program = Program::start(command, &folder.join("control-api.log")).unwrap();
+    command.arg("--state").arg(directory);
+    let program = Program::start(command, &directory.join("control-api.log")).unwrap();
     until("the control API listens", || TcpStream::connect((host, 5000)).is_ok()).await;
     let output = Command::new(python).args(["-c", QUEUES, &format!("http://{host}:5000")]).output();
     let urls = String::from_utf8(output.unwrap().stdout).unwrap();
@@ -135,15 +135,15 @@ async fn start_queues(folder: &Path) -> (Program, Vec<String>) {
 
 impl Fixture {
     async fn start() -> Self {
-        let (host, folder) = (host(), tempfile::tempdir().unwrap());
-        let program = folder.path().join("vp-act");
+        let (host, directory) = (host(), tempfile::tempdir().unwrap());
+        let program = directory.path().join("vp-act");
         fs::write(&program, FUNCTION).unwrap();
         fs::set_permissions(&program, PermissionsExt::from_mode(0o755)).unwrap();
-        let seen = folder.path().join("seen").display().to_string();
+        let seen = directory.path().join("seen").display().to_string();
         fs::write(&seen, "").unwrap();
         fs::set_permissions(&seen, PermissionsExt::from_mode(0o666)).unwrap();
         let path = std::env::var("PATH").unwrap();
-        let (control_api, queues) = start_queues(folder.path()).await;
+        let (control_api, queues) = start_queues(directory.path()).await;
         let function = |handler: &str, queue: &str, timeout_s: u64| {
             json!({
                 "handler": handler, "bucket": "shell", "code": "functions/local/act.zip",
@@ -164,22 +164,23 @@ impl Fixture {
             "buckets": [{"name": "shell", "abort_after_s": ABANDONED_AFTER.as_secs()}],
             "targets": [],
         });
-        fs::write(folder.path().join("deployed.json"), deployed.to_string()).unwrap();
+        fs::write(directory.path().join("deployed.json"), deployed.to_string()).unwrap();
         let endpoint = format!("http://{host}:7070");
         let config = Config {
             address: format!("{host}:9001"),
             region: "us-east-1".into(),
-            programs: folder.path().to_owned(),
+            programs: directory.path().to_owned(),
             environment: BTreeMap::from([("PATH".into(), path)]),
-            folders: BTreeMap::new(),
+            directories: BTreeMap::new(),
             s3_log: "s3.log".into(),
             sweep_every_ms: SWEEP_EVERY_MS,
         };
-        fs::write(folder.path().join("lambda.json"), serde_json::to_vec(&config).unwrap()).unwrap();
-        let service = Some(start_service(&folder));
+        fs::write(directory.path().join("lambda.json"), serde_json::to_vec(&config).unwrap())
+            .unwrap();
+        let service = Some(start_service(&directory));
         until("the service listens", || TcpStream::connect((host, 9001)).is_ok()).await;
         let options = ["--event-webhook-url", &format!("http://{host}:9001/events")];
-        let s3 = s3::start((host, 7070).into(), folder.path(), &options).unwrap();
+        let s3 = s3::start((host, 7070).into(), directory.path(), &options).unwrap();
         let endpoints = Endpoints {
             region: Some("us-east-1".into()),
             endpoint_url: None,
@@ -188,7 +189,7 @@ impl Fixture {
         };
         let store = ObjectStore::new(&Session::load(endpoints).await);
         store.create_bucket("shell").await.unwrap();
-        Self { service, _servers: [s3, control_api], store, folder }
+        Self { service, _servers: [s3, control_api], store, directory }
     }
 
     async fn put(&self, key: &str) {
@@ -196,7 +197,7 @@ impl Fixture {
     }
 
     fn steps(&self, key: &str) -> Vec<Step> {
-        let seen = fs::read_to_string(self.folder.path().join("seen")).unwrap();
+        let seen = fs::read_to_string(self.directory.path().join("seen")).unwrap();
         // The last line may be incomplete.
         let steps = seen.lines().filter_map(|line| serde_json::from_str::<Step>(line).ok());
         steps.filter(|step| step.key == key).collect()
@@ -218,7 +219,7 @@ impl Drop for Fixture {
     fn drop(&mut self) {
         if std::thread::panicking() {
             for name in ["seen", "service.log", "s3.log", "control-api.log"] {
-                let text = fs::read_to_string(self.folder.path().join(name)).unwrap_or_default();
+                let text = fs::read_to_string(self.directory.path().join(name)).unwrap_or_default();
                 let lines: Vec<&str> = text.lines().collect();
                 println!("{name}:\n{}", lines[lines.len().saturating_sub(150)..].join("\n"));
             }
@@ -266,7 +267,7 @@ async fn every_event_is_delivered_until_it_succeeds_also_after_the_service_was_k
     until("the function has ended with the service", || !alive(function)).await;
     // The event of this object is lost, because nobody listens. The sweep must find it.
     lambda.put("lost ä").await;
-    lambda.service = Some(start_service(&lambda.folder));
+    lambda.service = Some(start_service(&lambda.directory));
     lambda.until_done("lost+%C3%A4").await;
     lambda.until_done("hang").await;
 

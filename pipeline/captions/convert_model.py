@@ -1,6 +1,6 @@
 """Converts a Whisper model from the format of Transformers to that of CTranslate2, in 8 bits.
 
-    convert_model.py MODEL FOLDER
+    convert_model.py MODEL DIRECTORY
 
 CTranslate2's own transcoder needs PyTorch, which is larger than all else together.
 """
@@ -113,7 +113,7 @@ def main(model: str, target: Path) -> None:
             revision = REVISIONS.get(model)
             snapshot_download(model, revision=revision, allow_patterns=wanted, local_dir=source)
     except Exception as error:  # the client has many types of errors
-        sys.exit(f"{model} is no folder, and cannot be downloaded from Hugging Face: {error}")
+        sys.exit(f"{model} is no directory, and cannot be downloaded from Hugging Face: {error}")
     try:
         convert(source, target)
     except Exception as error:  # the files are untrusted

@@ -3,7 +3,7 @@ recognizer, then that of the model.
 
     prepare.py MODEL [PYTHON]
 
-MODEL is a folder, or a name on Hugging Face. PYTHON is the version that the workers have, by
+MODEL is a directory, or a name on Hugging Face. PYTHON is the version that the workers have, by
 default that of this machine's /usr/bin/python3. Each archive is made once, and kept in the user's
 cache.
 """
@@ -45,7 +45,7 @@ def digest(*parts: str | Path) -> str:
 
 
 def cached(name: str, make: Callable[[Path], object]) -> Path:
-    """Returns a file or folder of the cache. `make` creates it if it is missing."""
+    """Returns a file or directory of the cache. `make` creates it if it is missing."""
     path, new = CACHE / name, CACHE / f"{name}.new"
     if not path.exists():
         shutil.rmtree(new, ignore_errors=True)
@@ -57,20 +57,20 @@ def cached(name: str, make: Callable[[Path], object]) -> Path:
 
 
 def install(python: str) -> Path:
-    """Returns a folder with the packages for this version of Python."""
+    """Returns a directory with the packages for this version of Python."""
 
-    def make(folder: Path) -> None:
+    def make(directory: Path) -> None:
         print(f"fetching the recognizer for Python {python}", file=sys.stderr)
-        venv = folder.with_name("venv")
+        venv = directory.with_name("venv")
         run(sys.executable, "-m", "venv", venv)
         options = "--quiet --no-deps --no-compile --require-hashes --only-binary :all:".split()
-        target = ("--python-version", python, "--target", folder, "--requirement", REQUIREMENTS)
+        target = ("--python-version", python, "--target", directory, "--requirement", REQUIREMENTS)
         run(venv / "bin/pip", "--disable-pip-version-check", "install", *options, *target)
 
     return cached(f"packages-{python}-{digest(REQUIREMENTS)}", make)
 
 
-def pack(folder: Path, archive: Path) -> None:
+def pack(directory: Path, archive: Path) -> None:
     """Equal files give an equal archive, so S3 and the workers keep only one copy."""
 
     def normalize(entry: tarfile.TarInfo) -> tarfile.TarInfo:
@@ -80,7 +80,7 @@ def pack(folder: Path, archive: Path) -> None:
 
     with gzip.GzipFile(archive, "wb", compresslevel=1, mtime=0) as file:
         with tarfile.open(fileobj=file, mode="w") as tar:
-            tar.add(folder, ".", filter=normalize)
+            tar.add(directory, ".", filter=normalize)
 
 
 def build_runtime(python: str) -> Path:
@@ -90,10 +90,10 @@ def build_runtime(python: str) -> Path:
 
 def make_model(model: str) -> Path:
     def make(archive: Path) -> None:
-        packages, folder = install(OWN_PYTHON), archive.with_name("model")
+        packages, directory = install(OWN_PYTHON), archive.with_name("model")
         print(f"converting the model {model}", file=sys.stderr)
-        run(sys.executable, "-B", TRANSCODER, model, folder, PYTHONPATH=str(packages))
-        pack(folder, archive)
+        run(sys.executable, "-B", TRANSCODER, model, directory, PYTHONPATH=str(packages))
+        pack(directory, archive)
 
     files = sorted(filter(Path.is_file, Path(model).iterdir())) if Path(model).is_dir() else []
     return cached(f"model-{digest(REQUIREMENTS, TRANSCODER, *files or [model])}.tar.gz", make)

@@ -29,14 +29,14 @@ def read(path: str) -> Any:
     return numpy.fromfile(path, "<i2").astype(numpy.float32) / 32768
 
 
-def load(folder: str) -> WhisperModel:
+def load(directory: str) -> WhisperModel:
     # Whisper tries an unlikely text again with random choices.
     ctranslate2.set_random_seed(1)
     # Each core has a task of its own.
-    return WhisperModel(folder, device="cpu", compute_type="int8", cpu_threads=1)
+    return WhisperModel(directory, device="cpu", compute_type="int8", cpu_threads=1)
 
 
-def detect_language(folder: str, paths: list[str]) -> None:
+def detect_language(directory: str, paths: list[str]) -> None:
     speech: list[Any] = []
     for audio in map(read, paths):
         speech += [audio[it["start"] : it["end"]] for it in get_speech_timestamps(audio, SPEECH)]
@@ -45,15 +45,15 @@ def detect_language(folder: str, paths: list[str]) -> None:
             break
     if not speech:
         return
-    model, audio = load(folder), numpy.concatenate(speech)
+    model, audio = load(directory), numpy.concatenate(speech)
     if not model.model.is_multilingual:
         print("en")
         return
     print(model.detect_language(audio, language_detection_segments=DETECTION_WINDOWS)[0])
 
 
-def transcribe(folder: str, language: str, path: str) -> None:
-    model = load(folder)
+def transcribe(directory: str, language: str, path: str) -> None:
+    model = load(directory)
     if language not in model.supported_languages:
         raise ValueError(f"the model does not know the language {language}")
     segments, _ = model.transcribe(

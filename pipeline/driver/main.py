@@ -53,9 +53,9 @@ def retry(what: str, work: Callable[[], T]) -> T:
     raise SystemExit(0)
 
 
-def run_intake(spark: SparkSession, given: Settings, folder: str, processor: Processor) -> None:
+def run_intake(spark: SparkSession, given: Settings, directory: str, processor: Processor) -> None:
     """Restarts the query when it ends, for example because Kafka fails. Tasks run meanwhile."""
-    checkpoint = Checkpoint(given.store, folder)
+    checkpoint = Checkpoint(given.store, directory)
     cause = ""
     restarts: list[float] = []
     while len(restarts) <= QUERY_RESTARTS:
@@ -83,8 +83,10 @@ def main() -> int:
     for name in (signal.SIGTERM, signal.SIGINT):
         signal.signal(name, lambda *_: stopping.set())
     heartbeat.start(os.path.join(given.run_dir, "heartbeat"), lambda: SparkContext._jvm)
-    folder = retry("s3", lambda: fence.take_folder(given.store, given.generation, given.holder))
-    log("checkpoint folder ready", generation=given.generation, folder=folder)
+    directory = retry(
+        "s3", lambda: fence.take_directory(given.store, given.generation, given.holder)
+    )
+    log("checkpoint directory ready", generation=given.generation, directory=directory)
     retry("older application to end", lambda: cluster.kill_older(given.master_uis))
     spark = cluster.start_session(given)
     app = spark.sparkContext.applicationId
@@ -100,7 +102,7 @@ def main() -> int:
     pool = ThreadPoolExecutor()
     # They end only with an error.
     threads = [
-        pool.submit(run_intake, spark, given, folder, processor),
+        pool.submit(run_intake, spark, given, directory, processor),
         pool.submit(cluster.check_registration, given.master_uis, app),
     ]
     refreshed_at = -math.inf

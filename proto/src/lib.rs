@@ -25,7 +25,7 @@ pub fn leader_hint(status: &tonic::Status) -> Option<std::net::SocketAddr> {
     status.metadata().get(LEADER_KEY)?.to_str().ok()?.parse().ok()
 }
 
-/// Prefix of a slot's parameter that contains a file for the config folder. The rest of the
+/// Prefix of a slot's parameter that contains a file for the config directory. The rest of the
 /// parameter's name is the file's name.
 pub const FILE: &str = "file:";
 

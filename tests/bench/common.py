@@ -67,7 +67,7 @@ def timed(work: Callable[..., object], *arguments: object) -> tuple[float, float
 
 
 def digest(*parts: object) -> str:
-    """A path stands for the content of its file, or of all files in its folder."""
+    """A path stands for the content of its file, or of all files in its directory."""
     total = hashlib.sha256()
     for part in parts:
         if isinstance(part, Path):
@@ -80,18 +80,18 @@ def digest(*parts: object) -> str:
 
 
 def cached(name: str, key: str, make: Callable[[Path], object]) -> Path:
-    """A folder that `make` has filled. It is made anew if `key` has changed."""
-    folder, fresh = CACHE / f"{name}.{key}", CACHE / f"{name}.new"
-    if not folder.exists():
+    """A directory that `make` has filled. It is made anew if `key` has changed."""
+    directory, fresh = CACHE / f"{name}.{key}", CACHE / f"{name}.new"
+    if not directory.exists():
         for stale in CACHE.glob(f"{name}.*"):
             shutil.rmtree(stale)
         note(f"making {name}")
         fresh.mkdir(parents=True)
         make(fresh)
-        fresh.rename(folder)
-    return folder
+        fresh.rename(directory)
+    return directory
 
 
 def cached_value(name: str, key: str, make: Callable[[], Any]) -> Any:
-    folder = cached(name, key, lambda new: (new / "value.json").write_text(json.dumps(make())))
-    return json.loads((folder / "value.json").read_text())
+    directory = cached(name, key, lambda new: (new / "value.json").write_text(json.dumps(make())))
+    return json.loads((directory / "value.json").read_text())

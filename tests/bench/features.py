@@ -28,24 +28,24 @@ def words_of(text: str) -> list[str]:
     return re.findall(r"[a-z]+", text.lower())
 
 
-def make_speech(folder: Path) -> None:
+def make_speech(directory: Path) -> None:
     """Four voices read the sentences of the license: talk.mp4, and their words in talk.txt."""
     text = re.sub(r"\(\w+\)|[^A-Za-z,.]", " ", (HERE / "LICENSE").read_text())
     sentences = (" ".join(it.lower().split()) + "." for it in text.split(".")[4:] if len(it) > 40)
     spoken, pcm = [], b""
     for sentence, voice in zip(sentences, itertools.cycle(["rms", "slt", "awb", "kal16"])):
         flite = f"flite=text='{sentence}':voice={voice}"
-        inputs.ffmpeg("-f lavfi -i", Path(flite), "-ar 16000", folder / "one.wav")
-        with wave.open(str(folder / "one.wav")) as one:
+        inputs.ffmpeg("-f lavfi -i", Path(flite), "-ar 16000", directory / "one.wav")
+        with wave.open(str(directory / "one.wav")) as one:
             pcm += one.readframes(one.getnframes())
         spoken.append(sentence)
         if len(pcm) >= SPEECH_S * 32_000:
             break
-    (folder / "talk.txt").write_text("\n".join(spoken))
-    (folder / "talk.pcm").write_bytes(pcm)
+    (directory / "talk.txt").write_text("\n".join(spoken))
+    (directory / "talk.pcm").write_bytes(pcm)
     pictures = f"-f lavfi -i testsrc2=s=320x180:d={len(pcm) / 32_000}"
-    audio = ("-f s16le -ar 16000 -i", folder / "talk.pcm", "-ar 48000")
-    inputs.ffmpeg(pictures, *audio, "-preset ultrafast -g 50", folder / "talk.mp4")
+    audio = ("-f s16le -ar 16000 -i", directory / "talk.pcm", "-ar 48000")
+    inputs.ffmpeg(pictures, *audio, "-preset ultrafast -g 50", directory / "talk.mp4")
 
 
 def speech() -> Path:
@@ -67,17 +67,17 @@ def recognize_at_once(pcm: Path) -> list[tuple[str, float]]:
     """Each word with its start, from one run of the workers' script."""
     scripts = HERE / "pipeline/captions"
     prepare = [sys.executable, scripts / "prepare.py", MODEL]
-    with tempfile.TemporaryDirectory() as folder:
+    with tempfile.TemporaryDirectory() as directory:
         for archive in subprocess.check_output(prepare, text=True).splitlines():
-            subprocess.run(["tar", "--extract", "--file", archive], cwd=folder, check=True)
-        command = ["/usr/bin/python3", scripts / "recognize.py", folder, "en", pcm]
-        lines = subprocess.check_output(command, env=os.environ | {"PYTHONPATH": folder})
+            subprocess.run(["tar", "--extract", "--file", archive], cwd=directory, check=True)
+        command = ["/usr/bin/python3", scripts / "recognize.py", directory, "en", pcm]
+        lines = subprocess.check_output(command, env=os.environ | {"PYTHONPATH": directory})
     printed = [json.loads(line) for line in lines.splitlines() if line]
     return [(word, it["start_s"]) for it in printed for word in words_of(it["text"])]
 
 
-def transcode(region: Region, clip: Path, folder: str, *options: str) -> dict:
-    (job,) = region.json("submit", str(clip), "--wait", "--output", folder, *options)
+def transcode(region: Region, clip: Path, directory: str, *options: str) -> dict:
+    (job,) = region.json("submit", str(clip), "--wait", "--output", directory, *options)
     if job["state"] != "done" or job["reason"]:
         sys.exit(f"bench: job {job['job']} is {job['state']}: {job['reason']}")
     return job
@@ -85,9 +85,9 @@ def transcode(region: Region, clip: Path, folder: str, *options: str) -> dict:
 
 def captions(region: Region) -> None:
     region.json("captions", "on", "--model", MODEL)
-    with tempfile.TemporaryDirectory() as folder:
-        transcode(region, speech() / "talk.mp4", folder, "--recipe", "captions")
-        cues = Path(folder, "captions.vtt").read_text().split("\n\n")[1:]
+    with tempfile.TemporaryDirectory() as directory:
+        transcode(region, speech() / "talk.mp4", directory, "--recipe", "captions")
+        cues = Path(directory, "captions.vtt").read_text().split("\n\n")[1:]
     ours: list[str] = []
     # Number of a cue's first word → its start.
     starts_s: dict[int, float] = {}
@@ -129,9 +129,9 @@ def loudness(region: Region) -> None:
     table("audio", "before", "setting", "result", "true peak")
     clips = {"film": SAMPLES / "clip-60s.mp4", "speech": speech() / "talk.mp4"}
     for (name, clip), lufs in itertools.product(clips.items(), ("-23", "-16", "-14")):
-        with tempfile.TemporaryDirectory() as folder:
-            transcode(region, clip, folder, "--recipe", "audio", "--loudness", lufs)
-            result, peak = measure_audio(Path(folder, "audio.m4a"))
+        with tempfile.TemporaryDirectory() as directory:
+            transcode(region, clip, directory, "--recipe", "audio", "--loudness", lufs)
+            result, peak = measure_audio(Path(directory, "audio.m4a"))
         row(name, f"{measure_audio(clip)[0]} LUFS", lufs, f"{result} LUFS", f"{peak} dBTP")
 
 
@@ -148,7 +148,7 @@ def encode(clip: Path) -> list[tuple[int, float]]:
             for task in [*(job.tasks["ranges"] or [job.tasks["whole"]]), job.tasks["assemble"]]:
                 transcoder.send(task)
                 transcoder.receive()
-            results = job.folder / "s3/results/results" / job.plan["job"]
+            results = job.directory / "s3/results/results" / job.plan["job"]
             files = [results / f"{number}.mp4" for number in range(len(videos))]
             logs = (read_log("-i", file, "-i", clip, "-lavfi", "ssim") for file in files)
             ssims = (float(re.findall(r"All:\S+ \((\S+)\)", log)[0]) for log in logs)

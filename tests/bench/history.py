@@ -22,7 +22,7 @@ LAST_UNIX_MS = 9_999_999_999_999
 
 
 def add_jobs(region: Region, model: str) -> None:
-    """Writes the records and markers of older copies of a job into S3's folder; no results."""
+    """Writes the records and markers of older copies of a job into S3's directory; no results."""
     results, submitted = region.results, region.record(model, "submitted")
     records = {path.name: path.read_text() for path in (results / "jobs" / model).glob("*.json")}
     owned = results / "owners" / submitted["key"].split("/")[0]
@@ -33,13 +33,13 @@ def add_jobs(region: Region, model: str) -> None:
             shutil.copytree(results / "jobs" / model, template)
             shutil.copy2(next((results / "newest").glob(f"*-{model}")), template / "marker")
         job = hashlib.sha256(str(number).encode()).hexdigest()[:20]
-        os.mkdir(folder := f"{results}/jobs/{job}")
+        os.mkdir(directory := f"{results}/jobs/{job}")
         for name, text in records.items():
             if number < READABLE:
-                with open(shutil.copy2(template / name, folder), "w") as file:
+                with open(shutil.copy2(template / name, directory), "w") as file:
                     file.write(text.replace(model, job))
             else:
-                os.link(f"{template}/{name}", f"{folder}/{name}")
+                os.link(f"{template}/{name}", f"{directory}/{name}")
         rank = LAST_UNIX_MS - submitted["submitted_unix_ms"] + 1000 * (number + 1)
         os.link(f"{template}/marker", f"{results}/newest/{rank}-{job}")
         os.link(f"{template}/marker", f"{owned}/{rank}-{job}-{submitted['size']}")

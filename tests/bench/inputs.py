@@ -32,10 +32,12 @@ def key() -> str:
 def five_minutes(lines: int) -> Path:
     """With a high bit rate."""
 
-    def make(folder: Path) -> None:
+    def make(directory: Path) -> None:
         options = f"-vf scale=-2:{lines} -c:v libx264 -preset ultrafast -crf 18 -g 50 -c:a copy"
-        ffmpeg("-i", CLIP, options, folder / "one.mp4")
-        ffmpeg("-stream_loop -1 -i", folder / "one.mp4", "-c copy -t 300", folder / "film.mp4")
+        ffmpeg("-i", CLIP, options, directory / "one.mp4")
+        ffmpeg(
+            "-stream_loop -1 -i", directory / "one.mp4", "-c copy -t 300", directory / "film.mp4"
+        )
 
     return cached(f"film-{lines}p", key(), make) / "film.mp4"
 
@@ -48,13 +50,13 @@ def large(length_s: int, is_twin: bool = False) -> Path:
     """
     name, (pictures, audio) = ("twin", TWIN) if is_twin else ("real", REAL)
 
-    def encode(folder: Path) -> None:
-        ffmpeg("-i", CLIP, pictures, folder / "one.mp4", "-vn", audio, folder / "one.aac")
+    def encode(directory: Path) -> None:
+        ffmpeg("-i", CLIP, pictures, directory / "one.mp4", "-vn", audio, directory / "one.aac")
 
-    def repeat(folder: Path) -> None:
-        sample, film = cached(f"{name}-sample", key(), encode), folder / "film.mp4"
+    def repeat(directory: Path) -> None:
+        sample, film = cached(f"{name}-sample", key(), encode), directory / "film.mp4"
         # Apart from the pictures. It is a little longer, and would put gaps between them.
-        track = folder / "audio.aac"
+        track = directory / "audio.aac"
         track.write_bytes((sample / "one.aac").read_bytes() * (length_s // 10 + 1))
         count = f"-stream_loop {(length_s - 1) // 10} -i"
         ffmpeg(count, sample / "one.mp4", "-i", track, f"-c copy -t {length_s}", film)
@@ -67,7 +69,7 @@ def large(length_s: int, is_twin: bool = False) -> Path:
     return cached(f"{name}-{length_s}s", key(), repeat) / "film.mp4"
 
 
-def plain_ffmpeg(clip: Path, folder: Path) -> None:
+def plain_ffmpeg(clip: Path, directory: Path) -> None:
     """One command makes the three files of the recipe `web`, with the workers' nice value."""
     probe = "ffprobe -v error -show_entries format=duration -of csv=p=0".split()
     length_s = float(subprocess.check_output([*probe, clip]))
@@ -80,5 +82,5 @@ def plain_ffmpeg(clip: Path, folder: Path) -> None:
     }
     command = ["nice", "-n", "15", *FFMPEG, "-i", clip]
     for name, options in outputs.items():
-        command += ["-map", "0:v", *options.split(), folder / name]
+        command += ["-map", "0:v", *options.split(), directory / name]
     subprocess.run(command, check=True)

@@ -17,11 +17,11 @@ RATE, KEYFRAME_S = 25, 2
 OPTIONS = ("--instances", "processes", "--workers", "2", "--instance-type", "t3.medium")
 
 
-def make_clip(folder: Path) -> None:
+def make_clip(directory: Path) -> None:
     encoder = f"-r {RATE} -c:v libx264 -preset veryfast -g {RATE * KEYFRAME_S} -sc_threshold 0"
     words = f"-t {LENGTH_S} -vf scale=640:360 {encoder} -c:a aac -ac 2".split()
     source = ["-stream_loop", "-1", "-i", SAMPLES / "clip-10s.mp4"]
-    subprocess.run(["ffmpeg", "-v", "error", *source, *words, folder / "clip.mp4"], check=True)
+    subprocess.run(["ffmpeg", "-v", "error", *source, *words, directory / "clip.mp4"], check=True)
 
 
 def follow(

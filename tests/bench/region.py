@@ -24,9 +24,9 @@ DRIVER_LOGS = "instances/*/*/slots/driver-1/log/driver-1.log"
 
 
 class Region:
-    def __init__(self, folder: Path) -> None:
-        self.state = folder / "state"
-        self.vpctl = [folder / "bin/vpctl", "--region-name", "bench", "--state", self.state]
+    def __init__(self, directory: Path) -> None:
+        self.state = directory / "state"
+        self.vpctl = [directory / "bin/vpctl", "--region-name", "bench", "--state", self.state]
 
     def run(self, *words: str) -> str:
         """Runs vpctl. Ignores its exit code, which also reports whether the cluster is healthy."""
@@ -41,7 +41,7 @@ class Region:
 
     @property
     def results(self) -> Path:
-        """The folder of the results bucket. To read it causes no request to S3."""
+        """The directory of the results bucket. To read it causes no request to S3."""
         return self.state / "s3" / self.environment["VP_RESULTS_BUCKET"]
 
     def events(self, after: int) -> list[dict]:
@@ -117,18 +117,18 @@ def start(*options: str, change: Callable[[Path], None] | None = None) -> Iterat
     the region's own copies of the roles and of the driver.
     """
     with tempfile.TemporaryDirectory(prefix="vp-bench-") as name:
-        folder = Path(name)
+        directory = Path(name)
         own = ("roles", "pipeline") if change else ()
         for part in "bin build roles ami deploy pipeline localcloud systemd web".split():
             if part in ("bin", *own):
-                shutil.copytree(HERE / part, folder / part)
+                shutil.copytree(HERE / part, directory / part)
             else:
-                (folder / part).symlink_to(HERE / part)
+                (directory / part).symlink_to(HERE / part)
         if RELEASE_AGENT.exists():
-            shutil.copy2(RELEASE_AGENT, folder / "bin/vp-agent")
+            shutil.copy2(RELEASE_AGENT, directory / "bin/vp-agent")
         if change:
-            change(folder)
-        region = Region(folder)
+            change(directory)
+        region = Region(directory)
         note("starting a region")
         try:
             up = [*region.vpctl, "dev", "up", *options]

@@ -202,8 +202,8 @@ class Simulation:
 
 
 def time_ffmpeg(length_s: int) -> float:
-    with tempfile.TemporaryDirectory() as folder:
-        return timed(inputs.plain_ffmpeg, inputs.large(length_s), Path(folder))[0]
+    with tempfile.TemporaryDirectory() as directory:
+        return timed(inputs.plain_ffmpeg, inputs.large(length_s), Path(directory))[0]
 
 
 def report(simulation: Simulation, replays: list[tuple[int, int]]) -> None:

@@ -51,9 +51,9 @@ static FILE *open_file(const char *start, const char *middle, const char *end, c
 }
 
 static void copy_outputs(const char *from, const char *to) {
-    DIR *folder = opendir(from);
-    need(folder != NULL, from);
-    for (struct dirent *entry; (entry = readdir(folder));) {
+    DIR *directory = opendir(from);
+    need(directory != NULL, from);
+    for (struct dirent *entry; (entry = readdir(directory));) {
         const char *name = entry->d_name;
         if (name[0] == '.' || !strcmp(name, INPUT)) continue;
         FILE *source = open_file(from, "/", name, "r"), *target = open_file(to, "/", name, "w");

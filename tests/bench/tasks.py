@@ -31,7 +31,7 @@ FILLER = "-f lavfi -i testsrc2=s=1920x1080 -c:v libx264 -preset veryfast -thread
 
 @dataclass
 class Job:
-    folder: Path
+    directory: Path
     environment: dict[str, str]
     plan: dict
     tasks: dict
@@ -60,10 +60,10 @@ def running(command: list, **options: object) -> Iterator[subprocess.Popen]:
 @contextlib.contextmanager
 def planned(film: Path, recipe: Path = RECIPE) -> Iterator[Job]:
     with tempfile.TemporaryDirectory(dir=CACHE) as name:
-        folder = Path(name)
+        directory = Path(name)
         for bucket in ("uploads", "results"):
-            (folder / "s3" / bucket).mkdir(parents=True)
-        os.link(film, folder / "s3/uploads/film.mp4")
+            (directory / "s3" / bucket).mkdir(parents=True)
+        os.link(film, directory / "s3/uploads/film.mp4")
         os.setxattr(film, "user.etag", b'"%s"' % (b"0" * 32))
         with socket.create_server(("127.0.0.1", 0)) as free:
             host, port = free.getsockname()
@@ -83,15 +83,17 @@ def planned(film: Path, recipe: Path = RECIPE) -> Iterator[Job]:
                 return client.connect_ex((host, port)) == 0
 
         s3 = [COMPONENTS / "bin/versitygw", "--port", f"{host}:{port}", "--quiet"]
-        s3 += ["--access", "bench", "--secret", "bench", "posix", folder / "s3"]
+        s3 += ["--access", "bench", "--secret", "bench", "posix", directory / "s3"]
         with running(s3, stdout=subprocess.DEVNULL):
             until("S3 listens", listens, 30)
             command = [CONVERT, "plan", recipe, "uploads", "film.mp4"]
             plan = json.loads(subprocess.check_output(command, env=environment))
-            tasks = json.loads((folder / f"s3/results/work/{plan['job']}/tasks.json").read_text())
+            tasks = json.loads(
+                (directory / f"s3/results/work/{plan['job']}/tasks.json").read_text()
+            )
             if recipe == RECIPE and not tasks["ranges"]:
                 sys.exit(f"bench: {film} is not divided into ranges")
-            yield Job(folder, environment, plan, tasks)
+            yield Job(directory, environment, plan, tasks)
 
 
 class Transcoder:
@@ -126,7 +128,7 @@ class Transcoder:
 @contextlib.contextmanager
 def transcoder(job: Job, records: bool = False) -> Iterator[Transcoder]:
     """If it `records`, each run of ffmpeg leaves its files in PREFIX/lib (stand-in.c)."""
-    prefix = Path(tempfile.mkdtemp(dir=job.folder))
+    prefix = Path(tempfile.mkdtemp(dir=job.directory))
     for name in ("bin", "lib", "tmp"):
         (prefix / name).mkdir()
     environment = job.environment | {"TMPDIR": str(prefix / "tmp")}
@@ -143,8 +145,8 @@ def transcoder(job: Job, records: bool = False) -> Iterator[Transcoder]:
             process.wait()
 
 
-def size(folder: Path, pattern: str = "*") -> int:
-    return sum(file.stat().st_size for file in folder.rglob(pattern) if file.is_file())
+def size(directory: Path, pattern: str = "*") -> int:
+    return sum(file.stat().st_size for file in directory.rglob(pattern) if file.is_file())
 
 
 def descendants(pid: int) -> list[int]:
@@ -176,9 +178,9 @@ def keep_runs(lib: Path, task: dict, outputs: Path) -> list[dict]:
     return runs
 
 
-def record(film: Path, folder: Path) -> None:
+def record(film: Path, directory: Path) -> None:
     """Runs the ranges, two at a time, and `assemble`. Fills outputs/, and recording.json."""
-    (outputs := folder / "outputs").mkdir()
+    (outputs := directory / "outputs").mkdir()
     runs: list[dict] = []
     with planned(film) as job, ThreadPoolExecutor() as pool:
         todo = deque(job.tasks["ranges"])
@@ -203,14 +205,14 @@ def record(film: Path, folder: Path) -> None:
             peaks = last.measure(job.tasks["assemble"])
             runs += keep_runs(last.prefix / "lib", job.tasks["assemble"], outputs)
     runs.sort(key=lambda run: run["task"])
-    (folder / "recording.json").write_text(json.dumps({"runs": runs, "assemble_peaks": peaks}))
+    (directory / "recording.json").write_text(json.dumps({"runs": runs, "assemble_peaks": peaks}))
 
 
 def recording(length_s: int, is_twin: bool) -> tuple[dict, Path]:
-    """The description of all runs of ffmpeg for a video, and the folder with their outputs."""
+    """The description of all runs of ffmpeg for a video, and the directory with their outputs."""
     film, name = inputs.large(length_s, is_twin), "twin" if is_twin else "real"
-    folder = cached(f"recording-{name}-{length_s}s", key(), functools.partial(record, film))
-    return json.loads((folder / "recording.json").read_text()), folder / "outputs"
+    directory = cached(f"recording-{name}-{length_s}s", key(), functools.partial(record, film))
+    return json.loads((directory / "recording.json").read_text()), directory / "outputs"
 
 
 def task_size() -> None:

@@ -19,16 +19,16 @@ CLIPS = {"10 s, 720p": None, "5 min, 720p": 720, "5 min, 1080p": 1080}
 
 def compare(region: Region, clip: Path) -> tuple[float, ...]:
     with tempfile.TemporaryDirectory() as name:
-        folder, jobs = Path(name), []
-        plain = timed(inputs.plain_ffmpeg, clip, folder)
+        directory, jobs = Path(name), []
+        plain = timed(inputs.plain_ffmpeg, clip, directory)
         note(f"ffmpeg: {plain[0]:.1f} s, {plain[1]:.1f} CPU s")
-        submit = ("submit", str(clip), "--wait", "--output", str(folder / "made"))
+        submit = ("submit", str(clip), "--wait", "--output", str(directory / "made"))
         ours = timed(lambda: jobs.extend(region.json(*submit)))
         note(f"vp: {ours[0]:.1f} s, {ours[1]:.1f} CPU s")
         region.finish(jobs[0]["job"])
         region.discard(jobs[0]["job"])
-        (made,) = (folder / "made").rglob("video.mp4")
-        size = made.stat().st_size / (folder / "video.mp4").stat().st_size
+        (made,) = (directory / "made").rglob("video.mp4")
+        size = made.stat().st_size / (directory / "video.mp4").stat().st_size
     return (*plain, *ours, ours[0] / plain[0], ours[1] / plain[1], size - 1)
 
 

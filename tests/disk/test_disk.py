@@ -42,15 +42,15 @@ def wait_until(what: str, limit_s: float, condition: Callable[[], object]) -> No
 
 
 class Instance:
-    def __init__(self, folder: Path) -> None:
-        self.folder, self.key, self.console = folder, folder / "key", folder / "console"
+    def __init__(self, directory: Path) -> None:
+        self.directory, self.key, self.console = directory, directory / "key", directory / "console"
         run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", self.key)
         with socket.create_server(("127.0.0.1", 0)) as free:
             self.port = free.getsockname()[1]
 
     def ssh(self, script: str) -> subprocess.CompletedProcess[str]:
         options = ["BatchMode=yes", "ConnectTimeout=30", "StrictHostKeyChecking=no"]
-        options += [f"UserKnownHostsFile={self.folder}/hosts", f"Port={self.port}"]
+        options += [f"UserKnownHostsFile={self.directory}/hosts", f"Port={self.port}"]
         command = ["ssh", "-F", "none", "-i", self.key, *(f"-o{one}" for one in options)]
         command += ["root@127.0.0.1", f"set -e; {script}"]
         return subprocess.run(command, capture_output=True, text=True, timeout=300)
@@ -65,13 +65,13 @@ class Instance:
 
     def start_role(self, slot: str, volume: str | None, script: str) -> bool:
         """Does what the agent does for an assignment. Returns whether the unit has started."""
-        folder = f"/var/lib/vp/slots/{slot}"
-        data = f"/var/lib/vp/volumes/{volume}/data" if volume else f"{folder}/data"
+        directory = f"/var/lib/vp/slots/{slot}"
+        data = f"/var/lib/vp/volumes/{volume}/data" if volume else f"{directory}/data"
         unit = {"slot": slot, "generation": 1, "command": ["/bin/sh", "-c", script]}
-        unit |= {"environment": {"DATA": data}, "run_dir": f"{folder}/run", "data_dir": data}
+        unit |= {"environment": {"DATA": data}, "run_dir": f"{directory}/run", "data_dir": data}
         unit |= {"volume": volume, "nice": 0, "limits": {"vcpus": 1, "memory_mib": 200}}
         record = shlex.quote(json.dumps({"unit": unit, "generation": 1, "started": 0}))
-        self.output(f"mkdir -p {folder}/{{config,log,run}}; echo {record} >/run/vp/{slot}")
+        self.output(f"mkdir -p {directory}/{{config,log,run}}; echo {record} >/run/vp/{slot}")
         return self.ssh(f"systemctl start vp-role@{slot}").returncode == 0
 
     def qemu(self, disk: Path) -> list[str]:
@@ -85,8 +85,8 @@ class Instance:
             "/latest/meta-data/local-ipv4": ADDRESS,
             "/latest/meta-data/placement/availability-zone": "us-east-1a",
         }
-        (self.folder / "metadata").write_text(json.dumps(answers))
-        server = [sys.executable, f"{CLONE}/tests/disk/metadata.py", f"{self.folder}/metadata"]
+        (self.directory / "metadata").write_text(json.dumps(answers))
+        server = [sys.executable, f"{CLONE}/tests/disk/metadata.py", f"{self.directory}/metadata"]
         network = f"user,id=net,restrict=on,hostfwd=tcp:127.0.0.1:{self.port}-:22"
         network += f",guestfwd=tcp:{METADATA}:80-cmd:{shlex.join(server)}"
         endpoint = f"AWS_EC2_METADATA_SERVICE_ENDPOINT=http://{METADATA}"
@@ -99,14 +99,14 @@ class Instance:
         command += ["-netdev", network, "-device", "virtio-net-pci,netdev=net,romfile="]
         command += ["-smbios", f"type=11,value=io.systemd.credential.binary:tmpfiles.extra={rule}"]
         for name in ("vol-0001", BLANK, FOREIGN, DAMAGED):
-            path = disk if name == "vol-0001" else self.folder / name
+            path = disk if name == "vol-0001" else self.directory / name
             command += ["-drive", f"if=none,id={name},format=raw,file={path}"]
             command += ["-device", f"nvme,drive={name},serial={name.replace('-', '')}"]
         return command
 
 
-def make_disk(folder: Path) -> Path:
-    disk, root = folder / "disk.img", folder / "root"
+def make_disk(directory: Path) -> Path:
+    disk, root = directory / "disk.img", directory / "root"
     if given := os.environ.get("VP_DISK"):
         run("cp", "--sparse=always", given, disk)
     else:
@@ -117,24 +117,24 @@ def make_disk(folder: Path) -> Path:
     return disk
 
 
-def make_volumes(folder: Path) -> None:
+def make_volumes(directory: Path) -> None:
     for name in (BLANK, FOREIGN, DAMAGED):
         # As an encrypted volume that nobody has written.
-        (folder / name).write_bytes(random.Random(1).randbytes(4 << 20))
-        os.truncate(folder / name, VOLUME_BYTES)
-    run("/sbin/mkswap", "--quiet", folder / FOREIGN)
-    run("/sbin/mkfs.ext4", "-q", "-b", "4096", folder / DAMAGED)
-    with open(folder / DAMAGED, "r+b") as volume:
+        (directory / name).write_bytes(random.Random(1).randbytes(4 << 20))
+        os.truncate(directory / name, VOLUME_BYTES)
+    run("/sbin/mkswap", "--quiet", directory / FOREIGN)
+    run("/sbin/mkfs.ext4", "-q", "-b", "4096", directory / DAMAGED)
+    with open(directory / DAMAGED, "r+b") as volume:
         volume.write(bytes(4096))
 
 
 @pytest.fixture(scope="module")
 def instance() -> Iterator[Instance]:
     # On the image's file system, because its copy consists of hard links.
-    with tempfile.TemporaryDirectory(dir=CLONE / "build") as folder:
-        instance = Instance(Path(folder))
-        make_volumes(instance.folder)
-        with subprocess.Popen(instance.qemu(make_disk(instance.folder))) as qemu:
+    with tempfile.TemporaryDirectory(dir=CLONE / "build") as directory:
+        instance = Instance(Path(directory))
+        make_volumes(instance.directory)
+        with subprocess.Popen(instance.qemu(make_disk(instance.directory))) as qemu:
             try:
                 wait_until("ssh", BOOT_S, lambda: qemu.poll() or not instance.ssh(":").returncode)
                 yield instance
@@ -167,31 +167,31 @@ def test_the_kernel_has_what_pods_and_the_sandbox_need(instance: Instance) -> No
 
 
 def test_a_blank_volume_is_formatted_once_and_unmounted_with_its_role(instance: Instance) -> None:
-    folder = f"/var/lib/vp/volumes/{BLANK}"
+    directory = f"/var/lib/vp/volumes/{BLANK}"
     for starts in ("x", "xx"):
         assert instance.start_role("kafka-1", BLANK, "printf x >>$DATA/starts; exec /bin/sleep 1d")
-        instance.wait_for(f"grep -qx {starts} {folder}/data/starts")
-        device = instance.output(f"findmnt --noheadings --output SOURCE {folder}")
+        instance.wait_for(f"grep -qx {starts} {directory}/data/starts")
+        device = instance.output(f"findmnt --noheadings --output SOURCE {directory}")
         # Its mount namespace has a copy of the mount, which must not keep the volume busy.
         assert instance.start_role(f"redis-{len(starts)}", None, "exec /bin/sleep 1d")
-        instance.output(f"systemd-run --unit=user --working-directory={folder} sleep 1d")
+        instance.output(f"systemd-run --unit=user --working-directory={directory} sleep 1d")
         # The agent adopts the role. It removes the record only after the unmount.
         instance.output("systemctl restart vp-agent; systemctl kill vp-role@kafka-1 || true")
         instance.wait_for("journalctl --since=-20s -u vp-volume@kafka-1 | grep 'cannot unmount'")
         instance.output("test -e /run/vp/kafka-1; systemctl stop user")
         instance.wait_for("test ! -e /run/vp/kafka-1")
-        instance.output(f"test ! -e {folder}; test ! -e /sys/fs/ext4/{Path(device).name}")
+        instance.output(f"test ! -e {directory}; test ! -e /sys/fs/ext4/{Path(device).name}")
 
 
 @pytest.mark.parametrize(("slot", "volume"), [("kafka-2", FOREIGN), ("kafka-3", DAMAGED)])
 def test_a_volume_with_data_is_never_formatted(instance: Instance, slot: str, volume: str) -> None:
-    before = (instance.folder / volume).read_bytes()
+    before = (instance.directory / volume).read_bytes()
     assert not instance.start_role(slot, volume, ":")
     assert "no intact ext4" in instance.output(f"journalctl --sync; journalctl -t {slot}")
-    is_unchanged = (instance.folder / volume).read_bytes() == before
+    is_unchanged = (instance.directory / volume).read_bytes() == before
     assert is_unchanged
 
 
-def test_a_folder_without_its_volume_gets_no_data(instance: Instance) -> None:
+def test_a_directory_without_its_volume_gets_no_data(instance: Instance) -> None:
     instance.output("mkdir -p /var/lib/vp/volumes/vol-0404")
     assert not instance.start_role("kafka-4", "vol-0404", ":")

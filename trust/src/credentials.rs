@@ -64,9 +64,9 @@ impl Credentials {
         PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(self.key.clone()))
     }
 
-    /// Reads both files in `folder`.
-    pub fn load(folder: &Path) -> Result<Self, CredentialsError> {
-        let (certificate, key) = (folder.join(CERTIFICATE), folder.join(KEY));
+    /// Reads both files in `directory`.
+    pub fn load(directory: &Path) -> Result<Self, CredentialsError> {
+        let (certificate, key) = (directory.join(CERTIFICATE), directory.join(KEY));
         let read = |path: &Path| fs::read(path).map_err(at(path));
         let chain: Result<Vec<_>, _> =
             CertificateDer::pem_slice_iter(&read(&certificate)?).collect();
@@ -93,11 +93,11 @@ impl Credentials {
     }
 
     /// Writes both files, each atomically.
-    pub fn save(&self, folder: &Path) -> Result<(), CredentialsError> {
-        fs::create_dir_all(folder).map_err(at(folder))?;
+    pub fn save(&self, directory: &Path) -> Result<(), CredentialsError> {
+        fs::create_dir_all(directory).map_err(at(directory))?;
         let chain: String = self.chain.iter().map(|one| pem("CERTIFICATE", one)).collect();
         for (name, text) in [(KEY, pem("PRIVATE KEY", &self.key)), (CERTIFICATE, chain)] {
-            let path = folder.join(name);
+            let path = directory.join(name);
             vp_config::files::replace(&path, text.as_bytes()).map_err(at(&path))?;
         }
         Ok(())
@@ -128,22 +128,22 @@ mod tests {
 
     #[test]
     fn credentials_are_read_as_they_were_written_and_only_the_owner_reads_the_key() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let authority = Authority::create("dev").unwrap();
         let ada = authority.operator(Rank::Admin, "ada", 1_000_000).unwrap();
-        ada.save(folder.path()).unwrap();
-        let read = Credentials::load(folder.path()).unwrap();
+        ada.save(directory.path()).unwrap();
+        let read = Credentials::load(directory.path()).unwrap();
         assert_eq!(
             (read.chain(), &read.key, read.root()),
             (ada.chain(), &ada.key, authority.hash())
         );
         assert_eq!(
-            fs::metadata(folder.path().join(KEY)).unwrap().permissions().mode() & 0o777,
+            fs::metadata(directory.path().join(KEY)).unwrap().permissions().mode() & 0o777,
             0o600
         );
         // Overwrites the first.
-        authority.operator(Rank::Viewer, "bob", 1_000_000).unwrap().save(folder.path()).unwrap();
-        assert_ne!(Credentials::load(folder.path()).unwrap().leaf(), ada.leaf());
+        authority.operator(Rank::Viewer, "bob", 1_000_000).unwrap().save(directory.path()).unwrap();
+        assert_ne!(Credentials::load(directory.path()).unwrap().leaf(), ada.leaf());
     }
 
     #[test]

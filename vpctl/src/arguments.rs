@@ -67,10 +67,10 @@ pub struct ContextArguments {
     /// Name of a local region [default: dev]
     #[arg(long, global = true, value_name = "NAME")]
     pub region_name: Option<String>,
-    /// Folder of your certificate [default: the region's admin]
+    /// Directory of your certificate [default: the region's admin]
     #[arg(long, global = true, value_name = "DIR")]
     pub certificate: Option<PathBuf>,
-    /// State folder of a local region
+    /// State directory of a local region
     #[arg(long, global = true, value_name = "DIR")]
     pub state: Option<PathBuf>,
 }
@@ -333,7 +333,7 @@ pub struct SubmitArguments {
     /// Wait for the results
     #[arg(short, long)]
     pub wait: bool,
-    /// Folder for the results (subfolders for several videos); replaces no file
+    /// Directory for the results (subdirectories for several videos); replaces no file
     #[arg(long, value_name = "DIR", requires = "wait")]
     pub output: Option<PathBuf>,
     /// Stop waiting after this many seconds (the jobs continue)
@@ -360,7 +360,7 @@ pub enum JobsCommand {
     Fetch {
         /// Job id (or an unambiguous prefix)
         job: String,
-        /// Folder to write to; replaces no file
+        /// Directory to write to; replaces no file
         #[arg(long, value_name = "DIR", default_value = ".")]
         output: PathBuf,
     },
@@ -485,9 +485,9 @@ pub enum InstanceKind {
 pub enum DevCommand {
     /// Start the region, or repair it
     Up(UpArguments),
-    /// Remove the region: processes, mounts, folder
+    /// Remove the region: processes, mounts, directory
     Down {
-        /// Keep the state folder (logs, objects, disks)
+        /// Keep the state directory (logs, objects, disks)
         #[arg(long)]
         keep: bool,
     },
@@ -497,7 +497,7 @@ pub enum DevCommand {
     Env,
     /// Show logs of services, instances and slots; without a name, list them
     Logs {
-        /// A service (keeper), an instance id, or a slot (kafka-1)
+        /// A service (instance_manager), an instance id, or a slot (kafka-1)
         name: Option<String>,
         /// Continue with new lines
         #[arg(short, long)]

@@ -38,7 +38,7 @@ pub struct Pipeline {
 impl Context {
     /// Reads the flags and, if there is one, the local region's record.
     pub fn find(flags: &ContextArguments) -> Self {
-        Self { region: Region::open(&state_folder(flags)), flags: flags.clone() }
+        Self { region: Region::open(&state_directory(flags)), flags: flags.clone() }
     }
 
     /// The local region, unless the user named the coordinators of another cluster.
@@ -104,46 +104,46 @@ impl Context {
         listed.iter().map(|address| with_port(address)).collect()
     }
 
-    /// The operator's certificate: from the given folder, otherwise the local region's admin.
+    /// The operator's certificate: from the given directory, otherwise the local region's admin.
     pub fn certificate(&self) -> Result<Credentials, Failure> {
-        if let Some(folder) = &self.flags.certificate {
-            return certificate(folder);
+        if let Some(directory) = &self.flags.certificate {
+            return certificate(directory);
         }
         if !self.region_is_named()
-            && let Some(folder) = variable("VP_CERTIFICATE")
+            && let Some(directory) = variable("VP_CERTIFICATE")
         {
-            return certificate(folder.as_ref());
+            return certificate(directory.as_ref());
         }
         let none = |_| Failure::NoCertificate {
             reason: "none is given, and there is no local region".to_owned(),
         };
         let region = self.region.as_ref().map_err(none)?;
-        let folder = region.operator(Rank::Admin);
-        if !folder.exists() {
+        let directory = region.operator(Rank::Admin);
+        if !directory.exists() {
             let state = region.state().display();
             return Err(Failure::not_now(
                 format!("the region in {state} is not up yet: its certificates do not exist yet"),
                 "`vpctl dev up` continues from where it stopped",
             ));
         }
-        certificate(&folder)
+        certificate(&directory)
     }
 
     /// What to do if the coordinators refuse the certificate. This depends on where addresses and
     /// certificate come from.
     pub fn certificate_advice(&self) -> String {
-        if let Some(folder) = &self.flags.certificate {
+        if let Some(directory) = &self.flags.certificate {
             return format!(
                 "the certificate in {} does not belong to this cluster, or has expired: \
-                 use another folder with --certificate, or omit it for a local region",
-                folder.display()
+                 use another directory with --certificate, or omit it for a local region",
+                directory.display()
             );
         }
         if !self.region_is_named()
-            && let Some(folder) = variable("VP_CERTIFICATE")
+            && let Some(directory) = variable("VP_CERTIFICATE")
         {
             return format!(
-                "the certificate in {folder} (VP_CERTIFICATE) does not belong to this cluster, \
+                "the certificate in {directory} (VP_CERTIFICATE) does not belong to this cluster, \
                  or has expired: \
                  for a local region run `eval \"$(vpctl dev env)\"` again, \
                  for another cluster name its certificate with --certificate DIR"
@@ -204,8 +204,8 @@ impl Context {
     }
 }
 
-pub fn certificate(folder: &std::path::Path) -> Result<Credentials, Failure> {
-    Credentials::load(folder)
+pub fn certificate(directory: &std::path::Path) -> Result<Credentials, Failure> {
+    Credentials::load(directory)
         .map_err(|error| Failure::NoCertificate { reason: vp_config::with_causes(&error) })
 }
 
@@ -213,9 +213,9 @@ pub fn region_name(flags: &ContextArguments) -> String {
     flags.region_name.clone().unwrap_or_else(|| "dev".to_owned())
 }
 
-/// State folder of the local region. `--region-name` takes precedence over `VP_STATE`, which may
+/// State directory of the local region. `--region-name` takes precedence over `VP_STATE`, which may
 /// belong to another region.
-pub fn state_folder(flags: &ContextArguments) -> PathBuf {
+pub fn state_directory(flags: &ContextArguments) -> PathBuf {
     let from_variable =
         || variable("VP_STATE").filter(|_| flags.region_name.is_none()).map(PathBuf::from);
     flags.state.clone().or_else(from_variable).unwrap_or_else(|| state_of(&region_name(flags)))

@@ -96,7 +96,7 @@ impl Failure {
                  or give its coordinators with --coordinators HOST:PORT,… or $VP_COORDINATORS"
             }
             Self::NoCertificate { .. } => {
-                "give its folder with --certificate DIR or $VP_CERTIFICATE \
+                "give its directory with --certificate DIR or $VP_CERTIFICATE \
                  (it contains certificate.pem and key.pem)"
             }
             Self::Untrusted { .. } => "use the cluster's own certificate with --certificate DIR",

@@ -177,9 +177,9 @@ impl Operators for Scripted {
     }
 }
 
-/// The cluster's authority, and a folder with operators' certificates.
+/// The cluster's authority, and a directory with operators' certificates.
 static TRUST: LazyLock<(Authority, TempDir)> = LazyLock::new(|| {
-    let (authority, folder) = (Authority::create("dev").unwrap(), tempfile::tempdir().unwrap());
+    let (authority, directory) = (Authority::create("dev").unwrap(), tempfile::tempdir().unwrap());
     let other = Authority::create("dev").unwrap();
     let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
     for (name, issuer, from_s) in [
@@ -188,9 +188,9 @@ static TRUST: LazyLock<(Authority, TempDir)> = LazyLock::new(|| {
         ("foreign", &other, now_s),
     ] {
         let certificate = issuer.operator(Rank::Admin, "ada", from_s).unwrap();
-        certificate.save(&folder.path().join(name)).unwrap();
+        certificate.save(&directory.path().join(name)).unwrap();
     }
-    (authority, folder)
+    (authority, directory)
 });
 
 /// Starts a coordinator. Returns its address and the calls that it accepts.

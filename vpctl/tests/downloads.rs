@@ -27,23 +27,27 @@ async fn a_result_is_downloaded_only_if_it_has_the_announced_bytes() {
     store.objects.write_once("results", &keys::manifest(job), &manifest).await.unwrap();
     store.objects.write_once("results", &keys::closed(job), &result).await.unwrap();
 
-    let folder = store.folder.path().join("out");
+    let directory = store.directory.path().join("out");
     for (content, code, errors, files) in
         [("pictureS", 1, &["SHA-256", NAME][..], vec![]), ("pictures", 0, &[], vec!["pictures"])]
     {
         store.objects.put("results", &output, content.into(), "video/mp4").await.unwrap();
         let mut command = store.vpctl();
-        command.args(["jobs", "fetch", job.as_str(), "--output"]).arg(&folder);
+        command.args(["jobs", "fetch", job.as_str(), "--output"]).arg(&directory);
         run(&mut command, code, errors);
-        let written = std::fs::read_dir(&folder).unwrap().map(|file| file.unwrap().path());
+        let written = std::fs::read_dir(&directory).unwrap().map(|file| file.unwrap().path());
         let written: Vec<_> = written.map(|path| std::fs::read_to_string(path).unwrap()).collect();
         assert_eq!(written, files);
     }
     // A download may be repeated, but it replaces no other file.
     for (content, code, errors) in [("pictures", 0, &[][..]), ("source", 1, &["exists already"])] {
-        std::fs::write(folder.join(NAME), content).unwrap();
-        run(store.vpctl().args(["jobs", "fetch", job.as_str()]).current_dir(&folder), code, errors);
-        assert_eq!(std::fs::read_to_string(folder.join(NAME)).unwrap(), content);
+        std::fs::write(directory.join(NAME), content).unwrap();
+        run(
+            store.vpctl().args(["jobs", "fetch", job.as_str()]).current_dir(&directory),
+            code,
+            errors,
+        );
+        assert_eq!(std::fs::read_to_string(directory.join(NAME)).unwrap(), content);
     }
 }
 
@@ -122,10 +126,10 @@ async fn a_video_is_fetched_while_its_captions_are_made() {
         json!({"name": NAME, "key": key, "bytes": 8, "sha256": sha256, "content_type": ""});
     let result = json!({"job": job, "state": "processing", "generation": 1, "outputs": [output]});
     objects.write_once("results", &keys::result(job), &result).await.unwrap();
-    let (mut command, folder) = (store.vpctl(), store.folder.path().join("out"));
-    command.args(["jobs", "fetch", job.as_str(), "--output"]).arg(&folder);
+    let (mut command, directory) = (store.vpctl(), store.directory.path().join("out"));
+    command.args(["jobs", "fetch", job.as_str(), "--output"]).arg(&directory);
     run(&mut command, 0, &["the captions are not done yet"]);
-    assert_eq!(std::fs::read_to_string(folder.join(NAME)).unwrap(), "pictures");
+    assert_eq!(std::fs::read_to_string(directory.join(NAME)).unwrap(), "pictures");
 }
 
 #[tokio::test]

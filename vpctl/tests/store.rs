@@ -13,14 +13,14 @@ pub struct Store {
     _server: Program,
     endpoint: String,
     pub objects: ObjectStore,
-    pub folder: TempDir,
+    pub directory: TempDir,
 }
 
 impl Store {
     pub async fn start() -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let address = SocketAddr::from((vp_testkit::address(vp_testkit::next_subnet(), 2), 7070));
-        let server = s3::start(address, folder.path(), &[]).unwrap();
+        let server = s3::start(address, directory.path(), &[]).unwrap();
         let endpoint = format!("http://{address}");
         let endpoints = Endpoints {
             region: Some("us-east-1".to_owned()),
@@ -32,7 +32,7 @@ impl Store {
         for bucket in ["uploads", "results", "cluster"] {
             objects.create_bucket(bucket).await.unwrap();
         }
-        Self { _server: server, endpoint, objects, folder }
+        Self { _server: server, endpoint, objects, directory }
     }
 
     pub fn vpctl(&self) -> Command {

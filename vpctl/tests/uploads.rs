@@ -17,9 +17,9 @@ use crate::store::Store;
 /// More than arrives before the test has sent its signal.
 const BYTES: u64 = 8 << 30;
 
-/// Bytes of the files in a folder.
-fn size(folder: &Path) -> u64 {
-    let paths = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+/// Bytes of the files in a directory.
+fn size(directory: &Path) -> u64 {
+    let paths = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     let bytes = |path: PathBuf| match path.metadata() {
         Ok(found) if found.is_dir() => size(&path),
         found => found.map_or(0, |file| file.len()),
@@ -30,9 +30,9 @@ fn size(folder: &Path) -> u64 {
 /// Starts an upload, and returns when S3 has stored a part of it. `None` if vpctl ends before that.
 async fn begin_upload(store: &Store, options: &[&str]) -> Option<Child> {
     // This counts the uploaded parts, wherever the server keeps them.
-    let stored = || size(&store.folder.path().join("s3"));
+    let stored = || size(&store.directory.path().join("s3"));
     let before = stored();
-    let video = store.folder.path().join("long.mp4");
+    let video = store.directory.path().join("long.mp4");
     fs::File::create(&video).unwrap().set_len(BYTES).unwrap();
     let mut command = store.vpctl();
     command.arg("submit").args(options).arg(&video).stdout(Stdio::null()).stderr(Stdio::piped());
@@ -80,7 +80,7 @@ async fn an_upload_that_times_out_leaves_nothing_in_s3() {
 async fn an_unknown_recipe_is_refused_before_the_upload() {
     let store = Store::start().await;
     store.objects.write_once("cluster", vp_config::keys::RECIPES, &["own", "web"]).await.unwrap();
-    let video = store.folder.path().join("clip.mp4");
+    let video = store.directory.path().join("clip.mp4");
     fs::write(&video, "video").unwrap();
     let submit = |recipe| store.vpctl().args(["submit", "--recipe", recipe]).arg(&video).output();
 

@@ -16,11 +16,11 @@ const CLOSED: &str = "127.38.0.9:1";
 
 /// An operator's certificate.
 static CERTIFICATE: LazyLock<TempDir> = LazyLock::new(|| {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let authority = Authority::create("dev").unwrap();
     let ada = authority.operator(Rank::Admin, "ada", 1_800_000_000).unwrap();
-    ada.save(folder.path()).unwrap();
-    folder
+    ada.save(directory.path()).unwrap();
+    directory
 });
 
 /// `vpctl` with the variables of a local region that was removed: it does not use them.
@@ -138,12 +138,12 @@ fn dev_down_removes_only_the_region_that_is_named() {
     let path = |name: &str| home.path().join(name).display().to_string();
     let (region, link, letters) = (path("region"), path("link"), path("letters"));
     // As a region that was interrupted while it was made: it has no record with its name.
-    for (folder, file) in [(&region, "vp-region"), (&letters, "letter")] {
-        fs::create_dir(folder).unwrap();
-        fs::write(format!("{folder}/{file}"), "").unwrap();
+    for (directory, file) in [(&region, "vp-region"), (&letters, "letter")] {
+        fs::create_dir(directory).unwrap();
+        fs::write(format!("{directory}/{file}"), "").unwrap();
     }
     std::os::unix::fs::symlink(&region, &link).unwrap();
-    let foreign: &str = &format!("{letters} is not a region's folder");
+    let foreign: &str = &format!("{letters} is not a region's directory");
     for (options, code, error) in [
         (format!("--state {letters}"), 1, foreign),
         (format!("--state {letters} --region-name dev"), 1, foreign),

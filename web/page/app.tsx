@@ -157,7 +157,7 @@ function Drop({ isFirst }: { isFirst: boolean }) {
         else
           tell(
             "No videos were found in what you dropped. " +
-              "If it was a folder, open it and choose the videos in it.",
+              "If it was a directory, open it and choose the videos in it.",
           );
       });
     };

@@ -42,7 +42,7 @@ function chooseByInput(): Promise<Picked[]> {
 }
 
 /**
- * The files of a drop, also those inside folders. Must be called in the event handler: afterwards
+ * The files of a drop, also those inside directories. Must be called in the event handler: afterwards
  * the list is empty.
  */
 export async function dropped(transfer: DataTransfer): Promise<Picked[]> {
@@ -55,8 +55,8 @@ export async function dropped(transfer: DataTransfer): Promise<Picked[]> {
   const picked = await Promise.all(
     found.map(async ({ file, entry, handle }): Promise<Picked[]> => {
       const opened = await handle?.catch(() => null);
-      if (opened instanceof FileSystemDirectoryHandle) return folder(opened);
-      // Without a handle, a folder looks like a file that cannot be read.
+      if (opened instanceof FileSystemDirectoryHandle) return directory(opened);
+      // Without a handle, a directory looks like a file that cannot be read.
       if (!file || entry?.isDirectory) return [];
       return [{ file, ...(opened instanceof FileSystemFileHandle ? { handle: opened } : {}) }];
     }),
@@ -64,10 +64,10 @@ export async function dropped(transfer: DataTransfer): Promise<Picked[]> {
   return picked.flat();
 }
 
-async function folder(directory: FileSystemDirectoryHandle): Promise<Picked[]> {
+async function directory(directory: FileSystemDirectoryHandle): Promise<Picked[]> {
   const picked: Picked[] = [];
   for await (const one of directory.values()) {
-    if (one instanceof FileSystemDirectoryHandle) picked.push(...(await folder(one)));
+    if (one instanceof FileSystemDirectoryHandle) picked.push(...(await directory(one)));
     else if (one instanceof FileSystemFileHandle && VIDEO_NAME.test(one.name))
       picked.push({ file: await one.getFile(), handle: one });
   }

@@ -24,7 +24,7 @@ export function makesCaptions(job: Job): boolean {
 
 /** A finished video of the user, or one that somebody has shared. */
 export interface Result extends Pick<Job, "file" | "duration_s" | "outputs" | "contact_sheet"> {
-  /** Address of the folder with its files. */
+  /** Address of the directory with its files. */
   files: string;
 }
 

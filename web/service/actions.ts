@@ -326,7 +326,7 @@ function contentTypeOf(name: string): string {
 const SECRET_BYTES = 16;
 const DAY_MS = 24 * 3600 * 1000;
 
-/** A name from a worker's record must not lead to another folder. */
+/** A name from a worker's record must not lead to another directory. */
 function isFileName(name: string): boolean {
   return /^(?!\.\.?$)[^/\\]+$/.test(name);
 }

@@ -23,8 +23,8 @@ const TYPES: Record<string, string> = {
   ".svg": "image/svg+xml",
 };
 
-export async function readAssets(folder: string): Promise<Assets> {
-  const read = async (name: string) => new Uint8Array(await readFile(path.join(folder, name)));
+export async function readAssets(directory: string): Promise<Assets> {
+  const read = async (name: string) => new Uint8Array(await readFile(path.join(directory, name)));
   const asset = async (name: string): Promise<Asset> => ({
     type: TYPES[path.extname(name)] ?? "application/octet-stream",
     body: await read(name),
@@ -32,7 +32,7 @@ export async function readAssets(folder: string): Promise<Assets> {
     brotli: await read(`${name}.br`),
   });
   const files = new Map<string, Asset>();
-  for (const name of await readdir(folder)) {
+  for (const name of await readdir(directory)) {
     if (!/\.(gz|br|html)$/.test(name)) files.set(name, await asset(name));
   }
   return { html: await asset("index.html"), files };

@@ -4,7 +4,7 @@
 /** Playlists round their times. */
 const TOLERANCE_S = 0.05;
 
-/** Workers can write the playlists. So a name must not lead to another folder or host. */
+/** Workers can write the playlists. So a name must not lead to another directory or host. */
 export function isArtifactName(name: string): boolean {
   return /^(?!\.\.?$)[A-Za-z0-9._-]+$/.test(name);
 }

@@ -1,4 +1,4 @@
-// The recipes that a person can choose: name and summary of each file in the folder. `ingest`
+// The recipes that a person can choose: name and summary of each file in the directory. `ingest`
 // validates the files.
 
 import { readdir, readFile } from "node:fs/promises";
@@ -20,13 +20,13 @@ export async function offered(all: RecipeFile[], store: Store, bucket: string): 
     .map(({ name, summary }) => ({ name, summary }));
 }
 
-export async function readRecipes(folder: string): Promise<RecipeFile[]> {
-  const names = (await readdir(folder)).flatMap(
+export async function readRecipes(directory: string): Promise<RecipeFile[]> {
+  const names = (await readdir(directory)).flatMap(
     (file) => /^([a-z0-9][a-z0-9-]*)\.yaml$/.exec(file)?.[1] ?? [],
   );
   const recipes = await Promise.all(
     names.map(async (name) => {
-      const text = await readFile(path.join(folder, `${name}.yaml`), "utf8");
+      const text = await readFile(path.join(directory, `${name}.yaml`), "utf8");
       const hasCaptions = /^[^#\n]*\bkind:\s*["']?captions\b/m.test(text);
       return { name, summary: summaryOf(text) ?? name, hasCaptions };
     }),

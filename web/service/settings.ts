@@ -24,7 +24,7 @@ export interface Settings {
   /** HOST:PORT of its replicas. */
   redisReplicas: string[];
   redisAccess: RedisAccess;
-  /** Folder of the recipe files. */
+  /** Directory of the recipe files. */
   recipes: string;
 }
 

@@ -123,26 +123,26 @@ test("an open page gets the state, then every change", async () => {
 
 test("the preview has the segments that exist, and only while the job says so", async () => {
   const clip = await video(on, "early.mp4", Date.now(), "anna");
-  const folder = `/api/jobs/${clip.id}/preview/`;
+  const directory = `/api/jobs/${clip.id}/preview/`;
   const read = async (name: string) =>
-    (await fetch(on.url + folder + name, { headers: { cookie } })).text();
+    (await fetch(on.url + directory + name, { headers: { cookie } })).text();
   await clip.plan();
-  assert.equal((await ask("GET", `${folder}preview.m3u8`)).status, 404);
+  assert.equal((await ask("GET", `${directory}preview.m3u8`)).status, 404);
   await clip.transcode(2);
   assert.match(await read("preview.m3u8"), /^video\.m3u8$/m);
   assert.match(await read("video.m3u8"), /\nvideo-1\.m4s\n$/);
-  const segment = await fetch((await ask("GET", `${folder}video-1.m4s`)).body);
+  const segment = await fetch((await ask("GET", `${directory}video-1.m4s`)).body);
   assert.deepEqual([segment.status, segment.headers.get("content-type")], [200, "video/mp4"]);
   await on.put(buckets.results, `work/${clip.id}/out/huge.m3u8`, "#".repeat(5e6));
   for (const name of ["..%2Ftasks.json", "none.m3u8", "huge.m3u8"])
-    assert.equal((await ask("GET", folder + name)).status, 404, name);
+    assert.equal((await ask("GET", directory + name)).status, 404, name);
   const other = { cookie: await on.user("olaf") };
   for (const name of ["video.m3u8", "video-1.m4s"])
-    assert.equal((await ask("GET", folder + name, undefined, other)).status, 404, name);
+    assert.equal((await ask("GET", directory + name, undefined, other)).status, 404, name);
   await clip.transcode(24);
   await until("its end", async () => (await read("video.m3u8")).endsWith("#EXT-X-ENDLIST\n"));
   await clip.report({ progress: 0.1 });
-  await until("it is gone", async () => (await ask("GET", `${folder}video.m3u8`)).status === 404);
+  await until("it is gone", async () => (await ask("GET", `${directory}video.m3u8`)).status === 404);
 });
 
 test("results are displayed or saved as what they are", async () => {
@@ -213,7 +213,7 @@ test("an old job does not delete or copy a new original with the same key", asyn
   }
 });
 
-test("a worker's records choose no content type, folder, link or owner", async () => {
+test("a worker's records choose no content type, directory, link or owner", async () => {
   const clip = await video(on, "evil.mp4", Date.now(), "anna");
   const write = (id: string, name: string, record: object) =>
     on.put(buckets.results, `jobs/${id}/${name}.json`, JSON.stringify(record));

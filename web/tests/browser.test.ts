@@ -33,13 +33,13 @@ const MIB = 1024 ** 2;
 /** These are ten parts. `make test-all` sends 5 GB. */
 const LARGE = (process.env["VP_TEST_FULL"] ? 5000 : 80) * MIB;
 
-const folder = await mkdtemp(path.join(tmpdir(), "vp-browser-"));
+const directory = await mkdtemp(path.join(tmpdir(), "vp-browser-"));
 const [on, browser] = await Promise.all([stand(), openBrowser()]);
 const cookie = await on.user("anna");
 after(async () => {
   await browser.close();
   await on.stop();
-  await rm(folder, { recursive: true });
+  await rm(directory, { recursive: true });
 });
 afterEach(async () => {
   await Promise.all(browser.contexts().map((context) => context.close()));
@@ -95,7 +95,7 @@ function writeStatus(base: Status, changes: Partial<Status> = {}) {
 }
 
 test("a large file arrives unchanged although network, service, session and tab end", async () => {
-  const file = path.join(folder, "large.mp4");
+  const file = path.join(directory, "large.mp4");
   const wanted = createHash("sha256");
   const block = randomBytes(MIB);
   for (let at = 0; at < LARGE; at += MIB) {
@@ -194,9 +194,9 @@ test("files that are not videos get a sentence, and the others are uploaded", as
     [`${"long".repeat(60)}.mkv`]: "x",
   };
   for (const [name, content] of Object.entries(files))
-    await writeFile(path.join(folder, name), content);
+    await writeFile(path.join(directory, name), content);
   const page = await open();
-  await choose(page, ...Object.keys(files).map((name) => path.join(folder, name)));
+  await choose(page, ...Object.keys(files).map((name) => path.join(directory, name)));
   const alert = page.getByRole("alert");
   await alert.getByText('"report.pdf" is not a video.').waitFor();
   await alert.getByText('"empty.mp4" is empty. Check the file and choose it again.').waitFor();

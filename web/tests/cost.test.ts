@@ -110,11 +110,11 @@ function addHistory(from: number, to: number): void {
   let empty = "";
   for (let at = from; at < to; at++) {
     // A file system limits the links to one file.
-    if (at % 1000 === 0) writeFileSync((empty = path.join(on.s3Folder, `empty-${at}`)), "");
+    if (at % 1000 === 0) writeFileSync((empty = path.join(on.s3Directory, `empty-${at}`)), "");
     const upload = { bucket: "", key: "anna/a.mp4", etag: "", recipe: "web", size: 10_000 };
     const job = { job: at.toString(16).padStart(20, "0"), submitted_unix_ms: newest - 2000 - at };
     for (const marker of markersOf({ ...upload, ...job }).slice(1))
-      linkSync(empty, path.join(on.s3Folder, buckets.results, marker));
+      linkSync(empty, path.join(on.s3Directory, buckets.results, marker));
   }
 }
 

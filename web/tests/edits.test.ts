@@ -15,17 +15,17 @@ import { jobId } from "../service/ids.ts";
 import { keys } from "../service/records.ts";
 import { MAX_WATERMARKS } from "../service/watermarks.ts";
 
-const folder = await mkdtemp(path.join(tmpdir(), "vp-edits-"));
+const directory = await mkdtemp(path.join(tmpdir(), "vp-edits-"));
 const [on, browser] = await Promise.all([stand(), openBrowser()]);
 after(async () => {
   await browser.close();
   await on.stop();
-  await rm(folder, { recursive: true });
+  await rm(directory, { recursive: true });
 });
 
 function make(name: string, source: string): string {
-  execFileSync("ffmpeg", ["-v", "error", "-f", "lavfi", "-i", source, path.join(folder, name)]);
-  return path.join(folder, name);
+  execFileSync("ffmpeg", ["-v", "error", "-f", "lavfi", "-i", source, path.join(directory, name)]);
+  return path.join(directory, name);
 }
 const [logo, clip] = [make("logo.png", "testsrc=d=0.04"), make("clip.mp4", "color=d=20:r=1")];
 const png = await readFile(logo);

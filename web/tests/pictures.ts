@@ -11,7 +11,7 @@ import { until } from "./stand.ts";
 
 const { VP_WEB_URL = "", VP_WEB_USER = "", VP_WEB_PASSWORD = "" } = process.env;
 const large = process.argv[2] ?? "";
-const folder = path.join(import.meta.dirname, "../../docs/images");
+const directory = path.join(import.meta.dirname, "../../docs/images");
 /** Slow enough that the upload is still under way when the picture is taken. */
 const NETWORK = { offline: false, latency: 0, downloadThroughput: -1, uploadThroughput: 12e6 };
 
@@ -34,7 +34,7 @@ for (const colorScheme of ["light", "dark"] as const) {
     const clip = { x: 0, y: 0, ...viewport, scale: isMobile ? 2 : 1 };
     const settings = { format: "webp", quality: 80, clip } as const;
     const picture = await chromium.send("Page.captureScreenshot", settings);
-    const file = path.join(folder, `${device}-${colorScheme}.webp`);
+    const file = path.join(directory, `${device}-${colorScheme}.webp`);
     await writeFile(file, Buffer.from(picture.data, "base64"));
     await page.getByRole("button", { name: `Cancel ${path.basename(large)}` }).click();
     await upload.waitFor({ state: "detached" });

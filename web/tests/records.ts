@@ -35,7 +35,7 @@ interface Made {
   files: Record<string, Buffer>;
 }
 
-/** Runs ffmpeg in an empty folder and returns the files that it makes. */
+/** Runs ffmpeg in an empty directory and returns the files that it makes. */
 function ffmpeg(...commands: string[]): Record<string, Buffer> {
   const cwd = mkdtempSync(path.join(tmpdir(), "vp-media-"));
   for (const command of commands)

@@ -128,14 +128,14 @@ export type Stand = Awaited<ReturnType<typeof stand>>;
 
 /** `more`: further environment variables of the service. `settings`: those of the page. */
 export async function stand(more: Record<string, string> = {}, settings: object = {}) {
-  const folder = await mkdtemp(path.join(tmpdir(), "vp-web-"));
-  await mkdir(path.join(folder, "s3"));
+  const directory = await mkdtemp(path.join(tmpdir(), "vp-web-"));
+  await mkdir(path.join(directory, "s3"));
   const s3Url = `http://127.0.0.1:${await freePort()}`;
   const keys = { AWS_ACCESS_KEY_ID: "test", AWS_SECRET_ACCESS_KEY: "test-secret" };
   Object.assign(process.env, keys);
   const gateway = spawn(
     path.join(components, "bin/versitygw"),
-    ["--port", new URL(s3Url).host, "--region", "us-east-1", "posix", path.join(folder, "s3")],
+    ["--port", new URL(s3Url).host, "--region", "us-east-1", "posix", path.join(directory, "s3")],
     {
       env: {
         PATH: process.env["PATH"],
@@ -209,8 +209,8 @@ export async function stand(more: Record<string, string> = {}, settings: object 
     store,
     parts: () => parts(store),
     s3Url,
-    /** It has a folder for each bucket, and a file for each object. */
-    s3Folder: path.join(folder, "s3"),
+    /** It has a directory for each bucket, and a file for each object. */
+    s3Directory: path.join(directory, "s3"),
     put,
     /** Creates a user. The password is the name. Returns the session cookie. */
     user: async (name: string, quota_bytes?: number | null) => {
@@ -240,7 +240,7 @@ export async function stand(more: Record<string, string> = {}, settings: object 
       await end(service, "SIGINT");
       await end(gateway, "SIGKILL");
       s3.destroy();
-      await rm(folder, { recursive: true });
+      await rm(directory, { recursive: true });
     },
   };
 }

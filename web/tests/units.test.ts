@@ -56,7 +56,7 @@ test("any file name becomes a key without surprises, and comes back as it was", 
     assert.equal(fileName(`anna/${UUID}/${key}`, { "vp-name": encodedName(name) }), name);
     assert.match(encodedName(name), /^[A-Za-z0-9._%-]+$/);
   }
-  assert.equal(fileName("folder/a_b.mp4", {}), "a_b.mp4");
+  assert.equal(fileName("directory/a_b.mp4", {}), "a_b.mp4");
   assert.equal(fileName("x", { "vp-name": "100%.mp4" }), "100%.mp4");
 });
 
@@ -103,7 +103,7 @@ test("an output keeps a kind that this version does not know, and the size of it
   assert.deepEqual(outputs, [{ ...output, kind: "animation", language: null }]);
 });
 
-test("a playlist is cut to the segments that exist, and names only its own folder", () => {
+test("a playlist is cut to the segments that exist, and names only its own directory", () => {
   const whole =
     '#EXTM3U\n#EXT-X-MAP:URI="v.mp4"\n#EXTINF:1.99,\na\n#EXTINF:4,\nb\n#EXT-X-ENDLIST\n';
   assert.match(cut(whole, 2)!, /\na\n$/);

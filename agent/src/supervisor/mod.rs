@@ -17,7 +17,7 @@ use vp_config::with_causes;
 
 use self::process_tree::{SLOT_ENV, pidfd};
 use crate::clock::Instant;
-use crate::durable::{FileError, make_folder, remove_folder};
+use crate::durable::{FileError, make_directory, remove_directory};
 use crate::layout::Layout;
 use crate::reconcile::Process;
 use crate::slot::Slot;
@@ -30,7 +30,7 @@ pub struct Unit {
     pub command: Vec<String>,
     /// The whole environment.
     pub environment: BTreeMap<String, String>,
-    /// Working folder; also contains the watchdog's socket.
+    /// Working directory; also contains the watchdog's socket.
     pub run_dir: PathBuf,
     pub data_dir: PathBuf,
     /// The id of the volume that has `data_dir`.
@@ -50,15 +50,15 @@ pub struct Limits {
 }
 
 impl Unit {
-    /// Makes the folders that belong to the role's user, and returns `command_line` with the role's
-    /// environment and working folder. No process of the slot may run.
+    /// Makes the directories that belong to the role's user, and returns `command_line` with the role's
+    /// environment and working directory. No process of the slot may run.
     fn prepare(&self, layout: &Layout, command_line: &[String]) -> Result<Command, FileError> {
         let (slot, temporary) = (&self.slot, layout.temp_dir(&self.slot));
-        if let Err(error) = remove_folder(&temporary) {
+        if let Err(error) = remove_directory(&temporary) {
             tracing::warn!(%slot, error = with_causes(&error), "old temporary files not removed");
         }
-        make_folder(&temporary)?;
-        make_folder(&self.data_dir)?;
+        make_directory(&temporary)?;
+        make_directory(&self.data_dir)?;
         let mut words = command_line.iter();
         let mut command = Command::new(words.next().map_or("", String::as_str));
         command.args(words).current_dir(&self.run_dir);

@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 use super::process_tree::{ProcessTree, lives, stat, wants_processor};
 use super::{End, Exit, Status, Supervisor, Unit, ended};
 use crate::clock::Instant;
-use crate::durable::{FileError, make_folder, replace};
+use crate::durable::{FileError, make_directory, replace};
 use crate::layout::Layout;
 use crate::logs;
 use crate::reconcile::Process;
@@ -73,10 +73,10 @@ impl Processes {
     pub fn adopt(layout: Layout, wake: Arc<Notify>) -> Result<Self, FileError> {
         let boot = boot_id();
         let mut processes = Self { layout, wake, children: BTreeMap::new(), exits: Vec::new() };
-        let folder = processes.layout.agent().join("processes");
-        make_folder(&folder)?;
-        for entry in fs::read_dir(&folder).map_err(FileError::of("read", &folder))? {
-            let path = entry.map_err(FileError::of("read", &folder))?.path();
+        let directory = processes.layout.agent().join("processes");
+        make_directory(&directory)?;
+        for entry in fs::read_dir(&directory).map_err(FileError::of("read", &directory))? {
+            let path = entry.map_err(FileError::of("read", &directory))?.path();
             let name = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".json"));
             let slot = name.and_then(|name| Slot::try_from(name.to_owned()).ok());
             let record = fs::read(&path).ok().and_then(|bytes| Record::read(&bytes));
@@ -101,9 +101,11 @@ impl Processes {
     /// Kills processes without a record. An agent leaves one if it is killed between starting the
     /// process and recording it.
     fn kill_unrecorded(&self) {
-        let folders = fs::read_dir(self.layout.root.join("slots")).into_iter().flatten().flatten();
-        let slots =
-            folders.flat_map(|folder| folder.file_name().into_string()).flat_map(Slot::try_from);
+        let directories =
+            fs::read_dir(self.layout.root.join("slots")).into_iter().flatten().flatten();
+        let slots = directories
+            .flat_map(|directory| directory.file_name().into_string())
+            .flat_map(Slot::try_from);
         for slot in slots.filter(|slot| !self.children.contains_key(slot)) {
             let tree = self.tree(&slot, 0, 0);
             let pids = tree.members();

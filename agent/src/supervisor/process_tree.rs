@@ -12,7 +12,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rustix::process;
 
-/// Environment variable in every process of a slot; its value is the slot's folder, which is unique
+/// Environment variable in every process of a slot; its value is the slot's directory, which is unique
 /// on the machine.
 pub const SLOT_ENV: &str = "VP_SLOT_DIR";
 
@@ -64,12 +64,12 @@ pub fn pidfd(pid: i32) -> io::Result<OwnedFd> {
     Ok(process::pidfd_open(pid, process::PidfdFlags::empty())?)
 }
 
-/// The folder and the state of each thread of a process.
+/// The directory and the state of each thread of a process.
 fn threads(pid: i32) -> impl Iterator<Item = (PathBuf, char)> {
-    let folders = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
-    folders.filter_map(|folder| {
-        let stat = parse(&fs::read_to_string(folder.path().join("stat")).ok()?)?;
-        Some((folder.path(), stat.state))
+    let directories = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    directories.filter_map(|directory| {
+        let stat = parse(&fs::read_to_string(directory.path().join("stat")).ok()?)?;
+        Some((directory.path(), stat.state))
     })
 }
 
@@ -85,7 +85,7 @@ pub fn of_unit(unit: &str) -> Vec<i32> {
         // The first thread can be a zombie while another one still writes to a disk.
         let living = threads(*pid).filter(|(_, state)| *state != 'Z');
         let mut groups =
-            living.filter_map(|(folder, _)| fs::read_to_string(folder.join("cgroup")).ok());
+            living.filter_map(|(directory, _)| fs::read_to_string(directory.join("cgroup")).ok());
         groups.next().is_some_and(|groups| groups.split(['/', '\n']).any(|name| name == unit))
     };
     processes().filter(belongs).collect()

@@ -14,7 +14,7 @@ use vp_testkit::disk::SmallDisk;
 
 const MOUNT: &str = "the right to mount (root)";
 
-/// A small disk in place of a folder. It is in a mount namespace of this thread, so a killed test
+/// A small disk in place of a directory. It is in a mount namespace of this thread, so a killed test
 /// leaves no mount.
 pub fn small_disk(at: &Path) -> SmallDisk {
     unshare(CloneFlags::CLONE_NEWNS).expect(MOUNT);
@@ -25,7 +25,7 @@ pub fn small_disk(at: &Path) -> SmallDisk {
 
 /// A cgroup with a limit of its memory. The kernel kills processes in it.
 pub struct Memory {
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 impl Memory {
@@ -35,13 +35,13 @@ impl Memory {
         let root = if first.is_dir() { first } else { Path::new("/sys/fs/cgroup") };
         // Version 1 has no such file.
         let _ = fs::write(root.join("cgroup.subtree_control"), "+memory");
-        let memory = Self { folder: root.join(format!("vp-agent-test-{}", std::process::id())) };
-        fs::create_dir(&memory.folder).expect("the right to create a cgroup (root)");
+        let memory = Self { directory: root.join(format!("vp-agent-test-{}", std::process::id())) };
+        fs::create_dir(&memory.directory).expect("the right to create a cgroup (root)");
         let limit = if first.is_dir() { "memory.limit_in_bytes" } else { "memory.max" };
-        fs::write(memory.folder.join(limit), bytes.to_string()).expect("a cgroup for memory");
+        fs::write(memory.directory.join(limit), bytes.to_string()).expect("a cgroup for memory");
         for swap in ["memory.swappiness", "memory.swap.max"] {
-            if memory.folder.join(swap).exists() {
-                fs::write(memory.folder.join(swap), "0").unwrap();
+            if memory.directory.join(swap).exists() {
+                fs::write(memory.directory.join(swap), "0").unwrap();
             }
         }
         memory
@@ -49,7 +49,7 @@ impl Memory {
 
     /// Moves the process and its future children into the group.
     pub fn take(&self, pid: i32) {
-        fs::write(self.folder.join("cgroup.procs"), pid.to_string()).unwrap();
+        fs::write(self.directory.join("cgroup.procs"), pid.to_string()).unwrap();
     }
 }
 
@@ -57,7 +57,7 @@ impl Drop for Memory {
     /// Its processes may take a moment to end.
     fn drop(&mut self) {
         for _ in 0..200 {
-            if fs::remove_dir(&self.folder).is_ok() {
+            if fs::remove_dir(&self.directory).is_ok() {
                 return;
             }
             std::thread::sleep(Duration::from_millis(5));

@@ -204,7 +204,7 @@ pub struct Node {
     /// The program of the next agent, and additional environment variables.
     pub program: PathBuf,
     pub environment: Vec<(&'static str, PathBuf)>,
-    folder: TempDir,
+    directory: TempDir,
     subnet: u8,
     runtime: Runtime,
     leader: Option<JoinHandle<()>>,
@@ -222,14 +222,14 @@ impl Node {
 
     /// The agent is not started yet.
     pub fn without_agent(roles: &[(&str, &str)]) -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         for (name, yaml) in roles {
-            let role = folder.path().join("image/roles").join(name);
+            let role = directory.path().join("image/roles").join(name);
             fs::create_dir_all(&role).unwrap();
             fs::write(role.join("role.yaml"), yaml).unwrap();
         }
         for path in ["root", "volumes", "image/roles"] {
-            fs::create_dir_all(folder.path().join(path)).unwrap();
+            fs::create_dir_all(directory.path().join(path)).unwrap();
         }
         let runtime =
             runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
@@ -247,7 +247,7 @@ impl Node {
             proxy: runtime.block_on(Proxy::start(at(LEADER), at(BEHIND))).unwrap(),
             program: env!("CARGO_BIN_EXE_vp-agent").into(),
             environment: Vec::new(),
-            folder,
+            directory,
             subnet,
             runtime,
             leader: None,
@@ -269,7 +269,7 @@ impl Node {
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.directory.path().join(name)
     }
 
     fn serve_metadata(&self) {

@@ -7,17 +7,17 @@ use super::{BootstrapError, join_client::Joined};
 
 const JOINED: &str = "joined.json";
 
-pub(super) fn write(folder: &Path, joined: &Joined) -> Result<(), BootstrapError> {
-    let path = folder.join(JOINED);
-    let written = std::fs::create_dir_all(folder)
+pub(super) fn write(directory: &Path, joined: &Joined) -> Result<(), BootstrapError> {
+    let path = directory.join(JOINED);
+    let written = std::fs::create_dir_all(directory)
         .and_then(|()| vp_config::files::replace(&path, &serde_json::to_vec(joined)?));
     written.map_err(|source| BootstrapError::File { path, source })
 }
 
 /// Empty if the file is missing. The member then learns the leader's address from its messages,
 /// which it accepts even from an unknown id.
-pub(super) fn read(folder: &Path, member: u64) -> BTreeMap<u64, SocketAddr> {
-    std::fs::read(folder.join(JOINED))
+pub(super) fn read(directory: &Path, member: u64) -> BTreeMap<u64, SocketAddr> {
+    std::fs::read(directory.join(JOINED))
         .ok()
         .and_then(|bytes| members(&bytes, member))
         .unwrap_or_default()

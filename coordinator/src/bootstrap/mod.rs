@@ -57,22 +57,22 @@ pub enum BootstrapError {
     File { path: PathBuf, source: std::io::Error },
     /// It may have voted. Without its log it could vote again, for another candidate.
     #[error(
-        "this instance is coordinator {coordinator}, but its log in {folder} is missing, \
+        "this instance is coordinator {coordinator}, but its log in {directory} is missing, \
          so it must not vote; terminate the instance, its successor joins under a new id"
     )]
-    Emptied { coordinator: u32, folder: PathBuf },
+    Emptied { coordinator: u32, directory: PathBuf },
     #[error(
-        "the state of coordinator {coordinator} in {folder} differed from the majority's, \
+        "the state of coordinator {coordinator} in {directory} differed from the majority's, \
          so it must not serve; terminate the instance, its successor copies the majority's state"
     )]
-    Diverged { coordinator: u32, folder: PathBuf },
+    Diverged { coordinator: u32, directory: PathBuf },
     #[error(
-        "the data in {folder} belongs to member {found}, \
+        "the data in {directory} belongs to member {found}, \
          but this instance has claimed to be member {claimed}"
     )]
-    OtherMember { folder: PathBuf, found: u64, claimed: u64 },
-    #[error("the data in {folder} belongs to cluster {found:?}, not to {wanted:?}")]
-    OtherCluster { folder: PathBuf, found: String, wanted: String },
+    OtherMember { directory: PathBuf, found: u64, claimed: u64 },
+    #[error("the data in {directory} belongs to cluster {found:?}, not to {wanted:?}")]
+    OtherCluster { directory: PathBuf, found: String, wanted: String },
     #[error(
         "the cluster uses `apply` rules of version {found}, \
          but this program knows only versions up to {known}: start a newer program"
@@ -88,7 +88,7 @@ pub struct InstanceInfo {
     pub cluster: String,
     pub coordinator: u32,
     pub instance_id: String,
-    pub folder: PathBuf,
+    pub directory: PathBuf,
     /// All coordinators of the user data: the founders, if the cluster does not exist yet.
     pub slots: BTreeMap<u32, CoordinatorSlot>,
     /// How long a restored cluster waits before it starts: all earlier leases must have expired.
@@ -109,7 +109,7 @@ impl InstanceInfo {
             cluster: data.cluster.clone(),
             coordinator: settings.me.id,
             instance_id: settings.instance_id.clone(),
-            folder: settings.data.clone(),
+            directory: settings.data.clone(),
             slots: data.coordinators.iter().map(|peer| (peer.id, slot(peer))).collect(),
             // Two intervals, in which the last running member of the earlier incarnation reads the
             // new record, then the lease with its drift and margin
@@ -149,12 +149,12 @@ impl MemberIdentity {
     /// was written.
     pub fn open<M: Machine>(
         &self,
-        folder: &Path,
+        directory: &Path,
         lease_ms: u64,
         machine: M,
     ) -> Result<Node<DiskStore, M>, NodeError> {
         let options = StoreOptions { must_exist: true, ..StoreOptions::default() };
-        let mut store = DiskStore::open(folder, &self.identity(), options)?;
+        let mut store = DiskStore::open(directory, &self.identity(), options)?;
         if let Some(first) = self.first.as_ref().filter(|_| store.is_empty()) {
             store.install(first)?;
             info!(index = first.get_metadata().index, "log founded");
@@ -228,8 +228,8 @@ pub async fn watch_for_restore(
 /// again after a restart.
 const DIVERGED: &str = "differs";
 
-pub fn mark_diverged(folder: &Path, index: u64) -> Result<(), BootstrapError> {
-    let path = folder.join(DIVERGED);
+pub fn mark_diverged(directory: &Path, index: u64) -> Result<(), BootstrapError> {
+    let path = directory.join(DIVERGED);
     vp_config::files::replace(&path, index.to_string().as_bytes())
         .map_err(|source| BootstrapError::File { path, source })
 }
@@ -237,9 +237,9 @@ pub fn mark_diverged(folder: &Path, index: u64) -> Result<(), BootstrapError> {
 /// Takes this member out of service after a majority has contradicted its state at `index`: it
 /// reports this to callers, and refuses to serve at its next start. The caller then calls
 /// [`shut_down`].
-pub fn quarantine(network: &Network, folder: &Path, index: u64) -> Result<(), BootstrapError> {
+pub fn quarantine(network: &Network, directory: &Path, index: u64) -> Result<(), BootstrapError> {
     network.set_diverged(index);
-    mark_diverged(folder, index)?;
+    mark_diverged(directory, index)?;
     error!(
         "this member's state differs from the majority's at the same index: \
          it stops serving, terminate its instance"
@@ -280,15 +280,15 @@ async fn step(
         return Err(BootstrapError::Newer { found: record.apply_version, known: version::LATEST });
     }
     let id = cluster_id(&me.cluster, &record.incarnation);
-    let disk = match identity::read(&me.folder)? {
+    let disk = match identity::read(&me.directory)? {
         Some(found) if found.cluster == id => Some(found.member),
         Some(found) if found.cluster.starts_with(&format!("{}#", me.cluster)) => {
-            archive_data_dir(&me.folder, &found)?;
+            archive_data_dir(&me.directory, &found)?;
             return Ok(StepResult::Again);
         }
         Some(found) => {
             return Err(BootstrapError::OtherCluster {
-                folder: me.folder.clone(),
+                directory: me.directory.clone(),
                 found: found.cluster,
                 wanted: id,
             });
@@ -308,14 +308,14 @@ async fn step(
             }
             make_disk(me, &id, u64::from(me.coordinator))?;
         }
-        // The log folder has no segments. The store would refuse it after the join, and each join
+        // The log directory has no segments. The store would refuse it after the join, and each join
         // uses up an id.
-        NextStep::Join if me.folder.join("log").exists() => {
-            archive_data_dir(&me.folder, &storage::Identity { cluster: id, member: 0 })?;
+        NextStep::Join if me.directory.join("log").exists() => {
+            archive_data_dir(&me.directory, &storage::Identity { cluster: id, member: 0 })?;
         }
         NextStep::Join => match leader.join(&id).await {
             Ok(joined) => {
-                joined_file::write(&me.folder, &joined)?;
+                joined_file::write(&me.directory, &joined)?;
                 make_disk(me, &id, joined.member)?;
             }
             Err(reason) => return Ok(StepResult::Wait(format!("asked to join; {reason}"))),
@@ -336,20 +336,20 @@ async fn step(
         }
         NextStep::Archive => {
             let was = storage::Identity { cluster: id, member: disk.unwrap_or_default() };
-            archive_data_dir(&me.folder, &was)?;
+            archive_data_dir(&me.directory, &was)?;
         }
-        NextStep::Serve(_) if me.folder.join(DIVERGED).exists() => {
-            let (coordinator, folder) = (me.coordinator, me.folder.clone());
-            return Err(BootstrapError::Diverged { coordinator, folder });
+        NextStep::Serve(_) if me.directory.join(DIVERGED).exists() => {
+            let (coordinator, directory) = (me.coordinator, me.directory.clone());
+            return Err(BootstrapError::Diverged { coordinator, directory });
         }
         NextStep::Serve(member) => return serve(claims, me, &record, id, member).await,
         NextStep::Emptied => {
-            let (coordinator, folder) = (me.coordinator, me.folder.clone());
-            return Err(BootstrapError::Emptied { coordinator, folder });
+            let (coordinator, directory) = (me.coordinator, me.directory.clone());
+            return Err(BootstrapError::Emptied { coordinator, directory });
         }
         NextStep::OtherMember { found, claimed } => {
-            let folder = me.folder.clone();
-            return Err(BootstrapError::OtherMember { folder, found, claimed });
+            let directory = me.directory.clone();
+            return Err(BootstrapError::OtherMember { directory, found, claimed });
         }
     }
     Ok(StepResult::Again)
@@ -363,10 +363,10 @@ async fn founded_before(
 ) -> Result<Option<String>, BootstrapError> {
     let remedy =
         "a running leader writes it again, or an operator has to (docs/runbooks/lost-quorum.md)";
-    if let Some(found) = identity::read(&me.folder)? {
+    if let Some(found) = identity::read(&me.directory)? {
         if !found.cluster.starts_with(&format!("{}#", me.cluster)) {
             return Err(BootstrapError::OtherCluster {
-                folder: me.folder.clone(),
+                directory: me.directory.clone(),
                 found: found.cluster,
                 wanted: me.cluster.clone(),
             });
@@ -400,7 +400,7 @@ async fn serve(
     // deleted.
     let begins = founder
         && DiskStore::open(
-            &me.folder,
+            &me.directory,
             &storage::Identity { cluster: cluster_id.clone(), member },
             StoreOptions::default(),
         )?
@@ -421,7 +421,7 @@ async fn serve(
     let members = if founder {
         record.founders.iter().filter_map(at).collect()
     } else {
-        joined_file::read(&me.folder, member)
+        joined_file::read(&me.directory, member)
     };
     info!(
         coordinator = me.coordinator, member, cluster = %cluster_id,
@@ -491,16 +491,16 @@ fn first_record(me: &InstanceInfo) -> ClusterRecord {
 
 fn make_disk(me: &InstanceInfo, cluster_id: &str, member: u64) -> Result<(), StorageError> {
     let identity = storage::Identity { cluster: cluster_id.to_owned(), member };
-    DiskStore::open(&me.folder, &identity, StoreOptions::default()).map(drop)
+    DiskStore::open(&me.directory, &identity, StoreOptions::default()).map(drop)
 }
 
 /// Renames the directory and deletes nothing, because an operator may want to inspect it.
-fn archive_data_dir(folder: &Path, was: &storage::Identity) -> Result<(), BootstrapError> {
-    let cause = |source| BootstrapError::File { path: folder.to_owned(), source };
+fn archive_data_dir(directory: &Path, was: &storage::Identity) -> Result<(), BootstrapError> {
+    let cause = |source| BootstrapError::File { path: directory.to_owned(), source };
     let name =
-        folder.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+        directory.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let aside = |count: u32| {
-        folder.with_file_name(format!(
+        directory.with_file_name(format!(
             "{name}.{}-{}.{count}",
             was.cluster.replace('#', "-"),
             was.member
@@ -508,8 +508,8 @@ fn archive_data_dir(folder: &Path, was: &storage::Identity) -> Result<(), Bootst
     };
     let free = (0..).map(aside).find(|path| !path.exists()).unwrap_or_else(|| aside(0));
     warn!(disk = %was, to = %free.display(), "data directory of another member archived");
-    std::fs::rename(folder, &free).map_err(cause)?;
-    let parent = folder.parent().unwrap_or(Path::new("."));
+    std::fs::rename(directory, &free).map_err(cause)?;
+    let parent = directory.parent().unwrap_or(Path::new("."));
     std::fs::File::open(parent).and_then(|parent| parent.sync_all()).map_err(cause)
 }
 

@@ -60,8 +60,8 @@ pub fn identity(member: u64) -> Identity {
     Identity { cluster: "test".to_owned(), member }
 }
 
-pub fn open_disk(folder: &Path, member: u64) -> DiskStore {
-    DiskStore::open(folder, &identity(member), StoreOptions::default()).unwrap()
+pub fn open_disk(directory: &Path, member: u64) -> DiskStore {
+    DiskStore::open(directory, &identity(member), StoreOptions::default()).unwrap()
 }
 
 /// Checks that something failed, and that its error contains a text.
@@ -136,9 +136,9 @@ impl Alone {
     }
 }
 
-/// Adds numbers to the log in a folder and returns all that it then has.
-pub async fn fill(folder: &Path, numbers: Range<u64>) -> Vec<u64> {
-    let alone = Alone::start(open_disk(folder, 1), config(1)).await;
+/// Adds numbers to the log in a directory and returns all that it then has.
+pub async fn fill(directory: &Path, numbers: Range<u64>) -> Vec<u64> {
+    let alone = Alone::start(open_disk(directory, 1), config(1)).await;
     alone.add(numbers, 100).await;
     alone.stop().await
 }

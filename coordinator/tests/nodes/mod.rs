@@ -60,7 +60,7 @@ impl Outbox for Wire {
 }
 
 pub struct Cluster {
-    folder: TempDir,
+    directory: TempDir,
     founders: Vec<u64>,
     pub nodes: BTreeMap<u64, Running>,
     pub wire: Wire,
@@ -72,7 +72,7 @@ pub struct Cluster {
 impl Cluster {
     pub fn new(founders: Vec<u64>, nodes: BTreeMap<u64, Running>) -> Self {
         Self {
-            folder: tempfile::tempdir().unwrap(),
+            directory: tempfile::tempdir().unwrap(),
             founders,
             nodes,
             wire: Wire::default(),
@@ -96,7 +96,7 @@ impl Cluster {
 
     /// Starts a member on its disk. If that is empty, only a founder knows the group.
     pub fn start(&mut self, id: u64) {
-        let mut disk = open_disk(&self.folder.path().join(id.to_string()), id);
+        let mut disk = open_disk(&self.directory.path().join(id.to_string()), id);
         if self.founders.contains(&id) {
             let first = coordinators::founded(slots(&self.founders), LATEST);
             disk = founded(disk, &self.founders, serde_json::to_vec(&first).unwrap());

@@ -214,22 +214,22 @@ pub struct Coordinator {
     /// The clock of its session table.
     pub now_ms: Arc<AtomicU64>,
     ended: JoinHandle<Result<(), NodeError>>,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 impl Coordinator {
     pub async fn start(state: ClusterState) -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let (machine, states, _) = ClusterMachine::new();
         let state = serde_json::to_vec(&state).unwrap();
-        let (raft, ended) = lead(open_disk(folder.path(), 1), state, config(1), machine).await;
+        let (raft, ended) = lead(open_disk(directory.path(), 1), state, config(1), machine).await;
         let now_ms = Arc::new(AtomicU64::new(1_000));
         let clock = now_ms.clone();
         let leader = Leader {
             sessions: SessionTable::on(Box::new(move || clock.load(Relaxed))),
             ..Leader::new(minimal_settings(), "test#1".to_owned(), MemberId(1), raft, states)
         };
-        Self { leader: Arc::new(leader), now_ms, ended, _folder: folder }
+        Self { leader: Arc::new(leader), now_ms, ended, _directory: directory }
     }
 
     pub fn control(&self) -> Control {

@@ -16,7 +16,7 @@ VCPU_QUOTA = {"ServiceCode": "ec2", "QuotaCode": "L-1216C47A", "Value": 32.0}
 
 def _console(response):
     instance = response.ec2_backend.get_instance(response._get_param("InstanceId"))
-    # The launcher runs in the region's state folder.
+    # The launcher runs in the region's state directory.
     path = pathlib.Path("instances", instance.id, "console.log")
     text = path.read_text(errors="replace") if path.exists() else ""
     output = Base64EncodedString.from_raw_string(text)

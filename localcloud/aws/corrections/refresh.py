@@ -1,7 +1,7 @@
 """StartInstanceRefresh, DescribeInstanceRefreshes and CancelInstanceRefresh, which moto lacks: they
 replace a group's instances one by one.
 
-`advance` terminates the next instance when the last one is `terminated`. It runs when the keeper
+`advance` terminates the next instance when the last one is `terminated`. It runs when the instance manager
 confirms a termination, and for each description.
 """
 

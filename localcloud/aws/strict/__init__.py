@@ -31,10 +31,10 @@ class Strict:
         is_of_role = self.keys.is_of_role(call.access_key)
         return self.unreliable.answer(call, is_of_role, start_response, service)
 
-    def for_keeper(self, list_instances: Callable[[], list[dict]]) -> list[dict]:
-        """Changes the keeper's list of instances. The caller holds the lock on moto's state."""
+    def for_instance_manager(self, list_instances: Callable[[], list[dict]]) -> list[dict]:
+        """Changes the instance manager's list of instances. The caller holds the lock on moto's state."""
         delays.advance()
         listed = list_instances()
         for stack in self.stacks():
             instances.configure(stack, listed, self.keys, self.services)
-        return delays.for_keeper(listed)
+        return delays.for_instance_manager(listed)

@@ -71,8 +71,8 @@ class Unreliable:
         return [answer[3]]
 
 
-def for_keeper(listed: list[dict]) -> list[dict]:
-    """The keeper learns late of launches, attachments and terminations."""
+def for_instance_manager(listed: list[dict]) -> list[dict]:
+    """The instance manager learns late of launches, attachments and terminations."""
     shown = []
     for instance in listed:
         name, state = instance["id"], instance["state"]
@@ -104,7 +104,7 @@ def _attachment(volume: str):
 
 
 def _has_device(attachment) -> bool:
-    """The keeper removes a device only when it is not mounted (src/keeper/devices.rs)."""
+    """The instance manager removes a device only when it is not mounted (src/instance_manager/devices.rs)."""
     serials = pathlib.Path("instances", attachment.instance.id).glob("block/*/device/serial")
     try:
         return attachment.volume.id.replace("-", "") in [path.read_text() for path in serials]

@@ -17,7 +17,7 @@ from stacks.resources import ACCOUNT
 from .keys import Keys, Session
 
 PROTOCOL = 1
-# Relative to the state folder, because the path of a socket has at most 107 bytes.
+# Relative to the state directory, because the path of a socket has at most 107 bytes.
 SOCKET = "iam.sock"
 # About S3's time to the first byte.
 DELAY_S = 0.02
@@ -25,7 +25,7 @@ ARN = "arn:aws:s3:::"
 
 
 def serve(keys: Keys) -> None:
-    """Starts a thread. The working folder must be the region's state folder."""
+    """Starts a thread. The working directory must be the region's state directory."""
 
     class Handler(http.server.BaseHTTPRequestHandler):
         protocol_version = "HTTP/1.1"

@@ -33,7 +33,7 @@ class Region:
         self.url = f"http://127.{network}.0.2:5000"
 
     def client(self, service: str, keys: dict[str, str] | None = None, **options):
-        """`keys` are those of an instance in the keeper's list. Default: the operator's."""
+        """`keys` are those of an instance in the instance manager's list. Default: the operator's."""
         keys = keys or {"AccessKeyId": "test", "SecretAccessKey": "test", "Token": None}
         return boto3.client(
             service,
@@ -48,15 +48,15 @@ class Region:
         )
 
     def instances(self) -> dict:
-        with urllib.request.urlopen(f"{self.url}/_keeper/instances") as answer:
+        with urllib.request.urlopen(f"{self.url}/_instance_manager/instances") as answer:
             return {one["id"]: one for one in json.load(answer)["instances"]}
 
     def confirm(self, instance_id: str) -> int:
-        """The keeper reports that no process of the instance is left."""
+        """The instance manager reports that no process of the instance is left."""
         return self.post(instance_id, "terminated")
 
     def post(self, instance_id: str, what: str) -> int:
-        url = f"{self.url}/_keeper/instances/{instance_id}/{what}"
+        url = f"{self.url}/_instance_manager/instances/{instance_id}/{what}"
         request = urllib.request.Request(url, method="POST")
         try:
             with urllib.request.urlopen(request) as answer:
@@ -137,7 +137,7 @@ class Group:
 
 @contextlib.contextmanager
 def serving(command: list, log: pathlib.Path, address: str, port: int, **variables: str):
-    """Runs a server in the folder of its log."""
+    """Runs a server in the directory of its log."""
     with open(log, "wb") as output:
         environment = os.environ | {"AWS_EC2_METADATA_DISABLED": "true"} | variables
         process = subprocess.Popen(

@@ -22,7 +22,7 @@ def zones(group) -> list:
     )
 
 
-def test_an_instance_is_terminated_only_after_the_keeper_confirmed_it(region):
+def test_an_instance_is_terminated_only_after_the_instance_manager_confirmed_it(region):
     group = region.group(1)
     (victim,) = group.members()
     assert region.confirm(victim) == 409, "nobody asked for its termination"

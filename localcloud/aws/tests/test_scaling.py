@@ -138,7 +138,7 @@ def test_only_a_spot_notice_ends_with_a_termination(region):
 
 def test_a_lost_zone_gets_no_instances_until_it_is_back(region):
     def lose(seconds: int):
-        url = f"{region.url}/_keeper/zones/us-east-1b?seconds={seconds}"
+        url = f"{region.url}/_instance_manager/zones/us-east-1b?seconds={seconds}"
         urllib.request.urlopen(url, data=b"").close()
 
     def zones() -> list[str]:

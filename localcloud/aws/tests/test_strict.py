@@ -59,7 +59,9 @@ class Cluster:
         return f"{self.name}-{purpose}-123456789012-us-east-1"
 
     def ask(self, path: str, method: str = "GET") -> dict:
-        request = urllib.request.Request(f"{self.region.url}/_keeper/{path}", method=method)
+        request = urllib.request.Request(
+            f"{self.region.url}/_instance_manager/{path}", method=method
+        )
         with urllib.request.urlopen(request) as answer:
             return json.load(answer)
 
@@ -183,7 +185,7 @@ def test_a_volume_is_listed_late_and_stays_attached_while_it_is_mounted(cluster)
     assert states() == [] or time.monotonic() - begun >= DELAY_S
     begun = time.monotonic()
     assert cluster.ec2.attach_volume(**place)["State"] == "attaching"
-    until("the keeper attaches it", lambda: volume in cluster.member("core-1")["volumes"])
+    until("the instance manager attaches it", lambda: volume in cluster.member("core-1")["volumes"])
     assert time.monotonic() - begun >= DELAY_S
     serial = cluster.region.state / "instances" / core["id"] / "block/loop1/device/serial"
     serial.parent.mkdir(parents=True)

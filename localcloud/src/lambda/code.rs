@@ -12,7 +12,7 @@ use vp_cloud::s3::ObjectStore;
 
 use crate::deployed::Function;
 
-/// The folder that `vpctl dev up` names instead of one with zips.
+/// The directory that `vpctl dev up` names instead of one with zips.
 pub const LOCAL: &str = "functions/local";
 /// Where Lambda unpacks a zip.
 const TASK_ROOT: &str = "/var/task";
@@ -25,15 +25,15 @@ impl Code {
         if Path::new(&function.code).starts_with(LOCAL) {
             return Ok(None);
         }
-        // Not in the region's folder, which a function's user may be unable to search.
-        let mut folder = tempfile::Builder::new();
-        folder.prefix("vp-function-").permissions(Permissions::from_mode(0o755));
-        let (folder, zip) = (folder.tempdir_in("/tmp")?, tempfile::NamedTempFile::new()?);
+        // Not in the region's directory, which a function's user may be unable to search.
+        let mut directory = tempfile::Builder::new();
+        directory.prefix("vp-function-").permissions(Permissions::from_mode(0o755));
+        let (directory, zip) = (directory.tempdir_in("/tmp")?, tempfile::NamedTempFile::new()?);
         store.get_to_file(&function.bucket, &function.code, None, zip.path()).await?;
         let mut unzip = Command::new("unzip");
-        let status = unzip.arg("-q").arg(zip.path()).current_dir(&folder).status().await;
+        let status = unzip.arg("-q").arg(zip.path()).current_dir(&directory).status().await;
         ensure!(status.context("running unzip")?.success(), "{} is no zip", function.code);
-        Ok(Some(Self(folder)))
+        Ok(Some(Self(directory)))
     }
 
     /// The program `bootstrap`, with the template's variables. They replace those of the region.

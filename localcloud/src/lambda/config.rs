@@ -11,13 +11,13 @@ pub struct Config {
     /// Where it listens, `address:port`.
     pub address: String,
     pub region: String,
-    /// Folder of the functions' programs. Each is a custom runtime: it asks for its events.
+    /// Directory of the functions' programs. Each is a custom runtime: it asks for its events.
     pub programs: PathBuf,
     /// Variables that every function gets. Without a zip, they replace those of the template.
     pub environment: BTreeMap<String, String>,
-    /// The same for variables that name folders. A function can read these, but not those above.
-    pub folders: BTreeMap<String, PathBuf>,
-    /// The output of the S3 server, in the region's folder.
+    /// The same for variables that name directories. A function can read these, but not those above.
+    pub directories: BTreeMap<String, PathBuf>,
+    /// The output of the S3 server, in the region's directory.
     pub s3_log: PathBuf,
     /// Interval of the sweep, which finds lost events, ms.
     pub sweep_every_ms: u64,

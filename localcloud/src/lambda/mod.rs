@@ -31,8 +31,9 @@ use notifications::Notifications;
 /// Runs the service of the region in `state` until it is stopped (TERM or INT).
 pub async fn run(state: &Path) -> anyhow::Result<()> {
     let config: Config = crate::read_json(&state.join("lambda.json"))?;
-    let folder = state.join("lambda");
-    std::fs::create_dir_all(folder.join("logs")).with_context(|| folder.display().to_string())?;
+    let directory = state.join("lambda");
+    std::fs::create_dir_all(directory.join("logs"))
+        .with_context(|| directory.display().to_string())?;
     let session = Session::from_environment().await;
     let (store, queues) = (ObjectStore::new(&session), Queues::new(session.shared()));
     let listener = crate::listen(&config.address).await?;
@@ -53,14 +54,14 @@ pub async fn run(state: &Path) -> anyhow::Result<()> {
         () = notifications.sweep(&store, &s3_log, sweep_every) => Ok(()),
         served = axum::serve(listener, router) => served.context("lambda server"),
         read = deployed::follow(state, latest) => read,
-        ran = run_functions(&config, &folder, (&store, &queues), deployed, publish) => ran,
+        ran = run_functions(&config, &directory, (&store, &queues), deployed, publish) => ran,
     }
 }
 
 /// Starts all functions again when one of them changes.
 async fn run_functions(
     config: &Config,
-    folder: &Path,
+    directory: &Path,
     (store, queues): (&ObjectStore, &Queues),
     mut deployed: watch::Receiver<Deployed>,
     publish: watch::Sender<Vec<Arc<Delivery>>>,
@@ -81,13 +82,13 @@ async fn run_functions(
                 }
             };
             for worker in 0..delivery.function.concurrency {
-                let (config, folder) = (config.clone(), folder.to_owned());
+                let (config, directory) = (config.clone(), directory.to_owned());
                 workers.spawn(process::keep(
                     delivery.clone(),
                     code.clone(),
                     worker,
                     config,
-                    folder,
+                    directory,
                 ));
             }
         }

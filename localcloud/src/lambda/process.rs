@@ -5,7 +5,7 @@
 //! instances: with nice 10 they got almost no CPU time on kernels without autogrouping.
 //!
 //! If the service is root, functions run as `nobody`. That user may not search root's home, where
-//! clone and region often are. So a function gets its folders as open descriptors.
+//! clone and region often are. So a function gets its directories as open descriptors.
 
 use std::fs::File;
 use std::os::fd::AsRawFd;
@@ -45,20 +45,20 @@ impl Drop for Session {
     }
 }
 
-/// Keeps one worker of a function running; `config` and `folder` are the service's. If the program
+/// Keeps one worker of a function running; `config` and `directory` are the service's. If the program
 /// cannot be started, it is retried, because a build may still be running.
 pub async fn keep(
     delivery: Arc<Delivery>,
     code: Option<Arc<Code>>,
     worker: usize,
     config: Config,
-    folder: PathBuf,
+    directory: PathBuf,
 ) {
     let function = &delivery.function;
     let mut wait = FIRST_WAIT;
     loop {
         let begun = std::time::Instant::now();
-        match start(function, code.as_deref(), worker, &config, &folder) {
+        match start(function, code.as_deref(), worker, &config, &directory) {
             Err(error) => {
                 let error = format!("{error:#}");
                 warn!(
@@ -91,12 +91,12 @@ pub async fn keep(
     }
 }
 
-fn path_of(folder: &File) -> PathBuf {
-    PathBuf::from(format!("/proc/self/fd/{}", folder.as_raw_fd()))
+fn path_of(directory: &File) -> PathBuf {
+    PathBuf::from(format!("/proc/self/fd/{}", directory.as_raw_fd()))
 }
 
-/// Opens a folder like `/tmp` of an execution environment: private and empty.
-fn temporary_folder(path: &Path, limit_mib: Option<u64>) -> anyhow::Result<File> {
+/// Opens a directory like `/tmp` of an execution environment: private and empty.
+fn temporary_directory(path: &Path, limit_mib: Option<u64>) -> anyhow::Result<File> {
     let _ = std::fs::remove_dir_all(path);
     std::fs::create_dir_all(path)?;
     if !geteuid().is_root() {
@@ -131,15 +131,16 @@ fn start(
     code: Option<&Code>,
     worker: usize,
     config: &Config,
-    folder: &Path,
+    directory: &Path,
 ) -> anyhow::Result<Child> {
-    let log = crate::open_log(&folder.join(format!("logs/{}.log", function.handler)))?;
-    let temporary = folder.join("tmp").join(format!("{}-{worker}", function.handler));
-    let temporary = temporary_folder(&temporary, function.disk_mib)
+    let log = crate::open_log(&directory.join(format!("logs/{}.log", function.handler)))?;
+    let temporary = directory.join("tmp").join(format!("{}-{worker}", function.handler));
+    let temporary = temporary_directory(&temporary, function.disk_mib)
         .with_context(|| format!("make {}", temporary.display()))?;
     let mut inherited = Vec::new();
-    let mut inherit = |folder: &Path| {
-        let opened = File::open(folder).with_context(|| format!("open {}", folder.display()))?;
+    let mut inherit = |directory: &Path| {
+        let opened =
+            File::open(directory).with_context(|| format!("open {}", directory.display()))?;
         let path = path_of(&opened);
         inherited.push(opened);
         anyhow::Ok(path)
@@ -153,8 +154,8 @@ fn start(
         let (parent, name) = program.parent().zip(program.file_name()).context("not a program")?;
         let mut command = Command::new(inherit(parent)?.join(name));
         command.env_clear().envs(&function.environment).envs(&config.environment);
-        for (variable, folder) in &config.folders {
-            command.env(variable, inherit(folder)?);
+        for (variable, directory) in &config.directories {
+            command.env(variable, inherit(directory)?);
         }
         command
     };
@@ -182,8 +183,8 @@ fn start(
     // prctl, getppid), without allocation unless one fails.
     unsafe {
         command.pre_exec(move || {
-            for folder in &inherited {
-                fcntl(folder, FcntlArg::F_SETFD(FdFlag::empty()))?;
+            for directory in &inherited {
+                fcntl(directory, FcntlArg::F_SETFD(FdFlag::empty()))?;
             }
             setsid()?;
             prctl::set_pdeathsig(Signal::SIGKILL)?;
@@ -206,8 +207,8 @@ mod tests {
     #[ignore = "needs root: run make test"]
     fn as_root_a_function_cannot_write_more_than_its_limit() {
         let parent = tempfile::tempdir().unwrap();
-        let folder = temporary_folder(&parent.path().join("tmp"), Some(1)).unwrap();
-        let write = |name| std::fs::write(path_of(&folder).join(name), vec![0; 600_000]);
+        let directory = temporary_directory(&parent.path().join("tmp"), Some(1)).unwrap();
+        let write = |name| std::fs::write(path_of(&directory).join(name), vec![0; 600_000]);
         write("first").unwrap();
         assert_eq!(write("second").unwrap_err().kind(), std::io::ErrorKind::StorageFull);
     }

@@ -14,7 +14,7 @@ use vp_config::user_data::SpecFile;
 use super::roles;
 use super::spec::check_type;
 use super::{RegionError, UpOptions};
-use crate::keeper::{imds, processes};
+use crate::instance_manager::{imds, processes};
 
 const FIRST_NETWORK: u8 = 20;
 const LAST_NETWORK: u8 = 254;
@@ -36,7 +36,7 @@ pub(super) fn options(options: &UpOptions) -> Result<(), RegionError> {
     let problem = if let Some(refusal) = vp_deploy::Names::refusal(name) {
         format!("region {refusal}")
     } else if !state.is_absolute() {
-        format!("state folder {}: give an absolute path", state.display())
+        format!("state directory {}: give an absolute path", state.display())
     } else if !(FIRST_NETWORK..=LAST_NETWORK).contains(&network) {
         format!("network {network}: {FIRST_NETWORK} to {LAST_NETWORK} are allowed (127.N.0.0/16)")
     } else {
@@ -122,9 +122,10 @@ fn missing_programs(options: &UpOptions) -> Vec<String> {
     if options.lambda {
         programs.extend(["vp-ingest", "vp-publish"]);
     }
-    let folder = &options.programs;
-    for program in programs.iter().filter(|program| !folder.join(program).is_file()) {
-        missing.push(format!("program {program} is not in {}: run make build", folder.display()));
+    let directory = &options.programs;
+    for program in programs.iter().filter(|program| !directory.join(program).is_file()) {
+        missing
+            .push(format!("program {program} is not in {}: run make build", directory.display()));
     }
     for (file, what) in [
         (options.launcher.join("launcher.py"), "the control API's launcher"),
@@ -308,9 +309,9 @@ fn missing_tool(tool: &str, package: &str, setup: &str) -> Option<String> {
     Some(format!("tool {tool} is not on the path: apt-get install {package} (or run {setup})"))
 }
 
-/// Measured at the nearest existing parent folder.
+/// Measured at the nearest existing parent directory.
 fn free_disk_mib(path: &Path) -> Option<u64> {
-    let existing = path.ancestors().find(|folder| folder.exists())?;
+    let existing = path.ancestors().find(|directory| directory.exists())?;
     let stat = nix::sys::statvfs::statvfs(existing).ok()?;
     Some(stat.blocks_available() * stat.fragment_size() / (1024 * 1024))
 }
@@ -338,9 +339,9 @@ mod tests {
     }
 
     /// Options whose catalogue is one role with one port.
-    fn with_role(folder: &Path, port: u16) -> UpOptions {
-        let mut options = UpOptions::new("dev", folder.join("state"));
-        options.roles = folder.join("roles");
+    fn with_role(directory: &Path, port: u16) -> UpOptions {
+        let mut options = UpOptions::new("dev", directory.join("state"));
+        options.roles = directory.join("roles");
         std::fs::create_dir_all(options.roles.join("odd")).unwrap();
         std::fs::write(
             options.roles.join("odd/role.yaml"),
@@ -356,8 +357,8 @@ mod tests {
 
     #[test]
     fn a_busy_port_is_named_before_anything_starts() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut wanted = with_role(folder.path(), 1);
+        let directory = tempfile::tempdir().unwrap();
+        let mut wanted = with_role(directory.path(), 1);
         wanted.coordinators = false;
         wanted.network = Some(254);
         let _held = TcpListener::bind(("127.254.0.2", S3_PORT)).unwrap();
@@ -367,10 +368,10 @@ mod tests {
 
     #[test]
     fn everything_missing_is_listed_at_once_with_how_to_get_it() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut wanted = UpOptions::new("dev", folder.path().join("state"));
-        wanted.programs = folder.path().to_path_buf();
-        wanted.components = folder.path().to_path_buf();
+        let directory = tempfile::tempdir().unwrap();
+        let mut wanted = UpOptions::new("dev", directory.path().join("state"));
+        wanted.programs = directory.path().to_path_buf();
+        wanted.components = directory.path().to_path_buf();
         wanted.roles = shipped_roles();
         let error = machine(&wanted).unwrap_err().to_string();
         for word in ["vp-agent", "make build", "versitygw", "zookeeper/lib", "make build"] {
@@ -414,18 +415,18 @@ mod tests {
         assert!(with("dev", "t9.huge").unwrap_err().contains("t3.small"));
     }
 
-    /// Options with this script as coordinator, which finds `$folder` next to itself.
-    fn with_coordinator(folder: &Path, script: &str) -> UpOptions {
-        let mut options = UpOptions::new("dev", folder.join("state"));
-        options.programs = folder.to_path_buf();
-        options.roles = folder.join("roles");
+    /// Options with this script as coordinator, which finds `$directory` next to itself.
+    fn with_coordinator(directory: &Path, script: &str) -> UpOptions {
+        let mut options = UpOptions::new("dev", directory.join("state"));
+        options.programs = directory.to_path_buf();
+        options.roles = directory.join("roles");
         // Another process writes it: a program cannot run while this process, or a child that it
         // forked, has the file open for writing.
         let write =
-            r#"printf '#!/bin/sh\nfolder=$(dirname "$0")\n%s\n' "$2" >"$1" && chmod 755 "$1""#;
+            r#"printf '#!/bin/sh\ndirectory=$(dirname "$0")\n%s\n' "$2" >"$1" && chmod 755 "$1""#;
         let done = std::process::Command::new("sh")
             .args(["-c", write, "sh"])
-            .arg(folder.join(COORDINATOR))
+            .arg(directory.join(COORDINATOR))
             .arg(script)
             .status()
             .unwrap();
@@ -435,9 +436,9 @@ mod tests {
 
     #[tokio::test]
     async fn the_coordinators_errors_about_spec_and_lease_are_returned() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let refuse = |script: &'static str| {
-            let wanted = with_coordinator(folder.path(), script);
+            let wanted = with_coordinator(directory.path(), script);
             async move { spec(&wanted, &SpecFile::default()).await.unwrap_err() }
         };
         let wrong = refuse("echo 'line 2, column 3: unknown field' >&2; exit 1").await;

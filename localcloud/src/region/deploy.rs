@@ -1,5 +1,5 @@
 //! Deploys the cluster into the region's services, with the code and the template that deploy it
-//! on AWS. The operators' files are in the state folder:
+//! on AWS. The operators' files are in the state directory:
 //!
 //! ```text
 //! trust/operators/RANK/        certificate.pem, key.pem: used by vpctl (admin by default)
@@ -17,9 +17,9 @@ use vp_trust::Rank;
 
 use super::{Record, RegionError, UpOptions, spec};
 
-pub(super) const SPARK_FOLDER: &str = "trust/spark";
+pub(super) const SPARK_DIRECTORY: &str = "trust/spark";
 
-/// Folder of an operator's certificate in a region's state folder.
+/// Directory of an operator's certificate in a region's state directory.
 pub(super) fn operator(state: &Path, rank: Rank) -> PathBuf {
     state.join("trust/operators").join(rank.as_str())
 }
@@ -32,10 +32,10 @@ pub(super) fn save_trust(trust: &Trust, state: &Path) -> Result<bool, RegionErro
     }
     let secret = trust.sealing_key.derive_password("spark");
     let settings = format!("spark.authenticate true\nspark.authenticate.secret {secret}\n");
-    let folder = state.join(SPARK_FOLDER);
-    std::fs::create_dir_all(&folder)
+    let directory = state.join(SPARK_DIRECTORY);
+    std::fs::create_dir_all(&directory)
         .and_then(|()| {
-            vp_config::files::replace(&folder.join("spark-defaults.conf"), settings.as_bytes())
+            vp_config::files::replace(&directory.join("spark-defaults.conf"), settings.as_bytes())
         })
         .context("storing Spark's secret")?;
     Ok(changed)

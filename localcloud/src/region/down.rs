@@ -1,5 +1,5 @@
 //! Removes a region: first the instance manager (so that no instance is booted any more), then
-//! instances, services, control groups, and the state folder. Also works on incomplete regions, and
+//! instances, services, control groups, and the state directory. Also works on incomplete regions, and
 //! can be repeated.
 
 use std::ffi::OsStr;
@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 
 use super::record::MARK;
-use super::services::{CONTROL_API, KEEPER, LAMBDA, LOAD_BALANCER, RESOLVER, S3};
+use super::services::{CONTROL_API, INSTANCE_MANAGER, LAMBDA, LOAD_BALANCER, RESOLVER, S3};
 use super::{DownOptions, Progress, Record, RecordedProcess, RegionError, Report, lock};
-use crate::keeper::disk::Disk;
-use crate::keeper::{cgroup, config::Config, devices, processes};
+use crate::instance_manager::disk::Disk;
+use crate::instance_manager::{cgroup, config::Config, devices, processes};
 use crate::lambda::process::RUNTIME_API;
 use crate::process;
 
@@ -24,10 +24,10 @@ const NSPAWN: &str = "systemd-nspawn";
 /// How long to wait for a concurrent `up`, whose steps take seconds.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Removes the region in `state`, also an incomplete one. A missing folder is not an error.
+/// Removes the region in `state`, also an incomplete one. A missing directory is not an error.
 ///
 /// # Errors
-/// `Foreign` if the folder is not a region's, `Invalid` if it is a link or belongs to a region with
+/// `Foreign` if the directory is not a region's, `Invalid` if it is a link or belongs to a region with
 /// another name. Nothing was changed then.
 pub async fn down(
     state: &Path,
@@ -58,8 +58,8 @@ pub async fn down(
     }
     let doing = "ending a process of the region";
 
-    let mut step = Step::begin(progress, "keeper");
-    let mut changed = end(state, record.as_ref(), KEEPER).await.context(doing)?;
+    let mut step = Step::begin(progress, "instance-manager");
+    let mut changed = end(state, record.as_ref(), INSTANCE_MANAGER).await.context(doing)?;
     // Also ends machines that are being started. No others start without the instance manager.
     for starting in orphans(state, "machine-init") {
         changed |= process::kill(&starting).await.context(doing)?;
@@ -102,12 +102,14 @@ pub async fn down(
     if let Some(record) = &record {
         cgroup::remove_region(&record.name);
         record.addresses().remove_bridge().await.context("the bridge cannot be removed")?;
-    } else if let Ok(keeper) = crate::read_json::<Config>(&state.join("keeper.json")) {
-        cgroup::remove_region(&keeper.name);
+    } else if let Ok(instance_manager) =
+        crate::read_json::<Config>(&state.join("instance-manager.json"))
+    {
+        cgroup::remove_region(&instance_manager.name);
     }
     step.done(progress, true);
 
-    step = Step::begin(progress, "state folder");
+    step = Step::begin(progress, "state directory");
     changed = !options.keep && state.exists();
     if changed {
         remove(state).with_context(|| format!("removing {}", state.display()))?;

@@ -13,7 +13,7 @@ use vp_trust::Rank;
 
 use super::{Record, Region, deploy};
 use crate::balancer::Forward;
-use crate::keeper::launcher::Launcher;
+use crate::instance_manager::launcher::Launcher;
 
 /// Variables whose values change: brokers, ZooKeeper, Spark masters.
 const MOVING: [&str; 3] = ["KAFKA_BOOTSTRAP_SERVERS", "ZOOKEEPER_CONNECT", "SPARK_MASTER_URL"];
@@ -82,7 +82,7 @@ fn fixed(region: &Region) -> Vec<(&'static str, String)> {
         // Spark's default, 1 GiB, does not fit on a small worker: the application would never
         // start.
         ("SPARK_EXECUTOR_MEMORY", "512m".to_owned()),
-        ("SPARK_CONF_DIR", region.state.join(deploy::SPARK_FOLDER).display().to_string()),
+        ("SPARK_CONF_DIR", region.state.join(deploy::SPARK_DIRECTORY).display().to_string()),
         ("VP_COORDINATORS", region.record.coordinators.join(",")),
         ("VP_CERTIFICATE", region.operator(Rank::Admin).display().to_string()),
         ("VP_WEB_URL", region.page_url()),

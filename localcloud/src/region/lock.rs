@@ -1,4 +1,4 @@
-//! Locks a state folder for one `up` or `down` at a time. The lock is on the folder itself, so no
+//! Locks a state directory for one `up` or `down` at a time. The lock is on the directory itself, so no
 //! lock file remains.
 
 use std::fs::{DirBuilder, File, TryLockError};
@@ -16,16 +16,16 @@ const AGAIN: Duration = Duration::from_millis(100);
 
 /// Held until it is dropped.
 pub(super) struct Lock {
-    _folder: File,
-    /// `take` has created the folder.
+    _directory: File,
+    /// `take` has created the directory.
     pub fresh: bool,
 }
 
-/// Creates the folder if necessary, and locks it; waits while it is locked. `None`: it was still
+/// Creates the directory if necessary, and locks it; waits while it is locked. `None`: it was still
 /// locked after `patience`.
 ///
 /// # Errors
-/// `Invalid` if the folder is a link: `down` would remove the link, but not the secrets in its
+/// `Invalid` if the directory is a link: `down` would remove the link, but not the secrets in its
 /// target.
 pub(super) async fn take(
     state: &Path,
@@ -35,23 +35,25 @@ pub(super) async fn take(
     if state.is_symlink() {
         let to = std::fs::read_link(state).unwrap_or_default();
         return Err(RegionError::Invalid(format!(
-            "{} is a link to {}: name the folder itself with --state",
+            "{} is a link to {}: name the directory itself with --state",
             state.display(),
             to.display()
         )));
     }
-    let doing = || format!("locking the state folder {}", state.display());
+    let doing = || format!("locking the state directory {}", state.display());
     let (began, mut announced) = (Instant::now(), false);
     loop {
         let fresh = !state.exists();
         DirBuilder::new().recursive(true).mode(0o700).create(state).with_context(doing)?;
-        let folder = match File::open(state) {
-            // The process that had the lock has removed the folder.
+        let directory = match File::open(state) {
+            // The process that had the lock has removed the directory.
             Err(error) if error.kind() == ErrorKind::NotFound => continue,
             opened => opened.with_context(doing)?,
         };
-        match folder.try_lock() {
-            Ok(()) if is_still(&folder, state) => return Ok(Some(Lock { _folder: folder, fresh })),
+        match directory.try_lock() {
+            Ok(()) if is_still(&directory, state) => {
+                return Ok(Some(Lock { _directory: directory, fresh }));
+            }
             Ok(()) => continue,
             Err(TryLockError::WouldBlock) => {}
             Err(TryLockError::Error(error)) => Err(error).with_context(doing)?,
@@ -67,11 +69,11 @@ pub(super) async fn take(
     }
 }
 
-/// Whether `folder` is still the one at this path.
-fn is_still(folder: &File, state: &Path) -> bool {
+/// Whether `directory` is still the one at this path.
+fn is_still(directory: &File, state: &Path) -> bool {
     let which = |metadata: std::fs::Metadata| (metadata.dev(), metadata.ino());
     matches!(
-        (folder.metadata().map(which), std::fs::metadata(state).map(which)),
+        (directory.metadata().map(which), std::fs::metadata(state).map(which)),
         (Ok(locked), Ok(now)) if locked == now
     )
 }
@@ -85,7 +87,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_second_lock_waits_even_if_the_folder_is_removed_meanwhile() {
+    async fn a_second_lock_waits_even_if_the_directory_is_removed_meanwhile() {
         let above = tempfile::tempdir().unwrap();
         let state = above.path().join("a region");
         let first = locked(&state).await.unwrap();

@@ -1,8 +1,8 @@
 //! A local region: started step by step, inspected, and removed completely. Instances are in
-//! `keeper`; what runs on them is in the image.
+//! `instance-manager`; what runs on them is in the image.
 //!
 //! ```text
-//! up: checks → state folder → control API → Lambda service → S3 → resolver → keeper
+//! up: checks → state directory → control API → Lambda service → S3 → resolver → instance_manager
 //!     → load balancer → image → buckets → stack
 //! ```
 
@@ -32,7 +32,7 @@ use std::time::Duration;
 use vp_config::ports::KUBE_APISERVER_PORT;
 use vp_trust::Rank;
 
-use crate::keeper::launcher::{DEFAULT_IMAGE, Launcher};
+use crate::instance_manager::launcher::{DEFAULT_IMAGE, Launcher};
 
 /// Time between a spot notice and the termination.
 pub const SPOT_NOTICE: Duration = Duration::from_secs(120);
@@ -60,12 +60,12 @@ pub enum RegionError {
     /// The machine is not ready: a port in use, a missing tool, too little disk or memory.
     #[error("{}", .0.join("\n"))]
     Unready(Vec<String>),
-    /// There is no region in that folder.
+    /// There is no region in that directory.
     #[error("no region in {}: start one first (vpctl dev up)", .0.display())]
     Absent(PathBuf),
-    /// The folder is not empty and not a region's.
+    /// The directory is not empty and not a region's.
     #[error(
-        "{} is not a region's folder and not empty: \
+        "{} is not a region's directory and not empty: \
          nothing in it was changed (choose another with --state)",
         .0.display()
     )]
@@ -124,7 +124,7 @@ impl Region {
         self.record.machines.then(|| self.record.service_address(KUBE_APISERVER_PORT))
     }
 
-    /// Folder of an operator's certificate: `certificate.pem` and `key.pem`.
+    /// Directory of an operator's certificate: `certificate.pem` and `key.pem`.
     pub fn operator(&self, rank: Rank) -> PathBuf {
         deploy::operator(&self.state, rank)
     }

@@ -29,19 +29,19 @@ pub struct UpOptions {
     pub lease_ms: u64,
     /// YAML of a `spec` (docs/contracts.md §2) instead of the default one.
     pub spec_yaml: Option<String>,
-    /// Folder of the fetched components (docs/contracts.md §8).
+    /// Directory of the fetched components (docs/contracts.md §8).
     pub components: PathBuf,
-    /// Folder of the built programs.
+    /// Directory of the built programs.
     pub programs: PathBuf,
-    /// Folder of the image's roles.
+    /// Directory of the image's roles.
     pub roles: PathBuf,
     /// The clone, with the driver, the web page and the recipes.
     pub sources: PathBuf,
     /// Additional address of the load balancer, `address:port`.
     pub listen: Option<String>,
-    /// Folder of the image's sources, with `boot`.
+    /// Directory of the image's sources, with `boot`.
     pub image: PathBuf,
-    /// Folder of the control API's launcher.
+    /// Directory of the control API's launcher.
     pub launcher: PathBuf,
     /// The image runs coordinators and agents (false: it is a test's own).
     pub coordinators: bool,
@@ -54,7 +54,7 @@ pub struct UpOptions {
 
 impl UpOptions {
     /// The default region: 3 coordinators, the default spec, lease 4 s; programs next to the
-    /// running executable, sources one folder up.
+    /// running executable, sources one directory up.
     pub fn new(name: &str, state: PathBuf) -> Self {
         let programs = std::env::current_exe()
             .ok()
@@ -100,7 +100,7 @@ impl UpOptions {
 
 #[derive(Debug, Clone, Default)]
 pub struct DownOptions {
-    /// Keep the state folder (logs, objects, disks).
+    /// Keep the state directory (logs, objects, disks).
     pub keep: bool,
     /// The expected region; `None`: any.
     pub name: Option<String>,

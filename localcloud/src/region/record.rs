@@ -13,7 +13,7 @@ use super::checks::S3_PORT;
 use super::{Network, RegionError};
 use crate::process::RecordedProcess;
 
-/// Marker file of a state folder: created first, removed last.
+/// Marker file of a state directory: created first, removed last.
 pub(super) const MARK: &str = "vp-region";
 
 /// The account that the control API emulates.
@@ -86,7 +86,7 @@ impl Record {
         state.join("region.json")
     }
 
-    /// Whether a folder may be used or removed as a region's: it contains [`MARK`], or is empty.
+    /// Whether a directory may be used or removed as a region's: it contains [`MARK`], or is empty.
     pub fn is_ours(state: &Path) -> bool {
         let empty = || std::fs::read_dir(state).is_ok_and(|mut entries| entries.next().is_none());
         state.join(MARK).is_file() || !state.exists() || empty()

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use vp_config::role::{self, Role};
 
-/// Begin of a path in the components' folder, in the files of a role.
+/// Begin of a path in the components' directory, in the files of a role.
 const COMPONENTS: &str = "{{ components }}/";
 
 /// The only component that may be missing, because it comes from conda-forge.
@@ -16,23 +16,23 @@ pub(super) const MEDIAMTX: &str = "mediamtx/bin/mediamtx";
 pub(super) struct Needs {
     /// Port on an instance → the role that listens there.
     pub ports: BTreeMap<u16, String>,
-    /// Paths below the components' folder.
+    /// Paths below the components' directory.
     pub components: BTreeSet<String>,
 }
 
-/// Reads every role below `folder`, except those that run only on machines: a machine's image has
+/// Reads every role below `directory`, except those that run only on machines: a machine's image has
 /// their components, and each machine has its own ports. The check of the spec reports an invalid
 /// `role.yaml`.
-pub(super) fn needs(folder: &Path) -> std::io::Result<Needs> {
+pub(super) fn needs(directory: &Path) -> std::io::Result<Needs> {
     let mut needs = Needs::default();
-    for (name, path) in role::files(folder)? {
+    for (name, path) in role::files(directory)? {
         if let Ok(role) = vp_config::parse_yaml::<Role>(&std::fs::read_to_string(path)?) {
             if role.machine {
                 continue;
             }
             needs.ports.extend(role.ports.into_values().map(|port| (port, name.clone())));
         }
-        for file in std::fs::read_dir(folder.join(name))? {
+        for file in std::fs::read_dir(directory.join(name))? {
             let path = file?.path();
             if path.is_file() {
                 needs

@@ -13,12 +13,13 @@ use super::RecordedProcess;
 use crate::process;
 
 /// The services in the order in which they start.
-pub(super) const SERVICES: [&str; 6] = [CONTROL_API, LAMBDA, S3, RESOLVER, KEEPER, LOAD_BALANCER];
+pub(super) const SERVICES: [&str; 6] =
+    [CONTROL_API, LAMBDA, S3, RESOLVER, INSTANCE_MANAGER, LOAD_BALANCER];
 pub(super) const CONTROL_API: &str = "control-api";
 pub(super) const LAMBDA: &str = "lambda";
 pub(super) const S3: &str = "s3";
 pub(super) const RESOLVER: &str = "resolver";
-pub(super) const KEEPER: &str = "keeper";
+pub(super) const INSTANCE_MANAGER: &str = "instance-manager";
 pub(super) const LOAD_BALANCER: &str = "load-balancer";
 
 const READY: Duration = Duration::from_secs(90);

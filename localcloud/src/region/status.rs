@@ -5,7 +5,7 @@ use serde::Serialize;
 use vp_cloud::ec2::GROUP_TAG;
 
 use super::{Region, services};
-use crate::keeper::{disk::Disk, launcher::Launcher};
+use crate::instance_manager::{disk::Disk, launcher::Launcher};
 use crate::process;
 
 #[derive(Debug, Clone, Serialize)]
@@ -28,7 +28,7 @@ impl RegionStatus {
 
 #[derive(Debug, Clone, Serialize)]
 pub struct ServiceStatus {
-    /// `control-api`, `lambda`, `s3`, `keeper`.
+    /// `control-api`, `lambda`, `s3`, `instance-manager`.
     pub name: String,
     /// Whether its process is alive (identified by its start time).
     pub alive: bool,

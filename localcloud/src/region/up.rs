@@ -17,12 +17,12 @@ use super::checks::{self, CONTROL_API_PORT, LAMBDA_PORT, LOAD_BALANCER_PORT, S3_
 use super::down::{Step, orphans};
 use super::record::MARK;
 use super::services::{
-    self, CONTROL_API, KEEPER, LAMBDA, LOAD_BALANCER, RESOLVER, Ready, S3, Service,
+    self, CONTROL_API, INSTANCE_MANAGER, LAMBDA, LOAD_BALANCER, RESOLVER, Ready, S3, Service,
 };
 use super::{Network, Record, Region, RegionError, Report, UpOptions, deploy, env, lock};
-use crate::keeper::config::Config as KeeperConfig;
-use crate::keeper::launcher::DEFAULT_IMAGE;
-use crate::keeper::machines;
+use crate::instance_manager::config::Config as InstanceManagerConfig;
+use crate::instance_manager::launcher::DEFAULT_IMAGE;
+use crate::instance_manager::machines;
 use crate::lambda::config as lambda;
 use crate::{balancer, process, read_json, write_json};
 
@@ -56,7 +56,7 @@ pub(super) async fn up(options: &UpOptions, progress: Report<'_>) -> Result<Regi
     };
     let mut record = known(options).inspect_err(|_| {
         if lock.fresh {
-            // Removes the new folder. This fails if it is no longer empty.
+            // Removes the new directory. This fails if it is no longer empty.
             let _ = std::fs::remove_dir(&state);
         }
     })?;
@@ -69,10 +69,10 @@ pub(super) async fn up(options: &UpOptions, progress: Report<'_>) -> Result<Regi
         step.done(progress, changed);
     }
 
-    let step = Step::begin(progress, "state folder");
-    folders(&state).with_context(|| format!("making folders in {}", state.display()))?;
+    let step = Step::begin(progress, "state directory");
+    directories(&state).with_context(|| format!("making directories in {}", state.display()))?;
     record.save(&state)?;
-    write_json(&state.join("keeper.json"), &keeper_config(&record, options))?;
+    write_json(&state.join("instance-manager.json"), &instance_manager_config(&record, options))?;
     step.done(progress, lock.fresh);
 
     // One of our own programs, which reads its configuration from `STATE/NAME.json`.
@@ -91,7 +91,7 @@ pub(super) async fn up(options: &UpOptions, progress: Report<'_>) -> Result<Regi
     }
     wanted.push(s3(&record, options));
     wanted.extend(resolver(&record, options).context("configuring the resolver")?);
-    wanted.push(own(KEEPER, Ready::Holds(state.join("keeper.lock"))));
+    wanted.push(own(INSTANCE_MANAGER, Ready::Holds(state.join("instance_manager.lock"))));
     if options.coordinators {
         let path = state.join("load-balancer.json");
         let config = balancer_config(&record, options);
@@ -160,7 +160,7 @@ fn still_fits(record: &Record, options: &UpOptions) -> Result<(), RegionError> {
         let state = options.state.display();
         Err(RegionError::Invalid(format!(
             "the region in {state} has {what} {is}, not {wanted}: remove it first, \
-             or choose another state folder"
+             or choose another state directory"
         )))
     };
     if record.name != options.name {
@@ -219,7 +219,7 @@ fn this_user() -> String {
         .unwrap_or_else(|| keys::SHARED.to_owned())
 }
 
-fn folders(state: &Path) -> std::io::Result<()> {
+fn directories(state: &Path) -> std::io::Result<()> {
     std::fs::write(
         state.join(MARK),
         "A local region of vp keeps its state here; `vpctl dev down` removes all of it.\n",
@@ -228,12 +228,12 @@ fn folders(state: &Path) -> std::io::Result<()> {
     private.recursive(true).mode(0o700);
     ["logs", "tmp", "s3", "images", "instances", "volumes", "lambda"]
         .iter()
-        .try_for_each(|folder| private.create(state.join(folder)))
+        .try_for_each(|directory| private.create(state.join(directory)))
 }
 
 /// The image's files, as links into the clone: instances boot the latest build.
-fn image_files(folder: &Path, options: &UpOptions) -> std::io::Result<bool> {
-    std::fs::create_dir_all(folder)?;
+fn image_files(directory: &Path, options: &UpOptions) -> std::io::Result<bool> {
+    std::fs::create_dir_all(directory)?;
     let mut changed = false;
     let files = [
         ("boot", options.image.join("boot")),
@@ -243,11 +243,11 @@ fn image_files(folder: &Path, options: &UpOptions) -> std::io::Result<bool> {
         ("recipes", options.sources.join("pipeline/recipes")),
     ];
     for (name, target) in files {
-        let link = folder.join(name);
+        let link = directory.join(name);
         let target = std::path::absolute(target)?;
         if std::fs::read_link(&link).ok().as_ref() != Some(&target) {
             // Replaced by rename, so that an instance that boots now always finds a link.
-            let fresh = folder.join(format!("{name}.new"));
+            let fresh = directory.join(format!("{name}.new"));
             let _ = std::fs::remove_file(&fresh);
             symlink(&target, &fresh)?;
             std::fs::rename(&fresh, &link)?;
@@ -259,12 +259,16 @@ fn image_files(folder: &Path, options: &UpOptions) -> std::io::Result<bool> {
 
 /// Creates the overlay's layer above the image's root file system: programs, roles and units of
 /// this clone, installed by `ami/install`. Created once, because running machines have it mounted.
-async fn image_layer(folder: &Path, record: &Record, options: &UpOptions) -> anyhow::Result<bool> {
-    let layer = folder.join(machines::LAYER);
+async fn image_layer(
+    directory: &Path,
+    record: &Record,
+    options: &UpOptions,
+) -> anyhow::Result<bool> {
+    let layer = directory.join(machines::LAYER);
     if layer.exists() {
         return Ok(false);
     }
-    let fresh = folder.join("system.new");
+    let fresh = directory.join("system.new");
     let mut install = Command::new(options.image.join("install"));
     crate::output_of(install.arg(&fresh).arg(&options.programs)).await?;
     if record.is_strict {
@@ -276,8 +280,8 @@ async fn image_layer(folder: &Path, record: &Record, options: &UpOptions) -> any
     Ok(true)
 }
 
-fn keeper_config(record: &Record, options: &UpOptions) -> KeeperConfig {
-    KeeperConfig {
+fn instance_manager_config(record: &Record, options: &UpOptions) -> InstanceManagerConfig {
+    InstanceManagerConfig {
         machines: options.machines.clone(),
         network: record.network,
         name: record.name.clone(),
@@ -304,13 +308,13 @@ fn lambda_config(record: &Record, options: &UpOptions) -> lambda::Config {
         region: record.aws_region.clone(),
         programs: options.programs.clone(),
         environment,
-        folders: [("VP_RECIPES".into(), options.sources.join("pipeline/recipes"))].into(),
+        directories: [("VP_RECIPES".into(), options.sources.join("pipeline/recipes"))].into(),
         s3_log: format!("logs/{S3}.log").into(),
         sweep_every_ms: 10_000,
     }
 }
 
-/// Environment of every service: a path, a home and a folder for temporary files inside the region,
+/// Environment of every service: a path, a home and a directory for temporary files inside the region,
 /// and no access to metadata outside this machine.
 fn base_environment(state: &Path) -> Vec<(&'static str, String)> {
     let path = std::env::var("PATH").unwrap_or_else(|_| "/usr/local/bin:/usr/bin:/bin".to_owned());

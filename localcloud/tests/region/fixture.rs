@@ -29,13 +29,13 @@ pub struct Fixture {
     pub options: UpOptions,
     pub compute: Compute,
     _network: Network,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
-/// Options for a region without a cluster, with its state in `folder`.
-pub fn options(folder: &Path, network: &Network, nodes: u32) -> UpOptions {
+/// Options for a region without a cluster, with its state in `directory`.
+pub fn options(directory: &Path, network: &Network, nodes: u32) -> UpOptions {
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let image = folder.join("image");
+    let image = directory.join("image");
     fs::create_dir_all(&image).unwrap();
     fs::write(image.join("boot"), BOOT).unwrap();
     fs::set_permissions(image.join("boot"), PermissionsExt::from_mode(0o755)).unwrap();
@@ -51,7 +51,7 @@ pub fn options(folder: &Path, network: &Network, nodes: u32) -> UpOptions {
         roles: sources.to_path_buf(),
         coordinators: false,
         lambda: false,
-        ..UpOptions::new(&format!("test-{}", network.number()), folder.join("state"))
+        ..UpOptions::new(&format!("test-{}", network.number()), directory.join("state"))
     }
 }
 
@@ -61,8 +61,8 @@ pub async fn down(state: &Path) -> Result<(), RegionError> {
 
 impl Fixture {
     pub async fn up(nodes: u32) -> Self {
-        let (network, folder) = (Network::take().unwrap(), tempfile::tempdir().unwrap());
-        let options = options(folder.path(), &network, nodes);
+        let (network, directory) = (Network::take().unwrap(), tempfile::tempdir().unwrap());
+        let options = options(directory.path(), &network, nodes);
         let region = Region::up(&options, &mut |_| ()).await;
         if region.is_err() {
             down(&options.state).await.unwrap();
@@ -70,7 +70,7 @@ impl Fixture {
         let region = region.unwrap();
         let session = Session::load(region.record().endpoints()).await;
         let compute = Compute::new(session.shared());
-        Self { region, options, compute, _network: network, _folder: folder }
+        Self { region, options, compute, _network: network, _directory: directory }
     }
 
     pub fn state(&self) -> &Path {
@@ -105,8 +105,8 @@ impl Fixture {
         self.compute.describe_instance(instance).await.unwrap().state.as_str()
     }
 
-    pub fn keeper(&self) -> RecordedProcess {
-        Region::open(self.state()).unwrap().record().services["keeper"]
+    pub fn instance_manager(&self) -> RecordedProcess {
+        Region::open(self.state()).unwrap().record().services["instance-manager"]
     }
 }
 

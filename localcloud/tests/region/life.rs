@@ -11,9 +11,9 @@ use vp_testkit::Network;
 
 use crate::fixture::{Fixture, down, options, sleepers};
 
-/// Processes that name the folder in their command line or environment.
-fn processes_of(folder: &Path) -> Vec<i32> {
-    let name = folder.as_os_str().as_encoded_bytes();
+/// Processes that name the directory in their command line or environment.
+fn processes_of(directory: &Path) -> Vec<i32> {
+    let name = directory.as_os_str().as_encoded_bytes();
     let holds = |bytes: &[u8]| bytes.windows(name.len()).any(|window| window == name);
     let found = process::find(|arguments, environment| {
         holds(environment) || arguments.iter().any(|one| holds(one.as_encoded_bytes()))
@@ -74,8 +74,8 @@ async fn a_second_up_changes_nothing_and_repairs_a_lost_service() {
 #[tokio::test]
 #[ignore = "needs a region: run make test"]
 async fn two_ups_at_once_make_one_region() {
-    let (folder, network) = (tempfile::tempdir().unwrap(), Network::take().unwrap());
-    let options = options(folder.path(), &network, 0);
+    let (directory, network) = (tempfile::tempdir().unwrap(), Network::take().unwrap());
+    let options = options(directory.path(), &network, 0);
     let (mut quiet, mut silent) = (|_| (), |_| ());
     let (one, two) =
         tokio::join!(Region::up(&options, &mut quiet), Region::up(&options, &mut silent));
@@ -110,17 +110,17 @@ async fn down_leaves_nothing_also_without_the_record_and_a_second_time() {
 
 #[tokio::test]
 #[ignore = "needs a region: run make test"]
-async fn a_folder_that_is_not_a_regions_is_not_changed() {
-    let (folder, image) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let file = folder.path().join("letter");
+async fn a_directory_that_is_not_a_regions_is_not_changed() {
+    let (directory, image) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let file = directory.path().join("letter");
     fs::write(&file, "dear").unwrap();
     let mut options = options(image.path(), &Network::take().unwrap(), 0);
-    options.state = folder.path().to_path_buf();
+    options.state = directory.path().to_path_buf();
     assert!(matches!(Region::up(&options, &mut |_| ()).await, Err(RegionError::Foreign(_))));
-    assert!(matches!(down(folder.path()).await, Err(RegionError::Foreign(_))));
+    assert!(matches!(down(directory.path()).await, Err(RegionError::Foreign(_))));
     // Neither with an invalid record.
-    fs::write(folder.path().join("region.json"), "{}").unwrap();
-    assert!(matches!(down(folder.path()).await, Err(RegionError::Foreign(_))));
+    fs::write(directory.path().join("region.json"), "{}").unwrap();
+    assert!(matches!(down(directory.path()).await, Err(RegionError::Foreign(_))));
     assert_eq!(fs::read_to_string(&file).unwrap(), "dear");
 }
 

@@ -3,6 +3,6 @@
 
 mod fixture;
 mod groups;
-mod keeper;
+mod instance_manager;
 mod life;
 mod metadata;

@@ -59,5 +59,5 @@ class MemoryStore:
             self.note("list", prefix)
         return names
 
-    def list_folders(self, prefix):
+    def list_directories(self, prefix):
         return {name.split("/")[0] for name in self.list_names(prefix) if "/" in name}

@@ -1,5 +1,5 @@
 """A small real cluster on addresses 127.N.0.x: versitygw, ZooKeeper, one Kafka broker, a Spark
-master, and the workers that a test starts. Its files are in one folder.
+master, and the workers that a test starts. Its files are in one directory.
 """
 
 import contextlib
@@ -33,14 +33,14 @@ def until(what, condition, within_s=180):
 
 
 class Region:
-    def __init__(self, folder):
-        self.network, self.folder, self.processes = Network(), str(folder), []
+    def __init__(self, directory):
+        self.network, self.directory, self.processes = Network(), str(directory), []
         self.net, self.parts = f"127.{self.network.number}.0", os.environ["VP_COMPONENTS"]
         self.python = f"{self.parts}/spark/bin/python"
         self.barrier = Barrier(self.path("barrier"))
         self.env = {
             "PATH": os.environ["PATH"],
-            "HOME": self.folder,
+            "HOME": self.directory,
             "AWS_ACCESS_KEY_ID": "local",
             "AWS_SECRET_ACCESS_KEY": "local-secret",
             "AWS_REGION": "us-east-1",
@@ -55,15 +55,15 @@ class Region:
         }
 
     def path(self, name):
-        path = os.path.join(self.folder, name)
+        path = os.path.join(self.directory, name)
         os.makedirs(path, exist_ok=True)
         return path
 
     def spawn(self, name, *command, **env):
-        with open(f"{self.folder}/{name}.log", "ab") as log:
+        with open(f"{self.directory}/{name}.log", "ab") as log:
             process = subprocess.Popen(
                 command,
-                cwd=self.folder,
+                cwd=self.directory,
                 env=self.env | env,
                 stdout=log,
                 stderr=log,
@@ -77,7 +77,7 @@ class Region:
             return client.connect_ex((f"{self.net}.{host}", port)) == 0
 
     def java(self, name, main, settings):
-        with open(f"{self.folder}/{name}.cfg", "w") as out:
+        with open(f"{self.directory}/{name}.cfg", "w") as out:
             out.write("\n".join(settings))
         self.spawn(name, "java", "-Xmx320m", "-cp", f"{self.parts}/{name}/lib/*", main, out.name)
 
@@ -190,7 +190,7 @@ class Region:
 
     def logged(self, generation, message):
         """A driver's log lines with this message."""
-        with open(f"{self.folder}/driver-{generation}.log", errors="replace") as file:
+        with open(f"{self.directory}/driver-{generation}.log", errors="replace") as file:
             lines = [json.loads(line) for line in file if line.startswith('{"time_unix_ms"')]
         return [line for line in lines if line["message"] == message]
 

@@ -17,10 +17,10 @@ OTHER = """
 import os, sys, time
 from pyspark import SparkContext
 
-def task(folder):
-    with open(f"{folder}/starts", "a") as starts:
+def task(directory):
+    with open(f"{directory}/starts", "a") as starts:
         starts.write("x")
-    while not os.path.exists(f"{folder}/end"):
+    while not os.path.exists(f"{directory}/end"):
         time.sleep(0.05)
 
 SparkContext(sys.argv[1], "other").parallelize([sys.argv[2]], 1).foreach(task)

@@ -133,7 +133,7 @@ def test_a_job_is_claimed_unless_it_is_over(found, is_claimed):
 def test_an_old_driver_claims_and_publishes_nothing():
     store = MemoryStore()
     old = fence.write(store, make_result(6), None)
-    fence.take_folder(store, 7, "i-2")
+    fence.take_directory(store, 7, "i-2")
     new = fence.write(store, make_result(7), None)
     for result, etag in ((make_result(6), None), (make_result(6, "done"), old)):
         with pytest.raises(Fenced):
@@ -170,7 +170,7 @@ def test_a_new_generation_is_seeded_from_the_newest_committed_lower_one():
     ):
         store.objects[f"{below}5/{name}"] = name.encode()
     store.objects[f"{below}6/owner.json"] = b"{}"  # it ended before its first batch
-    fence.take_folder(store, 8, "i-1")
+    fence.take_directory(store, 8, "i-1")
     got = store.list_names(f"{below}8/")
     assert got == {
         "owner.json",
@@ -183,10 +183,10 @@ def test_a_new_generation_is_seeded_from_the_newest_committed_lower_one():
         "q/sources/0/0",
     }
     before = dict(store.objects)
-    fence.take_folder(store, 8, "i-1")
+    fence.take_directory(store, 8, "i-1")
     assert store.objects == before, "a restart in the same generation seeds nothing again"
     with pytest.raises(Fenced):
-        fence.take_folder(store, 7, "i-2")
+        fence.take_directory(store, 7, "i-2")
     with pytest.raises(Fenced):
         fence.check(store, 7)
     fence.check(store, 8)

@@ -16,10 +16,10 @@ RELATED_WITHIN_S = 120.0
 
 
 class Checkpoint:
-    def __init__(self, store: Store, folder: str) -> None:
-        """`folder`: the key prefix of this driver's generation."""
+    def __init__(self, store: Store, directory: str) -> None:
+        """`directory`: the key prefix of this driver's generation."""
         self.store = store
-        self.prefix = f"{folder}q/"
+        self.prefix = f"{directory}q/"
         # Spark's option `startingOffsets`, which applies only while the checkpoint is empty.
         self.starting_offsets = "earliest"
         self.failed_at = 0.0

@@ -99,7 +99,7 @@ def _zip_package(run_dir: str) -> str:
     return path
 
 
-def _make_class_path(folder: str) -> str:
+def _make_class_path(directory: str) -> str:
     """Leaves out jars that Spark has itself: ours would be loaded first and break it (netty,
     slf4j).
     """
@@ -108,7 +108,7 @@ def _make_class_path(folder: str) -> str:
         return re.sub(r"(_2\.1\d)?-\d[\w.\-]*\.jar$", "", jar.name)
 
     own = set(map(strip_version, Path(pyspark.__file__).with_name("jars").iterdir()))
-    jars = sorted(Path(folder).glob("*.jar"))
+    jars = sorted(Path(directory).glob("*.jar"))
     return ":".join(str(jar) for jar in jars if strip_version(jar) not in own)
 
 
@@ -153,7 +153,7 @@ def start_session(settings: Settings) -> SparkSession:
         "spark.sql.streaming.pollingDelay": "500ms",
         # Hadoop buffers each checkpoint here. It ignores TMPDIR and java.io.tmpdir.
         "spark.hadoop.hadoop.tmp.dir": "${java.io.tmpdir}/hadoop",
-        # The default is derived from the folder above, and fails if the path has a space.
+        # The default is derived from the directory above, and fails if the path has a space.
         "spark.hadoop.fs.s3a.buffer.dir": "${java.io.tmpdir}/hadoop/s3a",
         "spark.hadoop.fs.s3a.endpoint": settings.s3_endpoint,
         "spark.hadoop.fs.s3a.endpoint.region": settings.region,

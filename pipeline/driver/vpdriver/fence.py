@@ -2,7 +2,7 @@
 their results.
 
 All writes that other programs act on are conditional, so those of an older driver fail. `check`
-only makes it stop sooner. Each generation has its own checkpoint folder.
+only makes it stop sooner. Each generation has its own checkpoint directory.
 """
 
 from . import events, keys, validation
@@ -39,30 +39,32 @@ def write(store: Store, result: JobResult, etag: str | None) -> str | None:
 
 
 def list_generations(store: Store) -> list[int]:
-    """All generations that ever took a checkpoint folder, the highest first."""
-    return sorted((int(name) for name in store.list_folders(ROOT) if name.isdigit()), reverse=True)
+    """All generations that ever took a checkpoint directory, the highest first."""
+    return sorted(
+        (int(name) for name in store.list_directories(ROOT) if name.isdigit()), reverse=True
+    )
 
 
 def check(store: Store, generation: int) -> None:
-    """Raises Fenced when a higher generation has taken its folder."""
+    """Raises Fenced when a higher generation has taken its directory."""
     highest = max(list_generations(store), default=0)
     if highest > generation:
         raise Fenced(f"generation {highest} has taken over")
 
 
-def take_folder(store: Store, generation: int, holder: str) -> str:
-    """Creates this generation's checkpoint folder, once, from the newest lower one with a committed
+def take_directory(store: Store, generation: int, holder: str) -> str:
+    """Creates this generation's checkpoint directory, once, from the newest lower one with a committed
     batch. Returns its key prefix.
     """
-    folder = f"{ROOT}{generation}/"
+    directory = f"{ROOT}{generation}/"
     owner = {"generation": generation, "holder": holder}
-    store.put_if_absent(folder + "owner.json", to_json(owner))
+    store.put_if_absent(directory + "owner.json", to_json(owner))
     check(store, generation)
-    if not store.exists(folder + "seeded.json"):
+    if not store.exists(directory + "seeded.json"):
         lower = (other for other in list_generations(store) if other < generation)
-        source = next((other for other in lower if _copy(store, f"{ROOT}{other}/", folder)), 0)
-        store.put_if_absent(folder + "seeded.json", to_json({"from": source}))
-    return folder
+        source = next((other for other in lower if _copy(store, f"{ROOT}{other}/", directory)), 0)
+        store.put_if_absent(directory + "seeded.json", to_json({"from": source}))
+    return directory
 
 
 def _copy(store: Store, source: str, target: str) -> bool:
@@ -73,9 +75,9 @@ def _copy(store: Store, source: str, target: str) -> bool:
     if not batches:
         return False
     for name in sorted(names):
-        folder, _, file = name.rpartition("/")
-        is_batch = folder in ("q/offsets", "q/commits") and file.isdigit()
-        is_source = folder.startswith("q/sources/") and not file.startswith(".")
+        directory, _, file = name.rpartition("/")
+        is_batch = directory in ("q/offsets", "q/commits") and file.isdigit()
+        is_source = directory.startswith("q/sources/") and not file.startswith(".")
         if is_batch and int(file) <= max(batches) or is_source or name == "q/metadata":
             if found := store.get(source + name):
                 store.put_if_absent(target + name, found[0])

@@ -99,10 +99,10 @@ class Store:
         """The keys that begin with a prefix, without it."""
         return {it["Key"].removeprefix(prefix) for it in self._list("Contents", Prefix=prefix)}
 
-    def list_folders(self, prefix: str) -> set[str]:
+    def list_directories(self, prefix: str) -> set[str]:
         """The names directly below a prefix that have keys below them."""
-        folders = self._list("CommonPrefixes", Prefix=prefix, Delimiter="/")
-        return {it["Prefix"].removeprefix(prefix).rstrip("/") for it in folders}
+        directories = self._list("CommonPrefixes", Prefix=prefix, Delimiter="/")
+        return {it["Prefix"].removeprefix(prefix).rstrip("/") for it in directories}
 
     def _list(self, field: str, **arguments: Any) -> Iterator[Any]:
         while True:

@@ -20,7 +20,7 @@ class Demand:
 
 
 def write(
-    folder: str,
+    directory: str,
     generation: int,
     open_jobs: int,
     alarm: str,
@@ -45,6 +45,6 @@ def write(
         # Whole entries only. A worker that is left out seems idle, but still finishes its tasks.
         "busy": workers[: FACT_LENGTH + 1].rpartition(",")[0],
     }
-    new = Path(folder, "progress.json.new")
+    new = Path(directory, "progress.json.new")
     new.write_text(json.dumps(state))
-    new.replace(Path(folder, "progress.json"))
+    new.replace(Path(directory, "progress.json"))

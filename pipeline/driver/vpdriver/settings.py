@@ -62,9 +62,9 @@ def parse(arguments: list[str]) -> Settings:
     add("--brokers", "VP_KAFKA_BROKERS", "")
     add("--broker-names", "VP_KAFKA_BROKER_NAMES", "")
     add("--replication", "VP_KAFKA_REPLICATION", "3", _parse_positive)
-    add("--jars", "VP_SPARK_JARS", kind=_parse_folder)
+    add("--jars", "VP_SPARK_JARS", kind=_parse_directory)
     add("--python", "PYSPARK_PYTHON")
-    add("--run-dir", "VP_RUN_DIR", kind=_parse_folder)
+    add("--run-dir", "VP_RUN_DIR", kind=_parse_directory)
     add("--s3-endpoint", "AWS_ENDPOINT_URL_S3", "")
     add("--region", "AWS_REGION", "us-east-1")
     add("--results", "VP_RESULTS_BUCKET")
@@ -84,7 +84,7 @@ def _parse_positive(text: str) -> int:
     return int(text)
 
 
-def _parse_folder(text: str) -> str:
+def _parse_directory(text: str) -> str:
     if not os.path.isdir(text):
-        raise argparse.ArgumentTypeError(f"{text!r} is not a folder")
+        raise argparse.ArgumentTypeError(f"{text!r} is not a directory")
     return text

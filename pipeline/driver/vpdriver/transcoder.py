@@ -37,7 +37,7 @@ def fail(state: TaskState, reason: str) -> Outcome:
 
 def _start(environment: dict[str, str]) -> Popen[bytes]:
     environment = os.environ | {name: value for name, value in environment.items() if value}
-    # Spark deletes this folder with the application, so a killed task leaves nothing for long.
-    if folders := os.environ.get("SPARK_LOCAL_DIRS"):
-        environment["TMPDIR"] = folders.split(",")[0]
+    # Spark deletes this directory with the application, so a killed task leaves nothing for long.
+    if directories := os.environ.get("SPARK_LOCAL_DIRS"):
+        environment["TMPDIR"] = directories.split(",")[0]
     return Popen([os.environ["VP_TRANSCODER"]], stdin=PIPE, stdout=PIPE, env=environment)

@@ -10,7 +10,7 @@ use vp_jobs::recipe::RecipeError;
 use vp_jobs::records::{JobResult, State, Submitted};
 use vp_jobs::{JobId, Plan, Recipe, keys};
 use vp_transcode::planning::{self, identify};
-use vp_transcode::{FOLDER_PREFIX, Failure, Transcoder};
+use vp_transcode::{DIRECTORY_PREFIX, Failure, Transcoder};
 
 use crate::{produce::Kafka, settings::Settings};
 
@@ -30,9 +30,9 @@ pub enum Outcome {
 }
 
 /// Removes what an earlier process has left. Lambda keeps `/tmp` after a timeout or a crash.
-pub fn remove_old_folders() {
+pub fn remove_old_directories() {
     for entry in std::fs::read_dir(std::env::temp_dir()).into_iter().flatten().flatten() {
-        if entry.file_name().to_string_lossy().starts_with(FOLDER_PREFIX) {
+        if entry.file_name().to_string_lossy().starts_with(DIRECTORY_PREFIX) {
             // At worst the disk is full, and the last attempt needs none.
             let _ = std::fs::remove_dir_all(entry.path());
         }

@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use lambda_runtime::{LambdaEvent, service_fn};
 use vp_cloud::{Session, queues::Queues, s3::ObjectStore};
 use vp_config::clock::unix_ms;
-use vp_ingest::intake::{Ingest, remove_old_folders};
+use vp_ingest::intake::{Ingest, remove_old_directories};
 use vp_ingest::{register::Register, settings::Settings};
 use vp_jobs::event::{self, Batch, Created, Message};
 
@@ -33,7 +33,7 @@ async fn main() -> anyhow::Result<()> {
         return serve(async |message, _| register.event(&message.id, &message.body).await).await;
     }
     let ingest = Ingest::new(store, Settings::from_environment().map_err(anyhow::Error::msg)?);
-    remove_old_folders();
+    remove_old_directories();
     let kafka = ingest.kafka.clone();
     tokio::spawn(async move { kafka.connect().await });
     serve(async |message, deadline| {

@@ -39,7 +39,7 @@ impl Settings {
     pub fn from_environment() -> Result<Self, String> {
         let recipes = PathBuf::from(needed("VP_RECIPES")?);
         if !recipes.is_dir() {
-            return Err(format!("VP_RECIPES={} is not a folder", recipes.display()));
+            return Err(format!("VP_RECIPES={} is not a directory", recipes.display()));
         }
         let default = planning::Settings::default();
         let limits = Limits {

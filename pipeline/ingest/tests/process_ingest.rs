@@ -43,44 +43,44 @@ fn host() -> Ipv4Addr {
 }
 
 /// Starts a Java server of the components and waits until it listens.
-async fn java(folder: &Path, name: &str, main: &str, port: u16, settings: &str) -> Program {
-    let file = folder.join(format!("{name}.cfg"));
+async fn java(directory: &Path, name: &str, main: &str, port: u16, settings: &str) -> Program {
+    let file = directory.join(format!("{name}.cfg"));
     fs::write(&file, settings).unwrap();
     let mut command = Command::new("java");
     let classes = components().join(name).join("lib/*");
     // The optimising compiler would cost more than it saves in so short a run.
     command.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]);
     command.args(["-Xmx320m", "-cp"]).arg(classes).arg(main).arg(file);
-    let program = Program::start(command, &folder.join(format!("{name}.log"))).unwrap();
+    let program = Program::start(command, &directory.join(format!("{name}.log"))).unwrap();
     let listens = async || TcpStream::connect((host(), port)).ok();
     wait_until(name, Duration::from_secs(90), listens).await;
     program
 }
 
-/// S3, ZooKeeper and one Kafka broker, with their data in `folder`.
-async fn start(folder: &Path) -> [Program; 3] {
-    let (host, data) = (host(), folder.display());
-    let s3 = s3::start((host, 7070).into(), folder, &[]).unwrap();
+/// S3, ZooKeeper and one Kafka broker, with their data in `directory`.
+async fn start(directory: &Path) -> [Program; 3] {
+    let (host, data) = (host(), directory.display());
+    let s3 = s3::start((host, 7070).into(), directory, &[]).unwrap();
     let settings = format!(
         "dataDir={data}/zk\nclientPort=2181\nclientPortAddress={host}\nadmin.enableServer=false\n"
     );
     let main = "org.apache.zookeeper.server.quorum.QuorumPeerMain";
-    let zookeeper = java(folder, "zookeeper", main, 2181, &settings).await;
+    let zookeeper = java(directory, "zookeeper", main, 2181, &settings).await;
     let settings = format!(
         "broker.id=1\nlisteners=PLAINTEXT://{host}:9092\nzookeeper.connect={host}:2181\n\
          log.dirs={data}/kafka\noffsets.topic.replication.factor=1\n\
          auto.create.topics.enable=false\n"
     );
-    let kafka = java(folder, "kafka", "kafka.Kafka", 9092, &settings).await;
+    let kafka = java(directory, "kafka", "kafka.Kafka", 9092, &settings).await;
     [s3, zookeeper, kafka]
 }
 
-/// Makes the file `name` in `folder`.
-fn ffmpeg(folder: &Path, arguments: &str, name: &str) -> PathBuf {
+/// Makes the file `name` in `directory`.
+fn ffmpeg(directory: &Path, arguments: &str, name: &str) -> PathBuf {
     let mut command = Command::new("ffmpeg");
     command.args(["-nostdin", "-v", "error", "-y"]).args(arguments.split(' ')).arg(name);
-    assert!(command.current_dir(folder).status().unwrap().success(), "ffmpeg {arguments}");
-    folder.join(name)
+    assert!(command.current_dir(directory).status().unwrap().success(), "ffmpeg {arguments}");
+    directory.join(name)
 }
 
 /// By job and block: the offset and the length in the headers, and the value.
@@ -220,8 +220,8 @@ async fn check_refusals(uploads: &mut Uploads, clip: &Path) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs ffmpeg, Kafka and the S3 server: run make test"]
 async fn uploads_become_plans_and_records_or_are_refused_with_a_reason() {
-    let folder = tempfile::tempdir().unwrap();
-    let at = folder.path();
+    let directory = tempfile::tempdir().unwrap();
+    let at = directory.path();
     let _servers = start(at).await;
     let session = Session::load(Endpoints {
         region: Some("us-east-1".into()),

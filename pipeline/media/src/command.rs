@@ -1,6 +1,6 @@
 //! The arguments of ffprobe and ffmpeg. One decode feeds all renditions.
 //!
-//! All files are in the working folder. The results get no metadata of the source, so never its
+//! All files are in the working directory. The results get no metadata of the source, so never its
 //! location. Thread counts are fixed and exact algorithms chosen, so that other machines write the
 //! same bytes. `docs/video.md` says how far that goes.
 

@@ -36,7 +36,7 @@ pub struct Edits {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Watermark {
-    /// In a recipe: a file, relative to the recipe's folder. In a job: the SHA-256 of the image.
+    /// In a recipe: a file, relative to the recipe's directory. In a job: the SHA-256 of the image.
     pub image: String,
     #[serde(default)]
     pub position: Position,

@@ -31,7 +31,7 @@ pub enum RecipeError {
         /// What is wrong and what is allowed.
         problem: String,
     },
-    /// The recipe folder or file cannot be read.
+    /// The recipe directory or file cannot be read.
     #[error("{path}: {source}")]
     Unreadable { path: String, source: std::io::Error },
 }
@@ -502,14 +502,14 @@ impl Recipe {
         Ok(Self { name: name.to_owned(), summary: raw.summary.value, outputs, edits })
     }
 
-    /// Loads `FOLDER/NAME.yaml`. The name comes from the uploader, so it is checked before it
+    /// Loads `DIRECTORY/NAME.yaml`. The name comes from the uploader, so it is checked before it
     /// becomes a path.
-    pub fn load(folder: &Path, name: &str) -> Result<Self, RecipeError> {
-        let path = folder.join(format!("{name}.yaml"));
+    pub fn load(directory: &Path, name: &str) -> Result<Self, RecipeError> {
+        let path = directory.join(format!("{name}.yaml"));
         if !is_recipe_name(name) || !path.is_file() {
             return Err(RecipeError::Unknown {
                 name: name.to_owned(),
-                known: known(folder)?.join(", "),
+                known: known(directory)?.join(", "),
             });
         }
         let text = std::fs::read_to_string(&path).map_err(|source| RecipeError::Unreadable {
@@ -520,12 +520,12 @@ impl Recipe {
     }
 }
 
-/// The names of the recipes in a folder, sorted.
-pub fn known(folder: &Path) -> Result<Vec<String>, RecipeError> {
+/// The names of the recipes in a directory, sorted.
+pub fn known(directory: &Path) -> Result<Vec<String>, RecipeError> {
     let unreadable =
-        |source| RecipeError::Unreadable { path: folder.display().to_string(), source };
+        |source| RecipeError::Unreadable { path: directory.display().to_string(), source };
     let mut names = Vec::new();
-    for entry in std::fs::read_dir(folder).map_err(unreadable)? {
+    for entry in std::fs::read_dir(directory).map_err(unreadable)? {
         let name = entry.map_err(unreadable)?.file_name();
         let stem = name.to_str().and_then(|name| name.strip_suffix(".yaml"));
         names.extend(stem.filter(|stem| is_recipe_name(stem)).map(str::to_owned));

@@ -2,13 +2,13 @@
 
 use super::*;
 
-fn folder() -> std::path::PathBuf {
+fn directory() -> std::path::PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../recipes")
 }
 
 #[test]
 fn every_recipe_that_ships_is_valid() {
-    let names = known(&folder()).unwrap();
+    let names = known(&directory()).unwrap();
     assert_eq!(
         names,
         [
@@ -27,7 +27,7 @@ fn every_recipe_that_ships_is_valid() {
         ]
     );
     for name in names {
-        let recipe = Recipe::load(&folder(), &name).unwrap();
+        let recipe = Recipe::load(&directory(), &name).unwrap();
         let text = serde_json::to_string(&recipe).unwrap();
         assert_eq!(serde_json::from_str::<Recipe>(&text).unwrap(), recipe);
     }
@@ -36,12 +36,12 @@ fn every_recipe_that_ships_is_valid() {
 #[test]
 fn a_recipe_name_from_outside_never_becomes_a_path() {
     for name in ["../recipes/web", "", "/etc/passwd", "Web", "a b", "-x", "nothing"] {
-        let error = Recipe::load(&folder(), name).unwrap_err();
+        let error = Recipe::load(&directory(), name).unwrap_err();
         assert!(matches!(error, RecipeError::Unknown { .. }), "{name}: {error}");
         assert!(
             error
                 .to_string()
-                .ends_with(&format!("there are: {}", known(&folder()).unwrap().join(", "))),
+                .ends_with(&format!("there are: {}", known(&directory()).unwrap().join(", "))),
             "{error}"
         );
     }

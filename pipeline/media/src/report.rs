@@ -26,8 +26,8 @@ const MAX_TEXT_BYTES: u64 = 128 << 20;
 /// The name of the task that transcodes the whole file.
 pub const WHOLE: &str = "whole";
 
-/// The working folder of ffmpeg.
-pub trait Folder {
+/// The working directory of ffmpeg.
+pub trait Directory {
     /// `None` if the file does not exist.
     ///
     /// # Errors
@@ -190,7 +190,7 @@ pub struct Still {
     pub artifact: String,
 }
 
-/// An object to store: `header`, then these bytes of a file in the folder.
+/// An object to store: `header`, then these bytes of a file in the directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Artifact {
     pub name: String,
@@ -203,7 +203,7 @@ pub struct Artifact {
 pub struct Collector<'a> {
     source: &'a Source,
     renditions: &'a Renditions,
-    folder: &'a dyn Folder,
+    directory: &'a dyn Directory,
     task: String,
     report: Report,
     artifacts: Vec<Artifact>,
@@ -216,13 +216,13 @@ impl<'a> Collector<'a> {
     pub fn new(
         source: &'a Source,
         renditions: &'a Renditions,
-        folder: &'a dyn Folder,
+        directory: &'a dyn Directory,
         task: &str,
     ) -> Self {
         Self {
             source,
             renditions,
-            folder,
+            directory,
             task: task.to_owned(),
             report: Report::default(),
             artifacts: Vec::new(),
@@ -420,7 +420,7 @@ impl<'a> Collector<'a> {
         for (index, stills) in self.renditions.stills.iter().enumerate() {
             for number in stills.between(&range.map_or(f64::MIN..f64::MAX, VideoChunk::span)) {
                 let file = command::still_file(index, number);
-                if self.folder.open(&file)?.is_some_and(|still| still.size() == stills.bytes()) {
+                if self.directory.open(&file)?.is_some_and(|still| still.size() == stills.bytes()) {
                     let (name, all) = (format!("{}-{file}", self.task), 0..stills.bytes());
                     self.report.stills.push(Still {
                         stills: index,
@@ -448,7 +448,7 @@ impl<'a> Collector<'a> {
 
     /// The sample description and the samples of an encoder, on the timeline. It may have none.
     fn read_track(&self, rendition: Rendition) -> Result<(Vec<u8>, Vec<Sample>), MediaError> {
-        let file = self.folder.open(&Self::file_of(rendition))?.filter(|file| file.size() > 0);
+        let file = self.directory.open(&Self::file_of(rendition))?.filter(|file| file.size() > 0);
         let movie = file.map(|mut file| Movie::read(&mut *file)).transpose()?;
         let Some(mut track) = movie.and_then(|mut movie| movie.tracks.pop()) else {
             return Ok(Default::default());
@@ -502,7 +502,7 @@ impl<'a> Collector<'a> {
 
     /// Empty if the file does not exist.
     fn read_text(&self, name: &str) -> io::Result<String> {
-        let Some(mut file) = self.folder.open(name)? else { return Ok(String::new()) };
+        let Some(mut file) = self.directory.open(name)? else { return Ok(String::new()) };
         let bytes = file.read(0..file.size().min(MAX_TEXT_BYTES))?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }

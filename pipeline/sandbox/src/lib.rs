@@ -3,7 +3,7 @@
 //! ```text
 //! user          root becomes `nobody`
 //! environment   empty, so it has no credentials
-//! Landlock      it reads the system's programs and libraries, and writes files in one folder
+//! Landlock      it reads the system's programs and libraries, and writes files in one directory
 //! seccomp       only what a decoder needs: no sockets, no new processes, no signals
 //! ```
 //!
@@ -35,36 +35,37 @@ use vp_config::process::{NOBODY, find_program};
 /// What the dynamic linker and the libraries read.
 const SYSTEM: [&str; 4] = ["/usr", "/lib", "/lib64", "/etc/ld.so.cache"];
 
-/// A command that runs `program` from `PATH` in the sandbox. It works in `folder`, and must get
-/// paths relative to it, because `nobody` may not search the folders above. It is killed when the
+/// A command that runs `program` from `PATH` in the sandbox. It works in `directory`, and must get
+/// paths relative to it, because `nobody` may not search the directories above. It is killed when the
 /// thread that started it ends.
 ///
-/// If the caller is root, `folder` and its content are given to `nobody`.
+/// If the caller is root, `directory` and its content are given to `nobody`.
 ///
 /// # Errors
-/// The program or the folder is missing, or the kernel has no Landlock.
-pub fn command(program: &str, folder: &Path) -> anyhow::Result<Command> {
-    confined(program, folder, None)
+/// The program or the directory is missing, or the kernel has no Landlock.
+pub fn command(program: &str, directory: &Path) -> anyhow::Result<Command> {
+    confined(program, directory, None)
 }
 
-/// As [`command`], but the program can also read the folder `shared`. It finds it at the returned
-/// path, whoever may search the folders above.
+/// As [`command`], but the program can also read the directory `shared`. It finds it at the returned
+/// path, whoever may search the directories above.
 ///
 /// # Errors
 /// Also if `shared` is missing.
 pub fn command_reading(
     program: &str,
-    folder: &Path,
+    directory: &Path,
     shared: &Path,
 ) -> anyhow::Result<(Command, PathBuf)> {
     let opened = File::open(shared).with_context(|| format!("opening {}", shared.display()))?;
     let path = format!("/proc/self/fd/{}", opened.as_raw_fd());
-    Ok((confined(program, folder, Some(opened))?, path.into()))
+    Ok((confined(program, directory, Some(opened))?, path.into()))
 }
 
-fn confined(program: &str, folder: &Path, shared: Option<File>) -> anyhow::Result<Command> {
+fn confined(program: &str, directory: &Path, shared: Option<File>) -> anyhow::Result<Command> {
     let path = find_program(program).with_context(|| format!("{program} is not installed"))?;
-    let opened = File::open(folder).with_context(|| format!("opening {}", folder.display()))?;
+    let opened =
+        File::open(directory).with_context(|| format!("opening {}", directory.display()))?;
     let mut files = Some(file_rules(&path, &opened, shared.as_ref()).context(
         "the sandbox needs Landlock: Linux 5.13 or newer, with `landlock` in the boot option `lsm`",
     )?);
@@ -72,8 +73,8 @@ fn confined(program: &str, folder: &Path, shared: Option<File>) -> anyhow::Resul
     let mut command = Command::new(path);
     command.env_clear();
     if geteuid().is_root() {
-        change_owner(folder, NOBODY, NOBODY)
-            .with_context(|| format!("giving {} away", folder.display()))?;
+        change_owner(directory, NOBODY, NOBODY)
+            .with_context(|| format!("giving {} away", directory.display()))?;
         command.uid(NOBODY).gid(NOBODY);
     }
     let confine = move || {
@@ -96,7 +97,7 @@ fn confined(program: &str, folder: &Path, shared: Option<File>) -> anyhow::Resul
 
 fn file_rules(
     program: &Path,
-    folder: &File,
+    directory: &File,
     shared: Option<&File>,
 ) -> Result<RulesetCreated, landlock::RulesetError> {
     // A program outside /usr has its libraries in PREFIX/lib.
@@ -118,5 +119,5 @@ fn file_rules(
         .create()?
         .add_rules(path_beneath_rules(readable, AccessFs::from_read(ABI::V1)))?
         .add_rules(shared.map(Ok::<_, landlock::RulesetError>))?
-        .add_rule(PathBeneath::new(folder, writable))
+        .add_rule(PathBeneath::new(directory, writable))
 }

@@ -9,12 +9,12 @@ use std::process::Command;
 use nix::fcntl::{FcntlArg, fcntl};
 use tempfile::TempDir;
 
-/// A folder with `bin/ffmpeg`, a task's folder and another job's file. Everybody may use all of
+/// A directory with `bin/ffmpeg`, a task's directory and another job's file. Everybody may use all of
 /// them, so that only the sandbox can refuse an access.
 fn machine() -> TempDir {
-    let root = tempfile::tempdir().expect("a folder");
-    for folder in ["bin", "task"] {
-        fs::create_dir(root.path().join(folder)).expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
+    for directory in ["bin", "task"] {
+        fs::create_dir(root.path().join(directory)).expect("a directory");
     }
     fs::write(root.path().join("secret"), "key").expect("a file");
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/hostile.c");
@@ -56,7 +56,7 @@ fn a_hostile_program_can_only_write_its_output() {
 }
 
 #[test]
-fn a_shared_folder_can_be_read_but_not_changed_or_left() {
+fn a_shared_directory_can_be_read_but_not_changed_or_left() {
     let root = machine();
     let shared = root.path().join("shared");
     fs::create_dir(&shared).unwrap();

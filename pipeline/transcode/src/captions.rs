@@ -102,15 +102,15 @@ impl Attempt<'_> {
             return bad("Captions are off. An operator turns them on with `vpctl captions on`.");
         };
         let Speech { audio_track, language } = self.read_speech().await?;
-        let (folder, ranges) = (self.tools.folder, self.decode(&audio_track).await?);
+        let (directory, ranges) = (self.tools.directory, self.decode(&audio_track).await?);
         let names: Vec<String> = (0..ranges.len()).map(piece_name).collect();
         for (name, range) in names.iter().zip(&ranges) {
-            let pcm = folder.file(command::PCM)?.read(range.clone())?;
-            fs::write(folder.path(name), &pcm)?;
+            let pcm = directory.file(command::PCM)?.read(range.clone())?;
+            fs::write(directory.path(name), &pcm)?;
             self.transcoder.put(&keys::artifact(&self.plan.job, name), pcm).await?;
         }
         // The recognizer gets nothing but PCM.
-        fs::remove_file(folder.path(command::INPUT))?;
+        fs::remove_file(directory.path(command::INPUT))?;
         let language = match language {
             Some(language) => Some(language),
             None => {
@@ -129,9 +129,9 @@ impl Attempt<'_> {
         })
     }
 
-    /// Writes the audio as PCM into the temporary folder. Returns the bytes of each piece.
+    /// Writes the audio as PCM into the temporary directory. Returns the bytes of each piece.
     async fn decode(&self, audio_track: &File) -> Result<Vec<Range<u64>>, Failure> {
-        let mut input = fs::File::create(self.tools.folder.path(command::INPUT))?;
+        let mut input = fs::File::create(self.tools.directory.path(command::INPUT))?;
         input.write_all(&audio_track.header)?;
         let segments =
             stream::iter(&audio_track.extents).map(|segment| self.read_artifact(segment));
@@ -140,7 +140,7 @@ impl Attempt<'_> {
             input.write_all(&segment)?;
         }
         self.tools.ffmpeg(command::pcm(), &Cell::default()).await?.check()?;
-        Ok(captions::split(&mut self.tools.folder.file(command::PCM)?)?)
+        Ok(captions::split(&mut self.tools.directory.file(command::PCM)?)?)
     }
 
     async fn recognize(&self, split: &Split, language: &str, number: usize) -> Result<(), Failure> {
@@ -149,7 +149,7 @@ impl Attempt<'_> {
         if transcoder.read::<Vec<Word>>(&keys::report(job, self.name)).await?.is_some() {
             return Ok(());
         }
-        let (key, path) = (keys::artifact(job, &name), self.tools.folder.path(&name));
+        let (key, path) = (keys::artifact(job, &name), self.tools.directory.path(&name));
         transcoder.store.get_to_file(&transcoder.results_bucket, &key, None, &path).await?;
         let arguments = [language.to_owned(), name];
         let lines = transcoder.recognize(&self.tools, &split.settings, &arguments).await?;

@@ -64,20 +64,20 @@ impl Transcoder {
 
 /// With an image that cannot be decoded, ffmpeg would succeed without a watermark.
 async fn check_decoding(image: &[u8], limits: &Limits) -> Result<(), Failure> {
-    let (folder, mut has_frame) = (Scratch::new()?, false);
-    fs::write(folder.path(WATERMARK), image)?;
-    let tools = Tools { folder: &folder, limits, nice: 0 };
+    let (directory, mut has_frame) = (Scratch::new()?, false);
+    fs::write(directory.path(WATERMARK), image)?;
+    let tools = Tools { directory: &directory, limits, nice: 0 };
     let run = tools.ffprobe(command::watermark_frames(), |_| has_frame = true).await?;
     if has_frame && run.errors().is_empty() { Ok(()) } else { refuse("the watermark is damaged") }
 }
 
 impl Attempt<'_> {
-    /// Puts the watermark into the temporary folder, if the job has one.
+    /// Puts the watermark into the temporary directory, if the job has one.
     pub async fn fetch_watermark(&self) -> Result<(), Failure> {
         if self.plan.spec.recipe.edits.watermark.is_some() {
             let Transcoder { store, results_bucket, .. } = self.transcoder;
             let (key, path) =
-                (keys::artifact(&self.plan.job, WATERMARK), self.tools.folder.path(WATERMARK));
+                (keys::artifact(&self.plan.job, WATERMARK), self.tools.directory.path(WATERMARK));
             store.get_to_file(results_bucket, &key, None, &path).await?;
         }
         Ok(())
@@ -88,7 +88,7 @@ impl Attempt<'_> {
         let commands = Commands { source, renditions, limits: self.tools.limits };
         let earlier = self.read_gains(renditions, turn).await?;
         self.transcode(&range.input, commands.measure_chunk(range, &earlier)).await?;
-        let collector = Collector::new(source, renditions, self.tools.folder, self.name);
+        let collector = Collector::new(source, renditions, self.tools.directory, self.name);
         self.finish(&collector.loudness(Some(range), &earlier)?).await
     }
 
@@ -119,7 +119,7 @@ impl Attempt<'_> {
         self.transcoder.require(&keys::report(&self.plan.job, &gain_task(turn).name)).await
     }
 
-    /// Makes all measurements of a whole file in the temporary folder. Returns the gain of each
+    /// Makes all measurements of a whole file in the temporary directory. Returns the gain of each
     /// track, and the loudness that each audio rendition has with it.
     pub async fn measure_unchunked(
         &self,
@@ -137,7 +137,7 @@ impl Attempt<'_> {
                 .ffmpeg(commands.measure_unchunked(file, &gains), &Cell::default())
                 .await?
                 .check()?;
-            let collector = Collector::new(source, renditions, self.tools.folder, self.name);
+            let collector = Collector::new(source, renditions, self.tools.directory, self.name);
             gains = find_gains(renditions, &gains, &collector.loudness(None, &gains)?);
         }
 
@@ -156,7 +156,7 @@ impl Attempt<'_> {
         arguments: impl Fn(&[Gain]) -> Vec<String>,
     ) -> Result<Vec<Blocks>, Failure> {
         let Commands { source, renditions, .. } = commands;
-        let collector = Collector::new(source, renditions, self.tools.folder, self.name);
+        let collector = Collector::new(source, renditions, self.tools.directory, self.name);
         loop {
             self.tools.ffmpeg(arguments(gains), &Cell::default()).await?.check()?;
 

@@ -35,7 +35,7 @@ const NOT_DECODED: [&str; 3] =
     ["Error while decoding stream", "Error submitting packet to decoder", "Decoding error"];
 
 pub struct Tools<'a> {
-    pub folder: &'a Scratch,
+    pub directory: &'a Scratch,
     pub limits: &'a Limits,
     pub nice: i32,
 }
@@ -143,7 +143,7 @@ impl Tools<'_> {
             "-progress",
             "pipe:1",
         ];
-        let input_bytes = self.folder.bytes()?;
+        let input_bytes = self.directory.bytes()?;
         tokio::select! {
             run = self.run("ffmpeg", &options, arguments, take) => run,
             Err(failure) = self.watch("ffmpeg", input_bytes, position) => Err(failure),
@@ -155,7 +155,7 @@ impl Tools<'_> {
         &self,
         command: anyhow::Result<Command>,
     ) -> Result<Vec<String>, Failure> {
-        let (name, input_bytes) = ("The recognizer", self.folder.bytes()?);
+        let (name, input_bytes) = ("The recognizer", self.directory.bytes()?);
         let (mut lines, position) = (Vec::new(), Cell::<Position>::default());
         let take = |line: &str| {
             position.update(|old| Position { frames: old.frames + 1, ..old });
@@ -181,7 +181,7 @@ impl Tools<'_> {
         let (mut before, mut changed) = (position.get(), Instant::now());
         while changed.elapsed() < STALLED {
             tokio::time::sleep(CHECK_EVERY).await;
-            self.limits.check_output(self.folder.bytes()?.saturating_sub(input_bytes))?;
+            self.limits.check_output(self.directory.bytes()?.saturating_sub(input_bytes))?;
             if position.get() != before {
                 (before, changed) = (position.get(), Instant::now());
             }
@@ -191,13 +191,13 @@ impl Tools<'_> {
 
     /// Lambda on AWS allows no sandbox. There the template sets `VP_SANDBOX=off`.
     fn command(&self, program: &str) -> anyhow::Result<Command> {
-        let folder = self.folder.path("");
+        let directory = self.directory.path("");
         if std::env::var_os("VP_SANDBOX").is_none_or(|value| value != "off") {
-            return Ok(vp_sandbox::command(program, &folder)?.into());
+            return Ok(vp_sandbox::command(program, &directory)?.into());
         }
         let path = find_program(program).ok_or_else(|| anyhow::anyhow!("it is not installed"))?;
         let mut command = Command::new(path);
-        command.current_dir(folder).env_clear();
+        command.current_dir(directory).env_clear();
         Ok(command)
     }
 
@@ -276,18 +276,18 @@ mod tests {
     use super::*;
 
     /// A shell in the place of ffmpeg.
-    async fn shell(folder: &Scratch, script: &str) -> Result<Run, Failure> {
-        let tools = Tools { folder, limits: &Limits::default(), nice: 0 };
+    async fn shell(directory: &Scratch, script: &str) -> Result<Run, Failure> {
+        let tools = Tools { directory, limits: &Limits::default(), nice: 0 };
         tools.run("sh", &["-c", script], Vec::new(), |_| ()).await
     }
 
     #[tokio::test]
-    async fn a_tool_writes_only_into_its_folder() {
+    async fn a_tool_writes_only_into_its_directory() {
         let [own, other] = [(); 2].map(|()| Scratch::new().unwrap());
         fs::set_permissions(other.path(""), PermissionsExt::from_mode(0o777)).unwrap();
         let script = format!("echo >made; echo >{}", other.path("made").display());
         assert!(shell(&own, &script).await.unwrap().check().is_err());
-        assert_eq!([own, other].map(|folder| folder.path("made").exists()), [true, false]);
+        assert_eq!([own, other].map(|directory| directory.path("made").exists()), [true, false]);
     }
 
     #[test]
@@ -301,14 +301,14 @@ mod tests {
     #[tokio::test]
     async fn a_crash_or_a_kill_is_no_verdict_on_the_video() {
         for end in [Signal::SIGSEGV, Signal::SIGKILL] {
-            let folder = Scratch::new().unwrap();
+            let directory = Scratch::new().unwrap();
             // The command line identifies it, because reading that needs no CAP_SYS_PTRACE.
-            let script = format!("while :; do :; done # {}", folder.path("").display());
+            let script = format!("while :; do :; done # {}", directory.path("").display());
             let pid = async || all().find(|pid| command_line(*pid).contains(&script));
             let kill = async {
                 signal(vp_testkit::wait_until("it runs", Duration::from_secs(30), pid).await, end);
             };
-            let ended = tokio::join!(shell(&folder, &script), kill).0;
+            let ended = tokio::join!(shell(&directory, &script), kill).0;
             match ended.err().unwrap() {
                 Failure::Crashed(_) => assert_eq!(end, Signal::SIGSEGV),
                 Failure::Exhausted(_) => assert_eq!(end, Signal::SIGKILL),
@@ -319,12 +319,15 @@ mod tests {
 
     #[tokio::test]
     async fn a_lack_of_memory_a_request_to_stop_or_a_missing_program_is_none_either() {
-        let folder = Scratch::new().unwrap();
+        let directory = Scratch::new().unwrap();
         // The sandbox allows no redirection, so the shell's own complaint carries the message.
         for script in ["cd '[error] Cannot allocate memory'", "exit 255"] {
-            assert!(matches!(shell(&folder, script).await, Err(Failure::Exhausted(_))), "{script}");
+            assert!(
+                matches!(shell(&directory, script).await, Err(Failure::Exhausted(_))),
+                "{script}"
+            );
         }
-        let tools = Tools { folder: &folder, limits: &Limits::default(), nice: 0 };
+        let tools = Tools { directory: &directory, limits: &Limits::default(), nice: 0 };
         let missing = tools.run("no-such-program", &[], Vec::new(), |_| ()).await;
         assert!(matches!(missing, Err(Failure::Exhausted(_))));
     }

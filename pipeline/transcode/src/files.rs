@@ -1,4 +1,4 @@
-//! The temporary folder of one task.
+//! The temporary directory of one task.
 
 use std::fs::File;
 use std::io;
@@ -6,14 +6,14 @@ use std::path::PathBuf;
 
 use tempfile::TempDir;
 use vp_media::index::ReadAt;
-use vp_media::report::{Artifact, Folder};
+use vp_media::report::{Artifact, Directory};
 
 /// It is deleted when this is dropped. The sandbox lets ffmpeg create no links in it.
 pub struct Scratch(TempDir);
 
 impl Scratch {
     pub fn new() -> io::Result<Self> {
-        TempDir::with_prefix(crate::FOLDER_PREFIX).map(Self)
+        TempDir::with_prefix(crate::DIRECTORY_PREFIX).map(Self)
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
@@ -39,7 +39,7 @@ impl Scratch {
     }
 }
 
-impl Folder for Scratch {
+impl Directory for Scratch {
     fn open(&self, name: &str) -> io::Result<Option<Box<dyn ReadAt>>> {
         match self.file(name) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

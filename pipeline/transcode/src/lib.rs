@@ -1,4 +1,4 @@
-//! Carries out what `vp-media` decides: it moves bytes between S3 and a temporary folder, and runs
+//! Carries out what `vp-media` decides: it moves bytes between S3 and a temporary directory, and runs
 //! ffmpeg there. The Lambda `ingest` calls [`planning`], and the entrance of streams [`live`].
 //! Spark's tasks start the program.
 
@@ -22,8 +22,8 @@ use vp_media::{BadVideo, MediaError};
 
 /// So many requests of one task run at a time.
 const AT_ONCE: usize = 8;
-/// Of the temporary folders.
-pub const FOLDER_PREFIX: &str = "vp-worker-";
+/// Of the temporary directories.
+pub const DIRECTORY_PREFIX: &str = "vp-worker-";
 
 /// Why work has ended without a result. `vp_jobs::tasks::TaskState` explains the kinds.
 #[derive(Debug, thiserror::Error)]
@@ -84,7 +84,7 @@ pub struct Transcoder {
     pub results_bucket: String,
     /// A larger file of a result is written in parts of this size, each by a task. At least 5 MiB.
     pub part_bytes: u64,
-    /// The folder in which a machine keeps the recognizer and its model.
+    /// The directory in which a machine keeps the recognizer and its model.
     pub cache: PathBuf,
 }
 

@@ -77,9 +77,9 @@ impl Transcoder {
     /// # Errors
     /// `Failure::Bad` if it cannot be transcoded. After other errors the caller can try again.
     pub async fn begin_broadcast(&self, job: Submitted, recording: &[u8]) -> Result<Plan, Failure> {
-        let (folder, limits) = (Scratch::new()?, limits());
-        fs::write(folder.path(command::INPUT), recording)?;
-        let tools = Tools { folder: &folder, limits: &limits, nice: 0 };
+        let (directory, limits) = (Scratch::new()?, limits());
+        fs::write(directory.path(command::INPUT), recording)?;
+        let tools = Tools { directory: &directory, limits: &limits, nice: 0 };
         let source = live::describe(probing::scan(&tools, command::INPUT).await?.0)?;
         let recipe = live::recipe();
         let renditions = live::renditions(&recipe, &source)?;
@@ -165,8 +165,8 @@ impl Attempt<'_> {
             .as_ref()
             .and_then(|input| input.split_at_checked(range.recording_bytes as usize))
             .unwrap_or_default();
-        fs::write(self.tools.folder.path(command::INPUT), recording)?;
-        fs::write(self.tools.folder.path(command::AUDIO_INPUT), audio_track)?;
+        fs::write(self.tools.directory.path(command::INPUT), recording)?;
+        fs::write(self.tools.directory.path(command::AUDIO_INPUT), audio_track)?;
         let (pictures, audio_track) = (!recording.is_empty(), !audio_track.is_empty());
         let mut choices =
             vec![(pictures, audio_track), (pictures, false), (false, audio_track), (false, false)];
@@ -216,7 +216,7 @@ impl Attempt<'_> {
         let run = self.tools.ffmpeg(arguments, &Cell::default()).await?;
         run.check()?;
 
-        let collector = Collector::new(source, renditions, self.tools.folder, ARTIFACTS);
+        let collector = Collector::new(source, renditions, self.tools.directory, ARTIFACTS);
         let (mut report, artifacts) = collector.live_chunk(video_track, range, dropped)?;
         report.losses.add(Loss::DamagedSegments, run.has_skipped_packets.into());
         Ok((report, artifacts))

@@ -132,7 +132,7 @@ impl Attempt<'_> {
         for sheets in &assembly.sheets {
             self.make_sheets(sheets).await?;
             for number in 0..sheets.stills.sheets() {
-                let jpeg = fs::read(self.tools.folder.path(&command::sheet_file(number)))?;
+                let jpeg = fs::read(self.tools.directory.path(&command::sheet_file(number)))?;
                 let file = File::of_bytes((sheets.stills.sheet_name(&sheets.name, number), jpeg));
                 outputs.push(self.write_file(&file, &mut parts).await?);
             }
@@ -151,9 +151,9 @@ impl Attempt<'_> {
         Ok(Assembled { finished, parts, speech: assembly.speech })
     }
 
-    /// Writes them into the temporary folder.
+    /// Writes them into the temporary directory.
     async fn make_sheets(&self, Sheets { stills, artifacts, .. }: &Sheets) -> Result<(), Failure> {
-        let mut input = fs::File::create(self.tools.folder.path(command::INPUT))?;
+        let mut input = fs::File::create(self.tools.directory.path(command::INPUT))?;
         let mut pictures =
             stream::iter(artifacts).map(|still| self.read_artifact(still)).buffered(AT_ONCE);
         if stills.purpose == Purpose::Poster {

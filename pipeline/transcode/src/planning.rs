@@ -192,15 +192,15 @@ impl Transcoder {
         plan: &mut Plan,
         settings: Settings,
     ) -> Result<Option<(Source, Result<Index, String>)>, Failure> {
-        let (folder, limits, original) =
+        let (directory, limits, original) =
             (Scratch::new()?, plan.spec.limits, Original::of(self, plan));
         let (tools, name) =
-            (Tools { folder: &folder, limits: &limits, nice: 0 }, original.file_name());
+            (Tools { directory: &directory, limits: &limits, nice: 0 }, original.file_name());
         let is_small = plan.size <= settings.kafka_bytes;
         if is_small {
-            original.download(&original.whole(), &folder.path(&name)).await?;
+            original.download(&original.whole(), &directory.path(&name)).await?;
             plan.block_bytes = BLOCK_BYTES;
-            let mut file = folder.file(&name)?;
+            let mut file = directory.file(&name)?;
             let hashes = (0..plan.blocks())
                 .map(|number| Ok(hash::of_bytes(&file.read(plan.block(number))?)));
             plan.block_sha256 = hashes.collect::<std::io::Result<_>>()?;
@@ -213,10 +213,10 @@ impl Transcoder {
             if plan.size > settings.scan_bytes {
                 return Ok(None);
             }
-            original.download(&original.whole(), &folder.path(&name)).await?;
+            original.download(&original.whole(), &directory.path(&name)).await?;
         }
         let (source, header, packets) = probing::scan(&tools, &name).await?;
-        match Index::of_packets(&mut folder.file(&name)?, &header, packets, &source) {
+        match Index::of_packets(&mut directory.file(&name)?, &header, packets, &source) {
             Err(vp_media::MediaError::Io(error)) => Err(error.into()),
             index => Ok(Some((source, index.map_err(|reason| reason.to_string())))),
         }

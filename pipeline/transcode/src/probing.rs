@@ -19,7 +19,7 @@ async fn read_header(tools: &Tools<'_>, name: &str) -> Result<Header, Failure> {
     let mut json = String::new();
     let arguments = command::header(name, tools.limits);
     let run = tools.ffprobe(arguments, |line| json.push_str(line)).await?;
-    let is_mp4 = mp4::begins_as_mp4(&mut tools.folder.file(name)?)?;
+    let is_mp4 = mp4::begins_as_mp4(&mut tools.directory.file(name)?)?;
     Ok(Header::parse(&json, &run.errors(), is_mp4)?)
 }
 
@@ -38,9 +38,9 @@ pub async fn by_index(
     original: &Original,
     local: Option<&str>,
 ) -> Result<(Source, Index), Failure> {
-    let path = tools.folder.path(BEGINNING);
+    let path = tools.directory.path(BEGINNING);
     let index = if let Some(name) = local {
-        let mut file = tools.folder.file(name)?;
+        let mut file = tools.directory.file(name)?;
         let (index, mut beginning) = (OwnIndex::read(&mut file, true)?, File::create(path)?);
         beginning.write_all(&index.beginning.header)?;
         for range in &index.beginning.ranges {
@@ -64,9 +64,9 @@ pub async fn by_index(
 
 /// Reads all packets of a local file. It removes an end that ffmpeg would not accept.
 pub async fn scan(tools: &Tools<'_>, name: &str) -> Result<(Source, Header, Packets), Failure> {
-    let incomplete = mp4::incomplete_fragment(&mut tools.folder.file(name)?)?;
+    let incomplete = mp4::incomplete_fragment(&mut tools.directory.file(name)?)?;
     if let Some(position) = incomplete {
-        File::options().write(true).open(tools.folder.path(name))?.set_len(position)?;
+        File::options().write(true).open(tools.directory.path(name))?.set_len(position)?;
     }
     let (header, (packets, errors)) = {
         let (header, packets) = tokio::join!(read_header(tools, name), read_packets(tools, name));

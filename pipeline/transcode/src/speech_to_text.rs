@@ -26,7 +26,7 @@ impl Transcoder {
     ) -> Result<Vec<String>, Failure> {
         self.unpack(runtime_sha256).await?;
         self.unpack(model_sha256).await?;
-        let confined = vp_sandbox::command_reading(PYTHON, &tools.folder.path(""), &self.cache);
+        let confined = vp_sandbox::command_reading(PYTHON, &tools.directory.path(""), &self.cache);
         let command = confined.map(|(mut command, cache)| {
             command.env("PYTHONPATH", cache.join(runtime_sha256)).env("OMP_NUM_THREADS", "1");
             // Without the system's packages, and without writing compiled files.
@@ -36,7 +36,7 @@ impl Transcoder {
         tools.recognizer(command).await
     }
 
-    /// Makes the folder `sha256` of the cache from its archive, unless it exists.
+    /// Makes the directory `sha256` of the cache from its archive, unless it exists.
     async fn unpack(&self, sha256: &str) -> Result<(), Failure> {
         if !hash::is_hash(sha256) {
             return Err(Failure::Broken(format!("{} is not valid", keys::CAPTIONS)));
@@ -45,8 +45,9 @@ impl Transcoder {
         fs::set_permissions(&self.cache, Permissions::from_mode(0o755))?;
         let lock = File::create(self.cache.join("lock"))?;
         let _lock = in_thread(move || lock.lock().map(|()| lock)).await?;
-        let [folder, new, archive] = [sha256, "new", "archive"].map(|name| self.cache.join(name));
-        if folder.exists() {
+        let [directory, new, archive] =
+            [sha256, "new", "archive"].map(|name| self.cache.join(name));
+        if directory.exists() {
             return Ok(());
         }
         let key = keys::archive(sha256);
@@ -71,7 +72,7 @@ impl Transcoder {
             let errors = String::from_utf8_lossy(&ended.stderr);
             return Err(Failure::Exhausted(errors.lines().next().unwrap_or("tar").to_owned()));
         }
-        Ok(fs::rename(new, folder)?)
+        Ok(fs::rename(new, directory)?)
     }
 }
 

@@ -76,7 +76,7 @@ impl Transcoder {
         let Request { plan, task, nice, dropped } = request;
         // A report under the task's name would say that the segment has all sizes.
         let name = if *dropped > 0 { "reduced" } else { &task.name };
-        let tools = Tools { folder: &Scratch::new()?, limits: &plan.spec.limits, nice: *nice };
+        let tools = Tools { directory: &Scratch::new()?, limits: &plan.spec.limits, nice: *nice };
         let attempt = Attempt { transcoder: self, plan, name, tools, upload_bytes: Cell::new(0) };
         match &task.work {
             Work::Video(range) => Box::pin(attempt.video_chunk(range)).await?,
@@ -107,7 +107,7 @@ impl Attempt<'_> {
     }
 
     async fn fetch(&self, slice: &Slice, name: &str) -> Result<(), Failure> {
-        let path = self.tools.folder.path(name);
+        let path = self.tools.directory.path(name);
         self.upload_bytes.set(upload::fetch(self.transcoder, self.plan, slice, &path).await?);
         Ok(())
     }
@@ -173,7 +173,7 @@ impl Attempt<'_> {
         self.fetch_input(&range.input).await?;
         let arguments = |gains: &[Gain]| commands.audio_chunk(range, gains);
         let loudness = self.encode_audio(&commands, Some(range), &mut gains, arguments).await?;
-        let collector = Collector::new(source, renditions, self.tools.folder, self.name);
+        let collector = Collector::new(source, renditions, self.tools.directory, self.name);
         let (report, artifacts) = collector.audio_chunk(range)?;
         self.store(&Report { loudness, ..report }, &artifacts).await
     }
@@ -227,7 +227,8 @@ impl Attempt<'_> {
         encode: impl AsyncFn(&Commands<'_>) -> Result<Run, Failure>,
         collect: impl Fn(Collector<'_>) -> Collected,
     ) -> Result<(Report, Vec<Artifact>), Failure> {
-        let read_files = || collect(Collector::new(source, planned, self.tools.folder, self.name));
+        let read_files =
+            || collect(Collector::new(source, planned, self.tools.directory, self.name));
         let (mut report, mut artifacts) = read_files()?;
         let mut used = planned.clone();
 
@@ -280,7 +281,7 @@ impl Attempt<'_> {
 
     pub async fn store(&self, report: &Report, artifacts: &[Artifact]) -> Result<(), Failure> {
         let put = async |artifact: &Artifact| {
-            let bytes = self.tools.folder.read_artifact(artifact)?;
+            let bytes = self.tools.directory.read_artifact(artifact)?;
             self.transcoder.put(&keys::artifact(&self.plan.job, &artifact.name), bytes).await
         };
         stream::iter(artifacts).map(put).buffer_unordered(AT_ONCE).try_collect::<()>().await?;

@@ -170,7 +170,7 @@ impl ReadAt for RemoteFile {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_key_that_leads_out_of_its_folder_is_never_a_path() {
+    fn a_key_that_leads_out_of_its_directory_is_never_a_path() {
         for (key, ending) in [("up/../../a.MP4", ".mp4"), ("a.mp4/../../b", ""), ("a./b", "")] {
             assert_eq!(super::ending(key), ending, "{key}");
         }

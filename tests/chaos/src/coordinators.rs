@@ -62,7 +62,7 @@ impl Wanted {
 /// The running daemons; killed when dropped.
 pub struct Coordinators {
     program: PathBuf,
-    folder: PathBuf,
+    directory: PathBuf,
     wanted: Wanted,
     /// Additional environment variables of each member.
     own: Vec<Vec<(String, String)>>,
@@ -85,16 +85,16 @@ pub fn address_of(region: &Region, number: u8) -> Ipv4Addr {
 }
 
 impl Coordinators {
-    /// Starts three with empty folders below `folder`, and waits until one leads. `own`: additional
+    /// Starts three with empty directories below `directory`, and waits until one leads. `own`: additional
     /// environment variables of each.
     pub async fn start(
         program: &Path,
         region: &mut Region,
         wanted: Wanted,
-        folder: &Path,
+        directory: &Path,
         own: Vec<Vec<(String, String)>>,
     ) -> anyhow::Result<Self> {
-        let mut new = Self::prepare(program, region, wanted, folder, own).await?;
+        let mut new = Self::prepare(program, region, wanted, directory, own).await?;
         for member in 0..MEMBERS {
             new.start_member(member)?;
         }
@@ -107,11 +107,11 @@ impl Coordinators {
         program: &Path,
         region: &mut Region,
         wanted: Wanted,
-        folder: &Path,
+        directory: &Path,
         own: Vec<Vec<(String, String)>>,
     ) -> anyhow::Result<Self> {
         for (name, _, yaml) in &wanted.roles {
-            let role = folder.join("image/roles").join(name);
+            let role = directory.join("image/roles").join(name);
             fs::create_dir_all(&role)?;
             fs::write(role.join("role.yaml"), yaml)?;
         }
@@ -120,7 +120,7 @@ impl Coordinators {
         region.put_secret(root.key.to_base64());
         let mut new = Self {
             program: program.to_owned(),
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
             wanted,
             own,
             addresses: Vec::new(),
@@ -204,7 +204,7 @@ impl Coordinators {
         format!("{CLUSTER}-coordinator-{}", member + 1)
     }
 
-    /// Starts a member on its folder, and kills it before if it still runs.
+    /// Starts a member on its directory, and kills it before if it still runs.
     pub fn start_member(&mut self, member: usize) -> anyhow::Result<()> {
         self.start_member_with(member, Vec::new())
     }
@@ -223,7 +223,7 @@ impl Coordinators {
         command
             .env_clear()
             .env("VP_INSTANCE_ROOT", &root)
-            .env("VP_IMAGE", self.folder.join("image"))
+            .env("VP_IMAGE", self.directory.join("image"))
             .env("AWS_EC2_METADATA_SERVICE_ENDPOINT", metadata)
             .env("AWS_ACCESS_KEY_ID", "core")
             .env("AWS_SECRET_ACCESS_KEY", "core")
@@ -234,14 +234,14 @@ impl Coordinators {
         Ok(())
     }
 
-    /// A member's folder, which contains its log.
+    /// A member's directory, which contains its log.
     pub fn disk(&self, member: usize) -> PathBuf {
-        self.folder.join(format!("coordinator-{}", member + 1))
+        self.directory.join(format!("coordinator-{}", member + 1))
     }
 
     /// The file with the output of a member.
     pub fn output_file(&self, member: usize) -> PathBuf {
-        self.folder.join(format!("coordinator-{}.log", member + 1))
+        self.directory.join(format!("coordinator-{}.log", member + 1))
     }
 
     /// Where a member serves callers with a certificate.
@@ -297,7 +297,7 @@ impl Coordinators {
                 "{least} members do not agree on a leader after {limit:?}; \
                  (term, leader) and the number of members that name it: {votes:?}; \
                  see {}/coordinator-*.log",
-                self.folder.display()
+                self.directory.display()
             );
             sleep(PAUSE).await;
         }

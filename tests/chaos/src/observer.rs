@@ -17,7 +17,7 @@ const PERIOD: Duration = Duration::from_millis(50);
 /// again.
 const YOUNG: Duration = Duration::from_secs(3);
 
-/// The slot's folder on an instance, and the generation.
+/// The slot's directory on an instance, and the generation.
 pub type Holder = (PathBuf, u64);
 
 #[derive(Default)]
@@ -31,7 +31,7 @@ struct Seen {
 pub struct Observer(Arc<Mutex<Seen>>);
 
 impl Observer {
-    /// Observes `slot` below the instances' folder of a region.
+    /// Observes `slot` below the instances' directory of a region.
     pub fn watch(instances: PathBuf, slot: &str) -> Self {
         Self::watch_all(instances, &[slot])
     }
@@ -116,11 +116,11 @@ impl Scanner {
     /// Reads the environment once: a process that begins another program has none for a moment.
     fn holder(&self, pid: i32) -> Option<Holder> {
         let environment = environment(pid)?;
-        let folder = PathBuf::from(environment.get("VP_SLOT_DIR")?);
-        let slot = folder.file_name()?.to_str()?;
-        let is_observed = folder.starts_with(&self.instances) && self.slots.contains(slot);
+        let directory = PathBuf::from(environment.get("VP_SLOT_DIR")?);
+        let slot = directory.file_name()?.to_str()?;
+        let is_observed = directory.starts_with(&self.instances) && self.slots.contains(slot);
         let generation = environment.get("VP_GENERATION")?.parse().ok()?;
-        is_observed.then_some((folder, generation))
+        is_observed.then_some((directory, generation))
     }
 }
 
@@ -130,10 +130,10 @@ mod tests {
     use crate::wait_until;
     use std::process::{Child, Command};
 
-    fn holder(folder: &std::path::Path, instance: &str, generation: u64) -> Child {
+    fn holder(directory: &std::path::Path, instance: &str, generation: u64) -> Child {
         Command::new("sleep")
             .arg("600")
-            .env("VP_SLOT_DIR", folder.join(instance).join("root/slots/driver-1"))
+            .env("VP_SLOT_DIR", directory.join(instance).join("root/slots/driver-1"))
             .env("VP_GENERATION", generation.to_string())
             .spawn()
             .unwrap()
@@ -146,18 +146,18 @@ mod tests {
 
     #[test]
     fn two_holders_at_once_are_a_violation_and_one_after_another_are_not() {
-        let folder = tempfile::tempdir().unwrap();
-        let observer = Observer::watch(folder.path().to_owned(), "driver-1");
+        let directory = tempfile::tempdir().unwrap();
+        let observer = Observer::watch(directory.path().to_owned(), "driver-1");
         let wait = |what, condition: &dyn Fn() -> bool| {
             wait_until(what, Duration::from_secs(10), || Ok(condition().then_some(())))
         };
-        let first = holder(folder.path(), "i-1", 3);
+        let first = holder(directory.path(), "i-1", 3);
         wait("the first holder is seen", &|| observer.holders().len() == 1).unwrap();
         end(first);
-        let second = holder(folder.path(), "i-2", 4);
+        let second = holder(directory.path(), "i-2", 4);
         wait("the second holder is seen", &|| observer.holders().len() == 2).unwrap();
         assert_eq!(observer.violations(), Vec::<String>::new());
-        let third = holder(folder.path(), "i-2", 5);
+        let third = holder(directory.path(), "i-2", 5);
         let noticed = wait("two holders are noticed", &|| !observer.violations().is_empty());
         end(second);
         end(third);

@@ -7,7 +7,7 @@ use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
-/// A file system in memory in place of a folder; unmounted when dropped.
+/// A file system in memory in place of a directory; unmounted when dropped.
 pub struct SmallDisk {
     at: PathBuf,
 }

@@ -45,12 +45,12 @@ pub fn is_full() -> bool {
     env::var_os("VP_TEST_FULL").is_some_and(|value| !value.is_empty())
 }
 
-/// The folder of this clone.
+/// The directory of this clone.
 pub fn repository() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap_or(Path::new("."))
 }
 
-/// The folder `build/`. The first call brings it and `bin/` up to date, so that no test uses stale
+/// The directory `build/`. The first call brings it and `bin/` up to date, so that no test uses stale
 /// programs. `make test` has done that already, and says so by setting `VP_BIN`.
 ///
 /// # Panics
@@ -75,13 +75,13 @@ pub fn build() -> PathBuf {
     repository().join("build")
 }
 
-/// The folder of Kafka, Spark and the other components.
+/// The directory of Kafka, Spark and the other components.
 pub fn components() -> PathBuf {
     let built = build().join("components");
     env::var_os("VP_COMPONENTS").map_or(built, PathBuf::from)
 }
 
-/// The folder of vp's programs: `VP_BIN`, else `bin/`.
+/// The directory of vp's programs: `VP_BIN`, else `bin/`.
 pub fn programs() -> PathBuf {
     let built = build().with_file_name("bin");
     env::var_os("VP_BIN").map_or(built, PathBuf::from)
@@ -124,13 +124,13 @@ pub async fn wait_until<T>(
     }
 }
 
-/// Builds `lossy.c` in `folder`, for `LD_PRELOAD`: a program that is killed then loses what it has
+/// Builds `lossy.c` in `directory`, for `LD_PRELOAD`: a program that is killed then loses what it has
 /// written but not synced, as with its power.
 ///
 /// # Errors
 /// There is no C compiler.
-pub fn lossy(folder: &Path) -> anyhow::Result<PathBuf> {
-    let library = folder.join("lossy.so");
+pub fn lossy(directory: &Path) -> anyhow::Result<PathBuf> {
+    let library = directory.join("lossy.so");
     let mut compiler = Command::new("cc");
     compiler
         .args(["-shared", "-fPIC", "-O1", "-Wall", "-Werror", "-o"])

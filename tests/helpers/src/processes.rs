@@ -69,10 +69,10 @@ pub fn signal(pid: i32, signal: Signal) {
     kill(Pid::from_raw(pid), signal).unwrap_or_else(|error| panic!("process {pid}: {error}"));
 }
 
-/// The live processes of slots whose folder is this one or below it.
-pub fn of_slots(folder: &Path) -> Vec<Process> {
+/// The live processes of slots whose directory is this one or below it.
+pub fn of_slots(directory: &Path) -> Vec<Process> {
     let marked = all().filter(|pid| {
-        variable(*pid, "VP_SLOT_DIR").is_some_and(|mark| Path::new(&mark).starts_with(folder))
+        variable(*pid, "VP_SLOT_DIR").is_some_and(|mark| Path::new(&mark).starts_with(directory))
     });
     let mut found: Vec<Process> = marked.filter_map(Process::of).collect();
     found.sort();

@@ -17,12 +17,12 @@ use crate::{components, program::Program};
 pub const KEY: (&str, &str) = ("test", "testtest");
 
 /// Starts it with more options and waits until it serves. It keeps the buckets in `s3` below
-/// `folder`.
+/// `directory`.
 ///
 /// # Errors
 /// The components are missing, or it does not serve within a minute.
-pub fn start(address: SocketAddr, folder: &Path, options: &[&str]) -> anyhow::Result<Program> {
-    let buckets = folder.join("s3");
+pub fn start(address: SocketAddr, directory: &Path, options: &[&str]) -> anyhow::Result<Program> {
+    let buckets = directory.join("s3");
     fs::create_dir_all(&buckets)?;
     let mut command = Command::new(components().join("bin/versitygw"));
     command
@@ -32,7 +32,7 @@ pub fn start(address: SocketAddr, folder: &Path, options: &[&str]) -> anyhow::Re
         .arg(buckets)
         .env("ROOT_ACCESS_KEY", KEY.0)
         .env("ROOT_SECRET_KEY", KEY.1);
-    let log = folder.join("s3.log");
+    let log = directory.join("s3.log");
     let mut server = Program::start(command, &log)?;
     let begun = Instant::now();
     while TcpStream::connect(address).is_err() {

@@ -20,7 +20,7 @@ use std::{
 
 use anyhow::{Context, ensure};
 use vp_jobs::tasks::Request;
-use vp_localcloud::keeper::launcher::DEFAULT_IMAGE;
+use vp_localcloud::instance_manager::launcher::DEFAULT_IMAGE;
 use vp_testkit::processes::{Process, Signal, all, command_line, variable};
 
 use crate::{Region, wait_until};

@@ -12,12 +12,12 @@ use crate::region::programs;
 
 pub const ROLE: &str = "status-page";
 
-/// Creates `folder` with the new role and links to the `shipped` roles.
-pub fn write_roles(folder: &Path, shipped: &Path) -> anyhow::Result<()> {
-    fs::create_dir_all(folder.join(ROLE))?;
+/// Creates `directory` with the new role and links to the `shipped` roles.
+pub fn write_roles(directory: &Path, shipped: &Path) -> anyhow::Result<()> {
+    fs::create_dir_all(directory.join(ROLE))?;
     for role in fs::read_dir(fs::canonicalize(shipped)?)? {
         let role = role?;
-        symlink(role.path(), folder.join(role.file_name()))?;
+        symlink(role.path(), directory.join(role.file_name()))?;
     }
     let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/adding-a-role.md");
     let page = fs::read_to_string(page)?;
@@ -25,15 +25,15 @@ pub fn write_roles(folder: &Path, shipped: &Path) -> anyhow::Result<()> {
         let block = page.split_once(&format!("```{language}\n"));
         let text = block.and_then(|(_, rest)| Some(rest.split_once("```")?.0));
         let text = text.with_context(|| format!("the page has no {language} block"))?;
-        fs::write(folder.join(ROLE).join(file), text)?;
+        fs::write(directory.join(ROLE).join(file), text)?;
     }
     Ok(())
 }
 
-/// Creates a folder of programs that start regions with the new role, and returns it.
-pub fn programs_with_role(folder: &Path) -> anyhow::Result<PathBuf> {
+/// Creates a directory of programs that start regions with the new role, and returns it.
+pub fn programs_with_role(directory: &Path) -> anyhow::Result<PathBuf> {
     let shipped = fs::canonicalize(programs()).context("the programs are not built")?;
-    let bin = folder.join("bin");
+    let bin = directory.join("bin");
     fs::create_dir(&bin)?;
     for entry in fs::read_dir(&shipped)? {
         let (from, to) = entry.map(|entry| (entry.path(), bin.join(entry.file_name())))?;
@@ -43,8 +43,8 @@ pub fn programs_with_role(folder: &Path) -> anyhow::Result<PathBuf> {
         }
     }
     for part in ["ami", "build", "pipeline", "localcloud", "web"] {
-        symlink(shipped.with_file_name(part), folder.join(part))?;
+        symlink(shipped.with_file_name(part), directory.join(part))?;
     }
-    write_roles(&folder.join("roles"), &shipped.with_file_name("roles"))?;
+    write_roles(&directory.join("roles"), &shipped.with_file_name("roles"))?;
     Ok(bin)
 }

@@ -7,7 +7,7 @@ use anyhow::ensure;
 
 use crate::Region;
 
-/// Runs ffmpeg in the scratch folder, and returns what it prints. `words` are separated by spaces.
+/// Runs ffmpeg in the scratch directory, and returns what it prints. `words` are separated by spaces.
 fn ffmpeg(region: &Region, words: &str) -> anyhow::Result<Vec<u8>> {
     let mut ffmpeg = Command::new("ffmpeg");
     ffmpeg.args(["-nostdin", "-v", "error"]).args(words.split(' ')).current_dir(region.scratch());
@@ -17,21 +17,21 @@ fn ffmpeg(region: &Region, words: &str) -> anyhow::Result<Vec<u8>> {
 }
 
 pub fn check_captions(region: &Region) -> anyhow::Result<()> {
-    let (clip, folder) = (region.scratch().join("talk.mp4"), region.scratch().join("talk"));
+    let (clip, directory) = (region.scratch().join("talk.mp4"), region.scratch().join("talk"));
     fs::write(region.scratch().join("talk.txt"), "My brother works in an office near the river.")?;
     ffmpeg(region, "-f lavfi -i color=d=4 -f lavfi -i flite=textfile=talk.txt:voice=rms talk.mp4")?;
-    let (clip, output) = (clip.to_string_lossy(), folder.to_string_lossy());
+    let (clip, output) = (clip.to_string_lossy(), directory.to_string_lossy());
     let submit = ["submit", &clip, "--recipe", "captions", "--wait", "--output", &output];
 
     let job = &region.json(&submit)?[0];
     let says_off = job["reason"].as_str().is_some_and(|it| it.contains("vpctl captions on"));
-    ensure!(says_off && folder.join("video.mp4").exists(), "{job}");
+    ensure!(says_off && directory.join("video.mp4").exists(), "{job}");
 
     let on = region.json(&["captions", "on", "--model", vp_testkit::MODEL])?;
     ensure!(on["is_on"] == true && region.json(&["captions", "show"])? == on, "{on}");
     let job = &region.json(&submit)?[0];
     ensure!(job["reason"].is_null(), "{job}");
-    let text = fs::read_to_string(folder.join("captions.vtt"))?;
+    let text = fs::read_to_string(directory.join("captions.vtt"))?;
     ensure!(text.contains("Language: en") && text.contains("brother works"), "{text}");
 
     ensure!(region.json(&["captions", "off"])?["is_on"] == false);
@@ -44,9 +44,9 @@ pub fn check_captions(region: &Region) -> anyhow::Result<()> {
 pub fn check_edits(region: &Region) -> anyhow::Result<()> {
     ffmpeg(region, "-f lavfi -i color=s=160x90:d=30 -f lavfi -i sine=1000:d=30 -g 50 black.mp4")?;
     ffmpeg(region, "-f lavfi -i color=white:s=160x90 -frames:v 1 white.png")?;
-    let [clip, logo, folder] = ["black.mp4", "white.png", "edited"]
+    let [clip, logo, directory] = ["black.mp4", "white.png", "edited"]
         .map(|name| region.scratch().join(name).display().to_string());
-    let submit = ["submit", &clip, "--wait", "--output", &folder, "--watermark", &logo];
+    let submit = ["submit", &clip, "--wait", "--output", &directory, "--watermark", &logo];
     let edits = "--start 0:05 --end 25 --loudness -13 --watermark-position top-left \
         --watermark-size 50";
     let job = &region.json(&Vec::from_iter(submit.into_iter().chain(edits.split(' '))))?[0];

@@ -25,14 +25,14 @@ pub struct Operator {
 }
 
 impl Operator {
-    /// An operator who asks the first three coordinators. The certificate is stored in `folder`.
+    /// An operator who asks the first three coordinators. The certificate is stored in `directory`.
     pub fn new(
         region: &Region,
         coordinators: &Coordinators,
         rank: Rank,
-        folder: &Path,
+        directory: &Path,
     ) -> anyhow::Result<Self> {
-        let certificate = folder.join(format!("certificate-{rank}"));
+        let certificate = directory.join(format!("certificate-{rank}"));
         coordinators.root().operator(rank, "ada", now_s())?.save(&certificate)?;
         let addresses = [0, 1, 2].map(|member| coordinators.address(member).ip().to_string());
         Ok(Self { certificate, coordinators: addresses.join(","), s3: region.endpoint() })

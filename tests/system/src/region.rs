@@ -35,7 +35,7 @@ impl Answer {
 /// Dropping it removes the region, and checks that no process, control group or link is left.
 pub struct Region {
     name: String,
-    folder: PathBuf,
+    directory: PathBuf,
     vpctl: PathBuf,
     runtime: tokio::runtime::Runtime,
     session: OnceLock<Session>,
@@ -66,14 +66,14 @@ impl Region {
         let network = Network::take()?;
         let number = network.number().to_string();
         let name = format!("{name}-{number}");
-        let folder = tempfile::Builder::new().prefix(&format!("vp-{name}-")).tempdir()?;
-        let vpctl = prepare(folder.path())?.join("vpctl");
-        let folder = folder.keep();
+        let directory = tempfile::Builder::new().prefix(&format!("vp-{name}-")).tempdir()?;
+        let vpctl = prepare(directory.path())?.join("vpctl");
+        let directory = directory.keep();
 
         let region = Self {
-            cleanup: cleanup(&vpctl, &name, &folder)?,
+            cleanup: cleanup(&vpctl, &name, &directory)?,
             name,
-            folder,
+            directory,
             runtime: tokio::runtime::Runtime::new()?,
             session: OnceLock::new(),
             network,
@@ -93,14 +93,14 @@ impl Region {
         Ok(region)
     }
 
-    /// The state folder (docs/contracts.md §1).
+    /// The state directory (docs/contracts.md §1).
     pub fn state(&self) -> PathBuf {
-        self.folder.join("state")
+        self.directory.join("state")
     }
 
-    /// A folder for the test's own files, which is removed with the region.
+    /// A directory for the test's own files, which is removed with the region.
     pub fn scratch(&self) -> &Path {
-        &self.folder
+        &self.directory
     }
 
     /// `uploads`, `results` or `cluster`.
@@ -197,10 +197,10 @@ impl Region {
         })
     }
 
-    /// Copies the region's logs to the folder with the logs of all tests.
+    /// Copies the region's logs to the directory with the logs of all tests.
     pub(crate) fn save_logs(&self) {
         // The next region may get the same name, but not the same temporary directory.
-        let target = build().join("logs").join(self.folder.file_name().unwrap_or_default());
+        let target = build().join("logs").join(self.directory.file_name().unwrap_or_default());
         let script = r#"mkdir -p "$1"
             find . \( -name s3 -o -name volumes -o -name images \) -prune -o -type f \
                 \( -name '*.log' -o -name '*.journal' \) -exec cp --parents -t "$1" {} +"#;
@@ -224,8 +224,8 @@ impl Drop for Region {
             return;
         }
         let removed = ended.is_ok_and(|status| status.success());
-        assert!(removed, "`vpctl dev down` failed; see {}", self.folder.display());
-        let mut left = processes_of(&self.folder);
+        assert!(removed, "`vpctl dev down` failed; see {}", self.directory.display());
+        let mut left = processes_of(&self.directory);
         let groups = ["cpu", "memory", "pids", "."]
             .map(|hierarchy| format!("/sys/fs/cgroup/{hierarchy}/vp-{}", self.name));
         left.extend(groups.into_iter().filter(|group| Path::new(group).exists()));
@@ -237,9 +237,9 @@ impl Drop for Region {
     }
 }
 
-/// Processes that name the folder in their command line or environment.
-fn processes_of(folder: &Path) -> Vec<String> {
-    let name = folder.as_os_str().as_encoded_bytes();
+/// Processes that name the directory in their command line or environment.
+fn processes_of(directory: &Path) -> Vec<String> {
+    let name = directory.as_os_str().as_encoded_bytes();
     let holds = |bytes: &[u8]| bytes.windows(name.len()).any(|window| window == name);
     let found = process::find(|arguments, environment| {
         holds(environment) || arguments.iter().any(|one| holds(one.as_encoded_bytes()))
@@ -249,11 +249,11 @@ fn processes_of(folder: &Path) -> Vec<String> {
 
 /// Starts a shell that removes the region when its input is closed. The kernel closes the input if
 /// this process is killed.
-fn cleanup(vpctl: &Path, name: &str, folder: &Path) -> anyhow::Result<Child> {
+fn cleanup(vpctl: &Path, name: &str, directory: &Path) -> anyhow::Result<Child> {
     let script = r#"read -r _
         "$1" --region-name "$2" --state "$3/state" dev down >/dev/null && rm -rf "$3""#;
     let mut shell = Command::new("sh");
-    shell.args(["-c", script, "cleanup"]).arg(vpctl).arg(name).arg(folder);
+    shell.args(["-c", script, "cleanup"]).arg(vpctl).arg(name).arg(directory);
     // In its own process group, the shell does not get the signal of Ctrl-C.
     Ok(shell.process_group(0).stdin(Stdio::piped()).spawn()?)
 }

@@ -21,11 +21,14 @@ const FENCED: [&str; 4] = ["etcd-", "kafka-", "driver-", "zookeeper-"];
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 impl Region {
-    /// Calls the control API below `/_keeper/` (docs/contracts.md §1).
+    /// Calls the control API below `/_instance_manager/` (docs/contracts.md §1).
     pub fn control(&self, method: &str, path: &str) -> anyhow::Result<Value> {
         let url = self.record().endpoint_url;
-        let answer =
-            request(method, url.trim_start_matches("http://"), &format!("/_keeper/{path}"));
+        let answer = request(
+            method,
+            url.trim_start_matches("http://"),
+            &format!("/_instance_manager/{path}"),
+        );
         Ok(serde_json::from_str(&answer?)?)
     }
 

@@ -110,8 +110,8 @@ impl Topic<'_> {
     }
 
     /// What Kafka stores about it in ZooKeeper, below `/brokers` or `/config`.
-    pub fn record(&self, folder: &str) -> anyhow::Result<Value> {
-        let path = format!("/{folder}/topics/{}", self.name);
+    pub fn record(&self, directory: &str) -> anyhow::Result<Value> {
+        let path = format!("/{directory}/topics/{}", self.name);
         let (bytes, _) = ask_zookeeper(self.region, async |client| client.get_data(&path).await)?;
         serde_json::from_slice(&bytes).with_context(|| format!("{path} is not JSON"))
     }

@@ -21,7 +21,7 @@ use zookeeper_client::{Acls, Client, CreateMode, Error};
 
 use crate::{Region, topics, wait_until};
 
-const FOLDER: &str = "/foreign-writer";
+const DIRECTORY: &str = "/foreign-writer";
 const TOPIC: &str = "foreign-writer";
 const PARTITIONS: i32 = 3;
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -64,7 +64,7 @@ pub struct Writers {
 impl Writers {
     pub fn start(region: &Arc<Region>) -> anyhow::Result<Self> {
         topics::create(region, NewTopic::new(TOPIC, PARTITIONS, TopicReplication::Fixed(3)))?;
-        ask_zookeeper(region, async |client| create_node(&client, FOLDER).await)?;
+        ask_zookeeper(region, async |client| create_node(&client, DIRECTORY).await)?;
         let (zookeeper, kafka) = (Arc::<Writer>::default(), Arc::<Writer>::default());
         let threads =
             vec![start(region, &zookeeper, write_nodes), start(region, &kafka, write_records)];
@@ -92,8 +92,8 @@ impl Writers {
 
         let nodes = ask_zookeeper(region, async |client| {
             // This server may be behind the others.
-            client.sync(FOLDER).await?;
-            client.list_children(FOLDER).await
+            client.sync(DIRECTORY).await?;
+            client.list_children(DIRECTORY).await
         })?;
         let records = topics::read(region, TOPIC, PARTITIONS)?;
 
@@ -138,7 +138,7 @@ fn start(
 fn write_nodes(region: &Region, writer: &Writer) -> anyhow::Result<()> {
     let client = region.block_on(connect(&region.env("ZOOKEEPER_CONNECT")?))?;
     writer.run(|number| {
-        let path = format!("{FOLDER}/{number:010}");
+        let path = format!("{DIRECTORY}/{number:010}");
         region.block_on(async { Ok(timeout(PATIENCE, create_node(&client, &path)).await??) })
     })
 }

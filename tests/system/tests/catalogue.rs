@@ -206,8 +206,8 @@ fn only_small_instances_start_jvms_without_the_optimising_compiler() {
 
 #[test]
 fn agents_and_coordinators_accept_the_role_of_the_tutorial() {
-    let folder = tempfile::tempdir().unwrap();
-    let roles = folder.path().join("roles");
+    let directory = tempfile::tempdir().unwrap();
+    let roles = directory.path().join("roles");
     example::write_roles(&roles, Path::new(ROLES)).unwrap();
     let catalogue = catalogue::load(&roles).unwrap();
     assert!(shipped().keys().all(|role| catalogue.contains_key(role)));

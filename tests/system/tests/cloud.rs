@@ -21,10 +21,10 @@ const JOB_LIMIT: Duration = Duration::from_secs(300);
 /// For instances to come or go, in a strict region on two cores.
 const CHANGE_LIMIT: Duration = Duration::from_secs(600);
 
-/// An operator's folder.
+/// An operator's directory.
 struct Operator {
     region: Region,
-    folder: PathBuf,
+    directory: PathBuf,
     /// The container's instances are machines in a strict region, the others processes.
     uses_container: bool,
 }
@@ -35,16 +35,16 @@ impl Operator {
         let mut options = vec!["--empty", "--aws-region", "eu-west-1", "--instances", instances];
         options.extend(uses_container.then_some("--strict"));
         let region = Region::up("cloud", &options).unwrap();
-        let (folder, record) = (region.scratch().join("deploy"), region.record());
-        fs::create_dir(&folder).unwrap();
+        let (directory, record) = (region.scratch().join("deploy"), region.record());
+        fs::create_dir(&directory).unwrap();
         let keys = format!(
             "aws_access_key={}\naws_secret_access_key={}\n",
             record.access_key_id, record.secret_access_key
         );
-        fs::write(folder.join(".env"), keys).unwrap();
+        fs::write(directory.join(".env"), keys).unwrap();
         let keygen = ["-qt", "ed25519", "-N", "", "-f", "key.pem"];
-        succeed(Command::new("ssh-keygen").args(keygen).current_dir(&folder));
-        let operator = Self { region, folder, uses_container };
+        succeed(Command::new("ssh-keygen").args(keygen).current_dir(&directory));
+        let operator = Self { region, directory, uses_container };
         operator.configure("");
         operator
     }
@@ -54,7 +54,7 @@ impl Operator {
         let keys = self.region.control("POST", &format!("keys?seconds={seconds}")).unwrap();
         let keys = keys.as_object().unwrap().iter();
         let lines = keys.map(|(name, value)| format!("{name}={}\n", value.as_str().unwrap()));
-        fs::write(self.folder.join(".env"), lines.collect::<String>()).unwrap();
+        fs::write(self.directory.join(".env"), lines.collect::<String>()).unwrap();
     }
 
     /// Lets the `vpctl` of [`Region`] use the certificate that `cloud up` has saved.
@@ -62,7 +62,7 @@ impl Operator {
         let (operators, name) =
             (self.region.state().join("trust/operators"), self.region.record().name);
         fs::create_dir_all(&operators).unwrap();
-        std::os::unix::fs::symlink(self.folder.join(".vp").join(name), operators.join("admin"))
+        std::os::unix::fs::symlink(self.directory.join(".vp").join(name), operators.join("admin"))
             .unwrap();
     }
 
@@ -78,22 +78,22 @@ impl Operator {
             record.addresses().services(),
             self.uses_container
         );
-        fs::write(self.folder.join("config.yaml"), config).unwrap();
+        fs::write(self.directory.join("config.yaml"), config).unwrap();
     }
 
     fn release(&self, version: &str) {
-        let disk = File::create(self.folder.join("disk.img")).unwrap();
+        let disk = File::create(self.directory.join("disk.img")).unwrap();
         disk.write_all_at(version.as_bytes(), 3 << 20).unwrap();
-        fs::copy(sample("clip-10s.mp4"), self.folder.join("sample.mp4")).unwrap();
+        fs::copy(sample("clip-10s.mp4"), self.directory.join("sample.mp4")).unwrap();
         let recipes = repository().join("pipeline/recipes");
-        succeed(Command::new("cp").arg("--recursive").arg(&recipes).arg(&self.folder));
-        fs::create_dir_all(self.folder.join(version)).unwrap();
-        fs::write(self.folder.join(version).join("version"), version).unwrap();
+        succeed(Command::new("cp").arg("--recursive").arg(&recipes).arg(&self.directory));
+        fs::create_dir_all(self.directory.join(version)).unwrap();
+        fs::write(self.directory.join(version).join("version"), version).unwrap();
         for name in ["ingest", "publish"] {
             let mut pack = Command::new(repository().join("ami/function"));
             pack.arg(format!("{name}.zip")).arg(programs().join(format!("vp-{name}")));
             pack.arg(&recipes).arg(version);
-            succeed(pack.current_dir(&self.folder));
+            succeed(pack.current_dir(&self.directory));
         }
     }
 
@@ -109,7 +109,7 @@ impl Operator {
         let options = "--runtime runc --cgroup-manager cgroupfs run --rm --interactive \
                        --pull never --network host --ulimit nofile=1024:1024 \
                        --ulimit nproc=4096:4096 --env AWS_ENDPOINT_URL* --volume";
-        command.args(options.split(' ')).arg(format!("{}:/deploy", self.folder.display()));
+        command.args(options.split(' ')).arg(format!("{}:/deploy", self.directory.display()));
         let record = self.region.record();
         command.arg("--add-host").arg(format!(
             "{}:{}",
@@ -118,7 +118,7 @@ impl Operator {
         ));
         command.args(["localhost/vp", "vpctl"]);
         // The container has its own release, until `release` has made another.
-        (command, if self.folder.join("disk.img").exists() { &["--release", "."] } else { &[] })
+        (command, if self.directory.join("disk.img").exists() { &["--release", "."] } else { &[] })
     }
 
     /// Runs `vpctl cloud`, and types `input`.
@@ -126,7 +126,7 @@ impl Operator {
         let record = self.region.record();
         let (mut command, options) = self.vpctl();
         command.args(["-o", "json", "cloud"]).args(options).args(arguments.split(' '));
-        command.current_dir(&self.folder).env("AWS_ENDPOINT_URL", &record.endpoint_url);
+        command.current_dir(&self.directory).env("AWS_ENDPOINT_URL", &record.endpoint_url);
         command.env("AWS_ENDPOINT_URL_S3", record.s3_url_of_instances());
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
@@ -275,7 +275,7 @@ fn a_cluster_is_deployed_changed_removed_and_deployed_again_with_its_videos() {
     let operator = Operator::new(false);
     let region = &operator.region;
     operator.release("first");
-    let [key, moved] = ["key.pem", "moved"].map(|name| operator.folder.join(name));
+    let [key, moved] = ["key.pem", "moved"].map(|name| operator.directory.join(name));
     fs::rename(&key, &moved).unwrap();
     operator.refused("up --yes", "", "config.yaml: line 8: ssh_path");
     fs::rename(moved, key).unwrap();

@@ -13,9 +13,9 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Adds an event that never happened to the saved state of a stopped member.
 fn change_state(disk: &Path) {
-    let folder = disk.join("coordinator");
-    let identity = identity::read(&folder).unwrap().unwrap();
-    let mut store = DiskStore::open(&folder, &identity, StoreOptions::default()).unwrap();
+    let directory = disk.join("coordinator");
+    let identity = identity::read(&directory).unwrap().unwrap();
+    let mut store = DiskStore::open(&directory, &identity, StoreOptions::default()).unwrap();
     let mut applied = store.load_applied().unwrap().unwrap();
     let mut state: Value = serde_json::from_slice(&applied.state).unwrap();
     state["events"].as_array_mut().unwrap().push(json!({

@@ -58,12 +58,12 @@ async fn cut_power(
 
 /// Returns how many of the power cuts came at a disk write.
 async fn create_cluster(number: usize, library: &Path) -> usize {
-    let (folder, network) = (tempfile::tempdir().unwrap(), Network::take().unwrap());
+    let (directory, network) = (tempfile::tempdir().unwrap(), Network::take().unwrap());
     let mut region = Region::start(network.number()).await.unwrap();
     let program = programs().join("vp-coordinator");
     let wanted = Wanted::idle(1);
     let mut coordinators =
-        Coordinators::prepare(&program, &mut region, wanted, folder.path(), Vec::new())
+        Coordinators::prepare(&program, &mut region, wanted, directory.path(), Vec::new())
             .await
             .unwrap();
     let mut died = 0;
@@ -83,8 +83,8 @@ async fn create_cluster(number: usize, library: &Path) -> usize {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the programs in bin/: run make test"]
 async fn process_three_founders_that_lose_power_at_any_write_make_one_cluster() {
-    let folder = tempfile::tempdir().unwrap();
-    let library = vp_testkit::lossy(folder.path()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let library = vp_testkit::lossy(directory.path()).unwrap();
     let mut died = 0;
     for number in 0..CLUSTERS {
         died += create_cluster(number, &library).await;

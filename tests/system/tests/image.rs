@@ -21,8 +21,8 @@ const DEFECTS: [(&str, &str, u32, &str); 8] = [
 #[ignore = "needs root and the image: run make e2e"]
 fn with_machines_the_image_is_accepted_and_each_defect_is_found() {
     // On the same file system as the image, because the copy consists of hard links.
-    let folder = tempfile::tempdir_in(build()).unwrap();
-    let (root, kept) = (folder.path().join("root"), folder.path().join("kept"));
+    let directory = tempfile::tempdir_in(build()).unwrap();
+    let (root, kept) = (directory.path().join("root"), directory.path().join("kept"));
     let copied = Command::new("cp").arg("-al").arg(build().join("image")).arg(&root).status();
     assert!(copied.unwrap().success());
     let run = |script: &str| {

@@ -28,7 +28,7 @@ fn wait_led(admin: &Operator) -> Value {
 #[ignore = "needs the programs in bin/: run make test"]
 async fn process_the_runbook_for_the_lost_quorum_brings_the_cluster_back() {
     let mut cluster = Cluster::start().await;
-    let Cluster { coordinators, admin, region, folder, .. } = &mut cluster;
+    let Cluster { coordinators, admin, region, directory, .. } = &mut cluster;
     let before = wait_led(admin);
     let number = |status: &Value, key: &str| status[key].as_u64().unwrap();
 
@@ -45,7 +45,7 @@ async fn process_the_runbook_for_the_lost_quorum_brings_the_cluster_back() {
 
     // Steps 1 and 2: save a snapshot, and check it.
     let old_id = coordinators.cluster_id().to_owned();
-    let file = folder.path().join("cluster.snapshot");
+    let file = directory.path().join("cluster.snapshot");
     let snapshot = file.to_str().unwrap();
     let saved = admin.must_succeed(&["snapshot", "save", snapshot]).unwrap();
     assert!(saved.contains(&old_id), "{saved}");
@@ -74,7 +74,7 @@ async fn process_the_runbook_for_the_lost_quorum_brings_the_cluster_back() {
     let mut damaged = std::fs::read(&file).unwrap();
     let middle = damaged.len() / 2;
     damaged[middle] ^= 1;
-    let broken = folder.path().join("broken");
+    let broken = directory.path().join("broken");
     std::fs::write(&broken, damaged).unwrap();
     let answer = admin.call(&["snapshot", "inspect", broken.to_str().unwrap()]).unwrap();
     assert_eq!(answer.status.code(), Some(1), "{answer:?}");

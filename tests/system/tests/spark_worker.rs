@@ -27,7 +27,7 @@ struct Worker {
     id: Value,
     page_address: String,
     master: TcpListener,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Worker {
@@ -44,10 +44,10 @@ impl Worker {
     }
 
     fn launch(before: &str) -> Self {
-        let (folder, subnet) = (tempfile::tempdir().unwrap(), next_subnet());
-        let (own, at) = (address(subnet, 20).to_string(), folder.path().display().to_string());
-        fs::write(folder.path().join("hosts"), "").unwrap();
-        fs::create_dir(folder.path().join("tmp")).unwrap();
+        let (directory, subnet) = (tempfile::tempdir().unwrap(), next_subnet());
+        let (own, at) = (address(subnet, 20).to_string(), directory.path().display().to_string());
+        fs::write(directory.path().join("hosts"), "").unwrap();
+        fs::create_dir(directory.path().join("tmp")).unwrap();
         let here = |text: &String| {
             text.replace("/components", &components().to_string_lossy())
                 .replace("127.36.2.20", &own)
@@ -61,16 +61,16 @@ impl Worker {
         java.arg("-Dvp.check.every_ms=20").args(role.command[1..].iter().map(here));
         java.envs(role.environment.iter().map(|(name, value)| (name, here(value))));
         java.env("SPARK_LOCAL_DIRS", &at).env("SPARK_LOCAL_HOSTNAME", &own);
-        let program = Program::start(java, &folder.path().join("log")).unwrap();
+        let program = Program::start(java, &directory.path().join("log")).unwrap();
         let master = TcpListener::bind((address(subnet, 21), 8080)).unwrap();
         master.set_nonblocking(true).unwrap();
-        Self { program, id: Value::Null, page_address: format!("{own}:8081"), master, folder }
+        Self { program, id: Value::Null, page_address: format!("{own}:8081"), master, directory }
     }
 
     /// Returns its exit status and its log.
     fn wait_for_exit(&mut self) -> (String, String) {
         let status = wait_until("the worker exits", LIMIT, || Ok(self.program.ended())).unwrap();
-        (status, fs::read_to_string(self.folder.path().join("log")).unwrap())
+        (status, fs::read_to_string(self.directory.path().join("log")).unwrap())
     }
 
     fn page(&self, state: &str, cores: u32) -> Value {
@@ -82,7 +82,7 @@ impl Worker {
     /// Answers `checks` requests with `page`, or fewer if the worker exits. Returns how it did.
     fn answer(&mut self, page: &str, mut checks: usize) -> Option<String> {
         let hosts = format!("{} spark-master\n", self.master.local_addr().unwrap().ip());
-        let path = self.folder.path().join("hosts");
+        let path = self.directory.path().join("hosts");
         if fs::read_to_string(&path).unwrap() != hosts {
             fs::write(path, hosts).unwrap();
         }
@@ -102,7 +102,7 @@ impl Worker {
 
     fn ensure_exits(&mut self, page: &Value, reason: &str) {
         let status = self.answer(&page.to_string(), 5 * PATIENCE);
-        let log = fs::read_to_string(self.folder.path().join("log")).unwrap();
+        let log = fs::read_to_string(self.directory.path().join("log")).unwrap();
         assert_eq!(status.as_deref(), Some("exit status: 75"), "{log}");
         assert!(log.contains(reason), "{log}");
     }
@@ -133,7 +133,7 @@ fn a_worker_that_leaves_ignores_the_master_and_kills_an_executor_that_hangs() {
     let mut worker = Worker::start("(trap '' PWR; exec sleep 120) &");
     signal(worker.program.pid().as_raw(), Signal::SIGPWR);
     let status = worker.answer(&worker.page("DEAD", 0).to_string(), usize::MAX);
-    let log = fs::read_to_string(worker.folder.path().join("log")).unwrap();
+    let log = fs::read_to_string(worker.directory.path().join("log")).unwrap();
     assert_eq!(status.as_deref(), Some("exit status: 0"), "{log}");
     assert!(log.contains("hangs: it is killed"), "{log}");
 }
@@ -159,7 +159,7 @@ fn a_worker_does_not_start_on_a_full_disk() {
 #[ignore = "needs Java and Spark: run make test"]
 fn a_worker_leaves_when_its_disk_refuses_new_files() {
     let mut worker = Worker::start("");
-    fs::rename(worker.folder.path().join("tmp"), worker.folder.path().join("gone")).unwrap();
+    fs::rename(worker.directory.path().join("tmp"), worker.directory.path().join("gone")).unwrap();
     let (status, log) = worker.wait_for_exit();
     assert_eq!(status, "exit status: 0", "{log}");
     assert!(log.contains("takes no more tasks"), "{log}");

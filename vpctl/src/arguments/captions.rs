@@ -18,7 +18,7 @@ pub struct CaptionsArguments {
 pub enum CaptionsCommand {
     /// Fetch the recognizer and a model, and give both to the workers; needs Python
     On {
-        /// A Whisper model: its name on Hugging Face, or a folder
+        /// A Whisper model: its name on Hugging Face, or a directory
         #[arg(long, default_value = "openai/whisper-small", value_name = "NAME|DIR")]
         model: String,
     },

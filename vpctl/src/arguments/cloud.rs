@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 const FILES: &str = "\
-These commands read two files in the current folder:
+These commands read two files in the current directory:
   .env          aws_access_key, aws_secret_access_key, aws_session_token; else AWS_* variables
   config.yaml   name, region, instance types and sizes; every key is optional
 They write the operator's certificate into .vp/. docs/aws.md explains all steps.";
@@ -13,10 +13,10 @@ They write the operator's certificate into .vp/. docs/aws.md explains all steps.
 #[derive(Debug, Args)]
 #[command(after_help = FILES)]
 pub struct CloudArguments {
-    /// Folder with .env and config.yaml
+    /// Directory with .env and config.yaml
     #[arg(long, global = true, value_name = "DIR", default_value = ".")]
-    pub folder: PathBuf,
-    /// Folder with disk.img, ingest.zip, publish.zip, sample.mp4 and recipes/
+    pub directory: PathBuf,
+    /// Directory with disk.img, ingest.zip, publish.zip, sample.mp4 and recipes/
     #[arg(long, global = true, value_name = "DIR", env = "VP_RELEASE")]
     pub release: Option<PathBuf>,
     #[command(subcommand)]

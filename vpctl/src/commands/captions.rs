@@ -73,12 +73,16 @@ async fn turn_on(pipeline: &Pipeline, model: String, has_image: bool) -> Result<
 
 /// The script prints its progress and its errors itself.
 async fn prepare(model: &str, has_image: bool) -> Result<Archives, Failure> {
-    let folder = tempfile::tempdir().map_err(Failure::file(&std::env::temp_dir()))?;
+    let directory = tempfile::tempdir().map_err(Failure::file(&std::env::temp_dir()))?;
     for (name, text) in FILES {
-        std::fs::write(folder.path().join(name), text).map_err(Failure::file(folder.path()))?;
+        std::fs::write(directory.path().join(name), text)
+            .map_err(Failure::file(directory.path()))?;
     }
     let mut python = Command::new("python3");
-    python.arg(folder.path().join(FILES[0].0)).arg(model).args(has_image.then_some(IMAGE_PYTHON));
+    python
+        .arg(directory.path().join(FILES[0].0))
+        .arg(model)
+        .args(has_image.then_some(IMAGE_PYTHON));
     let started = python.stdout(Stdio::piped()).kill_on_drop(true).spawn().map_err(|error| {
         Failure::not_now(format!("python3 cannot be started: {error}"), "install python3-venv")
     })?;

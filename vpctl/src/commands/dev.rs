@@ -18,7 +18,7 @@ use vp_trust::Rank;
 use super::{dev_logs, user};
 use crate::arguments::{ContextArguments, DevCommand, Format, InstanceKind, UpArguments, quoted};
 use crate::cluster::Cluster;
-use crate::context::{certificate, region_name, state_folder};
+use crate::context::{certificate, region_name, state_directory};
 use crate::failure::{EXIT_DEGRADED, Exit, Failure};
 use crate::terminal::{Screen, Style, spinner};
 use crate::view;
@@ -31,7 +31,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const NAMED: usize = 4;
 
 pub async fn dev(flags: &ContextArguments, screen: &Screen, command: DevCommand) -> Exit {
-    let state = state_folder(flags);
+    let state = state_directory(flags);
     match command {
         DevCommand::Up(given) => {
             let options = up_options(flags, &given)?;
@@ -86,7 +86,7 @@ pub fn bounds(text: &str) -> Result<(u32, u32), String> {
 }
 
 fn up_options(flags: &ContextArguments, given: &UpArguments) -> Result<UpOptions, Failure> {
-    let mut options = UpOptions::new(&region_name(flags), state_folder(flags));
+    let mut options = UpOptions::new(&region_name(flags), state_directory(flags));
     options.network = given.network;
     options.set_instances(given.instances.map(|kind| kind == InstanceKind::Machines));
     options.aws_region.clone_from(&given.aws_region);
@@ -260,7 +260,7 @@ async fn down(state: PathBuf, options: DownOptions, screen: &Screen) -> Exit {
         return Ok(0);
     }
     region::down(&state, &options, &mut show_steps(screen, "nothing to remove")).await?;
-    let except = if options.keep { ", except its folder" } else { "" };
+    let except = if options.keep { ", except its directory" } else { "" };
     report(screen, &format!("the region is removed{except}"));
     Ok(0)
 }

@@ -17,7 +17,7 @@ use crate::view::units::file_name;
 struct Log {
     /// A service, or `INSTANCE/NAME`.
     name: String,
-    /// A file, or the folder of a machine's journal.
+    /// A file, or the directory of a machine's journal.
     path: PathBuf,
 }
 
@@ -97,10 +97,10 @@ fn find(region: &Region) -> Vec<Log> {
     logs.filter(|log| log.path.exists()).collect()
 }
 
-fn entries(folder: &Path) -> Vec<PathBuf> {
-    // A missing or unreadable folder has no logs.
+fn entries(directory: &Path) -> Vec<PathBuf> {
+    // A missing or unreadable directory has no logs.
     let mut paths: Vec<PathBuf> =
-        std::fs::read_dir(folder).into_iter().flatten().flatten().map(|e| e.path()).collect();
+        std::fs::read_dir(directory).into_iter().flatten().flatten().map(|e| e.path()).collect();
     paths.sort();
     paths
 }

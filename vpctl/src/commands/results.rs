@@ -217,30 +217,30 @@ pub async fn open_and_newest(pipeline: &Pipeline, limit: usize) -> Result<Vec<Jo
     Ok([newest, open].concat())
 }
 
-/// Downloads the results of a job to `folder`, and verifies their SHA-256. Returns their paths.
+/// Downloads the results of a job to `directory`, and verifies their SHA-256. Returns their paths.
 /// It replaces no file with another content: that may be the source video.
 pub async fn download(
     pipeline: &Pipeline,
     job: &JobId,
-    folder: &Path,
+    directory: &Path,
 ) -> Result<Vec<String>, Failure> {
     let outputs = match fetch::<Manifest>(pipeline, keys::manifest(job)).await? {
         Some(manifest) => manifest.outputs,
         None => read(pipeline, job).await?.outputs,
     };
     for output in &outputs {
-        let path = folder.join(safe_name(&output.name)?);
+        let path = directory.join(safe_name(&output.name)?);
         if path.exists() && hash_like(output, &path).await? != output.sha256 {
-            let next = format!("use another folder: `vpctl jobs fetch {job} --output DIR`");
+            let next = format!("use another directory: `vpctl jobs fetch {job} --output DIR`");
             return Err(Failure::not_now(format!("{} exists already", path.display()), next));
         }
     }
-    tokio::fs::create_dir_all(folder).await.map_err(Failure::file(folder))?;
+    tokio::fs::create_dir_all(directory).await.map_err(Failure::file(directory))?;
     let mut written = Vec::new();
     for output in &outputs {
-        let path = folder.join(safe_name(&output.name)?);
+        let path = directory.join(safe_name(&output.name)?);
         // The file gets its name after the verification, so an existing file is complete.
-        let partial = folder.join(format!(".{}.partial", output.name));
+        let partial = directory.join(format!(".{}.partial", output.name));
         pipeline.store.get_to_file(&pipeline.results, &output.key, None, &partial).await?;
         let sha256 = hash_like(output, &partial).await?;
         if sha256 != output.sha256 {
@@ -262,7 +262,7 @@ async fn hash_like(output: &Output, path: &Path) -> Result<String, Failure> {
     hashed.map_err(std::io::Error::other).flatten().map_err(Failure::file(path))
 }
 
-/// Refuses a name that would be outside the folder.
+/// Refuses a name that would be outside the directory.
 fn safe_name(name: &str) -> Result<&str, Failure> {
     if name.is_empty() || name == "." || name == ".." || name.contains(['/', '\\', '\0']) {
         return Err(Failure::malformed("the manifest", format!("{name:?} is not a file name")));
@@ -275,7 +275,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_manifest_cannot_name_a_file_outside_the_folder() {
+    fn a_manifest_cannot_name_a_file_outside_the_directory() {
         for wrong in ["../x", "a/b", "..", ""] {
             assert!(safe_name(wrong).is_err(), "{wrong}");
         }

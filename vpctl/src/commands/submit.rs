@@ -86,7 +86,7 @@ pub async fn submit(
     }
     // Checked before the work starts.
     if let Some(dir) = options.output.as_ref().filter(|dir| dir.exists() && !dir.is_dir()) {
-        return Err(Failure::file(dir)(std::io::Error::other("not a folder")));
+        return Err(Failure::file(dir)(std::io::Error::other("not a directory")));
     }
     let edits = Checked::new(&options.edits, &options.files)?.store(pipeline, owner).await?;
     let batch = Batch {
@@ -100,8 +100,8 @@ pub async fn submit(
         jobs: RefCell::default(),
         uploading: RefCell::default(),
     };
-    let files = options.files.iter().zip(folders(&options));
-    let work = futures::future::join_all(files.map(|(file, folder)| batch.one(file, folder)));
+    let files = options.files.iter().zip(directories(&options));
+    let work = futures::future::join_all(files.map(|(file, directory)| batch.one(file, directory)));
     let limit = options.timeout.map_or(Duration::MAX, Duration::from_secs);
     let Some(ended) = until_ctrl_c(tokio::time::timeout(limit, work)).await else {
         batch.interrupted("interrupted").await;
@@ -159,7 +159,7 @@ async fn list_recipes(pipeline: &Pipeline) -> Option<Vec<String>> {
 }
 
 impl Batch<'_> {
-    async fn one(&self, file: &Path, folder: Option<PathBuf>) -> Result<Submission, Failure> {
+    async fn one(&self, file: &Path, directory: Option<PathBuf>) -> Result<Submission, Failure> {
         let name = &label(file, &self.options.files);
         let started = Instant::now();
         let mut submission = self.upload(file, name).await?;
@@ -172,10 +172,10 @@ impl Batch<'_> {
         let job = until_over(self.pipeline, &submission.job, name, &self.bars, self.screen).await?;
         submission.total_ms = millis(started.elapsed());
         if job.state == "done"
-            && let Some(folder) = folder
+            && let Some(directory) = directory
         {
             submission.downloaded =
-                results::download(self.pipeline, &submission.job, &folder).await?;
+                results::download(self.pipeline, &submission.job, &directory).await?;
         }
         self.print_result(name, &job, &submission);
         Ok(Submission { state: job.state, reason: job.reason, outputs: job.outputs, ..submission })
@@ -306,8 +306,8 @@ fn label(file: &Path, all: &[PathBuf]) -> String {
     if is_unique { name } else { file.display().to_string() }
 }
 
-/// The folder for each file's results: DIR itself for a single file, otherwise a folder in DIR.
-fn folders(options: &SubmitArguments) -> Vec<Option<PathBuf>> {
+/// The directory for each file's results: DIR itself for a single file, otherwise a directory in DIR.
+fn directories(options: &SubmitArguments) -> Vec<Option<PathBuf>> {
     let Some(dir) = &options.output else {
         return vec![None; options.files.len()];
     };
@@ -315,7 +315,7 @@ fn folders(options: &SubmitArguments) -> Vec<Option<PathBuf>> {
         return vec![Some(dir.clone())];
     }
     let mut taken = BTreeSet::new();
-    let folder = |file: &PathBuf| {
+    let directory = |file: &PathBuf| {
         let stem = file.file_stem().unwrap_or("video".as_ref()).to_string_lossy();
         let mut name = stem.to_string();
         let mut n = 1;
@@ -325,7 +325,7 @@ fn folders(options: &SubmitArguments) -> Vec<Option<PathBuf>> {
         }
         Some(dir.join(name))
     };
-    options.files.iter().map(folder).collect()
+    options.files.iter().map(directory).collect()
 }
 
 /// The file's name as part of a key: characters that need encoding become `_`.
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn each_of_several_files_has_its_own_folder_for_results() {
+    fn each_of_several_files_has_its_own_directory_for_results() {
         let options = |files: &[&str]| SubmitArguments {
             files: files.iter().map(PathBuf::from).collect(),
             recipe: "default".to_owned(),
@@ -379,9 +379,9 @@ mod tests {
             timeout: None,
             edits: Default::default(),
         };
-        assert_eq!(folders(&options(&["a.mp4"])), [Some(PathBuf::from("out"))]);
+        assert_eq!(directories(&options(&["a.mp4"])), [Some(PathBuf::from("out"))]);
         assert_eq!(
-            folders(&options(&["a.mp4", "b/a.mov"])),
+            directories(&options(&["a.mp4", "b/a.mov"])),
             [Some(PathBuf::from("out/a")), Some(PathBuf::from("out/a-2"))]
         );
     }

@@ -47,7 +47,7 @@ pub fn role_unit(slot: &Slot) -> String {
     format!("{template}@{slot}.service")
 }
 
-/// Where volumes are folders, this unit does not exist, and counts as ended.
+/// Where volumes are directories, this unit does not exist, and counts as ended.
 pub fn volume_unit(slot: &Slot) -> String {
     format!("vp-volume@{slot}.service")
 }

@@ -14,7 +14,7 @@ use crate::supervisor::Unit;
 use crate::{logs, volume, watchdog};
 
 const NOT_ASSIGNED: &str = "only the agent starts this unit";
-/// In the working folder of `vp-volume@SLOT`, because the slot's record may be gone at its end.
+/// In the working directory of `vp-volume@SLOT`, because the slot's record may be gone at its end.
 const MOUNT_LINK: &str = "mounted";
 const UNMOUNT_RETRY: Duration = Duration::from_secs(2);
 
@@ -44,8 +44,8 @@ pub fn mount(layout: &Layout, slot: &Slot) -> Result<()> {
 
 /// `vp-volume@SLOT`, after the role has ended. Waits as long as something uses the volume.
 pub fn unmount() -> Result<()> {
-    let Ok(folder) = std::fs::read_link(MOUNT_LINK) else { return Ok(()) };
-    while let Err(error) = volume::unmount(&folder) {
+    let Ok(directory) = std::fs::read_link(MOUNT_LINK) else { return Ok(()) };
+    while let Err(error) = volume::unmount(&directory) {
         // A failed message must not end the wait.
         let _ = writeln!(std::io::stderr(), "{error:#}");
         std::thread::sleep(UNMOUNT_RETRY);
@@ -57,6 +57,6 @@ pub fn unmount() -> Result<()> {
 pub fn watchdog(slot: &Slot) -> Result<i32> {
     let unit: Unit = Record::read(slot).context(NOT_ASSIGNED)?.unit;
     let deadline = unit.deadline.context("this role needs no lease")?;
-    std::env::set_current_dir(&unit.run_dir).context("cannot enter the slot's run folder")?;
+    std::env::set_current_dir(&unit.run_dir).context("cannot enter the slot's run directory")?;
     Ok(watchdog::run_beside(&role_unit(slot), unit.generation, deadline)?)
 }

@@ -29,23 +29,27 @@ pub fn needs_root(slot: &Slot) -> bool {
     ROOT_ROLES.contains(&slot.role())
 }
 
-/// Gives the slot's folders to the role's user, and lets `command` run as that user.
+/// Gives the slot's directories to the role's user, and lets `command` run as that user.
 pub fn apply(layout: &Layout, unit: &Unit, command: &mut Command) -> Result<()> {
     let (slot, name) = (&unit.slot, format!("vp-{}", unit.slot.role()));
     let user = User::from_name(&name)?.with_context(|| format!("the image has no user {name}"))?;
     let (uid, gid) = (user.uid.as_raw(), user.gid.as_raw());
-    let restrict = |folder: &Path, mode, owned: io::Result<()>| {
+    let restrict = |directory: &Path, mode, owned: io::Result<()>| {
         owned
-            .and_then(|()| fs::set_permissions(folder, Permissions::from_mode(mode)))
-            .map_err(FileError::of("change the owner of", folder))
+            .and_then(|()| fs::set_permissions(directory, Permissions::from_mode(mode)))
+            .map_err(FileError::of("change the owner of", directory))
     };
-    for folder in [&unit.data_dir, &layout.temp_dir(slot), &layout.log_dir(slot)] {
+    for directory in [&unit.data_dir, &layout.temp_dir(slot), &layout.log_dir(slot)] {
         // The user may have had another id on the machine from which a volume comes.
-        let is_owner = folder.metadata().is_ok_and(|found| found.uid() == uid);
-        restrict(folder, 0o700, if is_owner { Ok(()) } else { change_owner(folder, uid, gid) })?;
+        let is_owner = directory.metadata().is_ok_and(|found| found.uid() == uid);
+        restrict(
+            directory,
+            0o700,
+            if is_owner { Ok(()) } else { change_owner(directory, uid, gid) },
+        )?;
     }
-    for (folder, mode) in [(&layout.config_dir(slot), 0o750), (&unit.run_dir, 0o1770)] {
-        restrict(folder, mode, lchown(folder, None, Some(gid)))?;
+    for (directory, mode) in [(&layout.config_dir(slot), 0o750), (&unit.run_dir, 0o1770)] {
+        restrict(directory, mode, lchown(directory, None, Some(gid)))?;
     }
     command.uid(uid).gid(gid);
     Ok(())

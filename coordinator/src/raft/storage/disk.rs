@@ -34,7 +34,7 @@ pub struct DiskStore {
 }
 
 impl DiskStore {
-    /// Opens the member's folder `directory` (created if missing) and completes what a crash
+    /// Opens the member's directory `directory` (created if missing) and completes what a crash
     /// interrupted. A damaged, emptied or foreign disk is refused.
     pub fn open(
         directory: &Path,

@@ -9,7 +9,7 @@ use std::{
 
 use super::StorageError;
 
-/// Syncs a folder, which makes renames in it durable.
+/// Syncs a directory, which makes renames in it durable.
 pub(super) fn sync_directory(path: &Path) -> Result<(), StorageError> {
     File::open(path)
         .and_then(|directory| directory.sync_all())

@@ -50,7 +50,7 @@ struct Replay {
 
 impl Log {
     /// Opens the log in `directory`, or creates one. `in_use`: what shows that this member has
-    /// written before; then an empty folder is a lost disk. Truncates an unacknowledged write;
+    /// written before; then an empty directory is a lost disk. Truncates an unacknowledged write;
     /// refuses any other damage.
     pub fn open(
         directory: &Path,

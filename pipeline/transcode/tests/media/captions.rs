@@ -115,13 +115,13 @@ async fn slow_speech_becomes_captions_after_the_video_but_silence_and_music_do_n
 #[test]
 #[ignore = "needs ffmpeg: run make test"]
 fn the_recognizer_hears_channels_of_any_polarity() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     for channels in ["mono|c0=c0", "stereo|c0=c0|c1=c0", "stereo|c0=c0|c1=-1*c0"] {
         let tone = format!("-f lavfi -i sine=d=1,pan={channels} -output_ts_offset 10");
-        call("ffmpeg", folder.path(), &format!("-y {tone} -f mp4 {}", command::INPUT));
-        call("ffmpeg", folder.path(), &format!("-y {}", command::pcm().join(" ")));
+        call("ffmpeg", directory.path(), &format!("-y {tone} -f mp4 {}", command::INPUT));
+        call("ffmpeg", directory.path(), &format!("-y {}", command::pcm().join(" ")));
 
-        let pcm = fs::read(folder.path().join(command::PCM)).unwrap();
+        let pcm = fs::read(directory.path().join(command::PCM)).unwrap();
         let samples = pcm.as_chunks().0.iter().map(|bytes| f64::from(i16::from_le_bytes(*bytes)));
         // The tone has an eighth of full scale.
         assert_near(peak(&Vec::from_iter(samples)[4000..12_000]), 4096.0, 400.0, channels);

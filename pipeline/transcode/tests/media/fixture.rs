@@ -34,7 +34,7 @@ pub struct Cluster {
     pub settings: Settings,
     /// Of the next uploads, as JSON.
     pub edits: Option<String>,
-    folder: TempDir,
+    directory: TempDir,
     _server: Program,
 }
 
@@ -46,12 +46,12 @@ pub struct Job {
 /// The files of a result.
 pub struct Made {
     pub finished: Finished,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Made {
     pub fn file(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.directory.path().join(name)
     }
 
     pub fn film(&self) -> PathBuf {
@@ -65,9 +65,9 @@ impl Made {
 
 impl Cluster {
     pub async fn start() -> Self {
-        let (folder, address) =
+        let (directory, address) =
             (tempfile::tempdir().unwrap(), vp_testkit::address(vp_testkit::next_subnet(), 2));
-        let server = s3::start((address, 7070).into(), folder.path(), &["--quiet"]).unwrap();
+        let server = s3::start((address, 7070).into(), directory.path(), &["--quiet"]).unwrap();
         let endpoints = Endpoints {
             s3_endpoint_url: Some(format!("http://{address}:7070")),
             credentials: Some((KEY.0.into(), KEY.1.into())),
@@ -79,25 +79,25 @@ impl Cluster {
         }
         Self {
             transcoder: Transcoder {
-                cache: folder.path().join("cache"),
+                cache: directory.path().join("cache"),
                 ..Transcoder::new(store, "results".into())
             },
             settings: Settings::default(),
             edits: None,
-            folder,
+            directory,
             _server: server,
         }
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.directory.path().join(name)
     }
 
     /// Makes a file with ffmpeg. The arguments can name earlier files.
     pub fn make(&self, name: &str, arguments: &str) -> PathBuf {
         let arguments =
             WORDS.iter().fold(arguments.to_owned(), |text, (word, full)| text.replace(word, full));
-        call("ffmpeg", self.folder.path(), &format!("-nostdin -y {arguments} {name}"));
+        call("ffmpeg", self.directory.path(), &format!("-nostdin -y {arguments} {name}"));
         self.path(name)
     }
 
@@ -180,7 +180,7 @@ impl Cluster {
 
     pub async fn fetch(&self, outcome: Outcome) -> Result<Made, Refusal> {
         let made =
-            Made { finished: outcome.finished.unwrap(), folder: tempfile::tempdir().unwrap() };
+            Made { finished: outcome.finished.unwrap(), directory: tempfile::tempdir().unwrap() };
         for output in &made.finished.outputs {
             let path = made.file(&output.name);
             let bytes = self

@@ -11,9 +11,9 @@ use vp_jobs::hash;
 const SMALL: (usize, usize) = (32, 18);
 
 /// What the program prints. No argument contains a space.
-pub fn call(program: &str, folder: &Path, arguments: &str) -> Vec<u8> {
+pub fn call(program: &str, directory: &Path, arguments: &str) -> Vec<u8> {
     let mut command = Command::new(program);
-    command.args(["-v", "error"]).args(arguments.split_whitespace()).current_dir(folder);
+    command.args(["-v", "error"]).args(arguments.split_whitespace()).current_dir(directory);
     let output = command.output().unwrap();
     assert!(
         output.status.success(),

@@ -12,7 +12,7 @@ use crate::fixture::{Cluster, FILM};
 use crate::player::call;
 
 /// Runs ffmpeg on this processor, and as if on one with seven cores and no SIMD instructions.
-fn assert_equal_bytes(folder: &Path, arguments: &[String], outputs: &[String]) {
+fn assert_equal_bytes(directory: &Path, arguments: &[String], outputs: &[String]) {
     let native = arguments.join(" ");
     // The encoders detect the processor by themselves.
     let restricted = format!("-cpuflags 0 -cpucount 7 {native}")
@@ -20,8 +20,10 @@ fn assert_equal_bytes(folder: &Path, arguments: &[String], outputs: &[String]) {
         .replace("-svtav1-params ", "-svtav1-params asm=c:");
 
     let run = |arguments: &str| {
-        call("ffmpeg", folder, &format!("-nostdin -y {arguments}"));
-        Vec::from_iter(outputs.iter().map(|name| hash::of_file(&folder.join(name), None).unwrap()))
+        call("ffmpeg", directory, &format!("-nostdin -y {arguments}"));
+        Vec::from_iter(
+            outputs.iter().map(|name| hash::of_file(&directory.join(name), None).unwrap()),
+        )
     };
     assert_eq!(run(&native), run(&restricted), "{outputs:?}");
 }
@@ -41,12 +43,16 @@ async fn videos_and_stills_do_not_depend_on_the_processor() {
     let source = source.as_ref().unwrap();
     let renditions = &Renditions::new(recipe, source).unwrap();
 
-    let folder = &cluster.path("");
+    let directory = &cluster.path("");
     let transcode = Commands { source, renditions, limits }.whole("clip.mkv", &[]);
     let still = command::still_file(0, 0);
     let files = [command::video_file(0), command::video_file(1), still.clone()];
-    assert_equal_bytes(folder, &transcode, &files);
+    assert_equal_bytes(directory, &transcode, &files);
 
-    fs::rename(folder.join(still), folder.join(command::INPUT)).unwrap();
-    assert_equal_bytes(folder, &command::sheets(&renditions.stills[0]), &[command::sheet_file(0)]);
+    fs::rename(directory.join(still), directory.join(command::INPUT)).unwrap();
+    assert_equal_bytes(
+        directory,
+        &command::sheets(&renditions.stills[0]),
+        &[command::sheet_file(0)],
+    );
 }

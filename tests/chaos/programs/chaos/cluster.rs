@@ -64,8 +64,8 @@ fn check_effects(effects: &Path) -> anyhow::Result<usize> {
         let text = fs::read_to_string(effects.join(slot)).with_context(|| slot)?;
         let mut last = (0, "");
         for line in text.lines() {
-            let (generation, folder) = line.split_once(' ').context("no generation")?;
-            let next = (generation.parse::<u64>()?, folder);
+            let (generation, directory) = line.split_once(' ').context("no generation")?;
+            let next = (generation.parse::<u64>()?, directory);
             ensure!(next.0 > last.0 || next == last, "{slot}: {next:?} wrote after {last:?}");
             last = next;
             count += 1;
@@ -80,7 +80,7 @@ pub struct Plan {
     pub faults: Vec<Fault>,
     /// No fault is injected later.
     pub until: Instant,
-    /// The folder of the daemons' programs.
+    /// The directory of the daemons' programs.
     pub programs: PathBuf,
     pub preload: Preload,
 }
@@ -95,15 +95,15 @@ pub struct Report {
 }
 
 /// Runs one cluster. An error means that a guarantee did not hold.
-pub async fn run(plan: Plan, folder: PathBuf, seed: u64) -> anyhow::Result<Report> {
-    let mut cluster = Box::pin(Cluster::start(&plan, &folder, seed)).await?;
+pub async fn run(plan: Plan, directory: PathBuf, seed: u64) -> anyhow::Result<Report> {
+    let mut cluster = Box::pin(Cluster::start(&plan, &directory, seed)).await?;
     let observer = Observer::watch_all(cluster.instances.disks(), &SINGLE_SLOTS);
     cluster.client.start();
     cluster.wait_healthy().await?;
     let mut faults = Vec::new();
     while Instant::now() < plan.until {
         let fault = *cluster.random.pick(&plan.faults);
-        let context = || format!("{}: {fault:?}", folder.display());
+        let context = || format!("{}: {fault:?}", directory.display());
         let effective = Box::pin(cluster.inject(fault)).await.with_context(context)?;
         let recovery = cluster.wait_healthy().await.with_context(context)?;
         let before = (cluster.client.check().with_context(context)?, observer.checks());
@@ -121,7 +121,7 @@ pub async fn run(plan: Plan, folder: PathBuf, seed: u64) -> anyhow::Result<Repor
     }
     ensure!(!faults.is_empty(), "no fault was injected");
     ensure!(!observer.holders().is_empty(), "the observer has seen no process of a slot");
-    let effects = check_effects(&folder.join("effects"))?;
+    let effects = check_effects(&directory.join("effects"))?;
     let (operations, observations) = (cluster.client.check()?, observer.checks());
     Ok(Report { faults, operations, observations, effects })
 }
@@ -133,7 +133,7 @@ pub struct Cluster {
     pub random: Random,
     /// What each coordinator runs on.
     pub hosts: Vec<Host>,
-    /// `None` if this process may not mount disks. Then a folder is used, which is never full.
+    /// `None` if this process may not mount disks. Then a directory is used, which is never full.
     pub disks: Vec<Option<SmallDisk>>,
     /// An instance that was destroyed, until the cluster has noticed it.
     pub lost: Option<String>,
@@ -144,24 +144,24 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    async fn start(plan: &Plan, folder: &Path, seed: u64) -> anyhow::Result<Self> {
+    async fn start(plan: &Plan, directory: &Path, seed: u64) -> anyhow::Result<Self> {
         let (network, random) = (Network::take()?, Random::new(seed));
         let mut region = Region::start(network.number()).await?;
-        let effects = folder.join("effects");
+        let effects = directory.join("effects");
         fs::create_dir_all(&effects)?;
         let roles = ROLES.map(|(fencing, slots)| (fencing, slots, role(fencing, &effects))).into();
         let wanted = Wanted { roles };
         let spec = wanted.spec();
         let mut hosts = Vec::new();
         for member in 0..MEMBERS {
-            let folder = folder.join(format!("host-{}", member + 1));
+            let directory = directory.join(format!("host-{}", member + 1));
             let subnet = PROXIES + member as u8;
-            hosts.push(Host::new(&plan.preload, &folder, &region, subnet).await?);
+            hosts.push(Host::new(&plan.preload, &directory, &region, subnet).await?);
         }
         let variables = hosts.iter().map(Host::environment).collect();
         let program = plan.programs.join("vp-coordinator");
         let mut coordinators =
-            Coordinators::prepare(&program, &mut region, wanted, folder, variables).await?;
+            Coordinators::prepare(&program, &mut region, wanted, directory, variables).await?;
         let mut disks = Vec::new();
         for member in 0..MEMBERS {
             disks.push(SmallDisk::mount(&coordinators.disk(member), DISK_MIB).ok());
@@ -171,7 +171,7 @@ impl Cluster {
         let instances = Instances {
             program: plan.programs.join("vp-agent"),
             preload: plan.preload.clone(),
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
             user_data: coordinators.user_data(&region, None),
             root: coordinators.root(),
             booted: 0,

@@ -64,16 +64,16 @@ impl Fault {
     }
 }
 
-/// A setting of `FAILPOINTS` for one of the fail points in these folders.
-fn fail_point(folders: &[&str], random: &mut Random) -> anyhow::Result<String> {
+/// A setting of `FAILPOINTS` for one of the fail points in these directories.
+fn fail_point(directories: &[&str], random: &mut Random) -> anyhow::Result<String> {
     let found = Command::new("grep")
         .args(["-rhoP", r#"fail_point!\("\K[a-z_:]+"#])
-        .args(folders)
+        .args(directories)
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
         .output()?;
     let names = String::from_utf8(found.stdout)?;
     let names: Vec<&str> = names.lines().collect();
-    ensure!(names.len() > 10, "only {} fail points in {folders:?}", names.len());
+    ensure!(names.len() > 10, "only {} fail points in {directories:?}", names.len());
     let (name, passes) = (*random.pick(&names), *random.pick(&[0, 1, 2, 3, 5, 10, 20, 50]));
     Ok(match random.below(3) {
         0 => format!("{name}=20%sleep({})", random.below(200)),

@@ -36,12 +36,12 @@ impl Host {
     /// Its proxies listen in `subnet` of the region.
     pub async fn new(
         preload: &Preload,
-        folder: &Path,
+        directory: &Path,
         region: &Region,
         subnet: u8,
     ) -> anyhow::Result<Self> {
-        fs::create_dir_all(folder)?;
-        let clock = folder.join("clock");
+        fs::create_dir_all(directory)?;
+        let clock = directory.join("clock");
         fs::write(&clock, 0_i64.to_ne_bytes())?;
         let (mut links, mut via) = (Vec::new(), String::new());
         for number in 1..=MEMBERS as u8 {

@@ -33,7 +33,7 @@ pub struct Node {
 pub struct Instances {
     pub program: PathBuf,
     pub preload: Preload,
-    pub folder: PathBuf,
+    pub directory: PathBuf,
     pub user_data: String,
     pub root: Arc<Root>,
     pub booted: u64,
@@ -41,9 +41,9 @@ pub struct Instances {
 }
 
 impl Instances {
-    /// The folder of all instances' disks.
+    /// The directory of all instances' disks.
     pub fn disks(&self) -> PathBuf {
-        self.folder.join("instances")
+        self.directory.join("instances")
     }
 
     /// Boots a new instance.
@@ -56,12 +56,12 @@ impl Instances {
         let (zone, group) = (zone(zone_number), NODES_GROUP.to_owned());
         region.put(&id, Instance { address: address.into(), zone, group, state: "running" });
         region.serve_metadata(&id, self.user_data.clone()).await?;
-        let folder = self.disks().join(&id);
-        let root = folder.join("root");
-        fs::create_dir_all(folder.join("volumes"))?;
+        let directory = self.disks().join(&id);
+        let root = directory.join("root");
+        fs::create_dir_all(directory.join("volumes"))?;
         // It has a certificate already: coordinators cannot call back through a proxy to issue one.
         self.root.node(&id, address.into())?.save(&root.join("agent/certificate"))?;
-        let host = Host::new(&self.preload, &folder, region, PROXIES + host).await?;
+        let host = Host::new(&self.preload, &directory, region, PROXIES + host).await?;
         self.nodes.insert(id.clone(), Node { root, address, agent: None, host });
         self.start_agent(&id, None)
     }
@@ -77,8 +77,8 @@ impl Instances {
             .env("PATH", std::env::var_os("PATH").unwrap_or_default())
             .env("VP_INSTANCE_ROOT", &node.root)
             .env("VP_VOLUMES", node.root.with_file_name("volumes"))
-            .env("VP_IMAGE", self.folder.join("image"))
-            .env("VP_COMPONENTS", &self.folder)
+            .env("VP_IMAGE", self.directory.join("image"))
+            .env("VP_COMPONENTS", &self.directory)
             .env("AWS_EC2_METADATA_SERVICE_ENDPOINT", Region::metadata_endpoint(node.address))
             .envs(node.host.environment())
             .envs(fail_point.map(|setting| ("FAILPOINTS", setting)));

@@ -41,14 +41,14 @@ struct Arguments {
     preload: PathBuf,
     /// Where logs and disks are kept.
     #[arg(long)]
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
-    // Processes of slots are found by the absolute path of their folder.
-    let folder = std::path::absolute(&arguments.folder)?;
+    // Processes of slots are found by the absolute path of their directory.
+    let directory = std::path::absolute(&arguments.directory)?;
     let seed = arguments.seed.unwrap_or_else(now_s);
     println!("chaos: seed {seed}, {} clusters, {} s", arguments.clusters, arguments.seconds);
     let program = std::env::current_exe()?;
@@ -57,15 +57,15 @@ async fn main() -> anyhow::Result<()> {
     let plan = Plan {
         faults: chosen.iter().flat_map(|fault| vec![*fault; fault.weight()]).collect(),
         until: Instant::now() + Duration::from_secs(arguments.seconds),
-        programs: program.parent().context("this program has no folder")?.to_owned(),
-        preload: Preload { faults: arguments.preload, lossy: vp_testkit::lossy(&folder)? },
+        programs: program.parent().context("this program has no directory")?.to_owned(),
+        preload: Preload { faults: arguments.preload, lossy: vp_testkit::lossy(&directory)? },
     };
     let mut clusters = JoinSet::new();
     for number in 0..arguments.clusters {
-        let folder = folder.join(format!("cluster-{number}"));
-        std::fs::create_dir_all(&folder)?;
+        let directory = directory.join(format!("cluster-{number}"));
+        std::fs::create_dir_all(&directory)?;
         let seed = seed.wrapping_mul(37).wrapping_add(number);
-        clusters.spawn(Box::pin(cluster::run(plan.clone(), folder, seed)));
+        clusters.spawn(Box::pin(cluster::run(plan.clone(), directory, seed)));
     }
 
     let (mut faults, mut problems) = (Vec::new(), Vec::new());
@@ -97,7 +97,7 @@ async fn main() -> anyhow::Result<()> {
          and the processes {observations} times"
     );
     if !problems.is_empty() {
-        bail!("{}\n(seed {seed}; all logs are in {})", problems.join("\n"), folder.display());
+        bail!("{}\n(seed {seed}; all logs are in {})", problems.join("\n"), directory.display());
     }
     println!("chaos: all guarantees held");
     Ok(())

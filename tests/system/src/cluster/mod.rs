@@ -48,7 +48,7 @@ pub struct Cluster {
     pub leader: SocketAddr,
     pub admin: Operator,
     pub region: Region,
-    pub folder: TempDir,
+    pub directory: TempDir,
     network: Network,
     agents: AtomicU8,
 }
@@ -56,22 +56,22 @@ pub struct Cluster {
 impl Cluster {
     /// Starts the coordinators and waits until one of them accepts agents. Every node gets a slot.
     pub async fn start() -> Self {
-        let (folder, network) = (tempfile::tempdir().unwrap(), Network::take().unwrap());
+        let (directory, network) = (tempfile::tempdir().unwrap(), Network::take().unwrap());
         let mut region = Region::start(network.number()).await.unwrap();
         let program = programs().join("vp-coordinator");
         let wanted = Wanted::idle(64);
         let coordinators =
-            Coordinators::start(&program, &mut region, wanted, folder.path(), Vec::new())
+            Coordinators::start(&program, &mut region, wanted, directory.path(), Vec::new())
                 .await
                 .unwrap();
-        let admin = Operator::new(&region, &coordinators, Rank::Admin, folder.path()).unwrap();
+        let admin = Operator::new(&region, &coordinators, Rank::Admin, directory.path()).unwrap();
         // The first reconcile round creates the services, and ends all earlier sessions.
         wait_until("the leader has reconciled", PATIENCE, || {
             Ok(admin.json(&["roles"])?["services"][0].is_object().then_some(()))
         })
         .unwrap();
         let leader = coordinators.address(coordinators.leader(PATIENCE).await.unwrap());
-        Self { coordinators, leader, admin, region, folder, network, agents: AtomicU8::new(0) }
+        Self { coordinators, leader, admin, region, directory, network, agents: AtomicU8::new(0) }
     }
 
     /// An address that no instance has.

@@ -17,9 +17,9 @@ use std::sync::Mutex;
 use parsers::PARSERS;
 
 fn corpus(parser: &str) -> Vec<Vec<u8>> {
-    let folder = format!("{}/../fuzz-corpus/{parser}", env!("CARGO_MANIFEST_DIR"));
+    let directory = format!("{}/../fuzz-corpus/{parser}", env!("CARGO_MANIFEST_DIR"));
     let mut paths: Vec<_> =
-        fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+        fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect();
     paths.sort();
     paths.into_iter().map(|path| fs::read(path).unwrap()).collect()
 }

@@ -256,7 +256,7 @@ fn sealed_root(bytes: &[u8]) -> bool {
 fn stored_snapshot(bytes: &[u8]) -> bool {
     let Some((head, body)) = bytes.split_at_checked(13) else { return false };
     let bytes = [&head[..9], &crc32(body).to_le_bytes(), body].concat();
-    let folder = tempfile::tempdir_in("/dev/shm").unwrap();
-    std::fs::write(folder.path().join("snapshot"), bytes).unwrap();
-    snapshot::read(folder.path()).is_ok_and(|found| found.is_some())
+    let directory = tempfile::tempdir_in("/dev/shm").unwrap();
+    std::fs::write(directory.path().join("snapshot"), bytes).unwrap();
+    snapshot::read(directory.path()).is_ok_and(|found| found.is_some())
 }

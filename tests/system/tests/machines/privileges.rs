@@ -14,20 +14,21 @@ use crate::{
     run_scenario, seconds,
 };
 
-const FOLDER: &str = "/usr/local/share/hostile";
+const DIRECTORY: &str = "/usr/local/share/hostile";
 
 /// Installs the hostile program with its targets. Returns those that root reaches.
 fn install(machine: &Machine, targets: &[String]) -> anyhow::Result<Vec<String>> {
-    machine.run(&format!("mkdir -p {FOLDER}; echo {} >{FOLDER}/targets", targets.join(" ")))?;
+    machine
+        .run(&format!("mkdir -p {DIRECTORY}; echo {} >{DIRECTORY}/targets", targets.join(" ")))?;
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/machines/hostile.c");
-    let program = machine.path(&format!("{FOLDER}/program"));
+    let program = machine.path(&format!("{DIRECTORY}/program"));
     let compiled = Command::new("cc").args(["-static", source, "-o", &program]).output()?;
     ensure!(compiled.status.success(), "{compiled:?}");
     run_with(machine, "")
 }
 
 fn run_with(machine: &Machine, prefix: &str) -> anyhow::Result<Vec<String>> {
-    reached(&machine.run(&format!("{prefix} {FOLDER}/program 2>&1 || true"))?)
+    reached(&machine.run(&format!("{prefix} {DIRECTORY}/program 2>&1 || true"))?)
 }
 
 fn reached(output: &str) -> anyhow::Result<Vec<String>> {
@@ -85,7 +86,7 @@ fn with_machines_a_hostile_ffmpeg_reaches_nothing() -> anyhow::Result<()> {
         ];
         ensure!(install(&worker, &targets)? == targets, "a target does not exist");
 
-        worker.run(&format!("cp {FOLDER}/program /usr/local/bin/ffmpeg"))?;
+        worker.run(&format!("cp {DIRECTORY}/program /usr/local/bin/ffmpeg"))?;
         let job = region.submit("clip-10s.mp4", "grayscale")?;
         let ended = wait_until("the job fails", seconds(180), || {
             let result = format!("jobs/{job}/result.json");
@@ -124,12 +125,12 @@ fn with_machines_a_hostile_pod_reaches_only_the_api() -> anyhow::Result<()> {
         }
         let spec = json!({"spec": {
             "nodeName": node.id,
-            "volumes": [{"name": "hostile", "hostPath": {"path": FOLDER}}],
+            "volumes": [{"name": "hostile", "hostPath": {"path": DIRECTORY}}],
             "containers": [{
                 "name": "hostile",
                 "image": "localhost/vp/redis:1",
-                "command": [format!("{FOLDER}/program")],
-                "volumeMounts": [{"name": "hostile", "mountPath": FOLDER}],
+                "command": [format!("{DIRECTORY}/program")],
+                "volumeMounts": [{"name": "hostile", "mountPath": DIRECTORY}],
             }],
         }});
         let spec = format!("--overrides={spec}");

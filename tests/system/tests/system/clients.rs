@@ -38,8 +38,8 @@ fn another_application_runs_on_the_clusters_spark() -> anyhow::Result<()> {
             region.instance(&region.holder("spark-master-1")?)?.address.unwrap_or_default();
         let listens = |port| TcpStream::connect((master.as_str(), port)).is_ok();
         ensure!(listens(7077) && !listens(6066), "the master accepts submissions by REST");
-        let (spark, folder) = (components().join("spark"), region.scratch());
-        fs::write(folder.join("application.py"), APPLICATION)?;
+        let (spark, directory) = (components().join("spark"), region.scratch());
+        fs::write(directory.join("application.py"), APPLICATION)?;
         let masters = region.env("SPARK_MASTER_URL")?;
         let submit = || {
             let mut submit = Command::new("timeout");
@@ -47,9 +47,9 @@ fn another_application_runs_on_the_clusters_spark() -> anyhow::Result<()> {
                 .arg("120")
                 .arg(spark.join("home/bin/spark-submit"))
                 .args(["--master", &masters])
-                .arg(folder.join("application.py"))
+                .arg(directory.join("application.py"))
                 .env("SPARK_LOCAL_IP", "127.0.0.1")
-                .env("JDK_JAVA_OPTIONS", format!("-Djava.io.tmpdir={}", folder.display()))
+                .env("JDK_JAVA_OPTIONS", format!("-Djava.io.tmpdir={}", directory.display()))
                 // The workers' Python must be the driver's.
                 .env("PYSPARK_PYTHON", spark.join("bin/python"));
             submit
@@ -57,7 +57,7 @@ fn another_application_runs_on_the_clusters_spark() -> anyhow::Result<()> {
         let output = region.run_client(&mut submit())?;
         ensure!(output == "sum 332833500", "{output}");
 
-        let log = folder.join("without-secret.log");
+        let log = directory.join("without-secret.log");
         let client = Program::start(submit(), &log)?;
         let refused =
             wait_until("the master refuses a client without the secret", JOB_LIMIT, || {

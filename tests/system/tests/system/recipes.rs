@@ -27,7 +27,7 @@ fn ffmpeg(before: &str, input: &Path, options: &str) -> anyhow::Result<Vec<u8>> 
     let mut command = Command::new("ffmpeg");
     command.args(["-nostdin", "-v", "error", "-y"]).args(before.split_whitespace());
     command.arg("-i").arg(input).args(options.split_whitespace());
-    let output = command.current_dir(input.parent().context("no folder")?).output()?;
+    let output = command.current_dir(input.parent().context("no directory")?).output()?;
     let errors = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success() && errors.is_empty(), "{}: {errors}", input.display());
     Ok(output.stdout)
@@ -46,14 +46,14 @@ struct Clip {
 }
 
 impl Clip {
-    fn make(folder: &Path, seconds: usize) -> anyhow::Result<Self> {
-        let path = folder.join(format!("blocks-{seconds}.mp4"));
+    fn make(directory: &Path, seconds: usize) -> anyhow::Result<Self> {
+        let path = directory.join(format!("blocks-{seconds}.mp4"));
         if path.exists() {
             return Ok(Self { path, seconds });
         }
 
         let blocks = (0..seconds).flat_map(pattern).map(|bright| if bright { 230 } else { 25 });
-        let raw = folder.join("blocks.raw");
+        let raw = directory.join("blocks.raw");
         fs::write(&raw, blocks.collect::<Vec<u8>>())?;
         let options = format!(
             "-f lavfi -i sine={TONE_HZ}:duration={seconds} -vf scale=160:90:flags=neighbor,\
@@ -233,10 +233,10 @@ fn every_shipped_recipe_shows_the_video() -> anyhow::Result<()> {
         let mut wrong = Vec::new();
         for (job, clip, recipe) in jobs {
             region.wait_job(&job, JOB_LIMIT)?;
-            let folder = region.scratch().join(&job);
-            region.json(&["jobs", "fetch", &job, "--output", &folder.to_string_lossy()])?;
+            let directory = region.scratch().join(&job);
+            region.json(&["jobs", "fetch", &job, "--output", &directory.to_string_lossy()])?;
             for output in &recipe.outputs {
-                if let Err(error) = clip.check(&folder.join(&output.name), &output.kind) {
+                if let Err(error) = clip.check(&directory.join(&output.name), &output.kind) {
                     wrong.push(format!(
                         "{} of {}, {} s: {error}",
                         output.name, recipe.name, clip.seconds

@@ -27,9 +27,9 @@ use crate::view::{self, table::Table};
 const CONFIG: &str = "config.yaml";
 
 pub async fn cloud(screen: &Screen, arguments: CloudArguments) -> Exit {
-    let CloudArguments { folder, release, command } = arguments;
+    let CloudArguments { directory, release, command } = arguments;
     let work = async {
-        let cloud = Cloud::connect(folder).await?;
+        let cloud = Cloud::connect(directory).await?;
         match command {
             CloudCommand::Up { yes, timeout } => {
                 up::up(&cloud, &open(release)?, screen, yes, Duration::from_secs(timeout)).await
@@ -77,7 +77,7 @@ fn open(release: Option<PathBuf>) -> Result<Release, Failure> {
 
 /// The operator's files, and clients for the account that they name.
 struct Cloud {
-    folder: PathBuf,
+    directory: PathBuf,
     config: Config,
     keys: Keys,
     session: Session,
@@ -85,17 +85,17 @@ struct Cloud {
 }
 
 impl Cloud {
-    async fn connect(folder: PathBuf) -> Result<Self, Failure> {
-        let config = read(&folder.join(CONFIG), Config::parse)?.ok_or_else(|| {
+    async fn connect(directory: PathBuf) -> Result<Self, Failure> {
+        let config = read(&directory.join(CONFIG), Config::parse)?.ok_or_else(|| {
             Failure::not_now(
-                format!("there is no config.yaml in {}", folder.display()),
+                format!("there is no config.yaml in {}", directory.display()),
                 "create it; an empty file gives the defaults of deploy/config.example.yaml",
             )
         })?;
-        let keys = match read(&folder.join(".env"), Keys::parse)? {
+        let keys = match read(&directory.join(".env"), Keys::parse)? {
             Some(keys) => keys,
             None => Keys::from_variables(std::env::vars()).map_err(|reason| {
-                let what = format!("there is no .env in {}, and {reason}", folder.display());
+                let what = format!("there is no .env in {}, and {reason}", directory.display());
                 Failure::not_now(what, "create .env as in deploy/env.example")
             })?,
         };
@@ -107,25 +107,25 @@ impl Cloud {
         let session = Session::for_deployment(endpoints, keys.token.clone()).await;
         let account = account::account(session.shared()).await?;
         let names = Names { cluster: config.name.clone(), account, region: config.region.clone() };
-        Ok(Self { deployment: Deployment::new(names, &session), folder, config, keys, session })
+        Ok(Self { deployment: Deployment::new(names, &session), directory, config, keys, session })
     }
 
     fn ssh_key(&self) -> Result<Option<String>, Failure> {
         let Some(path) = &self.config.ssh_path else { return Ok(None) };
-        vp_deploy::public_key(&self.folder.join(path)).map(Some).map_err(|reason| {
-            let file = self.folder.join(CONFIG);
+        vp_deploy::public_key(&self.directory.join(path)).map(Some).map_err(|reason| {
+            let file = self.directory.join(CONFIG);
             let text = std::fs::read_to_string(&file).unwrap_or_default();
             let problem = Config::describe_problem(&text, "ssh_path", &reason);
             Failure::Setting(format!("{}: {problem}", file.display()))
         })
     }
 
-    /// Renews the operator's certificate if it is due, and returns its folder.
+    /// Renews the operator's certificate if it is due, and returns its directory.
     async fn certificate(&self) -> Result<PathBuf, Failure> {
-        let folder = self.folder.join(".vp").join(&self.config.name);
-        let folder = std::path::absolute(&folder).map_err(Failure::file(&folder))?;
-        self.deployment.trust().await?.renew_operator(Rank::Admin, "cloud", &folder)?;
-        Ok(folder)
+        let directory = self.directory.join(".vp").join(&self.config.name);
+        let directory = std::path::absolute(&directory).map_err(Failure::file(&directory))?;
+        self.deployment.trust().await?.renew_operator(Rank::Admin, "cloud", &directory)?;
+        Ok(directory)
     }
 
     /// Their public addresses, `address:port`.

@@ -20,10 +20,10 @@ const MAX_PROCESSES: u64 = 8192;
 /// starves its host.
 const REGION_CPU_WEIGHT: u64 = 4;
 
-/// The folders of one instance's group, one for each hierarchy; empty if it has no group.
+/// The directories of one instance's group, one for each hierarchy; empty if it has no group.
 #[derive(Debug, Clone)]
 pub struct Cgroup {
-    folders: Vec<PathBuf>,
+    directories: Vec<PathBuf>,
 }
 
 fn unified() -> bool {
@@ -47,64 +47,66 @@ fn region_name(region: &str) -> String {
 }
 
 impl Cgroup {
-    /// The folders of the instance's group, whether or not they exist.
+    /// The directories of the instance's group, whether or not they exist.
     pub fn of(region: &str, instance: &str) -> Self {
-        let folder = |base: PathBuf| base.join(region_name(region)).join(instance);
-        Self { folders: all_hierarchies().into_iter().map(folder).collect() }
+        let directory = |base: PathBuf| base.join(region_name(region)).join(instance);
+        Self { directories: all_hierarchies().into_iter().map(directory).collect() }
     }
 
     /// Creates the group with its limits, as far as the machine allows.
     pub fn create(region: &str, instance: &Listed) -> Self {
         if !nix::unistd::geteuid().is_root() {
-            return Self { folders: Vec::new() };
+            return Self { directories: Vec::new() };
         }
         let mut bases = vec![PathBuf::from(BASE)];
         if !unified() {
             bases = ["cpu", "memory", "pids"].map(|name| Path::new(BASE).join(name)).into();
         }
         let existing = bases.iter().filter(|base| base.is_dir());
-        let folders = existing.map(|base| base.join(region_name(region)).join(&instance.id));
-        Self { folders: folders.collect() }.make(&instance.instance_type)
+        let directories = existing.map(|base| base.join(region_name(region)).join(&instance.id));
+        Self { directories: directories.collect() }.make(&instance.instance_type)
     }
 
-    /// Creates a machine's group: a folder in every hierarchy.
+    /// Creates a machine's group: a directory in every hierarchy.
     pub fn create_for_machine(region: &str, instance: &Listed) -> Self {
         let group = Self::of(region, &instance.id).make(&instance.instance_type);
         let cpuset = Path::new(BASE).join("cpuset");
-        if let Some(folder) = group.folders.iter().find(|folder| folder.starts_with(&cpuset)) {
+        if let Some(directory) =
+            group.directories.iter().find(|directory| directory.starts_with(&cpuset))
+        {
             // In cgroup v1 no process can join a new cpuset before it has CPUs and memory nodes.
             for file in ["cpuset.cpus", "cpuset.mems"] {
                 let all = std::fs::read_to_string(cpuset.join(file)).unwrap_or_default();
                 set(&cpuset.join(region_name(region)).join(file), all.trim());
-                set(&folder.join(file), all.trim());
+                set(&directory.join(file), all.trim());
             }
-            set(&folder.join("cgroup.clone_children"), "1");
+            set(&directory.join("cgroup.clone_children"), "1");
         }
         group
     }
 
-    /// Keeps the folders that can be created. Equal CPU shares are the kernel's default.
+    /// Keeps the directories that can be created. Equal CPU shares are the kernel's default.
     fn make(mut self, instance_type: &str) -> Self {
         let mut limits = vec![("pids.max", MAX_PROCESSES)];
         if let Some(size) = instance_type::size(instance_type) {
             let bytes = u64::from(size.memory_mib) * MEMORY_FACTOR * 1024 * 1024;
             limits.extend([("memory.limit_in_bytes", bytes), ("memory.max", bytes)]);
         }
-        self.folders.retain(|folder| {
-            if let Err(error) = std::fs::create_dir_all(folder) {
-                debug!(folder = %folder.display(), %error, "no control group");
+        self.directories.retain(|directory| {
+            if let Err(error) = std::fs::create_dir_all(directory) {
+                debug!(directory = %directory.display(), %error, "no control group");
                 return false;
             }
-            if let (true, Some(parent)) = (unified(), folder.parent()) {
+            if let (true, Some(parent)) = (unified(), directory.parent()) {
                 for at in [Path::new(BASE), parent] {
                     set(&at.join("cgroup.subtree_control"), "+cpu +memory +pids");
                 }
             }
-            if let Some(region) = folder.parent() {
+            if let Some(region) = directory.parent() {
                 set_region_weight(region);
             }
-            for (file, limit) in limits.iter().filter(|(file, _)| folder.join(file).exists()) {
-                set(&folder.join(file), &limit.to_string());
+            for (file, limit) in limits.iter().filter(|(file, _)| directory.join(file).exists()) {
+                set(&directory.join(file), &limit.to_string());
             }
             true
         });
@@ -113,7 +115,7 @@ impl Cgroup {
 
     /// The files to which a process writes its pid to join the group.
     pub fn cgroup_procs_paths(&self) -> Vec<PathBuf> {
-        self.folders.iter().map(|folder| folder.join("cgroup.procs")).collect()
+        self.directories.iter().map(|directory| directory.join("cgroup.procs")).collect()
     }
 
     /// Arguments of systemd-nspawn that mount the group as the root of the machine's control
@@ -122,12 +124,12 @@ impl Cgroup {
         if unified() {
             return Vec::new();
         }
-        let binds = self.folders.iter().filter_map(|folder| {
-            let hierarchy = folder.parent()?.parent()?;
+        let binds = self.directories.iter().filter_map(|directory| {
+            let hierarchy = directory.parent()?.parent()?;
             // In these two, systemd-nspawn moves PID 1 into a subgroup. journald fails unless that
             // is the machine's root.
             let is_managed = hierarchy.ends_with("systemd") || hierarchy.ends_with("unified");
-            let root = if is_managed { folder.join("payload") } else { folder.clone() };
+            let root = if is_managed { directory.join("payload") } else { directory.clone() };
             std::fs::create_dir_all(&root).ok()?;
             Some(format!("--bind={}:{}", root.display(), hierarchy.display()))
         });
@@ -137,12 +139,12 @@ impl Cgroup {
     /// Every process in the group and in the groups below it.
     pub fn processes(&self) -> BTreeSet<i32> {
         let mut found = BTreeSet::new();
-        let mut folders = self.folders.clone();
-        while let Some(folder) = folders.pop() {
-            let pids = std::fs::read_to_string(folder.join("cgroup.procs")).unwrap_or_default();
+        let mut directories = self.directories.clone();
+        while let Some(directory) = directories.pop() {
+            let pids = std::fs::read_to_string(directory.join("cgroup.procs")).unwrap_or_default();
             found.extend(pids.lines().filter_map(|pid| pid.parse::<i32>().ok()));
-            let entries = std::fs::read_dir(&folder).into_iter().flatten().flatten();
-            folders.extend(entries.map(|entry| entry.path()).filter(|path| path.is_dir()));
+            let entries = std::fs::read_dir(&directory).into_iter().flatten().flatten();
+            directories.extend(entries.map(|entry| entry.path()).filter(|path| path.is_dir()));
         }
         found
     }
@@ -150,8 +152,8 @@ impl Cgroup {
     /// Removes the group after its processes have ended; errors are ignored, since `remove_region`
     /// tries again.
     pub fn remove(&self) {
-        for folder in &self.folders {
-            remove_tree(folder);
+        for directory in &self.directories {
+            remove_tree(directory);
         }
     }
 }
@@ -174,13 +176,13 @@ pub fn remove_region(region: &str) {
 }
 
 /// Processes may have created groups in their group. These must be removed first.
-fn remove_tree(folder: &Path) {
-    let Ok(entries) = std::fs::read_dir(folder) else { return };
+fn remove_tree(directory: &Path) {
+    let Ok(entries) = std::fs::read_dir(directory) else { return };
     for entry in entries.flatten().filter(|entry| entry.path().is_dir()) {
         remove_tree(&entry.path());
     }
-    if let Err(error) = std::fs::remove_dir(folder) {
-        debug!(folder = %folder.display(), %error, "control group not removed");
+    if let Err(error) = std::fs::remove_dir(directory) {
+        debug!(directory = %directory.display(), %error, "control group not removed");
     }
 }
 

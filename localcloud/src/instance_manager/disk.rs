@@ -11,46 +11,46 @@ use crate::process::RecordedProcess;
 
 #[derive(Debug, Clone)]
 pub struct Disk {
-    pub folder: PathBuf,
+    pub directory: PathBuf,
 }
 
 impl Disk {
     /// The disk of `instance` in the region whose state is in `state`.
     pub fn of(state: &Path, instance: &str) -> Self {
-        Self { folder: state.join("instances").join(instance) }
+        Self { directory: state.join("instances").join(instance) }
     }
 
     /// Disks of all instances that ever existed in the region.
     pub fn all(state: &Path) -> Vec<Self> {
         let entries = std::fs::read_dir(state.join("instances")).into_iter().flatten().flatten();
-        entries.map(|entry| Self { folder: entry.path() }).collect()
+        entries.map(|entry| Self { directory: entry.path() }).collect()
     }
 
     /// Where the instance keeps its data and logs.
     pub fn root(&self) -> PathBuf {
-        self.folder.join("root")
+        self.directory.join("root")
     }
 
     /// Where its attached volumes are linked.
     pub fn volumes(&self) -> PathBuf {
-        self.folder.join("volumes")
+        self.directory.join("volumes")
     }
 
     /// Describes its block devices (`devices`).
     pub fn block_devices(&self) -> PathBuf {
-        self.folder.join("block")
+        self.directory.join("block")
     }
 
     /// Output of the boot program and its children.
     pub fn console(&self) -> PathBuf {
-        self.folder.join("console.log")
+        self.directory.join("console.log")
     }
 
     fn mark(&self) -> PathBuf {
-        self.folder.join("init.json")
+        self.directory.join("init.json")
     }
 
-    /// Makes the folders.
+    /// Makes the directories.
     pub fn prepare(&self) -> anyhow::Result<()> {
         make(&self.root())?;
         make(&self.volumes())
@@ -67,7 +67,7 @@ impl Disk {
     /// nothing may be started.
     pub fn mark_booted(&self, process: RecordedProcess) -> anyhow::Result<bool> {
         let path = self.mark();
-        let fresh = self.folder.join(format!("init.json.{}", std::process::id()));
+        let fresh = self.directory.join(format!("init.json.{}", std::process::id()));
         let write = || -> std::io::Result<bool> {
             let mut file = std::fs::File::create(&fresh)?;
             serde_json::to_writer(&mut file, &process)?;
@@ -79,7 +79,7 @@ impl Disk {
                 Err(error) => return Err(error),
             };
             std::fs::remove_file(&fresh)?;
-            std::fs::File::open(&self.folder)?.sync_data()?;
+            std::fs::File::open(&self.directory)?.sync_data()?;
             Ok(first)
         };
         write().with_context(|| format!("{}: marking an instance as booted", path.display()))
@@ -90,7 +90,7 @@ impl Disk {
         self.mark_booted(RecordedProcess { pid: 0, start_time: 0 }).map(|_| ())
     }
 
-    /// Updates the links to match the attached volumes; a volume's folder is created on first use.
+    /// Updates the links to match the attached volumes; a volume's directory is created on first use.
     pub fn link_volumes(&self, state: &Path, attached: &[String]) -> anyhow::Result<()> {
         let links = self.volumes();
         let doing = || format!("{}: updating the links to volumes", links.display());
@@ -110,9 +110,9 @@ impl Disk {
     }
 }
 
-fn make(folder: &Path) -> anyhow::Result<()> {
-    std::fs::create_dir_all(folder)
-        .with_context(|| format!("making the folder {}", folder.display()))
+fn make(directory: &Path) -> anyhow::Result<()> {
+    std::fs::create_dir_all(directory)
+        .with_context(|| format!("making the directory {}", directory.display()))
 }
 
 #[cfg(test)]

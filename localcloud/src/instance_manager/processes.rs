@@ -3,7 +3,7 @@
 //! running after the image's boot program has ended, and ends only by SIGKILL from outside.
 //!
 //! ```text
-//! keeper: spawns `outer`
+//! instance_manager: spawns `outer`
 //! outer:  new session, cgroup, unshare; forks PID 1, which waits for "go"
 //! outer:  writes init.json (host pid, start time) durably; sends "go"; ends
 //! PID 1:  mounts /proc; starts the boot program; reaps orphans
@@ -77,7 +77,7 @@ impl Mode for Processes<'_> {
     }
 
     async fn boot(&self, disk: &Disk, instance: &Listed) -> anyhow::Result<()> {
-        let image = instance.image_folder(self.state);
+        let image = instance.image_directory(self.state);
         let boot = image.join("boot");
         ensure!(boot.is_file(), "the image has no boot program at {}", boot.display());
         let environment = [
@@ -96,10 +96,10 @@ impl Mode for Processes<'_> {
             cgroup_procs_paths: Cgroup::create(&self.config.name, instance).cgroup_procs_paths(),
             has_namespaces: has_namespaces(),
         };
-        crate::write_json(&disk.folder.join("birth.json"), &spec)?;
+        crate::write_json(&disk.directory.join("birth.json"), &spec)?;
         let console = crate::open_log(&disk.console())?;
         let mut command = tokio::process::Command::new(std::env::current_exe()?);
-        command.arg("instance-init").arg(&disk.folder).env_clear().current_dir(disk.root());
+        command.arg("instance-init").arg(&disk.directory).env_clear().current_dir(disk.root());
         command.stdin(Stdio::null()).stdout(console.try_clone()?).stderr(console);
         let mut child = command.spawn().context("starting instance-init")?;
         let ended = tokio::time::timeout(SPAWN_TIMEOUT, child.wait()).await;
@@ -127,15 +127,15 @@ pub async fn kill_instance(disk: &Disk) -> anyhow::Result<bool> {
     Ok(was_running)
 }
 
-/// The program `instance-init FOLDER`: returns the exit code of the outer process; PID 1 never
+/// The program `instance-init DIRECTORY`: returns the exit code of the outer process; PID 1 never
 /// returns.
 ///
 /// Must be called while the process has a single thread.
 ///
 /// # Errors
 /// No process of the instance runs then. The error is printed on its console.
-pub fn spawn_init(folder: &Path) -> anyhow::Result<i32> {
-    let spec: InitSpec = crate::read_json(&folder.join("birth.json"))?;
+pub fn spawn_init(directory: &Path) -> anyhow::Result<i32> {
+    let spec: InitSpec = crate::read_json(&directory.join("birth.json"))?;
     // A new session: no terminal, and no signals from the instance manager's process group.
     setsid().context("starting a session")?;
     enter_cgroup(&spec.cgroup_procs_paths)?;
@@ -143,7 +143,7 @@ pub fn spawn_init(folder: &Path) -> anyhow::Result<i32> {
         enter_namespaces()?;
     }
 
-    let disk = Disk { folder: folder.to_path_buf() };
+    let disk = Disk { directory: directory.to_path_buf() };
     let _inherited_lock = subreaper::lock(&disk)?;
     let (wait, go) = pipe().context("making a pipe")?;
     // SAFETY: the process has one thread, so the child may continue like an ordinary program.

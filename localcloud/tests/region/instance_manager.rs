@@ -9,7 +9,7 @@ use std::{
 };
 
 use vp_localcloud::{
-    keeper::{
+    instance_manager::{
         disk::Disk,
         processes::{has_namespaces, kill_instance},
     },
@@ -68,8 +68,8 @@ async fn an_instance_whose_pid_1_is_killed_has_no_process_left_and_ec2_shows_it_
     // A subreaper needs a moment, but the kernel ends PID 1 of a namespace last.
     assert!(all_ended(&processes) || !has_namespaces());
     until("no process is left", async || all_ended(&processes).then_some(())).await;
-    let log = fixture.state().join("logs/keeper.log");
-    until("the keeper has noticed it", async || {
+    let log = fixture.state().join("logs/instance_manager.log");
+    until("the instance manager has noticed it", async || {
         fs::read_to_string(&log).unwrap().contains("ended by itself").then_some(())
     })
     .await;
@@ -85,14 +85,14 @@ async fn an_instance_is_terminated_only_when_no_process_is_left_and_then_replace
     let fixture = Fixture::up(3).await;
     let victim = fixture.booted(3).await.remove(1).id;
     let processes = sleepers(&fixture.root(&victim));
-    let keeper = fixture.keeper();
-    signal(keeper.pid, Signal::SIGSTOP);
+    let instance_manager = fixture.instance_manager();
+    signal(instance_manager.pid, Signal::SIGSTOP);
     fixture.compute.terminate(&victim).await.unwrap();
     for _ in 0..50 {
         assert_eq!(fixture.state_of(&victim).await, "shutting-down");
     }
     assert!(processes.iter().all(process::alive));
-    signal(keeper.pid, Signal::SIGCONT);
+    signal(instance_manager.pid, Signal::SIGCONT);
     until("terminated", async || {
         let terminated = fixture.state_of(&victim).await == "terminated";
         assert!(!terminated || all_ended(&processes));
@@ -105,19 +105,19 @@ async fn an_instance_is_terminated_only_when_no_process_is_left_and_then_replace
 
 #[tokio::test]
 #[ignore = "needs a region: run make test"]
-async fn a_keeper_that_was_killed_and_restarted_adopts_its_instances() {
+async fn a_instance_manager_that_was_killed_and_restarted_adopts_its_instances() {
     let fixture = Fixture::up(2).await;
     let pids = |instances: &[InstanceStatus]| {
         instances.iter().map(|one| (one.id.clone(), one.pid)).collect::<BTreeSet<_>>()
     };
     let before = fixture.booted(2).await;
-    assert!(process::kill(&fixture.keeper()).await.unwrap());
+    assert!(process::kill(&fixture.instance_manager()).await.unwrap());
     let region = Region::up(&fixture.options, &mut |_| ()).await.unwrap();
     assert!(region.status().await.healthy());
     assert_eq!(pids(&before), pids(&fixture.booted(2).await));
     let processes = sleepers(&fixture.root(&before[0].id));
     fixture.compute.terminate(&before[0].id).await.unwrap();
-    until("the new keeper has terminated an instance", async || {
+    until("the new instance manager has terminated an instance", async || {
         (fixture.state_of(&before[0].id).await == "terminated").then_some(())
     })
     .await;
@@ -164,9 +164,9 @@ async fn without_namespaces_a_killed_instance_leaves_no_process_not_even_in_anot
 }
 
 async fn boot_and_kill(has_namespaces: bool) {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let [disk, program, boot] =
-        ["disk", "vp-localcloud", "boot"].map(|name| folder.path().join(name));
+        ["disk", "vp-localcloud", "boot"].map(|name| directory.path().join(name));
     let root = disk.join("root");
     fs::create_dir_all(&root).unwrap();
     fs::copy(env!("CARGO_BIN_EXE_vp-localcloud"), &program).unwrap();
@@ -179,7 +179,7 @@ async fn boot_and_kill(has_namespaces: bool) {
         "has_namespaces": has_namespaces,
     });
     fs::write(disk.join("birth.json"), birth.to_string()).unwrap();
-    for path in [folder.path(), &disk, &root, &program, &boot] {
+    for path in [directory.path(), &disk, &root, &program, &boot] {
         fs::set_permissions(path, PermissionsExt::from_mode(0o777)).unwrap();
     }
     let mut command = Command::new(&program);
@@ -194,7 +194,7 @@ async fn boot_and_kill(has_namespaces: bool) {
     let processes =
         until("booted", async || Some(sleepers(&root)).filter(|found| found.len() == 3)).await;
     let again = command.status().unwrap().code();
-    assert!(kill_instance(&Disk { folder: disk }).await.unwrap());
+    assert!(kill_instance(&Disk { directory: disk }).await.unwrap());
     assert!(all_ended(&processes));
     assert_eq!(again, Some(3), "booted a second time");
     assert_eq!(fs::read_to_string(root.join("boots")).unwrap(), "booted\n");

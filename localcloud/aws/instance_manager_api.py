@@ -1,5 +1,5 @@
-"""Endpoints of the control API for the instance manager (keeper): list all instances, confirm a
-termination, and give a notice. The keeper lists once a second, so timeouts are checked then.
+"""Endpoints of the control API for the instance manager (instance_manager): list all instances, confirm a
+termination, and give a notice. The instance manager lists once a second, so timeouts are checked then.
 """
 
 import json
@@ -11,8 +11,8 @@ import notices
 from corrections import groups, lifecycle, refresh, zones
 from strict import Strict
 
-_CONFIRM = re.compile(r"^/_keeper/instances/(i-[0-9a-f]+)/terminated$")
-_NOTICE = re.compile(rf"^/_keeper/instances/(i-[0-9a-f]+)/({'|'.join(notices.KINDS)})$")
+_CONFIRM = re.compile(r"^/_instance_manager/instances/(i-[0-9a-f]+)/terminated$")
+_NOTICE = re.compile(rf"^/_instance_manager/instances/(i-[0-9a-f]+)/({'|'.join(notices.KINDS)})$")
 
 
 def _describe(instance) -> dict:
@@ -52,7 +52,7 @@ def list_instances() -> list[dict]:
 
 
 def confirm_terminated(instance_id: str) -> tuple[str, dict]:
-    """The keeper confirms that no process of the instance is left: marks it as `terminated`.
+    """The instance manager confirms that no process of the instance is left: marks it as `terminated`.
     Returns status line and body.
     """
     found = [i for i in backends.ec2().all_instances() if i.id == instance_id]
@@ -84,14 +84,14 @@ def answer(environ, start_response, strict: Strict | None):
     seconds = re.fullmatch(r"seconds=([0-9]{1,8})", environ.get("QUERY_STRING") or "seconds=120")
     if not seconds:
         status, body = "400 Bad Request", {"error": "the query must be seconds=N"}
-    elif method == "GET" and path == "/_keeper/instances":
-        listed = strict.for_keeper(list_instances) if strict else list_instances()
+    elif method == "GET" and path == "/_instance_manager/instances":
+        listed = strict.for_instance_manager(list_instances) if strict else list_instances()
         status, body = "200 OK", {"instances": listed}
-    elif method == "GET" and path == "/_keeper/calls" and strict:
+    elif method == "GET" and path == "/_instance_manager/calls" and strict:
         status, body = "200 OK", strict.keys.report()
-    elif method == "POST" and path == "/_keeper/keys" and strict:
+    elif method == "POST" and path == "/_instance_manager/keys" and strict:
         status, body = "200 OK", strict.keys.issue(None, int(seconds[1])).environment()
-    elif method == "POST" and path.startswith("/_keeper/zones/"):
+    elif method == "POST" and path.startswith("/_instance_manager/zones/"):
         zones.lose(backends.scaling(), path.rpartition("/")[2], int(seconds[1]))
         status, body = "200 OK", {}
     elif method == "POST" and match:

@@ -2,13 +2,13 @@
 //! address on the region's bridge.
 //!
 //! ```text
-//! keeper --spawns--> machine-init: control groups; mount and network namespaces; root file system
+//! instance_manager --spawns--> machine-init: control groups; mount and network namespaces; root file system
 //!                      └─ becomes systemd-nspawn ──> PID 1: waits for "go"; becomes systemd
-//! keeper: finds PID 1, connects its network, writes the record on the disk, sends "go"
+//! instance_manager: finds PID 1, connects its network, writes the record on the disk, sends "go"
 //! ```
 //!
 //! Mounts and network links belong to the machine's namespaces, so the kernel removes them after
-//! the machine's last process. The keeper or `dev down` removes its control groups.
+//! the machine's last process. The instance manager or `dev down` removes its control groups.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -32,12 +32,12 @@ use super::processes::enter_cgroup;
 use crate::network::{Network, ip};
 use crate::process;
 
-/// Folder of the image with the overlay's layer above its root file system (`ami/install`).
+/// Directory of the image with the overlay's layer above its root file system (`ami/install`).
 pub const LAYER: &str = "system";
 /// How long PID 1 may take to appear.
 const SPAWN_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(5);
-/// The first program of a machine. It waits for the keeper's "go" and then starts systemd.
+/// The first program of a machine. It waits for the instance manager's "go" and then starts systemd.
 const PRE_INIT: &str = "read -r go && exec </dev/null && ip link set lo up \
     && ip address add \"$1\" dev eth0 && ip link set eth0 up \
     && { [ ! -d /var/block ] || mount --bind /var/block /sys/block; } && exec /sbin/init";
@@ -86,19 +86,19 @@ impl Machines<'_> {
 
     fn machine(&self, disk: &Disk, instance: &Listed, cgroup: &Cgroup) -> std::io::Result<Machine> {
         let text = |path: &Path| path.to_string_lossy().into_owned();
-        let (root, system) = (disk.folder.join("mount"), disk.folder.join("system"));
+        let (root, system) = (disk.directory.join("mount"), disk.directory.join("system"));
         let (upper, work) = (system.join("upper"), system.join("work"));
-        for folder in [&root, &upper, &work] {
-            std::fs::create_dir_all(folder)?;
+        for directory in [&root, &upper, &work] {
+            std::fs::create_dir_all(directory)?;
         }
         self.write_settings(&upper, instance)?;
-        let layer = instance.image_folder(self.state).join(LAYER);
+        let layer = instance.image_directory(self.state).join(LAYER);
         let volumes = self.state.join("volumes");
         // The agent is not root, and must see whether a volume is there.
         std::fs::set_permissions(&volumes, std::fs::Permissions::from_mode(0o711))?;
         let mut command: Vec<String> = [
             "--quiet",
-            // Without machined or a unit, because the keeper created the control groups.
+            // Without machined or a unit, because the instance manager created the control groups.
             "--register=no",
             "--keep-unit",
             "--console=pipe",
@@ -121,7 +121,7 @@ impl Machines<'_> {
             std::fs::create_dir_all(disk.block_devices())?;
             command.push(format!("--bind-ro={}:/var/block", text(&disk.block_devices())));
         } else {
-            // The links in the folder above point here (`Disk::link_volumes`).
+            // The links in the directory above point here (`Disk::link_volumes`).
             command.push(format!("--bind={}:/var/volumes", text(&volumes)));
         }
         command.extend(cgroup.binds());
@@ -168,11 +168,11 @@ impl Mode for Machines<'_> {
         let cgroup = Cgroup::create_for_machine(&self.config.name, instance);
         let machine = self
             .machine(disk, instance, &cgroup)
-            .with_context(|| format!("preparing {}", disk.folder.display()))?;
-        crate::write_json(&disk.folder.join("machine.json"), &machine)?;
+            .with_context(|| format!("preparing {}", disk.directory.display()))?;
+        crate::write_json(&disk.directory.join("machine.json"), &machine)?;
         let console = crate::open_log(&disk.console())?;
         let mut command = Command::new(std::env::current_exe()?);
-        command.arg("machine-init").arg(&disk.folder);
+        command.arg("machine-init").arg(&disk.directory);
         command.stdin(Stdio::piped()).stdout(console.try_clone()?).stderr(console);
         let mut child = command.spawn().context("starting machine-init")?;
         let mut input = child.stdin.take().context("machine-init has no standard input")?;
@@ -204,7 +204,7 @@ impl Mode for Machines<'_> {
     }
 
     async fn set_firewall(&self, disk: &Disk, script: &str) -> anyhow::Result<()> {
-        let applied = disk.folder.join("firewall.nft");
+        let applied = disk.directory.join("firewall.nft");
         let is_new = !std::fs::read_to_string(&applied).is_ok_and(|old| old == script);
         let Some(init) = disk.init()?.filter(|init| is_new && process::alive(init)) else {
             return Ok(());
@@ -259,14 +259,14 @@ fn init_of(nspawn: u32) -> Option<i32> {
     })
 }
 
-/// The program `machine-init FOLDER`: becomes systemd-nspawn in namespaces and control groups of
+/// The program `machine-init DIRECTORY`: becomes systemd-nspawn in namespaces and control groups of
 /// its own. Returns only when it fails.
 ///
 /// # Errors
 /// No process of the machine runs then.
-pub fn enter(folder: &Path) -> anyhow::Result<std::convert::Infallible> {
+pub fn enter(directory: &Path) -> anyhow::Result<std::convert::Infallible> {
     use std::os::unix::process::CommandExt;
-    let machine: Machine = crate::read_json(&folder.join("machine.json"))?;
+    let machine: Machine = crate::read_json(&directory.join("machine.json"))?;
     nix::unistd::setsid().context("starting a session")?;
     enter_cgroup(&machine.cgroup_procs_paths)?;
     unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWNET).context("making namespaces")?;

@@ -1,4 +1,4 @@
-//! `keeper.json`: the configuration of one region's instance manager.
+//! `instance-manager.json`: the configuration of one region's instance manager.
 
 use std::path::PathBuf;
 
@@ -14,7 +14,7 @@ pub struct Config {
     pub aws_region: String,
     /// Control API.
     pub endpoint_url: String,
-    /// Folder that instances get as `VP_COMPONENTS`.
+    /// Directory that instances get as `VP_COMPONENTS`.
     pub components: PathBuf,
     /// N of the region's network.
     pub network: u8,

@@ -1,11 +1,11 @@
-//! The instance manager (keeper): starts and terminates the instances that the control API lists.
+//! The instance manager (instance_manager): starts and terminates the instances that the control API lists.
 //! It boots each instance once, and confirms a termination only when no process of the instance is
-//! left. `mode` implements instances. The keeper's only state is on their disks.
+//! left. `mode` implements instances. The instance manager's only state is on their disks.
 //!
 //! ```text
-//! control API --list, once a second--> keeper --> disk, volumes, IMDS
+//! control API --list, once a second--> instance_manager --> disk, volumes, IMDS
 //!                                             --> mode: cgroup --> instance-init (PID 1) --> boot
-//! control API <-----"terminated"------ keeper <-- mode: PID 1's pidfd: no process is left
+//! control API <-----"terminated"------ instance_manager <-- mode: PID 1's pidfd: no process is left
 //! ```
 
 pub mod cgroup;
@@ -39,7 +39,7 @@ const EVERY: Duration = Duration::from_secs(1);
 
 /// Runs the instance manager for the region in `state`.
 pub async fn run(state: &Path) -> anyhow::Result<()> {
-    let config: Config = crate::read_json(&state.join("keeper.json"))?;
+    let config: Config = crate::read_json(&state.join("instance-manager.json"))?;
     let _lock = lock(state)?;
     let config = &config;
     match &config.machines {
@@ -49,7 +49,7 @@ pub async fn run(state: &Path) -> anyhow::Result<()> {
 }
 
 async fn run_with<M: Mode>(state: &Path, config: &Config, mode: M) -> anyhow::Result<()> {
-    let mut keeper = Keeper {
+    let mut instance_manager = InstanceManager {
         launcher: Launcher::new(&config.endpoint_url),
         state: state.to_path_buf(),
         config: config.clone(),
@@ -57,19 +57,19 @@ async fn run_with<M: Mode>(state: &Path, config: &Config, mode: M) -> anyhow::Re
         services: BTreeMap::new(),
         logged_ends: BTreeSet::new(),
     };
-    info!(state = %state.display(), "keeper started");
+    info!(state = %state.display(), "instance_manager started");
     let mut tick = tokio::time::interval(EVERY);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut reachable = true;
     loop {
         tick.tick().await;
-        match keeper.launcher.instances().await {
+        match instance_manager.launcher.instances().await {
             Ok(listed) => {
                 if !reachable {
                     info!("control api answers again");
                 }
                 reachable = true;
-                keeper.reconcile(listed).await;
+                instance_manager.reconcile(listed).await;
             }
             Err(error) => {
                 if reachable {
@@ -81,15 +81,16 @@ async fn run_with<M: Mode>(state: &Path, config: &Config, mode: M) -> anyhow::Re
     }
 }
 
-/// One instance manager per state folder; the lock ends with the process.
+/// One instance manager per state directory; the lock ends with the process.
 fn lock(state: &Path) -> anyhow::Result<std::fs::File> {
-    let path = state.join("keeper.lock");
+    let path = state.join("instance_manager.lock");
     let file = std::fs::File::create(&path).with_context(|| path.display().to_string())?;
-    file.try_lock().with_context(|| format!("another keeper runs on {}", state.display()))?;
+    file.try_lock()
+        .with_context(|| format!("another instance_manager runs on {}", state.display()))?;
     Ok(file)
 }
 
-struct Keeper<M> {
+struct InstanceManager<M> {
     launcher: Launcher,
     state: PathBuf,
     config: Config,
@@ -99,7 +100,7 @@ struct Keeper<M> {
     logged_ends: BTreeSet<String>,
 }
 
-impl<M: Mode> Keeper<M> {
+impl<M: Mode> InstanceManager<M> {
     async fn reconcile(&mut self, listed: Vec<Listed>) {
         for instance in &listed {
             if !matches!(instance.state.as_str(), "pending" | "running") {
@@ -206,13 +207,13 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = format!("http://{}", listener.local_addr().unwrap());
         let router = axum::Router::new()
-            .route("/_keeper/instances/{id}/terminated", axum::routing::post(confirmed))
+            .route("/_instance_manager/instances/{id}/terminated", axum::routing::post(confirmed))
             .with_state(calls);
         tokio::spawn(async move { axum::serve(listener, router).await });
         endpoint
     }
 
-    async fn keeper(state: &Path) -> Keeper<RecordingMode> {
+    async fn instance_manager(state: &Path) -> InstanceManager<RecordingMode> {
         let _ = rustls::crypto::ring::default_provider().install_default();
         let mode = RecordingMode::default();
         let config = Config {
@@ -224,7 +225,7 @@ mod tests {
             machines: None,
             is_strict: false,
         };
-        Keeper {
+        InstanceManager {
             launcher: Launcher::new(&config.endpoint_url),
             state: state.to_path_buf(),
             config,
@@ -250,15 +251,18 @@ mod tests {
     #[tokio::test]
     async fn a_termination_is_confirmed_only_when_nothing_of_the_instance_is_left() {
         let state = tempfile::tempdir().unwrap();
-        let mut keeper = keeper(state.path()).await;
-        keeper.reconcile(listed("running")).await;
-        keeper.mode.stuck.store(true, Ordering::SeqCst);
-        keeper.reconcile(listed("shutting-down")).await;
-        assert_eq!(*keeper.mode.calls.lock().unwrap(), ["boot i-1", "terminate i-1, marked: true"]);
-        keeper.mode.stuck.store(false, Ordering::SeqCst);
-        keeper.reconcile(listed("shutting-down")).await;
+        let mut instance_manager = instance_manager(state.path()).await;
+        instance_manager.reconcile(listed("running")).await;
+        instance_manager.mode.stuck.store(true, Ordering::SeqCst);
+        instance_manager.reconcile(listed("shutting-down")).await;
         assert_eq!(
-            keeper.mode.calls.lock().unwrap()[2..],
+            *instance_manager.mode.calls.lock().unwrap(),
+            ["boot i-1", "terminate i-1, marked: true"]
+        );
+        instance_manager.mode.stuck.store(false, Ordering::SeqCst);
+        instance_manager.reconcile(listed("shutting-down")).await;
+        assert_eq!(
+            instance_manager.mode.calls.lock().unwrap()[2..],
             ["terminate i-1, marked: true", "confirmed i-1"]
         );
     }
@@ -266,11 +270,11 @@ mod tests {
     #[tokio::test]
     async fn an_instance_that_is_terminated_before_its_boot_never_boots() {
         let state = tempfile::tempdir().unwrap();
-        let mut keeper = keeper(state.path()).await;
-        keeper.reconcile(listed("shutting-down")).await;
-        keeper.reconcile(listed("running")).await;
+        let mut instance_manager = instance_manager(state.path()).await;
+        instance_manager.reconcile(listed("shutting-down")).await;
+        instance_manager.reconcile(listed("running")).await;
         assert_eq!(
-            *keeper.mode.calls.lock().unwrap(),
+            *instance_manager.mode.calls.lock().unwrap(),
             ["terminate i-1, marked: true", "confirmed i-1"]
         );
     }

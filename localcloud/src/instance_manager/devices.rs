@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! volumes/VOL                                the data: a sparse file, which a loop device serves
-//! instances/ID/block/loop-VOL/device/serial  the machine sees this folder as /sys/block
+//! instances/ID/block/loop-VOL/device/serial  the machine sees this directory as /sys/block
 //! /dev/loop-VOL in the machine               that loop device
 //! ```
 
@@ -67,7 +67,7 @@ pub async fn release_all(state: &Path) -> anyhow::Result<()> {
 struct Device {
     serial: String,
     data: PathBuf,
-    /// Its folder in the machine's `/sys/block`. Created last and removed last, so that an
+    /// Its directory in the machine's `/sys/block`. Created last and removed last, so that an
     /// interrupted change is repeated.
     description: PathBuf,
     /// `None`: the machine does not run.

@@ -32,14 +32,18 @@ pub(super) async fn wait_for_exit(disk: &Disk) -> anyhow::Result<()> {
     let directory = open(disk)?;
     let begun = Instant::now();
     while directory.try_lock().is_err() {
-        ensure!(begun.elapsed() < EXIT_TIMEOUT, "processes of {} still run", disk.folder.display());
+        ensure!(
+            begun.elapsed() < EXIT_TIMEOUT,
+            "processes of {} still run",
+            disk.directory.display()
+        );
         tokio::time::sleep(POLL).await;
     }
     Ok(())
 }
 
 fn open(disk: &Disk) -> anyhow::Result<File> {
-    File::open(&disk.folder).with_context(|| format!("opening {}", disk.folder.display()))
+    File::open(&disk.directory).with_context(|| format!("opening {}", disk.directory.display()))
 }
 
 /// Forks, and returns only in the child, which is the subreaper. It gets SIGCHLD also when its

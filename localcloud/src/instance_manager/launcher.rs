@@ -8,7 +8,7 @@ use anyhow::Context;
 use serde::Deserialize;
 use vp_cloud::ec2::GROUP_TAG;
 
-/// Folder in the state folder with the files of every image that has no folder of its own.
+/// Directory in the state directory with the files of every image that has no directory of its own.
 pub const DEFAULT_IMAGE: &str = "images/default";
 
 /// An instance as the control API lists it.
@@ -39,7 +39,7 @@ pub struct Listed {
 
 impl Listed {
     /// The files of its image. The control API registers images without content.
-    pub fn image_folder(&self, state: &Path) -> PathBuf {
+    pub fn image_directory(&self, state: &Path) -> PathBuf {
         let own = state.join("images").join(&self.image);
         if own.exists() { own } else { state.join(DEFAULT_IMAGE) }
     }
@@ -70,7 +70,7 @@ impl Launcher {
 
     /// Every instance that the control API remembers.
     pub async fn instances(&self) -> anyhow::Result<Vec<Listed>> {
-        let request = self.client.get(format!("{}/_keeper/instances", self.endpoint));
+        let request = self.client.get(format!("{}/_instance_manager/instances", self.endpoint));
         let answer = request.send().await?.error_for_status()?;
         Ok(answer.json::<Answer>().await.context("the list of instances")?.instances)
     }
@@ -86,7 +86,8 @@ impl Launcher {
     /// Gives an instance a spot notice. The control API terminates it `after` this time.
     pub async fn interrupt(&self, instance: &str, after: Duration) -> anyhow::Result<()> {
         let (endpoint, seconds) = (&self.endpoint, after.as_secs());
-        let url = format!("{endpoint}/_keeper/instances/{instance}/spot?seconds={seconds}");
+        let url =
+            format!("{endpoint}/_instance_manager/instances/{instance}/spot?seconds={seconds}");
         self.client.post(url).send().await?.error_for_status()?;
         Ok(())
     }
@@ -94,7 +95,7 @@ impl Launcher {
     /// Confirms that no process of the instance is left. Then the control API shows it as
     /// terminated.
     pub async fn confirm_terminated(&self, instance: &str) -> anyhow::Result<()> {
-        let url = format!("{}/_keeper/instances/{instance}/terminated", self.endpoint);
+        let url = format!("{}/_instance_manager/instances/{instance}/terminated", self.endpoint);
         self.client.post(url).send().await?.error_for_status()?;
         Ok(())
     }
