@@ -1,4 +1,4 @@
-// The rules for the edits of a job, as in pipeline/media/src/edits.rs. The page imports this too,
+// The rules for the edits of a job, as in pipeline/media/src/model/edits.rs. The page imports this too,
 // so that it refuses a value before the upload.
 
 import type { Edits } from "./schema.ts";

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use vp_media::limits::Limits;
+use vp_media::plan::limits::Limits;
 use vp_transcode::planning;
 
 const MB: u64 = 1_000_000;

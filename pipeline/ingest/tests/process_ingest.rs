@@ -28,7 +28,7 @@ use vp_jobs::{
     records::{JobResult, State},
     tasks::Tasks,
 };
-use vp_media::limits::Limits;
+use vp_media::plan::limits::Limits;
 use vp_testkit::{
     components,
     program::Program,

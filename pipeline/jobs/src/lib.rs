@@ -15,5 +15,5 @@ pub mod tasks;
 
 pub use ids::JobId;
 pub use plan::Plan;
-pub use vp_media::edits::{self, Edits};
-pub use vp_media::recipe::{self, Recipe};
+pub use vp_media::model::edits::{self, Edits};
+pub use vp_media::model::recipe::{self, Recipe};

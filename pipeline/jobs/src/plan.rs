@@ -2,8 +2,8 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use vp_media::plan::JobSpec;
-use vp_media::recipe::{Kind, Output};
+use vp_media::model::recipe::{Kind, Output};
+use vp_media::plan::chunks::JobSpec;
 
 use crate::ids::JobId;
 

@@ -6,7 +6,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use vp_media::plan::Work;
+use vp_media::plan::chunks::Work;
 
 use crate::plan::Plan;
 use crate::records::{AudioFacts, Output, VideoFacts};

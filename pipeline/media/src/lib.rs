@@ -10,34 +10,15 @@
 //! captions  the audio of the result ─> captions: artifacts ─> the recognizer ─> cues
 //! ```
 
-pub mod assemble;
-mod audio_clock;
-pub mod bitrate;
-pub mod captions;
-pub mod command;
-pub mod edits;
-mod filters;
-pub mod hls;
-pub mod index;
-mod length;
-pub mod limits;
+pub mod container;
+pub mod encode;
 pub mod live;
-pub mod loudness;
-mod matroska;
-pub mod mp4;
+pub mod model;
+pub mod package;
 pub mod plan;
 pub mod probe;
-pub mod recipe;
-pub mod renditions;
-pub mod report;
-pub mod segments;
-pub mod source;
-pub mod stills;
-pub mod text;
-pub mod time;
-pub mod trim;
 
-pub use length::in_words;
+pub use probe::duration::in_words;
 
 /// The video cannot be transcoded this way. The sentence is for the person who uploaded it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

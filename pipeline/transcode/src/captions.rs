@@ -14,12 +14,12 @@ use serde::{Deserialize, Serialize};
 use vp_jobs::keys;
 use vp_jobs::records::{Captions, Output};
 use vp_jobs::tasks::{Finished, Outcome, Task};
-use vp_media::assemble::{File, Speech};
-use vp_media::captions::{self, Step, Word};
-use vp_media::command;
-use vp_media::index::ReadAt;
-use vp_media::plan::Work;
-use vp_media::text::Cue;
+use vp_media::encode::command;
+use vp_media::package::assemble::{File, Speech};
+use vp_media::package::captions::{self, Step, Word};
+use vp_media::package::text::Cue;
+use vp_media::plan::chunks::Work;
+use vp_media::probe::index::ReadAt;
 
 use crate::planning::task;
 use crate::tasks::Attempt;

@@ -5,13 +5,13 @@ use std::fs;
 
 use vp_jobs::tasks::{Task, Tasks};
 use vp_jobs::{Edits, Plan, hash, keys};
-use vp_media::command::{self, Commands, WATERMARK};
-use vp_media::edits::check_image;
-use vp_media::limits::Limits;
-use vp_media::loudness::{Blocks, Gain, MEASUREMENTS};
-use vp_media::plan::{AudioChunk, Work};
-use vp_media::renditions::Renditions;
-use vp_media::report::Collector;
+use vp_media::encode::command::{self, Commands, WATERMARK};
+use vp_media::encode::loudness::{Blocks, Gain, MEASUREMENTS};
+use vp_media::model::edits::check_image;
+use vp_media::model::renditions::Renditions;
+use vp_media::package::report::Collector;
+use vp_media::plan::chunks::{AudioChunk, Work};
+use vp_media::plan::limits::Limits;
 
 use crate::ffmpeg::Tools;
 use crate::files::Scratch;

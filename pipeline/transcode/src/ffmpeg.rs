@@ -11,9 +11,10 @@ use rustix::process::{Pid, Signal, setpriority_process};
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::process::Command;
 use vp_config::process::find_program;
-use vp_media::limits::Limits;
-use vp_media::source::Size;
-use vp_media::{BadVideo, command, in_words};
+use vp_media::encode::command;
+use vp_media::model::source::Size;
+use vp_media::plan::limits::Limits;
+use vp_media::{BadVideo, in_words};
 
 use crate::files::Scratch;
 use crate::{Failure, bad};

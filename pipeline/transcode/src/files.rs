@@ -5,8 +5,8 @@ use std::io;
 use std::path::PathBuf;
 
 use tempfile::TempDir;
-use vp_media::index::ReadAt;
-use vp_media::report::{Artifact, Directory};
+use vp_media::package::report::{Artifact, Directory};
+use vp_media::probe::index::ReadAt;
 
 /// It is deleted when this is dropped. The sandbox lets ffmpeg create no links in it.
 pub struct Scratch(TempDir);

@@ -3,10 +3,11 @@
 use std::fs::File;
 use std::io::Write;
 
-use vp_media::index::{Index, OwnIndex, ReadAt};
-use vp_media::probe::{self, Header, Packets};
-use vp_media::source::Source;
-use vp_media::{command, mp4};
+use vp_media::container::mp4;
+use vp_media::encode::command;
+use vp_media::model::source::Source;
+use vp_media::probe::ffprobe::{self, Header, Packets};
+use vp_media::probe::index::{Index, OwnIndex, ReadAt};
 
 use crate::Failure;
 use crate::ffmpeg::Tools;
@@ -72,7 +73,7 @@ pub async fn scan(tools: &Tools<'_>, name: &str) -> Result<(Source, Header, Pack
         let (header, packets) = tokio::join!(read_header(tools, name), read_packets(tools, name));
         (header?, packets?)
     };
-    let mut source = probe::describe(&header, &packets)?;
-    source.warnings.extend(probe::truncation(&header, &packets, &errors, incomplete.is_some()));
+    let mut source = ffprobe::describe(&header, &packets)?;
+    source.warnings.extend(ffprobe::truncation(&header, &packets, &errors, incomplete.is_some()));
     Ok((source, header, packets))
 }

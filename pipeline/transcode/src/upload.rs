@@ -11,7 +11,7 @@ use futures::{StreamExt, stream};
 use tokio::runtime::Handle;
 use vp_cloud::s3::{ObjectStore, StoreError};
 use vp_jobs::{Plan, hash, keys};
-use vp_media::index::{ReadAt, Slice};
+use vp_media::probe::index::{ReadAt, Slice};
 
 use crate::{AT_ONCE, Failure, Transcoder, bad};
 

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use vp_jobs::edits::{Watermark, check_image};
 use vp_jobs::{Edits, hash, keys};
-use vp_media::mp4::Movie;
-use vp_media::trim::check_start;
+use vp_media::container::mp4::Movie;
+use vp_media::plan::trim::check_start;
 
 use crate::arguments::EditArguments;
 use crate::context::Pipeline;

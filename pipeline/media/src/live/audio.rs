@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use super::recording::{AudioFormat, Packet};
 use super::write_track;
-use crate::mp4::Sample;
-use crate::mp4::write::Content;
-use crate::time::TimeBase;
+use crate::container::mp4::Sample;
+use crate::container::mp4::write::Content;
+use crate::model::time::TimeBase;
 
 /// A packet that is nearer than this to the end of the last one follows it without a gap.
 const JITTER_S: f64 = 0.06;

@@ -3,7 +3,7 @@
 use num_rational::Rational64;
 
 use super::{MAX_RATE, RATES};
-use crate::time::float;
+use crate::model::time::float;
 
 /// A frame may be shown so much earlier or later than its timestamp says. Viewers notice audio
 /// that leads by 45 ms (ITU-R BT.1359).

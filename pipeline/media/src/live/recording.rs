@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{InMemory, NO_VIDEO, SUPPORTED_CODECS};
-use crate::mp4::{Movie, Sample, Track, find, sample_entry};
+use crate::container::mp4::{Movie, Sample, Track, find, sample_entry};
 use crate::{MediaError, bad};
 
 /// By `samplingFrequencyIndex` (ISO 14496-3, 1.6.3.4).

@@ -9,11 +9,11 @@ use super::{
     Appended, CLOCK, LONGEST_S, LiveChunk, Loss, Losses, RANGE_S, Recording, Totals, audio_s,
     write_track,
 };
-use crate::mp4::write::Content;
-use crate::mp4::{Sample, coded_size};
-use crate::segments::OVERLAP;
-use crate::source::{Size, VideoTrack};
-use crate::time::float;
+use crate::container::mp4::write::Content;
+use crate::container::mp4::{Sample, coded_size};
+use crate::model::source::{Size, VideoTrack};
+use crate::model::time::float;
+use crate::package::segments::OVERLAP;
 
 /// A broadcast may last so much longer than its publishers were connected. It covers the buffer
 /// that an encoder sends when it connects.

@@ -2,8 +2,8 @@ use serde_json::json;
 
 use super::recording::{AudioFormat, Packet};
 use super::*;
-use crate::mp4::Movie;
-use crate::source::{Colours, Matrix, Size, Transfer};
+use crate::container::mp4::Movie;
+use crate::model::source::{Colours, Matrix, Size, Transfer};
 
 /// 25 frames per second.
 fn new_timeline(last: Option<&LiveChunk>) -> Timeline {
@@ -43,7 +43,7 @@ fn gop(start_s: f64, length_s: f64) -> Recording {
         frames: packets(start_s, 50, length_s),
         audio: packets(start_s, 100, length_s),
         audio_format: AudioFormat {
-            description: write::description(&crate::mp4::wrap(b"Opus", &[])),
+            description: write::description(&crate::container::mp4::wrap(b"Opus", &[])),
             codec: Vec::new(),
             sample_rate: 48_000,
             packet_samples: 960,

@@ -6,7 +6,7 @@ use std::path::Path;
 use serde_json::json;
 use vp_jobs::records::Captions;
 use vp_jobs::{hash, keys};
-use vp_media::command;
+use vp_media::encode::command;
 
 use crate::fixture::{Cluster, FILM, Made, Refusal};
 use crate::player::{assert_near, call, peak};

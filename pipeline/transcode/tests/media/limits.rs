@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use vp_jobs::keys;
 use vp_jobs::tasks::TaskState;
-use vp_media::index::{OwnIndex, ReadAt};
-use vp_media::limits::Limits;
+use vp_media::plan::limits::Limits;
+use vp_media::probe::index::{OwnIndex, ReadAt};
 use vp_testkit::processes::{Signal, alive, all, command_line, signal};
 use vp_testkit::wait_until;
 

@@ -4,9 +4,9 @@ use std::fs;
 use std::path::Path;
 
 use vp_jobs::hash;
-use vp_media::command::{self, Commands};
-use vp_media::plan::JobSpec;
-use vp_media::renditions::Renditions;
+use vp_media::encode::command::{self, Commands};
+use vp_media::model::renditions::Renditions;
+use vp_media::plan::chunks::JobSpec;
 
 use crate::fixture::{Cluster, FILM};
 use crate::player::call;

@@ -1,0 +1,2 @@
+pub mod matroska;
+pub mod mp4;

@@ -1,0 +1,3 @@
+pub mod chunks;
+pub mod limits;
+pub mod trim;

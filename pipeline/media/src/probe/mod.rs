@@ -1,0 +1,3 @@
+pub mod duration;
+pub mod ffprobe;
+pub mod index;
