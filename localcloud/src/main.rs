@@ -59,7 +59,7 @@ fn main() -> anyhow::Result<()> {
     runtime.block_on(async {
         match program {
             Program::InstanceManager => {
-                instance_manager::run(&directory).await.context("instance_manager ended")
+                instance_manager::run(&directory).await.context("instance manager ended")
             }
             Program::Lambda => Box::pin(lambda::run(&directory)).await,
             Program::LoadBalancer => balancer::run(&directory).await,

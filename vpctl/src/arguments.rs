@@ -497,7 +497,7 @@ pub enum DevCommand {
     Env,
     /// Show logs of services, instances and slots; without a name, list them
     Logs {
-        /// A service (instance_manager), an instance id, or a slot (kafka-1)
+        /// A service (instance-manager), an instance id, or a slot (kafka-1)
         name: Option<String>,
         /// Continue with new lines
         #[arg(short, long)]

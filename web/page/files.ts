@@ -55,7 +55,7 @@ export async function dropped(transfer: DataTransfer): Promise<Picked[]> {
   const picked = await Promise.all(
     found.map(async ({ file, entry, handle }): Promise<Picked[]> => {
       const opened = await handle?.catch(() => null);
-      if (opened instanceof FileSystemDirectoryHandle) return directory(opened);
+      if (opened instanceof FileSystemDirectoryHandle) return readDirectory(opened);
       // Without a handle, a directory looks like a file that cannot be read.
       if (!file || entry?.isDirectory) return [];
       return [{ file, ...(opened instanceof FileSystemFileHandle ? { handle: opened } : {}) }];
@@ -64,10 +64,10 @@ export async function dropped(transfer: DataTransfer): Promise<Picked[]> {
   return picked.flat();
 }
 
-async function directory(directory: FileSystemDirectoryHandle): Promise<Picked[]> {
+async function readDirectory(directory: FileSystemDirectoryHandle): Promise<Picked[]> {
   const picked: Picked[] = [];
   for await (const one of directory.values()) {
-    if (one instanceof FileSystemDirectoryHandle) picked.push(...(await directory(one)));
+    if (one instanceof FileSystemDirectoryHandle) picked.push(...(await readDirectory(one)));
     else if (one instanceof FileSystemFileHandle && VIDEO_NAME.test(one.name))
       picked.push({ file: await one.getFile(), handle: one });
   }

@@ -2,9 +2,9 @@
 //! address on the region's bridge.
 //!
 //! ```text
-//! instance_manager --spawns--> machine-init: control groups; mount and network namespaces; root file system
+//! manager --spawns--> machine-init: control groups; mount and network namespaces; root file system
 //!                      └─ becomes systemd-nspawn ──> PID 1: waits for "go"; becomes systemd
-//! instance_manager: finds PID 1, connects its network, writes the record on the disk, sends "go"
+//! manager: finds PID 1, connects its network, writes the record on the disk, sends "go"
 //! ```
 //!
 //! Mounts and network links belong to the machine's namespaces, so the kernel removes them after

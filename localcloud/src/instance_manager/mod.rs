@@ -3,9 +3,9 @@
 //! left. `mode` implements instances. The instance manager's only state is on their disks.
 //!
 //! ```text
-//! control API --list, once a second--> instance_manager --> disk, volumes, IMDS
+//! control API --list, once a second--> manager --> disk, volumes, IMDS
 //!                                             --> mode: cgroup --> instance-init (PID 1) --> boot
-//! control API <-----"terminated"------ instance_manager <-- mode: PID 1's pidfd: no process is left
+//! control API <-----"terminated"------ manager <-- mode: PID 1's pidfd: no process is left
 //! ```
 
 pub mod cgroup;
@@ -57,7 +57,7 @@ async fn run_with<M: Mode>(state: &Path, config: &Config, mode: M) -> anyhow::Re
         services: BTreeMap::new(),
         logged_ends: BTreeSet::new(),
     };
-    info!(state = %state.display(), "instance_manager started");
+    info!(state = %state.display(), "instance manager started");
     let mut tick = tokio::time::interval(EVERY);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut reachable = true;
@@ -83,10 +83,10 @@ async fn run_with<M: Mode>(state: &Path, config: &Config, mode: M) -> anyhow::Re
 
 /// One instance manager per state directory; the lock ends with the process.
 fn lock(state: &Path) -> anyhow::Result<std::fs::File> {
-    let path = state.join("instance_manager.lock");
+    let path = state.join("instance-manager.lock");
     let file = std::fs::File::create(&path).with_context(|| path.display().to_string())?;
     file.try_lock()
-        .with_context(|| format!("another instance_manager runs on {}", state.display()))?;
+        .with_context(|| format!("another instance manager runs on {}", state.display()))?;
     Ok(file)
 }
 

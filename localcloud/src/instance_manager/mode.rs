@@ -2,7 +2,7 @@
 //! mode does not use the control API.
 //!
 //! ```text
-//! instance_manager --boot, terminate--> Mode --> Processes: PID 1 in its own namespaces and cgroup
+//! manager --boot, terminate--> Mode --> Processes: PID 1 in its own namespaces and cgroup
 //!                              └─> Machines: systemd-nspawn, with their own root and address
 //! ```
 

@@ -3,7 +3,7 @@
 //! running after the image's boot program has ended, and ends only by SIGKILL from outside.
 //!
 //! ```text
-//! instance_manager: spawns `outer`
+//! manager: spawns `outer`
 //! outer:  new session, cgroup, unshare; forks PID 1, which waits for "go"
 //! outer:  writes init.json (host pid, start time) durably; sends "go"; ends
 //! PID 1:  mounts /proc; starts the boot program; reaps orphans

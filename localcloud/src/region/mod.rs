@@ -2,7 +2,7 @@
 //! `instance-manager`; what runs on them is in the image.
 //!
 //! ```text
-//! up: checks → state directory → control API → Lambda service → S3 → resolver → instance_manager
+//! up: checks → state directory → control API → Lambda service → S3 → resolver → manager
 //!     → load balancer → image → buckets → stack
 //! ```
 

@@ -91,7 +91,7 @@ pub(super) async fn up(options: &UpOptions, progress: Report<'_>) -> Result<Regi
     }
     wanted.push(s3(&record, options));
     wanted.extend(resolver(&record, options).context("configuring the resolver")?);
-    wanted.push(own(INSTANCE_MANAGER, Ready::Holds(state.join("instance_manager.lock"))));
+    wanted.push(own(INSTANCE_MANAGER, Ready::Holds(state.join("instance-manager.lock"))));
     if options.coordinators {
         let path = state.join("load-balancer.json");
         let config = balancer_config(&record, options);

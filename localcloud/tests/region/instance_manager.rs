@@ -68,7 +68,7 @@ async fn an_instance_whose_pid_1_is_killed_has_no_process_left_and_ec2_shows_it_
     // A subreaper needs a moment, but the kernel ends PID 1 of a namespace last.
     assert!(all_ended(&processes) || !has_namespaces());
     until("no process is left", async || all_ended(&processes).then_some(())).await;
-    let log = fixture.state().join("logs/instance_manager.log");
+    let log = fixture.state().join("logs/instance-manager.log");
     until("the instance manager has noticed it", async || {
         fs::read_to_string(&log).unwrap().contains("ended by itself").then_some(())
     })

@@ -20,7 +20,7 @@ from fakes import make_record
 from network import Network
 from vpdriver import keys
 
-STREAM = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
+DRIVER = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 
 
 def until(what, condition, within_s=180):
@@ -46,7 +46,7 @@ class Region:
             "AWS_REGION": "us-east-1",
             "AWS_EC2_METADATA_DISABLED": "true",
             "PYSPARK_PYTHON": self.python,
-            "VP_TRANSCODER": f"{STREAM}/tests/barrier.py",
+            "VP_TRANSCODER": f"{DRIVER}/tests/barrier.py",
             "VP_TEST_BARRIER": str(self.barrier.directory),
             "VP_TEST_TRANSCODER": os.environ["VP_TRANSCODER"],
             "TMPDIR": self.path("tmp"),
@@ -173,7 +173,7 @@ class Region:
         return self.spawn(
             f"driver-{generation}",
             self.python,
-            f"{STREAM}/main.py",
+            f"{DRIVER}/main.py",
             VP_GENERATION=str(generation),
             VP_INSTANCE_ID=f"i-{generation}",
             VP_SPARK_MASTER=f"spark://{self.net}.5:7077",
@@ -223,7 +223,7 @@ class Region:
         """
         data = Path(clip).read_bytes()
         self.client.put_object(Bucket="uploads", Key=name, Body=data)
-        recipe = f"{STREAM}/../recipes/{recipe}.yaml"
+        recipe = f"{DRIVER}/../recipes/{recipe}.yaml"
         s3 = {"AWS_ENDPOINT_URL_S3": f"http://{self.net}.2:7070", "VP_RESULTS_BUCKET": "results"}
         command = [os.environ["VP_TRANSCODER"], "plan", recipe, "uploads", name]
         plan = json.loads(subprocess.check_output(command, env=self.env | s3))

@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     /// The page's tests read this file too.
-    const CASES: &str = include_str!("../../../tests/edits.json");
+    const CASES: &str = include_str!("../../../../tests/edits.json");
 
     #[derive(Deserialize)]
     struct Cases {
