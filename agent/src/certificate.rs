@@ -128,7 +128,8 @@ impl Certificates {
         let answering = ChallengeResponder::bind(node.address, &fresh)
             .await
             .map_err(failed("the port of the call back is in use: does another agent run here?"))?;
-        let (mut targets, mut asked) = (VecDeque::from_iter(known), BTreeSet::new());
+        let mut targets = VecDeque::from_iter(known);
+        let mut asked = BTreeSet::new();
         let asking = async {
             let mut last = CallError::Failed("no coordinator is known".to_owned());
             while let Some(target) = targets.pop_front() {

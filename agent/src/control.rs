@@ -323,7 +323,8 @@ mod tests {
     }
 
     fn begin(root: &std::path::Path) -> Control<Nowhere> {
-        let (settings, shared) = (Arc::new(settings(root.to_owned())), Arc::new(Shared::default()));
+        let settings = Arc::new(settings(root.to_owned()));
+        let shared = Arc::new(Shared::default());
         Control::new(Executor::new(settings, catalogue::Catalogue::new(), Nowhere, shared).unwrap())
     }
 

@@ -79,7 +79,8 @@ impl Disk {
         let Some(Refusal { unkept, .. }) = &self.refusal else { return };
         for wanted in &unkept.slots {
             if !slots.iter().any(|slot| slot.slot == wanted.slot) {
-                let (slot, generation) = (wanted.slot.clone(), wanted.generation);
+                let slot = wanted.slot.clone();
+                let generation = wanted.generation;
                 slots.push(v1::SlotObservation {
                     slot,
                     generation,

@@ -85,7 +85,9 @@ impl<S: Supervisor> Executor<S> {
         shared: Arc<Shared>,
     ) -> Result<Self, GenerationsError> {
         let generations = Generations::open(settings.layout.agent())?;
-        let (catalogue, wanted, locals) = (Arc::new(catalogue), Wanted::default(), BTreeMap::new());
+        let catalogue = Arc::new(catalogue);
+        let wanted = Wanted::default();
+        let locals = BTreeMap::new();
         Ok(Self { settings, shared, supervisor, wanted, catalogue, generations, locals })
     }
 
@@ -275,12 +277,14 @@ impl<S: Supervisor> Executor<S> {
     ) -> Result<(), Box<dyn Error>> {
         // `reconcile` starts known roles only.
         let Some(role) = self.catalogue.get(slot.role()) else { return Ok(()) };
-        let (layout, wanted) = (&self.settings.layout, &self.wanted);
+        let layout = &self.settings.layout;
+        let wanted = &self.wanted;
         let renderer = renderer(&self.settings, &self.catalogue, wanted, slot, role);
         let rendered = renderer.role(role)?;
         let probes = Probes::new(role, &renderer, self.settings.node.address)?;
         let volume = wanted.assignments.get(slot).and_then(|a| a.volume.as_deref());
-        let (config, temporary) = (layout.config_dir(slot), layout.temp_dir(slot));
+        let config = layout.config_dir(slot);
+        let temporary = layout.temp_dir(slot);
         for directory in [&config, &layout.run_dir(slot), &layout.log_dir(slot)] {
             make_directory(directory)?;
         }

@@ -126,7 +126,8 @@ fn journal_part(
         })
         .stdout(Stdio::piped())
         .spawn()?;
-    let (mut lines, mut length) = (Vec::new(), 0);
+    let mut lines = Vec::new();
+    let mut length = 0;
     let output = journalctl.stdout.take().into_iter().flat_map(|pipe| BufReader::new(pipe).lines());
     for json in output.map_while(Result::ok) {
         let entry = serde_json::from_str(&json).ok().filter(is_wanted);

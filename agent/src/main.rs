@@ -105,11 +105,13 @@ async fn agent() -> Result<()> {
 
     let shared = Arc::new(Shared::default());
     tokio::spawn(metrics::run(settings.node.address, shared.clone()));
-    let (endpoint, for_notices) = (settings.aws.imds_endpoint.clone(), shared.clone());
+    let endpoint = settings.aws.imds_endpoint.clone();
+    let for_notices = shared.clone();
     let notices = move || notices::run(&endpoint, &for_notices);
     std::thread::Builder::new().name("notices".into()).spawn(notices)?;
     let (over, session_over) = tokio::sync::oneshot::channel::<()>();
-    let (for_session, session_shared) = (settings.clone(), shared.clone());
+    let for_session = settings.clone();
+    let session_shared = shared.clone();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     std::thread::Builder::new().name("session".into()).spawn(move || {
         // Dropped when the thread ends, even by a panic.

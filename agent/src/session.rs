@@ -83,7 +83,8 @@ impl Session {
             }
             if self.sequence > before {
                 // The session was accepted: reset the backoff.
-                (pause, failures) = (SHORTEST_PAUSE, 0);
+                pause = SHORTEST_PAUSE;
+                failures = 0;
             }
             failures += 1;
             let mut wait = None;
@@ -127,7 +128,8 @@ impl Session {
         let patience = (lease / 2).max(Duration::from_millis(500));
         // Together half a lease, so that the agent notices a partition in time to connect
         // elsewhere. `quiet` is longer than the heartbeat interval: normally no pings are sent.
-        let (quiet, sign_of_life) = (lease * 3 / 10, lease / 5);
+        let quiet = lease * 3 / 10;
+        let sign_of_life = lease / 5;
         let endpoint = Endpoint::from_static("http://coordinator")
             .http2_keep_alive_interval(quiet)
             .keep_alive_timeout(sign_of_life)
@@ -207,7 +209,8 @@ impl Session {
 
     /// Reads on another thread: a slow disk must not delay a heartbeat.
     fn read_log(&self, request: ReadLog, to_leader: &mpsc::Sender<AgentMessage>) {
-        let (settings, to_leader) = (self.settings.clone(), to_leader.clone());
+        let settings = self.settings.clone();
+        let to_leader = to_leader.clone();
         tokio::task::spawn_blocking(move || {
             let part = agent_message::Body::LogPart(logs::read(&settings, &request));
             let _ = to_leader.try_send(AgentMessage { body: Some(part) });

@@ -122,7 +122,8 @@ fn cut_off(forth: Flow, back: Flow, is_expected: impl Fn(u64) -> bool) {
     let before = start_exclusive(&mut node);
     let heartbeats = || node.coordinator.reports().heartbeats;
     node.proxy.set(forth, back);
-    let (cut, known) = (Instant::now(), heartbeats());
+    let cut = Instant::now();
+    let known = heartbeats();
     node.dies_by_its_lease("solid-1", cut);
     node.eventually("the expected heartbeats have arrived", || {
         is_expected(heartbeats() - known).then_some(())

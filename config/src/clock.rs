@@ -13,8 +13,13 @@ pub fn unix_ms() -> u64 {
 pub fn moment(unix_ms: u64) -> String {
     let unix_s = i64::try_from(unix_ms / 1000).unwrap_or(i64::MAX);
     let at = OffsetDateTime::from_unix_timestamp(unix_s).unwrap_or(OffsetDateTime::UNIX_EPOCH);
-    let (year, month, day) = (at.year(), u8::from(at.month()), at.day());
-    let (h, m, s, ms) = (at.hour(), at.minute(), at.second(), unix_ms % 1000);
+    let year = at.year();
+    let month = u8::from(at.month());
+    let day = at.day();
+    let h = at.hour();
+    let m = at.minute();
+    let s = at.second();
+    let ms = unix_ms % 1000;
     format!("{year:04}-{month:02}-{day:02} {h:02}:{m:02}:{s:02}.{ms:03}")
 }
 

@@ -29,7 +29,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Reads all metadata from the service at `endpoint`, `http://ADDRESS:PORT`.
 pub fn read(endpoint: &str) -> Result<Metadata, ImdsError> {
-    let (client, started) = (Client::new(endpoint), Instant::now());
+    let client = Client::new(endpoint);
+    let started = Instant::now();
     loop {
         match read_once(&client) {
             Err(_) if started.elapsed() < RETRY_TIME => sleep(RETRY_DELAY),

@@ -195,7 +195,8 @@ async fn serve(
     let metrics = Metrics { leader: leader.clone(), report: latest_report };
     let connections = membership::follow(network.clone(), leader.member, leader.state.clone());
     let raft = leader.raft.clone();
-    let (every, leads) = (bootstrap::RECORD_INTERVAL, move || raft.status().leads());
+    let every = bootstrap::RECORD_INTERVAL;
+    let leads = move || raft.status().leads();
     let superseded = run_as_task(bootstrap::watch_for_restore(bucket, record, every, leads));
     tokio::pin!(superseded);
 

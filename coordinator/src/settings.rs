@@ -47,7 +47,8 @@ pub struct Settings {
 
 impl Settings {
     pub fn load() -> Result<Self, SettingsError> {
-        let (disk, image) = (variable("VP_INSTANCE_ROOT")?, variable("VP_IMAGE")?);
+        let disk = variable("VP_INSTANCE_ROOT")?;
+        let image = variable("VP_IMAGE")?;
         Self::new(
             imds::read(&variable("AWS_EC2_METADATA_SERVICE_ENDPOINT")?)?,
             disk.as_ref(),

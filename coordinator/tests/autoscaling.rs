@@ -26,7 +26,8 @@ fn workers(leaver: bool) -> ClusterState {
     state.groups.insert(Group::Workers, GroupState { size: 1, ..GroupState::default() });
     state.nodes.values_mut().for_each(|node| node.group = Group::Workers);
     if let Some(node) = state.nodes.get_mut(&NodeId::from("i-2")) {
-        (node.leaving, node.lifecycle) = (Some(Leave::ScaleIn), Lifecycle::Draining);
+        node.leaving = Some(Leave::ScaleIn);
+        node.lifecycle = Lifecycle::Draining;
     }
     state
 }
@@ -61,7 +62,8 @@ impl Test {
     /// The calls of a round at this time.
     async fn round(&mut self, now_ms: u64) -> String {
         self.coordinator.now_ms.store(now_ms, Relaxed);
-        let (leader, region) = (self.coordinator.leader.clone(), self.region.clone());
+        let leader = self.coordinator.leader.clone();
+        let region = self.region.clone();
         let controller = AutoScalingController { leader, region };
         self.memory = controller.run_once(std::mem::take(&mut self.memory)).await;
         std::mem::take(&mut *self.region.calls.lock().unwrap()).join(", ")

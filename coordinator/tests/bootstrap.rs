@@ -175,7 +175,8 @@ async fn start_founder(objects: &Objects, me: &InstanceInfo) -> MemberIdentity {
 }
 
 async fn check_founding(faults: [Vec<(u64, Fault)>; 3], seed: u64) {
-    let (root, objects) = (tempfile::tempdir().unwrap(), Objects::default());
+    let root = tempfile::tempdir().unwrap();
+    let objects = Objects::default();
     let instances = [1, 2, 3].map(|number| instance(root.path(), number, &format!("i-{number}")));
     let leader = Leader::default();
     let starts = instances
@@ -228,7 +229,8 @@ async fn three_founders_that_all_have_faults_again_and_again_form_one_cluster() 
 #[tokio::test]
 async fn of_two_instances_of_one_coordinator_one_is_a_founder_and_the_other_joins() {
     for seed in 0..vp_testkit::rounds(5, 20) {
-        let (root, objects) = (tempfile::tempdir().unwrap(), Objects::default());
+        let root = tempfile::tempdir().unwrap();
+        let objects = Objects::default();
         // This leader asks for no proof that the founder is terminated.
         let leader = Leader(AtomicU64::new(4));
         let [a, b] = ["i-a", "i-b"].map(|id| instance(root.path(), 1, id));
@@ -244,7 +246,8 @@ async fn of_two_instances_of_one_coordinator_one_is_a_founder_and_the_other_join
 async fn a_successor_gets_a_new_member_id_whenever_it_has_a_fault_and_never_a_second_disk() {
     for operation in 1..=8 {
         for fault in FAULTS {
-            let (root, objects) = (tempfile::tempdir().unwrap(), Objects::default());
+            let root = tempfile::tempdir().unwrap();
+            let objects = Objects::default();
             let old = start_founder(&objects, &instance(root.path(), 2, "i-old")).await;
             assert_eq!((old.member, old.first.is_some()), (2, true));
             let (new, leader) = (instance(root.path(), 2, "i-new"), Leader(AtomicU64::new(4)));
@@ -270,7 +273,8 @@ async fn change_record(store: &Store, change: impl FnOnce(&mut ClusterRecord)) {
 
 #[tokio::test]
 async fn a_disk_of_another_cluster_is_refused_and_one_from_before_a_restore_is_archived() {
-    let (root, objects) = (tempfile::tempdir().unwrap(), Objects::default());
+    let root = tempfile::tempdir().unwrap();
+    let objects = Objects::default();
     let me = instance(root.path(), 1, "i-1");
     let before = start_founder(&objects, &me).await;
     let foreign = InstanceInfo { cluster: "other".to_owned(), ..instance(root.path(), 1, "i-1") };
@@ -288,7 +292,8 @@ async fn a_disk_of_another_cluster_is_refused_and_one_from_before_a_restore_is_a
 
 #[tokio::test]
 async fn a_disk_that_is_lost_after_the_start_is_not_created_again() {
-    let (root, objects) = (tempfile::tempdir().unwrap(), Objects::default());
+    let root = tempfile::tempdir().unwrap();
+    let objects = Objects::default();
     let me = instance(root.path(), 1, "i-1");
     let identity = start_founder(&objects, &me).await;
     std::fs::remove_dir_all(&me.directory).unwrap();
@@ -297,7 +302,8 @@ async fn a_disk_that_is_lost_after_the_start_is_not_created_again() {
 
 #[tokio::test]
 async fn a_member_whose_state_was_not_the_majoritys_never_starts_again() {
-    let (root, objects) = (tempfile::tempdir().unwrap(), Objects::default());
+    let root = tempfile::tempdir().unwrap();
+    let objects = Objects::default();
     let me = instance(root.path(), 1, "i-1");
     start_founder(&objects, &me).await;
     mark_diverged(&me.directory, 7).unwrap();
@@ -311,7 +317,8 @@ async fn a_member_whose_state_was_not_the_majoritys_never_starts_again() {
 #[tokio::test]
 async fn a_cluster_and_a_state_with_newer_rules_are_refused() {
     let newer = format!("Newer {{ found: {}, known: {LATEST} }}", LATEST + 1);
-    let (root, objects) = (tempfile::tempdir().unwrap(), Objects::default());
+    let root = tempfile::tempdir().unwrap();
+    let objects = Objects::default();
     let me = instance(root.path(), 1, "i-1");
     start_founder(&objects, &me).await;
     let store = Store::without_faults(&objects);
@@ -326,10 +333,12 @@ async fn a_cluster_and_a_state_with_newer_rules_are_refused() {
 
 #[tokio::test]
 async fn a_leader_writes_a_lost_record_again_and_nobody_founds_a_second_cluster() {
-    let (root, objects) = (tempfile::tempdir().unwrap(), Objects::default());
+    let root = tempfile::tempdir().unwrap();
+    let objects = Objects::default();
     let founder = instance(root.path(), 1, "i-1");
     let record = start_founder(&objects, &founder).await.record;
-    let (store, nobody) = (Store::without_faults(&objects), Leader::default());
+    let store = Store::without_faults(&objects);
+    let nobody = Leader::default();
     let assert_waits = async |me: &InstanceInfo| {
         let started = acquire_identity(&store, &nobody, me);
         assert!(timeout(Duration::from_millis(200), started).await.is_err());

@@ -67,7 +67,8 @@ fn if_the_last_segment_is_missing_the_log_is_refused() {
     drop(log);
     assert_eq!(open().unwrap().last_index(), 100);
     let segments = segments(dir.path());
-    let (last, aside) = (segments.last().unwrap(), dir.path().join("aside"));
+    let last = segments.last().unwrap();
+    let aside = dir.path().join("aside");
     fs::rename(last, &aside).unwrap();
     let missing = format!(r#"reason: "segment {} is missing, the newest one""#, segments.len());
     assert_refused(open(), &missing);
@@ -99,7 +100,8 @@ async fn a_missing_snapshot_and_a_change_in_any_part_of_it_are_refused() {
 #[tokio::test]
 async fn an_older_log_under_newer_state_is_refused() {
     let dir = tempfile::tempdir().unwrap();
-    let (log, backup) = (dir.path().join("log"), dir.path().join("backup"));
+    let log = dir.path().join("log");
+    let backup = dir.path().join("backup");
     add(dir.path(), 0..60, NEVER).await;
     assert!(Command::new("cp").arg("-r").args([&log, &backup]).status().unwrap().success());
     add(dir.path(), 60..200, NEVER).await;

@@ -31,8 +31,8 @@ struct ControlPlane {
 
 impl ControlPlane {
     async fn start() -> Self {
-        let (at, directory) =
-            (network::address(network::next_subnet(), 1), TempDir::new().unwrap());
+        let at = network::address(network::next_subnet(), 1);
+        let directory = TempDir::new().unwrap();
         let settings = json!({
             "clusters": [{"name": "vp", "cluster": {
                 "server": format!("https://{at}:6443"), "insecure-skip-tls-verify": true,
@@ -160,7 +160,8 @@ fn objects() -> Vec<String> {
     let owner = json!({"apiVersion": "apps/v1", "kind": "DaemonSet", "name": "logs", "uid": "1"});
     objects.push(pod(&json!({"name": "logs", "ownerReferences": [owner]}), "a"));
     objects.extend(["a", "b", "c"].map(|name| {
-        let (metadata, spec) = (json!({"name": name}), json!({"unschedulable": name == "c"}));
+        let metadata = json!({"name": name});
+        let spec = json!({"unschedulable": name == "c"});
         json!({"apiVersion": "v1", "kind": "Node", "metadata": metadata, "spec": spec}).to_string()
     }));
     objects

@@ -74,7 +74,8 @@ async fn process_a_power_cut_loses_nothing_acknowledged() {
         return propose_until_the_power_fails(Path::new(&directory)).await;
     }
     let dir = tempfile::tempdir().unwrap();
-    let (library, disk) = (lossy(dir.path()).unwrap(), dir.path().join("disk"));
+    let library = lossy(dir.path()).unwrap();
+    let disk = dir.path().join("disk");
     let mut acknowledged = Vec::new();
     let rounds = vp_testkit::rounds(5, 15) as usize;
     for round in 0..rounds {
@@ -95,7 +96,8 @@ async fn process_a_power_cut_loses_nothing_acknowledged() {
 #[tokio::test]
 async fn process_a_log_that_does_not_sync_loses_what_it_acknowledged() {
     let dir = tempfile::tempdir().unwrap();
-    let (library, disk) = (lossy(dir.path()).unwrap(), dir.path().join("disk"));
+    let library = lossy(dir.path()).unwrap();
+    let disk = dir.path().join("disk");
     // The first start creates the segments and syncs them.
     fill(&disk, 0..5).await;
     let fault = Some(("VP_LOSSY_NO_FDATASYNC", "1"));
@@ -109,7 +111,8 @@ async fn process_a_log_that_does_not_sync_loses_what_it_acknowledged() {
 #[tokio::test]
 async fn process_a_sync_that_fails_once_ends_the_member_and_loses_nothing_acknowledged() {
     let dir = tempfile::tempdir().unwrap();
-    let (library, disk) = (lossy(dir.path()).unwrap(), dir.path().join("disk"));
+    let library = lossy(dir.path()).unwrap();
+    let disk = dir.path().join("disk");
     fill(&disk, 0..5).await;
     for at in [1, 2, 17, 60] {
         // The member ends long before it has acknowledged so many.

@@ -78,7 +78,8 @@ async fn a_read_that_came_during_a_round_gets_a_round_of_its_own_as_soon_as_that
     let directory = tempfile::tempdir().unwrap();
     let mut members = start_led(directory.path());
     let leader = members[0].handle.clone();
-    let (mut first, mut second) = (pin!(leader.read_index()), pin!(leader.read_index()));
+    let mut first = pin!(leader.read_index());
+    let mut second = pin!(leader.read_index());
     assert!((&mut first).now_or_never().is_none());
     run_once(&mut members[0], false);
     assert!((&mut second).now_or_never().is_none());

@@ -51,7 +51,8 @@ async fn a_volume_is_gone_when_ec2_reports_it_as_deleted_and_not_when_ec2_fails(
 #[tokio::test]
 async fn a_node_that_registers_is_not_lost_before_its_stream_is_open() {
     let coordinator = Coordinator::start(state_with_kafka(&[])).await;
-    let (leader, control) = (&coordinator.leader, coordinator.control());
+    let leader = &coordinator.leader;
+    let control = coordinator.control();
     let mut memory = control.run_once(control::LoopState::default()).await;
     for now_ms in (1_000..20_000).step_by(100) {
         coordinator.now_ms.store(now_ms, Relaxed);
@@ -87,7 +88,8 @@ async fn a_node_that_registers_is_not_lost_before_its_stream_is_open() {
 #[tokio::test]
 async fn a_new_stream_gets_its_assignments_though_nothing_has_changed() {
     let coordinator = Coordinator::start(state_with_kafka(&["i-1"])).await;
-    let (leader, control) = (&coordinator.leader, coordinator.control());
+    let leader = &coordinator.leader;
+    let control = coordinator.control();
     let mut memory = control.run_once(control::LoopState::default()).await;
     for is_second in [false, true] {
         let session = leader.sessions.open(&"i-1".into(), Session(1)).unwrap();

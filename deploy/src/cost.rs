@@ -50,7 +50,8 @@ fn price_per_hour(kind: &str) -> Option<f64> {
 
 impl Usage {
     pub fn of(config: &Config, workers: u32) -> Self {
-        let (core, of_workers) = (config.core(), config.workers());
+        let core = config.core();
+        let of_workers = config.workers();
         let roles = config.spec().roles;
         let slots = |name| roles.get(name).and_then(|count| count.pref).unwrap_or(0).min(core.min);
         let volumes_gib = VOLUME_GIB * (slots("zookeeper") + slots("kafka") + slots("etcd"));

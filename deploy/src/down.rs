@@ -119,7 +119,8 @@ impl Deployment {
 
     /// Repeats the events of open jobs, because `down` deletes the queues and Kafka's records.
     pub async fn resume_jobs(&self) -> Result<(), DeployError> {
-        let (bucket, jobs) = (self.names.buckets().results, self.open_jobs().await?);
+        let bucket = self.names.buckets().results;
+        let jobs = self.open_jobs().await?;
         let [uploads, results] = self.stack.outputs(["UploadEvents", "ResultEvents"]).await?;
         for job in &jobs {
             self.queues.send(&results, &event::body(&bucket, &keys::result(job)), None).await?;

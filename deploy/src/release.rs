@@ -79,11 +79,13 @@ impl Deployment {
         release: &Release,
         progress: Report<'_>,
     ) -> Result<String, DeployError> {
-        let (bucket, functions) = (self.names.buckets().cluster, release.functions());
+        let bucket = self.names.buckets().cluster;
+        let functions = release.functions();
         let stored = self.store.list(&bucket, &functions).await?;
         for name in ZIPS.iter().filter(|name| !stored.iter().any(|one| one.key.ends_with(*name))) {
             progress(name);
-            let (key, path) = (format!("{functions}/{name}"), release.directory.join(name));
+            let key = format!("{functions}/{name}");
+            let path = release.directory.join(name);
             self.store
                 .upload_file(&bucket, &key, &path, "application/zip", &[].into(), &mut |_| ())
                 .await?;

@@ -62,7 +62,8 @@ impl Deployment {
 
     /// The key is stored first, because a root without its key would be useless.
     pub(crate) async fn create_trust(&self) -> Result<(), DeployError> {
-        let (cluster, bucket) = (&self.names.cluster, self.names.buckets().cluster);
+        let cluster = &self.names.cluster;
+        let bucket = self.names.buckets().cluster;
         if self.store.find(&bucket, ROOT).await?.is_some() {
             return Ok(());
         }

@@ -161,7 +161,8 @@ impl Wanted {
     /// Each Auto Scaling group of nodes with its capacity and its limit at the first start. One
     /// more instance may start while a node leaves.
     pub(crate) fn first_capacities(&self, names: &Names) -> Vec<(String, u32, u32)> {
-        let (core, workers) = (self.group(Group::Core), self.group(Group::Workers));
+        let core = self.group(Group::Core);
+        let workers = self.group(Group::Workers);
         let of_core = names.core_groups().into_iter().zip(shares(core.min));
         let of_core = of_core.map(|(name, share)| (name, share, share + 1));
         of_core.chain([(names.workers_group(), workers.min, workers.max + 1)]).collect()

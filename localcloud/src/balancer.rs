@@ -301,7 +301,8 @@ mod tests {
     #[tokio::test]
     async fn no_request_is_lost_to_a_node_that_has_left_or_closes_its_idle_connections() {
         let bind = async || TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (left, stopping) = (bind().await, bind().await);
+        let left = bind().await;
+        let stopping = bind().await;
         let urls = [&left, &stopping].map(|node| format!("http://{}", node.local_addr().unwrap()));
         drop(left);
         tokio::spawn(answer_once(stopping));

@@ -121,7 +121,8 @@ fn start_service(directory: &TempDir) -> Program {
 
 /// Starts the control API, and returns it with the URLs of two new queues.
 async fn start_queues(directory: &Path) -> (Program, Vec<String>) {
-    let (host, python) = (host(), components().join("moto/bin/python"));
+    let host = host();
+    let python = components().join("moto/bin/python");
     let mut command = Command::new(&python);
     command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/aws/launcher.py"));
     command.args(["--address", &host.to_string(), "--network", &host.octets()[1].to_string()]);
@@ -135,7 +136,8 @@ async fn start_queues(directory: &Path) -> (Program, Vec<String>) {
 
 impl Fixture {
     async fn start() -> Self {
-        let (host, directory) = (host(), tempfile::tempdir().unwrap());
+        let host = host();
+        let directory = tempfile::tempdir().unwrap();
         let program = directory.path().join("vp-act");
         fs::write(&program, FUNCTION).unwrap();
         fs::set_permissions(&program, PermissionsExt::from_mode(0o755)).unwrap();

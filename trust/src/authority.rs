@@ -250,7 +250,8 @@ mod tests {
 
     #[test]
     fn a_sealed_root_opens_for_its_cluster_key_and_hash_only() {
-        let (authority, key) = (Authority::create("dev").unwrap(), SealingKey::generate().unwrap());
+        let authority = Authority::create("dev").unwrap();
+        let key = SealingKey::generate().unwrap();
         let sealed = authority.seal(&key).unwrap();
         let hash = authority.hash();
         let opened = Authority::open("dev", &sealed, &key, Some(hash)).unwrap();

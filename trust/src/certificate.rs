@@ -75,7 +75,8 @@ impl Certificate {
         let alternatives =
             parsed.subject_alternative_name().map_err(|_| CertificateError::Malformed)?;
         let names = alternatives.iter().flat_map(|extension| &extension.value.general_names);
-        let (mut name, mut address) = (None, None);
+        let mut name = None;
+        let mut address = None;
         for one in names {
             match one {
                 GeneralName::URI(text) if name.is_none() => {

@@ -66,7 +66,8 @@ impl Credentials {
 
     /// Reads both files in `directory`.
     pub fn load(directory: &Path) -> Result<Self, CredentialsError> {
-        let (certificate, key) = (directory.join(CERTIFICATE), directory.join(KEY));
+        let certificate = directory.join(CERTIFICATE);
+        let key = directory.join(KEY);
         let read = |path: &Path| fs::read(path).map_err(at(path));
         let chain: Result<Vec<_>, _> =
             CertificateDer::pem_slice_iter(&read(&certificate)?).collect();

@@ -113,7 +113,8 @@ impl Listener {
             // Above the limit, the connection is closed without an answer, which costs least.
             let Some(permit) = limiter.enter(from.ip()) else { continue };
             let _ = stream.set_nodelay(true);
-            let (acceptor, ready) = (self.acceptor.clone(), ready.clone());
+            let acceptor = self.acceptor.clone();
+            let ready = ready.clone();
             let handshake = |permit: ConnectionPermit| async move {
                 match timeout(self.bounds.handshake, acceptor.accept(Socket::new(stream))).await {
                     Ok(Ok(stream)) => {

@@ -120,7 +120,8 @@ mod tests {
 
     #[tokio::test]
     async fn only_the_instances_address_with_the_requests_key_is_proof() {
-        let (own, other) = (fresh(), fresh());
+        let own = fresh();
+        let other = fresh();
         let within = Duration::from_secs(5);
         let nobody = ask(HERE, COORDINATOR, own.public_key(), within).await;
         assert!(matches!(nobody, Err(ProofError::Silent(_))));
@@ -153,7 +154,8 @@ mod tests {
     /// but uses another protocol. Both must fail.
     #[tokio::test]
     async fn a_public_key_without_its_private_key_and_another_protocol_are_no_proof() {
-        let (victim, thief) = (fresh(), fresh());
+        let victim = fresh();
+        let thief = fresh();
         let shown = tls::proving(victim.public_key(), thief.key()).unwrap();
         let mut other = (*tls::proving(victim.public_key(), victim.key()).unwrap()).clone();
         other.alpn_protocols = Vec::new();

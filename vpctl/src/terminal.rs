@@ -39,7 +39,8 @@ impl Screen {
     pub fn detect(arguments: &Arguments) -> Self {
         let wanted = std::env::var_os("NO_COLOR").is_none_or(|v| v.is_empty())
             && std::env::var_os("TERM").is_none_or(|term| term != "dumb");
-        let (out, err) = (std::io::stdout().is_terminal(), std::io::stderr().is_terminal());
+        let out = std::io::stdout().is_terminal();
+        let err = std::io::stderr().is_terminal();
         Self {
             format: arguments.format,
             colour: wanted && out,

@@ -179,7 +179,8 @@ impl Operators for Scripted {
 
 /// The cluster's authority, and a directory with operators' certificates.
 static TRUST: LazyLock<(Authority, TempDir)> = LazyLock::new(|| {
-    let (authority, directory) = (Authority::create("dev").unwrap(), tempfile::tempdir().unwrap());
+    let authority = Authority::create("dev").unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let other = Authority::create("dev").unwrap();
     let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
     for (name, issuer, from_s) in [

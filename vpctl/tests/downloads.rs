@@ -55,7 +55,8 @@ async fn a_result_is_downloaded_only_if_it_has_the_announced_bytes() {
 #[ignore = "needs the S3 server: run make test"]
 async fn a_job_can_be_repeated_only_after_its_end() {
     let store = Store::start().await;
-    let (objects, key) = (&store.objects, "ada/1/clip.mp4");
+    let objects = &store.objects;
+    let key = "ada/1/clip.mp4";
     let etag = objects.put("uploads", key, "pictures".into(), "video/mp4").await.unwrap();
     let submitted = Submitted::now("uploads", key, &etag, 8, "default");
     let job = &submitted.job;
@@ -119,14 +120,17 @@ async fn a_job_says_that_no_driver_runs() {
 #[ignore = "needs the S3 server: run make test"]
 async fn a_video_is_fetched_while_its_captions_are_made() {
     let store = Store::start().await;
-    let (objects, job) = (&store.objects, &JobId::of("uploads", "clip.mp4", "e", "captions"));
-    let (key, sha256) = (keys::output(job, NAME), hex::encode(Sha256::digest("pictures")));
+    let objects = &store.objects;
+    let job = &JobId::of("uploads", "clip.mp4", "e", "captions");
+    let key = keys::output(job, NAME);
+    let sha256 = hex::encode(Sha256::digest("pictures"));
     objects.put("results", &key, "pictures".into(), "video/mp4").await.unwrap();
     let output =
         json!({"name": NAME, "key": key, "bytes": 8, "sha256": sha256, "content_type": ""});
     let result = json!({"job": job, "state": "processing", "generation": 1, "outputs": [output]});
     objects.write_once("results", &keys::result(job), &result).await.unwrap();
-    let (mut command, directory) = (store.vpctl(), store.directory.path().join("out"));
+    let mut command = store.vpctl();
+    let directory = store.directory.path().join("out");
     command.args(["jobs", "fetch", job.as_str(), "--output"]).arg(&directory);
     run(&mut command, 0, &["the captions are not done yet"]);
     assert_eq!(std::fs::read_to_string(directory.join(NAME)).unwrap(), "pictures");

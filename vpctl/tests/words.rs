@@ -136,7 +136,9 @@ fn what_is_missing_is_named() {
 fn dev_down_removes_only_the_region_that_is_named() {
     let home = tempfile::tempdir().unwrap();
     let path = |name: &str| home.path().join(name).display().to_string();
-    let (region, link, letters) = (path("region"), path("link"), path("letters"));
+    let region = path("region");
+    let link = path("link");
+    let letters = path("letters");
     // As a region that was interrupted while it was made: it has no record with its name.
     for (directory, file) in [(&region, "vp-region"), (&letters, "letter")] {
         fs::create_dir(directory).unwrap();

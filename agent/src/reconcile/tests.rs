@@ -89,9 +89,12 @@ fn each_situation_has_its_step() {
     let orphans = || Observed { process: Process::Orphans, ..idle(7) };
     let given_back = |accepted| Observed { released: 7, ..idle(accepted) };
     let start_leased = Some(Action::Start { generation: 7, deadline: Some(later(3000)) });
-    let (stop, kill, kill_hung) = (Some(Action::Stop), Some(Action::Kill), Some(Action::KillHung));
+    let stop = Some(Action::Stop);
+    let kill = Some(Action::Kill);
+    let kill_hung = Some(Action::KillHung);
     let release = Some(Action::Release { generation: 7 });
-    let (no_lease, backoff) = (waiting(Waiting::Lease), waiting(Waiting::Backoff(later(1))));
+    let no_lease = waiting(Waiting::Lease);
+    let backoff = waiting(Waiting::Backoff(later(1)));
     let disposable = Assignment { fencing: Fencing::Disposable, ..quorum(7) };
     let rows = [
         ("a quorum slot needs no lease", Some(quorum(7)), idle(7), started(7)),

@@ -53,7 +53,8 @@ impl Unit {
     /// Makes the directories that belong to the role's user, and returns `command_line` with the role's
     /// environment and working directory. No process of the slot may run.
     fn prepare(&self, layout: &Layout, command_line: &[String]) -> Result<Command, FileError> {
-        let (slot, temporary) = (&self.slot, layout.temp_dir(&self.slot));
+        let slot = &self.slot;
+        let temporary = layout.temp_dir(&self.slot);
         if let Err(error) = remove_directory(&temporary) {
             tracing::warn!(%slot, error = with_causes(&error), "old temporary files not removed");
         }

@@ -118,7 +118,8 @@ impl Processes {
 
     fn watch(&mut self, slot: &Slot, record: Record, is_watchdog: bool) {
         let tree = self.tree(slot, record.pid, record.start);
-        let (ended, wake) = (ended(record.pid), self.wake.clone());
+        let ended = ended(record.pid);
+        let wake = self.wake.clone();
         tokio::spawn(async move {
             ended.await;
             wake.notify_one();
@@ -205,7 +206,8 @@ impl Supervisor for Processes {
         if unit.deadline.is_none() {
             let _ = fs::write(format!("/proc/{pid}/oom_score_adj"), "200");
         }
-        let (start, started) = (stat(pid).map_or(0, |stat| stat.start), Instant::now());
+        let start = stat(pid).map_or(0, |stat| stat.start);
+        let started = Instant::now();
         let record = Record { generation: unit.generation, pid, start, boot: boot_id(), started };
         let bytes = serde_json::to_vec(&record).unwrap_or_default();
         let recorded = replace(&self.layout.process_record(&unit.slot), &bytes);

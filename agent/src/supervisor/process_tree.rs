@@ -153,7 +153,8 @@ impl ProcessTree {
         let me = std::process::id() as i32;
         let wanted = environments.then(|| format!("{SLOT_ENV}={}", self.mark));
         let until = Instant::now() + PATIENCE;
-        let (mut members, mut certain) = (Vec::new(), true);
+        let mut members = Vec::new();
+        let mut certain = true;
         for pid in processes().filter(|pid| *pid != me && Some(*pid) != spared) {
             match belongs(pid, session, wanted.as_deref(), until) {
                 Some(true) => members.push(pid),
@@ -307,7 +308,8 @@ mod tests {
         let start = stat(session).unwrap().start;
         let tree =
             |leader_start| ProcessTree { session, leader_start, mark: "/nowhere/else".into() };
-        let (ours, another) = (tree(start).members(), tree(start + 1).members());
+        let ours = tree(start).members();
+        let another = tree(start + 1).members();
         child.kill().unwrap();
         child.wait().unwrap();
         assert_eq!((ours, another), (vec![session], Vec::new()));

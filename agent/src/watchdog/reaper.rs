@@ -17,7 +17,8 @@ use crate::supervisor::process_tree::{ProcessTree, SLOT_ENV, pidfd};
 pub(super) fn start(slot: &str, watchdog: &ProcessTree) -> Result<Child, WatchdogError> {
     let ended: OwnedFd = pidfd(watchdog.session).map_err(system("open a pidfd of itself"))?;
     let mut command = Command::new(SELF_EXE);
-    let (pid, since) = (watchdog.session.to_string(), watchdog.leader_start.to_string());
+    let pid = watchdog.session.to_string();
+    let since = watchdog.leader_start.to_string();
     command.args(["reaper", "--slot", slot, "--watchdog", &pid, "--since", &since]);
     command.stdin(ended).process_group(0).spawn().map_err(system("start its reaper"))
 }

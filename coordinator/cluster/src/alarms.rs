@@ -91,7 +91,8 @@ fn not_serving(state: &ClusterState, obs: &Observations, name: &RoleName) -> Opt
 }
 
 fn crash_loop(obs: &Observations, id: &SlotId, slot: &Slot) -> Option<AlarmKind> {
-    let (holder, seen) = (slot.holder.as_ref()?, obs.slot(id, slot.generation)?);
+    let holder = slot.holder.as_ref()?;
+    let seen = obs.slot(id, slot.generation)?;
     let kind = AlarmKind::CrashLoop { node: holder.clone(), exits: seen.consecutive_exits };
     (seen.consecutive_exits >= CRASH_LOOP_EXITS).then_some(kind)
 }

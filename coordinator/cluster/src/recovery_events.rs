@@ -36,7 +36,8 @@ pub fn recovered_slots(
                 let Some((_, reported @ false)) = starts.get_mut(id) else { continue };
                 *reported = true;
                 if slot.initialized {
-                    let (node, generation) = (holder.clone(), slot.generation);
+                    let node = holder.clone();
+                    let generation = slot.generation;
                     recovered.push((
                         id.clone(),
                         EventKind::SlotHealthy { node, generation, new_disk: false },

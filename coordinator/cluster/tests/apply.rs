@@ -43,7 +43,8 @@ fn unusable_specs_are_refused() {
         change(changed.roles.get_mut(&role.into()).expect("a role"));
         changed
     };
-    let (mut without_evictions, mut without_vault) = (spec(), spec());
+    let mut without_evictions = spec();
+    let mut without_vault = spec();
     without_evictions.policy.max_evictions_per_minute = 0;
     without_vault.roles.remove(&"vault".into());
     let mut s = Fixture::healthy();
@@ -87,7 +88,8 @@ fn a_role_scales_within_its_bounds_and_an_ensemble_only_to_odd_numbers() {
 fn a_node_that_registers_again_keeps_its_slots_zone_and_cordon_in_a_new_session() {
     let mut s = Fixture::healthy();
     s.cordon("i-1");
-    let (held, session) = (s.state.slots.clone(), s.node_mut("i-1").session);
+    let held = s.state.slots.clone();
+    let session = s.node_mut("i-1").session;
     s.ok(node_in("i-1", "a"));
     assert_eq!(s.state.slots, held);
     assert!(s.node_mut("i-1").cordoned);
@@ -147,7 +149,8 @@ fn a_generation_is_the_revision_of_the_assignment() {
 #[test]
 fn only_the_holder_at_the_current_generation_can_report_a_stop() {
     let mut s = Fixture::healthy();
-    let (node, generation) = (s.holder("vault-1"), s.slot("vault-1").generation);
+    let node = s.holder("vault-1");
+    let generation = s.slot("vault-1").generation;
     for (node, generation, reason) in
         [(node, Generation(0), "OtherGeneration"), ("i-99".into(), generation, "NotHolder")]
     {
@@ -229,7 +232,8 @@ fn a_slot_has_one_volume_in_the_zone_of_its_holder_and_needs_it_before_its_first
         zone: zone.clone(),
     };
     let started = Command::SlotInitialized { slot: slot("zookeeper-1"), generation };
-    let (zone, other) = (s.zone_of("zookeeper-1"), s.zone_of("zookeeper-2"));
+    let zone = s.zone_of("zookeeper-1");
+    let other = s.zone_of("zookeeper-2");
     s.refuses(started.clone(), "NoHolder");
     s.ok(create("zookeeper-1", "v-1", &zone));
     s.refuses(create("zookeeper-2", "v-1", &other), "OtherOwner");

@@ -63,7 +63,8 @@ impl Group {
 
     /// An instance with an empty disk asks for a member id.
     fn join(&mut self, slot: u32, instance: &str) -> Result<u64, Rejection> {
-        let (instance, max_apply_version) = (instance.into(), LATEST);
+        let instance = instance.into();
+        let max_apply_version = LATEST;
         self.apply(CoordinatorChange::Join { slot, instance, max_apply_version })?;
         Ok(self.state.coordinators.last_member.0)
     }
@@ -149,7 +150,9 @@ fn a_terminated_coordinator_is_replaced_by_a_learner_in_one_change() {
 fn a_coordinator_is_not_replaced_before_its_instance_is_terminated() {
     let mut group = Group::of(3);
     group.observe(2, false, 0);
-    let (slot, member, instance) = (2, MemberId(2), Some("i-2".into()));
+    let slot = 2;
+    let member = MemberId(2);
+    let instance = Some("i-2".into());
     let refused = Err(Rejection::MemberAlive { slot, member, instance });
     assert_eq!(group.join(2, "i-new"), refused);
     assert_eq!(group.join(2, "i-2"), refused, "a voter with an empty disk would vote twice");
@@ -247,7 +250,8 @@ fn the_number_of_voters_stays_odd() {
 
 #[test]
 fn the_number_of_coordinators_is_odd_and_each_keeps_its_own_address() {
-    let (mut moved, mut twice) = (slots(1..=3), slots([1, 2, 7]));
+    let mut moved = slots(1..=3);
+    let mut twice = slots([1, 2, 7]);
     moved.insert(1, slots([9])[&9].clone());
     twice.insert(7, slots([1])[&1].clone());
     for (slots, error) in [

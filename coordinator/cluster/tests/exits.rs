@@ -37,7 +37,8 @@ fn counted(s: &Fixture) -> Vec<u32> {
 
 #[test]
 fn an_exit_is_one_event_also_after_a_change_of_leader() {
-    let (mut s, mut limits) = (Fixture::healthy(), ExitLimits::new());
+    let mut s = Fixture::healthy();
+    let mut limits = ExitLimits::new();
     let exit = report(&mut s, 1);
     assert_eq!(record(&mut s, &mut limits), 1);
     assert_eq!(record(&mut s, &mut limits), 0);
@@ -57,7 +58,8 @@ fn an_exit_is_one_event_also_after_a_change_of_leader() {
 
 #[test]
 fn a_crash_loop_of_an_hour_has_few_events_that_count_all_its_exits() {
-    let (mut s, mut limits) = (Fixture::healthy(), ExitLimits::new());
+    let mut s = Fixture::healthy();
+    let mut limits = ExitLimits::new();
     let mut entries = 0;
     for number in 1..=240 {
         s.obs.now_ms += 15_000;

@@ -174,7 +174,8 @@ table! { stays:
 fn rule_4_a_dead_broker_is_replaced_unless_another_one_with_data_is_down() {
     let mut s = Fixture::healthy();
     lose_disk(&mut s, "kafka-1");
-    (s.kafka().under_replicated, s.kafka().at_min_in_sync) = (6, 6);
+    s.kafka().under_replicated = 6;
+    s.kafka().at_min_in_sync = 6;
     assert_eq!(assigned(&s, "kafka-1"), Some(1), "every partition is at its minimum");
     let mut without_disk = s.clone();
     lose_disk(&mut without_disk, "kafka-2");

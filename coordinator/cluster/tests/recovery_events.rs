@@ -17,7 +17,8 @@ fn events(s: &mut Fixture, starts: &mut SlotStarts, phases: &[Phase]) -> Vec<(Sl
 
 #[test]
 fn a_slot_that_starts_and_becomes_healthy_is_recorded_once_per_generation() {
-    let (mut s, mut starts) = (Fixture::healthy(), SlotStarts::default());
+    let mut s = Fixture::healthy();
+    let mut starts = SlotStarts::default();
     let recovery = [Phase::Waiting, Phase::Backoff, Phase::Starting, Phase::Healthy];
     for generation in [s.slot("kafka-1").generation, Generation(s.state.revision.0)] {
         s.slot_mut("kafka-1").generation = generation;

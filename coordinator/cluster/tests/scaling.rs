@@ -371,7 +371,8 @@ fn a_type_must_have_room_for_the_fullest_node() {
 fn zookeeper_has_an_odd_number_of_voters_between_min_and_pref_as_core_changes() {
     let mut spec = spec_with_groups(1);
     let zookeeper = spec.roles.get_mut(&"zookeeper".into()).expect("the role");
-    (zookeeper.min, zookeeper.pref) = (3, 5);
+    zookeeper.min = 3;
+    zookeeper.pref = 5;
     let mut w = World::new(spec);
     let bounds = |size| Command::SetGroupBounds { group: Group::Core, min: size, max: size };
     for (size, voters) in [(3, 3), (4, 3), (5, 5), (6, 5), (4, 3), (3, 3)] {
@@ -487,7 +488,8 @@ fn the_brake_and_the_eviction_limit_count_each_group_alone() {
 #[test]
 fn per_node_slots_stop_last_on_a_draining_node_and_return_with_it() {
     let mut w = World::new(spec_with_groups(1));
-    let (core, worker) = (w.nodes(Group::Core)[0].clone(), w.nodes(Group::Workers)[0].clone());
+    let core = w.nodes(Group::Core)[0].clone();
+    let worker = w.nodes(Group::Workers)[0].clone();
     w.s.drain(&core.0);
     w.s.drain(&worker.0);
     w.pass(LEAVE_S);

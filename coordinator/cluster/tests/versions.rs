@@ -29,7 +29,8 @@ fn applied(version: u32) -> ClusterState {
     let mut state = coordinators::founded(slots(1..=3), version);
     for command in history() {
         entry(&mut state, |state, index| {
-            let (unix_ms, request) = (1_700_000_000_000 + index, format!("r{index}"));
+            let unix_ms = 1_700_000_000_000 + index;
+            let request = format!("r{index}");
             apply_idempotent(state, index, unix_ms, Some(&request), &command)
         });
     }

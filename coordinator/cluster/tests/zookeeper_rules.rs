@@ -174,7 +174,8 @@ fn rule_3_a_voter_that_moved_is_listed_with_its_new_address() {
     s.zookeeper().voters.insert(2, "at-i-99".into());
     let change = next(&s).expect("due");
     assert_eq!((change.remove, change.add), (vec![], vec![(2, "at-i-4".to_owned())]));
-    let (mut lost, mut draining) = (s.clone(), s.clone());
+    let mut lost = s.clone();
+    let mut draining = s.clone();
     lost.lose("i-4");
     draining.drain("i-4");
     s.set_phase("zookeeper-1", Phase::Unhealthy);

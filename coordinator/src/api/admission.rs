@@ -44,7 +44,8 @@ pub fn authorize(path: &str, caller: Option<&Caller>) -> Result<(), Status> {
     at_its_own_address(caller, certificate)?;
     let who = &certificate.name.who;
     let mut parts = path.strip_prefix('/').unwrap_or_default().split('/');
-    let (service, method) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+    let service = parts.next().unwrap_or_default();
+    let method = parts.next().unwrap_or_default();
     match (service.strip_prefix("vp.v1.").unwrap_or_default(), who) {
         ("Agents", Who::Node { .. }) | ("Peers" | "Coordinators", Who::Coordinator { .. }) => {
             Ok(())

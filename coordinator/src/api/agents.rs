@@ -111,7 +111,8 @@ impl AgentsApi {
         if hello.instance_id == node.0 && Some(&hello.address) == address.as_ref() {
             return Ok(());
         }
-        let (id, at) = (clip(&hello.instance_id, 40), clip(&hello.address, 40));
+        let id = clip(&hello.instance_id, 40);
+        let at = clip(&hello.address, 40);
         Err(Status::permission_denied(format!(
             "the hello is from {id} at {at}, but the certificate is for {node} at {}",
             address.unwrap_or_default()

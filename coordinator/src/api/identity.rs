@@ -19,7 +19,8 @@ impl Verifier {
         if name == self.cluster {
             return Ok(());
         }
-        let (given, ours) = (ExternalText::new(name), self.cluster.clone());
+        let given = ExternalText::new(name);
+        let ours = self.cluster.clone();
         Err(JoinRefusal::OtherCluster { given, ours })
     }
 

@@ -223,7 +223,8 @@ mod tests {
 
     #[test]
     fn an_instance_that_says_hello_without_end_is_refused_and_no_other_is() {
-        let (hellos, now) = (RateLimiter::<String>::new(HELLOS), Duration::from_secs(1));
+        let hellos = RateLimiter::<String>::new(HELLOS);
+        let now = Duration::from_secs(1);
         let taken = (0..100).filter(|_| hellos.take_at(&"i-1".into(), now)).count();
         assert_eq!(taken, HELLOS.burst as usize);
         assert!(hellos.take_at(&"i-2".into(), now));

@@ -66,8 +66,10 @@ impl Metrics {
     }
 
     fn collect_cluster(&self, registry: &mut Registry) {
-        let (state, obs) = (self.leader.state(), self.leader.observations());
-        let (nodes, slots) = (Gauges::<1>::default(), Gauges::<2>::default());
+        let state = self.leader.state();
+        let obs = self.leader.observations();
+        let nodes = Gauges::<1>::default();
+        let slots = Gauges::<2>::default();
         for lifecycle in [Lifecycle::Ready, Lifecycle::Draining, Lifecycle::Lost, Lifecycle::Fenced]
         {
             let count = state.nodes.values().filter(|node| node.lifecycle == lifecycle).count();
@@ -82,7 +84,8 @@ impl Metrics {
                 slots.get_or_create(&labels).set(count as i64);
             }
         }
-        let (gates, alarms) = (Gauges::<1>::default(), Gauges::<1>::default());
+        let gates = Gauges::<1>::default();
+        let alarms = Gauges::<1>::default();
         let report = self.report.borrow().clone();
         for gate in report.gates.iter().chain(&self.leader.external.lock().coordinator_gates) {
             gates.get_or_create(&[("reason", code(&gate.reason, "reason"))]).inc();

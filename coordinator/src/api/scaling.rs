@@ -43,7 +43,8 @@ pub fn explain(
     state: &ClusterState,
     name: &str,
 ) -> Result<v1::GroupExplanation, Status> {
-    let (group, obs) = (named(name)?, leader.observations());
+    let group = named(name)?;
+    let obs = leader.observations();
     let status = statuses(leader, state, &obs).into_iter().find(|status| status.name == name);
     let status = status.ok_or_else(|| rejected(&Rejection::NoSuchGroup(group)))?;
     let sentences = match group {
@@ -65,7 +66,8 @@ pub fn scale(state: &ClusterState, request: &v1::ScaleGroupRequest) -> Result<Mu
     }
     let now = state.spec.groups.get(&group);
     let now = now.ok_or_else(|| rejected(&Rejection::NoSuchGroup(group)))?;
-    let (min, max) = (request.min.unwrap_or(now.min), request.max.unwrap_or(now.max));
+    let min = request.min.unwrap_or(now.min);
+    let max = request.max.unwrap_or(now.max);
     let nodes = if min == max { min.to_string() } else { format!("{min} to {max}") };
     let note = format!("{group} set to {nodes} nodes; see 'vpctl explain {group}'");
     Ok(Mutation::new(request.request_id.clone(), Command::SetGroupBounds { group, min, max }, note))
@@ -242,7 +244,9 @@ mod tests {
 
     #[test]
     fn a_request_changes_only_what_it_names() {
-        let (template, from, to) = (launch("t", "i"), launch("a", "1"), launch("b", "2"));
+        let template = launch("t", "i");
+        let from = launch("a", "1");
+        let to = launch("b", "2");
         let resize = |status| Some(Resize { from: from.clone(), to: to.clone(), status });
         for (instance_type, image, undo, latest, expected) in [
             ("c", "", false, None, Some(launch("c", "i"))),
@@ -253,7 +257,8 @@ mod tests {
             ("", "", false, None, None),
             ("c", "", true, resize(ResizeStatus::Done), None),
         ] {
-            let (instance_type, image) = (instance_type.to_owned(), image.to_owned());
+            let instance_type = instance_type.to_owned();
+            let image = image.to_owned();
             let request = v1::ResizeRequest { instance_type, image, undo, ..Default::default() };
             assert_eq!(target(&request, &template, latest.as_ref()).ok(), expected, "{request:?}");
         }

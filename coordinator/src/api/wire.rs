@@ -30,7 +30,8 @@ pub fn wire_gate(gate: &Gate) -> v1::Gate {
 pub fn wire_event(event: &Event) -> v1::Event {
     // An event consists of plain values: serialization cannot fail.
     let kind = serde_json::to_value(&event.kind).unwrap_or_default();
-    let (revision, subject) = (event.revision.0, event.subject.clone());
+    let revision = event.revision.0;
+    let subject = event.subject.clone();
     v1::Event { revision, unix_ms: event.unix_ms, subject, ..v1::Event::default() }.with_json(kind)
 }
 

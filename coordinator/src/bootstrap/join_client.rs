@@ -58,7 +58,8 @@ impl Join for LeaderJoinClient<'_> {
             .filter(|peer| peer.id != self.settings.me.id);
         let mut targets: VecDeque<SocketAddr> =
             listed.map(|peer| SocketAddr::from((peer.address, COORDINATOR_PORT))).collect();
-        let (mut refusals, mut known) = (Vec::new(), targets.clone());
+        let mut refusals = Vec::new();
+        let mut known = targets.clone();
         while let Some(target) = targets.pop_front() {
             let asked = tokio::time::timeout(CALL, self.ask(target, cluster_id)).await;
             let status = match asked

@@ -339,12 +339,14 @@ async fn step(
             archive_data_dir(&me.directory, &was)?;
         }
         NextStep::Serve(_) if me.directory.join(DIVERGED).exists() => {
-            let (coordinator, directory) = (me.coordinator, me.directory.clone());
+            let coordinator = me.coordinator;
+            let directory = me.directory.clone();
             return Err(BootstrapError::Diverged { coordinator, directory });
         }
         NextStep::Serve(member) => return serve(claims, me, &record, id, member).await,
         NextStep::Emptied => {
-            let (coordinator, directory) = (me.coordinator, me.directory.clone());
+            let coordinator = me.coordinator;
+            let directory = me.directory.clone();
             return Err(BootstrapError::Emptied { coordinator, directory });
         }
         NextStep::OtherMember { found, claimed } => {

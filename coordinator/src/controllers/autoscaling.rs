@@ -333,7 +333,8 @@ fn record_effect(call: &Call, seen: &mut ObservedAutoScalingGroup) {
             }
         }
         Call::SetCapacity { desired, max_size, .. } => {
-            (seen.desired, seen.max_size) = (*desired, *max_size);
+            seen.desired = *desired;
+            seen.max_size = *max_size;
         }
         Call::Terminate { instance, .. } | Call::CompleteTermination { instance, .. } => {
             if let Some(instance) = seen.instances.get_mut(instance) {

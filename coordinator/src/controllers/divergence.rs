@@ -23,7 +23,8 @@ const EVERY: Duration = Duration::from_secs(5);
 
 /// Compares for ever; returns the index at which this member has diverged.
 pub async fn run(leader: Arc<Leader>, trust: Arc<Trust>, own: StateHash) -> u64 {
-    let (leader, trust) = (&*leader, &*trust);
+    let leader = &*leader;
+    let trust = &*trust;
     let mut alarmed = Vec::new();
     loop {
         tokio::time::sleep(EVERY).await;

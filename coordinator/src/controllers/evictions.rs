@@ -52,7 +52,8 @@ async fn evict_pods(client: &Client, node: &str) -> kube::Result<()> {
         if stays || pod.metadata.deletion_timestamp.is_some() {
             continue;
         }
-        let (name, namespace) = (pod.name_any(), pod.namespace().unwrap_or_default());
+        let name = pod.name_any();
+        let namespace = pod.namespace().unwrap_or_default();
         let pods = Api::<Pod>::namespaced(client.clone(), &namespace);
         match pods.evict(&name, &EvictParams::default()).await {
             Ok(_) => info!(node, pod = name, "pod evicted"),

@@ -70,7 +70,8 @@ impl KubernetesController {
             }
             let state = self.leader.state();
             if !self.leader.leads() || !state.spec.roles.contains_key(&API_SERVER.into()) {
-                (connection, deleting) = (None, BTreeSet::new());
+                connection = None;
+                deleting = BTreeSet::new();
                 let observed = &mut self.leader.external.lock().observed;
                 observed.workloads.clear();
                 observed.workloads_read_ms = None;
@@ -168,7 +169,8 @@ impl KubernetesController {
         let workloads = workloads::read(&connection.client, &state, unix_ms()).await?;
         let now_ms = self.leader.sessions.now_ms();
         let observed = &mut self.leader.external.lock().observed;
-        (observed.workloads, observed.workloads_read_ms) = (workloads, Some(now_ms));
+        observed.workloads = workloads;
+        observed.workloads_read_ms = Some(now_ms);
         Ok(())
     }
 }

@@ -48,7 +48,8 @@ impl StatusRecord {
         loop {
             tokio::time::sleep(INTERVAL).await;
             if !self.leader.leads() {
-                (led_since_unix_ms, written) = (None, None);
+                led_since_unix_ms = None;
+                written = None;
                 continue;
             }
             let at = Instant::now();

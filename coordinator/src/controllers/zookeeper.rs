@@ -119,7 +119,8 @@ impl ZooKeeperController {
             seen.active_version = self.written_under(client, seen.version).await?;
         }
         let kafka = cache.read(client).await?;
-        let (throttled, reassigning) = (kafka.throttled_topics, kafka.seen.reassigning);
+        let throttled = kafka.throttled_topics;
+        let reassigning = kafka.seen.reassigning;
         let changed = {
             let seen = &mut self.leader.external.lock().observed;
             let changed = seen.zookeeper != ensemble || seen.kafka.as_ref() != Some(&kafka.seen);
@@ -130,7 +131,8 @@ impl ZooKeeperController {
         if changed {
             self.leader.wake.notify_one();
         }
-        let (state, obs) = (self.leader.state(), self.leader.observations());
+        let state = self.leader.state();
+        let obs = self.leader.observations();
         if let Some(change) = zookeeper::next(&state, &obs, role) {
             self.reconfigure(client, &change).await;
         }

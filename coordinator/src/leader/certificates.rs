@@ -53,7 +53,8 @@ mod tests {
     #[test]
     fn a_newer_certificate_makes_the_older_worthless_and_no_other_instances() {
         let certificates = Certificates::default();
-        let (one, two) = (NodeId::from("i-1"), NodeId::from("i-2"));
+        let one = NodeId::from("i-1");
+        let two = NodeId::from("i-2");
         let first = certificates.issue(&one, 4);
         assert!(
             certificates.admits(&one, first) && certificates.admits(&one, first),
@@ -69,7 +70,8 @@ mod tests {
     fn a_leader_that_has_issued_nothing_learns_the_newest_from_whoever_shows_it() {
         let earlier = Certificates::default();
         let one = NodeId::from("i-1");
-        let (first, second) = (earlier.issue(&one, 4), earlier.issue(&one, 4));
+        let first = earlier.issue(&one, 4);
+        let second = earlier.issue(&one, 4);
         let later = Certificates::default();
         assert!(later.admits(&one, second));
         assert!(!later.admits(&one, first));

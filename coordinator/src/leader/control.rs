@@ -238,7 +238,8 @@ impl Control {
 
     /// Applies the bootstrap spec, once in the cluster's life.
     async fn bootstrap(&self) -> bool {
-        let (roles, data) = (&self.leader.settings.roles, &self.leader.settings.user_data);
+        let roles = &self.leader.settings.roles;
+        let data = &self.leader.settings.user_data;
         match catalogue::changed_spec(roles, &data.spec, &data.groups, &Spec::default()) {
             Ok(spec) => self.propose(Command::SetSpec { spec }).await,
             Err(error) => {
@@ -253,7 +254,9 @@ impl Control {
         match (was, brake) {
             (Brake::On { group: before, .. }, Brake::On { group, .. }) if before == group => {}
             (_, Brake::On { group, silent, of, zones }) => {
-                let (silent, of, zones) = (*silent as u64, *of as u64, zones.clone());
+                let silent = *silent as u64;
+                let of = *of as u64;
+                let zones = zones.clone();
                 let event = EventKind::BrakeOn { group: *group, silent, of, zones };
                 self.leader.record_event(CLUSTER, event).await;
             }

@@ -165,7 +165,8 @@ mod tests {
             ("worker".into(), role(Fencing::Disposable, Membership::None, false)),
             ("etcd".into(), role(Fencing::Quorum, Membership::None, true)),
         ];
-        let (mut state, obs) = (ClusterState::default(), Observations::default());
+        let mut state = ClusterState::default();
+        let obs = Observations::default();
         let node = Command::RegisterNode {
             node: "i-1".into(),
             address: "127.37.1.20".to_owned(),

@@ -55,7 +55,8 @@ impl ExternalState {
     pub fn ec2_alarm(&self, now_ms: u64) -> Option<AlarmKind> {
         let (since_ms, error) = self.lock().ec2_failing_since.clone()?;
         let failing_ms = now_ms.saturating_sub(since_ms);
-        let (seconds, error) = (failing_ms / 1000, ExternalText::new(error));
+        let seconds = failing_ms / 1000;
+        let error = ExternalText::new(error);
         (failing_ms >= EC2_ALARM_DELAY_MS).then_some(AlarmKind::Ec2Unavailable { seconds, error })
     }
 }

@@ -310,7 +310,8 @@ impl<S: Store, M: Machine> Node<S, M> {
     /// Reports a dropped snapshot, because raft-rs sends nothing else to a follower while a
     /// snapshot is in transit.
     fn dispatch(&mut self, outbox: &mut impl Outbox, message: Message) {
-        let (to, snapshot) = (message.to, message.get_msg_type() == MessageType::MsgSnapshot);
+        let to = message.to;
+        let snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
         if !outbox.send(message) && snapshot {
             tracing::warn!(peer = to, "snapshot dropped, the peer is probed again");
             self.raw.report_snapshot(to, SnapshotStatus::Failure);

@@ -302,7 +302,8 @@ impl<S: Store, M: Machine, O: Outbox> Task<S, M, O> {
     }
 
     fn publish(&mut self) {
-        let (applied, may_read) = (self.node.applied(), self.node.may_read());
+        let applied = self.node.applied();
+        let may_read = self.node.may_read();
         let before = *self.leading.borrow();
         let raft = &self.node.raw().raft;
         let status = Status {

@@ -102,10 +102,8 @@ impl Machine for ClusterMachine {
         let ids = |lists: [&[u64]; 2]| {
             lists.concat().into_iter().map(MemberId).collect::<BTreeSet<MemberId>>()
         };
-        let (voters, learners) = (
-            ids([&conf.voters, &conf.voters_outgoing]),
-            ids([&conf.learners, &conf.learners_next]),
-        );
+        let voters = ids([&conf.voters, &conf.voters_outgoing]);
+        let learners = ids([&conf.learners, &conf.learners_next]);
         coordinators::configured(&mut self.state, index, &voters, &learners);
     }
 

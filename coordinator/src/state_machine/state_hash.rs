@@ -237,8 +237,9 @@ mod tests {
     fn members_that_never_stand_at_one_index_when_they_are_asked_are_compared_all_the_same() {
         let own = member(600, 7, 0);
         assert_eq!(own.keys().copied().collect::<Vec<_>>(), [256, 512, 600]);
-        let (further, behind, astray) =
-            (member(700, 700, 0), member(530, 9, 0), member(690, 11, 300));
+        let further = member(700, 700, 0);
+        let behind = member(530, 9, 0);
+        let astray = member(690, 11, 300);
         assert_eq!(
             compare(&own, &[(2, further.clone()), (3, behind.clone())], 3),
             (512, Agreement::Consistent(vec![2, 3]))

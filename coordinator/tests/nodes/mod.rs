@@ -156,7 +156,8 @@ impl Cluster {
     /// The leader takes the next step of a change of the group, as its membership controller does.
     pub fn take_step(&mut self) {
         let Some(leader) = self.leader() else { return };
-        let (state, group) = (self.state(leader), self.nodes[&leader].0.group());
+        let state = self.state(leader);
+        let group = self.nodes[&leader].0.group();
         let ids = |list: &[u64]| list.iter().copied().map(MemberId).collect::<BTreeSet<MemberId>>();
         let peers = group.peers.iter().map(|(id, peer)| {
             let active = self.nodes.contains_key(id);
@@ -222,7 +223,8 @@ impl Cluster {
 
     /// A new instance of a coordinator gets a member id, which is returned, and starts.
     pub fn join(&mut self, number: u64) -> u64 {
-        let (slot, instance) = (number as u32, NodeId(format!("i-new-{number}")));
+        let slot = number as u32;
+        let instance = NodeId(format!("i-new-{number}"));
         let change =
             CoordinatorChange::Join { slot, instance: instance.clone(), max_apply_version: LATEST };
         self.apply(&change, |group| group.of_instance(&instance).is_some());
@@ -286,7 +288,8 @@ impl Cluster {
     /// Whether these members are the group, and those that run have equal states.
     pub fn agrees(&self, voters: &[u64]) -> bool {
         let Some(leader) = self.leader() else { return false };
-        let (state, applied) = (self.state(leader), self.nodes[&leader].0.applied());
+        let state = self.state(leader);
+        let applied = self.nodes[&leader].0.applied();
         // A removed member that does not know it yet is ignored.
         let mut members = self.nodes.iter().filter(|(id, _)| voters.contains(id));
         let mut conf = self.nodes[&leader].0.group().conf;

@@ -21,13 +21,15 @@ pub async fn forward(
     udp_port: u16,
     nodes: watch::Receiver<Vec<String>>,
 ) -> anyhow::Result<()> {
-    let (socket, mut buffer) = (Arc::new(socket), vec![0; MAX_BYTES]);
+    let socket = Arc::new(socket);
+    let mut buffer = vec![0; MAX_BYTES];
     let mut flows = HashMap::<SocketAddr, mpsc::Sender<Vec<u8>>>::new();
     loop {
         let (length, client) = socket.recv_from(&mut buffer).await?;
         flows.retain(|_, flow| !flow.is_closed());
         let flow = flows.entry(client).or_insert_with(|| {
-            let ((flow, datagrams), socket) = (mpsc::channel(QUEUE), socket.clone());
+            let (flow, datagrams) = mpsc::channel(QUEUE);
+            let socket = socket.clone();
             let nodes = nodes.borrow().clone();
             tokio::spawn(async move {
                 let node = super::find_server(&nodes, tcp_port).await?;
@@ -45,8 +47,8 @@ async fn relay(
     node: (&str, u16),
     mut datagrams: mpsc::Receiver<Vec<u8>>,
 ) -> std::io::Result<()> {
-    let (server, mut buffer) =
-        (UdpSocket::bind((socket.local_addr()?.ip(), 0)).await?, vec![0; MAX_BYTES]);
+    let server = UdpSocket::bind((socket.local_addr()?.ip(), 0)).await?;
+    let mut buffer = vec![0; MAX_BYTES];
     server.connect(node).await?;
     loop {
         tokio::select! {

@@ -85,7 +85,8 @@ impl Launcher {
 
     /// Gives an instance a spot notice. The control API terminates it `after` this time.
     pub async fn interrupt(&self, instance: &str, after: Duration) -> anyhow::Result<()> {
-        let (endpoint, seconds) = (&self.endpoint, after.as_secs());
+        let endpoint = &self.endpoint;
+        let seconds = after.as_secs();
         let url =
             format!("{endpoint}/_instance_manager/instances/{instance}/spot?seconds={seconds}");
         self.client.post(url).send().await?.error_for_status()?;

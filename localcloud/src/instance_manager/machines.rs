@@ -86,8 +86,10 @@ impl Machines<'_> {
 
     fn machine(&self, disk: &Disk, instance: &Listed, cgroup: &Cgroup) -> std::io::Result<Machine> {
         let text = |path: &Path| path.to_string_lossy().into_owned();
-        let (root, system) = (disk.directory.join("mount"), disk.directory.join("system"));
-        let (upper, work) = (system.join("upper"), system.join("work"));
+        let root = disk.directory.join("mount");
+        let system = disk.directory.join("system");
+        let upper = system.join("upper");
+        let work = system.join("work");
         for directory in [&root, &upper, &work] {
             std::fs::create_dir_all(directory)?;
         }

@@ -169,7 +169,8 @@ fn write(file: &Path, content: String) -> anyhow::Result<()> {
 }
 
 fn enter_namespaces() -> anyhow::Result<()> {
-    let (user, group) = (geteuid(), getegid());
+    let user = geteuid();
+    let group = getegid();
     if user.is_root() {
         return unshare(CloneFlags::CLONE_NEWPID | CloneFlags::CLONE_NEWNS)
             .context("making namespaces");

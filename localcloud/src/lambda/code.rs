@@ -28,7 +28,8 @@ impl Code {
         // Not in the region's directory, which a function's user may be unable to search.
         let mut directory = tempfile::Builder::new();
         directory.prefix("vp-function-").permissions(Permissions::from_mode(0o755));
-        let (directory, zip) = (directory.tempdir_in("/tmp")?, tempfile::NamedTempFile::new()?);
+        let directory = directory.tempdir_in("/tmp")?;
+        let zip = tempfile::NamedTempFile::new()?;
         store.get_to_file(&function.bucket, &function.code, None, zip.path()).await?;
         let mut unzip = Command::new("unzip");
         let status = unzip.arg("-q").arg(zip.path()).current_dir(&directory).status().await;

@@ -35,7 +35,8 @@ pub async fn run(state: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(directory.join("logs"))
         .with_context(|| directory.display().to_string())?;
     let session = Session::from_environment().await;
-    let (store, queues) = (ObjectStore::new(&session), Queues::new(session.shared()));
+    let store = ObjectStore::new(&session);
+    let queues = Queues::new(session.shared());
     let listener = crate::listen(&config.address).await?;
     tracing::info!(address = config.address, "lambda service started");
 
@@ -44,8 +45,8 @@ pub async fn run(state: &Path) -> anyhow::Result<()> {
     let notifications = Arc::new(notifications);
     let (publish, deliveries) = watch::channel(Vec::new());
     let router = server::router(notifications.clone(), deliveries);
-    let (s3_log, sweep_every) =
-        (state.join(&config.s3_log), Duration::from_millis(config.sweep_every_ms));
+    let s3_log = state.join(&config.s3_log);
+    let sweep_every = Duration::from_millis(config.sweep_every_ms);
     let mut terminate = unix::signal(unix::SignalKind::terminate())?;
     let mut interrupt = unix::signal(unix::SignalKind::interrupt())?;
     tokio::select! {
@@ -76,13 +77,15 @@ async fn run_functions(
             let code = match Code::fetch(store, &delivery.function).await {
                 Ok(code) => code.map(Arc::new),
                 Err(error) => {
-                    let (function, error) = (&delivery.function.handler, format!("{error:#}"));
+                    let function = &delivery.function.handler;
+                    let error = format!("{error:#}");
                     tracing::warn!(function, error, "function has no code");
                     continue;
                 }
             };
             for worker in 0..delivery.function.concurrency {
-                let (config, directory) = (config.clone(), directory.to_owned());
+                let config = config.clone();
+                let directory = directory.to_owned();
                 workers.spawn(process::keep(
                     delivery.clone(),
                     code.clone(),

@@ -76,7 +76,9 @@ impl Notifications {
 
     /// Runs for ever. `log`: the output of the S3 server.
     pub async fn sweep(&self, store: &ObjectStore, log: &Path, every: Duration) {
-        let (mut writes, mut position, mut read_ms) = (Writes::new(), 0, 0_u64);
+        let mut writes = Writes::new();
+        let mut position = 0;
+        let mut read_ms = 0_u64;
         let mut aborted_ms = BTreeMap::<String, u64>::new();
         loop {
             let since_ms = std::mem::replace(&mut read_ms, unix_ms()).saturating_sub(LOGGED_MS);
@@ -134,7 +136,8 @@ impl Notifications {
                 None => {}
             }
             info!(bucket, key = object.key, "sweep found an object without an event");
-            let (size, at_unix_ms) = (found.size, unix_ms());
+            let size = found.size;
+            let at_unix_ms = unix_ms();
             if !self.send(Created { object, size, how: "Put".into(), at_unix_ms }).await {
                 return false;
             }
@@ -149,7 +152,8 @@ fn read_writes(
     position: &mut u64,
     mut add: impl FnMut((String, String)),
 ) -> io::Result<()> {
-    let (mut file, mut line) = (BufReader::new(File::open(log)?), Vec::new());
+    let mut file = BufReader::new(File::open(log)?);
+    let mut line = Vec::new();
     if file.get_ref().metadata()?.len() >= *position {
         file.seek(SeekFrom::Start(*position))?;
     } else {

@@ -41,7 +41,8 @@ pub(super) async fn take(
         )));
     }
     let doing = || format!("locking the state directory {}", state.display());
-    let (began, mut announced) = (Instant::now(), false);
+    let began = Instant::now();
+    let mut announced = false;
     loop {
         let fresh = !state.exists();
         DirBuilder::new().recursive(true).mode(0o700).create(state).with_context(doing)?;

@@ -57,7 +57,8 @@ pub struct Record {
 impl Record {
     /// The names of its buckets and groups.
     pub fn names(&self) -> Names {
-        let (cluster, region) = (self.name.clone(), self.aws_region.clone());
+        let cluster = self.name.clone();
+        let region = self.aws_region.clone();
         Names { cluster, account: ACCOUNT.to_owned(), region }
     }
 

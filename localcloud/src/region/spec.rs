@@ -85,7 +85,8 @@ mod tests {
         options.spec_yaml = Some("groups: {workers: {type: c5.large, min: 0, max: 9}}".to_owned());
         options.instance_type = Some("t3.medium".to_owned());
         assert_eq!(groups(&options), ["t3.medium 3..3", "c5.large 0..9"]);
-        (options.nodes, options.workers) = (Some(5), Some((2, 2)));
+        options.nodes = Some(5);
+        options.workers = Some((2, 2));
         assert_eq!(groups(&options), ["t3.medium 5..5", "c5.large 2..2"]);
     }
 

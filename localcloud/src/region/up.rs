@@ -370,7 +370,8 @@ fn s3(record: &Record, options: &UpOptions) -> Service {
 /// In the place of the VPC's resolver. It knows only the name of S3.
 fn resolver(record: &Record, options: &UpOptions) -> std::io::Result<Option<Service>> {
     let Some(name) = record.s3_name() else { return Ok(None) };
-    let (address, file) = (record.addresses().services(), options.state.join("Corefile"));
+    let address = record.addresses().services();
+    let file = options.state.join("Corefile");
     let zones = format!(
         "{name} {{\nbind {address}\nhosts /dev/null {{\n{address} {name}\n}}\n}}\n\
          . {{\nbind {address}\ntemplate ANY ANY {{\nrcode NXDOMAIN\n}}\n}}\n"

@@ -61,7 +61,8 @@ pub async fn down(state: &Path) -> Result<(), RegionError> {
 
 impl Fixture {
     pub async fn up(nodes: u32) -> Self {
-        let (network, directory) = (Network::take().unwrap(), tempfile::tempdir().unwrap());
+        let network = Network::take().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let options = options(directory.path(), &network, nodes);
         let region = Region::up(&options, &mut |_| ()).await;
         if region.is_err() {

@@ -16,7 +16,8 @@ async fn client(fixture: &Fixture) -> Groups {
 #[ignore = "needs a region: run make test"]
 async fn a_node_leaves_through_the_hook_and_a_second_up_keeps_the_size() {
     let fixture = Fixture::up(2).await;
-    let (groups, names) = (client(&fixture).await, &fixture.region.record().names().core_groups());
+    let groups = client(&fixture).await;
+    let names = &fixture.region.record().names().core_groups();
     let sizes = async || {
         let found = groups.describe(names).await.unwrap();
         found.iter().map(|one| (one.desired, one.max_size, one.instances.len())).collect::<Vec<_>>()
@@ -46,7 +47,8 @@ async fn a_node_leaves_through_the_hook_and_a_second_up_keeps_the_size() {
 #[ignore = "needs a region: run make test"]
 async fn another_type_and_image_boot_after_a_change_of_the_stack() {
     let fixture = Fixture::up(0).await;
-    let (compute, name) = (&fixture.compute, &fixture.region.record().names().workers_group());
+    let compute = &fixture.compute;
+    let name = &fixture.region.record().names().workers_group();
     let large = compute.instance_type("m5.xlarge").await.unwrap().unwrap();
     assert_eq!((large.vcpus, large.memory_mib), (4, 16_384));
     assert_eq!(compute.instance_type("t9.huge").await.unwrap(), None);

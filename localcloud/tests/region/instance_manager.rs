@@ -132,8 +132,10 @@ async fn a_volume_of_a_terminated_instance_is_attached_to_another_with_its_data(
     // Four instances in three zones: two are in the same zone.
     booted.sort_by_key(|one| one.zone.clone());
     let pair = booted.windows(2).find(|pair| pair[0].zone == pair[1].zone).unwrap();
-    let (first, second) = (&pair[0].id, &pair[1].id);
-    let (compute, zone) = (&fixture.compute, &pair[0].zone);
+    let first = &pair[0].id;
+    let second = &pair[1].id;
+    let compute = &fixture.compute;
+    let zone = &pair[0].zone;
     let volume = compute.create_volume(zone, 1, &BTreeMap::new(), "token-1").await.unwrap();
     let link = |id: &str| fixture.root(id).with_file_name("volumes").join(&volume);
     compute.attach_volume(&volume, first, "/dev/sdf").await.unwrap();

@@ -36,7 +36,8 @@ async fn up(options: &UpOptions) -> (Region, Vec<&'static str>) {
 #[tokio::test]
 #[ignore = "needs a region: run make test"]
 async fn a_removed_region_does_not_disturb_another() {
-    let (one, two) = (Fixture::up(1).await, Fixture::up(1).await);
+    let one = Fixture::up(1).await;
+    let two = Fixture::up(1).await;
     one.booted(1).await;
     let instance = two.booted(1).await.remove(0).id;
     let processes = sleepers(&two.root(&instance));
@@ -74,9 +75,11 @@ async fn a_second_up_changes_nothing_and_repairs_a_lost_service() {
 #[tokio::test]
 #[ignore = "needs a region: run make test"]
 async fn two_ups_at_once_make_one_region() {
-    let (directory, network) = (tempfile::tempdir().unwrap(), Network::take().unwrap());
+    let directory = tempfile::tempdir().unwrap();
+    let network = Network::take().unwrap();
     let options = options(directory.path(), &network, 0);
-    let (mut quiet, mut silent) = (|_| (), |_| ());
+    let mut quiet = |_| ();
+    let mut silent = |_| ();
     let (one, two) =
         tokio::join!(Region::up(&options, &mut quiet), Region::up(&options, &mut silent));
     let healthy = match &one {
@@ -111,7 +114,8 @@ async fn down_leaves_nothing_also_without_the_record_and_a_second_time() {
 #[tokio::test]
 #[ignore = "needs a region: run make test"]
 async fn a_directory_that_is_not_a_regions_is_not_changed() {
-    let (directory, image) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let directory = tempfile::tempdir().unwrap();
+    let image = tempfile::tempdir().unwrap();
     let file = directory.path().join("letter");
     fs::write(&file, "dear").unwrap();
     let mut options = options(image.path(), &Network::take().unwrap(), 0);

@@ -102,7 +102,8 @@ impl Ingest {
         settings: planning::Settings,
         deadline: Instant,
     ) -> anyhow::Result<Outcome> {
-        let (job, begun) = (upload.job.clone(), Instant::now());
+        let job = upload.job.clone();
+        let begun = Instant::now();
         let plan = match self
             .store
             .read::<Plan>(&self.settings.results_bucket, &keys::plan(&job))
@@ -153,7 +154,8 @@ impl Ingest {
     async fn refuse(&self, job: JobId, state: State, reason: String) -> anyhow::Result<Outcome> {
         let result = JobResult::before_plan(job.clone(), state, reason.clone());
         let body = Bytes::from(serde_json::to_vec(&result)?);
-        let (bucket, key) = (&self.settings.results_bucket, keys::result(&job));
+        let bucket = &self.settings.results_bucket;
+        let key = keys::result(&job);
         // The driver claims a job that has had no plan for long, to say what it waits for.
         loop {
             let stored = self.store.find(bucket, &key).await?;

@@ -90,7 +90,8 @@ impl Kafka {
         plan: &Plan,
         deadline: Instant,
     ) -> anyhow::Result<()> {
-        let (mut sent, mut attempt) = (0, 0);
+        let mut sent = 0;
+        let mut attempt = 0;
         loop {
             let reason = match self.try_send(transcoder, plan, &mut sent).await {
                 Ok(()) => return Ok(()),
@@ -140,7 +141,8 @@ impl Kafka {
     ) -> anyhow::Result<()> {
         let producer = self.producer().await?;
         let send = async |block: u64| {
-            let (value, range) = (transcoder.record_value(plan, block).await?, plan.block(block));
+            let value = transcoder.record_value(plan, block).await?;
+            let range = plan.block(block);
             send_record(&producer, &plan.job, block, range, &value).await
         };
         let mut acknowledged = stream::iter(*sent..plan.blocks()).map(send).buffered(IN_FLIGHT);

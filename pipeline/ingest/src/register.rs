@@ -24,7 +24,8 @@ pub struct Register {
 impl Register {
     /// Reads `VP_RESULTS_BUCKET` and `VP_INGEST_QUEUE`.
     pub fn from_environment(store: ObjectStore, queues: Queues) -> Result<Self, String> {
-        let (results_bucket, queue) = (needed("VP_RESULTS_BUCKET")?, needed("VP_INGEST_QUEUE")?);
+        let results_bucket = needed("VP_RESULTS_BUCKET")?;
+        let queue = needed("VP_INGEST_QUEUE")?;
         Ok(Self { transcoder: Transcoder::new(store, results_bucket), queues, queue })
     }
 
@@ -65,7 +66,8 @@ mod tests {
         let groups = |owner: &str| -> BTreeSet<String> {
             (0..50).map(|number| message_group(&format!("{owner}/{number}/clip.mp4"))).collect()
         };
-        let (ada, other) = (groups("ada"), groups("Jörg K"));
+        let ada = groups("ada");
+        let other = groups("Jörg K");
         assert!(ada.len() == 2 && other.len() == 2 && ada.is_disjoint(&other));
         assert!(other.iter().all(|group| group.is_ascii() && group.len() <= 128));
     }

@@ -59,7 +59,8 @@ async fn java(directory: &Path, name: &str, main: &str, port: u16, settings: &st
 
 /// S3, ZooKeeper and one Kafka broker, with their data in `directory`.
 async fn start(directory: &Path) -> [Program; 3] {
-    let (host, data) = (host(), directory.display());
+    let host = host();
+    let data = directory.display();
     let s3 = s3::start((host, 7070).into(), directory, &[]).unwrap();
     let settings = format!(
         "dataDir={data}/zk\nclientPort=2181\nclientPortAddress={host}\nadmin.enableServer=false\n"
@@ -99,7 +100,9 @@ fn topic() -> (Topic, usize) {
         partitions.add_partition_offset("video-blocks", partition, Offset::Beginning).unwrap();
     }
     consumer.assign(&partitions).unwrap();
-    let (mut ends, mut records, mut found) = (0, 0, Topic::new());
+    let mut ends = 0;
+    let mut records = 0;
+    let mut found = Topic::new();
     while ends < 6 {
         let message = match consumer.poll(Duration::from_secs(90)).expect("Kafka answers") {
             Err(KafkaError::PartitionEOF(_)) => {
@@ -128,7 +131,8 @@ struct Uploads {
 impl Uploads {
     /// Uploads a file and registers it.
     async fn add(&self, key: &str, file: &Path) -> JobId {
-        let (kind, metadata) = ("video/mp4", BTreeMap::new());
+        let kind = "video/mp4";
+        let metadata = BTreeMap::new();
         self.store.upload_file("uploads", key, file, kind, &metadata, &mut |_| {}).await.unwrap();
         let upload = planning::identify(&self.store, "uploads", key).await.unwrap().unwrap();
         Transcoder::new(self.store.clone(), "results".into()).register(upload).await.unwrap().job
@@ -147,7 +151,8 @@ impl Uploads {
 
     /// The values of a job's records, after a check that their ranges cover the upload.
     async fn values(&self, job: &JobId) -> Vec<Vec<u8>> {
-        let (plan, mut end) = (self.read::<Plan>(keys::plan(job)).await, 0);
+        let plan = self.read::<Plan>(keys::plan(job)).await;
+        let mut end = 0;
         let records = topic().0.remove(job.as_str()).unwrap();
         for (offset, length, _) in records.values() {
             assert_eq!(*offset, end);
@@ -163,7 +168,8 @@ async fn check_small_upload(uploads: &Uploads, clip: &Path) {
     let key = "a b/ä+%41 #?.mp4";
     let job = uploads.add(key, clip).await;
     assert_eq!(uploads.attempt(1, key).await.unwrap(), Outcome::Planned { job: job.clone() });
-    let (plan, values) = (uploads.read::<Plan>(keys::plan(&job)).await, uploads.values(&job).await);
+    let plan = uploads.read::<Plan>(keys::plan(&job)).await;
+    let values = uploads.values(&job).await;
     assert!(values.len() > 2 && values.concat() == fs::read(clip).unwrap());
     assert_eq!(Vec::from_iter(values.iter().map(|value| hash::of_bytes(value))), plan.block_sha256);
     let first = topic().0;

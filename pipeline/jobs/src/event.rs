@@ -46,7 +46,8 @@ pub fn objects(body: &str) -> Vec<Created> {
 
 /// An event that names one object, to repeat one that was lost.
 pub fn body(bucket: &str, key: &str) -> String {
-    let (mut event, mut record) = (S3Event::default(), S3EventRecord::default());
+    let mut event = S3Event::default();
+    let mut record = S3EventRecord::default();
     record.s3.bucket.name = Some(bucket.to_owned());
     record.s3.object.key = Some(utf8_percent_encode(key, NON_ALPHANUMERIC).to_string());
     event.records.push(record);

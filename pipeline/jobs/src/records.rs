@@ -52,14 +52,17 @@ impl Submitted {
     /// The empty objects by which the job is found in lists. They are written after this record,
     /// and deleted with the job.
     pub fn markers(&self) -> Vec<String> {
-        let (job, owner, rank) = (&self.job, keys::owner(&self.key), self.rank());
+        let job = &self.job;
+        let owner = keys::owner(&self.key);
+        let rank = self.rank();
         let owned = keys::is_owner(owner).then(|| keys::owned(owner, rank, job, self.size));
         [keys::open(job), keys::newest(rank, job)].into_iter().chain(owned).collect()
     }
 
     /// The empty object by which these outputs count for the owner's quota.
     pub fn outputs_marker(&self, outputs: &[Output]) -> Option<String> {
-        let (owner, bytes) = (keys::owner(&self.key), outputs.iter().map(|one| one.bytes).sum());
+        let owner = keys::owner(&self.key);
+        let bytes = outputs.iter().map(|one| one.bytes).sum();
         (keys::is_owner(owner) && bytes > 0)
             .then(|| keys::made(owner, self.rank(), &self.job, bytes))
     }

@@ -133,7 +133,8 @@ fn typescript() -> String {
         }
         text += &format!("export interface {name} {{\n");
         for (name, field, is_required) in fields(schema) {
-            let (mark, kind) = (if is_required { "" } else { "?" }, TYPESCRIPT.type_of(field));
+            let mark = if is_required { "" } else { "?" };
+            let kind = TYPESCRIPT.type_of(field);
             text += &format!("{}  {name}{mark}: {kind};\n", comment(field, "  //"));
         }
         text += "}\n";
@@ -141,7 +142,8 @@ fn typescript() -> String {
     text += "\nexport const keys = {\n";
     text.extend(CONSTANTS.map(|(name, key)| format!("  {name}: {key:?},\n")));
     for [name, description, template] in keys::TEMPLATES {
-        let (parameters, template) = (parameters(template, "string"), template.replace('{', "${"));
+        let parameters = parameters(template, "string");
+        let template = template.replace('{', "${");
         text += &format!("  //{description}\n  {name}: ({parameters}) =>\n    `{template}`,\n");
     }
     text + "};\n"

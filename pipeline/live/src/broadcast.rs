@@ -39,7 +39,8 @@ impl Broadcast {
         recording: &[u8],
     ) -> Result<Self, Failure> {
         // No such object exists. The last part of the key is the name of the video.
-        let (name, begun) = (name.replace('/', " "), moment(begun_unix_ms));
+        let name = name.replace('/', " ");
+        let begun = moment(begun_unix_ms);
         let key = format!("{address}/{name}, {} UTC", &begun[..16]);
         let job =
             Submitted::now(&services.uploads_bucket, &key, &begun_unix_ms.to_string(), 0, RECIPE);
@@ -55,7 +56,8 @@ impl Broadcast {
 
     /// The broadcasts that an earlier entrance has not ended.
     pub async fn find_open(services: &Services) -> anyhow::Result<Vec<(Address, Self)>> {
-        let (store, bucket) = (&services.transcoder.store, &services.transcoder.results_bucket);
+        let store = &services.transcoder.store;
+        let bucket = &services.transcoder.results_bucket;
         let mut found = Vec::new();
         for marker in store.list(bucket, keys::OPEN).await? {
             let Some(job) = keys::parse_marker(&marker.key) else { continue };
@@ -81,7 +83,8 @@ impl Broadcast {
 
     /// Whether its job was cancelled or has failed.
     pub async fn is_aborted(&self, services: &Services) -> anyhow::Result<bool> {
-        let (store, bucket) = (&services.transcoder.store, &services.transcoder.results_bucket);
+        let store = &services.transcoder.store;
+        let bucket = &services.transcoder.results_bucket;
         let is_open = !store.list(bucket, &keys::open(&self.plan.job)).await?.is_empty();
         Ok(!is_open
             || store.read::<IgnoredAny>(bucket, &keys::cancel(&self.plan.job)).await?.is_some())

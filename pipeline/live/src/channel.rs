@@ -248,7 +248,8 @@ impl Channel {
             && broadcast.is_aborted(&services).await?
         {
             self.refuse(ABORTED).await?;
-            (self.broadcast, self.is_closing) = (None, true);
+            self.broadcast = None;
+            self.is_closing = true;
         }
         if self.is_closing || self.broadcast.is_none() && self.publisher.is_none() {
             return Ok(());

@@ -116,7 +116,8 @@ impl Streams {
     pub async fn tell(&self, address: &Address, text: &str, is_problem: bool) {
         tracing::info!(stream = %address, "{text}");
         let notice = Notice { text: text.to_owned(), is_problem, unix_ms: unix_ms() };
-        let (key, body) = (keys::notice(&address.owner, &address.id), serde_json::to_vec(&notice));
+        let key = keys::notice(&address.owner, &address.id);
+        let body = serde_json::to_vec(&notice);
         let body = body.unwrap_or_default().into();
         if let Err(error) = self.store.put(&self.bucket, &key, body, "application/json").await {
             tracing::warn!(stream = %address, %error, "notice not written");

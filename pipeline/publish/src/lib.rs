@@ -26,7 +26,8 @@ impl Publish {
     /// S3 is unavailable, or an output is wrong or missing. A retry can succeed.
     pub async fn object(&self, key: &str) -> anyhow::Result<()> {
         let Some((job, "result.json")) = keys::parse_record(key) else { return Ok(()) };
-        let (store, bucket) = (&self.store, &self.results_bucket);
+        let store = &self.store;
+        let bucket = &self.results_bucket;
         let Some(result) = store.read::<JobResult>(bucket, key).await? else { return Ok(()) };
         ensure!(result.job == job, "s3 record {key} has the wrong job id {}", result.job);
         if !result.state.is_final() {

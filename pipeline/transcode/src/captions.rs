@@ -102,7 +102,8 @@ impl Attempt<'_> {
             return bad("Captions are off. An operator turns them on with `vpctl captions on`.");
         };
         let Speech { audio_track, language } = self.read_speech().await?;
-        let (directory, ranges) = (self.tools.directory, self.decode(&audio_track).await?);
+        let directory = self.tools.directory;
+        let ranges = self.decode(&audio_track).await?;
         let names: Vec<String> = (0..ranges.len()).map(piece_name).collect();
         for (name, range) in names.iter().zip(&ranges) {
             let pcm = directory.file(command::PCM)?.read(range.clone())?;
@@ -144,12 +145,15 @@ impl Attempt<'_> {
     }
 
     async fn recognize(&self, split: &Split, language: &str, number: usize) -> Result<(), Failure> {
-        let (transcoder, job, name) = (self.transcoder, &self.plan.job, piece_name(number));
+        let transcoder = self.transcoder;
+        let job = &self.plan.job;
+        let name = piece_name(number);
         // A new driver starts all pieces again.
         if transcoder.read::<Vec<Word>>(&keys::report(job, self.name)).await?.is_some() {
             return Ok(());
         }
-        let (key, path) = (keys::artifact(job, &name), self.tools.directory.path(&name));
+        let key = keys::artifact(job, &name);
+        let path = self.tools.directory.path(&name);
         transcoder.store.get_to_file(&transcoder.results_bucket, &key, None, &path).await?;
         let arguments = [language.to_owned(), name];
         let lines = transcoder.recognize(&self.tools, &split.settings, &arguments).await?;

@@ -64,7 +64,8 @@ impl Transcoder {
 
 /// With an image that cannot be decoded, ffmpeg would succeed without a watermark.
 async fn check_decoding(image: &[u8], limits: &Limits) -> Result<(), Failure> {
-    let (directory, mut has_frame) = (Scratch::new()?, false);
+    let directory = Scratch::new()?;
+    let mut has_frame = false;
     fs::write(directory.path(WATERMARK), image)?;
     let tools = Tools { directory: &directory, limits, nice: 0 };
     let run = tools.ffprobe(command::watermark_frames(), |_| has_frame = true).await?;
@@ -76,8 +77,8 @@ impl Attempt<'_> {
     pub async fn fetch_watermark(&self) -> Result<(), Failure> {
         if self.plan.spec.recipe.edits.watermark.is_some() {
             let Transcoder { store, results_bucket, .. } = self.transcoder;
-            let (key, path) =
-                (keys::artifact(&self.plan.job, WATERMARK), self.tools.directory.path(WATERMARK));
+            let key = keys::artifact(&self.plan.job, WATERMARK);
+            let path = self.tools.directory.path(WATERMARK);
             store.get_to_file(results_bucket, &key, None, &path).await?;
         }
         Ok(())

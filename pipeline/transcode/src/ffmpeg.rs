@@ -156,8 +156,10 @@ impl Tools<'_> {
         &self,
         command: anyhow::Result<Command>,
     ) -> Result<Vec<String>, Failure> {
-        let (name, input_bytes) = ("The recognizer", self.directory.bytes()?);
-        let (mut lines, position) = (Vec::new(), Cell::<Position>::default());
+        let name = "The recognizer";
+        let input_bytes = self.directory.bytes()?;
+        let mut lines = Vec::new();
+        let position = Cell::<Position>::default();
         let take = |line: &str| {
             position.update(|old| Position { frames: old.frames + 1, ..old });
             lines.extend((!line.is_empty() && lines.len() < MAX_LINES).then(|| line.to_owned()));
@@ -179,12 +181,14 @@ impl Tools<'_> {
         input_bytes: u64,
         position: &Cell<Position>,
     ) -> Result<(), Failure> {
-        let (mut before, mut changed) = (position.get(), Instant::now());
+        let mut before = position.get();
+        let mut changed = Instant::now();
         while changed.elapsed() < STALLED {
             tokio::time::sleep(CHECK_EVERY).await;
             self.limits.check_output(self.directory.bytes()?.saturating_sub(input_bytes))?;
             if position.get() != before {
-                (before, changed) = (position.get(), Instant::now());
+                before = position.get();
+                changed = Instant::now();
             }
         }
         bad(format!("{program} made no progress for {}.", in_words(STALLED.as_secs_f64())))

@@ -31,7 +31,8 @@ impl Scratch {
     }
 
     pub fn read_artifact(&self, artifact: &Artifact) -> io::Result<Vec<u8>> {
-        let (mut file, mut bytes) = (self.file(&artifact.file)?, artifact.header.clone());
+        let mut file = self.file(&artifact.file)?;
+        let mut bytes = artifact.header.clone();
         for range in &artifact.ranges {
             bytes.extend(file.read(range.clone())?);
         }

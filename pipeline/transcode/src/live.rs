@@ -55,7 +55,8 @@ fn range_of(segment: &Segment) -> Result<&LiveChunk, Failure> {
 /// # Errors
 /// The plan is not that of a broadcast.
 pub fn segments(plan: &Plan, appended: &Appended, blocks: &[u64]) -> Result<Vec<Segment>, Failure> {
-    let ((source, renditions), sha256) = (parts(plan)?, hash::of_bytes(&appended.input));
+    let (source, renditions) = parts(plan)?;
+    let sha256 = hash::of_bytes(&appended.input);
     let segment = |range: &LiveChunk| {
         let own = live::with_length(source, range.video_s(), range.frame_count(), range.rate);
         let (pictures_s, audio_s) = cost_s(&own, &renditions);
@@ -77,14 +78,16 @@ impl Transcoder {
     /// # Errors
     /// `Failure::Bad` if it cannot be transcoded. After other errors the caller can try again.
     pub async fn begin_broadcast(&self, job: Submitted, recording: &[u8]) -> Result<Plan, Failure> {
-        let (directory, limits) = (Scratch::new()?, limits());
+        let directory = Scratch::new()?;
+        let limits = limits();
         fs::write(directory.path(command::INPUT), recording)?;
         let tools = Tools { directory: &directory, limits: &limits, nice: 0 };
         let source = live::describe(probing::scan(&tools, command::INPUT).await?.0)?;
         let recipe = live::recipe();
         let renditions = live::renditions(&recipe, &source)?;
         limits.check(&source, &renditions)?;
-        let (name, kind) = (live::MP4.to_owned(), "transcode".to_owned());
+        let name = live::MP4.to_owned();
+        let kind = "transcode".to_owned();
         let mp4 = PlannedOutput { name, kind, columns: None, rows: None };
         let plan = Plan {
             job: job.job.clone(),
@@ -167,7 +170,8 @@ impl Attempt<'_> {
             .unwrap_or_default();
         fs::write(self.tools.directory.path(command::INPUT), recording)?;
         fs::write(self.tools.directory.path(command::AUDIO_INPUT), audio_track)?;
-        let (pictures, audio_track) = (!recording.is_empty(), !audio_track.is_empty());
+        let pictures = !recording.is_empty();
+        let audio_track = !audio_track.is_empty();
         let mut choices =
             vec![(pictures, audio_track), (pictures, false), (false, audio_track), (false, false)];
         choices.dedup();
@@ -243,7 +247,8 @@ impl Attempt<'_> {
         &self,
         Ended { tasks, .. }: &Ended,
     ) -> Result<Vec<Task>, Failure> {
-        let (Transcoder { store, results_bucket, .. }, job) = (self.transcoder, &self.plan.job);
+        let Transcoder { store, results_bucket, .. } = self.transcoder;
+        let job = &self.plan.job;
         let reports = store.list(results_bucket, &keys::report(job, "")).await?;
         let reports: BTreeSet<String> = reports.into_iter().map(|report| report.key).collect();
         let missing =

@@ -105,7 +105,8 @@ impl Attempt<'_> {
     }
 
     async fn assemble_upload(&self) -> Result<Assembled, Failure> {
-        let (job, spec) = (&self.plan.job, &self.plan.spec);
+        let job = &self.plan.job;
+        let spec = &self.plan.spec;
         let reports = match self.transcoder.read::<Report>(&keys::report(job, WHOLE)).await? {
             Some(report) => vec![report],
             None => {
@@ -128,7 +129,8 @@ impl Attempt<'_> {
     ) -> Result<Assembled, Failure> {
         let assembly = assemble(source, renditions, reports)?;
         self.tools.limits.check_output(assembly.files.iter().map(File::bytes).sum())?;
-        let (mut outputs, mut parts) = (Vec::new(), Vec::new());
+        let mut outputs = Vec::new();
+        let mut parts = Vec::new();
         for sheets in &assembly.sheets {
             self.make_sheets(sheets).await?;
             for number in 0..sheets.stills.sheets() {
@@ -141,7 +143,8 @@ impl Attempt<'_> {
             outputs.push(self.write_file(file, &mut parts).await?);
         }
         outputs.sort_by(|one, other| one.name.cmp(&other.name));
-        let (frames, duration_s) = (assembly.frames, (source.duration_s() * 1e6).round() / 1e6);
+        let frames = assembly.frames;
+        let duration_s = (source.duration_s() * 1e6).round() / 1e6;
         let finished = Finished {
             reason: Some(assembly.warnings.join(" ")).filter(|text| !text.is_empty()),
             outputs,
@@ -181,8 +184,8 @@ impl Attempt<'_> {
     }
 
     pub async fn write_small_file(&self, file: &File) -> Result<Output, Failure> {
-        let (Transcoder { store, results_bucket, .. }, output) =
-            (self.transcoder, self.describe(file));
+        let Transcoder { store, results_bucket, .. } = self.transcoder;
+        let output = self.describe(file);
         let bytes = [&file.header[..], &self.read_extents(&file.extents).await?].concat();
         let sha256 = hash::of_bytes(&bytes);
         store.put(results_bucket, &output.key, bytes.into(), file.content_type()).await?;
@@ -191,12 +194,14 @@ impl Attempt<'_> {
 
     /// A large file is only begun: its parts are added to `parts`.
     async fn write_file(&self, file: &File, parts: &mut Vec<Part>) -> Result<Output, Failure> {
-        let (Transcoder { store, results_bucket, part_bytes, .. }, job) =
-            (self.transcoder, &self.plan.job);
+        let Transcoder { store, results_bucket, part_bytes, .. } = self.transcoder;
+        let job = &self.plan.job;
         if file.bytes() <= *part_bytes {
             return self.write_small_file(file).await;
         }
-        let (name, content_type, output) = (&file.name, file.content_type(), self.describe(file));
+        let name = &file.name;
+        let content_type = file.content_type();
+        let output = self.describe(file);
         let header = format!("header-{name}");
         self.transcoder.put(&keys::artifact(job, &header), file.header.clone()).await?;
         let upload_id =
@@ -240,11 +245,13 @@ impl Attempt<'_> {
     }
 
     pub async fn write_part(&self, part: &Part) -> Result<(), Failure> {
-        let (Transcoder { store, results_bucket, .. }, job) = (self.transcoder, &self.plan.job);
+        let Transcoder { store, results_bucket, .. } = self.transcoder;
+        let job = &self.plan.job;
         if self.transcoder.read::<Written>(&keys::report(job, self.name)).await?.is_some() {
             return Ok(());
         }
-        let (bytes, key) = (self.read_extents(&part.extents).await?, keys::output(job, &part.file));
+        let bytes = self.read_extents(&part.extents).await?;
+        let key = keys::output(job, &part.file);
         let sha256 = hash::of_bytes(&bytes);
         let etag =
             store.put_part(results_bucket, &key, &part.upload_id, part.index, bytes.into()).await?;

@@ -128,7 +128,8 @@ impl Transcoder {
         };
         let watermark = self.add_edits(&mut plan, upload.edits.as_deref()).await?;
         let probed = if settings.probes { self.probe(&mut plan, settings).await? } else { None };
-        let (mut chunk_plan, mut preview) = (ChunkPlan::default(), Vec::new());
+        let mut chunk_plan = ChunkPlan::default();
+        let mut preview = Vec::new();
         let mut whole_s = size as f64 / ASSUMED_BYTES_PER_CPU_S;
         if let Some((mut source, mut index)) = probed {
             let edits = &plan.spec.recipe.edits;
@@ -147,11 +148,13 @@ impl Transcoder {
                 }
             }
             let (pictures_s, audio_s) = cost_s(&source, &renditions);
-            (whole_s, plan.duration_s) = (pictures_s + audio_s, Some(source.duration_s()));
+            whole_s = pictures_s + audio_s;
+            plan.duration_s = Some(source.duration_s());
             plan.spec.source = Some(source);
         }
         // The job may have been cancelled or deleted meanwhile. Nothing would remove its files.
-        let (submitted, cancel) = (keys::submitted(&plan.job), keys::cancel(&plan.job));
+        let submitted = keys::submitted(&plan.job);
+        let cancel = keys::cancel(&plan.job);
         if let (None, _) | (_, Some(IgnoredAny)) =
             tokio::try_join!(self.read::<IgnoredAny>(&submitted), self.read(&cancel))?
         {
@@ -193,10 +196,11 @@ impl Transcoder {
         plan: &mut Plan,
         settings: Settings,
     ) -> Result<Option<(Source, Result<Index, String>)>, Failure> {
-        let (directory, limits, original) =
-            (Scratch::new()?, plan.spec.limits, Original::of(self, plan));
-        let (tools, name) =
-            (Tools { directory: &directory, limits: &limits, nice: 0 }, original.file_name());
+        let directory = Scratch::new()?;
+        let limits = plan.spec.limits;
+        let original = Original::of(self, plan);
+        let tools = Tools { directory: &directory, limits: &limits, nice: 0 };
+        let name = original.file_name();
         let is_small = plan.size <= settings.kafka_bytes;
         if is_small {
             original.download(&original.whole(), &directory.path(&name)).await?;

@@ -42,7 +42,8 @@ pub async fn by_index(
     let path = tools.directory.path(BEGINNING);
     let index = if let Some(name) = local {
         let mut file = tools.directory.file(name)?;
-        let (index, mut beginning) = (OwnIndex::read(&mut file, true)?, File::create(path)?);
+        let index = OwnIndex::read(&mut file, true)?;
+        let mut beginning = File::create(path)?;
         beginning.write_all(&index.beginning.header)?;
         for range in &index.beginning.ranges {
             beginning.write_all(&file.read(range.clone())?)?;

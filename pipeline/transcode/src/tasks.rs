@@ -179,8 +179,8 @@ impl Attempt<'_> {
     }
 
     async fn whole(&self) -> Result<(), Failure> {
-        let (JobSpec { recipe, limits, .. }, original) =
-            (&self.plan.spec, Original::of(self.transcoder, self.plan));
+        let JobSpec { recipe, limits, .. } = &self.plan.spec;
+        let original = Original::of(self.transcoder, self.plan);
         let file = original.file_name();
         self.fetch(&original.whole(), &file).await?;
         self.fetch_watermark().await?;
@@ -290,7 +290,8 @@ impl Attempt<'_> {
 
     /// Writes the report of this task.
     pub async fn finish(&self, report: &impl serde::Serialize) -> Result<(), Failure> {
-        let (Transcoder { store, results_bucket, .. }, job) = (self.transcoder, &self.plan.job);
+        let Transcoder { store, results_bucket, .. } = self.transcoder;
+        let job = &self.plan.job;
         self.transcoder.put(&keys::report(job, self.name), serde_json::to_vec(report)?).await?;
         // A duplicate of a task can outlive its job. `publish` deletes the marker before the work,
         // so one of the two deletes what was just written.

@@ -34,7 +34,9 @@ pub struct Original {
 
 impl Original {
     pub fn of(transcoder: &Transcoder, plan: &Plan) -> Self {
-        let (bucket, key, etag) = (plan.bucket.clone(), plan.key.clone(), plan.etag.clone());
+        let bucket = plan.bucket.clone();
+        let key = plan.key.clone();
+        let etag = plan.etag.clone();
         Self { store: transcoder.store.clone(), bucket, key, etag, size: plan.size }
     }
 

@@ -162,8 +162,10 @@ impl Coordinators {
     async fn put_instance(&mut self, region: &mut Region) -> anyhow::Result<usize> {
         let member = self.members.len();
         let number = u8::try_from(member + 1)?;
-        let (id, address) = (format!("i-coordinator{number}"), address_of(region, number));
-        let (zone, group) = (zone(number), Self::group(member));
+        let id = format!("i-coordinator{number}");
+        let address = address_of(region, number);
+        let zone = zone(number);
+        let group = Self::group(member);
         region.put(&id, Instance { address: address.into(), zone, group, state: "running" });
         region.serve_metadata(&id, self.user_data(region, Some(member))).await?;
         self.addresses.push(address);
@@ -177,7 +179,8 @@ impl Coordinators {
         let count = member.map_or(MEMBERS, |member| MEMBERS.max((member + 1) | 1));
         let coordinators = (0..count).map(|member| {
             let number = member as u8 + 1;
-            let (address, zone) = (address_of(region, number), zone(number));
+            let address = address_of(region, number);
+            let zone = zone(number);
             let group = Self::group(member);
             format!("  - {{id: {number}, address: {address}, zone: {zone}, group: {group}}}\n")
         });

@@ -124,7 +124,8 @@ impl Region {
 
     /// The object with the highest key that begins with `prefix`.
     pub fn last_object(&self, bucket: &str, prefix: &str) -> Option<Bytes> {
-        let (world, prefix) = (lock(&self.world), format!("/{bucket}/{prefix}"));
+        let world = lock(&self.world);
+        let prefix = format!("/{bucket}/{prefix}");
         let found = world.objects.iter().filter(|(key, _)| key.starts_with(&prefix));
         found.max_by_key(|(key, _)| *key).map(|(_, body)| body.clone())
     }

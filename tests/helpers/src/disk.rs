@@ -34,7 +34,8 @@ impl SmallDisk {
     /// Something else than the disk being full.
     pub fn fill(&self) -> anyhow::Result<()> {
         let file = fs::File::create(self.filler())?;
-        let (mut length, mut bytes) = (0, 64 << 20);
+        let mut length = 0;
+        let mut bytes = 64 << 20;
         // Ever smaller pieces, until not a page is left.
         while bytes >= 4096 {
             match fallocate(&file, FallocateFlags::empty(), length, bytes) {

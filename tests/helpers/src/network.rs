@@ -75,7 +75,8 @@ fn has_listener(network: u8) -> bool {
 /// (0A listens).
 fn is_listener(line: &str, network: u8) -> bool {
     let mut fields = line.split_whitespace().skip(1);
-    let (local, state) = (fields.next().unwrap_or_default(), fields.nth(1));
+    let local = fields.next().unwrap_or_default();
+    let state = fields.nth(1);
     let address = local.split(':').next().unwrap_or_default();
     state == Some("0A") && address.ends_with(&format!("{network:02X}7F"))
 }
@@ -88,7 +89,8 @@ mod tests {
 
     #[test]
     fn a_network_that_is_in_use_is_not_given_to_another() {
-        let (one, two) = (Network::take().unwrap(), Network::take().unwrap());
+        let one = Network::take().unwrap();
+        let two = Network::take().unwrap();
         assert_ne!(one.number(), two.number());
         assert!(Network::lock(one.number()).is_none());
     }

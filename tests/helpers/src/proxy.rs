@@ -93,7 +93,8 @@ async fn forward(
     }
     let Ok(there) = reach(target, from).await else { return };
     let _ = (stream.set_nodelay(true), there.set_nodelay(true));
-    let ((from_here, to_here), (from_there, to_there)) = (stream.into_split(), there.into_split());
+    let (from_here, to_here) = stream.into_split();
+    let (from_there, to_there) = there.into_split();
     let forth = copy(from_here, to_there, condition.clone(), |now| now.forth);
     let back = copy(from_there, to_here, condition.clone(), |now| now.back);
     tokio::select! {

@@ -87,7 +87,8 @@ impl StateMachine for Recorder {
         let is_first = !history.commands.contains_key(&index);
         let before = is_first.then(|| self.inner.state().without_history());
         let reply = self.inner.apply(index, entry);
-        let (state, member) = (self.inner.state(), self.member);
+        let state = self.inner.state();
+        let member = self.member;
         let broken = invariant::check(state)
             .and_then(|()| before.iter().try_for_each(|old| invariant::transition(old, state)));
         if let Err(broken) = broken {
@@ -124,7 +125,8 @@ impl StateMachine for Recorder {
 
     fn batch_done(&mut self, index: u64) {
         self.inner.batch_done(index);
-        let (state, mut history) = (self.state.borrow().clone(), self.history.lock());
+        let state = self.state.borrow().clone();
+        let mut history = self.history.lock();
         if *history.states.entry(index).or_insert_with(|| state.clone()) != state {
             let how = format!("member {} has another state at {index}", self.member);
             history.violations.push(("coordinators differ", how));
@@ -240,7 +242,8 @@ impl World {
         if process.fencing == Fencing::Disposable {
             return;
         }
-        let (id, generation) = (slot_id(&process.slot), process.generation);
+        let id = slot_id(&process.slot);
+        let generation = process.generation;
         let newest = self.checks.started.entry(id.clone()).or_default();
         *newest = generation.max(*newest);
         if generation < *newest {
@@ -294,7 +297,8 @@ impl World {
         let since = self.checks.healthy_since.unwrap_or(self.now);
         self.checks.healthy_since = is_healthy.then_some(since);
         let Some(leader) = self.leader() else { return };
-        let (mut state, obs) = (leader.state().without_history(), leader.observations());
+        let mut state = leader.state().without_history();
+        let obs = leader.observations();
         let (plan, _) = planner::plan(&state, &obs);
         let index = state.revision.0 + 1;
         if apply(&mut state, index, 0, &Command::Plan(plan)).is_ok() {

@@ -36,7 +36,8 @@ impl MachineClock {
 
     /// From now on it runs at another speed. The wall clock jumps by up to two hours.
     pub fn disturb(&mut self, now: Time, random: &mut Random) {
-        (self.boot_ns, self.since) = (self.boot_ns(now), now);
+        self.boot_ns = self.boot_ns(now);
+        self.since = now;
         self.speed = SECOND - MAX_ERROR_PPM + random.below(2 * MAX_ERROR_PPM);
         self.wall_offset_ns = (1_700_000_000_000 + random.below(7_200_000)) * 1_000_000;
     }

@@ -42,7 +42,8 @@ impl Disk {
         let written = self.unsynced.len();
         self.sync(if has_power { written } else { random.index(written + 1) });
         self.live = self.synced.clone();
-        (self.is_poisoned, self.fail_next) = (false, false);
+        self.is_poisoned = false;
+        self.fail_next = false;
     }
 
     fn sync(&mut self, writes: usize) {
@@ -87,7 +88,8 @@ impl Store for SimStore {
         if entries.is_empty() && hard_state.is_none() {
             return Ok(());
         }
-        let (entries, hard_state) = (entries.to_vec(), hard_state.cloned());
+        let entries = entries.to_vec();
+        let hard_state = hard_state.cloned();
         self.0.borrow_mut().write(sync, move |image| {
             if let Some(first) = entries.first() {
                 image.entries.truncate((first.index - image.base.0 - 1) as usize);

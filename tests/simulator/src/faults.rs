@@ -84,7 +84,8 @@ impl World {
 
     fn inject(&mut self, fault: Fault, duration: Time) {
         let Some(victim) = self.victim(fault) else { return };
-        let (now, end) = (self.now, self.now + duration);
+        let now = self.now;
+        let end = self.now + duration;
         let seconds = duration as f64 / SECOND as f64;
         self.trace(|| format!("FAULT {fault:?}, victim {victim}, {seconds:.1} s"));
         self.outcome.faults.insert(fault);

@@ -49,7 +49,8 @@ impl Network {
     pub fn new(mut random: Random) -> Self {
         let usual = *random.pick(&[(100, 400), (200, 2 * MS), (MS, 20 * MS)]);
         let (loss_permille, slow_permille) = *random.pick(&[(0, 0), (0, 2), (5, 5), (30, 10)]);
-        let (slow_coordinators, cuts) = (0..0, Vec::new());
+        let slow_coordinators = 0..0;
+        let cuts = Vec::new();
         Self { random, usual, slow_permille, loss_permille, slow_coordinators, cuts }
     }
 
@@ -59,7 +60,8 @@ impl Network {
 
     /// From now on, no message is lost or slow.
     pub fn heal(&mut self) {
-        (self.loss_permille, self.slow_permille) = (0, 0);
+        self.loss_permille = 0;
+        self.slow_permille = 0;
     }
 
     pub fn is_open(&self, now: Time, from: Machine, to: Machine) -> bool {
@@ -135,7 +137,8 @@ impl World {
     /// Delivers the next packet. As in TCP, a cut only delays it.
     fn deliver(&mut self, id: StreamId, to: End) {
         let stream = &mut self.streams[id];
-        let (from, target) = (stream.machines[1 - to as usize], stream.machines[to as usize]);
+        let from = stream.machines[1 - to as usize];
+        let target = stream.machines[to as usize];
         if !self.network.is_open(self.now, from, target) {
             let retry = self.now + 150 * MS;
             self.queue.push_on(target, retry, move |world| world.deliver(id, to));

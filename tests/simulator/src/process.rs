@@ -84,7 +84,8 @@ impl World {
     }
 
     pub fn start_process(&mut self, process: Process) {
-        let (pid, ready) = (process.status.pid, process.ready);
+        let pid = process.status.pid;
+        let ready = process.ready;
         let Process { slot, generation, host, .. } = &process;
         self.trace(|| format!("{slot} starts on {host}, generation {generation}, pid {pid}"));
         self.check_start(&process);
@@ -162,7 +163,8 @@ impl World {
 
     fn probe(&mut self, pid: i32) {
         let Some(process) = self.processes.get(&pid) else { return };
-        let (host, is_healthy) = (process.host, self.is_serving(process));
+        let host = process.host;
+        let is_healthy = self.is_serving(process);
         if is_healthy != process.is_healthy() {
             self.wake_agent(host);
         }
@@ -245,7 +247,8 @@ impl World {
         let kafka = list.is_some().then(|| self.kafka_records());
         let mut external = leader.external.lock();
         external.answering = Some(answering);
-        (external.observed.zookeeper, external.observed.kafka) = (list, kafka);
+        external.observed.zookeeper = list;
+        external.observed.kafka = kafka;
         drop(external);
         let change = zookeeper::next(&leader.state(), &leader.observations(), &"zookeeper".into());
         let (Some(change), Some(list)) = (change, &mut self.ensembles.zookeeper) else { return };
@@ -262,7 +265,8 @@ impl World {
         if let Some(member) = new.into_iter().find(|member| !self.is_member_running(*member)) {
             self.violation("a voter that is not in sync", format!("member {member} does not run"));
         }
-        let (subject, event) = (change.slot.to_string(), change.event());
+        let subject = change.slot.to_string();
+        let event = change.event();
         self.propose(id, Command::RecordEvent { subject, event });
     }
 }

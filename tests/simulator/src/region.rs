@@ -171,7 +171,8 @@ impl Region for SimRegion {
         _: &BTreeMap<String, String>,
         token: &str,
     ) -> Result<String, CloudError> {
-        let (zone, id) = (zone.to_owned(), format!("vol-{}", token.replace('/', "-")));
+        let zone = zone.to_owned();
+        let id = format!("vol-{}", token.replace('/', "-"));
         let create = move |world: &mut World| {
             let volume = Volume { zone, host: None, is_detaching: false, member: None };
             world.volumes.entry(id.clone()).or_insert(volume);
@@ -181,12 +182,14 @@ impl Region for SimRegion {
     }
 
     async fn attach_volume(&self, volume: &str, instance: &str, _: &str) -> Result<(), CloudError> {
-        let (volume, instance) = (volume.to_owned(), instance.to_owned());
+        let volume = volume.to_owned();
+        let instance = instance.to_owned();
         self.call("AttachVolume", move |world| world.attach(&volume, &instance)).await
     }
 
     async fn detach_volume(&self, volume: &str, instance: &str) -> Result<(), CloudError> {
-        let (volume, instance) = (volume.to_owned(), instance.to_owned());
+        let volume = volume.to_owned();
+        let instance = instance.to_owned();
         let detach = move |world: &mut World| {
             world.detach(volume, &instance);
             Ok(())
@@ -251,7 +254,8 @@ impl World {
         self.queue.push(end, move |world| {
             let volume = world.volumes.get_mut(&id).filter(|volume| volume.host == Some(host));
             if let Some(volume) = volume {
-                (volume.host, volume.is_detaching) = (None, false);
+                volume.host = None;
+                volume.is_detaching = false;
             }
             world.wake_agent(host);
         });
@@ -320,7 +324,8 @@ impl World {
                 host.states.push((world.now, InstanceState::Terminated));
             }
             for volume in world.volumes.values_mut().filter(|v| v.host == Some(machine)) {
-                (volume.host, volume.is_detaching) = (None, false);
+                volume.host = None;
+                volume.is_detaching = false;
             }
             world.trace(|| format!("instance {machine} is terminated"));
             let boot = world.now + world.random.range(500 * MS, 3 * SECOND);
@@ -332,7 +337,8 @@ impl World {
     pub fn host_dies(&mut self, machine: Machine) {
         let host = self.hosts.get_mut(&machine);
         let Some(host) = host.filter(|host| host.is_alive) else { return };
-        (host.is_alive, host.agent) = (false, None);
+        host.is_alive = false;
+        host.agent = None;
         self.trace(|| format!("machine {machine} is dead"));
         let pids: Vec<i32> = self.processes_on(machine).map(|p| p.status.pid).collect();
         pids.into_iter().for_each(|pid| self.end_process(pid));

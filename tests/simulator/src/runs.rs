@@ -42,7 +42,9 @@ pub fn run_seeds(
     limit: Duration,
     until_violation: bool,
 ) -> Total {
-    let (begin, seeds, total) = (Instant::now(), Mutex::new(seeds), Mutex::new(Total::default()));
+    let begin = Instant::now();
+    let seeds = Mutex::new(seeds);
+    let total = Mutex::new(Total::default());
     let lock = || total.lock().unwrap_or_else(PoisonError::into_inner);
     let work = || {
         while begin.elapsed() < limit && (!until_violation || lock().violations.is_empty()) {
@@ -70,7 +72,8 @@ pub fn run_seeds(
 impl std::fmt::Display for Total {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { seeds, elections, moves, leaves, resizes, faults, violations } = self;
-        let (faults, broken) = (faults.len(), violations.len());
+        let faults = faults.len();
+        let broken = violations.len();
         writeln!(
             f,
             "{seeds} seeds: {elections} elections, {moves} moves, {faults} kinds of faults"

@@ -176,7 +176,8 @@ impl Plan {
 }
 
 fn faults(kind: Kind, lease_ms: u64, random: &mut Random) -> Vec<(Time, Fault, Time)> {
-    let (lease, end) = (lease_ms * MS, 60 * SECOND);
+    let lease = lease_ms * MS;
+    let end = 60 * SECOND;
     let longest_pause = *random.pick(&[2, 4, 8]) * SECOND;
     let mut faults = Vec::new();
     let mut at = random.range(SECOND, 5 * SECOND);

@@ -143,7 +143,8 @@ impl World {
     }
 
     fn end_load(&mut self, limit: Time) {
-        let (end, wanted) = (self.now + limit, self.plan.must_reach);
+        let end = self.now + limit;
+        let wanted = self.plan.must_reach;
         while self.outcome.violation.is_none() && wanted > 0 && self.healthy_workers() < wanted {
             let next = self.now + SECOND;
             self.run_until(|world| world.now > next);
@@ -153,7 +154,8 @@ impl World {
             }
         }
         self.trace(|| "no more load".to_owned());
-        (self.scaling.tasks, self.scaling.is_over) = (0, true);
+        self.scaling.tasks = 0;
+        self.scaling.is_over = true;
     }
 
     /// Handles events until `done`, or until a rule is broken.
@@ -201,7 +203,8 @@ impl World {
         self.queue.push(next, Self::client);
         let leader = self.leader_machine().filter(|_| self.random.chance(900));
         let target = leader.unwrap_or_else(|| self.random.range(1, 4) as Machine);
-        let (subject, history) = (format!("write-{}", self.now), self.history.clone());
+        let subject = format!("write-{}", self.now);
+        let history = self.history.clone();
         if self.random.chance(300) {
             let acknowledged = history.lock().acknowledged;
             self.request(target, move |leader| async move {

@@ -17,10 +17,12 @@ fn ffmpeg(region: &Region, words: &str) -> anyhow::Result<Vec<u8>> {
 }
 
 pub fn check_captions(region: &Region) -> anyhow::Result<()> {
-    let (clip, directory) = (region.scratch().join("talk.mp4"), region.scratch().join("talk"));
+    let clip = region.scratch().join("talk.mp4");
+    let directory = region.scratch().join("talk");
     fs::write(region.scratch().join("talk.txt"), "My brother works in an office near the river.")?;
     ffmpeg(region, "-f lavfi -i color=d=4 -f lavfi -i flite=textfile=talk.txt:voice=rms talk.mp4")?;
-    let (clip, output) = (clip.to_string_lossy(), directory.to_string_lossy());
+    let clip = clip.to_string_lossy();
+    let output = directory.to_string_lossy();
     let submit = ["submit", &clip, "--recipe", "captions", "--wait", "--output", &output];
 
     let job = &region.json(&submit)?[0];

@@ -39,7 +39,8 @@ impl Region {
             let group = self.group(name)?;
             let numbers = (group.size, group.ready, group.booting, group.leaving);
             ensure!(numbers == (count, count, 0, 0), "{group:?}");
-            let (members, slots) = (self.members(name)?, self.slots()?);
+            let members = self.members(name)?;
+            let slots = self.slots()?;
             ensure!(members.len() == count, "{members:?}");
             for member in &members {
                 let held: Vec<_> = slots.iter().filter(|slot| slot.is_on(&member.id)).collect();
@@ -52,7 +53,8 @@ impl Region {
 
     /// Sets the bounds of the number of workers.
     pub fn scale_workers(&self, min: usize, max: usize) -> anyhow::Result<()> {
-        let (min, max) = (min.to_string(), max.to_string());
+        let min = min.to_string();
+        let max = max.to_string();
         self.must_succeed(&["scale", "workers", "--min", &min, "--max", &max])
     }
 
@@ -69,7 +71,8 @@ impl Region {
         ensure!(!old.is_empty(), "{group} has no instance");
         self.must_succeed(&["resize", group, "--type", kind, "--no-wait"])?;
         wait_until(&format!("every instance of {group} is a {kind}"), deadline, || {
-            let (now, status) = (self.members(group)?, self.status()?);
+            let now = self.members(group)?;
+            let status = self.status()?;
             let is_new = |one: &Instance| {
                 one.instance_type == kind && old.iter().all(|before| before.id != one.id)
             };

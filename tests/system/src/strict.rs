@@ -60,7 +60,8 @@ pub struct Holders {
 
 impl Holders {
     pub fn watch(region: &Region) -> Self {
-        let (group, (stop, stopped)) = (format!("/vp-{}/", region.record().name), mpsc::channel());
+        let group = format!("/vp-{}/", region.record().name);
+        let (stop, stopped) = mpsc::channel();
         let watch = thread::spawn(move || {
             let mut seen = BTreeSet::new();
             while stopped.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {

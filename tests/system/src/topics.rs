@@ -54,7 +54,8 @@ pub(crate) fn read(region: &Region, topic: &str, partitions: i32) -> anyhow::Res
         assignment.add_partition_offset(topic, partition, Offset::Beginning)?;
     }
     consumer.assign(&assignment)?;
-    let (mut records, begun) = (Vec::new(), Instant::now());
+    let mut records = Vec::new();
+    let begun = Instant::now();
     while left > 0 {
         ensure!(begun.elapsed() < Duration::from_secs(60), "{left} records of {topic} are missing");
         if let Some(Ok(record)) = consumer.poll(Duration::from_millis(500))

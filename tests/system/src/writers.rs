@@ -65,7 +65,8 @@ impl Writers {
     pub fn start(region: &Arc<Region>) -> anyhow::Result<Self> {
         topics::create(region, NewTopic::new(TOPIC, PARTITIONS, TopicReplication::Fixed(3)))?;
         ask_zookeeper(region, async |client| create_node(&client, DIRECTORY).await)?;
-        let (zookeeper, kafka) = (Arc::<Writer>::default(), Arc::<Writer>::default());
+        let zookeeper = Arc::<Writer>::default();
+        let kafka = Arc::<Writer>::default();
         let threads =
             vec![start(region, &zookeeper, write_nodes), start(region, &kafka, write_records)];
         Ok(Self { zookeeper, kafka, threads })
@@ -125,7 +126,8 @@ fn start(
     writer: &Arc<Writer>,
     write: fn(&Region, &Writer) -> anyhow::Result<()>,
 ) -> JoinHandle<()> {
-    let (region, writer) = (region.clone(), writer.clone());
+    let region = region.clone();
+    let writer = writer.clone();
     thread::spawn(move || {
         while !writer.stop.load(Relaxed) {
             if write(&region, &writer).is_err() {

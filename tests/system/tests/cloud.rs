@@ -35,7 +35,8 @@ impl Operator {
         let mut options = vec!["--empty", "--aws-region", "eu-west-1", "--instances", instances];
         options.extend(uses_container.then_some("--strict"));
         let region = Region::up("cloud", &options).unwrap();
-        let (directory, record) = (region.scratch().join("deploy"), region.record());
+        let directory = region.scratch().join("deploy");
+        let record = region.record();
         fs::create_dir(&directory).unwrap();
         let keys = format!(
             "aws_access_key={}\naws_secret_access_key={}\n",
@@ -59,8 +60,8 @@ impl Operator {
 
     /// Lets the `vpctl` of [`Region`] use the certificate that `cloud up` has saved.
     fn share_certificate(&self) {
-        let (operators, name) =
-            (self.region.state().join("trust/operators"), self.region.record().name);
+        let operators = self.region.state().join("trust/operators");
+        let name = self.region.record().name;
         fs::create_dir_all(&operators).unwrap();
         std::os::unix::fs::symlink(self.directory.join(".vp").join(name), operators.join("admin"))
             .unwrap();
@@ -170,7 +171,8 @@ impl Operator {
 
     /// The numbers of the cluster's instances, volumes, images and snapshots.
     fn paid_for(&self) -> [usize; 4] {
-        let (ec2, name) = (self.region.ec2(), self.region.record().name);
+        let ec2 = self.region.ec2();
+        let name = self.region.record().name;
         self.region.block_on(async {
             [
                 ec2.instances_of(&name).await.unwrap().len(),
@@ -306,7 +308,8 @@ fn a_cluster_is_deployed_changed_removed_and_deployed_again_with_its_videos() {
     assert_eq!(operator.run("diff")["changes"], reverted);
     operator.refused("up", "", "undoes `vpctl resize`");
     operator.configure("workers: {type: c5.large, max: 3}");
-    let (old, during) = (operator.of_instances("image"), region.submit("clip-90s.mp4", "web"));
+    let old = operator.of_instances("image");
+    let during = region.submit("clip-90s.mp4", "web");
     operator.release("second");
     operator.run("up --yes");
     let new = operator.of_instances("image");

@@ -58,7 +58,8 @@ async fn cut_power(
 
 /// Returns how many of the power cuts came at a disk write.
 async fn create_cluster(number: usize, library: &Path) -> usize {
-    let (directory, network) = (tempfile::tempdir().unwrap(), Network::take().unwrap());
+    let directory = tempfile::tempdir().unwrap();
+    let network = Network::take().unwrap();
     let mut region = Region::start(network.number()).await.unwrap();
     let program = programs().join("vp-coordinator");
     let wanted = Wanted::idle(1);

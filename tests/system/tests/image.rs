@@ -22,7 +22,8 @@ const DEFECTS: [(&str, &str, u32, &str); 8] = [
 fn with_machines_the_image_is_accepted_and_each_defect_is_found() {
     // On the same file system as the image, because the copy consists of hard links.
     let directory = tempfile::tempdir_in(build()).unwrap();
-    let (root, kept) = (directory.path().join("root"), directory.path().join("kept"));
+    let root = directory.path().join("root");
+    let kept = directory.path().join("kept");
     let copied = Command::new("cp").arg("-al").arg(build().join("image")).arg(&root).status();
     assert!(copied.unwrap().success());
     let run = |script: &str| {

@@ -99,7 +99,8 @@ async fn process_the_runbook_for_the_lost_quorum_brings_the_cluster_back() {
 
     // Step 7: revision and term are higher than any before.
     let after = wait_led(admin);
-    let (old, new) = (number(&before, "revision"), number(&after, "revision"));
+    let old = number(&before, "revision");
+    let new = number(&after, "revision");
     assert!(new >= old + (1 << 40), "{before} {after}");
     assert!(number(&after, "term") > number(&before, "term"));
     assert_ne!(coordinators.cluster_id(), old_id);

@@ -44,8 +44,10 @@ impl Worker {
     }
 
     fn launch(before: &str) -> Self {
-        let (directory, subnet) = (tempfile::tempdir().unwrap(), next_subnet());
-        let (own, at) = (address(subnet, 20).to_string(), directory.path().display().to_string());
+        let directory = tempfile::tempdir().unwrap();
+        let subnet = next_subnet();
+        let own = address(subnet, 20).to_string();
+        let at = directory.path().display().to_string();
         fs::write(directory.path().join("hosts"), "").unwrap();
         fs::create_dir(directory.path().join("tmp")).unwrap();
         let here = |text: &String| {

@@ -99,7 +99,8 @@ fn with_machines_security_groups_close_what_the_template_does_not_open() -> anyh
 #[ignore = "needs root and the image: run make test-all"]
 fn with_machines_the_slots_of_a_terminated_node_move_with_their_volumes() -> anyhow::Result<()> {
     run_scenario(|region| {
-        let (holders, volumes) = (Holders::watch(region), region.volumes()?);
+        let holders = Holders::watch(region);
+        let volumes = region.volumes()?;
         let mut barrier = Barrier::close(region)?;
         let job = region.submit("clip-10s.mp4", "360p")?;
         barrier.hold(&job)?;

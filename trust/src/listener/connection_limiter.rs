@@ -82,7 +82,8 @@ impl ConnectionLimiter {
 impl ConnectionPermit {
     /// Starts the handshake, and stores the handle to abort it.
     pub(super) fn during(self, start: impl FnOnce(ConnectionPermit) -> AbortHandle) {
-        let (limiter, number) = (self.limiter.clone(), self.number);
+        let limiter = self.limiter.clone();
+        let number = self.number;
         let handle = start(self);
         let mut inner = limiter.lock();
         // It may have finished already.
@@ -176,7 +177,8 @@ mod tests {
         let first = limiter.enter(address(1)).unwrap();
         let second = limiter.enter(address(1)).unwrap();
         assert!(limiter.enter(address(1)).is_none(), "two handshakes are its limit");
-        let (first, second) = (first.handshake_done(), second.handshake_done());
+        let first = first.handshake_done();
+        let second = second.handshake_done();
         let third = limiter.enter(address(1)).unwrap().handshake_done();
         assert!(limiter.enter(address(1)).is_none(), "three connections are its limit");
         assert!(limiter.enter(address(2)).is_some(), "another address has its own");

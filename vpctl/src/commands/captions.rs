@@ -105,7 +105,8 @@ async fn upload(pipeline: &Pipeline, path: &Path, label: &str) -> Result<(String
         Err(StoreError::NotFound { .. }) => {
             let bar = bytes_bar(&MultiProgress::new(), label, bytes);
             bar.set_message("uploading");
-            let (kind, mut progress) = ("application/gzip", |sent| bar.set_position(sent));
+            let kind = "application/gzip";
+            let mut progress = |sent| bar.set_position(sent);
             store.upload_file(results, &key, path, kind, &BTreeMap::new(), &mut progress).await?;
             bar.finish_and_clear();
         }

@@ -80,7 +80,8 @@ impl Log {
 fn find(region: &Region) -> Vec<Log> {
     let mut found = region.logs();
     for instance in entries(&region.state().join("instances")) {
-        let (id, journal) = (file_name(&instance), instance.join("system/upper/var/log/journal"));
+        let id = file_name(&instance);
+        let journal = instance.join("system/upper/var/log/journal");
         found.push((format!("{id}/console"), instance.join("console.log")));
         let slots = entries(&instance.join("root/slots"));
         for daemon in ["vp-agent", "vp-coordinator"] {

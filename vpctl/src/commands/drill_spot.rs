@@ -161,8 +161,8 @@ impl Report {
             .column("AFTER", |(_, at, _)| time_or(*at, "not seen"))
             .column("MEANING", |(.., meaning)| meaning)
             .render(screen);
-        let (instance, seconds) =
-            (screen.paint(Style::Bold, &self.instance), SPOT_NOTICE.as_secs());
+        let instance = screen.paint(Style::Bold, &self.instance);
+        let seconds = SPOT_NOTICE.as_secs();
         format!("{instance}\n  spot notice: {seconds} s until EC2 terminates it\n\n{stages}")
     }
 }

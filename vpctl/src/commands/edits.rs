@@ -25,7 +25,9 @@ impl Checked {
             position: options.watermark_position,
             size_percent: options.watermark_size,
         });
-        let (start_s, end_s, loudness_lufs) = (options.start, options.end, options.loudness);
+        let start_s = options.start;
+        let end_s = options.end;
+        let loudness_lufs = options.loudness;
         let edits = Edits { start_s, end_s, loudness_lufs, watermark };
         edits.check().map_err(Failure::Usage)?;
         for video in videos {

@@ -283,7 +283,8 @@ impl Healing {
                 _ => {}
             }
         }
-        let (coordinators, nodes) = (reachable(status), ready(status, &self.target.group));
+        let coordinators = reachable(status);
+        let nodes = ready(status, &self.target.group);
         if coordinators < self.reachable_before {
             missing.push(format!(
                 "{coordinators} of {} coordinators are reachable",

@@ -39,7 +39,8 @@ async fn new_lines(
     screen: &Screen,
     last: LogPart,
 ) -> Exit {
-    let (mut generation, mut cursor) = (last.generation, last.cursor);
+    let mut generation = last.generation;
+    let mut cursor = last.cursor;
     loop {
         tokio::time::sleep(PAUSE).await;
         let part = match read(Some(cursor.clone())).await {
@@ -49,7 +50,8 @@ async fn new_lines(
             Err(failure) => return Err(failure),
         };
         if part.generation != generation {
-            (generation, cursor) = (part.generation, String::new());
+            generation = part.generation;
+            cursor = String::new();
             continue;
         }
         cursor = part.cursor;

@@ -48,7 +48,8 @@ pub async fn run(arguments: Arguments, screen: &Screen) -> Exit {
 async fn dispatch(arguments: Arguments, context: &Context, screen: &Screen) -> Exit {
     let Arguments { context: flags, command, .. } = arguments;
     let cluster = || -> Result<Cluster, Failure> {
-        let (coordinators, certificate) = (context.coordinators()?, context.certificate()?);
+        let coordinators = context.coordinators()?;
+        let certificate = context.certificate()?;
         if let Some(end_s) = vp_deploy::expires_soon(&certificate, unix_ms() / 1000) {
             screen.note(&format!(
                 "warning: your certificate is valid until {} UTC; `vpctl cloud status` renews it, \

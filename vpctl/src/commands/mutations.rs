@@ -54,7 +54,8 @@ pub async fn scale(cluster: &Cluster, screen: &Screen, options: ScaleArguments) 
         return Err(Failure::Usage(text.to_owned()));
     }
     if NODE_GROUPS.contains(&name.as_str()) {
-        let (min, max) = (count.or(min), count.or(max));
+        let min = count.or(min);
+        let max = count.or(max);
         let request = ScaleGroupRequest { group: name.clone(), min, max, request_id: request_id() };
         let accepted = cluster.at_leader("scale", Api::scale_group, request).await?;
         return print_accepted(screen, "scale", &name, accepted);

@@ -48,7 +48,8 @@ impl Recorded<'_> {
     }
 
     fn ways_on(&self) -> String {
-        let (group, again) = (&self.options.group, self.again());
+        let group = &self.options.group;
+        let again = self.again();
         format!(
             "`vpctl explain {group}` shows why; after the repair `{again}` continues, \
              or `vpctl resize {group} --undo` goes back"
@@ -76,7 +77,8 @@ pub async fn with_stack(
         return Ok(EXIT_INTERRUPTED);
     };
     let recorded = recorded?;
-    let (group, again) = (&options.group, recorded.again());
+    let group = &options.group;
+    let again = recorded.again();
     let Recorded { revision, to, .. } = &recorded;
     let done = !options.no_wait;
     let answer =
@@ -137,7 +139,9 @@ async fn start<'a>(
         stack.set_launch(&options.group, &ec2::Launch { instance_type, image }, &mut show).await;
     bar.finish_and_clear();
     changed.map_err(|failure| {
-        let (why, again, group) = (with_causes(&failure), recorded.again(), &options.group);
+        let why = with_causes(&failure);
+        let again = recorded.again();
+        let group = &options.group;
         Failure::not_now(
             format!("the resize is recorded, but waits for the change of the stack: {why}"),
             format!("`{again}` tries again; `vpctl resize {group} --undo` goes back"),
@@ -149,7 +153,8 @@ async fn start<'a>(
 /// Shows progress and gates until the resize is done.
 async fn follow(cluster: &Cluster, screen: &Screen, ours: &Recorded<'_>) -> Result<(), Failure> {
     let name = &ours.options.group;
-    let (bar, prefix) = (spinner(name), format!("{name}: "));
+    let bar = spinner(name);
+    let prefix = format!("{name}: ");
     let started = Instant::now();
     let mut answered = started;
     let mut alarm_is_new = false;

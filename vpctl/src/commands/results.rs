@@ -257,7 +257,8 @@ pub async fn download(
 
 /// Hashes a file in the way in which `output` was hashed.
 async fn hash_like(output: &Output, path: &Path) -> Result<String, Failure> {
-    let (file, part_bytes) = (path.to_owned(), output.part_bytes);
+    let file = path.to_owned();
+    let part_bytes = output.part_bytes;
     let hashed = tokio::task::spawn_blocking(move || hash::of_file(&file, part_bytes)).await;
     hashed.map_err(std::io::Error::other).flatten().map_err(Failure::file(path))
 }

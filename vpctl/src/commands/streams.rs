@@ -77,7 +77,8 @@ impl Streams {
                 format!("a stream's name is one line of 1 to {MAX_NAME_CHARACTERS} characters");
             return Err(Failure::Usage(problem));
         }
-        let (id, owner) = (random()[..12].to_owned(), self.owner.clone());
+        let id = random()[..12].to_owned();
+        let owner = self.owner.clone();
         Ok(Stream {
             id,
             owner,
@@ -118,7 +119,8 @@ impl Streams {
                 "on AWS, set `live: true` in config.yaml; a local region needs conda-forge",
             ));
         };
-        let (key, Stream { id, owner, name, .. }) = (random(), stream.clone());
+        let key = random();
+        let Stream { id, owner, name, .. } = stream.clone();
         let grant = Grant::from_user(&not_removed(&owner, self.user.clone())?);
         let record = json!(Stream { key_sha256: hash::of_bytes(key.as_bytes()), grant, ..stream });
         let body = record.to_string().into();

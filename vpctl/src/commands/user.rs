@@ -93,7 +93,8 @@ pub async fn user(context: &Context, screen: &Screen, command: UserCommand) -> E
 }
 
 async fn list(users: &Users, screen: &Screen) -> Exit {
-    let (mut answer, mut text) = (Vec::new(), String::new());
+    let mut answer = Vec::new();
+    let mut text = String::new();
     for one in users.store.list(&users.bucket, USERS).await? {
         let name = one.key.strip_prefix(USERS).and_then(|file| file.strip_suffix(".json"));
         let Some(name) = name else { continue };

@@ -171,7 +171,8 @@ impl Group {
 
     fn resize_note(&self) -> Option<(Style, String)> {
         let resize = self.resize.as_ref()?;
-        let (target, progress) = (resize.target(), resize.progress());
+        let target = resize.target();
+        let progress = resize.progress();
         match resize.phase {
             Phase::Running => Some((Style::Plain, format!("resize to {target}: {progress}"))),
             Phase::Halted => {

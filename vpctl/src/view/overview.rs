@@ -163,7 +163,8 @@ pub fn all_nodes(nodes: &[Node], screen: &Screen) -> String {
 
 fn nodes(title: String, nodes: &[Node], entry_lines: usize, screen: &Screen) -> Section {
     let kinds: Vec<_> = nodes.iter().map(|node| (state(node).1, running(node, role_of))).collect();
-    let (mut rows, mut shared) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut shared = Vec::new();
     for (at, (node, kind)) in nodes.iter().zip(&kinds).enumerate() {
         let similar = nodes.iter().zip(&kinds).filter(|(_, other)| *other == kind);
         let similar: Vec<&Node> = similar.map(|(node, _)| node).collect();

@@ -233,7 +233,8 @@ fn problems_are_shown_before_what_is_healthy_if_not_everything_fits() {
 }
 
 fn group(name: &str, instance_type: &str, min: u32, max: u32, ready: u32) -> v1::GroupStatus {
-    let (name, instance_type) = (name.to_owned(), instance_type.to_owned());
+    let name = name.to_owned();
+    let instance_type = instance_type.to_owned();
     v1::GroupStatus { name, instance_type, min, max, ready, ..Default::default() }
 }
 
@@ -246,7 +247,9 @@ fn with_groups(mut raw: v1::ClusterStatus) -> v1::ClusterStatus {
     last.leaving = "scale_in".to_owned();
     last.set_lifecycle(v1::Lifecycle::Draining);
     let mut workers = group("workers", "c7a.4xlarge", 1, 8, 4);
-    (workers.booting, workers.leaving, workers.demand) = (2, 1, Some(v1::Demand::default()));
+    workers.booting = 2;
+    workers.leaving = 1;
+    workers.demand = Some(v1::Demand::default());
     raw.groups = vec![group("core", "m7a.large", 3, 3, 3), workers];
     raw
 }
@@ -254,7 +257,8 @@ fn with_groups(mut raw: v1::ClusterStatus) -> v1::ClusterStatus {
 fn resize(phase: v1::ResizePhase, halt: &str) -> v1::ResizeStatus {
     let launch =
         |kind: &str| Some(v1::Launch { instance_type: kind.into(), image: "ami-1".into() });
-    let (from, to) = (launch("t3.large"), launch("m7a.large"));
+    let from = launch("t3.large");
+    let to = launch("m7a.large");
     v1::ResizeStatus { from, to, phase: phase.into(), halt: halt.to_owned(), replaced: 1, of: 3 }
 }
 
@@ -274,7 +278,8 @@ GROUPS
     assert!(row.contains("leaving") && row.contains("(scale-in)"), "{text}");
 
     raw.groups[0].resize = Some(resize(v1::ResizePhase::Running, ""));
-    (raw.groups[1].demand, raw.groups[1].signal_age_ms) = (None, Some(42_000));
+    raw.groups[1].demand = None;
+    raw.groups[1].signal_age_ms = Some(42_000);
     let busy = "
   core     3 ready  (fixed at 3, m7a.large)
            resize to m7a.large: 1 of 3 replaced

@@ -45,7 +45,8 @@ pub fn shortened(text: &str, most: usize) -> String {
         return text.to_owned();
     }
     let end = most / 3;
-    let (first, last) = (&letters[..most - end - 1], &letters[letters.len() - end..]);
+    let first = &letters[..most - end - 1];
+    let last = &letters[letters.len() - end..];
     first.iter().chain(&['…']).chain(last).collect()
 }
 

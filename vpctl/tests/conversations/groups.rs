@@ -14,7 +14,8 @@ pub fn launch(instance_type: &str) -> Option<Launch> {
 
 /// A leader's status while `core` changes to t3.large.
 fn resizing(phase: ResizePhase, replaced: u32) -> ClusterStatus {
-    let (from, to) = (launch("t3.small"), launch("t3.large"));
+    let from = launch("t3.small");
+    let to = launch("t3.large");
     let halt =
         if phase == ResizePhase::Halted { "i-0f did not join".into() } else { String::new() };
     let resize = Some(ResizeStatus { from, to, phase: phase.into(), halt, replaced, of: 2 });

@@ -164,7 +164,8 @@ impl Supervisor for Units {
                 tracing::info!(%slot, %end, asked = stopping.is_some(), "unit ended");
                 self.children.remove(slot);
                 if stopping.is_none() {
-                    let (slot, at) = (slot.clone(), Instant::now());
+                    let slot = slot.clone();
+                    let at = Instant::now();
                     self.exits.push(Exit { slot, at, ran: at.since(started), end });
                 }
                 Status::default()

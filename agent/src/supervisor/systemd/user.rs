@@ -31,9 +31,11 @@ pub fn needs_root(slot: &Slot) -> bool {
 
 /// Gives the slot's directories to the role's user, and lets `command` run as that user.
 pub fn apply(layout: &Layout, unit: &Unit, command: &mut Command) -> Result<()> {
-    let (slot, name) = (&unit.slot, format!("vp-{}", unit.slot.role()));
+    let slot = &unit.slot;
+    let name = format!("vp-{}", unit.slot.role());
     let user = User::from_name(&name)?.with_context(|| format!("the image has no user {name}"))?;
-    let (uid, gid) = (user.uid.as_raw(), user.gid.as_raw());
+    let uid = user.uid.as_raw();
+    let gid = user.gid.as_raw();
     let restrict = |directory: &Path, mode, owned: io::Result<()>| {
         owned
             .and_then(|()| fs::set_permissions(directory, Permissions::from_mode(mode)))

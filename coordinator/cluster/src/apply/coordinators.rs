@@ -46,7 +46,8 @@ pub(crate) fn change(
                 return Err(Rejection::MemberFenced { member: *member });
             }
             found.fenced = true;
-            let (slot, joining) = (found.slot, found.state == MemberState::Joining);
+            let slot = found.slot;
+            let joining = found.state == MemberState::Joining;
             let failed = found.instance.clone().filter(|_| is_resizing && !found.leaving);
             if joining {
                 group.members.remove(member);
@@ -114,7 +115,8 @@ fn set_slots(
     {
         return Err(SpecError::CoordinatorChanged(*number).into());
     }
-    let (from, to) = (group.slots.keys().copied().collect(), slots.keys().copied().collect());
+    let from = group.slots.keys().copied().collect();
+    let to = slots.keys().copied().collect();
     events.record(COORDINATORS, EventKind::CoordinatorsChanged { from, to });
     group.slots.clone_from(slots);
     group.members.retain(|_, member| {

@@ -30,7 +30,9 @@ impl Events {
     }
 
     pub(crate) fn record(&mut self, subject: impl ToString, kind: EventKind) {
-        let (revision, unix_ms, subject) = (self.revision, self.unix_ms, subject.to_string());
+        let revision = self.revision;
+        let unix_ms = self.unix_ms;
+        let subject = subject.to_string();
         self.list.push(Arc::new(Event { revision, unix_ms, subject, kind }));
     }
 }

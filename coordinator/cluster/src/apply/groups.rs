@@ -21,7 +21,8 @@ pub fn set_bounds(
 ) -> Result<(), Rejection> {
     let mut wanted = state.spec.clone();
     let settings = wanted.groups.get_mut(&group).ok_or(Rejection::NoSuchGroup(group))?;
-    (settings.min, settings.max) = (min, max);
+    settings.min = min;
+    settings.max = max;
     spec::replace(state, wanted)?;
     let size = group_mut(state, group)?.size;
     events.record(group, EventKind::GroupBoundsChanged { min, max, size });
@@ -190,7 +191,8 @@ fn cancel_needless_drains(state: &mut ClusterState, group: Group, events: &mut E
     });
     let needless: Vec<NodeId> = needless.map(|(id, _)| id.clone()).collect();
     for (id, node) in state.nodes.iter_mut().filter(|(id, _)| needless.contains(id)) {
-        (node.leaving, node.lifecycle) = (None, Lifecycle::Ready);
+        node.leaving = None;
+        node.lifecycle = Lifecycle::Ready;
         events.record(id, EventKind::NodeDrainCancelled);
     }
     spec::create_slots(state);

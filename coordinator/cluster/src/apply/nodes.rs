@@ -51,7 +51,8 @@ pub fn register(
         // An instance with a new session keeps its slots, so an agent restart moves nothing.
         new.lifecycle = old.lifecycle;
         new.cordoned = old.cordoned;
-        (new.group, new.leaving) = (old.group, old.leaving);
+        new.group = old.group;
+        new.leaving = old.leaving;
         events.record(id, EventKind::NodeRejoined { session: new.session });
     } else {
         let Node { address, zone, instance_type, .. } = new.clone();

@@ -59,7 +59,8 @@ mod tests {
     /// No command needs a newer version yet, so the rule is tested directly.
     #[test]
     fn a_command_that_older_programs_cannot_read_leaves_every_state_alike() {
-        let (mut old, mut new) = (ClusterState::default(), ClusterState::default());
+        let mut old = ClusterState::default();
+        let mut new = ClusterState::default();
         skip_entry(&mut old, 5);
         let refused =
             refuse_newer(&mut new, 5, version::LATEST + 1).and_then(|answer| answer.rejection);

@@ -159,7 +159,8 @@ fn volume_fits(
     if let Some((holder, node)) = state.slots.get(id).and_then(|slot| state.holder(slot))
         && node.zone != *zone
     {
-        let (volume, volume_zone) = (volume.clone(), zone.clone());
+        let volume = volume.clone();
+        let volume_zone = zone.clone();
         return Err(Rejection::VolumeInOtherZone {
             volume,
             volume_zone,

@@ -126,7 +126,8 @@ impl Running<'_> {
 
     /// The voters of all wanted coordinators but `except`, if each is ready.
     fn ready_voters(&self, except: Option<u32>) -> Result<Vec<(MemberId, &Launch)>, GateReason> {
-        let (group, seen) = (&self.state.coordinators, self.seen);
+        let group = &self.state.coordinators;
+        let seen = self.seen;
         let ready = |slot: u32| {
             let (id, member) = group.of_slot(slot)?;
             let answers = id == seen.leader || caught_up(seen, id);
@@ -193,7 +194,8 @@ pub fn alarm(state: &ClusterState) -> Option<Alarm> {
 /// The coordinators in the form of a node group's report. `gates`: those of `membership::next` and
 /// of [`next`].
 pub fn report(state: &ClusterState, auto_scaling: &AutoScaling, gates: Vec<Gate>) -> GroupReport {
-    let (group, resize) = (&state.coordinators, latest(state));
+    let group = &state.coordinators;
+    let resize = latest(state);
     let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
     let members = group.slots.keys().filter_map(|slot| Some(group.of_slot(*slot)?.1));
     let staying: Vec<&Member> = members
@@ -201,7 +203,8 @@ pub fn report(state: &ClusterState, auto_scaling: &AutoScaling, gates: Vec<Gate>
         .collect();
     let launches = || staying.iter().filter_map(|member| launch(state, auto_scaling, member));
     let wanted = resize.map(|resize| &resize.to).or_else(|| launches().next());
-    let (size, ready) = (count(group.slots.len()), count(staying.len()));
+    let size = count(group.slots.len());
+    let ready = count(staying.len());
     let leaving = u32::from(group.leaving().is_some_and(|(_, member)| !member.fenced));
     GroupReport {
         group: Group::Coordinators,

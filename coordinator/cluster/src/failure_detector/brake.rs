@@ -116,7 +116,8 @@ impl<'a> ZoneCounts<'a> {
     pub fn brake(&self, obs: &Observations) -> (BlockedZones<'a>, Brake) {
         let (silent, of) = self.sum(self.zones.keys());
         let mut blocked = self.blocked_now(obs);
-        let (group, empty) = (self.group, BrakeHistory::default());
+        let group = self.group;
+        let empty = BrakeHistory::default();
         let history = obs.brake_history.get(&group).unwrap_or(&empty);
         if blocked.everywhere || (silent > 0 && in_cooldown(history.cluster_exceeded_ms, obs)) {
             let brake = Brake::On { group, silent, of, zones: Vec::new() };

@@ -82,7 +82,8 @@ fn detect_in_group(state: &ClusterState, obs: &Observations, group: Group) -> Fa
     let confirmed = confirmed_down.into_iter().map(|node| (None, node));
     let counted = zone_counts.silent().map(|(zone, node)| (Some(zone), node));
     for (zone, id) in confirmed.chain(counted) {
-        let (node, seen) = (&state.nodes[id], obs.nodes.get(id));
+        let node = &state.nodes[id];
+        let seen = obs.nodes.get(id);
         let expired = liveness_of(obs, node, seen, NeverSeenPolicy::Alive) == Liveness::Expired;
         if node.lifecycle == Lifecycle::Lost || !expired {
             continue;

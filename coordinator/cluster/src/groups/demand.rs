@@ -115,7 +115,8 @@ impl Managed<'_> {
     /// For how long fewer than `nodes` workers have been wanted. Time in which the demand was
     /// unknown, the leader was paused or the brake was on does not count.
     pub(super) fn quiet_for_ms(self, nodes: u32) -> u64 {
-        let (obs, history) = (self.obs, &self.obs.scaling);
+        let obs = self.obs;
+        let history = &self.obs.scaling;
         let Some(known_since_ms) = history.signal_since_ms else { return 0 };
         let wanted_ms = history.wanted_ms.range(nodes..).map(|(_, at_ms)| *at_ms);
         let braked_ms = obs.brake_history.get(&self.group).into_iter().flat_map(|brake| {

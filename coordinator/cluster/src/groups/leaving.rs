@@ -73,7 +73,8 @@ impl<'a> Managed<'a> {
                 Some(Notice::Terminating) => Leave::Terminating,
                 // Only an event: the replacement would often get the same advice.
                 Some(Notice::Rebalance) => {
-                    let (subject, event) = (id.to_string(), EventKind::RebalanceAdvised);
+                    let subject = id.to_string();
+                    let event = EventKind::RebalanceAdvised;
                     if !self.state.events.iter().any(|old| old.kind == event && old.subject == id.0)
                     {
                         decision.commands.push(Command::RecordEvent { subject, event });
@@ -92,7 +93,8 @@ impl<'a> Managed<'a> {
 
     /// Starts the drain of a node whose replacement is ready, and says what the others wait for.
     fn continue_leaving(self, decision: &mut Decision) {
-        let (state, tasks) = (self.state, running_tasks(self.state, self.obs));
+        let state = self.state;
+        let tasks = running_tasks(self.state, self.obs);
         let unusable = LazyCell::new(|| self.unusable_workers());
         let leaves = |(_, node): &(&NodeId, &Node)| node.is_live() && node.leaving.is_some();
         for (id, node) in state.nodes_of(self.group).filter(leaves) {
@@ -136,7 +138,8 @@ impl<'a> Managed<'a> {
 
     /// Nodes beyond the size leave: those without data first, then idle ones.
     fn remove_surplus(self, zone: Option<&Zone>, share: u32, decision: &mut Decision) {
-        let (state, obs) = (self.state, self.obs);
+        let state = self.state;
+        let obs = self.obs;
         let mut staying = state.staying(self.group, zone);
         let surplus = staying.len().saturating_sub(share as usize);
         // AWS replaces a dead instance, and its replacement may join before the death is noticed.
@@ -148,7 +151,8 @@ impl<'a> Managed<'a> {
         if surplus == 0 || !is_counted {
             return;
         }
-        let (tasks, unready) = (running_tasks(state, obs), unready(state, obs));
+        let tasks = running_tasks(state, obs);
+        let unready = unready(state, obs);
         let with_data =
             state.slots.iter().filter(|(id, slot)| slot.volume.is_some() && !state.is_surplus(id));
         let with_data: Vec<&NodeId> =
@@ -186,7 +190,8 @@ impl<'a> Managed<'a> {
         if !is_complete {
             return self.block(decision, GateReason::GroupIncomplete);
         }
-        let (unhealthy, unusable) = (self.unhealthy(), self.unusable_workers());
+        let unhealthy = self.unhealthy();
+        let unusable = self.unusable_workers();
         // The node may be the cause, for example because its type is too small.
         let is_alone = |id: &NodeId| unhealthy.iter().all(|(_, node)| *node == Some(id));
         // An image may break all workers. An unhealthy replacement still blocks the next one.
@@ -224,7 +229,8 @@ impl<'a> Managed<'a> {
 
     /// The slots and pods of the group that are not healthy, each with its node.
     fn unhealthy(self) -> Vec<(String, Option<&'a NodeId>)> {
-        let (state, obs) = (self.state, self.obs);
+        let state = self.state;
+        let obs = self.obs;
         let is_ours = |id: &SlotId| state.role(id).is_some_and(|role| role.group == self.group);
         let slots = state.slots.iter().filter(|(id, slot)| {
             is_ours(id) && !state.is_surplus(id) && !is_healthy(obs, id, slot)

@@ -70,7 +70,8 @@ pub fn decide(state: &ClusterState, obs: &Observations) -> Decision {
 /// Updates the timers. The leader calls it in each pass.
 pub fn record(state: &ClusterState, obs: &Observations, history: &mut ScalingHistory) {
     demand::record(state, obs, history);
-    let (mut unjoined, mut blocked) = (Vec::new(), Vec::new());
+    let mut unjoined = Vec::new();
+    let mut blocked = Vec::new();
     for group in managed(state, obs) {
         unjoined.extend(group.unjoined().cloned());
         let gates =
@@ -154,7 +155,8 @@ impl<'a> Managed<'a> {
         if let Some(instance) = failed
             && (!self.now.join_failed || self.state.is_resizing(self.group))
         {
-            let (group, instance) = (self.group, instance.clone());
+            let group = self.group;
+            let instance = instance.clone();
             decision.commands.push(Command::JoinFailed { group, instance });
         }
         let is_short = self.state.staying(self.group, None).len() < self.now.size as usize;

@@ -118,7 +118,8 @@ impl<'a> PlanBuilder<'a> {
                 && !self.state.is_surplus(id)
             {
                 self.capacity.take(name, role, node);
-                let (slot, node) = (id.clone(), node.clone());
+                let slot = id.clone();
+                let node = node.clone();
                 self.actions.push(Action::Assign { slot, node, member_id: id.index });
             }
         }

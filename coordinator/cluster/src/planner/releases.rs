@@ -276,7 +276,8 @@ pub(super) fn scale_in_blocker(
         Membership::Kafka => {
             let Some(kafka) = &obs.kafka else { return Some(GateReason::KafkaUnreadable) };
             // docs/roles/kafka.md, rule 6.
-            let (broker, partitions) = (slot.member_id, kafka.held_by(slot.member_id));
+            let broker = slot.member_id;
+            let partitions = kafka.held_by(slot.member_id);
             // A step that began while the broker was wanted may still give it replicas.
             if partitions == 0 && kafka.reassigning {
                 return Some(GateReason::PartitionsMoving { broker });

@@ -80,8 +80,8 @@ impl Link {
                     );
                     if refused(&error) {
                         raft.report_peer_exited(self.peer);
-                        let (raft, wait) =
-                            (raft.clone(), ELECTION_DELAY + ELECTION_STAGGER * self.rank);
+                        let raft = raft.clone();
+                        let wait = ELECTION_DELAY + ELECTION_STAGGER * self.rank;
                         tokio::spawn(async move {
                             tokio::time::sleep(wait).await;
                             raft.campaign();

@@ -62,7 +62,8 @@ impl DiskStore {
             what,
             index,
         };
-        let (mut conf, mut snapshot_index) = (ConfState::default(), 0);
+        let mut conf = ConfState::default();
+        let mut snapshot_index = 0;
         if let Some(stored) = stored {
             let metadata = stored.snapshot.get_metadata();
             let index = metadata.index;

@@ -202,7 +202,8 @@ mod tests {
     use super::*;
 
     fn segment(frames: &[(u64, usize)]) -> (Vec<u8>, Vec<usize>) {
-        let (mut bytes, mut starts) = (Vec::new(), Vec::new());
+        let mut bytes = Vec::new();
+        let mut starts = Vec::new();
         for (sequence, size) in frames {
             let mut frame = FrameBuilder::default();
             frame.record(Kind::Entry, &vec![7; *size]);

@@ -416,7 +416,8 @@ impl Replay {
     fn take(&mut self, records: &[(Kind, &[u8])], first: bool) -> Result<u64, String> {
         let mut last = 0;
         for (kind, bytes) in records {
-            let (index, term) = (frame::u64_at(bytes, 0), frame::u64_at(bytes, 8));
+            let index = frame::u64_at(bytes, 0);
+            let term = frame::u64_at(bytes, 8);
             match kind {
                 Kind::Identity => {}
                 Kind::Base if first => self.base = (index, term),

@@ -105,7 +105,8 @@ impl Matroska {
     pub fn read(file: &mut dyn ReadAt) -> Result<Option<Self>, MediaError> {
         let Some((EBML, ebml)) = element(file, 0)? else { return Ok(None) };
         let Some((SEGMENT, segment)) = element(file, ebml.end)? else { return Ok(None) };
-        let (mut position, positions) = (segment.start, [(EBML, 0)].into());
+        let mut position = segment.start;
+        let positions = [(EBML, 0)].into();
         let mut found = Self { segment, first_cluster: 0, positions };
         loop {
             let (id, content) = element(file, position)?.ok_or_else(|| invalid("it is damaged"))?;
@@ -145,7 +146,8 @@ impl Matroska {
 
     /// What a decoder needs before the clusters.
     pub fn header(&self, file: &mut dyn ReadAt) -> Result<Vec<u8>, MediaError> {
-        let (ebml, info) = (self.whole(file, EBML)?, self.whole(file, INFO)?);
+        let ebml = self.whole(file, EBML)?;
+        let info = self.whole(file, INFO)?;
         Ok([ebml, OPEN_SEGMENT.into(), info, self.whole(file, TRACKS)?].concat())
     }
 
@@ -158,7 +160,8 @@ impl Matroska {
         if self.segment.end > file.size() {
             return Err(invalid("the file is cut off"));
         }
-        let (tracks, cues) = (self.whole(file, TRACKS)?, self.whole(file, CUES)?);
+        let tracks = self.whole(file, TRACKS)?;
+        let cues = self.whole(file, CUES)?;
         let mut by_track = BTreeMap::<_, Vec<_>>::new();
         for (_, point) in inside(&cues) {
             let time = read_ticks(point, CUE_TIME);
@@ -178,7 +181,8 @@ impl Matroska {
 
     /// The positions of all clusters. It reads all over the file.
     pub fn clusters(&self, file: &mut dyn ReadAt) -> Result<Vec<u64>, MediaError> {
-        let (mut clusters, mut position) = (Vec::new(), self.first_cluster);
+        let mut clusters = Vec::new();
+        let mut position = self.first_cluster;
         while let Some((id, content)) = element(file, position)? {
             clusters.extend((id == CLUSTER).then_some(position));
             position = content.end;

@@ -327,7 +327,8 @@ impl Commands<'_> {
             if let Some(stream) =
                 range.input.stream(&audio_track.stream).filter(|_| range.input.is_estimated)
             {
-                let (stream, file) = (&stream.specifier, packets_file(number));
+                let stream = &stream.specifier;
+                let file = packets_file(number);
                 line += &format!(" -map 0:{stream} -c copy -f framecrc {file}");
             }
         }
@@ -372,7 +373,8 @@ impl Commands<'_> {
             for (number, video) in videos {
                 let chain = filters::shown(video_track, video.size, Target::Video(Effect::None));
                 graph += &format!(";[in{number}]{}[out{number}]", chain.join(","));
-                let (options, file) = (encoder(video_track, video, true), mp4(&video_file(number)));
+                let options = encoder(video_track, video, true);
+                let file = mp4(&video_file(number));
                 outputs += &format!(" -map [out{number}] {options} {file}");
             }
         }
@@ -410,8 +412,8 @@ impl Commands<'_> {
         shift: Timestamp,
         range: Option<&VideoChunk>,
     ) -> Vec<Branch> {
-        let (span, clock) =
-            (range.map_or(f64::MIN..f64::MAX, VideoChunk::span), video_track.timing.clock());
+        let span = range.map_or(f64::MIN..f64::MAX, VideoChunk::span);
+        let clock = video_track.timing.clock();
         let mut branches = Vec::new();
         // A file with AMR has no ranges.
         let input = 1 + self.amr_audio_tracks().count();
@@ -461,7 +463,8 @@ impl Commands<'_> {
     fn subtitles(&self, specifier: impl Fn(&Stream) -> Option<String>) -> String {
         let tracks = self.source.subtitles.iter().filter(|_| self.renditions.has_subtitles());
         let output = |(number, track): (usize, &Subtitles)| {
-            let (stream, file) = (specifier(&track.stream)?, subtitles_file(number));
+            let stream = specifier(&track.stream)?;
+            let file = subtitles_file(number);
             Some(format!(" -map 0:{stream} -c:s webvtt -f webvtt {file}"))
         };
         tracks.enumerate().filter_map(output).collect()
@@ -504,7 +507,8 @@ fn graphs(
 }
 
 fn encoder(video_track: &VideoTrack, video: &VideoRendition, is_chunk: bool) -> String {
-    let (timing, settings) = (&video_track.timing, &video.settings);
+    let timing = &video_track.timing;
+    let settings = &video.settings;
     // With a limit of the bit rate, the bytes of several threads depend on their speed.
     let threads = if is_chunk || video.max_kbps.is_some() { 1 } else { settings.threads };
     let options = match settings.codec {
@@ -562,7 +566,8 @@ fn aac((stream, chain): (String, Chain), audio: &AudioRendition, number: usize) 
 }
 
 fn aac_options(audio: &AudioRendition, number: usize) -> String {
-    let (kbps, output) = (audio.settings.bitrate_kbps, mp4(&audio_file(number)));
+    let kbps = audio.settings.bitrate_kbps;
+    let output = mp4(&audio_file(number));
     // The default coder raises peaks of loud speech by up to 3.5 dB, and they clip. This one stays
     // within 0.3 dB, and ffmpeg's manual recommends it from 64 kbit/s up.
     format!("-c:a aac -aac_coder fast -b:a {kbps}k -threads:a 1 {output}")
@@ -597,7 +602,8 @@ pub fn measure_encoded(audio_track: &AudioTrack, audio: usize) -> Vec<String> {
 
 /// [`PCM`] from the segments in [`INPUT`]. It begins at 0 of the timeline.
 pub fn pcm() -> Vec<String> {
-    let (rate, input) = (captions::RATE, allow("mov"));
+    let rate = captions::RATE;
+    let input = allow("mov");
     let first = SEGMENT_OFFSET_S.cast_unsigned() * rate;
     // `first_pts` counts samples of the input, so the rate is changed before.
     let resample = format!("aresample={rate},aresample=async=1:first_pts={first}");

@@ -45,7 +45,8 @@ pub fn decoded(video_track: &VideoTrack) -> Chain {
         return Vec::new();
     }
     // bwdif halves the time base.
-    let (bwdif, base) = ("bwdif=mode=send_frame:deint=interlaced", video_track.stream.time_base.0);
+    let bwdif = "bwdif=mode=send_frame:deint=interlaced";
+    let base = video_track.stream.time_base.0;
     let restore = video_track.timing.has_stamps.then(|| format!("settb={base}"));
     [bwdif.to_owned()].into_iter().chain(restore).collect()
 }
@@ -53,12 +54,14 @@ pub fn decoded(video_track: &VideoTrack) -> Chain {
 /// From the input's time stamps to the timeline, in ticks of the result's clock. At a constant rate
 /// it undoes the rounding of containers that count milliseconds.
 pub fn timed(video_track: &VideoTrack, shift: Timestamp) -> Chain {
-    let (timing, clock) = (&video_track.timing, video_track.timing.clock());
+    let timing = &video_track.timing;
+    let clock = video_track.timing.clock();
     // In seconds, because ffmpeg chooses the time base of a stream without time stamps.
     let moved = format!("setpts=PTS+round({}/TB)", shift.seconds());
     let mut chain = vec![moved, format!("settb={}", clock.0)];
     if timing.is_constant {
-        let (start, rounding) = (clock.ticks(timing.start_s), clock.ticks(ROUNDING_S));
+        let start = clock.ticks(timing.start_s);
+        let rounding = clock.ticks(ROUNDING_S);
         let step = format!("({}/({}))", timing.timescale(), timing.rate);
         let place = format!("{start}+round(round((PTS-{start})/{step})*{step})");
         chain.push(format!("setpts='if(lte(abs({place}-PTS),{rounding}),{place},PTS)'"));
@@ -73,7 +76,8 @@ pub fn trim(ticks: Range<i64>) -> String {
 
 /// After [`timed`]: the frames that a trim keeps. The first one is shown from 0 at the earliest.
 pub fn kept(video_track: &VideoTrack, kept: &Trim) -> Chain {
-    let (clock, Range { start, end }) = (video_track.timing.clock(), kept.frames_s());
+    let clock = video_track.timing.clock();
+    let Range { start, end } = kept.frames_s();
     vec![trim(clock.ticks(start)..clock.ticks(end)), "setpts='max(PTS,0)'".to_owned()]
 }
 
@@ -139,7 +143,8 @@ pub fn watermarked(
     // A watermark of the full size has no room for a margin.
     let margin = (f64::from(size.lines()) * WATERMARK_MARGIN).round();
     let [left, top] = ["W-w", "H-h"].map(|room| format!("min({margin},({room})/2)"));
-    let (right, bottom) = (format!("W-w-{left}"), format!("H-h-{top}"));
+    let right = format!("W-w-{left}");
+    let bottom = format!("H-h-{top}");
     let (x, y) = match position {
         Position::TopLeft => (left, top),
         Position::TopRight => (right, top),
@@ -186,11 +191,12 @@ fn convert_colours(
     to_full: bool,
 ) -> Chain {
     let colours = &video_track.colours;
-    let ([_, from_scale, from_zscale], [_, to_scale, to_zscale]) =
-        (colours.matrix.names(), matrix.names());
+    let [_, from_scale, from_zscale] = colours.matrix.names();
+    let [_, to_scale, to_zscale] = matrix.names();
     let scale_range = |is_full| if is_full { "pc" } else { "tv" };
     let zscale_range = |is_full| if is_full { "full" } else { "limited" };
-    let (from_range, to_range) = (zscale_range(colours.is_full_range), zscale_range(to_full));
+    let from_range = zscale_range(colours.is_full_range);
+    let to_range = zscale_range(to_full);
     if colours.transfer != Transfer::Sdr || colours.primaries == "bt2020" {
         let (curve, tone) = match colours.transfer {
             Transfer::Sdr => ("709", ""),

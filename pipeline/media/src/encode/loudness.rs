@@ -115,7 +115,8 @@ pub struct Blocks(BTreeMap<i16, u64>);
 impl Blocks {
     /// Reads what the filter `ametadata` has printed, without the blocks before `start_s`.
     pub fn parse(text: &str, start_s: f64) -> Self {
-        let (mut blocks, mut is_own) = (Self::default(), false);
+        let mut blocks = Self::default();
+        let mut is_own = false;
         for line in text.lines() {
             let value = |name: &str| line.split_once(name)?.1.trim().parse::<f64>().ok();
             is_own = value("pts_time:").map_or(is_own, |time_s| time_s >= start_s);

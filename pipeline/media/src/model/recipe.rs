@@ -468,7 +468,8 @@ impl Recipe {
             let line = at(&output.name);
             let output = output.resolve().map_err(invalid)?;
             // `hls.m3u8` also creates `hls-720p.m3u8`, so names must differ without their endings.
-            let (name, stem) = (&output.name, Path::new(&output.name).file_stem());
+            let name = &output.name;
+            let stem = Path::new(&output.name).file_stem();
             if outputs.iter().any(|other| Path::new(&other.name).file_stem() == stem) {
                 let problem = format!("output {name:?}: names must differ without their endings");
                 return Err(invalid((line, problem)));

@@ -141,7 +141,8 @@ fn settings_that_are_not_given_are_resolved() {
     let recipe =
         Recipe::parse("x", "x.yaml", "summary: s\noutputs: [{name: a.mp4, kind: transcode}]\n")
             .unwrap();
-    let (codec, effect) = (Codec::H264, Effect::None);
+    let codec = Codec::H264;
+    let effect = Effect::None;
     let video = VideoSettings { codec, effect, preset: "veryfast".into(), crf: 23, threads: 2 };
     let audio = Some(AudioSettings { bitrate_kbps: 128 });
     assert_eq!(

@@ -163,7 +163,8 @@ impl Renditions {
                 });
                 let video = video.map(|video| intern(&mut self.videos, video));
                 let audios = self.add_audios(source, *audio);
-                let (has_subtitles, has_chapters) = (excerpt.is_none(), excerpt.is_none());
+                let has_subtitles = excerpt.is_none();
+                let has_chapters = excerpt.is_none();
                 let is_possible = video.is_some() || !audios.is_empty();
                 is_possible.then_some(Package::Mp4 { video, audios, has_subtitles, has_chapters })
             }
@@ -276,7 +277,8 @@ fn variants(
 }
 
 fn span(video_track: &VideoTrack, excerpt: Excerpt) -> Range<f64> {
-    let (length_s, seconds) = (video_track.timing.duration_s, f64::from(excerpt.seconds));
+    let length_s = video_track.timing.duration_s;
+    let seconds = f64::from(excerpt.seconds);
     let start_s =
         (length_s * f64::from(excerpt.start_percent) / 100.0).min(length_s - seconds).max(0.0);
     video_track.timing.start_s + start_s

@@ -71,15 +71,16 @@ impl File {
     pub fn parts(&self, header_artifact: &str, part_bytes: u64) -> (u64, Vec<Vec<Extent>>) {
         let part_bytes = part_bytes.max(self.bytes().div_ceil(MAX_PARTS));
         let header = Extent::all(header_artifact, self.header.len() as u64);
-        let (mut parts, mut position) =
-            (vec![Vec::new(); self.bytes().div_ceil(part_bytes) as usize], 0);
+        let mut parts = vec![Vec::new(); self.bytes().div_ceil(part_bytes) as usize];
+        let mut position = 0;
         for extent @ Extent { bytes, .. } in [&header].into_iter().chain(&self.extents) {
             let mut start = bytes.start;
             while start < bytes.end {
                 let end = bytes.end.min(start + part_bytes - position % part_bytes);
                 parts[(position / part_bytes) as usize]
                     .push(Extent { bytes: start..end, ..extent.clone() });
-                (position, start) = (position + end - start, end);
+                position = position + end - start;
+                start = end;
             }
         }
         (part_bytes, parts)
@@ -291,7 +292,8 @@ impl<'a> Assembler<'a> {
             self.end_ms(),
         );
         // Text is small. It comes first in `mdat`, so it can be a part of the header.
-        let (mut data, mut texts) = (Vec::new(), Vec::new());
+        let mut data = Vec::new();
+        let mut texts = Vec::new();
         for (label, cues) in subtitles {
             texts.push(text_track(Content::Subtitles, label.clone(), &cues, &mut data));
         }
@@ -312,7 +314,9 @@ impl<'a> Assembler<'a> {
     }
 
     fn add_hls(&mut self, name: &str, videos: &[usize], audios: &[usize]) -> Result<(), BadVideo> {
-        let (stem, source, duration_s) = (name.trim_end_matches(".m3u8"), self.source, self.end_s);
+        let stem = name.trim_end_matches(".m3u8");
+        let source = self.source;
+        let duration_s = self.end_s;
         let mut all = Presentation {
             source,
             variants: Vec::new(),
@@ -352,7 +356,8 @@ impl<'a> Assembler<'a> {
     }
 
     fn add_stream(&mut self, name: String, joined: &Joined) -> hls::Stream {
-        let (Joined { track, segments }, file) = (joined, joined.to_file(&format!("{name}.m4s")));
+        let Joined { track, segments } = joined;
+        let file = joined.to_file(&format!("{name}.m4s"));
         let sizes = segments
             .iter()
             .map(|one| (one.duration() as f64 / f64::from(track.timescale), one.bytes()));
@@ -404,7 +409,8 @@ fn text_track<'a>(
 ) -> Track<'a> {
     let mut dts = 0;
     let sample = |(duration, bytes): (u32, Vec<u8>)| {
-        let (position, size) = (data.len() as u64, bytes.len() as u32);
+        let position = data.len() as u64;
+        let size = bytes.len() as u32;
         let sample = Sample { position, size, dts, duration, offset: 0, is_key: true };
         data.extend(bytes);
         dts += i64::from(duration);

@@ -58,7 +58,8 @@ pub fn seconds(bytes: u64) -> f64 {
 /// # Errors
 /// The file cannot be read.
 pub fn split(pcm: &mut dyn ReadAt) -> io::Result<Vec<Range<u64>>> {
-    let (mut pieces, mut start) = (Vec::new(), 0);
+    let mut pieces = Vec::new();
+    let mut start = 0;
     while pcm.size() - start > PIECE * SAMPLE_BYTES {
         let from = start + (PIECE - SEARCHED) * SAMPLE_BYTES;
         let end = from + find_pause(&pcm.read(from..from + SEARCHED * SAMPLE_BYTES)?);
@@ -87,7 +88,8 @@ pub fn cues(words: &[Word], span: &Range<f64>) -> Vec<Cue> {
     while let Some(first) = rest.first() {
         let own;
         (own, rest) = rest.split_at(count_in_cue(rest));
-        let (start_ms, end_ms) = (ms(first.start_s), ms(own[own.len() - 1].end_s));
+        let start_ms = ms(first.start_s);
+        let end_ms = ms(own[own.len() - 1].end_s);
         let next_ms = ms(rest.first().map_or(f64::MAX, |next| next.start_s));
         let end_ms = end_ms.max(start_ms + SHORTEST_CUE_MS).min(next_ms);
         cues.push(Cue { start_ms, end_ms, text: in_lines(own) });
@@ -99,7 +101,8 @@ pub fn cues(words: &[Word], span: &Range<f64>) -> Vec<Cue> {
 /// How many of these words the next cue gets: at least one.
 fn count_in_cue(words: &[Word]) -> usize {
     let ends_before = |count: &usize| {
-        let (last, next) = (&words[count - 1], &words[*count]);
+        let last = &words[count - 1];
+        let next = &words[*count];
         let ends_sentence = last.text.ends_with(['.', '?', '!', '。', '？', '！']);
         ends_sentence && width(&words[..*count]) > LINE_CHARACTERS / 3
             || next.start_s - last.end_s > PAUSE_S

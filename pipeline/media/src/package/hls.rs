@@ -75,7 +75,8 @@ fn media_playlist(
     target_duration: u64,
     segments: Vec<MediaSegment>,
 ) -> Vec<u8> {
-    let (playlist_type, end_list) = (Some(kind), true);
+    let playlist_type = Some(kind);
+    let end_list = true;
     let playlist = MediaPlaylist {
         version: VERSION,
         target_duration,
@@ -161,7 +162,8 @@ impl Stream {
         let rate =
             |(seconds, bytes): (f64, u64)| (8.0 * bytes as f64 / seconds.max(0.001)).ceil() as u64;
         let add = |sum: (f64, u64), segment: &(f64, u64)| (sum.0 + segment.0, sum.1 + segment.1);
-        let (shortest_s, longest_s) = (0.5 * target_duration as f64, 1.5 * target_duration as f64);
+        let shortest_s = 0.5 * target_duration as f64;
+        let longest_s = 1.5 * target_duration as f64;
         let runs = (0..self.segments.len()).flat_map(|first| {
             let sums = self.segments[first..].iter().scan((0.0, 0), move |sum, segment| {
                 *sum = add(*sum, segment);
@@ -185,7 +187,8 @@ impl Presentation<'_> {
             target_duration(streams().flat_map(|stream| &stream.segments).map(|one| one.0));
         let mut playlists: Vec<_> = streams().map(|stream| stream.playlist(target)).collect();
         for (name, _) in &self.subtitles {
-            let (uri, duration) = (format!("{name}.vtt"), self.duration_s as f32);
+            let uri = format!("{name}.vtt");
+            let duration = self.duration_s as f32;
             let segments = vec![MediaSegment { uri, duration, ..MediaSegment::default() }];
             let target = target_duration([self.duration_s].into_iter());
             playlists.push((

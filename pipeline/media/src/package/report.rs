@@ -66,8 +66,8 @@ impl Rendition {
     ) -> Option<write::Track<'a>> {
         let (content, label, timescale) = match self {
             Self::Video(number) => {
-                let (video_track, label) =
-                    (source.video_track.as_ref()?, Label { is_default: true, ..Label::default() });
+                let video_track = source.video_track.as_ref()?;
+                let label = Label { is_default: true, ..Label::default() };
                 (
                     Content::Video(video_track, all.videos[number].size),
                     label,
@@ -75,10 +75,8 @@ impl Rendition {
                 )
             }
             Self::Audio(number) => {
-                let (audio_track, is_default) = (
-                    &source.audio_tracks[all.audios[number].audio_track],
-                    all.audios[number].audio_track == 0,
-                );
+                let audio_track = &source.audio_tracks[all.audios[number].audio_track];
+                let is_default = all.audios[number].audio_track == 0;
                 (
                     Content::Audio,
                     Label { is_default, ..audio_track.label.clone() },
@@ -250,7 +248,8 @@ impl<'a> Collector<'a> {
     pub fn video_chunk(mut self, video_track: &VideoTrack, range: &VideoChunk) -> Collected {
         let [first, next] =
             [command::FIRST_FRAME, command::NEXT_FRAME].map(|name| self.read_frames(name));
-        let (first, next) = (first?.0.into_iter().next(), next?.0.into_iter().next());
+        let first = first?.0.into_iter().next();
+        let next = next?.0.into_iter().next();
         let Some(first) = first.filter(|_| next.is_some() != range.is_last) else {
             return Ok(bad(format!("Range {} lacks its first or last frames.", range.number))?);
         };
@@ -390,7 +389,8 @@ impl<'a> Collector<'a> {
         range: Option<&VideoChunk>,
         next: Option<i64>,
     ) -> Result<(), MediaError> {
-        let (timing, clock) = (&video_track.timing, video_track.timing.clock());
+        let timing = &video_track.timing;
+        let clock = video_track.timing.clock();
         let number_of_chunk = range.map_or(0, |range| range.number);
         for (number, video) in self.renditions.videos.iter().enumerate() {
             let (description, samples) = self.read_track(Rendition::Video(number))?;
@@ -421,7 +421,8 @@ impl<'a> Collector<'a> {
             for number in stills.between(&range.map_or(f64::MIN..f64::MAX, VideoChunk::span)) {
                 let file = command::still_file(index, number);
                 if self.directory.open(&file)?.is_some_and(|still| still.size() == stills.bytes()) {
-                    let (name, all) = (format!("{}-{file}", self.task), 0..stills.bytes());
+                    let name = format!("{}-{file}", self.task);
+                    let all = 0..stills.bytes();
                     self.report.stills.push(Still {
                         stills: index,
                         number,
@@ -479,7 +480,8 @@ impl<'a> Collector<'a> {
         }
         let mut encoded = Encoded { rendition, description, segments: Vec::new() };
         for (number, samples) in (first..).zip(segments) {
-            let (artifact, dts) = (rendition.segment_artifact(&self.task, number), samples[0].dts);
+            let artifact = rendition.segment_artifact(&self.task, number);
+            let dts = samples[0].dts;
             let decode_time =
                 (dts + SEGMENT_OFFSET_S * i64::from(track.timescale)).max(0).cast_unsigned();
             let header = write::segment_header(number as u32, decode_time, samples);

@@ -115,11 +115,13 @@ impl Stills {
     /// For each thumbnail, its time and its rectangle in a sheet. The video ends at `end_s`.
     pub(crate) fn cues(&self, name: &str, end_s: f64) -> Vec<Cue> {
         let time_ms = |number: u64| (self.first_ms - LATE_MS + number * self.step_ms).cast_signed();
-        let (width, height) = (u64::from(self.size.width), u64::from(self.size.height));
+        let width = u64::from(self.size.width);
+        let height = u64::from(self.size.height);
         let cue = |number: u64| {
-            let (sheet, tile) =
-                (number / (self.columns * self.rows), number % (self.columns * self.rows));
-            let (left, top) = (tile % self.columns * width, tile / self.columns * height);
+            let sheet = number / (self.columns * self.rows);
+            let tile = number % (self.columns * self.rows);
+            let left = tile % self.columns * width;
+            let top = tile / self.columns * height;
             Cue {
                 start_ms: if number == 0 { 0 } else { time_ms(number) },
                 end_ms: time_ms(number + 1).min(ms(end_s).cast_signed()),

@@ -72,7 +72,9 @@ pub(crate) fn of_chapters(chapters: &[Chapter], end_ms: i64) -> Vec<Cue> {
 /// `header`: lines after the first one.
 pub(crate) fn webvtt(header: &str, cues: &[Cue]) -> String {
     let clock = |ms: i64| {
-        let (hours, minutes, seconds) = (ms / 3_600_000, ms / 60_000 % 60, ms / 1000 % 60);
+        let hours = ms / 3_600_000;
+        let minutes = ms / 60_000 % 60;
+        let seconds = ms / 1000 % 60;
         format!("{hours:02}:{minutes:02}:{seconds:02}.{:03}", ms % 1000)
     };
     let escape = |text: &str| text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
@@ -92,7 +94,8 @@ pub(crate) fn samples(cues: &[Cue]) -> Vec<(u32, Vec<u8>)> {
         cues.iter().flat_map(|cue| [cue.start_ms, cue.end_ms]).chain([0]).collect();
     times.sort_unstable();
     times.dedup();
-    let (mut later, mut shown) = (cues.iter().peekable(), Vec::<&Cue>::new());
+    let mut later = cues.iter().peekable();
+    let mut shown = Vec::<&Cue>::new();
     let sample_at = |pair: &[i64]| {
         shown.extend(std::iter::from_fn(|| later.next_if(|cue| cue.start_ms <= pair[0])));
         shown.retain(|cue| cue.end_ms > pair[0]);
@@ -105,12 +108,15 @@ pub(crate) fn samples(cues: &[Cue]) -> Vec<(u32, Vec<u8>)> {
 
 /// The text without tags, and a box `styl` if it had some.
 fn sample(mut rest: &str) -> Vec<u8> {
-    let (mut characters, mut flags) = (Vec::new(), 0);
+    let mut characters = Vec::new();
+    let mut flags = 0;
     while let Some(character) = rest.chars().next().filter(|_| characters.len() < MAX_CHARACTERS) {
         if let Some((tag, _, flag)) = STYLES.iter().find(|style| rest.starts_with(style.0)) {
-            (rest, flags) = (&rest[tag.len()..], flags | flag);
+            rest = &rest[tag.len()..];
+            flags = flags | flag;
         } else if let Some((_, tag, flag)) = STYLES.iter().find(|style| rest.starts_with(style.1)) {
-            (rest, flags) = (&rest[tag.len()..], flags & !flag);
+            rest = &rest[tag.len()..];
+            flags = flags & !flag;
         } else {
             characters.push((character, flags));
             rest = &rest[character.len_utf8()..];
@@ -118,7 +124,8 @@ fn sample(mut rest: &str) -> Vec<u8> {
     }
     let text: String = characters.iter().map(|(character, _)| character).collect();
     let mut sample = [&(text.len() as u16).to_be_bytes(), text.as_bytes()].concat();
-    let (mut records, mut start) = (Vec::new(), 0);
+    let mut records = Vec::new();
+    let mut start = 0;
     for run in characters.chunk_by(|one, other| one.1 == other.1) {
         let end = start + run.len() as u16;
         records.extend((run[0].1 != 0).then(|| style_record(start..end, run[0].1)));
@@ -139,8 +146,11 @@ fn style_record(characters: std::ops::Range<u16>, flags: u8) -> Vec<u8> {
 
 /// The sample entry of a text track (3GPP TS 26.245, 5.16): centred at the bottom.
 pub(crate) fn sample_entry() -> Vec<u8> {
-    let (data_reference, display_flags, justification) = (1_u64.to_be_bytes(), [0; 4], [1, 255]);
-    let (background, text_box) = ([0; 4], [0; 8]);
+    let data_reference = 1_u64.to_be_bytes();
+    let display_flags = [0; 4];
+    let justification = [1, 255];
+    let background = [0; 4];
+    let text_box = [0; 8];
     let fonts = crate::container::mp4::wrap(b"ftab", &[&[0, 1, 0, 1, 10], b"Sans-Serif"]);
     let style = style_record(0..0, 0);
     let fields: [&[u8]; 7] =

@@ -261,7 +261,8 @@ impl ChunkPlan {
         index: &Index,
         cost: f64,
     ) -> Result<(), &'static str> {
-        let (stream, entries) = (video_track.stream, index.entries(&video_track.stream));
+        let stream = video_track.stream;
+        let entries = index.entries(&video_track.stream);
         let end_s = video_track.timing.end_s();
         let starts = choose_starts(video_track, trim, entries, index.is_estimated)?;
         let ends = starts.iter().skip(1).chain([&entries.end]);
@@ -273,7 +274,8 @@ impl ChunkPlan {
             let first = before.checked_sub(1).map_or(0, |key| entries.keys[key].1);
             let after = entries.shown.get(entries.shown.partition_point(|time| *time <= end));
             let last = entries.count_until(*after.unwrap_or(&end)).max(first + 1);
-            let (start, end) = (stream.time_base.at(start), stream.time_base.at(end));
+            let start = stream.time_base.at(start);
+            let end = stream.time_base.at(end);
             let is_last = number as usize + 1 == starts.len();
             let input = self.add_input(index, &[(stream, first..last)])?;
             let range = VideoChunk { number, start, end, is_last, input };
@@ -324,7 +326,8 @@ impl ChunkPlan {
                 [segments.start, segments.end].map(|at| at as f64 * AUDIO_SEGMENT_S);
             // The packets of this range. `is_last`: up to the end of the stream.
             let packets = |stream: &Stream, is_last: bool| {
-                let (entries, base) = (index.entries(stream), stream.time_base);
+                let entries = index.entries(stream);
+                let base = stream.time_base;
                 let end = if is_last { END } else { base.ticks(end_s + AUDIO_MARGIN_S) };
                 let first = entries.count_until(base.ticks(start_s - AUDIO_MARGIN_S));
                 let last = entries.count_until(end.min(entries.end - 1));
@@ -422,7 +425,8 @@ fn choose_starts(
     entries: &Entries,
     is_estimated: bool,
 ) -> Result<Vec<i64>, &'static str> {
-    let (timing, base) = (&video_track.timing, video_track.stream.time_base);
+    let timing = &video_track.timing;
+    let base = video_track.stream.time_base;
     let keys: Vec<i64> = entries.keys.iter().map(|key| key.0).collect();
     let (Some(&first_key), Some(&last_key)) = (keys.first(), keys.last()) else {
         return Err("it has no keyframe");
@@ -446,8 +450,9 @@ fn choose_starts(
         let after = |seconds: f64| start.max(first_key) + base.ticks(seconds).clamp(1, END);
         let longest_s = LONGEST_CHUNK_S.min(1.5 * length_s);
         // A little less than the length, for time stamps that are rounded down.
-        let (shortest, wanted, longest) =
-            (after(length_s / 2.0), after(length_s - 0.01), after(longest_s));
+        let shortest = after(length_s / 2.0);
+        let wanted = after(length_s - 0.01);
+        let longest = after(longest_s);
         let earlier_key = keys[..keys.partition_point(|key| *key < wanted)].last().copied();
         let near_keys = [first_from(&keys, wanted), earlier_key].into_iter().flatten();
         let frame = if is_estimated { Some(wanted) } else { first_from(&entries.shown, wanted) };

@@ -86,7 +86,8 @@ impl Timing {
         let on_grid = |time_s: f64, round: fn(f64) -> f64| {
             self.start_s + round((time_s - self.start_s) * rate) / rate
         };
-        let (start_s, end_s) = (kept.start + ROUNDING_S, kept.end - ROUNDING_S);
+        let start_s = kept.start + ROUNDING_S;
+        let end_s = kept.end - ROUNDING_S;
         let first_s = if self.frames == 1 || start_s < self.start_s {
             // The time stamp of a song's cover is arbitrary.
             self.start_s.min(kept.start) - f64::from(self.frames == 1)
@@ -103,7 +104,8 @@ impl Timing {
             }
         }
         let own = self.start_s.max(kept.start)..self.end_s().min(kept.end);
-        (self.start_s, self.duration_s) = (own.start - kept.start, own.end - own.start);
+        self.start_s = own.start - kept.start;
+        self.duration_s = own.end - own.start;
         let counted =
             shown_s.iter().filter(|at| (first_s - ROUNDING_S..end_s).contains(at)).count();
         let frames = if counted > 0 { counted as f64 } else { (self.duration_s * rate).round() };

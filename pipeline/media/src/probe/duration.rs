@@ -62,16 +62,20 @@ impl Timeline {
     pub fn new(header: &Header, packets: &Packets) -> Self {
         let may_be_joined = JOINED.contains(&&*header.format.format_name);
         let extent = |stream: &StreamHeader| {
-            let (base, mut clock) = (stream.time_base(), Clock::default());
+            let base = stream.time_base();
+            let mut clock = Clock::default();
             let mut extent = None::<(Extent, f64)>;
             for packet in packets.of(stream.index).iter().filter(|packet| !packet.is_hidden) {
-                let (pts, dts) = (packet.pts, packet.dts);
+                let pts = packet.pts;
+                let dts = packet.dts;
                 let Some(ticks) = (if may_be_joined { dts } else { pts.or(dts) }) else { continue };
-                let (mut time_s, duration_s) = (base.seconds(ticks), base.seconds(packet.duration));
+                let mut time_s = base.seconds(ticks);
+                let duration_s = base.seconds(packet.duration);
                 if may_be_joined {
                     time_s += clock.offset_s(time_s, duration_s);
                 }
-                let (first_s, end_s) = (time_s, time_s);
+                let first_s = time_s;
+                let end_s = time_s;
                 let new =
                     Extent { packets: 0, first_s, end_s, longest_step_s: 0.0, restarts: false };
                 let (extent, previous_s) = extent.get_or_insert((new, time_s));
@@ -94,7 +98,8 @@ impl Timeline {
         let mut clock = Clock::default();
         let frame = |packet: &&Packet| {
             let ticks = if has_pts { packet.pts } else { packet.dts }?;
-            let (mut time_s, duration_s) = (base.seconds(ticks), base.seconds(packet.duration));
+            let mut time_s = base.seconds(ticks);
+            let duration_s = base.seconds(packet.duration);
             if self.may_be_joined {
                 time_s += clock.offset_s(base.seconds(packet.dts.unwrap_or(ticks)), duration_s);
             }
@@ -234,7 +239,8 @@ mod tests {
         let warns = |format: &str, count: &str| {
             let mut header = header(format, "10");
             let stream = &mut header.streams[0];
-            (stream.duration, stream.nb_frames) = ("10".into(), count.into());
+            stream.duration = "10".into();
+            stream.nb_frames = count.into();
             frames.truncation(&header, false).is_some()
         };
         assert!(!warns("mov,mp4", "3"), "a screen recording that ends with a still picture");

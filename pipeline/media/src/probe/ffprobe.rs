@@ -354,7 +354,9 @@ impl StreamHeader {
             Some("side by side") => Some(2),
             _ => None,
         };
-        let (stream, colours, projection) = (self.stream(), self.colours(size), self.projection());
+        let stream = self.stream();
+        let colours = self.colours(size);
+        let projection = self.projection();
         VideoTrack {
             stream,
             size,
@@ -445,8 +447,10 @@ impl StreamHeader {
 /// `frames`: time and duration of each, in order; not empty. `rates`: those of the header, the more
 /// likely one first. `is_joined`: the file has several recordings, so the distances vary.
 fn measure_timing(frames: &[(f64, f64)], rates: &[Rational64], is_joined: bool) -> Timing {
-    let (count, start_s) = (frames.len(), frames[0].0);
-    let (span_s, declared_s) = (frames[count - 1].0 - start_s, frames[count - 1].1);
+    let count = frames.len();
+    let start_s = frames[0].0;
+    let span_s = frames[count - 1].0 - start_s;
+    let declared_s = frames[count - 1].1;
     let last_frame_s = if declared_s > 0.0 {
         declared_s
     } else if span_s > 0.0 {

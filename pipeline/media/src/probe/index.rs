@@ -103,7 +103,8 @@ impl OwnIndex {
         let Some(matroska) = Matroska::read(file)?.filter(|_| !is_local) else {
             return Ok(bad("The file has no index.")?);
         };
-        let (header, data) = (matroska.header(file)?, matroska.first_cluster..file.size());
+        let header = matroska.header(file)?;
+        let data = matroska.first_cluster..file.size();
         let first_clusters = data.start..data.end.min(data.start + PROBE_BYTES);
         let with_chapters = [header.clone(), matroska.chapters(file)?].concat();
         Ok(Self {

@@ -88,7 +88,8 @@ async fn audio_stays_with_the_picture() {
     let inputs = "-f lavfi -i color=white:rate=25:duration=2,fade=in:24:1 \
         -f lavfi -i aevalsrc='gte(t,1)*sin(3000*t)':d=2";
     cluster.make("both.mov", &format!("{inputs} X264 -c:a pcm_s16le"));
-    let (all, late) = ("-i both.mov", "-itsoffset 0.5 -ss 0.5 -i both.mov");
+    let all = "-i both.mov";
+    let late = "-itsoffset 0.5 -ss 0.5 -i both.mov";
     for (picture, audio) in [(late, all), (all, late)] {
         let clip = cluster
             .make("clip.mov", &format!("{picture} {audio} -map 0:v -map 1:a X264 -c:a pcm_s16le"));
@@ -105,8 +106,8 @@ async fn audio_stays_with_the_picture() {
 #[ignore = "needs ffmpeg and the S3 server: run make test"]
 async fn an_output_needs_only_its_own_streams() {
     let cluster = Cluster::start().await;
-    let (song, mute) =
-        (cluster.make("song.mp3", "TONE"), cluster.make("mute.mp4", "PICTURES X264"));
+    let song = cluster.make("song.mp3", "TONE");
+    let mute = cluster.make("mute.mp4", "PICTURES X264");
     let poster = "{name: poster.jpg, kind: poster}";
     for (clip, outputs, advice) in
         [(&song, poster, "choose the recipe audio"), (&mute, AUDIO, "pictures but no audio")]

@@ -24,7 +24,8 @@ async fn turn_on(cluster: &Cluster) {
     let store = &cluster.transcoder.store;
     let upload = async |path: &Path| {
         let sha256 = hash::of_file(path, None).unwrap();
-        let (key, bytes) = (keys::archive(&sha256), fs::read(path).unwrap());
+        let key = keys::archive(&sha256);
+        let bytes = fs::read(path).unwrap();
         store.put("results", &key, bytes.into(), "application/gzip").await.unwrap();
         sha256
     };
@@ -42,7 +43,8 @@ async fn turn_on(cluster: &Cluster) {
 /// The result of the captions, and the number of their pieces. The video is written before.
 async fn captions(cluster: &Cluster, clip: &Path, output: &str) -> Result<(Made, usize), Refusal> {
     let job = cluster.plan(clip, &format!("{FILM}, {output}")).await.unwrap();
-    let (whole, ranges) = (std::slice::from_ref(&job.tasks.whole), &job.tasks.ranges);
+    let whole = std::slice::from_ref(&job.tasks.whole);
+    let ranges = &job.tasks.ranges;
     let video = cluster.finish(&job, if ranges.is_empty() { whole } else { ranges }).await.unwrap();
     assert!(video.film().exists() && video.finished.outputs.len() == 1);
     let mut outcome =
@@ -76,7 +78,8 @@ fn check_speech(made: &Made) {
 #[ignore = "needs ffmpeg, the S3 server and a model: run make e2e"]
 async fn slow_speech_becomes_captions_after_the_video_but_silence_and_music_do_not() {
     let cluster = Cluster::start().await;
-    let (mut inputs, mut graph) = (String::new(), String::new());
+    let mut inputs = String::new();
+    let mut graph = String::new();
     for (number, (start_s, text, _)) in SENTENCES.iter().enumerate() {
         fs::write(cluster.path(&format!("{number}.txt")), text).unwrap();
         inputs += &format!(" -f lavfi -i flite=textfile={number}.txt:voice=rms");

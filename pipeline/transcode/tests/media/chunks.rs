@@ -257,7 +257,8 @@ async fn tasks_transcode_the_bytes_from_kafka_and_do_not_trust_them() {
     let cluster = Cluster::start().await;
     let clip = cluster
         .make("clip.mp4", "LONG_VIDEO LONG_AUDIO -vf noise=alls=30:allf=t X264 -g 50 -crf 10");
-    let (store, job) = (&cluster.transcoder.store, cluster.plan(&clip, FILM).await.unwrap());
+    let store = &cluster.transcoder.store;
+    let job = cluster.plan(&clip, FILM).await.unwrap();
     assert!(job.plan.blocks() > 1 && job.tasks.ranges[0].blocks == [0]);
     let forged = cluster.plan(&clip, FILM).await.unwrap();
     store.delete("uploads", &job.plan.key).await.unwrap();

@@ -34,7 +34,8 @@ fn numbers(file: &Path) -> Vec<u32> {
 /// The result has these frames of the source. Its tone is still with its picture.
 #[track_caller]
 fn check_trim(made: &Made, kept: Range<u32>, rate: f64, what: &str) {
-    let (film, length) = (made.film(), f64::from(kept.end - kept.start) / rate);
+    let film = made.film();
+    let length = f64::from(kept.end - kept.start) / rate;
     assert_eq!(numbers(&film), Vec::from_iter(kept.clone()), "{what}");
     assert_eq!(times(&film)[0], 0.0, "{what}");
     assert_near(length_s(&film), length, 0.001, what);
@@ -125,8 +126,8 @@ async fn a_trim_of_a_transport_stream_counts_from_a_stream_that_is_not_used() {
     let clip = cluster.make("clip.ts", &format!("-itsoffset 1 {source} X264 -c:a mp2"));
     edit(&mut cluster, &json!({"start_s": 5.02, "end_s": 9}));
     let muted = "{name: film.mp4, kind: transcode, mute: true}";
-    let (whole, ranges) =
-        (cluster.whole(&clip, muted).await, cluster.in_chunks(&clip, muted).await);
+    let whole = cluster.whole(&clip, muted).await;
+    let ranges = cluster.in_chunks(&clip, muted).await;
     assert_eq!(numbers(&whole.film()), numbers(&ranges.film()));
     assert_eq!(numbers(&whole.film())[0], 100);
 }

@@ -65,8 +65,8 @@ impl Made {
 
 impl Cluster {
     pub async fn start() -> Self {
-        let (directory, address) =
-            (tempfile::tempdir().unwrap(), vp_testkit::address(vp_testkit::next_subnet(), 2));
+        let directory = tempfile::tempdir().unwrap();
+        let address = vp_testkit::address(vp_testkit::next_subnet(), 2);
         let server = s3::start((address, 7070).into(), directory.path(), &["--quiet"]).unwrap();
         let endpoints = Endpoints {
             s3_endpoint_url: Some(format!("http://{address}:7070")),
@@ -120,7 +120,8 @@ impl Cluster {
     }
 
     pub async fn plan_with(&self, clip: &Path, recipe: Recipe) -> Result<Job, Refusal> {
-        let (store, name) = (&self.transcoder.store, clip.file_name().unwrap().display());
+        let store = &self.transcoder.store;
+        let name = clip.file_name().unwrap().display();
         let key = format!("ada/{}/{name}", store.list("uploads", "").await.unwrap().len());
         store.put("uploads", &key, fs::read(clip).unwrap().into(), "video/mp4").await.unwrap();
         let upload = identify(store, "uploads", &key).await.unwrap().unwrap();

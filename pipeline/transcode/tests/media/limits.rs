@@ -48,7 +48,8 @@ async fn a_file_that_is_no_usable_video_is_refused_with_a_reason() {
 #[ignore = "needs ffmpeg and the S3 server: run make test"]
 async fn each_limit_holds_at_the_plan_and_for_an_upload_that_only_a_worker_probes() {
     let mut cluster = Cluster::start().await;
-    let (clip, default) = (cluster.make("clip.mp4", "PICTURES X264"), Limits::default());
+    let clip = cluster.make("clip.mp4", "PICTURES X264");
+    let default = Limits::default();
     for (limits, sentence) in [
         (Limits { duration_s: 1, ..default }, "it lasts 2 s, and the limit is 1 s"),
         (Limits { pixels: 3000, ..default }, "it has 320 × 180 pixels"),
@@ -56,7 +57,8 @@ async fn each_limit_holds_at_the_plan_and_for_an_upload_that_only_a_worker_probe
         (Limits { probe_s: 0, ..default }, "cannot be probed within the limit of 0 s"),
     ] {
         for probes in [true, false] {
-            (cluster.settings.limits, cluster.settings.probes) = (limits, probes);
+            cluster.settings.limits = limits;
+            cluster.settings.probes = probes;
             let (state, reason) = cluster.try_unchunked(&clip, FILM).await.err().unwrap();
             assert!(state == TaskState::Failed && reason.contains(sentence), "{reason}");
             assert_eq!(reason.starts_with("whole: "), !probes, "{reason}");
@@ -163,10 +165,8 @@ async fn bench_ffmpeg_ends_within_seconds_when_its_job_is_cancelled() {
 #[ignore = "needs ffmpeg and the S3 server: run make test"]
 async fn a_task_that_outlives_its_job_leaves_nothing() {
     let cluster = Cluster::start().await;
-    let (store, job) = (
-        &cluster.transcoder.store,
-        cluster.plan(&cluster.make("clip.mp4", "PICTURES X264"), FILM).await.unwrap(),
-    );
+    let store = &cluster.transcoder.store;
+    let job = cluster.plan(&cluster.make("clip.mp4", "PICTURES X264"), FILM).await.unwrap();
     store.delete("results", &keys::open(&job.plan.job)).await.unwrap();
     assert_eq!(cluster.run(&job, &job.tasks.whole).await.unwrap_err().0, TaskState::Cancelled);
     assert_eq!(store.list("results", "work/").await.unwrap(), []);

@@ -33,7 +33,8 @@ fn record(cluster: &Cluster, protocol: Protocol, arguments: &str) -> Vec<Vec<u8>
 
 /// Does the work of the entrance and of Kafka.
 async fn take_in(cluster: &Cluster, connections: &[Vec<Vec<u8>>]) -> (Job, Vec<Segment>) {
-    let (transcoder, store) = (&cluster.transcoder, &cluster.transcoder.store);
+    let transcoder = &cluster.transcoder;
+    let store = &cluster.transcoder.store;
     let submitted = Submitted::now("uploads", "ada/0/talk", "0", 0, vp_jobs::live::RECIPE);
     let plan = Box::pin(transcoder.begin_broadcast(submitted, &connections[0][0])).await.unwrap();
     let mut timeline = transcoder.read_timeline(&plan).await.unwrap().unwrap();
@@ -144,7 +145,8 @@ async fn a_publisher_returns_with_another_size_rare_keyframes_and_no_audio() {
     }
     assert!(segments.iter().all(|segment| segment.durations.video_s <= 3.0), "{segments:?}");
     let made = transcode(&cluster, &job, &segments).await;
-    let (file, found) = (made.file("recording.mp4"), counted(&made));
+    let file = made.file("recording.mp4");
+    let found = counted(&made);
     let second = 1 + found[1..].iter().position(|number| *number == 0).unwrap();
     assert_eq!(second, 100, "{found:?}");
     assert_eq!(found[second..][..170], Vec::from_iter((0..170).map(|number| number % 101)));
@@ -162,7 +164,8 @@ async fn dropped_sizes_are_made_at_the_end_and_a_lost_segment_is_black() {
     let cluster = Cluster::start().await;
     let arguments = format!("-f lavfi -i {COUNTER},scale=854:480 -t 5 X264 -g 50 -sc_threshold 0");
     let (job, segments) = take_in(&cluster, &[record(&cluster, Protocol::Rtmp, &arguments)]).await;
-    let (store, id) = (&cluster.transcoder.store, &job.plan.job);
+    let store = &cluster.transcoder.store;
+    let id = &job.plan.job;
     assert_eq!(job.plan.live_sizes, Some(2));
     // The record of another entrance stays.
     let mut other = vp_transcode::live::segments(&job.plan, &empty_first(&job), &[9]).unwrap();

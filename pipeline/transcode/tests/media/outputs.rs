@@ -38,14 +38,15 @@ fn check_hls(made: &Made) {
     let target = numbers(&large, "TARGETDURATION:")[0];
     let rates = |playlist: &String| {
         assert_eq!(numbers(playlist, "TARGETDURATION:"), [target]);
-        let (seconds, bytes) =
-            (numbers(playlist, "#EXTINF:"), numbers(playlist, "#EXT-X-BYTERANGE:"));
+        let seconds = numbers(playlist, "#EXTINF:");
+        let bytes = numbers(playlist, "#EXT-X-BYTERANGE:");
         assert!(seconds.len() > 2 && seconds.iter().all(|one| one.round() <= target));
         let counted = seconds.iter().zip(&bytes).filter(|(seconds, _)| **seconds >= target / 2.0);
         let peak = counted.map(|(seconds, bytes)| 8.0 * bytes / seconds).fold(0.0, f64::max);
         (peak, 8.0 * bytes.iter().sum::<f64>() / seconds.iter().sum::<f64>())
     };
-    let (video, audio) = (rates(&large), rates(&audio));
+    let video = rates(&large);
+    let audio = rates(&audio);
     let peak = numbers(&master, ":BANDWIDTH=")[0];
     assert!((1.0..1.1).contains(&((peak + 2.0) / (video.0 + audio.0))), "{master}");
     assert_near(numbers(&master, "AVERAGE-BANDWIDTH=")[0], video.1 + audio.1, 10.0, "average");
@@ -62,8 +63,8 @@ async fn ranges_give_every_kind_of_output_as_the_whole_file_does() {
     );
     turn(&clip, [0, 1, -1, 0]);
     let outputs = format!("{FILM}, {OTHERS}");
-    let (whole, ranges) =
-        (cluster.whole(&clip, &outputs).await, cluster.in_chunks(&clip, &outputs).await);
+    let whole = cluster.whole(&clip, &outputs).await;
+    let ranges = cluster.in_chunks(&clip, &outputs).await;
     let names =
         |made: &Made| Vec::from_iter(made.finished.outputs.iter().map(|one| one.name.clone()));
     assert_eq!((names(&whole), &whole.finished.video), (names(&ranges), &ranges.finished.video));
@@ -100,8 +101,8 @@ async fn a_variant_of_hls_has_a_limit_on_its_bit_rate_and_the_same_bytes_each_ti
         "-f lavfi -i testsrc2=size=320x180:duration=6 -vf noise=c0s=60:c0f=t X264",
     );
     let outputs = format!("{FILM}, {{name: hls.m3u8, kind: hls}}");
-    let (made, again) =
-        (cluster.whole(&clip, &outputs).await, cluster.whole(&clip, &outputs).await);
+    let made = cluster.whole(&clip, &outputs).await;
+    let again = cluster.whole(&clip, &outputs).await;
     let unlimited = fs::metadata(made.film()).unwrap().len() as f64 * 8.0 / 6.0;
     assert!(numbers(&made.text("hls.m3u8"), ":BANDWIDTH=")[0] < 600e3 && unlimited > 1200e3);
     let hashes =
@@ -120,7 +121,8 @@ async fn an_excerpt_of_a_slide_show_has_the_slide_of_its_time() {
         assert!(cluster.plan(&clip, &excerpt).await.unwrap().tasks.ranges.is_empty());
         let made = cluster.whole(&clip, &excerpt).await;
         assert_near(length_s(&made.film()), 6.0, 0.05, "length");
-        let (first, slides) = (frames(&made.film()).remove(0), frames(&clip));
+        let first = frames(&made.film()).remove(0);
+        let slides = frames(&clip);
         let distance = |number: &usize| (difference(&first, &slides[*number]) * 100.0) as u32;
         assert_eq!((0..slides.len()).min_by_key(distance), Some(slide));
     }
@@ -143,7 +145,8 @@ async fn a_poster_is_not_black() {
 async fn the_preview_lists_what_the_tasks_write_and_the_first_two_make_it_playable() {
     let cluster = Cluster::start().await;
     let clip = cluster.make("clip.mp4", "LONG_VIDEO LONG_AUDIO X264");
-    let (store, job) = (&cluster.transcoder.store, cluster.plan(&clip, FILM).await.unwrap());
+    let store = &cluster.transcoder.store;
+    let job = cluster.plan(&clip, FILM).await.unwrap();
     let starts = Vec::from_iter(job.tasks.ranges.iter().map(|task| task.start_s));
     assert!(
         job.tasks.has_preview && starts[..3] == [0.0, 0.0, 1.0] && starts.is_sorted(),
@@ -181,10 +184,8 @@ async fn slow_a_large_file_is_written_in_parts_and_each_step_can_be_repeated() {
     let at_once = cluster.in_chunks(&clip, outputs).await;
     cluster.transcoder.part_bytes = 5 << 20;
     let job = cluster.plan(&clip, outputs).await.unwrap();
-    let (made, again) = (
-        cluster.finish(&job, &job.tasks.ranges).await.unwrap(),
-        cluster.finish(&job, &[]).await.unwrap(),
-    );
+    let made = cluster.finish(&job, &job.tasks.ranges).await.unwrap();
+    let again = cluster.finish(&job, &[]).await.unwrap();
     let output = &made.finished.outputs[0];
     assert!(
         output.bytes > 10 << 20

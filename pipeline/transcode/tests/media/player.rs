@@ -88,7 +88,8 @@ pub fn difference(one: &[u8], other: &[u8]) -> f64 {
 
 /// The largest difference of two frames with the same number.
 pub fn largest_difference(one: &Path, other: &Path) -> f64 {
-    let (wanted, found) = (frames(one), frames(other));
+    let wanted = frames(one);
+    let found = frames(other);
     assert_eq!(wanted.len(), found.len(), "frames of {}", one.display());
     wanted.iter().zip(&found).map(|(a, b)| difference(a, b)).fold(0.0, f64::max)
 }
@@ -104,7 +105,8 @@ pub fn times(path: &Path) -> Vec<f64> {
 
 /// From the first frame to the end of the last one.
 pub fn length_s(path: &Path) -> f64 {
-    let (stream, times) = (video(path), times(path));
+    let stream = video(path);
+    let times = times(path);
     if stream["duration"].is_string() {
         return number(&stream["duration"]);
     }
@@ -113,7 +115,8 @@ pub fn length_s(path: &Path) -> f64 {
 
 /// The largest distance of two frames with the same number, each from the first of its file.
 pub fn largest_time_error_s(one: &Path, other: &Path) -> f64 {
-    let (wanted, found) = (times(one), times(other));
+    let wanted = times(one);
+    let found = times(other);
     assert_eq!(wanted.len(), found.len(), "frames of {}", one.display());
     wanted
         .iter()

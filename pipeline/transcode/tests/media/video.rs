@@ -113,14 +113,16 @@ async fn frames_that_cannot_be_decoded_do_not_change_the_length() {
         "whole.ts",
         "-f lavfi -i testsrc2=rate=25:duration=5 -f lavfi -i sine=d=5 X264 -g 50",
     );
-    let (start, clip) = (number(&packets(&whole)[10]["pos"]) as usize, cluster.path("clip.ts"));
+    let start = number(&packets(&whole)[10]["pos"]) as usize;
+    let clip = cluster.path("clip.ts");
     fs::write(&clip, &fs::read(whole).unwrap()[start..]).unwrap();
     let made = cluster.whole(&clip, FILM).await;
     assert!(frames(&made.film()).len() < packets(&clip).len(), "all frames can be decoded");
     assert_near(length_s(&made.film()), 4.6, 0.15, "a recording that begins between keyframes");
 
     let clip = cluster.make("clip.mp4", "PICTURES X264 -g 10 -bf 0");
-    let (mut bytes, packet) = (fs::read(&clip).unwrap(), &packets(&clip)[13]);
+    let mut bytes = fs::read(&clip).unwrap();
+    let packet = &packets(&clip)[13];
     let start = number(&packet["pos"]) as usize;
     bytes[start + 4..start + number(&packet["size"]) as usize].fill(255);
     fs::write(&clip, bytes).unwrap();
@@ -141,7 +143,8 @@ async fn a_picture_that_changes_midway_is_neither_stretched_nor_kept_small() {
     let clip = cluster.concatenate("clip.ts", &parts.each_ref().map(|part| part.as_path()));
     let made = cluster.whole(&clip, &format!("{FILM}, {SHEET}")).await;
     assert_eq!(video(&made.film())["height"], 180);
-    let (all, middle) = (frames(&made.film()), frames_after(&made.film(), "crop=102:180"));
+    let all = frames(&made.film());
+    let middle = frames_after(&made.film(), "crop=102:180");
     assert_eq!(all.len(), 150);
     for (found, part) in [&all[25], &all[75], &middle[125]].into_iter().zip(&parts) {
         assert!(difference(found, &frames(part)[25]) < 12.0, "{}", part.display());

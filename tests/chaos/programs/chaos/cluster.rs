@@ -122,7 +122,8 @@ pub async fn run(plan: Plan, directory: PathBuf, seed: u64) -> anyhow::Result<Re
     ensure!(!faults.is_empty(), "no fault was injected");
     ensure!(!observer.holders().is_empty(), "the observer has seen no process of a slot");
     let effects = check_effects(&directory.join("effects"))?;
-    let (operations, observations) = (cluster.client.check()?, observer.checks());
+    let operations = cluster.client.check()?;
+    let observations = observer.checks();
     Ok(Report { faults, operations, observations, effects })
 }
 
@@ -145,7 +146,8 @@ pub struct Cluster {
 
 impl Cluster {
     async fn start(plan: &Plan, directory: &Path, seed: u64) -> anyhow::Result<Self> {
-        let (network, random) = (Network::take()?, Random::new(seed));
+        let network = Network::take()?;
+        let random = Random::new(seed);
         let mut region = Region::start(network.number()).await?;
         let effects = directory.join("effects");
         fs::create_dir_all(&effects)?;

@@ -74,7 +74,8 @@ fn fail_point(directories: &[&str], random: &mut Random) -> anyhow::Result<Strin
     let names = String::from_utf8(found.stdout)?;
     let names: Vec<&str> = names.lines().collect();
     ensure!(names.len() > 10, "only {} fail points in {directories:?}", names.len());
-    let (name, passes) = (*random.pick(&names), *random.pick(&[0, 1, 2, 3, 5, 10, 20, 50]));
+    let name = *random.pick(&names);
+    let passes = *random.pick(&[0, 1, 2, 3, 5, 10, 20, 50]);
     Ok(match random.below(3) {
         0 => format!("{name}=20%sleep({})", random.below(200)),
         // Where the code cannot return an error, this panics too.
@@ -166,7 +167,8 @@ impl Cluster {
                 self.disturb_instance(&id, (flow, flow), seconds).await?;
             }
             Fault::InstanceCutOff => {
-                let (cut, open) = (Flow::Cut, Flow::Open);
+                let cut = Flow::Cut;
+                let open = Flow::Open;
                 let flows = *self.random.pick(&[(cut, cut), (cut, open), (open, cut)]);
                 self.disturb_instance(&id, flows, 0).await?;
             }
@@ -238,7 +240,8 @@ impl Cluster {
         let mut bytes = fs::read(&segment)?;
         let end = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0);
         // Not at the end, where the kill may have cut a write short.
-        let (at, bit) = (self.random.index(end / 2), 1_u8 << self.random.below(8));
+        let at = self.random.index(end / 2);
+        let bit = 1_u8 << self.random.below(8);
         let output = self.coordinators.output_file(member);
         let output_before = fs::read(&output)?.len();
 
@@ -277,7 +280,8 @@ impl Cluster {
     }
 
     async fn cut_off_leader_and_holder(&mut self) -> anyhow::Result<bool> {
-        let (leader, status) = (self.leader().await?, self.status().await?);
+        let leader = self.leader().await?;
+        let status = self.status().await?;
         let holds_exclusive_slot =
             |node: &&NodeStatus| node.slots.iter().any(|slot| slot.role == "exclusive");
         let Some(holder) = status.nodes.iter().find(holds_exclusive_slot) else {

@@ -43,9 +43,11 @@ impl Host {
         fs::create_dir_all(directory)?;
         let clock = directory.join("clock");
         fs::write(&clock, 0_i64.to_ne_bytes())?;
-        let (mut links, mut via) = (Vec::new(), String::new());
+        let mut links = Vec::new();
+        let mut via = String::new();
         for number in 1..=MEMBERS as u8 {
-            let (target, proxy) = (address_of(region, number), region.address(subnet, number));
+            let target = address_of(region, number);
+            let proxy = region.address(subnet, number);
             let at = |address: Ipv4Addr| SocketAddr::from((address, COORDINATOR_PORT));
             links.push(Proxy::start(at(proxy), at(target)).await?);
             via += &format!("{target}={proxy} ");

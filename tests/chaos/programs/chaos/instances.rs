@@ -52,8 +52,10 @@ impl Instances {
         self.booted += 1;
         let host = FIRST_HOST + (number % HOSTS) as u8;
         let zone_number = (number % 3) as u8 + 1;
-        let (id, address) = (format!("i-{number:017x}"), region.address(zone_number, host));
-        let (zone, group) = (zone(zone_number), NODES_GROUP.to_owned());
+        let id = format!("i-{number:017x}");
+        let address = region.address(zone_number, host);
+        let zone = zone(zone_number);
+        let group = NODES_GROUP.to_owned();
         region.put(&id, Instance { address: address.into(), zone, group, state: "running" });
         region.serve_metadata(&id, self.user_data.clone()).await?;
         let directory = self.disks().join(&id);

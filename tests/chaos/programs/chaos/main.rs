@@ -68,8 +68,11 @@ async fn main() -> anyhow::Result<()> {
         clusters.spawn(Box::pin(cluster::run(plan.clone(), directory, seed)));
     }
 
-    let (mut faults, mut problems) = (Vec::new(), Vec::new());
-    let (mut operations, mut observations, mut effects) = (0, 0, 0);
+    let mut faults = Vec::new();
+    let mut problems = Vec::new();
+    let mut operations = 0;
+    let mut observations = 0;
+    let mut effects = 0;
     while let Some(ended) = clusters.join_next().await {
         match ended? {
             Ok(report) => {

@@ -189,7 +189,8 @@ impl World {
         let host = self.hosts.get_mut(&process.host);
         if let Some(agent) = host.and_then(|host| host.agent.as_mut()) {
             let (last, count) = agent.crashes.entry(process.slot.clone()).or_default();
-            (*last, *count) = (now, *count + 1);
+            *last = now;
+            *count = *count + 1;
         }
         self.end_process(pid);
     }
@@ -367,7 +368,9 @@ impl Agent {
         let generations = wanted.assignments.iter().map(|(slot, a)| (slot.clone(), a.generation));
         let generations: Vec<(Slot, u64)> = generations.collect();
         if let Some(memory) = self.memory.taking(newest.term, newest.revision, &generations) {
-            (self.memory, self.wanted, self.desired) = (memory, wanted, Some(newest));
+            self.memory = memory;
+            self.wanted = wanted;
+            self.desired = Some(newest);
         }
     }
 }

@@ -25,7 +25,8 @@ impl World {
             (None, _) => {
                 let coordinator = agent.target;
                 let stream = self.streams.len();
-                (agent.stream, agent.target) = (Some(stream), coordinator % 3 + 1);
+                agent.stream = Some(stream);
+                agent.target = coordinator % 3 + 1;
                 self.streams.push(Stream::new(machine, coordinator));
                 let hello = agent_message::Body::Hello(Hello {
                     cluster: "sim".to_owned(),
@@ -53,7 +54,8 @@ impl World {
     fn end_session(&mut self, machine: Machine, pause: Time) {
         let agent = self.hosts.get_mut(&machine).and_then(|host| host.agent.as_mut());
         if let Some(agent) = agent {
-            (agent.stream, agent.heartbeats) = (None, None);
+            agent.stream = None;
+            agent.heartbeats = None;
         }
         self.schedule(machine, Loop::Session, self.now + pause);
     }

@@ -89,7 +89,8 @@ pub struct Process {
 impl Outbox for Effects {
     fn send(&mut self, message: Message) -> bool {
         self.push(move |world| {
-            let (from, to) = (message.from as Machine, message.to as Machine);
+            let from = message.from as Machine;
+            let to = message.to as Machine;
             for at in world.network.deliveries(world.now, from, to) {
                 let message = message.clone();
                 world.queue.push_on(to, at, move |world| {
@@ -110,7 +111,8 @@ fn settings(id: Machine, plan: &Plan) -> Settings {
         json!({"name": name, "group": found.group, "zone": zone})
     });
     let unmanaged = json!({"name": UNMANAGED, "group": "core"});
-    let (groups, lease_ms) = (json!(managed.chain([unmanaged]).collect::<Vec<_>>()), plan.lease_ms);
+    let groups = json!(managed.chain([unmanaged]).collect::<Vec<_>>());
+    let lease_ms = plan.lease_ms;
     let user_data = format!(
         "{{cluster: sim, run: coordinator, coordinator: {id}, lease_ms: {lease_ms}, \
          groups: {groups}, \
@@ -159,7 +161,8 @@ impl Process {
             let clocks = clocks.clone();
             Box::new(move || clocks[clock].load(Ordering::Relaxed)) as Clock
         });
-        let (settings, cluster) = (settings(id, plan), "sim#1".to_owned());
+        let settings = settings(id, plan);
+        let cluster = "sim#1".to_owned();
         let leader = Arc::new(Leader {
             sessions: SessionTable::on(monotonic),
             unix_ms: wall,
@@ -309,7 +312,8 @@ impl World {
                 break;
             }
         }
-        let (effects, status) = (process.effects.take(), process.leader.raft.status());
+        let effects = process.effects.take();
+        let status = process.leader.raft.status();
         if let Some(coordinator) = self.coordinators.get_mut(&id) {
             coordinator.process = Some(process);
         }

@@ -83,7 +83,8 @@ impl World {
                     .filter(|instance| instance.state == InstanceState::Running);
                 let (messages, incoming) = mpsc::unbounded_channel();
                 process.sessions.insert(stream, messages);
-                let (leader, effects) = (process.leader.clone(), process.effects.clone());
+                let leader = process.leader.clone();
+                let effects = process.effects.clone();
                 let send = move |packet| {
                     effects.push(move |world| world.send(stream, End::Agent, packet));
                 };

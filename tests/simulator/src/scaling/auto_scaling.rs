@@ -38,8 +38,10 @@ pub fn of_spec(spec: &Spec) -> Vec<(String, AutoScaling)> {
     for (group, spec) in &spec.groups {
         let shares = spec.shares(spec.min).into_iter().zip(spec.shares(spec.max));
         for (number, ((zone, desired), (_, most))) in (1..).zip(shares) {
-            let (zone, template) = (zone.map(|_| number), first_launch());
-            let (group, max_size) = (*group, most + 1);
+            let zone = zone.map(|_| number);
+            let template = first_launch();
+            let group = *group;
+            let max_size = most + 1;
             let created = AutoScaling { group, zone, desired, max_size, template, error: None };
             all.push((format!("{group}-{number}"), created));
         }
@@ -102,7 +104,8 @@ impl World {
         let boot = self.random.range(2 * SECOND, 12 * SECOND);
         let machine = self.launch(zone, boot);
         if let Some(host) = self.hosts.get_mut(&machine) {
-            (host.group, host.launch) = (name.to_owned(), template);
+            host.group = name.to_owned();
+            host.launch = template;
             host.never_joins = self.now < self.scaling.broken_until;
         }
         self.check_instances(group);
@@ -116,7 +119,8 @@ impl World {
             return self.terminate(instance);
         }
         host.hook_since = Some(self.now);
-        let (machine, instance) = (host.number, instance.to_owned());
+        let machine = host.number;
+        let instance = instance.to_owned();
         self.trace(|| format!("instance {machine} waits for the lifecycle hook"));
         self.announce(machine, Notice::Terminating);
         self.queue.push(self.now + HOOK_TIMEOUT, move |world| world.terminate(&instance));
@@ -133,7 +137,8 @@ impl World {
     pub fn describe_group(&self, name: &str, at: Time) -> Option<AutoScalingGroup> {
         let group = self.scaling.groups.get(name)?;
         let instance = |host: &Host| {
-            let (id, protected) = (format!("i-{}", host.number), host.is_protected);
+            let id = format!("i-{}", host.number);
+            let protected = host.is_protected;
             Some(GroupInstance { id, lifecycle: host.lifecycle(at)?, protected })
         };
         let hosts = self.hosts.values().filter(|host| host.group == name);
@@ -160,7 +165,8 @@ impl World {
             self.violation("a capacity that AWS refuses", format!("{desired} of {max} in {name}"));
         }
         let group = self.auto_scaling(name)?;
-        (group.desired, group.max_size) = (desired, max);
+        group.desired = desired;
+        group.max_size = max;
         Ok(())
     }
 

@@ -20,7 +20,8 @@ impl World {
 
     /// An instance was launched.
     pub fn check_instances(&mut self, group: Group) {
-        let (instances, max) = (self.instances(group), self.plan.spec.groups[&group].max);
+        let instances = self.instances(group);
+        let max = self.plan.spec.groups[&group].max;
         if instances > max as usize + 1 {
             self.violation("more than max + 1 instances", format!("{instances} in {group}"));
         }
@@ -28,7 +29,8 @@ impl World {
 
     /// The leader terminates an instance.
     pub fn check_termination(&mut self, instance: &str) {
-        let (state, id) = (self.state(), NodeId(instance.to_owned()));
+        let state = self.state();
+        let id = NodeId(instance.to_owned());
         let is_live = state.nodes.get(&id).is_some_and(|node| node.is_live());
         if let Some((slot, _)) = state.held_by(&id).next().filter(|_| is_live) {
             self.violation("a live node with a slot is terminated", format!("{id} with {slot}"));
@@ -69,10 +71,12 @@ impl World {
     /// Without load and faults each group has `min` nodes that stay, and no other instance. Returns
     /// what differs.
     pub fn unsettled(&self) -> Vec<String> {
-        let (state, mut found) = (self.state(), Vec::new());
+        let state = self.state();
+        let mut found = Vec::new();
         for (group, spec) in &self.plan.spec.groups {
             let Some(now) = state.groups.get(group) else { return vec![format!("no {group}")] };
-            let (nodes, instances) = (state.nodes_of(*group).count(), self.instances(*group));
+            let nodes = state.nodes_of(*group).count();
+            let instances = self.instances(*group);
             if [now.size as usize, nodes, instances] != [spec.min as usize; 3] {
                 let size = now.size;
                 found.push(format!("{group}: size {size}, {nodes} nodes, {instances} instances"));

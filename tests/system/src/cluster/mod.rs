@@ -56,7 +56,8 @@ pub struct Cluster {
 impl Cluster {
     /// Starts the coordinators and waits until one of them accepts agents. Every node gets a slot.
     pub async fn start() -> Self {
-        let (directory, network) = (tempfile::tempdir().unwrap(), Network::take().unwrap());
+        let directory = tempfile::tempdir().unwrap();
+        let network = Network::take().unwrap();
         let mut region = Region::start(network.number()).await.unwrap();
         let program = programs().join("vp-coordinator");
         let wanted = Wanted::idle(64);

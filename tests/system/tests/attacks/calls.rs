@@ -77,9 +77,11 @@ fn a_node_can_neither_renew_nor_release_the_slot_of_another_node() {
         }
         let joining = Box::pin(Session::of_new_agent(cluster, "i-attacker"));
         let mut attacker = holder.keep_alive_during(joining).await;
-        let (slot, held) = (holder.assignments[0].slot.clone(), holder.assignments[0].generation);
+        let slot = holder.assignments[0].slot.clone();
+        let held = holder.assignments[0].generation;
         let observed = |generation| {
-            let (slot, phase) = (slot.clone(), Phase::Healthy.into());
+            let slot = slot.clone();
+            let phase = Phase::Healthy.into();
             vec![SlotObservation { slot, generation, phase, ..Default::default() }]
         };
         for generation in [held, held - 1, 0, u64::MAX] {

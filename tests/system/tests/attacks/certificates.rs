@@ -17,7 +17,8 @@ use super::{attack, until_ended};
 /// The credentials of a node, valid for an hour from `now_s`.
 fn node(authority: &Authority, key: &KeyAndCsr, now_s: u64) -> Credentials {
     let request = Request::read(key.der()).unwrap();
-    let (address, serial) = (IpAddr::from([127, 0, 0, 1]), Serial { term: 1, count: 1 });
+    let address = IpAddr::from([127, 0, 0, 1]);
+    let serial = Serial { term: 1, count: 1 };
     let hour = Duration::from_secs(3600);
     key.granted(authority.node(&request, address, serial, now_s, hour).unwrap())
 }
@@ -40,8 +41,10 @@ fn signed_by_node(authority: &Authority, key: &KeyAndCsr) -> Credentials {
 fn a_caller_without_a_valid_certificate_of_this_cluster_is_refused() {
     attack(async |cluster| {
         let root = cluster.coordinators.root();
-        let (ours, other) = (&root.authority, Authority::create(CLUSTER).unwrap());
-        let (now, year) = (now_s(), 366 * 24 * 3600);
+        let ours = &root.authority;
+        let other = Authority::create(CLUSTER).unwrap();
+        let now = now_s();
+        let year = 366 * 24 * 3600;
         let key = |name| KeyAndCsr::new(&Name::node(name, "i-1")).unwrap();
         for (what, own) in [
             ("none", None),
@@ -107,7 +110,8 @@ fn endless_connections_without_a_complete_request_are_closed() {
 #[tokio::test]
 #[ignore = "needs the programs in bin/: run make test"]
 async fn a_client_refuses_a_server_that_is_no_coordinator_of_its_cluster() {
-    let (ours, other) = (Authority::create(CLUSTER).unwrap(), Authority::create(CLUSTER).unwrap());
+    let ours = Authority::create(CLUSTER).unwrap();
+    let other = Authority::create(CLUSTER).unwrap();
     let client = tls::client(ours.hash(), None).unwrap();
     let key = KeyAndCsr::new(&Name::node(CLUSTER, "i-1")).unwrap();
     for own in [node(&ours, &key, now_s()), other.coordinator(1).unwrap()] {

@@ -16,7 +16,8 @@ use super::{assert_refused, attack};
 #[ignore = "needs the programs in bin/: run make test"]
 fn a_false_request_is_refused_without_a_call_to_ec2_and_causes_few_events() {
     attack(async |cluster| {
-        let (agent, other) = (Agent::launch(cluster, "i-false"), Agent::launch(cluster, "i-other"));
+        let agent = Agent::launch(cluster, "i-false");
+        let other = Agent::launch(cluster, "i-other");
         let request = agent.enroll_request(&agent.key());
         let with_name = |name| EnrollRequest {
             certificate_request: KeyAndCsr::new(&name).unwrap().der().to_vec(),
@@ -54,8 +55,8 @@ fn a_false_request_is_refused_without_a_call_to_ec2_and_causes_few_events() {
 #[ignore = "needs the programs in bin/: run make test"]
 fn one_address_causes_few_calls_to_ec2_and_uses_up_no_other_instances_limit() {
     attack(async |cluster| {
-        let (thief, victim) =
-            (Agent::launch(cluster, "i-thief"), Agent::launch(cluster, "i-victim"));
+        let thief = Agent::launch(cluster, "i-thief");
+        let victim = Agent::launch(cluster, "i-victim");
         let address = thief.address.to_string();
         let request = EnrollRequest { address, ..victim.enroll_request(&victim.key()) };
         let tries = 4 * ENROLMENTS.burst;

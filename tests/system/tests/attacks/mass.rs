@@ -22,7 +22,8 @@ fn instances_enroll_while_others_hold_connections_and_send_forged_requests() {
         vp_coordinator::api::limits::raise_descriptors();
         let forger = Agent::launch(cluster, "i-forger");
         let request = &forger.enroll_request(&forger.key());
-        let (requests, connections) = (&AtomicU64::new(0), &AtomicU64::new(0));
+        let requests = &AtomicU64::new(0);
+        let connections = &AtomicU64::new(0);
         let forged_requests = (251..=254).map(|host| {
             Box::pin(async move {
                 let from = cluster.unused_address(host);

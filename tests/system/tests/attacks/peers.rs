@@ -34,9 +34,10 @@ fn a_coordinator_joins_only_with_a_true_claim_and_after_its_predecessor_is_termi
             let channel = cluster.connect(cluster.leader, from, Some(&own)).await.unwrap();
             CoordinatorsClient::new(channel).join(request).await
         };
-        let (node, successor) =
-            (Agent::launch(cluster, "i-node"), Agent::launch(cluster, "i-successor"));
-        let (address, group) = (successor.address, Coordinators::group(1));
+        let node = Agent::launch(cluster, "i-node");
+        let successor = Agent::launch(cluster, "i-successor");
+        let address = successor.address;
+        let group = Coordinators::group(1);
         let instance = Instance { address, zone: zone(2), group, state: "running" };
         cluster.region.put(&successor.id, instance);
         let request = claim(&successor);
@@ -59,7 +60,8 @@ fn messages_that_no_honest_member_sends_are_refused() {
     attack(async |cluster| {
         let own = cluster.coordinators.root().authority.coordinator(2).unwrap();
         let peer = async || {
-            let (to, from) = (cluster.coordinators.address(0), cluster.unused_address(1));
+            let to = cluster.coordinators.address(0);
+            let from = cluster.unused_address(1);
             let channel = cluster.connect(to, from, Some(&own)).await.unwrap();
             PeersClient::new(channel).max_encoding_message_size(64 << 20)
         };
@@ -70,7 +72,8 @@ fn messages_that_no_honest_member_sends_are_refused() {
         };
         let envelope = |message| Envelope { cluster: ours.to_owned(), from: 2, to: 1, message };
         let vote = |from| message(from, MsgRequestVote as i32, 1);
-        let (denied, invalid) = (Code::PermissionDenied, Code::InvalidArgument);
+        let denied = Code::PermissionDenied;
+        let invalid = Code::InvalidArgument;
         for (envelope, code, reason) in [
             (Envelope { cluster: "prod".into(), ..envelope(vote(2)) }, denied, "this is member 1"),
             (Envelope { to: 3, ..envelope(vote(2)) }, denied, "this is member 1"),

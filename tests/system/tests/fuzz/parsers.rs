@@ -109,7 +109,8 @@ fn agent_user_data(bytes: &[u8]) -> bool {
         has_role_units: false,
     };
     text(bytes, |text| {
-        let (address, user_data) = ("127.35.1.20".into(), text.into());
+        let address = "127.35.1.20".into();
+        let user_data = text.into();
         Settings::new(places, Metadata { address, user_data, ..Metadata::default() }).is_ok()
     })
 }
@@ -156,14 +157,16 @@ fn desired_set(bytes: &[u8]) -> bool {
 
 /// All frames of a segment, as at a start.
 fn log_frame(bytes: &[u8]) -> bool {
-    let (mut at, mut sequence) = (0, 1);
+    let mut at = 0;
+    let mut sequence = 1;
     loop {
         match frame::read(bytes, at, sequence) {
             Found::Frame { sequence: found, payload, next } => {
                 if frame::records(payload).is_err() {
                     return false;
                 }
-                (at, sequence) = (next, found.wrapping_add(1));
+                at = next;
+                sequence = found.wrapping_add(1);
             }
             Found::End => return at > 0,
             Found::Torn | Found::Damaged(_) => return false,

@@ -54,7 +54,8 @@ fn with_machines_the_region_stays_healthy_on_a_busy_host() -> anyhow::Result<()>
 /// than Kubernetes knows.
 fn wait_pods_ready(region: &Region, deadline: Duration) -> anyhow::Result<()> {
     wait_until("all pods are ready", deadline, || {
-        let (pods, nodes) = (pods(region)?, ready_nodes(region)?);
+        let pods = pods(region)?;
+        let nodes = ready_nodes(region)?;
         for service in ["web", "redis", "coredns"] {
             let ready = pods.iter().filter(|pod| {
                 pod.ready && pod.name.starts_with(service) && nodes.contains(&pod.node)

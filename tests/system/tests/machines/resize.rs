@@ -28,7 +28,8 @@ fn long_with_machines_every_core_node_is_resized_under_load() -> anyhow::Result<
             }
             resize.join().ok().context("the thread panicked")?.map(|()| transcoded)
         });
-        let (visit, transcoded) = (visitor.end()?, transcoded?);
+        let visit = visitor.end()?;
+        let transcoded = transcoded?;
         println!("   {transcoded} videos were transcoded");
         ensure!(visit.failed == 0, "requests failed during the resize: {visit:?}");
         wait_pods_ready(region, seconds(60))?;

@@ -112,7 +112,8 @@ fn with_machines_a_restart_of_the_agent_stops_no_role() -> anyhow::Result<()> {
     run_scenario(|region| {
         let machine = machine_of(region, "driver-1")?;
         let pids = || machine.run("systemctl show --property=MainPID 'vp-*@*' | sort");
-        let (before, generations) = (pids()?, region.generations()?);
+        let before = pids()?;
+        let generations = region.generations()?;
         ensure!(before.matches("MainPID").count() > 5, "{before}");
         machine.run(
             "cd /usr/lib/vp/bin; cp vp-agent new; mv new vp-agent; systemctl restart vp-agent",

@@ -36,7 +36,8 @@ impl Visitor {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
         let requests = thread::spawn(move || {
-            let (mut visit, mut answered) = (Visit::default(), Instant::now());
+            let mut visit = Visit::default();
+            let mut answered = Instant::now();
             while !stopped.load(Ordering::Relaxed) {
                 visit.requests += 1;
                 let answer = get(&address, "/");

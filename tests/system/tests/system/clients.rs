@@ -38,7 +38,8 @@ fn another_application_runs_on_the_clusters_spark() -> anyhow::Result<()> {
             region.instance(&region.holder("spark-master-1")?)?.address.unwrap_or_default();
         let listens = |port| TcpStream::connect((master.as_str(), port)).is_ok();
         ensure!(listens(7077) && !listens(6066), "the master accepts submissions by REST");
-        let (spark, directory) = (components().join("spark"), region.scratch());
+        let spark = components().join("spark");
+        let directory = region.scratch();
         fs::write(directory.join("application.py"), APPLICATION)?;
         let masters = region.env("SPARK_MASTER_URL")?;
         let submit = || {
@@ -98,7 +99,8 @@ fn any_s3_client_makes_a_job_and_only_one() -> anyhow::Result<()> {
         let outputs = region.wait_job(job.as_str(), JOB_LIMIT)?;
         ensure!(outputs.keys().eq(["contact-sheet.jpg"]), "{outputs:?}");
 
-        let (store, bucket) = (region.store(), region.bucket("results"));
+        let store = region.store();
+        let bucket = region.bucket("results");
         let result = format!("jobs/{job}/result.json");
         let objects = || -> anyhow::Result<Vec<_>> {
             let mut listed = region.block_on(store.list(&bucket, ""))?;

@@ -191,7 +191,8 @@ fn ensure_unmoved(region: &Region, generations: &BTreeMap<String, u64>) -> anyho
 #[ignore = "needs a region: run make e2e"]
 fn no_slot_moves_when_the_leader_crashes() -> anyhow::Result<()> {
     run_scenario(|region| {
-        let (generations, term) = (region.generations()?, region.status()?["term"].as_u64());
+        let generations = region.generations()?;
+        let term = region.status()?["term"].as_u64();
         let leader = region.coordinator(true)?;
         let instance = leader["instance"].as_str().context("no instance")?;
         let root = region.state().join("instances").join(instance).join("root");

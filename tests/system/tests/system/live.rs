@@ -83,7 +83,8 @@ fn find_job(region: &Region, name: &str) -> anyhow::Result<JobId> {
 }
 
 fn wait_live(region: &Region, job: &JobId, holds: impl Fn(&Live) -> bool) -> anyhow::Result<Live> {
-    let (store, bucket) = (region.store(), region.bucket("results"));
+    let store = region.store();
+    let bucket = region.bucket("results");
     wait_until("the broadcast goes on", seconds(150), || {
         let result: Option<JobResult> = region.block_on(store.read(&bucket, &keys::result(job)))?;
         ensure!(result.as_ref().and_then(|it| it.live.as_ref()).is_some_and(&holds), "{result:?}");
@@ -98,7 +99,8 @@ fn count(live: &Live) -> usize {
 /// Waits for the recording. Returns the lengths of its runs of consecutive frames.
 fn runs_of_frames(region: &Region, job: &JobId) -> anyhow::Result<Vec<usize>> {
     region.wait_job(job.as_str(), JOB_LIMIT)?;
-    let (store, key) = (region.store(), keys::output(job, "recording.mp4"));
+    let store = region.store();
+    let key = keys::output(job, "recording.mp4");
     let path = region.scratch().join("recording.mp4");
     fs::write(&path, region.block_on(store.get(&region.bucket("results"), &key))?.0)?;
     let centre = "-an -vf crop=2:2 -fps_mode passthrough -f rawvideo -";
@@ -153,7 +155,8 @@ fn with_mediamtx_a_stream_outlasts_a_broker_the_driver_and_its_server() -> anyho
             if !publisher.runs() {
                 publisher = stream.send(&odd, "rtmp")?;
             }
-            let (store, bucket) = (region.store(), region.bucket("results"));
+            let store = region.store();
+            let bucket = region.bucket("results");
             let result: Option<JobResult> =
                 region.block_on(store.read(&bucket, &keys::result(&job)))?;
             let notes = result.and_then(|result| result.live).map(|live| live.notes);
@@ -182,8 +185,8 @@ fn with_mediamtx_a_stream_outlasts_a_broker_the_driver_and_its_server() -> anyho
 #[ignore = "needs a region with MediaMTX: run make test-all"]
 fn long_with_mediamtx_a_stream_ends_without_a_good_publisher() -> anyhow::Result<()> {
     run_scenario(|region| {
-        let (slides, cancelled) =
-            (Stream::create(region, "Slides")?, Stream::create(region, "Rehearsal")?);
+        let slides = Stream::create(region, "Slides")?;
+        let cancelled = Stream::create(region, "Rehearsal")?;
         let radio = Stream::create(region, "Radio")?;
         let clip = make_clip(region, "counter.mp4", WITH_AUDIO)?;
         // MediaMTX closes this connection before it asks about the key.

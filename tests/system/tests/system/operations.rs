@@ -75,7 +75,8 @@ fn zookeeper_and_kafka_are_scaled() -> anyhow::Result<()> {
         wait_members(region, 3, 3)?;
         let with_videos = brokers_with_videos(region)?;
         ensure!(with_videos == [1, 2, 3].into(), "the videos are on {with_videos:?}");
-        let (copies, records) = (topic.copies()?, topic.count()?);
+        let copies = topic.copies()?;
+        let records = topic.count()?;
         ensure!(copies == [1, 2, 3].into() && records == 2_000, "{records} records on {copies:?}");
         let events = region.ctl(&["events", "--after", "0"])?;
         ensure!(events.stdout.contains("partitions_reassigned"), "{events:?}");
@@ -142,7 +143,8 @@ fn long_zookeeper_members_and_a_broker_move_without_their_disks() -> anyhow::Res
 #[ignore = "needs a region: run make test-all"]
 fn long_a_node_is_drained_and_stays_in_service() -> anyhow::Result<()> {
     run_scenario(|region| {
-        let (slots, nodes) = (region.slots()?, region.members("core")?);
+        let slots = region.slots()?;
+        let nodes = region.members("core")?;
         let held =
             |node: &Instance| slots.iter().filter(|slot| slot.is_on(&node.id)).collect::<Vec<_>>();
         // Volumes stay in their zone, so it needs another node.

@@ -44,7 +44,8 @@ fn a_job_continues_when_vpctl_stops_waiting() -> anyhow::Result<()> {
         let hashes = region.wait_job(job, JOB_LIMIT)?;
         ensure!(hashes.keys().eq(["360p.mp4"]), "{hashes:?}");
 
-        let (store, bucket) = (region.store(), region.bucket("results"));
+        let store = region.store();
+        let bucket = region.bucket("results");
         let object = |key: String| region.block_on(store.get(&bucket, &key));
         let plan: Plan = serde_json::from_slice(&object(format!("jobs/{job}/plan.json"))?.0)?;
         ensure!(plan.block_sha256.len() as u64 == plan.blocks(), "the video has bypassed Kafka");
@@ -65,14 +66,16 @@ fn a_job_continues_when_vpctl_stops_waiting() -> anyhow::Result<()> {
             markers.iter().any(|one| one.key.ends_with(&counted)),
             "no quota counts the result"
         );
-        let (before, after) = (streams(&source)?, streams(&result)?);
+        let before = streams(&source)?;
+        let after = streams(&result)?;
         let length =
             |stream: &Value| stream["duration"].as_str().unwrap_or_default().parse::<f64>();
         for (source, result) in before.iter().zip(&after) {
             // At most one frame of the source.
             ensure!((length(source)? - length(result)?).abs() <= 0.04, "{source} became {result}");
         }
-        let ([source, _], [video, _]) = (before, after);
+        let [source, _] = before;
+        let [video, _] = after;
         ensure!(video["nb_read_frames"] == source["nb_read_frames"], "{source} became {video}");
         let size = (video["width"].as_u64(), video["height"].as_u64());
         ensure!(video["codec_name"] == "h264" && size == (Some(640), Some(360)), "{video}");
@@ -131,10 +134,12 @@ const BACKLOG: usize = 100;
 fn long_an_upload_does_not_wait_for_those_of_another_owner() -> anyhow::Result<()> {
     run_scenario(|region| {
         let clip = sample("carphone_distorted.mp4");
-        let (store, bucket) = (region.store(), region.bucket("uploads"));
+        let store = region.store();
+        let bucket = region.bucket("uploads");
         let barrier = Barrier::close(region)?;
         for number in 0..BACKLOG {
-            let (key, video) = (format!("many/{number}/clip.mp4"), fs::read(&clip)?);
+            let key = format!("many/{number}/clip.mp4");
+            let video = fs::read(&clip)?;
             region.block_on(store.put(&bucket, &key, video.into(), "video/mp4"))?;
         }
         let backlog = || -> anyhow::Result<Vec<Value>> {

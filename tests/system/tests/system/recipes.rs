@@ -119,7 +119,8 @@ impl Clip {
         Grid { columns, rows, .. }: Grid,
     ) -> anyhow::Result<()> {
         for tile in 0..columns * rows {
-            let (left, top) = (4 + tile % columns * 164, 4 + tile / columns * 94);
+            let left = 4 + tile % columns * 164;
+            let top = 4 + tile / columns * 94;
             let shown = self.seconds_shown(file, &format!("crop=160:90:{left}:{top}"))?;
             let wanted = self.seconds * (2 * tile + 1) as usize / (2 * columns * rows) as usize;
             ensure!(shown == [wanted], "tile {tile} shows the second {shown:?}, not {wanted}");

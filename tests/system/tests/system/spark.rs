@@ -70,7 +70,8 @@ impl Masters {
 
     /// The same process still serves.
     fn ensure_unchanged(&self, region: &Region) -> anyhow::Result<()> {
-        let (old, now) = (&self.serving, region.slot(&self.serving.name)?);
+        let old = &self.serving;
+        let now = region.slot(&self.serving.name)?;
         let is_same = (now.generation, now.pid) == (old.generation, old.pid);
         ensure!(is_same && serves(&page_address(region, old)?)?, "{old:?} became {now:?}");
         Ok(())
@@ -92,7 +93,8 @@ fn serves(page: &str) -> anyhow::Result<bool> {
 #[ignore = "needs a region: run make e2e"]
 fn spark_keeps_its_master_when_zookeepers_leader_crashes() -> anyhow::Result<()> {
     run_scenario(|region| {
-        let (masters, slots) = (Masters::of(region)?, region.slots()?);
+        let masters = Masters::of(region)?;
+        let slots = region.slots()?;
         let leader = in_mode(&slots, "zookeeper", "leader")?;
         let processes = region.slot_processes(&region.holder(&leader.name)?, &leader.name);
         processes.first().context("the leader has no process")?.signal(Signal::SIGKILL)?;

@@ -161,7 +161,9 @@ async fn step<T>(
     name: &str,
     work: impl AsyncFnOnce(Report<'_>) -> Result<T, DeployError>,
 ) -> Result<T, Failure> {
-    let (begun, bar, prefix) = (Instant::now(), spinner(name), format!("  {name}: "));
+    let begun = Instant::now();
+    let bar = spinner(name);
+    let prefix = format!("  {name}: ");
     let result = work(&mut |text| screen.progress(&bar, &prefix, text)).await;
     bar.finish_and_clear();
     let value = result?;
@@ -185,7 +187,8 @@ async fn status(cloud: &Cloud, screen: &Screen) -> Exit {
     let Deployment { names, stack, compute, .. } = &cloud.deployment;
     let state = stack.describe().await?.map(|stack| stack.status);
     let instances = compute.instances_of(&names.cluster).await?;
-    let (mut page, mut health) = (None, "not running".to_owned());
+    let mut page = None;
+    let mut health = "not running".to_owned();
     let mut reasons = Vec::new();
     if stack.launches().await?.is_some() {
         page = cloud.page().await.ok();

@@ -44,7 +44,8 @@ impl Plan {
         deployment.compute.check_rights().await?;
         let before = deployment.running().await?;
         let image = deployment.find_image(release).await?.unwrap_or_else(|| NEW_IMAGE.to_owned());
-        let (core, workers) = (config.core(), config.workers());
+        let core = config.core();
+        let workers = config.workers();
         let types = [Some(config.coordinators_type().to_owned()), core.kind, workers.kind]
             .map(Option::unwrap_or_default);
         let launch = |instance_type| Launch { instance_type, image: image.clone() };
@@ -182,7 +183,8 @@ fn check_quota(
     at_rest: Usage,
     largest: Usage,
 ) -> Result<Option<String>, Failure> {
-    let (least, most) = (at_rest.vcpus, largest.vcpus);
+    let least = at_rest.vcpus;
+    let most = largest.vcpus;
     let raise = format!("ask for a higher EC2 quota {VCPU_QUOTA} in Service Quotas");
     match quota {
         None => Ok(Some(format!("The quota of vCPUs cannot be read. The cluster needs {most}."))),

@@ -33,7 +33,8 @@ pub async fn up(
     yes: bool,
     timeout: Duration,
 ) -> Exit {
-    let (deployment, aside) = (&cloud.deployment, &screen.aside());
+    let deployment = &cloud.deployment;
+    let aside = &screen.aside();
     let plan = Plan::make(cloud, release).await?;
     screen.note(&plan.text(aside));
     if !yes && !plan.changes.is_empty() {

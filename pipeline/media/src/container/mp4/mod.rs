@@ -99,7 +99,9 @@ pub(crate) fn video_configuration(description: &[u8]) -> Option<&[u8]> {
 pub(crate) fn codec_name(description: &[u8]) -> Option<String> {
     let [_, a, b, c] = *video_configuration(description)?.first_chunk()?;
     Some(if is_av1(description) {
-        let (profile, level, tier) = (a >> 5, a & 31, if b >> 7 == 0 { 'M' } else { 'H' });
+        let profile = a >> 5;
+        let level = a & 31;
+        let tier = if b >> 7 == 0 { 'M' } else { 'H' };
         format!("av01.{profile}.{level:02}{tier}.08")
     } else {
         format!("avc1.{a:02x}{b:02x}{c:02x}")

@@ -112,7 +112,8 @@ impl Movie {
     /// # Errors
     /// The file cannot be read, is cut off, or uses a feature that only ffmpeg knows.
     pub fn read(file: &mut dyn ReadAt) -> Result<Self, MediaError> {
-        let (mut movie, mut position) = (None::<(Self, Mvex)>, 0);
+        let mut movie = None::<(Self, Mvex)>;
+        let mut position = 0;
         // A short table can declare millions of samples, but each needs a byte of the file.
         let mut room = MAX_SAMPLES.min(file.size() as usize);
         while let Some((kind, content)) = next_box(file, position)? {
@@ -273,7 +274,8 @@ impl Track {
         let description = find(stbl, &[b"stsd"]).unwrap_or_default().to_vec();
         let entry =
             sample_entry(&description).ok_or_else(|| invalid("a track has several formats"))?;
-        let (sizes, stts) = (required::<Stsz>(stbl)?.samples, required::<Stts>(stbl)?.entries);
+        let sizes = required::<Stsz>(stbl)?.samples;
+        let stts = required::<Stts>(stbl)?.entries;
         let chunks = read_chunks(stbl)?;
         let counts_samples = &handler == b"soun" && stts.iter().all(|run| run.sample_delta == 1);
         let (mut samples, pcm_size) = match sizes {
@@ -306,7 +308,8 @@ impl Track {
                 sample.duration =
                     duration.ok_or_else(|| invalid("a sample has no valid duration"))?;
             }
-            (sample.dts, sample.offset) = (dts, offsets.next().unwrap_or_default());
+            sample.dts = dts;
+            sample.offset = offsets.next().unwrap_or_default();
             sample.is_key = keys.is_none();
             dts += i64::from(sample.duration);
         }
@@ -361,7 +364,8 @@ fn read_chunks(stbl: &[u8]) -> Result<Vec<(u64, u32)>, MediaError> {
         Some(wide) => wide.entries,
         None => required::<Stco>(stbl)?.entries.into_iter().map(u64::from).collect(),
     };
-    let (mut runs, mut count) = (required::<Stsc>(stbl)?.entries.into_iter().peekable(), 0);
+    let mut runs = required::<Stsc>(stbl)?.entries.into_iter().peekable();
+    let mut count = 0;
     let chunk = |(number, position)| {
         while let Some(run) = runs.next_if(|run| run.first_chunk <= number) {
             count = run.samples_per_chunk;

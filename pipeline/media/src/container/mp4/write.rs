@@ -80,8 +80,10 @@ pub fn movie_header(tracks: &[Track], chapters: &[Cue], bytes: u64) -> Vec<u8> {
 }
 
 fn movie_properties(duration: u64, tracks: usize) -> Vec<u8> {
-    let (rate, volume) = (FixedPoint::new(1, 0), FixedPoint::new(1, 0));
-    let (timescale, next_track_id) = (MOVIE_TIMESCALE, tracks as u32 + 1);
+    let rate = FixedPoint::new(1, 0);
+    let volume = FixedPoint::new(1, 0);
+    let timescale = MOVIE_TIMESCALE;
+    let next_track_id = tracks as u32 + 1;
     encode(&Mvhd { timescale, duration, rate, volume, next_track_id, ..Mvhd::default() })
 }
 
@@ -121,7 +123,8 @@ pub fn segment_header(number: u32, decode_time: u64, samples: &[Sample]) -> Vec<
     };
     let bytes = samples.iter().map(|sample| u64::from(sample.size)).sum();
     let with = |data_offset| {
-        let (default_sample_flags, default_base_is_moof) = (Some(flags(true)), true);
+        let default_sample_flags = Some(flags(true));
+        let default_base_is_moof = true;
         let traf = Traf {
             tfhd: Tfhd {
                 track_id: 1,
@@ -151,8 +154,8 @@ impl Track<'_> {
     /// What is before 0 is hidden: the priming samples of AAC.
     fn edits(&self) -> (Elst, u64) {
         let first = self.samples.first().copied().unwrap_or_default();
-        let (base, movie) =
-            (TimeBase::per_second(self.timescale), TimeBase::per_second(MOVIE_TIMESCALE));
+        let base = TimeBase::per_second(self.timescale);
+        let movie = TimeBase::per_second(MOVIE_TIMESCALE);
         let entry = |ticks: i64, media_time| ElstEntry {
             segment_duration: base.at(ticks.max(0)).rescale(movie).cast_unsigned(),
             media_time,
@@ -177,7 +180,8 @@ impl Track<'_> {
             Content::Subtitles => (b"sbtl", 2, encode(&Nmhd {})),
             Content::Chapters => (b"text", 0, encode(&Nmhd {})),
         };
-        let (duration, enabled) = (self.edits().1, self.label.is_default);
+        let duration = self.edits().1;
+        let enabled = self.label.is_default;
         let mut tkhd = Tkhd {
             track_id,
             duration,
@@ -203,7 +207,8 @@ impl Track<'_> {
             Content::Subtitles | Content::Chapters => {}
         }
         let language = self.label.language.as_deref().unwrap_or("und").to_owned();
-        let (timescale, duration) = (self.timescale, self.duration().cast_unsigned());
+        let timescale = self.timescale;
+        let duration = self.duration().cast_unsigned();
         let mdhd = encode(&Mdhd { timescale, duration, language, ..Mdhd::default() });
         let title = self.label.title.as_ref();
         let hdlr =
