@@ -24,7 +24,7 @@ use crate::ffmpeg::Tools;
 use crate::files::Scratch;
 use crate::planning::{ASSEMBLE, BLOCK_BYTES, task};
 use crate::tasks::Attempt;
-use crate::{AT_ONCE, Failure, Transcoder, probe};
+use crate::{AT_ONCE, Failure, Transcoder, probing};
 
 /// 4K of the cinema. A task must be faster than its segment plays.
 const MAX_PIXELS: u64 = 4096 * 2160;

@@ -20,7 +20,7 @@ use crate::edits::gain_task;
 use crate::ffmpeg::Tools;
 use crate::files::Scratch;
 use crate::upload::{Original, blocks_of};
-use crate::{Failure, Transcoder, bad, probe};
+use crate::{Failure, Transcoder, bad, probing};
 
 const DEFAULT_RECIPE: &str = "web";
 /// Largest value of a Kafka record.

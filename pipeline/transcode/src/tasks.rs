@@ -21,7 +21,7 @@ use vp_media::probe::index::Slice;
 use crate::ffmpeg::{Position, Run, Tools};
 use crate::files::Scratch;
 use crate::upload::{self, Original};
-use crate::{AT_ONCE, Failure, Transcoder, bad, probe};
+use crate::{AT_ONCE, Failure, Transcoder, bad, probing};
 
 /// One request to S3 for each running task. A cancelled job's ffmpegs end after about this time.
 const CANCEL_CHECK_EVERY: Duration = Duration::from_secs(1);
