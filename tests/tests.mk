@@ -64,7 +64,7 @@ not-run.e2e := make test, make test-all
 
 # The Rust test binaries of each tier. tests/setup/ checks that none is forgotten.
 DAEMON_TESTS := agent attacks clusters coordinator lambda process_ingest region sandbox vpctl
-binaries.check := fuzz rules schema simulation
+binaries.check := fuzz rules schema simulation snapshots
 binaries.test := $(binaries.check) $(DAEMON_TESTS) media smoke
 binaries.e2e := $(binaries.test) machines system
 binaries.test-all := $(binaries.e2e) cloud strict

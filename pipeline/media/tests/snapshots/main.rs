@@ -1,0 +1,207 @@
+//! Snapshot tests: recorded probe output and a shipped recipe give a plan, ffmpeg's command lines
+//! and playlists. They start no process.
+//!
+//! After an intended change, run them with `INSTA_UPDATE=always` and review the diff. With
+//! `VP_RECORD=1` they run ffprobe and ffmpeg to renew the recordings in `inputs/`.
+#![allow(clippy::unwrap_used, reason = "a test's unwrap is its assertion, in its helpers too")]
+
+mod recorded;
+mod render;
+
+use std::fs;
+
+use insta::assert_snapshot;
+use serde_json::json;
+use vp_media::encode::command::{self, Commands, LiveInputs};
+use vp_media::encode::loudness::Gain;
+use vp_media::live;
+use vp_media::model::edits::Edits;
+use vp_media::model::recipe::Recipe;
+use vp_media::model::renditions::Renditions;
+use vp_media::model::source::Source;
+use vp_media::package::assemble::assemble;
+use vp_media::package::hls;
+use vp_media::plan::chunks::{ChunkPlan, Work};
+use vp_media::plan::limits::Limits;
+use vp_media::probe::index::Index;
+
+use render::{render_command, render_plan, render_text_file};
+
+const RECIPES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../recipes");
+const HD: &str = "720p.mp4";
+const MULTILINGUAL: &str = "multilingual.mkv";
+
+/// A probed input, with the renditions that a recipe asks for.
+struct Job {
+    source: Source,
+    index: Index,
+    renditions: Renditions,
+    limits: Limits,
+}
+
+impl Job {
+    fn new(input: &str, recipe_name: &str) -> Self {
+        Self::with_edits(input, recipe_name, Edits::default())
+    }
+
+    fn with_edits(input: &str, recipe_name: &str, edits: Edits) -> Self {
+        let path = format!("{RECIPES}/{recipe_name}.yaml");
+        let yaml = fs::read_to_string(&path).unwrap();
+        let recipe = Recipe { edits, ..Recipe::parse(recipe_name, &path, &yaml).unwrap() };
+
+        let (mut source, mut index) = recorded::probe(input);
+        index.apply_trim(&mut source, &recipe.edits).unwrap();
+        let renditions = Renditions::new(&recipe, &source).unwrap();
+        Self { source, index, renditions, limits: Limits::default() }
+    }
+
+    fn plan(&self) -> ChunkPlan {
+        ChunkPlan::new(&self.source, &self.renditions, &self.index).unwrap()
+    }
+
+    fn commands(&self) -> Commands<'_> {
+        Commands { source: &self.source, renditions: &self.renditions, limits: &self.limits }
+    }
+
+    /// Renders the commands of the planned tasks with these names.
+    fn render_tasks(&self, names: &[&str], gains: &[Gain]) -> String {
+        let plan = self.plan();
+        let commands = self.commands();
+
+        let mut text = String::new();
+        for name in names {
+            let mut tasks = plan.measurements.iter().flatten().chain(&plan.tasks);
+            let task = tasks.find(|task| task.name == *name).expect(name);
+            let arguments = match &task.work {
+                Work::Video(chunk) => {
+                    commands.video_chunk(self.source.video_track.as_ref().unwrap(), chunk)
+                }
+                Work::Audio(chunk) => commands.audio_chunk(chunk, gains),
+                Work::Measure { range: chunk, .. } => commands.measure_chunk(chunk, &[]),
+                other => panic!("a chunk plan has the task {other:?}"),
+            };
+            text += &render_command(name, &arguments);
+        }
+        text
+    }
+
+    fn render_unchunked(&self, gains: &[Gain]) -> String {
+        render_command("unchunked", &self.commands().whole("input", gains))
+    }
+}
+
+#[test]
+fn probe_commands() {
+    let limits = Limits::default();
+    let header = render_command("header", &command::header("input", &limits));
+    let packets = render_command("packets", &command::packets("input", &limits));
+    assert_snapshot!(header + &packets);
+}
+
+#[test]
+fn plans() {
+    for (input, recipe_name) in
+        [(HD, "web"), (MULTILINGUAL, "hls"), ("interlaced.ts", "web"), ("audio-only.m4a", "audio")]
+    {
+        let plan = Job::new(input, recipe_name).plan();
+        assert_snapshot!(format!("plan-{input}"), render_plan(&plan));
+    }
+}
+
+#[test]
+fn commands_of_every_shipped_recipe() {
+    for entry in fs::read_dir(RECIPES).unwrap() {
+        let path = entry.unwrap().path();
+        let recipe_name = path.file_stem().unwrap().to_str().unwrap();
+        let job = Job::new(HD, recipe_name);
+
+        let mut text = job.render_unchunked(&[]);
+        for stills in &job.renditions.stills {
+            text += &render_command("sheets", &command::sheets(stills));
+        }
+        assert_snapshot!(format!("recipe-{recipe_name}"), text);
+    }
+}
+
+#[test]
+fn commands_of_chunks() {
+    let cases: [(&str, &str, &[&str]); 4] = [
+        (HD, "web", &["video-00000", "video-00002", "video-00004", "audio-00000", "audio-00001"]),
+        (HD, "av1", &["video-00001"]),
+        (MULTILINGUAL, "hls", &["video-00001", "audio-00001"]),
+        ("interlaced.ts", "web", &["video-00001"]),
+    ];
+    for (input, recipe_name, tasks) in cases {
+        let text = Job::new(input, recipe_name).render_tasks(tasks, &[]);
+        assert_snapshot!(format!("chunks-{input}-{recipe_name}"), text);
+    }
+}
+
+#[test]
+fn hdr_is_tone_mapped() {
+    assert_snapshot!(Job::new("hdr.mp4", "web").render_unchunked(&[]));
+}
+
+#[test]
+fn trim_loudness_and_watermark() {
+    let edits = json!({
+        "start_s": 1.5,
+        "end_s": 18.25,
+        "loudness_lufs": -16,
+        "watermark": {"image": "logo.png", "position": "top-left"},
+    });
+    let job = Job::with_edits(HD, "web", serde_json::from_value(edits).unwrap());
+    let gain = json!({"db": 4.5, "ceiling_db": -2, "trials_db": []});
+    let gains = [serde_json::from_value(gain).unwrap()];
+
+    let plan = job.plan();
+    assert_snapshot!("edits-plan", render_plan(&plan));
+
+    let tasks = [&plan.measurements[0][0].name, "video-00000", "audio-00001"];
+    assert_snapshot!("edits-chunks", job.render_tasks(&tasks, &gains));
+    assert_snapshot!("edits-unchunked", job.render_unchunked(&gains));
+}
+
+#[test]
+fn preview_playlists() {
+    let job = Job::new(HD, "web");
+
+    let mut text = String::new();
+    for (name, content) in hls::preview(&job.source, &job.renditions, &job.plan()) {
+        text += &render_text_file(&name, &content);
+    }
+    assert_snapshot!(text);
+}
+
+#[test]
+fn hls_playlists() {
+    let job = Job::new(MULTILINGUAL, "hls");
+    let report = recorded::transcode(MULTILINGUAL, "hls", &job.commands());
+    let assembly = assemble(&job.source, &job.renditions, &[report]).unwrap();
+
+    let mut text = String::new();
+    for file in assembly.files {
+        if file.name.ends_with(".m3u8") || file.name.ends_with(".vtt") {
+            text += &render_text_file(&file.name, &file.header);
+        }
+    }
+    assert_snapshot!(text);
+}
+
+#[test]
+fn live_playlist_and_command() {
+    let (first_recording, _index) = recorded::probe(HD);
+    let source = live::describe(first_recording).unwrap();
+    let renditions = live::renditions(&live::recipe(), &source).unwrap();
+    assert_snapshot!("live-playlist", render_text_file("master", &hls::live(&renditions)));
+
+    let video_track = source.video_track.as_ref().unwrap();
+    let recording = live::Recording::parse(include_bytes!("inputs/live.mp4")).unwrap();
+    let appended = live::Timeline::new(video_track, None).append(recording, 2.0).unwrap();
+
+    let commands =
+        Commands { source: &source, renditions: &renditions, limits: &Limits::default() };
+    let inputs = LiveInputs { has_video: true, has_audio: true };
+    let arguments = commands.live_chunk(video_track, &appended.ranges[0], 0, inputs);
+    assert_snapshot!("live-command", render_command("live", &arguments));
+}
