@@ -105,7 +105,7 @@ web/node_modules: web/package-lock.json | $C/node
 	cd $@.new && npm ci --ignore-scripts --loglevel=error >/dev/null
 	[ ! -e $@ ] || mv $@ $@.new/old; mv $@.new/node_modules $@; rm -r $@.new
 
-$C/web: web/build.ts $(shell find web/page web/service) web/node_modules
+$C/web: web/build.ts $(shell find web/client web/service) web/node_modules
 	$(begin); node web/build.ts $@.new; $(finish)
 
 $C/samples: $(PINS)/samples/requirements.txt $(PINS)/clip | build/uv

@@ -1,7 +1,7 @@
 // Builds the service and its page: node web/build.ts DIRECTORY. The result needs only Node.
 //
 //   DIRECTORY/service.mjs   the service, with its packages
-//   DIRECTORY/page/         the page's files; each also as NAME.gz and NAME.br
+//   DIRECTORY/client/       the page's files; each also as NAME.gz and NAME.br
 
 import { mkdir, readFile, writeFile } from "node:fs/promises";
 import path from "node:path";
@@ -25,7 +25,7 @@ await build({
 });
 
 const page = await build({
-  entryPoints: [source("page/main.tsx"), source("page/style.css")],
+  entryPoints: [source("client/main.tsx"), source("client/style.css")],
   outdir: "/",
   entryNames: "[name]-[hash]",
   // Separate files for modules that are loaded only when needed, such as hls.js.
@@ -42,16 +42,16 @@ const page = await build({
 });
 const files = new Map(page.outputFiles.map((file) => [path.basename(file.path), file.text]));
 const named = (start: string) => [...files.keys()].find((name) => name.startsWith(start)) ?? "";
-const html = await readFile(source("page/index.html"), "utf8");
+const html = await readFile(source("client/index.html"), "utf8");
 files.set(
   "index.html",
   html.replace("main.js", named("main-")).replace("style.css", named("style-")),
 );
-files.set("icon.svg", await readFile(source("page/icon.svg"), "utf8"));
+files.set("icon.svg", await readFile(source("client/icon.svg"), "utf8"));
 
-await mkdir(path.join(target, "page"));
+await mkdir(path.join(target, "client"));
 for (const [name, text] of files) {
-  const file = path.join(target, "page", name);
+  const file = path.join(target, "client", name);
   await writeFile(file, text);
   await writeFile(`${file}.gz`, gzipSync(text));
   await writeFile(`${file}.br`, brotliCompressSync(text));

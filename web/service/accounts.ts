@@ -8,7 +8,7 @@ import { log } from "./log.ts";
 import { hashed, isPassword, NOBODY } from "./passwords.ts";
 import { keys } from "./records.ts";
 import type { Grant } from "./records.ts";
-import { Refusal } from "./refusal.ts";
+import { Refusal } from "./api-error.ts";
 import type { Store } from "./s3.ts";
 import type { Signer } from "./signer.ts";
 

@@ -12,10 +12,10 @@ import type { JobIndex } from "./job-index.ts";
 import { madeBy, markersOf } from "./markers.ts";
 import { cut, isArtifactName } from "./preview.ts";
 import type { Quota } from "./quota.ts";
-import { Recent } from "./recent.ts";
+import { Recent } from "./read-cache.ts";
 import { keys } from "./records.ts";
 import type { Submitted } from "./records.ts";
-import { Refusal } from "./refusal.ts";
+import { Refusal } from "./api-error.ts";
 import type { Origin, Store } from "./s3.ts";
 import type { Job } from "./schema.ts";
 

@@ -13,7 +13,7 @@ import { log } from "./log.ts";
 import { limitOpenRequests, limitPipelining } from "./open-requests.ts";
 import { openapi } from "./openapi.ts";
 import { findClient, isSecure, originOf } from "./proxies.ts";
-import { Refusal } from "./refusal.ts";
+import { Refusal } from "./api-error.ts";
 import { publicRoutes, routes } from "./routes.ts";
 import type { Services } from "./routes.ts";
 import type { Fault } from "./schema.ts";

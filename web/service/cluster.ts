@@ -1,7 +1,7 @@
 // The cluster's status for the page. The leading coordinator writes it to the cluster bucket.
 
-import { changesOf, KUBERNETES, roleOf, shortName } from "./changes.ts";
-import type { Event } from "./changes.ts";
+import { changesOf, KUBERNETES, roleOf, shortName } from "./cluster-changes.ts";
+import type { Event } from "./cluster-changes.ts";
 import { log } from "./log.ts";
 import type { Store } from "./s3.ts";
 import type { Cluster, Instance, Workers } from "./schema.ts";

@@ -8,7 +8,7 @@ import { FRESH_MS } from "./job-index.ts";
 import type { JobIndex } from "./job-index.ts";
 import { Capacity } from "./limiter.ts";
 import { log } from "./log.ts";
-import { Refusal } from "./refusal.ts";
+import { Refusal } from "./api-error.ts";
 import type { Job } from "./schema.ts";
 
 /** After 30 s without an event, the page reconnects (page/live.ts). */

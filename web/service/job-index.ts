@@ -9,7 +9,7 @@ import type { Records, Share } from "./job.ts";
 import { log } from "./log.ts";
 import { markersOf, parseMarker } from "./markers.ts";
 import type { Marker } from "./markers.ts";
-import { Recent } from "./recent.ts";
+import { Recent } from "./read-cache.ts";
 import { keys } from "./records.ts";
 import type { Closed, JobResult, Live, Plan, Submitted } from "./records.ts";
 import type { Store } from "./s3.ts";

@@ -1,6 +1,6 @@
 // Limits on rates, and on what is held. Each instance of the service counts separately.
 
-import { Refusal } from "./refusal.ts";
+import { Refusal } from "./api-error.ts";
 
 /** Keys in memory. Idle ones are removed first. */
 const MAX_KEYS = 10_000;

@@ -63,7 +63,7 @@ const app = createApp({
   actions,
   cluster,
   recipes: () => offered(recipes, store, buckets.results),
-  assets: await readAssets(path.join(import.meta.dirname, "page")),
+  assets: await readAssets(path.join(import.meta.dirname, "client")),
   accounts,
   quota,
   proxies: settings.proxies,

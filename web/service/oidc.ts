@@ -2,7 +2,7 @@
 
 import * as client from "openid-client";
 import { log } from "./log.ts";
-import { Refusal } from "./refusal.ts";
+import { Refusal } from "./api-error.ts";
 import type { OidcSettings } from "./shared-settings.ts";
 
 /** The provider redirects the browser to this path, which the administrator registers there. */

@@ -10,7 +10,7 @@ import { settingsOf } from "./job.ts";
 import type { JobIndex } from "./job-index.ts";
 import type { Marker } from "./markers.ts";
 import { keys } from "./records.ts";
-import { Refusal } from "./refusal.ts";
+import { Refusal } from "./api-error.ts";
 import type { Store } from "./s3.ts";
 import type { SharedSettings } from "./shared-settings.ts";
 

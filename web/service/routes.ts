@@ -7,7 +7,7 @@ import type { ClusterWatch } from "./cluster.ts";
 import { isOver } from "./job.ts";
 import type { JobIndex } from "./job-index.ts";
 import type { Quota } from "./quota.ts";
-import { Refusal } from "./refusal.ts";
+import { Refusal } from "./api-error.ts";
 import type { Origin } from "./s3.ts";
 import {
   Cluster,

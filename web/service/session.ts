@@ -8,7 +8,7 @@ import type { Accounts, Caller, Session } from "./accounts.ts";
 import { Limiter } from "./limiter.ts";
 import * as oidc from "./oidc.ts";
 import { addressOf, isSecure, originOf } from "./proxies.ts";
-import { Refusal } from "./refusal.ts";
+import { Refusal } from "./api-error.ts";
 import type { SharedSettings } from "./shared-settings.ts";
 import type { Tokens } from "./tokens.ts";
 

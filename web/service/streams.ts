@@ -4,7 +4,7 @@ import { createHash, randomBytes } from "node:crypto";
 import type { Accounts, Caller } from "./accounts.ts";
 import { keys } from "./records.ts";
 import type { LiveIngest, Notice, Stream as Stored } from "./records.ts";
-import { Refusal } from "./refusal.ts";
+import { Refusal } from "./api-error.ts";
 import type { Store } from "./s3.ts";
 import type { StreamList, StreamWithKey } from "./schema.ts";
 import type { SharedSettings } from "./shared-settings.ts";

@@ -4,7 +4,7 @@ import { createHash, randomBytes } from "node:crypto";
 import type { Caller } from "./accounts.ts";
 import { isOwner } from "./ids.ts";
 import { keys } from "./records.ts";
-import { Refusal } from "./refusal.ts";
+import { Refusal } from "./api-error.ts";
 import type { Store } from "./s3.ts";
 import type { MadeToken, Token } from "./schema.ts";
 

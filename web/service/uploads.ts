@@ -7,7 +7,7 @@ import { keyName } from "./ids.ts";
 import { DEFAULT_RECIPE, settingsOf, uploadMetadata } from "./job.ts";
 import type { JobIndex } from "./job-index.ts";
 import type { Quota, Reservation } from "./quota.ts";
-import { Refusal } from "./refusal.ts";
+import { Refusal } from "./api-error.ts";
 import type { Origin, Part, Store } from "./s3.ts";
 import type { NewUpload, PartUrl, Upload, UploadedParts } from "./schema.ts";
 import { MAX_UPLOAD_GB } from "./upload-limit.ts";

@@ -3,7 +3,7 @@
 import { createHash } from "node:crypto";
 import { checkEdits, checkImage, sentenceOf } from "./edits.ts";
 import { keys } from "./records.ts";
-import { Refusal } from "./refusal.ts";
+import { Refusal } from "./api-error.ts";
 import type { Store } from "./s3.ts";
 import type { Edits } from "./schema.ts";
 

@@ -8,9 +8,9 @@ import { after, afterEach, test } from "node:test";
 import { EventQueue } from "../service/events.ts";
 import { OpenRequest } from "../service/open-requests.ts";
 import { keys } from "../service/records.ts";
-import { client } from "./client.ts";
-import { video } from "./records.ts";
-import { buckets, FAKE_CLOCK, stand, until } from "./stand.ts";
+import { client } from "./support/api-client.ts";
+import { video } from "./support/fake-pipeline.ts";
+import { buckets, FAKE_CLOCK, stand, until } from "./support/harness.ts";
 
 const on = await stand(FAKE_CLOCK);
 after(() => on.stop());

@@ -6,9 +6,9 @@ import { request } from "node:http";
 import type { IncomingMessage } from "node:http";
 import { after, test } from "node:test";
 import type { StreamList } from "../service/schema.ts";
-import { client } from "./client.ts";
-import { video } from "./records.ts";
-import { buckets, FAKE_CLOCK, follow, stand, until } from "./stand.ts";
+import { client } from "./support/api-client.ts";
+import { video } from "./support/fake-pipeline.ts";
+import { buckets, FAKE_CLOCK, follow, stand, until } from "./support/harness.ts";
 
 const BALANCER = "127.0.0.2";
 // With a real clock, a rate limit would allow more attempts on a slow machine.

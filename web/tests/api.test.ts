@@ -4,10 +4,10 @@ import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { after, test } from "node:test";
 import { GetObjectCommand } from "@aws-sdk/client-s3";
-import { checksum, client } from "./client.ts";
-import { hls, video } from "./records.ts";
-import { buckets, FAKE_CLOCK, follow, stand, until } from "./stand.ts";
-import { status } from "./status.ts";
+import { checksum, client } from "./support/api-client.ts";
+import { hls, video } from "./support/fake-pipeline.ts";
+import { buckets, FAKE_CLOCK, follow, stand, until } from "./support/harness.ts";
+import { status } from "./support/cluster-status.ts";
 import type { Cluster, Job, Token } from "../service/schema.ts";
 
 const on = await stand();

@@ -21,12 +21,12 @@ import {
   PHONE,
   signIn,
   startIn,
-} from "./browser.ts";
+} from "./support/browser.ts";
 import type { Page } from "playwright-core";
-import { hls, plain, audio, thumbnails, video } from "./records.ts";
-import { buckets, freePort, stand, until } from "./stand.ts";
-import { scaling, status } from "./status.ts";
-import { uploadBarrier } from "./upload-barrier.ts";
+import { hls, plain, audio, thumbnails, video } from "./support/fake-pipeline.ts";
+import { buckets, freePort, stand, until } from "./support/harness.ts";
+import { scaling, status } from "./support/cluster-status.ts";
+import { uploadBarrier } from "./support/upload-barrier.ts";
 import type { Status } from "../service/cluster.ts";
 
 const MIB = 1024 ** 2;

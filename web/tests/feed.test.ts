@@ -2,10 +2,10 @@
 
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
-import { client } from "./client.ts";
-import { video } from "./records.ts";
-import { followsFeed, startRedis } from "./redis.ts";
-import { FAKE_CLOCK, follow, stand, until } from "./stand.ts";
+import { client } from "./support/api-client.ts";
+import { video } from "./support/fake-pipeline.ts";
+import { followsFeed, startRedis } from "./support/redis.ts";
+import { FAKE_CLOCK, follow, stand, until } from "./support/harness.ts";
 import { keys } from "../service/records.ts";
 
 const redis = await startRedis();

@@ -1,7 +1,7 @@
 // For tests/bench: uploads the file that its argument names through the page of a running region.
 // Prints a line when the upload is complete, and one when the video plays.
 
-import { choose, DESKTOP, openBrowser, signIn } from "./browser.ts";
+import { choose, DESKTOP, openBrowser, signIn } from "./support/browser.ts";
 
 const { VP_WEB_URL = "", VP_WEB_USER = "", VP_WEB_PASSWORD = "" } = process.env;
 

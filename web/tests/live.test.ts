@@ -5,9 +5,9 @@ import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { after, test } from "node:test";
-import { accessibilityFaults, newPage, openBrowser, positionIn, signIn } from "./browser.ts";
-import { end, until } from "./stand.ts";
-import { vpctl } from "./vpctl.ts";
+import { accessibilityFaults, newPage, openBrowser, positionIn, signIn } from "./support/browser.ts";
+import { end, until } from "./support/harness.ts";
+import { vpctl } from "./support/vpctl.ts";
 
 const { VP_WEB_URL = "", VP_WEB_USER = "", VP_WEB_PASSWORD = "", VP_CLIP = "" } = process.env;
 

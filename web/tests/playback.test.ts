@@ -3,9 +3,9 @@
 import assert from "node:assert/strict";
 import { after, afterEach, test } from "node:test";
 import type { Locator, Page } from "playwright-core";
-import { accessibilityFaults, newPage, openBrowser, positionIn } from "./browser.ts";
-import { hls, plain, video, withCaptions } from "./records.ts";
-import { stand, until } from "./stand.ts";
+import { accessibilityFaults, newPage, openBrowser, positionIn } from "./support/browser.ts";
+import { hls, plain, video, withCaptions } from "./support/fake-pipeline.ts";
+import { stand, until } from "./support/harness.ts";
 import { PAGE } from "../service/job-index.ts";
 
 const [on, browser] = await Promise.all([stand(), openBrowser()]);

@@ -4,9 +4,9 @@ import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import { UploadPartCommand } from "@aws-sdk/client-s3";
 import type { Job } from "../service/schema.ts";
-import { checksum, client } from "./client.ts";
-import { video } from "./records.ts";
-import { buckets, stand } from "./stand.ts";
+import { checksum, client } from "./support/api-client.ts";
+import { video } from "./support/fake-pipeline.ts";
+import { buckets, stand } from "./support/harness.ts";
 
 const on = await stand({}, { limits: { quota_gb: 2, open_uploads: 3, open_jobs: 4 } });
 after(() => on.stop());

@@ -16,10 +16,10 @@ import {
   positionIn,
   signIn,
   startIn,
-} from "./browser.ts";
-import { until } from "./stand.ts";
-import { uploadBarrier } from "./upload-barrier.ts";
-import { vpctl } from "./vpctl.ts";
+} from "./support/browser.ts";
+import { until } from "./support/harness.ts";
+import { uploadBarrier } from "./support/upload-barrier.ts";
+import { vpctl } from "./support/vpctl.ts";
 import { STREAM } from "../service/feed.ts";
 import { newClient } from "../service/redis.ts";
 import type { Job } from "../service/schema.ts";

@@ -6,8 +6,8 @@ import { execFile } from "node:child_process";
 import path from "node:path";
 import { after, test } from "node:test";
 import { promisify } from "node:util";
-import { choose, newPage, openBrowser, signIn } from "./browser.ts";
-import { DEADLINE_MS } from "./deadline.ts";
+import { choose, newPage, openBrowser, signIn } from "./support/browser.ts";
+import { DEADLINE_MS } from "./support/deadline.ts";
 
 const { VP_WEB_URL = "", VP_WEB_USER = "", VP_WEB_PASSWORD = "", VP_COMPONENTS = "" } = process.env;
 const kubectl = (...words: string[]) =>

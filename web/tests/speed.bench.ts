@@ -6,11 +6,11 @@ import { after, test } from "node:test";
 import type { TestContext } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
 import type { Browser } from "playwright-core";
-import { newPage, openBrowser, positionIn, signIn } from "./browser.ts";
-import { video } from "./records.ts";
-import { followsFeed, startRedis } from "./redis.ts";
-import { buckets, follow, stand, until } from "./stand.ts";
-import { status } from "./status.ts";
+import { newPage, openBrowser, positionIn, signIn } from "./support/browser.ts";
+import { video } from "./support/fake-pipeline.ts";
+import { followsFeed, startRedis } from "./support/redis.ts";
+import { buckets, follow, stand, until } from "./support/harness.ts";
+import { status } from "./support/cluster-status.ts";
 import { keys } from "../service/records.ts";
 
 const MEASURED_SECONDS = 8;

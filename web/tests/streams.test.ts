@@ -6,8 +6,8 @@ import { after, test } from "node:test";
 import { jobId } from "../service/ids.ts";
 import { keys } from "../service/records.ts";
 import type { Live } from "../service/records.ts";
-import { client } from "./client.ts";
-import { buckets, stand, until } from "./stand.ts";
+import { client } from "./support/api-client.ts";
+import { buckets, stand, until } from "./support/harness.ts";
 
 const on = await stand({}, { limits: { streams: 2 } });
 after(() => on.stop());

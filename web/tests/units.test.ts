@@ -4,9 +4,9 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { crc32 as nodeCrc32 } from "node:zlib";
 import { test } from "node:test";
-import { scaling, status } from "./status.ts";
+import { scaling, status } from "./support/cluster-status.ts";
 import { downloadName } from "../service/actions.ts";
-import { changesOf } from "../service/changes.ts";
+import { changesOf } from "../service/cluster-changes.ts";
 import { clusterOf } from "../service/cluster.ts";
 import { encodedName, fileName, isOwner, jobId, keyName, ownerOf } from "../service/ids.ts";
 import { jobOf } from "../service/job.ts";
@@ -19,7 +19,7 @@ import { readSettings } from "../service/settings.ts";
 import { MAX_UPLOAD_GB } from "../service/upload-limit.ts";
 import { partBytes } from "../service/uploads.ts";
 import { isPrivate } from "../service/webhook.ts";
-import { day, position, size, span } from "../page/text.ts";
+import { day, position, size, span } from "../client/format.ts";
 
 const UUID = "0b6e5f00-1234-4abc-8def-0123456789ab";
 
@@ -145,7 +145,7 @@ test("numbers read as people write them", () => {
 
 test("the page's checksum is the one that S3 computes", async () => {
   Object.assign(globalThis, { document: { hidden: true } });
-  const { crc32 } = await import("../page/crc32.ts");
+  const { crc32 } = await import("../client/crc32.ts");
   const bytes = crypto.getRandomValues(new Uint8Array(60_000));
   const wanted = Buffer.alloc(4);
   wanted.writeUInt32BE(nodeCrc32(bytes));

@@ -4,7 +4,7 @@
 import assert from "node:assert/strict";
 import path from "node:path";
 import { after, test } from "node:test";
-import { choose, newPage, openBrowser, signIn } from "./browser.ts";
+import { choose, newPage, openBrowser, signIn } from "./support/browser.ts";
 
 const { VP_WEB_URL = "", VP_WEB_USER = "", VP_WEB_PASSWORD = "", VP_COMPONENTS = "" } = process.env;
 

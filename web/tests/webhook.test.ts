@@ -6,9 +6,9 @@ import { createServer } from "node:http";
 import type { IncomingHttpHeaders } from "node:http";
 import { text } from "node:stream/consumers";
 import { after, test } from "node:test";
-import { client } from "./client.ts";
-import { video } from "./records.ts";
-import { buckets, follow, freePort, stand, until } from "./stand.ts";
+import { client } from "./support/api-client.ts";
+import { video } from "./support/fake-pipeline.ts";
+import { buckets, follow, freePort, stand, until } from "./support/harness.ts";
 import type { Job } from "../service/schema.ts";
 import { Webhook } from "../service/webhook.ts";
 

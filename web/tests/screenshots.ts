@@ -6,8 +6,8 @@
 
 import { writeFile } from "node:fs/promises";
 import path from "node:path";
-import { choose, openBrowser, PHONE, signIn } from "./browser.ts";
-import { until } from "./stand.ts";
+import { choose, openBrowser, PHONE, signIn } from "./support/browser.ts";
+import { until } from "./support/harness.ts";
 
 const { VP_WEB_URL = "", VP_WEB_USER = "", VP_WEB_PASSWORD = "" } = process.env;
 const large = process.argv[2] ?? "";

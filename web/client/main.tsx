@@ -3,8 +3,8 @@
 import { render } from "preact";
 import { loadMe } from "./account.tsx";
 import { App, loadRecipes } from "./app.tsx";
-import { connect } from "./live.ts";
-import { persist } from "./send.ts";
+import { connect } from "./events.ts";
+import { persist } from "./multipart.ts";
 import { session } from "./session.tsx";
 import { loadStreams } from "./streams.tsx";
 import { restore } from "./uploads.ts";

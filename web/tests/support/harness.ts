@@ -17,20 +17,20 @@ import {
   S3Client,
 } from "@aws-sdk/client-s3";
 import { DEADLINE_MS } from "./deadline.ts";
-import { Accounts } from "../service/accounts.ts";
-import { Actions } from "../service/actions.ts";
-import { JobIndex } from "../service/job-index.ts";
-import { Outbox } from "../service/outbox.ts";
-import { hashed } from "../service/passwords.ts";
-import { Quota } from "../service/quota.ts";
-import { Retention } from "../service/retention.ts";
-import { Store } from "../service/s3.ts";
-import type { Job, Snapshot } from "../service/schema.ts";
-import { SharedSettings } from "../service/shared-settings.ts";
-import { Signer } from "../service/signer.ts";
+import { Accounts } from "../../service/accounts.ts";
+import { Actions } from "../../service/actions.ts";
+import { JobIndex } from "../../service/job-index.ts";
+import { Outbox } from "../../service/outbox.ts";
+import { hashed } from "../../service/passwords.ts";
+import { Quota } from "../../service/quota.ts";
+import { Retention } from "../../service/retention.ts";
+import { Store } from "../../service/s3.ts";
+import type { Job, Snapshot } from "../../service/schema.ts";
+import { SharedSettings } from "../../service/shared-settings.ts";
+import { Signer } from "../../service/signer.ts";
 
 export const components =
-  process.env["VP_COMPONENTS"] ?? path.join(import.meta.dirname, "../../build/components");
+  process.env["VP_COMPONENTS"] ?? path.join(import.meta.dirname, "../../../build/components");
 export const buckets = {
   uploads: "test-uploads",
   results: "test-results",
@@ -174,7 +174,7 @@ export async function stand(more: Record<string, string> = {}, settings: object 
         VP_UPLOADS_BUCKET: buckets.uploads,
         VP_RESULTS_BUCKET: buckets.results,
         VP_CLUSTER_BUCKET: buckets.cluster,
-        VP_RECIPES: path.join(import.meta.dirname, "../../pipeline/recipes"),
+        VP_RECIPES: path.join(import.meta.dirname, "../../../pipeline/recipes"),
         AWS_ENDPOINT_URL_S3: s3Url,
         AWS_REGION: "us-east-1",
         ...more,

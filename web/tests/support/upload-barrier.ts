@@ -1,8 +1,8 @@
 // Holds an upload between its parts, so that a test can interrupt it at a known point.
 
 import type { Page } from "playwright-core";
-import { until } from "./stand.ts";
-import { partBytes } from "../service/uploads.ts";
+import { until } from "./harness.ts";
+import { partBytes } from "../../service/uploads.ts";
 
 declare function waitAtBarrier(part: number): Promise<void>;
 

@@ -2,7 +2,7 @@
 
 import { useState } from "preact/hooks";
 import { call } from "./api.ts";
-import { connect } from "./live.ts";
+import { connect } from "./events.ts";
 import { sentenceOf } from "./notices.ts";
 import { user } from "./session.tsx";
 

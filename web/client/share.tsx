@@ -1,9 +1,9 @@
 // Shares a finished video: a link for everybody, until it expires or the owner stops sharing.
 
 import { call } from "./api.ts";
-import { show } from "./live.ts";
+import { show } from "./events.ts";
 import { attempt, copyText, tell } from "./notices.ts";
-import { date } from "./text.ts";
+import { date } from "./format.ts";
 import type { Job } from "../service/schema.ts";
 
 const DAYS = 30;

@@ -2,7 +2,7 @@
 
 import { effect, signal } from "@preact/signals";
 import { isOver, makesCaptions } from "./job.ts";
-import { connection, finished, jobs } from "./live.ts";
+import { connection, finished, jobs } from "./events.ts";
 import { uploads } from "./uploads.ts";
 import type { Job } from "../service/schema.ts";
 

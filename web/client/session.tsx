@@ -3,8 +3,8 @@
 import { signal } from "@preact/signals";
 import { useState } from "preact/hooks";
 import { call, Refused, signedOut } from "./api.ts";
-import { filled } from "./filled.ts";
-import { persist } from "./send.ts";
+import { filled } from "./wait-for-value.ts";
+import { persist } from "./multipart.ts";
 
 /** Undefined until the service has answered. */
 export const user = signal<string | undefined>(undefined);

@@ -5,12 +5,12 @@ import { execFileSync } from "node:child_process";
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { encodedName, jobId, keyName } from "../service/ids.ts";
-import { madeBy, markersOf } from "../service/markers.ts";
-import { keys } from "../service/records.ts";
-import type { JobResult, Output, PlannedOutput } from "../service/records.ts";
-import { buckets } from "./stand.ts";
-import type { Stand } from "./stand.ts";
+import { encodedName, jobId, keyName } from "../../service/ids.ts";
+import { madeBy, markersOf } from "../../service/markers.ts";
+import { keys } from "../../service/records.ts";
+import type { JobResult, Output, PlannedOutput } from "../../service/records.ts";
+import { buckets } from "./harness.ts";
+import type { Stand } from "./harness.ts";
 
 const SEGMENTS = 24;
 const SECONDS = 48;

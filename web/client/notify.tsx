@@ -2,7 +2,7 @@
 
 import { effect, signal } from "@preact/signals";
 import { isOver } from "./job.ts";
-import { jobs } from "./live.ts";
+import { jobs } from "./events.ts";
 
 /** Browsers allow notifications only on https and localhost. */
 const isPossible = "Notification" in window && isSecureContext;

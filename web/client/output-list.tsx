@@ -2,7 +2,7 @@
 
 import { addressOf } from "./job.ts";
 import type { Result } from "./job.ts";
-import { size } from "./text.ts";
+import { size } from "./format.ts";
 
 export function Files({ result }: { result: Result }) {
   return (

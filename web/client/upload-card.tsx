@@ -1,6 +1,6 @@
 // The card of a file that is being uploaded.
 
-import { size, span } from "./text.ts";
+import { size, span } from "./format.ts";
 import { attempt } from "./notices.ts";
 import { pause, remove, resume } from "./uploads.ts";
 import type { UploadView } from "./uploads.ts";

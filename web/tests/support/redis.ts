@@ -5,10 +5,10 @@ import type { ChildProcess } from "node:child_process";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { components, end, freePort } from "./stand.ts";
-import type { Stand } from "./stand.ts";
-import { STREAM } from "../service/feed.ts";
-import { newClient } from "../service/redis.ts";
+import { components, end, freePort } from "./harness.ts";
+import type { Stand } from "./harness.ts";
+import { STREAM } from "../../service/feed.ts";
+import { newClient } from "../../service/redis.ts";
 
 const HOST = "127.0.0.1";
 const password = "for-tests";

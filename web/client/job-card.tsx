@@ -6,14 +6,14 @@ import { call } from "./api.ts";
 import { describeEdits } from "./edits.tsx";
 import { addressOf, find, isOver, main, makesCaptions, playable, resultOf } from "./job.ts";
 import type { Result } from "./job.ts";
-import { cluster, drop, finished, now, secondsLeft } from "./live.ts";
+import { cluster, drop, finished, now, secondsLeft } from "./events.ts";
 import { attempt, copyText, tell } from "./notices.ts";
 import { ClosePlayer, openPreview, Player, playing, shownOn } from "./player.tsx";
-import { Pictures, Segments } from "./pictures.tsx";
-import { Files } from "./files-list.tsx";
+import { Pictures, Segments } from "./thumbnails.tsx";
+import { Files } from "./output-list.tsx";
 import { isOwn } from "./session.tsx";
 import { ShareButton, ShareNote } from "./share.tsx";
-import { count, size, span } from "./text.ts";
+import { count, size, span } from "./format.ts";
 import { Warning } from "./warning.tsx";
 import type { Job } from "../service/schema.ts";
 

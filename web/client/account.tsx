@@ -3,10 +3,10 @@
 import { signal } from "@preact/signals";
 import { useEffect, useState } from "preact/hooks";
 import { call } from "./api.ts";
-import { now } from "./live.ts";
+import { now } from "./events.ts";
 import { attempt, copyText, sentenceOf } from "./notices.ts";
 import { PasswordForm } from "./password.tsx";
-import { count, date, size } from "./text.ts";
+import { count, date, size } from "./format.ts";
 import { discardAll } from "./uploads.ts";
 import type { Job, MadeToken, Me, Token } from "../service/schema.ts";
 

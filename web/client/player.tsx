@@ -8,7 +8,7 @@ import { CaptionsTrack } from "./captions.tsx";
 import { addressOf, find, makesCaptions, resultOf } from "./job.ts";
 import { load } from "./media.ts";
 import type { Tracks } from "./media.ts";
-import { position } from "./text.ts";
+import { position } from "./format.ts";
 import { TrackMenus } from "./tracks.tsx";
 import type { Job } from "../service/schema.ts";
 

@@ -2,8 +2,8 @@
 
 import { boxesOf } from "./cluster-boxes.ts";
 import type { Box } from "./cluster-boxes.ts";
-import { now } from "./live.ts";
-import { count } from "./text.ts";
+import { now } from "./events.ts";
+import { count } from "./format.ts";
 import type { Cluster, Instance, Workers } from "../service/schema.ts";
 
 const HEALTH = {

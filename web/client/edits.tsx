@@ -11,7 +11,7 @@ import {
   sentenceOf,
 } from "../service/edits.ts";
 import { call } from "./api.ts";
-import { position } from "./text.ts";
+import { position } from "./format.ts";
 import type { Edits, Watermark } from "../service/schema.ts";
 
 const LOUDNESS = [

@@ -4,9 +4,9 @@
 import { useEffect, useState } from "preact/hooks";
 import { addressOf, find, playable } from "./job.ts";
 import type { Result } from "./job.ts";
-import { finished } from "./live.ts";
-import { Still } from "./still.tsx";
-import { position } from "./text.ts";
+import { finished } from "./events.ts";
+import { Still } from "./video-frame.tsx";
+import { position } from "./format.ts";
 import type { Job } from "../service/schema.ts";
 
 /** More cells would be too narrow to see. If there are more segments, one cell shows several. */

@@ -3,12 +3,12 @@
 
 import { signal } from "@preact/signals";
 import { call, Refused } from "./api.ts";
-import type { Picked } from "./files.ts";
-import { filled } from "./filled.ts";
-import { FileGone, persist, sendParts } from "./send.ts";
-import { saved } from "./saved.ts";
+import type { Picked } from "./file-picker.ts";
+import { filled } from "./wait-for-value.ts";
+import { FileGone, persist, sendParts } from "./multipart.ts";
+import { saved } from "./saved-uploads.ts";
 import { user } from "./session.tsx";
-import type { SavedUpload } from "./saved.ts";
+import type { SavedUpload } from "./saved-uploads.ts";
 import type { Edits, JobName, Upload as Begun } from "../service/schema.ts";
 
 /**
