@@ -1,4 +1,4 @@
-# Builds everything that a deployment on AWS needs, and deploys it (docs/aws.md).
+# Builds everything that a deployment on AWS needs, and deploys it (docs/operating/aws.md).
 #
 #   docker build -t vp .
 #   docker run -it -v "$PWD:/deploy" vp

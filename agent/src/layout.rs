@@ -1,4 +1,4 @@
-//! The paths on an instance (docs/contracts.md §3).
+//! The paths on an instance (docs/reference/role.md).
 
 use std::path::PathBuf;
 

@@ -1,5 +1,5 @@
-//! The agent's metrics (docs/metrics.md). Except for the counters, the values are read at each
-//! scrape.
+//! The agent's metrics (docs/operating/metrics.md). Except for the counters, the values are read at
+//! each scrape.
 
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -47,7 +47,7 @@ pub struct SlotContext {
     pub member_id: u32,
 }
 
-/// Everything that templates can use (docs/contracts.md §3), by the names of the fields.
+/// Everything that templates can use (docs/reference/role.md), by the names of the fields.
 #[derive(Debug, Clone, Serialize)]
 pub struct Context {
     pub slot: SlotContext,

@@ -21,11 +21,11 @@ use crate::machine::size;
 pub enum SettingsError {
     #[error(
         "the environment variable {0} is not set; \
-         the image's boot program sets it (docs/contracts.md, section 1)"
+         the image's boot program sets it (docs/reference/local-region.md)"
     )]
     Environment(&'static str),
     /// Invalid YAML: the message names line and column.
-    #[error("the user data do not match docs/contracts.md section 2: {0}")]
+    #[error("the user data do not match docs/reference/spec.md: {0}")]
     UserData(String),
     #[error("the instance metadata have an invalid address")]
     Address(#[from] AddrParseError),

@@ -1,4 +1,4 @@
-//! Schema of `roles/NAME/role.yaml` (docs/contracts.md §3). This parser requires only `fencing`.
+//! Schema of `roles/NAME/role.yaml` (docs/reference/role.md). This parser requires only `fencing`.
 //! The agent also requires `summary`, `command` and `probe`, the coordinators require `resources`.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! The user data of an instance (docs/contracts.md §2).
+//! The user data of an instance (docs/reference/spec.md).
 //!
 //! Unknown keys are ignored outside of `spec`. During a rollout or a rollback, programs read the
 //! user data of another version.

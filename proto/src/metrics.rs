@@ -1,4 +1,5 @@
-//! Serves a daemon's metrics to Prometheus: `GET /metrics` over plain HTTP (docs/metrics.md).
+//! Serves a daemon's metrics to Prometheus: `GET /metrics` over plain HTTP
+//! (docs/operating/metrics.md).
 
 use std::{fmt, future::ready, net::SocketAddr, time::Duration};
 

@@ -53,7 +53,7 @@ probe:
   file:
     path: "{{ run_dir }}/progress.json"
     max_age_ms: 15000
-    # docs/roles/driver.md explains the facts.
+    # docs/internals/driver.md explains the facts.
     expect: >-
       "generation": {{ slot.generation }},.*"events": "(?<events>[^"]*)",
       "alarm": "(?<alarm>[^"]*)",

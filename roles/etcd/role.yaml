@@ -1,7 +1,8 @@
 # A member of the etcd cluster in which Kubernetes keeps its state.
 #
 # The data is on the slot's volume, so a member that moves keeps its name and id. Only a member that
-# lost its volume is replaced: start.sh removes it and adds a new one (docs/roles/etcd.md).
+# lost its volume is replaced: start.sh removes it and adds a new one
+# (docs/operating/kubernetes.md).
 summary: "etcd, where Kubernetes keeps its state"
 machine: true
 fencing: quorum

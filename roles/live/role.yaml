@@ -1,5 +1,5 @@
-# MediaMTX, and vp-live beside it (docs/live.md). An old copy does no harm: each segment of a
-# broadcast is written under a condition.
+# MediaMTX, and vp-live beside it (docs/internals/live.md). An old copy does no harm: each segment
+# of a broadcast is written under a condition.
 summary: "the entrance of live streams: takes RTMP and SRT, and sends the bytes to Kafka"
 fencing: disposable
 spread: none

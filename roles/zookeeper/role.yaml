@@ -1,7 +1,8 @@
 # A member of the ZooKeeper ensemble that Kafka and the Spark masters use: a voter, or an observer
 # while it joins.
 #
-# docs/roles/zookeeper.md has the safety rules. Their source is the ZooKeeper administrator's guide,
+# docs/operating/roles/zookeeper.md has the safety rules. Their source is the ZooKeeper
+# administrator's guide,
 # "Dynamic Reconfiguration".
 summary: "a member of the ZooKeeper ensemble, with dynamic reconfiguration"
 fencing: quorum

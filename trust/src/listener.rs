@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Handshakes run on their own thread, so that many of them do not delay established connections
-//! (docs/decisions/leader-load.md). If there are too many, the listener aborts the oldest. The
+//! (docs/internals/trust.md). If there are too many, the listener aborts the oldest. The
 //! limits apply to each address and in total.
 
 use std::io;

@@ -108,7 +108,7 @@ pub enum Format {
     Table,
     /// For people with wide terminals
     Wide,
-    /// For programs; its keys are described in vpctl/README.md
+    /// For programs; its keys are described in docs/reference/json.md
     Json,
 }
 
@@ -181,7 +181,7 @@ pub enum Command {
     },
     /// Confirm that a lost instance is terminated, if EC2 no longer lists it
     ///
-    /// Its slots then move to other instances. See docs/runbooks/lost-quorum.md
+    /// Its slots then move to other instances. See docs/operating/lost-quorum.md
     Gone {
         /// Full instance id. Check first: if the instance still runs, its roles will run twice
         instance: String,
@@ -263,7 +263,7 @@ pub enum SnapshotCommand {
     Inspect { file: PathBuf },
     /// Restore the cluster from a snapshot, if no coordinator can lead any more
     ///
-    /// See docs/runbooks/lost-quorum.md
+    /// See docs/operating/lost-quorum.md
     Restore {
         file: PathBuf,
         /// The cluster's name, to confirm that changes after the snapshot are lost
@@ -540,7 +540,7 @@ pub struct UpArguments {
     /// Start only the AWS services, to try `vpctl cloud` with them
     #[arg(long)]
     pub empty: bool,
-    /// Behave like AWS: enforce rights and security groups, be slow, throttle (docs/aws.md)
+    /// Behave like AWS: enforce rights and security groups, be slow, throttle (docs/reference/local-region.md)
     #[arg(long)]
     pub strict: bool,
     /// Do not wait until the cluster is healthy

@@ -122,7 +122,7 @@ impl Failure {
                 "the region cannot be repaired: `vpctl dev down`, then `vpctl dev up`"
             }
             Self::Region(RegionError::Spec(_)) => {
-                "docs/contracts.md, section 2, shows a spec with its keys"
+                "docs/reference/spec.md shows a spec with its keys"
             }
             Self::Region(RegionError::Other(_) | RegionError::Deploy(_)) => {
                 "`vpctl dev status` shows what runs, `vpctl dev logs` its output; \

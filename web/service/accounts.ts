@@ -1,5 +1,5 @@
 // Sign-in and sessions. Users and one-time tokens are objects in the cluster's bucket
-// (docs/contracts.md §5), so that all instances of the service share them.
+// (docs/reference/storage.md), so that all instances of the service share them.
 
 import { createHash } from "node:crypto";
 import { isOwner, SHARED } from "./ids.ts";

@@ -1,5 +1,5 @@
-// The playlists of a broadcast, from the segments that the driver lists (docs/live.md). The names
-// are those of pipeline/media: `hls::live` and `Rendition::segment_artifact`.
+// The playlists of a broadcast, from the segments that the driver lists (docs/internals/live.md).
+// The names are those of pipeline/media: `hls::live` and `Rendition::segment_artifact`.
 
 import { namesOnlyArtifacts } from "./preview.ts";
 import type { Live } from "./records.ts";

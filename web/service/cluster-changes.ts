@@ -1,5 +1,5 @@
 // Recent changes in the cluster, as sentences, from the events that the coordinators record
-// (docs/contracts.md §5, `status.json`).
+// (docs/reference/storage.md, `status.json`).
 
 import type { Change } from "./schema.ts";
 

@@ -14,7 +14,7 @@ const CHANGES = 6;
 /** Instances listed per zone. Of the others, the page shows only the number. */
 const SHOWN = 40;
 
-/** docs/contracts.md §5. */
+/** docs/reference/storage.md. */
 export interface Status {
   written_unix_ms: number;
   health: Cluster["health"];

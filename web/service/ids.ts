@@ -1,4 +1,4 @@
-// Job ids and object keys, as docs/contracts.md §5 and pipeline/jobs define them.
+// Job ids and object keys, as docs/reference/storage.md and pipeline/jobs define them.
 
 import { createHash } from "node:crypto";
 import type { Submitted } from "./records.ts";

@@ -14,7 +14,7 @@ import { Refusal } from "./api-error.ts";
 import type { Store } from "./s3.ts";
 import type { SharedSettings } from "./shared-settings.ts";
 
-/** As the lifecycle rule that aborts uploads (docs/contracts.md §5). */
+/** As the lifecycle rule that aborts uploads (docs/reference/storage.md). */
 const RESERVED_MS = 3 * 24 * 3600 * 1000;
 const RETRY_AFTER_S = 15;
 /** So many of an owner's newest jobs are always counted. With `STEP`, they fit in one listing. */

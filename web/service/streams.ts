@@ -1,4 +1,5 @@
-// Live streams: addresses with a secret key (docs/live.md). S3 stores only the key's hash.
+// Live streams: addresses with a secret key (docs/internals/live.md). S3 stores only the key's
+// hash.
 
 import { createHash, randomBytes } from "node:crypto";
 import type { Accounts, Caller } from "./accounts.ts";

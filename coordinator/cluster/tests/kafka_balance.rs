@@ -1,4 +1,4 @@
-//! Rule 8 of `docs/roles/kafka.md`: each broker gets its share of the partitions.
+//! Rule 8 of `docs/operating/roles/kafka.md`: each broker gets its share of the partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 

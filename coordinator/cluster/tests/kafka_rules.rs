@@ -1,4 +1,4 @@
-//! The rules of `docs/roles/kafka.md`. Each test must fail if its rule is removed.
+//! The rules of `docs/operating/roles/kafka.md`. Each test must fail if its rule is removed.
 use crate::fixture::{Fixture, slot, spec_with};
 use vp_cluster::{
     Action, Command, GateReason, ObservedKafka, ObservedPartition, Phase, ensembles::kafka,

@@ -1,4 +1,4 @@
-//! The rules of `docs/roles/zookeeper.md`. Each test must fail if its rule is removed.
+//! The rules of `docs/operating/roles/zookeeper.md`. Each test must fail if its rule is removed.
 use std::collections::BTreeMap;
 
 use crate::fixture::{Fixture, slot, spec, spec_with};

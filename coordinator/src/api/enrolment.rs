@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Cheap checks come first, and each address causes only a few calls to EC2. See
-//! docs/decisions/certificates.md.
+//! docs/internals/trust.md.
 
 use std::{
     net::IpAddr,

@@ -1,5 +1,6 @@
-//! The coordinator's metrics (docs/metrics.md). Except for the counters, the values are read at
-//! each scrape. Only the leader knows the state of nodes and slots, so the others do not report it.
+//! The coordinator's metrics (docs/operating/metrics.md). Except for the counters, the values are
+//! read at each scrape. Only the leader knows the state of nodes and slots, so the others do not
+//! report it.
 
 use std::sync::Arc;
 

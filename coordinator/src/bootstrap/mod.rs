@@ -10,7 +10,7 @@
 //! replacement: record ─> ask the leader ─> disk ─> claim (over the predecessor's) ─> serve
 //! ```
 //!
-//! Why founders need no election: docs/decisions/coordinator-membership.md.
+//! Why founders need no election: docs/internals/coordinators.md.
 
 pub mod claims;
 pub mod join_client;
@@ -113,7 +113,7 @@ impl InstanceInfo {
             slots: data.coordinators.iter().map(|peer| (peer.id, slot(peer))).collect(),
             // Two intervals, in which the last running member of the earlier incarnation reads the
             // new record, then the lease with its drift and margin
-            // (docs/decisions/leases-and-fencing.md).
+            // (docs/internals/fencing.md).
             restore_wait: 2 * RECORD_INTERVAL
                 + Duration::from_millis(data.lease_ms + data.lease_ms / 100 + 250),
             again: Duration::from_secs(1),
@@ -364,7 +364,7 @@ async fn founded_before(
     me: &InstanceInfo,
 ) -> Result<Option<String>, BootstrapError> {
     let remedy =
-        "a running leader writes it again, or an operator has to (docs/runbooks/lost-quorum.md)";
+        "a running leader writes it again, or an operator has to (docs/operating/lost-quorum.md)";
     if let Some(found) = identity::read(&me.directory)? {
         if !found.cluster.starts_with(&format!("{}#", me.cluster)) {
             return Err(BootstrapError::OtherCluster {

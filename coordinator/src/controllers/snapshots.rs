@@ -1,4 +1,4 @@
-//! Hourly snapshots of the cluster state on S3, for docs/runbooks/lost-quorum.md. A lifecycle rule
+//! Hourly snapshots of the cluster state on S3, for docs/operating/lost-quorum.md. A lifecycle rule
 //! of the bucket deletes old ones.
 
 use std::{sync::Arc, time::Duration};

@@ -172,7 +172,7 @@ impl ZooKeeperController {
     }
 
     /// The newest version under which a write succeeded. One write per version: a `sync` is not
-    /// enough (docs/roles/zookeeper.md, rule 4).
+    /// enough (docs/operating/roles/zookeeper.md, rule 4).
     async fn written_under(&self, client: &Client, version: u64) -> anyhow::Result<u64> {
         let seen = self.leader.external.lock().observed.zookeeper.clone();
         if seen.is_some_and(|seen| seen.active_version >= version) {

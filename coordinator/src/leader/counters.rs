@@ -1,4 +1,4 @@
-//! Counters for the metrics (docs/metrics.md).
+//! Counters for the metrics (docs/operating/metrics.md).
 
 use prometheus_client::metrics::{
     counter::Counter,

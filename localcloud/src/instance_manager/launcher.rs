@@ -1,4 +1,5 @@
-//! Additional endpoints of the control API for the instance manager (docs/contracts.md §1).
+//! Additional endpoints of the control API for the instance manager
+//! (docs/reference/local-region.md).
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -93,7 +93,7 @@ fn fixed(region: &Region) -> Vec<(&'static str, String)> {
     variables
 }
 
-/// From the object that the leading coordinator publishes (docs/contracts.md §5).
+/// From the object that the leading coordinator publishes (docs/reference/storage.md).
 async fn brokers(record: &Record) -> Option<String> {
     let store = ObjectStore::new(&Session::load(record.endpoints()).await);
     let object: Value =

@@ -17,7 +17,8 @@ pub struct UpOptions {
     pub aws_region: Option<String>,
     /// Only starts the services, for `vpctl cloud up`.
     pub is_empty: bool,
-    /// Enforces rights and security groups, and is slow (docs/aws.md). A region stays strict.
+    /// Enforces rights and security groups, and is slow (docs/reference/local-region.md). A region
+    /// stays strict.
     pub is_strict: bool,
     /// Size of the group `core`; `None`: as in the spec.
     pub nodes: Option<u32>,
@@ -27,9 +28,9 @@ pub struct UpOptions {
     pub instance_type: Option<String>,
     /// Lease in milliseconds.
     pub lease_ms: u64,
-    /// YAML of a `spec` (docs/contracts.md §2) instead of the default one.
+    /// YAML of a `spec` (docs/reference/spec.md) instead of the default one.
     pub spec_yaml: Option<String>,
-    /// Directory of the fetched components (docs/contracts.md §8).
+    /// Directory of the fetched components (docs/reference/local-region.md).
     pub components: PathBuf,
     /// Directory of the built programs.
     pub programs: PathBuf,

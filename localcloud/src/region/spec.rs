@@ -1,4 +1,4 @@
-//! The spec with which a region starts (docs/contracts.md §2).
+//! The spec with which a region starts (docs/reference/spec.md).
 
 use vp_config::instance_type::{self, FAMILIES};
 use vp_config::role::Group;

@@ -1,4 +1,4 @@
-"""A store in memory, and Kafka records as ingest makes them (contracts.md §6)."""
+"""A store in memory, and Kafka records as ingest makes them (docs/reference/storage.md)."""
 
 import hashlib
 

@@ -1,4 +1,4 @@
-"""The state of a broadcast (docs/live.md). Pure: no I/O, no clock.
+"""The state of a broadcast (docs/internals/live.md). Pure: no I/O, no clock.
 
 live ──the last segment is done──> assemble ──> as any job
 """

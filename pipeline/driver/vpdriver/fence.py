@@ -1,4 +1,4 @@
-"""Fencing of the driver (contracts.md §5): only the highest generation may claim jobs and publish
+"""Fencing of the driver (docs/reference/storage.md): only the highest generation may claim jobs and publish
 their results.
 
 All writes that other programs act on are conditional, so those of an older driver fail. `check`

@@ -43,7 +43,7 @@ class Block:
 def decode(
     key: bytes | None, value: bytes | None, headers: Iterable[tuple[str, bytes | None]] | None
 ) -> Block | None:
-    """None if the record violates contracts.md §6. Its content is untrusted."""
+    """None if the record violates docs/reference/storage.md. Its content is untrusted."""
     named = dict(headers or ())
     texts = [named.get(name) or b"" for name in ("block", "offset", "length")]
     if not key or not JOB.fullmatch(key) or not all(map(NUMBER.fullmatch, texts)):

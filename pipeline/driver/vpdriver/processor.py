@@ -166,7 +166,7 @@ class Processor:
         for name, marker in self.markers.items():
             job = self.jobs.get(name)
             if job and not job.ending and name not in stuck:
-                # This much work keeps one core (docs/scaling.md).
+                # This much work keeps one core (docs/operating/scaling.md).
                 live_costs = [self.target_s] * job.estimate_live_cores(now)
                 # A paused broadcast has no task, but keeps a worker for its next segment.
                 costs += live_costs or job.estimate_costs() or [SHORTEST_S]

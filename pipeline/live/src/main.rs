@@ -1,4 +1,5 @@
-//! The entrance of live streams (`docs/live.md`). It runs MediaMTX, and ends when that ends.
+//! The entrance of live streams (`docs/internals/live.md`). It runs MediaMTX, and ends when that
+//! ends.
 //!
 //! ```text
 //! relay ─> MediaMTX ─ asks ─> admission ─> a channel for each stream ─> broadcast ─> Kafka, S3

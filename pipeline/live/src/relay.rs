@@ -1,5 +1,5 @@
 //! Passes each connection on to MediaMTX, and keeps a copy of what the publisher sends.
-//! `docs/live.md` says why the media is not read from MediaMTX.
+//! `docs/internals/live.md` says why the media is not read from MediaMTX.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

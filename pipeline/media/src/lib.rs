@@ -1,5 +1,5 @@
 //! Every decision about media. The functions start no program and open no file: `vp-worker` does
-//! that for them. `docs/video.md` explains the design.
+//! that for them. `docs/internals/pipeline.md` explains the design.
 //!
 //! ```text
 //! ingest    probe, index ─> source, trim ─┬─> limits

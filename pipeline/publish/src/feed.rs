@@ -23,7 +23,7 @@ const PROXY: &str = "kube-proxy-";
 /// Short, because later events wait. Redis normally answers in less than a millisecond.
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// The cluster's status, which the leader writes (docs/contracts.md §5).
+/// The cluster's status, which the leader writes (docs/reference/storage.md).
 #[derive(Deserialize)]
 struct Status {
     nodes: Vec<Node>,

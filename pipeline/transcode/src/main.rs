@@ -17,7 +17,7 @@ use vp_transcode::planning::{Settings, identify};
 const USAGE: &str = "usage:
   vp-worker                               answers each request on its input with an outcome
   vp-worker plan RECIPE_FILE BUCKET KEY   makes an upload a job without Kafka, and prints the plan
-Both need VP_RESULTS_BUCKET, and the usual variables of AWS. docs/video.md explains them.";
+Both need VP_RESULTS_BUCKET, and the usual variables of AWS. docs/internals/pipeline.md explains them.";
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> anyhow::Result<()> {

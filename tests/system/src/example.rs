@@ -1,4 +1,4 @@
-//! The role of the tutorial `docs/adding-a-role.md`, with the files that the page shows.
+//! The role of the tutorial `docs/operating/adding-a-role.md`, with the files that the page shows.
 
 use std::{
     fs,
@@ -19,7 +19,7 @@ pub fn write_roles(directory: &Path, shipped: &Path) -> anyhow::Result<()> {
         let role = role?;
         symlink(role.path(), directory.join(role.file_name()))?;
     }
-    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/adding-a-role.md");
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operating/adding-a-role.md");
     let page = fs::read_to_string(page)?;
     for (language, file) in [("yaml", "role.yaml"), ("jinja", "index.html.j2")] {
         let block = page.split_once(&format!("```{language}\n"));

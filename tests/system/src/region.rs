@@ -93,7 +93,7 @@ impl Region {
         Ok(region)
     }
 
-    /// The state directory (docs/contracts.md §1).
+    /// The state directory (docs/reference/local-region.md).
     pub fn state(&self) -> PathBuf {
         self.directory.join("state")
     }
@@ -151,7 +151,7 @@ impl Region {
         self.ctl(arguments)?.json().with_context(|| format!("vpctl {}", arguments.join(" ")))
     }
 
-    /// `vpctl status` (keys in vpctl/README.md).
+    /// `vpctl status` (keys in docs/reference/json.md).
     pub fn status(&self) -> anyhow::Result<Value> {
         self.json(&["status"])
     }

@@ -1,5 +1,5 @@
-//! The shipped roles load and render, and the tutorial in `docs/adding-a-role.md` matches the code.
-//! Starting the roles is tested in real regions.
+//! The shipped roles load and render, and the tutorial in `docs/operating/adding-a-role.md` matches
+//! the code. Starting the roles is tested in real regions.
 
 use std::{path::Path, sync::Arc};
 

@@ -1,4 +1,4 @@
-//! The steps of docs/runbooks/lost-quorum.md with real coordinators and `vpctl`.
+//! The steps of docs/operating/lost-quorum.md with real coordinators and `vpctl`.
 
 use std::{os::unix::fs::MetadataExt, time::Duration};
 

@@ -8,7 +8,7 @@ const FILES: &str = "\
 These commands read two files in the current directory:
   .env          aws_access_key, aws_secret_access_key, aws_session_token; else AWS_* variables
   config.yaml   name, region, instance types and sizes; every key is optional
-They write the operator's certificate into .vp/. docs/aws.md explains all steps.";
+They write the operator's certificate into .vp/. docs/operating/aws.md explains all steps.";
 
 #[derive(Debug, Args)]
 #[command(after_help = FILES)]

@@ -1,4 +1,4 @@
-//! `captions`: gives the workers the recognizer and a model (docs/captions.md).
+//! `captions`: gives the workers the recognizer and a model (docs/using/captions.md).
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

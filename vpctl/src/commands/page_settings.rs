@@ -1,5 +1,5 @@
 //! `page-settings`: shows or replaces the web page's settings (web/service/shared-settings.ts,
-//! docs/contracts.md §5).
+//! docs/reference/storage.md).
 
 use std::num::NonZeroU32;
 use std::path::Path;

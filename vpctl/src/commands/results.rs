@@ -1,4 +1,4 @@
-//! Reads the records of jobs from S3 (docs/contracts.md §5), and downloads results.
+//! Reads the records of jobs from S3 (docs/reference/storage.md), and downloads results.
 
 use std::path::Path;
 

@@ -1,5 +1,5 @@
 //! `snapshot`: saves the replicated state to a file, and restores the cluster from it if most
-//! coordinators are lost. See docs/runbooks/lost-quorum.md.
+//! coordinators are lost. See docs/operating/lost-quorum.md.
 
 use std::path::Path;
 

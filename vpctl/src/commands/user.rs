@@ -1,4 +1,4 @@
-//! `user`: manages the users of the web page. Their records are in docs/contracts.md §5.
+//! `user`: manages the users of the web page. Their records are in docs/reference/storage.md.
 
 use argon2::Argon2;
 use argon2::password_hash::PasswordHasher;

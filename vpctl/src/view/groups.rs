@@ -1,4 +1,5 @@
-//! Groups of instances: their JSON, as described in vpctl/README.md, and their lines in `status`.
+//! Groups of instances: their JSON, as described in docs/reference/json.md, and their lines in
+//! `status`.
 
 use std::fmt;
 

@@ -1,5 +1,5 @@
-//! The answers in JSON, as described in vpctl/README.md. Keys may be added, but never renamed or
-//! removed. `null` means "not known".
+//! The answers in JSON, as described in docs/reference/json.md. Keys may be added, but never
+//! renamed or removed. `null` means "not known".
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-// Writes what the pipeline writes while it processes a video (docs/contracts.md §5): records, and
-// real media files.
+// Writes what the pipeline writes while it processes a video (docs/reference/storage.md): records,
+// and real media files.
 
 import { execFileSync } from "node:child_process";
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";

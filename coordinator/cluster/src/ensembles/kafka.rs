@@ -2,7 +2,7 @@
 //! ones. While no broker leaves, it gives each broker an even share (`kafka_balance`). It works in
 //! small steps with a limited rate. A broker that moves with its disk keeps its partitions.
 //!
-//! The rules are in `docs/roles/kafka.md`.
+//! The rules are in `docs/operating/roles/kafka.md`.
 
 use std::collections::BTreeMap;
 

@@ -45,7 +45,8 @@ fn blocked_by(state: &ClusterState, obs: &Observations, id: &SlotId) -> Option<G
     }
 }
 
-/// docs/roles/kafka.md, rule 3: a replacement waits until the old session of its id has ended.
+/// docs/operating/roles/kafka.md, rule 3: a replacement waits until the old session of its id has
+/// ended.
 fn kafka(obs: &Observations, broker: u32, address: &str) -> Option<GateReason> {
     let Some(kafka) = &obs.kafka else { return Some(GateReason::KafkaUnreadable) };
     let other = kafka.registered.get(&broker).filter(|registered| *registered != address)?;
@@ -70,8 +71,8 @@ fn zookeeper(
     if !slot.initialized && ensemble.founders.contains(&slot.member_id) {
         return join.is_none().then_some(GateReason::FoundersWithoutNode);
     }
-    // docs/roles/zookeeper.md, rule 2: without the committed list, two new members could form a
-    // quorum.
+    // docs/operating/roles/zookeeper.md, rule 2: without the committed list, two new members could
+    // form a quorum.
     if join.is_none() {
         return Some(GateReason::EnsembleUnreadable);
     }

@@ -1,8 +1,8 @@
 //! ZooKeeper's own member list: the next change of it, and the list that each member starts with.
 //!
-//! The rules are in `docs/roles/zookeeper.md`. In short: one conditional `reconfig` at a time; a
-//! new member is an observer until it is in sync; a replacement removes the old member and adds the
-//! new one in one command; growing and shrinking go by two.
+//! The rules are in `docs/operating/roles/zookeeper.md`. In short: one conditional `reconfig` at a
+//! time; a new member is an observer until it is in sync; a replacement removes the old member and
+//! adds the new one in one command; growing and shrinking go by two.
 
 use std::collections::BTreeMap;
 
@@ -132,7 +132,8 @@ impl<'a> MemberList<'a> {
             .filter(in_sync)
             .collect();
         let (id, slot, node) = *joiners.first()?;
-        // docs/roles/zookeeper.md, rule 5: remove a listed observer first, then add it as a voter.
+        // docs/operating/roles/zookeeper.md, rule 5: remove a listed observer first, then add it as
+        // a voter.
         if self.seen.observers.contains(&slot.member_id) {
             return Some(Ok(self.change(id, vec![slot.member_id], Vec::new())));
         }

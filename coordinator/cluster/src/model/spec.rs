@@ -33,7 +33,7 @@ impl std::fmt::Display for Fencing {
     }
 }
 
-/// The system whose membership rules apply when a slot moves (`docs/roles/`).
+/// The system whose membership rules apply when a slot moves (`docs/operating/roles/`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Membership {

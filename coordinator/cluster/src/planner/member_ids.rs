@@ -32,9 +32,9 @@ impl<'a> MemberIdPool<'a> {
         Some(id)
     }
 
-    /// `docs/roles/zookeeper.md`, rules 3, 6 and 7: a `myid` belongs to one disk. A founder
-    /// that never had a disk keeps its id, because no other member has seen it, and the founders'
-    /// list stays complete.
+    /// `docs/operating/roles/zookeeper.md`, rules 3, 6 and 7: a `myid` belongs to one disk. A
+    /// founder that never had a disk keeps its id, because no other member has seen it, and the
+    /// founders' list stays complete.
     fn zookeeper(&self, wanted: &VacantSlot<'a>, empty_disk: bool) -> Option<u32> {
         let slot = wanted.slot;
         let founded = self.state.is_founded(wanted.request.role);

@@ -175,7 +175,7 @@ impl<'a> ReleasePlanner<'a, '_> {
         if role.membership == Membership::Kafka { self.blocked_by_kafka(id, slot) } else { None }
     }
 
-    /// docs/roles/kafka.md, rules 4 and 6: conditions before a live broker is stopped.
+    /// docs/operating/roles/kafka.md, rules 4 and 6: conditions before a live broker is stopped.
     fn blocked_by_kafka(&self, id: &SlotId, slot: &Slot) -> Option<GateReason> {
         let Some(kafka) = &self.obs.kafka else { return Some(GateReason::KafkaUnreadable) };
         // A broker that does not run and is in no in-sync set: stopping it changes nothing.
@@ -270,12 +270,12 @@ pub(super) fn scale_in_blocker(
             {
                 return Some(GateReason::MemberVotes { member });
             }
-            // docs/roles/zookeeper.md, rule 4.
+            // docs/operating/roles/zookeeper.md, rule 4.
             (!seen.is_active()).then_some(GateReason::EnsembleConfigNotActive)
         }
         Membership::Kafka => {
             let Some(kafka) = &obs.kafka else { return Some(GateReason::KafkaUnreadable) };
-            // docs/roles/kafka.md, rule 6.
+            // docs/operating/roles/kafka.md, rule 6.
             let broker = slot.member_id;
             let partitions = kafka.held_by(slot.member_id);
             // A step that began while the broker was wanted may still give it replicas.

@@ -141,7 +141,7 @@ fn a_new_leader_continues_with_the_recorded_member_and_cannot_record_another() {
     resizing.terminate(2);
 }
 
-/// Scenario 8 of `docs/scaling.md`.
+/// Scenario 8 of `docs/operating/scaling.md`.
 #[test]
 fn a_successor_that_never_votes_halts_the_resize_and_an_undo_replaces_only_it() {
     let mut resizing = Resizing::start();

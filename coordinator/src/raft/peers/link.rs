@@ -1,5 +1,5 @@
 //! One outgoing stream to another member, reconnected when it breaks. A refused connection shows
-//! that the peer's process has ended (docs/decisions/leader-failover.md).
+//! that the peer's process has ended (docs/internals/coordinators.md).
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -56,8 +56,8 @@ pub struct Output {
     pub kind: Kind,
 }
 
-/// What an output is (`docs/contracts.md` §7). A height is that of the 16:9 frame into which the
-/// picture is fitted; without one it keeps its size. Without `audio` an output is muted.
+/// What an output is (`docs/reference/recipes.md`). A height is that of the 16:9 frame into which
+/// the picture is fitted; without one it keeps its size. Without `audio` an output is muted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
@@ -311,7 +311,7 @@ fn optional(
 }
 
 impl RawVideo {
-    /// The defaults of both codecs give about the same SSIM (`docs/benchmarks.md`).
+    /// The defaults of both codecs give about the same SSIM (`docs/reference/benchmarks.md`).
     fn resolve(&self, effect: Effect) -> Result<VideoSettings, Problem> {
         let codec = choice("video.codec", self.codec.as_ref(), "h264", &["h264", "av1"])?;
         let (codec, preset, presets, crf, crfs) = match codec.as_str() {

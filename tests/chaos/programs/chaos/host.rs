@@ -72,7 +72,7 @@ impl Host {
             ("LD_PRELOAD".to_owned(), format!("{}:{}", lossy.display(), faults.display())),
             ("VP_LOSSY_DIES_AT".to_owned(), change.to_string()),
         ];
-        // Set by people to check that lost writes are noticed (docs/testing.md).
+        // Set by people to check that lost writes are noticed (docs/internals/testing.md).
         let unsynced = "VP_LOSSY_NO_FDATASYNC";
         variables.extend(std::env::var(unsynced).map(|value| (unsynced.to_owned(), value)));
         variables

@@ -74,8 +74,8 @@ fn with_machines_the_pods_of_a_terminated_instance_run_elsewhere() -> anyhow::Re
     })
 }
 
-/// docs/roles/etcd.md, rules 1 and 2: the old member is removed, and the new one votes when it has
-/// the data.
+/// docs/operating/kubernetes.md, rules 1 and 2: the old member is removed, and the new one votes
+/// when it has the data.
 #[test]
 #[ignore = "needs root and the image: run make test-all"]
 fn long_with_machines_an_etcd_member_without_its_disk_is_replaced() -> anyhow::Result<()> {

@@ -1,4 +1,4 @@
-//! Live streams while parts of the cluster fail (docs/live.md).
+//! Live streams while parts of the cluster fail (docs/internals/live.md).
 
 use std::{
     fs,

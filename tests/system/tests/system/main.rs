@@ -25,8 +25,9 @@ use vp_system_tests::{
     writers::Writers,
 };
 
-/// The default roles with a fourth broker allowed, and the role of `docs/adding-a-role.md`. The
-/// number of workers is fixed, except in `scaling`. There a little work is enough to add workers.
+/// The default roles with a fourth broker allowed, and the role of
+/// `docs/operating/adding-a-role.md`. The number of workers is fixed, except in `scaling`. There a
+/// little work is enough to add workers.
 const SPEC: &str = "volume_wait_ms: 60000
 groups:
   core: {min: 5, max: 5}
