@@ -18,7 +18,7 @@ function ofJob(job: Job): string {
   if (makesCaptions(job)) return `${job.file}: the video is ready${reason}`;
   if (reason && job.state === "processing") return `${job.file}: no progress${reason}`;
   const tenths = Math.floor(
-    10 * (job.segments ? finished(job) / job.segments.length : (job.progress ?? 0)),
+    10 * (job.chunks ? finished(job) / job.chunks.length : (job.progress ?? 0)),
   );
   return tenths ? `${job.file}: ${10 * tenths}% processed` : "";
 }

@@ -70,7 +70,7 @@ export function show(job: Job): void {
 }
 
 function measure(job: Job): void {
-  if (job.segments === null) {
+  if (job.chunks === null) {
     pace.delete(job.job);
     return;
   }
@@ -82,7 +82,7 @@ function measure(job: Job): void {
 }
 
 export function finished(job: Job): number {
-  return job.segments?.replaceAll("0", "").length ?? 0;
+  return job.chunks?.replaceAll("0", "").length ?? 0;
 }
 
 /** Undefined while there is too little to compute it from. */
@@ -94,7 +94,7 @@ export function secondsLeft(job: Job): number | undefined {
   return (
     Math.max(
       1,
-      ((job.segments?.length ?? 0) - last.done) * eachMs - (performance.now() - last.at),
+      ((job.chunks?.length ?? 0) - last.done) * eachMs - (performance.now() - last.at),
     ) / 1000
   );
 }

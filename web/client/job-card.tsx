@@ -20,8 +20,8 @@ import type { Job } from "../service/schema.ts";
 const act = (job: Job, action: "cancel" | "retry") =>
   attempt(() => call("POST", `/api/jobs/${job.job}/${action}`));
 
-/** The driver's reason while the cluster grows from zero workers. That is no fault. */
-const WORKER_STARTS = "Waiting for a worker to start.";
+/** A job waits for a worker while the cluster grows from zero, which is no fault. */
+const waitsForWorker = (job: Job) => job.reason_code === "no_worker";
 
 export function JobCard({ job }: { job: Job }) {
   // The player keeps its place among the children, so it is the same element when the job ends.
@@ -109,14 +109,15 @@ function LiveNotes({ job }: { job: Job }) {
 
 function WhyItWaits({ job }: { job: Job }) {
   if (makesCaptions(job)) return <Warning title="Note:" text={job.reason} />;
-  const reason = cluster.value?.jobs_blocked ?? job.reason;
-  if (reason === WORKER_STARTS) return <p class="note">{reason}</p>;
+  const blocker = cluster.value?.jobs_blocked;
+  const reason = blocker ?? job.reason;
+  if (!blocker && waitsForWorker(job)) return <p class="note">{reason}</p>;
   return <Warning title="No progress." text={reason} />;
 }
 
 function Progress({ job }: { job: Job }) {
-  if (job.segments) return <Segments job={job} segments={job.segments} />;
-  const isStalled = job.reason && job.reason !== WORKER_STARTS;
+  if (job.chunks) return <Segments job={job} segments={job.chunks} />;
+  const isStalled = job.reason && !waitsForWorker(job);
   if (job.progress === null) return <div class={isStalled ? "bar" : "bar busy"} />;
   const percent = Math.floor(100 * job.progress);
   return (
@@ -167,7 +168,7 @@ function Status({ job, done }: { job: Job; done: number }) {
         </p>
       );
     default: {
-      if (!job.segments)
+      if (!job.chunks)
         return (
           <p>
             {job.progress === null ? (
@@ -177,7 +178,7 @@ function Status({ job, done }: { job: Job; done: number }) {
             )}
           </p>
         );
-      const total = job.segments.length;
+      const total = job.chunks.length;
       const left = secondsLeft(job);
       const estimate = left ? `, about ${span(left)} left` : "";
       return (
@@ -347,7 +348,7 @@ function Delete({ job }: { job: Job }) {
 
 async function copyDetails(job: Job): Promise<void> {
   const lines = [
-    `file: ${job.file} (${job.bytes} bytes)`,
+    job.is_broadcast ? `broadcast: ${job.file}` : `file: ${job.file} (${job.bytes} bytes)`,
     `recipe: ${job.recipe}`,
     `job: ${job.job}`,
     `reason: ${job.reason}`,

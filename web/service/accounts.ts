@@ -2,7 +2,8 @@
 // (docs/reference/storage.md), so that all instances of the service share them.
 
 import { createHash } from "node:crypto";
-import { isOwner, SHARED } from "./ids.ts";
+import { isOwner } from "./ids.ts";
+import { SHARED } from "./records.ts";
 import { Limiter } from "./limiter.ts";
 import { log } from "./log.ts";
 import { hashed, isPassword, NOBODY } from "./passwords.ts";

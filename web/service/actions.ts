@@ -3,18 +3,19 @@
 import { randomBytes, randomUUID } from "node:crypto";
 import path from "node:path";
 import type { Accounts, Caller } from "./accounts.ts";
-import { MASTER, masterOf, mediaPlaylist } from "./broadcast.ts";
+import { masterOf, mediaPlaylist } from "./broadcast.ts";
 import { isJobId, isVisible, keyName, shareKey } from "./ids.ts";
 import { isCurrent, isOver } from "./job.ts";
 import type { Share } from "./job.ts";
 import { FRESH_MS } from "./job-index.ts";
 import type { JobIndex } from "./job-index.ts";
-import { madeBy, markersOf } from "./markers.ts";
+import { outputSizePrefix, markersOf } from "./markers.ts";
 import { cut, isArtifactName } from "./preview.ts";
 import type { Quota } from "./quota.ts";
 import { Recent } from "./read-cache.ts";
-import { keys } from "./records.ts";
-import type { Submitted } from "./records.ts";
+import { EDITS_METADATA, keys, LIVE_MASTER_PLAYLIST, RECIPE_METADATA } from "./records.ts";
+import { isUpload } from "./input.ts";
+import type { Submitted, Upload } from "./records.ts";
 import { Refusal } from "./api-error.ts";
 import type { Origin, Store } from "./s3.ts";
 import type { Job } from "./schema.ts";
@@ -109,13 +110,14 @@ export class Actions {
   }
 
   /** The job's upload, unless it is gone or an S3 client has used the key again. */
-  async #original(id: string): Promise<Submitted | undefined> {
+  async #original(id: string): Promise<(Submitted & Upload) | undefined> {
     const source = this.#index.source(id);
-    const head = source && (await this.#store.head(this.#buckets.uploads, source.key));
+    if (!source || !isUpload(source)) return undefined;
+    const head = await this.#store.head(this.#buckets.uploads, source.key);
     if (!head || head.etag !== source.etag) return undefined;
     // The same bytes with another recipe or other edits are another job.
-    const isSame = (head.metadata["vp-recipe"] || source.recipe) === source.recipe;
-    return isSame && (head.metadata["vp-edits"] || "") === (source.edits ?? "")
+    const isSame = (head.metadata[RECIPE_METADATA] || source.recipe) === source.recipe;
+    return isSame && (head.metadata[EDITS_METADATA] || "") === (source.edits ?? "")
       ? source
       : undefined;
   }
@@ -174,7 +176,7 @@ export class Actions {
     if (original) await this.#store.delete(uploads, [original.key]);
     await this.#store.delete(cluster, [shareKey(id)]);
     const last = [keys.closed(id), keys.submitted(id)];
-    const made = submitted ? [madeBy(submitted)] : [];
+    const made = submitted ? [outputSizePrefix(submitted)] : [];
     for (const prefix of [keys.output(id, ""), keys.work(id), keys.records(id), ...made]) {
       const found = (await this.#store.list(results, prefix)).map(({ key }) => key);
       await this.#store.delete(
@@ -303,7 +305,7 @@ export class Actions {
     const [key, contentType] = [keys.artifact(job.job, name), contentTypeOf(name)];
     if (!name.endsWith(".m3u8"))
       return this.#store.signGet(results, key, { contentType }, DOWNLOAD_SECONDS, origin);
-    const stored = name === MASTER && (await this.#readText(key));
+    const stored = name === LIVE_MASTER_PLAYLIST && (await this.#readText(key));
     const text = stored
       ? masterOf(Buffer.concat(stored).toString(), live)
       : mediaPlaylist(name, live);

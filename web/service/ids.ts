@@ -1,10 +1,8 @@
 // Job ids and object keys, as docs/reference/storage.md and pipeline/jobs define them.
 
 import { createHash } from "node:crypto";
-import type { Submitted } from "./records.ts";
-
-/** The owner of objects whose key has no owner. */
-export const SHARED = "shared";
+import { SHARED } from "./records.ts";
+import type { Broadcast, Submitted } from "./records.ts";
 
 const JOB = /^[0-9a-f]{20}$/;
 
@@ -12,12 +10,16 @@ const JOB = /^[0-9a-f]{20}$/;
 export type Settings = Pick<Submitted, "recipe" | "edits">;
 
 export function jobId(bucket: string, key: string, etag: string, settings: Settings): string {
-  return createHash("sha256")
-    .update(
-      [bucket, key, etag, settings.recipe, ...(settings.edits ? [settings.edits] : [])].join("\0"),
-    )
-    .digest("hex")
-    .slice(0, 20);
+  const edits = settings.edits ? [settings.edits] : [];
+  return hashFields([bucket, key, etag, settings.recipe, ...edits]);
+}
+
+export function broadcastJobId({ owner, stream, started_unix_ms }: Broadcast): string {
+  return hashFields(["broadcast", `${owner}/${stream}`, String(started_unix_ms)]);
+}
+
+function hashFields(fields: string[]): string {
+  return createHash("sha256").update(fields.join("\0")).digest("hex").slice(0, 20);
 }
 
 export function isJobId(text: string): boolean {

@@ -2,15 +2,16 @@
 // read unless somebody asks.
 
 import type { Accounts } from "./accounts.ts";
-import { isJobId, isVisible, jobId, ownerOf, SHARED, shareKey } from "./ids.ts";
+import { isJobId, isVisible, shareKey } from "./ids.ts";
 import type { Settings } from "./ids.ts";
+import { computeJobId, inputOwner, isUpload } from "./input.ts";
 import { isCurrent, isOver, jobOf, submittedNow } from "./job.ts";
 import type { Records, Share } from "./job.ts";
 import { log } from "./log.ts";
 import { markersOf, parseMarker } from "./markers.ts";
 import type { Marker } from "./markers.ts";
 import { Recent } from "./read-cache.ts";
-import { keys } from "./records.ts";
+import { keys, SHARED } from "./records.ts";
 import type { Closed, JobResult, Live, Plan, Submitted } from "./records.ts";
 import type { Store } from "./s3.ts";
 import type { Job, Snapshot } from "./schema.ts";
@@ -182,7 +183,7 @@ export class JobIndex {
 
   /** Lists the records of a job, and reads those that differ from `last`. */
   async #read(id: string, last: Entry | undefined): Promise<Entry | undefined> {
-    const { uploads, results } = this.#buckets;
+    const { results } = this.#buckets;
     const listed = await this.#store.list(results, keys.records(id));
     const etags = new Map(listed.map(({ key, etag }) => [key, etag]));
     // `closed.json` has everything that `result.json` has.
@@ -205,9 +206,9 @@ export class JobIndex {
       record<Closed>(keys.closed(id), last?.closed),
     ]);
     if (!submitted) return undefined;
-    const canBeShared = (closed ?? result)?.outputs?.length || (!closed && plan?.live_sizes);
+    const canBeShared = (closed ?? result)?.outputs?.length || (!closed && !isUpload(submitted));
     const [metadata = {}, share] = await Promise.all([
-      last?.metadata ?? this.#store.head(uploads, submitted.key).then((head) => head?.metadata),
+      last?.metadata ?? this.#readMetadata(submitted),
       canBeShared ? this.#share(submitted) : undefined,
     ]);
     const cancelRequested = etags.has(keys.cancel(id));
@@ -215,20 +216,24 @@ export class JobIndex {
     return { ...records, etags, job: jobOf(records) };
   }
 
+  async #readMetadata(submitted: Submitted): Promise<Record<string, string> | undefined> {
+    if (!isUpload(submitted)) return undefined;
+    return (await this.#store.head(this.#buckets.uploads, submitted.key))?.metadata;
+  }
+
   async #share(submitted: Submitted): Promise<Share | undefined> {
     const text = await this.#store.read(this.#buckets.cluster, shareKey(submitted.job));
     const share = text ? (JSON.parse(text) as Share) : undefined;
     if (!share || !isCurrent(share, submitted)) return undefined;
-    return (await this.#accounts.isRevoked(ownerOf(submitted.key), share.grant))
+    return (await this.#accounts.isRevoked(inputOwner(submitted), share.grant))
       ? undefined
       : share;
   }
 }
 
-/** The key names the owner. The job id covers the key, so a changed record gives no other owner. */
+/** The job id covers the owner, so a changed record gives no other owner. */
 function checked(id: string, record: Submitted): Submitted {
-  const { job, bucket, key, etag } = record;
-  if (job === id && jobId(bucket, key, etag, record) === id) return record;
+  if (record.job === id && computeJobId(record) === id) return record;
   throw new Error("it names the upload of another job");
 }
 

@@ -1,8 +1,10 @@
 // One job, computed from its records on S3. Pure functions: `job-index.ts` reads the records.
 
 import { hasEnded } from "./broadcast.ts";
-import { encodedName, fileName, jobId, ownerOf } from "./ids.ts";
+import { encodedName, fileName, jobId } from "./ids.ts";
 import type { Settings } from "./ids.ts";
+import { inputOwner, isUpload } from "./input.ts";
+import { DEFAULT_RECIPE, EDITS_METADATA, RECIPE_METADATA } from "./records.ts";
 import type { Closed, Grant, JobResult, Plan, Submitted } from "./records.ts";
 import { Edits } from "./schema.ts";
 import type { Job, JobState } from "./schema.ts";
@@ -47,27 +49,27 @@ export function jobOf(records: Records): Job {
   const duration = result?.video?.duration_s ?? plan?.duration_s ?? result?.audio?.duration_s;
   return {
     job: id,
-    owner: ownerOf(submitted.key),
+    owner: inputOwner(submitted),
     state: stateOf(records),
-    file: fileName(submitted.key, records.metadata),
-    bytes: submitted.size,
+    file: isUpload(submitted) ? fileName(submitted.key, records.metadata) : submitted.title,
+    bytes: isUpload(submitted) ? submitted.size : null,
     recipe: submitted.recipe,
     edits: editsOf(submitted),
     submitted_unix_ms: submitted.submitted_unix_ms,
     closed_unix_ms: closed?.closed_unix_ms ?? null,
     duration_s: duration ?? null,
-    segments: running?.segments || null,
+    chunks: running?.chunks || null,
     progress: running?.progress ?? null,
     playable_s: running?.playable_s || null,
     live: liveOf(records),
-    // Only the plan can tell, because an uploader chooses the name of the recipe.
-    is_broadcast: Boolean(plan?.live_sizes),
+    is_broadcast: !isUpload(submitted),
     failed_attempts: (result?.failed_attempts ?? []).map((failure) => ({
       ...failure,
       worker: failure.worker ?? null,
     })),
     cancel_requested: records.cancelRequested && !closed,
     reason: result?.reason ?? null,
+    reason_code: running?.reason_code ?? null,
     outputs: (result?.outputs ?? []).map((output) => {
       const { name, bytes, sha256, part_bytes = null, content_type, language = null } = output;
       const kind = planned.find((one) => one.name === name)?.kind ?? null;
@@ -84,8 +86,8 @@ export function jobOf(records: Records): Job {
   };
 }
 
-function liveOf({ plan, result, closed }: Records): Job["live"] {
-  if (!plan?.live_sizes || closed) return null;
+function liveOf({ submitted, result, closed }: Records): Job["live"] {
+  if (isUpload(submitted) || closed) return null;
   const live = result?.live;
   return {
     is_playable: Boolean(live?.segments.length),
@@ -101,16 +103,14 @@ function stateOf({ plan, result, closed }: Records): JobState {
   return plan ? "queued" : "uploaded";
 }
 
-export const DEFAULT_RECIPE = "web";
-
 export function settingsOf(metadata: Record<string, string>): Settings {
-  const edits = metadata["vp-edits"];
-  return { recipe: metadata["vp-recipe"] || DEFAULT_RECIPE, ...(edits ? { edits } : {}) };
+  const edits = metadata[EDITS_METADATA];
+  return { recipe: metadata[RECIPE_METADATA] || DEFAULT_RECIPE, ...(edits ? { edits } : {}) };
 }
 
 export function uploadMetadata(name: string, recipe: string, edits: Edits): Record<string, string> {
-  const metadata = { "vp-name": encodedName(name), "vp-recipe": recipe };
-  return Object.keys(edits).length ? { ...metadata, "vp-edits": JSON.stringify(edits) } : metadata;
+  const metadata = { "vp-name": encodedName(name), [RECIPE_METADATA]: recipe };
+  return Object.keys(edits).length ? { ...metadata, [EDITS_METADATA]: JSON.stringify(edits) } : metadata;
 }
 
 /** Any S3 client can have written them. `ingest` refuses those that are not valid. */

@@ -1,19 +1,18 @@
 // The empty objects by which jobs are found: `Submitted::markers` in pipeline/jobs.
 
-import { isJobId, isOwner, ownerOf } from "./ids.ts";
-import { keys } from "./records.ts";
+import { isJobId, isOwner } from "./ids.ts";
+import { inputOwner, isUpload } from "./input.ts";
+import { keys, LAST_UNIX_MS } from "./records.ts";
 import type { Submitted } from "./records.ts";
 
-const LAST_UNIX_MS = 9_999_999_999_999;
-
-/** A key in `newest/`, `owners/` or `made/`. */
+/** A key in `newest/`, `owners/` or `output-sizes/`. */
 export interface Marker {
   key: string;
   job: string;
   submittedUnixMs: number;
   /** RANK-JOB. It sorts the newest job first. */
   position: string;
-  /** Of the upload in `owners/`, and of the outputs in `made/`. */
+  /** Of the upload in `owners/`, and of the outputs in `output-sizes/`. */
   bytes: number;
 }
 
@@ -21,15 +20,19 @@ export function rankOf(unixMs: number): string {
   return String(Math.max(0, LAST_UNIX_MS - unixMs));
 }
 
-export function markersOf({ job, key, size, submitted_unix_ms }: Submitted): string[] {
-  const [owner, rank] = [ownerOf(key), rankOf(submitted_unix_ms)];
-  const owned = isOwner(owner) ? [keys.owned(owner, rank, job, String(size))] : [];
+export function markersOf(submitted: Submitted): string[] {
+  const { job, submitted_unix_ms } = submitted;
+  const owner = inputOwner(submitted);
+  const rank = rankOf(submitted_unix_ms);
+  const storedBytes = isUpload(submitted) ? submitted.size : 0;
+  const owned = isOwner(owner) ? [keys.owned(owner, rank, job, String(storedBytes))] : [];
   return [keys.open(job), keys.newest(rank, job), ...owned];
 }
 
 /** The prefix of the marker that `publish` writes for the outputs of one job. */
-export function madeBy({ job, key, submitted_unix_ms }: Submitted): string {
-  return keys.made(ownerOf(key), rankOf(submitted_unix_ms), job, "");
+export function outputSizePrefix(submitted: Submitted): string {
+  const { job, submitted_unix_ms } = submitted;
+  return keys.output_size(inputOwner(submitted), rankOf(submitted_unix_ms), job, "");
 }
 
 export function parseMarker(key: string): Marker | undefined {

@@ -95,7 +95,7 @@ export class Quota {
     await this.#change(owner, async (reservations) => {
       let usage = await this.#usage(owner, reservations);
       if (quota !== null && usage.bytes + wanted.bytes > quota && !usage.isExact) {
-        const sums = [keys.owned_by(owner), keys.made_for(owner)].map(sumKey);
+        const sums = [keys.owned_by(owner), keys.output_sizes(owner)].map(sumKey);
         await this.#needs.store.delete(this.#needs.buckets.cluster, sums);
         usage = await this.#usage(owner, reservations);
       }
@@ -128,7 +128,7 @@ export class Quota {
     const { store, buckets } = this.#needs;
     const [uploads, results] = await Promise.all([
       this.#count(keys.owned_by(owner)),
-      this.#count(keys.made_for(owner)),
+      this.#count(keys.output_sizes(owner)),
     ]);
     const unfinished: Reservation[] = [];
     for (const one of reservations) {

@@ -3,7 +3,7 @@
 
 import { readdir, readFile } from "node:fs/promises";
 import path from "node:path";
-import { DEFAULT_RECIPE } from "./job.ts";
+import { DEFAULT_RECIPE } from "./records.ts";
 import { keys } from "./records.ts";
 import type { Store } from "./s3.ts";
 import type { Recipe } from "./schema.ts";

@@ -54,18 +54,18 @@ export const Job = z.object({
   job: z.string().describe("20 hex digits"),
   owner: z.string(),
   state: JobState,
-  file: z.string().describe("name of the uploaded file"),
-  bytes: z.number(),
+  file: z.string().describe("name of the uploaded file, or title of the broadcast"),
+  bytes: z.number().nullable().describe("size of the upload; null for a broadcast"),
   recipe: z.string(),
   edits: Edits.describe("of this job, without those of its recipe"),
   submitted_unix_ms: unixMs,
   closed_unix_ms: unixMs.nullable(),
   duration_s: z.number().nullable().describe("length of the video"),
-  segments: z
+  chunks: z
     .string()
     .nullable()
     .describe(
-      "while the job is processing, one digit for each segment: 1 is finished. " +
+      "while the job is processing, one digit for each chunk: 1 is finished. " +
         "Null if the video is transcoded as a whole",
     ),
   progress: z
@@ -96,6 +96,10 @@ export const Job = z.object({
     )
     .describe("the newest ones, oldest first. A job that is done can have some too"),
   cancel_requested: z.boolean(),
+  reason_code: z
+    .enum(["no_worker", "failing", "queued", "slow", "unplanned", "unclosed", "bug"])
+    .nullable()
+    .describe("why the job makes no progress, as a code for scripts"),
   reason: z
     .string()
     .nullable()

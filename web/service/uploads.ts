@@ -4,7 +4,8 @@
 
 import { randomUUID } from "node:crypto";
 import { keyName } from "./ids.ts";
-import { DEFAULT_RECIPE, settingsOf, uploadMetadata } from "./job.ts";
+import { DEFAULT_RECIPE } from "./records.ts";
+import { settingsOf, uploadMetadata } from "./job.ts";
 import type { JobIndex } from "./job-index.ts";
 import type { Quota, Reservation } from "./quota.ts";
 import { Refusal } from "./api-error.ts";

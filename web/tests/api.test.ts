@@ -111,9 +111,9 @@ test("an open page gets the state, then every change", async () => {
   const job = () => page.jobs.get(clip.id);
   await until("the state", () => job()?.state === "uploaded");
   await clip.plan();
-  await until("the plan", () => job()?.segments === "0".repeat(24));
+  await until("the plan", () => job()?.chunks === "0".repeat(24));
   await clip.transcode(3);
-  await until("the segments", () => job()?.segments?.startsWith("1110") && job()?.playable_s === 6);
+  await until("the segments", () => job()?.chunks?.startsWith("1110") && job()?.playable_s === 6);
   await clip.finish();
   await until("the end", () => job()?.state === "done");
   await on.put(buckets.cluster, "status.json", JSON.stringify(status(Date.now())));

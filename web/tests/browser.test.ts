@@ -235,14 +235,14 @@ test("a card shows the progress of a video, and then plays it", async () => {
   const page = await open();
   await card(page, "Ørsted.mov").getByText("The video is being read").waitFor();
   await clip.plan();
-  await clip.report({ segments: "100001".padEnd(24, "0") });
+  await clip.report({ chunks: "100001".padEnd(24, "0") });
   await card(page, "Ørsted.mov").getByText("2 of 24 segments done").waitFor();
-  await clip.report({ segments: "111001".padEnd(24, "0") });
+  await clip.report({ chunks: "111001".padEnd(24, "0") });
   await page.getByRole("status").getByText("Ørsted.mov: 10% processed").waitFor();
 
   // The stream of a service that restarts begins again.
   await on.restart();
-  await clip.report({ segments: "1".repeat(5).padEnd(2400, "0") });
+  await clip.report({ chunks: "1".repeat(5).padEnd(2400, "0") });
   await card(page, "Ørsted.mov")
     .getByText(/5 of 2,?400 segments done/)
     .waitFor();
@@ -454,7 +454,7 @@ test("a job says why it makes no progress, and a warning is not shown as a failu
   const page = await open();
   const cut = card(page, "cut.mkv");
   await writeStatus(scaling(Date.now()));
-  await clip.stall("Waiting for a worker to start.");
+  await clip.report({ reason: "Waiting for a worker to start.", reason_code: "no_worker" });
   await cut.getByText("Waiting for a worker to start.").waitFor();
   assert.equal(await cut.locator(".warning").count(), 0);
   await page.getByText("Workers: 2 ready, 1 unhealthy, 2 booting, 1 leaving (up to 8)").waitFor();

@@ -22,12 +22,12 @@ after(async () => {
 });
 
 const shows = (count: number) =>
-  until(`${count} segments show`, () => page.jobs.get(clip.id)?.segments?.indexOf("0") === count);
+  until(`${count} segments show`, () => page.jobs.get(clip.id)?.chunks?.indexOf("0") === count);
 
 /** The list comes from the same cache as the live events. */
 async function listedSegments(): Promise<number> {
   const { jobs } = (await ask("GET", "/api/jobs")).body;
-  return jobs[0].segments.indexOf("0");
+  return jobs[0].chunks.indexOf("0");
 }
 
 async function showsThroughFeed(count: number): Promise<void> {
@@ -38,7 +38,7 @@ async function showsThroughFeed(count: number): Promise<void> {
   });
   // The service reads the jobs again when the feed begins. From then on it waits for the feed.
   assert.equal(await listedSegments(), count - 1);
-  await clip.report({ segments: "1".repeat(count).padEnd(24, "0") });
+  await clip.report({ chunks: "1".repeat(count).padEnd(24, "0") });
   await on.advanceClock(2000);
   assert.equal(await listedSegments(), count - 1, "the service polls although it has the feed");
   await redis.report(keys.result(clip.id));
@@ -50,7 +50,7 @@ test("segments show at once with their events, and without Redis after a second"
   await redis.killPrimary();
   await until("the service has lost the feed", () => !followsFeed(on));
   for (const count of [2, 3]) {
-    await clip.report({ segments: "1".repeat(count).padEnd(24, "0") });
+    await clip.report({ chunks: "1".repeat(count).padEnd(24, "0") });
     await on.advanceClock(1000);
     await shows(count);
   }

@@ -44,7 +44,7 @@ test("an open web app learns of changes soon, with and without Redis", async (t)
   await clip.plan();
   const page = await follow(on.url, await on.user("anna"));
   t.after(page.stop);
-  const shown = () => page.jobs.get(clip.id)?.segments?.indexOf("0");
+  const shown = () => page.jobs.get(clip.id)?.chunks?.indexOf("0");
 
   await clip.transcode(1);
   await redis.report(keys.result(clip.id));
@@ -88,7 +88,7 @@ test("the web app in a browser", async (t) => {
   await isCheap("while a job waits", 5);
   await clip.plan();
   await isCheap("while a job runs", 5, (second) =>
-    clip.report({ segments: "1".repeat(second).padEnd(24, "0") }),
+    clip.report({ chunks: "1".repeat(second).padEnd(24, "0") }),
   );
   await clip.transcode(1);
   await until("the preview plays", async () => (await positionIn(card)) > 1.5);

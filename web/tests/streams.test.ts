@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { after, test } from "node:test";
-import { jobId } from "../service/ids.ts";
+import { broadcastJobId, jobId } from "../service/ids.ts";
 import { keys } from "../service/records.ts";
 import type { Live } from "../service/records.ts";
 import { client } from "./support/api-client.ts";
@@ -47,28 +47,41 @@ test("streams need an entrance, have a limit, and only their owner has them", as
   assert.equal(await stored(), undefined);
 });
 
-test("its plan makes a job a broadcast, and not the name of its recipe", async () => {
-  const write = (key: string, value: object) => on.put(buckets.results, key, JSON.stringify(value));
-  for (const [recipe, live_sizes] of [
-    ["live", null],
-    ["live stream", null],
-    ["live stream", 2],
-  ] as const) {
-    const source = { bucket: buckets.uploads, key: `anna/${live_sizes}/clip`, etag: "1", recipe };
-    const job = jobId(source.bucket, source.key, source.etag, source);
-    await write(keys.submitted(job), { ...source, job, size: 0, submitted_unix_ms: 1 });
-    await write(keys.plan(job), { outputs: [], live_sizes });
+const write = (key: string, value: object) => on.put(buckets.results, key, JSON.stringify(value));
+const TALK = { owner: "anna", stream: "0123456789ab", title: "talk", started_unix_ms: 5 };
+
+/** Writes the first record of a broadcast, and returns its job. `forged` overrides fields. */
+async function submitBroadcast(started_unix_ms: number, forged = {}): Promise<string> {
+  const broadcast = { ...TALK, started_unix_ms };
+  const job = broadcastJobId(broadcast);
+  const record = { ...broadcast, job, recipe: "live stream", submitted_unix_ms: 1 };
+  await write(keys.submitted(job), { ...record, ...forged });
+  return job;
+}
+
+test("its input makes a job a broadcast, and not the name of its recipe", async () => {
+  for (const recipe of ["live", "live stream"]) {
+    const upload = { bucket: buckets.uploads, key: "anna/0/clip", etag: "1", recipe };
+    const job = jobId(upload.bucket, upload.key, upload.etag, upload);
+    await write(keys.submitted(job), { ...upload, job, size: 0, submitted_unix_ms: 1 });
     const { body } = await anna.ask("GET", `/api/jobs/${job}`);
-    assert.equal(body.is_broadcast, live_sizes !== null, recipe);
+    assert.equal(body.is_broadcast, false, recipe);
   }
+
+  const { body } = await anna.ask("GET", `/api/jobs/${await submitBroadcast(1)}`);
+  assert.deepEqual([body.is_broadcast, body.file, body.bytes], [true, "talk", null]);
+});
+
+test("the id of a broadcast is that of pipeline/jobs, and covers its owner", async () => {
+  assert.equal(broadcastJobId({ ...TALK, owner: "ada" }), "f7a718d11dde28b60ab0");
+
+  const job = await submitBroadcast(2, { owner: "ben" });
+  assert.equal((await ben.ask("GET", `/api/jobs/${job}`)).status, 404);
 });
 
 test("the playlists of a broadcast have the segments and sizes that the driver lists", async () => {
-  const source = { bucket: buckets.uploads, key: "anna/0/talk", etag: "1", recipe: "live stream" };
-  const job = jobId(source.bucket, source.key, source.etag, source);
-  const write = (key: string, value: object) => on.put(buckets.results, key, JSON.stringify(value));
-  await write(keys.submitted(job), { ...source, job, size: 0, submitted_unix_ms: 1 });
-  await write(keys.plan(job), { outputs: [], live_sizes: 2 });
+  const job = await submitBroadcast(3);
+  await write(keys.plan(job), { outputs: [] });
   const variant = (number: number) => `#EXT-X-STREAM-INF:BANDWIDTH=1\nlive-v${number}.m3u8\n`;
   await on.put(
     buckets.results,
@@ -76,7 +89,7 @@ test("the playlists of a broadcast have the segments and sizes that the driver l
     `#EXTM3U\n${variant(0)}${variant(1)}`,
   );
   const segments = [2, 0].map((video_s) => ({ video_s, audio_s: 0.5 }));
-  const live: Live = { first: 7, segments, dropped: 1, notes: ["A note."] };
+  const live: Live = { first: 7, segments, dropped_renditions: 1, notes: ["A note."] };
   await write(keys.result(job), { job, state: "processing", generation: 1, live });
 
   const get = (path: string, headers = {}) => fetch(on.url + path, { headers, redirect: "manual" });

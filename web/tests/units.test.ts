@@ -89,7 +89,8 @@ test("the markers of a job are the ones that the pipeline writes", () => {
 
 test("an output keeps a kind that this version does not know, and the size of its parts", () => {
   const output = { name: "a.gif", bytes: 9, sha256: "00", part_bytes: 5, content_type: "t" };
-  const plan = { ...upload, job, owner: "ada", block_bytes: 1, block_sha256: [], spec: {} };
+  const input = { object: upload, block_bytes: 1, block_sha256: [] };
+  const plan = { job, owner: "ada", input, spec: {} };
   const { state, outputs } = jobOf({
     submitted,
     plan: { ...plan, outputs: [{ kind: "animation", name: "a.gif" }] },

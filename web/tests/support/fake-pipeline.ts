@@ -6,7 +6,7 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { encodedName, jobId, keyName } from "../../service/ids.ts";
-import { madeBy, markersOf } from "../../service/markers.ts";
+import { outputSizePrefix, markersOf } from "../../service/markers.ts";
 import { keys } from "../../service/records.ts";
 import type { JobResult, Output, PlannedOutput } from "../../service/records.ts";
 import { buckets } from "./harness.ts";
@@ -161,7 +161,7 @@ export async function video(
   const end = async (result: Partial<JobResult>) => {
     await report(result);
     const bytes = (result.outputs ?? []).reduce((sum, output) => sum + output.bytes, 0);
-    if (bytes) await on.put(buckets.results, madeBy(first) + bytes, "");
+    if (bytes) await on.put(buckets.results, outputSizePrefix(first) + bytes, "");
     await record(keys.closed(id), {
       generation: 1,
       ...result,
@@ -190,7 +190,7 @@ export async function video(
     key,
     plan: async () => {
       await record(keys.plan(id), { outputs, duration_s: SECONDS });
-      await report({ segments: "0".repeat(SEGMENTS) });
+      await report({ chunks: "0".repeat(SEGMENTS) });
     },
     /** The first `count` segments are done. */
     transcode: async (count: number) => {
@@ -199,8 +199,8 @@ export async function video(
         await on.put(buckets.results, keys.artifact(id, name), content);
         written.add(name);
       }
-      const segments = "1".repeat(count).padEnd(SEGMENTS, "0");
-      await report({ segments, playable_s: (count * SECONDS) / SEGMENTS });
+      const chunks = "1".repeat(count).padEnd(SEGMENTS, "0");
+      await report({ chunks, playable_s: (count * SECONDS) / SEGMENTS });
     },
     report,
     /** Null: it makes progress again. */
