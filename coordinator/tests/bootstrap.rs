@@ -33,7 +33,7 @@ use crate::{
     nodes::{Cluster, slots},
 };
 
-/// Content and entity tag of each object.
+/// Content and ETag of each object.
 type Objects = Arc<Mutex<BTreeMap<String, (Vec<u8>, u64)>>>;
 
 #[derive(Clone, Copy, PartialEq)]

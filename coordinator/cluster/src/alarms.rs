@@ -56,7 +56,8 @@ pub fn active_alarms(state: &ClusterState, obs: &Observations) -> Vec<Alarm> {
     // What a running process reports, such as stalled jobs, usually follows from the others.
     let (reported, restart_loops): (Vec<_>, Vec<_>) =
         slots.partition(|alarm| matches!(alarm.kind, AlarmKind::Reported { .. }));
-    let instances = health::low_disks(state, obs).into_iter().chain(groups::alarms(state, obs));
+    let instances =
+        health::low_disks(state, obs).into_iter().chain(groups::find_alarms(state, obs));
     instances.chain(restart_loops).chain(roles).chain(reported).collect()
 }
 

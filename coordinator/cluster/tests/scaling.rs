@@ -1,5 +1,5 @@
 //! Groups grow, shrink and change their type. The numbered scenarios come from bug reports of other
-//! autoscalers; `docs/scaling.md` lists them.
+//! autoscalers; `docs/operating/scaling.md` lists them.
 
 use vp_cluster::{
     Command, EventKind, Group, InstanceLifecycle, Leave, Lifecycle, NodeId, Notice, Phase,
@@ -464,7 +464,7 @@ fn the_replacement_of_a_dead_node_is_not_removed_as_surplus() {
             w.s.heartbeat(&id.0, w.s.obs.now_ms);
         }
         let mut history = w.s.obs.scaling.clone();
-        groups::record(&w.s.state, &w.s.obs, &mut history);
+        groups::update_timers(&w.s.state, &w.s.obs, &mut history);
         w.s.obs.scaling = history;
         assert_eq!(groups::decide(&w.s.state, &w.s.obs).commands, []);
     }

@@ -120,7 +120,7 @@ impl Operators for OperatorsApi {
         let state = self.current().await?;
         let obs = self.leader.observations();
         let ReconcileResult { plan, mut gates, .. } = reconcile::reconcile(&state, &obs);
-        let calls = groups::calls(&state, &obs).into_iter().map(|call| call.to_string());
+        let calls = groups::plan_calls(&state, &obs).into_iter().map(|call| call.to_string());
         gates.extend(self.leader.external.lock().coordinator_gates.iter().cloned());
         Ok(Response::new(v1::PlanReport {
             revision: plan.based_on.0,
@@ -374,6 +374,7 @@ impl OperatorsApi {
             pid: report.pid,
             restarts: report.restarts,
             facts: report.facts,
+            releasing: slot.releasing,
             last_proof: slot.proof.as_ref().map_or(String::new(), ToString::to_string),
         }
     }

@@ -17,7 +17,7 @@ use super::{
     not_done, rejected,
     wire::{wire_event, wire_gate},
 };
-use crate::{controllers::autoscaling::places, leader::Leader};
+use crate::{controllers::autoscaling::locate_groups, leader::Leader};
 
 fn named(name: &str) -> Result<Group, Status> {
     name.parse::<Group>().map_err(|error| Status::not_found(error.to_string()))
@@ -81,7 +81,7 @@ pub async fn resize(
 ) -> Result<v1::ResizeAccepted, Status> {
     let group = named(&request.group)?;
     let state = leader.current().await.map_err(|error| not_done(leader, error))?;
-    let place = places(leader, &state).into_iter().find(|(_, (of, _))| *of == group);
+    let place = locate_groups(leader, &state).into_iter().find(|(_, (of, _))| *of == group);
     let is_managed = match group {
         Group::Coordinators => !state.spec.groups.is_empty(),
         _ => state.spec.groups.contains_key(&group),
@@ -99,7 +99,6 @@ pub async fn resize(
         return Ok(v1::ResizeAccepted { revision: answer.revision.0, to });
     }
     let from = compute.launch_template(&template, "$Latest").await.map_err(unanswered)?;
-    let from = Launch { instance_type: from.instance_type, image: from.image };
     let to = target(&request, &from, latest)?;
     let offer = Offer {
         old_type: compute.instance_type(&from.instance_type).await.map_err(unanswered)?,

@@ -73,7 +73,7 @@ impl From<StoreError> for ClaimError {
 /// A store with conditional writes. A lost race is not an error: the caller reads the winner's
 /// record.
 pub trait Claims: Sync {
-    /// The content and its entity tag; `None` only if the store answers that the object does not
+    /// The content and its ETag; `None` only if the store answers that the object does not
     /// exist.
     fn get(
         &self,
@@ -107,7 +107,7 @@ impl Claims for Bucket {
     }
 }
 
-/// Reads the record under a key, with its entity tag.
+/// Reads the record under a key, with its ETag.
 pub async fn read<T: DeserializeOwned>(
     claims: &impl Claims,
     key: &str,

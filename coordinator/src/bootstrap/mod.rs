@@ -308,8 +308,8 @@ async fn step(
             }
             make_disk(me, &id, u64::from(me.coordinator))?;
         }
-        // The log directory has no segments. The store would refuse it after the join, and each join
-        // uses up an id.
+        // The log directory has no segments. The store would refuse it after the join, and each
+        // join uses up an id.
         NextStep::Join if me.directory.join("log").exists() => {
             archive_data_dir(&me.directory, &storage::Identity { cluster: id, member: 0 })?;
         }

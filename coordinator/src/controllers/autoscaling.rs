@@ -1,6 +1,5 @@
 //! Reconciles the Auto Scaling groups with the cluster state: reads them and their launch
-//! templates, and makes the calls that `vp_cluster::groups::calls` decides. Every call may be
-//! repeated.
+//! templates, and makes the calls that [`groups::plan_calls`] decides. Every call is idempotent.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -18,15 +17,15 @@ use vp_cluster::{
 use super::region::Region;
 use crate::{catalogue, leader::Leader};
 
-/// Interval of the rounds; most of them find nothing to do.
+/// The time between rounds. It can be short, because most rounds make no call to AWS.
 pub const INTERVAL: Duration = Duration::from_millis(200);
-/// Interval of describing the groups, ms.
+/// The groups are described this often while they are settled.
 const DESCRIBE_INTERVAL_MS: u64 = 5000;
-/// The same while something is changing.
+/// The groups are described this often while something is changing.
 const CHANGING_INTERVAL_MS: u64 = 1000;
-/// Interval of reading a launch template, except during a resize, ms.
+/// A launch template is read this often, except during a resize.
 const TEMPLATE_INTERVAL_MS: u64 = 30_000;
-/// Pause of a group's calls after a failed one, ms. It doubles with each further failure.
+/// After a failed call, its group backs off for this time, which doubles with each further failure.
 const FIRST_PAUSE_MS: u64 = 1000;
 const LONGEST_PAUSE_MS: u64 = 8000;
 /// More calls wait for the next round, so that the groups are described in between.
@@ -39,7 +38,7 @@ pub struct AutoScalingController {
     pub region: Arc<dyn Region>,
 }
 
-/// Memory of one term; times are ms on the session table's clock.
+/// What the controller remembers within one Raft term. Times are on the session table's clock.
 #[derive(Default)]
 pub struct LoopState {
     described_ms: Option<u64>,
@@ -47,7 +46,7 @@ pub struct LoopState {
     is_current: bool,
     /// When each launch template was read.
     template_ms: BTreeMap<String, u64>,
-    /// By instance type.
+    /// The number of vCPUs of each instance type that has been looked up.
     vcpus: BTreeMap<String, u32>,
     /// The groups whose latest call failed.
     failures: BTreeMap<String, Failure>,
@@ -60,6 +59,15 @@ struct Failure {
 }
 
 impl LoopState {
+    fn back_off(&mut self, name: &str, error: &str, now_ms: u64) {
+        let pause_ms = match self.failures.get(name) {
+            Some(previous) => LONGEST_PAUSE_MS.min(2 * previous.pause_ms),
+            None => FIRST_PAUSE_MS,
+        };
+        let failure = Failure { error: error.to_owned(), at_ms: now_ms, pause_ms };
+        self.failures.insert(name.to_owned(), failure);
+    }
+
     /// A failed call may have had an effect, so its group is described again before the next one.
     fn is_paused(&self, name: &str) -> bool {
         let failure = self.failures.get(name);
@@ -68,7 +76,7 @@ impl LoopState {
 }
 
 impl AutoScalingController {
-    /// Runs for ever; does nothing while another coordinator leads.
+    /// Runs forever, but does nothing while another coordinator leads.
     pub async fn run(self) {
         let mut loop_state = LoopState::default();
         loop {
@@ -77,12 +85,13 @@ impl AutoScalingController {
         }
     }
 
-    /// One round, if this coordinator leads; takes and returns the loop state.
+    /// Runs one round if this coordinator leads, and returns the state for the next round.
     pub async fn run_once(&self, mut loop_state: LoopState) -> LoopState {
         let state = self.leader.state();
         if !self.leader.leads() || state.spec.groups.is_empty() {
             return LoopState::default();
         }
+
         let now_ms = self.leader.sessions.now_ms();
         let is_changing = !loop_state.is_current || self.is_changing(&state);
         let interval_ms = if is_changing { CHANGING_INTERVAL_MS } else { DESCRIBE_INTERVAL_MS };
@@ -90,66 +99,74 @@ impl AutoScalingController {
             loop_state.described_ms = Some(now_ms);
             self.observe(&state, &mut loop_state).await;
         }
+
         if loop_state.is_current {
             self.make_calls(&mut loop_state).await;
         }
         loop_state
     }
 
-    /// Counts the call if it failed, and gives AWS's text.
-    fn counted<T>(&self, result: Result<T, CloudError>) -> Result<T, String> {
+    /// Counts a failed call in the metrics, and turns its error into AWS's message.
+    fn track_error<T>(&self, result: Result<T, CloudError>) -> Result<T, String> {
         result.map_err(|error| {
             self.leader.counters.ec2_errors.inc();
             error.to_string()
         })
     }
 
-    /// Whether AWS's next answer may differ from the last one, or a decision waits for it.
+    /// Whether AWS's next response may differ from the last one, or a decision waits for it.
     fn is_changing(&self, state: &ClusterState) -> bool {
         let external = self.leader.external.lock();
         let observed = &external.observed.auto_scaling;
-        let is_settled = |seen: &ObservedAutoScalingGroup| {
+        let is_settled = |observation: &ObservedAutoScalingGroup| {
             let serves = |(id, instance): (&NodeId, &ObservedInstance)| {
                 instance.lifecycle == InstanceLifecycle::InService
-                    && (seen.group == Group::Coordinators || state.nodes.contains_key(id))
+                    && (observation.group == Group::Coordinators || state.nodes.contains_key(id))
             };
-            seen.error.is_none()
-                && seen.instances.len() == seen.desired as usize
-                && seen.instances.iter().all(serves)
-                && !state.is_resizing(seen.group)
+            observation.error.is_none()
+                && observation.instances.len() == observation.desired as usize
+                && observation.instances.iter().all(serves)
+                && !state.is_resizing(observation.group)
         };
+
         observed.is_empty()
             || !observed.values().all(is_settled)
             || !state.nodes.values().all(|node| node.stays())
     }
 
     async fn observe(&self, state: &ClusterState, loop_state: &mut LoopState) {
-        let places = places(&self.leader, state);
+        let places = locate_groups(&self.leader, state);
         let names: Vec<String> = places.keys().cloned().collect();
         let before = self.leader.external.lock().observed.auto_scaling.clone();
-        let described = self.counted(self.region.describe_groups(&names).await);
+        let described = self.track_error(self.region.describe_groups(&names).await);
         loop_state.is_current = described.is_ok();
+
         let mut observed = Observed::new();
         match described {
-            Ok(found) => {
-                for found in found {
-                    let Some(place) = places.get(&found.name) else { continue };
-                    let mut seen = translate(&found, place, before.get(&found.name));
-                    let details = self.add_details(state, &found.name, &mut seen, loop_state).await;
-                    let failure = loop_state.failures.get(&found.name);
-                    seen.error = failure.map(|failure| failure.error.clone()).or(details.err());
-                    observed.insert(found.name, seen);
+            Ok(descriptions) => {
+                for description in descriptions {
+                    let Some(place) = places.get(&description.name) else { continue };
+                    let mut observation =
+                        translate(&description, place, before.get(&description.name));
+                    let details = self
+                        .add_details(state, &description.name, &mut observation, loop_state)
+                        .await;
+                    let failure = loop_state.failures.get(&description.name);
+                    observation.error =
+                        failure.map(|failure| failure.error.clone()).or(details.err());
+                    observed.insert(description.name, observation);
                 }
             }
             // A failed call proves nothing, so the earlier observations stay.
             Err(error) => {
                 warn!(error, "Auto Scaling groups not described");
                 observed.clone_from(&before);
-                for seen in observed.values_mut() {
-                    seen.error = Some(error.clone());
+                for observation in observed.values_mut() {
+                    observation.error = Some(error.clone());
                 }
             }
         }
+
         let changed = observed != before;
         self.leader.external.lock().observed.auto_scaling = observed;
         if changed {
@@ -162,57 +179,66 @@ impl AutoScalingController {
         &self,
         state: &ClusterState,
         name: &str,
-        seen: &mut ObservedAutoScalingGroup,
+        observation: &mut ObservedAutoScalingGroup,
         loop_state: &mut LoopState,
     ) -> Result<(), String> {
-        self.read_template(state, name, seen, loop_state).await?;
-        if let Some(Launch { instance_type, .. }) = &seen.template {
+        self.read_template(state, name, observation, loop_state).await?;
+        if let Some(Launch { instance_type, .. }) = &observation.template {
             if !loop_state.vcpus.contains_key(instance_type) {
-                let found = self.counted(self.region.instance_type(instance_type).await)?;
-                let found = found.ok_or_else(|| format!("there is no type {instance_type}"))?;
-                loop_state.vcpus.insert(instance_type.clone(), found.vcpus);
+                let description =
+                    self.track_error(self.region.instance_type(instance_type).await)?;
+                let description =
+                    description.ok_or_else(|| format!("there is no type {instance_type}"))?;
+                loop_state.vcpus.insert(instance_type.clone(), description.vcpus);
             }
-            seen.vcpus = loop_state.vcpus.get(instance_type).copied();
+            observation.vcpus = loop_state.vcpus.get(instance_type).copied();
         }
+
         // A node reports its type and image itself.
         let is_needed = |id: &NodeId| {
-            seen.group == Group::Coordinators
-                || (state.is_resizing(seen.group) && !state.nodes.contains_key(id))
+            observation.group == Group::Coordinators
+                || (state.is_resizing(observation.group) && !state.nodes.contains_key(id))
         };
-        let unknown = seen.active().filter(|(id, found)| found.launch.is_none() && is_needed(id));
+        let unknown = observation
+            .active()
+            .filter(|(id, instance)| instance.launch.is_none() && is_needed(id));
         let unknown: Vec<String> = unknown.map(|(id, _)| id.0.clone()).collect();
         if !unknown.is_empty() {
-            for found in self.counted(self.region.describe_instances(&unknown).await)? {
-                if let Some(instance) = seen.instances.get_mut(&NodeId(found.id)) {
+            for description in self.track_error(self.region.describe_instances(&unknown).await)? {
+                if let Some(instance) = observation.instances.get_mut(&NodeId(description.id)) {
                     instance.launch =
-                        Some(Launch { instance_type: found.kind, image: found.image });
+                        Some(Launch { instance_type: description.kind, image: description.image });
                 }
             }
         }
-        if seen.active().count() >= seen.desired as usize {
+
+        if observation.active().count() >= observation.desired as usize {
             return Ok(());
         }
-        self.counted(self.region.last_error(name).await)?.map_or(Ok(()), Err)
+        match self.track_error(self.region.last_error(name).await)? {
+            Some(launch_error) => Err(launch_error),
+            None => Ok(()),
+        }
     }
 
     async fn read_template(
         &self,
         state: &ClusterState,
         name: &str,
-        seen: &mut ObservedAutoScalingGroup,
+        observation: &mut ObservedAutoScalingGroup,
         loop_state: &mut LoopState,
     ) -> Result<(), String> {
-        let resize = state.groups.get(&seen.group).and_then(|group| group.resize.as_ref());
-        let interval_ms = match resize.filter(|_| state.is_resizing(seen.group)) {
-            Some(resize) if seen.template.as_ref() != Some(&resize.to) => 0,
+        let resize = state.groups.get(&observation.group).and_then(|group| group.resize.as_ref());
+        let interval_ms = match resize.filter(|_| state.is_resizing(observation.group)) {
+            Some(resize) if observation.template.as_ref() != Some(&resize.to) => 0,
             Some(_) => DESCRIBE_INTERVAL_MS,
             None => TEMPLATE_INTERVAL_MS,
         };
+
         let now_ms = self.leader.sessions.now_ms();
-        let read_ms = loop_state.template_ms.get(name).filter(|_| seen.template.is_some());
+        let read_ms = loop_state.template_ms.get(name).filter(|_| observation.template.is_some());
         if read_ms.is_none_or(|read_ms| now_ms.saturating_sub(*read_ms) >= interval_ms) {
-            let found = self.counted(self.region.launch_template(name).await)?;
-            seen.template = Some(Launch { instance_type: found.instance_type, image: found.image });
+            observation.template = Some(self.track_error(self.region.launch_template(name).await)?);
             loop_state.template_ms.insert(name.to_owned(), now_ms);
         }
         Ok(())
@@ -222,12 +248,14 @@ impl AutoScalingController {
         for _ in 0..CALLS_PER_ROUND {
             // A former leader that was paused has an old state. So each call is decided again
             // after a quorum has confirmed this one.
-            if self.next_call(loop_state).is_none() || self.leader.raft.read_index().await.is_err()
+            if self.choose_next_call(loop_state).is_none()
+                || self.leader.raft.read_index().await.is_err()
             {
                 return;
             }
-            let Some(call) = self.next_call(loop_state) else { return };
-            let result = self.counted(self.call(&call).await);
+
+            let Some(call) = self.choose_next_call(loop_state) else { return };
+            let result = self.track_error(self.call(&call).await);
             match &result {
                 Ok(()) => {
                     info!(group = call.name(), %call, "Auto Scaling called");
@@ -235,21 +263,15 @@ impl AutoScalingController {
                 }
                 Err(error) => {
                     warn!(group = call.name(), %call, error, "call to Auto Scaling failed");
-                    let earlier = loop_state.failures.get(call.name());
-                    let pause_ms = earlier.map_or(FIRST_PAUSE_MS, |earlier| 2 * earlier.pause_ms);
-                    let failure = Failure {
-                        error: error.clone(),
-                        at_ms: self.leader.sessions.now_ms(),
-                        pause_ms: pause_ms.min(LONGEST_PAUSE_MS),
-                    };
-                    loop_state.failures.insert(call.name().to_owned(), failure);
+                    loop_state.back_off(call.name(), error, self.leader.sessions.now_ms());
                 }
             }
+
             let mut external = self.leader.external.lock();
-            if let Some(seen) = external.observed.auto_scaling.get_mut(call.name()) {
+            if let Some(observation) = external.observed.auto_scaling.get_mut(call.name()) {
                 match result {
-                    Ok(()) => record_effect(&call, seen),
-                    Err(error) => seen.error = Some(error),
+                    Ok(()) => record_effect(&call, observation),
+                    Err(error) => observation.error = Some(error),
                 }
             }
             drop(external);
@@ -257,9 +279,9 @@ impl AutoScalingController {
         }
     }
 
-    /// Also forgets the failures of groups that need no call any more.
-    fn next_call(&self, loop_state: &mut LoopState) -> Option<Call> {
-        let calls = groups::calls(&self.leader.state(), &self.leader.observations());
+    /// Chooses the next call, and forgets the failures of groups that no longer need one.
+    fn choose_next_call(&self, loop_state: &mut LoopState) -> Option<Call> {
+        let calls = groups::plan_calls(&self.leader.state(), &self.leader.observations());
         loop_state.failures.retain(|name, _| calls.iter().any(|call| call.name() == name));
         calls.into_iter().find(|call| !loop_state.is_paused(call.name()))
     }
@@ -281,26 +303,28 @@ impl AutoScalingController {
     }
 }
 
-/// All Auto Scaling groups of the cluster by name, each with its group and its only zone. Their
+/// Maps the name of each Auto Scaling group of the cluster to its node group and zone. Their
 /// launch templates have the same names.
-pub fn places(leader: &Leader, state: &ClusterState) -> BTreeMap<String, (Group, Option<Zone>)> {
-    let nodes =
-        leader.settings.user_data.groups.iter().map(|one| {
-            (one.name.clone(), (catalogue::group(one.group), one.zone.clone().map(Zone)))
-        });
+pub fn locate_groups(
+    leader: &Leader,
+    state: &ClusterState,
+) -> BTreeMap<String, (Group, Option<Zone>)> {
+    let nodes = leader.settings.user_data.groups.iter().map(|entry| {
+        (entry.name.clone(), (catalogue::group(entry.group), entry.zone.clone().map(Zone)))
+    });
     let slots = state.coordinators.slots.values();
     let coordinators =
         slots.map(|slot| (slot.group.clone(), (Group::Coordinators, Some(slot.zone.clone()))));
     nodes.chain(coordinators).collect()
 }
 
-/// What the answer does not contain is taken from the observation `before`.
+/// Turns AWS's description into an observation. What it lacks is carried over from `before`.
 fn translate(
-    found: &AutoScalingGroup,
+    description: &AutoScalingGroup,
     (group, zone): &(Group, Option<Zone>),
     before: Option<&ObservedAutoScalingGroup>,
 ) -> ObservedAutoScalingGroup {
-    let instances = found.instances.iter().map(|instance| {
+    let instances = description.instances.iter().map(|instance| {
         let id = NodeId(instance.id.clone());
         let launch = before.and_then(|before| before.instances.get(&id)?.launch.clone());
         let lifecycle = match instance.lifecycle {
@@ -311,12 +335,13 @@ fn translate(
         };
         (id, ObservedInstance { lifecycle, protected: instance.protected, launch })
     });
+
     ObservedAutoScalingGroup {
         group: *group,
         zone: zone.clone(),
-        desired: found.desired,
-        max_size: found.max_size,
-        launch_suspended: found.launch_suspended,
+        desired: description.desired,
+        max_size: description.max_size,
+        launch_suspended: description.launch_suspended,
         template: before.and_then(|before| before.template.clone()),
         vcpus: before.and_then(|before| before.vcpus),
         instances: instances.collect(),
@@ -325,19 +350,19 @@ fn translate(
 }
 
 /// Updates the observation after a successful call, so that the call is not due again.
-fn record_effect(call: &Call, seen: &mut ObservedAutoScalingGroup) {
+fn record_effect(call: &Call, observation: &mut ObservedAutoScalingGroup) {
     match call {
         Call::Protect { instances, .. } => {
-            for (id, instance) in &mut seen.instances {
+            for (id, instance) in &mut observation.instances {
                 instance.protected |= instances.contains(id);
             }
         }
         Call::SetCapacity { desired, max_size, .. } => {
-            seen.desired = *desired;
-            seen.max_size = *max_size;
+            observation.desired = *desired;
+            observation.max_size = *max_size;
         }
         Call::Terminate { instance, .. } | Call::CompleteTermination { instance, .. } => {
-            if let Some(instance) = seen.instances.get_mut(instance) {
+            if let Some(instance) = observation.instances.get_mut(instance) {
                 instance.lifecycle = InstanceLifecycle::Terminating;
             }
         }

@@ -1,4 +1,4 @@
-//! The cluster's status on S3, for readers without a certificate: the web page and `publish`.
+//! The cluster's status on S3, for readers without a certificate: the web app and `publish`.
 
 use std::{
     collections::BTreeMap,
@@ -23,9 +23,9 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 /// How many of the newest events the status contains.
 const EVENTS: usize = 200;
-/// The role of the driver's driver. Only a driver that runs can say why a job waits.
+/// The name of the driver's role. Only a driver that runs can say why a job waits.
 const DRIVER: &str = "driver";
-const NO_DRIVER: &str = "The service that converts videos is not running.";
+const NO_DRIVER: &str = "The service that transcodes videos is not running.";
 
 pub struct StatusRecord {
     pub leader: Arc<Leader>,

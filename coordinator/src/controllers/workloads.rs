@@ -1,4 +1,4 @@
-//! Reads the services that run as pods, for `vpctl status`, the web page and the planner.
+//! Reads the services that run as pods, for `vpctl status`, the web app and the planner.
 
 use std::collections::BTreeMap;
 

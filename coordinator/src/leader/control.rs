@@ -132,7 +132,7 @@ impl Control {
                 let observed = &mut self.leader.external.lock().observed;
                 failure_detector::record_brake(&state, &obs, &mut observed.brake_history);
                 alarms::record_unhealthy(&state, &obs, &mut observed.unhealthy_since_ms);
-                groups::record(&state, &obs, &mut observed.scaling);
+                groups::update_timers(&state, &obs, &mut observed.scaling);
             }
             passes += 1;
             // Changes first, then events about them: an event in between would change the state

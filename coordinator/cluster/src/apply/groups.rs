@@ -16,25 +16,28 @@ fn group_mut(state: &mut ClusterState, group: Group) -> Result<&mut GroupState, 
 pub fn set_bounds(
     state: &mut ClusterState,
     group: Group,
-    (min, max): (u32, u32),
+    min: u32,
+    max: u32,
     events: &mut Events,
 ) -> Result<(), Rejection> {
-    let mut wanted = state.spec.clone();
-    let settings = wanted.groups.get_mut(&group).ok_or(Rejection::NoSuchGroup(group))?;
+    let mut new_spec = state.spec.clone();
+    let settings = new_spec.groups.get_mut(&group).ok_or(Rejection::NoSuchGroup(group))?;
     settings.min = min;
     settings.max = max;
-    spec::replace(state, wanted)?;
+    spec::replace(state, new_spec)?;
+
     let size = group_mut(state, group)?.size;
     events.record(group, EventKind::GroupBoundsChanged { min, max, size });
     Ok(())
 }
 
-/// `work_s` and `tasks`: the demand, for the event.
+/// Scales the workers to `to` nodes. `work_s` and `tasks` only explain the change in its event.
 pub fn set_size(
     state: &mut ClusterState,
     group: Group,
     to: u32,
-    (work_s, tasks): (u64, u32),
+    work_s: u64,
+    tasks: u32,
     events: &mut Events,
 ) -> Result<(), Rejection> {
     let settings = state.spec.groups.get(&group).ok_or(Rejection::NoSuchGroup(group))?;
@@ -43,6 +46,7 @@ pub fn set_size(
     if !is_allowed || *size == to {
         return Err(Rejection::SizeNotAllowed { group, size: to });
     }
+
     let from = std::mem::replace(size, to);
     events.record(group, EventKind::GroupScaled { from, to, work_s, tasks });
     Ok(())
@@ -58,20 +62,24 @@ pub fn leave(
     if !node.is_live() {
         return Err(Rejection::NodeState { node: id.clone(), lifecycle: node.lifecycle });
     }
-    let is_first = || state.nodes_of(node.group).all(|(_, other)| other.leaving.is_none());
+
+    let is_none_leaving = || state.nodes_of(node.group).all(|(_, other)| other.leaving.is_none());
     let is_allowed = match why {
         Leave::ScaleIn => state.shares(node.group).into_iter().any(|(zone, share)| {
             node.stays()
                 && node.is_in(zone)
                 && state.staying(node.group, zone).len() > share as usize
         }),
-        Leave::Resize => state.is_resizing(node.group) && state.is_outdated(node) && is_first(),
-        Leave::Maintenance => is_first(),
+        Leave::Resize => {
+            state.is_resizing(node.group) && state.is_outdated(node) && is_none_leaving()
+        }
+        Leave::Maintenance => is_none_leaving(),
         Leave::Spot | Leave::Terminating => node.leaving < Some(why),
     };
     if !is_allowed {
         return Err(Rejection::NodeStays { node: id.clone() });
     }
+
     let node = node_mut(state, id)?;
     node.leaving = Some(why);
     if !why.awaits_replacement() {
@@ -95,7 +103,7 @@ pub fn drain_replaced(
     Ok(())
 }
 
-pub fn join_failed(
+pub fn record_failed_join(
     state: &mut ClusterState,
     group: Group,
     instance: &NodeId,
@@ -113,7 +121,7 @@ pub fn join_failed(
 }
 
 /// Halts a resize if this node, which was lost or terminated, is one of its new instances.
-pub fn node_failed(
+pub fn record_node_failure(
     state: &mut ClusterState,
     id: &NodeId,
     events: &mut Events,
@@ -129,7 +137,8 @@ pub fn node_failed(
 pub fn start_resize(
     state: &mut ClusterState,
     group: Group,
-    (from, to): (&Launch, &Launch),
+    from: &Launch,
+    to: &Launch,
     events: &mut Events,
 ) -> Result<(), Rejection> {
     match state.spec.groups.get_mut(&group) {
@@ -137,13 +146,16 @@ pub fn start_resize(
         None if group == Group::Coordinators => {}
         None => return Err(Rejection::NoSuchGroup(group)),
     }
-    let found = state.groups.entry(group).or_default();
+
+    let group_state = state.groups.entry(group).or_default();
     // Until a resize is done, not all instances have had its target.
-    let earlier = found.resize.take().filter(|old| old.status != ResizeStatus::Done || from == to);
+    let earlier =
+        group_state.resize.take().filter(|old| old.status != ResizeStatus::Done || from == to);
     let from = earlier.map_or_else(|| from.clone(), |old| old.from);
     events.record(group, EventKind::ResizeStarted { from: from.clone(), to: to.clone() });
-    found.resize = Some(Resize { from, to: to.clone(), status: ResizeStatus::Running });
-    found.join_failed = false;
+    group_state.resize = Some(Resize { from, to: to.clone(), status: ResizeStatus::Running });
+    group_state.join_failed = false;
+
     keep_undrained_nodes(state, group);
     cancel_needless_drains(state, group, events);
     Ok(())
@@ -185,11 +197,13 @@ fn end_resize(state: &mut ClusterState, group: Group, end: ResizeStatus) -> Resu
 /// drain may never end, for example because the slot does not fit on the new type.
 fn cancel_needless_drains(state: &mut ClusterState, group: Group, events: &mut Events) {
     let needless = state.nodes_of(group).filter(|(id, node)| {
-        (node.leaving, node.lifecycle) == (Some(Leave::Resize), Lifecycle::Draining)
+        node.leaving == Some(Leave::Resize)
+            && node.lifecycle == Lifecycle::Draining
             && !state.is_outdated(node)
             && state.held_by(id).any(|(_, slot)| slot.node.is_none())
     });
     let needless: Vec<NodeId> = needless.map(|(id, _)| id.clone()).collect();
+
     for (id, node) in state.nodes.iter_mut().filter(|(id, _)| needless.contains(id)) {
         node.leaving = None;
         node.lifecycle = Lifecycle::Ready;

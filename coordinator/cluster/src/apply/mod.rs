@@ -74,18 +74,18 @@ fn change(
             nodes::register(state, node, &machine, events)
         }
         Command::SetGroupBounds { group, min, max } => {
-            groups::set_bounds(state, *group, (*min, *max), events)
+            groups::set_bounds(state, *group, *min, *max, events)
         }
         Command::SetGroupSize { group, size, work_s, tasks } => {
-            groups::set_size(state, *group, *size, (*work_s, *tasks), events)
+            groups::set_size(state, *group, *size, *work_s, *tasks, events)
         }
         Command::NodeLeaves { node, why } => groups::leave(state, node, *why, events),
         Command::DrainReplaced { node } => groups::drain_replaced(state, node, events),
         Command::JoinFailed { group, instance } => {
-            groups::join_failed(state, *group, instance, events)
+            groups::record_failed_join(state, *group, instance, events)
         }
         Command::StartResize { group, from, to } => {
-            groups::start_resize(state, *group, (from, to), events)
+            groups::start_resize(state, *group, from, to, events)
         }
         Command::HaltResize { group, why } => groups::halt(state, *group, why, events),
         Command::FinishResize { group } => groups::finish_resize(state, *group, events),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{events::Events, groups::node_failed, lookup::node_mut, spec::create_slots};
+use super::{events::Events, groups::record_node_failure, lookup::node_mut, spec::create_slots};
 use crate::model::{
     BrakeRelease, CLUSTER, ClusterState, EventKind, Group, Lifecycle, Node, NodeId, Rejection,
     Session, Zone,
@@ -82,7 +82,7 @@ pub fn lost(
     }
     found.lifecycle = Lifecycle::Lost;
     events.record(node, EventKind::NodeLost { silent_ms });
-    node_failed(state, node, events)
+    record_node_failure(state, node, events)
 }
 
 pub fn fenced(
@@ -98,7 +98,7 @@ pub fn fenced(
     found.lifecycle = Lifecycle::Fenced;
     events.record(node, EventKind::NodeFenced { confirmed_by: None });
     remove_from_brake_release(state, node);
-    if was_live { node_failed(state, node, events) } else { Ok(()) }
+    if was_live { record_node_failure(state, node, events) } else { Ok(()) }
 }
 
 /// Like [`fenced`], but confirmed by an admin, because EC2 lists a terminated instance only for

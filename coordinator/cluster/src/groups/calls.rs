@@ -8,20 +8,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use thiserror::Error;
 
-use super::{Managed, managed, report::count};
+use super::{ManagedGroup, list_managed, report::count};
 use crate::model::{
     ClusterState, InstanceLifecycle, Lifecycle, Node, NodeId, Observations,
     ObservedAutoScalingGroup, Zone, joined,
 };
 
-/// `name` is the Auto Scaling group. `thiserror` only makes `Display`.
+/// A request to the Auto Scaling group `name`. It derives `Error` only to get `Display`.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Call {
     #[error("protect {} from scale-in", joined(.instances))]
     Protect { name: String, instances: Vec<NodeId> },
     #[error("set the capacity of {name} to {desired}, at most {max_size}")]
     SetCapacity { name: String, desired: u32, max_size: u32 },
-    /// Without decrement.
+    /// Terminates an instance without decrementing the desired capacity.
     #[error("terminate {instance}")]
     Terminate { name: String, instance: NodeId },
     /// Completes the lifecycle hook, so that the termination continues.
@@ -30,6 +30,7 @@ pub enum Call {
 }
 
 impl Call {
+    /// Returns the name of the Auto Scaling group that the call concerns.
     pub fn name(&self) -> &str {
         match self {
             Self::Protect { name, .. }
@@ -40,82 +41,152 @@ impl Call {
     }
 }
 
-/// The calls that are due, in order. If one fails, the later ones of its Auto Scaling group must
-/// not be made.
-pub fn calls(state: &ClusterState, obs: &Observations) -> Vec<Call> {
-    let of_group = |group: Managed<'_>| {
-        group.capacities().iter().flat_map(|capacity| group.calls_for(capacity)).collect::<Vec<_>>()
-    };
-    managed(state, obs).flat_map(of_group).collect()
+/// Lists the calls that are due, in order. If one fails, the caller must skip the later ones for
+/// the same Auto Scaling group.
+pub fn plan_calls(state: &ClusterState, obs: &Observations) -> Vec<Call> {
+    let mut calls = Vec::new();
+    for managed in list_managed(state, obs) {
+        for capacity in managed.plan_capacities() {
+            calls.extend(managed.plan_calls_for(&capacity));
+        }
+    }
+    calls
 }
 
 /// The capacity that an Auto Scaling group should have.
 pub(super) struct Capacity<'a> {
     pub name: &'a String,
-    pub seen: &'a ObservedAutoScalingGroup,
+    pub observed: &'a ObservedAutoScalingGroup,
     pub desired: u32,
     max_size: u32,
 }
 
-impl<'a> Managed<'a> {
-    /// Nodes that leave are added to the capacity only while others are missing. So AWS launches
-    /// their replacements, and launches nothing when they end.
-    pub(super) fn capacities(self) -> Vec<Capacity<'a>> {
+/// The live nodes of an Auto Scaling group that still need their instances.
+#[derive(Default)]
+struct NodeCounts {
+    staying: u32,
+    leaving: u32,
+}
+
+impl<'a> ManagedGroup<'a> {
+    /// Gives each Auto Scaling group its share of the size, plus a surge for replacements.
+    ///
+    /// A leaving node adds to the surge only while its replacement is missing, so AWS launches that
+    /// replacement, but launches nothing more when the node ends. All zones draw on one surge
+    /// budget, which keeps the whole group within `max` + 1 instances.
+    ///
+    /// For example, a group with size 3 and `max` 3 spans the zones a, b and c. Each zone has a
+    /// share of 1, and the surge budget is 3 + 1 - 3 = 1.
+    ///
+    /// | event                              | capacity of a | capacity of b                 |
+    /// |------------------------------------|---------------|-------------------------------|
+    /// | the node in a begins to leave      | 1 + 1         | 1                             |
+    /// | the node in b begins to leave too  | 1 + 1         | 1, because a uses the budget  |
+    /// | the replacement in a is in service | 1             | 1, because a still runs two   |
+    /// | the old instance in a has ended    | 1             | 1 + 1                         |
+    pub(super) fn plan_capacities(self) -> Vec<Capacity<'a>> {
         let holders = self.state.holders();
-        let spare = self.spec.max.saturating_add(1).saturating_sub(self.now.size);
-        let mut beyond_share = self.beyond_share(&holders);
-        let shares = self.spec.shares(self.now.size).into_iter();
+        let surge_budget = self.spec.max.saturating_add(1).saturating_sub(self.status.size);
+        let mut surge_by_zone = self.measure_surges(&holders);
+        let shares = self.spec.shares(self.status.size);
+        let max_shares = self.spec.shares(self.spec.max);
+
         let mut capacities = Vec::new();
-        for ((zone, share), (_, most)) in shares.zip(self.spec.shares(self.spec.max)) {
-            let mut of_zone = self.auto_scaling().filter(|(_, seen)| seen.zone.as_ref() == zone);
-            let Some((name, seen)) = of_zone.next() else { continue };
-            let nodes = seen.active().filter_map(|(id, _)| self.state.nodes.get_key_value(id));
-            let needed =
-                nodes.filter(|(id, node)| node.is_live() && !node.has_left(holders.contains(id)));
-            let (leaving, staying) = needed.fold((0, 0), |(leaving, staying), (_, node)| {
-                if node.stays() { (leaving, staying + 1) } else { (leaving + 1, staying) }
-            });
-            let others = seen.instances.iter().filter(|(id, instance)| {
-                instance.lifecycle == InstanceLifecycle::InService
-                    && self.state.nodes.get(*id).is_none_or(|node| node.leaving.is_none())
-            });
-            let elsewhere = beyond_share.iter().filter(|(other, _)| **other != zone);
-            let free = spare.saturating_sub(elsewhere.map(|(_, instances)| instances).sum());
-            let extra = if others.count() < share as usize { free.min(leaving) } else { 0 };
-            beyond_share.entry(zone).and_modify(|instances| *instances = extra.max(*instances));
-            let max_size = most.saturating_add(1);
-            let limit = if self.now.join_failed { staying + leaving + 1 } else { max_size };
-            let desired = (share + extra).min(limit).min(max_size);
-            capacities.push(Capacity { name, seen, desired, max_size });
+        for ((zone, share), (_, max_share)) in shares.into_iter().zip(max_shares) {
+            let Some((name, observed)) = self.find_auto_scaling_group(zone) else { continue };
+            let nodes = self.count_nodes(observed, &holders);
+
+            let other_zones = surge_by_zone.iter().filter(|(other, _)| **other != zone);
+            let surge_elsewhere = other_zones.map(|(_, surge)| surge).sum();
+            let available_surge = surge_budget.saturating_sub(surge_elsewhere);
+            let lacks_replacement = self.count_staying_instances(observed) < share;
+            let surge = if lacks_replacement { available_surge.min(nodes.leaving) } else { 0 };
+            surge_by_zone.entry(zone).and_modify(|current| *current = surge.max(*current));
+
+            let max_size = max_share.saturating_add(1);
+            let mut desired = (share + surge).min(max_size);
+            if self.status.join_failed {
+                // Instances that cannot join only cost money, so one is launched at a time.
+                desired = desired.min(nodes.staying + nodes.leaving + 1);
+            }
+            capacities.push(Capacity { name, observed, desired, max_size });
         }
         capacities
     }
 
-    /// How many instances each Auto Scaling group may have beyond its share. AWS limits each one
-    /// alone, so only this keeps their sum within `max` + 1.
-    fn beyond_share(self, holders: &BTreeSet<&NodeId>) -> BTreeMap<Option<&'a Zone>, u32> {
-        let of_zone = |(zone, share): (Option<&'a Zone>, u32)| {
-            let (_, seen) = self.auto_scaling().find(|(_, seen)| seen.zone.as_ref() == zone)?;
-            // AWS's answer may be older than a node.
+    /// Counts for each zone the instances beyond its share that exist or may be about to. AWS
+    /// limits each Auto Scaling group separately, so only this count can limit their sum.
+    fn measure_surges(self, holders: &BTreeSet<&NodeId>) -> BTreeMap<Option<&'a Zone>, u32> {
+        let mut surges = BTreeMap::new();
+        for (zone, share) in self.spec.shares(self.status.size) {
+            let Some((_, observed)) = self.find_auto_scaling_group(zone) else { continue };
+
+            // A node may have joined since AWS described the group.
             let unlisted = self.state.nodes_of(self.group).filter(|(id, node)| {
-                node.is_live() && node.is_in(zone) && !seen.instances.contains_key(*id)
+                node.is_live() && node.is_in(zone) && !observed.instances.contains_key(*id)
             });
-            let instances = count(seen.active()) + count(unlisted);
-            // The replacement of such a node may not be listed yet.
-            let nodes = seen.active().filter_map(|(id, _)| self.state.nodes.get_key_value(id));
-            let left = count(nodes.filter(|(id, node)| node.has_left(holders.contains(id))));
-            Some((zone, instances.max(seen.desired).saturating_sub(share).max(left)))
-        };
-        self.spec.shares(self.now.size).into_iter().filter_map(of_zone).collect()
+            let running = count(observed.active()) + count(unlisted);
+            let beyond_share = running.max(observed.desired).saturating_sub(share);
+
+            // A drained node may have a replacement that AWS does not list yet.
+            let drained =
+                self.list_nodes(observed).filter(|(id, node)| node.has_left(holders.contains(id)));
+            surges.insert(zone, beyond_share.max(count(drained)));
+        }
+        surges
     }
 
-    pub(super) fn calls_for(self, capacity: &Capacity<'_>) -> Vec<Call> {
-        let Capacity { name, seen, desired, max_size } = *capacity;
+    fn find_auto_scaling_group(
+        self,
+        zone: Option<&Zone>,
+    ) -> Option<(&'a String, &'a ObservedAutoScalingGroup)> {
+        self.auto_scaling_groups().find(|(_, observed)| observed.zone.as_ref() == zone)
+    }
+
+    /// Lists the nodes on the active instances of an Auto Scaling group.
+    fn list_nodes(
+        self,
+        observed: &'a ObservedAutoScalingGroup,
+    ) -> impl Iterator<Item = (&'a NodeId, &'a Node)> {
+        observed.active().filter_map(move |(id, _)| self.state.nodes.get_key_value(id))
+    }
+
+    fn count_nodes(
+        self,
+        observed: &'a ObservedAutoScalingGroup,
+        holders: &BTreeSet<&NodeId>,
+    ) -> NodeCounts {
+        let mut counts = NodeCounts::default();
+        for (id, node) in self.list_nodes(observed) {
+            if !node.is_live() || node.has_left(holders.contains(id)) {
+                continue;
+            }
+            if node.stays() {
+                counts.staying += 1;
+            } else {
+                counts.leaving += 1;
+            }
+        }
+        counts
+    }
+
+    /// Counts the instances in service that are not leaving, whether or not they have joined.
+    fn count_staying_instances(self, observed: &ObservedAutoScalingGroup) -> u32 {
+        count(observed.instances.iter().filter(|(id, instance)| {
+            let is_leaving = self.state.nodes.get(*id).is_some_and(|node| node.leaving.is_some());
+            instance.lifecycle == InstanceLifecycle::InService && !is_leaving
+        }))
+    }
+
+    /// Lists the calls that bring one Auto Scaling group to `capacity`.
+    pub(super) fn plan_calls_for(self, capacity: &Capacity<'_>) -> Vec<Call> {
+        let Capacity { name, observed, desired, max_size } = *capacity;
         let holders: BTreeSet<&NodeId> = self.state.holders();
         let has_left = |id: &NodeId, node: &Node| node.has_left(holders.contains(id));
         let mut calls = Vec::new();
-        // First, because the proof that a lost node is gone waits for it.
-        for (id, instance) in &seen.instances {
+
+        // Lifecycle hooks come first, because the proof that a lost node is gone waits for them.
+        for (id, instance) in &observed.instances {
             let is_unused = self.state.nodes.get(id).is_none_or(|node| {
                 matches!(node.lifecycle, Lifecycle::Lost | Lifecycle::Fenced) || has_left(id, node)
             });
@@ -123,21 +194,24 @@ impl<'a> Managed<'a> {
                 calls.push(Call::CompleteTermination { name: name.clone(), instance: id.clone() });
             }
         }
-        let unprotected = seen.instances.iter().filter(|(_, instance)| {
+
+        let unprotected = observed.instances.iter().filter(|(_, instance)| {
             instance.lifecycle == InstanceLifecycle::InService && !instance.protected
         });
         let instances: Vec<NodeId> = unprotected.map(|(id, _)| id.clone()).collect();
         if !instances.is_empty() {
             calls.push(Call::Protect { name: name.clone(), instances });
         }
-        if (seen.desired, seen.max_size) != (desired, max_size) {
+
+        if observed.desired != desired || observed.max_size != max_size {
             calls.push(Call::SetCapacity { name: name.clone(), desired, max_size });
         }
-        for (id, _) in seen.active() {
+
+        for (id, _) in observed.active() {
             let is_due = match self.state.nodes.get(id) {
                 Some(node) => has_left(id, node),
                 None if self.is_obsolete(id) => true,
-                None => self.now.join_failed && self.has_failed_to_join(id),
+                None => self.status.join_failed && self.has_failed_to_join(id),
             };
             if is_due {
                 calls.push(Call::Terminate { name: name.clone(), instance: id.clone() });

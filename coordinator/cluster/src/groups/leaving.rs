@@ -5,7 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use super::{Decision, Managed, demand::running_tasks};
+use super::{Decision, ManagedGroup, demand::count_running_tasks};
 use crate::{
     failure_detector::suspected_after_ms,
     health::{is_healthy, is_pod_healthy},
@@ -15,10 +15,10 @@ use crate::{
     },
 };
 
-/// Whether a type with this memory can replace each node of the group.
+/// Checks that an instance type with this much memory can replace each node of the group.
 ///
 /// # Errors
-/// It is too small.
+/// Returns [`Rejection::TypeTooSmall`] if the roles of a node reserve more memory than that.
 pub fn check_resize(state: &ClusterState, group: Group, memory_mib: u32) -> Result<(), Rejection> {
     let mut reserved: BTreeMap<&NodeId, u32> = BTreeMap::new();
     for (id, slot) in &state.slots {
@@ -29,30 +29,45 @@ pub fn check_resize(state: &ClusterState, group: Group, memory_mib: u32) -> Resu
             *sum = sum.saturating_add(role.memory_mib);
         }
     }
-    // A group may have no node now.
-    let on_each = state.spec.roles.values().filter(|role| role.group == group && role.per_node);
-    let on_each = on_each.fold(0, |sum: u32, role| sum.saturating_add(role.memory_mib));
-    let needs_mib = reserved.into_values().fold(on_each, u32::max);
+
+    // The per-node roles must fit even if the group has no node at the moment.
+    let per_node_roles =
+        state.spec.roles.values().filter(|role| role.group == group && role.per_node);
+    let per_node_mib = per_node_roles.fold(0, |sum: u32, role| sum.saturating_add(role.memory_mib));
+    let needs_mib = reserved.into_values().fold(per_node_mib, u32::max);
     if needs_mib > memory_mib {
         return Err(Rejection::TypeTooSmall { group, needs_mib, memory_mib });
     }
     Ok(())
 }
 
-/// The nodes that are drained, or whose per-node slots are not all healthy.
-pub(super) fn unready<'a>(state: &'a ClusterState, obs: &Observations) -> BTreeSet<&'a NodeId> {
+/// Finds the nodes that are drained, or whose per-node slots are not all healthy.
+pub(super) fn find_unready_nodes<'a>(
+    state: &'a ClusterState,
+    obs: &Observations,
+) -> BTreeSet<&'a NodeId> {
     let unhealthy = state.slots.iter().filter(|(id, slot)| !is_healthy(obs, id, slot));
     let drained = state.nodes.iter().filter(|(_, node)| node.lifecycle != Lifecycle::Ready);
     unhealthy.filter_map(|(_, slot)| slot.node.as_ref()).chain(drained.map(|(id, _)| id)).collect()
 }
 
-impl<'a> Managed<'a> {
+/// What removing a node costs. The fields are in order of priority, and the cheapest node leaves.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct RemovalCost {
+    running_tasks: Option<u32>,
+    sets_resize_back: bool,
+    volumes: usize,
+    is_ready: bool,
+    is_up_to_date: bool,
+}
+
+impl<'a> ManagedGroup<'a> {
     pub(super) fn choose_leavers(self, decision: &mut Decision) {
-        let before = decision.commands.len();
         self.follow_notices(decision);
         self.continue_leaving(decision);
+
         // These choices depend on the size and on who leaves, so they wait for the next pass.
-        if before == 0 && decision.commands.is_empty() {
+        if decision.commands.is_empty() {
             for (zone, share) in self.state.shares(self.group) {
                 self.remove_surplus(zone, share, decision);
             }
@@ -71,7 +86,7 @@ impl<'a> Managed<'a> {
             let why = match self.notice(id) {
                 Some(Notice::Spot) => Leave::Spot,
                 Some(Notice::Terminating) => Leave::Terminating,
-                // Only an event: the replacement would often get the same advice.
+                // The node stays, because its replacement would often get the same advice.
                 Some(Notice::Rebalance) => {
                     let subject = id.to_string();
                     let event = EventKind::RebalanceAdvised;
@@ -83,6 +98,7 @@ impl<'a> Managed<'a> {
                 }
                 Some(Notice::Maintenance) | None => continue,
             };
+
             // The leader's own termination of an empty node is announced too.
             let has_left = node.has_left(self.state.held_by(id).next().is_some());
             if node.leaving < Some(why) && !has_left {
@@ -94,8 +110,9 @@ impl<'a> Managed<'a> {
     /// Starts the drain of a node whose replacement is ready, and says what the others wait for.
     fn continue_leaving(self, decision: &mut Decision) {
         let state = self.state;
-        let tasks = running_tasks(self.state, self.obs);
-        let unusable = LazyCell::new(|| self.unusable_workers());
+        let tasks = count_running_tasks(self.state, self.obs);
+        let unusable = LazyCell::new(|| self.find_unusable_workers());
+
         let leaves = |(_, node): &(&NodeId, &Node)| node.is_live() && node.leaving.is_some();
         for (id, node) in state.nodes_of(self.group).filter(leaves) {
             let reason = if node.lifecycle == Lifecycle::Ready {
@@ -117,107 +134,144 @@ impl<'a> Managed<'a> {
 
     /// Whether its Auto Scaling group has enough ready nodes without it.
     fn is_replaced(self, node: &Node) -> bool {
-        let unready = unready(self.state, self.obs);
+        let unready = find_unready_nodes(self.state, self.obs);
         self.state.shares(self.group).into_iter().any(|(zone, share)| {
             let staying = self.state.staying(self.group, zone).into_iter();
-            let ready = staying.filter(|(id, _)| !unready.contains(id) && self.is_heard(id));
+            let ready =
+                staying.filter(|(id, _)| !unready.contains(id) && self.has_recent_heartbeat(id));
             node.is_in(zone) && ready.count() >= share as usize
         })
     }
 
-    /// Such nodes have no data and get no tasks, so nothing is lost if they leave first.
-    fn unusable_workers(self) -> BTreeSet<&'a NodeId> {
-        if self.group == Group::Workers { unready(self.state, self.obs) } else { BTreeSet::new() }
+    /// Finds the unready workers. They have no data and get no tasks, so they may leave first.
+    fn find_unusable_workers(self) -> BTreeSet<&'a NodeId> {
+        if self.group == Group::Workers {
+            find_unready_nodes(self.state, self.obs)
+        } else {
+            BTreeSet::new()
+        }
     }
 
-    fn is_heard(self, id: &NodeId) -> bool {
-        let heartbeat_ms = self.obs.nodes.get(id).and_then(|seen| seen.last_heartbeat_ms);
+    fn has_recent_heartbeat(self, id: &NodeId) -> bool {
+        let heartbeat_ms = self.obs.nodes.get(id).and_then(|observed| observed.last_heartbeat_ms);
         let limit_ms = suspected_after_ms(self.obs.lease_ms);
         heartbeat_ms.is_some_and(|at_ms| self.obs.now_ms.saturating_sub(at_ms) <= limit_ms)
     }
 
-    /// Nodes beyond the size leave: those without data first, then idle ones.
+    /// Makes the nodes beyond the share of a zone leave, in the order of their [`RemovalCost`].
     fn remove_surplus(self, zone: Option<&Zone>, share: u32, decision: &mut Decision) {
         let state = self.state;
         let obs = self.obs;
         let mut staying = state.staying(self.group, zone);
         let surplus = staying.len().saturating_sub(share as usize);
+
         // AWS replaces a dead instance, and its replacement may join before the death is noticed.
-        let joined = obs.scaling.last_join.get(&self.group);
-        let is_counted = joined.is_some_and(|(session, at_ms)| {
+        let last_join = obs.scaling.last_join.get(&self.group);
+        let is_count_reliable = last_join.is_some_and(|(session, at_ms)| {
             obs.now_ms.saturating_sub(*at_ms) >= obs.lease_ms
-                && staying.iter().all(|(id, node)| node.session <= *session && self.is_heard(id))
+                && staying
+                    .iter()
+                    .all(|(id, node)| node.session <= *session && self.has_recent_heartbeat(id))
         });
-        if surplus == 0 || !is_counted {
+        if surplus == 0 || !is_count_reliable {
             return;
         }
-        let tasks = running_tasks(state, obs);
-        let unready = unready(state, obs);
-        let with_data =
+
+        let tasks = count_running_tasks(state, obs);
+        let unready = find_unready_nodes(state, obs);
+        let slots_with_data =
             state.slots.iter().filter(|(id, slot)| slot.volume.is_some() && !state.is_surplus(id));
-        let with_data: Vec<&NodeId> =
-            with_data.filter_map(|(_, slot)| slot.holder.as_ref()).collect();
+        let volume_holders: Vec<&NodeId> =
+            slots_with_data.filter_map(|(_, slot)| slot.holder.as_ref()).collect();
+
         // After an undo, the node that was to replace another one is the surplus.
         let outdated_first = state.is_resizing(self.group)
             && staying.iter().all(|(id, node)| state.is_outdated(node) || !unready.contains(id));
         staying.sort_by_cached_key(|(id, node)| {
-            let is_current = !state.is_outdated(node);
-            let volumes = with_data.iter().filter(|holder| *holder == id).count();
-            let tasks = tasks.get(node.address.as_str()).copied();
-            (tasks, outdated_first && is_current, volumes, !unready.contains(id), is_current)
+            let is_up_to_date = !state.is_outdated(node);
+            RemovalCost {
+                running_tasks: tasks.get(node.address.as_str()).copied(),
+                sets_resize_back: outdated_first && is_up_to_date,
+                volumes: volume_holders.iter().filter(|holder| *holder == id).count(),
+                is_ready: !unready.contains(id),
+                is_up_to_date,
+            }
         });
-        let leave =
-            |(id, _): (&NodeId, _)| Command::NodeLeaves { node: id.clone(), why: Leave::ScaleIn };
-        decision.commands.extend(staying.into_iter().take(surplus).map(leave));
+
+        for (id, _) in staying.into_iter().take(surplus) {
+            decision.commands.push(Command::NodeLeaves { node: id.clone(), why: Leave::ScaleIn });
+        }
     }
 
     /// Chooses the next node for maintenance or for a resize. Only one is replaced at a time, and
     /// only while everything on the other nodes is healthy.
     fn replace_next(self, decision: &mut Decision) {
-        let resize = self.now.resize.as_ref().filter(|resize| self.may_continue(resize, decision));
-        let why = |id: &NodeId, node: &Node| match self.notice(id) {
-            Some(Notice::Maintenance) => Some(Leave::Maintenance),
-            _ => (resize.is_some() && self.state.is_outdated(node)).then_some(Leave::Resize),
-        };
-        let nodes = || self.state.nodes_of(self.group);
-        let mut due: Vec<_> = nodes().filter_map(|(id, node)| Some((id, why(id, node)?))).collect();
-        if (due.is_empty() && resize.is_none()) || nodes().any(|(_, node)| node.leaving.is_some()) {
+        let resize = self.status.resize.as_ref();
+        let is_resizing = resize.is_some_and(|resize| self.may_continue(resize, decision));
+        let mut candidates = self.list_nodes_to_replace(is_resizing);
+        let has_work = is_resizing || !candidates.is_empty();
+        let is_any_leaving =
+            self.state.nodes_of(self.group).any(|(_, node)| node.leaving.is_some());
+        if !has_work || is_any_leaving {
             return;
         }
-        let is_complete = nodes().all(|(id, node)| node.is_live() && self.is_heard(id))
-            && nodes().count() == self.now.size as usize
-            && self.unjoined().next().is_none();
-        if !is_complete {
+        if !self.is_complete() {
             return self.block(decision, GateReason::GroupIncomplete);
         }
-        let unhealthy = self.unhealthy();
-        let unusable = self.unusable_workers();
-        // The node may be the cause, for example because its type is too small.
-        let is_alone = |id: &NodeId| unhealthy.iter().all(|(_, node)| *node == Some(id));
-        // An image may break all workers. An unhealthy replacement still blocks the next one.
-        due.sort_by_cached_key(|(id, _)| !unusable.contains(id));
-        let is_due = |id: &NodeId| due.iter().any(|(other, _)| *other == id);
-        let only_due_fail = unhealthy.iter().all(|(_, node)| node.is_some_and(is_due));
-        let is_safe = |id: &NodeId| is_alone(id) || (only_due_fail && unusable.contains(id));
-        match (due.iter().find(|(id, _)| is_safe(id)), unhealthy.first()) {
-            (Some(&(id, why)), _) => {
-                decision.commands.push(Command::NodeLeaves { node: id.clone(), why });
-            }
-            (None, Some((name, _))) => {
-                self.block(decision, GateReason::ServiceUnhealthy { name: name.clone() });
-            }
-            (None, None) => decision.commands.push(Command::FinishResize { group: self.group }),
+
+        // An image may break all workers, so unusable ones go first. An unhealthy replacement still
+        // blocks the next one.
+        let unhealthy = self.list_unhealthy_services();
+        let unusable = self.find_unusable_workers();
+        candidates.sort_by_cached_key(|(id, _)| !unusable.contains(id));
+        let is_candidate = |id: &NodeId| candidates.iter().any(|(other, _)| *other == id);
+        let only_candidates_fail = unhealthy.iter().all(|(_, node)| node.is_some_and(is_candidate));
+
+        let next = candidates.iter().find(|(id, _)| {
+            // The node itself may cause the failures, for example because its type is too small.
+            let are_others_healthy = unhealthy.iter().all(|(_, node)| *node == Some(id));
+            are_others_healthy || (only_candidates_fail && unusable.contains(id))
+        });
+
+        if let Some(&(id, why)) = next {
+            decision.commands.push(Command::NodeLeaves { node: id.clone(), why });
+        } else if let Some((name, _)) = unhealthy.first() {
+            self.block(decision, GateReason::ServiceUnhealthy { name: name.clone() });
+        } else {
+            decision.commands.push(Command::FinishResize { group: self.group });
         }
+    }
+
+    fn list_nodes_to_replace(self, is_resizing: bool) -> Vec<(&'a NodeId, Leave)> {
+        let mut candidates = Vec::new();
+        for (id, node) in self.state.nodes_of(self.group) {
+            if self.notice(id) == Some(Notice::Maintenance) {
+                candidates.push((id, Leave::Maintenance));
+            } else if is_resizing && self.state.is_outdated(node) {
+                candidates.push((id, Leave::Resize));
+            }
+        }
+        candidates
+    }
+
+    /// Whether the group has exactly its size in responsive nodes, and no instance is booting.
+    fn is_complete(self) -> bool {
+        let nodes = || self.state.nodes_of(self.group);
+        nodes().all(|(id, node)| node.is_live() && self.has_recent_heartbeat(id))
+            && nodes().count() == self.status.size as usize
+            && self.list_unjoined().next().is_none()
     }
 
     /// Whether a resize runs, and new instances would get its type and image.
     fn may_continue(self, resize: &Resize, decision: &mut Decision) -> bool {
-        let mut templates = self.auto_scaling().map(|(_, seen)| seen.template.as_ref()).peekable();
+        let mut templates =
+            self.auto_scaling_groups().map(|(_, observed)| observed.template.as_ref()).peekable();
         let reason = match &resize.status {
             ResizeStatus::Done => return false,
             ResizeStatus::Halted(why) => GateReason::ResizeHalted { why: why.clone() },
             ResizeStatus::Running => {
-                if templates.peek().is_some() && templates.all(|one| one == Some(&resize.to)) {
+                if templates.peek().is_some() && templates.all(|launch| launch == Some(&resize.to))
+                {
                     return true;
                 }
                 GateReason::TemplateDiffers { to: resize.to.clone() }
@@ -227,16 +281,18 @@ impl<'a> Managed<'a> {
         false
     }
 
-    /// The slots and pods of the group that are not healthy, each with its node.
-    fn unhealthy(self) -> Vec<(String, Option<&'a NodeId>)> {
+    /// Lists the names of the unhealthy slots and pods of the group, each with its node.
+    fn list_unhealthy_services(self) -> Vec<(String, Option<&'a NodeId>)> {
         let state = self.state;
         let obs = self.obs;
-        let is_ours = |id: &SlotId| state.role(id).is_some_and(|role| role.group == self.group);
+        let is_in_group = |id: &SlotId| state.role(id).is_some_and(|role| role.group == self.group);
         let slots = state.slots.iter().filter(|(id, slot)| {
-            is_ours(id) && !state.is_surplus(id) && !is_healthy(obs, id, slot)
+            is_in_group(id) && !state.is_surplus(id) && !is_healthy(obs, id, slot)
         });
+
         let pods = obs.workloads.values().flat_map(|workload| &workload.pods);
         let pods = pods.filter(|pod| self.group == Group::Core && !is_pod_healthy(state, pod));
+
         let slots = slots.map(|(id, slot)| (id.to_string(), slot.holder.as_ref()));
         slots.chain(pods.map(|pod| (pod.name.clone(), pod.node.as_ref()))).collect()
     }

@@ -1,4 +1,5 @@
-//! The size of the node groups, and which nodes leave them. `docs/scaling.md` has the policy.
+//! The size of the node groups, and which nodes leave them. `docs/operating/scaling.md` has the
+//! policy.
 //!
 //! ```text
 //! demand     the driver's report -> the number of workers: out at once, in after a quiet period
@@ -16,10 +17,12 @@ mod demand;
 mod leaving;
 mod report;
 
-pub use calls::{Call, calls};
-pub use demand::{Demand, demand};
+pub use calls::{Call, plan_calls};
+pub use demand::{Demand, estimate_demand};
 pub use leaving::check_resize;
-pub use report::{GroupReport, alarms, explain, find_unhealthy_nodes, report};
+pub use report::{GroupReport, explain, find_alarms, find_unhealthy_nodes, report};
+
+use std::collections::BTreeMap;
 
 use crate::model::{
     ClusterState, Command, ExternalText, Gate, GateReason, Group, GroupSpec, GroupState, NodeId,
@@ -28,79 +31,83 @@ use crate::model::{
 
 /// A managed group, with everything that decisions about it read.
 #[derive(Clone, Copy)]
-struct Managed<'a> {
+struct ManagedGroup<'a> {
     state: &'a ClusterState,
     obs: &'a Observations,
     group: Group,
     spec: &'a GroupSpec,
-    now: &'a GroupState,
+    status: &'a GroupState,
 }
 
+/// The changes to propose to Raft, and the reasons why other changes wait.
 #[derive(Debug, Default)]
 pub struct Decision {
     pub commands: Vec<Command>,
     pub gates: Vec<Gate>,
 }
 
-fn managed<'a>(
+fn list_managed<'a>(
     state: &'a ClusterState,
     obs: &'a Observations,
-) -> impl Iterator<Item = Managed<'a>> {
+) -> impl Iterator<Item = ManagedGroup<'a>> {
     state.spec.groups.iter().filter_map(move |(group, spec)| {
-        Some(Managed { state, obs, group: *group, spec, now: state.groups.get(group)? })
+        Some(ManagedGroup { state, obs, group: *group, spec, status: state.groups.get(group)? })
     })
 }
 
-/// The next changes of all groups, and what blocks others.
+/// Decides the next changes of all groups, and says what blocks the others.
 pub fn decide(state: &ClusterState, obs: &Observations) -> Decision {
-    let mut all = Decision::default();
-    for Decision { commands, gates } in managed(state, obs).map(Managed::decide) {
-        all.commands.extend(commands);
-        all.gates.extend(gates);
+    let mut decision = Decision::default();
+    for Decision { commands, gates } in list_managed(state, obs).map(ManagedGroup::decide) {
+        decision.commands.extend(commands);
+        decision.gates.extend(gates);
     }
+
     for (name, role) in &state.spec.roles {
         let wanted = state.wanted(name);
         if !role.per_node && wanted < role.pref {
-            all.gates.push(Gate::new(name, GateReason::CoreTooSmall { wanted, pref: role.pref }));
+            let reason = GateReason::CoreTooSmall { wanted, pref: role.pref };
+            decision.gates.push(Gate::new(name, reason));
         }
     }
-    all
+    decision
 }
 
-/// Updates the timers. The leader calls it in each pass.
-pub fn record(state: &ClusterState, obs: &Observations, history: &mut ScalingHistory) {
+/// Updates the timers on which scaling depends. The leader calls this in each pass.
+pub fn update_timers(state: &ClusterState, obs: &Observations, history: &mut ScalingHistory) {
     demand::record(state, obs, history);
+
     let mut unjoined = Vec::new();
     let mut blocked = Vec::new();
-    for group in managed(state, obs) {
-        unjoined.extend(group.unjoined().cloned());
-        let gates =
-            group.decide().gates.into_iter().filter(|gate| report::is_problem(&gate.reason));
-        blocked.extend(gates.map(|gate| gate.subject));
-        let newest = state.nodes_of(group.group).map(|(_, node)| node.session).max();
-        let newest = newest.unwrap_or_default();
-        if history.last_join.get(&group.group).is_none_or(|(session, _)| *session < newest) {
-            history.last_join.insert(group.group, (newest, obs.now_ms));
+    for managed in list_managed(state, obs) {
+        unjoined.extend(managed.list_unjoined().cloned());
+
+        let gates = managed.decide().gates;
+        let problems = gates.into_iter().filter(|gate| report::is_problem(&gate.reason));
+        blocked.extend(problems.map(|gate| gate.subject));
+
+        let sessions = state.nodes_of(managed.group).map(|(_, node)| node.session);
+        let newest_session = sessions.max().unwrap_or_default();
+        let last_join = history.last_join.get(&managed.group);
+        if last_join.is_none_or(|(session, _)| *session < newest_session) {
+            history.last_join.insert(managed.group, (newest_session, obs.now_ms));
         }
     }
-    keep_since(&mut history.unjoined_since_ms, unjoined, obs.now_ms);
-    keep_since(&mut history.blocked_since_ms, blocked, obs.now_ms);
+
+    reconcile_timers(&mut history.unjoined_since_ms, unjoined, obs.now_ms);
+    reconcile_timers(&mut history.blocked_since_ms, blocked, obs.now_ms);
 }
 
-/// Leaves exactly `keys` in the map. New ones get `now_ms`.
-fn keep_since<K: Ord>(
-    since_ms: &mut std::collections::BTreeMap<K, u64>,
-    keys: Vec<K>,
-    now_ms: u64,
-) {
-    let old = std::mem::take(since_ms);
+/// Keeps the running timers of `keys`, starts their missing ones, and drops all others.
+fn reconcile_timers<K: Ord>(since_ms: &mut BTreeMap<K, u64>, keys: Vec<K>, now_ms: u64) {
+    let previous = std::mem::take(since_ms);
     for key in keys {
-        let at_ms = old.get(&key).copied().unwrap_or(now_ms);
-        since_ms.insert(key, at_ms);
+        let started_ms = previous.get(&key).copied().unwrap_or(now_ms);
+        since_ms.insert(key, started_ms);
     }
 }
 
-impl<'a> Managed<'a> {
+impl<'a> ManagedGroup<'a> {
     fn decide(self) -> Decision {
         let mut decision = Decision::default();
         if self.group == Group::Workers {
@@ -111,14 +118,16 @@ impl<'a> Managed<'a> {
         decision
     }
 
-    /// Its Auto Scaling groups that have been observed, by name.
-    fn auto_scaling(self) -> impl Iterator<Item = (&'a String, &'a ObservedAutoScalingGroup)> {
-        self.obs.auto_scaling.iter().filter(move |(_, seen)| seen.group == self.group)
+    /// Lists the group's Auto Scaling groups that have been observed, with their names.
+    fn auto_scaling_groups(
+        self,
+    ) -> impl Iterator<Item = (&'a String, &'a ObservedAutoScalingGroup)> {
+        self.obs.auto_scaling.iter().filter(move |(_, observed)| observed.group == self.group)
     }
 
-    /// Instances that run and are not nodes.
-    fn unjoined(self) -> impl Iterator<Item = &'a NodeId> {
-        let active = self.auto_scaling().flat_map(|(_, seen)| seen.active());
+    /// Lists the instances that run but have not joined as nodes.
+    fn list_unjoined(self) -> impl Iterator<Item = &'a NodeId> {
+        let active = self.auto_scaling_groups().flat_map(|(_, observed)| observed.active());
         active.map(|(id, _)| id).filter(move |id| !self.state.nodes.contains_key(*id))
     }
 
@@ -135,13 +144,15 @@ impl<'a> Managed<'a> {
 
     /// Whether an instance was launched before the running resize changed its launch template.
     fn is_obsolete(self, id: &NodeId) -> bool {
-        let resize = self.now.resize.as_ref().filter(|_| self.state.is_resizing(self.group));
-        resize.is_some_and(|resize| {
-            self.auto_scaling().any(|(_, seen)| {
-                let launch = seen.instances.get(id).and_then(|instance| instance.launch.as_ref());
-                seen.template.as_ref() == Some(&resize.to)
-                    && launch.is_some_and(|launch| *launch != resize.to)
-            })
+        let Some(resize) = &self.status.resize else { return false };
+        if !self.state.is_resizing(self.group) {
+            return false;
+        }
+
+        self.auto_scaling_groups().any(|(_, observed)| {
+            let has_new_template = observed.template.as_ref() == Some(&resize.to);
+            let launch = observed.instances.get(id).and_then(|instance| instance.launch.as_ref());
+            has_new_template && launch.is_some_and(|launch| *launch != resize.to)
         })
     }
 
@@ -151,29 +162,32 @@ impl<'a> Managed<'a> {
 
     /// Finds instances that do not join, and why missing ones are not launched.
     fn check_launches(self, decision: &mut Decision) {
-        let failed = self.unjoined().find(|id| self.has_failed_to_join(id));
+        let failed = self.list_unjoined().find(|id| self.has_failed_to_join(id));
         if let Some(instance) = failed
-            && (!self.now.join_failed || self.state.is_resizing(self.group))
+            && (!self.status.join_failed || self.state.is_resizing(self.group))
         {
             let group = self.group;
             let instance = instance.clone();
             decision.commands.push(Command::JoinFailed { group, instance });
         }
-        let is_short = self.state.staying(self.group, None).len() < self.now.size as usize;
-        if self.now.join_failed && is_short {
+
+        let lacks_nodes = self.state.staying(self.group, None).len() < self.status.size as usize;
+        if self.status.join_failed && lacks_nodes {
             self.block(decision, GateReason::JoinFailed);
         }
-        let capacities = self.capacities();
+
+        let capacities = self.plan_capacities();
         if capacities.len() < self.state.shares(self.group).len() {
             self.block(decision, GateReason::AutoScalingUnknown);
         }
+
         for capacity in capacities {
-            let seen = capacity.seen;
-            let lacks = seen.active().count() < capacity.desired as usize;
-            if lacks && seen.launch_suspended {
+            let observed = capacity.observed;
+            let lacks_instances = observed.active().count() < capacity.desired as usize;
+            if lacks_instances && observed.launch_suspended {
                 self.block(decision, GateReason::LaunchSuspended { name: capacity.name.clone() });
-            } else if let Some(error) = &seen.error
-                && (lacks || !self.calls_for(&capacity).is_empty())
+            } else if let Some(error) = &observed.error
+                && (lacks_instances || !self.plan_calls_for(&capacity).is_empty())
             {
                 self.block(decision, GateReason::AwsRefuses { error: ExternalText::new(error) });
             }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Demand, Managed, demand, leaving::unready, managed};
+use super::{Demand, ManagedGroup, estimate_demand, leaving::find_unready_nodes, list_managed};
 use crate::alarms::FIRST_START_ALARM_DELAY_MS;
 use crate::health::is_healthy;
 use crate::model::{
@@ -10,6 +10,7 @@ use crate::model::{
     Observations, Phase, Resize,
 };
 
+/// The state of a group, as `vpctl groups` and the metrics show it. All counts are nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupReport {
     pub group: Group,
@@ -19,13 +20,14 @@ pub struct GroupReport {
     pub size: u32,
     /// Nodes that stay, and whose per-node slots are healthy.
     pub ready: u32,
-    /// Requested from AWS or started, and not ready yet.
+    /// Nodes that have been requested from AWS or have started, but are not ready yet.
     pub booting: u32,
     /// Nodes that stay and have booted, but are not ready (see [`find_unhealthy_nodes`]).
     pub unhealthy: u32,
     pub leaving: u32,
-    /// Only for workers.
+    /// Only the workers have a demand.
     pub demand: Option<Demand>,
+    /// The time since the driver's report was last current.
     pub signal_age_ms: Option<u64>,
     pub resize: Option<Resize>,
     /// Nodes that stay and have the type and image of the latest resize.
@@ -50,6 +52,7 @@ pub fn find_unhealthy_nodes<'a>(
         let has_failed_probe = obs.phase(id, slot.generation) == Phase::Unhealthy;
         !is_healthy(obs, id, slot) && (slot.initialized || has_failed_probe || is_overdue)
     });
+
     // The slots of other nodes are expected to stop.
     let is_in_service = |id: &&NodeId| {
         state.nodes.get(*id).is_some_and(|node| node.lifecycle == Lifecycle::Ready && node.stays())
@@ -57,50 +60,56 @@ pub fn find_unhealthy_nodes<'a>(
     failing.filter_map(|(_, slot)| slot.node.as_ref()).filter(is_in_service).collect()
 }
 
-/// A report for each managed node group.
+/// Builds a report for each managed node group.
 pub fn report(state: &ClusterState, obs: &Observations) -> Vec<GroupReport> {
-    let unready = unready(state, obs);
+    let unready = find_unready_nodes(state, obs);
     let unhealthy_nodes = find_unhealthy_nodes(state, obs);
-    let report = |managed: Managed<'_>| {
-        let Managed { group, spec, now, .. } = managed;
+
+    let report = |managed: ManagedGroup<'_>| {
+        let ManagedGroup { group, spec, status, .. } = managed;
         let staying = state.staying(group, None);
         let ready = count(staying.iter().filter(|(id, _)| !unready.contains(id)));
         let unhealthy = count(staying.iter().filter(|(id, _)| unhealthy_nodes.contains(id)));
         let drained = count(staying.iter().filter(|(_, node)| node.lifecycle != Lifecycle::Ready));
         let gates = managed.decide().gates;
         let signal_ms = obs.scaling.signal_ms.filter(|_| group == Group::Workers);
+
         GroupReport {
             group,
             instance_type: spec.instance_type.clone(),
             min: spec.min,
             max: spec.max,
-            size: now.size,
+            size: status.size,
             ready,
-            booting: now.size.saturating_sub(ready + unhealthy + drained),
+            booting: status.size.saturating_sub(ready + unhealthy + drained),
             unhealthy,
             leaving: count(state.nodes_of(group).filter(|(_, node)| node.leaving.is_some())),
-            demand: demand(state, obs).filter(|_| group == Group::Workers),
+            demand: estimate_demand(state, obs).filter(|_| group == Group::Workers),
             signal_age_ms: signal_ms.map(|at_ms| obs.now_ms.saturating_sub(at_ms)),
-            resize: now.resize.clone(),
+            resize: status.resize.clone(),
             replaced: count(staying.iter().filter(|(_, node)| !state.is_outdated(node))),
-            is_alarm: managed.overdue(&gates).is_some(),
+            is_alarm: managed.find_overdue_gate(&gates).is_some(),
             gates,
         }
     };
-    managed(state, obs).map(report).collect()
+    list_managed(state, obs).map(report).collect()
 }
 
-/// Sentences with the numbers behind the size of a group.
+/// Explains the size of a group in sentences. Returns none if the group is not managed.
 pub fn explain(state: &ClusterState, obs: &Observations, group: Group) -> Vec<String> {
-    let Some(managed) = managed(state, obs).find(|managed| managed.group == group) else {
+    let Some(managed) = list_managed(state, obs).find(|managed| managed.group == group) else {
         return Vec::new();
     };
-    let Managed { spec, now, .. } = managed;
-    let mut sentences = vec![format!("its size is {}, of {} to {}", now.size, spec.min, spec.max)];
+
+    let ManagedGroup { spec, status, .. } = managed;
+    let mut sentences =
+        vec![format!("its size is {}, of {} to {}", status.size, spec.min, spec.max)];
     if group != Group::Workers {
         return sentences;
     }
-    let Some(Demand { work_s, tasks, cores, vcpus, nodes, wanted, stuck }) = demand(state, obs)
+
+    let Some(Demand { work_s, tasks, cores, vcpus, nodes, wanted, stuck }) =
+        estimate_demand(state, obs)
     else {
         let age_s = obs.scaling.signal_ms.map(|at_ms| obs.now_ms.saturating_sub(at_ms) / 1000);
         sentences.push(match age_s {
@@ -109,15 +118,19 @@ pub fn explain(state: &ClusterState, obs: &Observations, group: Group) -> Vec<St
         });
         return sentences;
     };
+
     sentences.push(format!(
         "{work_s} s of work in {tasks} tasks / {} s = {cores} cores = {nodes} nodes of {vcpus} \
          vCPUs; {wanted} wanted",
         spec.target_s
     ));
     sentences.extend(stuck.map(|job| format!("job {job} finishes no task, so it counts as one")));
-    if wanted < now.size {
-        let left_s = managed.idle_ms().saturating_sub(managed.quiet_for_ms(now.size)) / 1000;
-        sentences.push(format!("it shrinks in {left_s} s unless more work arrives"));
+
+    if wanted < status.size {
+        let remaining_s =
+            managed.idle_ms().saturating_sub(managed.quiet_for_ms(status.size)) / 1000;
+
+        sentences.push(format!("it shrinks in {remaining_s} s unless more work arrives"));
     }
     sentences
 }
@@ -128,11 +141,11 @@ pub(super) fn is_problem(reason: &GateReason) -> bool {
     !matches!(reason, GateReason::AtMaximum { .. } | GateReason::TasksRunning { .. })
 }
 
-/// One alarm for each group that has been blocked for `timeout_s`.
-pub fn alarms(state: &ClusterState, obs: &Observations) -> Vec<Alarm> {
-    let alarm = |managed: Managed<'_>| {
+/// Returns one alarm for each group that has been blocked for `timeout_s`.
+pub fn find_alarms(state: &ClusterState, obs: &Observations) -> Vec<Alarm> {
+    let alarm = |managed: ManagedGroup<'_>| {
         let gates = managed.decide().gates;
-        let Gate { subject, reason } = managed.overdue(&gates)?;
+        let Gate { subject, reason } = managed.find_overdue_gate(&gates)?;
         let name = managed.group.to_string();
         let text =
             if *subject == name { reason.to_string() } else { format!("{subject}: {reason}") };
@@ -141,11 +154,11 @@ pub fn alarms(state: &ClusterState, obs: &Observations) -> Vec<Alarm> {
             kind: AlarmKind::GroupBlocked { gate: ExternalText::new(text) },
         })
     };
-    managed(state, obs).filter_map(alarm).collect()
+    list_managed(state, obs).filter_map(alarm).collect()
 }
 
-impl Managed<'_> {
-    fn overdue(self, gates: &[Gate]) -> Option<&Gate> {
+impl ManagedGroup<'_> {
+    fn find_overdue_gate(self, gates: &[Gate]) -> Option<&Gate> {
         let since_ms = |gate: &Gate| self.obs.scaling.blocked_since_ms.get(&gate.subject);
         gates.iter().find(|gate| is_problem(&gate.reason) && self.is_overdue(since_ms(gate)))
     }

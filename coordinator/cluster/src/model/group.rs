@@ -7,7 +7,7 @@ use thiserror::Error;
 
 use super::ids::{NodeId, Session, Zone};
 
-/// Instances of one type and purpose. `thiserror` only makes `Display`.
+/// Instances of one type and purpose. It derives `Error` only to get `Display`.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Error, Serialize, Deserialize,
 )]
@@ -20,7 +20,7 @@ pub enum Group {
     /// Follows the work that waits.
     #[error("workers")]
     Workers,
-    /// Not nodes, so they have no `GroupSpec`. They can only be resized.
+    /// Coordinators are not nodes, so they have no `GroupSpec` and can only be resized.
     #[error("coordinators")]
     Coordinators,
 }
@@ -41,14 +41,14 @@ impl FromStr for Group {
     }
 }
 
-/// The settings of a node group. `docs/scaling.md` explains them.
+/// The settings of a node group. `docs/operating/scaling.md` explains them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupSpec {
     /// Only a resize changes it.
     pub instance_type: String,
     pub min: u32,
     pub max: u32,
-    /// Each of these zones has an Auto Scaling group. Empty: one spans all zones.
+    /// Each of these zones has an Auto Scaling group. If there are none, one spans all zones.
     pub zones: Vec<Zone>,
     /// The group gets enough cores to finish the waiting work in this time.
     pub target_s: u32,
@@ -59,12 +59,12 @@ pub struct GroupSpec {
 }
 
 impl GroupSpec {
-    /// About the time in which an instance boots and takes its first task.
+    /// This is about the time in which an instance boots and takes its first task.
     pub const DEFAULT_TARGET_S: u32 = 60;
     pub const DEFAULT_IDLE_S: u32 = 120;
     pub const DEFAULT_TIMEOUT_S: u32 = 300;
 
-    /// The group's Auto Scaling groups, each by its zone, and how many of `size` nodes each has.
+    /// Spreads `size` nodes over the zones. The first zones get the remainder.
     pub fn shares(&self, size: u32) -> Vec<(Option<&Zone>, u32)> {
         let count = u32::try_from(self.zones.len()).unwrap_or(u32::MAX);
         if count == 0 {
@@ -85,7 +85,7 @@ pub struct GroupState {
     pub resize: Option<Resize>,
 }
 
-/// What a launch template makes.
+/// The instance type and image of a launch template or an instance.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Error, Serialize, Deserialize)]
 #[error("{instance_type} with {image}")]
 pub struct Launch {
@@ -159,12 +159,12 @@ pub enum Notice {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ObservedAutoScalingGroup {
     pub group: Group,
-    /// None: it spans all zones.
+    /// This is `None` if the group spans all zones.
     pub zone: Option<Zone>,
     pub desired: u32,
     pub max_size: u32,
     pub launch_suspended: bool,
-    /// What its launch template makes, and the vCPUs of that type. None: not read yet.
+    /// The launch template and the vCPUs of its instance type are `None` until they have been read.
     pub template: Option<Launch>,
     pub vcpus: Option<u32>,
     pub instances: BTreeMap<NodeId, ObservedInstance>,
@@ -184,7 +184,7 @@ pub struct ObservedInstance {
     pub lifecycle: InstanceLifecycle,
     /// AWS does not choose it when the desired capacity falls.
     pub protected: bool,
-    /// Needed only of coordinators, because the state has that of each node.
+    /// This is read only for instances that are not nodes, because nodes report it themselves.
     pub launch: Option<Launch>,
 }
 
@@ -205,7 +205,7 @@ pub enum InstanceLifecycle {
     Terminating,
 }
 
-/// The leader's timers for scaling (`groups::record`). A new leader starts them again.
+/// The leader's timers for scaling (`groups::update_timers`). A new leader starts them again.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScalingHistory {
     /// When the driver's report was last current, and since when it has been without a break.
