@@ -1,5 +1,5 @@
-"""Endpoints of the control API for the instance manager (instance_manager): list all instances, confirm a
-termination, and give a notice. The instance manager lists once a second, so timeouts are checked then.
+"""Endpoints of the control API for the instance manager: list all instances, confirm a
+termination, and give a notice. It lists once a second, so timeouts are checked then.
 """
 
 import json
@@ -8,7 +8,7 @@ import re
 
 import backends
 import notices
-from corrections import groups, lifecycle, refresh, zones
+from corrections import groups, lifecycle, zones
 from strict import Strict
 
 _CONFIRM = re.compile(r"^/_instance_manager/instances/(i-[0-9a-f]+)/terminated$")
@@ -52,7 +52,7 @@ def list_instances() -> list[dict]:
 
 
 def confirm_terminated(instance_id: str) -> tuple[str, dict]:
-    """The instance manager confirms that no process of the instance is left: marks it as `terminated`.
+    """Marks an instance as `terminated`, because the instance manager found no process of it.
     Returns status line and body.
     """
     found = [i for i in backends.ec2().all_instances() if i.id == instance_id]
@@ -64,7 +64,6 @@ def confirm_terminated(instance_id: str) -> tuple[str, dict]:
         }
     groups.retry_now(backends.scaling())
     groups.advance(backends.scaling())
-    refresh.advance(backends.scaling())
     return "200 OK", {"id": instance_id, "state": found[0].state}
 
 

@@ -1,8 +1,8 @@
-//! The load balancer of a local region: serves the web page and S3 at one address.
+//! The load balancer of a local region: serves the web app and S3 at one address.
 //!
 //! ```text
 //! browser ──> balancer ──┬─ /BUCKET/… ──────> S3
-//!                        └─ everything else ─> a node whose page is ready
+//!                        └─ everything else ─> a node whose web app is ready
 //! kubectl, redis-cli, RTMP, SRT ──> balancer ─> the first node that serves the port
 //! ```
 //!
@@ -35,7 +35,7 @@ const CHECK: Duration = Duration::from_secs(1);
 const CONNECT: Duration = Duration::from_secs(1);
 /// How long a request is retried while no node accepts it.
 const RETRY: Duration = Duration::from_secs(4);
-/// Requests to the page are small: videos go to S3.
+/// Requests to the web app are small: videos go to S3.
 const MAX_REQUEST: usize = 1024 * 1024;
 /// RFC 9110, section 7.6.1.
 const HOP_BY_HOP_HEADERS: [HeaderName; 5] =
@@ -158,7 +158,7 @@ async fn serves(node: &str, port: u16) -> std::io::Result<&str> {
     Ok(node)
 }
 
-/// Updates the lists of running nodes and of nodes whose page is ready.
+/// Updates the lists of running nodes and of nodes whose web app is ready.
 async fn check(
     launcher: Launcher,
     deployed: watch::Receiver<Deployed>,
@@ -182,8 +182,8 @@ async fn check(
         });
         let mut ready: Vec<String> = join_all(asked).await.into_iter().flatten().collect();
         if ready.is_empty() {
-            // The machine may be busy and answers late. Nodes without the page refuse connections
-            // at once.
+            // The machine may be busy and answers late. Nodes without the web app refuse
+            // connections at once.
             ready.clone_from(&nodes);
         }
         if *found.borrow() != ready {
@@ -206,7 +206,7 @@ async fn forward(
         let answer = balancer.send(&balancer.config.s3_endpoint_url, &parts, body).await;
         return answer.unwrap_or_else(|error| unavailable("S3", &error));
     }
-    // The page's service limits the calls of each address. It reads only the last address of the
+    // The web app's service limits the calls of each address. It reads only the last address of the
     // header, because a client can forge the others.
     if let Ok(address) = client.ip().to_string().parse() {
         request.headers_mut().append("x-forwarded-for", address);
@@ -227,7 +227,7 @@ impl Balancer {
     async fn to_page(&self, request: Request) -> Response {
         let (parts, body) = request.into_parts();
         let Ok(body) = to_bytes(body, MAX_REQUEST).await else {
-            return (StatusCode::PAYLOAD_TOO_LARGE, "the page accepts requests up to 1 MiB\n")
+            return (StatusCode::PAYLOAD_TOO_LARGE, "the web app accepts requests up to 1 MiB\n")
                 .into_response();
         };
         let end = Instant::now() + RETRY;
@@ -240,13 +240,13 @@ impl Balancer {
                     Err(error) if error.is_connect() || parts.method.is_safe() => {
                         tracing::info!(node, %error, "retrying a request on the next node");
                     }
-                    Err(error) => return unavailable("the page", &error),
+                    Err(error) => return unavailable("the web app", &error),
                 }
             }
             tokio::time::sleep(CHECK).await;
         }
         let page = "<!doctype html><title>vp</title><meta http-equiv=refresh content=1>\
-                    <p>The page is starting. It appears here in a moment.";
+                    <p>The web app is starting. It appears here in a moment.";
         (StatusCode::SERVICE_UNAVAILABLE, Html(page)).into_response()
     }
 

@@ -22,7 +22,7 @@ enum Program {
     InstanceManager,
     /// Invoke functions on S3 events
     Lambda,
-    /// Serve the web page and S3 at one address
+    /// Serve the web app and S3 at one address
     LoadBalancer,
     /// Start the instance with this directory in new namespaces (the instance manager calls this)
     #[value(hide = true)]

@@ -8,7 +8,6 @@ from . import (
     hooks,
     images,
     lifecycle,
-    refresh,
     subnets,
     templates,
     volumes,
@@ -18,5 +17,5 @@ from . import (
 def apply() -> None:
     """Patches moto's classes in this process."""
     of_ec2 = (subnets, lifecycle, volumes, images, templates)
-    for correction in (*of_ec2, groups, hooks, refresh, account):
+    for correction in (*of_ec2, groups, hooks, account):
         correction.apply()

@@ -32,7 +32,7 @@ class Strict:
         return self.unreliable.answer(call, is_of_role, start_response, service)
 
     def for_instance_manager(self, list_instances: Callable[[], list[dict]]) -> list[dict]:
-        """Changes the instance manager's list of instances. The caller holds the lock on moto's state."""
+        """Changes the instance manager's list. The caller holds the lock on moto's state."""
         delays.advance()
         listed = list_instances()
         for stack in self.stacks():

@@ -104,7 +104,7 @@ def _attachment(volume: str):
 
 
 def _has_device(attachment) -> bool:
-    """The instance manager removes a device only when it is not mounted (src/instance_manager/devices.rs)."""
+    """The instance manager removes a device only when it is not mounted."""
     serials = pathlib.Path("instances", attachment.instance.id).glob("block/*/device/serial")
     try:
         return attachment.volume.id.replace("-", "") in [path.read_text() for path in serials]

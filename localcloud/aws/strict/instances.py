@@ -23,7 +23,10 @@ table inet security_groups {{
 
 
 def configure(stack: Stack, listed: list[dict], keys: Keys, services: str) -> None:
-    """Changes the stack's instances in the instance manager's list. `services` is the region's address."""
+    """Changes the stack's instances in the instance manager's list.
+
+    `services` is the region's address.
+    """
     launches = _launches(stack)
     members = [
         (one, launches[group])

@@ -33,7 +33,7 @@ class Region:
         self.url = f"http://127.{network}.0.2:5000"
 
     def client(self, service: str, keys: dict[str, str] | None = None, **options):
-        """`keys` are those of an instance in the instance manager's list. Default: the operator's."""
+        """`keys` are those of a listed instance. By default the operator's are used."""
         keys = keys or {"AccessKeyId": "test", "SecretAccessKey": "test", "Token": None}
         return boto3.client(
             service,

@@ -161,32 +161,3 @@ def test_a_volume_of_another_zone_or_for_an_ending_instance_is_refused(region):
     assert refusal(group.ec2.attach_volume, VolumeId=far, **place) == "InvalidVolume.ZoneMismatch"
     group.ec2.terminate_instances(InstanceIds=[instance])
     assert refusal(group.ec2.attach_volume, VolumeId=near, **place) == "IncorrectState"
-
-
-def test_an_instance_refresh_replaces_one_after_another(region):
-    group = region.group(2)
-    first = group.members()
-    by_name = {"AutoScalingGroupName": group.name}
-    refresh = group.autoscaling.start_instance_refresh(**by_name)["InstanceRefreshId"]
-    assert (
-        refusal(group.autoscaling.start_instance_refresh, **by_name) == "InstanceRefreshInProgress"
-    )
-
-    def progress() -> tuple:
-        (one,) = group.autoscaling.describe_instance_refreshes(
-            **by_name, InstanceRefreshIds=[refresh]
-        )["InstanceRefreshes"]
-        return one["Status"], one["PercentageComplete"]
-
-    for gone, victim in enumerate(first):
-        assert progress() == ("InProgress", 50 * gone)
-        assert [one for one in first if group.state(one) == "running"] == first[gone + 1 :], (
-            "one at a time"
-        )
-        assert region.confirm(victim) == 200
-    assert progress() == ("Successful", 100)
-    assert len(group.members()) == 2 and not set(group.members()) & set(first)
-    assert (
-        refusal(group.autoscaling.cancel_instance_refresh, **by_name)
-        == "ActiveInstanceRefreshNotFound"
-    )

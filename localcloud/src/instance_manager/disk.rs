@@ -90,7 +90,8 @@ impl Disk {
         self.mark_booted(RecordedProcess { pid: 0, start_time: 0 }).map(|_| ())
     }
 
-    /// Updates the links to match the attached volumes; a volume's directory is created on first use.
+    /// Updates the links to match the attached volumes; a volume's directory is created on first
+    /// use.
     pub fn link_volumes(&self, state: &Path, attached: &[String]) -> anyhow::Result<()> {
         let links = self.volumes();
         let doing = || format!("{}: updating the links to volumes", links.display());

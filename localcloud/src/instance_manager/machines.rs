@@ -37,7 +37,8 @@ pub const LAYER: &str = "system";
 /// How long PID 1 may take to appear.
 const SPAWN_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(5);
-/// The first program of a machine. It waits for the instance manager's "go" and then starts systemd.
+/// The first program of a machine. It waits for the instance manager's "go" and then starts
+/// systemd.
 const PRE_INIT: &str = "read -r go && exec </dev/null && ip link set lo up \
     && ip address add \"$1\" dev eth0 && ip link set eth0 up \
     && { [ ! -d /var/block ] || mount --bind /var/block /sys/block; } && exec /sbin/init";

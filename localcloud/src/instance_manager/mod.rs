@@ -1,6 +1,7 @@
-//! The instance manager (instance_manager): starts and terminates the instances that the control API lists.
-//! It boots each instance once, and confirms a termination only when no process of the instance is
-//! left. `mode` implements instances. The instance manager's only state is on their disks.
+//! The instance manager (instance_manager): starts and terminates the instances that the control
+//! API lists. It boots each instance once, and confirms a termination only when no process of the
+//! instance is left. `mode` implements instances. The instance manager's only state is on their
+//! disks.
 //!
 //! ```text
 //! control API --list, once a second--> manager --> disk, volumes, IMDS

@@ -1,6 +1,6 @@
 //! S3 events in AWS's format, from the S3 server's webhook or from a listing.
 //!
-//! The S3 server sends keys unencoded, entity tags in quotes and a bucket ARN with the key.
+//! The S3 server sends keys unencoded, ETags in quotes and a bucket ARN with the key.
 //! Queues get the format of AWS: form-encoded keys, tags without quotes, a growing sequencer.
 
 use serde_json::{Value, json};
@@ -12,7 +12,7 @@ pub struct Object {
     pub bucket: String,
     /// Key, not encoded.
     pub key: String,
-    /// Entity tag, no quotes.
+    /// ETag, no quotes.
     pub etag: String,
 }
 

@@ -45,8 +45,8 @@ impl Drop for Session {
     }
 }
 
-/// Keeps one worker of a function running; `config` and `directory` are the service's. If the program
-/// cannot be started, it is retried, because a build may still be running.
+/// Keeps one worker of a function running; `config` and `directory` are the service's. If the
+/// program cannot be started, it is retried, because a build may still be running.
 pub async fn keep(
     delivery: Arc<Delivery>,
     code: Option<Arc<Code>>,

@@ -33,7 +33,7 @@ const LEASE: &str = "lease_ms ";
 pub(super) fn options(options: &UpOptions) -> Result<(), RegionError> {
     let UpOptions { name, state, instance_type, .. } = options;
     let network = options.network.unwrap_or(FIRST_NETWORK);
-    let problem = if let Some(refusal) = vp_deploy::Names::refusal(name) {
+    let problem = if let Err(refusal) = vp_deploy::Names::validate(name) {
         format!("region {refusal}")
     } else if !state.is_absolute() {
         format!("state directory {}: give an absolute path", state.display())

@@ -12,7 +12,7 @@ use anyhow::Context;
 use vp_cloud::ec2::Launch;
 use vp_config::role::Group;
 use vp_config::user_data::{self, SpecFile};
-use vp_deploy::{Deployment, Trust, Wanted};
+use vp_deploy::{Deployment, Trust, StackSettings};
 use vp_trust::Rank;
 
 use super::{Record, RegionError, UpOptions, spec};
@@ -42,12 +42,12 @@ pub(super) fn save_trust(trust: &Trust, state: &Path) -> Result<bool, RegionErro
 }
 
 /// What the stack should have. Groups that exist keep their type and image: a resize changes them.
-pub(super) async fn wanted(
+pub(super) async fn build_settings(
     deployment: &Deployment,
     record: &Record,
     options: &UpOptions,
     spec: SpecFile,
-) -> Result<Wanted, RegionError> {
+) -> Result<StackSettings, RegionError> {
     let name = format!("vp-{}", record.name);
     let image = deployment.compute.ensure_image(&name, None).await;
     let image = image.context("registering the image")?;
@@ -56,7 +56,7 @@ pub(super) async fn wanted(
         .map(|group| (group.as_str(), launch(spec::group(&spec, group).kind.unwrap_or_default())));
     let coordinators = ("coordinators", launch(spec::default_type(options, Group::Core)));
     let first = || of_nodes.into_iter().chain([coordinators]).collect();
-    Ok(Wanted {
+    Ok(StackSettings {
         network: record.addresses().prefix(),
         zones: ["a", "b", "c"].map(|letter| format!("{}{letter}", record.aws_region)),
         operators: format!("{}/32", record.addresses().services()),

@@ -1,6 +1,6 @@
 //! Removes a region: first the instance manager (so that no instance is booted any more), then
-//! instances, services, control groups, and the state directory. Also works on incomplete regions, and
-//! can be repeated.
+//! instances, services, control groups, and the state directory. Also works on incomplete regions,
+//! and can be repeated.
 
 use std::ffi::OsStr;
 use std::path::Path;
@@ -27,8 +27,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Removes the region in `state`, also an incomplete one. A missing directory is not an error.
 ///
 /// # Errors
-/// `Foreign` if the directory is not a region's, `Invalid` if it is a link or belongs to a region with
-/// another name. Nothing was changed then.
+/// `Foreign` if the directory is not a region's, `Invalid` if it is a link or belongs to a region
+/// with another name. Nothing was changed then.
 pub async fn down(
     state: &Path,
     options: &DownOptions,

@@ -1,5 +1,5 @@
-//! Locks a state directory for one `up` or `down` at a time. The lock is on the directory itself, so no
-//! lock file remains.
+//! Locks a state directory for one `up` or `down` at a time. The lock is on the directory itself,
+//! so no lock file remains.
 
 use std::fs::{DirBuilder, File, TryLockError};
 use std::io::ErrorKind;

@@ -114,7 +114,7 @@ impl Region {
         &self.record
     }
 
-    /// Where the web page is served.
+    /// Where the web app is served.
     pub fn page_url(&self) -> String {
         format!("http://{}/", self.record.service_address(checks::LOAD_BALANCER_PORT))
     }

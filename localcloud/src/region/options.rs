@@ -36,7 +36,7 @@ pub struct UpOptions {
     pub programs: PathBuf,
     /// Directory of the image's roles.
     pub roles: PathBuf,
-    /// The clone, with the driver, the web page and the recipes.
+    /// The clone, with the driver, the web app and the recipes.
     pub sources: PathBuf,
     /// Additional address of the load balancer, `address:port`.
     pub listen: Option<String>,

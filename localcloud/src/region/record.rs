@@ -26,7 +26,7 @@ pub struct Record {
     pub name: String,
     /// The user who first started it; default owner of submitted videos.
     pub first_user: String,
-    /// Password with which this user signs in to the web page.
+    /// Password with which this user signs in to the web app.
     pub web_password: String,
     /// N of 127.N.0.0/16.
     pub network: u8,

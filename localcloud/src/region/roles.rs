@@ -20,9 +20,9 @@ pub(super) struct Needs {
     pub components: BTreeSet<String>,
 }
 
-/// Reads every role below `directory`, except those that run only on machines: a machine's image has
-/// their components, and each machine has its own ports. The check of the spec reports an invalid
-/// `role.yaml`.
+/// Reads every role below `directory`, except those that run only on machines: a machine's image
+/// has their components, and each machine has its own ports. The check of the spec reports an
+/// invalid `role.yaml`.
 pub(super) fn needs(directory: &Path) -> std::io::Result<Needs> {
     let mut needs = Needs::default();
     for (name, path) in role::files(directory)? {

@@ -10,7 +10,7 @@ use anyhow::Context;
 use tokio::process::Command;
 use vp_cloud::Session;
 use vp_config::ports::COORDINATOR_PORT;
-use vp_deploy::{Deployment, Wanted, ZONES};
+use vp_deploy::{Deployment, StackSettings, ZONES};
 use vp_jobs::keys;
 
 use super::checks::{self, CONTROL_API_PORT, LAMBDA_PORT, LOAD_BALANCER_PORT, S3_PORT};
@@ -141,8 +141,8 @@ pub(super) async fn up(options: &UpOptions, progress: Report<'_>) -> Result<Regi
     record.save(&state)?;
     step.done(progress, deploy::save_trust(&trust, &state)? || is_new);
     let step = Step::begin(progress, "stack");
-    let wanted = deploy::wanted(&deployment, &record, options, spec).await?;
-    step.done(progress, deployment.apply(&wanted, &trust, &mut |_| ()).await?);
+    let settings = deploy::build_settings(&deployment, &record, options, spec).await?;
+    step.done(progress, deployment.apply(&settings, &trust, &mut |_| ()).await?);
     Ok(Region { record, state })
 }
 
@@ -187,7 +187,7 @@ fn still_fits(record: &Record, options: &UpOptions) -> Result<(), RegionError> {
 pub(super) fn new_record(options: &UpOptions, network: u8) -> Record {
     let addresses = Network { number: network, machines: options.machines.is_some() };
     let own = addresses.services();
-    let coordinator = |zone| Wanted::coordinator_address(addresses.prefix(), zone);
+    let coordinator = |zone| StackSettings::coordinator_address(addresses.prefix(), zone);
     let random = || uuid::Uuid::new_v4().simple().to_string();
     Record {
         name: options.name.clone(),
@@ -314,8 +314,8 @@ fn lambda_config(record: &Record, options: &UpOptions) -> lambda::Config {
     }
 }
 
-/// Environment of every service: a path, a home and a directory for temporary files inside the region,
-/// and no access to metadata outside this machine.
+/// Environment of every service: a path, a home and a directory for temporary files inside the
+/// region, and no access to metadata outside this machine.
 fn base_environment(state: &Path) -> Vec<(&'static str, String)> {
     let path = std::env::var("PATH").unwrap_or_else(|_| "/usr/local/bin:/usr/bin:/bin".to_owned());
     let mut environment = vec![
