@@ -1,20 +1,24 @@
-// Builds the service and its page: node web/build.ts DIRECTORY. The result needs only Node.
 //
 //   DIRECTORY/service.mjs   the service, with its packages
 //   DIRECTORY/client/       the page's files; each also as NAME.gz and NAME.br
+
+// Bundles the service and the client: node web/build.ts DIRECTORY. The result needs only Node.
+//
+//   DIRECTORY/service.mjs   the service, with its packages
+//   DIRECTORY/client/       the browser's files, each also as NAME.gz and NAME.br
 
 import { mkdir, readFile, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { brotliCompressSync, gzipSync } from "node:zlib";
 import { build } from "esbuild";
 
-const target = process.argv[2];
-if (!target) throw new Error("usage: node web/build.ts DIRECTORY");
-const source = (name: string) => path.join(import.meta.dirname, name);
+const outputDirectory = process.argv[2];
+if (!outputDirectory) throw new Error("usage: node web/build.ts DIRECTORY");
+const resolveSource = (name: string) => path.join(import.meta.dirname, name);
 
 await build({
-  entryPoints: [source("service/main.ts")],
-  outfile: path.join(target, "service.mjs"),
+  entryPoints: [resolveSource("service/main.ts")],
+  outfile: path.join(outputDirectory, "service.mjs"),
   bundle: true,
   platform: "node",
   format: "esm",
@@ -24,11 +28,11 @@ await build({
   },
 });
 
-const page = await build({
-  entryPoints: [source("client/main.tsx"), source("client/style.css")],
+const clientBundle = await build({
+  entryPoints: [resolveSource("client/main.tsx"), resolveSource("client/style.css")],
   outdir: "/",
   entryNames: "[name]-[hash]",
-  // Separate files for modules that are loaded only when needed, such as hls.js.
+  // Modules that are loaded on demand, such as hls.js, get their own files.
   splitting: true,
   chunkNames: "[name]-[hash]",
   bundle: true,
@@ -40,18 +44,22 @@ const page = await build({
   jsxImportSource: "preact",
   legalComments: "none",
 });
-const files = new Map(page.outputFiles.map((file) => [path.basename(file.path), file.text]));
-const named = (start: string) => [...files.keys()].find((name) => name.startsWith(start)) ?? "";
-const html = await readFile(source("client/index.html"), "utf8");
+
+const files = new Map(
+  clientBundle.outputFiles.map((file) => [path.basename(file.path), file.text]),
+);
+const findHashedName = (prefix: string) =>
+  [...files.keys()].find((name) => name.startsWith(prefix)) ?? "";
+const html = await readFile(resolveSource("client/index.html"), "utf8");
 files.set(
   "index.html",
-  html.replace("main.js", named("main-")).replace("style.css", named("style-")),
+  html.replace("main.js", findHashedName("main-")).replace("style.css", findHashedName("style-")),
 );
-files.set("icon.svg", await readFile(source("client/icon.svg"), "utf8"));
+files.set("icon.svg", await readFile(resolveSource("client/icon.svg"), "utf8"));
 
-await mkdir(path.join(target, "client"));
+await mkdir(path.join(outputDirectory, "client"));
 for (const [name, text] of files) {
-  const file = path.join(target, "client", name);
+  const file = path.join(outputDirectory, "client", name);
   await writeFile(file, text);
   await writeFile(`${file}.gz`, gzipSync(text));
   await writeFile(`${file}.br`, brotliCompressSync(text));

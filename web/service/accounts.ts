@@ -2,43 +2,44 @@
 // (docs/reference/storage.md), so that all instances of the service share them.
 
 import { createHash } from "node:crypto";
-import { isOwner } from "./ids.ts";
-import { SHARED } from "./records.ts";
-import { Limiter } from "./limiter.ts";
+import { ApiError } from "./api-error.ts";
+import { isValidOwner } from "./ids.ts";
+import { RateLimiter } from "./limiter.ts";
 import { log } from "./log.ts";
-import { hashed, isPassword, NOBODY } from "./passwords.ts";
-import { keys } from "./records.ts";
+import { DUMMY_HASH, hashPassword, verifyPassword } from "./passwords.ts";
+import { keys, SHARED } from "./records.ts";
 import type { Grant } from "./records.ts";
-import { Refusal } from "./api-error.ts";
 import type { Store } from "./s3.ts";
 import type { Signer } from "./signer.ts";
 
-const PASSWORD_SECONDS = 30 * 24 * 3600;
-/** The provider is asked only at a sign-in. So a block there takes effect after this time. */
-const PROVIDER_SECONDS = 24 * 3600;
+const PASSWORD_SESSION_SECONDS = 30 * 24 * 3600;
+/** The provider is only asked at sign-in, so blocking a person there takes up to this long. */
+const OIDC_SESSION_SECONDS = 24 * 3600;
 /** A change of a user takes effect in all instances of the service after this time. */
 const CACHE_MS = 30_000;
-/** Wrong passwords allowed per user and address: this many at once, then per minute. */
+/** A user can enter this many wrong passwords from one address at once, and then per minute. */
 const MAX_FAILURES = 10;
+const MAX_CACHED_USERS = 10_000;
+const USERS_PREFIX = "web/users/";
 
 interface User {
-  /** PHC string. */
+  /** The password's hash, as a PHC string. */
   password?: string;
-  /** For a user of the OpenID provider: the provider's address and its id for the person. */
+  /** The OpenID provider's issuer URL and its id for the person, if they sign in there. */
   oidc?: string;
-  /** How much the user's originals may take. Missing: the default. */
+  /** How much the user may store. Null means no limit, and undefined the default quota. */
   quota_bytes?: number | null;
   /** A video is deleted this many days after its job ended. */
   keep_days?: number | null;
   /** Sessions end when this number changes. */
   sign_outs?: number;
-  /** Sessions, tokens, stream keys and links end when this number changes. Missing: 0. */
+  /** Sessions, tokens, stream keys and links end when this number changes. It starts at 0. */
   epoch?: number;
   /** The record of a removed user stays, so that nobody else gets the name and the videos. */
   removed?: { delete_videos: boolean };
 }
 
-/** Who makes a call, and with which access. */
+/** The user behind a request, and the access that they have presented. */
 export interface Caller {
   owner: string;
   grant: Grant;
@@ -51,9 +52,9 @@ export interface Session {
 }
 
 export interface Limits {
-  /** Null: no limit. Undefined: the default. */
+  /** Null means no limit, and undefined the default quota. */
   quotaBytes: number | null | undefined;
-  /** Null: no limit. */
+  /** Null means that videos are kept forever. */
   keepDays: number | null;
 }
 
@@ -61,11 +62,11 @@ export class Accounts {
   readonly #store: Store;
   readonly #buckets: { cluster: string; uploads: string };
   readonly #signer: Signer;
-  readonly #users = new Map<string, { user: User | undefined; until: number }>();
-  readonly #keepDays = new Map<string, { etag: string; days: number | null }>();
-  readonly #attempts = new Limiter(MAX_FAILURES, MAX_FAILURES / 60);
-  /** Also a right password costs a hash. */
-  readonly #hashes = new Limiter(30, 0.5);
+  readonly #userCache = new Map<string, { user: User | undefined; expiresUnixMs: number }>();
+  readonly #retentionCache = new Map<string, { etag: string; days: number | null }>();
+  readonly #failureLimiter = new RateLimiter(MAX_FAILURES, MAX_FAILURES / 60);
+  /** Limits correct passwords too, because each one costs an expensive hash. */
+  readonly #hashLimiter = new RateLimiter(30, 0.5);
 
   constructor(store: Store, buckets: { cluster: string; uploads: string }, signer: Signer) {
     this.#store = store;
@@ -73,40 +74,51 @@ export class Accounts {
     this.#signer = signer;
   }
 
+  /** Signs in with a password. `address` is the client's IP address, for the rate limits. */
   async signIn(name: string, password: string, address: string): Promise<Session> {
-    const user = await this.#withPassword(name, password, address);
-    if (!user) throw new Refusal(403, "wrong-password", "User name or password is wrong.");
-    return this.#session(name, user, PASSWORD_SECONDS);
+    const user = await this.#verifyCredentials(name, password, address);
+    if (!user) throw new ApiError(403, "wrong-password", "User name or password is wrong.");
+    return this.#createSession(name, user, PASSWORD_SESSION_SECONDS);
   }
 
   /** Ends all sessions, tokens, stream keys and links of the user. Returns a new session. */
-  async changePassword(name: string, old: string, next: string, address: string): Promise<Session> {
-    const wrong = new Refusal(403, "wrong-password", "The current password is wrong.");
-    const checked = await this.#withPassword(name, old, address);
-    if (!checked) throw wrong;
-    const password = await hashed(next);
-    const user = await this.#change(name, (user) => {
+  async changePassword(
+    name: string,
+    currentPassword: string,
+    newPassword: string,
+    address: string,
+  ): Promise<Session> {
+    const wrongPassword = new ApiError(403, "wrong-password", "The current password is wrong.");
+    const verifiedUser = await this.#verifyCredentials(name, currentPassword, address);
+    if (!verifiedUser) throw wrongPassword;
+    const password = await hashPassword(newPassword);
+    const user = await this.#updateUser(name, (user) => {
       // An administrator may have set another password meanwhile.
-      if (user.password !== checked.password) throw wrong;
+      if (user.password !== verifiedUser.password) throw wrongPassword;
       return { ...user, password, epoch: (user.epoch ?? 0) + 1 };
     });
-    return this.#session(name, user, PASSWORD_SECONDS);
+    return this.#createSession(name, user, PASSWORD_SESSION_SECONDS);
   }
 
-  /** Ends all sessions of the user. Otherwise a copy of the cookie would stay valid. */
+  /** Ends all sessions of the user, because a copy of the cookie would otherwise stay valid. */
   async signOut(name: string): Promise<void> {
-    await this.#change(name, (user) => ({ ...user, sign_outs: (user.sign_outs ?? 0) + 1 }));
+    await this.#updateUser(name, (user) => ({ ...user, sign_outs: (user.sign_outs ?? 0) + 1 }));
   }
 
-  async #withPassword(name: string, password: string, address: string): Promise<User | undefined> {
-    // With a limit for the name alone, anybody could lock the user out.
-    const attempt = `${address} ${name}`;
-    this.#hashes.take(attempt);
-    this.#attempts.take(attempt);
-    const user = await this.#active(name, true);
-    const isRight = await isPassword(user?.password ?? NOBODY, password);
-    if (!user?.password || !isRight) return undefined;
-    this.#attempts.giveBack(attempt);
+  async #verifyCredentials(
+    name: string,
+    password: string,
+    address: string,
+  ): Promise<User | undefined> {
+    // The key includes the address, because otherwise anybody could lock the user out.
+    const limiterKey = `${address} ${name}`;
+    this.#hashLimiter.take(limiterKey);
+    this.#failureLimiter.take(limiterKey);
+
+    const user = await this.#readActiveUser(name, true);
+    const isCorrect = await verifyPassword(user?.password ?? DUMMY_HASH, password);
+    if (!user?.password || !isCorrect) return undefined;
+    this.#failureLimiter.refund(limiterKey);
     return user;
   }
 
@@ -114,152 +126,160 @@ export class Accounts {
    * Signs in a person whom the OpenID provider has identified. The first sign-in creates the user.
    * The person keeps it, so a new name at the provider gives no new quota and undoes no removal.
    */
-  async signInAs(wanted: string, identity: string): Promise<Session> {
+  async signInWithOidc(preferredName: string, identity: string): Promise<Session> {
     const { cluster } = this.#buckets;
     const key = `web/identities/${sha256(identity)}.json`;
-    const known = await this.#store.read(cluster, key);
-    const name = known ? (JSON.parse(known) as { user: string }).user : wanted;
-    if (!known) await this.#create(name, identity);
-    const user = await this.#read(name, true);
-    // Otherwise a person who can choose a name at the provider could take over another user's
-    // videos.
+    const identityRecord = await this.#store.read(cluster, key);
+    const name = identityRecord
+      ? (JSON.parse(identityRecord) as { user: string }).user
+      : preferredName;
+    if (!identityRecord) await this.#createOidcUser(name, identity);
+
+    const user = await this.#readUser(name, true);
+    // Without this check, a person who can choose their name at the provider could take over
+    // another user's videos.
     if (user?.oidc !== identity) {
       log.info("sign-in refused, the name is taken", { user: name, identity });
-      throw new Refusal(403, "name-taken", "Another user has your name. Ask your administrator.");
+      throw new ApiError(403, "name-taken", "Another user has your name. Ask your administrator.");
     }
-    if (!known && !(await this.#store.putIfAbsent(cluster, key, JSON.stringify({ user: name })))) {
-      throw new Refusal(409, "provider-refused", "Another sign-in was faster. Try again.");
+    if (
+      !identityRecord &&
+      !(await this.#store.putIfAbsent(cluster, key, JSON.stringify({ user: name })))
+    ) {
+      throw new ApiError(409, "provider-refused", "Another sign-in was faster. Try again.");
     }
     if (user.removed) {
-      throw new Refusal(403, "user-removed", "Your account was removed. Ask your administrator.");
+      throw new ApiError(403, "user-removed", "Your account was removed. Ask your administrator.");
     }
-    return this.#session(name, user, PROVIDER_SECONDS);
+    return this.#createSession(name, user, OIDC_SESSION_SECONDS);
   }
 
   /** Does nothing if the name is taken. */
-  async #create(name: string, oidc: string): Promise<void> {
-    if (!isOwner(name) || name === SHARED) {
+  async #createOidcUser(name: string, oidc: string): Promise<void> {
+    if (!isValidOwner(name) || name === SHARED) {
       const problem = `"${name}" cannot be a user name here. Ask your administrator.`;
-      throw new Refusal(403, "name-unusable", problem);
+      throw new ApiError(403, "name-unusable", problem);
     }
     // An S3 client can upload videos for an owner who has no record.
     if ((await this.#store.list(this.#buckets.uploads, `${name}/`, { limit: 1 })).length) return;
     await this.#store.putIfAbsent(this.#buckets.cluster, keys.user(name), JSON.stringify({ oidc }));
   }
 
-  /** Signs in with the token in the address that `vpctl dev up` prints. It works once. */
-  async signInOnce(token: string): Promise<Session> {
+  /** Signs in with the one-time token in the URL that `vpctl dev up` prints. */
+  async signInWithToken(token: string): Promise<Session> {
     const { cluster } = this.#buckets;
     const key = `web/tokens/${sha256(token)}`;
     const text = (await this.#store.read(cluster, `${key}.json`)) ?? "{}";
     const { user: name = "", expires_unix_ms = 0, epoch = 0 } = JSON.parse(text);
-    const user = expires_unix_ms > Date.now() ? await this.#active(name, true) : undefined;
+    const user = expires_unix_ms > Date.now() ? await this.#readActiveUser(name, true) : undefined;
     const isValid = user && (user.epoch ?? 0) === epoch;
+
     // If several visitors use the token, only one can create this object.
     if (!isValid || !(await this.#store.putIfAbsent(cluster, `${key}.used`, "{}"))) {
-      const next = "Sign in with a password, or get a new address with `vpctl dev up`.";
+      const advice = "Sign in with a password, or get a new address with `vpctl dev up`.";
       const problem = "This address was used already, or has expired.";
-      throw new Refusal(403, "token-used", `${problem} ${next}`);
+      throw new ApiError(403, "token-used", `${problem} ${advice}`);
     }
-    return this.#session(name, user, PASSWORD_SECONDS);
+    return this.#createSession(name, user, PASSWORD_SESSION_SECONDS);
   }
 
-  /** The user of a session cookie, if it is valid. `skipsCache`: as S3 has the user now. */
+  /** Returns the user of a valid session cookie. `skipsCache` forces a fresh read from S3. */
   async authenticate(cookie: string | undefined, skipsCache = false): Promise<Caller | undefined> {
     const [name, expires, signature] = cookie?.split("~") ?? [];
     if (!name || !expires || !signature || Number(expires) < Date.now()) return undefined;
     // Another instance may have made the cookie after a change that is not in the cache yet.
-    for (const isFresh of skipsCache ? [true] : [false, true]) {
-      const user = await this.#active(name, isFresh);
+    for (const readsFresh of skipsCache ? [true] : [false, true]) {
+      const user = await this.#readActiveUser(name, readsFresh);
       if (!user) continue;
-      if (await this.#signer.isSigned(signed(name, expires, user), signature)) {
+      if (await this.#signer.verify(listSignedFields(name, expires, user), signature)) {
         return { owner: name, grant: { epoch: user.epoch ?? 0 } };
       }
     }
     return undefined;
   }
 
-  async #session(name: string, user: User, seconds: number): Promise<Session> {
+  async #createSession(name: string, user: User, seconds: number): Promise<Session> {
     const expires = String(Date.now() + seconds * 1000);
-    const signature = await this.#signer.sign(signed(name, expires, user));
+    const signature = await this.#signer.sign(listSignedFields(name, expires, user));
     return { user: name, cookie: `${name}~${expires}~${signature}`, seconds };
   }
 
-  /** What an administrator has set for an owner. */
-  async limits(name: string): Promise<Limits> {
-    const user = await this.#read(name);
-    return { quotaBytes: user?.quota_bytes, keepDays: keepDaysOf(user) };
+  /** Reads the limits that an administrator has set for an owner. */
+  async readLimits(name: string): Promise<Limits> {
+    const user = await this.#readUser(name);
+    return { quotaBytes: user?.quota_bytes, keepDays: getKeepDays(user) };
   }
 
-  /** Each owner whose videos expire, with the days. Reads only the users that have changed. */
-  async keepDays(): Promise<[string, number][]> {
-    const owners: [string, number][] = [];
-    for (const { key, etag } of await this.#store.list(this.#buckets.cluster, USERS)) {
-      const name = key.slice(USERS.length).replace(/\.json$/, "");
-      let known = this.#keepDays.get(name);
-      if (known?.etag !== etag) known = { etag, days: keepDaysOf(await this.#read(name, true)) };
-      this.#keepDays.set(name, known);
-      if (known.days !== null) owners.push([name, known.days]);
+  /** Returns the retention in days of each owner who has one. Only changed users are read again. */
+  async listRetentions(): Promise<Map<string, number>> {
+    const retentions = new Map<string, number>();
+    for (const { key, etag } of await this.#store.list(this.#buckets.cluster, USERS_PREFIX)) {
+      const name = key.slice(USERS_PREFIX.length).replace(/\.json$/, "");
+      let cached = this.#retentionCache.get(name);
+      if (cached?.etag !== etag) {
+        cached = { etag, days: getKeepDays(await this.#readUser(name, true)) };
+        this.#retentionCache.set(name, cached);
+      }
+      if (cached.days !== null) retentions.set(name, cached.days);
     }
-    return owners;
+    return retentions;
   }
 
   async canSignIn(name: string, skipsCache = false): Promise<boolean> {
-    return (await this.#active(name, skipsCache)) !== undefined;
+    return (await this.#readActiveUser(name, skipsCache)) !== undefined;
   }
 
   async hasPassword(name: string): Promise<boolean> {
-    return (await this.#active(name))?.password !== undefined;
+    return (await this.#readActiveUser(name))?.password !== undefined;
   }
 
   /** Whether the access with which a token, a stream key or a link was made has ended. */
   async isRevoked(name: string, { epoch, token }: Grant = { epoch: 0 }): Promise<boolean> {
-    let user = await this.#read(name);
+    let user = await this.#readUser(name);
     // The credential may be newer than the cache.
-    if (epoch > (user?.epoch ?? 0)) user = await this.#read(name, true);
+    if (epoch > (user?.epoch ?? 0)) user = await this.#readUser(name, true);
     if (user?.removed || epoch !== (user?.epoch ?? 0)) return true;
     if (!token) return false;
     return !(await this.#store.head(this.#buckets.cluster, keys.api_token(name, token)));
   }
 
-  /** The record of a user who can sign in. */
-  async #active(name: string, isFresh = false): Promise<User | undefined> {
-    const user = await this.#read(name, isFresh);
+  /** Returns the user's record only if they are able to sign in. */
+  async #readActiveUser(name: string, skipsCache = false): Promise<User | undefined> {
+    const user = await this.#readUser(name, skipsCache);
     return user && !user.removed && (user.password ?? user.oidc) ? user : undefined;
   }
 
-  async #read(name: string, isFresh = false): Promise<User | undefined> {
+  async #readUser(name: string, skipsCache = false): Promise<User | undefined> {
     // The client chooses the name in a cookie, and must not fill the cache with long ones.
-    if (!isOwner(name)) return undefined;
-    const cached = this.#users.get(name);
-    if (cached && cached.until > Date.now() && !isFresh) return cached.user;
+    if (!isValidOwner(name)) return undefined;
+    const cached = this.#userCache.get(name);
+    if (cached && cached.expiresUnixMs > Date.now() && !skipsCache) return cached.user;
     const text = await this.#store.read(this.#buckets.cluster, keys.user(name));
     const user = text ? (JSON.parse(text) as User) : undefined;
-    if (this.#users.size > 10_000) this.#users.clear();
+    if (this.#userCache.size > MAX_CACHED_USERS) this.#userCache.clear();
     // Without the copy, V8 would keep the whole header from which the name was cut.
-    this.#users.set(structuredClone(name), { user, until: Date.now() + CACHE_MS });
+    this.#userCache.set(structuredClone(name), { user, expiresUnixMs: Date.now() + CACHE_MS });
     return user;
   }
 
-  async #change(name: string, change: (user: User) => User): Promise<User> {
+  async #updateUser(name: string, change: (user: User) => User): Promise<User> {
     const user = await this.#store.update<User>(this.#buckets.cluster, keys.user(name), (user) => {
-      if (!user) throw new Refusal(401, "signed-out", "Your account no longer exists.");
+      if (!user) throw new ApiError(401, "signed-out", "Your account no longer exists.");
       return change(user);
     });
-    this.#users.delete(name);
+    this.#userCache.delete(name);
     return user;
   }
 }
 
-function keepDaysOf(user: User | undefined): number | null {
+function getKeepDays(user: User | undefined): number | null {
   return user?.removed?.delete_videos ? 0 : (user?.keep_days ?? null);
 }
 
-const USERS = "web/users/";
 const sha256 = (text: string) => createHash("sha256").update(text).digest("hex");
 
-/** What a cookie's signature covers. A change of any field ends the session. */
-function signed(name: string, expires: string, user: User): string[] {
+/** Lists what a cookie's signature covers, so a change of any of these ends the session. */
+function listSignedFields(name: string, expires: string, user: User): string[] {
   const { password = "", oidc = "", sign_outs = 0, epoch = 0 } = user;
   return ["session", name, expires, password, oidc, String(sign_outs), String(epoch)];
 }

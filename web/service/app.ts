@@ -1,58 +1,83 @@
-// HTTP: security headers, the page's files, the routes of the API, live events.
+// The HTTP application: middleware, static files, API routes and the event stream.
 
 import type { BlockList } from "node:net";
 import { ReadableStream as NodeStream } from "node:stream/web";
 import { Hono } from "hono";
-import type { Context } from "hono";
+import type { Context, MiddlewareHandler } from "hono";
 import type { Caller } from "./accounts.ts";
-import type { TextFile } from "./actions.ts";
-import type { Assets, Asset } from "./assets.ts";
-import { eventStream } from "./events.ts";
+import { ApiError } from "./api-error.ts";
+import type { Asset, Assets } from "./assets.ts";
+import { MAX_IMAGE_BYTES } from "./edits.ts";
+import { streamEvents } from "./events.ts";
+import type { TextFile } from "./job-files.ts";
 import type { JobIndex } from "./job-index.ts";
 import { log } from "./log.ts";
 import { limitOpenRequests, limitPipelining } from "./open-requests.ts";
-import { openapi } from "./openapi.ts";
-import { findClient, isSecure, originOf } from "./proxies.ts";
-import { Refusal } from "./api-error.ts";
-import { publicRoutes, routes } from "./routes.ts";
-import type { Services } from "./routes.ts";
-import type { Fault } from "./schema.ts";
-import { MAX_IMAGE_BYTES } from "./edits.ts";
+import { buildOpenApi } from "./openapi.ts";
+import { getOrigin, identifyClient, isSecure } from "./proxies.ts";
+import { MAX_BODY_BYTES, readBody } from "./request-body.ts";
+import { createRoutes } from "./routes.ts";
+import type { Route, Services } from "./routes.ts";
+import type { ErrorBody } from "./schema.ts";
 import {
+  addSessionRoutes,
   authenticate,
+  getBearerToken,
   isReadOnly,
-  limitCalls,
-  MAX_BODY,
-  readBody,
-  signInRoutes,
-  tokenOf,
+  limitRequestRate,
 } from "./session.ts";
-import type { Doors } from "./session.ts";
+import type { AuthServices } from "./session.ts";
 
 /** Base64 needs four characters for three bytes. */
-const MAX_WATERMARK_BODY = MAX_BODY + Math.ceil((MAX_IMAGE_BYTES * 4) / 3);
+const MAX_WATERMARK_BODY = MAX_BODY_BYTES + Math.ceil((MAX_IMAGE_BYTES * 4) / 3);
 const ANONYMOUS: Caller = { owner: "", grant: { epoch: 0 } };
 
-export interface AppOptions extends Services, Doors {
+export interface AppOptions extends Services, AuthServices {
   index: JobIndex;
   assets: Assets;
   /**
-   * Origins of the buckets, for uploads and playback. "same": a load balancer serves them at the
-   * page's own address.
+   * The origins at which browsers reach the buckets, or "same" if a load balancer serves them at
+   * the web app's own origin.
    */
   s3Origins: string[] | "same";
-  /** The addresses of load balancers. */
+  /** Only these load balancers are trusted to set the X-Forwarded headers. */
   proxies: BlockList;
-  /** False while the service is stopping. */
+  /** Returns false while the service is shutting down. */
   isReady: () => boolean;
 }
 
 export function createApp(options: AppOptions): Hono {
-  const { index, assets } = options;
   const app = new Hono();
-  const isSameOrigin = options.s3Origins === "same";
-  const s3 = isSameOrigin ? "" : ` ${[...new Set(options.s3Origins)].join(" ")}`;
-  const policy = [
+  app.onError(handleError);
+  app.notFound((context) =>
+    context.json({ code: "not-found", error: "There is no such page." } satisfies ErrorBody, 404),
+  );
+
+  app.use(limitPipelining);
+  app.use(identifyClient(options.proxies));
+  app.use(protectBrowsers(buildContentSecurityPolicy(options.s3Origins)));
+
+  // The health checks come before the limits, so that a busy service is not restarted.
+  app.get("/healthz", (context) => context.text("ok\n"));
+  app.get("/readyz", (context) =>
+    options.isReady() ? context.text("ok\n") : context.text("stopping\n", 503),
+  );
+
+  app.use(limitOpenRequests);
+  app.use("/api/*", async (context, next) => {
+    limitRequestRate(context);
+    await next();
+  });
+
+  addAssetRoutes(app, options.assets);
+  addSessionRoutes(app, options);
+  addApiRoutes(app, options);
+  return app;
+}
+
+function buildContentSecurityPolicy(s3Origins: AppOptions["s3Origins"]): string {
+  const s3 = s3Origins === "same" ? "" : ` ${[...new Set(s3Origins)].join(" ")}`;
+  return [
     "default-src 'none'",
     "script-src 'self'",
     "style-src 'self'",
@@ -64,100 +89,90 @@ export function createApp(options: AppOptions): Hono {
     "form-action 'self'",
     "frame-ancestors 'none'",
   ].join("; ");
+}
 
-  app.use(limitPipelining);
-  app.use(findClient(options.proxies));
-  app.use(async (context, next) => {
-    // A header that is set after the handler would make Hono copy the body of each answer.
-    context.header("content-security-policy", policy);
+/** Sets the security headers, and refuses changes that another web site requests. */
+function protectBrowsers(contentSecurityPolicy: string): MiddlewareHandler {
+  return async (context, next) => {
+    // Setting a header after the handler would make Hono copy the body of every response.
+    context.header("content-security-policy", contentSecurityPolicy);
     context.header("x-content-type-options", "nosniff");
     context.header("referrer-policy", "no-referrer");
     context.header("cross-origin-opener-policy", "same-origin");
     if (isSecure(context)) context.header("strict-transport-security", "max-age=31536000");
     context.header("cache-control", "no-store");
-    if (isCrossSite(context.req.raw))
-      throw new Refusal(403, "cross-site", "This request came from another web site.");
-    await next();
-  });
 
-  // The probes come before the limits, so that a busy service is not restarted.
-  app.get("/healthz", (context) => context.text("ok\n"));
-  app.get("/readyz", (context) =>
-    options.isReady() ? context.text("ok\n") : context.text("stopping\n", 503),
-  );
-
-  app.use(limitOpenRequests);
-  app.use("/api/*", async (context, next) => {
-    limitCalls(context);
-    await next();
-  });
-
-  app.onError((error, context) => {
-    if (error instanceof Refusal) {
-      // To keep the connection, Node would read the rest of the body.
-      const isUnwelcome = error.status === 401 || error.status === 429;
-      if (isUnwelcome && mayHaveLargeBody(context.req.raw)) context.header("connection", "close");
-      if (error.retryAfterS) context.header("retry-after", String(error.retryAfterS));
-      return context.json({ code: error.code, error: error.message } satisfies Fault, error.status);
+    if (isCrossSite(context.req.raw)) {
+      throw new ApiError(403, "cross-site", "This request came from another web site.");
     }
-    log.error("a request failed", { method: context.req.method, path: context.req.path, error });
-    return context.json(
-      {
-        code: "unavailable",
-        error: "The storage does not answer. The page tries again by itself.",
-      } satisfies Fault,
-      503,
-    );
-  });
-  app.notFound((context) =>
-    context.json({ code: "not-found", error: "There is no such page." } satisfies Fault, 404),
-  );
+    await next();
+  };
+}
 
-  app.get("/", (context) => serve(context, assets.html, "no-cache"));
-  app.get("/watch/:job/:secret", (context) => serve(context, assets.html, "no-cache"));
+function handleError(error: Error, context: Context): Response {
+  if (!(error instanceof ApiError)) {
+    log.error("a request failed", { method: context.req.method, path: context.req.path, error });
+    const message = "The storage does not answer. The page tries again by itself.";
+    return context.json({ code: "unavailable", error: message } satisfies ErrorBody, 503);
+  }
+
+  // To keep the connection open, Node would have to read the rest of the body.
+  const isUnwelcome = error.status === 401 || error.status === 429;
+  if (isUnwelcome && mayHaveLargeBody(context.req.raw)) context.header("connection", "close");
+  if (error.retryAfterS) context.header("retry-after", String(error.retryAfterS));
+  return context.json({ code: error.code, error: error.message } satisfies ErrorBody, error.status);
+}
+
+function addAssetRoutes(app: Hono, assets: Assets): void {
+  app.get("/", (context) => serveAsset(context, assets.html, "no-cache"));
+  app.get("/watch/:job/:secret", (context) => serveAsset(context, assets.html, "no-cache"));
   app.get("/assets/:file", (context) => {
     const asset = assets.files.get(context.req.param("file"));
-    return asset
-      ? serve(context, asset, "public, max-age=31536000, immutable")
-      : context.notFound();
+    if (!asset) return context.notFound();
+    return serveAsset(context, asset, "public, max-age=31536000, immutable");
+  });
+}
+
+function addApiRoutes(app: Hono, options: AppOptions): void {
+  const routes = createRoutes(options);
+  const openApi = buildOpenApi(routes);
+
+  app.get("/api/openapi.json", (context) => context.json(openApi));
+  app.get("/api/events", (context) =>
+    streamEvents(context, options.index, options.cluster, () => authenticate(context, options)),
+  );
+  for (const route of routes) {
+    app.on(route.method, [route.path], (context) => handleRoute(context, route, options));
+  }
+}
+
+async function handleRoute(context: Context, route: Route, options: AppOptions): Promise<Response> {
+  const caller = route.isPublic
+    ? ANONYMOUS
+    : await authenticate(context, options, route.requiresSession);
+  const maxBodyBytes = route.path === "/api/watermarks" ? MAX_WATERMARK_BODY : MAX_BODY_BYTES;
+  const body = route.body && (await readBody(context, route.body, maxBodyBytes));
+
+  const result = await route.handle({
+    ...caller,
+    s3Origin: options.s3Origins === "same" ? getOrigin(context) : undefined,
+    parameter: (name) => context.req.param(name) ?? "",
+    query: (name) => context.req.query(name),
+    body: body as never,
   });
 
-  const open = publicRoutes(options);
-  const table = [...routes(options), ...open];
-  const description = openapi(table);
-  app.get("/api/openapi.json", (context) => context.json(description));
-  signInRoutes(app, options);
-  app.get("/api/events", (context) =>
-    eventStream(context, index, options.cluster, () => authenticate(context, options)),
-  );
-  for (const route of table) {
-    const maxBytes = route.path === "/api/watermarks" ? MAX_WATERMARK_BODY : MAX_BODY;
-    app.on(route.method, [route.path], async (context) => {
-      const caller = open.includes(route)
-        ? ANONYMOUS
-        : await authenticate(context, options, route.isPersonal);
-      const call = {
-        ...caller,
-        s3: isSameOrigin ? originOf(context) : undefined,
-        parameter: (name: string) => context.req.param(name) ?? "",
-        query: (name: string) => context.req.query(name),
-        body: (route.body ? await readBody(context, route.body, maxBytes) : undefined) as never,
-      };
-      const answer = await route.run(call);
-      if (route.answer !== "file")
-        return sendText(context, { text: JSON.stringify(answer), contentType: "application/json" });
-      if (typeof answer === "string") return context.redirect(answer, 303);
-      return sendText(context, answer as TextFile);
-    });
+  if (route.response !== "file") {
+    return sendText(context, { text: JSON.stringify(result), contentType: "application/json" });
   }
-  return app;
+  if (typeof result === "string") return context.redirect(result, 303);
+  return sendText(context, result as TextFile);
 }
 
 function mayHaveLargeBody({ headers }: Request): boolean {
-  return headers.has("transfer-encoding") || Number(headers.get("content-length")) > MAX_BODY;
+  return headers.has("transfer-encoding") || Number(headers.get("content-length")) > MAX_BODY_BYTES;
 }
 
-/** The answer stays in memory until the client has read it. */
+/** Counts the response against the memory limits, because it is held until the client reads it. */
 function sendText(context: Context, { text, contentType }: TextFile): Response {
   const chunks = typeof text === "string" ? [text] : text;
   const bytes = chunks.reduce((sum, chunk) => sum + Buffer.byteLength(chunk), 0);
@@ -168,25 +183,28 @@ function sendText(context: Context, { text, contentType }: TextFile): Response {
   return context.body(body, 200, { "content-type": contentType, "content-length": String(bytes) });
 }
 
-/**
- * Browsers send the origin of a request. Other programs do not, but they have no cookies to misuse.
- */
+/** Only browsers say where a request comes from, but other clients have no cookies to misuse. */
 function isCrossSite(request: Request): boolean {
-  if (isReadOnly(request) || tokenOf(request) !== undefined) return false;
+  if (isReadOnly(request) || getBearerToken(request) !== undefined) return false;
   const site = request.headers.get("sec-fetch-site");
   if (site) return site !== "same-origin" && site !== "none";
   const origin = request.headers.get("origin");
   return origin !== null && URL.parse(origin)?.host !== request.headers.get("host");
 }
 
-function serve(context: Context, asset: Asset, cache: string): Response {
-  const accepted = context.req.header("accept-encoding") ?? "";
-  const encoding = accepted.includes("br") ? "br" : accepted.includes("gzip") ? "gzip" : undefined;
-  const body = encoding === "br" ? asset.brotli : encoding === "gzip" ? asset.gzip : asset.body;
-  return context.body(body, 200, {
+function serveAsset(context: Context, asset: Asset, cacheControl: string): Response {
+  const headers = {
     "content-type": asset.type,
-    "cache-control": cache,
+    "cache-control": cacheControl,
     vary: "accept-encoding",
-    ...(encoding ? { "content-encoding": encoding } : {}),
-  });
+  };
+
+  const accepted = context.req.header("accept-encoding") ?? "";
+  if (accepted.includes("br")) {
+    return context.body(asset.brotli, 200, { ...headers, "content-encoding": "br" });
+  }
+  if (accepted.includes("gzip")) {
+    return context.body(asset.gzip, 200, { ...headers, "content-encoding": "gzip" });
+  }
+  return context.body(asset.body, 200, headers);
 }

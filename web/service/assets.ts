@@ -1,4 +1,4 @@
-// The page's files, as web/build.ts wrote them.
+// Loads the web app's static files, which web/build.ts has written.
 
 import { readdir, readFile } from "node:fs/promises";
 import path from "node:path";
@@ -12,11 +12,11 @@ export interface Asset {
 
 export interface Assets {
   html: Asset;
-  /** Path below /assets/ → file. The name contains a hash of the content. */
+  /** The files below /assets/ by name. Scripts and styles have a hash of their content in it. */
   files: Map<string, Asset>;
 }
 
-const TYPES: Record<string, string> = {
+const CONTENT_TYPES: Record<string, string> = {
   ".html": "text/html; charset=utf-8",
   ".js": "text/javascript; charset=utf-8",
   ".css": "text/css; charset=utf-8",
@@ -25,15 +25,16 @@ const TYPES: Record<string, string> = {
 
 export async function readAssets(directory: string): Promise<Assets> {
   const read = async (name: string) => new Uint8Array(await readFile(path.join(directory, name)));
-  const asset = async (name: string): Promise<Asset> => ({
-    type: TYPES[path.extname(name)] ?? "application/octet-stream",
+  const readAsset = async (name: string): Promise<Asset> => ({
+    type: CONTENT_TYPES[path.extname(name)] ?? "application/octet-stream",
     body: await read(name),
     gzip: await read(`${name}.gz`),
     brotli: await read(`${name}.br`),
   });
+
   const files = new Map<string, Asset>();
   for (const name of await readdir(directory)) {
-    if (!/\.(gz|br|html)$/.test(name)) files.set(name, await asset(name));
+    if (!/\.(gz|br|html)$/.test(name)) files.set(name, await readAsset(name));
   }
-  return { html: await asset("index.html"), files };
+  return { html: await readAsset("index.html"), files };
 }

@@ -3,7 +3,7 @@
 
 import type { Change } from "./schema.ts";
 
-export interface Event {
+export interface ClusterEvent {
   unix_ms: number;
   /** An instance, a slot or a group. */
   subject: string;
@@ -27,42 +27,48 @@ interface Launch {
 
 interface Failure {
   unixMs: number;
-  /** Time without heartbeats. Undefined: EC2 reported that the instance is terminated. */
+  /** The time without heartbeats, or undefined if EC2 reported the instance as terminated. */
   silentMs: number | undefined;
   successor?: { instance: string; unixMs: number };
 }
 
-/** Ids have 17 hex digits. People compare the first ones. */
-export function shortName(instance: string): string {
+/** Instance ids have 17 hex digits, but people only compare the first few. */
+export function shortenInstanceId(instance: string): string {
   return instance.slice(0, 7);
 }
 
 export const KUBERNETES = "kubernetes";
 
 /** Each worker has one slot of this role. It ends with its instance, and never moves. */
-const WORKER = "spark-worker";
+const WORKER_ROLE = "spark-worker";
 
 /** Why AWS makes an instance leave. Other reasons are part of a change of its group. */
-const NOTICES: Record<string, string> = {
+const AWS_NOTICES: Record<string, string> = {
   maintenance: "leaves before maintenance by AWS.",
   spot: "leaves, because AWS takes the spot instance back.",
   terminating: "leaves, because AWS terminates it.",
 };
 
-/** `kafka` of `kafka-2`. */
-export function roleOf(slot: string): string {
+/** Returns `kafka` for the slot `kafka-2`. */
+export function getRole(slot: string): string {
   return slot.replace(/-\d+$/, "");
 }
 
-function seconds(ms: number): string {
+function formatSeconds(ms: number): string {
   return `${(ms / 1000).toFixed(ms < 9950 ? 1 : 0)}\u00a0s`;
 }
 
-/** The text for a planned change of a group or an instance. */
-function plannedText({ kind, why, from, to, size }: Event["event"]): string | undefined {
+/** Returns undefined unless the event is a planned change of a group or an instance. */
+function describePlannedChange({
+  kind,
+  why,
+  from,
+  to,
+  size,
+}: ClusterEvent["event"]): string | undefined {
   if (kind === "group_scaled") {
-    const way = Number(to) > Number(from) ? "out" : "in";
-    return `scaled ${way} from ${from} to ${to} ${to === 1 ? "instance" : "instances"}.`;
+    const direction = Number(to) > Number(from) ? "out" : "in";
+    return `scaled ${direction} from ${from} to ${to} ${to === 1 ? "instance" : "instances"}.`;
   }
   if (kind === "group_bounds_changed") return `got new limits. The size is ${size}.`;
   if (kind === "resize_started" && typeof from === "object" && typeof to === "object") {
@@ -73,103 +79,195 @@ function plannedText({ kind, why, from, to, size }: Event["event"]): string | un
   }
   if (kind === "resize_halted") return "stopped changing, because a new instance failed.";
   if (kind === "resize_finished") return "finished changing: all instances are replaced.";
-  return kind === "node_leaving" ? NOTICES[String(why)] : undefined;
+  return kind === "node_leaving" ? AWS_NOTICES[String(why)] : undefined;
 }
 
 /**
- * Newest first. `holders`: healthy slot → its current instance. `parts`: the roles of Kubernetes,
- * whose moves away from one instance are one change. `core`: the instances of that group.
+ * Turns events into sentences, newest first. `holders` maps each healthy slot to its instance. The
+ * moves of all `kubernetesRoles` away from one instance become a single change.
  */
-export function changesOf(
-  events: Event[],
+export function describeChanges(
+  events: ClusterEvent[],
   holders: Map<string, string>,
-  parts: ReadonlySet<string> = new Set(),
-  core: ReadonlySet<string> = new Set(),
+  kubernetesRoles: ReadonlySet<string> = new Set(),
+  coreInstances: ReadonlySet<string> = new Set(),
 ): Change[] {
-  /** Instances that leave. Their end is no failure. */
-  const leavers = new Set<string>();
-  /** They leave when their replacement is ready. If a resize halts before, they stay. */
-  const chosen = new Set<string>();
-  /** Workers that were added and have not joined yet. They replace nobody. */
-  let awaited = 0;
-  const failures = new Map<string, Failure>();
-  /** Moving slot → the instance that it leaves, and since when. */
-  const moves = new Map<string, { from: string; unixMs: number }>();
-  const releasing = new Map<string, number>();
+  const instances = new InstanceHistory(coreInstances);
+  const slots = new SlotHistory(kubernetesRoles, instances.failures);
   const changes: Change[] = [];
-  /** Instance → the change of the last part of Kubernetes that left it. */
-  const partsLeft = new Map<string, Change>();
-  const partLeft = (from: string, unix_ms: number, text: string) =>
-    partsLeft.set(from, { unix_ms, subject: KUBERNETES, text });
-  for (const { unix_ms, subject, event } of events) {
-    const { kind, node = "", silent_ms } = event;
-    const planned = plannedText(event);
-    const name = kind === "node_leaving" ? shortName(subject) : subject;
-    if (planned) changes.push({ unix_ms, subject: name, text: planned });
-    if (roleOf(subject) === WORKER && kind !== "slot_hung") continue;
-    if (kind === "group_scaled") {
-      awaited = Math.max(0, awaited + Number(event.to) - Number(event.from));
-    } else if (kind === "node_leaving") {
-      (event.why === "resize" || event.why === "maintenance" ? chosen : leavers).add(subject);
-    } else if (kind === "node_drain_started") {
-      if (chosen.has(subject)) leavers.add(subject);
-    } else if (kind === "node_lost" || (kind === "node_fenced" && !failures.has(subject))) {
-      if (!leavers.has(subject)) failures.set(subject, { unixMs: unix_ms, silentMs: silent_ms });
-    } else if (kind === "node_joined" && awaited > 0 && !core.has(subject)) {
-      awaited -= 1;
-    } else if (kind === "node_joined") {
-      // The Auto Scaling group starts one new instance for each that it lost.
-      const failure = [...failures.values()].find(({ successor }) => !successor);
-      if (failure) failure.successor = { instance: subject, unixMs: unix_ms };
-    } else if (kind === "slot_releasing") {
-      releasing.set(subject, unix_ms);
-    } else if (kind === "slot_released") {
-      moves.set(subject, { from: node, unixMs: releasing.get(subject) ?? unix_ms });
-    } else if (kind === "slot_unassigned") {
-      const failure = failures.get(node);
-      moves.set(subject, {
-        from: node,
-        unixMs: failure ? failure.unixMs - (failure.silentMs ?? 0) : unix_ms,
-      });
-    } else if (kind === "slot_removed") {
-      moves.delete(subject);
-    } else if (kind === "slot_hung") {
-      changes.push({ unix_ms, subject, text: "did not respond and was restarted." });
-    } else if (kind === "slot_healthy") {
-      const move = moves.get(subject);
-      if (!move) continue;
-      moves.delete(subject);
-      if (parts.has(roleOf(subject)) && move.from !== node) {
-        const took = seconds(unix_ms - move.unixMs);
-        partLeft(move.from, unix_ms, `moved away from ${shortName(move.from)} in ${took}.`);
-        continue;
+
+  for (const entry of events) {
+    const { unix_ms, subject, event } = entry;
+    const plannedText = describePlannedChange(event);
+    if (plannedText) {
+      const name = event.kind === "node_leaving" ? shortenInstanceId(subject) : subject;
+      changes.push({ unix_ms, subject: name, text: plannedText });
+    }
+    if (getRole(subject) === WORKER_ROLE && event.kind !== "slot_hung") continue;
+
+    instances.record(entry);
+    const slotText = slots.record(entry);
+    if (slotText) changes.push({ unix_ms, subject, text: slotText });
+  }
+
+  changes.push(...slots.describeRemainingMoves(holders), ...instances.describeFailures());
+  return changes.sort((a, b) => b.unix_ms - a.unix_ms);
+}
+
+/** Works out which instances have failed, and which ones replaced them. */
+class InstanceHistory {
+  readonly failures = new Map<string, Failure>();
+  readonly #coreInstances: ReadonlySet<string>;
+  /** These instances leave as planned, so their end is not a failure. */
+  readonly #leaving = new Set<string>();
+  /** These only leave once their replacement is ready, and stay if a resize halts before that. */
+  readonly #awaitingReplacement = new Set<string>();
+  /** How many workers of a scale-out have yet to join. They do not replace a failed instance. */
+  #expectedWorkers = 0;
+
+  constructor(coreInstances: ReadonlySet<string>) {
+    this.#coreInstances = coreInstances;
+  }
+
+  record({ unix_ms: unixMs, subject: instance, event }: ClusterEvent): void {
+    switch (event.kind) {
+      case "group_scaled": {
+        const added = Number(event.to) - Number(event.from);
+        this.#expectedWorkers = Math.max(0, this.#expectedWorkers + added);
+        break;
       }
-      const how = event.new_disk ? "" : " with its disk";
-      const way =
-        move.from === node
-          ? `restarted on ${shortName(node)}`
-          : `moved from ${shortName(move.from)} to ${shortName(node)}${how}`;
-      changes.push({ unix_ms, subject, text: `${way} in ${seconds(unix_ms - move.unixMs)}.` });
+      case "node_leaving":
+        if (event.why === "resize" || event.why === "maintenance") {
+          this.#awaitingReplacement.add(instance);
+        } else {
+          this.#leaving.add(instance);
+        }
+        break;
+      case "node_drain_started":
+        if (this.#awaitingReplacement.has(instance)) this.#leaving.add(instance);
+        break;
+      case "node_lost":
+      case "node_fenced": {
+        const isKnownFailure = event.kind === "node_fenced" && this.failures.has(instance);
+        if (!isKnownFailure && !this.#leaving.has(instance)) {
+          this.failures.set(instance, { unixMs, silentMs: event.silent_ms });
+        }
+        break;
+      }
+      case "node_joined":
+        this.#recordJoin(instance, unixMs);
     }
   }
-  for (const [subject, { from, unixMs }] of moves) {
-    const to = holders.get(subject);
-    // A new leader records no event for slots that are already healthy.
-    const text = to
-      ? `moved from ${shortName(from)} to ${shortName(to)}.`
-      : `is moving away from ${shortName(from)}.`;
-    if (!parts.has(roleOf(subject))) changes.push({ unix_ms: unixMs, subject, text });
-    else if (!to) partLeft(from, unixMs, text);
-    else if (!partsLeft.has(from)) partLeft(from, unixMs, `moved away from ${shortName(from)}.`);
+
+  #recordJoin(instance: string, unixMs: number): void {
+    if (this.#expectedWorkers > 0 && !this.#coreInstances.has(instance)) {
+      this.#expectedWorkers -= 1;
+      return;
+    }
+    // The Auto Scaling group starts one new instance for each that it lost.
+    const failure = this.failures.values().find(({ successor }) => !successor);
+    if (failure) failure.successor = { instance, unixMs };
   }
-  changes.push(...partsLeft.values());
-  for (const [instance, { unixMs, silentMs, successor }] of failures) {
-    const what =
-      silentMs === undefined ? "was terminated." : `failed. Detected in ${seconds(silentMs)}.`;
-    const then = successor
-      ? ` Replaced by ${shortName(successor.instance)} after ${seconds(successor.unixMs - unixMs)}.`
-      : "";
-    changes.push({ unix_ms: unixMs, subject: shortName(instance), text: what + then });
+
+  describeFailures(): Change[] {
+    return [...this.failures].map(([instance, { unixMs, silentMs, successor }]) => {
+      let text =
+        silentMs === undefined
+          ? "was terminated."
+          : `failed. Detected in ${formatSeconds(silentMs)}.`;
+      if (successor) {
+        const delay = formatSeconds(successor.unixMs - unixMs);
+        text += ` Replaced by ${shortenInstanceId(successor.instance)} after ${delay}.`;
+      }
+      return { unix_ms: unixMs, subject: shortenInstanceId(instance), text };
+    });
   }
-  return changes.sort((a, b) => b.unix_ms - a.unix_ms);
+}
+
+/** Follows slots as they move from one instance to another. */
+class SlotHistory {
+  readonly #kubernetesRoles: ReadonlySet<string>;
+  readonly #failures: ReadonlyMap<string, Failure>;
+  readonly #releasingSince = new Map<string, number>();
+  /** For each moving slot, the instance that it leaves and the time when it went down. */
+  readonly #moves = new Map<string, { from: string; sinceUnixMs: number }>();
+  /** For each instance, the move of the last part of Kubernetes that left it. */
+  readonly #kubernetesMoves = new Map<string, Change>();
+
+  constructor(kubernetesRoles: ReadonlySet<string>, failures: ReadonlyMap<string, Failure>) {
+    this.#kubernetesRoles = kubernetesRoles;
+    this.#failures = failures;
+  }
+
+  /** Returns the text of a change if the event completes one. */
+  record(entry: ClusterEvent): string | undefined {
+    const { unix_ms: unixMs, subject: slot, event } = entry;
+    const from = event.node ?? "";
+    switch (event.kind) {
+      case "slot_releasing":
+        this.#releasingSince.set(slot, unixMs);
+        break;
+      case "slot_released":
+        this.#moves.set(slot, { from, sinceUnixMs: this.#releasingSince.get(slot) ?? unixMs });
+        break;
+      case "slot_unassigned": {
+        const failure = this.#failures.get(from);
+        const sinceUnixMs = failure ? failure.unixMs - (failure.silentMs ?? 0) : unixMs;
+        this.#moves.set(slot, { from, sinceUnixMs });
+        break;
+      }
+      case "slot_removed":
+        this.#moves.delete(slot);
+        break;
+      case "slot_hung":
+        return "did not respond and was restarted.";
+      case "slot_healthy":
+        return this.#finishMove(entry);
+    }
+    return undefined;
+  }
+
+  #finishMove({ unix_ms: unixMs, subject: slot, event }: ClusterEvent): string | undefined {
+    const move = this.#moves.get(slot);
+    if (!move) return undefined;
+    this.#moves.delete(slot);
+
+    const to = event.node ?? "";
+    const source = shortenInstanceId(move.from);
+    const downtime = formatSeconds(unixMs - move.sinceUnixMs);
+    if (move.from === to) return `restarted on ${source} in ${downtime}.`;
+
+    if (this.#kubernetesRoles.has(getRole(slot))) {
+      this.#setKubernetesMove(move.from, unixMs, `moved away from ${source} in ${downtime}.`);
+      return undefined;
+    }
+    const disk = event.new_disk ? "" : " with its disk";
+    return `moved from ${source} to ${shortenInstanceId(to)}${disk} in ${downtime}.`;
+  }
+
+  /** Describes the moves that no event has completed, and those of Kubernetes. */
+  describeRemainingMoves(holders: Map<string, string>): Change[] {
+    const changes: Change[] = [];
+    for (const [slot, { from, sinceUnixMs }] of this.#moves) {
+      // The move may be complete, because a new leader records no event for a healthy slot.
+      const to = holders.get(slot);
+      const source = shortenInstanceId(from);
+      const text = to
+        ? `moved from ${source} to ${shortenInstanceId(to)}.`
+        : `is moving away from ${source}.`;
+
+      if (!this.#kubernetesRoles.has(getRole(slot))) {
+        changes.push({ unix_ms: sinceUnixMs, subject: slot, text });
+      } else if (!to) {
+        this.#setKubernetesMove(from, sinceUnixMs, text);
+      } else if (!this.#kubernetesMoves.has(from)) {
+        this.#setKubernetesMove(from, sinceUnixMs, `moved away from ${source}.`);
+      }
+    }
+    return [...changes, ...this.#kubernetesMoves.values()];
+  }
+
+  #setKubernetesMove(from: string, unixMs: number, text: string): void {
+    this.#kubernetesMoves.set(from, { unix_ms: unixMs, subject: KUBERNETES, text });
+  }
 }

@@ -1,20 +1,20 @@
-// The cluster's status for the page. The leading coordinator writes it to the cluster bucket.
+// The cluster's status for the web app. The leading coordinator writes it to the cluster bucket.
 
-import { changesOf, KUBERNETES, roleOf, shortName } from "./cluster-changes.ts";
-import type { Event } from "./cluster-changes.ts";
+import { describeChanges, getRole, KUBERNETES, shortenInstanceId } from "./cluster-changes.ts";
+import type { ClusterEvent } from "./cluster-changes.ts";
 import { log } from "./log.ts";
 import type { Store } from "./s3.ts";
-import type { Cluster, Instance, Workers } from "./schema.ts";
+import type { Change, Cluster, Instance, Workers } from "./schema.ts";
 
-/** Pause between two reads while somebody watches. */
-const EVERY_MS = 1000;
+/** The status is only polled while a browser is connected. */
+const POLL_INTERVAL_MS = 1000;
 /** An older status is outdated. The leader writes one every 10 s. */
-const CURRENT_MS = 30_000;
-const CHANGES = 6;
-/** Instances listed per zone. Of the others, the page shows only the number. */
-const SHOWN = 40;
+const MAX_STATUS_AGE_MS = 30_000;
+const MAX_CHANGES = 6;
+/** The web app only counts the instances of a zone beyond this number. */
+const MAX_INSTANCES_PER_ZONE = 40;
 
-/** docs/reference/storage.md. */
+/** The content of `status.json` (docs/reference/storage.md). */
 export interface Status {
   written_unix_ms: number;
   health: Cluster["health"];
@@ -29,89 +29,111 @@ export interface Status {
     zone: string;
     lifecycle: "ready" | "draining" | "lost" | "fenced";
     group: "core" | "workers";
-    /** Why it leaves. Null: it stays. */
+    /** Why the node is leaving, or null if it stays. */
     leaving: string | null;
     slots: { name: string; healthy: boolean }[];
   }[];
   /** Roles and pods that are shown as one service. */
   kubernetes_parts: string[];
-  events: Event[];
+  events: ClusterEvent[];
 }
 
-/** Undefined: it has left as planned. */
-function stateOf({ lifecycle, leaving, slots }: Status["nodes"][0]): Instance["state"] | undefined {
-  if (lifecycle === "lost" || lifecycle === "fenced")
+/** Returns undefined for an instance that has left as planned. */
+function getInstanceState({
+  lifecycle,
+  leaving,
+  slots,
+}: Status["nodes"][0]): Instance["state"] | undefined {
+  if (lifecycle === "lost" || lifecycle === "fenced") {
     return leaving && !slots.length ? undefined : "failed";
+  }
   if (leaving) return "leaving";
   return lifecycle === "ready" ? "running" : "draining";
 }
 
-function workersOf({ groups: { workers } }: Status): Workers | null {
+function countWorkers({ groups: { workers } }: Status): Workers | null {
   if (!workers) return null;
   const { ready, unhealthy, booting, leaving, min, max } = workers;
   return { ready, unhealthy, booting, leaving, min, max };
 }
 
-export function clusterOf(status: Status, nowUnixMs: number): Cluster {
-  const { leader, written_unix_ms, health, reasons, tolerates } = status;
+function groupInstancesByZone(status: Status): Map<string, Instance[]> {
   const zones = new Map<string, Instance[]>();
-  const add = (zone: string, instance: Omit<Instance, "name">) => {
-    const known = zones.get(zone) ?? [];
-    known.push({ name: shortName(instance.instance), ...instance });
-    zones.set(zone, known);
+  const addInstance = (zone: string, instance: Omit<Instance, "name">) => {
+    const instances = zones.get(zone) ?? [];
+    instances.push({ name: shortenInstanceId(instance.instance), ...instance });
+    zones.set(zone, instances);
   };
-  for (const { number, instance, zone, answers } of status.coordinators) {
-    const name = `coordinator ${number}`;
-    const slots = [{ name, service: "coordinator", is_part: false, healthy: answers }];
-    add(zone, {
+
+  for (const { number, instance, zone, answers: healthy } of status.coordinators) {
+    addInstance(zone, {
       instance: instance ?? `coordinator-${number}`,
-      state: answers ? "running" : "failed",
-      leads: number === leader.number,
-      slots,
+      state: healthy ? "running" : "failed",
+      is_leader: number === status.leader.number,
+      slots: [
+        { name: `coordinator ${number}`, service: "coordinator", is_kubernetes: false, healthy },
+      ],
     });
   }
-  const parts = new Set(status.kubernetes_parts);
-  // Of a large zone only the first are listed. Those that run the fewest services come last.
+
+  // The list of a large zone is cut off, so ready nodes that run few services come last.
   const isReady = ({ lifecycle }: Status["nodes"][0]) => Number(lifecycle === "ready");
   const nodes = status.nodes.toSorted(
     (a, b) => isReady(a) - isReady(b) || b.slots.length - a.slots.length,
   );
   for (const node of nodes) {
-    const { instance, zone, slots: held } = node;
-    const slots = held.map(({ name, healthy }) => {
-      const is_part = parts.has(roleOf(name));
-      return { name, service: is_part ? KUBERNETES : roleOf(name), is_part, healthy };
+    const state = getInstanceState(node);
+    if (!state) continue;
+
+    const slots = node.slots.map(({ name, healthy }) => {
+      const role = getRole(name);
+      const is_kubernetes = status.kubernetes_parts.includes(role);
+      return { name, service: is_kubernetes ? KUBERNETES : role, is_kubernetes, healthy };
     });
-    const state = stateOf(node);
-    if (state) add(zone, { instance, state, leads: false, slots });
+    addInstance(node.zone, { instance: node.instance, state, is_leader: false, slots });
   }
-  const holders = status.nodes.flatMap(({ instance, slots }) =>
-    slots.filter(({ healthy }) => healthy).map(({ name }) => [name, instance] as const),
-  );
-  const election = {
+  return zones;
+}
+
+function listRecentChanges({ nodes, events, leader, kubernetes_parts }: Status): Change[] {
+  const holders = new Map<string, string>();
+  const coreInstances = new Set<string>();
+  for (const { instance, group, slots } of nodes) {
+    if (group === "core") coreInstances.add(instance);
+    for (const slot of slots) {
+      if (slot.healthy) holders.set(slot.name, instance);
+    }
+  }
+
+  const changes = describeChanges(events, holders, new Set(kubernetes_parts), coreInstances);
+  changes.push({
     unix_ms: leader.since_unix_ms,
     subject: `coordinator ${leader.number}`,
     text: "became the leader.",
-  };
-  const core = new Set(nodes.filter(({ group }) => group === "core").map((one) => one.instance));
-  const changes = [...changesOf(status.events, new Map(holders), parts, core), election].sort(
-    (a, b) => b.unix_ms - a.unix_ms,
-  );
+  });
+  return changes.sort((a, b) => b.unix_ms - a.unix_ms).slice(0, MAX_CHANGES);
+}
+
+/** Reduces the coordinators' status to what the web app shows. */
+export function summarizeCluster(status: Status, nowUnixMs: number): Cluster {
+  const zones = groupInstancesByZone(status);
+  const allInstances = [...zones.values()].flat();
+
   return {
-    written_unix_ms,
+    written_unix_ms: status.written_unix_ms,
     jobs_blocked: status.jobs_blocked,
-    is_current: nowUnixMs - written_unix_ms < CURRENT_MS,
-    health,
-    reasons,
-    tolerates,
-    instances: [...zones.values()].flat().filter(({ state }) => state !== "failed").length,
-    workers: workersOf(status),
-    zones: [...zones].sort().map(([name, all]) => ({
+    is_current: nowUnixMs - status.written_unix_ms < MAX_STATUS_AGE_MS,
+    health: status.health,
+    reasons: status.reasons,
+    tolerates: status.tolerates,
+    instances: allInstances.filter(({ state }) => state !== "failed").length,
+    workers: countWorkers(status),
+    zones: [...zones].sort().map(([name, instances]) => ({
       name,
-      instances: all.slice(0, SHOWN),
-      more: Math.max(0, all.length - SHOWN),
+      instances: instances.slice(0, MAX_INSTANCES_PER_ZONE),
+      more: Math.max(0, instances.length - MAX_INSTANCES_PER_ZONE),
     })),
-    changes: changes.slice(0, CHANGES),
+    changes: listRecentChanges(status),
   };
 }
 
@@ -125,12 +147,12 @@ function isSame(a: Cluster, b: Cluster | null): boolean {
 
 export type Listener = (cluster: Cluster) => void;
 
-export class ClusterWatch {
+export class ClusterWatcher {
   readonly #store: Store;
   readonly #bucket: string;
   readonly #listeners = new Set<Listener>();
   #status: Status | undefined;
-  #last: Cluster | null = null;
+  #lastSummary: Cluster | null = null;
   #timer: NodeJS.Timeout | undefined;
   #isFailing = false;
 
@@ -139,25 +161,25 @@ export class ClusterWatch {
     this.#bucket = bucket;
   }
 
-  /** Null: no coordinator has written yet, or this service runs without a cluster. */
+  /** Returns null if no coordinator has written yet, or if the service runs without a cluster. */
   async read(): Promise<Cluster | null> {
     try {
       const text = await this.#store.read(this.#bucket, "status.json");
       this.#status = text === undefined ? undefined : JSON.parse(text);
       this.#isFailing = false;
     } catch (error) {
-      // The page keeps the last status, and marks it when it is outdated.
+      // The web app keeps the last status, and marks it when it is outdated.
       if (!this.#isFailing) log.warn("the cluster's status cannot be read", { error });
       this.#isFailing = true;
     }
-    return this.#status ? clusterOf(this.#status, Date.now()) : null;
+    return this.#status ? summarizeCluster(this.#status, Date.now()) : null;
   }
 
   /** Reports the status now and each change, until the returned function is called. */
   watch(listener: Listener): () => void {
     this.#listeners.add(listener);
-    if (this.#last) listener(this.#last);
-    if (!this.#timer) this.#schedule(0);
+    if (this.#lastSummary) listener(this.#lastSummary);
+    if (!this.#timer) this.#schedulePoll(0);
     return () => this.#listeners.delete(listener);
   }
 
@@ -166,14 +188,15 @@ export class ClusterWatch {
     clearTimeout(this.#timer);
   }
 
-  #schedule(pause: number): void {
+  #schedulePoll(delayMs: number): void {
     this.#timer = setTimeout(async () => {
       const cluster = await this.read();
-      if (cluster && !isSame(cluster, this.#last))
+      if (cluster && !isSame(cluster, this.#lastSummary)) {
         for (const listener of this.#listeners) listener(cluster);
-      this.#last = cluster;
+      }
+      this.#lastSummary = cluster;
       this.#timer = undefined;
-      if (this.#listeners.size) this.#schedule(EVERY_MS);
-    }, pause);
+      if (this.#listeners.size) this.#schedulePoll(POLL_INTERVAL_MS);
+    }, delayMs);
   }
 }

@@ -1,5 +1,5 @@
-// The rules for the edits of a job, as in pipeline/media/src/model/edits.rs. The page imports this too,
-// so that it refuses a value before the upload.
+// The rules for the edits of a job, as in pipeline/media/src/model/edits.rs. The web app imports
+// this too, so that it refuses a value before the upload.
 
 import type { Edits } from "./schema.ts";
 
@@ -10,50 +10,64 @@ export const POSITIONS = [
   "top-left",
   "center",
 ] as const;
-export const DEFAULT_PERCENT = 20;
+export const DEFAULT_WATERMARK_PERCENT = 20;
 export const MAX_IMAGE_BYTES = 1_000_000;
 const MAX_IMAGE_SIDE = 2048;
-const LATEST_S = 48 * 3600;
-const SHORTEST_S = 0.1;
-const PNG_BEGINNING = "\x89PNG\r\n\x1a\n\0\0\0\x0dIHDR";
-const PNG_END = "\0\0\0\0IEND\xaeB`\x82";
+const MAX_TIME_S = 48 * 3600;
+const MIN_DURATION_S = 0.1;
+const PNG_HEADER = "\x89PNG\r\n\x1a\n\0\0\0\x0dIHDR";
+const PNG_TRAILER = "\0\0\0\0IEND\xaeB`\x82";
 
-/** What is wrong and what is allowed, or undefined. */
-export function checkEdits(edits: Edits): string | undefined {
-  const { start_s, end_s, loudness_lufs, watermark } = edits;
-  for (const [name, value, least, most, unit] of [
-    ["start", start_s, 0, LATEST_S, "s"],
-    ["end", end_s, 0, LATEST_S, "s"],
-    ["loudness", loudness_lufs, -40, -10, "LUFS"],
-    ["watermark's size", watermark?.size_percent, 1, 100, "%"],
-  ] as const) {
-    if (value !== undefined && !(value >= least && value <= most))
-      return `the ${name} is ${value}; allowed: ${least} to ${most} ${unit}`;
+/** Returns what is wrong with the edits and what is allowed, or undefined if they are valid. */
+export function checkEdits({
+  start_s,
+  end_s,
+  loudness_lufs,
+  watermark,
+}: Edits): string | undefined {
+  const limits = [
+    { name: "start", value: start_s, min: 0, max: MAX_TIME_S, unit: "s" },
+    { name: "end", value: end_s, min: 0, max: MAX_TIME_S, unit: "s" },
+    { name: "loudness", value: loudness_lufs, min: -40, max: -10, unit: "LUFS" },
+    { name: "watermark's size", value: watermark?.size_percent, min: 1, max: 100, unit: "%" },
+  ];
+  for (const { name, value, min, max, unit } of limits) {
+    const isAllowed = value === undefined || (value >= min && value <= max);
+    if (!isAllowed) return `the ${name} is ${value}; allowed: ${min} to ${max} ${unit}`;
   }
-  // Rounded, because 0.3 - 0.2 is less than 0.1.
-  if (end_s !== undefined && Math.fround(end_s - (start_s ?? 0)) < Math.fround(SHORTEST_S))
-    return `the end must be at least ${SHORTEST_S} s after the start`;
+
+  // Both sides are rounded, because 0.3 - 0.2 is less than 0.1 in floating point.
+  if (end_s !== undefined && Math.fround(end_s - (start_s ?? 0)) < Math.fround(MIN_DURATION_S)) {
+    return `the end must be at least ${MIN_DURATION_S} s after the start`;
+  }
   return undefined;
 }
 
-/** The same for an image, whose bytes are the characters of `binary`. */
+/** Returns what is wrong with a watermark, if anything. Each character of `binary` is one byte. */
 export function checkImage(binary: string): string | undefined {
-  if (!binary.startsWith(PNG_BEGINNING) || !binary.includes(PNG_END))
+  if (!binary.startsWith(PNG_HEADER) || !binary.includes(PNG_TRAILER)) {
     return "the watermark is not a complete PNG";
-  const side = (at: number) =>
-    [...binary.slice(at, at + 4)].reduce((sum, byte) => 256 * sum + byte.charCodeAt(0), 0);
-  if (binary.length > MAX_IMAGE_BYTES || Math.max(side(16), side(20)) > MAX_IMAGE_SIDE)
+  }
+
+  const width = readUint32(binary, PNG_HEADER.length);
+  const height = readUint32(binary, PNG_HEADER.length + 4);
+  if (binary.length > MAX_IMAGE_BYTES || Math.max(width, height) > MAX_IMAGE_SIDE) {
     return `the watermark is too large; allowed: 1 MB, and ${MAX_IMAGE_SIDE} pixels on each side`;
+  }
   return undefined;
 }
 
-/** Seconds from `90`, `1:30.5` or `1:02:03`. */
+function readUint32(binary: string, offset: number): number {
+  const bytes = [...binary.slice(offset, offset + 4)];
+  return bytes.reduce((value, byte) => 256 * value + byte.charCodeAt(0), 0);
+}
+
+/** Parses `90`, `1:30.5` or `1:02:03` into seconds. */
 export function parseTime(text: string): number | undefined {
   if (!/^\d+(:[0-5]?\d){0,2}(\.\d*)?$/.test(text)) return undefined;
   return text.split(":").reduce((sum, part) => 60 * sum + Number(part), 0);
 }
 
-/** A problem as a sentence. */
-export function sentenceOf(problem: string): string {
+export function toSentence(problem: string): string {
   return `${problem[0]?.toUpperCase()}${problem.slice(1)}.`;
 }

@@ -1,59 +1,59 @@
-// Live changes for one page, as server-sent events: first the first page of jobs, then each change.
-// A page that reconnects gets the first page again. So it misses nothing, and events need no ids.
+// Server-sent events for one browser tab: the first page of jobs, followed by every change. A tab
+// that reconnects gets the first page again, so it misses nothing and events need no ids.
 
 import type { Context } from "hono";
 import type { Caller } from "./accounts.ts";
-import type { ClusterWatch } from "./cluster.ts";
-import { FRESH_MS } from "./job-index.ts";
+import { ApiError } from "./api-error.ts";
+import type { ClusterWatcher } from "./cluster.ts";
+import { OPEN_MAX_AGE_MS } from "./job-index.ts";
 import type { JobIndex } from "./job-index.ts";
 import { Capacity } from "./limiter.ts";
 import { log } from "./log.ts";
-import { Refusal } from "./api-error.ts";
 import type { Job } from "./schema.ts";
 
-/** After 30 s without an event, the page reconnects (page/live.ts). */
+/** The web app reconnects after 30 s without an event (client/events.ts). */
 const KEEP_ALIVE_MS = 10_000;
-/** After this time, a page shows that a link was made through another instance of the service. */
-const CLOSED_MS = 60_000;
-/** A proxy can keep a stream open for a client that has gone. So the client must renew it. */
+/** A share link that another instance of the service has created shows up within this time. */
+const CLOSED_MAX_AGE_MS = 60_000;
+/** Clients must renew their stream, because a proxy can keep it open after they have gone. */
 const RENEW_MS = 5 * 60_000;
 /** A stream ends when so many events wait for its client. A job's event has about 1 kB. */
 const MAX_QUEUED_EVENTS = 500;
 
-/** Each visible browser tab has one. */
+/** Each visible browser tab holds one stream. */
 const streamsPerUser = new Capacity(20);
 
 type Send = (event: string, data: unknown) => void;
 
-/** `authenticate` returns the user. The stream ends when it throws a refusal. */
-export async function eventStream(
+/** Calls `authenticate` again and again, and ends the stream once it throws an `ApiError`. */
+export async function streamEvents(
   context: Context,
   index: JobIndex,
-  cluster: ClusterWatch,
+  cluster: ClusterWatcher,
   authenticate: () => Promise<Caller>,
 ): Promise<Response> {
-  // Hono answers HEAD with the handler of GET.
+  // Hono routes HEAD requests to this handler too.
   if (context.req.method !== "GET") {
     context.header("allow", "GET");
-    throw new Refusal(405, "method-not-allowed", "Use GET to follow the events.");
+    throw new ApiError(405, "method-not-allowed", "Use GET to follow the events.");
   }
   const { owner } = await authenticate();
   const request = context.get("request");
   request.hold(streamsPerUser, owner, 1);
-  const first = await index.page(owner);
+  const firstPage = await index.listPage(owner);
 
   const queue = new EventQueue();
   const { send, end } = queue;
   void request.closed.then(end);
-  send("state", first);
+  send("state", firstPage);
 
-  const stopJobs = followJobs(index, owner, first.jobs, send);
+  const stopJobs = followJobs(index, owner, firstPage.jobs, send);
   const stopCluster = cluster.watch((status) => send("cluster", status));
   const keepAlive = setInterval(() => {
     send("alive", null);
     authenticate().catch((error: unknown) => {
-      // While S3 does not answer, the stream has no news to protect.
-      if (error instanceof Refusal) end();
+      // Other errors mean that S3 is unavailable, and then the stream has nothing to leak.
+      if (error instanceof ApiError) end();
     });
   }, KEEP_ALIVE_MS);
   void queue.ended.then(() => {
@@ -70,7 +70,7 @@ export async function eventStream(
 
 /** The events that wait for a client. It ends by itself when it is full or must be renewed. */
 export class EventQueue {
-  /** Undefined after the end. */
+  /** It is undefined once the stream has ended. */
   #controller: ReadableStreamDefaultController<Uint8Array> | undefined;
   readonly #ending = Promise.withResolvers<void>();
   readonly ended = this.#ending.promise;
@@ -104,42 +104,48 @@ export class EventQueue {
 }
 
 /** Sends each change of the user's first page, until the returned function is called. */
-function followJobs(index: JobIndex, user: string, first: Job[], send: Send): () => void {
-  const textsOf = (jobs: Job[]) => new Map(jobs.map((job) => [job.job, JSON.stringify(job)]));
-  let sent = textsOf(first);
-  const compare = async () => {
-    const { jobs } = await index.page(user, undefined, CLOSED_MS);
-    const texts = textsOf(jobs);
-    for (const job of jobs) if (texts.get(job.job) !== sent.get(job.job)) send("job", job);
+function followJobs(index: JobIndex, user: string, initialJobs: Job[], send: Send): () => void {
+  const serializeJobs = (jobs: Job[]) => new Map(jobs.map((job) => [job.job, JSON.stringify(job)]));
+  let sent = serializeJobs(initialJobs);
+
+  const sendChanges = async () => {
+    const { jobs } = await index.listPage(user, undefined, CLOSED_MAX_AGE_MS);
+    const current = serializeJobs(jobs);
+    for (const job of jobs) if (current.get(job.job) !== sent.get(job.job)) send("job", job);
     // These were deleted, or have ended, or newer jobs have taken their place.
-    for (const id of sent.keys().filter((id) => !texts.has(id))) {
-      const job = await index.job(id);
+    for (const id of sent.keys().filter((id) => !current.has(id))) {
+      const job = await index.get(id);
       if (job) send("job", job);
       else send("gone", id);
     }
-    sent = texts;
+    sent = current;
   };
-  let [isOver, isFailing] = [false, false];
-  let news = Promise.withResolvers<void>();
-  const stop = index.watch(() => news.resolve());
-  void (async () => {
-    while (!isOver) {
-      // All pages share the reads of the index, so most comparisons cost no request.
-      const timer = setTimeout(news.resolve, FRESH_MS);
-      await news.promise;
+
+  let isStopped = false;
+  let isFailing = false;
+  let wakeUp = Promise.withResolvers<void>();
+  const stopWatching = index.watch(() => wakeUp.resolve());
+
+  const watchForChanges = async () => {
+    while (!isStopped) {
+      // All streams share the index's cache, so most comparisons cost no request.
+      const timer = setTimeout(wakeUp.resolve, OPEN_MAX_AGE_MS);
+      await wakeUp.promise;
       clearTimeout(timer);
-      news = Promise.withResolvers();
+      wakeUp = Promise.withResolvers();
       try {
-        if (!isOver) await compare();
+        if (!isStopped) await sendChanges();
         isFailing = false;
       } catch (error) {
-        if (!isFailing) log.warn("S3 does not answer, the page shows old states", { error });
+        if (!isFailing) log.warn("S3 is unavailable, the web app shows stale jobs", { error });
         isFailing = true;
       }
     }
-  })();
+  };
+  void watchForChanges();
+
   return () => {
-    isOver = true;
-    stop();
+    isStopped = true;
+    stopWatching();
   };
 }

@@ -4,17 +4,23 @@ import { createHash } from "node:crypto";
 import { SHARED } from "./records.ts";
 import type { Broadcast, Submitted } from "./records.ts";
 
-const JOB = /^[0-9a-f]{20}$/;
+const JOB_ID = /^[0-9a-f]{20}$/;
 
-/** What is made of an upload. */
-export type Settings = Pick<Submitted, "recipe" | "edits">;
+/** How an upload is to be transcoded. */
+export type JobSettings = Pick<Submitted, "recipe" | "edits">;
 
-export function jobId(bucket: string, key: string, etag: string, settings: Settings): string {
-  const edits = settings.edits ? [settings.edits] : [];
-  return hashFields([bucket, key, etag, settings.recipe, ...edits]);
+export function computeUploadJobId(
+  bucket: string,
+  key: string,
+  etag: string,
+  settings: JobSettings,
+): string {
+  const fields = [bucket, key, etag, settings.recipe];
+  if (settings.edits) fields.push(settings.edits);
+  return hashFields(fields);
 }
 
-export function broadcastJobId({ owner, stream, started_unix_ms }: Broadcast): string {
+export function computeBroadcastJobId({ owner, stream, started_unix_ms }: Broadcast): string {
   return hashFields(["broadcast", `${owner}/${stream}`, String(started_unix_ms)]);
 }
 
@@ -23,13 +29,13 @@ function hashFields(fields: string[]): string {
 }
 
 export function isJobId(text: string): boolean {
-  return JOB.test(text);
+  return JOB_ID.test(text);
 }
 
 export const shareKey = (job: string) => `web/shares/${job}.json`;
 
 /** An upload's key is OWNER/UUID/FILE. */
-export function ownerOf(key: string): string {
+export function getOwner(key: string): string {
   const slash = key.indexOf("/");
   return slash > 0 ? key.slice(0, slash) : SHARED;
 }
@@ -39,35 +45,35 @@ export function isVisible(job: { owner: string }, user: string): boolean {
   return job.owner === user || job.owner === SHARED;
 }
 
-export function isOwner(name: string): boolean {
+export function isValidOwner(name: string): boolean {
   return /^(?!\.)[A-Za-z0-9._-]{1,64}(?<!\.)$/.test(name);
 }
 
-/** The file's name as part of a key. Keeps only characters that all S3 clients encode alike. */
-export function keyName(name: string): string {
-  const kept = [...name]
-    .map((c) => (/[A-Za-z0-9._-]/.test(c) ? c : "_"))
+/** Makes a file name safe for a key, keeping only characters that all S3 clients encode alike. */
+export function sanitizeFileName(name: string): string {
+  const sanitized = [...name]
+    .map((character) => (/[A-Za-z0-9._-]/.test(character) ? character : "_"))
     .slice(-150)
     .join("");
-  return /[^.]/.test(kept) ? kept : "video";
+  return /[^.]/.test(sanitized) ? sanitized : "video";
 }
 
-/** The original name, for the object's metadata. The key has only `keyName`. */
-export function encodedName(name: string): string {
+/** Percent-encodes the original name for the object's metadata, because the key loses it. */
+export function encodeFileName(name: string): string {
   return encodeURIComponent(name.toWellFormed()).replace(
     /[!'()*~]/g,
-    (c) => `%${c.charCodeAt(0).toString(16).toUpperCase()}`,
+    (character) => `%${character.charCodeAt(0).toString(16).toUpperCase()}`,
   );
 }
 
-/** The original name of the file. */
-export function fileName(key: string, metadata: Record<string, string>): string {
+/** Returns the original name of an upload, or else the last part of its key. */
+export function decodeFileName(key: string, metadata: Record<string, string>): string {
   const encoded = metadata["vp-name"];
   if (encoded) {
     try {
       return decodeURIComponent(encoded);
     } catch {
-      // Written by another client, not percent-encoded.
+      // Another S3 client has written the name without encoding it.
       return encoded;
     }
   }

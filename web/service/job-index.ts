@@ -3,36 +3,34 @@
 
 import type { Accounts } from "./accounts.ts";
 import { isJobId, isVisible, shareKey } from "./ids.ts";
-import type { Settings } from "./ids.ts";
-import { computeJobId, inputOwner, isUpload } from "./input.ts";
-import { isCurrent, isOver, jobOf, submittedNow } from "./job.ts";
+import type { JobSettings } from "./ids.ts";
+import { computeJobId, getInputOwner, isUpload } from "./input.ts";
+import { buildJob, createSubmission, isFinished, isShareValid } from "./job.ts";
 import type { Records, Share } from "./job.ts";
 import { log } from "./log.ts";
-import { markersOf, parseMarker } from "./markers.ts";
+import { listMarkerKeys, parseMarker } from "./markers.ts";
 import type { Marker } from "./markers.ts";
-import { Recent } from "./read-cache.ts";
+import { ReadCache } from "./read-cache.ts";
 import { keys, SHARED } from "./records.ts";
 import type { Closed, JobResult, Live, Plan, Submitted } from "./records.ts";
 import type { Store } from "./s3.ts";
-import type { Job, Snapshot } from "./schema.ts";
+import type { Job, JobPage } from "./schema.ts";
 
-/** Jobs on one page. */
-export const PAGE = 30;
-/** Jobs that are read at the same time. */
-const PARALLEL = 16;
-/** How old the state of an open job, or a list, can be. */
-export const FRESH_MS = 700;
-/** The same while the feed reports new records. Then reads only find deletions and lost events. */
-const FRESH_WITH_FEED_MS = 10_000;
-/** The same for a closed job. Only its link can change. */
-const CLOSED_MS = 10_000;
+export const PAGE_SIZE = 30;
+const READ_CONCURRENCY = 16;
+/** How long an open job or a listing is cached. */
+export const OPEN_MAX_AGE_MS = 700;
+/** While the feed reports new records, polling only has to find deletions and lost events. */
+const FEED_MAX_AGE_MS = 10_000;
+/** A closed job is cached longer, because only its share link can change. */
+const CLOSED_MAX_AGE_MS = 10_000;
 /** Markers change at most this long after a record, and the feed does not report them. */
-const MARKERS_MS = 3000;
+const MARKER_DELAY_MS = 3000;
 
 type Buckets = { uploads: string; results: string; cluster: string };
 
 interface Entry extends Records {
-  /** Key of a record → ETag of the version that was read. */
+  /** The ETag of each record as it was last read, by key. */
   etags: Map<string, string>;
   job: Job;
 }
@@ -41,12 +39,12 @@ export class JobIndex {
   readonly #store: Store;
   readonly #buckets: Buckets;
   readonly #accounts: Accounts;
-  readonly #entries = new Recent<Entry | undefined>(5000);
-  /** Prefix → the keys of `open/`, or the first ones of an owner. */
-  readonly #lists = new Recent<string[]>(1000);
+  readonly #entries = new ReadCache<Entry | undefined>(5000);
+  /** The cached keys by prefix: all of `open/`, or the first page of an owner. */
+  readonly #listings = new ReadCache<string[]>(1000);
   readonly #listeners = new Set<() => void>();
   #hasFeed = false;
-  /** Until then markers can change without an event, as `performance.now()`. */
+  /** Markers can change without an event until `performance.now()` reaches this value. */
   #unsettledUntil = 0;
 
   constructor(store: Store, buckets: Buckets, accounts: Accounts) {
@@ -55,165 +53,183 @@ export class JobIndex {
     this.#accounts = accounts;
   }
 
-  /** A job as S3 has it now, or had it at most `maxAgeMs` ago. */
-  async job(id: string, maxAgeMs = 0): Promise<Job | undefined> {
+  /** Reads a job from S3, unless it was read within the last `maxAgeMs`. */
+  async get(id: string, maxAgeMs = 0): Promise<Job | undefined> {
     if (!isJobId(id)) return undefined;
-    return (await this.#entries.get(id, maxAgeMs, (last) => this.#read(id, last)))?.job;
+    const entry = await this.#entries.get(id, maxAgeMs, (cached) => this.#readEntry(id, cached));
+    return entry?.job;
   }
 
-  /** A job as an open page shows it. */
-  recent(id: string, closedMs = CLOSED_MS): Promise<Job | undefined> {
-    const openMs = this.#hasFeed ? FRESH_WITH_FEED_MS : FRESH_MS;
-    return this.job(id, this.#entries.last(id)?.closed ? closedMs : openMs);
+  /** Returns a job in a state that is recent enough to show in the web app. */
+  getRecent(id: string, closedMaxAgeMs = CLOSED_MAX_AGE_MS): Promise<Job | undefined> {
+    const openMaxAgeMs = this.#hasFeed ? FEED_MAX_AGE_MS : OPEN_MAX_AGE_MS;
+    return this.get(id, this.#entries.last(id)?.closed ? closedMaxAgeMs : openMaxAgeMs);
   }
 
-  /** The uploaded object of a job that was just read. */
-  source(id: string): Submitted | undefined {
+  /** Returns `submitted.json` of a job that was just read. */
+  cachedSubmission(id: string): Submitted | undefined {
     return this.#entries.last(id)?.submitted;
   }
 
-  /** What can be played of a broadcast that was just read. */
-  live(id: string): Live | undefined {
+  /** Returns the playable segments of a broadcast that was just read. */
+  cachedLiveWindow(id: string): Live | undefined {
     return this.#entries.last(id)?.result?.live ?? undefined;
   }
 
   /**
-   * One page of the jobs that a user can see, newest first. `after` is `next` of the page before.
-   * The first page also has all open jobs.
+   * Lists one page of the jobs that a user can see, newest first. `after` is the previous page's
+   * `next`. The first page also includes all open jobs.
    */
-  async page(user: string, after?: string, closedMs = CLOSED_MS): Promise<Snapshot> {
-    const lists = await Promise.all(
-      [user, SHARED].map(keys.owned_by).map((prefix) => {
-        // The dot sorts after the hyphen that follows the position in a key.
-        if (after) return this.#list(prefix, PAGE + 1, `${prefix}${after}.`);
-        return this.#lists.get(prefix, this.#listMs(), () => this.#list(prefix, PAGE + 1));
-      }),
-    );
+  async listPage(
+    user: string,
+    after?: string,
+    closedMaxAgeMs = CLOSED_MAX_AGE_MS,
+  ): Promise<JobPage> {
+    const lists = await Promise.all([user, SHARED].map((owner) => this.#listOwned(owner, after)));
     const markers = lists.flat().flatMap((key) => parseMarker(key) ?? []);
     markers.sort((a, b) => (a.position < b.position ? -1 : 1));
-    const open = after ? [] : await this.#open(this.#listMs());
+
+    const open = after ? [] : await this.#listOpen(this.#listingMaxAgeMs());
     const ids = new Set([
-      ...markers.slice(0, PAGE).map(({ job }) => job),
+      ...markers.slice(0, PAGE_SIZE).map(({ job }) => job),
       ...open.filter((job) => isVisible(job, user)).map(({ job }) => job),
     ]);
-    const jobs = await found([...ids], (id) => this.recent(id, closedMs));
+    const jobs = await readJobs([...ids], (id) => this.getRecent(id, closedMaxAgeMs));
+
     return {
       now_unix_ms: Date.now(),
       jobs: jobs.filter((job) => isVisible(job, user)).sort(newestFirst),
-      next: markers.length > PAGE ? markers[PAGE - 1]!.position : null,
+      next: markers.length > PAGE_SIZE ? markers[PAGE_SIZE - 1]!.position : null,
     };
   }
 
-  /** The jobs of all users that are open now. Their states can be old. */
-  open(): Promise<Job[]> {
-    return this.#open(0);
+  /** Lists one more of an owner's markers than fit on a page, to tell whether another follows. */
+  #listOwned(owner: string, after: string | undefined): Promise<string[]> {
+    const prefix = keys.owned_by(owner);
+    const limit = PAGE_SIZE + 1;
+    // The dot sorts after the hyphen that follows the position in a key.
+    if (after) return this.#listKeys(prefix, limit, `${prefix}${after}.`);
+    return this.#listings.get(prefix, this.#listingMaxAgeMs(), () => this.#listKeys(prefix, limit));
   }
 
-  async #open(maxAgeMs: number): Promise<Job[]> {
-    const markers = await this.#lists.get(keys.OPEN, maxAgeMs, () => this.#list(keys.OPEN));
-    const jobs = await found(markers, async (key) => {
+  /** Lists the jobs of all users that are open now. Their progress can be stale. */
+  listOpen(): Promise<Job[]> {
+    return this.#listOpen(0);
+  }
+
+  async #listOpen(maxAgeMs: number): Promise<Job[]> {
+    const markers = await this.#listings.get(keys.OPEN, maxAgeMs, () => this.#listKeys(keys.OPEN));
+    const jobs = await readJobs(markers, async (key) => {
       const id = key.slice(keys.OPEN.length);
-      return this.#entries.last(id)?.job ?? this.recent(id);
+      return this.#entries.last(id)?.job ?? this.getRecent(id);
     });
-    return jobs.filter((job) => !isOver(job));
+    return jobs.filter((job) => !isFinished(job));
   }
 
-  /** The markers with this prefix, newest first. Each thousand of them costs a request. */
-  async *markers(prefix: string, after?: string): AsyncGenerator<Marker> {
-    for await (const { key } of this.#store.each(this.#buckets.results, prefix, { after })) {
+  /** Yields the markers with this prefix, newest first. Each thousand of them costs a request. */
+  async *scanMarkers(prefix: string, after?: string): AsyncGenerator<Marker> {
+    for await (const { key } of this.#store.scan(this.#buckets.results, prefix, { after })) {
       const marker = parseMarker(key);
       if (marker) yield marker;
     }
   }
 
-  /**
-   * Makes an upload visible as a job immediately. Returns its id. A repeated call changes nothing.
-   */
-  async register(key: string, etag: string, bytes: number, settings: Settings): Promise<string> {
+  /** Makes an upload visible as a job at once, and returns the job's id. It is idempotent. */
+  async register(key: string, etag: string, bytes: number, settings: JobSettings): Promise<string> {
     const { uploads, results } = this.#buckets;
-    const record = submittedNow(uploads, key, etag, bytes, settings);
+    const record = createSubmission(uploads, key, etag, bytes, settings);
     const id = record.job;
     await this.#store.putIfAbsent(results, keys.submitted(id), JSON.stringify(record));
     // The Lambda `register` may have been first, with another time.
-    const stored = (await this.job(id)) && this.source(id);
+    const stored = (await this.get(id)) && this.cachedSubmission(id);
     if (!stored) throw new Error(`${keys.submitted(id)} cannot be read back`);
-    await Promise.all(markersOf(stored).map((marker) => this.#store.put(results, marker, "")));
-    // `publish` does not delete the marker again.
-    if ((await this.job(id))?.closed_unix_ms) await this.#store.delete(results, [keys.open(id)]);
-    this.changed([keys.submitted(id)]);
+
+    await Promise.all(listMarkerKeys(stored).map((marker) => this.#store.put(results, marker, "")));
+    // If the job is already closed, nobody else would delete the `open/` marker just written.
+    if ((await this.get(id))?.closed_unix_ms) await this.#store.delete(results, [keys.open(id)]);
+    this.invalidate([keys.submitted(id)]);
     return id;
   }
 
-  /** Whether `changed` is called for every new record from now on. */
+  /** Tells the index whether `invalidate` is called for every new record from now on. */
   setFeed(hasFeed: boolean): void {
     this.#hasFeed = hasFeed;
     // The feed missed records before it began or after it ended.
     this.#entries.expireAll();
-    this.#lists.expireAll();
+    this.#listings.expireAll();
   }
 
-  /** These objects of the results bucket are new or gone. */
-  changed(objects: string[]): void {
-    for (const key of objects) {
+  /** Expires what is cached about these keys of the results bucket, which are new or deleted. */
+  invalidate(changedKeys: string[]): void {
+    for (const key of changedKeys) {
       const id = key.split("/")[1] ?? "";
       if (!key.startsWith(keys.records(id))) continue;
       this.#entries.expire(id);
       if (key === keys.result(id)) continue;
-      this.#lists.expireAll();
-      this.#unsettledUntil = performance.now() + MARKERS_MS;
+      this.#listings.expireAll();
+      this.#unsettledUntil = performance.now() + MARKER_DELAY_MS;
     }
     for (const listener of this.#listeners) listener();
   }
 
-  /** Calls `listener` after each `changed`, until the returned function is called. */
+  /** Calls `listener` after each `invalidate`, until the returned function is called. */
   watch(listener: () => void): () => void {
     this.#listeners.add(listener);
     return () => this.#listeners.delete(listener);
   }
 
-  #listMs(): number {
+  #listingMaxAgeMs(): number {
     const isSettled = this.#hasFeed && performance.now() > this.#unsettledUntil;
-    return isSettled ? FRESH_WITH_FEED_MS : FRESH_MS;
+    return isSettled ? FEED_MAX_AGE_MS : OPEN_MAX_AGE_MS;
   }
 
-  async #list(prefix: string, limit?: number, after?: string): Promise<string[]> {
+  async #listKeys(prefix: string, limit?: number, after?: string): Promise<string[]> {
     const listed = await this.#store.list(this.#buckets.results, prefix, { limit, after });
     return listed.map(({ key }) => key);
   }
 
-  /** Lists the records of a job, and reads those that differ from `last`. */
-  async #read(id: string, last: Entry | undefined): Promise<Entry | undefined> {
+  /** Lists the records of a job, and reads those that differ from `previous`. */
+  async #readEntry(id: string, previous: Entry | undefined): Promise<Entry | undefined> {
     const { results } = this.#buckets;
     const listed = await this.#store.list(results, keys.records(id));
     const etags = new Map(listed.map(({ key, etag }) => [key, etag]));
     // `closed.json` has everything that `result.json` has.
     if (etags.has(keys.closed(id))) etags.delete(keys.result(id));
-    const record = async <T>(key: string, old: T | undefined, check = (value: T) => value) => {
+
+    const readRecord = async <T>(
+      key: string,
+      cached: T | undefined,
+      check = (value: T) => value,
+    ) => {
       if (!etags.has(key)) return undefined;
-      if (etags.get(key) === last?.etags.get(key)) return old;
+      if (etags.get(key) === previous?.etags.get(key)) return cached;
       const text = await this.#store.read(results, key);
       try {
         return text === undefined ? undefined : check(JSON.parse(text));
       } catch (error) {
         log.warn("a job record is not valid", { key, error });
-        return old;
+        return cached;
       }
     };
+
     const [submitted, plan, result, closed] = await Promise.all([
-      record<Submitted>(keys.submitted(id), last?.submitted, (value) => checked(id, value)),
-      record<Plan>(keys.plan(id), last?.plan),
-      record<JobResult>(keys.result(id), last?.result),
-      record<Closed>(keys.closed(id), last?.closed),
+      readRecord<Submitted>(keys.submitted(id), previous?.submitted, (value) =>
+        validateSubmission(id, value),
+      ),
+      readRecord<Plan>(keys.plan(id), previous?.plan),
+      readRecord<JobResult>(keys.result(id), previous?.result),
+      readRecord<Closed>(keys.closed(id), previous?.closed),
     ]);
     if (!submitted) return undefined;
+
     const canBeShared = (closed ?? result)?.outputs?.length || (!closed && !isUpload(submitted));
     const [metadata = {}, share] = await Promise.all([
-      last?.metadata ?? this.#readMetadata(submitted),
-      canBeShared ? this.#share(submitted) : undefined,
+      previous?.metadata ?? this.#readMetadata(submitted),
+      canBeShared ? this.#readShare(submitted) : undefined,
     ]);
     const cancelRequested = etags.has(keys.cancel(id));
     const records = { submitted, metadata, plan, result, closed, cancelRequested, share };
-    return { ...records, etags, job: jobOf(records) };
+    return { ...records, etags, job: buildJob(records) };
   }
 
   async #readMetadata(submitted: Submitted): Promise<Record<string, string> | undefined> {
@@ -221,18 +237,17 @@ export class JobIndex {
     return (await this.#store.head(this.#buckets.uploads, submitted.key))?.metadata;
   }
 
-  async #share(submitted: Submitted): Promise<Share | undefined> {
+  async #readShare(submitted: Submitted): Promise<Share | undefined> {
     const text = await this.#store.read(this.#buckets.cluster, shareKey(submitted.job));
     const share = text ? (JSON.parse(text) as Share) : undefined;
-    if (!share || !isCurrent(share, submitted)) return undefined;
-    return (await this.#accounts.isRevoked(inputOwner(submitted), share.grant))
-      ? undefined
-      : share;
+    if (!share || !isShareValid(share, submitted)) return undefined;
+    const isRevoked = await this.#accounts.isRevoked(getInputOwner(submitted), share.grant);
+    return isRevoked ? undefined : share;
   }
 }
 
-/** The job id covers the owner, so a changed record gives no other owner. */
-function checked(id: string, record: Submitted): Submitted {
+/** The job id covers the owner, so a forged record cannot hand the job to another user. */
+function validateSubmission(id: string, record: Submitted): Submitted {
   if (record.job === id && computeJobId(record) === id) return record;
   throw new Error("it names the upload of another job");
 }
@@ -241,20 +256,20 @@ function newestFirst(a: Job, b: Job): number {
   return b.submitted_unix_ms - a.submitted_unix_ms || a.job.localeCompare(b.job);
 }
 
-/** Runs `read` for every name, PARALLEL at a time. Returns the jobs that exist, in any order. */
-async function found(
+/** Calls `read` for several names at a time, and returns the jobs that exist, in any order. */
+async function readJobs(
   names: string[],
   read: (name: string) => Promise<Job | undefined>,
 ): Promise<Job[]> {
-  const rest = names[Symbol.iterator]();
+  const queue = names.values();
   const jobs: Job[] = [];
-  await Promise.all(
-    Array.from({ length: PARALLEL }, async () => {
-      for (const name of rest) {
-        const job = await read(name);
-        if (job) jobs.push(job);
-      }
-    }),
-  );
+  const drainQueue = async () => {
+    for (const name of queue) {
+      const job = await read(name);
+      if (job) jobs.push(job);
+    }
+  };
+
+  await Promise.all(Array.from({ length: READ_CONCURRENCY }, drainQueue));
   return jobs;
 }

@@ -1,36 +1,38 @@
-// One job, computed from its records on S3. Pure functions: `job-index.ts` reads the records.
+// Builds the API's view of a job from its records, which `job-index.ts` reads from S3.
 
 import { hasEnded } from "./broadcast.ts";
-import { encodedName, fileName, jobId } from "./ids.ts";
-import type { Settings } from "./ids.ts";
-import { inputOwner, isUpload } from "./input.ts";
+import { computeUploadJobId, decodeFileName, encodeFileName } from "./ids.ts";
+import type { JobSettings } from "./ids.ts";
+import { getInputOwner, isUpload } from "./input.ts";
 import { DEFAULT_RECIPE, EDITS_METADATA, RECIPE_METADATA } from "./records.ts";
 import type { Closed, Grant, JobResult, Plan, Submitted } from "./records.ts";
 import { Edits } from "./schema.ts";
 import type { Job, JobState } from "./schema.ts";
 
-/** `web/shares/JOB.json`. Workers can write the results bucket, so it is in the cluster's. */
+/** A share link. It is kept in the cluster's bucket, because workers can write to the results. */
 export interface Share {
-  /** Part of the link. Anybody who has it can watch the video. */
+  /** Anybody who has this part of the link can watch the video. */
   secret: string;
   expires_unix_ms: number;
-  /** Of the job. A video that is deleted and uploaded again can get the same job id. */
+  /**
+   * Ties the link to one submission, because a video that is uploaded again can get the same id.
+   */
   submitted_unix_ms: number;
   grant?: Grant;
 }
 
-export function isCurrent(share: Share, job: { submitted_unix_ms: number }): boolean {
+export function isShareValid(share: Share, job: { submitted_unix_ms: number }): boolean {
   return share.expires_unix_ms > Date.now() && share.submitted_unix_ms === job.submitted_unix_ms;
 }
 
-export function isOver(job: Job): boolean {
+export function isFinished(job: Job): boolean {
   return job.state === "done" || job.state === "failed" || job.state === "cancelled";
 }
 
-/** Everything known of one job. */
+/** Everything that is stored about one job. */
 export interface Records {
   submitted: Submitted;
-  /** Metadata of the uploaded object. */
+  /** The S3 metadata of the upload, which is empty for a broadcast. */
   metadata: Record<string, string>;
   plan: Plan | undefined;
   result: JobResult | undefined;
@@ -39,29 +41,30 @@ export interface Records {
   share: Share | undefined;
 }
 
-export function jobOf(records: Records): Job {
+export function buildJob(records: Records): Job {
   const { submitted, plan, closed, share } = records;
   const id = submitted.job;
   const result = closed ?? records.result;
   const running = !closed && result?.state === "processing" ? result : undefined;
-  const planned = plan?.outputs ?? [];
-  const sheet = planned.find(({ kind }) => kind === "contact_sheet");
+  const plannedOutputs = plan?.outputs ?? [];
+  const sheet = plannedOutputs.find(({ kind }) => kind === "contact_sheet");
   const duration = result?.video?.duration_s ?? plan?.duration_s ?? result?.audio?.duration_s;
+
   return {
     job: id,
-    owner: inputOwner(submitted),
-    state: stateOf(records),
-    file: isUpload(submitted) ? fileName(submitted.key, records.metadata) : submitted.title,
+    owner: getInputOwner(submitted),
+    state: getState(records),
+    file: isUpload(submitted) ? decodeFileName(submitted.key, records.metadata) : submitted.title,
     bytes: isUpload(submitted) ? submitted.size : null,
     recipe: submitted.recipe,
-    edits: editsOf(submitted),
+    edits: parseEdits(submitted),
     submitted_unix_ms: submitted.submitted_unix_ms,
     closed_unix_ms: closed?.closed_unix_ms ?? null,
     duration_s: duration ?? null,
     chunks: running?.chunks || null,
     progress: running?.progress ?? null,
     playable_s: running?.playable_s || null,
-    live: liveOf(records),
+    live: getLiveStatus(records),
     is_broadcast: !isUpload(submitted),
     failed_attempts: (result?.failed_attempts ?? []).map((failure) => ({
       ...failure,
@@ -72,7 +75,7 @@ export function jobOf(records: Records): Job {
     reason_code: running?.reason_code ?? null,
     outputs: (result?.outputs ?? []).map((output) => {
       const { name, bytes, sha256, part_bytes = null, content_type, language = null } = output;
-      const kind = planned.find((one) => one.name === name)?.kind ?? null;
+      const kind = plannedOutputs.find((planned) => planned.name === name)?.kind ?? null;
       return { name, kind, bytes, sha256, part_bytes, content_type, language };
     }),
     share: share
@@ -86,7 +89,7 @@ export function jobOf(records: Records): Job {
   };
 }
 
-function liveOf({ submitted, result, closed }: Records): Job["live"] {
+function getLiveStatus({ submitted, result, closed }: Records): Job["live"] {
   if (isUpload(submitted) || closed) return null;
   const live = result?.live;
   return {
@@ -96,25 +99,34 @@ function liveOf({ submitted, result, closed }: Records): Job["live"] {
   };
 }
 
-function stateOf({ plan, result, closed }: Records): JobState {
+function getState({ plan, result, closed }: Records): JobState {
   if (closed) return closed.state === "processing" ? "closing" : closed.state;
   // If the driver has finished, `publish` still has to close the job.
   if (result) return result.state === "processing" ? "processing" : "closing";
   return plan ? "queued" : "uploaded";
 }
 
-export function settingsOf(metadata: Record<string, string>): Settings {
+export function parseJobSettings(metadata: Record<string, string>): JobSettings {
   const edits = metadata[EDITS_METADATA];
   return { recipe: metadata[RECIPE_METADATA] || DEFAULT_RECIPE, ...(edits ? { edits } : {}) };
 }
 
-export function uploadMetadata(name: string, recipe: string, edits: Edits): Record<string, string> {
-  const metadata = { "vp-name": encodedName(name), [RECIPE_METADATA]: recipe };
-  return Object.keys(edits).length ? { ...metadata, [EDITS_METADATA]: JSON.stringify(edits) } : metadata;
+export function buildUploadMetadata(
+  name: string,
+  recipe: string,
+  edits: Edits,
+): Record<string, string> {
+  const metadata = { "vp-name": encodeFileName(name), [RECIPE_METADATA]: recipe };
+  return Object.keys(edits).length
+    ? { ...metadata, [EDITS_METADATA]: JSON.stringify(edits) }
+    : metadata;
 }
 
-/** Any S3 client can have written them. `ingest` refuses those that are not valid. */
-function editsOf({ edits }: Settings): Edits {
+/**
+ * Any S3 client can have written the edits. Invalid ones are ignored here, and `ingest` refuses
+ * them.
+ */
+function parseEdits({ edits }: JobSettings): Edits {
   try {
     return Edits.parse(JSON.parse(edits ?? "{}"));
   } catch {
@@ -122,16 +134,16 @@ function editsOf({ edits }: Settings): Edits {
   }
 }
 
-/** The record that makes an upload visible as a job. Each uploading program writes it. */
-export function submittedNow(
+/** Creates the record that makes an upload visible as a job. */
+export function createSubmission(
   bucket: string,
   key: string,
   etag: string,
   size: number,
-  { recipe, edits }: Settings,
+  { recipe, edits }: JobSettings,
 ): Submitted {
   return {
-    job: jobId(bucket, key, etag, { recipe, edits }),
+    job: computeUploadJobId(bucket, key, etag, { recipe, edits }),
     bucket,
     key,
     etag,

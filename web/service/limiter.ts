@@ -1,12 +1,12 @@
 // Limits on rates, and on what is held. Each instance of the service counts separately.
 
-import { Refusal } from "./api-error.ts";
+import { ApiError } from "./api-error.ts";
 
-/** Keys in memory. Idle ones are removed first. */
+/** Bounds the memory of a rate limiter, which evicts idle keys first. */
 const MAX_KEYS = 10_000;
 
 /** A token bucket for each key. */
-export class Limiter {
+export class RateLimiter {
   readonly #burst: number;
   readonly #perSecond: number;
   readonly #spent = new Map<string, { amount: number; at: number }>();
@@ -17,34 +17,37 @@ export class Limiter {
     this.#perSecond = perSecond;
   }
 
-  /** Counts a call. Throws a refusal with the time to wait if there were too many. */
+  /** Counts a call, or throws a 429 error with the time to wait if there were too many. */
   take(key: string): void {
-    const spent = this.#now(key);
+    const spent = this.#currentlySpent(key);
     if (spent + 1 > this.#burst) {
-      const wait = Math.ceil((spent + 1 - this.#burst) / this.#perSecond);
-      throw new Refusal(
+      const waitS = Math.ceil((spent + 1 - this.#burst) / this.#perSecond);
+      throw new ApiError(
         429,
         "too-many-requests",
-        `Too many attempts. Wait ${wait} s and try again.`,
-        wait,
+        `Too many attempts. Wait ${waitS} s and try again.`,
+        waitS,
       );
     }
-    if (this.#spent.size >= MAX_KEYS) this.#forget();
+    if (this.#spent.size >= MAX_KEYS) this.#evictIdleKeys();
     this.#spent.set(key, { amount: spent + 1, at: performance.now() });
   }
 
   /** Undoes the last `take`. */
-  giveBack(key: string): void {
-    this.#spent.set(key, { amount: Math.max(0, this.#now(key) - 1), at: performance.now() });
+  refund(key: string): void {
+    this.#spent.set(key, {
+      amount: Math.max(0, this.#currentlySpent(key) - 1),
+      at: performance.now(),
+    });
   }
 
-  #now(key: string): number {
+  #currentlySpent(key: string): number {
     const { amount, at } = this.#spent.get(key) ?? { amount: 0, at: 0 };
     return Math.max(0, amount - ((performance.now() - at) / 1000) * this.#perSecond);
   }
 
-  #forget(): void {
-    for (const key of this.#spent.keys()) if (!this.#now(key)) this.#spent.delete(key);
+  #evictIdleKeys(): void {
+    for (const key of this.#spent.keys()) if (!this.#currentlySpent(key)) this.#spent.delete(key);
     if (this.#spent.size >= MAX_KEYS) this.#spent.clear();
   }
 }
@@ -58,11 +61,11 @@ export class Capacity {
     this.#limit = limit;
   }
 
-  /** Returns a function that gives the amount back. Throws a refusal if too little is left. */
+  /** Returns a function that releases the amount. Throws a 429 error if too little is left. */
   take(key: string, amount: number): () => void {
     if ((this.#held.get(key) ?? 0) + amount > this.#limit) {
       const problem = "Too many requests are open. Wait until some have ended, and try again.";
-      throw new Refusal(429, "too-many-requests", problem, 1);
+      throw new ApiError(429, "too-many-requests", problem, 1);
     }
     this.#add(key, amount);
     return () => this.#add(key, -amount);

@@ -2,17 +2,17 @@
 
 type Level = "info" | "warn" | "error";
 
+function describeError(error: unknown): object {
+  if (error === undefined) return {};
+  if (error instanceof Error) return { error: error.message, stack: error.stack };
+  return { error: String(error) };
+}
+
 function write(level: Level, message: string, fields: Record<string, unknown> = {}): void {
-  const { error, ...rest } = fields;
-  const cause =
-    error instanceof Error
-      ? { error: error.message, stack: error.stack }
-      : error === undefined
-        ? {}
-        : { error: String(error) };
-  process.stdout.write(
-    `${JSON.stringify({ time: new Date().toISOString(), level, message, ...rest, ...cause })}\n`,
-  );
+  const { error, ...otherFields } = fields;
+  const time = new Date().toISOString();
+  const line = JSON.stringify({ time, level, message, ...otherFields, ...describeError(error) });
+  process.stdout.write(`${line}\n`);
 }
 
 export const log = {

@@ -3,16 +3,17 @@
 import path from "node:path";
 import { serve } from "@hono/node-server";
 import { Accounts } from "./accounts.ts";
-import { Actions } from "./actions.ts";
+import { JobActions } from "./actions.ts";
 import { createApp } from "./app.ts";
 import { readAssets } from "./assets.ts";
-import { startBackground } from "./background.ts";
-import { ClusterWatch } from "./cluster.ts";
+import { startBackgroundTasks } from "./background.ts";
+import { ClusterWatcher } from "./cluster.ts";
 import { Feed } from "./feed.ts";
+import { JobFiles } from "./job-files.ts";
 import { JobIndex } from "./job-index.ts";
 import { log } from "./log.ts";
 import { Quota } from "./quota.ts";
-import { offered, readRecipes } from "./recipes.ts";
+import { listAvailableRecipes, readRecipes } from "./recipes.ts";
 import { Store } from "./s3.ts";
 import { readSettings, SettingsError } from "./settings.ts";
 import type { Settings } from "./settings.ts";
@@ -23,7 +24,7 @@ import { Tokens } from "./tokens.ts";
 import { Uploads } from "./uploads.ts";
 import { Watermarks } from "./watermarks.ts";
 
-function settingsOrExit(): Settings {
+function readSettingsOrExit(): Settings {
   try {
     return readSettings(process.env);
   } catch (error) {
@@ -33,27 +34,27 @@ function settingsOrExit(): Settings {
   }
 }
 
-const settings = settingsOrExit();
+const settings = readSettingsOrExit();
 const { buckets } = settings;
 const store = new Store({ region: settings.awsRegion, endpoint: settings.s3Endpoint });
 const { redisPrimary, redisReplicas, redisAccess } = settings;
 const signer = new Signer(store, buckets.cluster);
 const accounts = new Accounts(store, buckets, signer);
 const index = new JobIndex(store, buckets, accounts);
-const cluster = new ClusterWatch(store, buckets.cluster);
-// Tries the replicas first, then the primary.
+const cluster = new ClusterWatcher(store, buckets.cluster);
+// The replicas come first, so that the primary is only a fallback.
 const feed = new Feed(
   { servers: [...redisReplicas, redisPrimary ?? ""], access: redisAccess },
   {
-    connected: () => index.setFeed(true),
-    created: (keys) => index.changed(keys),
-    lost: () => index.setFeed(false),
+    onConnected: () => index.setFeed(true),
+    onCreated: (keys) => index.invalidate(keys),
+    onDisconnected: () => index.setFeed(false),
   },
 );
 const sharedSettings = new SharedSettings(store, buckets.cluster);
 const quota = new Quota({ store, index, accounts, settings: sharedSettings, buckets });
-const actions = new Actions({ store, index, accounts, quota, buckets });
-const recipes = await readRecipes(settings.recipes);
+const actions = new JobActions({ store, index, accounts, quota, buckets });
+const recipes = await readRecipes(settings.recipeDirectory);
 let isStopping = false;
 
 const app = createApp({
@@ -61,8 +62,9 @@ const app = createApp({
   uploads: new Uploads(store, index, quota, buckets.uploads),
   watermarks: new Watermarks(store, buckets.results),
   actions,
+  files: new JobFiles(store, index, buckets.results),
   cluster,
-  recipes: () => offered(recipes, store, buckets.results),
+  recipes: () => listAvailableRecipes(recipes, store, buckets.results),
   assets: await readAssets(path.join(import.meta.dirname, "client")),
   accounts,
   quota,
@@ -72,11 +74,14 @@ const app = createApp({
   settings: sharedSettings,
   s3Origins: settings.isS3SameOrigin
     ? "same"
-    : await Promise.all([store.originOf(buckets.uploads), store.originOf(buckets.results)]),
+    : await Promise.all([
+        store.resolveOrigin(buckets.uploads),
+        store.resolveOrigin(buckets.results),
+      ]),
   isReady: () => !isStopping,
 });
 
-const stopBackground = startBackground({
+const stopBackground = startBackgroundTasks({
   index,
   actions,
   accounts,
@@ -86,14 +91,14 @@ const stopBackground = startBackground({
 });
 
 /** A request must arrive within this time. Videos go to S3, so all bodies are small. */
-const REQUEST_MS = 60_000;
+const REQUEST_TIMEOUT_MS = 60_000;
 
 const server = serve(
   {
     fetch: app.fetch,
     hostname: settings.host,
     port: settings.port,
-    serverOptions: { requestTimeout: REQUEST_MS },
+    serverOptions: { requestTimeout: REQUEST_TIMEOUT_MS },
   },
   ({ port }) => {
     log.info("serving", { url: `http://${settings.host}:${port}/` });
@@ -117,8 +122,9 @@ function close(): void {
   feed.stop();
   cluster.stop();
   server.close(() => process.exit(0));
-  // Streams of live events last for minutes.
+  // Event streams stay open for minutes, so the service does not wait for them.
   setTimeout(() => process.exit(0), 1000).unref();
 }
+
 process.on("SIGTERM", stop);
 process.on("SIGINT", stop);

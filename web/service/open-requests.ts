@@ -1,11 +1,11 @@
 // Limits the memory that open requests hold. A rate limit cannot do that, because the client
-// decides how slowly it sends a request and reads the answer.
+// decides how slowly it sends a request and reads the response.
 
 import type { Socket } from "node:net";
 import type { HttpBindings } from "@hono/node-server";
 import type { Context, MiddlewareHandler } from "hono";
 import { Capacity } from "./limiter.ts";
-import { addressOf } from "./proxies.ts";
+import { getClientAddress } from "./proxies.ts";
 
 declare module "hono" {
   interface ContextVariableMap {
@@ -16,23 +16,23 @@ declare module "hono" {
 const MIB = 1024 ** 2;
 /** An estimate for the socket, the headers and the objects of one request. */
 const REQUEST_BYTES = 64 * 1024;
-/** The connection is closed if the client reads nothing of an answer for this long. */
-const UNREAD_MS = 60_000;
+/** The connection is closed if the client reads nothing of a response for this long. */
+const WRITE_TIMEOUT_MS = 60_000;
 /** Browsers and load balancers send one request at a time on a connection. */
 const MAX_PIPELINED = 8;
 
-/** For each address and each user: 256 small requests, or four of the largest answers. */
+/** Each address and each user can hold 256 small requests, or four of the largest responses. */
 const clientMemory = new Capacity(16 * MIB);
 /** A pod has 1 GiB (deploy/kubernetes/web.yaml.j2). */
 const totalMemory = new Capacity(400 * MIB);
-/** The part of it for bodies and answers without a sign-in, so that users keep the rest. */
+/** Anonymous requests get only a part of the total, so that users keep the rest. */
 const anonymousMemory = new Capacity(200 * MIB);
-/** How many requests of each connection wait for their answer. */
-const unanswered = new WeakMap<Socket, number>();
+/** How many requests of each connection wait for their response. */
+const pendingRequests = new WeakMap<Socket, number>();
 
-/** What one request holds. Its methods throw a refusal if a limit would be exceeded. */
+/** What one request holds. Its methods throw a 429 error if a limit would be exceeded. */
 export class OpenRequest {
-  /** Resolves when the answer is sent, or the client has gone. */
+  /** Resolves when the response is sent, or the client has gone. */
   readonly closed: Promise<void>;
   readonly #clients: string[];
   readonly #releases: (() => void)[] = [];
@@ -53,7 +53,7 @@ export class OpenRequest {
     this.hold(totalMemory, "", bytes);
   }
 
-  /** Holds memory for a body or an answer, with which the client can keep the request open. */
+  /** Holds memory for a body or a response, with which the client can keep the request open. */
   holdContent(bytes: number): void {
     if (this.#isAnonymous) this.hold(anonymousMemory, "", REQUEST_BYTES + bytes);
     this.holdMemory(bytes);
@@ -74,31 +74,31 @@ export class OpenRequest {
 }
 
 /**
- * Closes a connection that sends many requests without reading the answers. Refusing them would not
- * help, because each refusal waits in memory too.
+ * Closes a connection that sends many requests without reading the responses. Refusing them would
+ * not help, because each error response waits in memory too.
  */
 export const limitPipelining: MiddlewareHandler = async (context, next) => {
   const { incoming, outgoing } = context.env as HttpBindings;
   const { socket } = incoming;
-  const count = () => unanswered.get(socket) ?? 0;
+  const count = () => pendingRequests.get(socket) ?? 0;
   if (count() >= MAX_PIPELINED) {
     socket.destroy();
     return context.body(null, 429);
   }
 
-  unanswered.set(socket, count() + 1);
-  outgoing.once("close", () => unanswered.set(socket, count() - 1));
+  pendingRequests.set(socket, count() + 1);
+  outgoing.once("close", () => pendingRequests.set(socket, count() - 1));
   return next();
 };
 
 export const limitOpenRequests: MiddlewareHandler = async (context, next) => {
-  const request = new OpenRequest(addressOf(context), waitForClose(context));
+  const request = new OpenRequest(getClientAddress(context), waitForClose(context));
   context.set("request", request);
   try {
     request.holdMemory(REQUEST_BYTES);
     await next();
   } finally {
-    (context.env as HttpBindings).outgoing.setTimeout(UNREAD_MS);
+    (context.env as HttpBindings).outgoing.setTimeout(WRITE_TIMEOUT_MS);
     // This comes after the handler, which keeps working for a client that has gone.
     void request.closed.then(() => request.release());
   }
@@ -114,7 +114,7 @@ function waitForClose(context: Context): Promise<void> {
       resolve();
     };
     outgoing.once("close", finish);
-    // With HTTP pipelining, many answers can wait for one socket, and only it reports the close.
+    // With HTTP pipelining, many responses can wait for one socket, and only it reports the close.
     socket.setMaxListeners(0).once("close", finish);
   });
 }

@@ -2,37 +2,40 @@
 
 import { z } from "zod";
 import type { Route } from "./routes.ts";
-import { Fault } from "./schema.ts";
+import { ErrorBody } from "./schema.ts";
 
-const json = (type: z.ZodType, io: "input" | "output") => ({
+const describeJson = (type: z.ZodType, io: "input" | "output") => ({
   "application/json": { schema: z.toJSONSchema(type, { io }) },
 });
 
-export function openapi(table: Route[]): object {
+export function buildOpenApi(routes: Route[]): object {
   const paths: Record<string, Record<string, object>> = {};
-  for (const route of table) {
-    const names = [...route.path.matchAll(/:(\w+)/g)].map((match) => match[1]);
+  for (const route of routes) {
+    const parameterNames = [...route.path.matchAll(/:(\w+)/g)].map((match) => match[1]);
     const path = route.path.replace(/:(\w+)/g, "{$1}");
-    const file = {
+    const fileResponses = {
       303: { description: "The file's address on S3" },
       200: { description: "The file itself, if it is a playlist or WebVTT" },
     };
-    const good =
-      route.answer === "file"
-        ? file
-        : { 200: { description: "Done", content: json(route.answer, "output") } };
+    const successResponses =
+      route.response === "file"
+        ? fileResponses
+        : { 200: { description: "Done", content: describeJson(route.response, "output") } };
     (paths[path] ??= {})[route.method.toLowerCase()] = {
       summary: route.summary,
-      parameters: names.map((name) => ({
+      parameters: parameterNames.map((name) => ({
         name,
         in: "path",
         required: true,
         schema: { type: "string" },
       })),
       ...(route.body
-        ? { requestBody: { required: true, content: json(route.body, "input") } }
+        ? { requestBody: { required: true, content: describeJson(route.body, "input") } }
         : {}),
-      responses: { ...good, default: { description: "Refused", content: json(Fault, "output") } },
+      responses: {
+        ...successResponses,
+        default: { description: "Refused", content: describeJson(ErrorBody, "output") },
+      },
     };
   }
   return { openapi: "3.1.0", info: { title: "vp", version: "1" }, paths };

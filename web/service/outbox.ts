@@ -4,95 +4,111 @@
 // message. A service that starts continues from there. Each instance finds all jobs by itself, so
 // it does not matter which one has written last.
 
-import { isOver } from "./job.ts";
+import { isFinished } from "./job.ts";
 import type { JobIndex } from "./job-index.ts";
 import { keys } from "./records.ts";
 import type { Store } from "./s3.ts";
+import type { Job } from "./schema.ts";
 import type { WebhookSettings } from "./shared-settings.ts";
-import { isStalled, Webhook, WINDOW_MS } from "./webhook.ts";
+import { isStalled, RETRY_WINDOW_MS, Webhook } from "./webhook.ts";
 
-const KEY = "web/outbox.json";
+const CHECKPOINT_KEY = "web/outbox.json";
 /** A marker can be written this long after its time. Later ones are found while they are open. */
-const LATE_MS = 5 * 60_000;
+const MARKER_DELAY_MS = 5 * 60_000;
 /** Limits the search after the webhook was turned off for a long time. */
-const LOOK_BACK_MS = 7 * WINDOW_MS;
+const LOOK_BACK_MS = 7 * RETRY_WINDOW_MS;
 
-interface Stored {
+interface Checkpoint {
   since_unix_ms: number;
   jobs: string[];
 }
 
-interface Needs {
+interface Dependencies {
   store: Store;
   index: JobIndex;
   buckets: { results: string; cluster: string };
 }
 
 export class Outbox {
-  readonly #needs: Needs;
+  readonly #dependencies: Dependencies;
   readonly #webhook: Webhook;
   #sinceUnixMs: number | undefined;
-  /** Job → when to read it again. */
+  /** For each job that still needs a message, the Unix time in ms at which to read it again. */
   readonly #waiting = new Map<string, number>();
   /** The markers after `#sinceUnixMs` that the last pass has seen. */
   #seen = new Set<string>();
-  /** Open jobs whose stall needs no further attempt before this time. */
+  /** For each stalled job, the Unix time in ms before which its message needs no new attempt. */
   readonly #stalled = new Map<string, number>();
-  #written = "";
+  #savedCheckpoint = "";
 
-  constructor(needs: Needs) {
-    this.#needs = needs;
-    this.#webhook = new Webhook(needs.store, needs.buckets.results);
+  constructor(dependencies: Dependencies) {
+    this.#dependencies = dependencies;
+    this.#webhook = new Webhook(dependencies.store, dependencies.buckets.results);
   }
 
   /** Sends the messages that are due. */
-  async pass(settings: WebhookSettings): Promise<{ hasOpenJobs: boolean }> {
-    const { store, index, buckets } = this.#needs;
-    await this.#find();
+  async deliverDue(settings: WebhookSettings): Promise<{ hasOpenJobs: boolean }> {
+    await this.#findNewJobs();
+
     let hasOpenJobs = false;
-    for (const [id, due] of this.#waiting) {
-      if (due > Date.now()) continue;
-      const job = await index.recent(id);
-      if (job && !isOver(job)) {
+    for (const [id, dueUnixMs] of this.#waiting) {
+      if (dueUnixMs > Date.now()) continue;
+      const job = await this.#dependencies.index.getRecent(id);
+      if (job && !isFinished(job)) {
         hasOpenJobs = true;
-        if (!isStalled(job) || (this.#stalled.get(id) ?? 0) > Date.now()) continue;
-        this.#stalled.set(id, (await this.#webhook.deliver(job, settings)) ?? Infinity);
+        if (isStalled(job)) await this.#reportStall(job, settings);
         continue;
       }
+
       this.#stalled.delete(id);
-      const next = job && (await this.#webhook.deliver(job, settings));
-      if (next) this.#waiting.set(id, next);
+      const retryUnixMs = job && (await this.#webhook.deliver(job, settings));
+      if (retryUnixMs) this.#waiting.set(id, retryUnixMs);
       else this.#waiting.delete(id);
     }
-    const stored = { since_unix_ms: this.#sinceUnixMs, jobs: [...this.#waiting.keys()] };
-    const text = JSON.stringify(stored);
-    if (text !== this.#written) await store.put(buckets.cluster, KEY, text);
-    this.#written = text;
+
+    await this.#saveCheckpoint();
     return { hasOpenJobs };
   }
 
+  async #reportStall(job: Job, settings: WebhookSettings): Promise<void> {
+    const dueUnixMs = this.#stalled.get(job.job) ?? 0;
+    if (dueUnixMs > Date.now()) return;
+    const retryUnixMs = await this.#webhook.deliver(job, settings);
+    this.#stalled.set(job.job, retryUnixMs ?? Infinity);
+  }
+
+  async #saveCheckpoint(): Promise<void> {
+    const { store, buckets } = this.#dependencies;
+    const checkpoint = { since_unix_ms: this.#sinceUnixMs, jobs: [...this.#waiting.keys()] };
+    const text = JSON.stringify(checkpoint);
+    if (text !== this.#savedCheckpoint) await store.put(buckets.cluster, CHECKPOINT_KEY, text);
+    this.#savedCheckpoint = text;
+  }
+
   /** Adds the jobs that are new since the last pass. */
-  async #find(): Promise<void> {
-    const { store, index, buckets } = this.#needs;
-    const add = (id: string) => this.#waiting.set(id, this.#waiting.get(id) ?? 0);
+  async #findNewJobs(): Promise<void> {
+    const { store, index, buckets } = this.#dependencies;
+    const enqueue = (id: string) => this.#waiting.set(id, this.#waiting.get(id) ?? 0);
     if (this.#sinceUnixMs === undefined) {
-      const text = await store.read(buckets.cluster, KEY);
-      const stored = text ? (JSON.parse(text) as Stored) : undefined;
-      stored?.jobs.forEach(add);
-      this.#sinceUnixMs = stored?.since_unix_ms ?? Date.now() - WINDOW_MS;
+      const text = await store.read(buckets.cluster, CHECKPOINT_KEY);
+      const checkpoint = text ? (JSON.parse(text) as Checkpoint) : undefined;
+      checkpoint?.jobs.forEach(enqueue);
+      this.#sinceUnixMs = checkpoint?.since_unix_ms ?? Date.now() - RETRY_WINDOW_MS;
     }
+
     const since = Math.max(this.#sinceUnixMs, Date.now() - LOOK_BACK_MS);
     const seen = new Set<string>();
-    let newest = 0;
-    for await (const { key, job, submittedUnixMs } of index.markers(keys.NEWEST)) {
+    let newestUnixMs = 0;
+    for await (const { key, job, submittedUnixMs } of index.scanMarkers(keys.NEWEST)) {
       if (submittedUnixMs < since) break;
-      if (!this.#seen.has(key)) add(job);
+      if (!this.#seen.has(key)) enqueue(job);
       seen.add(key);
       // The clock of an uploader can be ahead.
-      if (submittedUnixMs <= Date.now()) newest = Math.max(newest, submittedUnixMs);
+      if (submittedUnixMs <= Date.now()) newestUnixMs = Math.max(newestUnixMs, submittedUnixMs);
     }
-    for (const { job } of await index.open()) add(job);
+
+    for (const { job } of await index.listOpen()) enqueue(job);
     this.#seen = seen;
-    this.#sinceUnixMs = Math.max(this.#sinceUnixMs, newest - LATE_MS);
+    this.#sinceUnixMs = Math.max(this.#sinceUnixMs, newestUnixMs - MARKER_DELAY_MS);
   }
 }

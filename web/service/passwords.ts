@@ -8,31 +8,35 @@ type Hash = (algorithm: "argon2id", parameters: Argon2Parameters) => Promise<Buf
 const hash = promisify(argon2) as Hash;
 
 const COST = "m=19456,t=2,p=1";
-/** Checked for unknown users, so that the answer takes equally long. */
-export const NOBODY = `$argon2id$v=19$${COST}$${"A".repeat(22)}$${"A".repeat(43)}`;
+/** Unknown users are checked against this hash, so that the response takes equally long. */
+export const DUMMY_HASH = `$argon2id$v=19$${COST}$${"A".repeat(22)}$${"A".repeat(43)}`;
 
 /** Returns a PHC string: $argon2id$v=19$COST$SALT$HASH. */
-export async function hashed(password: string): Promise<string> {
+export async function hashPassword(password: string): Promise<string> {
   const salt = randomBytes(16);
-  const text = (bytes: Buffer) => bytes.toString("base64").replaceAll("=", "");
-  return `$argon2id$v=19$${COST}$${text(salt)}$${text(await digest(password, COST, salt, 32))}`;
+  const encode = (bytes: Buffer) => bytes.toString("base64").replaceAll("=", "");
+  const tag = await digest(password, COST, salt, 32);
+  return `$argon2id$v=19$${COST}$${encode(salt)}$${encode(tag)}`;
 }
 
-export async function isPassword(stored: string, password: string): Promise<boolean> {
-  const [, algorithm, , cost = "", salt = "", wanted = ""] = stored.split("$");
+export async function verifyPassword(stored: string, password: string): Promise<boolean> {
+  const [, algorithm, , cost = "", salt = "", encodedHash = ""] = stored.split("$");
   if (algorithm !== "argon2id") {
     throw new Error(`a stored password is hashed with ${algorithm}, not with argon2id`);
   }
-  const expected = Buffer.from(wanted, "base64");
-  const found = await digest(password, cost, Buffer.from(salt, "base64"), expected.length);
-  return timingSafeEqual(found, expected);
+  const expected = Buffer.from(encodedHash, "base64");
+  const actual = await digest(password, cost, Buffer.from(salt, "base64"), expected.length);
+  return timingSafeEqual(actual, expected);
 }
 
-/** Hashes take turns. Each needs 19 MiB and one of the four threads that DNS lookups need too. */
+/**
+ * Hashes run one at a time, because each needs 19 MiB and one of the four threads that DNS lookups
+ * use too.
+ */
 let lastHash: Promise<unknown> = Promise.resolve();
 
 function digest(password: string, cost: string, nonce: Buffer, tagLength: number): Promise<Buffer> {
-  const costs = new Map(cost.split(",").map((one) => one.split("=") as [string, string]));
+  const costs = new Map(cost.split(",").map((pair) => pair.split("=") as [string, string]));
   const parameters = {
     // Keyboards send the same character in different forms (NIST SP 800-63B, 5.1.1.2).
     message: Buffer.from(password.normalize("NFKC")),

@@ -1,10 +1,10 @@
 // The playlists of a video that is still being transcoded. On S3 they are complete from the
 // beginning, and name segments that do not exist yet.
 
-/** Playlists round their times. */
+/** The durations in a playlist are rounded. */
 const TOLERANCE_S = 0.05;
 
-/** Workers can write the playlists. So a name must not lead to another directory or host. */
+/** Workers can write the playlists, so a name must not lead to another directory or host. */
 export function isArtifactName(name: string): boolean {
   return /^(?!\.\.?$)[A-Za-z0-9._-]+$/.test(name);
 }
@@ -17,11 +17,11 @@ export function namesOnlyArtifacts(line: string): boolean {
 }
 
 /**
- * The playlist without the segments that begin at `playableS` or later, and then without its end
- * tag. Undefined if it names anything but artifacts.
+ * Cuts a playlist off before the first segment that starts at `playableS` or later, which also
+ * removes EXT-X-ENDLIST. Returns undefined if it refers to anything but the job's artifacts.
  */
-export function cut(playlist: string, playableS: number): string | undefined {
-  const kept: string[] = [];
+export function truncatePlaylist(playlist: string, playableS: number): string | undefined {
+  const lines: string[] = [];
   let startS = 0;
   for (const line of playlist.trimEnd().split(/\r\n|\r|\n/)) {
     if (line.startsWith("#EXTINF:")) {
@@ -29,9 +29,9 @@ export function cut(playlist: string, playableS: number): string | undefined {
       startS += parseFloat(line.slice("#EXTINF:".length));
     }
     if (!namesOnlyArtifacts(line)) return undefined;
-    kept.push(line);
+    lines.push(line);
   }
-  // Otherwise Safari begins a playlist that grows at its end.
-  if (!playlist.includes("#EXT-X-START:")) kept.splice(1, 0, "#EXT-X-START:TIME-OFFSET=0");
-  return `${kept.join("\n")}\n`;
+  // Without EXT-X-START, Safari would start a growing playlist at its live edge.
+  if (!playlist.includes("#EXT-X-START:")) lines.splice(1, 0, "#EXT-X-START:TIME-OFFSET=0");
+  return `${lines.join("\n")}\n`;
 }

@@ -1,60 +1,61 @@
 // What a user may store and start. Each upload and each retry reserves its bytes first.
 //
 // All reservations of a user are one object, which is replaced with a conditional write. So calls
-// at the same time cannot exceed a limit together, also not in different instances of the service.
+// at the same time cannot exceed a limit together, not even in different instances of the service.
 // pipeline/live/src/quota.rs applies the same limits to broadcasts.
 
 import type { Accounts } from "./accounts.ts";
-import { jobId } from "./ids.ts";
-import { settingsOf } from "./job.ts";
+import { ApiError } from "./api-error.ts";
+import { computeUploadJobId } from "./ids.ts";
+import { parseJobSettings } from "./job.ts";
 import type { JobIndex } from "./job-index.ts";
 import type { Marker } from "./markers.ts";
 import { keys } from "./records.ts";
-import { Refusal } from "./api-error.ts";
 import type { Store } from "./s3.ts";
 import type { SharedSettings } from "./shared-settings.ts";
 
-/** As the lifecycle rule that aborts uploads (docs/reference/storage.md). */
-const RESERVED_MS = 3 * 24 * 3600 * 1000;
+/** Matches the lifecycle rule that aborts unfinished uploads (docs/reference/storage.md). */
+const RESERVATION_TTL_MS = 3 * 24 * 3600 * 1000;
 const RETRY_AFTER_S = 15;
-/** So many of an owner's newest jobs are always counted. With `STEP`, they fit in one listing. */
-const NEWEST = 500;
-/** The sum of the older ones is written again after so many new jobs. */
-const STEP = 250;
+/** An owner's newest jobs are always counted. With `SUM_REFRESH_JOBS`, they fit in one listing. */
+const ALWAYS_COUNTED_JOBS = 500;
+/** The cached sum of the older jobs is extended after this many new ones. */
+const SUM_REFRESH_JOBS = 250;
 /** All jobs are counted again after this time, and before an upload is refused. */
-const SUM_MS = 24 * 3600 * 1000;
+const SUM_TTL_MS = 24 * 3600 * 1000;
 
 export interface Reservation {
-  /** In the uploads bucket. */
+  /** The object's key in the uploads bucket. */
   key: string;
   bytes: number;
-  /** S3's id of the multipart upload. Null: a copy for a retry. */
+  /** S3's id of the multipart upload, or null for the copy that a retry makes. */
   upload_id: string | null;
   expires_unix_ms: number;
 }
 
-interface Stored {
-  /** Gives each version another ETag, also if it has the same reservations as an earlier one. */
+interface ReservationsRecord {
+  /** Gives each version its own ETag, even if it has the same reservations as an earlier one. */
   version: number;
   reservations: Reservation[];
 }
 
 /** The sum of the older markers with one prefix. A deletion makes it too high. */
-interface Sum {
-  /** Key of the newest marker that it covers. */
+interface CachedSum {
+  /** The sum covers the marker with this key and all older ones. */
   from: string;
   bytes: number;
   counted_unix_ms: number;
 }
 
 interface Usage {
-  /** Of originals, results and unfinished uploads. */
+  /** The total size of originals, results and unfinished uploads. */
   bytes: number;
   unfinished: Reservation[];
+  /** It is false if `bytes` includes a cached sum, which can be too high. */
   isExact: boolean;
 }
 
-interface Needs {
+interface Dependencies {
   store: Store;
   index: JobIndex;
   accounts: Accounts;
@@ -63,132 +64,163 @@ interface Needs {
 }
 
 export class Quota {
-  readonly #needs: Needs;
+  readonly #dependencies: Dependencies;
 
-  constructor(needs: Needs) {
-    this.#needs = needs;
+  constructor(dependencies: Dependencies) {
+    this.#dependencies = dependencies;
   }
 
-  /** Null: no limit. */
-  async bytesAllowed(owner: string): Promise<number | null> {
-    const { quotaBytes } = await this.#needs.accounts.limits(owner);
+  /** Returns null if the owner has no quota. */
+  async readQuotaBytes(owner: string): Promise<number | null> {
+    const { quotaBytes } = await this.#dependencies.accounts.readLimits(owner);
     if (quotaBytes !== undefined) return quotaBytes;
-    return (await this.#needs.settings.read()).limits.quota_gb * 1e9 || null;
+    return (await this.#dependencies.settings.read()).limits.quota_gb * 1e9 || null;
   }
 
-  async usage(owner: string): Promise<Usage> {
-    return this.#usage(owner, await this.reservations(owner));
+  async readUsage(owner: string): Promise<Usage> {
+    return this.#computeUsage(owner, await this.listReservations(owner));
   }
 
-  async reservations(owner: string): Promise<Reservation[]> {
-    const text = await this.#needs.store.read(
-      this.#needs.buckets.cluster,
-      keys.reservations(owner),
-    );
-    return current(text ? JSON.parse(text) : undefined);
+  async listReservations(owner: string): Promise<Reservation[]> {
+    const { store, buckets } = this.#dependencies;
+    const text = await store.read(buckets.cluster, keys.reservations(owner));
+    return dropExpired(text ? JSON.parse(text) : undefined);
   }
 
-  /** Throws a refusal if the owner would exceed a limit. */
-  async reserve(owner: string, wanted: Omit<Reservation, "expires_unix_ms">): Promise<void> {
-    const { limits } = await this.#needs.settings.read();
-    const quota = await this.bytesAllowed(owner);
-    await this.#change(owner, async (reservations) => {
-      let usage = await this.#usage(owner, reservations);
-      if (quota !== null && usage.bytes + wanted.bytes > quota && !usage.isExact) {
+  /** Throws an `ApiError` if the owner would exceed a limit. */
+  async reserve(owner: string, request: Omit<Reservation, "expires_unix_ms">): Promise<void> {
+    const { limits } = await this.#dependencies.settings.read();
+    const quota = await this.readQuotaBytes(owner);
+    await this.#updateReservations(owner, async (reservations) => {
+      let usage = await this.#computeUsage(owner, reservations);
+      if (quota !== null && usage.bytes + request.bytes > quota && !usage.isExact) {
+        // The cached sums can include deleted videos, so count exactly before refusing.
         const sums = [keys.owned_by(owner), keys.output_sizes(owner)].map(sumKey);
-        await this.#needs.store.delete(this.#needs.buckets.cluster, sums);
-        usage = await this.#usage(owner, reservations);
+        await this.#dependencies.store.delete(this.#dependencies.buckets.cluster, sums);
+        usage = await this.#computeUsage(owner, reservations);
       }
+
       const { bytes, unfinished } = usage;
-      if (quota !== null && bytes + wanted.bytes > quota) {
-        throw overQuota(wanted.bytes, Math.max(0, quota - bytes), quota, unfinished.length > 0);
+      if (quota !== null && bytes + request.bytes > quota) {
+        const freeBytes = Math.max(0, quota - bytes);
+        throw createQuotaError(request.bytes, freeBytes, quota, unfinished.length > 0);
       }
       if (unfinished.length >= limits.open_uploads) {
         const problem = `You have ${unfinished.length} unfinished uploads.`;
-        const next = "Finish one, or discard them in the menu.";
-        throw new Refusal(409, "too-many-uploads", `${problem} ${next}`);
+        const advice = "Finish one, or discard them in the menu.";
+        throw new ApiError(409, "too-many-uploads", `${problem} ${advice}`);
       }
-      const openJobs = (await this.#needs.index.open()).filter((job) => job.owner === owner).length;
+
+      const allOpenJobs = await this.#dependencies.index.listOpen();
+      const openJobs = allOpenJobs.filter((job) => job.owner === owner).length;
       // Each reservation becomes a job without another check.
       if (openJobs + unfinished.length >= limits.open_jobs) {
         const problem = `You have ${limits.open_jobs} videos in progress. Wait until one is done.`;
-        throw new Refusal(429, "too-many-jobs", problem, RETRY_AFTER_S);
+        throw new ApiError(429, "too-many-jobs", problem, RETRY_AFTER_S);
       }
-      return [...unfinished, { ...wanted, expires_unix_ms: Date.now() + RESERVED_MS }];
+      return [...unfinished, { ...request, expires_unix_ms: Date.now() + RESERVATION_TTL_MS }];
     });
   }
 
   /** Call it after the job is registered, or after its upload was aborted. */
   async release(owner: string, key: string): Promise<void> {
-    await this.#change(owner, async (all) => all.filter((one) => one.key !== key));
+    await this.#updateReservations(owner, async (reservations) =>
+      reservations.filter((reservation) => reservation.key !== key),
+    );
   }
 
-  /** `reservations` must be read first: then an upload that ends meanwhile is counted once. */
-  async #usage(owner: string, reservations: Reservation[]): Promise<Usage> {
-    const { store, buckets } = this.#needs;
+  /** `reservations` must be read first, so that an upload that ends meanwhile is counted once. */
+  async #computeUsage(owner: string, reservations: Reservation[]): Promise<Usage> {
     const [uploads, results] = await Promise.all([
-      this.#count(keys.owned_by(owner)),
-      this.#count(keys.output_sizes(owner)),
+      this.#countMarkers(keys.owned_by(owner)),
+      this.#countMarkers(keys.output_sizes(owner)),
     ]);
     const unfinished: Reservation[] = [];
-    for (const one of reservations) {
-      // A reservation stays for a moment after its job exists, or longer if the service dies.
-      const same = uploads.markers.filter(({ bytes }) => bytes === one.bytes);
-      const head = same.length ? await store.head(buckets.uploads, one.key) : undefined;
-      const id = head && jobId(buckets.uploads, one.key, head.etag, settingsOf(head.metadata));
-      if (!same.some(({ job }) => job === id)) unfinished.push(one);
+    for (const reservation of reservations) {
+      if (!(await this.#hasBecomeJob(reservation, uploads.markers))) unfinished.push(reservation);
     }
-    const stored = [uploads, results].flatMap(({ markers, older }) =>
-      [markers, older ?? []].flat(),
-    );
+
+    const newerBytes = sumBytes(uploads.markers) + sumBytes(results.markers);
+    const olderBytes = (uploads.older?.bytes ?? 0) + (results.older?.bytes ?? 0);
     const isExact = !uploads.older && !results.older;
-    return { bytes: total(stored) + total(unfinished), unfinished, isExact };
+    return { bytes: newerBytes + olderBytes + sumBytes(unfinished), unfinished, isExact };
   }
 
-  /** The newest markers with this prefix, and the sum of the others. */
-  async #count(prefix: string): Promise<{ markers: Marker[]; older: Sum | undefined }> {
-    const { store, index, buckets } = this.#needs;
+  /** A reservation outlives its upload for a moment, or for longer if the service dies. */
+  async #hasBecomeJob({ key, bytes }: Reservation, markers: Marker[]): Promise<boolean> {
+    const { store, buckets } = this.#dependencies;
+    const candidates = markers.filter((marker) => marker.bytes === bytes);
+    if (!candidates.length) return false;
+
+    const head = await store.head(buckets.uploads, key);
+    if (!head) return false;
+    const id = computeUploadJobId(buckets.uploads, key, head.etag, parseJobSettings(head.metadata));
+    return candidates.some((marker) => marker.job === id);
+  }
+
+  /** Returns the newest markers with this prefix, and the cached sum of the older ones. */
+  async #countMarkers(
+    prefix: string,
+  ): Promise<{ markers: Marker[]; older: CachedSum | undefined }> {
+    const { store, index, buckets } = this.#dependencies;
     const text = await store.read(buckets.cluster, sumKey(prefix));
-    const sum = text ? (JSON.parse(text) as Sum) : undefined;
+    const sum = text ? (JSON.parse(text) as CachedSum) : undefined;
     const markers: Marker[] = [];
-    let older: Sum | undefined;
-    for await (const marker of index.markers(prefix)) {
-      if (sum && marker.key >= sum.from && sum.counted_unix_ms > Date.now() - SUM_MS) {
+    let older: CachedSum | undefined;
+    for await (const marker of index.scanMarkers(prefix)) {
+      if (sum && marker.key >= sum.from && sum.counted_unix_ms > Date.now() - SUM_TTL_MS) {
         older = sum;
         break;
       }
       markers.push(marker);
     }
-    if (markers.length >= NEWEST + STEP) {
-      const next: Sum = {
-        from: markers[NEWEST]!.key,
-        bytes: (older?.bytes ?? 0) + total(markers.slice(NEWEST)),
+
+    if (markers.length >= ALWAYS_COUNTED_JOBS + SUM_REFRESH_JOBS) {
+      const newSum: CachedSum = {
+        from: markers[ALWAYS_COUNTED_JOBS]!.key,
+        bytes: (older?.bytes ?? 0) + sumBytes(markers.slice(ALWAYS_COUNTED_JOBS)),
         counted_unix_ms: older?.counted_unix_ms ?? Date.now(),
       };
-      await store.put(buckets.cluster, sumKey(prefix), JSON.stringify(next));
+      await store.put(buckets.cluster, sumKey(prefix), JSON.stringify(newSum));
     }
     return { markers, older };
   }
 
-  #change(owner: string, change: (all: Reservation[]) => Promise<Reservation[]>) {
-    const { store, buckets } = this.#needs;
-    return store.update<Stored>(buckets.cluster, keys.reservations(owner), async (old) => ({
-      version: (old?.version ?? 0) + 1,
-      reservations: await change(current(old)),
-    }));
+  #updateReservations(
+    owner: string,
+    change: (reservations: Reservation[]) => Promise<Reservation[]>,
+  ) {
+    const { store, buckets } = this.#dependencies;
+    return store.update<ReservationsRecord>(
+      buckets.cluster,
+      keys.reservations(owner),
+      async (old) => ({
+        version: (old?.version ?? 0) + 1,
+        reservations: await change(dropExpired(old)),
+      }),
+    );
   }
 }
 
 const sumKey = (prefix: string) => `web/usage/${prefix}sum.json`;
-const total = (all: { bytes: number }[]) => all.reduce((sum, one) => sum + one.bytes, 0);
+const sumBytes = (items: { bytes: number }[]) => items.reduce((sum, item) => sum + item.bytes, 0);
 
-function current(stored: Stored | undefined): Reservation[] {
-  return (stored?.reservations ?? []).filter((one) => one.expires_unix_ms > Date.now());
+function dropExpired(stored: ReservationsRecord | undefined): Reservation[] {
+  return (stored?.reservations ?? []).filter(
+    (reservation) => reservation.expires_unix_ms > Date.now(),
+  );
 }
 
-function overQuota(bytes: number, left: number, quota: number, hasUnfinished: boolean): Refusal {
-  const [wanted, free, all] = [bytes, left, quota].map((one) => `${(one / 1e9).toFixed(1)} GB`);
-  const problem = `This video has ${wanted}, and ${free} of your ${all} are left.`;
-  const more = hasUnfinished ? ", or discard unfinished uploads in the menu" : "";
-  return new Refusal(413, "over-quota", `${problem} Delete videos that you no longer need${more}.`);
+function createQuotaError(
+  bytes: number,
+  freeBytes: number,
+  quotaBytes: number,
+  hasUnfinished: boolean,
+): ApiError {
+  const formatGb = (bytes: number) => `${(bytes / 1e9).toFixed(1)} GB`;
+  const freeSpace = `${formatGb(freeBytes)} of your ${formatGb(quotaBytes)}`;
+  const problem = `This video has ${formatGb(bytes)}, and ${freeSpace} are left.`;
+  const alternative = hasUnfinished ? ", or discard unfinished uploads in the menu" : "";
+  const advice = `Delete videos that you no longer need${alternative}.`;
+  return new ApiError(413, "over-quota", `${problem} ${advice}`);
 }

@@ -1,14 +1,17 @@
-// Results of reads from S3, so that many callers cause few requests.
+// Caches reads from S3, including those in flight, so that many callers cause few requests.
 
 interface Read<T> {
-  /** As `performance.now()`. Infinity: it waits for the read before it. */
-  began: number;
+  /**
+   * The value of `performance.now()` when the read started. It is Infinity while the read waits for
+   * the previous one, and -Infinity once it has expired.
+   */
+  startedAt: number;
   result: Promise<T>;
   /** The result of the last read that has succeeded. */
   last: T | undefined;
 }
 
-export class Recent<T> {
+export class ReadCache<T> {
   readonly #reads = new Map<string, Read<T>>();
   readonly #capacity: number;
 
@@ -16,27 +19,31 @@ export class Recent<T> {
     this.#capacity = capacity;
   }
 
-  /** The result of a read that began at most `maxAgeMs` ago. `read` gets the last result. */
+  /** Reuses a read that started within `maxAgeMs`, or else calls `read` with the last result. */
   get(key: string, maxAgeMs: number, read: (last: T | undefined) => Promise<T>): Promise<T> {
-    let old = this.#reads.get(key);
-    if (old && performance.now() - old.began < maxAgeMs) return old.result;
+    let previous = this.#reads.get(key);
+    if (previous && performance.now() - previous.startedAt < maxAgeMs) return previous.result;
+
     const run = async () => {
-      next.began = performance.now();
-      next.last = old?.last;
-      // Otherwise each read would keep all earlier ones in memory.
-      old = undefined;
+      entry.startedAt = performance.now();
+      entry.last = previous?.last;
+      // Dropping the reference keeps each read from holding all earlier ones in memory.
+      previous = undefined;
       try {
-        return (next.last = await read(next.last));
+        entry.last = await read(entry.last);
+        return entry.last;
       } catch (error) {
-        next.began = -Infinity;
+        entry.startedAt = -Infinity;
         throw error;
       }
     };
-    // One read of a key runs at a time. Two could replace a new state with an old one.
-    const result = Promise.resolve(old?.result).then(run, run);
-    const next: Read<T> = { began: Infinity, result, last: old?.last };
+    // Reads of one key run in sequence, because otherwise an old state could replace a newer one.
+    const result = Promise.resolve(previous?.result).then(run, run);
+    const entry: Read<T> = { startedAt: Infinity, result, last: previous?.last };
+
+    // A Map keeps its insertion order, so the first key is always the oldest read.
     this.#reads.delete(key);
-    this.#reads.set(key, next);
+    this.#reads.set(key, entry);
     if (this.#reads.size > this.#capacity) this.#reads.delete(this.#reads.keys().next().value!);
     return result;
   }
@@ -45,10 +52,10 @@ export class Recent<T> {
     return this.#reads.get(key)?.last;
   }
 
-  /** The next `get` reads again. */
+  /** Makes the next `get` of this key read again. */
   expire(key: string): void {
     const read = this.#reads.get(key);
-    if (read && read.began !== Infinity) read.began = -Infinity;
+    if (read && read.startedAt !== Infinity) read.startedAt = -Infinity;
   }
 
   expireAll(): void {

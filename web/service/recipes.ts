@@ -3,8 +3,10 @@
 
 import { readdir, readFile } from "node:fs/promises";
 import path from "node:path";
-import { DEFAULT_RECIPE } from "./records.ts";
-import { keys } from "./records.ts";
+import { parse } from "yaml";
+import { z } from "zod";
+import { log } from "./log.ts";
+import { DEFAULT_RECIPE, keys } from "./records.ts";
 import type { Store } from "./s3.ts";
 import type { Recipe } from "./schema.ts";
 
@@ -12,35 +14,46 @@ export interface RecipeFile extends Recipe {
   hasCaptions: boolean;
 }
 
-/** Without those that make captions, while captions are off. */
-export async function offered(all: RecipeFile[], store: Store, bucket: string): Promise<Recipe[]> {
-  const isOn = await store.head(bucket, keys.CAPTIONS);
-  return all
-    .filter((one) => isOn || !one.hasCaptions)
+const RECIPE_FILE_NAME = /^([a-z0-9][a-z0-9-]*)\.yaml$/;
+
+/** The parts of a recipe that the web app needs. */
+const RecipeYaml = z.object({
+  summary: z.string().optional(),
+  outputs: z.array(z.object({ kind: z.string() })),
+});
+
+/** Leaves out the recipes with captions while captions are turned off. */
+export async function listAvailableRecipes(
+  recipes: RecipeFile[],
+  store: Store,
+  resultsBucket: string,
+): Promise<Recipe[]> {
+  const areCaptionsOn = await store.head(resultsBucket, keys.CAPTIONS);
+  return recipes
+    .filter((recipe) => areCaptionsOn || !recipe.hasCaptions)
     .map(({ name, summary }) => ({ name, summary }));
 }
 
+/** Returns the default recipe first, and the others in the order of their names. */
 export async function readRecipes(directory: string): Promise<RecipeFile[]> {
-  const names = (await readdir(directory)).flatMap(
-    (file) => /^([a-z0-9][a-z0-9-]*)\.yaml$/.exec(file)?.[1] ?? [],
-  );
-  const recipes = await Promise.all(
-    names.map(async (name) => {
-      const text = await readFile(path.join(directory, `${name}.yaml`), "utf8");
-      const hasCaptions = /^[^#\n]*\bkind:\s*["']?captions\b/m.test(text);
-      return { name, summary: summaryOf(text) ?? name, hasCaptions };
-    }),
-  );
-  // The default one first.
-  return recipes.sort(
-    (a, b) =>
-      Number(b.name === DEFAULT_RECIPE) - Number(a.name === DEFAULT_RECIPE) ||
-      a.name.localeCompare(b.name),
-  );
+  const recipes: RecipeFile[] = [];
+  for (const file of await readdir(directory)) {
+    const name = RECIPE_FILE_NAME.exec(file)?.[1];
+    if (name) recipes.push(parseRecipe(name, await readFile(path.join(directory, file), "utf8")));
+  }
+
+  const rank = (recipe: Recipe) => (recipe.name === DEFAULT_RECIPE ? 0 : 1);
+  return recipes.sort((a, b) => rank(a) - rank(b) || a.name.localeCompare(b.name));
 }
 
-/** `summary` is a plain or quoted text on one line. */
-function summaryOf(text: string): string | undefined {
-  const value = /^summary:\s*(.+?)\s*$/m.exec(text)?.[1];
-  return value?.replace(/^"(.*)"$/, "$1").replace(/^'(.*)'$/, "$1");
+/** Does not throw, because one broken recipe must not keep the service from starting. */
+export function parseRecipe(name: string, text: string): RecipeFile {
+  try {
+    const { summary, outputs } = RecipeYaml.parse(parse(text));
+    const hasCaptions = outputs.some(({ kind }) => kind === "captions");
+    return { name, summary: summary || name, hasCaptions };
+  } catch (error) {
+    log.warn("a recipe is not valid", { recipe: name, error });
+    return { name, summary: name, hasCaptions: false };
+  }
 }

@@ -4,10 +4,10 @@ import { readFile } from "node:fs/promises";
 import type { LookupFunction } from "node:net";
 import { createClient } from "@redis/client";
 
-/** A connection without an answer for this long is closed. Clients send pings more often. */
-const SILENCE_MS = 3000;
+/** A connection without a response for this long is closed. Clients send pings more often. */
+const SOCKET_TIMEOUT_MS = 3000;
 
-export type Client = ReturnType<typeof newClient>;
+export type Client = ReturnType<typeof createRedisClient>;
 
 export interface RedisAccess {
   password: string;
@@ -16,41 +16,42 @@ export interface RedisAccess {
 }
 
 /** The client does not reconnect. */
-export function newClient(server: string, access: RedisAccess) {
+export function createRedisClient(server: string, access: RedisAccess) {
   const { password, hostsFile } = access;
   const [host = "", port] = server.split(":");
-  const lookup = hostsFile ? { lookup: lookupIn(hostsFile) } : {};
+  const lookup = hostsFile ? { lookup: createHostsFileLookup(hostsFile) } : {};
+
   return createClient({
     password,
     socket: {
       host,
       port: Number(port),
       connectTimeout: 2000,
-      socketTimeout: SILENCE_MS,
+      socketTimeout: SOCKET_TIMEOUT_MS,
       reconnectStrategy: false,
       ...lookup,
     },
-    pingInterval: SILENCE_MS / 3,
-    // Otherwise calls wait until Redis is back.
+    pingInterval: SOCKET_TIMEOUT_MS / 3,
+    // Commands must fail at once instead of waiting until Redis is back.
     disableOfflineQueue: true,
-    // Otherwise the client asks DNS for the host, which only Redis Enterprise needs.
+    // Only Redis Enterprise needs these, and they would make the client look up the host in DNS.
     maintNotifications: "disabled",
   });
 }
 
-function lookupIn(hostsFile: string): LookupFunction {
-  return (name, options, done) => {
+function createHostsFileLookup(hostsFile: string): LookupFunction {
+  return (name, options, callback) => {
     readFile(hostsFile, "utf8").then(
       (text) => {
         const address = text
           .split("\n")
           .find((line) => line.endsWith(` ${name}`))
           ?.split(" ")[0];
-        if (!address) done(new Error(`${name} has no address at the moment`), "");
-        else if (options.all) done(null, [{ address, family: 4 }]);
-        else done(null, address, 4);
+        if (!address) callback(new Error(`${name} has no address at the moment`), "");
+        else if (options.all) callback(null, [{ address, family: 4 }]);
+        else callback(null, address, 4);
       },
-      (error) => done(error, ""),
+      (error) => callback(error, ""),
     );
   };
 }

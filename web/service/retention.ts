@@ -1,60 +1,63 @@
 // Deletes videos after the number of days that is set for their owner.
 
 import type { Accounts } from "./accounts.ts";
-import type { Actions } from "./actions.ts";
+import type { JobActions } from "./actions.ts";
 import type { JobIndex } from "./job-index.ts";
 import { log } from "./log.ts";
-import { rankOf } from "./markers.ts";
+import { computeRank } from "./markers.ts";
 import { keys } from "./records.ts";
 
 const DAY_MS = 24 * 3600 * 1000;
 
-interface Needs {
+interface Dependencies {
   index: JobIndex;
   accounts: Accounts;
-  actions: Actions;
+  actions: JobActions;
 }
 
-/** Several instances may do this at the same time: to delete a file again does no harm. */
+/** Several instances may run this at the same time, because deleting a file twice is harmless. */
 export class Retention {
-  readonly #needs: Needs;
-  /** Owner → no video expires before this time, as long as the days stay the same. */
-  readonly #next = new Map<string, { days: number; unixMs: number }>();
+  readonly #dependencies: Dependencies;
+  /** For each owner, the time before which no video expires as long as `days` stays the same. */
+  readonly #nextChecks = new Map<string, { days: number; unixMs: number }>();
 
-  constructor(needs: Needs) {
-    this.#needs = needs;
+  constructor(dependencies: Dependencies) {
+    this.#dependencies = dependencies;
   }
 
-  async pass(): Promise<void> {
-    for (const [owner, days] of await this.#needs.accounts.keepDays()) {
-      const next = this.#next.get(owner);
-      if (next?.days === days && next.unixMs > Date.now()) continue;
-      this.#next.set(owner, { days, unixMs: await this.#deleteExpired(owner, days) });
+  async deleteExpired(): Promise<void> {
+    for (const [owner, days] of await this.#dependencies.accounts.listRetentions()) {
+      const nextCheck = this.#nextChecks.get(owner);
+      if (nextCheck?.days === days && nextCheck.unixMs > Date.now()) continue;
+      this.#nextChecks.set(owner, { days, unixMs: await this.#deleteExpiredVideos(owner, days) });
     }
   }
 
   /** Returns when to look again. It looks a day ahead, so an idle owner costs a request a day. */
-  async #deleteExpired(owner: string, days: number): Promise<number> {
-    const { index, actions } = this.#needs;
-    const [prefix, keepMs] = [keys.owned_by(owner), days * DAY_MS];
-    // The user was removed with all videos.
+  async #deleteExpiredVideos(owner: string, days: number): Promise<number> {
+    const { index, actions } = this.#dependencies;
+    const prefix = keys.owned_by(owner);
+    const keepMs = days * DAY_MS;
+    // Zero days mean that the user was removed together with their videos.
     if (days === 0) await actions.removeWatermarks(owner);
-    let next = Date.now() + DAY_MS;
-    for await (const marker of index.markers(prefix, prefix + rankOf(Math.max(0, next - keepMs)))) {
+
+    let nextCheckUnixMs = Date.now() + DAY_MS;
+    const startAfter = prefix + computeRank(Math.max(0, nextCheckUnixMs - keepMs));
+    for await (const marker of index.scanMarkers(prefix, startAfter)) {
       // A job ends after its submission, so most markers need no further request.
-      let expires = marker.submittedUnixMs + keepMs;
-      if (expires <= Date.now()) {
-        const job = await index.job(marker.job);
+      let expiresUnixMs = marker.submittedUnixMs + keepMs;
+      if (expiresUnixMs <= Date.now()) {
+        const job = await index.get(marker.job);
         if (job?.owner !== owner) continue;
-        expires = job.closed_unix_ms ? job.closed_unix_ms + keepMs : Date.now() + keepMs;
-        if (job.closed_unix_ms && expires <= Date.now()) {
-          await actions.remove(job.job);
+        expiresUnixMs = (job.closed_unix_ms || Date.now()) + keepMs;
+        if (job.closed_unix_ms && expiresUnixMs <= Date.now()) {
+          await actions.purge(job.job);
           log.info("expired video deleted", { job: job.job, owner, keep_days: days });
           continue;
         }
       }
-      next = Math.min(next, expires);
+      nextCheckUnixMs = Math.min(nextCheckUnixMs, expiresUnixMs);
     }
-    return next;
+    return nextCheckUnixMs;
   }
 }

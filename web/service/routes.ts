@@ -1,19 +1,20 @@
-// The API as one table. `app.ts` serves it, `openapi.ts` describes it.
+// The table of API routes, which `app.ts` serves and `openapi.ts` describes.
 
 import { z } from "zod";
 import type { Accounts, Caller } from "./accounts.ts";
-import type { Actions, TextFile } from "./actions.ts";
-import type { ClusterWatch } from "./cluster.ts";
-import { isOver } from "./job.ts";
+import type { JobActions } from "./actions.ts";
+import { ApiError } from "./api-error.ts";
+import type { ClusterWatcher } from "./cluster.ts";
+import { isFinished } from "./job.ts";
+import type { FileResponse, JobFiles } from "./job-files.ts";
 import type { JobIndex } from "./job-index.ts";
 import type { Quota } from "./quota.ts";
-import { Refusal } from "./api-error.ts";
 import type { Origin } from "./s3.ts";
 import {
   Cluster,
   Job,
-  JobName,
-  MadeToken,
+  JobPage,
+  JobReference,
   Me,
   NewStream,
   NewToken,
@@ -23,10 +24,10 @@ import {
   PartUrl,
   Recipe,
   SharedVideo,
-  Snapshot,
   StreamList,
   StreamWithKey,
   Token,
+  TokenWithSecret,
   Upload,
   UploadedParts,
   Watermark,
@@ -36,14 +37,13 @@ import type { Tokens } from "./tokens.ts";
 import type { Uploads } from "./uploads.ts";
 import type { Watermarks } from "./watermarks.ts";
 
-export interface Call<Body> extends Caller {
-  /** A parameter of the path. */
+export interface ApiRequest<Body> extends Caller {
+  /** Returns a parameter of the path. */
   parameter: (name: string) => string;
-  /** A parameter of the query string. */
+  /** Returns a parameter of the query string. */
   query: (name: string) => string | undefined;
   body: Body;
-  /** How this browser reaches S3. */
-  s3: Origin;
+  s3Origin: Origin;
 }
 
 export interface Route {
@@ -51,19 +51,22 @@ export interface Route {
   path: string;
   summary: string;
   body: z.ZodType | undefined;
-  /** JSON of this form, or "file" if `run` returns a URL or a text. */
-  answer: z.ZodType | "file";
-  /** Only for a person who is signed in, not for a token. */
-  isPersonal?: boolean;
-  run: (call: Call<never>) => Promise<unknown>;
+  /** The schema of the JSON response, or "file" if `handle` returns a `FileResponse`. */
+  response: z.ZodType | "file";
+  /** Whether the route refuses API tokens, so that only a signed-in person can use it. */
+  requiresSession?: boolean;
+  /** Whether the route works without any sign-in. */
+  isPublic?: boolean;
+  handle: (request: ApiRequest<never>) => Promise<unknown>;
 }
 
 export interface Services {
   index: JobIndex;
   uploads: Uploads;
-  actions: Actions;
+  actions: JobActions;
+  files: JobFiles;
   recipes: () => Promise<Recipe[]>;
-  cluster: ClusterWatch;
+  cluster: ClusterWatcher;
   accounts: Accounts;
   quota: Quota;
   tokens: Tokens;
@@ -71,309 +74,354 @@ export interface Services {
   watermarks: Watermarks;
 }
 
-/** Checks `run` against the types of body and answer. */
-function route<Body extends z.ZodType = z.ZodUndefined, Answer extends z.ZodType | "file" = "file">(
+/** Lets the compiler check `handle` against the schemas of the body and the response. */
+function defineRoute<
+  Body extends z.ZodType = z.ZodUndefined,
+  Result extends z.ZodType | "file" = "file",
+>(
   method: Route["method"],
   path: string,
   summary: string,
-  types: { body?: Body; answer: Answer },
-  run: (
-    call: Call<z.infer<Body>>,
-  ) => Promise<Answer extends z.ZodType ? z.infer<Answer> : string | TextFile>,
+  schemas: { body?: Body; response: Result },
+  handle: (
+    request: ApiRequest<z.infer<Body>>,
+  ) => Promise<Result extends z.ZodType ? z.infer<Result> : FileResponse>,
 ): Route {
-  return { method, path, summary, body: types.body, answer: types.answer, run };
+  return { method, path, summary, body: schemas.body, response: schemas.response, handle };
 }
 
-const Nothing = z.object({});
-const Days = z.object({ days: z.number().int().min(1).max(365) });
+const Empty = z.object({});
+const NewShare = z.object({ days: z.number().int().min(1).max(365) });
 
-function outputOf(
-  actions: Actions,
-  call: Pick<Call<never>, "parameter" | "query" | "s3">,
-  job: Job,
-): Promise<string | TextFile> {
-  return actions.output(job, call.parameter("file"), call.query("download") !== undefined, call.s3);
-}
-
-/** For everybody who has the address of a shared video. */
-export function publicRoutes({ actions }: Services): Route[] {
-  const shared = (call: Call<never>) =>
-    actions.shared(call.parameter("job"), call.parameter("secret"));
+export function createRoutes(services: Services): Route[] {
   return [
-    route(
-      "GET",
-      "/api/shared/:job/:secret",
-      "A shared video. Needs no sign-in.",
-      { answer: SharedVideo },
-      async (call) => {
-        const job = await shared(call as never);
-        const { file, duration_s, outputs, contact_sheet, reason, live } = job;
-        const [is_final, expires_unix_ms] = [isOver(job), job.share?.expires_unix_ms ?? 0];
-        return {
-          file,
-          duration_s,
-          outputs,
-          contact_sheet,
-          reason,
-          live,
-          is_final,
-          expires_unix_ms,
-        };
-      },
-    ),
-    route(
-      "GET",
-      "/api/shared/:job/:secret/files/:file",
-      "An output of a shared video.",
-      { answer: "file" },
-      async (call) => outputOf(actions, call, await shared(call as never)),
-    ),
-    route(
-      "GET",
-      "/api/shared/:job/:secret/live/:file",
-      "HLS of a shared broadcast. It begins at live.m3u8.",
-      { answer: "file" },
-      async (call) => actions.live(await shared(call as never), call.parameter("file"), call.s3),
-    ),
+    ...defineTokenRoutes(services),
+    ...defineStreamRoutes(services),
+    ...defineInfoRoutes(services),
+    ...defineUploadRoutes(services),
+    ...defineJobRoutes(services),
+    ...defineShareLinkRoutes(services),
   ];
 }
 
-/** A token cannot make tokens, and its stream keys and links end when it is deleted. */
-function tokenRoutes({ tokens }: Services): Route[] {
+function serveOutput(
+  files: JobFiles,
+  job: Job,
+  request: ApiRequest<unknown>,
+): Promise<FileResponse> {
+  const isDownload = request.query("download") !== undefined;
+  return files.serveOutput(job, request.parameter("file"), isDownload, request.s3Origin);
+}
+
+/** These routes are open to everybody who has the link to a shared video. */
+function defineShareLinkRoutes({ actions, files }: Services): Route[] {
+  const getJob = ({ parameter }: ApiRequest<unknown>) =>
+    actions.getShared(parameter("job"), parameter("secret"));
+
   return [
-    route(
+    defineRoute(
+      "GET",
+      "/api/shared/:job/:secret",
+      "A shared video. Needs no sign-in.",
+      { response: SharedVideo },
+      async (request) => {
+        const job = await getJob(request);
+        return {
+          file: job.file,
+          duration_s: job.duration_s,
+          outputs: job.outputs,
+          contact_sheet: job.contact_sheet,
+          reason: job.reason,
+          live: job.live,
+          is_final: isFinished(job),
+          expires_unix_ms: job.share?.expires_unix_ms ?? 0,
+        };
+      },
+    ),
+    defineRoute(
+      "GET",
+      "/api/shared/:job/:secret/files/:file",
+      "An output of a shared video.",
+      { response: "file" },
+      async (request) => serveOutput(files, await getJob(request), request),
+    ),
+    defineRoute(
+      "GET",
+      "/api/shared/:job/:secret/live/:file",
+      "HLS of a shared broadcast. The master playlist is live.m3u8.",
+      { response: "file" },
+      async (request) =>
+        files.serveLive(await getJob(request), request.parameter("file"), request.s3Origin),
+    ),
+  ].map((route) => ({ ...route, isPublic: true }));
+}
+
+/** A token cannot make tokens, and its stream keys and links end when it is deleted. */
+function defineTokenRoutes({ tokens }: Services): Route[] {
+  return [
+    defineRoute(
       "GET",
       "/api/tokens",
       "Your tokens for scripts.",
-      { answer: z.array(Token) },
+      { response: z.array(Token) },
       ({ owner }) => tokens.list(owner),
     ),
-    route(
+    defineRoute(
       "POST",
       "/api/tokens",
-      "Makes a token for scripts.",
-      { body: NewToken, answer: MadeToken },
-      (call) => tokens.make(call, call.body.name, call.body.days),
+      "Creates a token for scripts.",
+      { body: NewToken, response: TokenWithSecret },
+      (request) => tokens.create(request, request.body.name, request.body.days),
     ),
-    route(
+    defineRoute(
       "DELETE",
       "/api/tokens/:token",
       "Deletes a token by its id. The stream keys and links that it has made end too.",
-      { answer: Nothing },
-      async (call) => {
-        await tokens.end(call.owner, call.parameter("token"));
+      { response: Empty },
+      async (request) => {
+        await tokens.revoke(request.owner, request.parameter("token"));
         return {};
       },
     ),
-  ].map((one) => ({ ...one, isPersonal: true }));
+  ].map((route) => ({ ...route, requiresSession: true }));
 }
 
-function streamRoutes({ streams, actions }: Services): Route[] {
+function defineStreamRoutes({ streams, actions, files }: Services): Route[] {
   return [
-    route("GET", "/api/streams", "Your live streams.", { answer: StreamList }, ({ owner }) =>
-      streams.list(owner),
+    defineRoute(
+      "GET",
+      "/api/streams",
+      "Your live streams.",
+      { response: StreamList },
+      ({ owner }) => streams.list(owner),
     ),
-    route(
+    defineRoute(
       "POST",
       "/api/streams",
-      "Makes a live stream. Each broadcast that is sent to it becomes a job.",
-      { body: NewStream, answer: StreamWithKey },
-      (call) => streams.create(call, call.body.name),
+      "Creates a live stream. Each broadcast that is sent to it becomes a job.",
+      { body: NewStream, response: StreamWithKey },
+      (request) => streams.create(request, request.body.name),
     ),
-    route(
+    defineRoute(
       "POST",
       "/api/streams/:stream/key",
       "Replaces the key. A broadcast that runs ends, and its recording stays.",
-      { answer: StreamWithKey },
-      (call) => streams.replaceKey(call, call.parameter("stream")),
+      { response: StreamWithKey },
+      (request) => streams.replaceKey(request, request.parameter("stream")),
     ),
-    route(
+    defineRoute(
       "DELETE",
       "/api/streams/:stream",
       "Deletes a stream. A broadcast that runs ends, and all recordings stay.",
-      { answer: Nothing },
+      { response: Empty },
       async ({ owner, parameter }) => {
         await streams.delete(owner, parameter("stream"));
         return {};
       },
     ),
-    route(
+    defineRoute(
       "GET",
       "/api/jobs/:job/live/:file",
-      "HLS of a broadcast. It begins at live.m3u8.",
-      { answer: "file" },
-      async ({ owner, parameter, s3 }) =>
-        actions.live(await actions.watched(owner, parameter("job")), parameter("file"), s3),
+      "HLS of a broadcast. The master playlist is live.m3u8.",
+      { response: "file" },
+      async ({ owner, parameter, s3Origin }) => {
+        const job = await actions.getForLivePlayback(owner, parameter("job"));
+        return files.serveLive(job, parameter("file"), s3Origin);
+      },
     ),
   ];
 }
 
-export function routes(services: Services): Route[] {
-  const { index, uploads, actions, recipes, cluster, accounts, quota, watermarks } = services;
+function defineInfoRoutes({ accounts, quota, recipes, cluster }: Services): Route[] {
   return [
-    ...tokenRoutes(services),
-    ...streamRoutes(services),
-    route(
+    defineRoute(
       "GET",
       "/api/me",
       "Who is signed in, and what an administrator has set for them.",
-      { answer: Me },
-      async (call) => {
-        const { bytes, unfinished } = await quota.usage(call.owner);
+      { response: Me },
+      async (request) => {
+        const { bytes, unfinished } = await quota.readUsage(request.owner);
         return {
-          user: call.owner,
+          user: request.owner,
           used_bytes: bytes,
-          unfinished_uploads: unfinished.filter((one) => one.upload_id).length,
-          has_password: await accounts.hasPassword(call.owner),
-          quota_bytes: await quota.bytesAllowed(call.owner),
-          keep_days: (await accounts.limits(call.owner)).keepDays,
+          unfinished_uploads: unfinished.filter((upload) => upload.upload_id).length,
+          has_password: await accounts.hasPassword(request.owner),
+          quota_bytes: await quota.readQuotaBytes(request.owner),
+          keep_days: (await accounts.readLimits(request.owner)).keepDays,
         };
       },
     ),
-    route(
+    defineRoute(
       "GET",
       "/api/recipes",
       "The recipes for transcoding a video. The first one is the default.",
-      { answer: z.array(Recipe) },
+      { response: z.array(Recipe) },
       recipes,
     ),
-    route(
+    defineRoute(
       "GET",
       "/api/cluster",
       "The instances, what runs on them, and what changed. Null while that is not known.",
-      { answer: Cluster.nullable() },
+      { response: Cluster.nullable() },
       () => cluster.read(),
     ),
-    route(
+  ];
+}
+
+function defineUploadRoutes({ uploads, recipes, watermarks }: Services): Route[] {
+  return [
+    defineRoute(
       "POST",
       "/api/uploads",
       "Begins an upload.",
-      { body: NewUpload, answer: Upload },
+      { body: NewUpload, response: Upload },
       async ({ owner, body }) => {
-        const known = await recipes();
-        if (!known.some((one) => one.name === body.recipe)) {
-          throw new Refusal(
+        const names = (await recipes()).map((recipe) => recipe.name);
+        if (!names.includes(body.recipe)) {
+          const advice = `Choose one of: ${names.join(", ")}.`;
+          throw new ApiError(
             400,
             "recipe-unknown",
-            `There is no recipe "${body.recipe}". ` +
-              `Choose one of: ${known.map((one) => one.name).join(", ")}.`,
+            `There is no recipe "${body.recipe}". ${advice}`,
           );
         }
-        await watermarks.check(owner, body.edits);
+        await watermarks.validateEdits(owner, body.edits);
         return uploads.begin(owner, body);
       },
     ),
-    route(
+    defineRoute(
       "POST",
       "/api/watermarks",
       "Stores the image of a watermark, for the edits of uploads.",
-      { body: NewWatermark, answer: Watermark },
+      { body: NewWatermark, response: Watermark },
       async ({ owner, body }) => ({
         image: await watermarks.add(owner, Buffer.from(body.png, "base64")),
       }),
     ),
-    route("DELETE", "/api/uploads", "Ends all your uploads.", { answer: Nothing }, async (call) => {
-      await uploads.abortAll(call.owner);
-      return {};
-    }),
-    route(
+    defineRoute(
+      "DELETE",
+      "/api/uploads",
+      "Aborts all your uploads.",
+      { response: Empty },
+      async (request) => {
+        await uploads.abortAll(request.owner);
+        return {};
+      },
+    ),
+    defineRoute(
       "GET",
       "/api/uploads/:upload",
       "The parts that have arrived.",
-      { answer: UploadedParts },
+      { response: UploadedParts },
       ({ owner, parameter }) => uploads.parts(owner, parameter("upload")),
     ),
-    route(
+    defineRoute(
       "POST",
       "/api/uploads/:upload/parts",
       "A URL for one part, valid for 15 minutes.",
-      { body: PartRequest, answer: PartUrl },
-      (call) => uploads.signPart(call.owner, call.parameter("upload"), call.body, call.s3),
+      { body: PartRequest, response: PartUrl },
+      (request) =>
+        uploads.signPart(
+          request.owner,
+          request.parameter("upload"),
+          request.body,
+          request.s3Origin,
+        ),
     ),
-    route(
+    defineRoute(
       "POST",
       "/api/uploads/:upload/complete",
-      "Makes a job of the uploaded parts. A repeated call returns the same job.",
-      { answer: JobName },
+      "Creates a job from the uploaded parts. A repeated call returns the same job.",
+      { response: JobReference },
       async ({ owner, parameter }) => ({ job: await uploads.complete(owner, parameter("upload")) }),
     ),
-    route(
+    defineRoute(
       "DELETE",
       "/api/uploads/:upload",
-      "Ends an upload and deletes its parts.",
-      { answer: Nothing },
+      "Aborts an upload and deletes its parts.",
+      { response: Empty },
       async ({ owner, parameter }) => {
         await uploads.abort(owner, parameter("upload"));
         return {};
       },
     ),
-    route(
+  ];
+}
+
+function defineJobRoutes({ index, actions, files }: Services): Route[] {
+  return [
+    defineRoute(
       "GET",
       "/api/jobs",
       "The open jobs and the newest ones, newest first. With ?after=NEXT: the next older ones.",
-      { answer: Snapshot },
+      { response: JobPage },
       async ({ owner, query }) => {
         const after = query("after");
-        if (after === undefined || /^\d+-\w{20}$/.test(after)) return index.page(owner, after);
-        throw new Refusal(400, "bad-request", "after: expected `next` of an earlier answer.");
+        if (after === undefined || /^\d+-\w{20}$/.test(after)) return index.listPage(owner, after);
+        throw new ApiError(400, "bad-request", "after: expected `next` of an earlier response.");
       },
     ),
-    route("GET", "/api/jobs/:job", "One job.", { answer: Job }, ({ owner, parameter }) =>
-      actions.job(owner, parameter("job")),
+    defineRoute("GET", "/api/jobs/:job", "One job.", { response: Job }, ({ owner, parameter }) =>
+      actions.get(owner, parameter("job")),
     ),
-    route(
+    defineRoute(
       "POST",
       "/api/jobs/:job/cancel",
       "Stops a job.",
-      { answer: Nothing },
+      { response: Empty },
       async ({ owner, parameter }) => {
         await actions.cancel(owner, parameter("job"));
         return {};
       },
     ),
-    route(
+    defineRoute(
       "POST",
       "/api/jobs/:job/retry",
       "Processes the same file again, as a new job.",
-      { answer: JobName },
+      { response: JobReference },
       async ({ owner, parameter }) => ({
         job: await actions.retry(owner, parameter("job")),
       }),
     ),
-    route(
+    defineRoute(
       "DELETE",
       "/api/jobs/:job",
       "Deletes a finished job: the original, the results and the records.",
-      { answer: Nothing },
-      async (call) => {
-        await actions.delete(call.owner, call.parameter("job"));
+      { response: Empty },
+      async (request) => {
+        await actions.delete(request.owner, request.parameter("job"));
         return {};
       },
     ),
-    route(
+    defineRoute(
       "GET",
       "/api/jobs/:job/files/:file",
       "An output. With ?download it is saved, not displayed.",
-      { answer: "file" },
-      async (call) =>
-        outputOf(actions, call, await actions.played(call.owner, call.parameter("job"))),
+      { response: "file" },
+      async (request) => {
+        const job = await actions.getForPlayback(request.owner, request.parameter("job"));
+        return serveOutput(files, job, request);
+      },
     ),
-    route(
+    defineRoute(
       "POST",
       "/api/jobs/:job/share",
-      "Makes a page on which anybody with its address can watch the video.",
-      { body: Days, answer: Job },
-      (call) => actions.share(call, call.parameter("job"), call.body.days),
+      "Creates a link with which anybody can watch the video.",
+      { body: NewShare, response: Job },
+      (request) => actions.share(request, request.parameter("job"), request.body.days),
     ),
-    route("DELETE", "/api/jobs/:job/share", "Stops sharing.", { answer: Job }, (call) =>
-      actions.stopSharing(call.owner, call.parameter("job")),
+    defineRoute("DELETE", "/api/jobs/:job/share", "Stops sharing.", { response: Job }, (request) =>
+      actions.stopSharing(request.owner, request.parameter("job")),
     ),
-    route(
+    defineRoute(
       "GET",
       "/api/jobs/:job/preview/:file",
-      "HLS of a video that is being processed. It begins at preview.m3u8, and grows.",
-      { answer: "file" },
-      (call) => actions.preview(call.owner, call.parameter("job"), call.parameter("file"), call.s3),
+      "HLS of a video that is being processed. The master playlist is preview.m3u8.",
+      { response: "file" },
+      async ({ owner, parameter, s3Origin }) => {
+        const job = await actions.getForPreview(owner, parameter("job"));
+        return files.servePreview(job, parameter("file"), s3Origin);
+      },
     ),
   ];
 }

@@ -1,7 +1,7 @@
 // The S3 client. Only this file imports the AWS SDK.
 
 import type { Readable } from "node:stream";
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import {
   AbortMultipartUploadCommand,
   CompleteMultipartUploadCommand,
@@ -21,16 +21,15 @@ import {
 import { defaultProvider } from "@aws-sdk/credential-provider-node";
 import { getSignedUrl } from "@aws-sdk/s3-request-presigner";
 
-export interface Listed {
+export interface ListedObject {
   key: string;
   etag: string;
   bytes: number;
   modifiedUnixMs: number;
 }
 
-/** A part of a listing. */
-interface Range {
-  /** Only keys that sort after this one. */
+interface ListOptions {
+  /** Lists only the keys that sort after this one. */
   after?: string;
   limit?: number;
 }
@@ -42,22 +41,22 @@ export interface Part {
   crc32: string | undefined;
 }
 
-export interface Head {
+export interface ObjectHead {
   etag: string;
   bytes: number;
   metadata: Record<string, string>;
 }
 
 /** How a browser should treat an object that it gets from S3 directly. */
-export interface Presentation {
+export interface ResponseHeaders {
   contentType: string;
-  /** Download under this name; without one the browser displays the object. */
+  /** The browser saves the object under this name. Without one, it displays the object. */
   downloadAs?: string;
 }
 
-/** One request of S3 copies at most this much. */
-const COPY_LIMIT = 5 * 1024 ** 3;
-const COPY_PART = 1024 ** 3;
+/** S3 copies at most this much in a single request. */
+const MAX_COPY_BYTES = 5 * 1024 ** 3;
+const COPY_PART_BYTES = 1024 ** 3;
 const UPDATE_ATTEMPTS = 20;
 
 export interface StoreOptions {
@@ -66,29 +65,29 @@ export interface StoreOptions {
   endpoint: string | undefined;
 }
 
-/** The origin at which a browser reaches S3. Undefined: the endpoint of the service. */
+/** The origin at which a browser reaches S3, or undefined for the service's own endpoint. */
 export type Origin = string | undefined;
 
 export class Store {
   readonly #options: StoreOptions;
   readonly #client: S3Client;
-  /** Origin → client that signs URLs for it. */
+  /** The client that signs URLs for each origin. */
   readonly #signers = new Map<string, S3Client>();
 
   constructor(options: StoreOptions) {
     this.#options = options;
-    this.#client = this.#connect(options.endpoint);
+    this.#client = this.#createClient(options.endpoint);
   }
 
-  #connect(endpoint: string | undefined): S3Client {
+  #createClient(endpoint: string | undefined): S3Client {
     const client = new S3Client({
       region: this.#options.region,
-      // The metadata service answers slowly on a busy machine. The default is one attempt of a
-      // second.
+      // The metadata service is slow on a busy machine, so the default of one attempt within a
+      // second is not enough.
       credentials: defaultProvider({ timeout: 5000, maxRetries: 3 }),
       ...(endpoint ? { endpoint, forcePathStyle: true } : {}),
-      // Otherwise the checksum of an empty body becomes part of each presigned URL, and strict
-      // servers refuse the real part.
+      // By default the checksum of an empty body becomes part of each presigned URL, so strict
+      // servers would refuse the real part.
       requestChecksumCalculation: "WHEN_REQUIRED",
       responseChecksumValidation: "WHEN_REQUIRED",
     });
@@ -103,99 +102,102 @@ export class Store {
   }
 
   /** Each origin needs its own client, because a signature covers the host name. */
-  #signer(origin: Origin): S3Client {
+  #getSigningClient(origin: Origin): S3Client {
     if (origin === undefined) return this.#client;
     if (this.#signers.size > 100) this.#signers.clear();
-    const signer = this.#signers.get(origin) ?? this.#connect(origin);
+    const signer = this.#signers.get(origin) ?? this.#createClient(origin);
     this.#signers.set(origin, signer);
     return signer;
   }
 
-  /** The origin from which browsers load the objects of a bucket. */
-  async originOf(bucket: string): Promise<string> {
-    return new URL(
-      await getSignedUrl(this.#client, new GetObjectCommand({ Bucket: bucket, Key: "x" })),
-    ).origin;
+  /** Returns the origin from which browsers load the objects of a bucket. */
+  async resolveOrigin(bucket: string): Promise<string> {
+    const command = new GetObjectCommand({ Bucket: bucket, Key: "x" });
+    return new URL(await getSignedUrl(this.#client, command)).origin;
   }
 
-  async list(bucket: string, prefix: string, range: Range = {}): Promise<Listed[]> {
-    return Array.fromAsync(this.each(bucket, prefix, range));
+  async list(bucket: string, prefix: string, options: ListOptions = {}): Promise<ListedObject[]> {
+    return Array.fromAsync(this.scan(bucket, prefix, options));
   }
 
-  /** The objects in the order of their keys. It asks for more only when the caller needs them. */
-  async *each(bucket: string, prefix: string, { after, limit }: Range): AsyncGenerator<Listed> {
-    let left = limit ?? Infinity;
+  /** Yields objects in the order of their keys, and fetches the next page only when needed. */
+  async *scan(
+    bucket: string,
+    prefix: string,
+    { after, limit }: ListOptions,
+  ): AsyncGenerator<ListedObject> {
+    let remaining = limit ?? Infinity;
     let token: string | undefined;
     do {
       const page = await this.#client.send(
         new ListObjectsV2Command({
           Bucket: bucket,
           Prefix: prefix,
-          MaxKeys: Math.min(left, 1000),
+          MaxKeys: Math.min(remaining, 1000),
           ...(token ? { ContinuationToken: token } : { StartAfter: after }),
         }),
       );
-      for (const one of page.Contents ?? []) {
-        if (one.Key === undefined) continue;
-        left--;
+      for (const object of page.Contents ?? []) {
+        if (object.Key === undefined) continue;
+        remaining--;
         yield {
-          key: one.Key,
-          etag: unquoted(one.ETag),
-          bytes: one.Size ?? 0,
-          modifiedUnixMs: one.LastModified?.getTime() ?? 0,
+          key: object.Key,
+          etag: unquoteEtag(object.ETag),
+          bytes: object.Size ?? 0,
+          modifiedUnixMs: object.LastModified?.getTime() ?? 0,
         };
       }
       token = page.IsTruncated ? page.NextContinuationToken : undefined;
-    } while (token && left > 0);
+    } while (token && remaining > 0);
   }
 
-  /** The object's text, or undefined if there is none. */
+  /** Returns undefined if the object does not exist. */
   async read(bucket: string, key: string): Promise<string | undefined> {
     return (await this.readVersion(bucket, key))?.text;
   }
 
-  /** The object's content, or undefined if there is none, or if it is too large. */
-  async readChunks(bucket: string, key: string, maxBytes: number): Promise<Buffer[] | undefined> {
-    return orAbsent(async () => {
-      const answer = await this.#client.send(new GetObjectCommand({ Bucket: bucket, Key: key }));
-      const body = answer.Body as Readable;
-      if ((answer.ContentLength ?? 0) <= maxBytes) return body.toArray();
+  /** Returns undefined if the object does not exist or is larger than `maxBytes`. */
+  async readBuffers(bucket: string, key: string, maxBytes: number): Promise<Buffer[] | undefined> {
+    return ignoreNotFound(async () => {
+      const response = await this.#client.send(new GetObjectCommand({ Bucket: bucket, Key: key }));
+      const body = response.Body as Readable;
+      if ((response.ContentLength ?? 0) <= maxBytes) return body.toArray();
       body.destroy();
       return undefined;
     });
   }
 
-  /** The object's text and the ETag of this version. */
+  /** Reads the object together with its ETag, for a later `replace`. */
   async readVersion(
     bucket: string,
     key: string,
   ): Promise<{ text: string; etag: string } | undefined> {
-    return orAbsent(async () => {
-      const answer = await this.#client.send(new GetObjectCommand({ Bucket: bucket, Key: key }));
+    return ignoreNotFound(async () => {
+      const response = await this.#client.send(new GetObjectCommand({ Bucket: bucket, Key: key }));
       return {
-        text: (await answer.Body?.transformToString("utf-8")) ?? "",
-        etag: unquoted(answer.ETag),
+        text: (await response.Body?.transformToString("utf-8")) ?? "",
+        etag: unquoteEtag(response.ETag),
       };
     });
   }
 
-  async head(bucket: string, key: string): Promise<Head | undefined> {
-    return orAbsent(async () => {
-      const answer = await this.#client.send(new HeadObjectCommand({ Bucket: bucket, Key: key }));
+  async head(bucket: string, key: string): Promise<ObjectHead | undefined> {
+    return ignoreNotFound(async () => {
+      const response = await this.#client.send(new HeadObjectCommand({ Bucket: bucket, Key: key }));
       return {
-        etag: unquoted(answer.ETag),
-        bytes: answer.ContentLength ?? 0,
-        metadata: answer.Metadata ?? {},
+        etag: unquoteEtag(response.ETag),
+        bytes: response.ContentLength ?? 0,
+        metadata: response.Metadata ?? {},
       };
     });
   }
 
-  /** Writes the object unless it exists. False: it existed. */
+  /** Returns false, and writes nothing, if the object already exists. */
   putIfAbsent(bucket: string, key: string, body: string): Promise<boolean> {
     return this.#putIf(bucket, key, body, { IfNoneMatch: "*" });
   }
 
-  /** Replaces the version with this ETag. False: there is another one, or none. */
+  /** Replaces the version with this ETag. Returns false if the object has changed or is gone. */
   replace(bucket: string, key: string, body: string, etag: string): Promise<boolean> {
     return this.#putIf(bucket, key, body, { IfMatch: `"${etag}"` });
   }
@@ -212,7 +214,7 @@ export class Store {
       const text = JSON.stringify(value);
       const condition = old ? { IfMatch: `"${old.etag}"` } : { IfNoneMatch: "*" as const };
       if (await this.#putIf(bucket, key, text, condition)) return value;
-      await pause(Math.random() * 20 * attempt);
+      await sleep(Math.random() * 20 * attempt);
     }
     throw new Error(`${key} was changed by others in each of ${UPDATE_ATTEMPTS} attempts`);
   }
@@ -235,8 +237,8 @@ export class Store {
       );
       return true;
     } catch (error) {
-      // 409: somebody else writes it at this moment. 404: there is no version to replace.
-      if ([404, 409, 412].includes(statusOf(error) ?? 0)) return false;
+      // 409 means a concurrent write, and 404 that there is no version to replace.
+      if ([404, 409, 412].includes(getHttpStatus(error) ?? 0)) return false;
       throw error;
     }
   }
@@ -252,7 +254,7 @@ export class Store {
         Bucket: bucket,
         Key: key,
         Body: body,
-        // Otherwise the SDK warns of an empty body.
+        // Without an explicit length, the SDK prints a warning for an empty body.
         ContentLength: Buffer.byteLength(body),
         ContentType: type,
       }),
@@ -260,12 +262,12 @@ export class Store {
   }
 
   async delete(bucket: string, keys: string[]): Promise<void> {
-    for (let from = 0; from < keys.length; from += 1000) {
-      const Objects = keys.slice(from, from + 1000).map((Key) => ({ Key }));
-      const answer = await this.#client.send(
+    for (let offset = 0; offset < keys.length; offset += 1000) {
+      const Objects = keys.slice(offset, offset + 1000).map((Key) => ({ Key }));
+      const response = await this.#client.send(
         new DeleteObjectsCommand({ Bucket: bucket, Delete: { Objects, Quiet: true } }),
       );
-      const failed = answer.Errors?.[0];
+      const failed = response.Errors?.[0];
       if (failed) throw new Error(`S3 did not delete ${failed.Key}: ${failed.Message}`);
     }
   }
@@ -276,28 +278,28 @@ export class Store {
     contentType: string,
     metadata: Record<string, string>,
   ): Promise<string> {
-    const wanted = {
+    const input = {
       Bucket: bucket,
       Key: key,
       ContentType: contentType,
       Metadata: metadata,
       ChecksumAlgorithm: "CRC32" as const,
     };
-    const answer = await this.#client.send(new CreateMultipartUploadCommand(wanted));
-    if (!answer.UploadId) throw new Error("S3 returned no upload id");
-    return answer.UploadId;
+    const response = await this.#client.send(new CreateMultipartUploadCommand(input));
+    if (!response.UploadId) throw new Error("S3 returned no upload id");
+    return response.UploadId;
   }
 
   /**
-   * A URL to which the browser sends one part. S3 refuses a body with another length or checksum
-   * than the signed ones.
+   * Returns the URL to which the browser sends one part. S3 refuses a body whose length or checksum
+   * differs from the signed one.
    */
   async signPart(
     bucket: string,
     key: string,
     uploadId: string,
     part: { number: number; bytes: number; crc32: string },
-    seconds: number,
+    expiresInS: number,
     origin: Origin,
   ): Promise<string> {
     const command = new UploadPartCommand({
@@ -309,12 +311,15 @@ export class Store {
       ChecksumCRC32: part.crc32,
     });
     const unhoistableHeaders = new Set(["x-amz-checksum-crc32"]);
-    return getSignedUrl(this.#signer(origin), command, { expiresIn: seconds, unhoistableHeaders });
+    return getSignedUrl(this.#getSigningClient(origin), command, {
+      expiresIn: expiresInS,
+      unhoistableHeaders,
+    });
   }
 
-  /** The parts that S3 has, or undefined if there is no such upload (any more). */
-  async parts(bucket: string, key: string, uploadId: string): Promise<Part[] | undefined> {
-    return orAbsent(async () => {
+  /** Returns undefined if the multipart upload does not exist. */
+  async listParts(bucket: string, key: string, uploadId: string): Promise<Part[] | undefined> {
+    return ignoreNotFound(async () => {
       const parts: Part[] = [];
       let marker: string | undefined;
       do {
@@ -340,7 +345,7 @@ export class Store {
     });
   }
 
-  /** False: there is no such upload (any more). */
+  /** Returns false if the multipart upload does not exist. */
   async completeUpload(
     bucket: string,
     key: string,
@@ -358,11 +363,11 @@ export class Store {
       UploadId: uploadId,
       MultipartUpload: { Parts },
     });
-    return (await orAbsent(() => this.#client.send(command))) !== undefined;
+    return (await ignoreNotFound(() => this.#client.send(command))) !== undefined;
   }
 
   async abortUpload(bucket: string, key: string, uploadId: string): Promise<void> {
-    await orAbsent(() =>
+    await ignoreNotFound(() =>
       this.#client.send(
         new AbortMultipartUploadCommand({ Bucket: bucket, Key: key, UploadId: uploadId }),
       ),
@@ -377,71 +382,71 @@ export class Store {
     const source = await this.head(bucket, from);
     if (!source) return undefined;
     const CopySource = `${bucket}/${from.split("/").map(encodeURIComponent).join("/")}`;
-    if (source.bytes <= COPY_LIMIT) {
-      const answer = await this.#client.send(
+    if (source.bytes <= MAX_COPY_BYTES) {
+      const response = await this.#client.send(
         new CopyObjectCommand({ Bucket: bucket, Key: to, CopySource }),
       );
-      return unquoted(answer.CopyObjectResult?.ETag);
+      return unquoteEtag(response.CopyObjectResult?.ETag);
     }
-    const begun = await this.#client.send(
-      new CreateMultipartUploadCommand({ Bucket: bucket, Key: to, Metadata: source.metadata }),
+    return this.#copyInParts(bucket, CopySource, source, to);
+  }
+
+  async #copyInParts(
+    Bucket: string,
+    CopySource: string,
+    source: ObjectHead,
+    Key: string,
+  ): Promise<string> {
+    const { UploadId = "" } = await this.#client.send(
+      new CreateMultipartUploadCommand({ Bucket, Key, Metadata: source.metadata }),
     );
-    const UploadId = begun.UploadId ?? "";
+    const upload = { Bucket, Key, UploadId };
+
     const Parts: { PartNumber: number; ETag: string | undefined }[] = [];
-    for (let from = 0; from < source.bytes; from += COPY_PART) {
-      const CopySourceRange = `bytes=${from}-${Math.min(from + COPY_PART, source.bytes) - 1}`;
+    for (let start = 0; start < source.bytes; start += COPY_PART_BYTES) {
+      const end = Math.min(start + COPY_PART_BYTES, source.bytes);
+      const CopySourceRange = `bytes=${start}-${end - 1}`;
       const PartNumber = Parts.length + 1;
       const part = await this.#client.send(
-        new UploadPartCopyCommand({
-          Bucket: bucket,
-          Key: to,
-          UploadId,
-          PartNumber,
-          CopySource,
-          CopySourceRange,
-        }),
+        new UploadPartCopyCommand({ ...upload, PartNumber, CopySource, CopySourceRange }),
       );
       Parts.push({ PartNumber, ETag: part.CopyPartResult?.ETag });
     }
-    const done = await this.#client.send(
-      new CompleteMultipartUploadCommand({
-        Bucket: bucket,
-        Key: to,
-        UploadId,
-        MultipartUpload: { Parts },
-      }),
+
+    const completed = await this.#client.send(
+      new CompleteMultipartUploadCommand({ ...upload, MultipartUpload: { Parts } }),
     );
-    return unquoted(done.ETag);
+    return unquoteEtag(completed.ETag);
   }
 
   /**
-   * A URL from which the browser gets one object. Type and disposition are signed: the browser
-   * never guesses.
+   * Returns a URL for one object. Type and disposition are signed, so the browser never guesses.
    */
   async signGet(
     bucket: string,
     key: string,
-    as: Presentation,
-    seconds: number,
+    headers: ResponseHeaders,
+    expiresInS: number,
     origin: Origin,
   ): Promise<string> {
-    const disposition = as.downloadAs === undefined ? "inline" : attachment(as.downloadAs);
+    const disposition =
+      headers.downloadAs === undefined ? "inline" : formatAttachmentHeader(headers.downloadAs);
     const command = new GetObjectCommand({
       Bucket: bucket,
       Key: key,
-      ResponseContentType: as.contentType,
+      ResponseContentType: headers.contentType,
       ResponseContentDisposition: disposition,
     });
-    return getSignedUrl(this.#signer(origin), command, { expiresIn: seconds });
+    return getSignedUrl(this.#getSigningClient(origin), command, { expiresIn: expiresInS });
   }
 }
 
-/** RFC 6266: a plain name for old clients, and the real one. */
-export function attachment(name: string): string {
+/** Sends an ASCII name for old clients beside the real one, as RFC 6266 describes. */
+export function formatAttachmentHeader(name: string): string {
   const plain = name.replace(/[^\x20-\x7e]|["\\%;]/g, "_");
   const encoded = encodeURIComponent(name).replace(
     /['()*!]/g,
-    (c) => `%${c.charCodeAt(0).toString(16).toUpperCase()}`,
+    (character) => `%${character.charCodeAt(0).toString(16).toUpperCase()}`,
   );
   return `attachment; filename="${plain}"; filename*=UTF-8''${encoded}`;
 }
@@ -455,31 +460,32 @@ interface Paths {
   Delete?: { Objects?: { Key?: string }[] };
 }
 
-/** To a read, such an object does not exist. A write fails. */
-class UnsafePath extends Error {}
+/** A read treats this error like a missing object, whereas a write fails. */
+class UnsafePathError extends Error {}
 
 /** Some S3 servers resolve the segments `.` and `..`, and would reach another owner's object. */
 function checkPaths({ Key, Prefix, CopySource, UploadId, Delete }: Paths): void {
   const deleted = Delete?.Objects?.map((object) => object.Key) ?? [];
   for (const path of [Key, Prefix, CopySource, UploadId, ...deleted]) {
-    if (path?.split("/").some((segment) => segment === "." || segment === ".."))
-      throw new UnsafePath(`${path} has the segment . or ..`);
+    if (path?.split("/").some((segment) => segment === "." || segment === "..")) {
+      throw new UnsafePathError(`${path} has the segment . or ..`);
+    }
   }
 }
 
-function unquoted(etag: string | undefined): string {
+function unquoteEtag(etag: string | undefined): string {
   return (etag ?? "").replaceAll('"', "");
 }
 
-function statusOf(error: unknown): number | undefined {
+function getHttpStatus(error: unknown): number | undefined {
   return error instanceof S3ServiceException ? error.$metadata.httpStatusCode : undefined;
 }
 
-async function orAbsent<T>(request: () => Promise<T>): Promise<T | undefined> {
+async function ignoreNotFound<T>(request: () => Promise<T>): Promise<T | undefined> {
   try {
     return await request();
   } catch (error) {
-    if (statusOf(error) === 404 || error instanceof UnsafePath) return undefined;
+    if (getHttpStatus(error) === 404 || error instanceof UnsafePathError) return undefined;
     throw error;
   }
 }

@@ -1,4 +1,4 @@
-// What the service and the page exchange. The page imports only the types.
+// The schemas of the API's requests and responses. The browser code imports only their types.
 
 import { z } from "zod";
 import { POSITIONS } from "./edits.ts";
@@ -15,30 +15,38 @@ export const Output = z.object({
         "Null: a file that belongs to another output",
     ),
   bytes: z.number(),
-  sha256: z.string().describe("with part_bytes: of the joined SHA-256 of the parts, each in hex"),
+  sha256: z
+    .string()
+    .describe("hash of the file; with part_bytes, hash of the parts' concatenated hex hashes"),
   part_bytes: z.number().nullable().describe("size of every part but the last"),
   content_type: z.string(),
-  language: z.string().nullable().describe("of captions, such as en"),
+  language: z.string().nullable().describe("language of the captions, such as en"),
 });
 
 export const Edits = z.strictObject({
   start_s: z.number().optional().describe("the result begins with the frame at this time"),
-  end_s: z.number().optional().describe("a time of the original"),
+  end_s: z.number().optional().describe("the result ends at this time of the original"),
   loudness_lufs: z.number().optional().describe("-40 to -10, by EBU R 128"),
   watermark: z
     .strictObject({
       image: z
         .string()
         .regex(/^[0-9a-f]{64}$/)
-        .describe("from /api/watermarks"),
+        .describe("the id that POST /api/watermarks has returned"),
       position: z.enum(POSITIONS).optional(),
-      size_percent: z.number().int().optional().describe("of the picture's width and height"),
+      size_percent: z
+        .number()
+        .int()
+        .optional()
+        .describe("percentage of the frame's width and height"),
     })
     .optional(),
 });
 
 export const NewWatermark = z.object({ png: z.base64().describe("at most 1 MB, in Base64") });
-export const Watermark = z.object({ image: z.string().describe("names it in edits, for 90 days") });
+export const Watermark = z.object({
+  image: z.string().describe("the image's id for edits, valid for 90 days"),
+});
 
 export const JobState = z.enum([
   "uploaded",
@@ -57,28 +65,28 @@ export const Job = z.object({
   file: z.string().describe("name of the uploaded file, or title of the broadcast"),
   bytes: z.number().nullable().describe("size of the upload; null for a broadcast"),
   recipe: z.string(),
-  edits: Edits.describe("of this job, without those of its recipe"),
+  edits: Edits.describe("the edits of this job, without those of its recipe"),
   submitted_unix_ms: unixMs,
   closed_unix_ms: unixMs.nullable(),
-  duration_s: z.number().nullable().describe("length of the video"),
+  duration_s: z.number().nullable().describe("duration of the video"),
   chunks: z
     .string()
     .nullable()
     .describe(
       "while the job is processing, one digit for each chunk: 1 is finished. " +
-        "Null if the video is transcoded as a whole",
+        "Null if the video is transcoded unchunked",
     ),
   progress: z
     .number()
     .nullable()
-    .describe("0 to 1, of a video that is transcoded as a whole, or of captions"),
+    .describe("progress from 0 to 1 of an unchunked transcode, or of captions"),
   playable_s: z
     .number()
     .nullable()
-    .describe("so many seconds can be played from /api/jobs/JOB/preview/preview.m3u8"),
+    .describe("this many seconds can be played from /api/jobs/JOB/preview/preview.m3u8"),
   live: z
     .object({
-      is_playable: z.boolean().describe("from /api/jobs/JOB/live/live.m3u8"),
+      is_playable: z.boolean().describe("it can be played from /api/jobs/JOB/live/live.m3u8"),
       has_ended: z.boolean().describe("its recording is being made"),
       notes: z.array(z.string()).describe("sentences for the user"),
     })
@@ -111,11 +119,11 @@ export const Job = z.object({
   share: z
     .object({ path: z.string(), expires_unix_ms: unixMs })
     .nullable()
-    .describe("the page on which anybody can watch the video"),
+    .describe("the link with which anybody can watch the video"),
   contact_sheet: z
     .object({ name: z.string(), columns: z.number(), rows: z.number() })
     .nullable()
-    .describe("a picture with evenly spaced frames, with 4 pixels around each"),
+    .describe("an image with evenly spaced frames, with 4 pixels around each"),
 });
 
 /** What anybody with the link can see. */
@@ -156,7 +164,7 @@ export const Token = z.object({
   expires_unix_ms: unixMs,
 });
 
-export const MadeToken = Token.extend({
+export const TokenWithSecret = Token.extend({
   token: z.string().describe("shown only now. Send it as `Authorization: Bearer TOKEN`"),
 });
 
@@ -177,7 +185,7 @@ export const Stream = z.object({
   notice: z
     .object({ text: z.string(), is_problem: z.boolean(), unix_ms: unixMs })
     .nullable()
-    .describe("the last thing that happened to a sender"),
+    .describe("the last thing that happened to a publisher"),
 });
 
 export const StreamList = z.object({
@@ -188,11 +196,11 @@ export const StreamList = z.object({
 export const StreamWithKey = z.object({
   id: z.string(),
   name: z.string(),
-  rtmp: z.string().describe("an address with the secret key, which is shown only now"),
-  srt: z.string().describe("the same for SRT"),
+  rtmp: z.string().describe("the RTMP ingest URL with the secret key, which is shown only now"),
+  srt: z.string().describe("the SRT ingest URL with the same key"),
 });
 
-export const Snapshot = z.object({
+export const JobPage = z.object({
   now_unix_ms: unixMs.describe("the service's clock"),
   jobs: z.array(Job),
   next: z.string().nullable().describe("`?after=NEXT` gives older jobs. Null: there are none"),
@@ -229,19 +237,19 @@ export const PartUrl = z.object({
     .describe("send the part here with PUT, and its CRC-32 in the header x-amz-checksum-crc32"),
 });
 
-export const JobName = z.object({ job: z.string() });
+export const JobReference = z.object({ job: z.string() });
 
 export const Instance = z.object({
   instance: z.string().describe("id in EC2"),
   name: z.string().describe("the beginning of the id"),
   state: z.enum(["running", "draining", "leaving", "failed"]),
-  leads: z.boolean().describe("the leader of the coordinators runs here"),
+  is_leader: z.boolean().describe("the leader of the coordinators runs here"),
   slots: z
     .array(
       z.object({
         name: z.string(),
         service: z.string().describe("the name without its number, or `kubernetes` for its parts"),
-        is_part: z.boolean().describe("it is a part of Kubernetes"),
+        is_kubernetes: z.boolean().describe("it is a part of Kubernetes"),
         healthy: z.boolean(),
       }),
     )
@@ -282,7 +290,7 @@ export const Cluster = z.object({
   changes: z.array(Change).describe("newest first"),
 });
 
-export const Fault = z.object({
+export const ErrorBody = z.object({
   code: z.string(),
   error: z.string().describe("a sentence for a person"),
 });
@@ -292,7 +300,7 @@ export type Watermark = z.infer<typeof Watermark>;
 export type NewUpload = z.infer<typeof NewUpload>;
 export type Me = z.infer<typeof Me>;
 export type Token = z.infer<typeof Token>;
-export type MadeToken = z.infer<typeof MadeToken>;
+export type TokenWithSecret = z.infer<typeof TokenWithSecret>;
 export type Stream = z.infer<typeof Stream>;
 export type StreamList = z.infer<typeof StreamList>;
 export type StreamWithKey = z.infer<typeof StreamWithKey>;
@@ -301,13 +309,13 @@ export type JobState = z.infer<typeof JobState>;
 export type Job = z.infer<typeof Job>;
 export type SharedVideo = z.infer<typeof SharedVideo>;
 export type Recipe = z.infer<typeof Recipe>;
-export type Snapshot = z.infer<typeof Snapshot>;
+export type JobPage = z.infer<typeof JobPage>;
 export type Upload = z.infer<typeof Upload>;
 export type UploadedParts = z.infer<typeof UploadedParts>;
 export type PartUrl = z.infer<typeof PartUrl>;
-export type JobName = z.infer<typeof JobName>;
+export type JobReference = z.infer<typeof JobReference>;
 export type Instance = z.infer<typeof Instance>;
 export type Change = z.infer<typeof Change>;
 export type Workers = z.infer<typeof Workers>;
 export type Cluster = z.infer<typeof Cluster>;
-export type Fault = z.infer<typeof Fault>;
+export type ErrorBody = z.infer<typeof ErrorBody>;

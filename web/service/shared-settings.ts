@@ -9,43 +9,43 @@ const KEY = "web/settings.json";
 /** After this time, all instances use a change. */
 const CACHE_MS = 30_000;
 
-const address = z.url({ protocol: /^https?$/ });
+const HttpUrl = z.url({ protocol: /^https?$/ });
 
 const Webhook = z.strictObject({
-  url: address,
-  /** As Standard Webhooks specifies: `whsec_` and at least 24 bytes in Base64. */
+  url: HttpUrl,
+  /** Standard Webhooks specifies the form: `whsec_` and at least 24 bytes in Base64. */
   secret: z
     .string()
     .regex(/^whsec_[A-Za-z0-9+/]{32,}={0,2}$/, "expected whsec_ and at least 24 bytes in Base64"),
-  /** Otherwise addresses of private networks and of this machine are refused. */
+  /** Unless this is set, private and loopback addresses are refused. */
   allow_private: z.boolean().default(false),
 });
 
 const Oidc = z.strictObject({
-  issuer: address,
+  issuer: HttpUrl,
   client_id: z.string().min(1),
   client_secret: z.string().min(1),
-  /** Shown on the sign-in button. */
+  /** The sign-in button shows this name. */
   name: z.string().min(1).default("your organisation"),
   /** The provider's claim that becomes the user name. */
   user_claim: z.string().min(1).default("preferred_username"),
   /** Members of these groups may sign in. With no group and no domain, nobody may. */
   groups: z.array(z.string().min(1)).default([]),
   groups_claim: z.string().min(1).default("groups"),
-  /** People with a verified mail address in one of these domains may sign in. */
+  /** People with a verified email address in one of these domains may sign in. */
   domains: z.array(z.string().min(1)).default([]),
   /** Some providers send the groups only for a scope of their own. */
   scope: z.string().min(1).default("openid profile email"),
 });
 
-/** For each user. */
+/** These limits apply to each user separately. */
 const Limits = z.strictObject({
-  /** For users without a quota of their own. 0: no limit. */
+  /** Applies to users without a quota of their own. 0 means no limit. */
   quota_gb: z.int().min(0).default(100),
   open_uploads: z.int().min(1).default(20),
   open_jobs: z.int().min(1).default(100),
   streams: z.int().min(0).default(3),
-  /** The entrance of live streams applies it. */
+  /** Live ingest enforces this limit. */
   broadcast_hours: z.number().positive().max(48).default(8),
 });
 
@@ -64,7 +64,7 @@ export class SharedSettings {
   readonly #bucket: string;
   #settings = Settings.parse({});
   #text: string | undefined;
-  #until = 0;
+  #expiresUnixMs = 0;
 
   constructor(store: Store, clusterBucket: string) {
     this.#store = store;
@@ -72,16 +72,17 @@ export class SharedSettings {
   }
 
   async read(): Promise<Settings> {
-    if (this.#until > Date.now()) return this.#settings;
+    if (this.#expiresUnixMs > Date.now()) return this.#settings;
     const text = (await this.#store.read(this.#bucket, KEY)) ?? "{}";
-    this.#until = Date.now() + CACHE_MS;
+    this.#expiresUnixMs = Date.now() + CACHE_MS;
     if (text === this.#text) return this.#settings;
+
     this.#text = text;
     try {
       this.#settings = Settings.parse(JSON.parse(text));
     } catch (error) {
       const problem = error instanceof z.ZodError ? z.prettifyError(error) : error;
-      log.error("invalid settings of the page, the last valid ones stay in use", {
+      log.error("invalid web app settings, the last valid ones stay in use", {
         bucket: this.#bucket,
         key: KEY,
         error: problem,

@@ -26,9 +26,10 @@ export class Signer {
       .digest("base64url");
   }
 
-  async isSigned(fields: string[], signature: string): Promise<boolean> {
-    const [found, wanted] = [Buffer.from(signature), Buffer.from(await this.sign(fields))];
-    return found.length === wanted.length && timingSafeEqual(found, wanted);
+  async verify(fields: string[], signature: string): Promise<boolean> {
+    const actual = Buffer.from(signature);
+    const expected = Buffer.from(await this.sign(fields));
+    return actual.length === expected.length && timingSafeEqual(actual, expected);
   }
 
   /** The first instance of the service makes the key, the others read it. */

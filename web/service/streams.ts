@@ -1,11 +1,11 @@
-// Live streams: addresses with a secret key (docs/internals/live.md). S3 stores only the key's
+// Live streams: ingest URLs with a secret key (docs/internals/live.md). S3 stores only the key's
 // hash.
 
 import { createHash, randomBytes } from "node:crypto";
 import type { Accounts, Caller } from "./accounts.ts";
+import { ApiError } from "./api-error.ts";
 import { keys } from "./records.ts";
-import type { LiveIngest, Notice, Stream as Stored } from "./records.ts";
-import { Refusal } from "./api-error.ts";
+import type { LiveIngest, Notice, Stream as StreamRecord } from "./records.ts";
 import type { Store } from "./s3.ts";
 import type { StreamList, StreamWithKey } from "./schema.ts";
 import type { SharedSettings } from "./shared-settings.ts";
@@ -29,36 +29,50 @@ export class Streams {
     this.#accounts = accounts;
   }
 
-  /** The oldest first. */
+  /** Lists the owner's streams, oldest first. */
   async list(owner: string): Promise<StreamList> {
-    const [entrance, ids] = await Promise.all([this.#read(keys.LIVE_INGEST), this.#ids(owner)]);
-    const found = await Promise.all(
+    const [ingest, ids] = await Promise.all([
+      this.#readJson(keys.LIVE_INGEST),
+      this.#listIds(owner),
+    ]);
+    const entries = await Promise.all(
       ids.map(async (id) => {
-        const stream = await this.#read<Stored>(keys.stream(owner, id));
+        const stream = await this.#readJson<StreamRecord>(keys.stream(owner, id));
         if (!stream) return [];
         const notice = (await this.#accounts.isRevoked(owner, stream.grant))
           ? { text: REVOKED, is_problem: true, unix_ms: Date.now() }
-          : ((await this.#read<Notice>(keys.notice(owner, id))) ?? null);
+          : ((await this.#readJson<Notice>(keys.notice(owner, id))) ?? null);
         return [{ id, name: stream.name, created_unix_ms: stream.created_unix_ms, notice }];
       }),
     );
-    const streams = found.flat().sort((a, b) => a.created_unix_ms - b.created_unix_ms);
-    return { is_on: entrance !== undefined, streams };
+    const streams = entries.flat().sort((a, b) => a.created_unix_ms - b.created_unix_ms);
+    return { is_on: ingest !== undefined, streams };
   }
 
   async create({ owner, grant }: Caller, name: string): Promise<StreamWithKey> {
     const { streams: limit } = (await this.#settings.read()).limits;
     const id = randomBytes(ID_BYTES).toString("hex");
-    const made = await this.#setKey({ id, owner, name, grant, created_unix_ms: Date.now() });
-    // After the write, so that calls at the same time cannot exceed the limit together.
-    if ((await this.#ids(owner)).length <= limit) return made;
+    const stream = await this.#saveWithNewKey({
+      id,
+      owner,
+      name,
+      grant,
+      created_unix_ms: Date.now(),
+    });
+
+    // Counting after the write keeps concurrent requests from exceeding the limit together.
+    if ((await this.#listIds(owner)).length <= limit) return stream;
     await this.#store.delete(this.#bucket, [keys.stream(owner, id)]);
-    const next = limit ? "Delete one that you no longer need." : "Ask your administrator.";
-    throw new Refusal(409, "too-many-streams", `Your limit of live streams is ${limit}. ${next}`);
+    const advice = limit ? "Delete one that you no longer need." : "Ask your administrator.";
+    throw new ApiError(
+      409,
+      "too-many-streams",
+      `Your limit of live streams is ${limit}. ${advice}`,
+    );
   }
 
   async replaceKey({ owner, grant }: Caller, id: string): Promise<StreamWithKey> {
-    return this.#setKey({ ...(await this.#find(owner, id)), grant });
+    return this.#saveWithNewKey({ ...(await this.#find(owner, id)), grant });
   }
 
   async delete(owner: string, id: string): Promise<void> {
@@ -66,38 +80,47 @@ export class Streams {
     await this.#store.delete(this.#bucket, [keys.stream(owner, id), keys.notice(owner, id)]);
   }
 
-  async #setKey(stream: Omit<Stored, "key_sha256">): Promise<StreamWithKey> {
-    const entrance = await this.#read<LiveIngest>(keys.LIVE_INGEST);
-    if (!entrance)
-      throw new Refusal(409, "live-off", "Live streams are turned off. Ask your administrator.");
-    const [{ id, owner, name }, key] = [stream, randomBytes(KEY_BYTES).toString("hex")];
-    const record: Stored = {
+  async #saveWithNewKey(stream: Omit<StreamRecord, "key_sha256">): Promise<StreamWithKey> {
+    const ingest = await this.#readJson<LiveIngest>(keys.LIVE_INGEST);
+    if (!ingest) {
+      throw new ApiError(409, "live-off", "Live streams are turned off. Ask your administrator.");
+    }
+
+    const { id, owner, name } = stream;
+    const key = randomBytes(KEY_BYTES).toString("hex");
+    const record: StreamRecord = {
       ...stream,
       key_sha256: createHash("sha256").update(key).digest("hex"),
     };
     await this.#store.put(this.#bucket, keys.stream(owner, id), JSON.stringify(record));
+
     return {
       id,
       name,
-      rtmp: `rtmp://${entrance.rtmp}/${owner}/${id}?key=${key}`,
-      srt: `srt://${entrance.srt}?streamid=publish:${owner}/${id}:${owner}:${key}&${SRT_OPTIONS}`,
+      rtmp: `rtmp://${ingest.rtmp}/${owner}/${id}?key=${key}`,
+      srt: `srt://${ingest.srt}?streamid=publish:${owner}/${id}:${owner}:${key}&${SRT_OPTIONS}`,
     };
   }
 
-  async #find(owner: string, id: string): Promise<Stored> {
-    const stream = /^[0-9a-f]{12}$/.test(id) && (await this.#read<Stored>(keys.stream(owner, id)));
+  async #find(owner: string, id: string): Promise<StreamRecord> {
+    const stream =
+      /^[0-9a-f]{12}$/.test(id) && (await this.#readJson<StreamRecord>(keys.stream(owner, id)));
     if (stream) return stream;
-    throw new Refusal(404, "stream-unknown", "This stream does not exist. Perhaps it was deleted.");
+    throw new ApiError(
+      404,
+      "stream-unknown",
+      "This stream does not exist. Perhaps it was deleted.",
+    );
   }
 
-  async #ids(owner: string): Promise<string[]> {
+  async #listIds(owner: string): Promise<string[]> {
     const prefix = keys.stream(owner, "");
     return (await this.#store.list(this.#bucket, prefix)).map(({ key }) =>
       key.slice(prefix.length),
     );
   }
 
-  async #read<T>(key: string): Promise<T | undefined> {
+  async #readJson<T>(key: string): Promise<T | undefined> {
     const text = await this.#store.read(this.#bucket, key);
     return text ? (JSON.parse(text) as T) : undefined;
   }

@@ -9,23 +9,24 @@ import { createHmac } from "node:crypto";
 import { lookup } from "node:dns";
 import * as http from "node:http";
 import * as https from "node:https";
-import { BlockList, isIP } from "node:net";
+import { isIP } from "node:net";
 import type { LookupFunction } from "node:net";
 import { log } from "./log.ts";
+import { getIpFamily, parseNetworks } from "./proxies.ts";
 import { keys } from "./records.ts";
 import type { Store } from "./s3.ts";
 import type { Job } from "./schema.ts";
 import type { WebhookSettings } from "./shared-settings.ts";
 
 /** Retries end after a day. */
-export const WINDOW_MS = 24 * 3600 * 1000;
-const FIRST_PAUSE_MS = 60_000;
+export const RETRY_WINDOW_MS = 24 * 3600 * 1000;
+const FIRST_RETRY_DELAY_MS = 60_000;
 const TIMEOUT_MS = 15_000;
 
-/** `webhook.json`. */
-interface Record {
+/** The content of `webhook.json`. */
+interface DeliveryRecord {
   attempts: number;
-  /** Null: the message has arrived. */
+  /** When the next attempt is due, or null once the message has been delivered. */
   next_unix_ms: number | null;
 }
 
@@ -43,46 +44,48 @@ export class Webhook {
    * attempt is due, or null if there is none.
    */
   async deliver(job: Job, settings: WebhookSettings): Promise<number | null> {
-    if (!isStalled(job) && (job.closed_unix_ms ?? 0) < Date.now() - WINDOW_MS) return null;
+    if (!isStalled(job) && (job.closed_unix_ms ?? 0) < Date.now() - RETRY_WINDOW_MS) return null;
     return this.#attempt(job, settings).catch((error: unknown) => {
       log.warn("the record of a webhook cannot be read or written", { job: job.job, error });
-      return Date.now() + FIRST_PAUSE_MS;
+      return Date.now() + FIRST_RETRY_DELAY_MS;
     });
   }
 
   async #attempt(job: Job, settings: WebhookSettings): Promise<number | null> {
     const key = `${keys.records(job.job)}webhook${isStalled(job) ? "-stalled" : ""}.json`;
-    const found = await this.#store.readVersion(this.#results, key);
-    const last = found ? (JSON.parse(found.text) as Record) : { attempts: 0, next_unix_ms: 0 };
-    if (last.next_unix_ms === null || last.next_unix_ms > Date.now()) return last.next_unix_ms;
-    const next_unix_ms = Date.now() + FIRST_PAUSE_MS * 2 ** last.attempts;
-    const mine = JSON.stringify({ attempts: last.attempts + 1, next_unix_ms });
-    const isMine = found
-      ? await this.#store.replace(this.#results, key, mine, found.etag)
-      : await this.#store.putIfAbsent(this.#results, key, mine);
-    if (!isMine) return next_unix_ms;
+    const stored = await this.#store.readVersion(this.#results, key);
+    const previous = stored
+      ? (JSON.parse(stored.text) as DeliveryRecord)
+      : { attempts: 0, next_unix_ms: 0 };
+    if (previous.next_unix_ms === null || previous.next_unix_ms > Date.now()) {
+      return previous.next_unix_ms;
+    }
+
+    const attempts = previous.attempts + 1;
+    const next_unix_ms = Date.now() + FIRST_RETRY_DELAY_MS * 2 ** previous.attempts;
+    const claim = JSON.stringify({ attempts, next_unix_ms });
+    const isClaimed = stored
+      ? await this.#store.replace(this.#results, key, claim, stored.etag)
+      : await this.#store.putIfAbsent(this.#results, key, claim);
+    if (!isClaimed) return next_unix_ms;
+
     try {
-      await send(settings, idOf(job), messageOf(job));
+      await send(settings, getMessageId(job), buildMessage(job));
     } catch (error) {
       log.warn("webhook failed", {
         job: job.job,
-        attempt: last.attempts + 1,
+        attempt: attempts,
         next: new Date(next_unix_ms).toISOString(),
         error,
       });
       return next_unix_ms;
     }
-    await this.#store.put(
-      this.#results,
-      key,
-      JSON.stringify({ attempts: last.attempts + 1, next_unix_ms: null }),
-    );
+    await this.#store.put(this.#results, key, JSON.stringify({ attempts, next_unix_ms: null }));
     return null;
   }
 }
 
-/** The fields of a job in its message. */
-const FIELDS = [
+const MESSAGE_FIELDS = [
   "job",
   "owner",
   "state",
@@ -99,16 +102,15 @@ export function isStalled(job: Job): boolean {
   return job.state === "processing" && job.reason !== null && !job.outputs.length;
 }
 
-/** The id of the message about the job's current state. */
-function idOf(job: Job): string {
+function getMessageId(job: Job): string {
   return isStalled(job) ? `${job.job}-stalled` : job.job;
 }
 
-function messageOf(job: Job): string {
+function buildMessage(job: Job): string {
   return JSON.stringify({
     type: isStalled(job) ? "job.stalled" : `job.${job.state}`,
     timestamp: new Date(job.closed_unix_ms ?? Date.now()).toISOString(),
-    data: Object.fromEntries(FIELDS.map((field) => [field, job[field]])),
+    data: Object.fromEntries(MESSAGE_FIELDS.map((field) => [field, job[field]])),
   });
 }
 
@@ -124,50 +126,53 @@ async function send(settings: WebhookSettings, id: string, body: string): Promis
     "webhook-signature": `v1,${signature}`,
   };
   const status = await post(new URL(settings.url), headers, body, settings.allow_private);
-  if (status < 200 || status > 299) throw new Error(`the address answered ${status}`);
+  if (status < 200 || status > 299) throw new Error(`the receiver responded with ${status}`);
 }
 
-const PRIVATE = new BlockList();
-const NETWORKS =
-  "0.0.0.0/8 10.0.0.0/8 100.64.0.0/10 127.0.0.0/8 169.254.0.0/16 172.16.0.0/12 192.0.0.0/24 " +
-  "192.168.0.0/16 198.18.0.0/15 224.0.0.0/3 " +
-  "::/127 64:ff9b::/96 fc00::/7 fe80::/10 ff00::/8";
-for (const network of NETWORKS.split(" ")) {
-  const [address = "", bits] = network.split("/");
-  PRIVATE.addSubnet(address, Number(bits), isIP(address) === 6 ? "ipv6" : "ipv4");
-}
+const PRIVATE_NETWORKS = parseNetworks(
+  "0.0.0.0/8,10.0.0.0/8,100.64.0.0/10,127.0.0.0/8,169.254.0.0/16,172.16.0.0/12,192.0.0.0/24," +
+    "192.168.0.0/16,198.18.0.0/15,224.0.0.0/3," +
+    "::/127,64:ff9b::/96,fc00::/7,fe80::/10,ff00::/8",
+);
 
 export function isPrivate(address: string): boolean {
-  return PRIVATE.check(address, isIP(address) === 6 ? "ipv6" : "ipv4");
+  return PRIVATE_NETWORKS.check(address, getIpFamily(address));
 }
 
-const refused = (address: string) =>
+const createPrivateAddressError = (address: string) =>
   new Error(`${address} is a private address; allow_private in the settings allows it`);
 
 /**
  * Checks the address of the connection itself, because a name can get a new address after a check.
  */
-const publicOnly: LookupFunction = (host, options, done) => {
-  lookup(host, { ...options, all: true }, (error, found) => {
-    const bad = found?.find(({ address }) => isPrivate(address));
-    if (error ?? bad) done(error ?? refused(bad?.address ?? ""), []);
-    else if (options.all) done(null, found);
-    else done(null, found[0]?.address ?? "", found[0]?.family);
+const lookUpPublicAddress: LookupFunction = (host, options, callback) => {
+  lookup(host, { ...options, all: true }, (error, addresses) => {
+    if (error) return callback(error, []);
+
+    const forbidden = addresses.find(({ address }) => isPrivate(address));
+    if (forbidden) callback(createPrivateAddressError(forbidden.address), []);
+    else if (options.all) callback(null, addresses);
+    else callback(null, addresses[0]?.address ?? "", addresses[0]?.family);
   });
 };
 
-/** `fetch` cannot check the address, and would follow redirects. */
+/**
+ * Returns the HTTP status. It avoids `fetch`, which cannot check the address and follows redirects.
+ */
 function post(
   url: URL,
   headers: http.OutgoingHttpHeaders,
   body: string,
   allowPrivate: boolean,
 ): Promise<number> {
-  return new Promise((done, fail) => {
+  return new Promise((resolve, reject) => {
     const host = url.hostname.replace(/^\[|\]$/g, "");
-    if (!allowPrivate && isIP(host) && isPrivate(host)) return fail(refused(host));
-    const check = allowPrivate ? {} : { lookup: publicOnly };
-    // Always a new connection, because an open one may have been made without the check.
+    if (!allowPrivate && isIP(host) && isPrivate(host)) {
+      return reject(createPrivateAddressError(host));
+    }
+
+    const check = allowPrivate ? {} : { lookup: lookUpPublicAddress };
+    // Connections are never reused, because an open one may have been made without the check.
     const options = {
       method: "POST",
       headers,
@@ -175,11 +180,11 @@ function post(
       signal: AbortSignal.timeout(TIMEOUT_MS),
       ...check,
     };
-    const request = (url.protocol === "https:" ? https : http).request(url, options, (answer) => {
-      answer.resume();
-      done(answer.statusCode ?? 0);
+    const request = (url.protocol === "https:" ? https : http).request(url, options, (response) => {
+      response.resume();
+      resolve(response.statusCode ?? 0);
     });
-    request.on("error", fail);
+    request.on("error", reject);
     request.end(body);
   });
 }

@@ -1,0 +1,141 @@
+// Serves the files of a job: its outputs, its preview and its live HLS. Playlists and subtitles
+// come from the service, and for everything else the browser is redirected to S3.
+
+import path from "node:path";
+import { IMMUTABLE_MAX_AGE_MS } from "./actions.ts";
+import { ApiError } from "./api-error.ts";
+import { buildMediaPlaylist, filterMasterPlaylist } from "./broadcast.ts";
+import type { JobIndex } from "./job-index.ts";
+import { isArtifactName, truncatePlaylist } from "./preview.ts";
+import { ReadCache } from "./read-cache.ts";
+import { keys, LIVE_MASTER_PLAYLIST } from "./records.ts";
+import type { Origin, Store } from "./s3.ts";
+import type { Job } from "./schema.ts";
+
+/** A player requests all byte ranges from one URL. When it expires, the web app gets a new one. */
+const PLAYBACK_URL_SECONDS = 3600;
+const DOWNLOAD_URL_SECONDS = 5 * 60;
+
+const TEXT_FILE_NAME = /\.(m3u8|vtt)$/;
+/** Workers write these files, and the service has little memory. A day of video needs 2 MB. */
+const MAX_TEXT_BYTES = 4e6;
+
+/**
+ * The content type in a job's records is not trusted, because a compromised worker could use it to
+ * serve HTML and scripts from the web app's origin.
+ */
+const CONTENT_TYPES = new Map([
+  [".mp4", "video/mp4"],
+  [".m4s", "video/mp4"],
+  [".m4a", "audio/mp4"],
+  [".jpg", "image/jpeg"],
+  [".jpeg", "image/jpeg"],
+  [".m3u8", "application/vnd.apple.mpegurl"],
+  [".vtt", "text/vtt"],
+]);
+
+/** A file that the service sends itself, because it refers to others by relative URLs. */
+export interface TextFile {
+  text: string | Buffer[];
+  contentType: string;
+}
+
+/** A signed S3 URL to redirect to, or the file itself. */
+export type FileResponse = string | TextFile;
+
+/** The caller must already have checked that the user may see the job. */
+export class JobFiles {
+  readonly #store: Store;
+  readonly #index: JobIndex;
+  readonly #bucket: string;
+  /** All responses with the same playlist or subtitles share one copy of its bytes. */
+  readonly #textCache = new ReadCache<Buffer[] | undefined>(16);
+
+  constructor(store: Store, index: JobIndex, resultsBucket: string) {
+    this.#store = store;
+    this.#index = index;
+    this.#bucket = resultsBucket;
+  }
+
+  async serveOutput(
+    job: Job,
+    name: string,
+    isDownload: boolean,
+    origin: Origin,
+  ): Promise<FileResponse> {
+    const output = job.outputs.find((output) => output.name === name);
+    if (!output || !isFileName(name)) {
+      throw new ApiError(404, "file-unknown", "This video has no such file.");
+    }
+
+    const key = keys.output(job.job, name);
+    const contentType = getContentType(name);
+    if (isDownload) {
+      const headers = { contentType, downloadAs: buildDownloadName(job.file, name) };
+      return this.#store.signGet(this.#bucket, key, headers, DOWNLOAD_URL_SECONDS, origin);
+    }
+    if (TEXT_FILE_NAME.test(name)) {
+      const text = await this.#readText(key, output.sha256);
+      if (text !== undefined) return { text, contentType };
+    }
+    return this.#store.signGet(this.#bucket, key, { contentType }, PLAYBACK_URL_SECONDS, origin);
+  }
+
+  /** Serves a playlist or a segment of a video that is still being transcoded. */
+  async servePreview(job: Job, name: string, origin: Origin): Promise<FileResponse> {
+    const notFound = new ApiError(404, "preview-unknown", "This video has no such preview now.");
+    if (!job.playable_s || !isArtifactName(name)) throw notFound;
+    if (!name.endsWith(".m3u8")) return this.#signSegment(job, name, origin);
+
+    const fullPlaylist = await this.#readPlaylist(job, name);
+    const text = fullPlaylist !== undefined && truncatePlaylist(fullPlaylist, job.playable_s);
+    if (!text) throw notFound;
+    return { text, contentType: getContentType(name) };
+  }
+
+  /** Serves a playlist or a segment of a broadcast whose job was just read. */
+  async serveLive(job: Job, name: string, origin: Origin): Promise<FileResponse> {
+    const notFound = new ApiError(404, "live-unknown", "This broadcast has no such file now.");
+    const live = job.live?.is_playable && this.#index.cachedLiveWindow(job.job);
+    if (!live || !isArtifactName(name)) throw notFound;
+    if (!name.endsWith(".m3u8")) return this.#signSegment(job, name, origin);
+
+    const master = name === LIVE_MASTER_PLAYLIST && (await this.#readPlaylist(job, name));
+    const text = master ? filterMasterPlaylist(master, live) : buildMediaPlaylist(name, live);
+    if (!text) throw notFound;
+    return { text, contentType: getContentType(name) };
+  }
+
+  #signSegment(job: Job, name: string, origin: Origin): Promise<string> {
+    const key = keys.artifact(job.job, name);
+    const headers = { contentType: getContentType(name) };
+    return this.#store.signGet(this.#bucket, key, headers, DOWNLOAD_URL_SECONDS, origin);
+  }
+
+  async #readPlaylist(job: Job, name: string): Promise<string | undefined> {
+    const buffers = await this.#readText(keys.artifact(job.job, name));
+    return buffers && Buffer.concat(buffers).toString();
+  }
+
+  /** `sha256` tells versions apart, because a video that is uploaded again can reuse its keys. */
+  #readText(key: string, sha256 = ""): Promise<Buffer[] | undefined> {
+    const read = () => this.#store.readBuffers(this.#bucket, key, MAX_TEXT_BYTES);
+    return this.#textCache.get(`${key} ${sha256}`, IMMUTABLE_MAX_AGE_MS, read);
+  }
+}
+
+function getContentType(name: string): string {
+  return CONTENT_TYPES.get(path.extname(name)) ?? "application/octet-stream";
+}
+
+/** A name from a worker's record must not lead to another directory. */
+function isFileName(name: string): boolean {
+  return /^(?!\.\.?$)[^/\\]+$/.test(name);
+}
+
+/** Combines `holiday.mov` and `360p.mp4` into `holiday 360p.mp4`. */
+export function buildDownloadName(uploadName: string, outputName: string): string {
+  const dot = uploadName.lastIndexOf(".");
+  const stem = dot > 0 ? uploadName.slice(0, dot) : uploadName;
+  return `${stem} ${outputName}`;
+}
