@@ -2,13 +2,13 @@
 
 import { signal } from "@preact/signals";
 import { useEffect, useState } from "preact/hooks";
-import { call } from "./api.ts";
-import { now } from "./events.ts";
-import { attempt, copyText, sentenceOf } from "./notices.ts";
+import type { Job, Me, Token, TokenWithSecret } from "../service/schema.ts";
+import { callApi } from "./api.ts";
+import { serverNow } from "./events.ts";
+import { formatBytes, formatCount, formatDate } from "./format.ts";
+import { copyText, describeError, runAction } from "./notices.ts";
 import { PasswordForm } from "./password.tsx";
-import { count, date, size } from "./format.ts";
-import { discardAll } from "./uploads.ts";
-import type { Job, MadeToken, Me, Token } from "../service/schema.ts";
+import { discardAllUploads } from "./uploads.ts";
 
 const DAY_MS = 24 * 3600 * 1000;
 /** A card shows the deletion date this many days before. */
@@ -17,46 +17,47 @@ const WARN_DAYS = 7;
 export const me = signal<Me | undefined>(undefined);
 
 export async function loadMe(): Promise<void> {
-  me.value = await call<Me>("GET", "/api/me");
+  me.value = await callApi<Me>("GET", "/api/me");
 }
 
-/** The day on which a video is deleted, if that is soon. */
-export function deletedOn(job: Job, now: number): string | undefined {
-  const days = me.value?.keep_days;
-  const at = days && job.closed_unix_ms ? job.closed_unix_ms + days * DAY_MS : undefined;
-  return at && at - now < WARN_DAYS * DAY_MS ? date(at) : undefined;
+/** Returns the day on which a video will be deleted, if that is soon. */
+export function getDeletionDate(job: Job, nowUnixMs: number): string | undefined {
+  const keepDays = me.value?.keep_days;
+  if (!keepDays || !job.closed_unix_ms) return undefined;
+
+  const deletionUnixMs = job.closed_unix_ms + keepDays * DAY_MS;
+  return deletionUnixMs - nowUnixMs < WARN_DAYS * DAY_MS ? formatDate(deletionUnixMs) : undefined;
 }
 
 export function Account() {
-  useEffect(() => void attempt(loadMe), []);
+  useEffect(() => void runAction(loadMe), []);
   const [passwordChanges, setPasswordChanges] = useState(0);
   const unfinished = me.value?.unfinished_uploads ?? 0;
-  const {
-    used_bytes: used,
-    quota_bytes: quota,
-    keep_days: days,
-  } = me.value ?? { used_bytes: 0, quota_bytes: null, keep_days: null };
+  const usedBytes = me.value?.used_bytes ?? 0;
+  const quotaBytes = me.value?.quota_bytes ?? null;
+  const days = me.value?.keep_days ?? null;
+
   return (
     <>
       <p>
-        Your videos use {size(used)}
-        {quota === null ? "" : ` of ${size(quota)}`}.
-        {days === null ? "" : ` Each is deleted ${count(days, "day")} after it is done.`}
+        Your videos use {formatBytes(usedBytes)}
+        {quotaBytes === null ? "" : ` of ${formatBytes(quotaBytes)}`}.
+        {days === null ? "" : ` Each is deleted ${formatCount(days, "day")} after it is done.`}
       </p>
       {unfinished > 0 && (
         <p>
-          This includes {count(unfinished, "unfinished upload")}.{" "}
+          This includes {formatCount(unfinished, "unfinished upload")}.{" "}
           <button
             type="button"
             class="small"
-            onClick={() => attempt(() => discardAll().then(loadMe))}
+            onClick={() => runAction(() => discardAllUploads().then(loadMe))}
           >
             Discard unfinished uploads
           </button>
         </p>
       )}
       {me.value?.has_password && (
-        <PasswordForm changed={() => setPasswordChanges(passwordChanges + 1)} />
+        <PasswordForm onChanged={() => setPasswordChanges(passwordChanges + 1)} />
       )}
       <Tokens key={passwordChanges} />
     </>
@@ -65,35 +66,36 @@ export function Account() {
 
 function Tokens() {
   const [tokens, setTokens] = useState<Token[]>([]);
-  const [made, setMade] = useState<MadeToken>();
+  const [newToken, setNewToken] = useState<TokenWithSecret>();
   const [problem, setProblem] = useState<string>();
-  // Errors appear in the menu, because it hides the notices of the page.
-  const act = (work: () => Promise<unknown>) =>
+
+  // Errors appear inside the menu, because it covers the usual notices.
+  const runInMenu = (work: () => Promise<unknown>) =>
     work().then(
       () => setProblem(undefined),
-      (error: unknown) => setProblem(sentenceOf(error)),
+      (error: unknown) => setProblem(describeError(error)),
     );
-  const load = async () => setTokens(await call<Token[]>("GET", "/api/tokens"));
-  useEffect(() => void act(load), []);
-  const make = (event: SubmitEvent) => {
+
+  const loadTokens = async () => setTokens(await callApi<Token[]>("GET", "/api/tokens"));
+  useEffect(() => void runInMenu(loadTokens), []);
+  const createToken = (event: SubmitEvent) => {
     event.preventDefault();
     const form = event.currentTarget as HTMLFormElement;
-    void act(async () => {
-      setMade(
-        await call<MadeToken>("POST", "/api/tokens", {
-          name: String(new FormData(form).get("name")),
-        }),
-      );
+    void runInMenu(async () => {
+      const name = String(new FormData(form).get("name"));
+      setNewToken(await callApi<TokenWithSecret>("POST", "/api/tokens", { name }));
       form.reset();
-      await load();
+      await loadTokens();
     });
   };
-  const end = (token: Token) =>
-    act(async () => {
-      await call("DELETE", `/api/tokens/${token.id}`);
-      if (made?.id === token.id) setMade(undefined);
-      await load();
+
+  const revokeToken = (token: Token) =>
+    runInMenu(async () => {
+      await callApi("DELETE", `/api/tokens/${token.id}`);
+      if (newToken?.id === token.id) setNewToken(undefined);
+      await loadTokens();
     });
+
   return (
     <>
       <h2>Tokens for scripts</h2>
@@ -104,14 +106,14 @@ function Tokens() {
               <span>
                 {token.name}{" "}
                 <small>
-                  {token.expires_unix_ms > now() ? "valid until " : "expired on "}
-                  {date(token.expires_unix_ms)}
+                  {token.expires_unix_ms > serverNow() ? "valid until " : "expired on "}
+                  {formatDate(token.expires_unix_ms)}
                 </small>
               </span>
               <button
                 type="button"
                 class="small"
-                onClick={() => end(token)}
+                onClick={() => revokeToken(token)}
                 aria-label={`Delete the token ${token.name}`}
               >
                 Delete
@@ -120,16 +122,16 @@ function Tokens() {
           ))}
         </ul>
       )}
-      {made && (
-        <p class="made" role="status">
+      {newToken && (
+        <p class="secret" role="status">
           Copy the new token now. It is not shown again.
-          <code>{made.token}</code>
-          <button type="button" onClick={() => act(() => copyText(made.token))}>
+          <code>{newToken.token}</code>
+          <button type="button" onClick={() => runInMenu(() => copyText(newToken.token))}>
             Copy token
           </button>
         </p>
       )}
-      <form onSubmit={make} class="make">
+      <form onSubmit={createToken} class="create-form">
         <input
           name="name"
           required
@@ -138,7 +140,7 @@ function Tokens() {
           aria-label="What the new token is for"
           autocomplete="off"
         />
-        <button>Make token</button>
+        <button>Create token</button>
       </form>
       <p role="alert">{problem}</p>
       <p>

@@ -1,49 +1,51 @@
 // Texts for screen readers: the progress of uploads and jobs in steps of 10%, and their end.
 
 import { effect, signal } from "@preact/signals";
-import { isOver, makesCaptions } from "./job.ts";
-import { connection, finished, jobs } from "./events.ts";
-import { uploads } from "./uploads.ts";
 import type { Job } from "../service/schema.ts";
+import { connection, countDoneChunks, jobs } from "./events.ts";
+import { isCaptioning, isFinished } from "./job.ts";
+import { uploads } from "./uploads.ts";
 
-const spoken = signal("");
+const announcement = signal("");
 /**
- * Upload or job → its last text. Undefined while the page loads: existing jobs are not announced.
+ * The last text of each upload and job, by id. It is undefined during loading, so that existing
+ * jobs are not announced.
  */
-let last: Map<string, string> | undefined;
+let previousTexts: Map<string, string> | undefined;
 
-function ofJob(job: Job): string {
+function describeJob(job: Job): string {
   const reason = job.reason ? `. ${job.reason}` : "";
-  if (isOver(job)) return `${job.file}: ${job.state}${reason}`;
-  if (makesCaptions(job)) return `${job.file}: the video is ready${reason}`;
+  if (isFinished(job)) return `${job.file}: ${job.state}${reason}`;
+  if (isCaptioning(job)) return `${job.file}: the video is ready${reason}`;
   if (reason && job.state === "processing") return `${job.file}: no progress${reason}`;
-  const tenths = Math.floor(
-    10 * (job.chunks ? finished(job) / job.chunks.length : (job.progress ?? 0)),
-  );
+
+  const progress = job.chunks ? countDoneChunks(job) / job.chunks.length : (job.progress ?? 0);
+  const tenths = Math.floor(10 * progress);
   return tenths ? `${job.file}: ${10 * tenths}% processed` : "";
 }
 
 effect(() => {
-  const now = new Map<string, string>();
-  for (const { id, name, bytes, arrived } of uploads.value) {
-    const tenths = Math.floor((10 * arrived) / bytes);
-    now.set(id, tenths ? `${name}: ${10 * tenths}% uploaded` : "");
+  const texts = new Map<string, string>();
+  for (const { id, name, bytes, uploadedBytes } of uploads.value) {
+    const tenths = Math.floor((10 * uploadedBytes) / bytes);
+    texts.set(id, tenths ? `${name}: ${10 * tenths}% uploaded` : "");
   }
+
   for (const job of jobs.value.values()) {
-    // An older page of jobs is no news.
-    if (!isOver(job) || last?.has(job.job)) now.set(job.job, ofJob(job));
+    // Jobs that were already finished when they were loaded are not announced.
+    if (!isFinished(job) || previousTexts?.has(job.job)) texts.set(job.job, describeJob(job));
   }
-  const news = [...now]
-    .filter(([id, text]) => text && last && last.get(id) !== text)
+  const changedTexts = [...texts]
+    .filter(([id, text]) => text && previousTexts && previousTexts.get(id) !== text)
     .map(([, text]) => text);
-  if (news.length) spoken.value = news.join(". ");
-  if (connection.value !== "loading") last = now;
+  if (changedTexts.length) announcement.value = changedTexts.join(". ");
+  if (connection.value !== "loading") previousTexts = texts;
 });
 
 export function Announcements() {
   return (
-    <p class="spoken" role="status">
-      {spoken.value}
+    <p class="visually-hidden" role="status">
+      {announcement.value}
     </p>
   );
 }

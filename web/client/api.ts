@@ -1,39 +1,42 @@
-// Calls to the service.
+// Requests to the service's API.
 
 import { signal } from "@preact/signals";
-import type { Fault } from "../service/schema.ts";
+import type { ErrorBody } from "../service/schema.ts";
 
-/** Set while the user has to sign in: the reason, which can be empty. */
-export const signedOut = signal<string | undefined>(undefined);
+/** Why the user has to sign in, which can be empty. It is undefined while they are signed in. */
+export const signedOutReason = signal<string | undefined>(undefined);
 
-/** The service refused a call. The page shows the message to the user. */
-export class Refused extends Error {
+/** An error response of the service. Its message is written for the user. */
+export class ApiError extends Error {
   readonly status: number;
   readonly code: string;
 
-  constructor(status: number, fault: Partial<Fault>) {
+  constructor(status: number, body: Partial<ErrorBody>) {
     super(
-      fault.error ?? "The service answered something unexpected. The page tries again by itself.",
+      body.error ?? "The service answered something unexpected. The page tries again by itself.",
     );
     this.status = status;
-    this.code = fault.code ?? "";
+    this.code = body.code ?? "";
   }
 
-  /** The same call can succeed later. */
+  /** Whether the same request can succeed later. */
   get isTemporary(): boolean {
     return this.status >= 500 || this.status === 429 || this.status === 401;
   }
 }
 
-/** Throws a TypeError for each network failure, as `fetch` does, and also for a timeout. */
-export async function call<Answer>(
+/**
+ * Throws an `ApiError` for an error response. Like `fetch`, it throws a `TypeError` if the network
+ * fails, and it does the same after a timeout.
+ */
+export async function callApi<Result>(
   method: "GET" | "POST" | "DELETE",
   path: string,
   body?: object,
   signal?: AbortSignal,
   timeoutMs = 30_000,
-): Promise<Answer> {
-  const wasSignedIn = signedOut.value === undefined;
+): Promise<Result> {
+  const wasSignedIn = signedOutReason.value === undefined;
   const timeout = AbortSignal.timeout(timeoutMs);
   const response = await fetch(path, {
     method,
@@ -46,9 +49,10 @@ export async function call<Answer>(
       ? new TypeError("The server does not answer.", { cause: error })
       : error;
   });
-  const answer: unknown = await response.json().catch(() => ({}));
-  // The late answer to a call from before a sign-in must not open the form again.
-  if (response.status === 401 && wasSignedIn) signedOut.value ??= (answer as Fault).error;
-  if (!response.ok) throw new Refused(response.status, answer as Partial<Fault>);
-  return answer as Answer;
+
+  const result: unknown = await response.json().catch(() => ({}));
+  // The late response to a call from before a sign-in must not open the form again.
+  if (response.status === 401 && wasSignedIn) signedOutReason.value ??= (result as ErrorBody).error;
+  if (!response.ok) throw new ApiError(response.status, result as Partial<ErrorBody>);
+  return result as Result;
 }

@@ -1,98 +1,105 @@
-// The whole page: status line, upload area, cards.
+// The main view: status line, upload area and cards.
 
 import { computed, signal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
+import type { Job, Recipe } from "../service/schema.ts";
 import { MAX_UPLOAD_GB } from "../service/upload-limit.ts";
 import { Announcements } from "./announcements.tsx";
-import { call, signedOut } from "./api.ts";
-import { EditsForm, objectionToTrim, takeEdits, wrongEdit } from "./edits.tsx";
-import { choose, dropped, objection } from "./file-picker.ts";
-import type { Picked } from "./file-picker.ts";
-import { filled } from "./wait-for-value.ts";
-import { isOver } from "./job.ts";
-import { ClusterHealth, ClusterPicture } from "./cluster.tsx";
+import { callApi, signedOutReason } from "./api.ts";
+import { ClusterHealth, ClusterPanel } from "./cluster.tsx";
+import { checkTrim, editsError, EditsForm, takeEdits } from "./edits.tsx";
+import { cluster, connection, jobs, loadOlderJobs, nextPageCursor, serverNow } from "./events.ts";
+import { checkFile, pickFiles, readDroppedFiles } from "./file-picker.ts";
+import type { PickedFile } from "./file-picker.ts";
+import { formatCount, formatDayHeading } from "./format.ts";
+import { isFinished } from "./job.ts";
 import { JobCard } from "./job-card.tsx";
 import { isMenuOpen, Menu } from "./menu.tsx";
-import { cluster, connection, earlier, jobs, loadEarlier, now } from "./events.ts";
-import { attempt, notices, tell } from "./notices.ts";
+import { notices, runAction, showNotices } from "./notices.ts";
 import { NotifyMe } from "./notify.tsx";
-import { watched } from "./player.tsx";
+import { watchedJobs } from "./player.tsx";
 import { SignIn, user } from "./session.tsx";
 import { NewStreamButton, Streams } from "./streams.tsx";
-import { count, day } from "./format.ts";
 import { UploadCard } from "./upload-card.tsx";
-import { forget, upload, uploads } from "./uploads.ts";
-import type { Job, Recipe } from "../service/schema.ts";
+import { forgetUpload, startUploads, uploads } from "./uploads.ts";
+import { waitForValue } from "./wait-for-value.ts";
 
 const recipes = signal<Recipe[]>([]);
-const recipe = signal("");
+const selectedRecipe = signal("");
 const search = signal("");
 
-const openJobs = computed(() => [...jobs.value.values()].filter((job) => !isOver(job)));
+const openJobs = computed(() => [...jobs.value.values()].filter((job) => !isFinished(job)));
 /** A card stays in its place while its video is watched, so that the player continues. */
-const isAbove = (job: Job) => !isOver(job) || watched.value.has(job.job);
-const jobsAbove = computed(() =>
+const isPinned = (job: Job) => !isFinished(job) || watchedJobs.value.has(job.job);
+const pinnedJobs = computed(() =>
   [...jobs.value.values()]
-    .filter(isAbove)
+    .filter(isPinned)
     .sort((a, b) => a.submitted_unix_ms - b.submitted_unix_ms),
 );
-const overJobs = computed(() =>
-  [...jobs.value.values()].filter((job) => !isAbove(job)).sort((a, b) => endOf(b) - endOf(a)),
+const finishedJobs = computed(() =>
+  [...jobs.value.values()]
+    .filter((job) => !isPinned(job))
+    .sort((a, b) => getEndTime(b) - getEndTime(a)),
 );
-const found = computed(() => {
+const matchingJobs = computed(() => {
   const words = search.value.toLowerCase().split(/\s+/);
-  return overJobs.value.filter((job) =>
+  return finishedJobs.value.filter((job) =>
     words.every((word) => job.file.toLowerCase().includes(word)),
   );
 });
 
-function endOf(job: Job): number {
+function getEndTime(job: Job): number {
   return job.closed_unix_ms ?? job.submitted_unix_ms;
 }
 
-async function add(picked: Picked[]): Promise<void> {
-  if (picked.length && wrongEdit.value)
-    return tell(`Nothing was uploaded, because an edit is wrong. ${wrongEdit.value}`);
-  const objections = await Promise.all(
-    picked.map(({ file }) => objection(file) ?? objectionToTrim(file)),
-  );
-  const good = picked.filter((_, at) => !objections[at]);
-  tell(...objections.flatMap((sentence) => sentence ?? []));
+async function addFiles(picked: PickedFile[]): Promise<void> {
+  if (picked.length && editsError.value) {
+    return showNotices(`Nothing was uploaded, because an edit is wrong. ${editsError.value}`);
+  }
+  const problems = await Promise.all(picked.map(({ file }) => checkFile(file) ?? checkTrim(file)));
+  const accepted = picked.filter((_, index) => !problems[index]);
+  showNotices(...problems.flatMap((sentence) => sentence ?? []));
   // Files can be dropped before the service has sent the recipes.
-  if (good.length) await upload(good, await filled(recipe), await takeEdits());
+  if (accepted.length) {
+    await startUploads(accepted, await waitForValue(selectedRecipe), await takeEdits());
+  }
 }
 
-export const chooseVideos = (): Promise<void> => attempt(async () => add(await choose()));
+export const chooseVideos = (): Promise<void> => runAction(async () => addFiles(await pickFiles()));
 
 export async function loadRecipes(): Promise<void> {
-  recipes.value = await call<Recipe[]>("GET", "/api/recipes");
-  const last = localStorage.getItem("recipe");
-  recipe.value =
-    recipes.value.find((one) => one.name === last)?.name ?? recipes.value[0]?.name ?? "";
+  recipes.value = await callApi<Recipe[]>("GET", "/api/recipes");
+  const lastUsed = localStorage.getItem("recipe");
+  selectedRecipe.value =
+    recipes.value.find((available) => available.name === lastUsed)?.name ??
+    recipes.value[0]?.name ??
+    "";
 }
 
 export function App() {
   // Removes uploads that have become jobs, because each job has its own card.
   useEffect(() => {
-    for (const { id, job } of uploads.value) if (job && jobs.value.has(job)) forget(id);
+    for (const { id, job } of uploads.value) if (job && jobs.value.has(job)) forgetUpload(id);
   });
-  useEffect(showInTitle);
-  if (signedOut.value !== undefined) return <SignIn />;
+
+  useEffect(updateTitle);
+  if (signedOutReason.value !== undefined) return <SignIn />;
   const isEmpty = connection.value !== "loading" && !jobs.value.size && !uploads.value.length;
+
   return (
     <>
       <Header />
       <div class={cluster.value ? "page wide" : "page"}>
         <main>
-          <Drop isFirst={isEmpty} />
+          <DropZone isLarge={isEmpty} />
           <EditsForm />
           <Notices />
           <InProgress />
           <Streams />
           {isEmpty && <Welcome />}
-          <Finished />
+          <FinishedJobs />
         </main>
-        {cluster.value && <ClusterPicture cluster={cluster.value} />}
+        {cluster.value && <ClusterPanel cluster={cluster.value} />}
       </div>
       <Announcements />
       <Menu upload={chooseVideos} />
@@ -113,11 +120,12 @@ function Header() {
       <ClusterHealth cluster={cluster.value} />
     ) : (
       <>
-        <b>{active ? `${count(active, "video")} in progress.` : "Ready."}</b>{" "}
+        <b>{active ? `${formatCount(active, "video")} in progress.` : "Ready."}</b>{" "}
         <span>{active ? "You can close this page at any time" : "Nothing in progress"}</span>
       </>
     ),
   };
+
   return (
     <header class={cluster.value ? "wide" : ""}>
       <h1>vp</h1>
@@ -131,47 +139,58 @@ function Header() {
   );
 }
 
-function Drop({ isFirst }: { isFirst: boolean }) {
-  const isOver = useRef(signal(false)).current;
+/** Uploads files that are dropped anywhere. The signal is true while some are being dragged. */
+function useFileDrop() {
+  const isDragging = useRef(signal(false)).current;
   useEffect(() => {
-    const end = new AbortController();
-    let leaving: ReturnType<typeof setTimeout>;
+    const listeners = new AbortController();
+    let leaveTimer: ReturnType<typeof setTimeout>;
     const hasFiles = (event: DragEvent) => event.dataTransfer?.types.includes("Files");
-    const over = (event: DragEvent) => {
+
+    const onDragOver = (event: DragEvent) => {
       if (!hasFiles(event)) return;
       event.preventDefault();
-      isOver.value = true;
-      clearTimeout(leaving);
+      isDragging.value = true;
+      clearTimeout(leaveTimer);
       // The event repeats while the files are above the window. No other event reliably reports
       // that they left.
-      leaving = setTimeout(() => (isOver.value = false), 200);
+      leaveTimer = setTimeout(() => (isDragging.value = false), 200);
     };
-    const drop = (event: DragEvent) => {
+
+    const onDrop = (event: DragEvent) => {
       if (!event.dataTransfer || !hasFiles(event)) return;
       event.preventDefault();
-      isOver.value = false;
-      const files = dropped(event.dataTransfer);
-      void attempt(async () => {
+      isDragging.value = false;
+      const files = readDroppedFiles(event.dataTransfer);
+      void runAction(async () => {
         const picked = await files;
-        if (picked.length) await add(picked);
-        else
-          tell(
+        if (picked.length) {
+          await addFiles(picked);
+        } else {
+          showNotices(
             "No videos were found in what you dropped. " +
-              "If it was a directory, open it and choose the videos in it.",
+              "If it was a folder, open it and choose the videos in it.",
           );
+        }
       });
     };
-    addEventListener("dragover", over, { signal: end.signal });
-    addEventListener("drop", drop, { signal: end.signal });
-    return () => end.abort();
+
+    addEventListener("dragover", onDragOver, { signal: listeners.signal });
+    addEventListener("drop", onDrop, { signal: listeners.signal });
+    return () => listeners.abort();
   }, []);
+  return isDragging;
+}
+
+function DropZone({ isLarge }: { isLarge: boolean }) {
+  const isDragging = useFileDrop();
   return (
     <section
-      class={`drop ${isOver.value ? "over" : ""} ${isFirst ? "large" : ""}`}
+      class={`drop ${isDragging.value ? "dragging" : ""} ${isLarge ? "large" : ""}`}
       aria-label="Upload"
     >
       <div>
-        <b>{isOver.value ? "Drop to upload" : "Drop videos anywhere"}</b>
+        <b>{isDragging.value ? "Drop to upload" : "Drop videos anywhere"}</b>
         <small>
           Up to {MAX_UPLOAD_GB} GB per file. If you close this page, uploads resume when you come
           back.
@@ -179,10 +198,10 @@ function Drop({ isFirst }: { isFirst: boolean }) {
       </div>
       <select
         aria-label="Recipe"
-        value={recipe.value}
+        value={selectedRecipe.value}
         onChange={(event) => {
-          recipe.value = event.currentTarget.value;
-          localStorage.setItem("recipe", recipe.value);
+          selectedRecipe.value = event.currentTarget.value;
+          localStorage.setItem("recipe", selectedRecipe.value);
         }}
       >
         {recipes.value.map(({ name, summary }) => (
@@ -191,7 +210,7 @@ function Drop({ isFirst }: { isFirst: boolean }) {
           </option>
         ))}
       </select>
-      <button type="button" class="first" onClick={chooseVideos}>
+      <button type="button" class="primary" onClick={chooseVideos}>
         Choose videos
       </button>
       <NewStreamButton />
@@ -209,7 +228,7 @@ function Notices() {
               <li key={sentence}>{sentence}</li>
             ))}
           </ul>
-          <button type="button" onClick={() => tell()}>
+          <button type="button" onClick={() => showNotices()}>
             Dismiss
           </button>
         </div>
@@ -238,7 +257,7 @@ function Welcome() {
 }
 
 function InProgress() {
-  if (!uploads.value.length && !jobsAbove.value.length) return null;
+  if (!uploads.value.length && !pinnedJobs.value.length) return null;
   const isBusy = uploads.value.length + openJobs.value.length > 0;
   return (
     <section aria-labelledby="in-progress">
@@ -246,22 +265,22 @@ function InProgress() {
         <h2 id="in-progress">{isBusy ? "In progress" : "Just finished"}</h2>
         {isBusy && <NotifyMe />}
       </div>
-      {jobsAbove.value.map((job) => (
+      {pinnedJobs.value.map((job) => (
         <JobCard key={job.job} job={job} />
       ))}
-      {uploads.value.map((one) => (
-        <UploadCard key={one.id} upload={one} />
+      {uploads.value.map((upload) => (
+        <UploadCard key={upload.id} upload={upload} />
       ))}
     </section>
   );
 }
 
-function Finished() {
-  const list = found.value;
-  const days = Map.groupBy(list, (job) => day(endOf(job), now()));
+function FinishedJobs() {
+  const list = matchingJobs.value;
+  const days = Map.groupBy(list, (job) => formatDayHeading(getEndTime(job), serverNow()));
   return (
     <>
-      {overJobs.value.length > 5 && (
+      {finishedJobs.value.length > 5 && (
         <input
           type="search"
           placeholder="Search finished videos"
@@ -272,7 +291,8 @@ function Finished() {
       )}
       {search.value && !list.length && (
         <p class="none">
-          No finished video {earlier.value && "on this page "}has "{search.value}" in its name.
+          No finished video {nextPageCursor.value && "on this page "}has "{search.value}" in its
+          name.
         </p>
       )}
       {[...days].map(([name, group]) => (
@@ -283,8 +303,8 @@ function Finished() {
           ))}
         </section>
       ))}
-      {earlier.value && (
-        <button type="button" class="more" onClick={() => attempt(loadEarlier)}>
+      {nextPageCursor.value && (
+        <button type="button" class="more" onClick={() => runAction(loadOlderJobs)}>
           Show earlier videos
         </button>
       )}
@@ -292,15 +312,18 @@ function Finished() {
   );
 }
 
-/** A page in the background shows its progress in the title. */
-function showInTitle(): void {
+/** Shows the progress in the title, where it is visible while the tab is in the background. */
+function updateTitle(): void {
   const sending = uploads.value.filter(({ state }) => state !== "failed");
-  const bytes = sending.reduce((sum, one) => sum + one.bytes, 0);
-  const arrived = sending.reduce((sum, one) => sum + one.arrived, 0);
+  const bytes = sending.reduce((sum, upload) => sum + upload.bytes, 0);
+  const uploadedBytes = sending.reduce((sum, upload) => sum + upload.uploadedBytes, 0);
   const processing = openJobs.value.length;
-  document.title = sending.length
-    ? `${Math.floor((100 * arrived) / bytes)}% uploaded – vp`
-    : processing
-      ? `${count(processing, "video")} in progress – vp`
-      : "vp";
+
+  if (sending.length) {
+    document.title = `${Math.floor((100 * uploadedBytes) / bytes)}% uploaded – vp`;
+  } else if (processing) {
+    document.title = `${formatCount(processing, "video")} in progress – vp`;
+  } else {
+    document.title = "vp";
+  }
 }

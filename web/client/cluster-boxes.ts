@@ -1,4 +1,4 @@
-// What the picture of the cluster shows of the instances in one zone.
+// Groups the instances of one zone into the boxes of the cluster panel.
 
 import type { Instance } from "../service/schema.ts";
 
@@ -6,9 +6,9 @@ import type { Instance } from "../service/schema.ts";
 const MAX_SIMILAR = 2;
 
 export interface Box {
-  /** Stays the same while the box exists. */
+  /** The key stays the same while the box exists, so that its element is reused. */
   key: string;
-  /** They have the same state and run the same services. */
+  /** These instances have the same state and run the same services. */
   instances: [Instance, ...Instance[]];
   entries: Entry[];
 }
@@ -18,37 +18,46 @@ export interface Entry {
   healthy: boolean;
 }
 
-/** One entry for each name. It is healthy if all its slots are. Kubernetes comes last. */
-function entriesOf({ slots }: Instance, by: "name" | "service"): Entry[] {
-  const sorted = slots.toSorted((a, b) => Number(a.is_part) - Number(b.is_part));
-  const named = Map.groupBy(sorted, (slot) => (slot.is_part ? slot.service : slot[by]));
-  return [...named].map(([name, all]) => ({ name, healthy: all.every((slot) => slot.healthy) }));
+/** Returns one entry per name, with Kubernetes last. An entry is healthy if all its slots are. */
+function listEntries({ slots }: Instance, by: "name" | "service"): Entry[] {
+  const sorted = slots.toSorted((a, b) => Number(a.is_kubernetes) - Number(b.is_kubernetes));
+  const slotsByName = Map.groupBy(sorted, (slot) => (slot.is_kubernetes ? slot.service : slot[by]));
+  return [...slotsByName].map(([name, group]) => ({
+    name,
+    healthy: group.every((slot) => slot.healthy),
+  }));
 }
 
-function kindOf(instance: Instance): string {
+function getSimilarityKey(instance: Instance): string {
   const { state, slots } = instance;
   if (state === "failed") return state;
   const services = new Set(slots.map(({ service }) => service));
   return `${state} ${[...services].sort()} ${slots.every(({ healthy }) => healthy)}`;
 }
 
-/** Single instances in the given order, then the boxes that several share. */
-export function boxesOf(instances: Instance[]): Box[] {
-  const similar = Map.groupBy(instances, (one) => (one.leads ? "leader" : kindOf(one)));
-  const shared = [...similar].filter(([, all]) => all.length > MAX_SIMILAR);
-  const sharing = new Set(shared.flatMap(([, all]) => all));
-  const single = instances.filter((one) => !sharing.has(one));
-  return [
-    ...single.map((one): Box => {
-      return { key: one.instance, instances: [one], entries: entriesOf(one, "name") };
-    }),
-    ...shared.map(([key, members]): Box => {
-      const instances = members as Box["instances"];
-      const entries = entriesOf(instances[0], "service").map(({ name }) => {
-        const slots = instances.flatMap((one) => one.slots).filter((one) => one.service === name);
-        return { name, healthy: slots.every(({ healthy }) => healthy) };
-      });
-      return { key, instances, entries };
-    }),
-  ];
+function createSingleBox(instance: Instance): Box {
+  return { key: instance.instance, instances: [instance], entries: listEntries(instance, "name") };
+}
+
+function createSharedBox(key: string, instances: Box["instances"]): Box {
+  const allSlots = instances.flatMap((instance) => instance.slots);
+  const entries = listEntries(instances[0], "service").map(({ name }) => {
+    const slots = allSlots.filter((slot) => slot.service === name);
+    return { name, healthy: slots.every((slot) => slot.healthy) };
+  });
+  return { key, instances, entries };
+}
+
+/** Returns the single instances in the given order, followed by the boxes that several share. */
+export function groupIntoBoxes(instances: Instance[]): Box[] {
+  const groups = Map.groupBy(instances, (instance) =>
+    instance.is_leader ? "leader" : getSimilarityKey(instance),
+  );
+  const sharedBoxes = [...groups]
+    .filter(([, members]) => members.length > MAX_SIMILAR)
+    .map(([key, members]) => createSharedBox(key, members as Box["instances"]));
+
+  const grouped = new Set(sharedBoxes.flatMap((box) => box.instances));
+  const singleBoxes = instances.filter((instance) => !grouped.has(instance)).map(createSingleBox);
+  return [...singleBoxes, ...sharedBoxes];
 }

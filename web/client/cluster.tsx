@@ -1,60 +1,67 @@
-// The cluster as a picture: instances by zone, what runs on them, and what changed lately.
+// The cluster panel: instances by zone, what runs on them, and what has changed recently.
 
-import { boxesOf } from "./cluster-boxes.ts";
-import type { Box } from "./cluster-boxes.ts";
-import { now } from "./events.ts";
-import { count } from "./format.ts";
 import type { Cluster, Instance, Workers } from "../service/schema.ts";
+import { groupIntoBoxes } from "./cluster-boxes.ts";
+import type { Box } from "./cluster-boxes.ts";
+import { serverNow } from "./events.ts";
+import { formatCount } from "./format.ts";
 
 const HEALTH = {
-  healthy: { word: "All systems operational.", class: "" },
-  degraded: { word: "Degraded performance.", class: "warn" },
-  no_tolerance: { word: "Redundancy lost.", class: "warn" },
-  quorum_lost: { word: "Outage.", class: "danger" },
+  healthy: { label: "All systems operational.", class: "" },
+  degraded: { label: "Degraded performance.", class: "warn" },
+  no_tolerance: { label: "Redundancy lost.", class: "warn" },
+  quorum_lost: { label: "Outage.", class: "danger" },
 };
 
-/** The picture names this many reasons and slots that are not ready. The whole list has all. */
-const REASONS = 3;
-const NOT_READY = 4;
+/** The panel names only this many reasons and unready slots. `FullList` has all of them. */
+const MAX_REASONS = 3;
+const MAX_NOT_READY = 4;
 
-/** One sentence for the top of the page. */
+/** Sums up the cluster's health in one sentence for the header. */
 export function ClusterHealth({ cluster }: { cluster: Cluster }) {
   const { instances, tolerates, written_unix_ms, is_current, health } = cluster;
   if (!is_current) {
     return (
       <>
         <b class="warn">Cluster status unknown.</b>{" "}
-        <span>The last report is from {clock(written_unix_ms)}</span>
+        <span>The last report is from {formatTime(written_unix_ms)}</span>
       </>
     );
   }
-  const spare = `${count(instances, "instance")}, ${tolerates || "none"} can fail without downtime`;
+
+  const instanceCount = formatCount(instances, "instance");
+  const tolerance = `${instanceCount}, ${tolerates || "none"} can fail without downtime`;
   return (
     <>
-      <b class={HEALTH[health].class}>{HEALTH[health].word}</b>{" "}
+      <b class={HEALTH[health].class}>{HEALTH[health].label}</b>{" "}
       <span>
-        {health === "quorum_lost" ? "Processing continues when the cluster has recovered" : spare}
+        {health === "quorum_lost"
+          ? "Processing continues when the cluster has recovered"
+          : tolerance}
       </span>
     </>
   );
 }
 
-/** Instance → position of its box, which stays when other instances start or end. */
-const places = new Map<string, number>();
+/** Remembers each instance's position, so that its box stays put when others start or end. */
+const positions = new Map<string, number>();
 
-function placeOf({ instance }: Instance): number {
-  const place = places.get(instance) ?? places.size;
-  places.set(instance, place);
+function getPosition({ instance }: Instance): number {
+  const place = positions.get(instance) ?? positions.size;
+  positions.set(instance, place);
   return place;
 }
 
-function Instances({ box: { instances, entries } }: { box: Box }) {
-  const [{ instance, name, state, leads }, ...others] = instances;
-  const note = state === "running" ? (leads ? " · leader" : "") : ` · ${state}`;
-  const title = others.length ? count(instances.length, "instance") : name;
+function InstanceBox({ box: { instances, entries } }: { box: Box }) {
+  const [{ instance, name, state, is_leader }, ...others] = instances;
+  let note = "";
+  if (state !== "running") note = ` · ${state}`;
+  else if (is_leader) note = " · leader";
+  const title = others.length ? formatCount(instances.length, "instance") : name;
+
   return (
     <li
-      class={leads && state !== "failed" ? "leader" : state}
+      class={is_leader && state !== "failed" ? "leader" : state}
       title={others.length ? undefined : instance}
     >
       <small>
@@ -63,8 +70,8 @@ function Instances({ box: { instances, entries } }: { box: Box }) {
       </small>
       {others.length > 0 && (
         <div class="marks">
-          {instances.map((one) => (
-            <i key={one.instance} title={one.instance} />
+          {instances.map((member) => (
+            <i key={member.instance} title={member.instance} />
           ))}
         </div>
       )}
@@ -88,6 +95,7 @@ function WorkerCount({ workers }: { workers: Workers }) {
   );
   const marks = states.flatMap((state) => Array<string>(workers[state]).fill(state));
   const counts = states.map((state) => `${workers[state]} ${state}`).join(", ");
+
   return (
     <div class="workers">
       <p class="note">
@@ -95,15 +103,15 @@ function WorkerCount({ workers }: { workers: Workers }) {
         {min < max && ` (up to ${max})`}
       </p>
       <div class="marks">
-        {marks.map((state, at) => (
-          <i key={at} class={state} />
+        {marks.map((state, index) => (
+          <i key={index} class={state} />
         ))}
       </div>
     </div>
   );
 }
 
-/** Never broken after a hyphen. */
+/** Keeps the browser from breaking a name after a hyphen. */
 function Name({ name }: { name: string }) {
   return <span class="name">{name}</span>;
 }
@@ -111,7 +119,7 @@ function Name({ name }: { name: string }) {
 function Reasons({ reasons }: { reasons: string[] }) {
   return reasons.map((reason) => (
     <p key={reason} class="note">
-      {unbroken(reason)}.
+      {keepNamesTogether(reason)}.
     </p>
   ));
 }
@@ -121,32 +129,34 @@ function Problems({ cluster: { reasons, zones } }: { cluster: Cluster }) {
     .flatMap(({ instances }) => instances)
     .filter(({ state }) => state !== "failed" && state !== "leaving")
     .flatMap(({ slots }) => slots.filter(({ healthy }) => !healthy).map(({ name }) => name));
-  const named = notReady.slice(0, NOT_READY).join(", ");
-  const rest = notReady.length > NOT_READY ? ` and ${notReady.length - NOT_READY} more` : "";
+  const names = notReady.slice(0, MAX_NOT_READY).join(", ");
+  const rest =
+    notReady.length > MAX_NOT_READY ? ` and ${notReady.length - MAX_NOT_READY} more` : "";
+
   return (
     <>
-      <Reasons reasons={reasons.slice(0, REASONS)} />
-      {named && <p class="note">Not ready: {unbroken(`${named}${rest}.`)}</p>}
+      <Reasons reasons={reasons.slice(0, MAX_REASONS)} />
+      {names && <p class="note">Not ready: {keepNamesTogether(`${names}${rest}.`)}</p>}
     </>
   );
 }
 
-function described({ name, healthy }: Instance["slots"][0]): string {
+function describeSlot({ name, healthy }: Instance["slots"][0]): string {
   return healthy ? name : `${name} (not ready)`;
 }
 
-function WholeList({ cluster: { zones, reasons, is_current } }: { cluster: Cluster }) {
+function FullList({ cluster: { zones, reasons, is_current } }: { cluster: Cluster }) {
   return (
-    <details class="whole">
+    <details class="full-list">
       <summary>All instances and services</summary>
-      {is_current && <Reasons reasons={reasons.slice(REASONS)} />}
+      {is_current && <Reasons reasons={reasons.slice(MAX_REASONS)} />}
       {zones.map((zone) => (
         <ul key={zone.name} aria-label={`Services in ${zone.name}`}>
           {zone.instances.map(({ instance, state, slots }) => (
             <li key={instance}>
               <b>{instance}</b> · {zone.name}
               {state !== "running" && ` · ${state}`}
-              <p>{unbroken(slots.map(described).join(", "))}</p>
+              <p>{keepNamesTogether(slots.map(describeSlot).join(", "))}</p>
             </li>
           ))}
         </ul>
@@ -155,13 +165,14 @@ function WholeList({ cluster: { zones, reasons, is_current } }: { cluster: Clust
   );
 }
 
-export function ClusterPicture({ cluster }: { cluster: Cluster }) {
+export function ClusterPanel({ cluster }: { cluster: Cluster }) {
   const { zones, workers, changes, health, is_current } = cluster;
-  const inOrder = (instances: Instance[]) =>
+  const sortByPosition = (instances: Instance[]) =>
     instances
-      .map((instance) => ({ instance, place: placeOf(instance) }))
+      .map((instance) => ({ instance, place: getPosition(instance) }))
       .sort((a, b) => a.place - b.place)
       .map(({ instance }) => instance);
+
   return (
     <aside aria-label="Cluster">
       <h2>Cluster</h2>
@@ -171,8 +182,8 @@ export function ClusterPicture({ cluster }: { cluster: Cluster }) {
             <li key={name}>
               <b>{name}</b>
               <ul aria-label={`Instances in ${name}`}>
-                {boxesOf(inOrder(instances)).map((box) => (
-                  <Instances key={box.key} box={box} />
+                {groupIntoBoxes(sortByPosition(instances)).map((box) => (
+                  <InstanceBox key={box.key} box={box} />
                 ))}
               </ul>
               {more > 0 && `and ${more} more`}
@@ -181,15 +192,15 @@ export function ClusterPicture({ cluster }: { cluster: Cluster }) {
         </ul>
         {workers && <WorkerCount workers={workers} />}
         {is_current && health !== "healthy" && <Problems cluster={cluster} />}
-        <WholeList cluster={cluster} />
+        <FullList cluster={cluster} />
       </article>
       <h2>Recent changes</h2>
       <article>
-        <ul class="moves">
+        <ul class="changes">
           {changes.map(({ unix_ms, subject, text }) => (
             <li key={`${unix_ms} ${subject}`}>
-              <b>{unbroken(subject)}</b> {unbroken(text)}{" "}
-              <time dateTime={new Date(unix_ms).toISOString()}>{clock(unix_ms)}</time>
+              <b>{keepNamesTogether(subject)}</b> {keepNamesTogether(text)}{" "}
+              <time dateTime={new Date(unix_ms).toISOString()}>{formatTime(unix_ms)}</time>
             </li>
           ))}
         </ul>
@@ -199,16 +210,16 @@ export function ClusterPicture({ cluster }: { cluster: Cluster }) {
 }
 
 /** Keeps the names of instances and services in a text on one line. */
-function unbroken(text: string) {
+function keepNamesTogether(text: string) {
   return text
     .split(/(\w+(?:-\w+)+[.,;]?)/)
-    .map((part, at) => (at % 2 ? <Name key={at} name={part} /> : part));
+    .map((part, index) => (index % 2 ? <Name key={index} name={part} /> : part));
 }
 
-/** `14:02`, with the date if it was not today. */
-function clock(unixMs: number): string {
+/** Formats a time as `14:02`, with the date in front unless it is today. */
+function formatTime(unixMs: number): string {
   const date = new Date(unixMs);
-  const isToday = date.toDateString() === new Date(now()).toDateString();
+  const isToday = date.toDateString() === new Date(serverNow()).toDateString();
   const day = isToday
     ? ""
     : `${date.toLocaleDateString("en-GB", { day: "numeric", month: "short" })}, `;

@@ -7,19 +7,21 @@ const TABLE = Uint32Array.from({ length: 256 }, (_, index) => {
   return value;
 });
 
-/** Bytes after which the browser may draw a frame. */
-const SLICE = 1024 ** 2;
+/** The loop yields after this many bytes, so that the browser can draw a frame. */
+const SLICE_BYTES = 1024 ** 2;
 
-/** Four bytes, most significant first, in Base64. */
+/** Returns the checksum as S3 expects it: four big-endian bytes in Base64. */
 export async function crc32(bytes: Uint8Array): Promise<string> {
   let crc = 0xffffffff;
-  for (let from = 0; from < bytes.length; from += SLICE) {
+  for (let start = 0; start < bytes.length; start += SLICE_BYTES) {
     // A hidden page draws nothing, and its timers wait up to a second.
-    if (from && !document.hidden) await new Promise((resume) => setTimeout(resume));
-    const end = Math.min(from + SLICE, bytes.length);
-    for (let at = from; at < end; at++)
-      crc = (crc >>> 8) ^ (TABLE[(crc ^ (bytes[at] as number)) & 0xff] as number);
+    if (start && !document.hidden) await new Promise((resume) => setTimeout(resume));
+    const end = Math.min(start + SLICE_BYTES, bytes.length);
+    for (let offset = start; offset < end; offset++) {
+      crc = (crc >>> 8) ^ (TABLE[(crc ^ (bytes[offset] as number)) & 0xff] as number);
+    }
   }
+
   const value = ~crc >>> 0;
   return btoa(
     String.fromCharCode(value >>> 24, (value >>> 16) & 0xff, (value >>> 8) & 0xff, value & 0xff),

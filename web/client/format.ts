@@ -1,59 +1,52 @@
-// Numbers as people read them.
+// Formats sizes, durations and dates for people.
 
 const UNITS = ["bytes", "kB", "MB", "GB", "TB"];
 
-export function size(bytes: number): string {
+export function formatBytes(bytes: number): string {
   const unit = Math.min(UNITS.length - 1, Math.floor(Math.log10(Math.max(1, bytes)) / 3));
   const value = bytes / 1000 ** unit;
-  return `${unit > 0 && value < 9.95 ? value.toFixed(1) : Math.round(value)}\u00a0${UNITS[unit]}`;
+  const digits = unit > 0 && value < 9.95 ? value.toFixed(1) : Math.round(value);
+  return `${digits}\u00a0${UNITS[unit]}`;
 }
 
-/** `40 s`, `1 min 12 s`, `42 min`, `1 h 5 min`. */
-export function span(seconds: number): string {
-  const s = Math.max(1, Math.round(seconds));
-  const parts =
-    s < 60
-      ? [[s, "s"]]
-      : s < 600
-        ? [
-            [Math.floor(s / 60), "min"],
-            [s % 60, "s"],
-          ]
-        : s < 3600
-          ? [[Math.round(s / 60), "min"]]
-          : [
-              [Math.floor(s / 3600), "h"],
-              [Math.round((s % 3600) / 60), "min"],
-            ];
-  return parts
-    .filter(([value], at) => at === 0 || value !== 0)
-    .map(([value, unit]) => `${value}\u00a0${unit}`)
-    .join(" ");
+/** Returns `40 s`, `1 min 12 s`, `42 min` or `1 h 5 min`, so longer durations are less exact. */
+export function formatDuration(exactSeconds: number): string {
+  const seconds = Math.max(1, Math.round(exactSeconds));
+  const formatRest = (value: number, unit: string) => (value ? ` ${value}\u00a0${unit}` : "");
+
+  if (seconds < 60) return `${seconds}\u00a0s`;
+  if (seconds < 600) return `${Math.floor(seconds / 60)}\u00a0min${formatRest(seconds % 60, "s")}`;
+
+  const minutes = Math.round((seconds % 3600) / 60);
+  if (seconds < 3600) return `${minutes}\u00a0min`;
+  return `${Math.floor(seconds / 3600)}\u00a0h${formatRest(minutes, "min")}`;
 }
 
-/** A position in a video: `0:42`, `1:02:03`. */
-export function position(seconds: number): string {
-  const s = Math.floor(seconds);
-  const two = (value: number) => String(value).padStart(2, "0");
-  return s < 3600
-    ? `${Math.floor(s / 60)}:${two(s % 60)}`
-    : `${Math.floor(s / 3600)}:${two(Math.floor(s / 60) % 60)}:${two(s % 60)}`;
+/** Formats a position in a video as `0:42` or `1:02:03`. */
+export function formatPosition(positionS: number): string {
+  const hours = Math.floor(positionS / 3600);
+  const minutes = Math.floor(positionS / 60) % 60;
+  const seconds = Math.floor(positionS) % 60;
+  const pad = (value: number) => String(value).padStart(2, "0");
+  return hours > 0 ? `${hours}:${pad(minutes)}:${pad(seconds)}` : `${minutes}:${pad(seconds)}`;
 }
 
-export function count(number: number, one: string, many = `${one}s`): string {
-  return `${number} ${number === 1 ? one : many}`;
+export function formatCount(number: number, singular: string, plural = `${singular}s`): string {
+  return `${number} ${number === 1 ? singular : plural}`;
 }
 
-/** `12 January`, for a day that is at most a year away. */
-export function date(unixMs: number): string {
+/** Formats a day that is at most a year away, such as `12 January`. */
+export function formatDate(unixMs: number): string {
   return new Date(unixMs).toLocaleDateString("en-GB", { day: "numeric", month: "long" });
 }
 
 /** The heading above the finished videos of a day. */
-export function day(unixMs: number, nowUnixMs: number): string {
+export function formatDayHeading(unixMs: number, nowUnixMs: number): string {
   const midnight = new Date(nowUnixMs).setHours(0, 0, 0, 0);
   if (unixMs >= midnight) return "Earlier today";
-  if (unixMs >= new Date(midnight).setDate(new Date(midnight).getDate() - 1)) return "Yesterday";
+  const previousMidnight = new Date(midnight).setDate(new Date(midnight).getDate() - 1);
+  if (unixMs >= previousMidnight) return "Yesterday";
+
   const date = new Date(unixMs);
   const isThisYear = date.getFullYear() === new Date(nowUnixMs).getFullYear();
   return date.toLocaleDateString("en-GB", {

@@ -1,24 +1,18 @@
 // The card of a job: a video that has been uploaded.
 
 import { useEffect, useState } from "preact/hooks";
-import { deletedOn } from "./account.tsx";
-import { call } from "./api.ts";
-import { describeEdits } from "./edits.tsx";
-import { addressOf, find, isOver, main, makesCaptions, playable, resultOf } from "./job.ts";
-import type { Result } from "./job.ts";
-import { cluster, drop, finished, now, secondsLeft } from "./events.ts";
-import { attempt, copyText, tell } from "./notices.ts";
-import { ClosePlayer, openPreview, Player, playing, shownOn } from "./player.tsx";
-import { Pictures, Segments } from "./thumbnails.tsx";
-import { Files } from "./output-list.tsx";
+import type { Job } from "../service/schema.ts";
+import { callApi } from "./api.ts";
+import { ChunkBar } from "./chunk-bar.tsx";
+import { cluster, countDoneChunks, estimateSecondsLeft, serverNow } from "./events.ts";
+import { formatCount, formatDuration } from "./format.ts";
+import { isCaptioning, isFinished } from "./job.ts";
+import { EditsNote, FailedAttempts, Outcome, Results } from "./job-results.tsx";
+import { runAction } from "./notices.ts";
+import { ClosePlayer, getPlayback, openPreview, Player } from "./player.tsx";
 import { isOwn } from "./session.tsx";
 import { ShareButton, ShareNote } from "./share.tsx";
-import { count, size, span } from "./format.ts";
 import { Warning } from "./warning.tsx";
-import type { Job } from "../service/schema.ts";
-
-const act = (job: Job, action: "cancel" | "retry") =>
-  attempt(() => call("POST", `/api/jobs/${job.job}/${action}`));
 
 /** A job waits for a worker while the cluster grows from zero, which is no fault. */
 const waitsForWorker = (job: Job) => job.reason_code === "no_worker";
@@ -27,75 +21,49 @@ export function JobCard({ job }: { job: Job }) {
   // The player keeps its place among the children, so it is the same element when the job ends.
   return (
     <article class={job.state === "failed" ? "bad" : ""} tabIndex={-1} data-job={job.job}>
-      {isOver(job) ? <Outcome job={job} /> : <OpenCard job={job} />}
+      {isFinished(job) ? <Outcome job={job} /> : <OpenCard job={job} />}
       <Player job={job} />
-      {(isOver(job) || job.outputs.length > 0) && <Results job={job} />}
+      {(isFinished(job) || job.outputs.length > 0) && <Results job={job} />}
       <FailedAttempts job={job} />
     </article>
   );
 }
 
 function OpenCard({ job }: { job: Job }) {
-  const hasPlayer = shownOn(job) !== undefined;
-  const cancel = makesCaptions(job) ? "Cancel captions" : "Cancel";
+  const hasPlayer = getPlayback(job) !== undefined;
+  const cancelLabel = isCaptioning(job) ? "Cancel captions" : "Cancel";
   return (
     <>
       <div class="top">
         <div>
           <h3>{job.file}</h3>
-          <Status job={job} done={finished(job)} />
-          <Edited job={job} />
+          <Status job={job} />
+          <EditsNote job={job} />
         </div>
-        <div class="acts">
+        <div class="actions">
           {hasPlayer && !job.outputs.length && <ClosePlayer job={job} />}
           {(job.playable_s || job.live?.is_playable) && !hasPlayer && (
             <button type="button" onClick={() => openPreview(job)} aria-label={`Watch ${job.file}`}>
               Watch
             </button>
           )}
-          {/* To cancel a broadcast would discard its recording. */}
+          {/* A broadcast cannot be cancelled, because that would discard its recording. */}
           {isOwn(job) && job.live && <ShareButton job={job} />}
           {isOwn(job) && !job.live && !job.cancel_requested && (
             <button
               type="button"
-              onClick={() => act(job, "cancel")}
-              aria-label={`${cancel} ${job.file}`}
+              onClick={() => runAction(() => callApi("POST", `/api/jobs/${job.job}/cancel`))}
+              aria-label={`${cancelLabel} ${job.file}`}
             >
-              {cancel}
+              {cancelLabel}
             </button>
           )}
         </div>
       </div>
       {job.live && !job.live.has_ended ? <LiveNotes job={job} /> : <Progress job={job} />}
-      {(job.state === "queued" || job.state === "processing") && <WhyItWaits job={job} />}
+      {(job.state === "queued" || job.state === "processing") && <WaitReason job={job} />}
     </>
   );
-}
-
-function FailedAttempts({ job }: { job: Job }) {
-  if (!job.failed_attempts.length) return null;
-  return (
-    <details>
-      <summary>{job.state === "done" ? "Steps that were repeated" : "Failed attempts"}</summary>
-      <ul>
-        {describeFailedAttempts(job).map((line) => (
-          <li key={line}>{line}</li>
-        ))}
-      </ul>
-    </details>
-  );
-}
-
-function describeFailedAttempts(job: Job): string[] {
-  return job.failed_attempts.map((failure) => {
-    const worker = failure.worker ?? "an unknown worker";
-    return `Attempt ${failure.attempt} of ${failure.task} failed on ${worker}: ${failure.reason}`;
-  });
-}
-
-function Edited({ job }: { job: Job }) {
-  const text = describeEdits(job.edits);
-  return text ? <p>Edited: {text}</p> : null;
 }
 
 function LiveNotes({ job }: { job: Job }) {
@@ -107,8 +75,8 @@ function LiveNotes({ job }: { job: Job }) {
   );
 }
 
-function WhyItWaits({ job }: { job: Job }) {
-  if (makesCaptions(job)) return <Warning title="Note:" text={job.reason} />;
+function WaitReason({ job }: { job: Job }) {
+  if (isCaptioning(job)) return <Warning title="Note:" text={job.reason} />;
   const blocker = cluster.value?.jobs_blocked;
   const reason = blocker ?? job.reason;
   if (!blocker && waitsForWorker(job)) return <p class="note">{reason}</p>;
@@ -116,10 +84,11 @@ function WhyItWaits({ job }: { job: Job }) {
 }
 
 function Progress({ job }: { job: Job }) {
-  if (job.chunks) return <Segments job={job} segments={job.chunks} />;
+  if (job.chunks) return <ChunkBar job={job} chunks={job.chunks} />;
   const isStalled = job.reason && !waitsForWorker(job);
   if (job.progress === null) return <div class={isStalled ? "bar" : "bar busy"} />;
   const percent = Math.floor(100 * job.progress);
+
   return (
     <div
       class="bar"
@@ -134,24 +103,26 @@ function Progress({ job }: { job: Job }) {
   );
 }
 
-function Status({ job, done }: { job: Job; done: number }) {
-  useSeconds();
-  const waited = (now() - job.submitted_unix_ms) / 1000;
+function Status({ job }: { job: Job }) {
+  useRenderEverySecond();
+  const elapsedS = (serverNow() - job.submitted_unix_ms) / 1000;
   if (job.cancel_requested) return <p>Cancelling</p>;
-  if (job.live) return <LiveStatus live={job.live} seconds={waited} />;
-  if (makesCaptions(job))
+  if (job.live) return <LiveStatus live={job.live} seconds={elapsedS} />;
+  if (isCaptioning(job)) {
     return (
       <p>
         <b>The video is ready.</b> Its captions are being made
       </p>
     );
+  }
+
   switch (job.state) {
     case "uploaded":
       return (
         <p>
           <b>Uploaded.</b>{" "}
-          {waited > 60
-            ? `Other videos are read first. Waiting time so far: ${span(waited)}`
+          {elapsedS > 60
+            ? `Other videos are read first. Waiting time so far: ${formatDuration(elapsedS)}`
             : "The video is being read"}
         </p>
       );
@@ -167,209 +138,61 @@ function Status({ job, done }: { job: Job; done: number }) {
           <b>Almost done.</b> The result is being published
         </p>
       );
-    default: {
-      if (!job.chunks)
-        return (
-          <p>
-            {job.progress === null ? (
-              <b>Processing</b>
-            ) : (
-              <b>{Math.floor(job.progress * 100)}% processed</b>
-            )}
-          </p>
-        );
-      const total = job.chunks.length;
-      const left = secondsLeft(job);
-      const estimate = left ? `, about ${span(left)} left` : "";
-      return (
-        <p>
-          <b>
-            {done} of {count(total, "segment")} done
-          </b>
-          {!job.reason && (done === total ? ", joining them" : estimate)}
-        </p>
-      );
-    }
+    default:
+      return <TranscodeStatus job={job} />;
   }
 }
 
+function TranscodeStatus({ job }: { job: Job }) {
+  if (!job.chunks) {
+    const text =
+      job.progress === null ? "Processing" : `${Math.floor(job.progress * 100)}% processed`;
+    return (
+      <p>
+        <b>{text}</b>
+      </p>
+    );
+  }
+
+  const done = countDoneChunks(job);
+  const total = job.chunks.length;
+  const secondsLeft = estimateSecondsLeft(job);
+  const estimate = secondsLeft ? `, about ${formatDuration(secondsLeft)} left` : "";
+
+  return (
+    <p>
+      <b>
+        {done} of {formatCount(total, "chunk")} done
+      </b>
+      {!job.reason && (done === total ? ", joining them" : estimate)}
+    </p>
+  );
+}
+
 function LiveStatus({ live, seconds }: { live: NonNullable<Job["live"]>; seconds: number }) {
-  if (live.has_ended)
+  if (live.has_ended) {
     return (
       <p>
         <b>The broadcast has ended.</b> Its recording is being made
       </p>
     );
+  }
+
   return (
     <p>
       <b class="on-air">Live.</b>{" "}
-      {live.is_playable ? `It began ${span(seconds)} ago` : "The first seconds are being transcoded"}
+      {live.is_playable
+        ? `It began ${formatDuration(seconds)} ago`
+        : "The first seconds are being transcoded"}
     </p>
   );
 }
 
-/** Draws again every second, for texts that depend on the time. */
-function useSeconds(): void {
-  const [, draw] = useState(0);
+/** Keeps texts current that depend on the time. */
+function useRenderEverySecond(): void {
+  const [, setTicks] = useState(0);
   useEffect(() => {
-    const timer = setInterval(() => draw((old) => old + 1), 1000);
+    const timer = setInterval(() => setTicks((ticks) => ticks + 1), 1000);
     return () => clearInterval(timer);
   }, []);
-}
-
-function Outcome({ job }: { job: Job }) {
-  const result = resultOf(job);
-  const deletion = deletedOn(job, now());
-  const took = job.closed_unix_ms ? (job.closed_unix_ms - job.submitted_unix_ms) / 1000 : undefined;
-  return (
-    <>
-      <h3>{job.file}</h3>
-      {job.state === "done" && (
-        <p>
-          <b>Done.</b>{" "}
-          {[
-            job.duration_s && contents(result, job.duration_s),
-            took && !job.is_broadcast && `processed in ${span(took)}`,
-          ]
-            .filter(Boolean)
-            .join(", ")}
-          {deletion && `. Will be deleted on ${deletion}`}
-        </p>
-      )}
-      {job.state === "done" && <Warning title="Note:" text={job.reason} />}
-      {job.state === "failed" && <p>{job.reason ?? "The video could not be processed."}</p>}
-      {job.state === "cancelled" && <p>Cancelled</p>}
-      <Edited job={job} />
-    </>
-  );
-}
-
-function Results({ job }: { job: Job }) {
-  const result = resultOf(job);
-  const media = playable(result);
-  const saved = main(result);
-  const poster = find(result, "poster");
-  const watch = (seconds: number) => {
-    if (!media) return;
-    const picture = poster && addressOf(result, poster);
-    playing.value = {
-      job: job.job,
-      source: addressOf(result, media),
-      seconds,
-      isAudio: media.kind === "audio",
-      poster: picture,
-    };
-  };
-  const hasPlayer = shownOn(job) !== undefined;
-  return (
-    <>
-      <Pictures result={result} play={media && watch} hasPlayer={hasPlayer} />
-      <div class="acts">
-        {hasPlayer && <ClosePlayer job={job} />}
-        {media && !hasPlayer && (
-          <button
-            type="button"
-            class="first"
-            onClick={() => watch(0)}
-            aria-label={`Play ${job.file}`}
-          >
-            Play
-          </button>
-        )}
-        {saved && (
-          <a
-            class="button"
-            href={`${addressOf(result, saved)}?download`}
-            aria-label={`Download ${job.file}, ${size(saved.bytes)}`}
-          >
-            Download ({size(saved.bytes)})
-          </a>
-        )}
-        {isOwn(job) && job.outputs.length > 0 && <ShareButton job={job} />}
-        {isOwn(job) && isOver(job) && job.state !== "done" && !job.is_broadcast && (
-          <button
-            type="button"
-            onClick={() => act(job, "retry")}
-            aria-label={`Try again: ${job.file}`}
-          >
-            Try again
-          </button>
-        )}
-        {job.state === "failed" && (
-          <button
-            type="button"
-            onClick={() => attempt(() => copyDetails(job))}
-            aria-label={`Copy error details of ${job.file}`}
-          >
-            Copy error details
-          </button>
-        )}
-        {isOwn(job) && isOver(job) && <Delete job={job} />}
-      </div>
-      <ShareNote job={job} />
-      {job.outputs.length > 1 && <Files result={result} />}
-    </>
-  );
-}
-
-/** Asks before it deletes, because this cannot be undone. */
-function Delete({ job }: { job: Job }) {
-  const [isAsking, ask] = useState(false);
-  if (!isAsking) {
-    return (
-      <button
-        type="button"
-        class="last"
-        onClick={() => ask(true)}
-        aria-label={`Delete ${job.file}`}
-      >
-        Delete
-      </button>
-    );
-  }
-  return (
-    <span class="last ask" role="group" aria-label={`Delete ${job.file}?`}>
-      Delete the original and all results?
-      <button
-        type="button"
-        class="danger"
-        onClick={() =>
-          attempt(() => call("DELETE", `/api/jobs/${job.job}`).then(() => drop(job.job)))
-        }
-      >
-        Delete for ever
-      </button>
-      <button type="button" ref={(button) => button?.focus()} onClick={() => ask(false)}>
-        Keep
-      </button>
-    </span>
-  );
-}
-
-async function copyDetails(job: Job): Promise<void> {
-  const lines = [
-    job.is_broadcast ? `broadcast: ${job.file}` : `file: ${job.file} (${job.bytes} bytes)`,
-    `recipe: ${job.recipe}`,
-    `job: ${job.job}`,
-    `reason: ${job.reason}`,
-    ...describeFailedAttempts(job),
-  ];
-  await copyText(lines.join("\n"));
-  tell("The error details are in the clipboard.");
-}
-
-/** `42 min of 360p video`, depending on the recipe's outputs. */
-function contents(result: Result, seconds: number): string {
-  const media = playable(result);
-  const height = /^\d+p\b/.exec(media?.name ?? "")?.[0];
-  const what = {
-    audio: "audio",
-    excerpt: "video, shown in a short preview",
-    transcode: height ? `${height} video` : "video",
-    hls: "video in several sizes",
-  };
-  const hasPictures = find(result, "poster", "contact_sheet", "thumbnails");
-  const content =
-    what[media?.kind as keyof typeof what] ?? (hasPictures ? "video, shown in pictures" : "video");
-  return `${span(seconds)} of ${content}`;
 }

@@ -1,42 +1,43 @@
-// Plays a file or HLS in the browser's own player. Renews the file's address when it has expired.
+// Plays a file or HLS in a media element, and recovers when a signed URL expires.
 
+import type Hls from "hls.js";
 import type { HlsConfig, Loader, LoaderContext } from "hls.js";
 
-/** Retries for a file that does not play, after 0, 1, 2… times the pause. */
+/** A file that fails to play is retried this often, after 0, 1, 2… times `RETRY_STEP_MS`. */
 const MAX_ATTEMPTS = 6;
-const PAUSE_MS = 1000;
-/** If HLS fails again this soon after a retry, the page gives up. hls.js has retried as well. */
-const RETRY_MS = 5000;
+const RETRY_STEP_MS = 1000;
+/** If HLS fails again this soon after a retry, the player gives up, as hls.js has retried too. */
+const HLS_RETRY_MS = 5000;
 /** A playlist that grows is loaded again after this time, or half of it if nothing was new. */
-const RELOAD_S = 2;
+const PLAYLIST_RELOAD_S = 2;
 
 /** Only Safari plays HLS itself. Some other browsers claim that they can, and then fail. */
 const isSafari = navigator.vendor.startsWith("Apple");
 
 /** The audio tracks or the subtitles of an HLS video. */
-export interface Choice {
+export interface TrackSelector {
   names: string[];
-  /** -1: none. */
-  chosen: number;
-  choose: (index: number) => void;
+  /** The index of the selected track, or -1 for none. */
+  selected: number;
+  select: (index: number) => void;
 }
 
 export interface Tracks {
-  audio: Choice;
-  subtitles: Choice;
+  audio: TrackSelector;
+  subtitles: TrackSelector;
 }
 
 interface Options {
-  /** Start here. */
+  /** The position at which playback starts. */
   seconds?: number;
-  /** Name of the audio track to start with. */
+  /** Playback starts with the audio track of this name. */
   audio?: string;
-  /** Called for each change. Safari has its own menus, and does not call it. */
+  /** It is called whenever the tracks change, except in Safari, which has its own menus. */
   onTracks: (tracks: Tracks) => void;
 }
 
 /** Returns a function that stops loading. */
-export function load(element: HTMLMediaElement, source: string, options: Options): () => void {
+export function loadMedia(element: HTMLMediaElement, source: string, options: Options): () => void {
   // The style sheet hides the spinner of a video that waits for data.
   element.onwaiting = () => element.toggleAttribute("data-waiting", true);
   element.oncanplay = () => element.toggleAttribute("data-waiting", false);
@@ -47,94 +48,117 @@ export function load(element: HTMLMediaElement, source: string, options: Options
 
 function loadFile(element: HTMLMediaElement, source: string, seconds: number): () => void {
   let attempts = 0;
-  let retry: ReturnType<typeof setTimeout> | undefined;
+  let retryTimer: ReturnType<typeof setTimeout> | undefined;
   element.src = source;
   if (seconds) element.currentTime = seconds;
   element.onplaying = () => (attempts = 0);
   element.onerror = () => {
-    // The address on S3 expires after an hour, or an instance of the service has failed. Get a new
-    // address and continue at the same position.
+    // The signed URL may have expired, or an instance of the service may have failed. Loading the
+    // source again gets a new URL.
     if (attempts === MAX_ATTEMPTS) return;
-    const at = element.currentTime || seconds;
-    retry = setTimeout(() => {
+    const resumeS = element.currentTime || seconds;
+    retryTimer = setTimeout(() => {
       element.src = source;
-      element.currentTime = at;
+      element.currentTime = resumeS;
       element.play().catch(() => undefined);
-    }, attempts++ * PAUSE_MS);
+    }, attempts++ * RETRY_STEP_MS);
   };
+
   return () => {
-    clearTimeout(retry);
-    element.onplaying = element.onerror = null;
+    clearTimeout(retryTimer);
+    element.onplaying = null;
+    element.onerror = null;
   };
 }
 
 function loadPlaylist(element: HTMLMediaElement, source: string, options: Options): () => void {
-  let end: (() => void) | undefined;
-  let reload: ReturnType<typeof setTimeout> | undefined;
-  let isOver = false;
-  void import("hls.js").then(({ default: Hls }) => {
-    if (isOver) return;
-    // To hls.js a playlist that grows is a live stream, in which it would seek to the newest part.
-    class Player extends Hls {
-      override get liveSyncPosition() {
-        return null;
-      }
-    }
-    // hls.js waits up to a target duration before it loads such a playlist again.
-    class PlaylistLoader extends Hls.DefaultConfig.loader {
-      override load(...[context, config, callbacks]: Parameters<Loader<LoaderContext>["load"]>) {
-        const onSuccess: typeof callbacks.onSuccess = (answer, ...rest) => {
-          const text = String(answer.data);
-          if (!text.includes("#EXT-X-ENDLIST"))
-            answer.data = text.replace(/(?<=#EXT-X-TARGETDURATION:)\d+/, String(RELOAD_S));
-          callbacks.onSuccess(answer, ...rest);
-        };
-        super.load(context, config, { ...callbacks, onSuccess });
-      }
-    }
-    const isLive = source.endsWith("/live/live.m3u8");
-    const player = new (isLive ? Hls : Player)({
-      // hls.js loads its worker from a blob, which the page's content security policy forbids.
-      enableWorker: false,
-      startPosition: isLive ? -1 : (options.seconds ?? 0),
-      capLevelToPlayerSize: true,
-      pLoader: PlaylistLoader as HlsConfig["pLoader"],
-      audioPreference: options.audio ? { name: options.audio } : undefined,
-    });
-    const report = () =>
-      options.onTracks({
-        audio: {
-          names: player.audioTracks.map(({ name }) => name),
-          chosen: player.audioTrack,
-          choose: (index) => (player.audioTrack = index),
-        },
-        subtitles: {
-          names: player.subtitleTracks.map(({ name }) => name),
-          chosen: player.subtitleTrack,
-          choose: (index) => (player.subtitleTrack = index),
-        },
-      });
-    player.on(Hls.Events.AUDIO_TRACK_SWITCHING, report);
-    player.on(Hls.Events.SUBTITLE_TRACKS_UPDATED, report);
-    player.on(Hls.Events.SUBTITLE_TRACK_SWITCH, report);
-    let retried = 0;
-    player.on(Hls.Events.ERROR, (_, { fatal, type }) => {
+  const isLive = source.endsWith("/live/live.m3u8");
+  let destroyPlayer: (() => void) | undefined;
+  let reloadTimer: ReturnType<typeof setTimeout> | undefined;
+  let isStopped = false;
+
+  void import("hls.js").then(({ default: HlsPlayer }) => {
+    if (isStopped) return;
+    const player = createHlsPlayer(HlsPlayer, isLive, options);
+
+    const reportTracks = () => options.onTracks(getTracks(player));
+    player.on(HlsPlayer.Events.AUDIO_TRACK_SWITCHING, reportTracks);
+    player.on(HlsPlayer.Events.SUBTITLE_TRACKS_UPDATED, reportTracks);
+    player.on(HlsPlayer.Events.SUBTITLE_TRACK_SWITCH, reportTracks);
+
+    let lastRetryUnixMs = 0;
+    player.on(HlsPlayer.Events.ERROR, (_, { fatal, type }) => {
       if (!fatal) return;
-      // A broadcast may be back after any outage.
-      if (isLive) return void (reload = setTimeout(() => player.loadSource(source), RETRY_MS));
-      if (Date.now() - retried < RETRY_MS) return;
-      retried = Date.now();
-      if (type === Hls.ErrorTypes.MEDIA_ERROR) player.recoverMediaError();
+      if (isLive) {
+        // A broadcast may come back after any outage, so its player never gives up.
+        reloadTimer = setTimeout(() => player.loadSource(source), HLS_RETRY_MS);
+        return;
+      }
+
+      if (Date.now() - lastRetryUnixMs < HLS_RETRY_MS) return;
+      lastRetryUnixMs = Date.now();
+      if (type === HlsPlayer.ErrorTypes.MEDIA_ERROR) player.recoverMediaError();
       else if (!player.levels.length) player.loadSource(source);
       else player.startLoad(element.currentTime || options.seconds || 0);
     });
+
     player.loadSource(source);
     player.attachMedia(element);
-    end = () => player.destroy();
+    destroyPlayer = () => player.destroy();
   });
+
   return () => {
-    isOver = true;
-    clearTimeout(reload);
-    end?.();
+    isStopped = true;
+    clearTimeout(reloadTimer);
+    destroyPlayer?.();
+  };
+}
+
+/** Takes the class as an argument, because hls.js is only loaded on demand. */
+function createHlsPlayer(HlsPlayer: typeof Hls, isLive: boolean, options: Options): Hls {
+  // hls.js treats a growing playlist as a live stream, so it would seek to the live edge.
+  class OnDemandPlayer extends HlsPlayer {
+    override get liveSyncPosition() {
+      return null;
+    }
+  }
+
+  // hls.js waits up to a target duration before it reloads a playlist, so this one shortens it.
+  class PlaylistLoader extends HlsPlayer.DefaultConfig.loader {
+    override load(...[context, config, callbacks]: Parameters<Loader<LoaderContext>["load"]>) {
+      const onSuccess: typeof callbacks.onSuccess = (response, ...rest) => {
+        const text = String(response.data);
+        if (!text.includes("#EXT-X-ENDLIST")) {
+          response.data = text.replace(/(?<=#EXT-X-TARGETDURATION:)\d+/, String(PLAYLIST_RELOAD_S));
+        }
+        callbacks.onSuccess(response, ...rest);
+      };
+      super.load(context, config, { ...callbacks, onSuccess });
+    }
+  }
+
+  const Player = isLive ? HlsPlayer : OnDemandPlayer;
+  return new Player({
+    // hls.js loads its worker from a blob, which the content security policy forbids.
+    enableWorker: false,
+    startPosition: isLive ? -1 : (options.seconds ?? 0),
+    capLevelToPlayerSize: true,
+    pLoader: PlaylistLoader as HlsConfig["pLoader"],
+    audioPreference: options.audio ? { name: options.audio } : undefined,
+  });
+}
+
+function getTracks(player: Hls): Tracks {
+  return {
+    audio: {
+      names: player.audioTracks.map(({ name }) => name),
+      selected: player.audioTrack,
+      select: (index) => (player.audioTrack = index),
+    },
+    subtitles: {
+      names: player.subtitleTracks.map(({ name }) => name),
+      selected: player.subtitleTrack,
+      select: (index) => (player.subtitleTrack = index),
+    },
   };
 }

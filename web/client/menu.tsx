@@ -4,43 +4,49 @@
 import { signal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
 import { Account } from "./account.tsx";
-import { attempt } from "./notices.ts";
+import { runAction } from "./notices.ts";
 import { signOut, user } from "./session.tsx";
 
 export const isMenuOpen = signal(false);
-const isOn = signal(localStorage.getItem("shortcuts") !== "off");
+const areShortcutsEnabled = signal(localStorage.getItem("shortcuts") !== "off");
 
-const KEYS = [
+const SHORTCUTS = [
   ["u", "Upload videos"],
   ["/", "Search finished videos"],
   ["↓ ↑", "Next and previous video"],
   ["?", "This menu"],
 ] as const;
 
-function move(step: 1 | -1): void {
+function moveFocus(step: 1 | -1): void {
   const cards = [...document.querySelectorAll<HTMLElement>("article")];
-  const at = cards.findIndex((card) => card.contains(document.activeElement));
-  const next = cards[at < 0 ? (step > 0 ? 0 : cards.length - 1) : at + step];
+  const index = cards.findIndex((card) => card.contains(document.activeElement));
+  const outermost = step > 0 ? cards[0] : cards.at(-1);
+  const next = index < 0 ? outermost : cards[index + step];
   next?.focus();
   next?.scrollIntoView({ block: "nearest" });
 }
 
-export function Menu({ upload }: { upload: () => void }) {
-  const dialog = useRef<HTMLDialogElement>(null);
+function useShortcuts(upload: () => void): void {
   useEffect(() => {
-    if (isMenuOpen.value) dialog.current?.showModal();
-  }, [isMenuOpen.value]);
-  useEffect(() => {
-    const pressed = (event: KeyboardEvent) => {
+    const onKeyDown = (event: KeyboardEvent) => {
       const isTyping =
         event.target instanceof Element &&
         event.target.closest("input, select, textarea, video, dialog");
-      if (!isOn.value || isTyping || event.ctrlKey || event.metaKey || event.altKey) return;
+      if (
+        !areShortcutsEnabled.value ||
+        isTyping ||
+        event.ctrlKey ||
+        event.metaKey ||
+        event.altKey
+      ) {
+        return;
+      }
+
       const actions: Record<string, () => void> = {
         u: upload,
         "/": () => document.querySelector<HTMLInputElement>("input[type=search]")?.focus(),
-        ArrowDown: () => move(1),
-        ArrowUp: () => move(-1),
+        ArrowDown: () => moveFocus(1),
+        ArrowUp: () => moveFocus(-1),
         "?": () => (isMenuOpen.value = true),
       };
       const action = actions[event.key];
@@ -48,16 +54,25 @@ export function Menu({ upload }: { upload: () => void }) {
       event.preventDefault();
       action();
     };
-    addEventListener("keydown", pressed);
-    return () => removeEventListener("keydown", pressed);
+    addEventListener("keydown", onKeyDown);
+    return () => removeEventListener("keydown", onKeyDown);
   }, []);
+}
+
+export function Menu({ upload }: { upload: () => void }) {
+  const dialog = useRef<HTMLDialogElement>(null);
+  useEffect(() => {
+    if (isMenuOpen.value) dialog.current?.showModal();
+  }, [isMenuOpen.value]);
+
+  useShortcuts(upload);
   return (
     <dialog ref={dialog} aria-label="Menu" onClose={() => (isMenuOpen.value = false)}>
       <div class="signed-in">
         <p>
           Signed in as <b>{user.value}</b>
         </p>
-        <button type="button" onClick={() => attempt(signOut)}>
+        <button type="button" onClick={() => runAction(signOut)}>
           Sign out everywhere
         </button>
       </div>
@@ -65,29 +80,29 @@ export function Menu({ upload }: { upload: () => void }) {
       <section class="keys">
         <h2>Keyboard</h2>
         <dl>
-          {KEYS.map(([key, what]) => (
+          {SHORTCUTS.map(([key, description]) => (
             <div key={key}>
               <dt>
                 <kbd>{key}</kbd>
               </dt>
-              <dd>{what}</dd>
+              <dd>{description}</dd>
             </div>
           ))}
         </dl>
         <label>
           <input
             type="checkbox"
-            checked={isOn.value}
+            checked={areShortcutsEnabled.value}
             onChange={(event) => {
-              isOn.value = event.currentTarget.checked;
-              localStorage.setItem("shortcuts", isOn.value ? "on" : "off");
+              areShortcutsEnabled.value = event.currentTarget.checked;
+              localStorage.setItem("shortcuts", areShortcutsEnabled.value ? "on" : "off");
             }}
           />
           Use these shortcuts
         </label>
       </section>
       <form method="dialog">
-        <button class="first">Close</button>
+        <button class="primary">Close</button>
       </form>
     </dialog>
   );

@@ -1,160 +1,119 @@
 // Sends one file to S3 in parts. Each part is retried until S3 has it.
 
-import { call, Refused } from "./api.ts";
-import { crc32 } from "./crc32.ts";
 import type { PartUrl, UploadedParts } from "../service/schema.ts";
+import { callApi } from "./api.ts";
+import { crc32 } from "./crc32.ts";
+import { retry, TemporaryError } from "./retry.ts";
+import type { RetryOptions } from "./retry.ts";
 
-/** Parts of one file that are sent at the same time. */
-const PARALLEL = 3;
+const PART_CONCURRENCY = 3;
 /** A part that makes no progress for this long is sent again. */
 const STALL_MS = 30_000;
-const MAX_PAUSE_MS = 15_000;
 
 /** The file was changed, moved or deleted since the person chose it. */
-export class FileGone extends Error {}
+export class FileGoneError extends Error {}
 
-/** The server could not be reached. */
-class Unreachable extends Error {}
-
-export interface Progress {
-  /** Bytes that have arrived. */
-  arrived: (bytes: number) => void;
-  /** Called with true when the network or the server fails, with false when a call succeeds. */
-  waiting: (isWaiting: boolean, cause?: unknown) => void;
+interface SendOptions extends RetryOptions {
+  signal: AbortSignal;
+  /** Receives the number of bytes sent so far, including those of parts in flight. */
+  onProgress: (bytes: number) => void;
 }
 
+const sum = (values: Iterable<number>) => [...values].reduce((total, value) => total + value, 0);
+
+/** Sends the parts that S3 does not have yet. Throws `FileGoneError` if the file is unreadable. */
 export async function sendParts(
   file: File,
   upload: string,
   partBytes: number,
-  progress: Progress,
-  signal: AbortSignal,
+  options: SendOptions,
 ): Promise<void> {
+  const { signal, onProgress } = options;
   const path = `/api/uploads/${upload}`;
-  const sizeOf = (number: number) => Math.min(partBytes, file.size - (number - 1) * partBytes);
-  const { parts } = await persist(
-    () => call<UploadedParts>("GET", path, undefined, signal),
-    progress,
-    signal,
-  );
-  const done = new Set(
-    parts.filter((part) => part.bytes === sizeOf(part.number)).map((part) => part.number),
-  );
-  const missing = Array.from(
-    { length: Math.ceil(file.size / partBytes) },
-    (_, index) => index + 1,
-  ).filter((number) => !done.has(number));
-  const onTheWay = new Map<number, number>();
-  let arrived = [...done].reduce((sum, number) => sum + sizeOf(number), 0);
-  const report = () =>
-    progress.arrived(arrived + [...onTheWay.values()].reduce((sum, bytes) => sum + bytes, 0));
-  report();
+  const getOffset = (number: number) => (number - 1) * partBytes;
+  const getSize = (number: number) => Math.min(partBytes, file.size - getOffset(number));
 
-  const rest = missing[Symbol.iterator]();
-  const worker = async () => {
-    for (const number of rest) {
-      const bytes = await read(file, (number - 1) * partBytes, sizeOf(number));
+  const listParts = () => callApi<UploadedParts>("GET", path, undefined, signal);
+  const { parts } = await retry(listParts, options);
+  const storedParts = parts.filter((part) => part.bytes === getSize(part.number));
+  const storedNumbers = new Set(storedParts.map((part) => part.number));
+  const partCount = Math.ceil(file.size / partBytes);
+  const allNumbers = Array.from({ length: partCount }, (_, index) => index + 1);
+  const queue = allNumbers.filter((number) => !storedNumbers.has(number)).values();
+
+  let storedBytes = sum(storedParts.map((part) => part.bytes));
+  const bytesInFlight = new Map<number, number>();
+  const reportProgress = () => onProgress(storedBytes + sum(bytesInFlight.values()));
+  reportProgress();
+
+  const sendPart = async (number: number, body: Blob, checksum: string) => {
+    const part = { number, crc32: checksum };
+    const { url } = await callApi<PartUrl>("POST", `${path}/parts`, part, signal);
+    try {
+      await putPart(url, body, checksum, signal, (sentBytes) => {
+        bytesInFlight.set(number, sentBytes);
+        reportProgress();
+      });
+    } finally {
+      bytesInFlight.delete(number);
+    }
+  };
+
+  const drainQueue = async () => {
+    for (const number of queue) {
+      const bytes = await readSlice(file, getOffset(number), getSize(number));
       const checksum = await crc32(bytes);
       // Chromium sends a Blob ten times as fast as an array.
       const body = new Blob([bytes]);
-      await persist(
-        async () => {
-          const { url } = await call<PartUrl>(
-            "POST",
-            `${path}/parts`,
-            { number, crc32: checksum },
-            signal,
-          );
-          await put(url, body, checksum, signal, (loaded) => {
-            onTheWay.set(number, loaded);
-            report();
-          }).finally(() => onTheWay.delete(number));
-        },
-        progress,
-        signal,
-      );
-      arrived += bytes.length;
-      report();
+      await retry(() => sendPart(number, body, checksum), options);
+      storedBytes += bytes.length;
+      reportProgress();
     }
   };
-  await Promise.all(Array.from({ length: PARALLEL }, worker));
+  await Promise.all(Array.from({ length: PART_CONCURRENCY }, drainQueue));
 }
 
-/** Repeats a step until it succeeds or the service refuses it for good. */
-export async function persist<T>(
-  step: () => Promise<T>,
-  progress: Pick<Progress, "waiting">,
-  signal: AbortSignal,
-): Promise<T> {
-  for (let pause = 500; ; pause = Math.min(2 * pause, MAX_PAUSE_MS)) {
-    try {
-      const result = await step();
-      progress.waiting(false);
-      return result;
-    } catch (error) {
-      signal.throwIfAborted();
-      const isTemporary =
-        error instanceof Unreachable ||
-        error instanceof TypeError ||
-        (error instanceof Refused && error.isTemporary);
-      if (!isTemporary) throw error;
-      progress.waiting(true, error);
-      await online(pause, signal);
-    }
-  }
-}
-
-/** Waits for the pause, or until the network is back. */
-function online(pause: number, signal: AbortSignal): Promise<void> {
-  return new Promise((done, fail) => {
-    const end = new AbortController();
-    const finish = (result: () => void) => {
-      clearTimeout(timer);
-      end.abort();
-      result();
-    };
-    const timer = setTimeout(() => finish(done), pause);
-    addEventListener("online", () => finish(done), { signal: end.signal });
-    signal.addEventListener("abort", () => finish(() => fail(signal.reason)), {
-      signal: end.signal,
-    });
-  });
-}
-
-async function read(file: File, from: number, length: number): Promise<Uint8Array<ArrayBuffer>> {
+async function readSlice(
+  file: File,
+  offset: number,
+  length: number,
+): Promise<Uint8Array<ArrayBuffer>> {
   try {
-    return new Uint8Array(await file.slice(from, from + length).arrayBuffer());
+    return new Uint8Array(await file.slice(offset, offset + length).arrayBuffer());
   } catch (error) {
-    throw new FileGone("the file cannot be read", { cause: error });
+    throw new FileGoneError("the file cannot be read", { cause: error });
   }
 }
 
 /** `fetch` does not report the progress of a request, so this is an XMLHttpRequest. */
-function put(
+function putPart(
   url: string,
   body: Blob,
   checksum: string,
   signal: AbortSignal,
-  loaded: (bytes: number) => void,
+  onProgress: (bytes: number) => void,
 ): Promise<void> {
-  return new Promise((done, fail) => {
+  return new Promise((resolve, reject) => {
     const request = new XMLHttpRequest();
-    let timer = setTimeout(() => request.abort(), STALL_MS);
+    let stallTimer = setTimeout(() => request.abort(), STALL_MS);
     const abort = () => request.abort();
     signal.addEventListener("abort", abort);
+
     request.upload.onprogress = (event) => {
-      clearTimeout(timer);
-      timer = setTimeout(() => request.abort(), STALL_MS);
-      loaded(event.loaded);
+      clearTimeout(stallTimer);
+      stallTimer = setTimeout(() => request.abort(), STALL_MS);
+      onProgress(event.loaded);
     };
     request.onloadend = () => {
-      clearTimeout(timer);
+      clearTimeout(stallTimer);
       signal.removeEventListener("abort", abort);
-      if (request.status >= 200 && request.status < 300) done();
-      // Also for an expired URL (403) and damaged bytes (400): the next attempt gets a new URL and
-      // sends the part again.
-      else fail(signal.aborted ? signal.reason : new Unreachable(`S3 answered ${request.status}`));
+      if (request.status >= 200 && request.status < 300) return resolve();
+      if (signal.aborted) return reject(signal.reason);
+      // Even an expired URL (403) or damaged bytes (400) are temporary, because the next attempt
+      // gets a new URL and sends the part again.
+      reject(new TemporaryError(`S3 responded with ${request.status}`));
     };
+
     request.open("PUT", url);
     request.setRequestHeader("x-amz-checksum-crc32", checksum);
     request.send(body);

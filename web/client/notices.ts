@@ -4,20 +4,20 @@ import { signal } from "@preact/signals";
 
 export const notices = signal<string[]>([]);
 
-export function tell(...sentences: string[]): void {
-  notices.value = sentences;
+export function showNotices(...messages: string[]): void {
+  notices.value = messages;
 }
 
 /** Runs the action of a button. If it fails, shows why. */
-export async function attempt(work: () => Promise<unknown>): Promise<void> {
+export async function runAction(action: () => Promise<unknown>): Promise<void> {
   try {
-    await work();
+    await action();
   } catch (error) {
-    tell(sentenceOf(error));
+    showNotices(describeError(error));
   }
 }
 
-export function sentenceOf(error: unknown): string {
+export function describeError(error: unknown): string {
   const unreachable = "The service cannot be reached. Check the network and try again.";
   if (error instanceof TypeError) return unreachable;
   return error instanceof Error ? error.message : String(error);

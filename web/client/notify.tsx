@@ -1,12 +1,19 @@
-// The browser's own notification when a video is ready and the page is in the background.
+// The browser's own notification when a video is ready and the tab is in the background.
 
 import { effect, signal } from "@preact/signals";
-import { isOver } from "./job.ts";
+import type { JobState } from "../service/schema.ts";
 import { jobs } from "./events.ts";
+import { isFinished } from "./job.ts";
+
+const OUTCOMES: Partial<Record<JobState, string>> = {
+  done: "is ready",
+  failed: "could not be processed",
+  cancelled: "was cancelled",
+};
 
 /** Browsers allow notifications only on https and localhost. */
-const isPossible = "Notification" in window && isSecureContext;
-const permission = signal<NotificationPermission>(isPossible ? Notification.permission : "denied");
+const isSupported = "Notification" in window && isSecureContext;
+const permission = signal<NotificationPermission>(isSupported ? Notification.permission : "denied");
 
 export function NotifyMe() {
   if (permission.value !== "default") return null;
@@ -22,21 +29,20 @@ export function NotifyMe() {
 }
 
 /** Jobs that were open at the last update. */
-let open = new Set<string>();
+let openJobIds = new Set<string>();
 
 effect(() => {
-  const all = [...jobs.value.values()];
-  for (const job of all) {
-    if (!open.has(job.job) || !isOver(job) || !document.hidden || permission.peek() !== "granted")
-      continue;
-    const text = { done: "is ready", failed: "could not be processed", cancelled: "was cancelled" }[
-      job.state as "done" | "failed" | "cancelled"
-    ];
-    const notification = new Notification(`${job.file} ${text}`, {
+  const allJobs = [...jobs.value.values()];
+  for (const job of allJobs) {
+    const outcome = OUTCOMES[job.state];
+    const mayNotify = document.hidden && permission.peek() === "granted";
+    if (!outcome || !openJobIds.has(job.job) || !mayNotify) continue;
+
+    const notification = new Notification(`${job.file} ${outcome}`, {
       body: job.reason ?? "",
       tag: job.job,
     });
     notification.onclick = () => window.focus();
   }
-  open = new Set(all.filter((job) => !isOver(job)).map((job) => job.job));
+  openJobIds = new Set(allJobs.filter((job) => !isFinished(job)).map((job) => job.job));
 });

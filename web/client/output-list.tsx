@@ -1,17 +1,18 @@
 // All files of a result, to be saved one by one.
 
-import { addressOf } from "./job.ts";
+import { formatBytes } from "./format.ts";
+import { getOutputUrl } from "./job.ts";
 import type { Result } from "./job.ts";
-import { size } from "./format.ts";
 
-export function Files({ result }: { result: Result }) {
+export function OutputList({ result }: { result: Result }) {
   return (
     <details>
       <summary>All {result.outputs.length} files</summary>
       <ul>
         {result.outputs.map((output) => (
           <li key={output.name}>
-            <a href={`${addressOf(result, output)}?download`}>{output.name}</a> {size(output.bytes)}
+            <a href={`${getOutputUrl(result, output)}?download`}>{output.name}</a>{" "}
+            {formatBytes(output.bytes)}
           </li>
         ))}
       </ul>

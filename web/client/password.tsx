@@ -1,13 +1,13 @@
 // The form in the menu that changes the user's password.
 
 import { useState } from "preact/hooks";
-import { call } from "./api.ts";
+import { callApi } from "./api.ts";
 import { connect } from "./events.ts";
-import { sentenceOf } from "./notices.ts";
+import { describeError } from "./notices.ts";
 import { user } from "./session.tsx";
 
-/** `changed` is called after the change, which has deleted the user's tokens. */
-export function PasswordForm({ changed }: { changed: () => void }) {
+/** `onChanged` is called after the change, which has deleted the user's tokens. */
+export function PasswordForm({ onChanged }: { onChanged: () => void }) {
   const [outcome, setOutcome] = useState<{ done?: string; problem?: string }>({});
   const submit = async (event: SubmitEvent) => {
     event.preventDefault();
@@ -15,17 +15,19 @@ export function PasswordForm({ changed }: { changed: () => void }) {
     const { current, password, repeated } = Object.fromEntries(new FormData(form));
     if (password !== repeated) return setOutcome({ problem: "The two new passwords differ." });
     try {
-      await call("POST", "/api/session/password", { current, password });
+      await callApi("POST", "/api/session/password", { current, password });
     } catch (error) {
-      return setOutcome({ problem: sentenceOf(error) });
+      return setOutcome({ problem: describeError(error) });
     }
+
     // The stream of events belongs to the old session.
     connect();
     form.reset();
     setOutcome({ done: "Your password is changed." });
-    changed();
+    onChanged();
   };
-  const fresh = { autocomplete: "new-password", minLength: 8, required: true };
+
+  const newPasswordAttributes = { autocomplete: "new-password", minLength: 8, required: true };
   return (
     <details class="password">
       <summary>Change password</summary>
@@ -39,11 +41,11 @@ export function PasswordForm({ changed }: { changed: () => void }) {
         </label>
         <label>
           New password, at least 8 characters
-          <input name="password" type="password" {...fresh} />
+          <input name="password" type="password" {...newPasswordAttributes} />
         </label>
         <label>
           New password again
-          <input name="repeated" type="password" {...fresh} />
+          <input name="repeated" type="password" {...newPasswordAttributes} />
         </label>
         <p role="alert">{outcome.problem}</p>
         <p role="status">{outcome.done}</p>

@@ -1,12 +1,12 @@
-// Unfinished uploads, kept in the browser's database, so that they resume when the page is opened
-// again.
+// Unfinished uploads, kept in the browser's database, so that they resume when the web app is
+// opened again.
 
 import type { Edits } from "../service/schema.ts";
 
 export interface SavedUpload {
   id: string;
   user: string;
-  /** The service's id of this upload. Absent until the service has created it. */
+  /** The service's handle for this upload, once it has begun. */
   upload?: string;
   partBytes?: number;
   name: string;
@@ -17,7 +17,7 @@ export interface SavedUpload {
   edits: Edits;
   startedUnixMs: number;
   isPaused: boolean;
-  /** Lets the page open the file again. Only some browsers have handles. */
+  /** Lets the web app open the file again. Only some browsers have handles. */
   handle?: FileSystemFileHandle;
 }
 
@@ -25,26 +25,26 @@ const STORE = "uploads";
 
 let database: Promise<IDBDatabase> | undefined;
 
-function open(): Promise<IDBDatabase> {
-  database ??= new Promise((done, fail) => {
+function openDatabase(): Promise<IDBDatabase> {
+  database ??= new Promise((resolve, reject) => {
     const request = indexedDB.open("vp", 1);
     request.onupgradeneeded = () => request.result.createObjectStore(STORE, { keyPath: "id" });
-    request.onsuccess = () => done(request.result);
-    request.onerror = () => fail(request.error);
+    request.onsuccess = () => resolve(request.result);
+    request.onerror = () => reject(request.error);
   });
   return database;
 }
 
-async function run<T>(
+async function transact<T>(
   mode: IDBTransactionMode,
   work: (store: IDBObjectStore) => IDBRequest<T>,
 ): Promise<T | undefined> {
   try {
-    const store = (await open()).transaction(STORE, mode).objectStore(STORE);
-    return await new Promise((done, fail) => {
+    const store = (await openDatabase()).transaction(STORE, mode).objectStore(STORE);
+    return await new Promise((resolve, reject) => {
       const request = work(store);
-      request.onsuccess = () => done(request.result);
-      request.onerror = () => fail(request.error);
+      request.onsuccess = () => resolve(request.result);
+      request.onerror = () => reject(request.error);
     });
   } catch (error) {
     // Private windows can refuse the database. Uploads then work, but do not survive a reload.
@@ -53,9 +53,9 @@ async function run<T>(
   }
 }
 
-export const saved = {
-  all: async (): Promise<SavedUpload[]> =>
-    (await run<SavedUpload[]>("readonly", (store) => store.getAll())) ?? [],
-  put: (upload: SavedUpload) => run("readwrite", (store) => store.put(upload)),
-  delete: (id: string) => run("readwrite", (store) => store.delete(id)),
+export const savedUploads = {
+  list: async (): Promise<SavedUpload[]> =>
+    (await transact<SavedUpload[]>("readonly", (store) => store.getAll())) ?? [],
+  put: (upload: SavedUpload) => transact("readwrite", (store) => store.put(upload)),
+  delete: (id: string) => transact("readwrite", (store) => store.delete(id)),
 };

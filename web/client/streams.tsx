@@ -1,32 +1,33 @@
-// Live streams: their addresses and keys, and what last happened to their publishers. A broadcast has
-// the card of a job.
+// Live streams: their ingest URLs and keys, and what last happened to their publishers. A running
+// broadcast is shown on a job's card.
 
 import { signal } from "@preact/signals";
 import { useEffect, useState } from "preact/hooks";
-import { call } from "./api.ts";
-import { attempt, copyText } from "./notices.ts";
 import type { Stream, StreamList, StreamWithKey } from "../service/schema.ts";
+import { callApi } from "./api.ts";
+import { copyText, runAction } from "./notices.ts";
 
-const RELOAD_MS = 3000;
+const POLL_INTERVAL_MS = 3000;
+const ACTION_LABELS = { replaceKey: "Replace key", delete: "Delete" };
 
-const list = signal<StreamList>({ is_on: false, streams: [] });
+const streamList = signal<StreamList>({ is_on: false, streams: [] });
 /** The stream whose key was just made. */
-const made = signal<StreamWithKey | undefined>(undefined);
+const revealedStream = signal<StreamWithKey | undefined>(undefined);
 const isNaming = signal(false);
 
 export async function loadStreams(): Promise<void> {
-  list.value = await call<StreamList>("GET", "/api/streams");
+  streamList.value = await callApi<StreamList>("GET", "/api/streams");
 }
 
-const makeKey = (path: string, body?: object) =>
-  attempt(async () => {
-    made.value = await call<StreamWithKey>("POST", path, body);
+const requestKey = (path: string, body?: object) =>
+  runAction(async () => {
+    revealedStream.value = await callApi<StreamWithKey>("POST", path, body);
     isNaming.value = false;
     await loadStreams();
   });
 
 export function NewStreamButton() {
-  if (!list.value.is_on) return null;
+  if (!streamList.value.is_on) return null;
   return (
     <button type="button" class="live" onClick={() => (isNaming.value = true)}>
       New live stream
@@ -35,13 +36,16 @@ export function NewStreamButton() {
 }
 
 export function Streams() {
-  const { streams } = list.value;
+  const { streams } = streamList.value;
   useEffect(() => {
     if (!streams.length) return undefined;
-    const reload = () => document.hidden || loadStreams().catch(() => undefined);
-    const timer = setInterval(reload, RELOAD_MS);
+    const reload = () => {
+      if (!document.hidden) loadStreams().catch(() => undefined);
+    };
+    const timer = setInterval(reload, POLL_INTERVAL_MS);
     return () => clearInterval(timer);
   }, [streams.length]);
+
   if (!streams.length && !isNaming.value) return null;
   return (
     <section aria-labelledby="streams">
@@ -60,10 +64,11 @@ function NameForm() {
   const create = (event: SubmitEvent) => {
     event.preventDefault();
     const name = String(new FormData(event.currentTarget as HTMLFormElement).get("name"));
-    void makeKey("/api/streams", { name });
+    void requestKey("/api/streams", { name });
   };
+
   return (
-    <form onSubmit={create} class="make">
+    <form onSubmit={create} class="create-form">
       <input
         ref={focus}
         name="name"
@@ -73,7 +78,7 @@ function NameForm() {
         aria-label="Name of the stream"
         autocomplete="off"
       />
-      <button class="first">Create</button>
+      <button class="primary">Create</button>
       <button type="button" onClick={() => (isNaming.value = false)}>
         Cancel
       </button>
@@ -82,12 +87,13 @@ function NameForm() {
 }
 
 function StreamCard({ stream: { id, name, notice } }: { stream: Stream }) {
-  const [asked, ask] = useState<"Replace key" | "Delete">();
+  const [pendingAction, setPendingAction] = useState<keyof typeof ACTION_LABELS>();
   const confirm = async () => {
-    ask(undefined);
-    if (asked === "Replace key") return makeKey(`/api/streams/${id}/key`);
-    return attempt(() => call("DELETE", `/api/streams/${id}`).then(loadStreams));
+    setPendingAction(undefined);
+    if (pendingAction === "replaceKey") return requestKey(`/api/streams/${id}/key`);
+    return runAction(() => callApi("DELETE", `/api/streams/${id}`).then(loadStreams));
   };
+
   const time = notice && new Date(notice.unix_ms);
   return (
     <article data-stream={id}>
@@ -98,28 +104,32 @@ function StreamCard({ stream: { id, name, notice } }: { stream: Stream }) {
           <small>{time.toLocaleString([], { dateStyle: "short", timeStyle: "short" })}</small>
         )}
       </p>
-      {made.value?.id === id && <Addresses stream={made.value} />}
-      <div class="acts">
-        {asked ? (
-          <span class="ask" role="group" aria-label={`${asked}: ${name}?`}>
+      {revealedStream.value?.id === id && <IngestUrls stream={revealedStream.value} />}
+      <div class="actions">
+        {pendingAction ? (
+          <span
+            class="confirm"
+            role="group"
+            aria-label={`${ACTION_LABELS[pendingAction]}: ${name}?`}
+          >
             The key stops working, and a broadcast that runs ends. Recordings stay.
             <button type="button" class="danger" onClick={confirm}>
-              {asked}
+              {ACTION_LABELS[pendingAction]}
             </button>
-            <button type="button" ref={focus} onClick={() => ask(undefined)}>
+            <button type="button" ref={focus} onClick={() => setPendingAction(undefined)}>
               Keep
             </button>
           </span>
         ) : (
-          (["Replace key", "Delete"] as const).map((action) => (
+          (["replaceKey", "delete"] as const).map((action) => (
             <button
               key={action}
               type="button"
-              class={action === "Delete" ? "last" : ""}
-              onClick={() => ask(action)}
-              aria-label={`${action}: ${name}`}
+              class={action === "delete" ? "trailing" : ""}
+              onClick={() => setPendingAction(action)}
+              aria-label={`${ACTION_LABELS[action]}: ${name}`}
             >
-              {action}
+              {ACTION_LABELS[action]}
             </button>
           ))
         )}
@@ -128,7 +138,7 @@ function StreamCard({ stream: { id, name, notice } }: { stream: Stream }) {
   );
 }
 
-function Addresses({ stream: { rtmp, srt } }: { stream: StreamWithKey }) {
+function IngestUrls({ stream: { rtmp, srt } }: { stream: StreamWithKey }) {
   const slash = rtmp.lastIndexOf("/");
   const values = {
     "Server for OBS": rtmp.slice(0, slash),
@@ -136,9 +146,10 @@ function Addresses({ stream: { rtmp, srt } }: { stream: StreamWithKey }) {
     RTMP: rtmp,
     SRT: srt,
   };
+
   return (
-    <div class="made addresses" role="status">
-      <p>Copy what your publisher needs now. The key is not shown again.</p>
+    <div class="secret ingest-urls" role="status">
+      <p>Copy what your streaming software needs now. The key is not shown again.</p>
       <dl>
         {Object.entries(values).map(([name, value]) => (
           <div key={name}>
@@ -148,7 +159,7 @@ function Addresses({ stream: { rtmp, srt } }: { stream: StreamWithKey }) {
               <button
                 type="button"
                 class="small"
-                onClick={() => attempt(() => copyText(value))}
+                onClick={() => runAction(() => copyText(value))}
                 aria-label={`Copy ${name}`}
               >
                 Copy

@@ -1,193 +1,171 @@
-// The bar of segments and the film strip. The strip can be clicked. A button beside it does the
-// same for the keyboard.
+// The thumbnails of a result. They only react to clicks, because the keyboard has the "Play"
+// button.
 
 import { useEffect, useState } from "preact/hooks";
-import { addressOf, find, playable } from "./job.ts";
+import { formatPosition } from "./format.ts";
+import { findOutput, findPlayableOutput, getOutputUrl } from "./job.ts";
 import type { Result } from "./job.ts";
-import { finished } from "./events.ts";
-import { Still } from "./video-frame.tsx";
-import { position } from "./format.ts";
-import type { Job } from "../service/schema.ts";
+import { VideoFrame } from "./video-frame.tsx";
 
-/** More cells would be too narrow to see. If there are more segments, one cell shows several. */
-const MAX_CELLS = 60;
-
-export function Segments({ job, segments }: { job: Job; segments: string }) {
-  const cells = Math.min(segments.length, MAX_CELLS);
-  const from = (cell: number) => Math.floor((cell * segments.length) / cells);
-  return (
-    <div
-      class="segments"
-      role="progressbar"
-      aria-label={`Segments of ${job.file}`}
-      aria-valuemin={0}
-      aria-valuemax={segments.length}
-      aria-valuenow={finished(job)}
-    >
-      {Array.from({ length: cells }, (_, cell) => {
-        const part = segments.slice(from(cell), from(cell + 1));
-        const done = part.replaceAll("0", "").length / part.length;
-        return <i key={cell} class={done === 1 ? "done" : done ? "some" : ""} />;
-      })}
-    </div>
-  );
-}
-
-const FRAMES = 8;
-/** Pixels between the tiles of a contact sheet, and around them. */
-const GAP = 4;
+const STRIP_TILES = 8;
+/** A contact sheet has this many pixels between its tiles, and around them. */
+const TILE_GAP = 4;
+/** Matches a WebVTT cue that names a tile, such as `thumbnails-1.jpg#xywh=160,0,160,90`. */
+const TILE_CUE = /^(\d+):(\d+):([\d.]+) --> .*\n(.+)#xywh=(\d+),(\d+),(\d+),(\d+)$/gm;
 
 interface Size {
   width: number;
   height: number;
 }
 
-/** One frame of the video: a part of a picture that has several. */
-interface Frame extends Size {
-  picture: string;
-  whole: Size;
+/** The rectangle of a sprite sheet that shows the video's frame at `seconds`. */
+interface Tile extends Size {
+  sheetUrl: string;
+  sheetSize: Size;
   x: number;
   y: number;
   seconds: number;
 }
 
-/** Frames of the video in one row. With `play`, a click on one plays the video from there. */
-function Film({ result, play }: { result: Result; play: ((seconds: number) => void) | undefined }) {
-  const [frames, setFrames] = useState<Frame[]>([]);
-  const source = sourceOf(result);
+interface TileSource {
+  url: string;
+  load: () => Promise<Tile[]>;
+}
+
+type Play = (seconds: number) => void;
+
+interface Props {
+  result: Result;
+  play: Play | undefined;
+  /** Whether a player is open, in which case a single image would only repeat it. */
+  hasPlayer: boolean;
+}
+
+/** Shows a strip of frames if the result has any, else its poster, else one frame of its video. */
+export function Thumbnails({ result, play, hasPlayer }: Props) {
+  const media = findPlayableOutput(result);
+  const tileSource = findTileSource(result);
+  if (tileSource) {
+    // The tiles' timestamps refer to the full video, so they cannot be used to seek in an excerpt.
+    const seek = media?.kind === "excerpt" ? undefined : play;
+    return <Filmstrip name={result.file} source={tileSource} play={seek} />;
+  }
+  if (hasPlayer && media?.kind !== "audio") return null;
+
+  const label = `Thumbnail of ${result.file}`;
+  const onClick = () => play?.(0);
+  const image = findOutput(result, "poster", "contact_sheet");
+  if (image) {
+    return <img class="poster" src={getOutputUrl(result, image)} alt={label} onClick={onClick} />;
+  }
+
+  const video = findOutput(result, "transcode", "excerpt");
+  if (!video) return null;
+  return <VideoFrame source={getOutputUrl(result, video)} label={label} onClick={onClick} />;
+}
+
+/** Shows evenly spaced frames in a row. With `play`, a click on one plays the video from there. */
+function Filmstrip({ name, source, play }: { name: string; source: TileSource; play?: Play }) {
+  const [tiles, setTiles] = useState<Tile[]>([]);
   useEffect(() => {
-    // Without its pictures a card is still useful.
-    source?.frames().then(setFrames, (error: unknown) => console.warn("no frames", error));
-  }, [source?.name]);
-  if (!source) return null;
-  const count = frames.length || FRAMES;
-  const shown = Array.from(
-    { length: Math.min(FRAMES, count) },
-    (_, index, all = Math.min(FRAMES, count)) => {
-      return frames[Math.floor(((index + 0.5) * count) / all)];
-    },
+    // A failure is only logged, because the card is still useful without thumbnails.
+    source.load().then(setTiles, (error: unknown) => console.warn("no thumbnails", error));
+  }, [source.url]);
+
+  // Until the tiles are loaded, the strip has empty placeholders.
+  const cellCount = Math.min(STRIP_TILES, tiles.length || STRIP_TILES);
+  const cells = Array.from(
+    { length: cellCount },
+    (_, index) => tiles[Math.floor(((index + 0.5) * tiles.length) / cellCount)],
   );
+
   return (
-    <div class={`film ${play ? "plays" : ""}`} role="img" aria-label={`Frames of ${result.file}`}>
-      {shown.map((frame, index) => (
+    <div class={`filmstrip ${play ? "clickable" : ""}`} role="img" aria-label={`Frames of ${name}`}>
+      {cells.map((tile, index) => (
         <i
           key={index}
-          title={frame && (play ? `Play from ${position(frame.seconds)}` : position(frame.seconds))}
-          onClick={() => frame && play?.(frame.seconds)}
-          style={frame && styleOf(frame)}
+          title={tile && `${play ? "Play from " : ""}${formatPosition(tile.seconds)}`}
+          onClick={() => tile && play?.(tile.seconds)}
+          style={tile && getTileStyle(tile)}
         />
       ))}
     </div>
   );
 }
 
-/** What a result looks like: its frames, or else a picture of it, or else a frame of its video. */
-export function Pictures({
-  result,
-  play,
-  hasPlayer,
-}: {
-  result: Result;
-  play: ((seconds: number) => void) | undefined;
-  /** A player is open. A single picture would only repeat it. */
-  hasPlayer: boolean;
-}) {
-  const media = playable(result);
-  // An excerpt does not have the times of the frames.
-  const seek = media?.kind === "excerpt" ? undefined : play;
-  if (sourceOf(result)) return <Film result={result} play={seek} />;
-  if (hasPlayer && media?.kind !== "audio") return null;
-  const label = `A picture of ${result.file}`;
-  const onClick = () => play?.(0);
-  const picture = find(result, "poster", "contact_sheet");
-  if (picture)
-    return <img class="poster" src={addressOf(result, picture)} alt={label} onClick={onClick} />;
-  const video = find(result, "transcode", "excerpt");
-  return video ? <Still source={addressOf(result, video)} label={label} onClick={onClick} /> : null;
-}
-
-function sourceOf(result: Result): { name: string; frames: () => Promise<Frame[]> } | undefined {
-  const { contact_sheet: sheet, outputs, duration_s } = result;
-  if (sheet && outputs.some(({ name }) => name === sheet.name)) {
-    return {
-      name: addressOf(result, sheet),
-      frames: () => ofSheet(addressOf(result, sheet), sheet, duration_s ?? 0),
-    };
+function findTileSource(result: Result): TileSource | undefined {
+  const sheet = result.contact_sheet;
+  if (sheet && result.outputs.some(({ name }) => name === sheet.name)) {
+    const url = getOutputUrl(result, sheet);
+    return { url, load: () => loadContactSheetTiles(url, sheet, result.duration_s ?? 0) };
   }
-  const thumbnails = find(result, "thumbnails");
-  return (
-    thumbnails && {
-      name: addressOf(result, thumbnails),
-      frames: () => ofCues(result, addressOf(result, thumbnails)),
-    }
-  );
+
+  const thumbnails = findOutput(result, "thumbnails");
+  if (!thumbnails) return undefined;
+  const url = getOutputUrl(result, thumbnails);
+  return { url, load: () => loadWebVttTiles(result, url) };
 }
 
-function sizeOf(picture: string): Promise<Size> {
-  return new Promise((done, fail) => {
+function loadImageSize(url: string): Promise<Size> {
+  return new Promise((resolve, reject) => {
     const image = new Image();
-    image.onload = () => done({ width: image.naturalWidth, height: image.naturalHeight });
-    image.onerror = () => fail(new Error(`${picture} cannot be loaded`));
-    image.src = picture;
+    image.onload = () => resolve({ width: image.naturalWidth, height: image.naturalHeight });
+    image.onerror = () => reject(new Error(`${url} cannot be loaded`));
+    image.src = url;
   });
 }
 
-async function ofSheet(
-  picture: string,
+async function loadContactSheetTiles(
+  sheetUrl: string,
   { columns, rows }: { columns: number; rows: number },
-  duration: number,
-): Promise<Frame[]> {
-  const whole = await sizeOf(picture);
-  const width = (whole.width - GAP) / columns - GAP;
-  const height = (whole.height - GAP) / rows - GAP;
-  const count = columns * rows;
-  return Array.from({ length: count }, (_, index) => {
-    const place = {
-      x: GAP + (index % columns) * (width + GAP),
-      y: GAP + Math.floor(index / columns) * (height + GAP),
-    };
-    return {
-      picture,
-      whole,
-      width,
-      height,
-      ...place,
-      seconds: ((2 * index + 1) / (2 * count)) * duration,
-    };
-  });
+  durationS: number,
+): Promise<Tile[]> {
+  const sheetSize = await loadImageSize(sheetUrl);
+  const width = (sheetSize.width - TILE_GAP) / columns - TILE_GAP;
+  const height = (sheetSize.height - TILE_GAP) / rows - TILE_GAP;
+  const tileCount = columns * rows;
+
+  return Array.from({ length: tileCount }, (_, index) => ({
+    sheetUrl,
+    sheetSize,
+    width,
+    height,
+    x: TILE_GAP + (index % columns) * (width + TILE_GAP),
+    y: TILE_GAP + Math.floor(index / columns) * (height + TILE_GAP),
+    seconds: ((index + 0.5) / tileCount) * durationS,
+  }));
 }
 
-/** For each time span, WebVTT names a part of a picture: `thumbnails-1.jpg#xywh=160,0,160,90`. */
-async function ofCues(result: Result, address: string): Promise<Frame[]> {
-  const text = await (await fetch(address)).text();
-  const cues = [
-    ...text.matchAll(/^(\d+):(\d+):([\d.]+) --> .*\n(.+)#xywh=(\d+),(\d+),(\d+),(\d+)$/gm),
-  ];
-  const names = new Set(cues.map(([, , , , name = ""]) => name));
-  const sizes = new Map(
-    await Promise.all(
-      [...names].map(async (name) => [name, await sizeOf(addressOf(result, { name }))] as const),
-    ),
-  );
-  return cues.flatMap(([, hours, minutes, seconds, name = "", ...place]) => {
-    const [x = 0, y = 0, width = 0, height = 0] = place.map(Number);
-    const whole = sizes.get(name);
-    const at = 3600 * Number(hours) + 60 * Number(minutes) + Number(seconds);
-    return whole
-      ? [{ picture: addressOf(result, { name }), whole, x, y, width, height, seconds: at }]
-      : [];
+async function loadWebVttTiles(result: Result, url: string): Promise<Tile[]> {
+  const response = await fetch(url);
+  const text = await response.text();
+  const sheetSizes = new Map<string, Promise<Size>>();
+
+  const tiles = [...text.matchAll(TILE_CUE)].map(async (cue) => {
+    const [, hours, minutes, seconds, name = "", ...rectangle] = cue;
+    const [x = 0, y = 0, width = 0, height = 0] = rectangle.map(Number);
+    const startS = 3600 * Number(hours) + 60 * Number(minutes) + Number(seconds);
+
+    const sheetUrl = getOutputUrl(result, { name });
+    const sheetSize = sheetSizes.get(name) ?? loadImageSize(sheetUrl);
+    sheetSizes.set(name, sheetSize);
+    return { sheetUrl, sheetSize: await sheetSize, x, y, width, height, seconds: startS };
   });
+  return Promise.all(tiles);
 }
 
-/** The CSS for an element that shows only this frame of the picture. */
-function styleOf({ picture, whole, x, y, width, height }: Frame) {
-  // A position of P% puts the point at P% of the picture on the point at P% of the element.
-  const percent = (at: number, part: number, all: number) =>
-    all === part ? "0" : `${(100 * at) / (all - part)}%`;
+/** Returns the CSS that makes an element show only this tile of its sprite sheet. */
+function getTileStyle({ sheetUrl, sheetSize, x, y, width, height }: Tile) {
+  // A position of P% puts the point at P% of the image on the point at P% of the element.
+  const toPosition = (offset: number, maxOffset: number) =>
+    maxOffset === 0 ? "0" : `${(100 * offset) / maxOffset}%`;
+  const left = toPosition(x, sheetSize.width - width);
+  const top = toPosition(y, sheetSize.height - height);
+
   return {
     aspectRatio: `${width / height}`,
-    backgroundImage: `url("${picture}")`,
-    backgroundSize: `${(100 * whole.width) / width}% ${(100 * whole.height) / height}%`,
-    backgroundPosition: `${percent(x, width, whole.width)} ${percent(y, height, whole.height)}`,
+    backgroundImage: `url("${sheetUrl}")`,
+    backgroundSize: `${(100 * sheetSize.width) / width}% ${(100 * sheetSize.height) / height}%`,
+    backgroundPosition: `${left} ${top}`,
   };
 }

@@ -1,14 +1,15 @@
 // The card of a file that is being uploaded.
 
-import { size, span } from "./format.ts";
-import { attempt } from "./notices.ts";
-import { pause, remove, resume } from "./uploads.ts";
+import { formatBytes, formatDuration } from "./format.ts";
+import { runAction } from "./notices.ts";
+import { cancelUpload, pauseUpload, resumeUpload } from "./uploads.ts";
 import type { UploadView } from "./uploads.ts";
 
 export function UploadCard({ upload }: { upload: UploadView }) {
-  const { id, name, bytes, arrived, state } = upload;
-  const percent = Math.floor((100 * arrived) / bytes);
+  const { id, name, bytes, uploadedBytes, state } = upload;
+  const percent = Math.floor((100 * uploadedBytes) / bytes);
   const isFailed = state === "failed";
+
   return (
     <article class={isFailed ? "bad" : ""} tabIndex={-1}>
       <div class="top">
@@ -16,12 +17,12 @@ export function UploadCard({ upload }: { upload: UploadView }) {
           <h3>{name}</h3>
           <Progress upload={upload} percent={percent} />
         </div>
-        <div class="acts">
+        <div class="actions">
           <Action upload={upload} />
           {state !== "finishing" && (
             <button
               type="button"
-              onClick={() => remove(id)}
+              onClick={() => cancelUpload(id)}
               aria-label={`${isFailed ? "Dismiss" : "Cancel"} ${name}`}
             >
               {isFailed ? "Dismiss" : "Cancel"}
@@ -31,14 +32,14 @@ export function UploadCard({ upload }: { upload: UploadView }) {
       </div>
       {!isFailed && (
         <div
-          class={`bar ${state === "sending" || state === "finishing" ? "" : "still"}`}
+          class={`bar ${state === "sending" || state === "finishing" ? "" : "paused"}`}
           role="progressbar"
           aria-label={`Upload of ${name}`}
           aria-valuemin={0}
           aria-valuemax={100}
           aria-valuenow={percent}
         >
-          <i style={{ width: `${(100 * arrived) / bytes}%` }} />
+          <i style={{ width: `${(100 * uploadedBytes) / bytes}%` }} />
         </div>
       )}
     </article>
@@ -46,16 +47,16 @@ export function UploadCard({ upload }: { upload: UploadView }) {
 }
 
 function Progress({ upload, percent }: { upload: UploadView; percent: number }) {
-  const { bytes, arrived, speed, state, error } = upload;
-  const sofar = arrived ? `${percent}% uploaded` : "Not started";
+  const { bytes, uploadedBytes, bytesPerSecond, state, error } = upload;
+  const progressText = uploadedBytes ? `${percent}% uploaded` : "Not started";
   switch (state) {
     case "sending": {
-      const left = speed ? (bytes - arrived) / speed : undefined;
+      const secondsLeft = bytesPerSecond ? (bytes - uploadedBytes) / bytesPerSecond : undefined;
       return (
         <p>
-          <b>{percent}% uploaded</b>, {size(arrived)} of {size(bytes)}
-          {speed ? `, ${size(speed)}/s` : ""}
-          {left ? `, ${span(left)} left` : ""}
+          <b>{percent}% uploaded</b>, {formatBytes(uploadedBytes)} of {formatBytes(bytes)}
+          {bytesPerSecond ? `, ${formatBytes(bytesPerSecond)}/s` : ""}
+          {secondsLeft ? `, ${formatDuration(secondsLeft)} left` : ""}
         </p>
       );
     }
@@ -66,30 +67,30 @@ function Progress({ upload, percent }: { upload: UploadView; percent: number }) 
         </p>
       );
     case "queued":
-      return <p>{size(bytes)}, waiting for the files before it</p>;
+      return <p>{formatBytes(bytes)}, waiting for the files before it</p>;
     case "offline":
       return (
         <p>
-          <b>Waiting for the network.</b> {sofar}. The upload continues by itself.
+          <b>Waiting for the network.</b> {progressText}. The upload continues by itself.
         </p>
       );
     case "paused":
       return (
         <p>
-          <b>Paused.</b> {sofar}, {size(bytes)} in all
+          <b>Paused.</b> {progressText}, {formatBytes(bytes)} in all
         </p>
       );
     case "needs-permission":
       return (
         <p>
-          <b>Interrupted.</b> {sofar}. Resume it, and allow the page to read the file again.
+          <b>Interrupted.</b> {progressText}. Resume it, and allow the page to read the file again.
         </p>
       );
     case "needs-file":
       return (
         <p>
-          <b>Interrupted.</b> {error ?? `${sofar}.`} Choose or drop the same file again, and the
-          upload continues.
+          <b>Interrupted.</b> {error ?? `${progressText}.`} Choose or drop the same file again, and
+          the upload continues.
         </p>
       );
     case "other-tab":
@@ -102,7 +103,7 @@ function Progress({ upload, percent }: { upload: UploadView; percent: number }) 
 function Action({ upload: { id, name, state } }: { upload: UploadView }) {
   if (state === "sending" || state === "offline" || state === "queued") {
     return (
-      <button type="button" onClick={() => pause(id)} aria-label={`Pause ${name}`}>
+      <button type="button" onClick={() => pauseUpload(id)} aria-label={`Pause ${name}`}>
         Pause
       </button>
     );
@@ -111,8 +112,8 @@ function Action({ upload: { id, name, state } }: { upload: UploadView }) {
     return (
       <button
         type="button"
-        class="first"
-        onClick={() => attempt(() => resume(id))}
+        class="primary"
+        onClick={() => runAction(() => resumeUpload(id))}
         aria-label={`Resume ${name}`}
       >
         Resume

@@ -1,25 +1,23 @@
-// All uploads of this page. They survive a reload: the browser's database has their list, S3 has
-// their parts.
+// The queue of uploads. They survive a reload, because IndexedDB has their list and S3 their parts.
 
 import { signal } from "@preact/signals";
-import { call, Refused } from "./api.ts";
-import type { Picked } from "./file-picker.ts";
-import { filled } from "./wait-for-value.ts";
-import { FileGone, persist, sendParts } from "./multipart.ts";
-import { saved } from "./saved-uploads.ts";
-import { user } from "./session.tsx";
+import type { Edits, JobReference, Upload, UploadedParts } from "../service/schema.ts";
+import { ApiError, callApi } from "./api.ts";
+import type { PickedFile } from "./file-picker.ts";
+import { FileGoneError, sendParts } from "./multipart.ts";
+import { retry } from "./retry.ts";
+import { savedUploads } from "./saved-uploads.ts";
 import type { SavedUpload } from "./saved-uploads.ts";
-import type { Edits, JobName, Upload as Begun } from "../service/schema.ts";
+import { user } from "./session.tsx";
+import { waitForValue } from "./wait-for-value.ts";
 
-/**
- * Files that are sent at the same time. The others wait, so that the first ones can be processed
- * early.
- */
-const ACTIVE = 2;
+/** Further files wait, so that the first ones arrive and can be transcoded early. */
+const MAX_ACTIVE_UPLOADS = 2;
 /** The speed is the average over this time. */
-const SPEED_MS = 8000;
-/** Timeout of the last call. S3 may copy all parts before it answers. */
-const COMPLETE_MS = 600_000;
+const SPEED_WINDOW_MS = 8000;
+const PROGRESS_INTERVAL_MS = 200;
+/** Completing an upload can take long, because S3 may copy all parts before it responds. */
+const COMPLETE_TIMEOUT_MS = 600_000;
 
 export type UploadState =
   | "queued"
@@ -40,9 +38,8 @@ export interface UploadView {
   bytes: number;
   startedUnixMs: number;
   state: UploadState;
-  arrived: number;
-  /** Bytes a second, once it is known. */
-  speed: number | undefined;
+  uploadedBytes: number;
+  bytesPerSecond: number | undefined;
   error: string | undefined;
   /** The job that the upload became. */
   job: string | undefined;
@@ -53,22 +50,23 @@ export const uploads = signal<UploadView[]>([]);
 interface Entry {
   saved: SavedUpload;
   file: File | undefined;
-  stop: AbortController | undefined;
+  /** It is set while the upload is running. */
+  controller: AbortController | undefined;
   samples: { at: number; bytes: number }[];
 }
 
 const entries = new Map<string, Entry>();
 
-function update(id: string, change: Partial<UploadView>): void {
+function updateView(id: string, change: Partial<UploadView>): void {
   uploads.value = uploads.value.map((view) => (view.id === id ? { ...view, ...change } : view));
 }
 
-function view(id: string): UploadView | undefined {
-  return uploads.value.find((one) => one.id === id);
+function findView(id: string): UploadView | undefined {
+  return uploads.value.find((view) => view.id === id);
 }
 
-function add(upload: SavedUpload, file: File | undefined, state: UploadState): void {
-  entries.set(upload.id, { saved: upload, file, stop: undefined, samples: [] });
+function addEntry(upload: SavedUpload, file: File | undefined, state: UploadState): void {
+  entries.set(upload.id, { saved: upload, file, controller: undefined, samples: [] });
   const { id, name, bytes, startedUnixMs } = upload;
   uploads.value = [
     ...uploads.value,
@@ -78,8 +76,8 @@ function add(upload: SavedUpload, file: File | undefined, state: UploadState): v
       bytes,
       startedUnixMs,
       state,
-      arrived: 0,
-      speed: undefined,
+      uploadedBytes: 0,
+      bytesPerSecond: undefined,
       error: undefined,
       job: undefined,
     },
@@ -91,29 +89,38 @@ function hasOtherEdits(edits: Edits, earlier: SavedUpload): boolean {
   return JSON.stringify({ ...earlier.edits, ...edits }) !== JSON.stringify(earlier.edits);
 }
 
+function findEarlierUpload(file: File, edits: Edits): Entry | undefined {
+  return [...entries.values()].find(
+    ({ saved }) =>
+      !hasOtherEdits(edits, saved) &&
+      saved.name === file.name &&
+      saved.bytes === file.size &&
+      saved.modified === file.lastModified &&
+      findView(saved.id)?.state !== "failed",
+  );
+}
+
 /** Starts an upload for each file, or resumes the file's earlier upload. */
-export async function upload(picked: Picked[], recipe: string, edits: Edits): Promise<void> {
-  // A file can be dropped before the service has answered who is signed in.
-  const owner = await filled(user);
+export async function startUploads(
+  picked: PickedFile[],
+  recipe: string,
+  edits: Edits,
+): Promise<void> {
+  // A file can be dropped before the service has said who is signed in.
+  const owner = await waitForValue(user);
   for (const { file, handle } of picked) {
-    const known = [...entries.values()].find(
-      ({ saved: one }) =>
-        !hasOtherEdits(edits, one) &&
-        one.name === file.name &&
-        one.bytes === file.size &&
-        one.modified === file.lastModified &&
-        view(one.id)?.state !== "failed",
-    );
-    if (known) {
-      if (!known.file) {
-        known.file = file;
-        known.saved.isPaused = false;
-        update(known.saved.id, { state: "queued" });
+    const existing = findEarlierUpload(file, edits);
+    if (existing) {
+      if (!existing.file) {
+        existing.file = file;
+        existing.saved.isPaused = false;
+        updateView(existing.saved.id, { state: "queued" });
       }
       continue;
     }
-    const fresh: SavedUpload = {
-      id: randomId(),
+
+    const upload: SavedUpload = {
+      id: generateId(),
       user: owner,
       name: file.name,
       bytes: file.size,
@@ -125,127 +132,126 @@ export async function upload(picked: Picked[], recipe: string, edits: Edits): Pr
       isPaused: false,
       ...(handle ? { handle } : {}),
     };
-    add(fresh, file, "queued");
-    await saved.put(fresh);
+    addEntry(upload, file, "queued");
+    await savedUploads.put(upload);
   }
-  next();
+  startQueuedUploads();
 }
 
-/** Loads the uploads that were unfinished when the page was closed. */
-export async function restore(owner: string): Promise<void> {
-  const own = (await saved.all()).filter((one) => one.user === owner);
-  for (const one of own.sort((a, b) => a.startedUnixMs - b.startedUnixMs)) {
-    const permission = await one.handle?.queryPermission({ mode: "read" });
+/** Loads the uploads that were unfinished when the web app was closed. */
+export async function restoreUploads(owner: string): Promise<void> {
+  const own = (await savedUploads.list()).filter((saved) => saved.user === owner);
+  for (const saved of own.sort((a, b) => a.startedUnixMs - b.startedUnixMs)) {
+    const permission = await saved.handle?.queryPermission({ mode: "read" });
     // The user may have added the file meanwhile.
-    if (entries.has(one.id)) continue;
-    add(
-      one,
-      undefined,
-      one.isPaused
-        ? "paused"
-        : permission === "granted"
-          ? "queued"
-          : permission
-            ? "needs-permission"
-            : "needs-file",
-    );
-    void showArrived(one);
+    if (entries.has(saved.id)) continue;
+    addEntry(saved, undefined, getRestoredState(saved, permission));
+    void showStoredBytes(saved);
   }
-  next();
+  startQueuedUploads();
 }
 
-/** Shows how much of an interrupted upload has arrived. */
-async function showArrived({ id, upload }: SavedUpload): Promise<void> {
+/** `permission` is undefined if the browser gave no handle for the file. */
+function getRestoredState(
+  saved: SavedUpload,
+  permission: PermissionState | undefined,
+): UploadState {
+  if (saved.isPaused) return "paused";
+  if (permission === "granted") return "queued";
+  return permission ? "needs-permission" : "needs-file";
+}
+
+/** Shows how much of an interrupted upload S3 already has. */
+async function showStoredBytes({ id, upload }: SavedUpload): Promise<void> {
   if (!upload) return;
-  const answer = await call<{ parts: { bytes: number }[] }>("GET", `/api/uploads/${upload}`).catch(
-    () => undefined,
-  );
-  if (answer && !view(id)?.arrived)
-    update(id, { arrived: answer.parts.reduce((sum, part) => sum + part.bytes, 0) });
+  const path = `/api/uploads/${upload}`;
+  const response = await callApi<UploadedParts>("GET", path).catch(() => undefined);
+  if (!response || findView(id)?.uploadedBytes) return;
+  updateView(id, { uploadedBytes: response.parts.reduce((sum, part) => sum + part.bytes, 0) });
 }
 
-export function pause(id: string): void {
+export function pauseUpload(id: string): void {
   const entry = entries.get(id);
   if (!entry) return;
   entry.saved.isPaused = true;
-  void saved.put(entry.saved);
-  update(id, { state: "paused", speed: undefined });
-  entry.stop?.abort();
-  next();
+  void savedUploads.put(entry.saved);
+  updateView(id, { state: "paused", bytesPerSecond: undefined });
+  entry.controller?.abort();
+  startQueuedUploads();
 }
 
-/**
- * Must be called in a click handler. Only then the browser asks whether the page may open the file.
- */
-export async function resume(id: string): Promise<void> {
+/** It must be called in a click handler, because only then the browser asks for file access. */
+export async function resumeUpload(id: string): Promise<void> {
   const entry = entries.get(id);
   if (!entry) return;
   const { handle } = entry.saved;
-  if (!entry.file && handle && (await handle.requestPermission({ mode: "read" })) !== "granted")
+  if (!entry.file && handle && (await handle.requestPermission({ mode: "read" })) !== "granted") {
     return;
+  }
   entry.saved.isPaused = false;
-  void saved.put(entry.saved);
-  update(id, { state: entry.file || handle ? "queued" : "needs-file", error: undefined });
-  next();
+  void savedUploads.put(entry.saved);
+  updateView(id, { state: entry.file || handle ? "queued" : "needs-file", error: undefined });
+  startQueuedUploads();
 }
 
-export function remove(id: string): void {
+export function cancelUpload(id: string): void {
   const entry = entries.get(id);
   if (!entry) return;
-  forget(id);
-  entry.stop?.abort();
-  if (entry.saved.upload)
-    void call("DELETE", `/api/uploads/${entry.saved.upload}`).catch(() => undefined);
-  next();
+  forgetUpload(id);
+  entry.controller?.abort();
+  if (entry.saved.upload) {
+    void callApi("DELETE", `/api/uploads/${entry.saved.upload}`).catch(() => undefined);
+  }
+  startQueuedUploads();
 }
 
-/** Ends all uploads of the user, also those that other browsers began. */
-export async function discardAll(): Promise<void> {
+/** Aborts all uploads of the user, including those that other browsers began. */
+export async function discardAllUploads(): Promise<void> {
   for (const { id, job } of uploads.value) {
     if (job) continue;
-    entries.get(id)?.stop?.abort();
-    forget(id);
+    entries.get(id)?.controller?.abort();
+    forgetUpload(id);
   }
-  await call("DELETE", "/api/uploads");
+  await callApi("DELETE", "/api/uploads");
 }
 
-/** Removes an upload from the page and from the browser's database. */
-export function forget(id: string): void {
+/** Removes an upload from the web app and from the browser's database. */
+export function forgetUpload(id: string): void {
   entries.delete(id);
-  uploads.value = uploads.value.filter((one) => one.id !== id);
-  void saved.delete(id);
+  uploads.value = uploads.value.filter((view) => view.id !== id);
+  void savedUploads.delete(id);
 }
 
-function next(): void {
-  const runs = (id: string) => entries.get(id)?.stop;
-  const running = uploads.value.filter(({ id }) => runs(id)).length;
-  // An upload that waits for the user's other jobs is queued, and runs already.
-  const queued = uploads.value.filter(({ id, state }) => state === "queued" && !runs(id));
-  for (const one of queued.slice(0, Math.max(0, ACTIVE - running))) {
-    const entry = entries.get(one.id);
-    if (entry && !entry.stop) void start(entry);
+function startQueuedUploads(): void {
+  const isRunning = (id: string) => entries.get(id)?.controller;
+  const running = uploads.value.filter(({ id }) => isRunning(id)).length;
+  // An upload that waits for the user's other jobs shows as queued although it is running.
+  const queued = uploads.value.filter(({ id, state }) => state === "queued" && !isRunning(id));
+  for (const view of queued.slice(0, Math.max(0, MAX_ACTIVE_UPLOADS - running))) {
+    const entry = entries.get(view.id);
+    if (entry && !entry.controller) void runUpload(entry);
   }
   void keepScreenOn();
 }
 
-async function start(entry: Entry): Promise<void> {
+async function runUpload(entry: Entry): Promise<void> {
   const { id } = entry.saved;
-  const stop = new AbortController();
-  entry.stop = stop;
+  const controller = new AbortController();
+  entry.controller = controller;
   try {
-    const job = await oneTab(id, stop.signal, () => send(entry, stop.signal));
-    update(id, { job });
-    void saved.delete(id);
+    const job = await runInOneTab(id, controller.signal, () => sendFile(entry, controller.signal));
+    updateView(id, { job });
+    void savedUploads.delete(id);
   } catch (error) {
-    if (!stop.signal.aborted) await fail(entry, error);
+    if (!controller.signal.aborted) await handleFailure(entry, error);
   } finally {
-    if (entry.stop === stop) entry.stop = undefined;
-    next();
+    if (entry.controller === controller) entry.controller = undefined;
+    startQueuedUploads();
   }
 }
 
 /** Only one tab sends a file. When that tab is closed, another one continues. */
-async function oneTab<T>(id: string, signal: AbortSignal, work: () => Promise<T>): Promise<T> {
+async function runInOneTab<T>(id: string, signal: AbortSignal, work: () => Promise<T>): Promise<T> {
   // Browsers have locks only on https and localhost.
   if (!navigator.locks) return work();
   const isFree = await navigator.locks.request(
@@ -253,95 +259,111 @@ async function oneTab<T>(id: string, signal: AbortSignal, work: () => Promise<T>
     { ifAvailable: true },
     async (lock) => lock !== null,
   );
-  if (!isFree) update(id, { state: "other-tab" });
+  if (!isFree) updateView(id, { state: "other-tab" });
+
   return navigator.locks.request(`upload-${id}`, { signal }, async () => {
-    const isOver = !isFree && !(await saved.all()).some((one) => one.id === id);
-    if (!isOver) return work();
-    forget(id);
+    const isFinished = !isFree && !(await savedUploads.list()).some((saved) => saved.id === id);
+    if (!isFinished) return work();
+    forgetUpload(id);
     throw new DOMException("the other tab has finished this upload", "AbortError");
   });
 }
 
-async function send(entry: Entry, signal: AbortSignal): Promise<string> {
-  const upload = entry.saved;
-  const { id, name, bytes, type, recipe, edits } = upload;
-  const waiting = (isWaiting: boolean, cause?: unknown) => {
-    const isBehindOthers = cause instanceof Refused && cause.code === "too-many-jobs";
-    const state = isBehindOthers ? "queued" : isWaiting ? "offline" : "sending";
-    if (!signal.aborted && view(id)?.state !== state)
-      update(id, { state, ...(isWaiting ? { speed: undefined } : {}) });
+/** Begins or resumes the upload, completes it, and returns the id of its job. */
+async function sendFile(entry: Entry, signal: AbortSignal): Promise<string> {
+  const { saved } = entry;
+  const { id, name, bytes, type, recipe, edits } = saved;
+  const onWaiting = (isWaiting: boolean, cause?: unknown) => {
+    if (!signal.aborted) showWaiting(id, isWaiting, cause);
   };
-  waiting(false);
-  entry.file ??= await reopen(upload);
-  if (!upload.upload) {
-    const begun = await persist(
-      () => call<Begun>("POST", "/api/uploads", { name, bytes, type, recipe, edits }, signal),
-      { waiting },
-      signal,
-    );
-    upload.upload = begun.upload;
-    upload.partBytes = begun.part_bytes;
-    await saved.put(upload);
+  onWaiting(false);
+  entry.file ??= await reopenFile(saved);
+
+  if (!saved.upload) {
+    const body = { name, bytes, type, recipe, edits };
+    const begin = () => callApi<Upload>("POST", "/api/uploads", body, signal);
+    const { upload, part_bytes } = await retry(begin, { signal, onWaiting });
+    saved.upload = upload;
+    saved.partBytes = part_bytes;
+    await savedUploads.put(saved);
   }
-  const arrived = (sent: number) => {
-    const now = performance.now();
-    const { samples } = entry;
-    const last = samples.at(-1);
-    // A part that is sent again makes the sum smaller.
-    if (last && (sent < last.bytes || now - last.at < 200) && sent < bytes) return;
-    samples.push({ at: now, bytes: sent });
-    while (samples.length > 2 && now - (samples[0]?.at ?? now) > SPEED_MS) samples.shift();
-    const first = samples[0];
-    const seconds = first ? (now - first.at) / 1000 : 0;
-    update(id, {
-      arrived: sent,
-      speed: first && seconds > 1 ? (sent - first.bytes) / seconds : undefined,
-    });
-  };
+
   entry.samples = [];
-  await sendParts(entry.file, upload.upload, upload.partBytes ?? 0, { arrived, waiting }, signal);
-  update(id, { state: "finishing", arrived: bytes });
-  // The answer can get lost. A second call returns the same job.
-  const path = `/api/uploads/${upload.upload}/complete`;
-  const complete = () => call<JobName>("POST", path, undefined, signal, COMPLETE_MS);
-  const { job } = await persist(complete, { waiting: () => undefined }, signal);
+  await sendParts(entry.file, saved.upload, saved.partBytes ?? 0, {
+    signal,
+    onWaiting,
+    onProgress: (sentBytes) => showProgress(entry, sentBytes),
+  });
+  updateView(id, { state: "finishing", uploadedBytes: bytes });
+
+  // Retrying after a lost response is safe, because a second request returns the same job.
+  const path = `/api/uploads/${saved.upload}/complete`;
+  const complete = () =>
+    callApi<JobReference>("POST", path, undefined, signal, COMPLETE_TIMEOUT_MS);
+  const { job } = await retry(complete, { signal });
   return job;
 }
 
-async function reopen({ handle, bytes, modified }: SavedUpload): Promise<File> {
+function showWaiting(id: string, isWaiting: boolean, cause: unknown): void {
+  let state: UploadState = isWaiting ? "offline" : "sending";
+  if (cause instanceof ApiError && cause.code === "too-many-jobs") state = "queued";
+  if (findView(id)?.state === state) return;
+  updateView(id, isWaiting ? { state, bytesPerSecond: undefined } : { state });
+}
+
+function showProgress({ saved, samples }: Entry, sentBytes: number): void {
+  const now = performance.now();
+  const last = samples.at(-1);
+  if (last && sentBytes < saved.bytes) {
+    // The count drops when a part is sent again, but the progress bar must not move back.
+    if (sentBytes < last.bytes || now - last.at < PROGRESS_INTERVAL_MS) return;
+  }
+
+  samples.push({ at: now, bytes: sentBytes });
+  while (samples.length > 2 && now - samples[0]!.at > SPEED_WINDOW_MS) samples.shift();
+
+  const first = samples[0]!;
+  const elapsedS = (now - first.at) / 1000;
+  const bytesPerSecond = elapsedS > 1 ? (sentBytes - first.bytes) / elapsedS : undefined;
+  updateView(saved.id, { uploadedBytes: sentBytes, bytesPerSecond });
+}
+
+async function reopenFile({ handle, bytes, modified }: SavedUpload): Promise<File> {
   const file = await handle?.getFile().catch(() => undefined);
-  if (!file || file.size !== bytes || file.lastModified !== modified)
-    throw new FileGone("the file has changed");
+  if (!file || file.size !== bytes || file.lastModified !== modified) {
+    throw new FileGoneError("the file has changed");
+  }
   return file;
 }
 
-async function fail(entry: Entry, error: unknown): Promise<void> {
+async function handleFailure(entry: Entry, error: unknown): Promise<void> {
   const { id } = entry.saved;
-  if (error instanceof FileGone) {
+  if (error instanceof FileGoneError) {
     entry.file = undefined;
     delete entry.saved.handle;
-    await saved.put(entry.saved);
-    update(id, {
+    await savedUploads.put(entry.saved);
+    updateView(id, {
       state: "needs-file",
-      speed: undefined,
+      bytesPerSecond: undefined,
       error: "The file was changed, moved or deleted since the upload began.",
     });
     return;
   }
+
   console.error("an upload failed", error);
-  void saved.delete(id);
-  update(id, {
+  void savedUploads.delete(id);
+  updateView(id, {
     state: "failed",
-    speed: undefined,
+    bytesPerSecond: undefined,
     error:
-      error instanceof Refused
+      error instanceof ApiError
         ? error.message
         : "The browser could not send this file. Choose it again.",
   });
 }
 
 /** `crypto.randomUUID` exists only on https and localhost. */
-function randomId(): string {
+function generateId(): string {
   return [...crypto.getRandomValues(new Uint8Array(16))]
     .map((byte) => byte.toString(16).padStart(2, "0"))
     .join("");

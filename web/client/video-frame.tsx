@@ -1,21 +1,21 @@
-// One frame of a video, for results that have no picture of their own.
+// One frame of a video, for results that have no image of their own.
 
 import { useEffect, useRef, useState } from "preact/hooks";
 
-/** Position of the frame, as a part of the video's length. Many videos begin with black. */
+/** The frame is taken at this fraction of the duration, because many videos begin with black. */
 const POSITION = 1 / 3;
 
-interface Properties {
+interface Props {
   source: string;
   label: string;
   onClick: () => void;
 }
 
-export function Still({ source, label, onClick }: Properties) {
+export function VideoFrame({ source, label, onClick }: Props) {
   const frame = useRef<HTMLDivElement>(null);
   const [state, setState] = useState<"unseen" | "seen" | "failed">("unseen");
   useEffect(() => {
-    // A page lists many videos. Only those that the user scrolls to are read.
+    // The list can be long, so a video is only loaded once the user scrolls to it.
     const observer = new IntersectionObserver((entries) => {
       if (!entries.some(({ isIntersecting }) => isIntersecting)) return;
       observer.disconnect();
@@ -24,6 +24,7 @@ export function Still({ source, label, onClick }: Properties) {
     if (frame.current) observer.observe(frame.current);
     return () => observer.disconnect();
   }, []);
+
   if (state === "failed") return null;
   return (
     <div ref={frame} class="poster frame" role="img" aria-label={label} onClick={onClick}>

@@ -3,13 +3,13 @@
 import type { Signal } from "@preact/signals";
 
 /** Resolves with the signal's value as soon as there is one. */
-export async function filled(signal: Signal<string | undefined>): Promise<string> {
+export async function waitForValue(signal: Signal<string | undefined>): Promise<string> {
   if (signal.value) return signal.value;
-  return new Promise((done) => {
-    const stop = signal.subscribe((value) => {
+  return new Promise((resolve) => {
+    const unsubscribe = signal.subscribe((value) => {
       if (!value) return;
-      stop();
-      done(value);
+      unsubscribe();
+      resolve(value);
     });
   });
 }

@@ -1,42 +1,46 @@
-// The page behind a shared link: one video, for everybody who has the address.
+// The view behind a share link, which shows one video to everybody who has the link.
 
 import { useEffect, useRef, useState } from "preact/hooks";
-import { call, Refused } from "./api.ts";
+import type { SharedVideo } from "../service/schema.ts";
+import { ApiError, callApi } from "./api.ts";
 import { CaptionsTrack } from "./captions.tsx";
-import { addressOf, find, main, playable } from "./job.ts";
+import { formatBytes, formatDate, formatDuration } from "./format.ts";
+import { findMainOutput, findOutput, findPlayableOutput, getOutputUrl } from "./job.ts";
 import type { Result } from "./job.ts";
-import { load } from "./media.ts";
+import { loadMedia } from "./media.ts";
 import type { Tracks } from "./media.ts";
-import { Pictures } from "./thumbnails.tsx";
-import { date, size, span } from "./format.ts";
+import { Thumbnails } from "./thumbnails.tsx";
 import { TrackMenus } from "./tracks.tsx";
 import { Warning } from "./warning.tsx";
-import type { SharedVideo } from "../service/schema.ts";
 
-const RELOAD_MS = 3000;
+const POLL_INTERVAL_MS = 3000;
 
 export function Watch({ path }: { path: string }) {
   const [video, setVideo] = useState<SharedVideo>();
   const [problem, setProblem] = useState<string>();
   const isOpen = video?.is_final === false;
   useEffect(() => {
-    const read = () =>
-      call<SharedVideo>("GET", path).then(setVideo, (error: unknown) => {
-        if (isOpen && !(error instanceof Refused && !error.isTemporary)) return;
+    const loadVideo = () =>
+      callApi<SharedVideo>("GET", path).then(setVideo, (error: unknown) => {
+        const isPermanent = error instanceof ApiError && !error.isTemporary;
+        if (isOpen && !isPermanent) return;
         setProblem(
-          error instanceof Refused
+          error instanceof ApiError
             ? error.message
             : "The server cannot be reached. Check the network, then load the page again.",
         );
       });
-    if (!video) void read();
-    // A broadcast becomes its recording, and a video gets its captions.
-    const timer = isOpen ? setInterval(read, RELOAD_MS) : undefined;
+
+    if (!video) void loadVideo();
+    // Polling notices when a broadcast becomes its recording, or a video gets its captions.
+    const timer = isOpen ? setInterval(loadVideo, POLL_INTERVAL_MS) : undefined;
     return () => clearInterval(timer);
   }, [path, isOpen]);
+
   useEffect(() => {
     if (video) document.title = `${video.file} – vp`;
   }, [video]);
+
   if (problem) {
     return (
       <main class="watch">
@@ -46,8 +50,9 @@ export function Watch({ path }: { path: string }) {
     );
   }
   if (!video) return <main class="watch" />;
+
   const result = { ...video, files: `${path}/files/` };
-  const saved = main(result);
+  const download = findMainOutput(result);
   return (
     <main class="watch">
       {video.live ? (
@@ -58,13 +63,13 @@ export function Watch({ path }: { path: string }) {
       <h1>{video.file}</h1>
       <p>
         {video.live && (video.live.has_ended ? "The broadcast has ended. " : "Live. ")}
-        {video.duration_s ? `${span(video.duration_s)}. ` : ""}Shared until{" "}
-        {date(video.expires_unix_ms)}.
+        {video.duration_s ? `${formatDuration(video.duration_s)}. ` : ""}Shared until{" "}
+        {formatDate(video.expires_unix_ms)}.
       </p>
       <Warning title="Note:" text={video.reason} />
-      {saved && (
-        <a class="button" href={`${addressOf(result, saved)}?download`}>
-          Download ({size(saved.bytes)})
+      {download && (
+        <a class="button" href={`${getOutputUrl(result, download)}?download`}>
+          Download ({formatBytes(download.bytes)})
         </a>
       )}
     </main>
@@ -75,7 +80,7 @@ function LiveMedia({ name, path }: { name: string; path: string | undefined }) {
   const player = useRef<HTMLVideoElement>(null);
   useEffect(() => {
     if (!player.current || !path) return undefined;
-    return load(player.current, `${path}/live/live.m3u8`, { onTracks: () => undefined });
+    return loadMedia(player.current, `${path}/live/live.m3u8`, { onTracks: () => undefined });
   }, [path]);
   // Without a click, browsers play only silently.
   return <video ref={player} controls autoplay muted playsinline aria-label={name} />;
@@ -84,34 +89,37 @@ function LiveMedia({ name, path }: { name: string; path: string | undefined }) {
 function Media({ result }: { result: Result }) {
   const player = useRef<HTMLMediaElement>(null);
   const [tracks, onTracks] = useState<Tracks>();
-  const media = playable(result);
-  const poster = find(result, "poster");
-  const source = media && addressOf(result, media);
+  const media = findPlayableOutput(result);
+  const poster = findOutput(result, "poster");
+  const source = media && getOutputUrl(result, media);
   useEffect(
-    () => (player.current && source ? load(player.current, source, { onTracks }) : undefined),
+    () => (player.current && source ? loadMedia(player.current, source, { onTracks }) : undefined),
     [source],
   );
+
   const play = (seconds: number) => {
     if (!player.current) return;
     player.current.currentTime = seconds;
     player.current.play().catch(() => undefined);
   };
-  const common = {
+
+  const mediaProps = {
     ref: player as never,
     controls: true,
     preload: "metadata" as const,
     "aria-label": result.file,
   };
+
   return (
     <>
-      {media?.kind === "audio" && <audio {...common} />}
+      {media?.kind === "audio" && <audio {...mediaProps} />}
       {media && media.kind !== "audio" && (
-        <video {...common} playsinline poster={poster && addressOf(result, poster)}>
+        <video {...mediaProps} playsinline poster={poster && getOutputUrl(result, poster)}>
           <CaptionsTrack result={result} />
         </video>
       )}
       <TrackMenus tracks={tracks} />
-      <Pictures result={result} play={media && play} hasPlayer={media !== undefined} />
+      <Thumbnails result={result} play={media && play} hasPlayer={media !== undefined} />
     </>
   );
 }

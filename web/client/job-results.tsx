@@ -1,0 +1,215 @@
+// The parts of a job's card that show how it has ended and what it has produced.
+
+import { useState } from "preact/hooks";
+import type { Job } from "../service/schema.ts";
+import { getDeletionDate } from "./account.tsx";
+import { callApi } from "./api.ts";
+import { describeEdits } from "./edits.tsx";
+import { removeJob, serverNow } from "./events.ts";
+import { formatBytes, formatDuration } from "./format.ts";
+import {
+  findMainOutput,
+  findOutput,
+  findPlayableOutput,
+  getOutputUrl,
+  isFinished,
+  toResult,
+} from "./job.ts";
+import type { Result } from "./job.ts";
+import { copyText, runAction, showNotices } from "./notices.ts";
+import { OutputList } from "./output-list.tsx";
+import { ClosePlayer, getPlayback, selectedPlayback } from "./player.tsx";
+import { isOwn } from "./session.tsx";
+import { ShareButton, ShareNote } from "./share.tsx";
+import { Thumbnails } from "./thumbnails.tsx";
+import { Warning } from "./warning.tsx";
+
+export function Outcome({ job }: { job: Job }) {
+  const result = toResult(job);
+  const deletionDate = getDeletionDate(job, serverNow());
+  const processingS = job.closed_unix_ms
+    ? (job.closed_unix_ms - job.submitted_unix_ms) / 1000
+    : undefined;
+
+  return (
+    <>
+      <h3>{job.file}</h3>
+      {job.state === "done" && (
+        <p>
+          <b>Done.</b>{" "}
+          {[
+            job.duration_s && describeContents(result, job.duration_s),
+            processingS && !job.is_broadcast && `processed in ${formatDuration(processingS)}`,
+          ]
+            .filter(Boolean)
+            .join(", ")}
+          {deletionDate && `. Will be deleted on ${deletionDate}`}
+        </p>
+      )}
+      {job.state === "done" && <Warning title="Note:" text={job.reason} />}
+      {job.state === "failed" && <p>{job.reason ?? "The video could not be processed."}</p>}
+      {job.state === "cancelled" && <p>Cancelled</p>}
+      <EditsNote job={job} />
+    </>
+  );
+}
+
+export function Results({ job }: { job: Job }) {
+  const result = toResult(job);
+  const media = findPlayableOutput(result);
+  const download = findMainOutput(result);
+  const poster = findOutput(result, "poster");
+
+  const watch = (seconds: number) => {
+    if (!media) return;
+    const posterUrl = poster && getOutputUrl(result, poster);
+    selectedPlayback.value = {
+      job: job.job,
+      source: getOutputUrl(result, media),
+      seconds,
+      isAudio: media.kind === "audio",
+      poster: posterUrl,
+    };
+  };
+
+  const hasPlayer = getPlayback(job) !== undefined;
+  return (
+    <>
+      <Thumbnails result={result} play={media && watch} hasPlayer={hasPlayer} />
+      <div class="actions">
+        {hasPlayer && <ClosePlayer job={job} />}
+        {media && !hasPlayer && (
+          <button
+            type="button"
+            class="primary"
+            onClick={() => watch(0)}
+            aria-label={`Play ${job.file}`}
+          >
+            Play
+          </button>
+        )}
+        {download && (
+          <a
+            class="button"
+            href={`${getOutputUrl(result, download)}?download`}
+            aria-label={`Download ${job.file}, ${formatBytes(download.bytes)}`}
+          >
+            Download ({formatBytes(download.bytes)})
+          </a>
+        )}
+        {isOwn(job) && job.outputs.length > 0 && <ShareButton job={job} />}
+        {isOwn(job) && isFinished(job) && job.state !== "done" && !job.is_broadcast && (
+          <button
+            type="button"
+            onClick={() => runAction(() => callApi("POST", `/api/jobs/${job.job}/retry`))}
+            aria-label={`Try again: ${job.file}`}
+          >
+            Try again
+          </button>
+        )}
+        {job.state === "failed" && (
+          <button
+            type="button"
+            onClick={() => runAction(() => copyDetails(job))}
+            aria-label={`Copy error details of ${job.file}`}
+          >
+            Copy error details
+          </button>
+        )}
+        {isOwn(job) && isFinished(job) && <DeleteButton job={job} />}
+      </div>
+      <ShareNote job={job} />
+      {job.outputs.length > 1 && <OutputList result={result} />}
+    </>
+  );
+}
+
+/** Asks before it deletes, because this cannot be undone. */
+function DeleteButton({ job }: { job: Job }) {
+  const [isConfirming, setConfirming] = useState(false);
+  if (!isConfirming) {
+    return (
+      <button
+        type="button"
+        class="trailing"
+        onClick={() => setConfirming(true)}
+        aria-label={`Delete ${job.file}`}
+      >
+        Delete
+      </button>
+    );
+  }
+
+  return (
+    <span class="trailing confirm" role="group" aria-label={`Delete ${job.file}?`}>
+      Delete the original and all results?
+      <button
+        type="button"
+        class="danger"
+        onClick={() =>
+          runAction(() => callApi("DELETE", `/api/jobs/${job.job}`).then(() => removeJob(job.job)))
+        }
+      >
+        Delete forever
+      </button>
+      <button type="button" ref={(button) => button?.focus()} onClick={() => setConfirming(false)}>
+        Keep
+      </button>
+    </span>
+  );
+}
+
+async function copyDetails(job: Job): Promise<void> {
+  const lines = [
+    job.is_broadcast ? `broadcast: ${job.file}` : `file: ${job.file} (${job.bytes} bytes)`,
+    `recipe: ${job.recipe}`,
+    `job: ${job.job}`,
+    `reason: ${job.reason}`,
+    ...describeFailedAttempts(job),
+  ];
+  await copyText(lines.join("\n"));
+  showNotices("The error details are in the clipboard.");
+}
+
+/** Returns a text such as `42 min of 360p video`, depending on the recipe's outputs. */
+function describeContents(result: Result, seconds: number): string {
+  const media = findPlayableOutput(result);
+  const height = /^\d+p\b/.exec(media?.name ?? "")?.[0];
+  const descriptions = {
+    audio: "audio",
+    excerpt: "video, shown in a short preview",
+    transcode: height ? `${height} video` : "video",
+    hls: "video in several resolutions",
+  };
+  const hasImages = findOutput(result, "poster", "contact_sheet", "thumbnails");
+  const content =
+    descriptions[media?.kind as keyof typeof descriptions] ??
+    (hasImages ? "video, shown in images" : "video");
+  return `${formatDuration(seconds)} of ${content}`;
+}
+
+export function FailedAttempts({ job }: { job: Job }) {
+  if (!job.failed_attempts.length) return null;
+  return (
+    <details>
+      <summary>{job.state === "done" ? "Steps that were repeated" : "Failed attempts"}</summary>
+      <ul>
+        {describeFailedAttempts(job).map((line) => (
+          <li key={line}>{line}</li>
+        ))}
+      </ul>
+    </details>
+  );
+}
+
+function describeFailedAttempts(job: Job): string[] {
+  return job.failed_attempts.map((failure) => {
+    const worker = failure.worker ?? "an unknown worker";
+    return `Attempt ${failure.attempt} of ${failure.task} failed on ${worker}: ${failure.reason}`;
+  });
+}
+
+export function EditsNote({ job }: { job: Job }) {
+  const text = describeEdits(job.edits);
+  return text ? <p>Edited: {text}</p> : null;
+}
