@@ -8,12 +8,12 @@ import { after, afterEach, test } from "node:test";
 import { EventQueue } from "../service/events.ts";
 import { OpenRequest } from "../service/open-requests.ts";
 import { keys } from "../service/records.ts";
-import { client } from "./support/api-client.ts";
-import { video } from "./support/fake-pipeline.ts";
-import { buckets, FAKE_CLOCK, stand, until } from "./support/harness.ts";
+import { createApiClient } from "./support/api-client.ts";
+import { submitVideo } from "./support/fake-pipeline.ts";
+import { buckets, FAKE_CLOCK, startHarness, waitUntil } from "./support/harness.ts";
 
-const on = await stand(FAKE_CLOCK);
-after(() => on.stop());
+const harness = await startHarness(FAKE_CLOCK);
+after(() => harness.stop());
 
 const CHUNKED = "transfer-encoding: chunked";
 const sockets: Socket[] = [];
@@ -24,61 +24,69 @@ function formatHead(line: string, ...headers: string[]): string {
   return [`${line} HTTP/1.1`, "host: vp", ...headers, "", ""].join("\r\n");
 }
 
-/** Sends this text on a new connection, which stays open. Returns the first answer's status. */
-async function send(text: string): Promise<number> {
-  const socket = connect(Number(new URL(on.url).port), "127.0.0.1").on("error", () => undefined);
+/** Sends this text on a new connection, which stays open. Returns the first response's status. */
+async function sendRaw(text: string): Promise<number> {
+  const socket = connect(Number(new URL(harness.url).port), "127.0.0.1").on(
+    "error",
+    () => undefined,
+  );
   sockets.push(socket);
   socket.write(text);
-  const [answer] = await once(socket, "data");
-  return Number(String(answer).split(" ")[1]);
+  const [response] = await once(socket, "data");
+  return Number(String(response).split(" ")[1]);
 }
 
 test("a body is read only after the sign-in is checked, and only up to its limit", async () => {
-  assert.equal(await send(formatHead("POST /api/watermarks", CHUNKED)), 401);
-  assert.equal(await send(formatHead("POST /api/session", "content-length: 70000")), 413);
+  assert.equal(await sendRaw(formatHead("POST /api/watermarks", CHUNKED)), 401);
+  assert.equal(await sendRaw(formatHead("POST /api/session", "content-length: 70000")), 413);
   const chunk = `20000\r\n${"a".repeat(0x20000)}\r\n`;
-  assert.equal(await send(formatHead("POST /api/session", CHUNKED) + chunk), 413);
+  assert.equal(await sendRaw(formatHead("POST /api/session", CHUNKED) + chunk), 413);
 });
 
 test("a user's unfinished bodies are limited, also from many addresses", async () => {
-  const cookie = `cookie: ${await on.user("anna")}`;
-  const answers = Array.from({ length: 12 }, (_, number) =>
-    send(formatHead("POST /api/watermarks", cookie, CHUNKED, `x-forwarded-for: 192.0.2.${number}`)),
+  const cookie = `cookie: ${await harness.createUser("anna")}`;
+  const responses = Array.from({ length: 12 }, (_, number) =>
+    sendRaw(
+      formatHead("POST /api/watermarks", cookie, CHUNKED, `x-forwarded-for: 192.0.2.${number}`),
+    ),
   );
-  assert.equal(await Promise.race(answers), 429);
+  assert.equal(await Promise.race(responses), 429);
 });
 
-test("unsent answers count for their address until the connection is closed", async () => {
-  const cookie = await on.user("bert");
-  const { ask } = client(on.url, cookie);
-  const { id } = await video(on, "a.mp4", Date.now(), "bert");
+test("unsent responses count for their address until the connection is closed", async () => {
+  const cookie = await harness.createUser("bert");
+  const { request } = createApiClient(harness.url, cookie);
+  const { id } = await submitVideo(harness, "a.mp4", Date.now(), "bert");
   const closed = { state: "done", outputs: [{ name: "a.vtt" }] };
-  await on.put(buckets.results, keys.closed(id), JSON.stringify(closed));
-  await on.put(buckets.results, keys.output(id, "a.vtt"), "a".repeat(3.9e6));
-  const { share } = (await ask("POST", `/api/jobs/${id}/share`, { days: 1 })).body;
+  await harness.put(buckets.results, keys.closed(id), JSON.stringify(closed));
+  await harness.put(buckets.results, keys.output(id, "a.vtt"), "a".repeat(3.9e6));
+  const { share } = (await request("POST", `/api/jobs/${id}/share`, { days: 1 })).body;
   const path = `${share.path.replace("/watch/", "/api/shared/")}/files/a.vtt`;
   const readFrom = async (address: string) =>
-    (await ask("HEAD", path, undefined, { "x-forwarded-for": address })).status;
+    (await request("HEAD", path, undefined, { "x-forwarded-for": address })).status;
 
   // They wait behind a stream of events, so the size of the kernel's buffers does not matter.
   const events = formatHead("GET /api/events", `cookie: ${cookie}`);
   const subtitles = formatHead(`GET ${path}`, "x-forwarded-for: 198.51.100.1");
-  await until("the address is refused", async () => {
-    await send(events + subtitles.repeat(4));
+  await waitUntil("the address is refused", async () => {
+    await sendRaw(events + subtitles.repeat(4));
     return (await readFrom("198.51.100.1")) === 429;
   });
   assert.equal(await readFrom("198.51.100.2"), 200);
   closeAll();
-  await until("it is served again", async () => (await readFrom("198.51.100.1")) === 200);
+  await waitUntil("it is served again", async () => (await readFrom("198.51.100.1")) === 200);
 });
 
 test("a connection with too many unanswered requests is closed", async () => {
-  const socket = connect(Number(new URL(on.url).port), "127.0.0.1").on("error", () => undefined);
-  let answers = "";
-  socket.on("data", (data) => (answers += data));
+  const socket = connect(Number(new URL(harness.url).port), "127.0.0.1").on(
+    "error",
+    () => undefined,
+  );
+  let responses = "";
+  socket.on("data", (data) => (responses += data));
   socket.write(formatHead("GET /healthz").repeat(100));
-  await until("it is closed", () => socket.closed);
-  assert.ok((answers.match(/200 OK/g) ?? []).length <= 8);
+  await waitUntil("it is closed", () => socket.closed);
+  assert.ok((responses.match(/200 OK/g) ?? []).length <= 8);
 });
 
 test("anonymous clients with many addresses leave memory for users", () => {
@@ -95,21 +103,21 @@ test("anonymous clients with many addresses leave memory for users", () => {
 });
 
 test("right passwords have a limit too", async () => {
-  await on.user("carl");
-  const { ask } = client(on.url, "");
-  const signIn = () => ask("POST", "/api/session", { user: "carl", password: "carl" });
+  await harness.createUser("carl");
+  const { request } = createApiClient(harness.url, "");
+  const signIn = () => request("POST", "/api/session", { user: "carl", password: "carl" });
   for (let count = 1; count < 30; count++) assert.equal((await signIn()).status, 200);
   assert.equal((await signIn()).status, 429);
 });
 
 test("streams of events need GET, and a user has only 20", async () => {
-  const cookie = `cookie: ${await on.user("dora")}`;
-  assert.equal(await send(formatHead("HEAD /api/events", cookie)), 405);
-  const open = () => send(formatHead("GET /api/events", cookie));
+  const cookie = `cookie: ${await harness.createUser("dora")}`;
+  assert.equal(await sendRaw(formatHead("HEAD /api/events", cookie)), 405);
+  const open = () => sendRaw(formatHead("GET /api/events", cookie));
   for (let count = 0; count < 20; count++) assert.equal(await open(), 200);
   assert.equal(await open(), 429);
   closeAll();
-  await until("a new one opens", async () => (await open()) === 200);
+  await waitUntil("a new one opens", async () => (await open()) === 200);
 });
 
 test("a stream of events ends when nobody reads it", async () => {
@@ -127,24 +135,24 @@ test("a stream of events must be renewed after five minutes", async (t) => {
 });
 
 test("dots in a key or an upload's id reach no other object", async () => {
-  const { ask } = client(on.url, await on.user("eve"));
+  const { request } = createApiClient(harness.url, await harness.createUser("eve"));
   const { uploads } = buckets;
   const encode = (name: string) => Buffer.from(name).toString("base64url");
-  await on.put(uploads, "ours.mp4", "video");
+  await harness.put(uploads, "ours.mp4", "video");
   for (const key of ["eve/../ours.mp4", "eve/./a", "eve/a/b", `eve/${crypto.randomUUID()}/..`]) {
-    const answer = await ask("POST", `/api/uploads/${encode(`${key}\n1`)}/complete`);
-    assert.equal(answer.body.code, "upload-unknown", key);
+    const response = await request("POST", `/api/uploads/${encode(`${key}\n1`)}/complete`);
+    assert.equal(response.body.code, "upload-unknown", key);
   }
 
-  const begun = await ask("POST", "/api/uploads", { name: "a", bytes: 1, recipe: "web" });
-  const [ownKey] = Buffer.from(begun.body.upload, "base64url").toString().split("\n");
+  const created = await request("POST", "/api/uploads", { name: "a", bytes: 1, recipe: "web" });
+  const [ownKey] = Buffer.from(created.body.upload, "base64url").toString().split("\n");
   for (const id of ["../other", "other"]) {
     const path = `/api/uploads/${encode(`${ownKey}\n${id}`)}/parts`;
-    assert.equal((await ask("POST", path, { number: 1, crc32: "AAAAAA==" })).status, 410, id);
+    assert.equal((await request("POST", path, { number: 1, crc32: "AAAAAA==" })).status, 410, id);
   }
 
-  assert.equal(await on.store.head(uploads, "eve/../ours.mp4"), undefined);
-  await assert.rejects(on.store.delete(uploads, ["eve/../ours.mp4"]), /has the segment/);
-  await assert.rejects(on.store.put(uploads, "eve/../ours.mp4", ""), /has the segment/);
-  await assert.rejects(on.store.list(uploads, "eve/../"), /has the segment/);
+  assert.equal(await harness.store.head(uploads, "eve/../ours.mp4"), undefined);
+  await assert.rejects(harness.store.delete(uploads, ["eve/../ours.mp4"]), /has the segment/);
+  await assert.rejects(harness.store.put(uploads, "eve/../ours.mp4", ""), /has the segment/);
+  await assert.rejects(harness.store.list(uploads, "eve/../"), /has the segment/);
 });

@@ -6,28 +6,36 @@ import { mkdtemp, readFile, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { after, test } from "node:test";
-import { accessibilityFaults, choose, newPage, openBrowser } from "./support/browser.ts";
-import { client } from "./support/api-client.ts";
-import { DEADLINE_MS } from "./support/deadline.ts";
-import { buckets, stand } from "./support/harness.ts";
 import { checkEdits, parseTime } from "../service/edits.ts";
-import { jobId } from "../service/ids.ts";
+import { computeUploadJobId } from "../service/ids.ts";
 import { keys } from "../service/records.ts";
 import { MAX_WATERMARKS } from "../service/watermarks.ts";
+import { createApiClient } from "./support/api-client.ts";
+import {
+  chooseFiles,
+  findAccessibilityViolations,
+  newPage,
+  openBrowser,
+  openSignedIn,
+} from "./support/browser.ts";
+import { DEADLINE_MS } from "./support/deadline.ts";
+import { buckets, startHarness } from "./support/harness.ts";
 
 const directory = await mkdtemp(path.join(tmpdir(), "vp-edits-"));
-const [on, browser] = await Promise.all([stand(), openBrowser()]);
+const [harness, browser] = await Promise.all([startHarness(), openBrowser()]);
 after(async () => {
   await browser.close();
-  await on.stop();
+  await harness.stop();
   await rm(directory, { recursive: true });
 });
 
-function make(name: string, source: string): string {
+function generateFile(name: string, source: string): string {
   execFileSync("ffmpeg", ["-v", "error", "-f", "lavfi", "-i", source, path.join(directory, name)]);
   return path.join(directory, name);
 }
-const [logo, clip] = [make("logo.png", "testsrc=d=0.04"), make("clip.mp4", "color=d=20:r=1")];
+
+const logo = generateFile("logo.png", "testsrc=d=0.04");
+const clip = generateFile("clip.mp4", "color=d=20:r=1");
 const png = await readFile(logo);
 
 test("the rules and the job ids are those of the pipeline", async () => {
@@ -36,84 +44,90 @@ test("the rules and the job ids are those of the pipeline", async () => {
   for (const [text, seconds] of times) assert.equal(parseTime(text) ?? null, seconds, text);
   for (const [given, problem] of edits) assert.equal(checkEdits(given) ?? null, problem);
   const settings = { recipe: "web", edits: '{"end_s":5}' };
-  assert.equal(jobId("up", "a.mp4", "abc", settings), "da893c5334788cf23a57");
+  assert.equal(computeUploadJobId("up", "a.mp4", "abc", settings), "da893c5334788cf23a57");
 });
 
 test("wrong edits begin no upload, and a retry keeps the right ones", async () => {
-  const { ask, send } = client(on.url, await on.user("anna"));
-  const other = client(on.url, await on.user("bert"));
-  const { image } = (await ask("POST", "/api/watermarks", { png: png.toString("base64") })).body;
+  const { request, sendPart } = createApiClient(harness.url, await harness.createUser("anna"));
+  const other = createApiClient(harness.url, await harness.createUser("bert"));
+  const { image } = (await request("POST", "/api/watermarks", { png: png.toString("base64") }))
+    .body;
   const file = { name: "a.mp4", bytes: 1, recipe: "web" };
-  for (const [who, edits, code] of [
-    [ask, { start_s: 9, end_s: 3 }, "bad-edits"],
-    [ask, { speed: 2 }, "bad-request"],
-    [other.ask, { watermark: { image } }, "bad-edits"],
-  ] as const)
-    assert.equal((await who("POST", "/api/uploads", { ...file, edits })).body.code, code);
-  assert.equal((await ask("GET", "/api/me")).body.unfinished_uploads, 0);
+  for (const [requestAs, edits, code] of [
+    [request, { start_s: 9, end_s: 3 }, "bad-edits"],
+    [request, { speed: 2 }, "bad-request"],
+    [other.request, { watermark: { image } }, "bad-edits"],
+  ] as const) {
+    assert.equal((await requestAs("POST", "/api/uploads", { ...file, edits })).body.code, code);
+  }
+  assert.equal((await request("GET", "/api/me")).body.unfinished_uploads, 0);
 
   const edits = { end_s: 5, watermark: { image } };
-  const { upload } = (await ask("POST", "/api/uploads", { ...file, edits })).body;
-  await send(upload, 1, new Uint8Array(1));
-  const { job } = (await ask("POST", `/api/uploads/${upload}/complete`)).body;
-  await on.put(buckets.results, keys.closed(job), '{"state":"failed","closed_unix_ms":1}');
-  const again = (await ask("POST", `/api/jobs/${job}/retry`)).body.job;
-  assert.deepEqual((await ask("GET", `/api/jobs/${again}`)).body.edits, edits);
+  const { upload } = (await request("POST", "/api/uploads", { ...file, edits })).body;
+  await sendPart(upload, 1, new Uint8Array(1));
+  const { job } = (await request("POST", `/api/uploads/${upload}/complete`)).body;
+  await harness.put(buckets.results, keys.closed(job), '{"state":"failed","closed_unix_ms":1}');
+  const retriedId = (await request("POST", `/api/jobs/${job}/retry`)).body.job;
+  assert.deepEqual((await request("GET", `/api/jobs/${retriedId}`)).body.edits, edits);
 });
 
 test("the images of a user are limited in kind, size and number", async () => {
-  const { ask } = client(on.url, await on.user("carl"));
+  const { request } = createApiClient(harness.url, await harness.createUser("carl"));
   const add = async (...parts: Buffer[]) =>
-    (await ask("POST", "/api/watermarks", { png: Buffer.concat(parts).toString("base64") })).status;
+    (await request("POST", "/api/watermarks", { png: Buffer.concat(parts).toString("base64") }))
+      .status;
+
   assert.equal(await add(png.subarray(0, 100)), 400);
   assert.equal(await add(png, Buffer.alloc(1_000_000)), 400);
   assert.equal(await add(png, Buffer.alloc(900_000)), 200);
-  for (let at = 0; at < MAX_WATERMARKS; at++) assert.equal(await add(png, Buffer.alloc(at)), 200);
-  const stored = await on.store.list(buckets.results, keys.watermark("carl", ""));
+  for (let index = 0; index < MAX_WATERMARKS; index++) {
+    assert.equal(await add(png, Buffer.alloc(index)), 200);
+  }
+  const stored = await harness.store.list(buckets.results, keys.watermark("carl", ""));
   assert.equal(stored.length, MAX_WATERMARKS);
 });
 
 test("the form refuses wrong values before the upload, and edits one upload", async () => {
   const page = await newPage(browser);
-  await page
-    .context()
-    .addCookies([{ name: "vp", value: (await on.user("dora")).slice(3), url: on.url }]);
-  page.on("pageerror", (error) => assert.fail(`the page failed: ${error.message}`));
   await page.clock.install();
-  await page.goto(on.url);
+  await openSignedIn(page, harness.url, await harness.createUser("dora"));
   await page.getByText("Trim, loudness, watermark").click();
-  const [start, end] = [page.getByLabel("Start"), page.getByLabel("End", { exact: true })];
+  const start = page.getByLabel("Start");
+  const end = page.getByLabel("End", { exact: true });
   await start.fill("soon");
-  await choose(page, clip);
+  await chooseFiles(page, clip);
   await page.getByText("Nothing was uploaded, because an edit is wrong. Write a time").waitFor();
+
   await start.fill("0:30");
   // The web app skips this check if the browser needs too long to read the duration.
   await page.clock.pauseAt(Date.now() + DEADLINE_MS);
-  await choose(page, clip);
+  await chooseFiles(page, clip);
   await page.getByText('"clip.mp4" lasts only 0:20').waitFor();
   await page.clock.resume();
   await page.getByLabel("Watermark").setInputFiles(clip);
   await page.getByText("The watermark is not a complete PNG.").waitFor();
-  assert.deepEqual(await on.store.list(buckets.uploads, "dora/"), []);
+  assert.deepEqual(await harness.store.list(buckets.uploads, "dora/"), []);
 
   await start.fill("1.5");
   await end.fill("0:10");
   await page.getByLabel("Loudness").selectOption("-16");
   await page.getByLabel("Watermark").setInputFiles(logo);
   await page.getByLabel("Position").selectOption("top-left");
-  assert.deepEqual(await accessibilityFaults(page), []);
-  await choose(page, clip);
+  assert.deepEqual(await findAccessibilityViolations(page), []);
+
+  await chooseFiles(page, clip);
   await page
     .locator("article")
     .getByText("Edited: from 0:01.5 to 0:10, −16 LUFS, watermark")
     .waitFor();
   await page.getByText("The next upload is edited: −16 LUFS, watermark").waitFor();
-  const [upload] = await on.store.list(buckets.uploads, "dora/");
+
+  const [upload] = await harness.store.list(buckets.uploads, "dora/");
   const { watermark } = JSON.parse(
-    (await on.store.head(buckets.uploads, upload!.key))!.metadata["vp-edits"]!,
+    (await harness.store.head(buckets.uploads, upload!.key))!.metadata["vp-edits"]!,
   );
   assert.deepEqual([watermark.position, watermark.size_percent], ["top-left", 20]);
-  assert.ok(await on.store.head(buckets.results, keys.watermark("dora", watermark.image)));
+  assert.ok(await harness.store.head(buckets.results, keys.watermark("dora", watermark.image)));
   await page.getByRole("button", { name: "Clear edits" }).click();
   await page.getByText("Trim, loudness, watermark").waitFor();
 });

@@ -1,7 +1,7 @@
-// For tests/bench: uploads the file that its argument names through the page of a running region.
+// For tests/bench: uploads the file that its argument names through a running region's web app.
 // Prints a line when the upload is complete, and one when the video plays.
 
-import { choose, DESKTOP, openBrowser, signIn } from "./support/browser.ts";
+import { chooseFiles, DESKTOP, openBrowser, signIn } from "./support/browser.ts";
 
 const { VP_WEB_URL = "", VP_WEB_USER = "", VP_WEB_PASSWORD = "" } = process.env;
 
@@ -11,13 +11,13 @@ try {
   await page.goto(VP_WEB_URL);
   await signIn(page, VP_WEB_USER, VP_WEB_PASSWORD);
   const completed = page.waitForResponse(
-    (answer) => /\/complete$/.test(answer.url()) && answer.ok(),
+    (response) => /\/complete$/.test(response.url()) && response.ok(),
     { timeout: 600_000 },
   );
-  await choose(page, process.argv[2] ?? "");
-  const answer = await completed;
+  await chooseFiles(page, process.argv[2] ?? "");
+  const response = await completed;
   const uploaded = Date.now();
-  const { job } = await answer.json();
+  const { job } = await response.json();
   console.log(JSON.stringify({ job, unix_ms: uploaded }));
 
   // A player skips a gap before the first frame without playing.

@@ -5,8 +5,15 @@ import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { after, test } from "node:test";
-import { accessibilityFaults, newPage, openBrowser, positionIn, signIn } from "./support/browser.ts";
-import { end, until } from "./support/harness.ts";
+import {
+  findAccessibilityViolations,
+  newPage,
+  openBrowser,
+  readPosition,
+  signIn,
+  waitForPosition,
+} from "./support/browser.ts";
+import { stopProcess } from "./support/harness.ts";
 import { vpctl } from "./support/vpctl.ts";
 
 const { VP_WEB_URL = "", VP_WEB_USER = "", VP_WEB_PASSWORD = "", VP_CLIP = "" } = process.env;
@@ -14,11 +21,11 @@ const { VP_WEB_URL = "", VP_WEB_USER = "", VP_WEB_PASSWORD = "", VP_CLIP = "" } 
 const browser = await openBrowser();
 after(() => browser.close());
 
-function send(url: string) {
-  const words = ["-v", "quiet", "-re", "-i", VP_CLIP, "-c", "copy", "-f", "flv", url];
-  const publisher = spawn("ffmpeg", words, { stdio: "ignore" });
-  after(() => end(publisher, "SIGKILL"));
-  return { ended: once(publisher, "exit"), runs: () => publisher.exitCode === null };
+function publish(url: string) {
+  const args = ["-v", "quiet", "-re", "-i", VP_CLIP, "-c", "copy", "-f", "flv", url];
+  const publisher = spawn("ffmpeg", args, { stdio: "ignore" });
+  after(() => stopProcess(publisher, "SIGKILL"));
+  return { ended: once(publisher, "exit"), isRunning: () => publisher.exitCode === null };
 }
 
 test("a live stream plays while a worker is terminated, and then its recording does", async () => {
@@ -33,20 +40,19 @@ test("a live stream plays while a worker is terminated, and then its recording d
   const [server, key] = await stream.locator("code").allTextContents();
   const url = `${server}/${key}`;
 
-  send(url.replace("key=", "key=0"));
+  publish(url.replace("key=", "key=0"));
   await stream.getByText("its key is wrong").waitFor();
-  const publisher = send(url);
+  const publisher = publish(url);
   const card = page.locator("article[data-job]", { hasText: "Concert" });
   await card.getByText("Live. It began").waitFor();
-  const passes = (seconds: number) =>
-    until(`it plays past ${seconds} s`, async () => (await positionIn(card)) > seconds);
-  await passes(1);
-  const second = send(url);
+
+  await waitForPosition(card, 1);
+  const second = publish(url);
   await stream.getByText("A second publisher was refused").waitFor();
   await second.ended;
-  assert.deepEqual(await accessibilityFaults(page), []);
+  assert.deepEqual(await findAccessibilityViolations(page), []);
 
-  const shared = page.waitForResponse((answer) => answer.url().endsWith("/share"));
+  const shared = page.waitForResponse((response) => response.url().endsWith("/share"));
   await card.getByRole("button", { name: /^Copy link/ }).click();
   const { share } = await (await shared).json();
   const guest = await newPage(browser);
@@ -58,16 +64,16 @@ test("a live stream plays while a worker is terminated, and then its recording d
   });
 
   // What is sent after the termination is played too.
-  const before = await positionIn(card);
+  const before = await readPosition(card);
   await vpctl("drill", "--role", "spark-worker");
-  await passes(before + 30);
-  assert.ok(publisher.runs());
+  await waitForPosition(card, before + 30);
+  assert.ok(publisher.isRunning());
 
   await stream.getByRole("button", { name: "Replace key: Concert" }).click();
   await stream.getByRole("button", { name: "Replace key", exact: true }).click();
   await publisher.ended;
   await stream.getByText("because the key was replaced").waitFor();
   await card.getByRole("button", { name: /^Play Concert/ }).click();
-  await passes(1);
+  await waitForPosition(card, 1);
   await guest.getByRole("link", { name: /^Download/ }).waitFor();
 });

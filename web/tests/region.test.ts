@@ -8,21 +8,22 @@ import { createServer } from "node:net";
 import path from "node:path";
 import { createInterface } from "node:readline";
 import { after, test } from "node:test";
+import { STREAM } from "../service/feed.ts";
+import { createRedisClient } from "../service/redis.ts";
+import type { Job } from "../service/schema.ts";
 import {
-  accessibilityFaults,
-  choose,
+  chooseFiles,
+  findAccessibilityViolations,
+  findCard,
   newPage,
   openBrowser,
-  positionIn,
+  readPosition,
+  readStartPosition,
   signIn,
-  startIn,
+  waitForPosition,
 } from "./support/browser.ts";
-import { until } from "./support/harness.ts";
-import { uploadBarrier } from "./support/upload-barrier.ts";
+import { createUploadBarrier } from "./support/upload-barrier.ts";
 import { vpctl } from "./support/vpctl.ts";
-import { STREAM } from "../service/feed.ts";
-import { newClient } from "../service/redis.ts";
-import type { Job } from "../service/schema.ts";
 
 const {
   VP_WEB_URL = "",
@@ -41,18 +42,16 @@ test("a person uploads a video and plays the result, while the web service moves
   await page.goto(VP_WEB_URL);
   await signIn(page, VP_WEB_USER, VP_WEB_PASSWORD);
   const file = path.join(VP_COMPONENTS, "samples/clip-10s.mp4");
-  const barrier = await uploadBarrier(page, statSync(file).size);
-  const begun = page.waitForResponse(/\/parts$/);
-  await choose(page, file);
-  await begun;
+  const barrier = await createUploadBarrier(page, statSync(file).size);
+  const created = page.waitForResponse(/\/parts$/);
+  await chooseFiles(page, file);
+  await created;
   await vpctl("move", "web-1");
   barrier.moveTo(100);
 
-  const card = page
-    .locator("article", { has: page.getByRole("heading", { name: "clip-10s.mp4" }) })
-    .first();
+  const card = findCard(page, "clip-10s.mp4").first();
   await card.getByText("Done. 10 s of video").waitFor();
-  assert.deepEqual(await accessibilityFaults(page), []);
+  assert.deepEqual(await findAccessibilityViolations(page), []);
   await vpctl("move", "web-2");
   // The button appears when the video that began during the transcode has ended.
   await card.getByRole("button", { name: "Play clip-10s.mp4" }).click();
@@ -98,23 +97,23 @@ test("a long video plays while it is being transcoded", async (t) => {
   await page.goto(VP_WEB_URL);
   await signIn(page, VP_WEB_USER, VP_WEB_PASSWORD);
   const completed = page.waitForResponse(
-    (answer) => /\/complete$/.test(answer.url()) && answer.ok(),
+    (response) => /\/complete$/.test(response.url()) && response.ok(),
   );
-  await choose(page, path.join(VP_COMPONENTS, "samples/clip-90s.mp4"));
+  await chooseFiles(page, path.join(VP_COMPONENTS, "samples/clip-90s.mp4"));
   const { job } = await (await completed).json();
   const uploaded = performance.now();
 
   const card = page.locator(`article[data-job="${job}"]`);
-  const passes = (seconds: number) =>
-    until(`it plays past ${seconds} s`, async () => (await positionIn(card)) > seconds);
+
   await card.locator(".player video").waitFor();
   // A player skips a gap before the first frame without playing.
-  await passes(0.2);
-  const seconds = (performance.now() - uploaded) / 1000 - (await positionIn(card));
+  await waitForPosition(card, 0.2);
+  const seconds = (performance.now() - uploaded) / 1000 - (await readPosition(card));
   t.diagnostic(`from the end of the upload to the first played frame: ${seconds.toFixed(1)} s`);
-  const start = await startIn(card);
+  const start = await readStartPosition(card);
   assert.ok(start < 1, `it began at ${start} s`);
-  await passes(1.5);
+
+  await waitForPosition(card, 1.5);
   const now = page.evaluate(async (id) => (await fetch(`/api/jobs/${id}`)).json(), job);
   const { state, recipe } = (await now) as Job;
   assert.deepEqual([state, recipe], ["processing", "web"]);
@@ -126,13 +125,14 @@ test("a long video plays while it is being transcoded", async (t) => {
 });
 
 test("each new record of a job is reported through Redis", async () => {
-  // The exit code says whether the cluster is healthy, and an instance of the page may still start.
+  // The exit code says whether the cluster is healthy, and an instance of the web app may still
+  // start.
   const { nodes, slots } = JSON.parse(
     (await vpctl("status", "-o", "json").catch((error) => error)).stdout,
   );
   const holder = slots.find(({ slot }: { slot: string }) => slot === "redis-1").instance;
   const { address } = nodes.find(({ instance }: { instance: string }) => instance === holder);
-  const client = newClient(`${address}:6379`, { password: VP_REDIS_PASSWORD });
+  const client = createRedisClient(`${address}:6379`, { password: VP_REDIS_PASSWORD });
   await client.connect();
   const entries = (await client.xRange(STREAM, "-", "+")) ?? [];
   const keys = entries.map(({ message }) => message["key"] ?? "");

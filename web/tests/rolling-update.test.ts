@@ -6,12 +6,12 @@ import { execFile } from "node:child_process";
 import path from "node:path";
 import { after, test } from "node:test";
 import { promisify } from "node:util";
-import { choose, newPage, openBrowser, signIn } from "./support/browser.ts";
+import { chooseFiles, newPage, openBrowser, signIn } from "./support/browser.ts";
 import { DEADLINE_MS } from "./support/deadline.ts";
 
 const { VP_WEB_URL = "", VP_WEB_USER = "", VP_WEB_PASSWORD = "", VP_COMPONENTS = "" } = process.env;
-const kubectl = (...words: string[]) =>
-  promisify(execFile)(path.join(VP_COMPONENTS, "kubernetes/bin/kubectl"), words);
+const kubectl = (...args: string[]) =>
+  promisify(execFile)(path.join(VP_COMPONENTS, "kubernetes/bin/kubectl"), args);
 
 const browser = await openBrowser();
 after(() => browser.close());
@@ -38,7 +38,7 @@ test("an upload that old pods began is completed by new ones", async () => {
     await route.continue();
   });
   const completed = page.waitForResponse(/\/complete$/);
-  await choose(page, path.join(VP_COMPONENTS, "samples/clip-10s.mp4"));
+  await chooseFiles(page, path.join(VP_COMPONENTS, "samples/clip-10s.mp4"));
   assert.ok((await completed).ok());
   assert.ok(replaced, "no part waited for the update");
 });

@@ -4,30 +4,36 @@
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import type { TestContext } from "node:test";
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import type { Browser } from "playwright-core";
-import { newPage, openBrowser, positionIn, signIn } from "./support/browser.ts";
-import { video } from "./support/fake-pipeline.ts";
-import { followsFeed, startRedis } from "./support/redis.ts";
-import { buckets, follow, stand, until } from "./support/harness.ts";
-import { status } from "./support/cluster-status.ts";
 import { keys } from "../service/records.ts";
+import { newPage, openBrowser, readPosition, signIn } from "./support/browser.ts";
+import { buildStatus } from "./support/cluster-status.ts";
+import { submitVideo } from "./support/fake-pipeline.ts";
+import { buckets, followEvents, startHarness, waitUntil } from "./support/harness.ts";
+import { followsFeed, startRedis } from "./support/redis.ts";
 
 const MEASURED_SECONDS = 8;
+const IDLE_SAMPLE_MS = 2000;
 
-const on = await stand();
-after(() => on.stop());
+const harness = await startHarness();
+after(() => harness.stop());
 
-async function within(t: TestContext, limitMs: number, what: string, condition: () => unknown) {
+async function assertWithin(
+  t: TestContext,
+  limitMs: number,
+  what: string,
+  condition: () => unknown,
+) {
   const began = performance.now();
-  await until(what, condition);
+  await waitUntil(what, condition);
   const ms = Math.round(performance.now() - began);
   t.diagnostic(`${what}: ${ms} ms`);
   assert.ok(ms < limitMs, `${what}: the limit is ${limitMs} ms`);
 }
 
 /** The CPU time of all processes of the browser. */
-async function cpuSeconds(browser: Browser): Promise<number> {
+async function readCpuSeconds(browser: Browser): Promise<number> {
   const session = await browser.newBrowserCDPSession();
   const { processInfo } = await session.send("SystemInfo.getProcessInfo");
   await session.detach();
@@ -37,67 +43,73 @@ async function cpuSeconds(browser: Browser): Promise<number> {
 test("an open web app learns of changes soon, with and without Redis", async (t) => {
   const redis = await startRedis();
   t.after(redis.stop);
-  await on.restart(redis.variables);
-  t.after(() => on.restart());
-  await until("the feed", () => followsFeed(on));
-  const clip = await video(on, "live.mp4", Date.now(), "anna");
+  await harness.restart(redis.variables);
+  t.after(() => harness.restart());
+  await waitUntil("the feed", () => followsFeed(harness));
+  const clip = await submitVideo(harness, "live.mp4", Date.now(), "anna");
   await clip.plan();
-  const page = await follow(on.url, await on.user("anna"));
+  const page = await followEvents(harness.url, await harness.createUser("anna"));
   t.after(page.stop);
-  const shown = () => page.jobs.get(clip.id)?.chunks?.indexOf("0");
+  const countDoneChunks = () => page.jobs.get(clip.id)?.chunks?.indexOf("0");
 
   await clip.transcode(1);
   await redis.report(keys.result(clip.id));
-  await within(t, 1000, "a segment with Redis", () => shown() === 1);
+  await assertWithin(t, 1000, "a chunk with Redis", () => countDoneChunks() === 1);
   await redis.killPrimary();
   await clip.transcode(2);
-  await within(t, 5000, "a segment while Redis fails", () => shown() === 2);
+  await assertWithin(t, 5000, "a chunk while Redis fails", () => countDoneChunks() === 2);
   await clip.transcode(3);
-  await within(t, 1500, "a segment without Redis", () => shown() === 3);
-  await on.put(buckets.cluster, "status.json", JSON.stringify(status(Date.now())));
-  await within(t, 2000, "the cluster's status", () => page.last["cluster"]);
+  await assertWithin(t, 1500, "a chunk without Redis", () => countDoneChunks() === 3);
+  await harness.put(buckets.cluster, "status.json", JSON.stringify(buildStatus(Date.now())));
+  await assertWithin(t, 2000, "the cluster's status", () => page.last["cluster"]);
 });
 
 test("the web app in a browser", async (t) => {
   const browser = await openBrowser();
   t.after(() => browser.close());
-  await on.user("bert");
-  const clip = await video(on, "holiday.mov", Date.now(), "bert");
+  await harness.createUser("bert");
+  const clip = await submitVideo(harness, "holiday.mov", Date.now(), "bert");
   const page = await newPage(browser);
-  await page.goto(on.url);
+  await page.goto(harness.url);
   await signIn(page, "bert", "bert");
   const card = page.locator("article[data-job]");
   await card.waitFor();
-  // Chromium has work of its own after it starts.
-  await pause(5000);
 
-  const isCheap = (
+  await waitUntil("Chromium has finished its start-up work", async () => {
+    const before = await readCpuSeconds(browser);
+    await sleep(IDLE_SAMPLE_MS);
+    const busyMs = 1000 * ((await readCpuSeconds(browser)) - before);
+    return busyMs < 0.05 * IDLE_SAMPLE_MS;
+  });
+
+  const testCpuUsage = (
     when: string,
     maxPercent: number,
     eachSecond?: (second: number) => Promise<unknown>,
   ) =>
     t.test(`needs little CPU time ${when}`, async (t) => {
-      const before = await cpuSeconds(browser);
-      for (let second = 1; second <= MEASURED_SECONDS; second++)
-        await Promise.all([pause(1000), eachSecond?.(second)]);
-      const percent = (100 * ((await cpuSeconds(browser)) - before)) / MEASURED_SECONDS;
+      const before = await readCpuSeconds(browser);
+      for (let second = 1; second <= MEASURED_SECONDS; second++) {
+        await Promise.all([sleep(1000), eachSecond?.(second)]);
+      }
+      const percent = (100 * ((await readCpuSeconds(browser)) - before)) / MEASURED_SECONDS;
       t.diagnostic(`${percent.toFixed(1)} % of a core`);
       assert.ok(percent < maxPercent);
     });
 
-  await isCheap("while a job waits", 5);
+  await testCpuUsage("while a job waits", 5);
   await clip.plan();
-  await isCheap("while a job runs", 5, (second) =>
+  await testCpuUsage("while a job runs", 5, (second) =>
     clip.report({ chunks: "1".repeat(second).padEnd(24, "0") }),
   );
   await clip.transcode(1);
-  await until("the preview plays", async () => (await positionIn(card)) > 1.5);
+  await waitUntil("the preview plays", async () => (await readPosition(card)) > 1.5);
   await t.test("reloads a growing playlist often", async (t) => {
     // The playlist's target duration is 10 s. With it, hls.js would wait for up to 5 s each time.
     let reloads = 0;
     page.on("request", (request) => request.url().endsWith("video.m3u8") && reloads++);
-    await within(t, 12_000, "four reloads", () => reloads >= 4);
+    await assertWithin(t, 12_000, "four reloads", () => reloads >= 4);
   });
   // The player still reloads two playlists a second.
-  await isCheap("while the player waits for a segment", 10);
+  await testCpuUsage("while the player waits for a segment", 10);
 });

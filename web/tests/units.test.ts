@@ -1,31 +1,42 @@
-// Rules without I/O.
+// Unit tests, which need neither S3 nor a browser.
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
-import { crc32 as nodeCrc32 } from "node:zlib";
 import { test } from "node:test";
-import { scaling, status } from "./support/cluster-status.ts";
-import { downloadName } from "../service/actions.ts";
-import { changesOf } from "../service/cluster-changes.ts";
-import { clusterOf } from "../service/cluster.ts";
-import { encodedName, fileName, isOwner, jobId, keyName, ownerOf } from "../service/ids.ts";
-import { jobOf } from "../service/job.ts";
-import { Limiter } from "../service/limiter.ts";
-import { markersOf } from "../service/markers.ts";
+import { crc32 as nodeCrc32 } from "node:zlib";
+import { formatBytes, formatDayHeading, formatDuration, formatPosition } from "../client/format.ts";
+import { summarizeCluster } from "../service/cluster.ts";
+import { describeChanges } from "../service/cluster-changes.ts";
+import {
+  computeUploadJobId,
+  decodeFileName,
+  encodeFileName,
+  getOwner,
+  isValidOwner,
+  sanitizeFileName,
+} from "../service/ids.ts";
+import { buildJob } from "../service/job.ts";
+import { buildDownloadName } from "../service/job-files.ts";
+import { RateLimiter } from "../service/limiter.ts";
+import { listMarkerKeys } from "../service/markers.ts";
 import { isAdmitted } from "../service/oidc.ts";
-import { cut } from "../service/preview.ts";
-import { attachment } from "../service/s3.ts";
+import { truncatePlaylist } from "../service/preview.ts";
+import { parseRecipe } from "../service/recipes.ts";
+import { formatAttachmentHeader } from "../service/s3.ts";
 import { readSettings } from "../service/settings.ts";
 import { MAX_UPLOAD_GB } from "../service/upload-limit.ts";
-import { partBytes } from "../service/uploads.ts";
+import { choosePartBytes } from "../service/uploads.ts";
 import { isPrivate } from "../service/webhook.ts";
-import { day, position, size, span } from "../client/format.ts";
+import { buildScalingStatus, buildStatus } from "./support/cluster-status.ts";
 
 const UUID = "0b6e5f00-1234-4abc-8def-0123456789ab";
 
 test("a job id is the one that the pipeline computes", () => {
   // The same example as in pipeline/jobs/src/ids.rs.
-  assert.equal(jobId("up", "a.mp4", "abc", { recipe: "default" }), "2656fe45f6c897d66411");
+  assert.equal(
+    computeUploadJobId("up", "a.mp4", "abc", { recipe: "default" }),
+    "2656fe45f6c897d66411",
+  );
 });
 
 test("the owner is the first part of the key, and keys without one are shared", () => {
@@ -37,10 +48,11 @@ test("the owner is the first part of the key, and keys without one are shared", 
     "/clip.mp4": "shared",
     "": "shared",
   };
-  for (const [key, owner] of Object.entries(cases)) assert.equal(ownerOf(key), owner, key);
-  for (const name of ["ada", "ada.l-1_x"]) assert.ok(isOwner(name), name);
-  for (const name of ["", "..", "a/b", "a b", "ä", "a.", "x".repeat(65)])
-    assert.ok(!isOwner(name), name);
+  for (const [key, owner] of Object.entries(cases)) assert.equal(getOwner(key), owner, key);
+  for (const name of ["ada", "ada.l-1_x"]) assert.ok(isValidOwner(name), name);
+  for (const name of ["", "..", "a/b", "a b", "ä", "a.", "x".repeat(65)]) {
+    assert.ok(!isValidOwner(name), name);
+  }
 });
 
 test("any file name becomes a key without surprises, and comes back as it was", () => {
@@ -52,20 +64,20 @@ test("any file name becomes a key without surprises, and comes back as it was", 
     ["x".repeat(300) + ".mp4", "x".repeat(146) + ".mp4"],
   ] as const;
   for (const [name, key] of cases) {
-    assert.equal(keyName(name), key);
-    assert.equal(fileName(`anna/${UUID}/${key}`, { "vp-name": encodedName(name) }), name);
-    assert.match(encodedName(name), /^[A-Za-z0-9._%-]+$/);
+    assert.equal(sanitizeFileName(name), key);
+    assert.equal(decodeFileName(`anna/${UUID}/${key}`, { "vp-name": encodeFileName(name) }), name);
+    assert.match(encodeFileName(name), /^[A-Za-z0-9._%-]+$/);
   }
-  assert.equal(fileName("directory/a_b.mp4", {}), "a_b.mp4");
-  assert.equal(fileName("x", { "vp-name": "100%.mp4" }), "100%.mp4");
+  assert.equal(decodeFileName("directory/a_b.mp4", {}), "a_b.mp4");
+  assert.equal(decodeFileName("x", { "vp-name": "100%.mp4" }), "100%.mp4");
 });
 
 test("a file of any size has at most 10,000 parts of at least 5 MiB", () => {
   for (const bytes of [1, 8 * 1024 ** 2, 5e9, 84e9, 200e9]) {
-    const part = partBytes(bytes);
+    const part = choosePartBytes(bytes);
     assert.ok(part >= 5 * 1024 ** 2 && Math.ceil(bytes / part) <= 10_000, `${bytes}: ${part}`);
   }
-  assert.equal(partBytes(5e9), 8 * 1024 ** 2);
+  assert.equal(choosePartBytes(5e9), 8 * 1024 ** 2);
 });
 
 test("the largest upload leaves half of a worker's disk free", () => {
@@ -79,19 +91,19 @@ const upload = { bucket: "b", key: "ada/clip.mp4", etag: "e", size: 3, recipe: "
 const submitted = { ...upload, job, submitted_unix_ms: 5 };
 
 test("the markers of a job are the ones that the pipeline writes", () => {
-  assert.deepEqual(markersOf(submitted), [
+  assert.deepEqual(listMarkerKeys(submitted), [
     `open/${job}`,
     `newest/9999999999994-${job}`,
     `owners/ada/9999999999994-${job}-3`,
   ]);
-  assert.equal(markersOf({ ...submitted, key: "../clip.mp4" }).length, 2);
+  assert.equal(listMarkerKeys({ ...submitted, key: "../clip.mp4" }).length, 2);
 });
 
 test("an output keeps a kind that this version does not know, and the size of its parts", () => {
   const output = { name: "a.gif", bytes: 9, sha256: "00", part_bytes: 5, content_type: "t" };
   const input = { object: upload, block_bytes: 1, block_sha256: [] };
   const plan = { job, owner: "ada", input, spec: {} };
-  const { state, outputs } = jobOf({
+  const { state, outputs } = buildJob({
     submitted,
     plan: { ...plan, outputs: [{ kind: "animation", name: "a.gif" }] },
     result: { job, generation: 1, state: "done", outputs: [{ ...output, key: "k" }] },
@@ -105,26 +117,44 @@ test("an output keeps a kind that this version does not know, and the size of it
 });
 
 test("a playlist is cut to the segments that exist, and names only its own directory", () => {
-  const whole =
+  const playlist =
     '#EXTM3U\n#EXT-X-MAP:URI="v.mp4"\n#EXTINF:1.99,\na\n#EXTINF:4,\nb\n#EXT-X-ENDLIST\n';
-  assert.match(cut(whole, 2)!, /\na\n$/);
-  assert.match(cut(whole, 2.1)!, /\nb\n#EXT-X-ENDLIST\n$/);
+  assert.match(truncatePlaylist(playlist, 2)!, /\na\n$/);
+  assert.match(truncatePlaylist(playlist, 2.1)!, /\nb\n#EXT-X-ENDLIST\n$/);
   for (const name of ["../x", "..", "//host/x", "http:x"]) {
-    assert.equal(cut(whole.replace("v.mp4", name), 9), undefined, name);
-    assert.equal(cut(whole.replace("\nb", `\n${name}`), 9), undefined, name);
+    assert.equal(truncatePlaylist(playlist.replace("v.mp4", name), 9), undefined, name);
+    assert.equal(truncatePlaylist(playlist.replace("\nb", `\n${name}`), 9), undefined, name);
   }
 });
 
+test("recipes are read as YAML, and a broken one keeps its name", () => {
+  const folded = "summary: >-\n  Web video\n  with captions\noutputs: [{'kind': captions}]";
+  assert.deepEqual(parseRecipe("a", folded), {
+    name: "a",
+    summary: "Web video with captions",
+    hasCaptions: true,
+  });
+
+  const misleading = 'summary: "No kind: captions" # comment\noutputs: [{kind: hls}]';
+  assert.deepEqual(parseRecipe("b", misleading), {
+    name: "b",
+    summary: "No kind: captions",
+    hasCaptions: false,
+  });
+
+  assert.equal(parseRecipe("broken", "outputs: [").summary, "broken");
+});
+
 test("a download keeps the name of the video in every alphabet", () => {
-  assert.equal(downloadName("Ferien.mov", "360p.mp4"), "Ferien 360p.mp4");
+  assert.equal(buildDownloadName("Ferien.mov", "360p.mp4"), "Ferien 360p.mp4");
   assert.equal(
-    attachment('a"b\r\n;ü.mp4'),
+    formatAttachmentHeader('a"b\r\n;ü.mp4'),
     `attachment; filename="a_b____.mp4"; filename*=UTF-8''a%22b%0D%0A%3B%C3%BC.mp4`,
   );
 });
 
 test("numbers read as people write them", () => {
-  assert.deepEqual([0, 999, 2.14e9, 96.4e6, 3.4e3].map(size), [
+  assert.deepEqual([0, 999, 2.14e9, 96.4e6, 3.4e3].map(formatBytes), [
     "0\u00a0bytes",
     "999\u00a0bytes",
     "2.1\u00a0GB",
@@ -132,34 +162,37 @@ test("numbers read as people write them", () => {
     "3.4\u00a0kB",
   ]);
   assert.deepEqual(
-    [0.2, 40, 72, 60, 2520, 3900].map((s) => span(s).replaceAll("\u00a0", " ")),
+    [0.2, 40, 72, 60, 2520, 3900].map((s) => formatDuration(s).replaceAll("\u00a0", " ")),
     ["1 s", "40 s", "1 min 12 s", "1 min", "42 min", "1 h 5 min"],
   );
-  assert.deepEqual([42, 3723].map(position), ["0:42", "1:02:03"]);
+  assert.deepEqual([42, 3723].map(formatPosition), ["0:42", "1:02:03"]);
+
   const noon = new Date(2026, 2, 1, 12).getTime();
   const hours = (count: number) => noon - count * 3_600_000;
   assert.deepEqual(
-    [hours(1), hours(13), hours(50), hours(24 * 100)].map((at) => day(at, noon)),
+    [hours(1), hours(13), hours(50), hours(24 * 100)].map((unixMs) =>
+      formatDayHeading(unixMs, noon),
+    ),
     ["Earlier today", "Yesterday", "27 February", "21 November 2025"],
   );
 });
 
-test("the page's checksum is the one that S3 computes", async () => {
+test("the browser's checksum is the one that S3 computes", async () => {
   Object.assign(globalThis, { document: { hidden: true } });
   const { crc32 } = await import("../client/crc32.ts");
   const bytes = crypto.getRandomValues(new Uint8Array(60_000));
-  const wanted = Buffer.alloc(4);
-  wanted.writeUInt32BE(nodeCrc32(bytes));
-  assert.equal(await crc32(bytes), wanted.toString("base64"));
+  const expected = Buffer.alloc(4);
+  expected.writeUInt32BE(nodeCrc32(bytes));
+  assert.equal(await crc32(bytes), expected.toString("base64"));
 });
 
-test("who calls too often has to wait, and nobody else", () => {
-  const limiter = new Limiter(2, 0.001);
+test("the rate limiter blocks only the key that exceeds its limit", () => {
+  const limiter = new RateLimiter(2, 0.001);
   limiter.take("a");
   limiter.take("a");
   assert.throws(() => limiter.take("a"), { status: 429, retryAfterS: 1000 });
   limiter.take("b");
-  limiter.giveBack("a");
+  limiter.refund("a");
   limiter.take("a");
 });
 
@@ -176,8 +209,10 @@ test("private addresses are known in every form", () => {
   ]) {
     assert.ok(isPrivate(address), address);
   }
-  for (const address of ["93.184.215.14", "2606:4700::1111"])
+
+  for (const address of ["93.184.215.14", "2606:4700::1111"]) {
     assert.ok(!isPrivate(address), address);
+  }
 });
 
 test("missing settings are named all at once, with what to do", () => {
@@ -201,14 +236,14 @@ test("OpenID admits a group or a verified domain, and nobody without such a sett
     [{ email: "ada@not-example.org", email_verified: true }, false],
     [{ email: "ada@example.org.test", email_verified: true }, false],
   ] as const;
-  for (const [claims, wanted] of cases) {
-    assert.equal(isAdmitted(settings, claims), wanted, JSON.stringify(claims));
+  for (const [claims, expected] of cases) {
+    assert.equal(isAdmitted(settings, claims), expected, JSON.stringify(claims));
     assert.ok(!isAdmitted({ ...settings, groups: [], domains: [] }, claims));
   }
 });
 
 test("events of the cluster become sentences with durations, newest first", () => {
-  const { changes } = clusterOf(status(1e12), 1e12);
+  const { changes } = summarizeCluster(buildStatus(1e12), 1e12);
   assert.deepEqual(
     changes.map(({ subject, text }) => `${subject} ${text}`),
     [
@@ -222,9 +257,12 @@ test("events of the cluster become sentences with durations, newest first", () =
 });
 
 test("Kubernetes is still moving while one of its parts is", () => {
-  const { events, nodes, ...rest } = status(1e12);
-  const away = nodes.map((node) => ({ ...node, slots: [] }));
-  const { changes } = clusterOf({ ...rest, nodes: away, events: events.slice(0, -1) }, 1e12);
+  const { events, nodes, ...rest } = buildStatus(1e12);
+  const emptyNodes = nodes.map((node) => ({ ...node, slots: [] }));
+  const { changes } = summarizeCluster(
+    { ...rest, nodes: emptyNodes, events: events.slice(0, -1) },
+    1e12,
+  );
   const texts = changes.filter(({ subject }) => subject === "kubernetes").map(({ text }) => text);
   assert.deepEqual(texts, ["is moving away from i-07c41."]);
 });
@@ -243,7 +281,7 @@ test("a slot that moves on demand, hangs or is removed", () => {
     { unix_ms: 5000, subject: "driver-1", event: { kind: "slot_hung", node: "i-aaaaaaaa" } },
     { unix_ms: 6000, subject: "redis-1", event: { kind: "slot_unassigned", node: "i-aaaaaaaa" } },
   ];
-  const changes = changesOf(events, new Map([["redis-1", "i-cccccccc"]]));
+  const changes = describeChanges(events, new Map([["redis-1", "i-cccccccc"]]));
   assert.deepEqual(
     changes.map(({ subject, text }) => `${subject} ${text}`),
     [
@@ -255,11 +293,13 @@ test("a slot that moves on demand, hangs or is removed", () => {
 });
 
 test("a worker that leaves is no failure, and its slot does not move", () => {
-  const { zones, changes, workers } = clusterOf(scaling(1e12), 1e12);
+  const { zones, changes, workers } = summarizeCluster(buildScalingStatus(1e12), 1e12);
   assert.deepEqual(workers, { ready: 2, unhealthy: 1, booting: 2, leaving: 1, min: 1, max: 8 });
-  const shown = zones.flatMap((zone) => zone.instances).filter(({ name }) => /^i-0e/.test(name));
+  const listedWorkers = zones
+    .flatMap((zone) => zone.instances)
+    .filter(({ name }) => /^i-0e/.test(name));
   assert.deepEqual(
-    shown.map(({ state }) => state),
+    listedWorkers.map(({ state }) => state),
     ["running", "running", "leaving"],
   );
   assert.deepEqual(
@@ -275,7 +315,7 @@ test("a worker that leaves is no failure, and its slot does not move", () => {
 
 test("a resize and a spot notice are changes, and an added worker replaces nobody", () => {
   const launch = (instance_type: string) => ({ instance_type, image: "ami-1" });
-  const happened = [
+  const history = [
     ["i-aaaaaaaa", { kind: "node_fenced" }],
     ["workers", { kind: "group_scaled", from: 0, to: 2 }],
     ["i-bbbbbbbb", { kind: "node_joined" }],
@@ -285,8 +325,12 @@ test("a resize and a spot notice are changes, and an added worker replaces nobod
     ["core", { kind: "resize_started", from: launch("t3.small"), to: launch("t3.large") }],
     ["core", { kind: "resize_finished" }],
   ] as const;
-  const events = happened.map(([subject, event], at) => ({ unix_ms: 1000 * at, subject, event }));
-  const changes = changesOf(events, new Map(), new Set(), new Set(["i-cccccccc"]));
+  const events = history.map(([subject, event], index) => ({
+    unix_ms: 1000 * index,
+    subject,
+    event,
+  }));
+  const changes = describeChanges(events, new Map(), new Set(), new Set(["i-cccccccc"]));
   assert.deepEqual(
     changes.map(({ subject, text }) => `${subject} ${text}`),
     [
@@ -301,14 +345,14 @@ test("a resize and a spot notice are changes, and an added worker replaces nobod
 
 test("failed instances are not counted, and of a large zone only 40 are listed", () => {
   const now = 1e12;
-  assert.equal(clusterOf(status(now), now).instances, 6);
-  assert.equal(clusterOf(status(now), now + 60_000).is_current, false);
-  const nodes = status(now, 15_000)
+  assert.equal(summarizeCluster(buildStatus(now), now).instances, 6);
+  assert.equal(summarizeCluster(buildStatus(now), now + 60_000).is_current, false);
+  const nodes = buildStatus(now, 15_000)
     .nodes.filter(({ zone }) => zone === "us-east-1a")
     .slice(1);
-  const zone = clusterOf({ ...status(now), nodes }, now).zones[0];
+  const zone = summarizeCluster({ ...buildStatus(now), nodes }, now).zones[0];
   assert.deepEqual([zone?.instances.length, zone?.more], [40, 4961]);
-  const large = status(now, 200);
-  const first = clusterOf({ ...large, nodes: large.nodes.toReversed() }, now).zones[0];
+  const large = buildStatus(now, 200);
+  const first = summarizeCluster({ ...large, nodes: large.nodes.toReversed() }, now).zones[0];
   assert.equal(first?.instances[1]?.name, "i-0a46b", "workers do not displace the other nodes");
 });

@@ -6,64 +6,68 @@ import { createServer } from "node:http";
 import type { IncomingHttpHeaders } from "node:http";
 import { text } from "node:stream/consumers";
 import { after, test } from "node:test";
-import { client } from "./support/api-client.ts";
-import { video } from "./support/fake-pipeline.ts";
-import { buckets, follow, freePort, stand, until } from "./support/harness.ts";
 import type { Job } from "../service/schema.ts";
 import { Webhook } from "../service/webhook.ts";
+import { createApiClient } from "./support/api-client.ts";
+import { submitVideo } from "./support/fake-pipeline.ts";
+import { buckets, findFreePort, followEvents, startHarness, waitUntil } from "./support/harness.ts";
 
-const on = await stand();
-after(() => on.stop());
-const cookie = await on.user("anna");
-const { ask } = client(on.url, cookie);
-const listed = async (id: string): Promise<Job> => (await ask("GET", `/api/jobs/${id}`)).body;
+const harness = await startHarness();
+after(() => harness.stop());
+const cookie = await harness.createUser("anna");
+const { request } = createApiClient(harness.url, cookie);
+const fetchJob = async (id: string): Promise<Job> => (await request("GET", `/api/jobs/${id}`)).body;
 
 test("two instances report a job's end once, signed, and again after a failure", async () => {
-  const clip = await video(on, "news.mp4", Date.now(), "anna");
+  const clip = await submitVideo(harness, "news.mp4", Date.now(), "anna");
   await clip.finish();
-  const job = (await ask("GET", `/api/jobs/${clip.id}`)).body as Job;
-  const got: { headers: IncomingHttpHeaders; body: string }[] = [];
-  let answerStatus = 500;
-  const receiver = createServer(async (request, answer) => {
-    got.push({ headers: request.headers, body: await text(request) });
-    answer.writeHead(answerStatus).end();
+  const job = (await request("GET", `/api/jobs/${clip.id}`)).body as Job;
+  const received: { headers: IncomingHttpHeaders; body: string }[] = [];
+  let responseStatus = 500;
+  const receiver = createServer(async (request, response) => {
+    received.push({ headers: request.headers, body: await text(request) });
+    response.writeHead(responseStatus).end();
   });
-  const port = await freePort();
-  await new Promise<void>((done) => receiver.listen(port, "127.0.0.1", done));
+  const port = await findFreePort();
+  await new Promise<void>((resolve) => receiver.listen(port, "127.0.0.1", resolve));
   const key = Buffer.alloc(24, 7);
   const settings = {
     url: `http://localhost:${port}/hook`,
     secret: `whsec_${key.toString("base64")}`,
     allow_private: true,
   };
-  const pass = (more = {}) =>
+
+  const deliverFromTwoInstances = (overrides = {}) =>
     Promise.all(
       [1, 2].map(() =>
-        new Webhook(on.store, buckets.results).deliver(job, { ...settings, ...more }),
+        new Webhook(harness.store, buckets.results).deliver(job, { ...settings, ...overrides }),
       ),
     );
-  const endPause = () =>
-    on.put(
+
+  const makeRetryDue = () =>
+    harness.put(
       buckets.results,
       `jobs/${clip.id}/webhook.json`,
       JSON.stringify({ attempts: 1, next_unix_ms: 0 }),
     );
+
   try {
-    await pass();
-    await pass();
-    assert.equal(got.length, 1, "the next attempt comes after a pause");
-    await endPause();
-    await pass({ allow_private: false });
-    assert.equal(got.length, 1, "a private address is refused");
-    await endPause();
-    answerStatus = 204;
-    await pass();
-    await pass();
-    assert.equal(got.length, 2);
+    await deliverFromTwoInstances();
+    await deliverFromTwoInstances();
+    assert.equal(received.length, 1, "the next attempt comes after a pause");
+    await makeRetryDue();
+    await deliverFromTwoInstances({ allow_private: false });
+    assert.equal(received.length, 1, "a private address is refused");
+    await makeRetryDue();
+    responseStatus = 204;
+    await deliverFromTwoInstances();
+    await deliverFromTwoInstances();
+    assert.equal(received.length, 2);
   } finally {
     receiver.close();
   }
-  const { headers, body } = got[1]!;
+
+  const { headers, body } = received[1]!;
   const signed = `${headers["webhook-id"]}.${headers["webhook-timestamp"]}.${body}`;
   assert.equal(
     headers["webhook-signature"],
@@ -74,65 +78,70 @@ test("two instances report a job's end once, signed, and again after a failure",
 });
 
 test("API, live events and webhook have the reason of a stall, and a warning", async () => {
-  const clip = await video(on, "cut.mkv", Date.now(), "anna");
-  const got: string[] = [];
-  const receiver = createServer(async (request, answer) => {
+  const clip = await submitVideo(harness, "cut.mkv", Date.now(), "anna");
+  const received: string[] = [];
+  const receiver = createServer(async (request, response) => {
     const { type, data } = JSON.parse(await text(request));
-    if (data.job === clip.id) got.push(`${request.headers["webhook-id"]} ${type} ${data.reason}`);
-    answer.writeHead(204).end();
+    if (data.job === clip.id) {
+      received.push(`${request.headers["webhook-id"]} ${type} ${data.reason}`);
+    }
+    response.writeHead(204).end();
   });
-  const port = await freePort();
-  await new Promise<void>((done) => receiver.listen(port, "127.0.0.1", done));
+  const port = await findFreePort();
+  await new Promise<void>((resolve) => receiver.listen(port, "127.0.0.1", resolve));
   const settings = { url: `http://127.0.0.1:${port}/`, secret: "whsec_AAAA", allow_private: true };
-  const page = await follow(on.url, cookie);
-  const shows = async (state: string, reason: string | null) => {
-    await until(`${state}: ${reason}`, () => {
-      const live = page.jobs.get(clip.id);
+  const events = await followEvents(harness.url, cookie);
+
+  const assertReported = async (state: string, reason: string | null) => {
+    await waitUntil(`${state}: ${reason}`, () => {
+      const live = events.jobs.get(clip.id);
       return live?.state === state && live.reason === reason;
     });
-    const job = await listed(clip.id);
+    const job = await fetchJob(clip.id);
     assert.deepEqual([job.state, job.reason], [state, reason]);
-    // Each time as a service that has just started.
-    await on.parts().outbox.pass(settings);
+    // New components each time behave like a service that has just started.
+    await harness.createServices().outbox.deliverDue(settings);
   };
+
   try {
     // It has no plan yet.
     await clip.stall("No worker runs.");
-    await shows("processing", "No worker runs.");
+    await assertReported("processing", "No worker runs.");
     await clip.plan();
-    await shows("processing", null);
+    await assertReported("processing", null);
     await clip.stall("No worker runs again.");
-    await shows("processing", "No worker runs again.");
+    await assertReported("processing", "No worker runs again.");
     await clip.finish("The file is cut off.");
-    await shows("done", "The file is cut off.");
+    await assertReported("done", "The file is cut off.");
   } finally {
-    page.stop();
+    events.stop();
     receiver.close();
   }
-  assert.deepEqual(got, [
+
+  assert.deepEqual(received, [
     `${clip.id}-stalled job.stalled No worker runs.`,
     `${clip.id} job.done The file is cut off.`,
   ]);
 });
 
 test("a service that starts reports the jobs that ended while none was running", async (t) => {
-  const got: string[] = [];
-  const receiver = createServer(async (request, answer) => {
-    got.push(JSON.parse(await text(request)).data.file);
-    answer.writeHead(204).end();
+  const received: string[] = [];
+  const receiver = createServer(async (request, response) => {
+    received.push(JSON.parse(await text(request)).data.file);
+    response.writeHead(204).end();
   });
-  const port = await freePort();
-  await new Promise<void>((done) => receiver.listen(port, "127.0.0.1", done));
+  const port = await findFreePort();
+  await new Promise<void>((resolve) => receiver.listen(port, "127.0.0.1", resolve));
   t.after(() => receiver.close());
   const secret = `whsec_${"A".repeat(32)}`;
   const webhook = { url: `http://127.0.0.1:${port}/`, secret, allow_private: true };
-  const slow = await video(on, "slow.mp4", Date.now() - 3600_000, "anna");
-  await (await video(on, "newer.mp4", Date.now(), "anna")).fail("It is not a video.");
-  await on.parts().outbox.pass(webhook);
+  const slow = await submitVideo(harness, "slow.mp4", Date.now() - 3600_000, "anna");
+  await (await submitVideo(harness, "newer.mp4", Date.now(), "anna")).fail("It is not a video.");
+  await harness.createServices().outbox.deliverDue(webhook);
   await slow.finish();
-  await (await video(on, "short.mp4", Date.now(), "anna")).fail("It is not a video.");
-  await on.put(buckets.cluster, "web/settings.json", JSON.stringify({ webhook }));
-  await on.restart();
-  await until("all messages", () => got.length >= 3);
-  assert.deepEqual(got.sort(), ["newer.mp4", "short.mp4", "slow.mp4"]);
+  await (await submitVideo(harness, "short.mp4", Date.now(), "anna")).fail("It is not a video.");
+  await harness.put(buckets.cluster, "web/settings.json", JSON.stringify({ webhook }));
+  await harness.restart();
+  await waitUntil("all messages", () => received.length >= 3);
+  assert.deepEqual(received.sort(), ["newer.mp4", "short.mp4", "slow.mp4"]);
 });

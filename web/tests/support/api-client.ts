@@ -2,41 +2,48 @@
 
 import { crc32 } from "node:zlib";
 
-export function checksum(bytes: Uint8Array): string {
+export function computeChecksum(bytes: Uint8Array): string {
   const value = Buffer.alloc(4);
   value.writeUInt32BE(crc32(bytes));
   return value.toString("base64");
 }
 
-export function client(url: string, cookie: string) {
-  /** The body of a redirect is its address. */
-  async function ask(
+export function createApiClient(url: string, cookie: string) {
+  /** For a redirect, `body` is the URL that it points to. */
+  async function request(
     method: string,
     path: string,
     body?: object,
     headers: Record<string, string> = {},
   ): Promise<{ status: number; body: any }> {
-    const answer = await fetch(url + path, {
+    const response = await fetch(url + path, {
       method,
       redirect: "manual",
       headers: { cookie, ...headers },
       ...(body ? { body: JSON.stringify(body) } : {}),
     });
-    const location = answer.headers.get("location");
-    return { status: answer.status, body: await answer.json().catch(() => location) };
+    const location = response.headers.get("location");
+    return { status: response.status, body: await response.json().catch(() => location) };
   }
 
   /** Sends one part of an upload. Returns the status of S3. */
-  async function send(
+  async function sendPart(
     upload: string,
     number: number,
     body: Uint8Array<ArrayBuffer>,
-    sum = checksum(body),
+    checksum = computeChecksum(body),
   ): Promise<number> {
-    const signed = await ask("POST", `/api/uploads/${upload}/parts`, { number, crc32: sum });
-    const headers = { "x-amz-checksum-crc32": sum };
+    const signed = await request("POST", `/api/uploads/${upload}/parts`, {
+      number,
+      crc32: checksum,
+    });
+    const headers = { "x-amz-checksum-crc32": checksum };
     return (await fetch(signed.body.url, { method: "PUT", body, headers })).status;
   }
 
-  return { ask, send };
+  async function fetchStatus(...args: Parameters<typeof request>): Promise<number> {
+    return (await request(...args)).status;
+  }
+
+  return { request, fetchStatus, sendPart };
 }

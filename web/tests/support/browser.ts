@@ -1,10 +1,13 @@
-// Debian's Chromium, which connects only to this machine, and what people do with the page.
+// Debian's Chromium, which connects only to this machine, and common steps in the web app.
 
+import assert from "node:assert/strict";
 import { existsSync, readFileSync } from "node:fs";
 import { createRequire } from "node:module";
+import type Axe from "axe-core";
 import { chromium } from "playwright-core";
 import type { Browser, BrowserContextOptions, Locator, Page } from "playwright-core";
 import { DEADLINE_MS } from "./deadline.ts";
+import { waitUntil } from "./harness.ts";
 
 export const PHONE = { width: 390, height: 844 };
 export const DESKTOP = { width: 1280, height: 860 };
@@ -14,10 +17,10 @@ const HEADLESS_SHELL = "/usr/bin/chromium-headless-shell";
 const CHROMIUM = existsSync(HEADLESS_SHELL) ? HEADLESS_SHELL : "/usr/bin/chromium";
 
 export function openBrowser(): Promise<Browser> {
-  // A strict region has S3 under a name, at the page's address.
+  // A strict region has S3 under a name, at the web app's IP address.
   const region = new URL(process.env["VP_WEB_URL"] || "http://127.0.0.1").hostname;
   // Chromium looks up hosts of its maker at every start.
-  const quiet = [
+  const flags = [
     `--host-resolver-rules=MAP s3.*.test ${region}, MAP * ~NOTFOUND, EXCLUDE 127.*, EXCLUDE 10.*`,
     "--disable-gpu",
     "--disable-quic",
@@ -26,9 +29,10 @@ export function openBrowser(): Promise<Browser> {
     "--disable-component-update",
     "--disable-sync",
   ];
+
   return chromium.launch({
     executablePath: process.env["CHROMIUM"] ?? CHROMIUM,
-    args: quiet,
+    args: flags,
     // Without a locale, as in a bare container, Chromium takes only ASCII in the names of files.
     env: { ...process.env, LC_ALL: "C.UTF-8" },
   });
@@ -41,13 +45,23 @@ export async function newPage(browser: Browser, options?: BrowserContextOptions)
   return page;
 }
 
+/** Opens the web app with a session cookie. An uncaught error in the browser fails the test. */
+export async function openSignedIn(page: Page, url: string, cookie: string): Promise<void> {
+  await page.context().addCookies([{ name: "vp", value: cookie.slice("vp=".length), url }]);
+  page.on("pageerror", (error) => assert.fail(`the web app failed: ${error.message}`));
+  await page.goto(url);
+}
+
+export const findCard = (page: Page, name: string): Locator =>
+  page.locator("article", { has: page.getByRole("heading", { name, exact: true }) });
+
 export async function signIn(page: Page, user: string, password: string): Promise<void> {
   await page.getByLabel("User name").fill(user);
   await page.getByLabel("Password").fill(password);
   await page.getByRole("button", { name: "Sign in" }).click();
 }
 
-export async function choose(page: Page, ...files: string[]): Promise<void> {
+export async function chooseFiles(page: Page, ...files: string[]): Promise<void> {
   // Playwright cannot answer the dialog that gives file handles, only the older one.
   await page.evaluate("delete window.showOpenFilePicker");
   const dialog = page.waitForEvent("filechooser");
@@ -56,29 +70,24 @@ export async function choose(page: Page, ...files: string[]): Promise<void> {
 }
 
 /** The position of the video in a card's player. */
-export const positionIn = (card: Locator): Promise<number> =>
+export const readPosition = (card: Locator): Promise<number> =>
   card.locator(".player video").evaluate((video: HTMLVideoElement) => video.currentTime);
 
 /** Where the video in a card's player began to play. Unlike its position, this does not move. */
-export const startIn = (card: Locator): Promise<number> =>
+export const readStartPosition = (card: Locator): Promise<number> =>
   card.locator(".player video").evaluate((video: HTMLVideoElement) => video.played.start(0));
+
+export const waitForPosition = (card: Locator, seconds: number) =>
+  waitUntil(`it plays past ${seconds} s`, async () => (await readPosition(card)) > seconds);
 
 const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 
 /** What the accessibility checker axe finds wrong with the page as it is now. */
-export async function accessibilityFaults(page: Page): Promise<string[]> {
+export async function findAccessibilityViolations(page: Page): Promise<string[]> {
   // `evaluate` is not subject to the page's Content Security Policy.
   if (!(await page.evaluate(() => "axe" in globalThis))) await page.evaluate(axe);
   return page.evaluate(async () => {
-    const checker = (
-      globalThis as unknown as {
-        axe: {
-          run: (
-            options: object,
-          ) => Promise<{ violations: { id: string; nodes: { html: string }[] }[] }>;
-        };
-      }
-    ).axe;
+    const checker = (globalThis as unknown as { axe: typeof Axe }).axe;
     // All rules run. This only saves the description of each element that passes.
     const { violations } = await checker.run({ resultTypes: ["violations"] });
     return violations.flatMap(({ id, nodes }) => nodes.map((node) => `${id}: ${node.html}`));

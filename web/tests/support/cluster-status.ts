@@ -10,38 +10,42 @@ const slots = (...names: string[]) => names.map((name) => ({ name, healthy: true
 const ON_EVERY_NODE = ["containerd", "flannel", "kube-proxy", "kubelet"];
 const CONTROL_PLANE = ["kube-apiserver", "kube-controller-manager", "kube-scheduler"];
 
-const numbered = (number: number, ...roles: string[]) => roles.map((role) => `${role}-${number}`);
-const worker = (number: number) => numbered(number, "spark-worker", ...ON_EVERY_NODE);
-/** Slots by name, then pods. */
-const core = (number: number, more: string[], pods: string[]) => {
-  const members = numbered(number, "etcd", "kafka", "zookeeper");
-  return slots(...[...worker(number), ...members, ...more].sort(), ...pods);
+const nameSlots = (number: number, ...roles: string[]) => roles.map((role) => `${role}-${number}`);
+const workerSlots = (number: number) => nameSlots(number, "spark-worker", ...ON_EVERY_NODE);
+
+/** The coordinators list slots in the order of their names, followed by the pods. */
+const coreSlots = (number: number, extraSlots: string[], pods: string[]) => {
+  const members = nameSlots(number, "etcd", "kafka", "zookeeper");
+  return slots(...[...workerSlots(number), ...members, ...extraSlots].sort(), ...pods);
 };
 
-/** `workers`: further nodes that run only a Spark worker and Kubernetes. */
-export function status(nowUnixMs: number, workers = 0): Status {
-  const at = (secondsAgo: number) => nowUnixMs - 1000 * secondsAgo;
-  const event = (secondsAgo: number, subject: string, kind: string, more = {}) => {
-    return { unix_ms: at(secondsAgo), subject, event: { kind, ...more } };
+/** `workers` is the number of further nodes, which run only a Spark worker and Kubernetes. */
+export function buildStatus(nowUnixMs: number, workers = 0): Status {
+  const ago = (secondsAgo: number) => nowUnixMs - 1000 * secondsAgo;
+  const event = (secondsAgo: number, subject: string, kind: string, fields = {}) => {
+    return { unix_ms: ago(secondsAgo), subject, event: { kind, ...fields } };
   };
+
   const node = (instance: string, zone: string, slots: Status["nodes"][0]["slots"]) => {
     const group = instance.startsWith("i-0e") ? ("workers" as const) : ("core" as const);
     const lifecycle = "ready" as const;
     return { instance, zone: `us-east-1${zone}`, lifecycle, group, leaving: null, slots };
   };
-  const controls = (number: number, only: string) => {
-    return [...numbered(number, "spark-master", ...CONTROL_PLANE), only];
+
+  const controlSlots = (number: number, singleton: string) => {
+    return [...nameSlots(number, "spark-master", ...CONTROL_PLANE), singleton];
   };
-  const parts = numbered(2, "etcd", ...ON_EVERY_NODE);
+
+  const kubernetesSlots = nameSlots(2, "etcd", ...ON_EVERY_NODE);
   return {
     written_unix_ms: nowUnixMs,
     health: "healthy",
     reasons: [],
     tolerates: 1,
-    leader: { number: 2, since_unix_ms: at(3000) },
-    coordinators: ["a", "b", "c"].map((zone, at) => ({
-      number: at + 1,
-      instance: `i-01${at}9f2d4a6c8e0b1`,
+    leader: { number: 2, since_unix_ms: ago(3000) },
+    coordinators: ["a", "b", "c"].map((zone, index) => ({
+      number: index + 1,
+      instance: `i-01${index}9f2d4a6c8e0b1`,
       zone: `us-east-1${zone}`,
       answers: true,
     })),
@@ -57,16 +61,24 @@ export function status(nowUnixMs: number, workers = 0): Status {
       },
     },
     nodes: [
-      node("i-0a46b1f8d23c5e790", "a", core(1, controls(1, "driver-1"), ["coredns", "web"])),
+      node(
+        "i-0a46b1f8d23c5e790",
+        "a",
+        coreSlots(1, controlSlots(1, "driver-1"), ["coredns", "web"]),
+      ),
       { ...node(LOST, "b", []), lifecycle: "fenced" },
-      node(NEW, "b", [...core(2, [], []), { name: "redis-1", healthy: false }]),
+      node(NEW, "b", [...coreSlots(2, [], []), { name: "redis-1", healthy: false }]),
       node(
         "i-0c9d3e6f1b7a28450",
         "c",
-        core(3, controls(2, "kube-addons-1"), ["coredns", "redis-2", "web"]),
+        coreSlots(3, controlSlots(2, "kube-addons-1"), ["coredns", "redis-2", "web"]),
       ),
-      ...Array.from({ length: workers }, (_, at) => {
-        return node(`i-0e${100 + at}5b7c9d1f3a2`, "abc".charAt(at % 3), slots(...worker(at + 4)));
+      ...Array.from({ length: workers }, (_, index) => {
+        return node(
+          `i-0e${100 + index}5b7c9d1f3a2`,
+          "abc".charAt(index % 3),
+          slots(...workerSlots(index + 4)),
+        );
       }),
     ],
     jobs_blocked: null,
@@ -77,18 +89,20 @@ export function status(nowUnixMs: number, workers = 0): Status {
       event(59, LOST, "node_fenced"),
       event(58, "kafka-2", "slot_unassigned", { node: LOST }),
       event(58, "redis-1", "slot_unassigned", { node: LOST }),
-      ...parts.map((part) => event(58, part, "slot_unassigned", { node: LOST })),
+      ...kubernetesSlots.map((part) => event(58, part, "slot_unassigned", { node: LOST })),
       event(46, NEW, "node_joined"),
       event(45, "kafka-2", "slot_assigned", { node: NEW }),
       event(40, "kafka-2", "slot_healthy", { node: NEW, new_disk: false }),
-      ...parts.map((part, at) => event(35 - at, part, "slot_healthy", { node: NEW })),
+      ...kubernetesSlots.map((part, index) =>
+        event(35 - index, part, "slot_healthy", { node: NEW }),
+      ),
     ],
   };
 }
 
 /** The same region later: it has scaled out and in again, and now out once more. */
-export function scaling(nowUnixMs: number): Status {
-  const region = status(nowUnixMs, 4);
+export function buildScalingStatus(nowUnixMs: number): Status {
+  const region = buildStatus(nowUnixMs, 4);
   const [, , leaving, left] = region.nodes.filter(({ group }) => group === "workers");
   if (!leaving || !left) throw new Error("the region has no workers");
   const stopping = [{ name: "spark-worker-6", healthy: false }];
@@ -103,13 +117,14 @@ export function scaling(nowUnixMs: number): Status {
     [left.instance, { kind: "node_fenced" }],
     ["workers", { kind: "group_scaled", from: 2, to: 5 }],
   ];
+
   return {
     ...region,
     groups: {
       workers: { size: 5, ready: 2, unhealthy: 1, booting: 2, leaving: 1, min: 1, max: 8 },
     },
-    events: events.map(([subject, event], at) => {
-      return { unix_ms: nowUnixMs - 1000 * (events.length - at), subject, event };
+    events: events.map(([subject, event], index) => {
+      return { unix_ms: nowUnixMs - 1000 * (events.length - index), subject, event };
     }),
   };
 }

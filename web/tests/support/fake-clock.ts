@@ -1,5 +1,5 @@
 // Stops the time in a process that imports this first (`node --import`). The parent process
-// advances it by sending a number of milliseconds, and gets an answer when they have passed.
+// advances it by sending a number of milliseconds, and gets a response when they have passed.
 
 import { subscribe } from "node:diagnostics_channel";
 import type { ClientRequest } from "node:http";
@@ -36,8 +36,8 @@ async function finishRequests(): Promise<void> {
 
 async function advance(ms: number): Promise<void> {
   await finishRequests();
-  for (let left = ms; left > 0; left -= STEP_MS) {
-    mock.timers.tick(Math.min(left, STEP_MS));
+  for (let remainingMs = ms; remainingMs > 0; remainingMs -= STEP_MS) {
+    mock.timers.tick(Math.min(remainingMs, STEP_MS));
     await finishRequests();
   }
 }

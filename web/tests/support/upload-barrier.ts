@@ -1,8 +1,8 @@
 // Holds an upload between its parts, so that a test can interrupt it at a known point.
 
 import type { Page } from "playwright-core";
-import { until } from "./harness.ts";
-import { partBytes } from "../../service/uploads.ts";
+import { choosePartBytes } from "../../service/uploads.ts";
+import { waitUntil } from "./harness.ts";
 
 declare function waitAtBarrier(part: number): Promise<void>;
 
@@ -23,8 +23,8 @@ function interceptSignedUrls(): void {
 }
 
 /** The barrier is for one file of this size. It begins at 0 %, and outlasts a reload. */
-export async function uploadBarrier(page: Page, bytes: number) {
-  const parts = Math.ceil(bytes / partBytes(bytes));
+export async function createUploadBarrier(page: Page, bytes: number) {
+  const parts = Math.ceil(bytes / choosePartBytes(bytes));
   const stored = new Set<string>();
   let allowed = 0;
   let moved = Promise.withResolvers<void>();
@@ -37,6 +37,7 @@ export async function uploadBarrier(page: Page, bytes: number) {
     const part = new URL(response.url()).searchParams.get("partNumber");
     if (part && response.ok()) stored.add(part);
   });
+
   return {
     moveTo: (percent: number) => {
       allowed = Math.ceil((parts * percent) / 100);
@@ -44,9 +45,10 @@ export async function uploadBarrier(page: Page, bytes: number) {
       moved = Promise.withResolvers();
     },
     /** Waits until S3 has all parts before the barrier. Each part has its own deadline. */
-    reached: async () => {
-      for (let part = 1; part <= allowed; part++)
-        await until(`S3 has part ${part}`, () => stored.has(String(part)));
+    waitUntilReached: async () => {
+      for (let part = 1; part <= allowed; part++) {
+        await waitUntil(`S3 has part ${part}`, () => stored.has(String(part)));
+      }
     },
   };
 }

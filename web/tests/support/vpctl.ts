@@ -5,5 +5,5 @@ import { promisify } from "node:util";
 
 const { VP_STATE = "", VPCTL = "../bin/vpctl" } = process.env;
 
-export const vpctl = (...words: string[]) =>
-  promisify(execFile)(VPCTL, ["--state", VP_STATE, ...words]);
+export const vpctl = (...args: string[]) =>
+  promisify(execFile)(VPCTL, ["--state", VP_STATE, ...args]);

@@ -1,0 +1,113 @@
+// The cluster panel on large and small screens.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { Status } from "../../service/cluster.ts";
+import {
+  DESKTOP,
+  findAccessibilityViolations,
+  findCard,
+  newPage,
+  PHONE,
+} from "../support/browser.ts";
+import { buildStatus } from "../support/cluster-status.ts";
+import { submitVideo } from "../support/fake-pipeline.ts";
+import { browser, harness, openApp, writeStatus } from "./setup.ts";
+
+test("60 workers fit on a screen, no name is broken or cut, and a click lists all", async () => {
+  const large = buildStatus(Date.now(), 60);
+  const proxy = large.nodes.at(-1)?.slots.find(({ name }) => name === "kube-proxy-63");
+  Object.assign(proxy ?? {}, { healthy: false });
+  const reasons = ["62 of 63 kube-proxy healthy", "1 of 2 redis pods healthy"];
+  await writeStatus(large, { health: "degraded", reasons });
+  for (const viewport of [{ width: 360, height: 740 }, DESKTOP]) {
+    const page = await openApp(await newPage(browser, { viewport }));
+    const panel = page.getByRole("complementary").getByRole("article").first();
+    await panel.getByText("Not ready: redis-1, kube-proxy-63.").waitFor();
+    const zone = panel.getByRole("list", { name: "Instances in us-east-1c" });
+    assert.deepEqual((await zone.getByRole("listitem").allInnerTexts()).slice(2), [
+      "i-0e159\nspark-worker-63\nkubernetes (not ready)",
+      "19 instances\nspark-worker\nkubernetes",
+    ]);
+
+    const height = (await panel.boundingBox())?.height ?? Infinity;
+    assert.ok(height < viewport.height - 100, `the panel has ${height} pixels`);
+    assert.doesNotMatch(await panel.innerText(), /kubelet|etcd/);
+    await panel.getByText("All instances and services").click();
+    assert.match(await panel.innerText(), /kube-controller-manager-2.*kubelet-63/s);
+    assert.deepEqual(await panel.evaluate(findBrokenNames), []);
+
+    const menu = page.getByLabel("Recipe");
+    await menu.getByRole("option").first().waitFor({ state: "attached" });
+    const width = (await menu.boundingBox())?.width ?? 0;
+    // Without limits, a menu is as wide as its longest name.
+    await menu.evaluate((select) =>
+      Object.assign(select.style, { flex: "none", maxWidth: "none" }),
+    );
+    const needed = (await menu.boundingBox())?.width ?? Infinity;
+    assert.ok(needed <= width, `the names of the recipes need ${needed} of ${width} pixels`);
+  }
+});
+
+/** The names with a hyphen that are on two lines, or wider than their element. */
+function findBrokenNames(root: Element): string[] {
+  const broken: string[] = [];
+  const texts = document.createTreeWalker(root, NodeFilter.SHOW_TEXT);
+  for (let text = texts.nextNode(); text; text = texts.nextNode()) {
+    for (const { 0: name, index } of text.textContent?.matchAll(/\w+(-\w+)+/g) ?? []) {
+      const range = new Range();
+      range.setStart(text, index);
+      range.setEnd(text, index + name.length);
+      const right = text.parentElement?.getBoundingClientRect().right ?? 0;
+      const lines = [...range.getClientRects()];
+      if (lines.length > 1 || lines.some((line) => line.right > right + 0.5)) broken.push(name);
+    }
+  }
+  return broken;
+}
+
+test("phone and desktop show the cluster, its changes, and that a report is old", async () => {
+  const write = (changes: Partial<Status>) => writeStatus(buildStatus(Date.now()), changes);
+  const clip = await submitVideo(harness, "finished.mov", Date.now());
+  await clip.plan();
+  await clip.finish();
+
+  // The other tests check the desktop in light colours.
+  for (const [viewport, colorScheme] of [
+    [PHONE, "light"],
+    [DESKTOP, "dark"],
+  ] as const) {
+    await write({});
+    const page = await openApp(
+      await newPage(browser, { viewport, colorScheme, reducedMotion: "reduce" }),
+    );
+    await page.getByText(/\b6 instances, 1 can fail without downtime/).waitFor();
+
+    const zone = page.getByRole("list", { name: "Instances in us-east-1b" });
+    assert.deepEqual(await zone.getByRole("listitem").allInnerTexts(), [
+      "i-0119f · leader\ncoordinator 2",
+      "i-07c41 · failed",
+      "i-0f1a7\nkafka-2\nspark-worker-2\nzookeeper-2\nredis-1 (not ready)\nkubernetes",
+    ]);
+    await findCard(page, "finished.mov").waitFor();
+    assert.deepEqual(await findAccessibilityViolations(page), []);
+
+    const overflow = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
+    assert.ok(overflow <= 0, `the page is ${overflow} pixels too wide`);
+    if (viewport === PHONE) continue;
+
+    await write({
+      health: "no_tolerance",
+      tolerates: 0,
+      reasons: ["2 of 3 kafka healthy: one more loss stops it"],
+    });
+    await page.getByText("6 instances, none can fail without downtime").waitFor();
+    await page.getByText("2 of 3 kafka healthy: one more loss stops it.").waitFor();
+
+    await write({ written_unix_ms: Date.now() - 125_000 });
+    await page.getByText(/^The last report is from \d\d:\d\d$/).waitFor();
+    await page.keyboard.press("?");
+    await page.getByRole("dialog").waitFor();
+    assert.deepEqual(await findAccessibilityViolations(page), []);
+  }
+});

@@ -1,0 +1,47 @@
+// The service, the S3 server and the browser that the tests in this directory share.
+
+import { mkdtemp, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { after, afterEach } from "node:test";
+import type { Page } from "playwright-core";
+import type { Status } from "../../service/cluster.ts";
+import { newPage, openBrowser, openSignedIn } from "../support/browser.ts";
+import { buckets, startHarness } from "../support/harness.ts";
+
+export const directory = await mkdtemp(path.join(tmpdir(), "vp-browser-"));
+export const [harness, browser] = await Promise.all([startHarness(), openBrowser()]);
+const cookie = await harness.createUser("anna");
+after(async () => {
+  await browser.close();
+  await harness.stop();
+  await rm(directory, { recursive: true });
+});
+afterEach(async () => {
+  await Promise.all(browser.contexts().map((context) => context.close()));
+});
+
+/** Opens the web app as the user anna, in a new tab unless one is given. */
+export async function openApp(prepared?: Page): Promise<Page> {
+  const page = prepared ?? (await newPage(browser));
+  await openSignedIn(page, harness.url, cookie);
+  return page;
+}
+
+/** Drops a file as a browser would, which happens only once `dragover` has been accepted. */
+export const dropFile = (page: Page, name: string) =>
+  page.waitForFunction((name) => {
+    const dataTransfer = new DataTransfer();
+    dataTransfer.items.add(new File(["a video"], name, { type: "video/mp4" }));
+    const isAccepted = (type: string) =>
+      !document.body.dispatchEvent(
+        new DragEvent(type, { dataTransfer, bubbles: true, cancelable: true }),
+      );
+    return isAccepted("dragover") && isAccepted("drop");
+  }, name);
+
+/** The time of writing is ahead, so that the status does not become outdated during a test. */
+export function writeStatus(base: Status, changes: Partial<Status> = {}) {
+  const record = { ...base, written_unix_ms: Date.now() + 3600_000, ...changes };
+  return harness.put(buckets.cluster, "status.json", JSON.stringify(record));
+}
