@@ -1,3 +1,10 @@
+//! Divides a job into tasks that run in parallel.
+//!
+//! [`job`] is the entry point. [`chunks`] lists the tasks and the bytes that each one reads,
+//! `boundaries` chooses where chunks start, and [`cost`] estimates their CPU time. A plan depends
+//! only on the file and the recipe, so the output is the same with any number of workers.
+
+mod boundaries;
 pub mod chunks;
-pub mod limits;
-pub mod trim;
+pub mod cost;
+pub mod job;
