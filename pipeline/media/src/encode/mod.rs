@@ -1,5 +1,21 @@
-pub mod audio_clock;
-pub mod bitrate;
+//! Builds the command lines of ffmpeg and ffprobe. Nothing here starts a process.
+//!
+//! [`command`] and [`ffprobe`] return complete argument lists, and [`files`] names what these read
+//! and write. [`loudness`] derives gains from ffmpeg's measurements. A command is put together from
+//! `inputs`, followed by `video_outputs` and `audio_outputs`, which combine `filters` with the
+//! options in `encoders`. The command of a live chunk has its own shape, and is in `live`.
+//!
+//! One decode feeds all renditions. Thread counts are fixed and bit-exact algorithms are chosen, so
+//! that other machines write the same bytes. `docs/internals/pipeline.md` says how far that goes.
+
+pub(crate) mod args;
+mod audio_outputs;
 pub mod command;
-pub mod filters;
+mod encoders;
+pub mod ffprobe;
+pub mod files;
+pub(crate) mod filters;
+mod inputs;
+mod live;
 pub mod loudness;
+mod video_outputs;

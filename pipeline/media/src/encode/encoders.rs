@@ -1,0 +1,133 @@
+//! The output options of ffmpeg: the settings of x264, SVT-AV1, AAC and the MP4 muxer.
+
+use crate::encode::args::{Args, args};
+use crate::encode::files::{audio_file, video_file};
+use crate::model::recipe::Codec;
+use crate::model::renditions::{AudioRendition, VideoRendition};
+use crate::model::source::Timing;
+use crate::model::time::{SEGMENT_OFFSET_S, to_f64};
+
+/// The keyframe interval of HLS variants and of AV1 in an unchunked transcode.
+const KEYFRAME_INTERVAL_S: f64 = 5.99;
+/// SVT-AV1's `mbr-overshoot-pct`. With version 2.3, grain takes 130 % of the cap at the default of
+/// 50, and 83 % at 0.
+const AV1_OVERSHOOT_PERCENT: u32 = 15;
+
+/// How much of the video one run of the encoder gets.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// A chunk becomes one segment, so it needs a keyframe only at its start.
+    Chunk,
+    Unchunked,
+}
+
+/// Encodes the video rendition with this index into its [`video_file`].
+pub(super) fn encode_video(
+    timing: &Timing,
+    video: &VideoRendition,
+    index: usize,
+    scope: Scope,
+) -> Args {
+    let settings = &video.settings;
+    // With a bitrate cap, the output of several threads would depend on their speed.
+    let is_single_threaded = scope == Scope::Chunk || video.max_kbps.is_some();
+    let threads = if is_single_threaded { 1 } else { settings.threads };
+
+    let mut args = match settings.codec {
+        Codec::H264 => configure_x264(timing, video.max_kbps, scope, threads),
+        Codec::Av1 => configure_svt_av1(timing, video.max_kbps, scope, threads),
+    };
+    args.extend(args!["-preset", settings.preset, "-crf", settings.crf, "-fps_mode", "vfr"]);
+    args.extend(set_time_base(timing));
+    args.extend(args!["-video_track_timescale", timing.timescale()]);
+    args.extend(write_fragmented_mp4(&video_file(index)));
+    args
+}
+
+fn configure_x264(timing: &Timing, max_kbps: Option<u32>, scope: Scope, threads: u32) -> Args {
+    let rate = timing.encoder_rate();
+    // With `stitchable`, all chunks have the same parameter sets.
+    let mut params =
+        format!("stitchable=1:cpu-independent=1:fps={}/{}", rate.numer(), rate.denom());
+    if timing.is_constant {
+        params += ":force-cfr=1";
+    }
+    if scope == Scope::Chunk || max_kbps.is_some() {
+        params += ":keyint=infinite";
+    }
+    if let Some(kbps) = max_kbps {
+        params += &format!(":scenecut=0:vbv-maxrate={kbps}:vbv-bufsize={kbps}");
+    }
+
+    let mut args = args!["-c:v", "libx264", "-threads:v", threads];
+    // Only HLS variants have a cap, and they all need their keyframes at the same times.
+    if scope == Scope::Unchunked && max_kbps.is_some() {
+        let is_due =
+            format!("if(isnan(prev_forced_t),1,gte(t,prev_forced_t+{KEYFRAME_INTERVAL_S}))");
+        args.extend(args!["-force_key_frames", format!("expr:{is_due}")]);
+    }
+    if !timing.allows_b_frames() {
+        args.extend(args!["-bf", 0]);
+    }
+    args.extend(args!["-x264-params", params]);
+    args
+}
+
+fn configure_svt_av1(timing: &Timing, max_kbps: Option<u32>, scope: Scope, threads: u32) -> Args {
+    let rate = timing.encoder_rate().max(1.into());
+    // The interval is given in frames, because ffmpeg 5 cannot force a keyframe in this encoder.
+    let keyint = match scope {
+        Scope::Chunk => -1.0,
+        Scope::Unchunked => (KEYFRAME_INTERVAL_S * to_f64(timing.encoder_rate())).ceil(),
+    };
+
+    let mut params =
+        format!("lp={threads}:fps-num={}:fps-denom={}:keyint={keyint}", rate.numer(), rate.denom());
+    if let Some(kbps) = max_kbps {
+        params += &format!(":mbr={kbps}:mbr-overshoot-pct={AV1_OVERSHOOT_PERCENT}");
+    }
+    args!["-c:v", "libsvtav1", "-svtav1-params", params]
+}
+
+/// Encodes the audio rendition with this index into its [`audio_file`].
+pub(super) fn encode_audio(audio: &AudioRendition, index: usize) -> Args {
+    let bitrate = format!("{}k", audio.settings.bitrate_kbps);
+    // The default coder raises the peaks of loud speech by up to 3.5 dB, so that they clip. The
+    // fast one stays within 0.3 dB, and ffmpeg's manual recommends it from 64 kbit/s up.
+    let mut args = args!["-c:a", "aac", "-aac_coder", "fast", "-b:a", bitrate, "-threads:a", 1];
+    args.extend(write_fragmented_mp4(&audio_file(index)));
+    args
+}
+
+pub(super) fn set_time_base(timing: &Timing) -> Args {
+    args!["-enc_time_base", format!("1:{}", timing.timescale())]
+}
+
+/// Leaves out ffmpeg's version and the source's metadata, which could reveal where it was recorded.
+pub(super) fn strip_metadata() -> Args {
+    args![
+        "-map_metadata",
+        "-1",
+        "-map_chapters",
+        "-1",
+        "-flags",
+        "+bitexact",
+        "-fflags",
+        "+bitexact"
+    ]
+}
+
+fn write_fragmented_mp4(file: &str) -> Args {
+    [
+        strip_metadata(),
+        // The timestamps must stay as they are. Without `frag_discont` they would begin at 0.
+        args!["-movflags", "+empty_moov+default_base_moof+skip_trailer+frag_discont"],
+        args!["-frag_duration", 4_000_000],
+        args!["-use_editlist", 0],
+        args!["-avoid_negative_ts", "disabled"],
+        args!["-write_btrt", 0],
+        args!["-output_ts_offset", SEGMENT_OFFSET_S],
+        args!["-f", "mp4", file],
+    ]
+    .concat()
+}

@@ -1,0 +1,12 @@
+//! Writes ffmpeg filters. A function returns the text of a filter, or a list of filters in the
+//! order in which they apply.
+//!
+//! Video passes through `timing`, `scaling` and `watermark`. ffmpeg may rebuild its filter graph
+//! when the resolution changes midway, so no video filter may depend on earlier frames. Audio
+//! passes through `audio`, which keeps it in sync with the help of `audio_clock`.
+
+pub(super) mod audio;
+pub(crate) mod audio_clock;
+pub(super) mod scaling;
+pub(super) mod timing;
+pub(super) mod watermark;

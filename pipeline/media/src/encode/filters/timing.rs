@@ -1,0 +1,91 @@
+//! Video filters that decide which frames an output gets, and at which timestamps.
+
+use std::ops::Range;
+
+use crate::model::source::{Trim, VideoTrack};
+use crate::model::stills::Stills;
+use crate::model::time::{ROUNDING_S, Timestamp};
+
+/// The frame rate that [`retime_and_repeat`] yields.
+const REPEAT_FPS: u32 = 30;
+
+/// Deinterlaces the frames that are marked as interlaced, and keeps the frame rate.
+pub fn deinterlace(track: &VideoTrack) -> Vec<String> {
+    if !track.may_be_interlaced {
+        return Vec::new();
+    }
+    let mut filters = vec!["bwdif=mode=send_frame:deint=interlaced".to_owned()];
+    if track.timing.has_timestamps {
+        // `bwdif` halves the time base, but later filters count in ticks of the stream.
+        filters.push(format!("settb={}", track.stream.time_base.0));
+    }
+    filters
+}
+
+/// Moves the input's timestamps by `shift` onto the timeline, in the time base of the output. At a
+/// constant frame rate, it also undoes the rounding of containers that count milliseconds.
+pub fn retime(track: &VideoTrack, shift: Timestamp) -> Vec<String> {
+    let timing = &track.timing;
+    let clock = timing.clock();
+    // The shift is in seconds, because ffmpeg chooses the time base of a stream without timestamps.
+    let mut filters =
+        vec![format!("setpts=PTS+round({}/TB)", shift.seconds()), format!("settb={}", clock.0)];
+
+    if timing.is_constant {
+        let start = clock.ticks(timing.start_s);
+        let tolerance = clock.ticks(ROUNDING_S);
+        let frame_ticks = format!("({}/({}))", timing.timescale(), timing.rate);
+        let on_grid = format!("{start}+round(round((PTS-{start})/{frame_ticks})*{frame_ticks})");
+        filters.push(format!("setpts='if(lte(abs({on_grid}-PTS),{tolerance}),{on_grid},PTS)'"));
+    }
+    filters
+}
+
+/// Works like [`retime`], but also repeats each frame for as long as it is displayed.
+pub fn retime_and_repeat(track: &VideoTrack, shift: Timestamp) -> Vec<String> {
+    let mut filters = vec![hold_last_frame(track)];
+    filters.extend(retime(track, shift));
+    filters.push(format!("fps={REPEAT_FPS}"));
+    filters.push(format!("settb={}", track.timing.clock().0));
+    filters
+}
+
+/// Keeps the frames whose timestamps are within `ticks`.
+pub fn trim_ticks(ticks: Range<i64>) -> String {
+    format!("trim=start_pts={}:end_pts={}", ticks.start, ticks.end)
+}
+
+/// Keeps the frames within an interval of the timeline. It must follow [`retime`].
+pub fn trim_seconds(track: &VideoTrack, span: &Range<f64>) -> String {
+    let clock = track.timing.clock();
+    trim_ticks(clock.ticks(span.start)..clock.ticks(span.end))
+}
+
+/// Applies the job's trim after [`retime`]. A first frame that starts before 0 is moved to 0.
+pub fn apply_trim(track: &VideoTrack, trim: &Trim) -> Vec<String> {
+    vec![trim_seconds(track, &trim.frames_s()), "setpts='max(PTS,0)'".to_owned()]
+}
+
+/// Selects the frames that are on display at the times of the stills with these numbers. Each
+/// frame gets its still's number as its timestamp, from which ffmpeg makes the file name.
+pub fn select_stills(
+    track: &VideoTrack,
+    shift: Timestamp,
+    stills: &Stills,
+    numbers: &Range<u64>,
+) -> Vec<String> {
+    let first_still = track.timing.clock().ticks(stills.first_ms as f64 / 1000.0);
+
+    let mut filters = vec![hold_last_frame(track)];
+    filters.extend(retime(track, shift));
+    filters.push(format!("setpts=PTS-{first_still}"));
+    filters.push(format!("fps=fps=1000/{}:round=up", stills.step_ms));
+    filters.push(trim_ticks(numbers.start.cast_signed()..numbers.end.cast_signed()));
+    filters
+}
+
+/// Repeats the last frame for its duration. It must precede [`retime`], because it needs the frame
+/// rate, which `setpts` clears since ffmpeg 7.
+fn hold_last_frame(track: &VideoTrack) -> String {
+    format!("tpad=stop_mode=clone:stop_duration={:.6}", track.timing.last_frame_s)
+}
