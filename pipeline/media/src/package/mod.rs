@@ -1,7 +1,22 @@
+//! Turns what ffmpeg has written into the output files of a job.
+//!
+//! After each encode, [`collect`] checks ffmpeg's files and cuts them into CMAF `segments`. The
+//! task stores these as *artifacts*, with a [`report`] that describes them, unless [`bitrate`] asks
+//! for another encode.
+//!
+//! When all tasks are done, [`assemble`] joins their reports into `tracks`, and lays out each
+//! output [`mod@file`] with the help of `progressive`, [`hls`] and `text`. [`stills`] chooses the
+//! poster, and [`captions`] prepares the input and the output of speech-to-text.
+
 pub mod assemble;
+pub mod bitrate;
 pub mod captions;
+pub mod collect;
+pub mod file;
 pub mod hls;
+mod progressive;
 pub mod report;
-pub mod segments;
+mod segments;
 pub mod stills;
-pub mod text;
+mod text;
+mod tracks;

@@ -1,148 +1,257 @@
-//! Turns what an encoder has written into final CMAF segments.
+//! Cuts the samples that an encoder has written into the final CMAF segments.
 //!
-//! ffmpeg gives the samples and their presentation times. The decoding times are chosen here, so
-//! that segments of different tasks follow each other without a gap.
+//! ffmpeg provides the samples and their presentation times. The decoding times are chosen here, so
+//! that the segments of different tasks follow each other without a gap.
 
 use std::ops::Range;
 
 use crate::container::mp4::Sample;
+use crate::error::{BadVideo, bad};
+use crate::model::aac::{self, AAC_FRAME};
+use crate::model::live_chunk::LiveChunk;
 use crate::model::renditions::VideoRendition;
 use crate::model::source::{AudioTrack, Timing};
-use crate::model::time::float;
-use crate::{BadVideo, bad};
+use crate::model::time::{TimeBase, to_f64};
 
-/// Samples in a frame of AAC. The encoder puts one frame of priming before the audio.
-pub const AAC_FRAME: i64 = 1024;
-/// Frames of AAC that are encoded before and after a range, and then dropped. With them the error
-/// at a seam is 2 dB above that of one continuous encode, without them 26 dB (measured on film
-/// audio).
-pub(crate) const OVERLAP: (i64, i64) = (47, 4);
-pub const AUDIO_SEGMENT_S: f64 = 8.0;
-/// A track's last segment also has a rest of this length. So its existence does not depend on the
-/// exact end of the track.
-const AUDIO_REST_S: f64 = 1.0;
-/// A segment of a video that is transcoded as a whole ends at the first keyframe after this time.
-const SHORTEST_S: f64 = 4.0;
-/// x264 decodes a frame at most this many frames before it shows it.
+/// In an unchunked transcode, a video segment ends at the first keyframe after this duration.
+const MIN_SEGMENT_S: f64 = 4.0;
+/// With x264's B-frames, presentation lags behind decoding by at most this many frames.
 const REORDER_DEPTH: usize = 2;
 
-/// The number of segments of audio that ends at this time.
-pub fn audio_segments(end_s: f64) -> u64 {
-    ((end_s - AUDIO_REST_S) / AUDIO_SEGMENT_S).ceil().max(1.0) as u64
+/// Cuts an entire audio track into segments of equal duration.
+pub fn cut_unchunked_audio(track: &AudioTrack, samples: &[Sample]) -> Vec<Vec<Sample>> {
+    let segment_ticks = aac::start_sample(track, 1);
+    let segment_number = |sample: &Sample| sample.dts.max(0) / segment_ticks;
+    samples.chunk_by(|a, b| segment_number(a) == segment_number(b)).map(<[_]>::to_vec).collect()
 }
 
-/// The sample at which a segment of audio begins. It is the beginning of a frame.
-pub fn audio_boundary(audio_track: &AudioTrack, segment: u64) -> i64 {
-    let samples = segment as f64 * AUDIO_SEGMENT_S * f64::from(audio_track.output_rate());
-    (samples / AAC_FRAME as f64).round() as i64 * AAC_FRAME
-}
-
-/// Divides all audio of a track.
-pub fn of_unchunked_audio(audio_track: &AudioTrack, samples: &[Sample]) -> Vec<Vec<Sample>> {
-    let segment_samples = audio_boundary(audio_track, 1);
-    let segment = |sample: &Sample| sample.dts.max(0) / segment_samples;
-    samples.chunk_by(|one, next| segment(one) == segment(next)).map(<[_]>::to_vec).collect()
-}
-
-/// The segments with these numbers, without the frames that overlap the neighbours.
+/// Cuts out the segments with these numbers, and drops the overlap with the neighbouring chunks.
 ///
 /// # Errors
-/// The frames are not where the neighbours expect them.
-pub fn of_audio_chunk(
-    audio_track: &AudioTrack,
+/// The AAC frames are not on the grid that all chunks share.
+pub fn cut_audio_chunk(
+    track: &AudioTrack,
     samples: &[Sample],
-    numbers: Range<u64>,
+    numbers: &Range<u64>,
 ) -> Result<Vec<Vec<Sample>>, BadVideo> {
-    let count = audio_segments(audio_track.end_s);
-    let is_even = samples.windows(2).all(|pair| pair[1].dts - pair[0].dts == AAC_FRAME);
-    let frame_at = |time: i64| samples.binary_search_by_key(&time, |sample| sample.dts).ok();
-    let first_of = |number: u64| match number {
-        0 => frame_at(-AAC_FRAME),
-        _ if number == count => Some(samples.len()),
-        _ => frame_at(audio_boundary(audio_track, number)),
+    let segment_count = aac::count_segments(track.end_s);
+    let find_frame = |dts: i64| samples.binary_search_by_key(&dts, |sample| sample.dts).ok();
+    let find_start = |number: u64| match number {
+        // The first segment keeps the encoder's priming frame.
+        0 => find_frame(-AAC_FRAME),
+        _ if number == segment_count => Some(samples.len()),
+        _ => find_frame(aac::start_sample(track, number)),
     };
-    let segment = |number| Some(samples[first_of(number)?..first_of(number + 1)?].to_vec());
-    match (numbers.start..numbers.end.min(count)).map(segment).collect() {
-        Some(segments) if is_even => Ok(segments),
-        _ => bad("The audio of a range does not fit to its neighbours."),
+
+    let segments: Option<Vec<_>> = (numbers.start..numbers.end.min(segment_count))
+        .map(|number| Some(samples[find_start(number)?..find_start(number + 1)?].to_vec()))
+        .collect();
+    let is_continuous = samples.windows(2).all(|pair| pair[1].dts - pair[0].dts == AAC_FRAME);
+    match segments {
+        Some(segments) if is_continuous => Ok(segments),
+        _ => bad("The audio of a chunk does not line up with its neighbours."),
     }
 }
 
-/// What is known about the ends of some video, in ticks of its clock.
-pub struct Ends {
-    /// Set at the beginning of the video. A recording may begin between two keyframes: then the
-    /// first frame that can be decoded is shown from this time on.
-    pub start: Option<i64>,
-    /// The time of the frame after the last one, if there is one.
-    pub next: Option<i64>,
+/// Moves the audio of a live chunk onto the timeline, and drops the overlap with its neighbours.
+///
+/// # Errors
+/// The encoder has written too few frames.
+pub fn cut_live_audio(samples: &[Sample], chunk: &LiveChunk) -> Result<Vec<Sample>, BadVideo> {
+    // The encoder begins with a priming frame, which only the first chunk keeps.
+    let priming_frame = chunk.audio_frames_with_overlap().start - 1;
+    let start = if chunk.number == 0 { -1 } else { chunk.audio_frames.start };
+    let end = chunk.audio_frames.end;
+
+    let segment: Vec<Sample> = (priming_frame..)
+        .zip(samples)
+        .filter(|(number, _)| (start..end).contains(number))
+        .map(|(number, sample)| Sample {
+            dts: number * AAC_FRAME,
+            duration: AAC_FRAME as u32,
+            ..*sample
+        })
+        .collect();
+    if segment.len() as i64 != end - start {
+        return bad(format!("Segment {} lacks audio.", chunk.number));
+    }
+    Ok(segment)
 }
 
-/// One segment for a range, or several for a whole video. `samples` are in decoding order.
-pub fn of_video(
+/// Moves the video of a live chunk onto the timeline, as a single segment.
+///
+/// # Errors
+/// The encoder has not written the planned number of frames.
+pub fn cut_live_video(
     video: &VideoRendition,
     timing: &Timing,
     samples: &[Sample],
-    ends: &Ends,
-    is_chunk: bool,
+    chunk: &LiveChunk,
+) -> Result<Vec<Vec<Sample>>, BadVideo> {
+    if samples.len() as u64 != chunk.frame_count() {
+        return bad(format!("Segment {} lacks frames.", chunk.number));
+    }
+
+    let mut samples = samples.to_vec();
+    for sample in &mut samples {
+        sample.dts += chunk.ticks.start;
+    }
+    let bounds = VideoBounds { start: None, end: Some(chunk.ticks.end), is_chunk: true };
+    Ok(cut_video(video, timing, &samples, &bounds))
+}
+
+/// The interval that some encoded video must fill, in ticks of the output.
+pub struct VideoBounds {
+    /// This is set at the start of the video. A recording may begin between two keyframes, and then
+    /// its first decodable frame is displayed from this time on.
+    pub start: Option<i64>,
+    /// The time at which the last frame ends, if it is known.
+    pub end: Option<i64>,
+    /// A chunk becomes a single segment, while an unchunked video is cut at keyframes.
+    pub is_chunk: bool,
+}
+
+/// An encoded frame with its final presentation time.
+struct Frame {
+    pts: i64,
+    sample: Sample,
+}
+
+/// Cuts video into segments, and assigns their decoding times. `samples` are in decoding order.
+pub fn cut_video(
+    video: &VideoRendition,
+    timing: &Timing,
+    samples: &[Sample],
+    bounds: &VideoBounds,
 ) -> Vec<Vec<Sample>> {
     let clock = timing.clock();
-    let mut groups = Vec::<Vec<(i64, Sample)>>::new();
-    for sample in samples {
-        let is_due = |start| !is_chunk && clock.seconds(sample.pts() - start) >= SHORTEST_S;
-        match groups.last_mut() {
-            Some(group) if !(sample.is_key && is_due(group[0].0)) => {
-                group.push((sample.pts(), *sample))
-            }
-            Some(_) => groups.push(vec![(sample.pts(), *sample)]),
-            None => groups.push(vec![(sample.pts().min(ends.start.unwrap_or(i64::MAX)), *sample)]),
-        }
-    }
-    let last = samples.iter().map(Sample::pts).max().unwrap_or_default();
-    let end = ends.next.unwrap_or(last + clock.ticks(timing.last_frame_s)).max(last + 1);
-    let group_ends = groups.iter().skip(1).map(|group| group[0].0).chain([end]);
-    let frame_s = 1.0 / float(timing.encoder_rate());
-    let frame = if video.has_b_frames(timing) { clock.ticks(frame_s) } else { 0 };
-    groups
+    let segments = group_frames(samples, clock, bounds);
+
+    let last_pts = samples.iter().map(Sample::pts).max().unwrap_or_default();
+    let natural_end = last_pts + clock.ticks(timing.last_frame_s);
+    let video_end = bounds.end.unwrap_or(natural_end).max(last_pts + 1);
+    let segment_ends = segments.iter().skip(1).map(|next| next[0].pts).chain([video_end]);
+
+    let frame_s = 1.0 / to_f64(timing.encoder_rate());
+    let frame_ticks = if video.has_b_frames(timing) { clock.ticks(frame_s) } else { 0 };
+    segments
         .iter()
-        .zip(group_ends)
-        .map(|(group, end)| assign_decoding_times(group, end, frame))
+        .zip(segment_ends)
+        .map(|(frames, end)| assign_decoding_times(frames, end, frame_ticks))
         .collect()
 }
 
-/// The decoding times are those that x264 gives at a constant rate: two frames before the times of
-/// presentation. At a variable rate they still begin and end exactly that much before the segment,
-/// although no neighbour is known. `frame`: the usual length of a frame; 0 without B-frames.
-fn assign_decoding_times(frames: &[(i64, Sample)], end: i64, frame: i64) -> Vec<Sample> {
-    let mut shown: Vec<i64> = frames.iter().map(|(pts, _)| *pts).collect();
-    shown.sort_unstable();
-    let delay = REORDER_DEPTH as i64 * frame;
-    let dts = |number: usize| match (shown.get(number), number.checked_sub(REORDER_DEPTH)) {
-        (None, _) => end - delay,
-        (Some(&pts), _) if frame == 0 => pts,
-        (Some(&pts), Some(earlier)) => (pts - delay).min(shown[earlier]),
-        (Some(&pts), None) => pts.min(shown[0] + number as i64 * frame) - delay,
+fn group_frames(samples: &[Sample], clock: TimeBase, bounds: &VideoBounds) -> Vec<Vec<Frame>> {
+    let mut segments: Vec<Vec<Frame>> = Vec::new();
+    for &sample in samples {
+        let pts = sample.pts();
+        let Some(segment) = segments.last_mut() else {
+            let pts = bounds.start.map_or(pts, |start| start.min(pts));
+            segments.push(vec![Frame { pts, sample }]);
+            continue;
+        };
+
+        let may_cut = sample.is_keyframe && !bounds.is_chunk;
+        if may_cut && clock.seconds(pts - segment[0].pts) >= MIN_SEGMENT_S {
+            segments.push(vec![Frame { pts, sample }]);
+        } else {
+            segment.push(Frame { pts, sample });
+        }
+    }
+    segments
+}
+
+/// Assigns the decoding times of a segment whose presentation ends at `end`.
+///
+/// At a constant frame rate they are those of x264: two frames before the sorted presentation
+/// times. At a variable rate, decoding still begins and ends exactly two nominal frames early, so
+/// segments join although a task does not know its neighbours' frames. `frame_ticks` is the nominal
+/// frame duration, or 0 if there are no B-frames.
+fn assign_decoding_times(frames: &[Frame], end: i64, frame_ticks: i64) -> Vec<Sample> {
+    let mut sorted_pts: Vec<i64> = frames.iter().map(|frame| frame.pts).collect();
+    sorted_pts.sort_unstable();
+
+    let delay = REORDER_DEPTH as i64 * frame_ticks;
+    let dts_at = |index: usize| match sorted_pts.get(index) {
+        None => end - delay,
+        Some(&pts) if frame_ticks == 0 => pts,
+        Some(&pts) if index >= REORDER_DEPTH => {
+            (pts - delay).min(sorted_pts[index - REORDER_DEPTH])
+        }
+        Some(&pts) => pts.min(sorted_pts[0] + index as i64 * frame_ticks) - delay,
     };
-    let sample = |(number, &(pts, sample)): (usize, &(i64, Sample))| Sample {
-        dts: dts(number),
-        duration: (dts(number + 1) - dts(number)).clamp(0, i32::MAX.into()) as u32,
-        offset: (pts - dts(number)).clamp(0, i32::MAX.into()) as i32,
-        ..sample
-    };
-    frames.iter().enumerate().map(sample).collect()
+
+    let samples = frames.iter().enumerate().map(|(index, frame)| {
+        let dts = dts_at(index);
+        let duration = (dts_at(index + 1) - dts).clamp(0, i32::MAX.into()) as u32;
+        let composition_offset = (frame.pts - dts).clamp(0, i32::MAX.into()) as i32;
+        Sample { dts, duration, composition_offset, ..frame.sample }
+    });
+    samples.collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::source::{Label, Stream};
 
     #[test]
     fn a_segment_of_irregular_frames_is_decoded_in_time_and_ends_where_the_next_begins() {
-        // In decoding order, with B-frames that are references, far apart and close together.
+        // These are in decoding order, with B-pyramids whose frames are far apart or close.
         let times = [100, 900, 103, 101, 500, 904, 902, 901, 903];
-        let samples = assign_decoding_times(&times.map(|pts| (pts, Sample::default())), 905, 10);
-        assert_eq!(Vec::from_iter(samples.iter().map(Sample::pts)), times);
+        let frames = times.map(|pts| Frame { pts, sample: Sample::default() });
+
+        let samples = assign_decoding_times(&frames, 905, 10);
+
+        assert_eq!(samples.iter().map(Sample::pts).collect::<Vec<_>>(), times);
         assert!(samples.iter().all(|sample| sample.duration > 0));
-        let duration: u32 = samples.iter().map(|sample| sample.duration).sum();
-        assert_eq!((samples[0].dts, duration), (100 - 20, 905 - 100));
+        assert_eq!(samples[0].dts, 100 - 20);
+        assert_eq!(samples.iter().map(|sample| sample.duration).sum::<u32>(), 905 - 100);
+    }
+
+    #[test]
+    fn only_unchunked_video_is_cut_at_keyframes() {
+        let frame = |dts| Sample { dts, is_keyframe: dts % 3 == 0, ..Sample::default() };
+        let samples: Vec<Sample> = (3..18).map(frame).collect();
+
+        for (case, start, is_chunk, expected) in [
+            ("a chunk", None, true, vec![3]),
+            ("unchunked", None, false, vec![3, 9, 15]),
+            ("the first frames are undecodable", Some(0), false, vec![0, 6, 12]),
+        ] {
+            let bounds = VideoBounds { start, end: None, is_chunk };
+            let segments = group_frames(&samples, TimeBase::per_second(1), &bounds);
+            let starts: Vec<i64> = segments.iter().map(|frames| frames[0].pts).collect();
+            assert_eq!(starts, expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn an_audio_chunk_keeps_only_its_own_frames() {
+        let track = AudioTrack {
+            stream: Stream { index: 0, id: None, time_base: TimeBase::per_second(48_000) },
+            label: Label::default(),
+            codec: "aac".to_owned(),
+            channels: 2,
+            sample_rate: 48_000,
+            start_s: 0.0,
+            end_s: 20.0,
+            has_overlapping_packets: false,
+        };
+        let frame = |number| Sample { dts: number * AAC_FRAME, ..Sample::default() };
+
+        // At 48 kHz, a full segment has 375 frames.
+        for (case, encoded_frames, numbers, expected) in [
+            ("the first keeps the priming", -1..379, 0..1, Some(vec![376])),
+            ("both overlaps are dropped", 327..754, 1..2, Some(vec![375])),
+            ("the track ends early", 327..938, 1..8, Some(vec![375, 188])),
+            ("the start is missing", 376..754, 1..2, None),
+            ("the end is missing", 327..700, 1..2, None),
+        ] {
+            let samples: Vec<Sample> = encoded_frames.map(frame).collect();
+            let segments = cut_audio_chunk(&track, &samples, &numbers).ok();
+            let frame_counts = segments.map(|segments| segments.iter().map(Vec::len).collect());
+            assert_eq!(frame_counts, expected, "{case}");
+        }
     }
 }
