@@ -1,5 +1,5 @@
-// Takes the screenshots in docs/images from a running region. First send it a live stream, as the
-// README shows, and keep it running:
+// Takes the screenshots in docs/images from a running region. First send it a live stream, as
+// docs/using/live.md shows, and keep it running:
 //
 //     eval "$(vpctl dev env)"
 //     node tests/screenshots.ts ANY-LARGE-FILE.mp4
