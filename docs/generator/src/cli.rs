@@ -1,0 +1,80 @@
+//! Renders a clap command as Markdown. Unlike `--help`, it lists the global options only once.
+
+use clap::{Arg, Command};
+
+/// Returns a section for the binary, with a subsection for each command that can be run.
+pub fn render(binary: &Command) -> String {
+    let name = binary.get_name();
+    format!("\n## {name}\n{}{}", render_help(binary), render_subcommands(binary, name))
+}
+
+fn render_subcommands(parent: &Command, parent_path: &str) -> String {
+    let mut page = String::new();
+    for command in parent.get_subcommands().filter(|command| !command.is_hide_set()) {
+        let path = format!("{parent_path} {}", command.get_name());
+        let is_only_a_group = command.has_subcommands()
+            && command.get_arguments().next().is_none()
+            && command.get_after_help().is_none();
+        if !is_only_a_group {
+            page += &format!("\n### {path}\n{}", render_help(command));
+        }
+        page += &render_subcommands(command, &path);
+    }
+    page
+}
+
+fn render_help(command: &Command) -> String {
+    let about = command.get_long_about().or(command.get_about());
+    let about = about.map(ToString::to_string).unwrap_or_default();
+    let paragraphs: Vec<&str> =
+        about.split("\n\n").map(|text| text.trim_end_matches('.')).collect();
+    let mut page = format!("\n{}.\n", paragraphs.join(". "));
+
+    let arguments = command.get_arguments().filter(|argument| !argument.is_hide_set());
+    let list: String = arguments.map(render_argument).collect();
+    if !list.is_empty() {
+        page += &format!("\n{list}");
+    }
+    // Notes that a subcommand repeats are shown only there.
+    if let Some(notes) = command.get_after_help()
+        && !command.get_subcommands().any(|child| child.get_after_help() == Some(notes))
+    {
+        page += &format!("\n```text\n{notes}\n```\n");
+    }
+    page
+}
+
+fn render_argument(argument: &Arg) -> String {
+    let mut item = format!("- `{}`", format_syntax(argument));
+    if let Some(help) = argument.get_long_help().or(argument.get_help()) {
+        item += &format!(": {}", help.to_string().replace("\n\n", ". "));
+    }
+
+    let choices = argument.get_possible_values();
+    let has_choices = argument.get_action().takes_values() && !choices.is_empty();
+    if has_choices && !argument.is_hide_possible_values_set() {
+        let names: Vec<&str> = choices.iter().map(|choice| choice.get_name()).collect();
+        item += &format!(" (`{}`)", names.join("`, `"));
+    }
+    if let Some(default) = argument.get_default_values().first() {
+        item += &format!(" [default: {}]", default.display());
+    }
+    item + "\n"
+}
+
+/// Returns an argument as it is typed, such as `-r, --recipe NAME` or `[NODE]`.
+fn format_syntax(argument: &Arg) -> String {
+    let mut value = argument.get_value_names().unwrap_or_default().join(" ");
+    if matches!(argument.get_action(), clap::ArgAction::Append) {
+        value += "...";
+    }
+    let Some(long) = argument.get_long() else {
+        return if argument.is_required_set() { value } else { format!("[{value}]") };
+    };
+
+    let flags = match argument.get_short() {
+        Some(short) => format!("-{short}, --{long}"),
+        None => format!("--{long}"),
+    };
+    if argument.get_action().takes_values() { format!("{flags} {value}") } else { flags }
+}

@@ -1,0 +1,55 @@
+//! Generates the book's references from the types that parse command lines, recipes and
+//! `config.yaml`. Each page has a handwritten introduction, which ends at [`MARKER`].
+
+mod cli;
+mod schema;
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use clap::Parser;
+
+const MARKER: &str = "<!-- `make reference` generates the rest of this page. -->";
+
+/// Update the generated pages in docs/reference; run it in the root of the repository
+#[derive(Parser)]
+struct Arguments {
+    /// Change nothing, and fail if a page is stale
+    #[arg(long)]
+    check: bool,
+}
+
+fn main() -> Result<()> {
+    let arguments = Arguments::parse();
+    let commands = cli::render(&vp_transcode::cli::command()) + &cli::render(&vpctl::command());
+    let recipes =
+        render_shipped_recipes()? + &schema::render(vp_media::model::recipe::schema().as_value());
+    let config = schema::render(vp_deploy::config::schema().as_value());
+
+    for (name, generated) in [("cli", commands), ("recipes", recipes), ("config", config)] {
+        let path = format!("docs/reference/{name}.md");
+        let current = fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;
+        let (introduction, _) =
+            current.split_once(MARKER).with_context(|| format!("{path} lacks {MARKER}"))?;
+        let expected = format!("{introduction}{MARKER}\n{generated}");
+
+        if current != expected {
+            ensure!(!arguments.check, "{path} is stale: run `make reference`");
+            fs::write(&path, expected).with_context(|| format!("cannot write {path}"))?;
+        }
+    }
+    Ok(())
+}
+
+fn render_shipped_recipes() -> Result<String> {
+    let directory = Path::new("pipeline/recipes");
+    let mut page =
+        "\n## Shipped recipes\n\n| Name | Summary | Outputs |\n|---|---|---|\n".to_owned();
+    for name in vp_jobs::recipe::list_names(directory)? {
+        let recipe = vp_jobs::recipe::load(directory, &name)?;
+        let files: Vec<&str> = recipe.outputs.iter().map(|output| output.name.as_str()).collect();
+        page += &format!("| `{name}` | {} | `{}` |\n", recipe.summary, files.join("`, `"));
+    }
+    Ok(page)
+}
