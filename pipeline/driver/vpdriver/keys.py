@@ -7,151 +7,151 @@ CAPTIONS = "captions/settings.json"
 LIVE_INGEST = "web/live-ingest.json"
 
 
-# Prefix of the records of a job.
+# The prefix of all records of a job.
 def records(job: str) -> str:
     return f"jobs/{job}/"
 
 
-# `Submitted`.
+# Holds the job's `Submitted` record.
 def submitted(job: str) -> str:
     return f"jobs/{job}/submitted.json"
 
 
-# `Plan`.
+# Holds the job's `Plan`.
 def plan(job: str) -> str:
     return f"jobs/{job}/plan.json"
 
 
-# `JobResult`.
+# Holds the job's `JobResult`.
 def result(job: str) -> str:
     return f"jobs/{job}/result.json"
 
 
-# Asks for the job's cancellation.
+# Exists if somebody has asked to cancel the job.
 def cancel(job: str) -> str:
     return f"jobs/{job}/cancel.json"
 
 
-# `Closed`.
+# Holds the job's `Closed` record.
 def closed(job: str) -> str:
     return f"jobs/{job}/closed.json"
 
 
-# Empty. It exists from the submission until the job is closed.
+# An empty marker that exists from the submission until the job is closed.
 def open(job: str) -> str:
     return f"open/{job}"
 
 
-# Empty. `rank` is 9999999999999 minus `submitted_unix_ms`: S3 lists the newest job first.
+# An empty marker. `rank` falls with the time of submission, so S3 lists the newest first.
 def newest(rank: str, job: str) -> str:
     return f"newest/{rank}-{job}"
 
 
-# Empty. The same for one owner, with the size of the upload.
+# A marker like `newest` for one owner. `size` is the bytes that the job's input occupies.
 def owned(owner: str, rank: str, job: str, size: str) -> str:
     return f"owners/{owner}/{rank}-{job}-{size}"
 
 
-# Empty. The same for a job that is done, with the size of all outputs.
-def made(owner: str, rank: str, job: str, size: str) -> str:
-    return f"made/{owner}/{rank}-{job}-{size}"
+# A marker like `owned` for a job that is done. `size` is the bytes of all its outputs.
+def output_size(owner: str, rank: str, job: str, size: str) -> str:
+    return f"output-sizes/{owner}/{rank}-{job}-{size}"
 
 
-# Prefix of an owner's keys `owned`.
+# The prefix of an owner's `owned` markers.
 def owned_by(owner: str) -> str:
     return f"owners/{owner}/"
 
 
-# Prefix of an owner's keys `made`.
-def made_for(owner: str) -> str:
-    return f"made/{owner}/"
+# The prefix of an owner's `output_size` markers.
+def output_sizes(owner: str) -> str:
+    return f"output-sizes/{owner}/"
 
 
-# `Manifest`.
+# Holds the job's `Manifest`.
 def manifest(job: str) -> str:
     return f"results/{job}/manifest.json"
 
 
-# A file of the result.
+# Holds one output file.
 def output(job: str, name: str) -> str:
     return f"results/{job}/{name}"
 
 
-# Prefix of the intermediate files, which `publish` deletes.
+# The prefix of the intermediate files, which `publish` deletes.
 def work(job: str) -> str:
     return f"work/{job}/"
 
 
-# `Tasks`.
+# Holds the `Tasks` of an upload. A broadcast has none.
 def tasks(job: str) -> str:
     return f"work/{job}/tasks.json"
 
 
-# The container headers that tasks put before their bytes of the upload.
+# Holds the container headers that tasks put in front of their byte ranges of the upload.
 def headers(job: str) -> str:
     return f"work/{job}/headers"
 
 
-# The value of the Kafka record with this number.
+# Holds the value of the Kafka record with this number.
 def block(job: str, block: str) -> str:
     return f"work/{job}/in/{block}"
 
 
-# A segment or another artifact of an output. `preview.m3u8` is a master playlist of them.
+# Holds an intermediate file, such as a media segment or a playlist of the preview.
 def artifact(job: str, name: str) -> str:
     return f"work/{job}/out/{name}"
 
 
-# What a task has made. It is written last, so it also says that the task is done.
+# Lists what a task has produced. It is written last, so it also marks the task as done.
 def report(job: str, task: str) -> str:
     return f"work/{job}/done/{task}"
 
 
-# Says that a task of a range has failed, so the video is transcoded as a whole.
+# Exists if a chunk has failed, so that the video is transcoded unchunked instead.
 def fallback(job: str) -> str:
     return f"work/{job}/fallback.json"
 
 
-# `Progress` of the task `whole`.
+# Holds the `Progress` of the unchunked task.
 def progress(job: str) -> str:
     return f"work/{job}/progress.json"
 
 
-# `Segment` of a broadcast. They are numbered from 0, without gaps.
+# Holds a `Segment` of a broadcast. Segments are numbered from 0, without gaps.
 def segment(job: str, number: str) -> str:
     return f"work/{job}/segments/{number}"
 
 
-# A PNG with this SHA-256. It expires 90 days after it was last written.
+# Holds the PNG with this SHA-256. It expires 90 days after it was last written.
 def watermark(owner: str, sha256: str) -> str:
     return f"watermarks/{owner}/{sha256}"
 
 
-# The recognizer or a model for captions: a tar archive with this SHA-256.
+# Holds the tar archive with this SHA-256: the speech-to-text runtime or a model.
 def archive(sha256: str) -> str:
     return f"captions/{sha256}"
 
 
-# `Stream`, in the cluster's bucket.
+# Holds a `Stream`, in the cluster's bucket.
 def stream(owner: str, stream: str) -> str:
     return f"web/streams/{owner}/{stream}"
 
 
-# `Notice`, in the cluster's bucket.
+# Holds a stream's latest `Notice`, in the cluster's bucket.
 def notice(owner: str, stream: str) -> str:
     return f"web/notices/{owner}/{stream}"
 
 
-# A user's record, in the cluster's bucket.
+# Holds a user's record, in the cluster's bucket.
 def user(name: str) -> str:
     return f"web/users/{name}.json"
 
 
-# A token for scripts, by the hash of its secret, in the cluster's bucket.
+# Holds the API token whose secret has this SHA-256, in the cluster's bucket.
 def api_token(user: str, sha256: str) -> str:
     return f"web/api-tokens/{user}/{sha256}"
 
 
-# An owner's unfinished uploads, in the cluster's bucket.
+# Lists an owner's unfinished uploads, in the cluster's bucket.
 def reservations(owner: str) -> str:
     return f"web/reservations/{owner}.json"

@@ -2,227 +2,184 @@
 
 from __future__ import annotations
 
-from typing import Literal, NotRequired, TypedDict
+from typing import Literal, NotRequired, TypedDict, final
 
 
-# Length of the audio output.
-class AudioFacts(TypedDict):
+# The duration of the transcoded audio.
+@final
+class AudioSummary(TypedDict):
     duration_s: float
 
 
-# `closed.json`: the final result and when the job was closed.
-class Closed(TypedDict):
-    audio: NotRequired[AudioFacts | None]
-    closed_unix_ms: int
-    # The newest ones, oldest first. A job that is done can have some too.
-    failed_attempts: NotRequired[list[FailedAttempt]]
-    # Generation of the driver that wrote it; 0 if ingest wrote it.
-    generation: int
-    job: JobId
-    # Of a broadcast that is not over.
-    live: NotRequired[Live | None]
-    outputs: NotRequired[list[Output]]
-    # All segments of `preview.m3u8` that begin before this time exist.
-    playable_s: NotRequired[float | None]
-    # From 0 to 1; only for a video that is transcoded as a whole, and for captions.
-    progress: NotRequired[float | None]
-    # A sentence for the user: why the job failed, was cancelled or makes no progress. For a job
-    # that is done, it is a warning.
-    reason: NotRequired[str | None]
-    # While it is transcoded in ranges: `1` for each of them that is done, `0` for the others.
-    segments: NotRequired[str | None]
-    state: State
-    video: NotRequired[VideoFacts | None]
-
-
-# The length of a segment.
+# The durations of a segment's tracks, which differ because video and audio frames do not align.
+@final
 class Durations(TypedDict):
     audio_s: float
-    # 0 in the last segment of a broadcast, which has only audio.
+    # This is 0 in the last segment of a broadcast, which has only audio.
     video_s: float
 
 
-# Where publishers connect. It exists while live input is on.
-class LiveIngest(TypedDict):
-    # `HOST:PORT`.
-    rtmp: str
-    # `HOST:PORT`.
-    srt: str
-
-
 # A run of a task that has ended without a result.
+@final
 class FailedAttempt(TypedDict):
     # Counts the runs of this task, from 1.
     attempt: int
     reason: str
     task: str
-    # The worker's instance, or its address if it has never answered.
+    # The worker's instance, or its address if it has never responded.
     worker: NotRequired[str | None]
 
 
 # The fields of the `JobResult` of a job that is done.
+@final
 class Finished(TypedDict):
-    audio: NotRequired[AudioFacts | None]
+    audio: NotRequired[AudioSummary | None]
     outputs: list[Output]
     # A warning for the user.
     reason: NotRequired[str | None]
-    video: NotRequired[VideoFacts | None]
+    video: NotRequired[VideoSummary | None]
 
 
-# The access with which a stream key or a share link was made. They end when it ends.
-class Grant(TypedDict):
-    # From the user's record. A new password and a removal raise it there.
-    epoch: int
-    # The id of the token, if a script made the call. Its record must still exist.
-    token: NotRequired[str | None]
-
-
-# A job: the first 20 hex digits of SHA-256 over bucket, key, entity tag, recipe name and edits.
-#
-# The same bytes under the same key with the same recipe are the same job, however often the event
-# is delivered.
-JobId = str
-
-
-# `result.json`: the state of the job, and its outputs.
+# The record `result.json`: the state of the job, and its outputs.
+@final
 class JobResult(TypedDict):
-    audio: NotRequired[AudioFacts | None]
-    # The newest ones, oldest first. A job that is done can have some too.
+    audio: NotRequired[AudioSummary | None]
+    # During a chunked transcode, this has one digit for each chunk: `1` if it is done, else `0`.
+    chunks: NotRequired[str | None]
+    # The latest failures, oldest first. A job that is done can have some too.
     failed_attempts: NotRequired[list[FailedAttempt]]
-    # Generation of the driver that wrote it; 0 if ingest wrote it.
+    # The generation of the driver that wrote the record, or 0 if `ingest` wrote it.
     generation: int
     job: JobId
-    # Of a broadcast that is not over.
+    # A broadcast has this window until it is over.
     live: NotRequired[Live | None]
     outputs: NotRequired[list[Output]]
     # All segments of `preview.m3u8` that begin before this time exist.
     playable_s: NotRequired[float | None]
-    # From 0 to 1; only for a video that is transcoded as a whole, and for captions.
+    # The fraction of an unchunked transcode or of the captions that is done, from 0 to 1.
     progress: NotRequired[float | None]
     # A sentence for the user: why the job failed, was cancelled or makes no progress. For a job
     # that is done, it is a warning.
     reason: NotRequired[str | None]
-    # While it is transcoded in ranges: `1` for each of them that is done, `0` for the others.
-    segments: NotRequired[str | None]
+    # The code is set while `reason` says why the job makes no progress.
+    reason_code: NotRequired[ReasonCode | None]
     state: State
-    video: NotRequired[VideoFacts | None]
+    video: NotRequired[VideoSummary | None]
 
 
-# What can be played of a broadcast now.
+# The sliding window of a broadcast, from which the web app writes its media playlists.
+@final
 class Live(TypedDict):
-    # So many of the largest sizes are left out.
-    dropped: int
-    # The number of the first of `segments`.
+    # How many of the largest renditions are left out, because the workers cannot keep up.
+    dropped_renditions: int
+    # The media sequence number of the first segment.
     first: int
     # Sentences for the user.
     notes: list[str]
-    # The newest ones that are transcoded.
+    # The newest transcoded segments, oldest first.
     segments: list[Durations]
 
 
-# `manifest.json`: the outputs, for clients. It contains no time, host or generation.
-class Manifest(TypedDict):
-    job: JobId
-    outputs: list[Output]
-    recipe: str
-    source: Source
-
-
-# The last thing that happened to a publisher of a stream. The entrance writes it.
-class Notice(TypedDict):
-    # Whether the user may have to act.
-    is_problem: bool
-    # A sentence for the user.
-    text: str
-    unix_ms: int
-
-
-# The line with which `vp-worker` answers a request.
+# The line with which `vp-worker` responds to a request.
+@final
 class Outcome(TypedDict):
-    # Set by the last task of the job. With `stages`, these outputs are ready, and the stages
-    # can only add captions.
+    # The last task of the job sets this. If there are also `stages`, these outputs are ready,
+    # and the stages only add captions.
     finished: NotRequired[Finished | None]
-    # Why it is not done. For `failed` and `crashed` it is a sentence for the user.
+    # Why the task is not done. For `failed` and `crashed` this is a sentence for the user.
     reason: NotRequired[str | None]
-    # How long it ran.
+    # The wall-clock time that the task took.
     spent_s: float
-    # More tasks of the job. Each stage begins when the one before is done.
+    # Further tasks that the job needs. Each stage begins when the one before is done.
     stages: list[list[Task]]
     state: TaskState
-    # Bytes that it has read from the upload, and not from blocks.
+    # How many bytes the task has read directly from the upload instead of from blocks.
     upload_bytes: int
-    # Where it ran. The driver adds this.
+    # The driver adds the instance on which the task ran.
     worker: NotRequired[str | None]
 
 
+# One file that a job has produced.
+@final
 class Output(TypedDict):
     bytes: int
     content_type: str
-    # Key in the results bucket.
+    # The file's key in the results bucket.
     key: str
-    # Of captions, such as `en`.
+    # Only captions have a language, such as `en`.
     language: NotRequired[str | None]
     name: str
-    # Set if several tasks have written it: the size of each part but the last.
+    # If several tasks have written the file, this is the size of each part but the last.
     part_bytes: NotRequired[int | None]
-    # SHA-256, hex. With `part_bytes` it is that of the hashes of the parts, each in hex.
+    # The file's SHA-256 in hex. With `part_bytes`, it is the SHA-256 of the parts' hex digests.
     sha256: str
 
 
-# `plan.json`. Its size does not grow with the video, because each task gets a copy.
+# The record `plan.json`. Each task gets a copy, so its size must not grow with the video.
+@final
 class Plan(TypedDict):
-    # Each Kafka record stands for so many bytes of the upload. The last one may have fewer.
-    block_bytes: int
-    # SHA-256 of each block. Empty if the records carry only ranges of the upload.
-    block_sha256: list[str]
-    # Bucket of the upload.
-    bucket: str
-    # Only Rust reads it.
-    spec: object
-    # Unknown if the upload was not probed.
+    # The duration is unknown for a broadcast, and for an upload that was not probed.
     duration_s: NotRequired[float | None]
-    # Entity tag of the upload, no quotes.
-    etag: str
+    input: PlannedInput
     job: JobId
-    # Key of the upload: data, never a path.
-    key: str
-    # Set for a broadcast, which has no upload: the number of its sizes.
-    live_sizes: NotRequired[int | None]
-    # In the order of the recipe.
+    # The outputs are in the order of the recipe.
     outputs: list[PlannedOutput]
     owner: str
-    # Size of the upload, bytes.
-    size: int
+    # The recipe, limits and probed source are opaque outside Rust.
+    spec: object
 
 
-# What the page must know of an output of the recipe.
+# A broadcast, whose tasks arrive one by one in `Segment` records.
+@final
+class PlannedBroadcast(TypedDict):
+    # The number of video renditions in its ladder.
+    renditions: int
+    # The id of the owner's stream.
+    stream: str
+
+
+# What the web app needs to know to present an output of the recipe.
+@final
 class PlannedOutput(TypedDict):
-    # Of a contact sheet.
+    # Only a contact sheet has columns and rows.
     columns: NotRequired[int | None]
-    # As in the recipe, but `excerpt` for a part of the video.
+    # The kind is that of the recipe, except that a part of the video is an `excerpt`.
     kind: str
     name: str
-    # Of a contact sheet.
     rows: NotRequired[int | None]
 
 
-# `progress.json`.
+# An upload, divided into blocks. Kafka has one record for each block.
+@final
+class PlannedUpload(TypedDict):
+    # The size of each block but the last, which may be smaller.
+    block_bytes: int
+    # The SHA-256 of each block. It is empty for a large upload, whose Kafka records name byte
+    # ranges but do not carry the bytes.
+    block_sha256: list[str]
+    object: Upload
+
+
+# The record `progress.json`, which the unchunked task updates while ffmpeg runs.
+@final
 class Progress(TypedDict):
-    # From 0 to 1.
+    # The fraction that is done, from 0 to 1.
     progress: float
 
 
 # One line on the standard input of `vp-worker`.
+@final
 class Request(TypedDict):
-    # A live task leaves out so many of the largest sizes.
-    dropped: NotRequired[int]
+    # How many of the largest renditions a live task leaves out.
+    dropped_renditions: NotRequired[int]
     # The niceness of ffmpeg.
     nice: int
     plan: Plan
     task: Task
 
 
-# The entrance writes it when Kafka has the blocks of its task.
+# One segment of a broadcast. Live ingest writes the record once Kafka has the task's blocks.
+@final
 class Segment(TypedDict):
     durations: Durations
     # Sentences for the user about what the publisher sends.
@@ -230,13 +187,69 @@ class Segment(TypedDict):
     task: Task
 
 
-# The upload that a job processed.
-class Source(TypedDict):
-    bucket: str
-    # Entity tag, no quotes.
-    etag: str
-    key: str
+# A unit of work for one core. It always writes the same bytes, so it may run several times, even
+# concurrently.
+@final
+class Task(TypedDict):
+    # The blocks that it reads. If one has not arrived, it reads the upload instead.
+    blocks: list[int]
+    # An estimate of its CPU time.
+    cost_s: float
+    # The name is unique within the job.
+    name: str
+    # The video can be played up to this time without the task.
+    start_s: float
+    # What the task does is opaque outside Rust.
+    work: object
 
+
+# The record `tasks.json` of an upload. It is written before the plan.
+@final
+class Tasks(TypedDict):
+    # This task follows `chunks` or `unchunked`. It fails if the chunks do not fit together.
+    assemble: Task
+    # The chunks are independent of each other, and ordered by `start_s`. There are none if the
+    # video cannot be split.
+    chunks: list[Task]
+    # Whether `preview.m3u8` exists. It lists what `chunks` will write.
+    has_preview: bool
+    # These stages measure the loudness before `chunks` run. Their failure counts as a chunk's.
+    measurements: NotRequired[list[list[Task]]]
+    # This task does the work of all `chunks` if there are none, or if one of them fails.
+    unchunked: Task
+
+
+# One version of an uploaded S3 object.
+@final
+class Upload(TypedDict):
+    bucket: str
+    # The object's ETag, without quotes.
+    etag: str
+    # The uploader chooses the key, so it must never be used as a path.
+    key: str
+    # The object's size in bytes.
+    size: int
+
+
+# The frame count and duration of the transcoded video.
+@final
+class VideoSummary(TypedDict):
+    duration_s: float
+    frames: int
+
+
+# The first 20 hex digits of a SHA-256 over the job's input, recipe name and edits.
+#
+# Because the id is derived, an event that is delivered twice does not create a second job.
+JobId = str
+
+# Where tasks get their input. The variants have no field in common, so their JSON needs no tag.
+PlannedInput = PlannedUpload | PlannedBroadcast
+
+# Why a job makes no progress. Code branches on this, and people read the job's `reason`.
+ReasonCode = Literal[
+    "no_worker", "failing", "queued", "slow", "unplanned", "unclosed", "bug"
+]
 
 # A job is `processing` from when a driver has claimed it. It has outputs when it is `done`, and
 # while only its captions are missing.
@@ -244,68 +257,23 @@ State = Literal[
     "processing", "done", "failed", "cancelled"
 ]
 
-
-# In the cluster's bucket. The page and `vpctl` write it.
-class Stream(TypedDict):
-    created_unix_ms: int
-    grant: NotRequired[Grant]
-    # 12 hex digits.
-    id: str
-    # Of the secret key, in hex.
-    key_sha256: str
-    name: str
-    owner: str
-
-
-# `submitted.json`: the upload of a job. The uploader writes it, or else the Lambda `register`.
-class Submitted(TypedDict):
-    bucket: str
-    # JSON, exactly as in the upload's metadata `vp-edits`.
-    edits: NotRequired[str | None]
-    # Entity tag of the upload, no quotes.
-    etag: str
-    job: JobId
-    key: str
-    recipe: str
-    # Size of the upload, bytes.
-    size: int
-    submitted_unix_ms: int
-
-
-# A task can run several times, also at once: it always writes the same bytes.
-class Task(TypedDict):
-    # The blocks that it reads. If one has not arrived, it reads the upload instead.
-    blocks: list[int]
-    # An estimate of its CPU time.
-    cost_s: float
-    # Unique in its job.
-    name: str
-    # Nothing before this time of the video depends on it.
-    start_s: float
-    # Only Rust reads it.
-    work: object
-
-
+# How an attempt has ended. The driver decides by this whether to try again.
 TaskState = Literal[
     "done", "failed", "cancelled", "crashed", "exhausted", "interrupted", "broken"
 ]
 
+ASSEMBLE_TASK: Task = {
+  "name": "assemble",
+  "start_s": 0.0,
+  "cost_s": 0.3,
+  "blocks": [],
+  "work": "assemble"
+}
 
-# `tasks.json`. It is written before the plan.
-class Tasks(TypedDict):
-    # Runs when `ranges` or `whole` are done. It fails if the ranges do not fit together.
-    assemble: Task
-    # Whether `preview.m3u8` exists. It lists what `ranges` will write.
-    has_preview: bool
-    # Stages that run before `ranges`, and fail as they do. They measure the loudness.
-    measurements: NotRequired[list[list[Task]]]
-    # Independent of each other, and ordered by `start_s`. Empty if the video cannot be divided.
-    ranges: list[Task]
-    # Does the work of all `ranges`. It runs if there are none, or if one of them fails.
-    whole: Task
-
-
-# Length of the video output.
-class VideoFacts(TypedDict):
-    duration_s: float
-    frames: int
+UNCHUNKED_TASK: Task = {
+  "name": "unchunked",
+  "start_s": 0.0,
+  "cost_s": 0.3,
+  "blocks": [],
+  "work": "unchunked"
+}

@@ -5,7 +5,8 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode
 use serde::Deserialize;
 use serde_json::Value;
 
-/// The input of a function. The type of `aws_lambda_events` for it needs 21 more crates.
+/// The SQS messages of one invocation of a Lambda function. `aws_lambda_events` has such a type
+/// too, but it needs 21 more crates.
 #[derive(Debug, Deserialize)]
 pub struct Batch {
     #[serde(rename = "Records")]
@@ -21,30 +22,31 @@ pub struct Message {
 }
 
 impl Message {
-    /// How often SQS has delivered it, including this time.
+    /// Returns how often SQS has delivered the message, including this time.
     pub fn deliveries(&self) -> u32 {
         let count = self.attributes["ApproximateReceiveCount"].as_str();
         count.and_then(|count| count.parse().ok()).unwrap_or(1)
     }
 }
 
-/// A new object.
+/// An object whose creation S3 has reported.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Created {
     pub bucket: String,
     pub key: String,
 }
 
-/// The objects that an event names. S3's test event has none. A key that is not UTF-8 is left out.
+/// Parses an event into the objects that it reports. S3's test event reports none, and a key that
+/// is not UTF-8 is left out.
 pub fn objects(body: &str) -> Vec<Created> {
     let event: S3Event = serde_json::from_str(body).unwrap_or_default();
-    let created = |S3EventRecord { s3, .. }| {
+    let to_object = |S3EventRecord { s3, .. }| {
         Some(Created { bucket: s3.bucket.name?, key: decode_key(&s3.object.key?)? })
     };
-    event.records.into_iter().filter_map(created).collect()
+    event.records.into_iter().filter_map(to_object).collect()
 }
 
-/// An event that names one object, to repeat one that was lost.
+/// Builds the event for a new object, so that a lost event can be sent again.
 pub fn body(bucket: &str, key: &str) -> String {
     let mut event = S3Event::default();
     let mut record = S3EventRecord::default();
@@ -54,7 +56,7 @@ pub fn body(bucket: &str, key: &str) -> String {
     serde_json::to_string(&event).unwrap_or_default()
 }
 
-/// Keys are form-encoded: `+` is a space, `%XX` a byte.
+/// S3 form-encodes the keys in events: `+` is a space, and `%XX` is a byte.
 fn decode_key(encoded: &str) -> Option<String> {
     let encoded = encoded.replace('+', " ");
     percent_decode_str(&encoded).decode_utf8().ok().map(Into::into)
@@ -65,15 +67,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_with_spaces_plus_unicode_and_dots_comes_back() {
+    fn a_key_with_spaces_plus_unicode_and_dots_is_decoded() {
         assert_eq!(decode_key("a+b%2Bc/%C3%A4..%2F..%2Fx.mp4").unwrap(), "a b+c/ä../../x.mp4");
         assert_eq!(decode_key("%ff"), None);
     }
 
     #[test]
     fn only_events_name_objects() {
-        let wanted = Created { bucket: "b".into(), key: "a +ä/1".into() };
-        assert_eq!(objects(&body("b", &wanted.key)), [wanted]);
+        let object = Created { bucket: "b".into(), key: "a +ä/1".into() };
+        assert_eq!(objects(&body("b", &object.key)), [object]);
         for other in [r#"{"Event": "s3:TestEvent"}"#, r#"{"Records": [7]}"#, "no JSON"] {
             assert_eq!(objects(other), [], "{other}");
         }

@@ -4,17 +4,19 @@ use std::{fmt, str::FromStr};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
-/// A text is not a valid id.
+use crate::hash;
+
+const DIGITS: usize = 20;
+
+/// The error for a text that does not have the form of a [`JobId`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a job id: 20 hex digits in lower case")]
 pub struct InvalidId(String);
 
-/// A job: the first 20 hex digits of SHA-256 over bucket, key, entity tag, recipe name and edits.
+/// The first 20 hex digits of a SHA-256 over the job's input, recipe name and edits.
 ///
-/// The same bytes under the same key with the same recipe are the same job, however often the event
-/// is delivered.
+/// Because the id is derived, an event that is delivered twice does not create a second job.
 #[derive(
     Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
@@ -22,12 +24,22 @@ pub struct InvalidId(String);
 pub struct JobId(String);
 
 impl JobId {
-    /// The id of an object's job. `etag` may have quotes.
-    pub fn of(bucket: &str, key: &str, etag: &str, recipe: &str) -> Self {
-        let mut hash = Sha256::new();
-        hash.update([bucket, key, etag.trim_matches('"'), recipe].join("\0"));
-        let mut digits = hex::encode(hash.finalize());
-        digits.truncate(20);
+    /// Derives the id of an upload's job. `etag` may have quotes. `settings` is the name of the
+    /// recipe, followed by a NUL and the edits if there are any.
+    pub fn from_upload(bucket: &str, key: &str, etag: &str, settings: &str) -> Self {
+        Self::from_fields(&[bucket, key, etag.trim_matches('"'), settings])
+    }
+
+    /// Derives the id of a broadcast's job. It hashes fewer fields than any upload has, so no
+    /// upload can get the same id.
+    pub fn from_broadcast(owner: &str, stream: &str, started_unix_ms: u64) -> Self {
+        let address = format!("{owner}/{stream}");
+        Self::from_fields(&["broadcast", &address, &started_unix_ms.to_string()])
+    }
+
+    fn from_fields(fields: &[&str]) -> Self {
+        let mut digits = hash::digest(fields.join("\0").as_bytes());
+        digits.truncate(DIGITS);
         Self(digits)
     }
 
@@ -46,7 +58,7 @@ impl FromStr for JobId {
     type Err = InvalidId;
 
     fn from_str(text: &str) -> Result<Self, InvalidId> {
-        if text.len() == 20 && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f')) {
+        if hash::is_lower_hex(text, DIGITS) {
             Ok(Self(text.to_owned()))
         } else {
             Err(InvalidId(text.to_owned()))
@@ -68,12 +80,12 @@ mod tests {
 
     #[test]
     fn a_job_id_is_the_same_for_the_same_object_and_recipe_and_differs_otherwise() {
-        let id = JobId::of("up", "a.mp4", "abc", "default");
+        let id = JobId::from_upload("up", "a.mp4", "abc", "default");
         // python: hashlib.sha256(b"up\0a.mp4\0abc\0default").hexdigest()[:20]
         assert_eq!(id.as_str(), "2656fe45f6c897d66411");
-        assert_eq!(id, JobId::of("up", "a.mp4", "\"abc\"", "default"));
-        assert_ne!(id, JobId::of("up", "a.mp4", "abd", "default"));
-        assert_ne!(id, JobId::of("up", "a.mp4", "abc", "360p"));
+        assert_eq!(id, JobId::from_upload("up", "a.mp4", "\"abc\"", "default"));
+        assert_ne!(id, JobId::from_upload("up", "a.mp4", "abd", "default"));
+        assert_ne!(id, JobId::from_upload("up", "a.mp4", "abc", "360p"));
         assert_eq!(id.to_string().parse::<JobId>().unwrap(), id);
     }
 

@@ -1,4 +1,5 @@
-//! S3 keys, most in the results bucket, and the owner of an upload (`docs/contracts.md` §5).
+//! The S3 keys of all records and files. A key is in the results bucket unless its description
+//! names another one (`docs/reference/storage.md`).
 
 use crate::ids::JobId;
 
@@ -12,91 +13,94 @@ macro_rules! keys {
             format!($template, $($argument = $argument),*)
         })*
 
-        /// Name, description and template of each key.
+        /// The name, description and template of each key.
         pub const TEMPLATES: &[[&str; 3]] = &[$([stringify!($name), $doc, $template]),*];
     };
 }
 
 keys! {
-    /// Prefix of the records of a job.
+    /// The prefix of all records of a job.
     records(job: &JobId) = "jobs/{job}/";
-    /// `Submitted`.
+    /// Holds the job's `Submitted` record.
     submitted(job: &JobId) = "jobs/{job}/submitted.json";
-    /// `Plan`.
+    /// Holds the job's `Plan`.
     plan(job: &JobId) = "jobs/{job}/plan.json";
-    /// `JobResult`.
+    /// Holds the job's `JobResult`.
     result(job: &JobId) = "jobs/{job}/result.json";
-    /// Asks for the job's cancellation.
+    /// Exists if somebody has asked to cancel the job.
     cancel(job: &JobId) = "jobs/{job}/cancel.json";
-    /// `Closed`.
+    /// Holds the job's `Closed` record.
     closed(job: &JobId) = "jobs/{job}/closed.json";
-    /// Empty. It exists from the submission until the job is closed.
+    /// An empty marker that exists from the submission until the job is closed.
     open(job: &JobId) = "open/{job}";
-    /// Empty. `rank` is 9999999999999 minus `submitted_unix_ms`: S3 lists the newest job first.
+    /// An empty marker. `rank` falls with the time of submission, so S3 lists the newest first.
     newest(rank: u64, job: &JobId) = "newest/{rank}-{job}";
-    /// Empty. The same for one owner, with the size of the upload.
+    /// A marker like `newest` for one owner. `size` is the bytes that the job's input occupies.
     owned(owner: &str, rank: u64, job: &JobId, size: u64) = "owners/{owner}/{rank}-{job}-{size}";
-    /// Empty. The same for a job that is done, with the size of all outputs.
-    made(owner: &str, rank: u64, job: &JobId, size: u64) = "made/{owner}/{rank}-{job}-{size}";
-    /// Prefix of an owner's keys `owned`.
+    /// A marker like `owned` for a job that is done. `size` is the bytes of all its outputs.
+    output_size(owner: &str, rank: u64, job: &JobId, size: u64) =
+        "output-sizes/{owner}/{rank}-{job}-{size}";
+    /// The prefix of an owner's `owned` markers.
     owned_by(owner: &str) = "owners/{owner}/";
-    /// Prefix of an owner's keys `made`.
-    made_for(owner: &str) = "made/{owner}/";
-    /// `Manifest`.
+    /// The prefix of an owner's `output_size` markers.
+    output_sizes(owner: &str) = "output-sizes/{owner}/";
+    /// Holds the job's `Manifest`.
     manifest(job: &JobId) = "results/{job}/manifest.json";
-    /// A file of the result.
+    /// Holds one output file.
     output(job: &JobId, name: &str) = "results/{job}/{name}";
-    /// Prefix of the intermediate files, which `publish` deletes.
+    /// The prefix of the intermediate files, which `publish` deletes.
     work(job: &JobId) = "work/{job}/";
-    /// `Tasks`.
+    /// Holds the `Tasks` of an upload. A broadcast has none.
     tasks(job: &JobId) = "work/{job}/tasks.json";
-    /// The container headers that tasks put before their bytes of the upload.
+    /// Holds the container headers that tasks put in front of their byte ranges of the upload.
     headers(job: &JobId) = "work/{job}/headers";
-    /// The value of the Kafka record with this number.
+    /// Holds the value of the Kafka record with this number.
     block(job: &JobId, block: &str) = "work/{job}/in/{block}";
-    /// A segment or another artifact of an output. `preview.m3u8` is a master playlist of them.
+    /// Holds an intermediate file, such as a media segment or a playlist of the preview.
     artifact(job: &JobId, name: &str) = "work/{job}/out/{name}";
-    /// What a task has made. It is written last, so it also says that the task is done.
+    /// Lists what a task has produced. It is written last, so it also marks the task as done.
     report(job: &JobId, task: &str) = "work/{job}/done/{task}";
-    /// Says that a task of a range has failed, so the video is transcoded as a whole.
+    /// Exists if a chunk has failed, so that the video is transcoded unchunked instead.
     fallback(job: &JobId) = "work/{job}/fallback.json";
-    /// `Progress` of the task `whole`.
+    /// Holds the `Progress` of the unchunked task.
     progress(job: &JobId) = "work/{job}/progress.json";
-    /// `Segment` of a broadcast. They are numbered from 0, without gaps.
+    /// Holds a `Segment` of a broadcast. Segments are numbered from 0, without gaps.
     segment(job: &JobId, number: &str) = "work/{job}/segments/{number}";
-    /// A PNG with this SHA-256. It expires 90 days after it was last written.
+    /// Holds the PNG with this SHA-256. It expires 90 days after it was last written.
     watermark(owner: &str, sha256: &str) = "watermarks/{owner}/{sha256}";
-    /// The recognizer or a model for captions: a tar archive with this SHA-256.
+    /// Holds the tar archive with this SHA-256: the speech-to-text runtime or a model.
     archive(sha256: &str) = "captions/{sha256}";
-    /// `Stream`, in the cluster's bucket.
+    /// Holds a `Stream`, in the cluster's bucket.
     stream(owner: &str, stream: &str) = "web/streams/{owner}/{stream}";
-    /// `Notice`, in the cluster's bucket.
+    /// Holds a stream's latest `Notice`, in the cluster's bucket.
     notice(owner: &str, stream: &str) = "web/notices/{owner}/{stream}";
-    /// A user's record, in the cluster's bucket.
+    /// Holds a user's record, in the cluster's bucket.
     user(name: &str) = "web/users/{name}.json";
-    /// A token for scripts, by the hash of its secret, in the cluster's bucket.
+    /// Holds the API token whose secret has this SHA-256, in the cluster's bucket.
     api_token(user: &str, sha256: &str) = "web/api-tokens/{user}/{sha256}";
-    /// An owner's unfinished uploads, in the cluster's bucket.
+    /// Lists an owner's unfinished uploads, in the cluster's bucket.
     reservations(owner: &str) = "web/reservations/{owner}.json";
 }
 
 pub const JOBS: &str = "jobs/";
 pub const OPEN: &str = "open/";
 pub const NEWEST: &str = "newest/";
-/// `Captions`. It exists while captions are on.
+/// Holds the `Captions` record, and exists only while captions are on.
 pub const CAPTIONS: &str = "captions/settings.json";
-/// Prefix of all keys [`stream`].
+/// The prefix of all [`stream`] keys.
 pub const STREAMS: &str = "web/streams/";
-/// `LiveIngest`, in the cluster's bucket.
+/// Holds the `LiveIngest` record, in the cluster's bucket.
 pub const LIVE_INGEST: &str = "web/live-ingest.json";
 
-/// The metadata of an upload that has its `Edits`, as JSON.
+/// The entry in an upload's S3 metadata that names its recipe.
+pub const RECIPE_METADATA: &str = "vp-recipe";
+/// The entry in an upload's S3 metadata that holds its `Edits`, as JSON.
 pub const EDITS_METADATA: &str = "vp-edits";
 
-/// Owner of uploads whose key contains no owner.
+/// The owner of uploads whose key names no owner. All users can see their jobs.
 pub const SHARED: &str = "shared";
 
-/// The owner in an upload's key `OWNER/…`.
+/// Returns the owner of the upload with the key `OWNER/…`.
 pub fn owner(upload_key: &str) -> &str {
     match upload_key.split_once('/') {
         Some((owner, _)) if !owner.is_empty() => owner,
@@ -104,27 +108,27 @@ pub fn owner(upload_key: &str) -> &str {
     }
 }
 
-/// Whether an owner can have this name: letters, digits, `-`, `_`, and dots except at the ends.
+/// Checks an owner's name. It may have letters, digits, `-` and `_`, and dots except at its ends.
 pub fn is_owner(name: &str) -> bool {
-    let plain = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     (1..=64).contains(&name.len())
-        && name.bytes().all(plain)
+        && name.bytes().all(is_allowed)
         && !name.starts_with('.')
         && !name.ends_with('.')
 }
 
-/// JOB and NAME of a key `jobs/JOB/NAME`.
+/// Splits the key `jobs/JOB/NAME` into the job and the record's name.
 pub fn parse_record(key: &str) -> Option<(JobId, &str)> {
     let (job, name) = key.strip_prefix(JOBS)?.split_once('/')?;
     Some((job.parse().ok()?, name))
 }
 
-/// The job of a key [`open`] or [`newest`].
+/// Extracts the job from an [`open`] or [`newest`] marker.
 pub fn parse_marker(key: &str) -> Option<JobId> {
     key.rsplit(['/', '-']).next()?.parse().ok()
 }
 
-/// The job and the size in bytes of a key [`owned`] or [`made`].
+/// Extracts the job and the size in bytes from an [`owned`] or [`output_size`] marker.
 pub fn parse_sized_marker(key: &str) -> Option<(JobId, u64)> {
     let (marker, size) = key.rsplit_once('-')?;
     Some((parse_marker(marker)?, size.parse().ok()?))
@@ -136,20 +140,20 @@ mod tests {
 
     #[test]
     fn an_owner_is_the_first_part_of_a_key() {
-        for (key, wanted) in [
+        for (key, expected) in [
             ("ada/1/clip.mp4", "ada"),
             ("ada/clip.mp4", "ada"),
             ("clip.mp4", SHARED),
             ("/clip.mp4", SHARED),
             ("", SHARED),
         ] {
-            assert_eq!(owner(key), wanted, "{key}");
+            assert_eq!(owner(key), expected, "{key}");
         }
     }
 
     #[test]
     fn an_owners_name_is_one_part_of_a_key_and_no_path() {
-        for (name, good) in [
+        for (name, is_valid) in [
             ("ada", true),
             ("ada.l-1_x", true),
             ("", false),
@@ -158,14 +162,14 @@ mod tests {
             ("a b", false),
             ("ä", false),
         ] {
-            assert_eq!(is_owner(name), good, "{name}");
+            assert_eq!(is_owner(name), is_valid, "{name}");
         }
         assert!(!is_owner(&"x".repeat(65)));
     }
 
     #[test]
     fn a_record_key_gives_back_its_job_and_name() {
-        let job = JobId::of("b", "k", "e", "r");
+        let job = JobId::from_upload("b", "k", "e", "r");
         assert_eq!(parse_record(&result(&job)), Some((job, "result.json")));
         for key in ["jobs/x/result.json", "results/aaaaaaaaaaaaaaaaaaaa/manifest.json", "jobs/", ""]
         {

@@ -1,4 +1,4 @@
-//! Jobs: their ids, S3 keys and records (`docs/contracts.md` §5).
+//! Jobs: their ids, S3 keys and records (`docs/reference/storage.md`).
 //!
 //! These types are the only definition. `tests/schema.rs` generates those of Python and TypeScript.
 //! Readers ignore unknown fields, and a new field must be optional, so that two versions can run
@@ -7,13 +7,15 @@
 pub mod event;
 pub mod hash;
 pub mod ids;
+pub mod input;
 pub mod keys;
 pub mod live;
 pub mod plan;
+pub mod recipe;
 pub mod records;
 pub mod tasks;
 
 pub use ids::JobId;
 pub use plan::Plan;
+pub use recipe::Recipe;
 pub use vp_media::model::edits::{self, Edits};
-pub use vp_media::model::recipe::{self, Recipe};

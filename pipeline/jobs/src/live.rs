@@ -1,55 +1,57 @@
-//! The records of live streams (`docs/live.md`). A stream is an address with a key. A broadcast is
-//! the job that transcodes what is sent to it.
+//! The records of live streams (`docs/internals/live.md`). A stream is an address with a key. A
+//! broadcast is the job that transcodes what is sent to it.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::hash;
 use crate::tasks::Task;
 
 pub use vp_media::live::RECIPE;
 
-/// In the cluster's bucket. The page and `vpctl` write it.
+/// An address to which a user can publish. The web app and `vpctl` write this record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Stream {
-    /// 12 hex digits.
+    /// An id has 12 hex digits.
     pub id: String,
     pub owner: String,
     pub name: String,
-    /// Of the secret key, in hex.
+    /// Only the SHA-256 of the secret stream key is stored, in hex.
     pub key_sha256: String,
     #[serde(default)]
     pub grant: Grant,
     pub created_unix_ms: u64,
 }
 
-/// The access with which a stream key or a share link was made. They end when it ends.
+/// The credentials with which a stream key or a share link was created. Revoking them also revokes
+/// the key or the link.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Grant {
-    /// From the user's record. A new password and a removal raise it there.
+    /// The user's epoch at that time. It rises with a new password, and when the user is removed.
     pub epoch: u64,
     /// The id of the token, if a script made the call. Its record must still exist.
     pub token: Option<String>,
 }
 
 impl Grant {
-    /// The present access of the user with this record, which is null for an owner without one.
+    /// Returns the current grant of a user. `user` is null for an owner who has no user record.
     pub fn from_user(user: &Value) -> Self {
         Self { epoch: user["epoch"].as_u64().unwrap_or(0), token: None }
     }
 
-    /// Whether the user with this record still has this access. The caller must check `token`.
+    /// Checks the grant against the user's record. The caller must also check `token`.
     pub fn is_current(&self, user: &Value) -> bool {
         user.get("removed").is_none() && self.epoch == Self::from_user(user).epoch
     }
 }
 
-/// Whether a stream can have this id.
+/// Checks that `text` has the form of a [`Stream::id`].
 pub fn is_stream_id(text: &str) -> bool {
-    text.len() == 12 && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'))
+    hash::is_lower_hex(text, 12)
 }
 
-/// The last thing that happened to a publisher of a stream. The entrance writes it.
+/// The last thing that happened to a publisher of a stream. Live ingest writes it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Notice {
     /// A sentence for the user.
@@ -59,24 +61,22 @@ pub struct Notice {
     pub unix_ms: u64,
 }
 
-/// Where publishers connect. It exists while live input is on.
+/// The addresses to which publishers connect, as `HOST:PORT`. It exists while live ingest is on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LiveIngest {
-    /// `HOST:PORT`.
     pub rtmp: String,
-    /// `HOST:PORT`.
     pub srt: String,
 }
 
-/// The length of a segment.
+/// The durations of a segment's tracks, which differ because video and audio frames do not align.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Durations {
-    /// 0 in the last segment of a broadcast, which has only audio.
+    /// This is 0 in the last segment of a broadcast, which has only audio.
     pub video_s: f64,
     pub audio_s: f64,
 }
 
-/// The entrance writes it when Kafka has the blocks of its task.
+/// One segment of a broadcast. Live ingest writes the record once Kafka has the task's blocks.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Segment {
     pub task: Task,
@@ -85,15 +85,15 @@ pub struct Segment {
     pub notes: Vec<String>,
 }
 
-/// What can be played of a broadcast now.
+/// The sliding window of a broadcast, from which the web app writes its media playlists.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Live {
-    /// The number of the first of `segments`.
+    /// The media sequence number of the first segment.
     pub first: u64,
-    /// The newest ones that are transcoded.
+    /// The newest transcoded segments, oldest first.
     pub segments: Vec<Durations>,
-    /// So many of the largest sizes are left out.
-    pub dropped: usize,
+    /// How many of the largest renditions are left out, because the workers cannot keep up.
+    pub dropped_renditions: usize,
     /// Sentences for the user.
     pub notes: Vec<String>,
 }

@@ -1,49 +1,104 @@
-//! The plan: what `ingest` has found out about an upload. It is written once.
+//! The plan of a job: what probing has found out about its input. It is written once.
+
+use std::ops::Range;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use vp_media::model::recipe::{Kind, Output};
-use vp_media::plan::chunks::JobSpec;
+use vp_media::model::task::JobSpec;
 
 use crate::ids::JobId;
+use crate::input::Upload;
 
-/// `plan.json`. Its size does not grow with the video, because each task gets a copy.
+/// The record `plan.json`. Each task gets a copy, so its size must not grow with the video.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Plan {
     pub job: JobId,
     pub owner: String,
-    /// Bucket of the upload.
-    pub bucket: String,
-    /// Key of the upload: data, never a path.
-    pub key: String,
-    /// Entity tag of the upload, no quotes.
-    pub etag: String,
-    /// Size of the upload, bytes.
-    pub size: u64,
-    /// Each Kafka record stands for so many bytes of the upload. The last one may have fewer.
-    pub block_bytes: u64,
-    /// SHA-256 of each block. Empty if the records carry only ranges of the upload.
-    pub block_sha256: Vec<String>,
-    /// In the order of the recipe.
+    pub input: PlannedInput,
+    /// The outputs are in the order of the recipe.
     pub outputs: Vec<PlannedOutput>,
-    /// Unknown if the upload was not probed.
+    /// The duration is unknown for a broadcast, and for an upload that was not probed.
     pub duration_s: Option<f64>,
-    /// Set for a broadcast, which has no upload: the number of its sizes.
-    pub live_sizes: Option<usize>,
-    /// Only Rust reads it.
+    /// The recipe, limits and probed source are opaque outside Rust.
     #[schemars(with = "serde_json::Value")]
     pub spec: JobSpec,
 }
 
-/// What the page must know of an output of the recipe.
+/// Where tasks get their input. The variants have no field in common, so their JSON needs no tag.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(untagged)]
+pub enum PlannedInput {
+    Upload(PlannedUpload),
+    Broadcast(PlannedBroadcast),
+}
+
+/// An upload, divided into blocks. Kafka has one record for each block.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PlannedUpload {
+    pub object: Upload,
+    /// The size of each block but the last, which may be smaller.
+    pub block_bytes: u64,
+    /// The SHA-256 of each block. It is empty for a large upload, whose Kafka records name byte
+    /// ranges but do not carry the bytes.
+    pub block_sha256: Vec<String>,
+}
+
+/// A broadcast, whose tasks arrive one by one in `Segment` records.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PlannedBroadcast {
+    /// The id of the owner's stream.
+    pub stream: String,
+    /// The number of video renditions in its ladder.
+    pub renditions: usize,
+}
+
+/// The error for work that needs an upload but was given a broadcast, which is a bug in vp.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the job is a broadcast, and has no upload")]
+pub struct NoUpload;
+
+impl Plan {
+    /// Returns the upload that the job transcodes.
+    ///
+    /// # Errors
+    /// The job is a broadcast.
+    pub fn upload(&self) -> Result<&PlannedUpload, NoUpload> {
+        match &self.input {
+            PlannedInput::Upload(upload) => Ok(upload),
+            PlannedInput::Broadcast(_) => Err(NoUpload),
+        }
+    }
+
+    pub fn broadcast(&self) -> Option<&PlannedBroadcast> {
+        match &self.input {
+            PlannedInput::Upload(_) => None,
+            PlannedInput::Broadcast(broadcast) => Some(broadcast),
+        }
+    }
+}
+
+impl PlannedUpload {
+    pub fn block_count(&self) -> u64 {
+        self.object.size.div_ceil(self.block_bytes)
+    }
+
+    /// Returns the byte range of the upload that a block covers. Blocks are numbered from 0.
+    pub fn block_range(&self, number: u64) -> Range<u64> {
+        let start = number * self.block_bytes;
+        let end = self.object.size.min(start + self.block_bytes);
+        start..end
+    }
+}
+
+/// What the web app needs to know to present an output of the recipe.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PlannedOutput {
     pub name: String,
-    /// As in the recipe, but `excerpt` for a part of the video.
+    /// The kind is that of the recipe, except that a part of the video is an `excerpt`.
     pub kind: String,
-    /// Of a contact sheet.
+    /// Only a contact sheet has columns and rows.
     pub columns: Option<u32>,
-    /// Of a contact sheet.
     pub rows: Option<u32>,
 }
 
@@ -57,17 +112,5 @@ impl From<&Output> for PlannedOutput {
             columns: grid.map(|grid| grid.columns),
             rows: grid.map(|grid| grid.rows),
         }
-    }
-}
-
-impl Plan {
-    /// The number of Kafka records.
-    pub fn blocks(&self) -> u64 {
-        self.size.div_ceil(self.block_bytes)
-    }
-
-    /// The bytes of the upload that a block has.
-    pub fn block(&self, number: u64) -> std::ops::Range<u64> {
-        number * self.block_bytes..self.size.min((number + 1) * self.block_bytes)
     }
 }

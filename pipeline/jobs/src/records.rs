@@ -5,66 +5,77 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{ids::JobId, keys, live::Live};
+use crate::ids::JobId;
+use crate::input::{Broadcast, JobInput, Upload};
+use crate::keys;
+use crate::live::{self, Live};
 
-/// Has 13 digits, and so has its distance to every time before the year 2255.
-const LAST_UNIX_MS: u64 = 9_999_999_999_999;
+/// The recipe of an upload whose metadata names none.
+pub const DEFAULT_RECIPE: &str = "web";
 
-/// `submitted.json`: the upload of a job. The uploader writes it, or else the Lambda `register`.
+/// A job's rank is this minus the time of its submission. Every rank has 13 digits until the year
+/// 2255, so ranks sort correctly as text.
+pub const LAST_UNIX_MS: u64 = 9_999_999_999_999;
+
+/// The record `submitted.json`, with which a job begins. The uploading client, the Lambda
+/// `register` or live ingest writes it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Submitted {
     pub job: JobId,
-    pub bucket: String,
-    pub key: String,
-    /// Entity tag of the upload, no quotes.
-    pub etag: String,
-    /// Size of the upload, bytes.
-    pub size: u64,
+    #[serde(flatten)]
+    pub input: JobInput,
     pub recipe: String,
-    /// JSON, exactly as in the upload's metadata `vp-edits`.
+    /// The edits as JSON, byte for byte as in the upload's metadata, because the id covers them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub edits: Option<String>,
     pub submitted_unix_ms: u64,
 }
 
 impl Submitted {
-    pub fn now(bucket: &str, key: &str, etag: &str, size: u64, recipe: &str) -> Self {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Self {
-            job: JobId::of(bucket, key, etag, recipe),
-            bucket: bucket.to_owned(),
-            key: key.to_owned(),
-            etag: etag.to_owned(),
-            size,
-            recipe: recipe.to_owned(),
-            edits: None,
-            submitted_unix_ms: u64::try_from(now.as_millis()).unwrap_or(u64::MAX),
-        }
+    /// Creates the record of an upload that is submitted now.
+    pub fn from_upload(upload: Upload, recipe: &str, edits: Option<String>) -> Self {
+        let settings = match &edits {
+            Some(edits) => format!("{recipe}\0{edits}"),
+            None => recipe.to_owned(),
+        };
+        let job = JobId::from_upload(&upload.bucket, &upload.key, &upload.etag, &settings);
+        Self::new(job, JobInput::Upload(upload), recipe, edits)
     }
 
-    /// Other edits make another job.
-    pub fn with_edits(self, edits: Option<String>) -> Self {
-        let settings = Vec::from_iter([&*self.recipe].into_iter().chain(edits.as_deref()));
-        let job = JobId::of(&self.bucket, &self.key, &self.etag, &settings.join("\0"));
-        Self { job, edits, ..self }
+    /// Creates the record of a broadcast that is submitted now.
+    pub fn from_broadcast(broadcast: Broadcast) -> Self {
+        let Broadcast { owner, stream, started_unix_ms, .. } = &broadcast;
+        let job = JobId::from_broadcast(owner, stream, *started_unix_ms);
+        Self::new(job, JobInput::Broadcast(broadcast), live::RECIPE, None)
     }
 
-    /// The empty objects by which the job is found in lists. They are written after this record,
-    /// and deleted with the job.
+    fn new(job: JobId, input: JobInput, recipe: &str, edits: Option<String>) -> Self {
+        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let submitted_unix_ms = u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX);
+        Self { job, input, recipe: recipe.to_owned(), edits, submitted_unix_ms }
+    }
+
+    /// Returns the keys of the empty objects by which the job is found in listings. They are
+    /// written after this record, and deleted with the job.
     pub fn markers(&self) -> Vec<String> {
-        let job = &self.job;
-        let owner = keys::owner(&self.key);
-        let rank = self.rank();
-        let owned = keys::is_owner(owner).then(|| keys::owned(owner, rank, job, self.size));
-        [keys::open(job), keys::newest(rank, job)].into_iter().chain(owned).collect()
+        let mut markers = vec![keys::open(&self.job), keys::newest(self.rank(), &self.job)];
+
+        let owner = self.input.owner();
+        if keys::is_owner(owner) {
+            let stored_bytes = self.input.upload().map_or(0, |upload| upload.size);
+            markers.push(keys::owned(owner, self.rank(), &self.job, stored_bytes));
+        }
+        markers
     }
 
-    /// The empty object by which these outputs count for the owner's quota.
+    /// Returns the key of the empty object by which `outputs` count against the owner's quota.
     pub fn outputs_marker(&self, outputs: &[Output]) -> Option<String> {
-        let owner = keys::owner(&self.key);
-        let bytes = outputs.iter().map(|one| one.bytes).sum();
-        (keys::is_owner(owner) && bytes > 0)
-            .then(|| keys::made(owner, self.rank(), &self.job, bytes))
+        let owner = self.input.owner();
+        let bytes = outputs.iter().map(|output| output.bytes).sum();
+        if !keys::is_owner(owner) || bytes == 0 {
+            return None;
+        }
+        Some(keys::output_size(owner, self.rank(), &self.job, bytes))
     }
 
     fn rank(&self) -> u64 {
@@ -84,39 +95,60 @@ pub enum State {
 }
 
 impl State {
-    /// True if the state cannot change any more.
+    /// A final state never changes again.
     pub fn is_final(self) -> bool {
         self != Self::Processing
     }
 }
 
+/// Why a job makes no progress. Code branches on this, and people read the job's `reason`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ReasonCode {
+    /// No worker runs yet, which is normal while the cluster scales up from zero.
+    NoWorker,
+    /// Several attempts in a row have failed.
+    Failing,
+    /// The workers are busy with other jobs.
+    Queued,
+    /// A task takes unusually long.
+    Slow,
+    /// The Lambda `ingest` has not written the plan.
+    Unplanned,
+    /// The Lambda `publish` has not closed the job, although its result is final.
+    Unclosed,
+    /// The driver has met a bug while it handled the job.
+    Bug,
+}
+
+/// One file that a job has produced.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Output {
     pub name: String,
-    /// Key in the results bucket.
+    /// The file's key in the results bucket.
     pub key: String,
     pub bytes: u64,
-    /// SHA-256, hex. With `part_bytes` it is that of the hashes of the parts, each in hex.
+    /// The file's SHA-256 in hex. With `part_bytes`, it is the SHA-256 of the parts' hex digests.
     pub sha256: String,
-    /// Set if several tasks have written it: the size of each part but the last.
+    /// If several tasks have written the file, this is the size of each part but the last.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub part_bytes: Option<u64>,
     pub content_type: String,
-    /// Of captions, such as `en`.
+    /// Only captions have a language, such as `en`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub language: Option<String>,
 }
 
-/// Length of the video output.
+/// The frame count and duration of the transcoded video.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct VideoFacts {
+pub struct VideoSummary {
     pub frames: u64,
     pub duration_s: f64,
 }
 
-/// Length of the audio output.
+/// The duration of the transcoded audio.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct AudioFacts {
+pub struct AudioSummary {
     pub duration_s: f64,
 }
 
@@ -126,52 +158,56 @@ pub struct FailedAttempt {
     pub task: String,
     /// Counts the runs of this task, from 1.
     pub attempt: u64,
-    /// The worker's instance, or its address if it has never answered.
+    /// The worker's instance, or its address if it has never responded.
     pub worker: Option<String>,
     pub reason: String,
 }
 
-/// `result.json`: the state of the job, and its outputs.
+/// The record `result.json`: the state of the job, and its outputs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct JobResult {
     pub job: JobId,
     pub state: State,
-    /// Generation of the driver that wrote it; 0 if ingest wrote it.
+    /// The generation of the driver that wrote the record, or 0 if `ingest` wrote it.
     pub generation: u64,
     /// A sentence for the user: why the job failed, was cancelled or makes no progress. For a job
     /// that is done, it is a warning.
     pub reason: Option<String>,
-    /// From 0 to 1; only for a video that is transcoded as a whole, and for captions.
+    /// The code is set while `reason` says why the job makes no progress.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason_code: Option<ReasonCode>,
+    /// The fraction of an unchunked transcode or of the captions that is done, from 0 to 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress: Option<f64>,
-    /// While it is transcoded in ranges: `1` for each of them that is done, `0` for the others.
+    /// During a chunked transcode, this has one digit for each chunk: `1` if it is done, else `0`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub segments: Option<String>,
+    pub chunks: Option<String>,
     /// All segments of `preview.m3u8` that begin before this time exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub playable_s: Option<f64>,
-    /// Of a broadcast that is not over.
+    /// A broadcast has this window until it is over.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub live: Option<Live>,
-    /// The newest ones, oldest first. A job that is done can have some too.
+    /// The latest failures, oldest first. A job that is done can have some too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failed_attempts: Vec<FailedAttempt>,
     #[serde(default)]
     pub outputs: Vec<Output>,
-    pub video: Option<VideoFacts>,
-    pub audio: Option<AudioFacts>,
+    pub video: Option<VideoSummary>,
+    pub audio: Option<AudioSummary>,
 }
 
 impl JobResult {
-    /// The result of a job that ended before it had a plan.
+    /// Creates the result of a job that ended before it had a plan.
     pub fn before_plan(job: JobId, state: State, reason: String) -> Self {
         Self {
             job,
             state,
             generation: 0,
             reason: Some(reason),
+            reason_code: None,
             progress: None,
-            segments: None,
+            chunks: None,
             playable_s: None,
             live: None,
             failed_attempts: Vec::new(),
@@ -182,7 +218,7 @@ impl JobResult {
     }
 }
 
-/// `closed.json`: the final result and when the job was closed.
+/// The record `closed.json`: the final result and when the job was closed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Closed {
     #[serde(flatten)]
@@ -190,49 +226,74 @@ pub struct Closed {
     pub closed_unix_ms: u64,
 }
 
-/// What workers use for captions. `vpctl captions on` writes it after the two archives.
+/// The speech-to-text runtime and model that workers use. `vpctl captions on` writes this record
+/// after it has uploaded their archives.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Captions {
-    /// As the operator has named it.
+    /// The model's name, as the operator gave it.
     pub model: String,
     pub model_sha256: String,
-    /// Of its archive.
+    /// The size of the model's archive.
     pub model_bytes: u64,
     pub runtime_sha256: String,
 }
 
-/// The upload that a job processed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Source {
-    pub bucket: String,
-    pub key: String,
-    /// Entity tag, no quotes.
-    pub etag: String,
-}
-
-/// `manifest.json`: the outputs, for clients. It contains no time, host or generation.
+/// The record `manifest.json`: the outputs, for clients. It does not depend on when or where they
+/// were transcoded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Manifest {
     pub job: JobId,
-    pub source: Source,
+    pub source: JobInput,
     pub recipe: String,
     pub outputs: Vec<Output>,
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+
+    fn submit(key: &str, edits: Option<&str>) -> Submitted {
+        let upload = Upload { bucket: "up".into(), key: key.into(), etag: "abc".into(), size: 1 };
+        Submitted::from_upload(upload, "web", edits.map(Into::into))
+    }
+
+    #[test]
+    fn a_broadcast_has_an_owner_and_no_field_of_an_upload() {
+        let submitted = Submitted::from_broadcast(Broadcast {
+            owner: "ada".into(),
+            stream: "0123456789ab".into(),
+            title: "talk".into(),
+            started_unix_ms: 5,
+        });
+
+        // web/tests/streams.test.ts expects the same id.
+        let expected = json!({
+            "job": "f7a718d11dde28b60ab0",
+            "owner": "ada",
+            "stream": "0123456789ab",
+            "title": "talk",
+            "started_unix_ms": 5,
+            "recipe": live::RECIPE,
+            "submitted_unix_ms": submitted.submitted_unix_ms,
+        });
+        assert_eq!(json!(submitted), expected);
+        assert_eq!(serde_json::from_value::<Submitted>(expected).unwrap(), submitted);
+        assert!(submitted.markers()[2].starts_with(&keys::owned_by("ada")));
+    }
 
     #[test]
     fn a_closed_record_reads_back_as_written() {
-        let job = JobId::of("b", "k", "e", "r");
+        let job = JobId::from_upload("b", "k", "e", "r");
         let result = JobResult {
             job: job.clone(),
             state: State::Done,
             generation: 7,
             reason: None,
+            reason_code: None,
             progress: None,
-            segments: None,
+            chunks: None,
             playable_s: None,
             live: None,
             failed_attempts: Vec::new(),
@@ -245,7 +306,7 @@ mod tests {
                 content_type: "t".into(),
                 language: None,
             }],
-            video: Some(VideoFacts { frames: 132, duration_s: 5.28 }),
+            video: Some(VideoSummary { frames: 132, duration_s: 5.28 }),
             audio: None,
         };
         let closed = Closed { result, closed_unix_ms: 5 };
@@ -255,28 +316,26 @@ mod tests {
 
     #[test]
     fn a_reader_ignores_a_field_of_a_newer_version() {
-        let job = JobId::of("b", "k", "e", "r");
+        let job = JobId::from_upload("b", "k", "e", "r");
         let text = format!(r#"{{"job":"{job}","state":"done","generation":1,"newer":1}}"#);
         assert_eq!(serde_json::from_str::<JobResult>(&text).unwrap().state, State::Done);
     }
 
     #[test]
     fn other_edits_make_another_job() {
-        let job = |edits: Option<&str>| {
-            Submitted::now("up", "a.mp4", "abc", 1, "web").with_edits(edits.map(Into::into)).job
-        };
-        assert_eq!(job(None), JobId::of("up", "a.mp4", "abc", "web"));
-        // web/tests/edits.test.ts has the same.
+        let job = |edits| submit("a.mp4", edits).job;
+        assert_eq!(job(None), JobId::from_upload("up", "a.mp4", "abc", "web"));
+        // web/tests/edits.test.ts expects the same id.
         assert_eq!(job(Some(r#"{"end_s":5}"#)).as_str(), "da893c5334788cf23a57");
         assert_ne!(job(Some(r#"{"end_s":5}"#)), job(Some(r#"{"end_s":6}"#)));
     }
 
     #[test]
     fn the_marker_of_a_newer_job_is_listed_first() {
-        let old = Submitted::now("b", "ada/k", "e", 1, "r");
+        let old = submit("ada/k", None);
         let new = Submitted { submitted_unix_ms: old.submitted_unix_ms + 1, ..old.clone() };
         assert!(new.markers()[1] < old.markers()[1] && new.markers()[2] < old.markers()[2]);
         assert_eq!(keys::parse_marker(&new.markers()[1]), Some(new.job));
-        assert_eq!(Submitted::now("b", "../k", "e", 1, "r").markers().len(), 2);
+        assert_eq!(submit("../k", None).markers().len(), 2);
     }
 }

@@ -1,46 +1,72 @@
-//! What the driver knows about tasks. The program `vp-worker` runs them.
+//! What the driver knows about tasks. The binary `vp-worker` runs them.
 //!
 //! ```text
-//! measurements and ranges, or whole ──> assemble ──> the stages in its outcome ──> `finished`
+//! measurements and chunks, or unchunked ──> assemble ──> the stages in its outcome ──> `finished`
 //! ```
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use vp_media::plan::chunks::Work;
+use vp_media::model::task::{UNCHUNKED_TASK, Work};
+use vp_media::plan::cost::TASK_OVERHEAD_S;
 
 use crate::plan::Plan;
-use crate::records::{AudioFacts, Output, VideoFacts};
+use crate::records::{AudioSummary, Output, VideoSummary};
 
-/// `tasks.json`. It is written before the plan.
+/// The name of the task that joins the segments of all other tasks into the outputs.
+pub const ASSEMBLE_TASK: &str = "assemble";
+
+/// The record `tasks.json` of an upload. It is written before the plan.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Tasks {
-    /// Stages that run before `ranges`, and fail as they do. They measure the loudness.
+    /// These stages measure the loudness before `chunks` run. Their failure counts as a chunk's.
     #[serde(default)]
     pub measurements: Vec<Vec<Task>>,
-    /// Independent of each other, and ordered by `start_s`. Empty if the video cannot be divided.
-    pub ranges: Vec<Task>,
-    /// Does the work of all `ranges`. It runs if there are none, or if one of them fails.
-    pub whole: Task,
-    /// Runs when `ranges` or `whole` are done. It fails if the ranges do not fit together.
+    /// The chunks are independent of each other, and ordered by `start_s`. There are none if the
+    /// video cannot be split.
+    pub chunks: Vec<Task>,
+    /// This task does the work of all `chunks` if there are none, or if one of them fails.
+    pub unchunked: Task,
+    /// This task follows `chunks` or `unchunked`. It fails if the chunks do not fit together.
     pub assemble: Task,
-    /// Whether `preview.m3u8` exists. It lists what `ranges` will write.
+    /// Whether `preview.m3u8` exists. It lists what `chunks` will write.
     pub has_preview: bool,
 }
 
-/// A task can run several times, also at once: it always writes the same bytes.
+/// A unit of work for one core. It always writes the same bytes, so it may run several times, even
+/// concurrently.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Task {
-    /// Unique in its job.
+    /// The name is unique within the job.
     pub name: String,
-    /// Nothing before this time of the video depends on it.
+    /// The video can be played up to this time without the task.
     pub start_s: f64,
     /// An estimate of its CPU time.
     pub cost_s: f64,
     /// The blocks that it reads. If one has not arrived, it reads the upload instead.
     pub blocks: Vec<u64>,
-    /// Only Rust reads it.
+    /// What the task does is opaque outside Rust.
     #[schemars(with = "serde_json::Value")]
     pub work: Work,
+}
+
+impl Task {
+    /// Creates a task that waits for no block. `work_s` is the estimated CPU time of its work, to
+    /// which the overhead of any task is added.
+    pub fn new(name: &str, work_s: f64, work: Work) -> Self {
+        let cost_s = work_s + TASK_OVERHEAD_S;
+        Self { name: name.to_owned(), start_s: 0.0, cost_s, blocks: Vec::new(), work }
+    }
+
+    /// Creates the task that assembles the outputs, which is the same for every job.
+    pub fn assemble() -> Self {
+        Self::new(ASSEMBLE_TASK, 0.0, Work::Assemble)
+    }
+
+    /// Creates an unchunked task without an estimate. It works for any upload, so the driver can
+    /// use it if `tasks.json` is damaged.
+    pub fn unchunked() -> Self {
+        Self::new(UNCHUNKED_TASK, 0.0, Work::Unchunked)
+    }
 }
 
 /// One line on the standard input of `vp-worker`.
@@ -50,46 +76,47 @@ pub struct Request {
     pub task: Task,
     /// The niceness of ffmpeg.
     pub nice: i32,
-    /// A live task leaves out so many of the largest sizes.
+    /// How many of the largest renditions a live task leaves out.
     #[serde(default)]
-    pub dropped: usize,
+    pub dropped_renditions: usize,
 }
 
+/// How an attempt has ended. The driver decides by this whether to try again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum TaskState {
     #[default]
     Done,
-    // The video cannot be transcoded this way.
+    /// The video cannot be transcoded this way.
     Failed,
-    // The job is cancelled or over.
+    /// The job is cancelled or over.
     Cancelled,
-    // ffmpeg has crashed, most likely because of the video.
+    /// ffmpeg has crashed, most likely because of the video.
     Crashed,
-    // ffmpeg was killed, or the machine lacks memory or disk space.
+    /// ffmpeg was killed, or the machine lacks memory or disk space.
     Exhausted,
-    // S3 has failed.
+    /// S3 has failed.
     Interrupted,
-    // A defect of vp.
+    /// vp has a bug.
     Broken,
 }
 
-/// The line with which `vp-worker` answers a request.
+/// The line with which `vp-worker` responds to a request.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Outcome {
     pub state: TaskState,
-    /// Why it is not done. For `failed` and `crashed` it is a sentence for the user.
+    /// Why the task is not done. For `failed` and `crashed` this is a sentence for the user.
     pub reason: Option<String>,
-    /// Where it ran. The driver adds this.
+    /// The driver adds the instance on which the task ran.
     pub worker: Option<String>,
-    /// How long it ran.
+    /// The wall-clock time that the task took.
     pub spent_s: f64,
-    /// Bytes that it has read from the upload, and not from blocks.
+    /// How many bytes the task has read directly from the upload instead of from blocks.
     pub upload_bytes: u64,
-    /// More tasks of the job. Each stage begins when the one before is done.
+    /// Further tasks that the job needs. Each stage begins when the one before is done.
     pub stages: Vec<Vec<Task>>,
-    /// Set by the last task of the job. With `stages`, these outputs are ready, and the stages
-    /// can only add captions.
+    /// The last task of the job sets this. If there are also `stages`, these outputs are ready,
+    /// and the stages only add captions.
     pub finished: Option<Finished>,
 }
 
@@ -99,13 +126,13 @@ pub struct Finished {
     /// A warning for the user.
     pub reason: Option<String>,
     pub outputs: Vec<Output>,
-    pub video: Option<VideoFacts>,
-    pub audio: Option<AudioFacts>,
+    pub video: Option<VideoSummary>,
+    pub audio: Option<AudioSummary>,
 }
 
-/// `progress.json`.
+/// The record `progress.json`, which the unchunked task updates while ffmpeg runs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Progress {
-    /// From 0 to 1.
+    /// The fraction that is done, from 0 to 1.
     pub progress: f64,
 }
