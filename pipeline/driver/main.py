@@ -1,5 +1,4 @@
-"""The driver of the driver: kills the applications of older drivers, then reads records and
-processes jobs.
+"""The Spark driver. It takes over from older drivers, then reads Kafka and processes jobs.
 
 Exit codes: 0 stopped by a signal, 1 an error that a restart may fix, 2 wrong settings, 3 fenced by
 a higher generation.
@@ -13,26 +12,27 @@ import threading
 import time
 import traceback
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 from typing import TypeVar
 
 from pyspark import SparkContext
 from pyspark.sql import SparkSession
 
-from vpdriver import cluster, events, fence, heartbeat, intake, progress, settings
+from vpdriver import events, fence, heartbeat, intake, masters, progress, session, topic
 from vpdriver.checkpoint import Checkpoint
 from vpdriver.errors import Fenced, Interrupted
 from vpdriver.executors import Executors
 from vpdriver.log import log
 from vpdriver.processor import Processor
-from vpdriver.settings import Settings
+from vpdriver.settings import Settings, parse_settings
 
 T = TypeVar("T")
 
-QUERY_RESTARTS = 5
+# The driver exits if the query needs more restarts than this within the window.
+MAX_QUERY_RESTARTS = 5
 QUERY_WINDOW_S = 300.0
-# No event announces a new worker. Passes in between do not ask the JVM, so they are cheap.
+# Spark is polled, because no event announces a new worker. Steps in between do not call the JVM.
 REFRESH_EVERY_S = 0.25
 IDLE_REFRESH_EVERY_S = 1.0
 
@@ -53,20 +53,27 @@ def retry(what: str, work: Callable[[], T]) -> T:
     raise SystemExit(0)
 
 
-def run_intake(spark: SparkSession, given: Settings, directory: str, processor: Processor) -> None:
+def run_intake(
+    spark: SparkSession, settings: Settings, directory: str, processor: Processor
+) -> None:
     """Restarts the query when it ends, for example because Kafka fails. Tasks run meanwhile."""
-    checkpoint = Checkpoint(given.store, directory)
+    checkpoint = Checkpoint(settings.store, directory)
     cause = ""
     restarts: list[float] = []
-    while len(restarts) <= QUERY_RESTARTS:
-        brokers = retry("kafka", lambda: cluster.prepare_kafka(spark, given))
+    while len(restarts) <= MAX_QUERY_RESTARTS:
+        brokers = retry("kafka", lambda: topic.prepare(spark, settings))
         try:
             query = intake.start(
-                spark, given, brokers, checkpoint, processor.announce, processor.deliver
+                spark,
+                settings,
+                brokers,
+                checkpoint,
+                processor.announce_batch,
+                processor.deliver_blocks,
             )
             log("query started", brokers=brokers)
             query.awaitTermination()
-        except Exception as error:  # py4j and PySpark wrap all errors of the JVM
+        except Exception as error:  # py4j and PySpark wrap all errors of the JVM.
             # Spark puts the ids of the query around the cause. They would fill an event.
             message = str(error).split("terminated with exception: ", 1)[-1]
             cause = message.partition(" SQLSTATE")[0][:500]
@@ -74,83 +81,115 @@ def run_intake(spark: SparkSession, given: Settings, directory: str, processor: 
 
         now = time.monotonic()
         retry("s3", partial(checkpoint.note_failure, cause, now))
-        restarts = [at for at in restarts if now - at < QUERY_WINDOW_S] + [now]
+        restarts = [earlier for earlier in restarts if now - earlier < QUERY_WINDOW_S]
+        restarts.append(now)
     raise RuntimeError(f"the query failed too often: {cause}")
 
 
-def main() -> int:
-    given = settings.parse(sys.argv[1:])
-    for name in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(name, lambda *_: stopping.set())
-    heartbeat.start(os.path.join(given.run_dir, "heartbeat"), lambda: SparkContext._jvm)
-    directory = retry(
-        "s3", lambda: fence.take_directory(given.store, given.generation, given.holder)
-    )
-    log("checkpoint directory ready", generation=given.generation, directory=directory)
-    retry("older application to end", lambda: cluster.kill_older(given.master_uis))
-    spark = cluster.start_session(given)
-    app = spark.sparkContext.applicationId
-    log("spark session started", app=app)
+def run_control_loop(
+    settings: Settings, executors: Executors, processor: Processor, background: list[Future[None]]
+) -> int:
+    """Steps the processor until the driver must stop, and returns the exit code.
 
-    environment = {
-        "VP_RESULTS_BUCKET": given.results,
-        "AWS_REGION": given.region,
-        "AWS_ENDPOINT_URL_S3": given.s3_endpoint,
-    }
-    executors = Executors(spark.sparkContext, environment)
-    processor = Processor(executors, given.store, given.generation, given.timeout_s, given.target_s)
-    pool = ThreadPoolExecutor()
-    # They end only with an error.
-    threads = [
-        pool.submit(run_intake, spark, given, directory, processor),
-        pool.submit(cluster.check_registration, given.master_uis, app),
-    ]
+    The work in `background` ends only with an error, which is raised here.
+    """
     refreshed_at = -math.inf
     interval_s = REFRESH_EVERY_S
     while not stopping.is_set():
         processor.wake.clear()
         now = time.monotonic()
-        is_refresh = now >= refreshed_at + interval_s
-        if is_refresh:
+        is_refresh_due = now >= refreshed_at + interval_s
+        if is_refresh_due:
             refreshed_at = now
             executors.refresh()
+
         try:
             processor.step(now)
         except Interrupted as error:
             log("s3 is unreachable", cause=str(error))
             stopping.wait(0.5)
-        if is_refresh and not stopping.is_set():
-            for thread in threads:
-                if thread.done():
-                    thread.result()
-            if executors.scala.isStopped():
+
+        if is_refresh_due and not stopping.is_set():
+            for future in background:
+                if future.done():
+                    future.result()
+            if executors.is_stopped():
                 log("spark application has ended")
                 return 1
-            progress.write(
-                given.run_dir,
-                given.generation,
-                open_jobs=len(processor.jobs),
-                alarm=processor.describe_alarm(),
-                demand=processor.estimate_demand(now),
-                busy=executors.busy,
-                events=events.offer(now),
-            )
-        interval_s = REFRESH_EVERY_S if processor.markers else IDLE_REFRESH_EVERY_S
+            report_to_agent(settings, executors, processor, now)
+
+        interval_s = IDLE_REFRESH_EVERY_S if processor.is_idle else REFRESH_EVERY_S
         processor.wake.wait(refreshed_at + interval_s - time.monotonic())
+
     log("stopping")
     return 0
 
 
+def report_to_agent(
+    settings: Settings, executors: Executors, processor: Processor, now: float
+) -> None:
+    progress.write(
+        settings.run_dir,
+        settings.generation,
+        open_jobs=len(processor.registry.active_jobs),
+        alarm=processor.describe_alarm(),
+        demand=processor.estimate_demand(now),
+        busy=executors.busy,
+        events=events.offer(now),
+    )
+
+
+def take_over(settings: Settings) -> str:
+    """Fences older drivers and frees their cores. Returns this driver's checkpoint directory."""
+    directory = retry(
+        "s3", lambda: fence.take_directory(settings.store, settings.generation, settings.holder)
+    )
+    log("checkpoint directory ready", generation=settings.generation, directory=directory)
+    retry("older application to end", lambda: masters.kill_older_applications(settings.master_uis))
+    return directory
+
+
+def main() -> int:
+    settings = parse_settings(sys.argv[1:])
+    for stop_signal in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(stop_signal, lambda *_: stopping.set())
+    heartbeat.start(os.path.join(settings.run_dir, "heartbeat"), lambda: SparkContext._jvm)
+
+    checkpoint_directory = take_over(settings)
+    spark = session.start(settings)
+    app = spark.sparkContext.applicationId
+    log("spark session started", app=app)
+
+    worker_environment = {
+        "VP_RESULTS_BUCKET": settings.results,
+        "AWS_REGION": settings.region,
+        "AWS_ENDPOINT_URL_S3": settings.s3_endpoint,
+    }
+    executors = Executors(spark.sparkContext, worker_environment)
+    processor = Processor(
+        executors, settings.store, settings.generation, settings.timeout_s, settings.target_s
+    )
+
+    pool = ThreadPoolExecutor()
+    background = [
+        pool.submit(run_intake, spark, settings, checkpoint_directory, processor),
+        pool.submit(masters.watch_registration, settings.master_uis, app),
+    ]
+    return run_control_loop(settings, executors, processor, background)
+
+
 if __name__ == "__main__":
-    code = 1
+    exit_code = 1
     try:
-        code = main()
+        exit_code = main()
     except Fenced as error:
         log("fenced by a higher generation", cause=str(error))
-        code = 3
+        exit_code = 3
     except SystemExit as error:
-        code = error.code if isinstance(error.code, int) else 1
-    except Exception as error:  # the JVM has ended, or there is a bug; the agent restarts it
+        exit_code = error.code if isinstance(error.code, int) else 1
+    except Exception as error:
+        # The JVM has ended, or there is a bug. The agent will restart the driver.
         traceback.print_exc()
         log("driver failed", cause=f"{type(error).__name__}: {error}"[:2000])
-    os._exit(code)  # at once: threads that wait for Spark must not keep a fenced driver alive
+    # A normal exit would join the threads that wait for Spark, and so keep a fenced driver alive.
+    os._exit(exit_code)

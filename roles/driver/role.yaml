@@ -1,4 +1,4 @@
-summary: the driver's driver; reads videos from Kafka, transcodes them on the Spark workers
+summary: the Spark driver; reads videos from Kafka and schedules their transcoding on the workers
 fencing: exclusive
 # Claims, results and checkpoints contain the generation. A write with a lower one fails.
 fenced_sinks: true
@@ -21,9 +21,9 @@ environment:
     | join(':7077,') }}:7077"
   VP_SPARK_MASTER_UIS: "{{ members['spark-master'] | map(attribute='address')
     | join(':8080,') }}:8080"
-  # Names, so that an executor finds the brokers even after all of them have moved.
+  # The brokers are given by name, so that an executor finds them even after all have moved.
   VP_KAFKA_BROKER_NAMES: "{{ members.kafka | map(attribute='name') | join(':9092,') }}:9092"
-  # `timeout_s` and `target_s` of the group `workers`.
+  # These two are `timeout_s` and `target_s` of the group `workers`.
   VP_TIMEOUT_S: "{{ params.timeout_s | default(300) }}"
   VP_TARGET_S: "{{ params.target_s | default(60) }}"
   VP_SPARK_JARS: "{{ components }}/spark/jars"
@@ -42,12 +42,13 @@ environment:
   JDK_JAVA_OPTIONS: "{{ java_flags }}"
 command: ["{{ components }}/spark/bin/python", "{{ image }}/driver/main.py"]
 stop: {signal: TERM, timeout_ms: 3000}
-# Every job waits for it, and it transcodes nothing itself. At 10 it got a ninth of the CPU time of
-# each part of Kubernetes, and needed three minutes to start beside them.
+# The driver keeps normal priority, because every job waits for it and it transcodes nothing itself.
+# At a niceness of 10 it got a ninth of the CPU time of each Kubernetes component, and needed three
+# minutes to start beside them.
 nice: 0
 start_timeout_ms: 90000
 probe:
-  # Often, because the leader adds workers when it sees the facts.
+  # The probe runs often, because the leader adds workers when it sees the facts.
   every_ms: 250
   timeout_ms: 2000
   file:

@@ -11,18 +11,20 @@ import signal
 import subprocess
 import sys
 import time
+from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 
 class Barrier:
-    def __init__(self, directory):
+    def __init__(self, directory: str) -> None:
         self.directory = Path(directory)
         self.limit = self.directory / "limit"
         # If this file exists, the next task that passes loses its Python worker.
         self.kill = self.directory / "kill"
 
     @contextlib.contextmanager
-    def holding(self, after_tasks):
+    def hold(self, after_tasks: int) -> Iterator[None]:
         """Lets this many tasks of each job pass. The others wait until the block ends."""
         self.limit.write_text(str(after_tasks))
         try:
@@ -30,7 +32,7 @@ class Barrier:
         finally:
             self.limit.unlink()
 
-    def admits(self, request):
+    def admits(self, request: dict[str, Any]) -> bool:
         try:
             limit = int(self.limit.read_text() or 0)
         except FileNotFoundError:
@@ -43,9 +45,10 @@ class Barrier:
         return ticket.exists()
 
 
-def main():
+def main() -> None:
     barrier = Barrier(os.environ["VP_TEST_BARRIER"])
     with subprocess.Popen([os.environ["VP_TEST_TRANSCODER"]], stdin=subprocess.PIPE) as transcoder:
+        assert transcoder.stdin
         for line in sys.stdin.buffer:
             request = json.loads(line)
             while not barrier.admits(request):

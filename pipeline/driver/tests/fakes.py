@@ -1,63 +1,95 @@
-"""A store in memory, and Kafka records as ingest makes them (docs/reference/storage.md)."""
+"""An S3 bucket in memory, and builders for the records that the driver reads."""
 
 import hashlib
+from collections.abc import Callable, Iterable, Mapping
 
 from vpdriver.errors import Interrupted
 from vpdriver.objects import Store, to_json
+from vpdriver.records import Finished, Outcome, Output, Plan, PlannedUpload, Task, Upload
+
+# A record consists of its key, value and headers.
+KafkaRecord = tuple[bytes | None, bytes | None, list[tuple[str, bytes | None]]]
+
+JOB = "0123456789abcdef0123"
+OTHER_JOB = "e" * 20
+OUTPUT = Output(name="360p.mp4", key="k", bytes=1, sha256="0", content_type="video/mp4")
+FINISHED = Finished(outputs=[OUTPUT], reason="The file is cut off.")
 
 
-def make_record(job, block, value, offset=0, length=None):
-    """Returns (key, value, headers)."""
+def make_record(
+    job: str, block: object, value: bytes, offset: int = 0, length: object = None
+) -> KafkaRecord:
+    """Builds a Kafka record as ingest does (docs/reference/storage.md), or a malformed one."""
     headers = {"block": block, "offset": offset, "length": len(value) if length is None else length}
-    return job.encode(), value, [(name, str(it).encode()) for name, it in headers.items()]
+    return job.encode(), value, [(name, str(header).encode()) for name, header in headers.items()]
 
 
-class MemoryStore:
-    """Conditional writes as S3 has them. `requests` notes each one as (method, key); those that
-    `fails` accepts are interrupted.
+def make_plan(job: str, owner: str, duration_s: float | None = None) -> Plan:
+    upload = Upload(bucket="b", key="k", etag="e", size=1)
+    planned = PlannedUpload(object=upload, block_bytes=1, block_sha256=[])
+    return Plan(job=job, owner=owner, input=planned, duration_s=duration_s, outputs=[], spec={})
+
+
+def make_task(name: str, start_s: float = 0, blocks: Iterable[int] = (), cost_s: float = 4) -> Task:
+    return Task(name=name, start_s=start_s, cost_s=cost_s, blocks=list(blocks), work={})
+
+
+def build_success(
+    spent_s: float = 4, stages: Iterable[list[Task]] = (), finished: Finished | None = None
+) -> Outcome:
+    return Outcome(
+        state="done", spent_s=spent_s, upload_bytes=0, stages=list(stages), finished=finished
+    )
+
+
+class MemoryStore(Store):
+    """A bucket with S3's conditional writes.
+
+    Each request is appended to `requests` as (method, key), and is interrupted if `fails` says so.
     """
 
-    get_json = Store.get_json
+    def __init__(self, objects: Mapping[str, bytes] | None = None) -> None:
+        super().__init__(endpoint="memory", region="test", bucket="results")
+        self.objects = dict(objects or {})
+        self.requests: list[tuple[str, str]] = []
+        self.fails: Callable[[str, str], bool] = lambda method, key: False
 
-    def __init__(self, objects=()):
-        self.objects, self.requests = dict(objects), []
-        self.fails = lambda method, key: False
-
-    def note(self, method, key):
+    def _record_request(self, method: str, key: str) -> None:
         self.requests.append((method, key))
         if self.fails(method, key):
-            raise Interrupted("away")
+            raise Interrupted("unreachable")
 
-    def tag(self, key):
-        return hashlib.md5(self.objects[key]).hexdigest() if key in self.objects else None
+    def _compute_etag(self, key: str) -> str:
+        return hashlib.md5(self.objects[key]).hexdigest()
 
-    def get(self, key):
-        self.note("get", key)
-        return (self.objects[key], self.tag(key)) if key in self.objects else None
+    def get(self, key: str) -> tuple[bytes, str] | None:
+        self._record_request("get", key)
+        return (self.objects[key], self._compute_etag(key)) if key in self.objects else None
 
-    def exists(self, key):
+    def exists(self, key: str) -> bool:
         return self.get(key) is not None
 
-    def put_if_absent(self, key, body):
-        self.note("put", key)
+    def put_if_absent(self, key: str, body: bytes) -> None:
+        self._record_request("put", key)
         self.objects.setdefault(key, body)
 
-    def swap(self, key, value, etag):
-        self.note("put", key)
-        if self.tag(key) != etag:
+    def swap(self, key: str, value: object, etag: str | None) -> str | None:
+        self._record_request("put", key)
+        current_etag = self._compute_etag(key) if key in self.objects else None
+        if current_etag != etag:
             return None
         self.objects[key] = to_json(value)
-        return self.tag(key)
+        return self._compute_etag(key)
 
-    def delete(self, key):
-        self.note("delete", key)
+    def delete(self, key: str) -> None:
+        self._record_request("delete", key)
         self.objects.pop(key, None)
 
-    def list_names(self, prefix):
+    def list_names(self, prefix: str) -> set[str]:
         names = {key.removeprefix(prefix) for key in list(self.objects) if key.startswith(prefix)}
         for _page in range(1 + len(names) // 1000):
-            self.note("list", prefix)
+            self._record_request("list", prefix)
         return names
 
-    def list_directories(self, prefix):
+    def list_directories(self, prefix: str) -> set[str]:
         return {name.split("/")[0] for name in self.list_names(prefix) if "/" in name}

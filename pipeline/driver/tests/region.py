@@ -9,21 +9,25 @@ import signal
 import socket
 import subprocess
 import time
+from collections.abc import Callable, Iterable
 from pathlib import Path
+from typing import Any
 
 import boto3
 from botocore.config import Config
 from kafka import KafkaProducer
 
 from barrier import Barrier
-from fakes import make_record
+from fakes import KafkaRecord, make_record
 from network import Network
 from vpdriver import keys
+
+Process = subprocess.Popen[bytes]
 
 DRIVER = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 
 
-def until(what, condition, within_s=180):
+def wait_until(what: str, condition: Callable[[], Any], within_s: float = 180) -> Any:
     """Waits for a condition and returns its first true value."""
     deadline = time.monotonic() + within_s
     while not (value := condition()):
@@ -33,11 +37,14 @@ def until(what, condition, within_s=180):
 
 
 class Region:
-    def __init__(self, directory):
-        self.network, self.directory, self.processes = Network(), str(directory), []
-        self.net, self.parts = f"127.{self.network.number}.0", os.environ["VP_COMPONENTS"]
-        self.python = f"{self.parts}/spark/bin/python"
-        self.barrier = Barrier(self.path("barrier"))
+    def __init__(self, directory: Path) -> None:
+        self.network = Network()
+        self.directory = str(directory)
+        self.processes: list[Process] = []
+        self.net = f"127.{self.network.number}.0"
+        self.components = os.environ["VP_COMPONENTS"]
+        self.python = f"{self.components}/spark/bin/python"
+        self.barrier = Barrier(self.make_directory("barrier"))
         self.env = {
             "PATH": os.environ["PATH"],
             "HOME": self.directory,
@@ -49,17 +56,17 @@ class Region:
             "VP_TRANSCODER": f"{DRIVER}/tests/barrier.py",
             "VP_TEST_BARRIER": str(self.barrier.directory),
             "VP_TEST_TRANSCODER": os.environ["VP_TRANSCODER"],
-            "TMPDIR": self.path("tmp"),
-            "JDK_JAVA_OPTIONS": f"-Djava.io.tmpdir={self.path('tmp')} -XX:+PerfDisableSharedMem "
-            "-XX:+UseSerialGC -XX:TieredStopAtLevel=1",
+            "TMPDIR": self.make_directory("tmp"),
+            "JDK_JAVA_OPTIONS": f"-Djava.io.tmpdir={self.make_directory('tmp')} "
+            "-XX:+PerfDisableSharedMem -XX:+UseSerialGC -XX:TieredStopAtLevel=1",
         }
 
-    def path(self, name):
+    def make_directory(self, name: str) -> str:
         path = os.path.join(self.directory, name)
         os.makedirs(path, exist_ok=True)
         return path
 
-    def spawn(self, name, *command, **env):
+    def spawn(self, name: str, *command: str, **env: str) -> Process:
         with open(f"{self.directory}/{name}.log", "ab") as log:
             process = subprocess.Popen(
                 command,
@@ -72,53 +79,65 @@ class Region:
         self.processes.append(process)
         return process
 
-    def listens(self, host, port):
+    def is_listening(self, host: int, port: int) -> bool:
         with socket.socket() as client:
             return client.connect_ex((f"{self.net}.{host}", port)) == 0
 
-    def java(self, name, main, settings):
+    def start_java(self, name: str, main: str, settings: list[str]) -> None:
         with open(f"{self.directory}/{name}.cfg", "w") as out:
             out.write("\n".join(settings))
-        self.spawn(name, "java", "-Xmx320m", "-cp", f"{self.parts}/{name}/lib/*", main, out.name)
+        self.spawn(
+            name, "java", "-Xmx320m", "-cp", f"{self.components}/{name}/lib/*", main, out.name
+        )
 
-    def start(self):
-        net, gateway = self.net, f"{self.parts}/bin/versitygw"
+    def start(self) -> None:
+        self._start_s3()
+        self._start_zookeeper()
+        self._start_kafka()
+        self.master = self.start_master()
+        self._create_buckets()
+
+    def _start_s3(self) -> None:
         self.spawn(
             "s3",
-            gateway,
+            f"{self.components}/bin/versitygw",
             "--port",
-            f"{net}.2:7070",
+            f"{self.net}.2:7070",
             "--access",
             "local",
             "--secret",
             "local-secret",
             "--quiet",
             "posix",
-            self.path("s3"),
+            self.make_directory("s3"),
         )
+
+    def _start_zookeeper(self) -> None:
         settings = [
             "tickTime=1000",
-            f"dataDir={self.path('zk')}",
+            f"dataDir={self.make_directory('zk')}",
             "clientPort=2181",
-            f"clientPortAddress={net}.3",
+            f"clientPortAddress={self.net}.3",
             "admin.enableServer=false",
         ]
-        self.java("zookeeper", "org.apache.zookeeper.server.ZooKeeperServerMain", settings)
-        until("ZooKeeper listens", lambda: self.listens(3, 2181))
+        self.start_java("zookeeper", "org.apache.zookeeper.server.ZooKeeperServerMain", settings)
+        wait_until("ZooKeeper listens", lambda: self.is_listening(3, 2181))
+
+    def _start_kafka(self) -> None:
         settings = [
             "broker.id=1",
-            f"zookeeper.connect={net}.3:2181",
-            f"listeners=PLAINTEXT://{net}.4:9092",
-            f"log.dirs={self.path('kafka')}",
-        ]
-        settings += [
+            f"zookeeper.connect={self.net}.3:2181",
+            f"listeners=PLAINTEXT://{self.net}.4:9092",
+            f"log.dirs={self.make_directory('kafka')}",
             "offsets.topic.replication.factor=1",
             "transaction.state.log.replication.factor=1",
             "transaction.state.log.min.isr=1",
+            "auto.create.topics.enable=false",
         ]
-        self.java("kafka", "kafka.Kafka", [*settings, "auto.create.topics.enable=false"])
-        self.master = self.start_master()
-        until("S3 listens", lambda: self.listens(2, 7070))
+        self.start_java("kafka", "kafka.Kafka", settings)
+
+    def _create_buckets(self) -> None:
+        wait_until("S3 listens", lambda: self.is_listening(2, 7070))
         credentials = {
             "aws_access_key_id": "local",
             "aws_secret_access_key": "local-secret",
@@ -126,7 +145,7 @@ class Region:
         }
         self.client = boto3.client(
             "s3",
-            endpoint_url=f"http://{net}.2:7070",
+            endpoint_url=f"http://{self.net}.2:7070",
             config=Config(s3={"addressing_style": "path"}),
             **credentials,
         )
@@ -135,40 +154,46 @@ class Region:
         self.client.put_object(
             Bucket="cluster",
             Key="kafka/brokers.json",
-            Body=json.dumps({"brokers": [f"{net}.4:9092"], "revision": 1}),
+            Body=json.dumps({"brokers": [f"{self.net}.4:9092"], "revision": 1}),
         )
 
-    def worker(self, host):
+    def start_worker(self, host: int) -> Process:
         """Starts a worker on 127.N.0.host, as roles/spark-worker does on two vCPUs."""
-        address, home = f"{self.net}.{host}", f"{self.parts}/spark/home"
-        command = ["java", "-Xmx160m", "-cp", f"{home}/jars/*:{self.parts}/spark-roles"]
+        address = f"{self.net}.{host}"
+        home = f"{self.components}/spark/home"
+        command = ["java", "-Xmx160m", "-cp", f"{home}/jars/*:{self.components}/spark-roles"]
         command += ["-XX:TieredStopAtLevel=1", f"-Dvp.check.worker=http://{address}:8081/json/"]
         command += [f"-Dvp.check.masters=http://{self.net}.5:8080/json/", "vp.CheckedWorker"]
         command += ["--host", address, "--webui-port", "8081", "--cores", "3", "--memory", "1536m"]
-        command += ["--work-dir", self.path(f"worker-{host}"), f"spark://{self.net}.5:7077"]
+        command += [
+            "--work-dir",
+            self.make_directory(f"worker-{host}"),
+            f"spark://{self.net}.5:7077",
+        ]
         options = self.env["JDK_JAVA_OPTIONS"] + " -Dspark.decommission.enabled=true"
         env = {"SPARK_HOME": home, "SPARK_SCALA_VERSION": "2.13", "SPARK_LOCAL_IP": address}
         return self.spawn(f"worker-{host}", *command, JDK_JAVA_OPTIONS=options, **env)
 
-    def start_master(self):
+    def start_master(self) -> Process:
         """Starts a Spark master that knows no application and no worker."""
-        address, program = f"{self.net}.5", f"{self.parts}/spark/home/bin/spark-class"
-        command = [program, "org.apache.spark.deploy.master.Master", "--host", address]
+        address = f"{self.net}.5"
+        launcher = f"{self.components}/spark/home/bin/spark-class"
+        command = [launcher, "org.apache.spark.deploy.master.Master", "--host", address]
         env = {"SPARK_DAEMON_MEMORY": "256m", "SPARK_MASTER_OPTS": "-Dspark.deploy.defaultCores=1"}
         env |= {"SPARK_LOCAL_IP": address, "SPARK_PUBLIC_DNS": address}
         master = self.spawn("master", *command, "--port", "7077", "--webui-port", "8080", **env)
-        until("the Spark master listens", lambda: self.listens(5, 7077))
+        wait_until("the Spark master listens", lambda: self.is_listening(5, 7077))
         return master
 
-    def facts(self, generation):
-        """What the agent's probe would read. Empty until the driver has written it."""
-        path = os.path.join(self.path(f"run-{generation}"), "progress.json")
+    def read_facts(self, generation: int) -> Any:
+        """Returns what the agent's probe would read. It is empty until the driver writes it."""
+        path = os.path.join(self.make_directory(f"run-{generation}"), "progress.json")
         with contextlib.suppress(FileNotFoundError), open(path) as file:
             return json.load(file)
         return {}
 
-    def driver(self, generation):
-        """Starts the driver's driver on 127.N.0.(10 + generation)."""
+    def start_driver(self, generation: int) -> Process:
+        """Starts a driver on 127.N.0.(10 + generation)."""
         address = f"{self.net}.{10 + generation}"
         return self.spawn(
             f"driver-{generation}",
@@ -180,46 +205,47 @@ class Region:
             VP_SPARK_MASTER_UIS=f"{self.net}.5:8080",
             VP_NODE_ADDRESS=address,
             VP_KAFKA_REPLICATION="1",
-            VP_SPARK_JARS=f"{self.parts}/spark/jars",
-            VP_RUN_DIR=self.path(f"run-{generation}"),
+            VP_SPARK_JARS=f"{self.components}/spark/jars",
+            VP_RUN_DIR=self.make_directory(f"run-{generation}"),
             AWS_ENDPOINT_URL_S3=f"http://{self.net}.2:7070",
             VP_RESULTS_BUCKET="results",
             VP_CLUSTER_BUCKET="cluster",
             SPARK_LOCAL_IP=address,
         )
 
-    def logged(self, generation, message):
-        """A driver's log lines with this message."""
+    def read_log(self, generation: int, message: str) -> list[Any]:
+        """Returns a driver's log lines with this message."""
         with open(f"{self.directory}/driver-{generation}.log", errors="replace") as file:
             lines = [json.loads(line) for line in file if line.startswith('{"time_unix_ms"')]
         return [line for line in lines if line["message"] == message]
 
-    def object(self, key):
+    def read_object(self, key: str) -> Any:
         return self.client.get_object(Bucket="results", Key=key)["Body"].read()
 
-    def ended(self, job):
-        """The job's result once it has ended."""
+    def read_final_result(self, job: str) -> Any:
+        """Returns the job's result, or None if the job is not over."""
         try:
-            result = json.loads(self.object(keys.result(job)))
+            result = json.loads(self.read_object(keys.result(job)))
         except self.client.exceptions.NoSuchKey:
             return None
         return result if result["state"] != "processing" else None
 
-    def produce(self, messages):
-        """Messages are (key, value, headers)."""
+    def produce(self, records: Iterable[KafkaRecord]) -> None:
         producer = KafkaProducer(
             bootstrap_servers=f"{self.net}.4:9092", acks="all", max_request_size=2_000_000
         )
-        for sent in [
+        deliveries = [
             producer.send("video-blocks", key=key, value=value, headers=headers)
-            for key, value, headers in messages
-        ]:
-            sent.get(timeout=30)
+            for key, value, headers in records
+        ]
+        for delivery in deliveries:
+            delivery.get(timeout=30)
         producer.close()
 
-    def submit(self, clip, name, recipe):
-        """Uploads a clip and does what ingest does: writes the plan, then sends the blocks. Returns
-        the job and its `Tasks`.
+    def submit(self, clip: str, name: str, recipe: str) -> tuple[str, Any]:
+        """Uploads a clip and does what ingest does: writes the plan, then sends the blocks.
+
+        Returns the job and its `Tasks`.
         """
         data = Path(clip).read_bytes()
         self.client.put_object(Bucket="uploads", Key=name, Body=data)
@@ -227,17 +253,18 @@ class Region:
         s3 = {"AWS_ENDPOINT_URL_S3": f"http://{self.net}.2:7070", "VP_RESULTS_BUCKET": "results"}
         command = [os.environ["VP_TRANSCODER"], "plan", recipe, "uploads", name]
         plan = json.loads(subprocess.check_output(command, env=self.env | s3))
-        job, size = plan["job"], plan["block_bytes"]
-        tasks = json.loads(self.object(keys.tasks(job)))
+        job = plan["job"]
+        block_bytes = plan["input"]["block_bytes"]
+        tasks = json.loads(self.read_object(keys.tasks(job)))
         self.produce(
-            make_record(job, number, data[offset : offset + size], offset=offset)
-            for number, offset in enumerate(range(0, len(data), size))
+            make_record(job, number, data[offset : offset + block_bytes], offset=offset)
+            for number, offset in enumerate(range(0, len(data), block_bytes))
         )
         return job, tasks
 
-    def stop(self):
+    def stop(self) -> None:
         for process in reversed(self.processes):
-            # Also ends what it has started, such as a worker's executors.
+            # This also ends what it has started, such as a worker's executors.
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)
             process.wait()

@@ -1,45 +1,58 @@
-"""How broadcasts and files share the cores."""
+"""How live and VOD jobs share the cores."""
 
 from collections import Counter
 
 import pytest
 
-from test_processor import make_task
+from fakes import make_plan, make_task
 from vpdriver.allocator import Allocator
-from vpdriver.broadcast import Broadcast
+from vpdriver.broadcast import BroadcastJob
+from vpdriver.discovery import DEFAULT_TASKS
 from vpdriver.job import Attempt, Job
-from vpdriver.processor import UNCHUNKED
+from vpdriver.upload import UploadJob
 
 
-def make_job(number, description):
-    """`description`: OWNER:KIND. A `busy` broadcast has ten segments that wait, an `idle` none."""
+def make_job(number: int, description: str) -> Job:
+    """Builds a job from `OWNER:KIND`.
+
+    A `file` has ten chunks, and `unchunked` is one long task. A `busy` broadcast has ten waiting
+    segments, and an `idle` one has none.
+    """
     owner, kind = description.split(":")
-    plan = {"job": str(number), "owner": owner}
+    plan = make_plan(str(number), owner)
     tasks = [make_task(str(index)) for index in range(10)]
-    if kind in ("file", "whole"):
-        return Job(plan, UNCHUNKED | {"ranges": tasks}, set(), kind == "whole", 0)
+    if kind in ("file", "unchunked"):
+        return UploadJob(
+            plan,
+            DEFAULT_TASKS | {"chunks": tasks},
+            done=set(),
+            has_fallen_back=kind == "unchunked",
+            now=0,
+        )
 
-    broadcast = Broadcast(plan, UNCHUNKED, None, 0)
+    broadcast = BroadcastJob(plan, renditions=3, published=None, now=0)
     if kind == "busy":
         for task in tasks:
-            broadcast.add({"task": task, "durations": {"video_s": 2, "audio_s": 2}, "notes": []})
+            broadcast.add_segment(
+                {"task": task, "durations": {"video_s": 2, "audio_s": 2}, "notes": []}
+            )
     return broadcast
 
 
-def make_jobs(descriptions):
+def make_jobs(descriptions: str) -> list[Job]:
     return [make_job(*numbered) for numbered in enumerate(descriptions.split())]
 
 
-def launch(allocator, jobs, cores, now):
+def launch(allocator: Allocator, jobs: list[Job], cores: int, now: float) -> list[tuple[Job, str]]:
     started = []
     for job, task in allocator.choose(jobs, cores, now):
-        job.running[task["name"]] = [Attempt(job.name, task["name"], "", now, 1)]
+        job.running[task["name"]] = [Attempt(job.id, task["name"], "", now, 1)]
         started.append((job, task["name"]))
     return started
 
 
 @pytest.mark.parametrize(
-    ("cores", "jobs", "now", "wanted"),
+    ("cores", "jobs", "now", "expected"),
     [
         (4, "a:idle a:idle a:idle a:idle f:file", 0, "ff"),
         (4, "a:idle a:idle a:idle a:idle f:file", 11, "ffff"),
@@ -51,20 +64,20 @@ def launch(allocator, jobs, cores, now):
         (4, "a:busy a:busy a:busy f:file", 0, "aaff"),
         (4, "a:busy a:busy a:busy b:busy", 0, "aabb"),
         (4, "a:busy b:busy c:busy d:busy f:file", 0, "abcf"),
-        (4, "a:idle a:idle w:whole w:whole", 0, "w"),
+        (4, "a:idle a:idle w:unchunked w:unchunked", 0, "w"),
         (0, "a:busy f:file", 0, ""),
     ],
 )
-def test_each_owner_gets_these_cores(cores, jobs, now, wanted):
+def test_each_owner_gets_these_cores(cores: int, jobs: str, now: float, expected: str) -> None:
     started = launch(Allocator(), make_jobs(jobs), cores, now)
-    assert "".join(sorted(job.owner for job, _ in started)) == wanted
+    assert "".join(sorted(job.owner for job, _ in started)) == expected
 
 
-def test_with_more_broadcasts_than_cores_owners_take_turns_and_files_keep_a_core():
+def test_with_more_broadcasts_than_cores_owners_take_turns_and_files_keep_a_core() -> None:
     allocator = Allocator()
     jobs = make_jobs("a:busy a:busy a:busy b:busy c:busy f:file")
     running = []
-    finished = Counter()
+    finished: Counter[str] = Counter()
     for _ in range(60):
         running += launch(allocator, jobs, 2, 0)
         job, task = running.pop(0)

@@ -2,72 +2,89 @@
 
 import pytest
 
-from test_processor import FINISHED, JOB, OUTPUT, RUNS, Scene, done, make_task
+from fakes import FINISHED, JOB, OUTPUT, build_success, make_task
+from simulation import KEEPS_RUNNING, Simulation
 from vpdriver import keys
-from vpdriver.transcoder import fail
+from vpdriver.records import TaskState
+from vpdriver.transcoder import build_failure
 
-VIDEO, CAPTIONS = FINISHED["outputs"], [OUTPUT | {"name": "captions.vtt"}]
+VIDEO = FINISHED["outputs"]
+CAPTIONS = [OUTPUT | {"name": "captions.vtt"}]
 
 
 @pytest.fixture
-def ready():
-    """One of two pieces is recognized."""
-    scene = Scene()
-    scene.add()
-    scene.outcomes = {
-        "assemble": done(finished=FINISHED, stages=[[make_task("split")]]),
-        "split": done(stages=[[make_task("c0"), make_task("c1")], [make_task("join")]]),
-        "c1": RUNS,
-        "join": done(finished={"outputs": CAPTIONS}),
+def sim() -> Simulation:
+    """Runs a job until the first of its two speech-to-text tasks is done."""
+    sim = Simulation()
+    sim.add_upload()
+    sim.outcomes = {
+        "assemble": build_success(finished=FINISHED, stages=[[make_task("split")]]),
+        "split": build_success(
+            stages=[[make_task("speech-0"), make_task("speech-1")], [make_task("join")]]
+        ),
+        "speech-1": KEEPS_RUNNING,
+        "join": build_success(finished={"outputs": CAPTIONS}),
     }
-    scene.until(lambda: scene.read().get("progress") == 0.5)
-    return scene
+    sim.run_until(lambda: sim.read_result().get("progress") == 0.5)
+    return sim
 
 
-def test_the_video_is_published_before_the_captions(ready):
-    assert ready.read()["outputs"] == VIDEO and "playable_s" not in ready.read()
-    assert ready.read()["reason"] == FINISHED["reason"]
-    del ready.outcomes["c1"]
-    result = ready.end()
-    assert (result["outputs"], result["reason"]) == (VIDEO + CAPTIONS, FINISHED["reason"])
+def test_the_video_is_published_before_the_captions(sim: Simulation) -> None:
+    assert sim.read_result()["outputs"] == VIDEO
+    assert "playable_s" not in sim.read_result()
+    assert sim.read_result()["reason"] == FINISHED["reason"]
+
+    del sim.outcomes["speech-1"]
+    result = sim.run_to_end()
+    assert result["outputs"] == VIDEO + CAPTIONS
+    assert result["reason"] == FINISHED["reason"]
 
 
 @pytest.mark.parametrize("state", ["failed", "crashed", "exhausted", "broken", "cancelled"])
-def test_no_end_of_the_captions_costs_the_video(ready, state):
-    ready.outcomes["c1"] = fail(state, "why")
-    result = ready.end()
-    assert (result["state"], result["outputs"]) == ("done", VIDEO)
-    assert result["reason"].startswith(FINISHED["reason"]) and "captions" in result["reason"]
+def test_no_end_of_the_captions_costs_the_video(sim: Simulation, state: TaskState) -> None:
+    sim.outcomes["speech-1"] = build_failure(state, "why")
+    result = sim.run_to_end()
+    assert result["state"] == "done"
+    assert result["outputs"] == VIDEO
+    assert result["reason"].startswith(FINISHED["reason"])
+    assert "captions" in result["reason"]
 
 
 @pytest.mark.parametrize("is_cancelled", [False, True])
-def test_a_new_driver_keeps_the_video(ready, is_cancelled):
-    ready.store.objects |= {keys.report(JOB, it): b"{}" for it in ("r0", "r1", "r2", "assemble")}
+def test_a_new_driver_keeps_the_video(sim: Simulation, is_cancelled: bool) -> None:
+    sim.store.objects |= {
+        keys.report(JOB, task): b"{}" for task in ("chunk-0", "chunk-1", "chunk-2", "assemble")
+    }
     if is_cancelled:
-        ready.store.objects[keys.cancel(JOB)] = b"{}"
-    ready.start_driver(6)
-    del ready.outcomes["c1"]
-    while ready.read()["state"] == "processing":
-        ready.step(1)
-        assert ready.read()["outputs"][0] == VIDEO[0]
-    assert ready.read()["reason"].startswith(FINISHED["reason"])
-    assert ready.read()["outputs"] == VIDEO + ([] if is_cancelled else CAPTIONS)
+        sim.store.objects[keys.cancel(JOB)] = b"{}"
+    sim.start_driver(generation=6)
+    del sim.outcomes["speech-1"]
+    while sim.read_result()["state"] == "processing":
+        sim.step(1)
+        assert sim.read_result()["outputs"][0] == VIDEO[0]
+    assert sim.read_result()["reason"].startswith(FINISHED["reason"])
+    assert sim.read_result()["outputs"] == VIDEO + ([] if is_cancelled else CAPTIONS)
 
 
-def test_captions_leave_a_core_to_videos_and_are_not_copied_after_a_quick_split():
-    scene = Scene()
-    scene.add()
-    pieces = [make_task(name) | {"cost_s": 30} for name in ("c0", "c1")]
-    scene.outcomes["assemble"] = done(finished=FINISHED, stages=[[make_task("split")]])
-    scene.outcomes |= {"split": done(stages=[pieces], spent_s=0.1), "c0": RUNS}
-    scene.wait(30)
-    assert scene.tasks[-2:] == ["split", "c0"] and scene.demand.work_s == 60
+def test_captions_leave_a_core_to_videos_and_are_not_duplicated_after_a_quick_split() -> None:
+    sim = Simulation()
+    sim.add_upload()
+    speech_tasks = [make_task(name, cost_s=30) for name in ("speech-0", "speech-1")]
+    sim.outcomes["assemble"] = build_success(finished=FINISHED, stages=[[make_task("split")]])
+    sim.outcomes |= {
+        "split": build_success(stages=[speech_tasks], spent_s=0.1),
+        "speech-0": KEEPS_RUNNING,
+    }
+    sim.run_for(30)
+    assert sim.started_tasks[-2:] == ["split", "speech-0"]
+    assert sim.demand.work_s == 60
 
 
-def test_a_job_with_only_captions_fails_with_them():
-    scene = Scene()
-    scene.add()
+def test_a_job_with_only_captions_fails_with_them() -> None:
+    sim = Simulation()
+    sim.add_upload()
     stages = [[make_task("split")]]
-    scene.outcomes["assemble"] = done(finished={"outputs": []}, stages=stages)
-    scene.outcomes["split"] = fail("failed", "Captions are off.")
-    assert (scene.end()["state"], scene.read()["reason"]) == ("failed", "Captions are off.")
+    sim.outcomes["assemble"] = build_success(finished={"outputs": []}, stages=stages)
+    sim.outcomes["split"] = build_failure("failed", "Captions are off.")
+    assert sim.run_to_end()["state"] == "failed"
+    assert sim.read_result()["reason"] == "Captions are off."

@@ -2,19 +2,20 @@
 
 import json
 import re
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
-from fakes import MemoryStore
-from test_broadcast import LiveScene
-from test_processor import JOB, SONG, Scene
-from vpdriver import events, keys, processor
+from fakes import JOB, OTHER_JOB, MemoryStore
+from simulation import LiveSimulation, Simulation
+from vpdriver import discovery, events, keys
+from vpdriver.blocks import PARTITIONS, TOPIC
 from vpdriver.checkpoint import Checkpoint
-from vpdriver.transcoder import fail
-from vpdriver.intake import PARTITIONS, TOPIC
 from vpdriver.job import Job
 from vpdriver.objects import to_json
+from vpdriver.records import State
+from vpdriver.transcoder import build_failure
 
 JUNK = [
     b"",
@@ -28,26 +29,28 @@ JUNK = [
 
 
 @pytest.fixture(autouse=True)
-def forget_events(monkeypatch):
+def forget_events(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(events, "_pending", {})
 
 
 @pytest.mark.parametrize("junk", JUNK)
 @pytest.mark.parametrize(
-    ("key", "state"),
+    ("make_key", "state"),
     [(keys.plan, "failed"), (keys.tasks, "done"), (keys.result, "done"), (keys.progress, "done")],
 )
-def test_a_damaged_record_is_an_event_and_fails_at_most_its_job(key, state, junk):
-    scene = Scene()
-    scene.add(ranges=0)
-    scene.add(SONG)
-    scene.store.objects[key(JOB)] = junk
-    assert scene.end(SONG)["state"] == "done"
-    assert scene.end()["state"] == state
-    assert key(JOB) in events.offer(0)
+def test_a_damaged_record_is_an_event_and_fails_at_most_its_job(
+    make_key: Callable[[str], str], state: State, junk: bytes
+) -> None:
+    sim = Simulation()
+    sim.add_upload(chunks=0)
+    sim.add_upload(OTHER_JOB)
+    sim.store.objects[make_key(JOB)] = junk
+    assert sim.run_to_end(OTHER_JOB)["state"] == "done"
+    assert sim.run_to_end()["state"] == state
+    assert make_key(JOB) in events.offer(0)
 
 
-def damage_each_field(value):
+def damage_each_field(value: object) -> Iterator[object]:
     """Yields copies of a JSON value in which one part is wrong or missing."""
     yield from (None, "x", -1, 1e300, float("nan"), [[]], {})
     if isinstance(value, list) and value:
@@ -59,117 +62,127 @@ def damage_each_field(value):
 
 
 @pytest.mark.parametrize(
-    "key", [keys.plan(SONG), keys.tasks(SONG), keys.result(JOB), keys.segment(JOB, "1")]
+    "key",
+    [
+        keys.plan(JOB),
+        keys.plan(OTHER_JOB),
+        keys.tasks(OTHER_JOB),
+        keys.result(JOB),
+        keys.segment(JOB, "1"),
+    ],
 )
-def test_no_damaged_field_keeps_a_new_driver_from_ending_all_jobs(key):
-    before = LiveScene()
-    before.send()
-    before.wait(2)
-    before.send()
-    before.send(video_s=0)
-    before.add(SONG)
+def test_no_damaged_field_keeps_a_new_driver_from_ending_all_jobs(key: str) -> None:
+    before = LiveSimulation()
+    before.send_segments()
+    before.run_for(2)
+    before.send_segments()
+    before.send_segments(video_s=0)
+    before.add_upload(OTHER_JOB)
 
     for damaged in damage_each_field(json.loads(before.store.objects[key])):
-        scene = Scene()
-        scene.store.objects = before.store.objects | {key: to_json(damaged)}
-        scene.step()
-        for job in (JOB, SONG):
-            assert scene.end(job)["state"] == "done" or job in key, damaged
+        sim = Simulation()
+        sim.store.objects = before.store.objects | {key: to_json(damaged)}
+        sim.step()
+        for job in (JOB, OTHER_JOB):
+            assert sim.run_to_end(job)["state"] == "done" or job in key, damaged
 
 
 @pytest.mark.parametrize("junk", JUNK)
-def test_a_broadcast_does_not_wait_for_a_damaged_segment(junk):
-    scene = LiveScene()
+def test_a_broadcast_does_not_wait_for_a_damaged_segment(junk: bytes) -> None:
+    sim = LiveSimulation()
     key = keys.segment(JOB, "0")
-    scene.store.objects[key] = junk
-    assert key in scene.end()["reason"]
+    sim.store.objects[key] = junk
+    assert key in sim.run_to_end()["reason"]
     assert key in events.offer(0)
 
 
-def test_a_final_result_that_is_damaged_before_the_job_is_closed_is_made_again():
-    scene = Scene()
-    scene.add()
-    result = scene.end()
-    scene.store.objects[keys.result(JOB)] = to_json(result | {"outputs": 1})
-    scene.until(lambda: scene.read() == result)
+def test_a_final_result_that_is_damaged_before_the_job_is_closed_is_made_again() -> None:
+    sim = Simulation()
+    sim.add_upload()
+    result = sim.run_to_end()
+    sim.store.objects[keys.result(JOB)] = to_json(result | {"outputs": 1})
+    sim.run_until(lambda: sim.read_result() == result)
 
 
-def test_a_claim_of_a_driver_that_never_existed_holds_up_only_its_job():
-    scene = Scene()
-    scene.add()
-    scene.add(SONG)
+def test_a_claim_of_a_driver_that_never_existed_holds_up_only_its_job() -> None:
+    sim = Simulation()
+    sim.add_upload()
+    sim.add_upload(OTHER_JOB)
     claim = {"job": JOB, "state": "processing", "generation": 999}
-    scene.store.objects[keys.result(JOB)] = to_json(claim)
-    assert scene.end(SONG)["state"] == "done"
-    assert scene.read() == claim
+    sim.store.objects[keys.result(JOB)] = to_json(claim)
+    assert sim.run_to_end(OTHER_JOB)["state"] == "done"
+    assert sim.read_result() == claim
     assert keys.result(JOB) in events.offer(0)
 
-    del scene.store.objects[keys.result(JOB)]
-    assert scene.end()["state"] == "done"
+    del sim.store.objects[keys.result(JOB)]
+    assert sim.run_to_end()["state"] == "done"
 
 
-def test_chunks_that_cannot_be_read_are_replaced_by_the_whole():
-    scene = Scene()
-    scene.add()
-    intact = dict(scene.outcomes)
-    scene.outcomes["assemble"] = fail("broken", "done/r1 has unexpected content")
-    scene.until(lambda: "whole" in scene.tasks)
-    scene.outcomes = intact
-    assert scene.end()["state"] == "done"
-    assert "done/r1" in events.offer(0)
+def test_chunks_that_cannot_be_read_are_replaced_by_the_unchunked_task() -> None:
+    sim = Simulation()
+    sim.add_upload()
+    intact = dict(sim.outcomes)
+    sim.outcomes["assemble"] = build_failure("broken", "done/chunk-1 has unexpected content")
+    sim.run_until(lambda: "unchunked" in sim.started_tasks)
+    sim.outcomes = intact
+    assert sim.run_to_end()["state"] == "done"
+    assert "done/chunk-1" in events.offer(0)
 
 
-@pytest.mark.parametrize("method", ["add_blocks", "settle", "to_claim"])
-def test_a_bug_is_logged_and_holds_up_its_job_without_failing_it(method, monkeypatch, capsys):
+@pytest.mark.parametrize("method", ["add_blocks", "apply_outcome", "to_claim"])
+def test_a_bug_is_logged_and_holds_up_its_job_without_failing_it(
+    method: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     correct = getattr(Job, method)
 
-    def with_bug(job, *arguments):
-        if job.name == JOB:
+    def with_bug(job: Job, *arguments: object) -> object:
+        if job.id == JOB:
             raise KeyError("oops")
         return correct(job, *arguments)
 
     monkeypatch.setattr(Job, method, with_bug)
-    scene = Scene()
-    scene.add()
-    scene.add(SONG)
-    assert scene.end(SONG)["state"] == "done"
-    assert scene.read()["reason"] in scene.alarm
+    sim = Simulation()
+    sim.add_upload()
+    sim.add_upload(OTHER_JOB)
+    assert sim.run_to_end(OTHER_JOB)["state"] == "done"
+    assert sim.read_result()["reason"] in sim.alarm
     assert "KeyError('oops')" in events.offer(0)
-    assert "in with_bug" in capsys.readouterr().err
+    assert "in with_bug" in sim.log.getvalue()
 
     monkeypatch.setattr(Job, method, correct)
-    assert scene.end()["state"] == "done"
-    assert not scene.alarm
+    assert sim.run_to_end()["state"] == "done"
+    assert not sim.alarm
 
 
-def test_a_job_lists_its_newest_failed_attempts_also_under_a_new_driver():
-    scene = Scene()
-    scene.add()
-    scene.outcomes["r1"] = fail("interrupted", "away") | {"worker": "i-7"}
-    scene.until(lambda: scene.tasks.count("r1") == 12)
-    scene.start_driver(6)
-    scene.wait(2)
-    del scene.outcomes["r1"]
-    failure = {"task": "r1", "worker": "i-7", "reason": "away"}
-    assert scene.end()["failed_attempts"] == [failure | {"attempt": n} for n in range(3, 13)]
+def test_a_job_lists_its_newest_failed_attempts_also_under_a_new_driver() -> None:
+    sim = Simulation()
+    sim.add_upload()
+    sim.outcomes["chunk-1"] = build_failure("interrupted", "away") | {"worker": "i-7"}
+    sim.run_until(lambda: sim.started_tasks.count("chunk-1") == 12)
+    sim.start_driver(generation=6)
+    sim.run_for(2)
+    del sim.outcomes["chunk-1"]
+    failure = {"task": "chunk-1", "worker": "i-7", "reason": "away"}
+    assert sim.run_to_end()["failed_attempts"] == [failure | {"attempt": n} for n in range(3, 13)]
 
 
-def test_an_upload_may_wait_as_long_as_its_queue_keeps_it():
+def test_an_upload_may_wait_as_long_as_its_queue_keeps_it() -> None:
     template = (Path(__file__).parents[3] / "deploy/cluster.yaml").read_text()
     retention = re.search(r"IngestQueue:.*?MessageRetentionPeriod: (\d+)", template, re.DOTALL)
-    assert int(retention[1]) == processor.UNPLANNED_LIMIT_S
+    assert retention
+    assert int(retention[1]) == discovery.UNPLANNED_LIMIT_S
 
 
-def make_offsets(offset):
+def make_offsets(offset: int) -> str:
     return json.dumps({TOPIC: dict.fromkeys(range(PARTITIONS), offset)})
 
 
-def make_checkpoint():
+def make_checkpoint_store() -> MemoryStore:
     """Batch N ends at offset N. Batch 11 is not committed."""
     store = MemoryStore({"5/owner.json": b"{}", "5/q/commits/9": b"", "5/q/commits/10": b""})
     for batch in (9, 10, 11):
         store.objects[f"5/q/offsets/{batch}"] = f"v1\n{{}}\n{make_offsets(batch)}".encode()
-    return Checkpoint(store, "5/")
+    return store
 
 
 @pytest.mark.parametrize("junk", [*JUNK, make_offsets(-1).encode()])
@@ -181,26 +194,30 @@ def make_checkpoint():
         (["offsets/9", "offsets/10"], "earliest"),
     ],
 )
-def test_a_query_that_fails_twice_starts_anew_after_its_last_intact_batch(damaged, start, junk):
-    checkpoint = make_checkpoint()
-    checkpoint.store.objects |= {f"5/q/{name}": junk for name in damaged}
+def test_a_query_that_fails_twice_starts_anew_after_its_last_intact_batch(
+    damaged: list[str], start: str, junk: bytes
+) -> None:
+    store = make_checkpoint_store()
+    checkpoint = Checkpoint(store, "5/")
+    store.objects |= {f"5/q/{name}": junk for name in damaged}
     for now in (1, 2):
         checkpoint.note_failure("why", now)
-    assert list(checkpoint.store.objects) == ["5/owner.json"]
+    assert list(store.objects) == ["5/owner.json"]
     assert checkpoint.starting_offsets == start
     assert events.offer(0) == "checkpoint discarded: 5/q/: why"
 
 
-def test_unrelated_failures_of_the_query_keep_its_checkpoint():
-    checkpoint = make_checkpoint()
+def test_unrelated_failures_of_the_query_keep_its_checkpoint() -> None:
+    store = make_checkpoint_store()
+    checkpoint = Checkpoint(store, "5/")
     checkpoint.note_failure("why", 1)
     checkpoint.note_failure("why", 1000)
-    checkpoint.store.objects["5/q/commits/11"] = b""
+    store.objects["5/q/commits/11"] = b""
     checkpoint.note_failure("why", 1001)
-    assert "5/q/offsets/9" in checkpoint.store.objects
+    assert "5/q/offsets/9" in store.objects
 
 
-def test_events_are_offered_ten_at_a_time_in_a_form_that_the_probe_can_read():
+def test_events_are_offered_ten_at_a_time_in_a_form_that_the_probe_can_read() -> None:
     for number in range(11):
         events.record("lost", str(number), 'a"\\|\nü')
     first = events.offer(0)

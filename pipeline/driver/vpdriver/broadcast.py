@@ -1,150 +1,205 @@
-"""The state of a broadcast (docs/internals/live.md). Pure: no I/O, no clock.
+"""The live stage of a broadcast's job (docs/internals/live.md). It does no I/O and reads no clock.
 
-live ──the last segment is done──> assemble ──> as any job
+live ──the final segment is done──> assemble ──> as in job.py
 """
 
 import math
 from collections import deque
+from collections.abc import Iterable
 
-from .job import NICE_NEAR, TRIES, Job, Stage
-from .records import Durations, JobResult, Live, Outcome, Plan, Segment, Tasks, TaskState
+from .job import MAX_FAILURES, Job, Stage
+from .records import ASSEMBLE_TASK, Durations, JobResult, Live, Outcome, Plan, Segment, TaskState
+from .stalls import Stall
 
-# Segments in a playlist. A player that has paused for longer continues at the newest ones.
-WINDOW = 30
-# The largest size is dropped if the delay is above this after so many tasks in a row, and has
-# grown meanwhile. After a failure it is high too, but shrinks.
-BEHIND_S, BEHIND_TASKS = 8.0, 5
+# A media playlist is a sliding window. A player that has paused for longer jumps to the live edge.
+WINDOW_SEGMENTS = 30
+
+# The largest rendition is dropped if the delay exceeds BEHIND_S after BEHIND_TASKS tasks in a row,
+# and has grown meanwhile. After an outage the delay is high too, but then it shrinks.
+BEHIND_S = 8.0
+BEHIND_TASKS = 5
 # Above this delay the playlist skips to the newest segment.
 MAX_DELAY_S = 30.0
-# Cores for each one that its tasks use, so that it catches up after a failure.
-HEADROOM = 1.5
-# After five usual segments have failed to arrive, no core is kept free for the next one.
-PAUSED_AFTER_S = 10.0
-# The entrance ends a broadcast. After so long without a segment there is no entrance any more.
-SILENCE_S = 1800.0
-DROPPED = (
+
+# A broadcast asks for more cores than its tasks use, so that it can catch up after an outage.
+CORE_HEADROOM = 1.5
+USUAL_SEGMENT_S = 2.0
+# After this long without a segment, no core is kept free for the next one.
+PAUSED_AFTER_S = 5 * USUAL_SEGMENT_S
+# Normally live ingest ends a broadcast. After this long without a segment, it must be gone.
+ABANDONED_AFTER_S = 1800.0
+
+DROPPED_NOTE = (
     "The workers cannot keep up, so the stream plays without its largest {}."
-    " The recording gets all sizes."
+    " The recording gets all renditions."
 )
 
 
-class Broadcast(Job):
-    # There is no upload to read instead. A segment without its blocks is left empty for ever.
-    block_wait_s = 1800.0
+class BroadcastJob(Job):
+    # This is long because there is no upload to read instead: a segment that starts without its
+    # blocks stays empty in the recording.
+    block_timeout_s = 1800.0
 
-    def __init__(self, plan: Plan, tasks: Tasks, shown: Live | None, now: float) -> None:
-        """`shown`: from the claim of the last driver."""
-        shown = shown or Live(first=0, segments=[], dropped=0, notes=[])
-        self.window: deque[Durations] = deque(shown["segments"], WINDOW)
-        # The number after the window, and that of the next record to read.
-        self.window_end = self.next_number = shown["first"] + len(shown["segments"])
-        # Read, and not yet in the window. By number, in order.
-        self.waiting: dict[int, Segment] = {}
-        self.newest: Segment | None = None
-        self.delays_s: deque[float] = deque(maxlen=BEHIND_TASKS)
-        # So many of the largest sizes are left out while it is live.
-        self.dropped = shown["dropped"]
-        super().__init__(plan, tasks, set(), False, now)
-        self._begin(Stage.LIVE, [])
+    def __init__(self, plan: Plan, renditions: int, published: Live | None, now: float) -> None:
+        """`published` is the window in the previous driver's claim, after which this continues."""
+        super().__init__(plan, now)
+        published = published or Live(first=0, segments=[], dropped_renditions=0, notes=[])
+        self.renditions = renditions
+        self.dropped_renditions = published["dropped_renditions"]
+
+        # A segment is read from S3, waits in `unpublished` under its number until it and all before
+        # it are transcoded, and then enters the window. `window_end` is exclusive.
+        self.window: deque[Durations] = deque(published["segments"], WINDOW_SEGMENTS)
+        self.window_end = _compute_window_end(published)
+        self.unpublished: dict[int, Segment] = {}
+        self.next_segment_number = self.window_end
+        self.newest_segment: Segment | None = None
+
+        self.recent_delays_s: deque[float] = deque(maxlen=BEHIND_TASKS)
+        self._begin_stage(Stage.LIVE, [])
 
     @property
     def expects_segments(self) -> bool:
-        newest = self.newest["durations"] if self.newest else next(reversed(self.window), None)
-        return self.stage is Stage.LIVE and not (newest and _is_last(newest))
+        if self.stage is not Stage.LIVE:
+            return False
+        if self.newest_segment:
+            return not _is_final(self.newest_segment["durations"])
+        return not self.window or not _is_final(self.window[-1])
 
-    @property
-    def delay_s(self) -> float:
-        return sum(segment["durations"]["video_s"] for segment in self.waiting.values())
+    def add_segment(self, segment: Segment) -> None:
+        """Adds the segment whose number is `next_segment_number`."""
+        self.pending[segment["task"]["name"]] = segment["task"]
+        self.unpublished[self.next_segment_number] = segment
+        self.newest_segment = segment
+        self.next_segment_number += 1
 
-    def add(self, segment: Segment) -> None:
-        """Takes the record with the number `next_number`."""
-        self.todo[segment["task"]["name"]] = segment["task"]
-        self.waiting[self.next_number] = self.newest = segment
-        self.next_number += 1
-
-    def skip(self) -> list[str]:
-        """Gives up all but the newest segment if the delay is too long. Returns their tasks."""
-        # The first segment has the initialization sections.
-        if self.delay_s <= MAX_DELAY_S or 0 in self.waiting:
+    def skip_if_delayed(self) -> list[str]:
+        """Skips to the newest segment if the delay is too long, and names the skipped tasks."""
+        # The first task also writes the initialization segments, so it cannot be skipped.
+        if _sum_video_s(self.unpublished.values()) <= MAX_DELAY_S or 0 in self.unpublished:
             return []
-        names = [self.waiting.pop(number)["task"]["name"] for number in list(self.waiting)[:-1]]
-        for name in names:
-            self.todo.pop(name, None)
+
+        skipped = []
+        for number in list(self.unpublished)[:-1]:
+            task_name = self.unpublished.pop(number)["task"]["name"]
+            self.pending.pop(task_name, None)
+            skipped.append(task_name)
         self._advance()
-        return names
+        return skipped
 
-    def settle(self, name: str, outcome: Outcome, now: float) -> None:
-        super().settle(name, outcome, now)
-        if self.stage is not Stage.LIVE or outcome["state"] != "done":
-            return
-        delays_s = self.delays_s
-        # Without the finished ones that wait for an earlier one: a smaller size would not help.
-        unfinished = (it for it in self.waiting.values() if it["task"]["name"] in self.todo)
-        delays_s.append(sum(it["durations"]["video_s"] for it in unfinished))
-        is_behind = len(delays_s) == BEHIND_TASKS and min(delays_s) > BEHIND_S
-        has_smaller = self.dropped + 1 < (self.plan.get("live_sizes") or 0)
-        if is_behind and delays_s[-1] > delays_s[0] and has_smaller:
-            self.dropped += 1
-            delays_s.clear()
+    def end_if_abandoned(self, now: float) -> None:
+        if self.expects_segments and self._is_idle_for(ABANDONED_AFTER_S, now):
+            self._begin_stage(Stage.ASSEMBLE, [ASSEMBLE_TASK])
 
-    def _retry(self, name: str, state: TaskState, reason: str | None, now: float) -> None:
-        task = self.todo[name]
-        if task["blocks"] and self.tries[name, state] + 1 == TRIES.get(state):
-            # One segment must not cost the recording. Without its blocks it is left empty.
-            self.todo[name], state = {**task, "blocks": []}, "interrupted"
-        elif self.stage is Stage.LIVE and not task["blocks"]:
-            state = "interrupted"
-        super()._retry(name, state, reason, now)
+    def _is_idle_for(self, duration_s: float, now: float) -> bool:
+        return not self.pending and now - self.no_progress_since > duration_s
 
-    def give_up_blocks(self) -> None:
-        self.blocks.update(*(task["blocks"] for task in self.todo.values()))
-
-    def end_if_silent(self, now: float) -> None:
-        if self.expects_segments and not self.todo and now - self.idle_since > SILENCE_S:
-            self._begin(Stage.ASSEMBLE, [self.tasks["assemble"]])
+    def _is_pending(self, segment: Segment) -> bool:
+        return segment["task"]["name"] in self.pending
 
     def _advance(self) -> None:
         if self.stage is not Stage.LIVE:
             super()._advance()
             return
-        for number, segment in list(self.waiting.items()):
-            if segment["task"]["name"] in self.todo:
+
+        self._slide_window()
+        if not self.unpublished and not self.expects_segments:
+            self._begin_stage(Stage.ASSEMBLE, [ASSEMBLE_TASK])
+
+    def _slide_window(self) -> None:
+        for number, segment in list(self.unpublished.items()):
+            if self._is_pending(segment):
                 return
             if number != self.window_end:
+                # Segments were skipped, and the numbers in a playlist must be consecutive.
                 self.window.clear()
-            self.window.append(self.waiting.pop(number)["durations"])
+            self.window.append(segment["durations"])
             self.window_end = number + 1
-        if not self.expects_segments:
-            self._begin(Stage.ASSEMBLE, [self.tasks["assemble"]])
+            del self.unpublished[number]
 
-    def estimate_live_cores(self, now: float) -> int:
-        is_paused = not self.todo and now - self.idle_since > PAUSED_AFTER_S
-        if self.stage is not Stage.LIVE or is_paused:
-            return 0
-        if not self.newest or _is_last(self.newest["durations"]):
-            return 1
-        # A short segment before a pause costs about as much as a whole one.
-        length_s = max(self.newest["durations"]["video_s"], 2.0)
-        cores = HEADROOM * self._expect_s(self.newest["task"]) / length_s
-        # More segments than this never wait, because the playlist skips them.
-        usable_cores = MAX_DELAY_S / length_s
-        return max(1, math.ceil(min(cores, usable_cores)))
+    def apply_outcome(self, task_name: str, outcome: Outcome, now: float) -> None:
+        super().apply_outcome(task_name, outcome, now)
+        if self.stage is Stage.LIVE and outcome["state"] == "done":
+            self._drop_rendition_if_behind()
+
+    def _drop_rendition_if_behind(self) -> None:
+        # Transcoded segments that wait for an earlier one do not count, because fewer renditions
+        # would not publish them sooner.
+        delays_s = self.recent_delays_s
+        delays_s.append(_sum_video_s(filter(self._is_pending, self.unpublished.values())))
+
+        is_behind = len(delays_s) == BEHIND_TASKS and min(delays_s) > BEHIND_S
+        is_getting_worse = delays_s[-1] > delays_s[0]
+        has_smaller_rendition = self.dropped_renditions + 1 < self.renditions
+        if is_behind and is_getting_worse and has_smaller_rendition:
+            self.dropped_renditions += 1
+            delays_s.clear()
+
+    def _handle_failure(
+        self, task_name: str, state: TaskState, reason: str | None, now: float
+    ) -> None:
+        """Keeps one bad segment from failing the entire recording.
+
+        Instead of being given up, its task runs without input and leaves the segment empty. The
+        failure counts as an interruption, because those are always retried.
+        """
+        task = self.pending[task_name]
+        is_last_try = self.failure_counts[task_name, state] + 1 == MAX_FAILURES.get(state)
+        if task["blocks"] and is_last_try:
+            self.pending[task_name] = {**task, "blocks": []}
+            state = "interrupted"
+        elif self.stage is Stage.LIVE and not task["blocks"]:
+            state = "interrupted"
+        super()._handle_failure(task_name, state, reason, now)
 
     @property
-    def nice(self) -> int:
-        return NICE_NEAR if self.stage is Stage.LIVE else super().nice
+    def renditions_to_drop(self) -> int:
+        return self.dropped_renditions if self.stage is Stage.LIVE else 0
 
-    def has_grown(self, shown: Live | None) -> bool:
-        return not shown or shown["first"] + len(shown["segments"]) != self.window_end
+    def estimate_live_cores(self, now: float) -> int:
+        if self.stage is not Stage.LIVE or self._is_idle_for(PAUSED_AFTER_S, now):
+            return 0
+        segment = self.newest_segment
+        if not segment or _is_final(segment["durations"]):
+            return 1
 
-    def to_claim(self, generation: int, reason: str | None) -> JobResult:
-        notes = list(self.newest["notes"]) if self.newest else []
-        if self.dropped:
-            notes.append(DROPPED.format("size" if self.dropped == 1 else f"{self.dropped} sizes"))
-        first = self.window_end - len(self.window)
-        live = Live(first=first, segments=list(self.window), dropped=self.dropped, notes=notes)
-        return {**super().to_claim(generation, reason), "live": live}
+        # A short segment before a pause costs about as much as a usual one.
+        duration_s = max(segment["durations"]["video_s"], USUAL_SEGMENT_S)
+        needed_cores = CORE_HEADROOM * self._estimate_cost_s(segment["task"]) / duration_s
+        # More segments than this never wait, because the playlist skips them.
+        usable_cores = MAX_DELAY_S / duration_s
+        return max(1, math.ceil(min(needed_cores, usable_cores)))
+
+    def has_urgent_update(self, claim: JobResult) -> bool:
+        published = claim.get("live")
+        has_new_segments = not published or _compute_window_end(published) != self.window_end
+        return has_new_segments or super().has_urgent_update(claim)
+
+    def to_claim(self, generation: int, stall: Stall | None) -> JobResult:
+        notes = list(self.newest_segment["notes"]) if self.newest_segment else []
+        if self.dropped_renditions == 1:
+            notes.append(DROPPED_NOTE.format("rendition"))
+        elif self.dropped_renditions > 1:
+            notes.append(DROPPED_NOTE.format(f"{self.dropped_renditions} renditions"))
+
+        claim = super().to_claim(generation, stall)
+        claim["live"] = Live(
+            first=self.window_end - len(self.window),
+            segments=list(self.window),
+            dropped_renditions=self.dropped_renditions,
+            notes=notes,
+        )
+        return claim
 
 
-def _is_last(durations: Durations) -> bool:
+def _is_final(durations: Durations) -> bool:
+    """The final segment of a broadcast is the only one without video."""
     return not durations["video_s"]
+
+
+def _sum_video_s(segments: Iterable[Segment]) -> float:
+    return sum(segment["durations"]["video_s"] for segment in segments)
+
+
+def _compute_window_end(window: Live) -> int:
+    return window["first"] + len(window["segments"])

@@ -1,13 +1,13 @@
 """Discards a checkpoint from which the query cannot continue.
 
 Only Spark knows which files it accepts, so a checkpoint counts as valid if the query advances.
-To discard a good one does no harm: a record that is read again is stored under the same key.
+Discarding a good one does no harm, because a record that is read again gets the same S3 key.
 """
 
 import json
 
 from . import events
-from .intake import PARTITIONS, TOPIC
+from .blocks import PARTITIONS, TOPIC
 from .objects import Store
 from .validation import find_fault
 
@@ -17,10 +17,10 @@ RELATED_WITHIN_S = 120.0
 
 class Checkpoint:
     def __init__(self, store: Store, directory: str) -> None:
-        """`directory`: the key prefix of this driver's generation."""
+        """`directory` is the key prefix of this driver's generation."""
         self.store = store
         self.prefix = f"{directory}q/"
-        # Spark's option `startingOffsets`, which applies only while the checkpoint is empty.
+        # This is Spark's option `startingOffsets`, which applies only to an empty checkpoint.
         self.starting_offsets = "earliest"
         self.failed_at = 0.0
         self.commits_at_failure: set[str] | None = None
@@ -39,10 +39,11 @@ class Checkpoint:
         self.failed_at = now
 
     def _discard(self, commits: set[str], cause: str) -> None:
-        # Otherwise new blocks would wait behind all that Kafka has kept of the last day.
+        # The new query starts after the last intact batch, because new blocks would otherwise wait
+        # behind everything that Kafka has kept of the last day.
         newest_first = sorted((int(name) for name in commits if name.isdecimal()), reverse=True)
-        intact = filter(None, map(self._read_offsets, newest_first))
-        self.starting_offsets = next(intact, self.starting_offsets)
+        intact_offsets = filter(None, map(self._read_offsets, newest_first))
+        self.starting_offsets = next(intact_offsets, self.starting_offsets)
 
         events.record("checkpoint discarded", self.prefix, cause)
         # In this order the marker of a directory is deleted after its files.

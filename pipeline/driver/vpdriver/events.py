@@ -19,7 +19,7 @@ MAX_LENGTH = 200
 UNSAFE = re.compile(r'[^ -~]|["\\|]')
 
 _lock = threading.Lock()
-# Text → when it was first offered, in monotonic seconds.
+# Each text maps to the monotonic time at which it was first offered, or to None before that.
 _pending: dict[str, float | None] = {}
 
 

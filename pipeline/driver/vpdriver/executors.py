@@ -8,51 +8,61 @@ import json
 import os
 import sys
 from collections import Counter
+from typing import NamedTuple
 
 from pyspark import SparkContext, TaskContext
 
 from . import transcoder
 from .records import Outcome, Request
 
-REQUEST = "vp.request"
-# How often Spark runs a task that does not answer.
+REQUEST_PROPERTY = "vp.request"
+# Spark runs a task at most this often if its executor is lost or its code raises.
 MAX_RUNS = 8
+
+
+class Response(NamedTuple):
+    """An outcome, and the worker that has produced it."""
+
+    address: str
+    instance: str
+    outcome: Outcome
 
 
 class Executors:
     def __init__(self, context: SparkContext, environment: dict[str, str]) -> None:
-        """`environment`: variables for `vp-worker`."""
-        self.context, self.scala = context, context._jsc.sc()
-        self.scheduler, self.backend = self.scala.taskScheduler(), self.scala.schedulerBackend()
+        """`environment` has the variables for `vp-worker`."""
+        self.context = context
+        self.scala = context._jsc.sc()
+        self.scheduler = self.scala.taskScheduler()
+        self.backend = self.scala.schedulerBackend()
         self.profile = self.scala.resourceProfileManager().defaultResourceProfile()
         # All tasks share this RDD and get their request as a local property, because a new RDD
         # costs a temporary file and many round trips to the JVM.
         self.rdd = context.parallelize([environment], 1).map(_transcode)
-        # How many tasks can run at once.
+
+        # `refresh` updates these. `busy` counts the running tasks by the worker's address.
         self.cores = 0
-        # Worker's address → running tasks.
         self.busy: Counter[str] = Counter()
-        self.hosts: dict[str, str | None] = {}
-        # Worker's address → its instance, once it has answered. Spark knows only addresses.
+        self.executor_hosts: dict[str, str | None] = {}
+        # Spark knows only addresses, so their instances are learned from the responses.
         self.instances: dict[str, str] = {}
 
     def run(self, group: str, request: Request) -> Outcome:
         """Runs one task as one Spark job, and waits for it."""
         try:
             self.context.setJobGroup(group, group)
-            self.context.setLocalProperty(REQUEST, json.dumps(request))
-            answer = self.rdd.collect()[0]
-        except Exception as error:  # it is cancelled, or Spark's own retries are used up
+            self.context.setLocalProperty(REQUEST_PROPERTY, json.dumps(request))
+            response = self.rdd.collect()[0]
+        except Exception as error:  # It was cancelled, or Spark's own retries are used up.
             return self._describe_loss(group, str(error))
-        if answer is None:
+        if response is None:
             return self._describe_loss(group, "Spark has lost the task")
 
-        address, instance, outcome = answer
-        self.instances[address] = instance
-        return {**outcome, "worker": instance}
+        self.instances[response.address] = response.instance
+        return {**response.outcome, "worker": response.instance}
 
     def _describe_loss(self, group: str, default_reason: str) -> Outcome:
-        """Asks Spark where and why the first run of a task has ended without an answer."""
+        """Asks Spark where and why the first run of a task has ended without a response."""
         reason = default_reason
         worker = None
         # Spark's history may not have the task yet, or not any more. py4j wraps these errors.
@@ -66,45 +76,59 @@ class Executors:
             reason = first_run.errorMessage().get()
 
         without_stack, _, _ = reason.partition("\n\tat ")
-        return {**transcoder.fail("interrupted", without_stack[:300]), "worker": worker}
+        return {**transcoder.build_failure("interrupted", without_stack[:300]), "worker": worker}
 
     def cancel(self, group: str) -> None:
-        # "Future", because the task's thread may not have submitted it yet.
+        # Future jobs are included, because the task's thread may not have submitted it yet.
         self.scala.cancelJobGroupAndFutureJobs(group)
 
-    def refresh(self) -> None:
-        # In one call, because each one is a round trip to the JVM.
-        pairs = self.scheduler.runningTasksByExecutors().mkString(",").split(",")
-        counts = (pair.split(" -> ") for pair in pairs if pair)
-        running = {name: int(tasks) for name, tasks in counts if int(tasks)}
-        self.hosts = {name: self.hosts.get(name) or self._find_host(name) for name in running}
-        self.busy = Counter()
-        for name, tasks in running.items():
-            if host := self.hosts[name]:
-                self.busy[host] += tasks
-        # A task on a leaving worker occupies none of the cores that Spark counts.
-        leaving = sum(n for name, n in running.items() if not self.backend.isExecutorActive(name))
-        # Not `defaultParallelism`: it is 2 when there is no worker.
-        self.cores = self.scala.maxNumConcurrentTasks(self.profile) + leaving
+    def is_stopped(self) -> bool:
+        return bool(self.scala.isStopped())
 
-    def _find_host(self, name: str) -> str | None:
-        """None if the executor has just ended."""
-        host = self.scheduler.executorIdToHost().get(name)
+    def refresh(self) -> None:
+        """Asks Spark how many cores there are, and which workers are busy."""
+        running = self._count_tasks_by_executor()
+        self.executor_hosts = {
+            executor: self.executor_hosts.get(executor) or self._find_host(executor)
+            for executor in running
+        }
+
+        self.busy = Counter()
+        tasks_on_leaving_workers = 0
+        for executor, tasks in running.items():
+            if host := self.executor_hosts[executor]:
+                self.busy[host] += tasks
+            if not self.backend.isExecutorActive(executor):
+                tasks_on_leaving_workers += tasks
+
+        # Spark no longer counts the cores of a leaving worker, although tasks still occupy them.
+        # `defaultParallelism` would not do here, because it is 2 when there is no worker.
+        self.cores = self.scala.maxNumConcurrentTasks(self.profile) + tasks_on_leaving_workers
+
+    def _count_tasks_by_executor(self) -> dict[str, int]:
+        # The map is fetched as one string, because each call is a round trip to the JVM.
+        entries = self.scheduler.runningTasksByExecutors().mkString(",").split(",")
+        pairs = (entry.split(" -> ") for entry in entries if entry)
+        return {executor: int(tasks) for executor, tasks in pairs if int(tasks) > 0}
+
+    def _find_host(self, executor: str) -> str | None:
+        """Returns the address of an executor's worker, or None if the executor has just ended."""
+        host = self.scheduler.executorIdToHost().get(executor)
         return host.get() if host.isDefined() else None
 
 
-def _transcode(environment: dict[str, str]) -> tuple[str, str, Outcome] | None:
+def _transcode(environment: dict[str, str]) -> Response | None:
     """Runs on an executor. This module must not import boto3, which is slow to load.
 
-    Returns the worker's address and instance with the outcome. Returns None if Spark repeats a lost
-    task: the driver does that itself, so that the job can say which attempt has failed.
+    Returns None if Spark repeats a lost task. The driver does that itself, so that the job can say
+    which attempt has failed.
     """
     task = TaskContext.get()
     assert task
     if task.attemptNumber() > 0:
         return None
 
-    request = task.getLocalProperty(REQUEST)
+    request = task.getLocalProperty(REQUEST_PROPERTY)
     assert request
     # Before each task PySpark refreshes all importers. Up to Python 3.12, each one of an archive
     # then reads its whole directory: 0.2 s in all.
@@ -112,4 +136,4 @@ def _transcode(environment: dict[str, str]) -> tuple[str, str, Outcome] | None:
 
     address = os.environ["SPARK_LOCAL_IP"]
     instance = os.environ.get("VP_INSTANCE_ID", address)
-    return address, instance, transcoder.transcode(request, environment)
+    return Response(address, instance, transcoder.transcode(request, environment))

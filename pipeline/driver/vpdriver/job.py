@@ -1,10 +1,11 @@
-"""The state of one planned job. Pure: no I/O, no clock.
+"""The state machine that uploads and broadcasts share. It does no I/O and reads no clock.
 
-measurements ──> ranges ──> assemble ──> the stages of its outcome ──> an outcome with `finished`
-     │             │         │    ^
-     └───failed────┴─────────┴─> whole
+A job runs in stages, and a stage begins when all tasks of the previous one are done:
 
-An outcome with `finished` and with stages says that the video is ready. These stages make captions.
+    the stages of upload.py or broadcast.py ──> assemble ──> follow-up stages ──> ending
+
+Any task's outcome can add follow-up stages. An outcome with `finished` ends the job, unless it also
+adds stages: then the video is published early, and those stages generate its captions.
 """
 
 from collections import Counter, deque
@@ -12,295 +13,289 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import Enum, auto
 
-from .records import Finished, JobResult, Outcome, Plan, State, Task, Tasks, TaskState
-from .scheduler import NEAR
+from .ending import CANCELLED, Ending
+from .records import Finished, JobResult, Outcome, Plan, Task, TaskState
+from .scheduler import NEAR_END_TASKS
+from .stalls import Stall
 
-# A task may end so often in each of these states. In any other it is retried for ever.
-TRIES: dict[TaskState, int] = {"failed": 1, "crashed": 2, "broken": 3, "exhausted": 6}
-SENTENCES: dict[TaskState, str] = {
+# A task is given up when it has ended this often in one state. Other states are retried for ever.
+MAX_FAILURES: dict[TaskState, int] = {"failed": 1, "crashed": 2, "broken": 3, "exhausted": 6}
+# In these states the worker's reason is technical, so it is wrapped in a sentence for the user.
+FAILURE_MESSAGES: dict[TaskState, str] = {
     "exhausted": "The workers have too little memory or disk space for this video: {}.",
-    "broken": "A defect of the driver stopped this video, please report it: {}.",
+    "broken": "A bug in vp stopped this video, please report it: {}.",
 }
-NICE, NICE_NEAR = 15, 10
-# Whole files up to this length are transcoded fast, so they may take the last free core.
-SHORT_S = 60
-# A task is slow after twice the expected time, but not before this: a new executor starts slowly.
-SLOW_FLOOR_S = 5.0
-# Bounds of a task's estimate. Each one starts ffmpeg and calls S3, and more workers do not make a
-# long one faster.
-SHORTEST_S, LONGEST_S = 1.0, 300.0
+MAX_BACKOFF_S = 10.0
+
+# ffmpeg gets more CPU time for a broadcast and for a job that is near its end.
+NORMAL_NICENESS = 15
+URGENT_NICENESS = 10
+
+# A task is a straggler after twice its expected time, but never before this, because a new
+# executor starts slowly.
+MIN_STRAGGLER_S = 5.0
+
+# The estimate that autoscaling gets for a task is clamped: even the smallest task starts ffmpeg and
+# calls S3, and more workers do not make a long one faster.
+MIN_TASK_COST_S = 1.0
+MAX_TASK_COST_S = 300.0
 
 
 class Stage(Enum):
-    # Of the loudness, which the ranges need.
-    MEASURE = auto()
-    RANGES = auto()
-    WHOLE = auto()
-    # Of a broadcast, while segments arrive.
+    LOUDNESS = auto()
+    CHUNKS = auto()
+    UNCHUNKED = auto()
+    # A broadcast stays in this stage while its segments arrive.
     LIVE = auto()
     ASSEMBLE = auto()
-    # One of the stages that an outcome has added.
-    PARTS = auto()
-
-
-@dataclass(frozen=True)
-class Ending:
-    state: State
-    reason: str | None = None
-    finished: Finished | None = None
-
-    def add_to(self, ready: Finished | None) -> "Ending":
-        """If a video is `ready`, only its captions have ended this way, and the job is done."""
-        if not ready or not ready["outputs"] and self.state != "done":
-            return self
-        reason = {
-            "done": self.reason,
-            "cancelled": "The captions were cancelled.",
-        }.get(self.state, f"There are no captions. {self.reason}")
-        outputs = ready["outputs"] + (self.finished["outputs"] if self.finished else [])
-        warnings = " ".join(filter(None, (ready.get("reason"), reason)))
-        return Ending("done", warnings or None, {**ready, "outputs": outputs})
-
-    def to_result(self, job: str, generation: int) -> JobResult:
-        finished = self.finished or Finished(outputs=[])
-        return JobResult(
-            job=job,
-            state=self.state,
-            generation=generation,
-            reason=self.reason,
-            outputs=finished["outputs"],
-            video=finished.get("video"),
-            audio=finished.get("audio"),
-        )
-
-
-CANCELLED = Ending("cancelled", "The job was cancelled.")
-
-
-@dataclass(frozen=True)
-class Fallback:
-    """`fallback.json`: why the video is transcoded as a whole."""
-
-    task: str
-    state: TaskState
-    cause: str | None
+    # An outcome has added this stage, for example for captions or the parts of a large file.
+    FOLLOW_UP = auto()
 
 
 @dataclass(frozen=True)
 class Attempt:
-    """One run of a task. `group` is its job group in Spark."""
+    """One run of a task."""
 
-    job: str
+    job_id: str
     task: str
+    # Spark's job group identifies the attempt when it is cancelled.
     group: str
-    begun_at: float
-    # Counts the runs of its task, from 1.
+    started_at: float
+    # The attempts of each task are numbered from 1.
     number: int
 
 
 class Job:
-    # Then Kafka has lost the missing blocks or is unavailable. The first batch of a new driver has
-    # taken over a minute on a busy machine.
-    block_wait_s = 120.0
+    """A job that has a plan and is not over. All times are monotonic seconds."""
 
-    def __init__(
-        self, plan: Plan, tasks: Tasks, done: set[str], has_fallen_back: bool, now: float
-    ) -> None:
-        """`done`: the tasks that have a report on S3."""
-        self.plan, self.tasks = plan, tasks
-        self.name, self.owner = plan["job"], plan["owner"]
-        # Empty if the video is transcoded as a whole.
-        self.ranges = [] if has_fallen_back else tasks["ranges"]
-        self.later: deque[list[Task]] = deque()
-        # Task → its attempts; two if it is slow.
+    # If no block arrives from Kafka for this long, the tasks start without the missing ones.
+    block_timeout_s: float
+
+    def __init__(self, plan: Plan, now: float) -> None:
+        """The constructor of a subclass must then begin the first stage."""
+        self.plan = plan
+        self.id = plan["job"]
+        self.owner = plan["owner"]
+        self.follow_up_stages: deque[list[Task]] = deque()
+
+        # Both are indexed by the task's name. A straggler has two running attempts.
         self.running: dict[str, list[Attempt]] = {}
-        # Task → the number of its latest attempt.
-        self.attempt_numbers: Counter[str] = Counter()
-        # The processor has yet to write these to S3. No task starts meanwhile.
-        self.ending: Ending | None = None
-        self.fallback: Fallback | None = None
-        self.blocks: set[int] = set()
-        self.reads_upload = False
-        # Since when no task has ended or advanced, and since when no block has arrived.
-        self.idle_since = self.no_block_since = now
-        self.failures_in_a_row = 0
-        # Of the tasks that have finished under this driver.
-        self.spent_s = self.cost_s = 0.0
-        # Of the task `whole` or of the captions, from 0 to 1.
-        self.progress: float | None = None
-        # All outputs but the captions, while these are made.
-        self.ready: Finished | None = None
-        first = [task for task in self.ranges or [tasks["whole"]] if task["name"] not in done]
-        # The stages up to `assemble`.
-        self.spec = deque([(Stage.RANGES if self.ranges else Stage.WHOLE, first)])
-        for stage in reversed(tasks.get("measurements", []) if self.ranges else []):
-            left = [task for task in stage if task["name"] not in done]
-            self.spec.appendleft((Stage.MEASURE, left))
-        self._begin(*self.spec.popleft())
+        self.attempt_counts: Counter[str] = Counter()
 
-    def _begin(self, stage: Stage, tasks: list[Task]) -> None:
+        self.arrived_blocks: set[int] = set()
+        self.no_block_since = now
+        self.no_progress_since = now
+        self.consecutive_failures = 0
+
+        # These sums over the tasks that were done under this driver calibrate the estimates.
+        self.actual_s = 0.0
+        self.estimated_s = 0.0
+
+        # Only the unchunked task and the captions report a fraction, from 0 to 1.
+        self.progress: float | None = None
+        # While the captions are generated, this holds all other outputs.
+        self.early_result: Finished | None = None
+        self.ending: Ending | None = None
+
+    # Stages
+
+    def _begin_stage(self, stage: Stage, tasks: list[Task]) -> None:
         self.stage = stage
-        # The unfinished tasks of the stage, in order.
-        self.todo = {task["name"]: task for task in tasks}
         self.stage_size = len(tasks)
-        self.tries: Counter[tuple[str, TaskState]] = Counter()
+        # A task stays pending while it runs. The order is that in which tasks should start.
+        self.pending = {task["name"]: task for task in tasks}
+        self.failure_counts: Counter[tuple[str, TaskState]] = Counter()
         self.retry_at: dict[str, float] = {}
-        # A task gets only one copy.
-        self.copied: set[str] = set()
+        self.duplicated: set[str] = set()
         self._advance()
 
     def _advance(self) -> None:
-        if self.todo:
+        """Begins the next stage if the current one is done."""
+        if self.pending:
             return
-        if self.stage is Stage.MEASURE:
-            self._begin(*self.spec.popleft())
-        elif self.stage in (Stage.RANGES, Stage.WHOLE):
-            self._begin(Stage.ASSEMBLE, [self.tasks["assemble"]])
-        elif self.later:
-            self._begin(Stage.PARTS, self.later.popleft())
+        if self.follow_up_stages:
+            self._begin_stage(Stage.FOLLOW_UP, self.follow_up_stages.popleft())
         else:
-            self.ending = Ending("failed", SENTENCES["broken"].format("no task has a result"))
+            self._fail("broken", "no task has a result")
 
-    def fall_back(self) -> None:
-        self.ranges, self.fallback = [], None
-        self.spec.clear()
-        self._begin(Stage.WHOLE, [self.tasks["whole"]])
+    @property
+    def is_halted(self) -> bool:
+        """No task may start or end while a decision waits to be written to S3."""
+        return self.ending is not None
 
-    def settle(self, name: str, outcome: Outcome, now: float) -> None:
-        """Takes the outcome of a task of the current stage."""
-        if self.ending or self.fallback:
+    # Outcomes
+
+    def apply_outcome(self, task_name: str, outcome: Outcome, now: float) -> None:
+        """Updates the job after an attempt of a task of the current stage."""
+        if self.is_halted:
             return
+
+        finished = outcome.get("finished")
         if outcome["state"] == "cancelled":
             self.ending = CANCELLED
         elif outcome["state"] != "done":
-            self._retry(name, outcome["state"], outcome.get("reason"), now)
-        elif (finished := outcome.get("finished")) and not outcome["stages"]:
+            self._handle_failure(task_name, outcome["state"], outcome.get("reason"), now)
+        elif finished and not outcome["stages"]:
             self.ending = Ending("done", finished.get("reason"), finished)
         else:
-            self.idle_since, self.failures_in_a_row = now, 0
-            self.spent_s += outcome["spent_s"]
-            self.cost_s += self.todo.pop(name)["cost_s"]
-            self.later.extend(outcome["stages"])
-            self.ready = finished or self.ready
-            if self.ready and outcome["stages"]:
-                # The speed of the tasks so far says nothing about that of the recognizer.
-                self.progress = self.spent_s = self.cost_s = 0.0
-            elif self.ready:
-                self.progress = 1 - len(self.todo) / self.stage_size
-            self._advance()
+            self._complete_task(task_name, outcome, now)
 
-    def _retry(self, name: str, state: TaskState, reason: str | None, now: float) -> None:
-        self.failures_in_a_row += 1
-        self.tries[name, state] += 1
-        tries = self.tries[name, state]
-        # The whole file needs no less memory or disk space than a range.
-        chunk_failed = self.stage in (Stage.MEASURE, Stage.RANGES) and state != "exhausted"
-        # `assemble` is broken if what a range has left on S3 is damaged or missing.
-        joins_chunks = self.stage is Stage.ASSEMBLE and self.ranges and not self.ready
-        chunks_misfit = joins_chunks and state in ("failed", "broken")
-        if state not in TRIES or tries < TRIES[state]:
-            self.retry_at[name] = now + min(10.0, 0.25 * 2 ** min(tries, 6))
-        elif chunk_failed or chunks_misfit:
-            self.fallback = Fallback(name, state, reason)
+    def note_progress(self, now: float) -> None:
+        self.no_progress_since = now
+        self.consecutive_failures = 0
+
+    def _complete_task(self, task_name: str, outcome: Outcome, now: float) -> None:
+        task = self.pending.pop(task_name)
+        self.note_progress(now)
+        self.actual_s += outcome["spent_s"]
+        self.estimated_s += task["cost_s"]
+        self.follow_up_stages.extend(outcome["stages"])
+        self.early_result = outcome.get("finished") or self.early_result
+
+        if self.early_result and outcome["stages"]:
+            # The speed of the tasks so far says nothing about that of speech-to-text.
+            self.actual_s = 0.0
+            self.estimated_s = 0.0
+            self.progress = 0.0
+        elif self.early_result:
+            self.progress = 1 - len(self.pending) / self.stage_size
+        self._advance()
+
+    def _handle_failure(
+        self, task_name: str, state: TaskState, reason: str | None, now: float
+    ) -> None:
+        self.consecutive_failures += 1
+        self.failure_counts[task_name, state] += 1
+        failures = self.failure_counts[task_name, state]
+
+        if state in MAX_FAILURES and failures >= MAX_FAILURES[state]:
+            self._give_up_task(task_name, state, reason)
         else:
-            self.ending = Ending("failed", SENTENCES.get(state, "{}").format(reason))
+            backoff_s = 0.25 * 2 ** min(failures, 6)
+            self.retry_at[task_name] = now + min(backoff_s, MAX_BACKOFF_S)
 
-    def find_ready(self, now: float) -> Iterator[Task]:
-        """Yields the tasks that can start, in order."""
-        if self.ending or self.fallback:
-            return
-        for name, task in self.todo.items():
-            is_due = name not in self.running and self.retry_at.get(name, now) <= now
-            if is_due and self._has_input(task):
-                yield task
+    def _give_up_task(self, task_name: str, state: TaskState, reason: str | None) -> None:
+        self._fail(state, reason)
 
-    def find_slow(self, now: float) -> Iterator[Task]:
-        """Yields the running tasks that deserve a copy."""
-        if self.ending or self.fallback or not self.cost_s:
-            return
-        if self.stage in (Stage.MEASURE, Stage.RANGES, Stage.LIVE, Stage.PARTS):
-            for name, (first, *_) in self.running.items():
-                limit_s = max(SLOW_FLOOR_S, 2 * self._expect_s(self.todo[name]))
-                if name not in self.copied and now - first.begun_at > limit_s:
-                    yield self.todo[name]
+    def _fail(self, state: TaskState, reason: str | None) -> None:
+        self.ending = Ending("failed", FAILURE_MESSAGES.get(state, "{}").format(reason))
+
+    # Input
 
     def add_blocks(self, numbers: set[int], now: float) -> None:
-        if not numbers <= self.blocks:
-            self.blocks |= numbers
+        if not numbers.issubset(self.arrived_blocks):
+            self.arrived_blocks |= numbers
             self.no_block_since = now
 
     def give_up_blocks(self) -> None:
-        """Lets the tasks start without the blocks that are missing."""
-        self.reads_upload = True
-
-    def _has_input(self, task: Task) -> bool:
-        return self.reads_upload or self.blocks.issuperset(task["blocks"])
-
-    def _expect_s(self, task: Task) -> float:
-        return task["cost_s"] * (self.spent_s / self.cost_s if self.cost_s else 1)
-
-    def estimate_costs(self) -> list[float]:
-        """CPU seconds of each unfinished task. A later stage counts only when it has begun."""
-        rest = 1 - (self.progress or 0) if self.stage is Stage.WHOLE else 1
-        costs = (rest * self._expect_s(task) for task in self.unfinished.values())
-        return [min(max(cost, SHORTEST_S), LONGEST_S) for cost in costs]
+        """Lets the pending tasks start without the blocks that are missing."""
+        self.arrived_blocks |= self.missing_blocks
 
     @property
-    def unfinished(self) -> dict[str, Task]:
-        """As `todo`, but during the measurements also with the ranges."""
-        waiting = {task["name"]: task for _, tasks in self.spec for task in tasks}
-        return self.todo | waiting if waiting else self.todo
+    def missing_blocks(self) -> set[int]:
+        needed = {block for task in self.pending.values() for block in task["blocks"]}
+        return needed - self.arrived_blocks
 
     @property
     def waits_for_blocks(self) -> bool:
-        return not all(map(self._has_input, self.todo.values()))
+        return not all(self._has_input(task) for task in self.pending.values())
 
-    def estimate_live_cores(self, now: float) -> int:
-        """The cores that it needs all the time."""
-        return 0
+    def _has_input(self, task: Task) -> bool:
+        return self.arrived_blocks.issuperset(task["blocks"])
+
+    # Scheduling
+
+    def find_runnable(self, now: float) -> Iterator[Task]:
+        """Yields the tasks that can start, in order."""
+        if self.is_halted:
+            return
+        for name, task in self.pending.items():
+            is_due = self.retry_at.get(name, now) <= now
+            if is_due and name not in self.running and self._has_input(task):
+                yield task
+
+    def find_stragglers(self, now: float) -> Iterator[Task]:
+        """Yields the running tasks that are so slow that a second attempt should race them."""
+        is_calibrated = bool(self.estimated_s)
+        if self.is_halted or not is_calibrated or self.stage in (Stage.UNCHUNKED, Stage.ASSEMBLE):
+            return
+        for name, attempts in self.running.items():
+            task = self.pending[name]
+            limit_s = max(MIN_STRAGGLER_S, 2 * self._estimate_cost_s(task))
+            if name not in self.duplicated and now - attempts[0].started_at > limit_s:
+                yield task
 
     @property
     def busy_cores(self) -> int:
-        return sum(map(len, self.running.values()))
+        return sum(len(attempts) for attempts in self.running.values())
 
     @property
-    def left(self) -> int:
-        """The unfinished tasks. The later stages count as one."""
-        left = len(self.todo) + sum(len(tasks) for _, tasks in self.spec) + 1
-        # Captions are not preferred to the videos of other jobs.
-        return left + NEAR if self.ready else left
+    def unfinished(self) -> dict[str, Task]:
+        """The tasks that count as waiting work. Follow-up stages count only once they begin."""
+        return self.pending
 
     @property
-    def nice(self) -> int:
-        return NICE_NEAR if self.left <= NEAR else NICE
+    def backlog(self) -> int:
+        """The number of tasks by which the scheduler judges whether the job is near its end."""
+        # One task stands for assembly and all follow-up stages.
+        backlog = len(self.unfinished) + 1
+        # Captions must not be preferred to the videos of other jobs.
+        return backlog + NEAR_END_TASKS if self.early_result else backlog
 
     @property
-    def is_long(self) -> bool:
-        """Whether one task may keep a core busy for long."""
-        duration_s = self.plan.get("duration_s")
-        is_whole = self.stage is Stage.WHOLE
-        return bool(self.ready) or is_whole and (duration_s is None or duration_s > SHORT_S)
+    def niceness(self) -> int:
+        is_urgent = self.stage is Stage.LIVE or self.backlog <= NEAR_END_TASKS
+        return URGENT_NICENESS if is_urgent else NORMAL_NICENESS
 
     @property
-    def playable_s(self) -> float | None:
-        if self.ready or not self.ranges or not self.tasks["has_preview"]:
-            return None
-        if self.stage is Stage.MEASURE:
-            return None
-        if self.stage is Stage.RANGES:
-            return next(iter(self.todo.values()))["start_s"] or None
-        return (self.plan.get("duration_s") or 0) + 1
+    def has_long_tasks(self) -> bool:
+        """Whether a single task may occupy a core for a long time, as speech-to-text does."""
+        return bool(self.early_result)
 
-    def to_claim(self, generation: int, reason: str | None) -> JobResult:
-        claim = JobResult(job=self.name, state="processing", generation=generation, reason=reason)
-        if self.ready:
-            # Its reason is the warning about the video.
-            return {**claim, "reason": None, **self.ready, "progress": self.progress or 0.0}
-        if self.ranges:
-            todo = self.unfinished
-            claim["segments"] = "".join("01"[task["name"] not in todo] for task in self.ranges)
-        if self.playable_s:
-            claim["playable_s"] = self.playable_s
+    @property
+    def renditions_to_drop(self) -> int:
+        """How many of the largest renditions the next task leaves out."""
+        return 0
+
+    # Estimates
+
+    def estimate_costs_s(self) -> list[float]:
+        """Estimates the CPU seconds that each unfinished task still needs."""
+        fraction_left = 1 - (self.progress or 0) if self.stage is Stage.UNCHUNKED else 1
+        costs_s = (fraction_left * self._estimate_cost_s(task) for task in self.unfinished.values())
+        return [min(max(cost_s, MIN_TASK_COST_S), MAX_TASK_COST_S) for cost_s in costs_s]
+
+    def estimate_live_cores(self, now: float) -> int:
+        """Estimates how many cores the job needs continuously to keep up with its input."""
+        return 0
+
+    def _estimate_cost_s(self, task: Task) -> float:
+        calibration = self.actual_s / self.estimated_s if self.estimated_s else 1
+        return task["cost_s"] * calibration
+
+    # Reporting
+
+    def has_urgent_update(self, claim: JobResult) -> bool:
+        """Whether viewers could play something that `claim` does not show yet."""
+        return bool(self.early_result) and "outputs" not in claim
+
+    def to_claim(self, generation: int, stall: Stall | None) -> JobResult:
+        """Builds the content of result.json for a job that is still processing."""
+        if self.early_result:
+            # Beside outputs, the reason is a warning about them, so no stall may replace it.
+            claim = build_claim(self.id, generation, stall=None)
+            return {**claim, **self.early_result, "progress": self.progress or 0.0}
+
+        claim = build_claim(self.id, generation, stall)
         if self.progress is not None:
             claim["progress"] = self.progress
         return claim
+
+
+def build_claim(job_id: str, generation: int, stall: Stall | None) -> JobResult:
+    """Builds a claim that says only which driver has the job, and why the job is stalled."""
+    claim = JobResult(job=job_id, state="processing", generation=generation, reason=None)
+    if stall:
+        claim["reason"] = stall.message
+        claim["reason_code"] = stall.code
+    return claim

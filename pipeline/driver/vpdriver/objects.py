@@ -1,6 +1,4 @@
-"""S3 as the job uses it: get, put-if-absent, compare-and-swap, list. Unexpected errors are raised
-as `Interrupted`.
-"""
+"""The S3 operations that the driver needs. Every unexpected error is raised as `Interrupted`."""
 
 import functools
 import json
@@ -16,7 +14,7 @@ from botocore.exceptions import BotoCoreError, ClientError, NoCredentialsError
 from .errors import Interrupted
 
 CONNECTIONS = 8
-# Without it each thread of the intake would create a client, which is slow.
+# Without this lock each thread of the intake would create a client, which is slow.
 _connecting = threading.Lock()
 
 
@@ -37,20 +35,22 @@ def _connect(endpoint: str, region: str) -> Any:
 
 @dataclass(frozen=True)
 class Store:
-    """One bucket. Picklable, because Spark sends it to the workers. Each process finds credentials
-    in its environment or IMDS.
+    """One bucket.
+
+    It holds no client, because Spark pickles it for the workers. Each process finds its own
+    credentials, in its environment or from IMDS.
     """
 
     endpoint: str
     region: str
     bucket: str
 
-    def _call(self, name: str, expected: Container[int] = (), **arguments: object) -> Any:
+    def _call(self, operation: str, expected: Container[int] = (), **arguments: object) -> Any:
         """Calls S3. Returns None for the HTTP statuses in `expected`."""
         try:
             with _connecting:
                 client = _connect(self.endpoint, self.region)
-            return getattr(client, name)(Bucket=self.bucket, **arguments)
+            return getattr(client, operation)(Bucket=self.bucket, **arguments)
         except (BotoCoreError, ClientError) as error:
             if isinstance(error, ClientError):
                 if error.response.get("ResponseMetadata", {}).get("HTTPStatusCode") in expected:
@@ -59,18 +59,21 @@ class Store:
                 # A client looks for credentials only when it is created. If the metadata service
                 # was too slow then, a new client is needed.
                 _connect.cache_clear()
-            raise Interrupted(f"s3 {name} {arguments.get('Key', '')}: {error}") from error
+            raise Interrupted(f"s3 {operation} {arguments.get('Key', '')}: {error}") from error
 
     def get(self, key: str) -> tuple[bytes, str] | None:
-        """The object's bytes and its ETag, or None if there is none."""
-        answer = self._call("get_object", {404}, Key=key)
+        """Returns the object's bytes and its ETag, or None if it does not exist."""
+        response = self._call("get_object", {404}, Key=key)
         try:
-            return (answer["Body"].read(), answer["ETag"]) if answer else None
-        except Exception as error:  # a lost connection raises several types of errors
+            return (response["Body"].read(), response["ETag"]) if response else None
+        except Exception as error:  # A lost connection raises several types of errors.
             raise Interrupted(f"s3 read {key}: {error}") from error
 
     def get_json(self, key: str) -> tuple[Any, str | None]:
-        """(value, ETag), or (None, None) when absent. A value that is not JSON is (None, ETag)."""
+        """Returns the parsed object and its ETag.
+
+        Both are None if the object does not exist, and only the value if it is not JSON.
+        """
         body, etag = self.get(key) or (b"", None)
         try:
             return json.loads(body), etag
@@ -84,25 +87,28 @@ class Store:
         self._call("put_object", {409, 412}, Key=key, Body=body, IfNoneMatch="*")
 
     def swap(self, key: str, value: object, etag: str | None) -> str | None:
-        """Writes JSON if the object still has `etag` (None: if absent). Returns the new ETag, or
-        None if the object has changed.
+        """Writes JSON if the object still has `etag`, or, without `etag`, if it does not exist.
+
+        Returns the new ETag, or None if somebody else has changed the object.
         """
         condition = {"IfMatch": etag} if etag else {"IfNoneMatch": "*"}
         content = {"Body": to_json(value), "ContentType": "application/json"}
-        answer = self._call("put_object", {404, 409, 412}, Key=key, **content, **condition)
-        return answer["ETag"] if answer else None
+        response = self._call("put_object", {404, 409, 412}, Key=key, **content, **condition)
+        return response["ETag"] if response else None
 
     def delete(self, key: str) -> None:
         self._call("delete_object", {404}, Key=key)
 
     def list_names(self, prefix: str) -> set[str]:
-        """The keys that begin with a prefix, without it."""
-        return {it["Key"].removeprefix(prefix) for it in self._list("Contents", Prefix=prefix)}
+        """Lists the keys that begin with `prefix`, and strips it from them."""
+        return {
+            entry["Key"].removeprefix(prefix) for entry in self._list("Contents", Prefix=prefix)
+        }
 
     def list_directories(self, prefix: str) -> set[str]:
-        """The names directly below a prefix that have keys below them."""
+        """Lists the names directly below a prefix that have keys below them."""
         directories = self._list("CommonPrefixes", Prefix=prefix, Delimiter="/")
-        return {it["Prefix"].removeprefix(prefix).rstrip("/") for it in directories}
+        return {entry["Prefix"].removeprefix(prefix).rstrip("/") for entry in directories}
 
     def _list(self, field: str, **arguments: Any) -> Iterator[Any]:
         while True:
@@ -114,5 +120,5 @@ class Store:
 
 
 def to_json(value: object) -> bytes:
-    """Canonical JSON: equal values have equal bytes."""
+    """Encodes canonical JSON, in which equal values have equal bytes."""
     return json.dumps(value, sort_keys=True, separators=(",", ":")).encode()

@@ -7,16 +7,18 @@ from dataclasses import dataclass
 from pathlib import Path
 
 # The coordinators cut a longer fact.
-FACT_LENGTH = 4096
+MAX_FACT_LENGTH = 4096
 
 
 @dataclass(frozen=True)
 class Demand:
-    """CPU seconds and number of the unfinished tasks. `stuck`: the id of a stuck job, or ""."""
+    """The waiting work, by which the coordinators scale the workers."""
 
+    # This is the estimated CPU time of all unfinished tasks.
     work_s: int
     tasks: int
-    stuck: str
+    # This names one job that more workers would not help, if there is any.
+    stuck_job: str = ""
 
 
 def write(
@@ -28,10 +30,10 @@ def write(
     busy: Mapping[str, int],
     events: str,
 ) -> None:
-    """`alarm`: a problem for the operator, or empty. `demand`: None if it is unknown. `busy`:
-    worker's address → running tasks. `events`: see events.py.
+    """Replaces the file. docs/internals/driver.md explains the facts.
+
+    `demand` is None while it is unknown. `busy` counts the running tasks by worker address.
     """
-    workers = "".join(f"{address}={tasks}," for address, tasks in sorted(busy.items()))
     # The probe in roles/driver/role.yaml depends on the order of the keys.
     state = {
         "generation": generation,
@@ -41,10 +43,16 @@ def write(
         "alarm": alarm,
         "work_s": str(demand.work_s) if demand else "",
         "tasks": str(demand.tasks) if demand else "",
-        "stuck": demand.stuck if demand else "",
-        # Whole entries only. A worker that is left out seems idle, but still finishes its tasks.
-        "busy": workers[: FACT_LENGTH + 1].rpartition(",")[0],
+        "stuck": demand.stuck_job if demand else "",
+        "busy": _format_busy_workers(busy),
     }
-    new = Path(directory, "progress.json.new")
-    new.write_text(json.dumps(state))
-    new.replace(Path(directory, "progress.json"))
+    temporary = Path(directory, "progress.json.new")
+    temporary.write_text(json.dumps(state))
+    temporary.replace(Path(directory, "progress.json"))
+
+
+def _format_busy_workers(busy: Mapping[str, int]) -> str:
+    """Lists as many workers as fit. One that is left out seems idle, but finishes its tasks."""
+    entries = "".join(f"{address}={tasks}," for address, tasks in sorted(busy.items()))
+    complete_entries, _, _ = entries[: MAX_FACT_LENGTH + 1].rpartition(",")
+    return complete_entries

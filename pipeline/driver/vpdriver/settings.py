@@ -1,6 +1,4 @@
-"""The driver's settings: environment variables (roles/driver/role.yaml), or flags for a start by
-hand.
-"""
+"""The driver's settings. roles/driver/role.yaml sets them as variables, which flags override."""
 
 import argparse
 import os
@@ -12,14 +10,15 @@ from .objects import Store
 
 @dataclass(frozen=True)
 class Settings:
+    # The generation is the fencing token, and the holder is the instance that has it.
     generation: int
     holder: str
     master: str
     master_uis: list[str]
     address: str
-    # Addresses. If empty, the driver reads them from the cluster bucket.
+    # If no addresses of brokers are given, the driver reads them from the cluster's bucket.
     brokers: str
-    # Names that the JVMs use instead.
+    # The JVMs use these host names instead of the addresses.
     broker_names: str
     replication: int
     jars: str
@@ -29,7 +28,7 @@ class Settings:
     region: str
     results: str
     cluster_bucket: str
-    # How long a worker may take to start, and a job to finish a task.
+    # A worker may take this long to start, and a job to finish a task.
     timeout_s: int
     # The workers are scaled to finish the waiting work in this time.
     target_s: int
@@ -42,19 +41,21 @@ class Settings:
         return Store(self.s3_endpoint, self.region, self.results)
 
 
-def parse(arguments: list[str]) -> Settings:
+def parse_settings(arguments: list[str]) -> Settings:
     """Ends the process with a message if something is missing or wrong."""
-    parser = argparse.ArgumentParser(prog="vp-driver", description="the driver's driver")
+    parser = argparse.ArgumentParser(
+        prog="vp-driver", description="Schedules transcoding on Spark."
+    )
 
     def add(
-        flag: str, variable: str, default: str | None = None, kind: Callable[[str], object] = str
+        flag: str, variable: str, default: str | None = None, convert: Callable[[str], object] = str
     ) -> None:
         value = os.environ.get(variable) or default
         parser.add_argument(
-            flag, default=value, type=kind, required=value is None, help=f"default: ${variable}"
+            flag, default=value, type=convert, required=value is None, help=f"default: ${variable}"
         )
 
-    add("--generation", "VP_GENERATION", kind=_parse_positive)
+    add("--generation", "VP_GENERATION", convert=_parse_positive)
     add("--holder", "VP_INSTANCE_ID", "unknown")
     add("--master", "VP_SPARK_MASTER")
     add("--master-uis", "VP_SPARK_MASTER_UIS", "", lambda text: text.replace(",", " ").split())
@@ -62,9 +63,9 @@ def parse(arguments: list[str]) -> Settings:
     add("--brokers", "VP_KAFKA_BROKERS", "")
     add("--broker-names", "VP_KAFKA_BROKER_NAMES", "")
     add("--replication", "VP_KAFKA_REPLICATION", "3", _parse_positive)
-    add("--jars", "VP_SPARK_JARS", kind=_parse_directory)
+    add("--jars", "VP_SPARK_JARS", convert=_parse_directory)
     add("--python", "PYSPARK_PYTHON")
-    add("--run-dir", "VP_RUN_DIR", kind=_parse_directory)
+    add("--run-dir", "VP_RUN_DIR", convert=_parse_directory)
     add("--s3-endpoint", "AWS_ENDPOINT_URL_S3", "")
     add("--region", "AWS_REGION", "us-east-1")
     add("--results", "VP_RESULTS_BUCKET")

@@ -1,51 +1,72 @@
-"""Says why a job makes no progress. Pure: no I/O, no clock."""
+"""The reasons why a job makes no progress, and when users and operators learn of them."""
 
+import math
 from dataclasses import dataclass
-from enum import Enum
+
+from .records import ReasonCode
 
 
 @dataclass(frozen=True)
-class Rule:
-    """The user sees `sentence` after `shown_s` without progress. After `alarm_s` it is an alarm."""
+class Stall:
+    """Both delays are counted from the job's last progress."""
 
-    sentence: str
-    shown_s: float
-    alarm_s: float | None
+    code: ReasonCode
+    message: str
+    visible_after_s: float
+    alarm_after_s: float = math.inf
 
+    def is_visible(self, stalled_s: float) -> bool:
+        return stalled_s >= self.visible_after_s
 
-class Stall(Enum):
-    # The processor raises the alarm, after the time that a worker may take to start.
-    NO_WORKER = Rule("Waiting for a worker to start.", 2, None)
-    FAILING = Rule("A task fails again and again, and is being repeated.", 30, 60)
-    # Not an alarm: the job that occupies the workers has its own.
-    QUEUED = Rule("The workers are busy with other jobs.", 30, None)
-    # Longer than any range takes. ffmpeg itself is stopped after five minutes without progress.
-    SLOW = Rule("A task takes unusually long.", 1800, 1800)
-    # The alarm comes after the longest time that a Lambda can run.
-    UNPLANNED = Rule("The upload has not been probed yet.", 60, 900)
-    UNCLOSED = Rule("The Lambda `publish` has not closed it.", 900, 900)
-    BUG = Rule("A bug in vp holds up this job. It is tried again every minute.", 0, 0)
-
-    def explain(self, waited_s: float) -> str | None:
-        return self.value.sentence if waited_s >= self.value.shown_s else None
-
-    def is_alarm(self, waited_s: float) -> bool:
-        return self.value.alarm_s is not None and waited_s >= self.value.alarm_s
+    def is_alarm(self, stalled_s: float) -> bool:
+        return stalled_s >= self.alarm_after_s
 
 
-def find_cause(has_workers: bool, failures_in_a_row: int, is_running: bool) -> Stall:
-    """What holds up a planned job."""
+# The supervisor raises this alarm itself, because the time that a worker may take is a setting.
+NO_WORKER = Stall("no_worker", "Waiting for a worker to start.", visible_after_s=2)
+
+FAILING = Stall(
+    "failing",
+    "A task fails again and again, and is being repeated.",
+    visible_after_s=30,
+    alarm_after_s=60,
+)
+
+# This is never an alarm, because a job that blocks the workers raises its own.
+QUEUED = Stall("queued", "The workers are busy with other jobs.", visible_after_s=30)
+
+# No chunk takes this long. ffmpeg itself is stopped after five minutes without progress.
+SLOW = Stall("slow", "A task takes unusually long.", visible_after_s=1800, alarm_after_s=1800)
+
+# These two become alarms after the longest time that a Lambda function can run.
+UNPLANNED = Stall(
+    "unplanned", "The upload has not been probed yet.", visible_after_s=60, alarm_after_s=900
+)
+UNCLOSED = Stall(
+    "unclosed", "The Lambda `publish` has not closed it.", visible_after_s=900, alarm_after_s=900
+)
+
+BUG = Stall(
+    "bug",
+    "A bug in vp holds up this job. It is tried again every minute.",
+    visible_after_s=0,
+    alarm_after_s=0,
+)
+
+
+def diagnose(has_workers: bool, consecutive_failures: int, is_running: bool) -> Stall:
+    """Names what holds up a planned job, in case it makes no progress."""
     if not has_workers:
-        return Stall.NO_WORKER
-    if failures_in_a_row >= 3:
-        return Stall.FAILING
-    return Stall.SLOW if is_running else Stall.QUEUED
+        return NO_WORKER
+    if consecutive_failures >= 3:
+        return FAILING
+    return SLOW if is_running else QUEUED
 
 
-def describe(stalled: dict[str, Stall]) -> str:
-    """One line for operators, or "". `stalled`: job → Stall."""
-    if not stalled:
+def summarize(stalls_by_job: dict[str, Stall]) -> str:
+    """Returns one line for operators, which is empty if no job is stalled."""
+    if not stalls_by_job:
         return ""
-    job = min(stalled)
-    others = f" and {len(stalled) - 1} more" if len(stalled) > 1 else ""
-    return f"no progress of job {job}{others}: {stalled[job].value.sentence}"
+    job_id = min(stalls_by_job)
+    others = f" and {len(stalls_by_job) - 1} more" if len(stalls_by_job) > 1 else ""
+    return f"no progress of job {job_id}{others}: {stalls_by_job[job_id].message}"

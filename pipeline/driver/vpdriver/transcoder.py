@@ -1,4 +1,4 @@
-"""Runs a task on an executor: one line to the program `vp-worker`, and one line back.
+"""Runs a task on an executor: one line to the binary `vp-worker`, and one line back.
 
 Each Python worker keeps one process, which keeps its connections to S3. The process exits when its
 standard input closes, so also when Spark kills the Python worker.
@@ -15,23 +15,26 @@ _process: Popen[bytes] | None = None
 
 
 def transcode(request: str, environment: dict[str, str]) -> Outcome:
-    """`request`: a `Request` as JSON. `environment` is added to that of the executor."""
+    """Runs a `Request`, given as JSON. `environment` is added to that of the executor."""
     global _process
     if _process is None or _process.poll() is not None:
         _process = _start(environment)
     assert _process.stdin and _process.stdout
+
+    # If the process has died, the read below notices it.
     with contextlib.suppress(BrokenPipeError):
         _process.stdin.write(request.encode() + b"\n")
         _process.stdin.flush()
+
     line = _process.stdout.readline()
     if not line.endswith(b"\n"):
-        return fail("exhausted", f"vp-worker ended with code {_process.wait()}")
+        return build_failure("exhausted", f"vp-worker ended with code {_process.wait()}")
     outcome: Outcome = json.loads(line)
     return outcome
 
 
-def fail(state: TaskState, reason: str) -> Outcome:
-    """Makes the outcome of a task that has not answered."""
+def build_failure(state: TaskState, reason: str) -> Outcome:
+    """Builds the outcome for a task that has not reported one itself."""
     return Outcome(state=state, reason=reason, spent_s=0, upload_bytes=0, stages=[])
 
 

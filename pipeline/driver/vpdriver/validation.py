@@ -38,8 +38,8 @@ def read(store: Store, key: str, record_type: type[T]) -> T | None:
     return cast(T, value)
 
 
-def read_derivable(store: Store, key: str, record_type: type[T]) -> T | None:
-    """As `read`, for a record that the driver can do without: a damaged one counts as missing."""
+def read_or_discard(store: Store, key: str, record_type: type[T]) -> T | None:
+    """Reads a record that the driver can do without, so a damaged one counts as missing."""
     try:
         return read(store, key, record_type)
     except Damaged as damage:
@@ -59,8 +59,8 @@ def find_fault(value: object, expected: Any, path: str = "record") -> str | None
     if is_typeddict(expected) and isinstance(value, dict):
         return _find_fault_in_fields(value, expected, path)
     if origin is list and isinstance(value, list):
-        in_items = (find_fault(item, arguments[0], f"{path}[]") for item in value)
-        return next(filter(None, in_items), None)
+        item_faults = (find_fault(item, arguments[0], f"{path}[]") for item in value)
+        return next(filter(None, item_faults), None)
     if origin in (Union, UnionType, NotRequired):
         faults = [find_fault(value, choice, path) for choice in arguments]
         return faults[0] if all(faults) else None

@@ -1,0 +1,231 @@
+"""The real processor with a simulated clock, store and workers. test_end_to_end.py uses Spark."""
+
+import contextlib
+import io
+import json
+from collections.abc import Callable, Iterable
+from typing import Any, NamedTuple
+from unittest.mock import Mock
+
+from fakes import FINISHED, JOB, MemoryStore, build_success, make_plan, make_task
+from vpdriver import keys
+from vpdriver.blocks import Block
+from vpdriver.broadcast import BroadcastJob
+from vpdriver.errors import Interrupted
+from vpdriver.job import Attempt
+from vpdriver.objects import to_json
+from vpdriver.processor import Processor
+from vpdriver.progress import Demand
+from vpdriver.records import Durations, Outcome, PlannedBroadcast, Request, Segment, Task, Tasks
+from vpdriver.transcoder import build_failure
+
+TIMEOUT_S = 100
+TARGET_S = 60
+# This takes the place of an outcome in `Simulation.outcomes`.
+KEEPS_RUNNING = None
+
+
+class RunningAttempt(NamedTuple):
+    # The dispatcher would call this in a thread.
+    run: Callable[[Attempt, Request], None]
+    attempt: Attempt
+    request: Request
+
+
+class Simulation:
+    """An attempt ends in the step after its start.
+
+    It succeeds, unless `outcomes` has an entry for its job group or for the name of its task.
+    """
+
+    def __init__(self) -> None:
+        self.store = MemoryStore()
+        self.cores = 2
+        self.now = 0.0
+        self.outcomes: dict[str, Outcome | None] = {"assemble": build_success(finished=FINISHED)}
+        self.cancelled_attempts_respond = True
+
+        self.started: list[Attempt] = []
+        self.latest_requests: dict[str, Request] = {}
+        self.cancelled: list[str] = []
+        self.log = io.StringIO()
+        self.start_driver(generation=5)
+
+    def start_driver(self, generation: int) -> None:
+        self.running: list[RunningAttempt] = []
+        self.driver = Processor(self, self.store, generation, TIMEOUT_S, TARGET_S)
+        self.driver.dispatcher.pool = Mock(submit=self._start)
+
+    # The workers
+
+    def _start(
+        self, run: Callable[[Attempt, Request], None], attempt: Attempt, request: Request
+    ) -> None:
+        self.started.append(attempt)
+        self.latest_requests[attempt.task] = request
+        self.running.append(RunningAttempt(run, attempt, request))
+
+    def _find_outcome(self, group: str, task_name: str) -> Outcome | None:
+        return self.outcomes.get(group, self.outcomes.get(task_name, build_success()))
+
+    def run(self, group: str, request: Request) -> Outcome:
+        outcome = self._find_outcome(group, request["task"]["name"])
+        assert outcome
+        return outcome
+
+    def cancel(self, group: str) -> None:
+        self.cancelled.append(group)
+        if self.cancelled_attempts_respond:
+            self.outcomes[group] = build_failure("interrupted", "cancelled through Spark")
+
+    # Ingest
+
+    def submit(self, job: str = JOB) -> None:
+        """Adds an open job that has no plan."""
+        self.store.objects[keys.submitted(job)] = b"{}"
+        self.store.objects[keys.open(job)] = b""
+
+    def add_upload(
+        self,
+        job: str = JOB,
+        *,
+        chunks: int = 3,
+        owner: str = "ada",
+        duration_s: float = 30,
+        has_preview: bool = True,
+        measurements: Iterable[list[Task]] = (),
+    ) -> None:
+        """Adds a planned upload. The task `chunk-N` reads block N, and all blocks have arrived."""
+        numbers = range(chunks)
+        tasks = Tasks(
+            measurements=list(measurements),
+            chunks=[make_task(f"chunk-{number}", 10 * number, [number]) for number in numbers],
+            unchunked=make_task("unchunked", blocks=numbers),
+            assemble=make_task("assemble"),
+            has_preview=has_preview,
+        )
+
+        self.submit(job)
+        self.store.objects[keys.plan(job)] = to_json(make_plan(job, owner, duration_s))
+        self.store.objects[keys.tasks(job)] = to_json(tasks)
+        for number in numbers:
+            self.store.objects[Block(job, number).key] = b"x"
+
+    def add_broadcast(self, job: str = JOB, owner: str = "ada") -> None:
+        """Adds a broadcast with three renditions, which has no segment yet."""
+        plan = make_plan(job, owner)
+        plan["input"] = PlannedBroadcast(stream="0123456789ab", renditions=3)
+        self.submit(job)
+        self.store.objects[keys.plan(job)] = to_json(plan)
+
+    # The clock
+
+    def step(self, seconds: float = 0) -> None:
+        """Advances the clock, ends attempts, and steps the driver until it has read all jobs."""
+        self.now += seconds
+        for running in list(self.running):
+            if self._find_outcome(running.attempt.group, running.attempt.task) is not KEEPS_RUNNING:
+                self.running.remove(running)
+                running.run(running.attempt, running.request)
+
+        with contextlib.suppress(Interrupted):
+            self.step_driver_once()
+            while self.driver.discovery.queue:
+                self.step_driver_once()
+
+    def step_driver_once(self) -> None:
+        with contextlib.redirect_stderr(self.log):
+            self.driver.step(self.now)
+
+    def run_for(self, seconds: float, step_s: float = 1) -> None:
+        for _ in range(round(seconds / step_s)):
+            self.step(step_s)
+
+    def run_until(self, condition: Callable[[], object]) -> None:
+        deadline = self.now + 400
+        while not condition():
+            assert self.now < deadline, f"it never happened: {self.log_messages}"
+            self.step(1)
+
+    def run_to_end(self, job: str = JOB) -> Any:
+        """Runs until the job is over, and returns its result."""
+        self.run_until(lambda: self.read_result(job).get("state", "processing") != "processing")
+        return self.read_result(job)
+
+    # Observations
+
+    def read_result(self, job: str = JOB) -> Any:
+        """Parses the job's result.json. The record is empty if it does not exist."""
+        return json.loads(self.store.objects.get(keys.result(job), b"{}"))
+
+    @property
+    def started_tasks(self) -> list[str]:
+        return [attempt.task for attempt in self.started]
+
+    @property
+    def log_messages(self) -> list[str]:
+        return [json.loads(line)["message"] for line in self.log.getvalue().splitlines()]
+
+    @property
+    def is_demand_known(self) -> bool:
+        return self.driver.estimate_demand(self.now) is not None
+
+    @property
+    def demand(self) -> Demand:
+        demand = self.driver.estimate_demand(self.now)
+        assert demand
+        return demand
+
+    @property
+    def alarm(self) -> str:
+        return self.driver.describe_alarm()
+
+
+class LiveSimulation(Simulation):
+    """Also simulates live ingest for the broadcast JOB. Segment N has block N and costs 1 s."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.sent_segments = 0
+        self.add_broadcast()
+        self.step()
+
+    def run(self, group: str, request: Request) -> Outcome:
+        return {**super().run(group, request), "spent_s": 1}
+
+    def send_segments(
+        self,
+        count: int = 1,
+        video_s: float = 2,
+        notes: Iterable[str] = (),
+        has_arrived: bool = True,
+    ) -> None:
+        """Writes the records of the next segments, and with `has_arrived` also their blocks."""
+        for number in range(self.sent_segments, self.sent_segments + count):
+            task = make_task(f"live-{number}", 2 * number, [number], cost_s=1)
+            durations = Durations(video_s=video_s, audio_s=2)
+            segment = Segment(task=task, durations=durations, notes=list(notes))
+            self.store.objects[keys.segment(JOB, str(number))] = to_json(segment)
+            if has_arrived:
+                block = Block(JOB, number)
+                self.store.objects[block.key] = b"x"
+                self.driver.deliver_blocks([block])
+        self.sent_segments += count
+
+    @property
+    def broadcast(self) -> BroadcastJob:
+        job = self.driver.registry.active_jobs[JOB]
+        assert isinstance(job, BroadcastJob)
+        return job
+
+    @property
+    def window(self) -> range:
+        """The numbers of the segments that viewers can play."""
+        live = self.read_result()["live"]
+        return range(live["first"], live["first"] + len(live["segments"]))
+
+    @property
+    def dropped_by_task(self) -> dict[str, int]:
+        return {
+            task: request["dropped_renditions"] for task, request in self.latest_requests.items()
+        }

@@ -1,0 +1,44 @@
+"""Which Kafka records are stored as blocks."""
+
+import pytest
+
+from fakes import JOB, KafkaRecord, MemoryStore, make_record
+from vpdriver import blocks, keys
+from vpdriver.blocks import Block
+
+OPEN = {keys.open(JOB): b""}
+
+
+def test_blocks_with_and_without_bytes_are_stored_once_and_malformed_records_are_skipped() -> None:
+    store = MemoryStore(OPEN)
+    rows = [make_record(JOB, 0, b"abc"), (None, None, None), make_record(JOB, 7, b"", length=10**9)]
+    assert blocks.store_records(store, rows) == [Block(JOB, 0), None, Block(JOB, 7)]
+
+    blocks.store_records(store, [make_record(JOB, 0, b"xyz")])
+    assert store.objects == OPEN | {f"work/{JOB}/in/0": b"abc", f"work/{JOB}/in/7": b""}
+
+
+@pytest.mark.parametrize(
+    "record",
+    [
+        *(make_record(job, 0, b"abc") for job in ("../../etc", JOB + "\n", "")),
+        *(
+            make_record(JOB, block, b"abc")
+            for block in (10**15, -1, "01", "../x", "٣", "", "9" * 5000)
+        ),
+        *(make_record(JOB, 0, b"abc", length=length) for length in (2, 4, "x")),
+        make_record(JOB, 0, b"abc", offset=-1),
+        make_record(JOB, 0, b""),
+        make_record(JOB, 0, bytes(1_000_001)),
+        (JOB.encode(), b"abc", [("block", b"\xff"), ("offset", None)]),
+    ],
+)
+def test_a_malformed_record_is_refused(record: KafkaRecord) -> None:
+    assert blocks.decode(*record) is None
+
+
+@pytest.mark.parametrize("existing", [{}, OPEN | {keys.closed(JOB): b"{}"}])
+def test_late_records_of_a_deleted_or_closed_job_leave_nothing(existing: dict[str, bytes]) -> None:
+    store = MemoryStore(existing)
+    blocks.store_records(store, [make_record(JOB, 0, b"late")])
+    assert store.objects == existing

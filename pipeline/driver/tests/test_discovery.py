@@ -1,0 +1,113 @@
+"""How the driver finds open jobs and lets go of them, and how many requests that costs."""
+
+import pytest
+
+from fakes import JOB, OTHER_JOB
+from simulation import Simulation
+from vpdriver import discovery, keys
+from vpdriver.blocks import Block
+from vpdriver.errors import Fenced
+
+
+def test_an_idle_driver_makes_ten_requests_a_minute_and_still_finds_jobs() -> None:
+    sim = Simulation()
+    sim.run_for(600, step_s=0.25)
+    assert len(sim.store.requests) <= 100
+
+    sim.add_upload()
+    sim.run_for(discovery.IDLE_LIST_EVERY_S)
+    assert sim.started_tasks
+
+
+def test_finished_jobs_cost_nothing() -> None:
+    new = Simulation()
+    old = Simulation()
+    old.store.objects = {keys.closed(f"{number:020}"): b"{}" for number in range(100_000)}
+    for sim in (new, old):
+        sim.add_upload()
+        sim.run_to_end()
+    assert old.store.requests == new.store.requests
+
+
+def test_the_first_task_starts_before_the_other_new_jobs_are_read() -> None:
+    sim = Simulation()
+    for number in range(30):
+        sim.add_upload(f"{number:020}")
+    sim.step_driver_once()
+    assert sim.started_tasks
+    assert sim.log_messages == ["job opened"]
+    assert not sim.is_demand_known
+
+
+def test_a_batch_of_uploads_is_polled_for_plans_a_few_at_a_time() -> None:
+    sim = Simulation()
+    uploads = [f"{number:020}" for number in range(30)]
+    for job in uploads:
+        sim.submit(job)
+    sim.step()
+    sim.store.requests.clear()
+    sim.run_for(3)
+    asked = [key for _, key in sim.store.requests if key.startswith(keys.JOBS)]
+    assert asked == [keys.records(job) for job in uploads]
+
+    sim.add_upload(uploads[-1])
+    sim.driver.deliver_blocks([Block(uploads[-1], 0)])
+    sim.step()
+    assert sim.started_tasks
+
+
+def test_the_marker_of_a_closed_or_deleted_job_is_deleted() -> None:
+    sim = Simulation()
+    sim.add_upload()
+    sim.run_to_end()
+    sim.store.objects |= {keys.closed(JOB): b"{}", keys.open(OTHER_JOB): b""}
+    sim.run_for(6)
+    assert not sim.store.list_names(keys.OPEN)
+    assert not sim.read_result(OTHER_JOB)
+
+
+def test_a_deleted_job_can_be_submitted_again() -> None:
+    sim = Simulation()
+    for _ in range(2):
+        sim.store.objects.clear()
+        sim.add_upload()
+        assert sim.run_to_end()["state"] == "done"
+
+
+@pytest.mark.parametrize("is_noticed_by_claim", [True, False])
+def test_a_higher_generation_stops_the_processor(
+    is_noticed_by_claim: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    sim = Simulation()
+    sim.add_upload()
+    sim.store.objects["driver/checkpoints/6/owner.json"] = b"{}"
+    if is_noticed_by_claim:
+        monkeypatch.setattr("vpdriver.fence.check", lambda *_: None)
+        sim.store.objects[keys.result(JOB)] = b'{"generation": 6, "state": "processing"}'
+    with pytest.raises(Fenced):
+        sim.step()
+    assert not sim.started_tasks
+
+
+@pytest.mark.parametrize("end", ["failed", "cancelled", "done"])
+def test_an_upload_that_gets_no_plan_does_not_stay_open_for_ever(end: str) -> None:
+    sim = Simulation()
+    sim.submit()
+    sim.run_for(61)
+    assert sim.read_result()["reason"] == "The upload has not been probed yet."
+    assert sim.alarm == ""
+
+    sim.step(900)
+    assert JOB in sim.alarm
+
+    sim.step(13 * 24 * 3600)
+    assert sim.read_result()["state"] == "processing", "SQS still has its event"
+
+    if end == "failed":
+        sim.now += discovery.UNPLANNED_LIMIT_S
+    elif end == "cancelled":
+        sim.store.objects[keys.cancel(JOB)] = b"{}"
+    else:
+        sim.add_upload()
+    assert sim.run_to_end()["state"] == end
+    assert sim.alarm == ""

@@ -1,0 +1,64 @@
+"""What runs on an executor: the S3 client, and the exchange with `vp-worker`."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+from botocore.exceptions import NoCredentialsError
+
+from vpdriver import objects, transcoder
+from vpdriver.errors import Interrupted
+
+
+def test_a_client_that_found_no_credentials_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
+    client = Mock(head_object=Mock(side_effect=[NoCredentialsError(), {}]))
+    create_client = Mock(return_value=client)
+    monkeypatch.setattr("boto3.session.Session.client", create_client)
+    store = objects.Store("http://nowhere", "r", "results")
+    with pytest.raises(Interrupted):
+        store.exists("key")
+    assert store.exists("key")
+    assert create_client.call_count == 2
+
+
+# In place of an outcome, it reports its process id and its environment.
+FAKE_WORKER = """#!/bin/sh
+while read -r request; do
+    [ "$request" != die ] || exit 9
+    echo "[$$, \\"$TMPDIR $VP_RESULTS_BUCKET\\"]"
+done
+"""
+
+
+def test_the_transcoder_is_reused_and_replaced_when_it_dies(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    binary = tmp_path / "vp-worker"
+    binary.write_text(FAKE_WORKER)
+    binary.chmod(0o755)
+    monkeypatch.setenv("VP_TRANSCODER", str(binary))
+    monkeypatch.setenv("SPARK_LOCAL_DIRS", "/first,/second")
+
+    def send(request: str) -> Any:
+        return transcoder.transcode(request, {"VP_RESULTS_BUCKET": "results"})
+
+    pid, environment = send("{}")
+    assert environment == "/first results"
+    assert send("{}")[0] == pid
+    assert send("die")["state"] == "exhausted"
+    assert send("{}")[0] != pid
+
+
+def test_a_task_does_not_import_boto3() -> None:
+    script = """
+import sys, unittest.mock
+sys.modules.update(pyspark=unittest.mock.Mock(), boto3=None)
+import vpdriver.executors
+"""
+    subprocess.run(
+        [sys.executable, "-c", script], cwd=f"{os.path.dirname(__file__)}/..", check=True
+    )

@@ -1,0 +1,93 @@
+"""Only the highest generation claims jobs, and it inherits the newest checkpoint."""
+
+import pytest
+
+from fakes import JOB, MemoryStore
+from vpdriver import fence, keys, objects
+from vpdriver.errors import Fenced
+from vpdriver.records import JobResult, State
+
+
+def make_result(generation: int, state: State = "processing") -> JobResult:
+    return {"job": JOB, "state": state, "generation": generation}
+
+
+@pytest.mark.parametrize(
+    ("stored", "is_claimed"),
+    [
+        (make_result(4), True),
+        (make_result(5), True),
+        ("junk", True),
+        ({**make_result(4), "state": "junk"}, True),
+        (make_result(4, "done"), False),
+        (make_result(0, "failed"), False),
+    ],
+)
+def test_a_job_is_claimed_unless_it_is_over(stored: object, is_claimed: bool) -> None:
+    store = MemoryStore({keys.result(JOB): objects.to_json(stored)})
+    assert bool(fence.write(store, make_result(5), None)) == is_claimed
+    assert store.get_json(keys.result(JOB))[0] == (make_result(5) if is_claimed else stored)
+
+
+def test_an_old_driver_claims_and_publishes_nothing() -> None:
+    store = MemoryStore()
+    old = fence.write(store, make_result(6), None)
+    fence.take_directory(store, 7, "i-2")
+    new = fence.write(store, make_result(7), None)
+    for result, etag in ((make_result(6), None), (make_result(6, "done"), old)):
+        with pytest.raises(Fenced):
+            fence.write(store, result, etag)
+    assert store.get_json(keys.result(JOB)) == (make_result(7), new)
+
+
+def test_a_result_is_published_although_its_claim_was_deleted_or_the_response_lost() -> None:
+    store = MemoryStore()
+    claim = fence.write(store, make_result(6), None)
+    store.delete(keys.result(JOB))
+    for _ in range(2):
+        assert fence.write(store, make_result(6, "done"), claim)
+        assert store.get_json(keys.result(JOB))[0]["state"] == "done"
+
+
+def test_a_new_generation_is_seeded_from_the_newest_committed_lower_one() -> None:
+    root = "driver/checkpoints/"
+    store = MemoryStore(
+        {
+            f"{root}3/q/offsets/0": b"3",
+            f"{root}3/q/commits/0": b"3",
+            f"{root}3/q/metadata": b"measure-3",
+        }
+    )
+    for name in (
+        "q/offsets/0",
+        "q/offsets/1",
+        "q/offsets/2",
+        "q/commits/0",
+        "q/commits/1",
+        "q/metadata",
+        "q/sources/0/0",
+    ):
+        store.objects[f"{root}5/{name}"] = name.encode()
+    store.objects[f"{root}6/owner.json"] = b"{}"  # This driver ended before its first batch.
+    fence.take_directory(store, 8, "i-1")
+    seeded = store.list_names(f"{root}8/")
+    assert seeded == {
+        "owner.json",
+        "seeded.json",
+        "q/offsets/0",
+        "q/offsets/1",
+        "q/commits/0",
+        "q/commits/1",
+        "q/metadata",
+        "q/sources/0/0",
+    }
+
+    before = dict(store.objects)
+    fence.take_directory(store, 8, "i-1")
+    assert store.objects == before, "a restart in the same generation seeds nothing again"
+
+    with pytest.raises(Fenced):
+        fence.take_directory(store, 7, "i-2")
+    with pytest.raises(Fenced):
+        fence.check(store, 7)
+    fence.check(store, 8)

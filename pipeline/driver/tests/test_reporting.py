@@ -1,0 +1,112 @@
+"""What the claim says about a job's progress, and which stalls become alarms."""
+
+import pytest
+
+from fakes import JOB, OTHER_JOB
+from simulation import KEEPS_RUNNING, TIMEOUT_S, Simulation
+from vpdriver import keys
+from vpdriver.progress import Demand
+from vpdriver.transcoder import build_failure
+
+
+def test_tasks_cause_no_requests_and_the_claim_is_written_once_a_second() -> None:
+    sim = Simulation()
+    sim.add_upload(chunks=510, has_preview=False)
+    sim.step()
+    sim.store.requests.clear()
+    sim.run_for(2, step_s=1 / 64)
+    assert len(sim.started_tasks) > 250
+    assert len(sim.store.requests) <= 5
+    assert sim.store.requests.count(("put", keys.result(JOB))) == 2
+
+
+def test_the_claim_says_what_can_be_played_and_a_new_driver_keeps_it() -> None:
+    sim = Simulation()
+
+    def read_progress() -> tuple[str, float | None]:
+        return sim.read_result()["chunks"], sim.read_result().get("playable_s")
+
+    sim.add_upload()
+    sim.outcomes = dict.fromkeys(("chunk-0", "chunk-1", "assemble"), KEEPS_RUNNING)
+    sim.cores = 3
+    sim.run_for(2)
+    assert read_progress() == ("001", None)
+
+    del sim.outcomes["chunk-0"]
+    sim.step(0.01)
+    assert read_progress() == ("101", 10)
+
+    sim.store.objects |= {
+        keys.report(JOB, task): b"{}" for task in ("chunk-0", "chunk-2", "assemble")
+    }
+    sim.start_driver(generation=6)
+    sim.step()
+    assert read_progress() == ("101", 10)
+    assert sim.read_result()["generation"] == 6
+
+    del sim.outcomes["chunk-1"]
+    sim.step(1)
+    assert read_progress() == ("111", 31)
+    assert sim.started_tasks[3:] == ["chunk-1", "assemble"]
+
+
+def test_nothing_is_playable_without_a_preview() -> None:
+    sim = Simulation()
+    sim.add_upload(has_preview=False)
+    sim.run_for(2)
+    assert sim.read_result()["chunks"] == "110"
+    assert "playable_s" not in sim.read_result()
+
+
+@pytest.mark.parametrize("key", [keys.result(JOB), keys.fallback(JOB)])
+def test_a_write_is_repeated_after_s3_was_unreachable(key: str) -> None:
+    sim = Simulation()
+    sim.add_upload()
+    sim.outcomes["chunk-2"] = build_failure("failed", "no")
+    sim.step()
+    sim.store.fails = lambda *request: request == ("put", key)
+    sim.run_for(20)
+    sim.store.fails = lambda *_: False
+    assert sim.run_to_end()["state"] == "done"
+    assert keys.fallback(JOB) in sim.store.objects
+
+
+def test_a_job_that_is_never_closed_is_an_alarm() -> None:
+    sim = Simulation()
+    sim.add_upload()
+    sim.run_to_end()
+    sim.run_for(910, step_s=5)
+    assert "has not closed it" in sim.alarm
+
+
+def test_a_job_without_workers_says_so_and_is_an_alarm_until_they_are_back() -> None:
+    sim = Simulation()
+    sim.add_upload()
+    sim.cores = 0
+    sim.outcomes["assemble"] = KEEPS_RUNNING
+    sim.run_for(TIMEOUT_S - 1)
+    assert sim.read_result()["reason"] == "Waiting for a worker to start."
+    assert sim.alarm == ""
+    assert sim.read_result()["reason_code"] == "no_worker"
+
+    sim.run_for(2)
+    assert sim.alarm == f"no progress of job {JOB}: Waiting for a worker to start."
+
+    sim.cores = 2
+    sim.step(1)
+    assert sim.read_result()["reason"] is None
+    assert sim.alarm == ""
+    assert "reason_code" not in sim.read_result()
+
+
+def test_waiting_behind_other_jobs_is_reported_but_is_no_alarm() -> None:
+    sim = Simulation()
+    sim.add_upload(JOB, chunks=0)
+    sim.add_upload(OTHER_JOB, chunks=0)
+    sim.cores = 1
+    sim.outcomes["unchunked"] = KEEPS_RUNNING
+    sim.run_for(600, step_s=5)
+    reasons = [sim.read_result(job)["reason"] for job in (JOB, OTHER_JOB)]
+    assert reasons == [None, "The workers are busy with other jobs."]
+    assert sim.alarm == ""
+    assert sim.demand == Demand(work_s=1 + 4, tasks=2, stuck_job=JOB)

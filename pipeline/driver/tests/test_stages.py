@@ -1,0 +1,159 @@
+"""An upload's way through its stages: success, retries, the fallback, and cancellation."""
+
+import json
+
+import pytest
+
+from fakes import FINISHED, JOB, build_success, make_task
+from simulation import KEEPS_RUNNING, Simulation
+from vpdriver import keys
+from vpdriver.progress import Demand
+from vpdriver.records import TaskState
+from vpdriver.transcoder import build_failure
+
+
+def test_a_job_goes_through_its_stages_to_the_result() -> None:
+    sim = Simulation()
+    sim.add_upload()
+    stages = [[make_task("part-0"), make_task("part-1")], [], [make_task("last")]]
+    sim.outcomes = {
+        "assemble": build_success(stages=stages),
+        "part-1": KEEPS_RUNNING,
+        "last": build_success(finished=FINISHED),
+    }
+    sim.run_for(4)
+    assert sim.started_tasks == ["chunk-0", "chunk-1", "chunk-2", "assemble", "part-0", "part-1"]
+
+    del sim.outcomes["part-1"]
+    ours = {"job": JOB, "state": "done", "generation": 5, "video": None, "audio": None}
+    assert sim.run_to_end() == FINISHED | ours
+    assert sim.log_messages == ["job opened", *["task done"] * 7, "job ended"]
+
+    sim.run_for(20)
+    assert len(sim.started_tasks) == 7
+    assert sim.demand == Demand(work_s=0, tasks=0)
+
+
+@pytest.mark.parametrize(
+    ("gain", "rest"), [("done", ["chunk-0", "chunk-1", "chunk-2"]), ("failed", ["unchunked"])]
+)
+def test_the_chunks_wait_for_the_measurements_but_count_as_demand(
+    gain: TaskState, rest: list[str]
+) -> None:
+    sim = Simulation()
+    sim.add_upload(
+        measurements=[[make_task("measure-0"), make_task("measure-1")], [make_task("gain")]]
+    )
+    sim.store.objects[keys.report(JOB, "measure-0")] = b"{}"
+    sim.outcomes["gain"] = KEEPS_RUNNING
+    sim.run_for(5)
+    assert sim.started_tasks == ["measure-1", "gain"]
+    assert sim.demand.tasks == 4
+    assert sim.read_result()["chunks"] == "000"
+    assert "playable_s" not in sim.read_result()
+
+    sim.outcomes["gain"] = {**build_success(), "state": gain}
+    assert sim.run_to_end()["state"] == "done"
+    assert sim.started_tasks[2:] == [*rest, "assemble"]
+
+
+def test_a_job_whose_last_task_has_no_result_fails() -> None:
+    sim = Simulation()
+    sim.add_upload()
+    sim.outcomes = {}
+    assert "please report it" in sim.run_to_end()["reason"]
+
+
+@pytest.mark.parametrize(("state", "tries"), [("failed", 1), ("crashed", 2), ("broken", 3)])
+def test_a_video_whose_chunk_fails_is_transcoded_unchunked(state: TaskState, tries: int) -> None:
+    sim = Simulation()
+    sim.add_upload()
+    sim.outcomes |= {
+        "chunk-1": build_failure(state, "why"),
+        "chunk-2": KEEPS_RUNNING,
+        "unchunked": KEEPS_RUNNING,
+    }
+    sim.cores = 3
+    sim.run_until(lambda: "unchunked" in sim.started_tasks)
+    assert sim.started_tasks.count("chunk-1") == tries
+    assert sim.cancelled == [sim.started[2].group]
+
+    fallback = json.loads(sim.store.objects[keys.fallback(JOB)])
+    assert fallback == {"task": "chunk-1", "state": state, "cause": "why"}
+    assert not {"chunks", "playable_s"} & sim.read_result().keys()
+
+    sim.start_driver(generation=6)
+    del sim.outcomes["unchunked"]
+    assert sim.run_to_end()["state"] == "done"
+    assert sim.started_tasks[-3:] == ["unchunked", "unchunked", "assemble"]
+
+
+def test_chunks_that_do_not_fit_are_replaced_by_the_unchunked_task_once() -> None:
+    sim = Simulation()
+    sim.add_upload()
+    sim.outcomes["assemble"] = build_failure("failed", "It does not fit.")
+    assert sim.run_to_end()["reason"] == "It does not fit."
+    assert sim.started_tasks[3:] == ["assemble", "unchunked", "assemble"]
+
+
+@pytest.mark.parametrize(
+    ("chunks", "task", "state", "tries", "reason"),
+    [
+        (0, "unchunked", "failed", 1, "why"),
+        (0, "unchunked", "crashed", 2, "why"),
+        (0, "unchunked", "broken", 3, "please report it: why."),
+        (3, "chunk-1", "exhausted", 6, "too little memory or disk space for this video: why."),
+        (3, "assemble", "crashed", 2, "why"),
+    ],
+)
+def test_a_job_fails_after_its_last_try_with_a_sentence(
+    chunks: int, task: str, state: TaskState, tries: int, reason: str
+) -> None:
+    sim = Simulation()
+    sim.add_upload(chunks=chunks)
+    sim.outcomes[task] = build_failure(state, "why")
+    assert sim.run_to_end()["state"] == "failed"
+    assert sim.read_result()["reason"].endswith(reason)
+    assert sim.started_tasks.count(task) == tries
+    assert keys.fallback(JOB) not in sim.store.objects
+
+
+def test_a_job_that_was_cancelled_before_runs_no_task() -> None:
+    sim = Simulation()
+    sim.add_upload()
+    sim.store.objects[keys.cancel(JOB)] = b"{}"
+    assert sim.run_to_end()["state"] == "cancelled"
+    assert not sim.started_tasks
+
+
+@pytest.mark.parametrize("has_workers", [True, False])
+def test_a_cancelled_job_ends_when_none_of_its_tasks_can_write(has_workers: bool) -> None:
+    sim = Simulation()
+    sim.add_upload(chunks=0)
+    sim.outcomes["assemble"] = KEEPS_RUNNING
+    sim.run_for(2)
+    sim.store.objects[keys.cancel(JOB)] = b"{}"
+    sim.run_for(10)
+    assert sim.read_result()["state"] == "processing"
+
+    if has_workers:
+        sim.outcomes["assemble"] = build_success(finished=FINISHED)
+    else:
+        sim.cores = 0
+    assert sim.run_to_end()["state"] == "cancelled"
+    assert bool(sim.cancelled) != has_workers
+
+
+def test_a_task_that_sees_the_cancellation_first_ends_the_job() -> None:
+    sim = Simulation()
+    sim.add_upload()
+    sim.outcomes["chunk-0"] = build_failure("cancelled", "")
+    assert sim.run_to_end()["state"] == "cancelled"
+
+
+def test_foreign_objects_among_the_intermediate_files_are_ignored() -> None:
+    sim = Simulation()
+    sim.add_upload()
+    sim.store.objects |= {keys.block(JOB, "x"): b"", keys.progress(JOB): b'{"a": 1}'}
+    sim.store.objects[keys.fallback(JOB)] = b"{}"
+    assert sim.run_to_end()["state"] == "done"

@@ -1,0 +1,80 @@
+"""Decodes the records of the Kafka topic, and stores them on S3 as blocks of a job's input."""
+
+import re
+from collections.abc import Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from typing import Any
+
+from . import keys
+from .objects import CONNECTIONS, Store
+
+TOPIC = "video-blocks"
+PARTITIONS = 6
+MAX_VALUE_BYTES = 1_000_000
+JOB_ID = re.compile(rb"[0-9a-f]{20}")
+NUMBER = re.compile(rb"0|[1-9][0-9]{0,14}")
+
+
+@dataclass(frozen=True)
+class Block:
+    job_id: str
+    number: int
+
+    @property
+    def key(self) -> str:
+        return keys.block(self.job_id, str(self.number))
+
+
+def decode(
+    key: bytes | None, value: bytes | None, headers: Iterable[tuple[str, bytes | None]] | None
+) -> Block | None:
+    """Validates an untrusted record. Returns None if it violates docs/reference/storage.md."""
+    if not key or not JOB_ID.fullmatch(key):
+        return None
+
+    header_values = dict(headers or ())
+    numbers = {}
+    for name in ("block", "offset", "length"):
+        text = header_values.get(name)
+        if not text or not NUMBER.fullmatch(text):
+            return None
+        numbers[name] = int(text)
+
+    if numbers["length"] == 0:
+        return None
+    # The records of a large upload have no value. They only name a byte range.
+    if value and (len(value) != numbers["length"] or len(value) > MAX_VALUE_BYTES):
+        return None
+    return Block(key.decode(), numbers["block"])
+
+
+def store_records(store: Store, records: Iterable[Sequence[Any]]) -> list[Block | None]:
+    """Stores records of the form (key, value, headers). This runs on an executor.
+
+    Returns the block of each record, or None for a malformed one.
+    """
+    blocks = []
+    contents = {}
+    for key, value, headers in records:
+        block = decode(key, value, headers)
+        blocks.append(block)
+        if block:
+            contents[block] = bytes(value or b"")
+
+    with ThreadPoolExecutor(CONNECTIONS) as pool:
+        # `list` waits for all requests, and raises the first error.
+        list(pool.map(lambda block: store.put_if_absent(block.key, contents[block]), contents))
+
+        # `publish` deletes `work/JOB/` after it has closed the job, so a check after the writes
+        # finds every block that came too late for that.
+        job_ids = {block.job_id for block in contents}
+        closed_ids = {job_id for job_id in job_ids if not _is_open(store, job_id)}
+        late_keys = [block.key for block in contents if block.job_id in closed_ids]
+        list(pool.map(store.delete, late_keys))
+    return blocks
+
+
+def _is_open(store: Store, job_id: str) -> bool:
+    # Workers may list these keys, but not read them.
+    return bool(store.list_names(keys.open(job_id))) and not store.list_names(keys.closed(job_id))

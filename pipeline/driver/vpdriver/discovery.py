@@ -1,0 +1,162 @@
+"""Finds the open jobs on S3, watches those that cannot run, and loads those that can."""
+
+import math
+import threading
+from collections import deque
+
+from . import keys, stalls, validation
+from .broadcast import BroadcastJob
+from .ending import CANCELLED, Ending, find_early_result
+from .errors import Damaged
+from .job import Job, build_claim
+from .objects import Store
+from .records import ASSEMBLE_TASK, UNCHUNKED_TASK, JobResult, Plan, Tasks
+from .registry import OVERDUE_POLL_EVERY_S, POLL_EVERY_S, Entry, Registry
+from .upload import UploadJob
+
+LIST_EVERY_S = 1.0
+# Together with the checks of the fence, this keeps an idle driver at 10 requests a minute.
+IDLE_LIST_EVERY_S = 8.0
+# Only this many known jobs are inspected again after each listing, so that a large batch of
+# uploads without plans does not delay the tasks.
+REINSPECTIONS_PER_LISTING = 10
+
+# SQS keeps the event of an upload this long (`IngestQueue` in deploy/cluster.yaml).
+UNPLANNED_LIMIT_S = 14 * 24 * 3600
+NEVER_PLANNED = Ending("failed", "The upload could not be probed within 14 days. Try it again.")
+
+# These two tasks need only the plan, so they can replace a damaged tasks.json.
+DEFAULT_TASKS = Tasks(
+    chunks=[], unchunked=UNCHUNKED_TASK, assemble=ASSEMBLE_TASK, has_preview=False
+)
+
+
+class Discovery:
+    def __init__(self, store: Store, registry: Registry) -> None:
+        self.store = store
+        self.registry = registry
+        # These jobs wait for `inspect`.
+        self.queue: deque[str] = deque()
+        # Any thread may set this when there may be a new job.
+        self.listing_requested = threading.Event()
+        self.listed_at = -math.inf
+
+    def prioritize(self, job_id: str) -> None:
+        """Makes an open job the next one to be inspected, unless it is already queued."""
+        if job_id in self.registry.entries and job_id not in self.queue:
+            self.queue.appendleft(job_id)
+
+    def list_if_due(self, now: float) -> None:
+        interval_s = LIST_EVERY_S if self.registry.entries else IDLE_LIST_EVERY_S
+        if self.listing_requested.is_set() or now - self.listed_at >= interval_s:
+            self.listing_requested.clear()
+            # If the listing raises, it stays due.
+            self.listed_at = -math.inf
+            self._list_open_jobs(now)
+            self.listed_at = now
+
+    def _list_open_jobs(self, now: float) -> None:
+        # S3 may refuse a key that is made from the name of a foreign object.
+        open_ids = {name for name in self.store.list_names(keys.OPEN) if name.isalnum()}
+        open_ids.update(self.registry.active_jobs)
+
+        known = self.registry.entries
+        new_ids = sorted(open_ids.difference(known))
+        self.registry.entries = {job_id: known.get(job_id) or Entry(now) for job_id in open_ids}
+
+        still_queued = [job_id for job_id in self.queue if job_id in open_ids]
+        self.queue = deque(new_ids + still_queued)
+        if not still_queued:
+            self._queue_most_overdue(open_ids.difference(self.registry.active_jobs, new_ids), now)
+
+    def _queue_most_overdue(self, job_ids: set[str], now: float) -> None:
+        entries = self.registry.entries
+        schedule = sorted((entries[job_id].next_inspection_at, job_id) for job_id in job_ids)
+        for due_at, job_id in schedule[:REINSPECTIONS_PER_LISTING]:
+            if due_at <= now:
+                self.queue.append(job_id)
+
+    def inspect(self, job_id: str, now: float) -> Job | None:
+        """Reads the records of an open job that is not active. Returns the job if it can run.
+
+        Raises Damaged, Fenced or Interrupted.
+        """
+        prefix = keys.records(job_id)
+        records = {prefix + name for name in self.store.list_names(prefix)}
+        if keys.closed(job_id) in records or keys.submitted(job_id) not in records:
+            # A late duplicate of the upload's event has written the marker again.
+            self.store.delete(keys.open(job_id))
+            del self.registry.entries[job_id]
+            return None
+
+        claim = self.registry.read_claim(job_id) if keys.result(job_id) in records else None
+        entry = self._update_entry(job_id, claim, now)
+
+        if entry.is_over:
+            _await_closing(entry, now)
+        elif keys.cancel(job_id) in records:
+            self.registry.finish(job_id, CANCELLED.merge(find_early_result(claim)), now)
+        elif keys.plan(job_id) not in records:
+            self._await_plan(job_id, entry, now)
+        else:
+            return self._load_job(job_id, claim, now)
+        return None
+
+    def _update_entry(self, job_id: str, claim: JobResult | None, now: float) -> Entry:
+        entry = self.registry.entries[job_id]
+        if claim:
+            entry.failed_attempts = claim.get("failed_attempts", [])
+        elif entry.is_over:
+            # Its final result is damaged, or the job was deleted and submitted again.
+            entry = Entry(now)
+            self.registry.entries[job_id] = entry
+        else:
+            entry.claim = None
+        return entry
+
+    def _await_plan(self, job_id: str, entry: Entry, now: float) -> None:
+        waited_s = now - entry.created_at
+        is_overdue = stalls.UNPLANNED.is_alarm(waited_s)
+        entry.alarm = stalls.UNPLANNED if is_overdue else None
+        entry.next_inspection_at = now + (OVERDUE_POLL_EVERY_S if is_overdue else 0)
+
+        if waited_s >= UNPLANNED_LIMIT_S:
+            self.registry.finish(job_id, NEVER_PLANNED, now)
+        elif stalls.UNPLANNED.is_visible(waited_s):
+            claim = build_claim(job_id, self.registry.generation, stalls.UNPLANNED)
+            self.registry.write_result(claim, now)
+
+    def _load_job(self, job_id: str, claim: JobResult | None, now: float) -> Job:
+        """Restores a job's state from S3, including what earlier drivers have done."""
+        plan = validation.read(self.store, keys.plan(job_id), Plan)
+        if not plan or plan["job"] != job_id:
+            raise Damaged(keys.plan(job_id), "it is not the plan of this job")
+
+        if "renditions" in plan["input"]:
+            window = claim.get("live") if claim else None
+            return BroadcastJob(plan, plan["input"]["renditions"], window, now)
+
+        tasks = self._read_tasks(job_id)
+        done = self.store.list_names(keys.report(job_id, ""))
+        has_fallen_back = self.store.exists(keys.fallback(job_id))
+        job = UploadJob(plan, tasks, done, has_fallen_back, now)
+        if tasks["assemble"]["name"] in done:
+            job.early_result = find_early_result(claim)
+        return job
+
+    def _read_tasks(self, job_id: str) -> Tasks:
+        key = keys.tasks(job_id)
+        try:
+            if tasks := validation.read(self.store, key, Tasks):
+                return tasks
+            fault = "it is missing"
+        except Damaged as damage:
+            fault = damage.fault
+        validation.report_discarded(key, fault)
+        return DEFAULT_TASKS
+
+
+def _await_closing(entry: Entry, now: float) -> None:
+    is_overdue = stalls.UNCLOSED.is_alarm(now - entry.created_at)
+    entry.alarm = stalls.UNCLOSED if is_overdue else None
+    entry.next_inspection_at = now + (OVERDUE_POLL_EVERY_S if is_overdue else POLL_EVERY_S)

@@ -1,0 +1,70 @@
+"""Watches and kills the drivers' applications, through the web UIs of the Spark masters.
+
+The UIs are called by IP address, because only the JVMs read the hosts file with the names.
+"""
+
+import contextlib
+import http.client
+import json
+import time
+import urllib.parse
+from collections.abc import Iterator
+
+from .errors import Interrupted
+from .log import log
+
+APP_NAME = "vp-driver"
+CHECK_EVERY_S = 4.0
+# One miss proves nothing, because a deposed master may still say that it is active.
+MISSES_IN_A_ROW = 3
+
+
+def _request(ui: str, path: str, form: dict[str, str] | None = None) -> bytes:
+    """Returns the body of the response, which is empty if the master is unreachable."""
+    body = urllib.parse.urlencode(form) if form else None
+    headers = {"Content-Type": "application/x-www-form-urlencoded"} if form else {}
+    try:
+        with contextlib.closing(http.client.HTTPConnection(ui, timeout=5)) as connection:
+            connection.request("POST" if form else "GET", path, body, headers)
+            return connection.getresponse().read()
+    except (OSError, http.client.HTTPException):
+        return b""
+
+
+def _list_applications(uis: list[str]) -> Iterator[tuple[str, list[str]]]:
+    """Yields the UI of each active master, with the ids of our applications there."""
+    for ui in uis:
+        try:
+            state = json.loads(_request(ui, "/json/"))
+        except ValueError:
+            continue
+        if state.get("status") == "ALIVE":
+            apps = state.get("activeapps", ())
+            yield ui, [app["id"] for app in apps if app.get("name") == APP_NAME]
+
+
+def watch_registration(uis: list[str], app: str) -> None:
+    """Runs until the active master no longer lists the application, then raises.
+
+    A new master removes an application that responds too late, and does not tell it. The
+    application would never get an executor again.
+    """
+    misses = 0
+    while misses < MISSES_IN_A_ROW:
+        time.sleep(CHECK_EVERY_S)
+        listed = [app in apps for _, apps in _list_applications(uis)]
+        misses = misses + 1 if listed and not any(listed) else 0
+    raise RuntimeError("the Spark master does not list this application")
+
+
+def kill_older_applications(uis: list[str]) -> None:
+    """Kills the applications of older drivers, to free their cores and end their tasks.
+
+    Raises Interrupted until none is left.
+    """
+    older = [(ui, app) for ui, apps in _list_applications(uis) for app in apps]
+    for ui, app in older:
+        log("killing an older application", app=app)
+        _request(ui, "/app/kill/", {"id": app, "terminate": "true"})
+    if older:
+        raise Interrupted("the master still lists it")

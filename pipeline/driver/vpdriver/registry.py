@@ -1,0 +1,78 @@
+"""The open jobs that the driver knows, and its writes to their result.json.
+
+While a job is processing, that record is called the claim, because it names the generation of the
+driver that has the job.
+"""
+
+import math
+from dataclasses import dataclass, field
+
+from . import fence, keys, validation
+from .ending import Ending
+from .job import Job
+from .log import log
+from .objects import Store
+from .records import FailedAttempt, JobResult
+from .stalls import Stall
+
+# A job's records on S3 are polled this often: for a cancellation, blocks, progress and its closing.
+POLL_EVERY_S = 5.0
+# A job that runs no tasks and is already an alarm is polled less often.
+OVERDUE_POLL_EVERY_S = 60.0
+
+
+@dataclass
+class Entry:
+    """The bookkeeping for one marker `open/JOB`. All times are monotonic seconds."""
+
+    created_at: float
+    # A job is over when its result is final. It stays open until `publish` has closed it.
+    is_over: bool = False
+    alarm: Stall | None = None
+    failed_attempts: list[FailedAttempt] = field(default_factory=list)
+
+    # This is what the driver has last written to result.json.
+    claim: JobResult | None = None
+    claim_etag: str | None = None
+
+    # Discovery inspects a job only while it is not active.
+    next_inspection_at: float = -math.inf
+    reported_at: float = -math.inf
+    polled_at: float = -math.inf
+    segments_polled_at: float = -math.inf
+
+
+class Registry:
+    def __init__(self, store: Store, generation: int) -> None:
+        self.store = store
+        self.generation = generation
+        # Every open job has an entry. It is also active if it has a plan and is not over.
+        self.entries: dict[str, Entry] = {}
+        self.active_jobs: dict[str, Job] = {}
+
+    def read_claim(self, job_id: str) -> JobResult | None:
+        return validation.read_or_discard(self.store, keys.result(job_id), JobResult)
+
+    def finish(self, job_id: str, ending: Ending, now: float) -> None:
+        """Writes the final result of a job, unless it has one."""
+        if self.write_result(ending.to_result(job_id, self.generation), now):
+            log("job ended", job=job_id, state=ending.state, reason=ending.reason)
+
+    def write_result(self, result: JobResult, now: float) -> bool:
+        """Writes result.json if it has changed. Returns False if the job was already over.
+
+        Raises Fenced or Interrupted.
+        """
+        job_id = result["job"]
+        entry = self.entries[job_id]
+        if entry.failed_attempts:
+            result = {**result, "failed_attempts": entry.failed_attempts}
+
+        if result != entry.claim:
+            entry.claim_etag = fence.write(self.store, result, entry.claim_etag)
+            entry.claim = result
+
+        if not entry.claim_etag or result["state"] != "processing":
+            self.active_jobs.pop(job_id, None)
+            self.entries[job_id] = Entry(now, is_over=True, next_inspection_at=now + POLL_EVERY_S)
+        return entry.claim_etag is not None

@@ -1,0 +1,101 @@
+"""Configures and starts the Spark session."""
+
+import os
+import re
+import zipfile
+from pathlib import Path
+
+import pyspark
+from pyspark import SparkConf
+from pyspark.sql import SparkSession
+
+from .executors import MAX_RUNS
+from .masters import APP_NAME
+from .settings import Settings
+
+
+def start(settings: Settings) -> SparkSession:
+    options = _build_spark_options(settings) | _build_s3a_options(settings)
+    return SparkSession.builder.config(conf=SparkConf().setAll(list(options.items()))).getOrCreate()
+
+
+def _build_spark_options(settings: Settings) -> dict[str, str]:
+    jars = _build_class_path(settings.jars)
+    return {
+        "spark.app.name": APP_NAME,
+        "spark.master": settings.master,
+        "spark.driver.host": settings.address,
+        "spark.driver.bindAddress": settings.address,
+        "spark.driver.memory": f"{settings.driver_memory_mib}m",
+        "spark.executor.memory": f"{settings.executor_memory_mib}m",
+        # The driver takes all cores. Without this, the master's default limit would apply.
+        "spark.cores.max": str(2**30),
+        # roles/spark-worker/role.yaml counts on this number.
+        "spark.executor.cores": "2",
+        "spark.driver.extraClassPath": jars,
+        "spark.executor.extraClassPath": jars,
+        "spark.submit.pyFiles": _zip_package(settings.run_dir),
+        "spark.pyspark.python": settings.python,
+        "spark.sql.warehouse.dir": os.path.join(settings.run_dir, "warehouse"),
+        "spark.ui.enabled": "false",
+        "spark.ui.showConsoleProgress": "false",
+        # The intake has one pool, and the tasks of all jobs share another.
+        "spark.scheduler.mode": "FAIR",
+        "spark.scheduler.minRegisteredResourcesRatio": "0",
+        "spark.locality.wait": "0",
+        "spark.task.maxFailures": str(MAX_RUNS),
+        "spark.python.worker.reuse": "true",
+        "spark.executor.heartbeatInterval": "3s",
+        "spark.network.timeout": "30s",
+        "spark.network.timeoutInterval": "10s",
+        # Storage migration stays off, because nothing is cached and it would delay the exit.
+        "spark.decommission.enabled": "true",
+        "spark.sql.shuffle.partitions": "2",
+        "spark.sql.adaptive.enabled": "false",
+        "spark.sql.streaming.minBatchesToRetain": "20",
+        # Each poll of an idle query asks every broker, and costs about 10 ms of CPU time in all.
+        "spark.sql.streaming.pollingDelay": "500ms",
+    }
+
+
+def _build_s3a_options(settings: Settings) -> dict[str, str]:
+    """Configures Hadoop's S3 client, which only the query's checkpoint uses."""
+    source = "EnvironmentVariable" if os.environ.get("AWS_ACCESS_KEY_ID") else "InstanceProfile"
+    provider = f"software.amazon.awssdk.auth.credentials.{source}CredentialsProvider"
+    uses_tls = not settings.s3_endpoint.startswith("http:")
+    return {
+        # Hadoop buffers each checkpoint here. It ignores TMPDIR and java.io.tmpdir.
+        "spark.hadoop.hadoop.tmp.dir": "${java.io.tmpdir}/hadoop",
+        # The default is derived from the directory above, and fails if the path has a space.
+        "spark.hadoop.fs.s3a.buffer.dir": "${java.io.tmpdir}/hadoop/s3a",
+        "spark.hadoop.fs.s3a.endpoint": settings.s3_endpoint,
+        "spark.hadoop.fs.s3a.endpoint.region": settings.region,
+        "spark.hadoop.fs.s3a.path.style.access": "true",
+        "spark.hadoop.fs.s3a.connection.ssl.enabled": str(uses_tls).lower(),
+        "spark.hadoop.fs.s3a.aws.credentials.provider": provider,
+        "spark.hadoop.fs.s3a.change.detection.mode": "none",
+        "spark.hadoop.fs.s3a.attempts.maximum": "5",
+    }
+
+
+def _zip_package(run_dir: str) -> str:
+    """Packs this package for the workers."""
+    path = os.path.join(run_dir, "vpdriver.zip")
+    with zipfile.ZipFile(path, "w", zipfile.ZIP_DEFLATED) as archive:
+        for file in sorted(Path(__file__).parent.glob("*.py")):
+            archive.write(file, f"vpdriver/{file.name}")
+    return path
+
+
+def _build_class_path(directory: str) -> str:
+    """Joins the jars in `directory`, except those that Spark has itself, such as netty and slf4j.
+
+    Our versions of them would be loaded first, and would break Spark.
+    """
+
+    def strip_version(jar: Path) -> str:
+        return re.sub(r"(_2\.1\d)?-\d[\w.\-]*\.jar$", "", jar.name)
+
+    bundled = set(map(strip_version, Path(pyspark.__file__).with_name("jars").iterdir()))
+    jars = sorted(Path(directory).glob("*.jar"))
+    return ":".join(str(jar) for jar in jars if strip_version(jar) not in bundled)

@@ -1,0 +1,180 @@
+"""Keeps each active job in step with S3: polls its input, and writes its claim and its result."""
+
+import math
+from dataclasses import asdict
+
+from . import events, keys, stalls, validation
+from .broadcast import BroadcastJob
+from .dispatcher import Dispatcher
+from .ending import CANCELLED
+from .job import Job, Stage
+from .log import log
+from .objects import Store, to_json
+from .records import Progress, Segment
+from .registry import POLL_EVERY_S, Registry
+from .upload import Fallback, UploadJob
+
+REPORT_EVERY_S = 1.0
+# A broadcast's next segment is also polled whenever one of its blocks arrives.
+POLL_SEGMENTS_EVERY_S = 1.0
+# After an outage many segments wait, and reading them all at once would delay the other jobs.
+MAX_SEGMENTS_PER_POLL = 50
+
+
+class Supervisor:
+    def __init__(
+        self, store: Store, registry: Registry, dispatcher: Dispatcher, timeout_s: float
+    ) -> None:
+        """`timeout_s` is how long a worker may take to start, and a job to finish a task."""
+        self.store = store
+        self.registry = registry
+        self.dispatcher = dispatcher
+        self.timeout_s = timeout_s
+        self.has_workers = False
+        self.has_workers_changed_at = -math.inf
+
+    def observe_workers(self, now: float) -> None:
+        has_workers = self.dispatcher.workers.cores > 0
+        if has_workers != self.has_workers:
+            self.has_workers = has_workers
+            self.has_workers_changed_at = now
+
+    def activate(self, job: Job, now: float) -> None:
+        """Claims a job that was just loaded, so that its tasks can start."""
+        entry = self.registry.entries[job.id]
+        for failure in entry.failed_attempts:
+            job.attempt_counts[failure["task"]] = failure["attempt"]
+
+        # Polling comes first, because the claim would otherwise reset the reported progress.
+        self.poll_segments(job, now)
+        self._poll_blocks(job, now)
+        self._poll_unchunked_progress(job, now)
+
+        if self.registry.write_result(job.to_claim(self.registry.generation, stall=None), now):
+            entry.polled_at = now
+            entry.reported_at = now
+            self.registry.active_jobs[job.id] = job
+            log("job opened", job=job.id, stage=job.stage.name.lower(), pending=len(job.pending))
+
+    def maintain(self, job: Job, now: float) -> None:
+        """Does the reads and writes that are due for an active job."""
+        entry = self.registry.entries[job.id]
+        if not job.ending and now - entry.polled_at >= POLL_EVERY_S:
+            self._poll(job, now)
+            entry.polled_at = now
+
+        if job.ending:
+            # Running tasks stop soon by themselves. The job waits for them, because what they wrote
+            # after its end would stay on S3.
+            if not job.running or not self.has_workers:
+                self.dispatcher.cancel_all(job)
+                self.registry.finish(job.id, job.ending.merge(job.early_result), now)
+            return
+
+        if isinstance(job, UploadJob) and job.requested_fallback:
+            self._fall_back(job, job.requested_fallback)
+
+        is_urgent = not entry.claim or job.has_urgent_update(entry.claim)
+        if is_urgent or now - entry.reported_at >= REPORT_EVERY_S:
+            self._report(job, now)
+            entry.reported_at = now
+
+    def is_stuck(self, job: Job, now: float) -> bool:
+        """Whether more workers would not help the job, as they would if it were only queued."""
+        has_tried = bool(job.running or job.consecutive_failures)
+        return self.has_workers and has_tried and self._measure_stall_s(job, now) >= self.timeout_s
+
+    def _measure_stall_s(self, job: Job, now: float) -> float:
+        return now - max(job.no_progress_since, self.has_workers_changed_at)
+
+    # Reads
+
+    def poll_segments(self, job: Job, now: float) -> None:
+        """Reads the new segments of a broadcast, if that is due. An upload has none."""
+        entry = self.registry.entries[job.id]
+        is_due = now - entry.segments_polled_at >= POLL_SEGMENTS_EVERY_S
+        if not isinstance(job, BroadcastJob) or not is_due:
+            return
+
+        for _ in range(MAX_SEGMENTS_PER_POLL):
+            segment = self._read_next_segment(job)
+            if not segment:
+                entry.segments_polled_at = now
+                job.end_if_abandoned(now)
+                return
+
+            job.add_segment(segment)
+            if skipped := job.skip_if_delayed():
+                log("segments skipped", job=job.id, count=len(skipped))
+                self.dispatcher.cancel(job, skipped)
+
+    def _read_next_segment(self, job: BroadcastJob) -> Segment | None:
+        if job.ending or not job.expects_segments:
+            return None
+        key = keys.segment(job.id, str(job.next_segment_number))
+        return validation.read(self.store, key, Segment)
+
+    def _poll(self, job: Job, now: float) -> None:
+        if self.store.exists(keys.cancel(job.id)):
+            job.ending = CANCELLED
+        self._poll_blocks(job, now)
+        if job.running:
+            self._poll_unchunked_progress(job, now)
+
+    def _poll_blocks(self, job: Job, now: float) -> None:
+        if job.waits_for_blocks:
+            job.add_blocks(self._find_stored_blocks(job), now)
+
+        # The workers read from Kafka, so no block can arrive without them.
+        if not job.waits_for_blocks or not self.has_workers:
+            job.no_block_since = now
+        elif now - job.no_block_since >= job.block_timeout_s:
+            job.give_up_blocks()
+            log("blocks are missing, starting without them", job=job.id)
+
+    def _find_stored_blocks(self, job: Job) -> set[int]:
+        if job.stage is Stage.LIVE:
+            # A listing would grow with the broadcast.
+            return {
+                number
+                for number in job.missing_blocks
+                if self.store.exists(keys.block(job.id, str(number)))
+            }
+        names = self.store.list_names(keys.block(job.id, ""))
+        return {int(name) for name in names if name.isdecimal()}
+
+    def _poll_unchunked_progress(self, job: Job, now: float) -> None:
+        if job.stage is not Stage.UNCHUNKED:
+            return
+        record = validation.read_or_discard(self.store, keys.progress(job.id), Progress)
+        if record and 0 <= record["progress"] <= 1 and record["progress"] != job.progress:
+            job.progress = record["progress"]
+            job.note_progress(now)
+
+    # Writes
+
+    def _fall_back(self, job: UploadJob, fallback: Fallback) -> None:
+        self.store.put_if_absent(keys.fallback(job.id), to_json(asdict(fallback)))
+        log("falling back to an unchunked transcode", job=job.id, **asdict(fallback))
+        if fallback.state == "broken":
+            events.record("chunks discarded", job.id, str(fallback.cause))
+
+        self.dispatcher.cancel_all(job)
+        job.fall_back()
+        self.dispatcher.wake.set()
+
+    def _report(self, job: Job, now: float) -> None:
+        """Updates the job's alarm, and writes its progress and its stall into the claim."""
+        stall = stalls.diagnose(self.has_workers, job.consecutive_failures, bool(job.running))
+        stalled_s = self._measure_stall_s(job, now)
+
+        is_worker_overdue = stall is stalls.NO_WORKER and stalled_s >= self.timeout_s
+        is_alarm = is_worker_overdue or stall.is_alarm(stalled_s)
+        self.registry.entries[job.id].alarm = stall if is_alarm else None
+
+        # A job that has no runnable task waits for its input, and not for other jobs.
+        waits_for_input = stall is stalls.QUEUED and not any(job.find_runnable(now))
+        is_visible = stall.is_visible(stalled_s) and not waits_for_input
+        claim = job.to_claim(self.registry.generation, stall if is_visible else None)
+        if not self.registry.write_result(claim, now):
+            self.dispatcher.cancel_all(job)

@@ -1,0 +1,136 @@
+"""The stages of an upload's job. This module does no I/O and reads no clock.
+
+loudness ──> chunks ──> assemble ──> as in job.py
+    │           │        │    ^
+    └──failed───┴────────┴─> unchunked
+"""
+
+from collections import deque
+from dataclasses import dataclass
+
+from .job import Job, Stage
+from .records import JobResult, Plan, Task, Tasks, TaskState
+from .stalls import Stall
+
+# An unchunked video up to this duration is transcoded quickly, so it may take the last free core.
+SHORT_VIDEO_S = 60
+
+
+@dataclass(frozen=True)
+class Fallback:
+    """The record `fallback.json`, which says why the chunks were given up."""
+
+    task: str
+    state: TaskState
+    cause: str | None
+
+
+class UploadJob(Job):
+    # By then Kafka has lost the blocks or is unavailable. It cannot be much shorter, because the
+    # first batch of a new driver has taken over a minute on a busy machine.
+    block_timeout_s = 120.0
+
+    def __init__(
+        self, plan: Plan, tasks: Tasks, done: set[str], has_fallen_back: bool, now: float
+    ) -> None:
+        """`done` names the tasks that already have a report on S3."""
+        super().__init__(plan, now)
+        self.tasks = tasks
+        self.chunks = [] if has_fallen_back else tasks["chunks"]
+        # The supervisor writes this to S3, and then calls `fall_back`.
+        self.requested_fallback: Fallback | None = None
+        self.bypasses_kafka = False
+
+        if self.chunks:
+            stages = [(Stage.LOUDNESS, measuring) for measuring in tasks.get("measurements", [])]
+            stages.append((Stage.CHUNKS, self.chunks))
+        else:
+            stages = [(Stage.UNCHUNKED, [tasks["unchunked"]])]
+
+        self.planned_stages: deque[tuple[Stage, list[Task]]] = deque()
+        for stage, stage_tasks in stages:
+            remaining = [task for task in stage_tasks if task["name"] not in done]
+            self.planned_stages.append((stage, remaining))
+        self._begin_stage(*self.planned_stages.popleft())
+
+    def _advance(self) -> None:
+        if self.pending:
+            return
+        if self.planned_stages:
+            self._begin_stage(*self.planned_stages.popleft())
+        elif self.stage in (Stage.CHUNKS, Stage.UNCHUNKED):
+            self._begin_stage(Stage.ASSEMBLE, [self.tasks["assemble"]])
+        else:
+            super()._advance()
+
+    @property
+    def is_halted(self) -> bool:
+        return super().is_halted or self.requested_fallback is not None
+
+    def _give_up_task(self, task_name: str, state: TaskState, reason: str | None) -> None:
+        if self._may_succeed_unchunked(state):
+            self.requested_fallback = Fallback(task_name, state, reason)
+        else:
+            super()._give_up_task(task_name, state, reason)
+
+    def _may_succeed_unchunked(self, failure: TaskState) -> bool:
+        if self.stage in (Stage.LOUDNESS, Stage.CHUNKS):
+            # The entire video needs no less memory or disk space than one chunk.
+            return failure != "exhausted"
+        if self.stage is Stage.ASSEMBLE and self.chunks and not self.early_result:
+            # Assembly fails if the chunks do not fit together, and is broken if an artifact of
+            # theirs is damaged or missing.
+            return failure in ("failed", "broken")
+        return False
+
+    def fall_back(self) -> None:
+        """Discards the chunks, and starts again with the unchunked task."""
+        self.requested_fallback = None
+        self.chunks = []
+        self.planned_stages.clear()
+        self._begin_stage(Stage.UNCHUNKED, [self.tasks["unchunked"]])
+
+    def give_up_blocks(self) -> None:
+        """No later stage waits for blocks either, because tasks can read the upload instead."""
+        self.bypasses_kafka = True
+
+    def _has_input(self, task: Task) -> bool:
+        return self.bypasses_kafka or super()._has_input(task)
+
+    @property
+    def unfinished(self) -> dict[str, Task]:
+        """While the loudness is measured, the chunks already count as waiting work."""
+        planned = {task["name"]: task for _, tasks in self.planned_stages for task in tasks}
+        return self.pending | planned if planned else self.pending
+
+    @property
+    def has_long_tasks(self) -> bool:
+        duration_s = self.plan.get("duration_s")
+        is_short = duration_s is not None and duration_s <= SHORT_VIDEO_S
+        return super().has_long_tasks or (self.stage is Stage.UNCHUNKED and not is_short)
+
+    @property
+    def playable_s(self) -> float:
+        """The time up to which the preview can be played, which is 0 if there is no preview."""
+        has_preview = self.chunks and self.tasks["has_preview"]
+        if not has_preview or self.early_result or self.stage is Stage.LOUDNESS:
+            return 0
+        if self.stage is Stage.CHUNKS:
+            first_pending = next(iter(self.pending.values()))
+            return first_pending["start_s"]
+        # A time beyond the end includes the last segment.
+        return (self.plan.get("duration_s") or 0) + 1
+
+    def has_urgent_update(self, claim: JobResult) -> bool:
+        became_playable = bool(self.playable_s) and not claim.get("playable_s")
+        return became_playable or super().has_urgent_update(claim)
+
+    def to_claim(self, generation: int, stall: Stall | None) -> JobResult:
+        claim = super().to_claim(generation, stall)
+        if self.chunks and not self.early_result:
+            unfinished = self.unfinished
+            digits = ("0" if chunk["name"] in unfinished else "1" for chunk in self.chunks)
+            claim["chunks"] = "".join(digits)
+        if self.playable_s:
+            claim["playable_s"] = self.playable_s
+        return claim
