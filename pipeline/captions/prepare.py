@@ -1,5 +1,5 @@
 """Makes the two archives that `vpctl captions on` uploads, and prints their paths: that of the
-recognizer, then that of the model.
+speech-to-text runtime, then that of the model.
 
     prepare.py MODEL [PYTHON]
 
@@ -21,61 +21,68 @@ from collections.abc import Callable
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
-REQUIREMENTS, TRANSCODER = HERE / "requirements.txt", HERE / "convert_model.py"
+REQUIREMENTS = HERE / "requirements.txt"
+CONVERTER = HERE / "convert_model.py"
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "vp/captions"
 OWN_PYTHON = f"{sys.version_info.major}.{sys.version_info.minor}"
 
 
 def run(*command: str | Path, **variables: str) -> None:
-    """Ends this program if the command fails. The command has said why."""
+    """Runs a command, and exits silently if it fails, because the command has printed why."""
     if subprocess.run(command, env=os.environ | variables, stdout=sys.stderr).returncode:
         sys.exit(1)
 
 
 def digest(*parts: str | Path) -> str:
-    """A path stands for the content of its file."""
-    total = hashlib.sha256()
+    """Computes a cache key. A path stands for the content of its file."""
+    hasher = hashlib.sha256()
     for part in parts:
         if isinstance(part, str):
-            total.update(part.encode())
+            hasher.update(part.encode())
         else:
             with part.open("rb") as file:
-                total.update(hashlib.file_digest(file, "sha256").digest())
-    return total.hexdigest()[:12]
+                hasher.update(hashlib.file_digest(file, "sha256").digest())
+    return hasher.hexdigest()[:12]
 
 
-def cached(name: str, make: Callable[[Path], object]) -> Path:
-    """Returns a file or directory of the cache. `make` creates it if it is missing."""
-    path, new = CACHE / name, CACHE / f"{name}.new"
+def build_once(name: str, build: Callable[[Path], object]) -> Path:
+    """Returns a file or directory of the cache. `build` creates it if it is missing."""
+    path = CACHE / name
     if not path.exists():
-        shutil.rmtree(new, ignore_errors=True)
-        new.mkdir()
-        make(new / name)
-        (new / name).rename(path)
-        shutil.rmtree(new)
+        staging = CACHE / f"{name}.new"
+        shutil.rmtree(staging, ignore_errors=True)
+        staging.mkdir()
+        build(staging / name)
+        (staging / name).rename(path)
+        shutil.rmtree(staging)
     return path
 
 
 def install(python: str) -> Path:
     """Returns a directory with the packages for this version of Python."""
 
-    def make(directory: Path) -> None:
-        print(f"fetching the recognizer for Python {python}", file=sys.stderr)
+    def build(directory: Path) -> None:
+        print(f"fetching the speech-to-text runtime for Python {python}", file=sys.stderr)
         venv = directory.with_name("venv")
         run(sys.executable, "-m", "venv", venv)
-        options = "--quiet --no-deps --no-compile --require-hashes --only-binary :all:".split()
+        options = ["--quiet", "--no-deps", "--no-compile", "--require-hashes"]
+        options += ["--only-binary", ":all:"]
         target = ("--python-version", python, "--target", directory, "--requirement", REQUIREMENTS)
         run(venv / "bin/pip", "--disable-pip-version-check", "install", *options, *target)
 
-    return cached(f"packages-{python}-{digest(REQUIREMENTS)}", make)
+    return build_once(f"packages-{python}-{digest(REQUIREMENTS)}", build)
 
 
 def pack(directory: Path, archive: Path) -> None:
-    """Equal files give an equal archive, so S3 and the workers keep only one copy."""
+    """Writes a reproducible archive, so S3 and the workers keep only one copy."""
 
     def normalize(entry: tarfile.TarInfo) -> tarfile.TarInfo:
-        entry.mode, entry.mtime = 0o755, 0
-        entry.uid, entry.gid, entry.uname, entry.gname = 0, 0, "", ""
+        entry.mode = 0o755
+        entry.mtime = 0
+        entry.uid = 0
+        entry.gid = 0
+        entry.uname = ""
+        entry.gname = ""
         return entry
 
     with gzip.GzipFile(archive, "wb", compresslevel=1, mtime=0) as file:
@@ -84,19 +91,22 @@ def pack(directory: Path, archive: Path) -> None:
 
 
 def build_runtime(python: str) -> Path:
-    name = f"recognizer-{python}-{digest(REQUIREMENTS)}.tar.gz"
-    return cached(name, lambda archive: pack(install(python), archive))
+    name = f"runtime-{python}-{digest(REQUIREMENTS)}.tar.gz"
+    return build_once(name, lambda archive: pack(install(python), archive))
 
 
-def make_model(model: str) -> Path:
-    def make(archive: Path) -> None:
-        packages, directory = install(OWN_PYTHON), archive.with_name("model")
+def build_model(model: str) -> Path:
+    def build(archive: Path) -> None:
+        packages = install(OWN_PYTHON)
+        directory = archive.with_name("model")
         print(f"converting the model {model}", file=sys.stderr)
-        run(sys.executable, "-B", TRANSCODER, model, directory, PYTHONPATH=str(packages))
+        run(sys.executable, "-B", CONVERTER, model, directory, PYTHONPATH=str(packages))
         pack(directory, archive)
 
     files = sorted(filter(Path.is_file, Path(model).iterdir())) if Path(model).is_dir() else []
-    return cached(f"model-{digest(REQUIREMENTS, TRANSCODER, *files or [model])}.tar.gz", make)
+    # A local model is identified by its files, and any other by its name.
+    cache_key = digest(REQUIREMENTS, CONVERTER, *(files or [model]))
+    return build_once(f"model-{cache_key}.tar.gz", build)
 
 
 def main(model: str, python: str = "") -> None:
@@ -104,8 +114,8 @@ def main(model: str, python: str = "") -> None:
     CACHE.mkdir(parents=True, exist_ok=True)
     with (CACHE / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        converted = make_model(model)
-        print(build_runtime(python), converted, sep="\n")
+        model_archive = build_model(model)
+        print(build_runtime(python), model_archive, sep="\n")
 
 
 if __name__ == "__main__":

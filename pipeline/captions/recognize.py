@@ -1,4 +1,4 @@
-"""Recognizes speech. `vp-worker` runs it in the sandbox, and reads the lines that it prints.
+"""Speech-to-text. `vp-worker` runs this script in the sandbox, and reads the lines that it prints.
 
     recognize.py MODEL detect FILE...       prints the language, or nothing without speech
     recognize.py MODEL LANGUAGE FILE        prints each word as JSON, with times in seconds
@@ -15,59 +15,68 @@ import numpy
 from faster_whisper import WhisperModel
 from faster_whisper.vad import VadOptions, get_speech_timestamps
 
-RATE = 16_000
-# Whisper reads 30 s at a time. If it is unsure of the language, it reads the next ones.
+SAMPLE_RATE = 16_000
+# Whisper reads one window at a time. If it is unsure of the language, it reads the next ones.
+WINDOW_S = 30
 DETECTION_WINDOWS = 3
-# Whisper invents text for silence and music, so it gets only what a detector calls speech. In the
-# samples the detector gives music up to 0.88 and speech 0.99, so its default of 0.5 is too low.
-SPEECH = VadOptions(threshold=0.9, neg_threshold=0.35, min_speech_duration_ms=250)
-# Whisper's own limit. A text that compresses better is one phrase, repeated by mistake.
+# Whisper invents text for silence and music, so voice activity detection (VAD) filters its input.
+# In the samples, music scores up to 0.88 and speech 0.99, so the default of 0.5 is too low.
+VAD_OPTIONS = VadOptions(threshold=0.9, neg_threshold=0.35, min_speech_duration_ms=250)
+# This is Whisper's own limit. A text that compresses better is one phrase, repeated by mistake.
 MAX_COMPRESSION = 2.4
 
 
-def read(path: str) -> Any:
+def read_pcm(path: str) -> Any:
     return numpy.fromfile(path, "<i2").astype(numpy.float32) / 32768
 
 
-def load(directory: str) -> WhisperModel:
-    # Whisper tries an unlikely text again with random choices.
+def load_model(directory: str) -> WhisperModel:
+    # The seed is fixed, because Whisper decodes an unlikely text again with random sampling.
     ctranslate2.set_random_seed(1)
-    # Each core has a task of its own.
+    # One thread is enough, because each core runs a task of its own.
     return WhisperModel(directory, device="cpu", compute_type="int8", cpu_threads=1)
 
 
 def detect_language(directory: str, paths: list[str]) -> None:
     speech: list[Any] = []
-    for audio in map(read, paths):
-        speech += [audio[it["start"] : it["end"]] for it in get_speech_timestamps(audio, SPEECH)]
+    for path in paths:
+        audio = read_pcm(path)
+        for span in get_speech_timestamps(audio, VAD_OPTIONS):
+            speech.append(audio[span["start"] : span["end"]])
         print(flush=True)
-        if sum(map(len, speech)) >= DETECTION_WINDOWS * 30 * RATE:
+        if sum(map(len, speech)) >= DETECTION_WINDOWS * WINDOW_S * SAMPLE_RATE:
             break
     if not speech:
         return
-    model, audio = load(directory), numpy.concatenate(speech)
+
+    model = load_model(directory)
     if not model.model.is_multilingual:
         print("en")
         return
-    print(model.detect_language(audio, language_detection_segments=DETECTION_WINDOWS)[0])
+    language, *_ = model.detect_language(
+        numpy.concatenate(speech), language_detection_segments=DETECTION_WINDOWS
+    )
+    print(language)
 
 
 def transcribe(directory: str, language: str, path: str) -> None:
-    model = load(directory)
+    model = load_model(directory)
     if language not in model.supported_languages:
         raise ValueError(f"the model does not know the language {language}")
+
     segments, _ = model.transcribe(
-        read(path),
+        read_pcm(path),
         language,
         word_timestamps=True,
         vad_filter=True,
-        vad_parameters=SPEECH,
-        # With it, one wrong sentence can repeat until the end.
+        vad_parameters=VAD_OPTIONS,
+        # With conditioning, one wrong sentence can repeat until the end.
         condition_on_previous_text=False,
     )
     for segment in segments:
-        for word in segment.words if segment.compression_ratio <= MAX_COMPRESSION else ():
-            print(json.dumps({"start_s": word.start, "end_s": word.end, "text": word.word}))
+        if segment.compression_ratio <= MAX_COMPRESSION:
+            for word in segment.words:
+                print(json.dumps({"start_s": word.start, "end_s": word.end, "text": word.word}))
         print(flush=True)
 
 
@@ -78,5 +87,6 @@ if __name__ == "__main__":
             detect_language(model, paths)
         else:
             transcribe(model, language, *paths)
-    except Exception as error:  # in the form of ffmpeg's errors, which the caller reads
+    except Exception as error:
+        # The caller parses this like an error in ffmpeg's log.
         sys.exit(f"[error] {error}")

@@ -1,4 +1,4 @@
-# As `web`, and then captions of what is said. They need `vpctl captions on`.
+# Works like `web`, and then adds captions by speech-to-text, which needs `vpctl captions on`.
 summary: Web video with captions
 outputs:
   - {name: video.mp4, kind: transcode, height: 1080}

@@ -1,4 +1,4 @@
-# Only the outlines of what the video shows.
+# Applies edge detection, so that only outlines remain.
 summary: Outlines only (MP4)
 outputs:
   - {name: edges.mp4, kind: transcode, effect: edges}

@@ -1,4 +1,4 @@
-# The video at its own size without colours.
+# Removes the colour, and keeps the resolution.
 summary: Black and white (MP4)
 outputs:
   - {name: grayscale.mp4, kind: transcode, effect: grayscale}

@@ -1,4 +1,4 @@
-# As `hls`, with each size also in AV1. A player takes the codec that it can decode.
+# Works like `hls`, with each rendition also in AV1. A player picks the codec that it can decode.
 summary: Streaming (HLS, with AV1)
 outputs:
   - name: hls.m3u8

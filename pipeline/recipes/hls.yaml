@@ -1,4 +1,4 @@
-# For adaptive streaming, HLS in up to four sizes from 1080p to 360p.
+# Packages an HLS ladder for adaptive streaming, with up to four renditions from 1080p to 360p.
 summary: Streaming (HLS)
 outputs:
   - {name: hls.m3u8, kind: hls, heights: [1080, 720, 480, 360]}

@@ -1,4 +1,4 @@
-# For a web site, MP4 up to 1080p with a poster and a contact sheet.
+# Makes what a web site needs: an MP4 of up to 1080p, a poster and a contact sheet.
 summary: Web video (MP4, 1080p)
 outputs:
   - {name: video.mp4, kind: transcode, height: 1080}
