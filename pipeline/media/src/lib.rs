@@ -1,39 +1,27 @@
-//! Every decision about media. The functions start no program and open no file: `vp-worker` does
-//! that for them. `docs/internals/pipeline.md` explains the design.
+//! Every decision about media, as pure functions. `docs/internals/pipeline.md` explains the design.
 //!
-//! ```text
-//! ingest    probe, index ─> source, trim ─┬─> limits
-//!           recipe, edits ────────────────┴─> renditions ─> plan: a task for each range
-//! live      recordings ─> live: a task for each range
-//! a task    command, with filters ─> ffmpeg ─> segments ─> report
-//! the end   reports ─> assemble, with mp4, hls, stills and text ─> the files of the result
-//! captions  the audio of the result ─> captions: artifacts ─> the recognizer ─> cues
-//! ```
+//! This crate starts no process and opens no file. The caller runs ffprobe and ffmpeg with the
+//! arguments that are built here, and passes files in as a [`container::ReadAt`].
+//!
+//! The modules are the stages of a transcode, and each imports only those above it:
+//!
+//! | stage | purpose |
+//! |---|---|
+//! | [`model`] | defines the types that all stages share: source, recipe, renditions and tasks |
+//! | [`container`] | reads the indexes of MP4 and Matroska files, and writes MP4 headers |
+//! | [`probe`] | turns ffprobe's output into a description of the source and a packet index |
+//! | [`plan`] | splits a job into chunks that can be encoded in parallel |
+//! | [`encode`] | builds the ffmpeg command line of each task |
+//! | [`package`] | turns ffmpeg's output into segments, MP4 files and HLS playlists |
+//! | [`live`] | cuts a live stream into chunks as it arrives |
 
 pub mod container;
 pub mod encode;
+mod error;
 pub mod live;
 pub mod model;
 pub mod package;
 pub mod plan;
 pub mod probe;
 
-pub use probe::duration::in_words;
-
-/// The video cannot be transcoded this way. The sentence is for the person who uploaded it.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct BadVideo(pub String);
-
-/// The error of a function that reads through [`index::ReadAt`].
-#[derive(Debug, thiserror::Error)]
-pub enum MediaError {
-    #[error(transparent)]
-    Io(#[from] std::io::Error),
-    #[error(transparent)]
-    Bad(#[from] BadVideo),
-}
-
-fn bad<T>(sentence: impl Into<String>) -> Result<T, BadVideo> {
-    Err(BadVideo(sentence.into()))
-}
+pub use error::{BadVideo, MediaError};

@@ -1,47 +1,58 @@
-//! Edits: trim, watermark and loudness. A recipe can have them, and so can one job.
-//! web/service/edits.ts has the same rules, so that the page can refuse a value before the upload.
+//! Trim, watermark and loudness, which can be set in a recipe or for a single job.
+//!
+//! `web/service/edits.ts` has the same rules, so that the web app can refuse a value before the
+//! upload.
 
 use std::ops::RangeInclusive;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The default limit of a video's length.
-const LATEST_S: f64 = 48.0 * 3600.0;
-const SHORTEST_S: f64 = 0.1;
+/// A trim can reach as far as the default limit on a video's duration.
+const TRIM_TIMES_S: RangeInclusive<f64> = 0.0..=48.0 * 3600.0;
+const MIN_DURATION_S: f64 = 0.1;
 const LOUDNESS_LUFS: RangeInclusive<f64> = -40.0..=-10.0;
+const WATERMARK_PERCENT: RangeInclusive<f64> = 1.0..=100.0;
 const MAX_IMAGE_BYTES: usize = 1_000_000;
-/// ffmpeg keeps several copies of it in memory.
+/// A watermark's dimensions are limited because ffmpeg keeps several decoded copies in memory.
 pub(crate) const MAX_IMAGE_SIDE: u32 = 2048;
-/// The signature, and the length and type of the first chunk (ISO 15948, 5.2 and 11.2.2).
-const PNG_BEGINNING: &[u8] = b"\x89PNG\r\n\x1a\n\0\0\0\x0dIHDR";
+/// Every PNG starts with these bytes, followed by its width and height (ISO 15948, 5.2 and 11.2.2).
+const PNG_START: &[u8] = b"\x89PNG\r\n\x1a\n\0\0\0\x0dIHDR";
 const PNG_END: &[u8] = b"\0\0\0\0IEND\xaeB`\x82";
 
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+/// Changes that apply to all outputs of a job.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Edits {
-    /// The result begins with the frame that is shown at this time of the source.
+    /// The outputs start with the frame that is on screen this many seconds into the source.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = *TRIM_TIMES_S.start(), max = *TRIM_TIMES_S.end()))]
     pub start_s: Option<f64>,
-    /// It ends with the last frame that begins before this time of the source.
+    /// The outputs end with the last frame that starts before this time in the source.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = *TRIM_TIMES_S.start(), max = *TRIM_TIMES_S.end()))]
     pub end_s: Option<f64>,
-    /// The integrated loudness of each audio track (EBU R 128).
+    /// Each audio track is normalized to this integrated loudness (EBU R 128).
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = *LOUDNESS_LUFS.start(), max = *LOUDNESS_LUFS.end()))]
     pub loudness_lufs: Option<f64>,
+    /// An image to draw over the video.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub watermark: Option<Watermark>,
 }
 
-/// A PNG above all pictures of the result.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A PNG image that is drawn over every frame and still.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Watermark {
-    /// In a recipe: a file, relative to the recipe's directory. In a job: the SHA-256 of the image.
+    /// The path of the PNG, relative to the recipe. A job's records hold its SHA-256 instead.
     pub image: String,
+    /// Where the image is placed in the frame.
     #[serde(default)]
     pub position: Position,
-    /// It fits into this share of the picture's width and height.
+    /// The image is scaled to fit into this percentage of the frame's width and height.
     #[serde(default = "Watermark::default_percent")]
+    #[schemars(range(min = *WATERMARK_PERCENT.start(), max = *WATERMARK_PERCENT.end()))]
     pub size_percent: u32,
 }
 
@@ -51,7 +62,7 @@ impl Watermark {
     }
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Position {
     TopLeft,
@@ -63,25 +74,23 @@ pub enum Position {
 }
 
 impl Edits {
+    /// Checks all values against their limits.
+    ///
     /// # Errors
-    /// What is wrong and what is allowed.
+    /// The message says which value is wrong and what is allowed.
     pub fn check(&self) -> Result<(), String> {
-        let size = self.watermark.as_ref().map(|watermark| f64::from(watermark.size_percent));
-        for (name, value, allowed, unit) in [
-            ("start", self.start_s, 0.0..=LATEST_S, "s"),
-            ("end", self.end_s, 0.0..=LATEST_S, "s"),
-            ("loudness", self.loudness_lufs, LOUDNESS_LUFS, "LUFS"),
-            ("watermark's size", size, 1.0..=100.0, "%"),
-        ] {
-            if let Some(value) = value.filter(|value| !allowed.contains(value)) {
-                let (least, most) = allowed.into_inner();
-                return Err(format!("the {name} is {value}; allowed: {least} to {most} {unit}"));
+        check_range("start", self.start_s, TRIM_TIMES_S, "s")?;
+        check_range("end", self.end_s, TRIM_TIMES_S, "s")?;
+        check_range("loudness", self.loudness_lufs, LOUDNESS_LUFS, "LUFS")?;
+        let size_percent = self.watermark.as_ref().map(|watermark| watermark.size_percent.into());
+        check_range("watermark's size", size_percent, WATERMARK_PERCENT, "%")?;
+
+        if let Some(end_s) = self.end_s {
+            // The duration is rounded to `f32`, because 0.3 - 0.2 is less than 0.1 in `f64`.
+            let duration_s = (end_s - self.start_s.unwrap_or(0.0)) as f32;
+            if duration_s < MIN_DURATION_S as f32 {
+                return Err(format!("the end must be at least {MIN_DURATION_S} s after the start"));
             }
-        }
-        // Rounded, because 0.3 - 0.2 is less than 0.1.
-        let length_s = self.end_s.map(|end_s| (end_s - self.start_s.unwrap_or(0.0)) as f32);
-        if length_s.is_some_and(|length_s| length_s < SHORTEST_S as f32) {
-            return Err(format!("the end must be at least {SHORTEST_S} s after the start"));
         }
         Ok(())
     }
@@ -90,55 +99,84 @@ impl Edits {
         self.start_s.is_some() || self.end_s.is_some()
     }
 
-    /// Each edit of a job replaces the same edit of its recipe.
+    /// Takes the edits that a job does not set from its recipe. Start and end count as one edit.
     pub fn or(self, recipe: Self) -> Self {
-        let Self { start_s, end_s, .. } = *if self.has_trim() { &self } else { &recipe };
-        let loudness_lufs = self.loudness_lufs.or(recipe.loudness_lufs);
-        Self { start_s, end_s, loudness_lufs, watermark: self.watermark.or(recipe.watermark) }
+        let trim = if self.has_trim() { &self } else { &recipe };
+        Self {
+            start_s: trim.start_s,
+            end_s: trim.end_s,
+            loudness_lufs: self.loudness_lufs.or(recipe.loudness_lufs),
+            watermark: self.watermark.or(recipe.watermark),
+        }
     }
 }
 
-/// Checks what can be seen without a decoder. Returns the image without what follows its end:
-/// ffmpeg would take that for a second picture.
+fn check_range(
+    name: &str,
+    value: Option<f64>,
+    allowed: RangeInclusive<f64>,
+    unit: &str,
+) -> Result<(), String> {
+    match value {
+        Some(value) if !allowed.contains(&value) => {
+            let (min, max) = allowed.into_inner();
+            Err(format!("the {name} is {value}; allowed: {min} to {max} {unit}"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Checks a watermark as far as that is possible without decoding it. Returns the PNG without any
+/// trailing bytes, which ffmpeg would take for a second frame.
 ///
 /// # Errors
-/// What is wrong and what is allowed.
+/// Fails with a message for the user if the image is not a complete PNG or is too large.
 pub fn check_image(bytes: &[u8]) -> Result<&[u8], String> {
-    let end = bytes.windows(PNG_END.len()).position(|chunk| chunk == PNG_END);
-    let sides = bytes.strip_prefix(PNG_BEGINNING).and_then(|rest| rest.get(..8));
-    let Some((sides, end)) = sides.zip(end) else {
+    let dimensions = bytes.strip_prefix(PNG_START).and_then(|rest| rest.get(..8));
+    let end_marker = bytes.windows(PNG_END.len()).position(|window| window == PNG_END);
+    let Some((dimensions, end_marker)) = dimensions.zip(end_marker) else {
         return Err("the watermark is not a complete PNG".to_owned());
     };
-    let is_large =
-        sides.as_chunks().0.iter().any(|side| u32::from_be_bytes(*side) > MAX_IMAGE_SIDE);
-    if is_large || bytes.len() > MAX_IMAGE_BYTES {
+
+    let (sides, _) = dimensions.as_chunks();
+    let has_long_side = sides.iter().any(|side| u32::from_be_bytes(*side) > MAX_IMAGE_SIDE);
+    if has_long_side || bytes.len() > MAX_IMAGE_BYTES {
         let allowed = format!("1 MB, and {MAX_IMAGE_SIDE} pixels on each side");
         return Err(format!("the watermark is too large; allowed: {allowed}"));
     }
-    Ok(&bytes[..end + PNG_END.len()])
+    Ok(&bytes[..end_marker + PNG_END.len()])
 }
 
-/// Seconds from `90`, `1:30.5` or `1:02:03`.
+/// Parses a time such as `90`, `1:30.5` or `1:02:03` into seconds.
 ///
 /// # Errors
-/// How a time is written.
+/// The message shows how to write a time.
 pub fn parse_time(text: &str) -> Result<f64, String> {
-    let parts: Vec<&str> = text.split(':').collect();
-    let add = |sum: f64, (index, part): (usize, &&str)| {
-        let may_have_dot = index + 1 == parts.len();
-        let is_plain = part.bytes().all(|b| b.is_ascii_digit() || b == b'.' && may_have_dot);
-        let value = part.parse::<f64>().ok().filter(|value| index == 0 || *value < 60.0)?;
-        (is_plain && index < 3).then_some(sum * 60.0 + value)
-    };
-    let seconds = parts.iter().enumerate().try_fold(0.0, add);
-    seconds.ok_or_else(|| "write a time as 90, 1:30.5 or 1:02:03".to_owned())
+    const USAGE: &str = "write a time as 90, 1:30.5 or 1:02:03";
+    let fields: Vec<&str> = text.split(':').collect();
+    if fields.len() > 3 {
+        return Err(USAGE.to_owned());
+    }
+
+    let mut seconds = 0.0;
+    for (index, field) in fields.iter().enumerate() {
+        let is_last = index + 1 == fields.len();
+        let is_decimal =
+            field.bytes().all(|byte| byte.is_ascii_digit() || (byte == b'.' && is_last));
+        let value: f64 = field.parse().map_err(|_| USAGE)?;
+        if !is_decimal || (index > 0 && value >= 60.0) {
+            return Err(USAGE.to_owned());
+        }
+        seconds = seconds * 60.0 + value;
+    }
+    Ok(seconds)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// The page's tests read this file too.
+    /// The web app's tests read this file too.
     const CASES: &str = include_str!("../../../../tests/edits.json");
 
     #[derive(Deserialize)]
@@ -159,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn the_trim_of_a_job_replaces_both_ends_of_its_recipes() {
+    fn the_trim_of_a_job_replaces_both_ends_of_the_trim_in_its_recipe() {
         let recipe = Edits { end_s: Some(5.0), loudness_lufs: Some(-23.0), ..Edits::default() };
         let job = Edits { start_s: Some(9.0), ..Edits::default() };
         assert_eq!(job.clone().or(recipe), Edits { loudness_lufs: Some(-23.0), ..job });

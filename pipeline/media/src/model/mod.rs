@@ -1,5 +1,22 @@
+//! The types that all stages share, and the rules that follow from them alone.
+//!
+//! A job applies a [`recipe`] and its [`edits`] to a [`source`], which [`trim`] may shorten first.
+//! Together they determine the [`renditions`] and [`stills`] to encode, within the [`limits`] that
+//! the operator has set. Each [`task`] does one part of that work.
+//!
+//! Many of these types are stored as JSON in a job's plan, so their field names are a file format.
+
+pub mod aac;
+pub mod cue;
 pub mod edits;
+pub mod language;
+pub mod limits;
+pub mod live_chunk;
+pub mod losses;
 pub mod recipe;
 pub mod renditions;
 pub mod source;
+pub mod stills;
+pub mod task;
 pub mod time;
+pub mod trim;

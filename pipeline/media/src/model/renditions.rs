@@ -1,294 +1,332 @@
-//! What a recipe needs of a source. A *rendition* is one encoding of one stream. Outputs that need
-//! the same rendition share it.
+//! Works out what must be encoded to apply a recipe to a source. A *rendition* is one encoding of
+//! one track, and outputs that need the same rendition share it.
 
+use std::cmp::Reverse;
 use std::ops::Range;
 
 use num_rational::Rational64;
 
+use crate::error::{BadVideo, bad};
 use crate::model::edits::Watermark;
 use crate::model::recipe::{AudioSettings, Codec, Excerpt, Kind, Recipe, VideoSettings};
-use crate::model::source::{AudioTrack, Size, Source, Timing, VideoTrack, even};
-use crate::model::time::float;
-use crate::package::stills::Stills;
-use crate::{BadVideo, bad};
+use crate::model::source::{AudioTrack, Size, Source, Timing, VideoTrack};
+use crate::model::stills::Stills;
+use crate::model::time::to_f64;
 
-/// The limit of a 1080p variant of HLS, a little above Apple's authoring specification (7,800).
-const KBPS_OF_1080P: f64 = 8000.0;
-/// A larger picture needs fewer bits for each pixel.
-const GROWTH_WITH_PIXELS: f64 = 0.8;
-/// For more than 30 frames per second.
-const HIGH_RATE_FACTOR: f64 = 1.5;
-/// Of the bits that H.264 needs.
-const AV1_SHARE: f64 = 0.7;
-/// SVT-AV1 refuses a picture with a shorter side.
-const AV1_MIN_LINES: f64 = 64.0;
-/// So many times the pixels are worth a second transcode.
-const CLEARLY_LARGER: f64 = 1.2;
+/// A 1080p HLS variant is capped a little above Apple's authoring specification (7,800 kbit/s).
+const MAX_KBPS_AT_1080P: f64 = 8000.0;
+/// The cap grows with this power of the pixel count, because larger frames compress better.
+const PIXEL_EXPONENT: f64 = 0.8;
+/// The cap is multiplied by this for more than 30 frames per second.
+const HIGH_FRAME_RATE_FACTOR: f64 = 1.5;
+/// AV1 gets this fraction of the bitrate of H.264.
+const AV1_BITRATE_FACTOR: f64 = 0.7;
+/// Caps are rounded coarsely, so that the last digit of `powf` cannot change the output.
+const CAP_STEP_KBPS: u32 = 50;
+const MIN_CAP_KBPS: u32 = 200;
+/// SVT-AV1 refuses frames with a shorter side.
+const AV1_MIN_SIDE: f64 = 64.0;
+/// A second transcode is worthwhile if it multiplies the number of pixels by more than this.
+const MIN_ENLARGEMENT: f64 = 1.2;
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct VideoRendition {
     pub size: Size,
     pub settings: VideoSettings,
-    /// The part that it shows, on the timeline; else all.
+    /// The part of the timeline that is encoded, in seconds, or `None` for all of it.
     pub excerpt: Option<Range<f64>>,
-    /// For an excerpt of a slide show: a picture can last longer than all of it.
+    /// An excerpt of a slide show repeats frames, because one frame can outlast the excerpt.
     pub repeats_frames: bool,
-    /// Set for a variant of HLS. All variants have their keyframes at the same times.
+    /// The bitrate cap. Only HLS variants have one, and their keyframes are aligned.
     pub max_kbps: Option<u32>,
 }
 
 impl VideoRendition {
-    /// Whether its samples can be decoded in another order than they are shown. AV1 hides that
-    /// inside its samples.
+    /// Returns whether decode order can differ from presentation order. It never does for AV1,
+    /// which hides the reordering inside its samples.
     pub fn has_b_frames(&self, timing: &Timing) -> bool {
         self.settings.codec == Codec::H264 && timing.allows_b_frames()
     }
 
-    /// Whether it shows some of this part of the timeline.
-    pub fn overlaps(&self, span: &Range<f64>) -> bool {
-        self.excerpt.as_ref().is_none_or(|own| own.start < span.end && span.start < own.end)
+    /// Returns whether the rendition covers any of this interval of the timeline.
+    pub fn overlaps(&self, span_s: &Range<f64>) -> bool {
+        let Some(excerpt) = &self.excerpt else { return true };
+        excerpt.start < span_s.end && span_s.start < excerpt.end
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AudioRendition {
-    /// Index in [`Source::audio_tracks`].
-    pub audio_track: usize,
+    /// An index into [`Source::audio_tracks`].
+    pub track_index: usize,
     pub settings: AudioSettings,
 }
 
-/// An output of the recipe. The numbers are indexes in the lists of [`Renditions`].
+/// The renditions that make up one output, as indexes into the lists of [`Renditions`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Package {
-    Mp4 {
-        video: Option<usize>,
-        audios: Vec<usize>,
-        has_subtitles: bool,
-        has_chapters: bool,
-    },
-    /// The videos are ordered by codec, and the largest of each is the first.
-    Hls {
-        videos: Vec<usize>,
-        audios: Vec<usize>,
-    },
-    Sheets {
-        stills: usize,
-    },
-    /// They are made last, from the segments of this audio.
-    Captions {
-        audio: usize,
-        language: Option<String>,
-    },
+    /// One MP4 or M4A file.
+    Mp4 { video: Option<usize>, audios: Vec<usize>, has_subtitles: bool, has_chapters: bool },
+    /// An HLS ladder. The variants are ordered by codec, and then from large to small.
+    Hls { videos: Vec<usize>, audios: Vec<usize> },
+    /// A poster, a contact sheet or thumbnails.
+    Sheets { stills: usize },
+    /// Captions, which are transcribed last, from the segments of an audio rendition.
+    Captions { audio: usize, language: Option<String> },
 }
 
+/// Everything that a job encodes, and how it is packaged into outputs.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Renditions {
     pub videos: Vec<VideoRendition>,
     pub audios: Vec<AudioRendition>,
     pub stills: Vec<Stills>,
-    /// With the name of its output. An output is left out if the source has nothing for it.
+    /// The outputs with their file names. One for which the source has no track is left out.
     pub packages: Vec<(String, Package)>,
-    /// Of all videos and stills.
+    /// The watermark is drawn on all video renditions and stills.
     pub watermark: Option<Watermark>,
-    /// Of all audios; `None` without any.
+    /// The target loudness of all audio renditions. It is `None` if there are none.
     pub loudness_lufs: Option<f64>,
-    /// The recipe has captions, but the source has no audio.
+    /// The recipe asks for captions, but the source has no audio.
     pub lacks_captions: bool,
-}
-
-/// The index of `item`, which is added if it is new.
-fn intern<T: PartialEq>(list: &mut Vec<T>, item: T) -> usize {
-    list.iter().position(|other| *other == item).unwrap_or_else(|| {
-        list.push(item);
-        list.len() - 1
-    })
 }
 
 impl Renditions {
     /// # Errors
-    /// The source has nothing for any output.
+    /// Fails if none of the recipe's outputs can be made from the tracks of the source.
     pub fn new(recipe: &Recipe, source: &Source) -> Result<Self, BadVideo> {
-        let mut all = Self::default();
+        let mut renditions = Self { watermark: recipe.edits.watermark.clone(), ..Self::default() };
         for output in &recipe.outputs {
-            let package = all.add(&output.kind, source);
-            all.packages.extend(package.map(|package| (output.name.clone(), package)));
-        }
-        all.watermark.clone_from(&recipe.edits.watermark);
-        all.loudness_lufs = recipe.edits.loudness_lufs.filter(|_| !all.audios.is_empty());
-        match (all.packages.is_empty(), &source.video_track) {
-            (true, None) => bad("The file has audio but no pictures: choose the recipe audio."),
-            (true, Some(_)) if source.audio_tracks.is_empty() => {
-                bad("The file has pictures but no audio.")
+            if let Some(package) = renditions.add_output(&output.kind, source) {
+                renditions.packages.push((output.name.clone(), package));
             }
-            _ => Ok(all),
         }
+        if !renditions.audios.is_empty() {
+            renditions.loudness_lufs = recipe.edits.loudness_lufs;
+        }
+
+        if renditions.packages.is_empty() {
+            if source.video_track.is_none() {
+                return bad("The file has audio but no pictures: choose the recipe audio.");
+            }
+            if source.audio_tracks.is_empty() {
+                return bad("The file has pictures but no audio.");
+            }
+        }
+        Ok(renditions)
     }
 
-    fn add(&mut self, kind: &Kind, source: &Source) -> Option<Package> {
-        let video_track = source.video_track.as_ref();
-        let mut add_stills = |stills| Package::Sheets { stills: intern(&mut self.stills, stills) };
+    /// Adds the renditions that an output needs. Returns `None` if the source has no track for it.
+    fn add_output(&mut self, kind: &Kind, source: &Source) -> Option<Package> {
+        let track = source.video_track.as_ref();
         match kind {
-            Kind::Poster { height } => Some(add_stills(Stills::poster(video_track?, *height))),
-            Kind::ContactSheet { grid } => {
-                Some(add_stills(Stills::contact_sheet(video_track?, *grid)))
-            }
-            Kind::Thumbnails { every_s, grid } => {
-                Some(add_stills(Stills::thumbnails(video_track?, *every_s, *grid)))
-            }
-            Kind::Captions { language } => {
-                self.lacks_captions = source.audio_tracks.is_empty();
-                source.audio_tracks.first()?;
-                let settings = AudioSettings { bitrate_kbps: AudioSettings::DEFAULT_KBPS };
-                let shared = self.audios.iter().position(|audio| audio.audio_track == 0);
-                let own = || intern(&mut self.audios, AudioRendition { audio_track: 0, settings });
-                Some(Package::Captions {
-                    audio: shared.unwrap_or_else(own),
-                    language: language.clone(),
+            Kind::Transcode { height, excerpt, video: settings, audio } => {
+                let video = track
+                    .map(|track| plan_mp4_video(track, *height, *excerpt, settings))
+                    .map(|rendition| intern(&mut self.videos, rendition));
+                let audios = self.add_audios(source, *audio);
+                if video.is_none() && audios.is_empty() {
+                    return None;
+                }
+                let has_text = excerpt.is_none();
+                Some(Package::Mp4 {
+                    video,
+                    audios,
+                    has_subtitles: has_text,
+                    has_chapters: has_text,
                 })
+            }
+            Kind::Hls { heights, videos, audio } => {
+                let track = track?;
+                let videos = videos
+                    .iter()
+                    .flat_map(|settings| plan_ladder(track, heights, settings))
+                    .map(|variant| intern(&mut self.videos, variant))
+                    .collect();
+                Some(Package::Hls { videos, audios: self.add_audios(source, *audio) })
             }
             Kind::Audio { audio } => {
                 let audios = self.add_audios(source, Some(*audio));
-                let is_possible = !audios.is_empty();
-                let mp4 =
-                    Package::Mp4 { video: None, audios, has_subtitles: false, has_chapters: true };
-                is_possible.then_some(mp4)
+                if audios.is_empty() {
+                    return None;
+                }
+                Some(Package::Mp4 { video: None, audios, has_subtitles: false, has_chapters: true })
             }
-            Kind::Transcode { height, excerpt, video, audio } => {
-                let video = video_track.map(|video_track| VideoRendition {
-                    size: fit(video_track, *height, video.codec),
-                    settings: video.clone(),
-                    excerpt: excerpt.map(|excerpt| span(video_track, excerpt)),
-                    repeats_frames: excerpt.is_some() && video_track.timing.has_long_frames(),
-                    max_kbps: None,
-                });
-                let video = video.map(|video| intern(&mut self.videos, video));
-                let audios = self.add_audios(source, *audio);
-                let has_subtitles = excerpt.is_none();
-                let has_chapters = excerpt.is_none();
-                let is_possible = video.is_some() || !audios.is_empty();
-                is_possible.then_some(Package::Mp4 { video, audios, has_subtitles, has_chapters })
+            Kind::Poster { height } => Some(self.add_stills(Stills::plan_poster(track?, *height))),
+            Kind::ContactSheet { grid } => {
+                Some(self.add_stills(Stills::plan_contact_sheet(track?, *grid)))
             }
-            Kind::Hls { heights, videos, audio } => {
-                let video_track = video_track?;
-                let all =
-                    videos.iter().flat_map(|settings| variants(video_track, heights, settings));
-                let videos = all.map(|video| intern(&mut self.videos, video)).collect();
-                Some(Package::Hls { videos, audios: self.add_audios(source, *audio) })
+            Kind::Thumbnails { every_s, grid } => {
+                Some(self.add_stills(Stills::plan_thumbnails(track?, *every_s, *grid)))
             }
+            Kind::Captions { language } => self.add_captions(source, language.clone()),
         }
     }
 
-    /// One for each audio track of the source, or none if the output is muted.
+    /// Adds a rendition of each audio track. A muted output has no `settings`, and gets none.
     fn add_audios(&mut self, source: &Source, settings: Option<AudioSettings>) -> Vec<usize> {
-        let audios = (0..source.audio_tracks.len())
-            .filter_map(|audio_track| Some(AudioRendition { audio_track, settings: settings? }));
-        audios.map(|audio| intern(&mut self.audios, audio)).collect()
+        let Some(settings) = settings else { return Vec::new() };
+        (0..source.audio_tracks.len())
+            .map(|track_index| intern(&mut self.audios, AudioRendition { track_index, settings }))
+            .collect()
     }
 
-    /// The audio tracks that have an audio, with their numbers.
+    fn add_stills(&mut self, stills: Stills) -> Package {
+        Package::Sheets { stills: intern(&mut self.stills, stills) }
+    }
+
+    /// Captions can use any rendition of the first audio track, so one is added only if needed.
+    fn add_captions(&mut self, source: &Source, language: Option<String>) -> Option<Package> {
+        if source.audio_tracks.is_empty() {
+            self.lacks_captions = true;
+            return None;
+        }
+        let existing = self.audios.iter().position(|audio| audio.track_index == 0);
+        let audio = existing.unwrap_or_else(|| {
+            let settings = AudioSettings { bitrate_kbps: AudioSettings::DEFAULT_KBPS };
+            intern(&mut self.audios, AudioRendition { track_index: 0, settings })
+        });
+        Some(Package::Captions { audio, language })
+    }
+
+    /// Iterates over the source's audio tracks that have a rendition, with their indexes.
     pub fn audio_tracks<'a>(
         &self,
         source: &'a Source,
     ) -> impl Iterator<Item = (usize, &'a AudioTrack)> {
-        let is_used = |number: usize| self.audios.iter().any(|audio| audio.audio_track == number);
-        source.audio_tracks.iter().enumerate().filter(move |(number, _)| is_used(*number))
+        let is_used = |index: usize| self.audios.iter().any(|audio| audio.track_index == index);
+        source.audio_tracks.iter().enumerate().filter(move |(index, _)| is_used(*index))
     }
 
+    /// Returns whether any output would carry the source's subtitles.
     pub fn has_subtitles(&self) -> bool {
         self.packages.iter().any(|(_, package)| {
             matches!(package, Package::Mp4 { has_subtitles: true, .. } | Package::Hls { .. })
         })
     }
 
-    /// The video and the audios that play while the job runs. Of HLS it is the smallest size that
-    /// has at least 720 lines, if there is one, in the first codec.
+    /// Returns the indexes of the video and audio renditions that play while the job still runs.
     pub fn preview(&self) -> Option<(usize, &[usize])> {
         self.packages.iter().find_map(|(_, package)| match package {
             Package::Mp4 { video: Some(video), audios, .. } => {
                 self.videos[*video].excerpt.is_none().then_some((*video, audios.as_slice()))
             }
             Package::Hls { videos, audios } => {
-                let codec = self.videos[*videos.first()?].settings.codec;
-                let is_hd = |video: &&usize| {
-                    let VideoRendition { size, settings, .. } = &self.videos[**video];
-                    size.lines() >= 720 && settings.codec == codec
-                };
-                Some((*videos.iter().rfind(is_hd).or(videos.first())?, audios.as_slice()))
+                Some((self.choose_preview_variant(videos)?, audios.as_slice()))
             }
             _ => None,
         })
     }
-}
 
-/// The source with a picture of the size `seen`, if a transcode has met such a frame and a video
-/// would be clearly larger with it. Recorded calls begin small.
-pub fn enlarge(recipe: &Recipe, source: &Source, seen: Size) -> Option<Source> {
-    let mut larger = source.clone();
-    let video_track = larger
-        .video_track
-        .as_mut()
-        .filter(|video_track| seen.pixels() > video_track.size.pixels())?;
-    if video_track.pixel_aspect != 1.into() {
-        // Television changes the width of the pixels, and keeps the shape.
-        let shape = |size: Size| Rational64::new(size.width.into(), size.height.into());
-        video_track.pixel_aspect *= shape(video_track.size) / shape(seen);
+    /// Chooses the first codec's smallest variant of at least 720p, or else its largest one.
+    fn choose_preview_variant(&self, variants: &[usize]) -> Option<usize> {
+        let largest = *variants.first()?;
+        let codec = self.videos[largest].settings.codec;
+        let smallest_hd = variants.iter().copied().rfind(|&index| {
+            let variant = &self.videos[index];
+            variant.size.lines() >= 720 && variant.settings.codec == codec
+        });
+        Some(smallest_hd.unwrap_or(largest))
     }
-    video_track.size = seen;
-    let pixels = |source| {
-        Some(
-            Renditions::new(recipe, source)
-                .ok()?
-                .videos
-                .iter()
-                .map(|one| one.size.pixels())
-                .sum::<u64>(),
-        )
-    };
-    (pixels(&larger)? as f64 > pixels(source)? as f64 * CLEARLY_LARGER).then_some(larger)
 }
 
-/// As [`VideoTrack::fit`], but large enough for the encoder.
-fn fit(video_track: &VideoTrack, height: Option<u32>, codec: Codec) -> Size {
-    let size = video_track.fit(height);
-    let scale = if codec == Codec::Av1 { AV1_MIN_LINES / f64::from(size.lines()) } else { 1.0 };
-    let [width, height] = [size.width, size.height].map(|side| f64::from(side) * scale.max(1.0));
-    Size { width: even(width), height: even(height) }
+/// Returns the source with a larger frame size that the decoder met mid-stream, if that makes the
+/// renditions clearly larger. Recorded video calls, for example, start at a low resolution.
+pub fn enlarge(recipe: &Recipe, source: &Source, frame_size: Size) -> Option<Source> {
+    let mut enlarged = source.clone();
+    let track = enlarged.video_track.as_mut()?;
+    if frame_size.pixels() <= track.size.pixels() {
+        return None;
+    }
+
+    if track.pixel_aspect != Rational64::ONE {
+        // Television changes the width of its pixels, but keeps the display aspect ratio.
+        let aspect = |size: Size| Rational64::new(size.width.into(), size.height.into());
+        track.pixel_aspect *= aspect(track.size) / aspect(frame_size);
+    }
+    track.size = frame_size;
+
+    let pixels_before = count_output_pixels(recipe, source)? as f64;
+    let pixels_after = count_output_pixels(recipe, &enlarged)? as f64;
+    (pixels_after > pixels_before * MIN_ENLARGEMENT).then_some(enlarged)
 }
 
-/// The videos of HLS in one codec, the largest first.
-fn variants(
-    video_track: &VideoTrack,
+fn count_output_pixels(recipe: &Recipe, source: &Source) -> Option<u64> {
+    let renditions = Renditions::new(recipe, source).ok()?;
+    Some(renditions.videos.iter().map(|video| video.size.pixels()).sum())
+}
+
+/// Returns the index of `item` in the list, after appending it if it is new.
+fn intern<T: PartialEq>(list: &mut Vec<T>, item: T) -> usize {
+    list.iter().position(|existing| *existing == item).unwrap_or_else(|| {
+        list.push(item);
+        list.len() - 1
+    })
+}
+
+fn plan_mp4_video(
+    track: &VideoTrack,
+    height: Option<u32>,
+    excerpt: Option<Excerpt>,
+    settings: &VideoSettings,
+) -> VideoRendition {
+    VideoRendition {
+        size: choose_size(track, height, settings.codec),
+        settings: settings.clone(),
+        excerpt: excerpt.map(|excerpt| locate_excerpt(&track.timing, excerpt)),
+        repeats_frames: excerpt.is_some() && track.timing.has_long_frames(),
+        max_kbps: None,
+    }
+}
+
+/// Plans the HLS variants of one codec, largest first. All heights above that of the source
+/// collapse into one variant.
+fn plan_ladder(
+    track: &VideoTrack,
     heights: &[u32],
     settings: &VideoSettings,
 ) -> Vec<VideoRendition> {
-    let codec = settings.codec;
     let mut sizes: Vec<Size> =
-        heights.iter().map(|at| fit(video_track, Some(*at), codec)).collect();
-    sizes.sort_by_key(|size| std::cmp::Reverse(size.pixels()));
+        heights.iter().map(|&height| choose_size(track, Some(height), settings.codec)).collect();
+    sizes.sort_by_key(|size| Reverse(size.pixels()));
     sizes.dedup_by_key(|size| size.lines());
-    let variant = |size| VideoRendition {
-        size,
-        settings: settings.clone(),
-        excerpt: None,
-        repeats_frames: false,
-        max_kbps: Some(max_kbps(video_track, size, codec)),
-    };
-    sizes.into_iter().map(variant).collect()
+
+    sizes
+        .into_iter()
+        .map(|size| VideoRendition {
+            size,
+            settings: settings.clone(),
+            excerpt: None,
+            repeats_frames: false,
+            max_kbps: Some(choose_max_kbps(track, size, settings.codec)),
+        })
+        .collect()
 }
 
-fn span(video_track: &VideoTrack, excerpt: Excerpt) -> Range<f64> {
-    let length_s = video_track.timing.duration_s;
-    let seconds = f64::from(excerpt.seconds);
-    let start_s =
-        (length_s * f64::from(excerpt.start_percent) / 100.0).min(length_s - seconds).max(0.0);
-    video_track.timing.start_s + start_s
-        ..video_track.timing.start_s + length_s.min(start_s + seconds)
+/// Fits the video to `height`, but upscales it if it would be too small for the encoder.
+fn choose_size(track: &VideoTrack, height: Option<u32>, codec: Codec) -> Size {
+    let size = track.fit(height);
+    match codec {
+        Codec::H264 => size,
+        Codec::Av1 => size.scale((AV1_MIN_SIDE / f64::from(size.lines())).max(1.0)),
+    }
 }
 
-fn max_kbps(video_track: &VideoTrack, size: Size, codec: Codec) -> u32 {
-    let factor = if float(video_track.timing.rate) > 31.0 { HIGH_RATE_FACTOR } else { 1.0 };
-    let factor = if codec == Codec::Av1 { factor * AV1_SHARE } else { factor };
-    let share = (size.pixels() as f64 / (1920.0 * 1080.0)).powf(GROWTH_WITH_PIXELS);
-    // Rounded coarsely, so that the last digit of `powf` changes no byte.
-    (KBPS_OF_1080P * share * factor / 50.0).round().max(4.0) as u32 * 50
+/// Places an excerpt on the timeline. It starts earlier than requested if it would not fit.
+fn locate_excerpt(timing: &Timing, excerpt: Excerpt) -> Range<f64> {
+    let excerpt_s = f64::from(excerpt.seconds);
+    let requested_start_s = timing.duration_s * f64::from(excerpt.start_percent) / 100.0;
+    let start_s = requested_start_s.min(timing.duration_s - excerpt_s).max(0.0);
+    let end_s = timing.duration_s.min(start_s + excerpt_s);
+    timing.start_s + start_s..timing.start_s + end_s
+}
+
+fn choose_max_kbps(track: &VideoTrack, size: Size, codec: Codec) -> u32 {
+    let size_factor = (size.pixels() as f64 / (1920.0 * 1080.0)).powf(PIXEL_EXPONENT);
+    let rate_factor = if to_f64(track.timing.rate) > 31.0 { HIGH_FRAME_RATE_FACTOR } else { 1.0 };
+    let codec_factor = if codec == Codec::Av1 { AV1_BITRATE_FACTOR } else { 1.0 };
+
+    let kbps = MAX_KBPS_AT_1080P * size_factor * (rate_factor * codec_factor);
+    let steps = (kbps / f64::from(CAP_STEP_KBPS)).round() as u32;
+    (steps * CAP_STEP_KBPS).max(MIN_CAP_KBPS)
 }

@@ -1,87 +1,125 @@
-//! What a viewer sees and hears of a file. [`crate::probe::ffprobe`] finds it out.
+//! The description of a source file, as probing produces it: tracks, timing and colours.
+
+use std::ops::Range;
 
 use isolang::Language;
 use num_rational::Rational64;
 use serde::{Deserialize, Serialize};
 
-use crate::model::time::{TimeBase, float};
-use crate::plan::trim::Trim;
+use crate::model::language::find_language;
+use crate::model::time::{ROUNDING_S, TimeBase, to_f64};
 
-/// Ticks per second of the results. At nearly all frame rates a frame lasts a whole number of them.
-const CLOCK: i64 = 90_000;
-/// Below this frame rate there are no B-frames, because they would hide how long the last frame
-/// lasts.
-const SLOW: f64 = 5.0;
-/// Nor with a frame that lasts longer: Firefox then drops frames.
+/// With this timescale, a frame lasts a whole number of ticks at nearly all frame rates.
+const DEFAULT_TIMESCALE: i64 = 90_000;
+/// Slower video gets no B-frames, because they would hide how long the last frame lasts.
+const MIN_RATE_FOR_B_FRAMES: f64 = 5.0;
+/// Video with a longer frame gets no B-frames either, because Firefox would drop frames.
 const LONG_FRAME_S: f64 = 1.0;
-/// The highest frame rate that the encoder is set to. More would raise the level of H.264.
+/// The encoder is never told a higher frame rate, because that would raise the H.264 level.
 const MAX_ENCODER_RATE: i64 = 240;
+/// Outputs are limited to 4K by default, because players refuse larger H.264.
+const DEFAULT_MAX_HEIGHT: u32 = 2160;
 
+/// Everything that later stages need to know about the input of a job.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Source {
-    /// As ffprobe names it, such as `matroska,webm`.
+    /// ffprobe's name for the container format, such as `matroska,webm`.
     pub container: String,
-    /// The time stamp of the file that is 0 on the timeline, before a trim.
+    /// The timestamp in the file that is 0 on the timeline, before any trim.
     pub origin_s: f64,
-    /// The index of the stream that begins first. Only for containers that can join recordings.
+    /// The index of the stream that starts first. It is set only for formats that allow timestamp
+    /// discontinuities, such as MPEG-TS.
     pub first_stream: Option<usize>,
     pub video_track: Option<VideoTrack>,
-    /// The default track is the first, because some players play that one.
+    /// The default track comes first, because some players always play the first one.
     pub audio_tracks: Vec<AudioTrack>,
-    /// Only those that are text.
     pub subtitles: Vec<Subtitles>,
     pub chapters: Vec<Chapter>,
-    /// Of the longest video or audio stream.
-    pub length_s: f64,
-    /// The pictures of Blu-ray, DVD or DVB, or teletext. No output can hold them.
+    /// The duration of the longest video or audio stream.
+    pub duration_s: f64,
+    /// The file has bitmap subtitles (Blu-ray, DVD, DVB) or teletext, which no output can hold.
     pub has_other_subtitles: bool,
-    /// A track for which ffmpeg has no decoder.
+    /// The file has an audio track for which ffmpeg has no decoder.
     pub has_other_audio_tracks: bool,
-    /// Sentences for the user about damage.
+    /// Messages that tell the uploader about damage in the file.
     pub warnings: Vec<String>,
-    /// With it, all times here are those of the part that is kept.
+    /// If this is set, the other times describe only the part that is kept.
     pub trim: Option<Trim>,
 }
 
 impl Source {
-    /// Of the stream that ends last.
+    /// Returns the time on the timeline at which the last track ends.
     pub fn end_s(&self) -> f64 {
-        let video_track = self.video_track.iter().map(|video_track| video_track.timing.end_s());
-        video_track
-            .chain(self.audio_tracks.iter().map(|audio_track| audio_track.end_s))
-            .fold(self.length_s, f64::max)
+        let video_end = self.video_track.iter().map(|track| track.timing.end_s());
+        let audio_ends = self.audio_tracks.iter().map(|track| track.end_s);
+        video_end.chain(audio_ends).fold(self.duration_s, f64::max)
     }
 
-    /// What a trim has removed at the beginning.
+    /// Returns how much a trim has removed from the start.
     pub fn skipped_s(&self) -> f64 {
         self.trim.map_or(0.0, |trim| trim.start_s)
     }
 
-    /// Of the picture if there is one.
-    pub fn duration_s(&self) -> f64 {
-        self.video_track.as_ref().map_or(self.length_s, |video_track| video_track.timing.duration_s)
+    /// Returns the duration of the video track, or that of the audio if there is no video.
+    pub fn video_duration_s(&self) -> f64 {
+        self.video_track.as_ref().map_or(self.duration_s, |track| track.timing.duration_s)
     }
 
-    /// Leaves only the picture and the first audio track. Returns whether there was more.
+    /// Iterates over the video stream and then the audio streams.
+    pub(crate) fn media_streams(&self) -> impl Iterator<Item = &Stream> {
+        let video = self.video_track.iter().map(|track| &track.stream);
+        video.chain(self.audio_tracks.iter().map(|track| &track.stream))
+    }
+
+    /// Iterates over the video, audio and subtitle streams, in this order.
+    pub(crate) fn streams(&self) -> impl Iterator<Item = &Stream> {
+        self.media_streams().chain(self.subtitles.iter().map(|track| &track.stream))
+    }
+
+    /// Keeps only the video and the first audio track, and returns whether anything was dropped.
     pub fn drop_extra_tracks(&mut self) -> bool {
-        let has_more = self.audio_tracks.len() > 1 || !self.subtitles.is_empty();
+        if self.audio_tracks.len() <= 1 && self.subtitles.is_empty() {
+            return false;
+        }
         self.audio_tracks.truncate(1);
         self.subtitles.clear();
         let warning = "Subtitles and further audio tracks are left out: one of them is damaged.";
-        self.warnings.extend(has_more.then(|| warning.to_owned()));
-        has_more
+        self.warnings.push(warning.to_owned());
+        true
     }
 }
 
+/// The part of the source that is kept, as [`Source::apply_trim`] has determined it.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Trim {
+    /// The time in the untrimmed source that is now 0.
+    pub start_s: f64,
+    /// The duration that is kept, or `None` if the source is kept to its end.
+    pub duration_s: Option<f64>,
+    /// Earlier frames are dropped. This is negative if the trim starts in the middle of a frame.
+    pub first_frame_s: f64,
+}
+
+impl Trim {
+    /// Returns the interval in which the kept frames start, allowing for rounded timestamps.
+    pub(crate) fn frames_s(&self) -> Range<f64> {
+        const OPEN_END_S: f64 = 1e9;
+        let end_s = self.duration_s.map_or(OPEN_END_S, |duration_s| duration_s - ROUNDING_S);
+        self.first_frame_s - ROUNDING_S..end_s
+    }
+}
+
+/// Identifies a stream in the source file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stream {
-    /// As ffmpeg counts the streams of the file.
+    /// ffmpeg's stream index.
     pub index: usize,
-    /// The container's own number, such as the PID of a transport stream.
+    /// The container's own id for the stream, such as an MPEG-TS PID or an MP4 track id.
     pub id: Option<u32>,
     pub time_base: TimeBase,
 }
 
+/// The dimensions of a frame, in pixels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Size {
     pub width: u32,
@@ -93,73 +131,88 @@ impl Size {
         u64::from(self.width) * u64::from(self.height)
     }
 
-    /// The number in a name such as 720p, also for portrait.
+    /// Returns the shorter side, which is the number in a name such as 720p, even in portrait.
     pub fn lines(self) -> u32 {
         self.width.min(self.height)
     }
+
+    /// Multiplies both sides by `factor`, and rounds them to even numbers.
+    pub(crate) fn scale(self, factor: f64) -> Self {
+        Self {
+            width: round_to_even(f64::from(self.width) * factor),
+            height: round_to_even(f64::from(self.height) * factor),
+        }
+    }
+}
+
+/// Rounds a width or height to an even number of at least 2, as 4:2:0 subsampling requires.
+pub(crate) fn round_to_even(value: f64) -> u32 {
+    ((value / 2.0).round_ties_even() * 2.0).max(2.0) as u32
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct VideoTrack {
     pub stream: Stream,
-    /// After rotation, before the pixel aspect.
+    /// The frame size after rotation, but before the pixel aspect ratio is applied.
     pub size: Size,
-    /// Width divided by height of a pixel.
+    /// The width of a pixel divided by its height, which ffmpeg calls SAR.
     pub pixel_aspect: Rational64,
-    /// Rotated or mirrored.
-    pub is_turned: bool,
+    /// The container asks players to rotate or mirror the video.
+    pub has_display_matrix: bool,
     pub colours: Colours,
-    /// Also if the header leaves it open. Then ffmpeg checks each frame.
+    /// This is also set if the header leaves it open, because ffmpeg then checks each frame.
     pub may_be_interlaced: bool,
     pub timing: Timing,
     pub projection: Option<Projection>,
-    /// Two views in one picture: `stereo_mode` of Google's Spherical Video V2.
+    /// How 3D video packs two views into a frame, as defined by Google's Spherical Video V2.
     pub stereo_mode: Option<u8>,
 }
 
 impl VideoTrack {
-    /// Width divided by height, as a player shows it.
-    pub fn shape(&self) -> f64 {
-        f64::from(self.size.width) * float(self.pixel_aspect) / f64::from(self.size.height)
+    /// Returns the width divided by the height as a player shows them, which ffmpeg calls DAR.
+    pub fn display_aspect(&self) -> f64 {
+        f64::from(self.size.width) * to_f64(self.pixel_aspect) / f64::from(self.size.height)
     }
 
-    /// The pixel aspect that keeps the shape at another size. Square pixels stay square, although
-    /// the size is rounded.
+    /// Returns the pixel aspect ratio that preserves the display aspect ratio at another size.
+    /// Square pixels stay square, even though rounding the size distorts the frame slightly.
     pub fn pixel_aspect_at(&self, size: Size) -> f64 {
-        let exact = self.shape() * f64::from(size.height) / f64::from(size.width);
-        if self.pixel_aspect == 1.into() { 1.0 } else { exact }
+        if self.pixel_aspect == Rational64::ONE {
+            return 1.0;
+        }
+        self.display_aspect() * f64::from(size.height) / f64::from(size.width)
     }
 
-    /// The even size that fits into a 16:9 frame of `height` lines, rotated for portrait. It never
-    /// enlarges. Without `height` the limit is 4K: players refuse larger H.264.
+    /// Returns the size at which the video fits into a 16:9 box of this height, or into 4K if there
+    /// is none. The box is rotated for portrait video, and the video is never upscaled.
     pub fn fit(&self, height: Option<u32>) -> Size {
-        let [width, tall, limit] =
-            [self.size.width, self.size.height, height.unwrap_or(2160)].map(f64::from);
-        let scale = (limit / width.min(tall)).min(limit * 16.0 / 9.0 / width.max(tall)).min(1.0);
-        Size { width: even(width * scale), height: even(tall * scale) }
+        let box_height = f64::from(height.unwrap_or(DEFAULT_MAX_HEIGHT));
+        let box_width = box_height * 16.0 / 9.0;
+        let short_side = f64::from(self.size.lines());
+        let long_side = f64::from(self.size.width.max(self.size.height));
+
+        let factor = (box_height / short_side).min(box_width / long_side);
+        self.size.scale(factor.min(1.0))
     }
 }
 
-/// The nearest even number, at least 2.
-pub(crate) fn even(value: f64) -> u32 {
-    ((value / 2.0).round_ties_even() * 2.0).max(2.0) as u32
-}
-
-/// When frames are shown.
+/// A summary of when the frames of a video track are presented.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Timing {
-    /// Frames per second; the average unless `is_constant`.
+    /// The number of frames per second, which is an average if the frame rate is variable.
     pub rate: Rational64,
-    /// Whether all distances are 1 / `rate`, apart from rounding.
+    /// All frames are `1 / rate` apart, except for rounding.
     pub is_constant: bool,
     pub frames: u64,
-    /// Of the first frame, on the timeline.
+    /// The time of the first frame on the timeline.
     pub start_s: f64,
     pub duration_s: f64,
+    /// The duration of the last frame.
     pub last_frame_s: f64,
+    /// The longest time for which any frame stays on screen.
     pub longest_frame_s: f64,
-    /// False for a raw stream whose frames have no duration. They follow each other at `rate`.
-    pub has_stamps: bool,
+    /// This is false for a raw stream whose frames have no duration. They are played at `rate`.
+    pub has_timestamps: bool,
 }
 
 impl Timing {
@@ -167,41 +220,48 @@ impl Timing {
         self.start_s + self.duration_s
     }
 
-    /// Ticks per second of the results. At a constant rate each frame lasts a whole number of them.
+    /// Returns the ticks per second of the outputs. A constant rate such as 24000/1001 uses its
+    /// numerator, so that each frame lasts a whole number of ticks.
     pub fn timescale(&self) -> u32 {
-        let rate = *self.rate.numer();
-        let is_uneven = self.is_constant && CLOCK % rate != 0 && rate >= 10_000;
-        (if is_uneven { rate } else { CLOCK }) as u32
+        let numerator = *self.rate.numer();
+        let needs_own_timescale =
+            self.is_constant && DEFAULT_TIMESCALE % numerator != 0 && numerator >= 10_000;
+        let timescale = if needs_own_timescale { numerator } else { DEFAULT_TIMESCALE };
+        timescale as u32
     }
 
+    /// Returns the time base of the outputs.
     pub fn clock(&self) -> TimeBase {
         TimeBase::per_second(self.timescale())
     }
 
+    /// Returns the frame rate that the encoder is configured with.
     pub fn encoder_rate(&self) -> Rational64 {
         self.rate.min(MAX_ENCODER_RATE.into())
     }
 
     pub fn allows_b_frames(&self) -> bool {
-        float(self.rate) >= SLOW && !self.has_long_frames()
+        to_f64(self.rate) >= MIN_RATE_FOR_B_FRAMES && !self.has_long_frames()
     }
 
+    /// Returns whether a frame stays on screen for more than a second, as in a slide show.
     pub fn has_long_frames(&self) -> bool {
         self.longest_frame_s > LONG_FRAME_S
     }
 }
 
+/// The colour properties of a video track. What the file leaves open is filled in as players do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Colours {
     pub is_rgb: bool,
     pub is_full_range: bool,
     pub matrix: Matrix,
-    /// As ffmpeg names them.
+    /// ffmpeg's name for the colour primaries, such as `bt709`.
     pub primaries: String,
     pub transfer: Transfer,
 }
 
-/// From YUV to RGB (ITU-T H.273).
+/// The matrix coefficients that convert between YUV and RGB (ITU-T H.273).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Matrix {
     Bt709,
@@ -214,32 +274,57 @@ pub enum Matrix {
 }
 
 impl Matrix {
-    pub const ALL: [Self; 7] = {
+    /// Looks up a matrix by its [`name`](Self::name).
+    pub(crate) fn from_name(name: &str) -> Option<Self> {
         use Matrix::*;
-        [Bt709, Fcc, Bt470bg, Smpte170m, Smpte240m, Bt2020Nc, Bt2020C]
-    };
+        let matrices = [Bt709, Fcc, Bt470bg, Smpte170m, Smpte240m, Bt2020Nc, Bt2020C];
+        matrices.into_iter().find(|matrix| matrix.name() == name)
+    }
 
-    /// What players assume if a file names none: BT.709 for HD, BT.601 for SD.
-    pub fn assumed(size: Size) -> Self {
+    /// Guesses the matrix of an untagged file as players do: BT.709 for HD, and BT.601 for SD.
+    pub fn guess(size: Size) -> Self {
         let is_hd = size.width.max(size.height) >= 1280 || size.lines() > 576;
         if is_hd { Self::Bt709 } else { Self::Smpte170m }
     }
 
-    /// Its names in ffprobe and tags, in the filter `scale`, and in the filter `zscale`.
-    pub fn names(self) -> [&'static str; 3] {
+    /// Returns the name that ffprobe prints and that ffmpeg accepts as a colour tag.
+    pub fn name(self) -> &'static str {
         match self {
-            Self::Bt709 => ["bt709", "bt709", "709"],
-            Self::Fcc => ["fcc", "fcc", "fcc"],
-            Self::Bt470bg => ["bt470bg", "bt470", "470bg"],
-            Self::Smpte170m => ["smpte170m", "smpte170m", "170m"],
-            // Its number, because ffmpeg 5 misspells the name.
-            Self::Smpte240m => ["smpte240m", "smpte240m", "7"],
-            Self::Bt2020Nc => ["bt2020nc", "bt2020", "2020_ncl"],
-            Self::Bt2020C => ["bt2020c", "bt2020", "2020_cl"],
+            Self::Bt709 => "bt709",
+            Self::Fcc => "fcc",
+            Self::Bt470bg => "bt470bg",
+            Self::Smpte170m => "smpte170m",
+            Self::Smpte240m => "smpte240m",
+            Self::Bt2020Nc => "bt2020nc",
+            Self::Bt2020C => "bt2020c",
+        }
+    }
+
+    /// Returns the name that the `scale` filter accepts.
+    pub fn scale_name(self) -> &'static str {
+        match self {
+            Self::Bt470bg => "bt470",
+            Self::Bt2020Nc | Self::Bt2020C => "bt2020",
+            _ => self.name(),
+        }
+    }
+
+    /// Returns the name that the `zscale` filter accepts.
+    pub fn zscale_name(self) -> &'static str {
+        match self {
+            Self::Bt709 => "709",
+            Self::Fcc => "fcc",
+            Self::Bt470bg => "470bg",
+            Self::Smpte170m => "170m",
+            // ffmpeg 5 misspells this name, so its number is used.
+            Self::Smpte240m => "7",
+            Self::Bt2020Nc => "2020_ncl",
+            Self::Bt2020C => "2020_cl",
         }
     }
 }
 
+/// The transfer function. Only those of HDR need to be told apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Transfer {
     Sdr,
@@ -247,19 +332,19 @@ pub enum Transfer {
     Hlg,
 }
 
-/// How a 360° picture maps to the sphere, with the fields of Google's Spherical Video V2.
+/// How a 360° video maps to the sphere, with the fields of Google's Spherical Video V2.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Projection {
-    /// Yaw, pitch and roll, degrees.
+    /// The yaw, pitch and roll, in degrees.
     pub pose: [i32; 3],
     pub mapping: Mapping,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Mapping {
-    /// The shares of the sphere that are missing at the top, bottom, left and right, in 1/2³².
+    /// `bounds` are the fractions cropped from the top, bottom, left and right, in units of 2⁻³².
     Equirectangular { bounds: [u32; 4] },
-    /// Pixels around each face.
+    /// `padding` is the number of pixels around each face.
     Cubemap { padding: u32 },
 }
 
@@ -267,40 +352,41 @@ pub enum Mapping {
 pub struct AudioTrack {
     pub stream: Stream,
     pub label: Label,
-    /// As ffmpeg names it.
+    /// ffmpeg's name for the codec, such as `aac`.
     pub codec: String,
     pub channels: u32,
     pub sample_rate: u32,
-    /// Of its first packet, on the timeline.
+    /// The time of the first packet on the timeline.
     pub start_s: f64,
     pub end_s: f64,
-    /// Its timestamps advance far more slowly than its samples, so most samples are dropped.
+    /// The timestamps advance far more slowly than the samples, so most samples are dropped.
     pub has_overlapping_packets: bool,
 }
 
 impl AudioTrack {
-    /// The sample rate of the results.
+    /// Returns the sample rate of the outputs, in Hz.
     pub fn output_rate(&self) -> u32 {
         if self.sample_rate == 44_100 { 44_100 } else { 48_000 }
     }
 
-    /// Old phones put up to 50 frames of AMR into one packet. Inside a video, ffmpeg decodes only
-    /// the first, so the stream must be copied to a file of its own.
+    /// AMR must be copied to a file of its own before it is decoded. Old phones put up to 50 frames
+    /// into one packet, and inside a video file ffmpeg decodes only the first of them.
     pub fn is_amr(&self) -> bool {
         self.codec.starts_with("amr")
     }
 }
 
+/// A track of text subtitles.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Subtitles {
     pub stream: Stream,
     pub label: Label,
 }
 
-/// How a player offers a track.
+/// The metadata with which a player lists a track in its menu.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Label {
-    /// Three letters of ISO 639-2.
+    /// A three-letter ISO 639-2 code.
     pub language: Option<String>,
     pub title: Option<String>,
     pub is_default: bool,
@@ -308,20 +394,15 @@ pub struct Label {
 }
 
 impl Label {
+    /// Returns the track's language if ISO 639 defines its code.
     pub(crate) fn known_language(&self) -> Option<Language> {
-        // Matroska uses the bibliographic codes of ISO 639-2. These are all that differ.
-        const BIBLIOGRAPHIC: &str = "alb:sqi arm:hye baq:eus bur:mya chi:zho cze:ces dut:nld \
-            fre:fra geo:kat ger:deu gre:ell ice:isl mac:mkd mao:mri may:msa per:fas rum:ron \
-            slo:slk tib:bod wel:cym";
-        let code = self.language.as_deref()?;
-        let mut pairs = BIBLIOGRAPHIC.split(' ').filter_map(|pair| pair.split_once(':'));
-        Language::from_639_3(pairs.find(|pair| pair.0 == code).map_or(code, |pair| pair.1))
+        find_language(self.language.as_deref()?)
     }
 }
 
+/// A chapter mark on the timeline. The chapter lasts until the next mark.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Chapter {
-    /// On the timeline.
     pub start_s: f64,
     pub title: String,
 }
