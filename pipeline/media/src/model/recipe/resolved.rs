@@ -1,0 +1,147 @@
+//! A recipe after validation. Ingest stores it in the job's plan, and all later steps read it from
+//! there, so a change to the recipe's file cannot affect a running job.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::model::edits::Edits;
+
+/// A valid recipe with all defaults filled in.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Recipe {
+    /// The file name without `.yaml`.
+    pub name: String,
+    /// The recipe's title in the web app's menu.
+    pub summary: String,
+    /// There is always at least one output.
+    pub outputs: Vec<Output>,
+    /// In a job's plan, these include the edits of the job itself.
+    pub edits: Edits,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Output {
+    /// The name of the output's main file.
+    pub name: String,
+    pub kind: Kind,
+}
+
+/// The kind of an output, with its settings.
+///
+/// A height is that of the 16:9 box into which the video is fitted. An output whose `audio` is
+/// `None` is muted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Kind {
+    Transcode {
+        height: Option<u32>,
+        excerpt: Option<Excerpt>,
+        video: VideoSettings,
+        audio: Option<AudioSettings>,
+    },
+    Hls {
+        heights: Vec<u32>,
+        /// There is one entry for each codec, and H.264 comes first.
+        videos: Vec<VideoSettings>,
+        audio: Option<AudioSettings>,
+    },
+    Audio {
+        audio: AudioSettings,
+    },
+    Poster {
+        height: Option<u32>,
+    },
+    ContactSheet {
+        grid: Grid,
+    },
+    Thumbnails {
+        every_s: u32,
+        grid: Grid,
+    },
+    Captions {
+        /// The language is detected if this is `None`.
+        language: Option<String>,
+    },
+}
+
+impl Kind {
+    /// Returns the value of `kind` in a recipe's file.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Transcode { .. } => "transcode",
+            Self::Hls { .. } => "hls",
+            Self::Audio { .. } => "audio",
+            Self::Poster { .. } => "poster",
+            Self::ContactSheet { .. } => "contact_sheet",
+            Self::Thumbnails { .. } => "thumbnails",
+            Self::Captions { .. } => "captions",
+        }
+    }
+
+    pub(super) fn find_av1_preset(&self) -> Option<&str> {
+        let videos = match self {
+            Self::Transcode { video, .. } => std::slice::from_ref(video),
+            Self::Hls { videos, .. } => videos,
+            _ => &[],
+        };
+        videos.iter().find(|video| video.codec == Codec::Av1).map(|video| video.preset.as_str())
+    }
+}
+
+/// A clip that lasts `seconds`, and starts after `start_percent` of the video's duration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Excerpt {
+    pub seconds: u32,
+    pub start_percent: u32,
+}
+
+/// The layout of a sheet of stills, each of which is `tile_width` pixels wide.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Grid {
+    pub columns: u32,
+    pub rows: u32,
+    pub tile_width: u32,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Effect {
+    #[default]
+    None,
+    Grayscale,
+    Edges,
+}
+
+/// H.264 is encoded by x264, and AV1 by SVT-AV1.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum Codec {
+    #[default]
+    H264,
+    Av1,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VideoSettings {
+    pub codec: Codec,
+    pub effect: Effect,
+    /// The encoder's own name for the preset, such as `veryfast` or `7`.
+    pub preset: String,
+    /// The constant rate factor, on the encoder's own scale.
+    pub crf: u32,
+    /// The encoder threads of an unchunked transcode. The recipe fixes their number, because the
+    /// output bytes depend on it.
+    pub threads: u32,
+}
+
+/// The settings with which each audio track is encoded as AAC.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AudioSettings {
+    pub bitrate_kbps: u32,
+}
+
+impl AudioSettings {
+    pub(crate) const DEFAULT_KBPS: u32 = 128;
+}
