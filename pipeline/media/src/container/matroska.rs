@@ -1,12 +1,14 @@
-//! The structure of Matroska and WebM files (RFC 9559): the header, the clusters and the cues.
+//! Locates the header, the clusters and the cues of Matroska and WebM files (RFC 9559).
 //!
-//! The header and any run of clusters are a valid file. ffmpeg reads everything else.
+//! The header followed by any run of clusters is a valid file, so what is inside the clusters can
+//! be left to ffmpeg.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use crate::probe::index::ReadAt;
-use crate::{BadVideo, MediaError};
+use super::bytes::{ReadAt, read_up_to};
+use crate::error::{BadVideo, MediaError};
+use crate::model::time::MAX_TICKS;
 
 const EBML: u64 = 0x1A45_DFA3;
 const SEGMENT: u64 = 0x1853_8067;
@@ -25,168 +27,207 @@ const CUE_TRACK_POSITIONS: u64 = 0xB7;
 const CUE_DURATION: u64 = 0xB2;
 const CUE_TRACK: u64 = 0xF7;
 const CUE_CLUSTER_POSITION: u64 = 0xF1;
-/// The beginning of a segment of unknown size.
+
+/// These bytes start a `Segment` element of unknown size.
 const OPEN_SEGMENT: [u8; 5] = [0x18, 0x53, 0x80, 0x67, 0xFF];
+/// An element's id takes up to 4 bytes, and its size up to 8.
+const MAX_HEADER_BYTES: u64 = 12;
 const MAX_ELEMENT_BYTES: u64 = 64 << 20;
 
-fn invalid(what: &str) -> MediaError {
-    BadVideo(format!("The index of the Matroska file cannot be used: {what}.")).into()
-}
-
-/// The id of the element that begins with these bytes, the size of its content if it is known, and
-/// the bytes after both (RFC 8794, 4).
-fn split_element(bytes: &[u8]) -> Option<(u64, Option<u64>, &[u8])> {
-    let length =
-        |bytes: &[u8]| Some(bytes.first()?.leading_zeros() as usize + 1).filter(|n| *n <= 8);
-    let (id, rest) = bytes.split_at_checked(length(bytes)?)?;
-    let (size, rest) = rest.split_at_checked(length(rest)?)?;
-    let unknown = (1 << (7 * size.len())) - 1;
-    Some((number(id), Some(number(size) & unknown).filter(|size| *size != unknown), rest))
-}
-
-fn number(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte))
-}
-
-/// The id and the content of each element.
-fn children(mut rest: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
-    std::iter::from_fn(move || {
-        let (id, size, after) = split_element(rest)?;
-        let (content, after) = after.split_at_checked(size? as usize)?;
-        rest = after;
-        Some((id, content))
-    })
-}
-
-fn field(parent: &[u8], id: u64) -> Option<u64> {
-    children(parent).find(|child| child.0 == id).map(|child| number(child.1))
-}
-
-/// The children of an element that is given with its id and size.
-fn inside(element: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
-    children(element).flat_map(|(_, content)| children(content))
-}
-
-/// The id of the element at `position`, and where its content is. That of unknown size is empty, so
-/// that its children come next.
-fn element(file: &mut dyn ReadAt, position: u64) -> Result<Option<(u64, Range<u64>)>, MediaError> {
-    let size = file.size();
-    let bytes = file.read(position.min(size)..position.saturating_add(12).min(size))?;
-    Ok(split_element(&bytes).map(|(id, content_bytes, rest)| {
-        let start = position + (bytes.len() - rest.len()) as u64;
-        (id, start..start + content_bytes.unwrap_or(0))
-    }))
-}
-
-/// An entry of the file's index. Times are ticks of its stream.
+/// An entry of the file's seek index. Times are in the time base of its stream.
 pub struct CuePoint {
     pub time: i64,
-    /// Muxers write it for subtitles.
+    /// Muxers write a duration for subtitles.
     pub duration: Option<i64>,
-    /// Where its cluster begins in the file.
+    /// The byte offset of the cluster in the file.
     pub position: u64,
 }
 
-/// With this limit no sum of a few timestamps overflows.
-fn read_ticks(parent: &[u8], id: u64) -> Option<i64> {
-    field(parent, id).filter(|ticks| *ticks < 1 << 56).map(u64::cast_signed)
-}
-
+/// The layout of a Matroska file. The methods fail if the file cannot be read, or if an element
+/// that they need is misplaced, truncated or too large.
 pub struct Matroska {
-    /// Where the content of the segment is.
+    /// The byte range of the `Segment` element's content, to which stored offsets are relative.
     segment: Range<u64>,
+    /// The byte offset of the first cluster.
     pub first_cluster: u64,
-    /// Where elements begin, by their ids.
+    /// The byte offsets of the top-level elements, by id.
     positions: BTreeMap<u64, u64>,
 }
 
 impl Matroska {
-    /// `None` if the file has another format.
+    /// Locates the top-level elements, or returns `None` if the file has another format.
     pub fn read(file: &mut dyn ReadAt) -> Result<Option<Self>, MediaError> {
-        let Some((EBML, ebml)) = element(file, 0)? else { return Ok(None) };
-        let Some((SEGMENT, segment)) = element(file, ebml.end)? else { return Ok(None) };
+        let Some((EBML, ebml)) = locate_element(file, 0)? else { return Ok(None) };
+        let Some((SEGMENT, segment)) = locate_element(file, ebml.end)? else { return Ok(None) };
+
+        let mut positions = BTreeMap::from([(EBML, 0)]);
         let mut position = segment.start;
-        let positions = [(EBML, 0)].into();
-        let mut found = Self { segment, first_cluster: 0, positions };
         loop {
-            let (id, content) = element(file, position)?.ok_or_else(|| invalid("it is damaged"))?;
+            let (id, content) =
+                locate_element(file, position)?.ok_or_else(|| reject_index("it is damaged"))?;
             if id == CLUSTER {
                 break;
             }
             if [SEEK_HEAD, INFO, TRACKS, CHAPTERS, CUES].contains(&id) {
-                found.positions.entry(id).or_insert(position);
+                positions.entry(id).or_insert(position);
             }
             position = content.end;
         }
-        found.first_cluster = position;
-        // The first seek head can name a second one.
-        for _ in 0..2 {
-            let seek_head = found.whole(file, SEEK_HEAD)?;
-            for (_, seek) in inside(&seek_head) {
-                if let Some((id, offset)) = field(seek, SEEK_ID).zip(field(seek, SEEK_POSITION)) {
-                    found.positions.insert(id, found.segment.start.saturating_add(offset));
-                }
-            }
-        }
-        Ok(Some(found))
+
+        let mut matroska = Self { segment, first_cluster: position, positions };
+        matroska.follow_seek_head(file)?;
+        // The first seek head can point to a second one.
+        matroska.follow_seek_head(file)?;
+        Ok(Some(matroska))
     }
 
-    /// An element with its id and size. Empty if the file has none.
-    fn whole(&self, file: &mut dyn ReadAt, id: u64) -> Result<Vec<u8>, MediaError> {
-        let Some(&position) = self.positions.get(&id) else { return Ok(Vec::new()) };
-        match element(file, position)? {
-            Some((found, Range { end, .. }))
-                if found == id && end <= file.size().min(position + MAX_ELEMENT_BYTES) =>
-            {
-                Ok(file.read(position..end)?)
-            }
-            _ => Err(invalid("an element is missing")),
-        }
+    /// Reads what a demuxer needs in front of the clusters.
+    pub fn read_header(&self, file: &mut dyn ReadAt) -> Result<Vec<u8>, MediaError> {
+        let ebml = self.read_element(file, EBML)?;
+        let info = self.read_element(file, INFO)?;
+        let tracks = self.read_element(file, TRACKS)?;
+        Ok([ebml, OPEN_SEGMENT.into(), info, tracks].concat())
     }
 
-    /// What a decoder needs before the clusters.
-    pub fn header(&self, file: &mut dyn ReadAt) -> Result<Vec<u8>, MediaError> {
-        let ebml = self.whole(file, EBML)?;
-        let info = self.whole(file, INFO)?;
-        Ok([ebml, OPEN_SEGMENT.into(), info, self.whole(file, TRACKS)?].concat())
+    /// Reads the `Chapters` element, if any, in a form that can be appended to the header.
+    pub fn read_chapters(&self, file: &mut dyn ReadAt) -> Result<Vec<u8>, MediaError> {
+        self.read_element(file, CHAPTERS)
     }
 
-    pub fn chapters(&self, file: &mut dyn ReadAt) -> Result<Vec<u8>, MediaError> {
-        self.whole(file, CHAPTERS)
-    }
-
-    /// The cue points of each stream, in ffmpeg's order of streams.
-    pub fn cues(&self, file: &mut dyn ReadAt) -> Result<Vec<Vec<CuePoint>>, MediaError> {
+    /// Reads the cue points of each stream, in ffmpeg's order of streams.
+    pub fn read_cues(&self, file: &mut dyn ReadAt) -> Result<Vec<Vec<CuePoint>>, MediaError> {
         if self.segment.end > file.size() {
-            return Err(invalid("the file is cut off"));
+            return Err(reject_index("the file is cut off"));
         }
-        let tracks = self.whole(file, TRACKS)?;
-        let cues = self.whole(file, CUES)?;
-        let mut by_track = BTreeMap::<_, Vec<_>>::new();
-        for (_, point) in inside(&cues) {
-            let time = read_ticks(point, CUE_TIME);
-            for (_, place) in children(point).filter(|child| child.0 == CUE_TRACK_POSITIONS) {
-                let cluster = field(place, CUE_CLUSTER_POSITION)
-                    .map(|at| self.segment.start.saturating_add(at));
-                let Some((time, position)) = time.zip(cluster) else { continue };
-                let cue = CuePoint { time, duration: read_ticks(place, CUE_DURATION), position };
-                by_track.entry(field(place, CUE_TRACK)).or_default().push(cue);
+        let tracks = self.read_element(file, TRACKS)?;
+        let cues = self.read_element(file, CUES)?;
+
+        let mut cues_by_track = BTreeMap::<_, Vec<_>>::new();
+        for (_, point) in parse_elements(strip_header(&cues)) {
+            let Some(time) = find_ticks(point, CUE_TIME) else { continue };
+            for entry in find_children(point, CUE_TRACK_POSITIONS) {
+                let Some(offset) = find_uint(entry, CUE_CLUSTER_POSITION) else { continue };
+                cues_by_track.entry(find_uint(entry, CUE_TRACK)).or_default().push(CuePoint {
+                    time,
+                    duration: find_ticks(entry, CUE_DURATION),
+                    position: self.segment.start.saturating_add(offset),
+                });
             }
         }
-        let entries = inside(&tracks).filter(|child| child.0 == TRACK_ENTRY);
-        Ok(entries
-            .map(|(_, entry)| by_track.remove(&field(entry, TRACK_NUMBER)).unwrap_or_default())
+
+        Ok(find_children(strip_header(&tracks), TRACK_ENTRY)
+            .map(|track| cues_by_track.remove(&find_uint(track, TRACK_NUMBER)).unwrap_or_default())
             .collect())
     }
 
-    /// The positions of all clusters. It reads all over the file.
-    pub fn clusters(&self, file: &mut dyn ReadAt) -> Result<Vec<u64>, MediaError> {
+    /// Returns the byte offsets of all clusters. It reads once for each, so it suits local files.
+    pub fn locate_clusters(&self, file: &mut dyn ReadAt) -> Result<Vec<u64>, MediaError> {
         let mut clusters = Vec::new();
         let mut position = self.first_cluster;
-        while let Some((id, content)) = element(file, position)? {
-            clusters.extend((id == CLUSTER).then_some(position));
+        while let Some((id, content)) = locate_element(file, position)? {
+            if id == CLUSTER {
+                clusters.push(position);
+            }
             position = content.end;
         }
         Ok(clusters)
     }
+
+    /// Records the positions that the seek head lists, which include elements after the clusters.
+    fn follow_seek_head(&mut self, file: &mut dyn ReadAt) -> Result<(), MediaError> {
+        let seek_head = self.read_element(file, SEEK_HEAD)?;
+        for (_, seek) in parse_elements(strip_header(&seek_head)) {
+            if let Some(id) = find_uint(seek, SEEK_ID)
+                && let Some(offset) = find_uint(seek, SEEK_POSITION)
+            {
+                self.positions.insert(id, self.segment.start.saturating_add(offset));
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads a top-level element including its header. The result is empty if the file has none.
+    fn read_element(&self, file: &mut dyn ReadAt, id: u64) -> Result<Vec<u8>, MediaError> {
+        let Some(&position) = self.positions.get(&id) else { return Ok(Vec::new()) };
+        if let Some((actual_id, content)) = locate_element(file, position)?
+            && actual_id == id
+            && content.end <= file.size().min(position + MAX_ELEMENT_BYTES)
+        {
+            return Ok(file.read(position..content.end)?);
+        }
+        Err(reject_index("an element is missing"))
+    }
+}
+
+fn reject_index(reason: &str) -> MediaError {
+    BadVideo(format!("The index of the Matroska file cannot be used: {reason}.")).into()
+}
+
+/// Returns the id of the element at `position` and the byte range of its content. An element of
+/// unknown size counts as empty, so that a scan continues with its children.
+fn locate_element(
+    file: &mut dyn ReadAt,
+    position: u64,
+) -> Result<Option<(u64, Range<u64>)>, MediaError> {
+    let bytes = read_up_to(file, position, MAX_HEADER_BYTES)?;
+    let Some((header, rest)) = split_header(&bytes) else { return Ok(None) };
+    let start = position + (bytes.len() - rest.len()) as u64;
+    Ok(Some((header.id, start..start + header.content_bytes.unwrap_or(0))))
+}
+
+struct ElementHeader {
+    id: u64,
+    /// A muxer that cannot seek back leaves the size unknown.
+    content_bytes: Option<u64>,
+}
+
+/// Parses an element's header, and returns it with the bytes that follow.
+fn split_header(bytes: &[u8]) -> Option<(ElementHeader, &[u8])> {
+    let (id, rest) = split_vint(bytes)?;
+    let (size, rest) = split_vint(rest)?;
+
+    // Each byte contributes 7 bits to the size. If all of them are set, the size is unknown.
+    let value_mask = (1 << (7 * size.len())) - 1;
+    let size = parse_uint(size) & value_mask;
+    let content_bytes = (size != value_mask).then_some(size);
+    Some((ElementHeader { id: parse_uint(id), content_bytes }, rest))
+}
+
+/// Splits off a variable-size integer, whose leading zero bits give its length (RFC 8794, 4).
+fn split_vint(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let length = bytes.first()?.leading_zeros() as usize + 1;
+    if length > 8 {
+        return None;
+    }
+    bytes.split_at_checked(length)
+}
+
+fn parse_uint(bytes: &[u8]) -> u64 {
+    bytes.iter().fold(0, |value, byte| value << 8 | u64::from(*byte))
+}
+
+/// Iterates over the id and content of consecutive elements, until one is incomplete.
+fn parse_elements(mut bytes: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
+    std::iter::from_fn(move || {
+        let (header, rest) = split_header(bytes)?;
+        let (content, rest) = rest.split_at_checked(header.content_bytes? as usize)?;
+        bytes = rest;
+        Some((header.id, content))
+    })
+}
+
+fn strip_header(element: &[u8]) -> &[u8] {
+    split_header(element).map_or(&[], |(_, content)| content)
+}
+
+fn find_children(parent: &[u8], id: u64) -> impl Iterator<Item = &[u8]> {
+    parse_elements(parent).filter(move |(child_id, _)| *child_id == id).map(|(_, content)| content)
+}
+
+fn find_uint(parent: &[u8], id: u64) -> Option<u64> {
+    find_children(parent, id).next().map(parse_uint)
+}
+
+fn find_ticks(parent: &[u8], id: u64) -> Option<i64> {
+    find_uint(parent, id).filter(|ticks| *ticks < MAX_TICKS).map(u64::cast_signed)
 }

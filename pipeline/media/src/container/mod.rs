@@ -1,2 +1,15 @@
+//! Reads and writes the structure of container files, without decoding anything.
+//!
+//! [`mp4`] and [`matroska`] read a file's index through [`ReadAt`], which tells where each
+//! [`Packet`] is. That is enough to describe a [`Slice`], the small file from which a task decodes
+//! its chunk. [`mp4`] also writes the headers of all MP4 and CMAF outputs.
+//!
+//! These parsers read untrusted uploads, so they must limit what they allocate and never panic.
+
+mod bytes;
 pub mod matroska;
 pub mod mp4;
+mod packet;
+
+pub use bytes::{InMemory, ReadAt, Slice};
+pub use packet::Packet;

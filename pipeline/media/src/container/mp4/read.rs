@@ -1,96 +1,96 @@
-//! Reads the index of a file: the sample tables, and the fragments if it has some.
+//! Reads the index of a file, which is its `moov` box and the `moof` boxes of any fragments.
 
 use std::ops::Range;
 
-use mp4_atom::{
-    Atom, Co64, Ctts, Decode, Elst, Header, Mdhd, Moof, Mvex, Mvhd, Stco, Stsc, Stss, Stsz,
-    StszSamples, Stts, Tkhd,
-};
+use mp4_atom::{Atom, Decode, Header, Moof, Mvex, Mvhd, Traf, Trex};
 
-use super::{NOT_KEY, Sample, children, decode, find, sample_entry};
-use crate::model::time::TimeBase;
-use crate::probe::ffprobe::Packet;
-use crate::probe::index::ReadAt;
-use crate::{BadVideo, MediaError};
+use super::boxes::{FourCc, decode, decode_required, parse_boxes, reject_index};
+use super::sample::{NON_SYNC_SAMPLE, Sample};
+use super::track::Track;
+use crate::container::bytes::{ReadAt, read_up_to};
+use crate::error::MediaError;
+use crate::model::time::{MAX_TICKS, TimeBase};
 
-/// Two days of 30 frames per second with audio have 13 million samples, in an index of 190 MB.
+/// Two days at 30 frames per second with audio have 13 million samples, in an index of 190 MB.
 const MAX_SAMPLES: usize = 16_000_000;
-const MAX_TRACKS: usize = 1000;
 const MAX_INDEX_BYTES: u64 = 256 << 20;
-/// The tables of PCM count single samples. So many of them become one [`Sample`].
-const PCM_RUN: u32 = 1 << 15;
-/// With this limit no sum of a few time stamps overflows.
-const MAX_TICKS: u64 = 1 << 56;
+const MAX_TRACKS: usize = 1000;
+const MAX_BOX_HEADER_BYTES: u64 = 16;
 
-fn invalid(what: &str) -> MediaError {
-    BadVideo(format!("The index of the MP4 cannot be used: {what}.")).into()
-}
-
-impl From<mp4_atom::Error> for MediaError {
-    fn from(error: mp4_atom::Error) -> Self {
-        invalid(&error.to_string())
-    }
-}
-
-fn required<T: Atom>(parent: &[u8]) -> Result<T, MediaError> {
-    decode(parent)?.ok_or_else(|| invalid(&format!("it has no {}", T::KIND)))
-}
-
+/// The index of an MP4 file, whether fragmented or not.
 pub struct Movie {
-    /// The content of the box `moov`.
+    /// The content of the `moov` box.
     pub(super) moov: Vec<u8>,
-    /// Only those with pictures, audio or text.
     pub tracks: Vec<Track>,
 }
 
-pub struct Track {
-    pub id: u32,
-    pub(super) handler: [u8; 4],
-    pub time_base: TimeBase,
-    /// The content of the box `stsd`.
-    pub description: Vec<u8>,
-    pub samples: Vec<Sample>,
-    /// For PCM: the size of a sample as `stsz` gives it.
-    pub(super) pcm_size: Option<u32>,
-    edit: Option<Edit>,
+impl Movie {
+    /// Reads the index, and skips the media data.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be read, is truncated, or uses a feature that only ffmpeg supports.
+    pub fn read(file: &mut dyn ReadAt) -> Result<Self, MediaError> {
+        let file_size = file.size();
+        // A short table can declare millions of samples, but each needs a byte of the file.
+        let max_samples = MAX_SAMPLES.min(file_size as usize);
+
+        let mut builder: Option<MovieBuilder> = None;
+        let mut position = 0;
+        while let Some(BoxLocation { kind, content }) = locate_box(file, position)? {
+            match (&kind, &mut builder) {
+                (b"moov", None) => {
+                    let moov = read_index_box(file, &content)?;
+                    builder = Some(MovieBuilder::from_moov(moov, max_samples)?);
+                }
+                (b"moof", Some(builder)) => {
+                    let moof = Moof::decode_body(&mut read_index_box(file, &content)?.as_slice())?;
+                    builder.add_fragment(&moof, position)?;
+                }
+                (b"mdat", _) => check_inside_file(content.end, file_size)?,
+                _ => {}
+            }
+            position = content.end;
+        }
+
+        let movie = builder.ok_or_else(|| reject_index("there is none"))?.movie;
+        for sample in movie.tracks.iter().flat_map(|track| &track.samples) {
+            check_inside_file(sample.position.saturating_add(sample.size.into()), file_size)?;
+        }
+        Ok(movie)
+    }
+
+    /// Returns an upper bound for the duration. It includes samples that an edit list cuts off.
+    pub fn longest_s(&self) -> f64 {
+        let find_end_s = |track: &Track| {
+            let packets = track.packets();
+            let ends = packets.iter().filter_map(|packet| Some(packet.pts? + packet.duration));
+            track.time_base.seconds(ends.max().unwrap_or_default())
+        };
+        self.tracks.iter().map(find_end_s).fold(0.0, f64::max)
+    }
+
+    pub(crate) fn find_track(&self, id: u32) -> Option<&Track> {
+        self.tracks.iter().find(|track| track.id == id)
+    }
 }
 
-/// What an edit list shows, in ticks of the track.
-struct Edit {
-    media: Range<i64>,
-    /// The time at which `media` begins to be shown.
-    delay: i64,
-}
-
-/// The type of a box, and where its content is.
-type Located = ([u8; 4], Range<u64>);
-
-/// The box at `position`. It may end after the file.
-fn next_box(file: &mut dyn ReadAt, position: u64) -> Result<Option<Located>, MediaError> {
-    let size = file.size();
-    let bytes = file.read(position.min(size)..position.saturating_add(16).min(size))?;
-    let mut rest = bytes.as_slice();
-    let Ok(header) = Header::decode(&mut rest) else { return Ok(None) };
-    let start = position + (bytes.len() - rest.len()) as u64;
-    let end = header.size.map_or(size, |bytes| start.saturating_add(bytes as u64));
-    Ok(Some((header.kind.into(), start..end)))
-}
-
-/// # Errors
-/// The file cannot be read.
-pub fn begins_as_mp4(file: &mut dyn ReadAt) -> Result<bool, MediaError> {
-    let kinds = [b"ftyp", b"mdat", b"moov", b"free", b"skip", b"wide"];
-    Ok(next_box(file, 0)?.is_some_and(|(kind, _)| kinds.contains(&&kind)))
-}
-
-/// If a fragmented MP4 ends inside the index of a fragment, ffmpeg refuses the whole file. Returns
-/// where that box begins.
+/// Returns whether the file starts with a box that MP4 and QuickTime files start with.
 ///
 /// # Errors
-/// The file cannot be read.
-pub fn incomplete_fragment(file: &mut dyn ReadAt) -> Result<Option<u64>, MediaError> {
+/// Fails if the file cannot be read.
+pub fn begins_as_mp4(file: &mut dyn ReadAt) -> Result<bool, MediaError> {
+    let Some(first_box) = locate_box(file, 0)? else { return Ok(false) };
+    Ok(matches!(&first_box.kind, b"ftyp" | b"mdat" | b"moov" | b"free" | b"skip" | b"wide"))
+}
+
+/// Returns the byte offset of a `moof` box in the middle of which the file ends. ffmpeg refuses
+/// such a file altogether, unless it is truncated at that offset.
+///
+/// # Errors
+/// Fails if the file cannot be read.
+pub fn find_incomplete_fragment(file: &mut dyn ReadAt) -> Result<Option<u64>, MediaError> {
     let mut position = 0;
-    while let Some((kind, content)) = next_box(file, position)? {
+    while let Some(BoxLocation { kind, content }) = locate_box(file, position)? {
         if &kind == b"moof" && content.end > file.size() {
             return Ok(Some(position));
         }
@@ -99,314 +99,145 @@ pub fn incomplete_fragment(file: &mut dyn ReadAt) -> Result<Option<u64>, MediaEr
     Ok(None)
 }
 
-impl Movie {
-    /// No track is shown for longer.
-    pub fn longest_s(&self) -> f64 {
-        let end_s = |track: &Track| {
-            let ends = track.packets().into_iter().filter_map(|one| Some(one.pts? + one.duration));
-            track.time_base.seconds(ends.max().unwrap_or_default())
-        };
-        self.tracks.iter().map(end_s).fold(0.0, f64::max)
-    }
+struct BoxLocation {
+    kind: FourCc,
+    /// The declared byte range of the content, which can reach beyond the end of the file.
+    content: Range<u64>,
+}
 
-    /// # Errors
-    /// The file cannot be read, is cut off, or uses a feature that only ffmpeg knows.
-    pub fn read(file: &mut dyn ReadAt) -> Result<Self, MediaError> {
-        let mut movie = None::<(Self, Mvex)>;
-        let mut position = 0;
-        // A short table can declare millions of samples, but each needs a byte of the file.
-        let mut room = MAX_SAMPLES.min(file.size() as usize);
-        while let Some((kind, content)) = next_box(file, position)? {
-            let is_index = matches!((&kind, &movie), (b"moov", None) | (b"moof", Some(_)));
-            if content.end > file.size() && (is_index || &kind == b"mdat") {
-                return Err(invalid("the file is cut off"));
-            }
-            if is_index && content.end - content.start > MAX_INDEX_BYTES {
-                return Err(invalid("it is too large"));
-            }
-            match &mut movie {
-                None if is_index => {
-                    movie = Some(Self::parse(file.read(content.clone())?, &mut room)?)
-                }
-                Some((movie, defaults)) if is_index => {
-                    let fragment = Moof::decode_body(&mut file.read(content.clone())?.as_slice())?;
-                    movie.add_fragment(&fragment, position, defaults, &mut room)?;
-                }
-                _ => {}
-            }
-            position = content.end;
-        }
-        let (movie, _) = movie.ok_or_else(|| invalid("there is none"))?;
-        let mut samples = movie.tracks.iter().flat_map(|track| &track.samples);
-        match samples
-            .all(|sample| sample.position.saturating_add(sample.size.into()) <= file.size())
-        {
-            true => Ok(movie),
-            false => Err(invalid("the file is cut off")),
-        }
-    }
+fn locate_box(file: &mut dyn ReadAt, position: u64) -> Result<Option<BoxLocation>, MediaError> {
+    let bytes = read_up_to(file, position, MAX_BOX_HEADER_BYTES)?;
+    let mut rest = bytes.as_slice();
+    let Ok(header) = Header::decode(&mut rest) else { return Ok(None) };
 
-    /// `room`: the number of samples that are still allowed.
-    fn parse(moov: Vec<u8>, room: &mut usize) -> Result<(Self, Mvex), MediaError> {
-        let base = TimeBase::per_second(required::<Mvhd>(&moov)?.timescale);
-        let defaults = decode::<Mvex>(&moov)?;
-        if children(&moov).count() + defaults.as_ref().map_or(0, |all| all.trex.len()) > MAX_TRACKS
-        {
-            return Err(invalid("it has too many tracks"));
+    let start = position + (bytes.len() - rest.len()) as u64;
+    let end = match header.size {
+        Some(size) => start.saturating_add(size as u64),
+        None => file.size(),
+    };
+    Ok(Some(BoxLocation { kind: header.kind.into(), content: start..end }))
+}
+
+fn read_index_box(file: &mut dyn ReadAt, content: &Range<u64>) -> Result<Vec<u8>, MediaError> {
+    check_inside_file(content.end, file.size())?;
+    if content.end - content.start > MAX_INDEX_BYTES {
+        return Err(reject_index("it is too large"));
+    }
+    Ok(file.read(content.clone())?)
+}
+
+fn check_inside_file(end: u64, file_size: u64) -> Result<(), MediaError> {
+    if end > file_size {
+        return Err(reject_index("the file is cut off"));
+    }
+    Ok(())
+}
+
+/// A movie to which fragments can still be added.
+struct MovieBuilder {
+    movie: Movie,
+    fragment_defaults: Vec<Trex>,
+    /// The number of samples that may still be added.
+    sample_budget: usize,
+}
+
+impl MovieBuilder {
+    fn from_moov(moov: Vec<u8>, mut sample_budget: usize) -> Result<Self, MediaError> {
+        let time_base = TimeBase::per_second(decode_required::<Mvhd>(&moov)?.timescale);
+        let mvex: Option<Mvex> = decode(&moov)?;
+        let is_fragmented = mvex.is_some();
+        let fragment_defaults = mvex.unwrap_or_default().trex;
+        if parse_boxes(&moov).count() + fragment_defaults.len() > MAX_TRACKS {
+            return Err(reject_index("it has too many tracks"));
         }
-        let mut tracks = Vec::<Track>::new();
-        for (_, trak) in children(&moov).filter(|(kind, _)| kind == b"trak") {
-            let handler = find(trak, &[b"mdia", b"hdlr"]).and_then(|hdlr| hdlr.get(8..12));
-            let kinds = [*b"vide", *b"soun", *b"sbtl", *b"text"];
-            let Some(handler) = kinds.into_iter().find(|kind| handler == Some(kind)) else {
+
+        let mut tracks: Vec<Track> = Vec::new();
+        for (_, trak) in parse_boxes(&moov).filter(|(kind, _)| kind == b"trak") {
+            let Some(track) = Track::parse(trak, time_base, is_fragmented, sample_budget)? else {
                 continue;
             };
-            let mut track = Track::parse(trak, handler, *room)?;
-            track.edit = read_edit(trak, base, track.time_base, defaults.is_some())?;
             if tracks.iter().any(|other| other.id == track.id) {
-                return Err(invalid("two tracks have the same id"));
+                return Err(reject_index("two tracks have the same id"));
             }
-            *room -= track.samples.len();
+            sample_budget -= track.samples.len();
             tracks.push(track);
         }
-        Ok((Self { moov, tracks }, defaults.unwrap_or_default()))
+        Ok(Self { movie: Movie { moov, tracks }, fragment_defaults, sample_budget })
     }
 
-    /// `position`: of the box `moof` (8.8.7).
-    fn add_fragment(
-        &mut self,
-        moof: &Moof,
-        position: u64,
-        mvex: &Mvex,
-        room: &mut usize,
-    ) -> Result<(), MediaError> {
-        let mut next = position;
+    /// Appends the samples of a fragment to their tracks (ISO 14496-12, 8.8.7).
+    fn add_fragment(&mut self, moof: &Moof, moof_position: u64) -> Result<(), MediaError> {
+        let mut data_end = moof_position;
         for traf in &moof.traf {
-            let count = traf.trun.iter().map(|run| run.samples.len()).sum();
-            *room = room.checked_sub(count).ok_or_else(|| invalid("it has too many samples"))?;
-            let header = &traf.tfhd;
-            let trex = mvex.trex.iter().find(|trex| trex.track_id == header.track_id);
-            let trex = trex.ok_or_else(|| invalid("a fragment has no track"))?;
-            let implied = if header.default_base_is_moof { position } else { next };
-            let base = header.base_data_offset.unwrap_or(implied);
+            let sample_count: usize = traf.trun.iter().map(|run| run.samples.len()).sum();
+            if sample_count > self.sample_budget {
+                return Err(reject_index("it has too many samples"));
+            }
+            self.sample_budget -= sample_count;
+
+            let tfhd = &traf.tfhd;
+            let trex = self.fragment_defaults.iter().find(|trex| trex.track_id == tfhd.track_id);
+            let trex = trex.ok_or_else(|| reject_index("a fragment has no track"))?;
+            let default_base = if tfhd.default_base_is_moof { moof_position } else { data_end };
+            let base_offset = tfhd.base_data_offset.unwrap_or(default_base);
+
+            // Even an ignored track is read, because the next track's data can start at its end.
             let mut ignored = Vec::new();
-            let track = self.tracks.iter_mut().find(|track| track.id == header.track_id);
+            let track = self.movie.tracks.iter_mut().find(|track| track.id == tfhd.track_id);
             let samples = track.map_or(&mut ignored, |track| &mut track.samples);
-            let mut dts = samples.last().map_or(0, |last| last.dts + i64::from(last.duration));
-            if let Some(tfdt) = &traf.tfdt {
-                dts = tfdt.base_media_decode_time.cast_signed();
-                if dts.unsigned_abs() > MAX_TICKS {
-                    return Err(invalid("a time stamp is too large"));
-                }
-                if let Some(last) = samples.last_mut() {
-                    last.duration =
-                        (dts - last.dts).try_into().map_err(|_| invalid("its clock jumps"))?;
-                }
-            }
-            next = base;
-            for run in &traf.trun {
-                next = run
-                    .data_offset
-                    .map_or(next, |offset| base.saturating_add_signed(offset.into()));
-                for entry in &run.samples {
-                    let size = entry.size.or(header.default_sample_size);
-                    let duration = entry.duration.or(header.default_sample_duration);
-                    let flags = entry.flags.or(header.default_sample_flags);
-                    let sample = Sample {
-                        position: next,
-                        size: size.unwrap_or(trex.default_sample_size),
-                        dts,
-                        duration: duration.unwrap_or(trex.default_sample_duration),
-                        offset: entry.cts.unwrap_or_default() as i32,
-                        is_key: flags.unwrap_or(trex.default_sample_flags) & NOT_KEY == 0,
-                    };
-                    next = next.saturating_add(sample.size.into());
-                    dts += i64::from(sample.duration);
-                    samples.push(sample);
-                }
-            }
+            data_end = append_track_fragment(samples, traf, trex, base_offset)?;
         }
         Ok(())
     }
-
-    /// The ids of the tracks whose samples are the titles of chapters.
-    pub(super) fn chapter_tracks(&self) -> Vec<u32> {
-        let lists = children(&self.moov).filter_map(|(_, trak)| find(trak, &[b"tref", b"chap"]));
-        lists.flat_map(|ids| ids.as_chunks().0).map(|id| u32::from_be_bytes(*id)).collect()
-    }
 }
 
-/// Only a pause and then one part of the media is supported: that is what trimming leaves.
-fn read_edit(
-    trak: &[u8],
-    movie: TimeBase,
-    track: TimeBase,
-    is_fragmented: bool,
-) -> Result<Option<Edit>, MediaError> {
-    let list =
-        find(trak, &[b"edts"]).map(decode::<Elst>).transpose()?.flatten().unwrap_or_default();
-    let ticks =
-        |duration: u64| movie.at(duration.min(MAX_TICKS).cast_signed()).rescale(track).min(1 << 56);
-    let (delay, shown) = match list.entries.as_slice() {
-        [] => return Ok(None),
-        [shown] => (0, shown),
-        [pause, shown] if pause.media_time.is_none() => (ticks(pause.segment_duration), shown),
-        _ => return Err(invalid("its edit list has several parts")),
-    };
-    let start =
-        shown.media_time.filter(|time| *time < MAX_TICKS && shown.media_rate.integer() == 1);
-    let start = start.ok_or_else(|| invalid("its edit list changes the speed"))?.cast_signed();
-    let is_open = is_fragmented || shown.segment_duration == 0;
-    let end = if is_open { i64::MAX } else { start + ticks(shown.segment_duration) };
-    Ok(Some(Edit { media: start..end, delay }))
-}
+/// Appends the samples of a `traf` box, and returns the byte offset at which their data ends.
+fn append_track_fragment(
+    samples: &mut Vec<Sample>,
+    traf: &Traf,
+    trex: &Trex,
+    base_offset: u64,
+) -> Result<u64, MediaError> {
+    let default_size = traf.tfhd.default_sample_size.unwrap_or(trex.default_sample_size);
+    let default_duration =
+        traf.tfhd.default_sample_duration.unwrap_or(trex.default_sample_duration);
+    let default_flags = traf.tfhd.default_sample_flags.unwrap_or(trex.default_sample_flags);
 
-impl Track {
-    /// `handler`: `vide` or `soun`, for example.
-    pub(crate) fn is(&self, handler: &[u8; 4]) -> bool {
-        self.handler == *handler
-    }
-
-    /// It may have `room` samples.
-    fn parse(trak: &[u8], handler: [u8; 4], room: usize) -> Result<Self, MediaError> {
-        let mdia = find(trak, &[b"mdia"]).unwrap_or_default();
-        let stbl = find(mdia, &[b"minf", b"stbl"]).unwrap_or_default();
-        let description = find(stbl, &[b"stsd"]).unwrap_or_default().to_vec();
-        let entry =
-            sample_entry(&description).ok_or_else(|| invalid("a track has several formats"))?;
-        let sizes = required::<Stsz>(stbl)?.samples;
-        let stts = required::<Stts>(stbl)?.entries;
-        let chunks = read_chunks(stbl)?;
-        let counts_samples = &handler == b"soun" && stts.iter().all(|run| run.sample_delta == 1);
-        let (mut samples, pcm_size) = match sizes {
-            StszSamples::Identical { size, .. } if counts_samples => {
-                let bytes = if size > 1 { Some(size) } else { pcm_bytes(entry) };
-                let bytes = bytes.filter(|bytes| *bytes < 1 << 16);
-                let bytes = bytes.ok_or_else(|| invalid("its audio has an old format"))?;
-                (place_pcm(&chunks, bytes).take(room + 1).collect(), Some(size))
-            }
-            StszSamples::Identical { count, size } => {
-                (place(&chunks, std::iter::repeat_n(size, (room + 1).min(count as usize))), None)
-            }
-            StszSamples::Different { sizes } => {
-                (place(&chunks, sizes.into_iter().take(room + 1)), None)
-            }
-        };
-        if samples.len() > room {
-            return Err(invalid("it has too many samples"));
+    let mut dts = join_fragment(samples.last_mut(), traf)?;
+    let mut position = base_offset;
+    for run in &traf.trun {
+        if let Some(offset) = run.data_offset {
+            position = base_offset.saturating_add_signed(offset.into());
         }
-        let mut durations = stts.iter().flat_map(|run| repeat(run.sample_delta, run.sample_count));
-        let ctts = decode::<Ctts>(stbl)?.unwrap_or_default().entries;
-        // Some writers put negative numbers into the unsigned version of the box.
-        let mut offsets =
-            ctts.iter().flat_map(|run| repeat(run.sample_offset as i32, run.sample_count));
-        let keys = decode::<Stss>(stbl)?.filter(|_| &handler == b"vide");
-        let mut dts = 0;
-        for sample in &mut samples {
-            if pcm_size.is_none() {
-                let duration = durations.next().filter(|ticks| i32::try_from(*ticks).is_ok());
-                sample.duration =
-                    duration.ok_or_else(|| invalid("a sample has no valid duration"))?;
-            }
-            sample.dts = dts;
-            sample.offset = offsets.next().unwrap_or_default();
-            sample.is_key = keys.is_none();
+        for entry in &run.samples {
+            let sample = Sample {
+                position,
+                size: entry.size.unwrap_or(default_size),
+                dts,
+                duration: entry.duration.unwrap_or(default_duration),
+                composition_offset: entry.cts.unwrap_or_default() as i32,
+                is_keyframe: entry.flags.unwrap_or(default_flags) & NON_SYNC_SAMPLE == 0,
+            };
+            position = position.saturating_add(sample.size.into());
             dts += i64::from(sample.duration);
+            samples.push(sample);
         }
-        for number in keys.unwrap_or_default().entries {
-            if let Some(sample) = samples.get_mut((number as usize).wrapping_sub(1)) {
-                sample.is_key = true;
-            }
-        }
-        let id = required::<Tkhd>(trak)?.track_id;
-        let time_base = TimeBase::per_second(required::<Mdhd>(mdia)?.timescale);
-        Ok(Self { id, handler, time_base, description, samples, pcm_size, edit: None })
     }
-
-    /// The samples with the times at which they are shown. As in ffmpeg, a frame that begins before
-    /// the edit is hidden, and the next one takes its place.
-    pub(crate) fn packets(&self) -> Vec<Packet> {
-        let is_video = &self.handler == b"vide";
-        let is_shown = |sample: &Sample| {
-            let last =
-                sample.pts() + if is_video { 0 } else { i64::from(sample.duration.max(1)) - 1 };
-            self.edit
-                .as_ref()
-                .is_none_or(|edit| last >= edit.media.start && sample.pts() < edit.media.end)
-        };
-        let first = self
-            .samples
-            .iter()
-            .filter(|sample| is_video && is_shown(sample))
-            .map(Sample::pts)
-            .min();
-        let shift =
-            self.edit.as_ref().map_or(0, |edit| edit.delay - first.unwrap_or(edit.media.start));
-        let packet = |sample: &Sample| Packet {
-            pts: Some(sample.pts() + shift),
-            dts: Some(sample.dts + shift),
-            duration: sample.duration.into(),
-            position: Some(sample.position),
-            is_key: sample.is_key,
-            is_hidden: !is_shown(sample),
-        };
-        self.samples.iter().map(packet).collect()
-    }
+    Ok(position)
 }
 
-fn repeat<T: Clone>(value: T, count: u32) -> impl Iterator<Item = T> {
-    std::iter::repeat_n(value, count as usize)
-}
-
-/// The position of each chunk, and the number of its samples.
-fn read_chunks(stbl: &[u8]) -> Result<Vec<(u64, u32)>, MediaError> {
-    let positions = match decode::<Co64>(stbl)? {
-        Some(wide) => wide.entries,
-        None => required::<Stco>(stbl)?.entries.into_iter().map(u64::from).collect(),
+/// Returns the first DTS of a track fragment, and makes the previous sample last until then.
+fn join_fragment(previous: Option<&mut Sample>, traf: &Traf) -> Result<i64, MediaError> {
+    let Some(tfdt) = &traf.tfdt else {
+        return Ok(previous.map_or(0, |sample| sample.dts + i64::from(sample.duration)));
     };
-    let mut runs = required::<Stsc>(stbl)?.entries.into_iter().peekable();
-    let mut count = 0;
-    let chunk = |(number, position)| {
-        while let Some(run) = runs.next_if(|run| run.first_chunk <= number) {
-            count = run.samples_per_chunk;
-        }
-        (position, count)
-    };
-    Ok((1..).zip(positions).map(chunk).collect())
-}
-
-/// Samples with only their positions and sizes.
-fn place(chunks: &[(u64, u32)], mut sizes: impl Iterator<Item = u32>) -> Vec<Sample> {
-    let mut samples = Vec::new();
-    for &(mut position, count) in chunks {
-        for size in sizes.by_ref().take(count as usize) {
-            samples.push(Sample { position, size, ..Sample::default() });
-            position = position.saturating_add(size.into());
-        }
+    let dts = tfdt.base_media_decode_time.cast_signed();
+    if dts.unsigned_abs() > MAX_TICKS {
+        return Err(reject_index("a timestamp is too large"));
     }
-    samples
-}
-
-/// The same with durations, for audio with so many `bytes` in a sample of all channels.
-fn place_pcm(chunks: &[(u64, u32)], bytes: u32) -> impl Iterator<Item = Sample> {
-    chunks.iter().flat_map(move |&(position, count)| {
-        (0..count).step_by(PCM_RUN as usize).map(move |first| {
-            let position = position.saturating_add(u64::from(first) * u64::from(bytes));
-            let duration = PCM_RUN.min(count - first);
-            Sample { position, size: duration * bytes, duration, ..Sample::default() }
-        })
-    })
-}
-
-/// The size of a sample of all channels, from an audio description of QuickTime.
-fn pcm_bytes((kind, fields): ([u8; 4], &[u8])) -> Option<u32> {
-    let short = |at: usize| Some(u32::from(u16::from_be_bytes(*fields.get(at..)?.first_chunk()?)));
-    let long = |at: usize| Some(u32::from_be_bytes(*fields.get(at..)?.first_chunk()?));
-    match (short(8)?, &kind) {
-        // Channels and bits.
-        (0, b"twos" | b"sowt" | b"raw ") => Some(short(16)? * short(18)? / 8),
-        // Samples in a packet, and bytes in a frame.
-        (1, _) if long(28)? == 1 => long(36),
-        _ => None,
+    if let Some(sample) = previous {
+        sample.duration =
+            (dts - sample.dts).try_into().map_err(|_| reject_index("its clock jumps"))?;
     }
+    Ok(dts)
 }

@@ -1,313 +1,346 @@
-//! Writes the index of an MP4, and the headers of CMAF tracks and segments (ISO 23000-19).
+//! Encodes the headers of MP4 files and of CMAF segments (ISO 23000-19). A *header* is everything
+//! before the sample data, which the caller appends.
 
 use mp4_atom::{
-    Co64, Ctts, CttsEntry, Elst, ElstEntry, FixedPoint, Ftyp, Hdlr, Mdhd, Mfhd, Moof, Mvex, Mvhd,
-    Nmhd, Smhd, Stsc, StscEntry, Stss, Stsz, StszSamples, Stts, SttsEntry, Tfdt, Tfhd, Tkhd, Traf,
-    Trex, Trun, TrunEntry, Vmhd,
+    Elst, ElstEntry, FixedPoint, Ftyp, Hdlr, Mdhd, Mfhd, Moof, Mvex, Mvhd, Nmhd, Smhd, Tfdt, Tfhd,
+    Tkhd, Traf, Trex, Trun, TrunEntry, Vmhd,
 };
 
-use super::{NOT_KEY, Sample, box_header, encode, is_av1, sample_entry, wrap};
-use crate::model::source::{Label, Mapping, Size, VideoTrack};
+use super::boxes::{FourCc, VERSION_0, encode, encode_box_header, wrap};
+use super::description::{ONE_ENTRY, is_av1, sample_entry};
+use super::sample::{NON_SYNC_SAMPLE, Sample};
+use super::sample_table::SampleTable;
+use crate::model::cue::Cue;
+use crate::model::source::{Label, Mapping, Projection, Size, VideoTrack};
 use crate::model::time::TimeBase;
-use crate::package::text::Cue;
 
 const MOVIE_TIMESCALE: u32 = 90_000;
-/// The first bytes of a box of version 0 without flags.
-const FULL_BOX: &[u8] = &[0; 4];
-/// `sample_depends_on` in a sample's flags: on other samples, and on none.
-const DEPENDENT: u32 = 1 << 24;
-const INDEPENDENT: u32 = 2 << 24;
+/// A CMAF file has only one track.
+const CMAF_TRACK_ID: u32 = 1;
+const VERSION_1: &[u8] = &[1, 0, 0, 0];
+/// These flags of a data reference say that the samples are in the same file.
+const SELF_CONTAINED: &[u8] = &[0, 0, 0, 1];
+/// In the flags of a sample, `sample_depends_on` is 2 if it needs no other sample, and 1 otherwise.
+const KEYFRAME_FLAGS: u32 = 2 << 24;
+const NON_KEYFRAME_FLAGS: u32 = 1 << 24 | NON_SYNC_SAMPLE;
 
+/// What a track holds.
 #[derive(Clone, Copy)]
 pub enum Content<'a> {
+    /// A rendition of this source track at this size.
     Video(&'a VideoTrack, Size),
     Audio,
     Subtitles,
-    /// The titles of chapters, as Apple's players read them.
+    /// Chapter titles as a text track, which is the form that Apple's players read.
     Chapters,
 }
 
+/// A track of a file that is being written.
 pub struct Track<'a> {
     pub content: Content<'a>,
     pub label: Label,
     pub timescale: u32,
-    /// The content of the box `stsd`.
+    /// The content of the `stsd` box.
     pub description: Vec<u8>,
-    /// Their times are on the timeline, and their positions count from the content of `mdat`.
+    /// Times are on the timeline, and positions are relative to the content of `mdat`.
     pub samples: Vec<Sample>,
 }
 
-/// The content of a box `stsd` with this sample entry.
-pub fn description(entry: &[u8]) -> Vec<u8> {
-    [FULL_BOX, &1_u32.to_be_bytes(), entry].concat()
+/// Encodes the content of an `stsd` box that has one sample entry.
+pub fn encode_description(entry: &[u8]) -> Vec<u8> {
+    [VERSION_0, ONE_ENTRY, entry].concat()
 }
 
-fn file_type(brands: &[&[u8; 4]]) -> Vec<u8> {
-    let compatible_brands = brands.iter().map(|brand| (*brand).into()).collect();
-    encode(&Ftyp { major_brand: brands[0].into(), minor_version: 0, compatible_brands })
-}
+/// Encodes the header of a progressive ("faststart") MP4 whose samples take `data_bytes`.
+pub fn encode_movie_header(tracks: &[Track], chapters: &[Cue], data_bytes: u64) -> Vec<u8> {
+    let duration = tracks.iter().map(Track::movie_duration).max().unwrap_or_default();
+    let chapter_reference = encode_chapter_reference(tracks);
 
-/// All that is before the samples of a file with so many `bytes` of them. `moov` returns the
-/// content of that box, for samples that begin at a position.
-pub(super) fn header(moov: impl Fn(u64) -> Vec<u8>, bytes: u64, has_av1: bool) -> Vec<u8> {
-    let with = |base| {
-        let brands =
-            file_type(&[b"isom", b"iso2", if has_av1 { b"av01" } else { b"avc1" }, b"mp41"]);
-        [brands, wrap(b"moov", &[&moov(base)]), box_header(b"mdat", bytes)].concat()
-    };
-    // The size of the index does not depend on the positions in it.
-    with(with(0).len() as u64)
-}
-
-/// The same for new tracks.
-pub fn movie_header(tracks: &[Track], chapters: &[Cue], bytes: u64) -> Vec<u8> {
-    let ids = || (1_u32..).zip(tracks);
-    let titles = ids().find(|(_, track)| matches!(track.content, Content::Chapters));
-    let reference = titles.map(|(id, _)| wrap(b"tref", &[&wrap(b"chap", &[&id.to_be_bytes()])]));
-    let moov = |base| {
-        let duration = tracks.iter().map(|track| track.edits().1).max().unwrap_or_default();
-        let mut moov = movie_properties(duration, tracks.len());
-        for (id, track) in ids() {
-            let is_media = matches!(track.content, Content::Video(..) | Content::Audio);
-            let mut more = wrap(b"edts", &[&encode(&track.edits().0)]);
-            more.extend(reference.iter().flatten().filter(|_| is_media));
-            moov.extend(track.encode(id, base, &more));
+    let encode_moov = |data_start| {
+        let mut moov = encode_mvhd(duration, tracks.len());
+        for (id, track) in (1..).zip(tracks) {
+            let mut extra_boxes = wrap(b"edts", &[&encode(&track.build_edit_list())]);
+            if matches!(track.content, Content::Video(..) | Content::Audio) {
+                extra_boxes.extend(&chapter_reference);
+            }
+            moov.extend(track.encode_trak(id, data_start, &extra_boxes));
         }
-        moov.extend(nero_chapters(chapters));
+        moov.extend(encode_nero_chapters(chapters));
         moov
     };
-    header(moov, bytes, tracks.iter().any(|track| is_av1(&track.description)))
+
+    let has_av1 = tracks.iter().any(|track| is_av1(&track.description));
+    let codec_brand = if has_av1 { b"av01" } else { b"avc1" };
+    encode_file_header(codec_brand, encode_moov, data_bytes)
 }
 
-fn movie_properties(duration: u64, tracks: usize) -> Vec<u8> {
-    let rate = FixedPoint::new(1, 0);
-    let volume = FixedPoint::new(1, 0);
-    let timescale = MOVIE_TIMESCALE;
-    let next_track_id = tracks as u32 + 1;
-    encode(&Mvhd { timescale, duration, rate, volume, next_track_id, ..Mvhd::default() })
+/// Encodes `ftyp`, `moov` and the box header of `mdat`. `encode_moov` is given the byte offset at
+/// which the sample data starts, and returns the content of `moov`.
+pub(super) fn encode_file_header(
+    codec_brand: &FourCc,
+    encode_moov: impl Fn(u64) -> Vec<u8>,
+    data_bytes: u64,
+) -> Vec<u8> {
+    encode_with_own_size(|data_start| {
+        let ftyp = encode_ftyp(&[b"isom", b"iso2", codec_brand, b"mp41"]);
+        let moov = wrap(b"moov", &[&encode_moov(data_start)]);
+        [ftyp, moov, encode_box_header(b"mdat", data_bytes)].concat()
+    })
 }
 
-/// The chapters as most other players read them. The box counts 8 bits and units of 100 ns.
-fn nero_chapters(chapters: &[Cue]) -> Vec<u8> {
-    let Ok(count @ 1..) = u8::try_from(chapters.len()) else { return Vec::new() };
-    let mut list = vec![1, 0, 0, 0, 0, 0, 0, 0, count];
-    for Cue { start_ms, text, .. } in chapters {
-        let title = &text[..text.floor_char_boundary(u8::MAX.into())];
-        list.extend(
-            [&(start_ms * 10_000).to_be_bytes()[..], &[title.len() as u8], title.as_bytes()]
-                .concat(),
-        );
-    }
-    wrap(b"udta", &[&wrap(b"chpl", &[&list])])
-}
-
-/// The initialization section of a track's segments. `track` has no samples.
-pub fn initialization(track: &Track) -> Vec<u8> {
-    let trex = vec![Trex { track_id: 1, default_sample_description_index: 1, ..Trex::default() }];
-    let mvex = encode(&Mvex { mehd: None, trex });
-    let moov = wrap(b"moov", &[&movie_properties(0, 1), &track.encode(1, 0, &[]), &mvex]);
+/// Encodes the CMAF initialization segment of a track, which must have no samples.
+pub fn encode_init_segment(track: &Track) -> Vec<u8> {
     let brand = if is_av1(&track.description) { b"av01" } else { b"mp41" };
-    [file_type(&[b"iso6", b"cmfc", brand]), moov].concat()
+    let ftyp = encode_ftyp(&[b"iso6", b"cmfc", brand]);
+
+    let mvhd = encode_mvhd(0, 1);
+    let trak = track.encode_trak(CMAF_TRACK_ID, 0, &[]);
+    let trex =
+        Trex { track_id: CMAF_TRACK_ID, default_sample_description_index: 1, ..Trex::default() };
+    let mvex = encode(&Mvex { mehd: None, trex: vec![trex] });
+    [ftyp, wrap(b"moov", &[&mvhd, &trak, &mvex])].concat()
 }
 
-/// All that is before the samples of a segment. `number` counts the segments from 0.
-pub fn segment_header(number: u32, decode_time: u64, samples: &[Sample]) -> Vec<u8> {
-    let has_offsets = samples.iter().any(|sample| sample.offset != 0);
-    let has_only_keys = samples.iter().all(|sample| sample.is_key);
-    let flags = |is_key| if is_key { INDEPENDENT } else { DEPENDENT | NOT_KEY };
-    let entry = |sample: &Sample| TrunEntry {
-        duration: Some(sample.duration),
-        size: Some(sample.size),
-        flags: (!has_only_keys).then(|| flags(sample.is_key)),
-        cts: has_offsets.then_some(sample.offset.into()),
-    };
-    let bytes = samples.iter().map(|sample| u64::from(sample.size)).sum();
-    let with = |data_offset| {
-        let default_sample_flags = Some(flags(true));
-        let default_base_is_moof = true;
+/// Encodes the header of a CMAF media segment. `number` counts the segments from 0, and
+/// `decode_time` is the DTS of the first sample.
+pub fn encode_segment_header(number: u32, decode_time: u64, samples: &[Sample]) -> Vec<u8> {
+    let data_bytes = samples.iter().map(|sample| u64::from(sample.size)).sum();
+    encode_with_own_size(|data_start| {
         let traf = Traf {
             tfhd: Tfhd {
-                track_id: 1,
-                default_sample_flags,
-                default_base_is_moof,
+                track_id: CMAF_TRACK_ID,
+                default_sample_flags: Some(KEYFRAME_FLAGS),
+                default_base_is_moof: true,
                 ..Tfhd::default()
             },
             tfdt: Some(Tfdt { base_media_decode_time: decode_time }),
-            trun: vec![Trun {
-                data_offset,
-                samples: Vec::from_iter(samples.iter().map(entry)).into(),
-            }],
+            trun: vec![build_trun(samples, data_start)],
             ..Traf::default()
         };
         let moof = Moof { mfhd: Mfhd { sequence_number: number + 1 }, traf: vec![traf] };
-        [encode(&moof), box_header(b"mdat", bytes)].concat()
-    };
-    with(Some(with(Some(0)).len() as i32))
+        [encode(&moof), encode_box_header(b"mdat", data_bytes)].concat()
+    })
+}
+
+/// A header points to the data behind it, so it must know its own size. A trial run finds that
+/// size, which does not depend on the offsets in the header.
+fn encode_with_own_size(encode_header: impl Fn(u64) -> Vec<u8>) -> Vec<u8> {
+    let size = encode_header(0).len();
+    encode_header(size as u64)
+}
+
+fn build_trun(samples: &[Sample], data_start: u64) -> Trun {
+    let needs_flags = samples.iter().any(|sample| !sample.is_keyframe);
+    let needs_offsets = samples.iter().any(|sample| sample.composition_offset != 0);
+
+    let mut entries = Vec::new();
+    for sample in samples {
+        let flags = if sample.is_keyframe { KEYFRAME_FLAGS } else { NON_KEYFRAME_FLAGS };
+        entries.push(TrunEntry {
+            duration: Some(sample.duration),
+            size: Some(sample.size),
+            flags: needs_flags.then_some(flags),
+            cts: needs_offsets.then_some(sample.composition_offset.into()),
+        });
+    }
+    Trun { data_offset: Some(data_start as i32), samples: entries.into() }
+}
+
+fn encode_ftyp(brands: &[&FourCc]) -> Vec<u8> {
+    let compatible_brands = brands.iter().map(|&brand| brand.into()).collect();
+    encode(&Ftyp { major_brand: brands[0].into(), minor_version: 0, compatible_brands })
+}
+
+fn encode_mvhd(duration: u64, track_count: usize) -> Vec<u8> {
+    encode(&Mvhd {
+        timescale: MOVIE_TIMESCALE,
+        duration,
+        rate: FixedPoint::new(1, 0),
+        volume: FixedPoint::new(1, 0),
+        next_track_id: track_count as u32 + 1,
+        ..Mvhd::default()
+    })
+}
+
+/// Encodes the `tref` box that points to the chapter track, or nothing if there is no such track.
+fn encode_chapter_reference(tracks: &[Track]) -> Vec<u8> {
+    let index = tracks.iter().position(|track| matches!(track.content, Content::Chapters));
+    let Some(index) = index else { return Vec::new() };
+    let track_id = index as u32 + 1;
+    wrap(b"tref", &[&wrap(b"chap", &[&track_id.to_be_bytes()])])
+}
+
+/// Encodes the chapters in the form that most players other than Apple's read. The box is left out
+/// if there are no chapters, or more than its 8-bit count allows.
+fn encode_nero_chapters(chapters: &[Cue]) -> Vec<u8> {
+    const TICKS_PER_MS: i64 = 10_000;
+    let Ok(count @ 1..) = u8::try_from(chapters.len()) else { return Vec::new() };
+
+    let mut entries = Vec::new();
+    for Cue { start_ms, text, .. } in chapters {
+        let title = &text[..text.floor_char_boundary(u8::MAX.into())];
+        entries.extend((start_ms * TICKS_PER_MS).to_be_bytes());
+        entries.push(title.len() as u8);
+        entries.extend(title.as_bytes());
+    }
+    let reserved = [0; 4];
+    wrap(b"udta", &[&wrap(b"chpl", &[VERSION_1, &reserved, &[count], &entries])])
 }
 
 impl Track<'_> {
-    fn duration(&self) -> i64 {
+    /// Returns the duration of all samples, in the track's timescale.
+    fn media_duration(&self) -> i64 {
         self.samples.iter().map(|sample| i64::from(sample.duration)).sum()
     }
 
-    /// The edit list that puts the samples on the timeline, and its duration in the movie's ticks.
-    /// What is before 0 is hidden: the priming samples of AAC.
-    fn edits(&self) -> (Elst, u64) {
-        let first = self.samples.first().copied().unwrap_or_default();
-        let base = TimeBase::per_second(self.timescale);
-        let movie = TimeBase::per_second(MOVIE_TIMESCALE);
-        let entry = |ticks: i64, media_time| ElstEntry {
-            segment_duration: base.at(ticks.max(0)).rescale(movie).cast_unsigned(),
+    /// Returns the duration after the edit list is applied, in the movie's timescale.
+    fn movie_duration(&self) -> u64 {
+        self.build_edit_list().entries.iter().map(|entry| entry.segment_duration).sum()
+    }
+
+    /// Builds the edit list that puts the samples on the timeline. It delays a track that starts
+    /// after 0, and hides what lies before 0, such as AAC's priming samples.
+    fn build_edit_list(&self) -> Elst {
+        let time_base = TimeBase::per_second(self.timescale);
+        let movie_time_base = TimeBase::per_second(MOVIE_TIMESCALE);
+        let build_entry = |ticks: i64, media_time| ElstEntry {
+            segment_duration: time_base.at(ticks.max(0)).rescale(movie_time_base).cast_unsigned(),
             media_time,
             media_rate: FixedPoint::new(1, 0),
         };
+
+        let first = self.samples.first().copied().unwrap_or_default();
         let start = first.pts().max(0);
-        let shown = entry(
-            first.pts() + self.duration() - start,
-            Some((start - first.dts).max(0).cast_unsigned()),
-        );
-        let entries: Vec<_> =
-            (start > 0).then(|| entry(start, None)).into_iter().chain([shown]).collect();
-        let duration = entries.iter().map(|entry| entry.segment_duration).sum();
-        (Elst { entries }, duration)
+        let end = first.pts() + self.media_duration();
+        let media_start = (start - first.dts).max(0).cast_unsigned();
+
+        let mut entries = Vec::new();
+        if start > 0 {
+            entries.push(build_entry(start, None));
+        }
+        entries.push(build_entry(end - start, Some(media_start)));
+        Elst { entries }
     }
 
-    /// The box `trak`, with `more` children. Its samples begin at `base`.
-    fn encode(&self, track_id: u32, base: u64, more: &[u8]) -> Vec<u8> {
-        let (handler, alternate_group, media_header) = match self.content {
-            Content::Video(..) => (b"vide", 0, encode(&Vmhd::default())),
-            Content::Audio => (b"soun", 1, encode(&Smhd::default())),
-            Content::Subtitles => (b"sbtl", 2, encode(&Nmhd {})),
-            Content::Chapters => (b"text", 0, encode(&Nmhd {})),
+    /// Encodes the track for a file whose sample data starts at the byte offset `data_start`.
+    fn encode_trak(&self, track_id: u32, data_start: u64, extra_boxes: &[u8]) -> Vec<u8> {
+        let tkhd = self.encode_tkhd(track_id);
+        let mdia = self.encode_mdia(data_start);
+        let udta = match &self.label.title {
+            Some(title) => wrap(b"udta", &[&wrap(b"name", &[title.as_bytes()])]),
+            None => Vec::new(),
         };
-        let duration = self.edits().1;
-        let enabled = self.label.is_default;
+        wrap(b"trak", &[&tkhd, extra_boxes, &mdia, &udta])
+    }
+
+    fn encode_tkhd(&self, track_id: u32) -> Vec<u8> {
         let mut tkhd = Tkhd {
             track_id,
-            duration,
-            alternate_group,
-            enabled,
+            duration: self.movie_duration(),
+            enabled: self.label.is_default,
             in_movie: true,
             ..Tkhd::default()
         };
-        let moved = |sample: &Sample| Sample { position: base + sample.position, ..*sample };
-        let samples: Vec<Sample> = self.samples.iter().map(moved).collect();
-        let mut stbl = sample_table(&self.spherical_description(), &samples, None);
+        // A player plays only one track of each alternate group.
         match self.content {
-            Content::Video(video_track, size) => {
-                let fixed =
-                    |value: f64| FixedPoint::new(value as u16, (value.fract() * 65536.0) as u16);
-                tkhd.width = fixed(f64::from(size.width) * video_track.pixel_aspect_at(size));
-                tkhd.height = fixed(size.height.into());
+            Content::Video(source, size) => {
+                tkhd.width = to_fixed_point(f64::from(size.width) * source.pixel_aspect_at(size));
+                tkhd.height = to_fixed_point(size.height.into());
             }
             Content::Audio => {
+                tkhd.alternate_group = 1;
                 tkhd.volume = FixedPoint::new(1, 0);
-                stbl.extend(pre_roll(samples.len() as u32));
             }
-            Content::Subtitles | Content::Chapters => {}
+            Content::Subtitles => tkhd.alternate_group = 2,
+            Content::Chapters => {}
         }
-        let language = self.label.language.as_deref().unwrap_or("und").to_owned();
-        let timescale = self.timescale;
-        let duration = self.duration().cast_unsigned();
-        let mdhd = encode(&Mdhd { timescale, duration, language, ..Mdhd::default() });
-        let title = self.label.title.as_ref();
-        let hdlr =
-            encode(&Hdlr { handler: handler.into(), name: title.cloned().unwrap_or_default() });
-        let in_this_file = wrap(b"url ", &[&[0, 0, 0, 1]]);
-        let dinf = wrap(b"dinf", &[&wrap(b"dref", &[&description(&in_this_file)])]);
-        let minf = wrap(b"minf", &[&media_header, &dinf, &wrap(b"stbl", &[&stbl])]);
-        let name = title.map(|title| wrap(b"udta", &[&wrap(b"name", &[title.as_bytes()])]));
-        let mdia = wrap(b"mdia", &[&mdhd, &hdlr, &minf]);
-        wrap(b"trak", &[&encode(&tkhd), more, &mdia, &name.unwrap_or_default()])
+        encode(&tkhd)
     }
 
-    /// The description with the boxes of Google's Spherical Video V2, if the source had such data.
-    fn spherical_description(&self) -> Vec<u8> {
-        let (Content::Video(video_track, _), Some((kind, entry))) =
-            (self.content, sample_entry(&self.description))
-        else {
-            return self.description.clone();
-        };
-        let stereo = video_track.stereo_mode.map(|mode| wrap(b"st3d", &[FULL_BOX, &[mode]]));
-        let sphere = video_track.projection.as_ref().map(|projection| {
-            let pose = projection.pose.map(|degrees| (degrees << 16).to_be_bytes());
-            let mapping = match projection.mapping {
-                Mapping::Equirectangular { bounds } => {
-                    wrap(b"equi", &[FULL_BOX, bounds.map(u32::to_be_bytes).as_flattened()])
-                }
-                Mapping::Cubemap { padding } => {
-                    wrap(b"cbmp", &[FULL_BOX, &[0; 4], &padding.to_be_bytes()])
-                }
-            };
-            let proj = wrap(b"proj", &[&wrap(b"prhd", &[FULL_BOX, pose.as_flattened()]), &mapping]);
-            wrap(b"sv3d", &[&wrap(b"svhd", &[FULL_BOX, b"vp\0"]), &proj])
+    fn encode_mdia(&self, data_start: u64) -> Vec<u8> {
+        let mdhd = encode(&Mdhd {
+            timescale: self.timescale,
+            duration: self.media_duration().cast_unsigned(),
+            language: self.label.language.as_deref().unwrap_or("und").to_owned(),
+            ..Mdhd::default()
         });
-        description(&wrap(
-            &kind,
-            &[entry, &stereo.unwrap_or_default(), &sphere.unwrap_or_default()],
-        ))
+
+        let (handler, media_header) = match self.content {
+            Content::Video(..) => (b"vide", encode(&Vmhd::default())),
+            Content::Audio => (b"soun", encode(&Smhd::default())),
+            Content::Subtitles => (b"sbtl", encode(&Nmhd {})),
+            Content::Chapters => (b"text", encode(&Nmhd {})),
+        };
+        let name = self.label.title.clone().unwrap_or_default();
+        let hdlr = encode(&Hdlr { handler: handler.into(), name });
+
+        let dref = wrap(b"dref", &[VERSION_0, ONE_ENTRY, &wrap(b"url ", &[SELF_CONTAINED])]);
+        let dinf = wrap(b"dinf", &[&dref]);
+        let minf = wrap(b"minf", &[&media_header, &dinf, &self.encode_stbl(data_start)]);
+        wrap(b"mdia", &[&mdhd, &hdlr, &minf])
     }
-}
 
-/// Says that each of so many frames of AAC needs the one before. Without it, Apple's players skip
-/// their own number of priming samples, and not that of the edit list.
-fn pre_roll(frames: u32) -> Vec<u8> {
-    let numbers = |list: &[u32]| list.iter().flat_map(|one| one.to_be_bytes()).collect::<Vec<u8>>();
-    let group =
-        wrap(b"sgpd", &[&[1, 0, 0, 0], b"roll", &numbers(&[2, 1]), &(-1_i16).to_be_bytes()]);
-    let members = wrap(b"sbgp", &[FULL_BOX, b"roll", &numbers(&[1, frames, 1])]);
-    if frames == 0 { Vec::new() } else { [group, members].concat() }
-}
+    fn encode_stbl(&self, data_start: u64) -> Vec<u8> {
+        let description = match self.content {
+            Content::Video(source, _) => add_spherical_metadata(&self.description, source),
+            _ => self.description.clone(),
+        };
+        let samples = self
+            .samples
+            .iter()
+            .map(|sample| Sample { position: data_start + sample.position, ..*sample })
+            .collect();
 
-/// Each value with the number of times that it occurs in a row.
-fn runs<T: PartialEq + Copy>(values: impl Iterator<Item = T>) -> Vec<(T, u32)> {
-    let values: Vec<T> = values.collect();
-    values.chunk_by(T::eq).map(|run| (run[0], run.len() as u32)).collect()
-}
-
-/// The content of a box `stbl`. With `pcm_size`, each sample stands for as many as its duration.
-pub(super) fn sample_table(
-    description: &[u8],
-    samples: &[Sample],
-    pcm_size: Option<u32>,
-) -> Vec<u8> {
-    let count = |samples: &[Sample]| match pcm_size {
-        Some(_) => samples.iter().fold(0, |sum: u32, sample| sum.saturating_add(sample.duration)),
-        None => samples.len() as u32,
-    };
-    let (durations, sizes) = match pcm_size {
-        Some(size) => {
-            (vec![(1, count(samples))], StszSamples::Identical { count: count(samples), size })
+        let mut stbl = SampleTable { samples, pcm_size: None }.encode(&description);
+        if matches!(self.content, Content::Audio) && !self.samples.is_empty() {
+            stbl.extend(encode_preroll_group(self.samples.len() as u32));
         }
-        None => (
-            runs(samples.iter().map(|sample| sample.duration)),
-            StszSamples::Different { sizes: samples.iter().map(|sample| sample.size).collect() },
-        ),
+        wrap(b"stbl", &[&stbl])
+    }
+}
+
+fn to_fixed_point(value: f64) -> FixedPoint<u16> {
+    FixedPoint::new(value as u16, (value.fract() * 65536.0) as u16)
+}
+
+/// Adds the source's 3D and 360° metadata to a sample description (Google's Spherical Video V2).
+fn add_spherical_metadata(description: &[u8], source: &VideoTrack) -> Vec<u8> {
+    let Some((kind, entry)) = sample_entry(description) else { return description.to_vec() };
+    let mut entry = entry.to_vec();
+    if let Some(mode) = source.stereo_mode {
+        entry.extend(wrap(b"st3d", &[VERSION_0, &[mode]]));
+    }
+    if let Some(projection) = &source.projection {
+        entry.extend(encode_projection(projection));
+    }
+    encode_description(&wrap(&kind, &[&entry]))
+}
+
+fn encode_projection(projection: &Projection) -> Vec<u8> {
+    let fixed_point_pose = projection.pose.map(|degrees| (degrees << 16).to_be_bytes());
+    let prhd = wrap(b"prhd", &[VERSION_0, fixed_point_pose.as_flattened()]);
+    let mapping = match projection.mapping {
+        Mapping::Equirectangular { bounds } => {
+            wrap(b"equi", &[VERSION_0, bounds.map(u32::to_be_bytes).as_flattened()])
+        }
+        Mapping::Cubemap { padding } => {
+            let layout = 0_u32.to_be_bytes();
+            wrap(b"cbmp", &[VERSION_0, &layout, &padding.to_be_bytes()])
+        }
     };
-    let durations = durations
-        .into_iter()
-        .map(|(sample_delta, sample_count)| SttsEntry { sample_count, sample_delta });
-    let mut table =
-        [wrap(b"stsd", &[description]), encode(&Stts { entries: durations.collect() })].concat();
-    if samples.iter().any(|sample| sample.offset != 0) {
-        let offsets = runs(samples.iter().map(|sample| i64::from(sample.offset))).into_iter();
-        let entries =
-            offsets.map(|(sample_offset, sample_count)| CttsEntry { sample_count, sample_offset });
-        table.extend(encode(&Ctts { entries: entries.collect() }));
-    }
-    if samples.iter().any(|sample| !sample.is_key) {
-        let keys = (1..).zip(samples).filter(|(_, sample)| sample.is_key);
-        table.extend(encode(&Stss { entries: keys.map(|(number, _)| number).collect() }));
-    }
-    let chunks = || samples.chunk_by(|one, next| one.bytes().end == next.position);
-    let mut first_chunk = 1;
-    let layout = runs(chunks().map(count)).into_iter().map(|(samples_per_chunk, chunks)| {
-        let entry = StscEntry { first_chunk, samples_per_chunk, sample_description_index: 1 };
-        first_chunk += chunks;
-        entry
-    });
-    table.extend(encode(&Stsc { entries: layout.collect() }));
-    table.extend(encode(&Stsz { samples: sizes }));
-    table.extend(encode(&Co64 { entries: chunks().map(|chunk| chunk[0].position).collect() }));
-    table
+    let svhd = wrap(b"svhd", &[VERSION_0, b"vp\0"]);
+    wrap(b"sv3d", &[&svhd, &wrap(b"proj", &[&prhd, &mapping])])
+}
+
+/// Declares that each AAC frame needs the one before it. Without this, Apple's players skip their
+/// own number of priming samples instead of the number in the edit list.
+fn encode_preroll_group(frame_count: u32) -> Vec<u8> {
+    let roll_distance = (-1_i16).to_be_bytes();
+    let entry_size = (roll_distance.len() as u32).to_be_bytes();
+    let sgpd = wrap(b"sgpd", &[VERSION_1, b"roll", &entry_size, ONE_ENTRY, &roll_distance]);
+
+    let sample_count = frame_count.to_be_bytes();
+    let group_index = 1_u32.to_be_bytes();
+    let sbgp = wrap(b"sbgp", &[VERSION_0, b"roll", ONE_ENTRY, &sample_count, &group_index]);
+    [sgpd, sbgp].concat()
 }
