@@ -1,480 +1,365 @@
-//! Finds the bytes of a file that a range of time needs. A *slice* is a small file of its own: a
-//! header, then these bytes. So a task never seeks, and its size does not depend on the whole file.
+//! Maps times to packets, and packets to the bytes of the source that a task must download.
 //!
-//! | container | the index comes from | the header of a slice |
+//! A task reads a [`Slice`], a small file that consists of a header and those bytes. It therefore
+//! never seeks, and its input does not grow with the size of the source.
+//!
+//! | container | the index comes from | the header of a slice is |
 //! |---|---|---|
-//! | MP4, QuickTime | its sample tables or fragments | an index of only these samples |
-//! | Matroska, WebM | its cues; a local file: its packets | that of the file |
-//! | MPEG-TS, MPEG-PS, FLV | its packets | that of the file |
+//! | MP4, QuickTime | the sample tables or fragments | a new `moov` with only its samples |
+//! | Matroska, WebM | the cues, or all packets of a local file | that of the source |
+//! | FLV | all packets | that of the source |
+//! | MPEG-TS, MPEG-PS | all packets | empty |
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
 
-use crate::container::matroska::{CuePoint, Matroska};
-use crate::container::mp4::{Movie, begins_as_mp4};
+use super::ffprobe::{Header, Packets};
+use super::timeline::Timeline;
+use crate::container::matroska::Matroska;
+use crate::container::mp4::Movie;
+use crate::container::{Packet, ReadAt, Slice};
+use crate::error::{BadVideo, MediaError, bad};
 use crate::model::edits::Edits;
 use crate::model::source::{Source, Stream};
-use crate::model::time::{Timestamp, float};
-use crate::probe::duration::Timeline;
-use crate::probe::ffprobe::{self, Header, Packet, Packets};
-use crate::{BadVideo, MediaError, bad};
+use crate::model::time::Timestamp;
 
-/// ffprobe gets so much of the clusters of a Matroska file.
-const PROBE_BYTES: u64 = 8 << 20;
-/// The last packets of that part may lack frames that are shown before them.
-const REORDERED_FRAMES: usize = 16;
-/// MPEG counts 33 bits, and ffmpeg shifts the time stamps of a file that begins near their end.
-const MPEG_TICKS: Range<i64> = 0..(1 << 33) - 60 * 90_000;
-/// In MPEG's streams, which have no header, the end of a frame can share a packet with the next
-/// frames.
-const SPARE_PACKETS: usize = 2;
-/// No spare packet follows the last one of a stream. It ends within so many bytes.
-const LAST_PACKET_BYTES: u64 = 8 << 20;
-/// A trimmed audio track is read so much further than its end.
-const DECODER_MARGIN_S: f64 = 1.0;
-/// Later than every time stamp.
+/// This number of ticks is later than every real timestamp.
 pub(crate) const END: i64 = 1 << 60;
+const MAX_FLV_HEADER_BYTES: u64 = 8 << 20;
+/// MPEG timestamps wrap at 33 bits, and ffmpeg shifts those of a file that starts in the last
+/// minute before that. A slice must not be such a file.
+const SAFE_MPEG_TICKS: Range<i64> = 0..(1 << 33) - 60 * 90_000;
+/// MPEG slices get extra packets, because a frame's end can be stored with the frames after it.
+const SPARE_PACKETS: usize = 2;
+/// No spare packets follow the last packet of a stream, so this many bytes are added instead.
+const LAST_PACKET_BYTES: u64 = 8 << 20;
+/// Audio and subtitles are read this far beyond the end of a trim.
+const DECODER_MARGIN_S: f64 = 1.0;
 
-/// A file, local or not.
-pub trait ReadAt {
-    fn size(&self) -> u64;
-
-    /// The range is inside the file, and may be empty.
-    ///
-    /// # Errors
-    /// The bytes cannot be read.
-    fn read(&mut self, range: Range<u64>) -> io::Result<Vec<u8>>;
+/// The times and positions of a source's packets.
+pub struct Index {
+    layout: Layout,
+    /// The key is the stream index.
+    tables: BTreeMap<usize, PacketTable>,
+    /// Only Matroska's cues are known, so a chunk may start between two frames, and a slice may
+    /// lack some of its audio.
+    pub(crate) is_estimated: bool,
 }
 
-impl ReadAt for File {
-    fn size(&self) -> u64 {
-        self.metadata().map_or(0, |found| found.len())
-    }
-
-    fn read(&mut self, range: Range<u64>) -> io::Result<Vec<u8>> {
-        let mut bytes = vec![0; (range.end - range.start) as usize];
-        self.read_exact_at(&mut bytes, range.start)?;
-        Ok(bytes)
-    }
-}
-
-/// A file that consists of `header` and these bytes of the source.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Slice {
-    pub header: Vec<u8>,
-    pub ranges: Vec<Range<u64>>,
-}
-
-/// The index that a file has itself. With it, most of the file need not be read.
-pub struct OwnIndex {
-    /// ffprobe must probe this.
-    pub beginning: Slice,
-    container: Container,
-    /// Of each stream of a Matroska file.
-    cues: Vec<Vec<CuePoint>>,
-}
-
-enum Container {
+/// How a container is sliced.
+pub(super) enum Layout {
     Mp4(Movie),
-    /// The header and the bytes from any packet on are a valid file. `data`: where the packets are.
-    Sequence {
+    /// The packets lie in the byte range `data`, and `header` with any run of them is a valid file.
+    Sequential {
         header: Vec<u8>,
         data: Range<u64>,
     },
 }
 
-impl OwnIndex {
-    /// Cues list only keyframes. `is_local`: the packets can be read instead.
-    ///
-    /// # Errors
-    /// The file cannot be read, or has no usable index.
-    pub fn read(file: &mut dyn ReadAt, is_local: bool) -> Result<Self, MediaError> {
-        if begins_as_mp4(file)? {
-            let movie = Movie::read(file)?;
-            return Ok(Self {
-                beginning: movie.beginning(),
-                container: Container::Mp4(movie),
-                cues: Vec::new(),
-            });
-        }
-        let Some(matroska) = Matroska::read(file)?.filter(|_| !is_local) else {
-            return Ok(bad("The file has no index.")?);
-        };
-        let header = matroska.header(file)?;
-        let data = matroska.first_cluster..file.size();
-        let first_clusters = data.start..data.end.min(data.start + PROBE_BYTES);
-        let with_chapters = [header.clone(), matroska.chapters(file)?].concat();
-        Ok(Self {
-            beginning: Slice { header: with_chapters, ranges: vec![first_clusters] },
-            container: Container::Sequence { header, data },
-            cues: matroska.cues(file)?,
-        })
-    }
-
-    /// Whether [`Self::describe`] needs the packets of the beginning.
-    pub fn needs_packets(&self) -> bool {
-        !matches!(self.container, Container::Mp4(_))
-    }
-
-    /// `header` and `packets` are those of the beginning.
-    ///
-    /// # Errors
-    /// Only all packets of the file can tell what it is.
-    pub fn describe(
-        self,
-        mut header: Header,
-        mut packets: Packets,
-    ) -> Result<(Source, Index), BadVideo> {
-        let Container::Mp4(movie) = &self.container else {
-            let source = estimate(&header, &mut packets)?;
-            return self.with_cues(source);
-        };
-        for stream in &header.streams {
-            let track = movie.tracks.iter().find(|track| Some(track.id) == stream.stream().id);
-            let track = track.filter(|track| track.time_base == stream.time_base());
-            packets.0.extend(track.map(|track| (stream.index, track.packets())));
-        }
-        let starts = header.of_kind("video").chain(header.of_kind("audio")).filter_map(|stream| {
-            let shown = packets.of(stream.index).iter().filter(|packet| !packet.is_hidden);
-            Some(stream.time_base().seconds(shown.filter_map(|packet| packet.pts).min()?.max(0)))
-        });
-        header.format.start_time = starts.reduce(f64::min).unwrap_or_default().to_string();
-        let source = ffprobe::describe(&header, &packets)?;
-        let index = Index::new(self.container, &source, &packets, false)?;
-        Ok((source, index))
-    }
-
-    /// The cues of one stream stand for the packets of all, because clusters are in order of time.
-    fn with_cues(self, source: Source) -> Result<(Source, Index), BadVideo> {
-        let main = streams(&source).next().and_then(|stream| self.cues.get(stream.index));
-        let packet = |cue: &CuePoint| Packet {
-            pts: Some(cue.time),
-            position: Some(cue.position),
-            is_key: true,
-            ..Packet::default()
-        };
-        let cues: Vec<Packet> = main.into_iter().flatten().map(packet).collect();
-        let mut packets =
-            Packets(streams(&source).map(|stream| (stream.index, cues.clone())).collect());
-        for stream in source.subtitles.iter().map(|track| track.stream.index) {
-            let subtitles = self.cues.get(stream).map_or(&[][..], Vec::as_slice);
-            extend_over_subtitles(packets.0.entry(stream).or_default(), subtitles);
-        }
-        let index = Index::new(self.container, &source, &packets, true)?;
-        Ok((source, index))
-    }
-}
-
-/// Each of `packets` stands for the clusters up to the next one. Makes it last until all subtitles
-/// in those clusters have ended. What the index does not tell may last for ever.
-fn extend_over_subtitles(packets: &mut [Packet], subtitles: &[CuePoint]) {
-    let unknown = [CuePoint { time: 0, duration: None, position: 0 }];
-    let subtitles = if subtitles.is_empty() { &unknown } else { subtitles };
-
-    for subtitle in subtitles {
-        let next = packets.partition_point(|packet| packet.position <= Some(subtitle.position));
-        let Some(packet) = packets.get_mut(next.saturating_sub(1)) else { return };
-        let end = subtitle.duration.map_or(END, |duration| subtitle.time + duration);
-        packet.duration = packet.duration.max(end - packet.pts.unwrap_or_default());
-    }
-}
-
-/// Assumes that a file goes on as it begins, for as long as its header says.
-fn estimate(header: &Header, packets: &mut Packets) -> Result<Source, BadVideo> {
-    for stream in header.of_kind("video") {
-        let frames = packets.0.entry(stream.index).or_default();
-        frames.sort_by_key(|packet| packet.pts);
-        frames.truncate(frames.len().saturating_sub(REORDERED_FRAMES).max(2));
-    }
-    let mut source = ffprobe::describe(header, packets)?;
-    let is_seen = |stream: &Stream| packets.of(stream.index).len() > 1;
-    let media = source
-        .video_track
-        .iter()
-        .map(|one| &one.stream)
-        .chain(source.audio_tracks.iter().map(|one| &one.stream));
-    let (Ok(end_s), true) = (header.format.duration.parse::<f64>(), media.into_iter().all(is_seen))
-    else {
-        return bad("The beginning of the file does not describe all of it.");
-    };
-    source.length_s = end_s - source.origin_s;
-    for audio_track in &mut source.audio_tracks {
-        audio_track.end_s = source.length_s;
-    }
-    if let Some(timing) = source.video_track.as_mut().map(|video_track| &mut video_track.timing) {
-        timing.duration_s = source.length_s - timing.start_s;
-        timing.frames = (timing.duration_s * float(timing.rate)).round() as u64;
-    }
-    Ok(source)
-}
-
-fn streams(source: &Source) -> impl Iterator<Item = &Stream> {
-    let video_track = source.video_track.iter().map(|video_track| &video_track.stream);
-    let audio_tracks = source.audio_tracks.iter().map(|audio_track| &audio_track.stream);
-    video_track
-        .chain(audio_tracks)
-        .chain(source.subtitles.iter().map(|subtitles| &subtitles.stream))
-}
-
-pub struct Index {
-    container: Container,
-    /// By the index of their stream.
-    streams: BTreeMap<usize, Entries>,
-    /// Only cues are known. So a range may begin between frames, and a slice may lack audio.
-    pub(crate) is_estimated: bool,
-}
-
-/// The packets of a stream. Times are on the timeline, in ticks of the stream.
-pub(crate) struct Entries {
-    /// The time stamp of the file that is 0 on the timeline.
-    origin: i64,
-    /// For each packet: the earliest time of it and all after it. So this list is sorted.
-    earliest: Vec<i64>,
-    /// When each packet ends. Subtitles overlap, so this list is not sorted.
-    ends: Vec<i64>,
-    positions: Vec<u64>,
-    /// The time of the first packet minus its time in the container, without the edit list.
-    edit: i64,
-    /// The time of each keyframe, and the number of its packet.
-    pub keys: Vec<(i64, usize)>,
-    /// The times of all packets that are shown, sorted.
-    pub shown: Vec<i64>,
-    /// An edit list or a trim hides the packets from this time on.
-    pub end: i64,
-}
-
-impl Entries {
-    fn new(packets: &[Packet], origin: i64) -> Self {
-        let time = |packet: &Packet| Some(packet.pts? - origin);
-        let mut earliest: Vec<i64> = (packets.iter().rev())
-            .scan(END, |later, packet| {
-                *later = packet.pts.or(packet.dts).map_or(*later, |at| (at - origin).min(*later));
-                Some(*later)
-            })
-            .collect();
-        earliest.reverse();
-        let positions = packets.iter().scan(0, |before, packet| {
-            *before = packet.position.unwrap_or(*before);
-            Some(*before)
-        });
-        let keys = packets
-            .iter()
-            .zip(0..)
-            .filter(|(packet, _)| packet.is_key && packet.position.is_some());
-        let mut shown: Vec<i64> =
-            packets.iter().filter(|packet| !packet.is_hidden).filter_map(time).collect();
-        shown.sort_unstable();
-        let hidden = packets.iter().filter(|packet| packet.is_hidden).filter_map(time);
-        let end = |packet: &Packet| time(packet).map_or(-END, |start| start + packet.duration);
-        Self {
-            origin,
-            earliest,
-            ends: packets.iter().map(end).collect(),
-            positions: positions.collect(),
-            edit: packets.first().and_then(|first| first.dts).unwrap_or_default(),
-            keys: keys.filter_map(|(packet, number)| Some((time(packet)?, number))).collect(),
-            end: hidden.filter(|time| Some(time) > shown.last()).min().unwrap_or(END),
-            shown,
-        }
-    }
-
-    /// Makes `origin` the time 0.
-    fn shift(&mut self, origin: i64) {
-        let keys = self.keys.iter_mut().map(|key| &mut key.0);
-        let times = self.earliest.iter_mut().chain(&mut self.shown).chain(keys);
-        times.chain(&mut self.ends).chain([&mut self.end]).for_each(|time| *time -= origin);
-        self.origin += origin;
-    }
-
-    /// The number of packets before the first one that has not ended at `time`.
-    pub fn count_ended(&self, time: i64) -> usize {
-        self.ends.iter().take_while(|end| **end <= time).count()
-    }
-
-    /// The number of packets up to the last one that is shown at `time` or before.
-    pub fn count_until(&self, time: i64) -> usize {
-        self.earliest.partition_point(|earliest| *earliest <= time)
-    }
+/// How a stream of the source appears in a slice.
+pub(crate) struct SliceStream {
+    /// The ffmpeg stream specifier that selects it.
+    pub specifier: String,
+    /// Adding this to a timestamp in the slice gives the time on the timeline.
+    pub shift: Timestamp,
 }
 
 impl Index {
-    /// From all packets of a local file.
+    /// Builds the index from ffprobe's list of all packets of a local file.
     ///
     /// # Errors
-    /// The file cannot be read or sliced.
-    pub fn of_packets(
+    /// Fails if the file cannot be read, or if its format or timestamps do not allow slicing.
+    pub fn from_packets(
         file: &mut dyn ReadAt,
         header: &Header,
         mut packets: Packets,
         source: &Source,
     ) -> Result<Self, MediaError> {
         let timeline = Timeline::new(header, &packets);
-        if streams(source).any(|stream| timeline.restarts(stream.index)) {
-            return Ok(bad("The clock of the file jumps.")?);
+        if source.streams().any(|stream| timeline.has_discontinuity(stream.index)) {
+            return Err(BadVideo("The clock of the file jumps.".into()).into());
         }
-        let mut all = packets.0.values_mut().flatten();
-        let (header, start) = match (source.container.as_str(), Matroska::read(file)?) {
-            (_, Some(matroska)) => {
-                let clusters = matroska.clusters(file)?;
-                for position in all.filter_map(|packet| packet.position.as_mut()) {
-                    *position = clusters[clusters.partition_point(|at| at <= position).max(1) - 1];
-                }
-                (matroska.header(file)?, matroska.first_cluster)
-            }
-            ("flv", _) => {
-                let start = all.filter_map(|packet| packet.position).min().unwrap_or_default();
-                (file.read(0..start.min(file.size()).min(PROBE_BYTES))?, start)
-            }
-            ("mpegts" | "mpeg", _)
-                if all.all(|one| one.pts.is_none_or(|pts| MPEG_TICKS.contains(&pts))) =>
-            {
-                (Vec::new(), 0)
-            }
-            _ => return Ok(bad("The file cannot be read from the middle.")?),
+
+        let is_mpeg = matches!(source.container.as_str(), "mpegts" | "mpeg");
+        let layout = if let Some(matroska) = Matroska::read(file)? {
+            snap_to_clusters(&mut packets, &matroska.locate_clusters(file)?);
+            let header = matroska.read_header(file)?;
+            Layout::Sequential { header, data: matroska.first_cluster..file.size() }
+        } else if source.container == "flv" {
+            read_flv_layout(file, &packets)?
+        } else if is_mpeg && has_safe_mpeg_timestamps(&packets) {
+            Layout::Sequential { header: Vec::new(), data: 0..file.size() }
+        } else {
+            return Err(BadVideo("The file cannot be read from the middle.".into()).into());
         };
-        Ok(Self::new(
-            Container::Sequence { header, data: start..file.size() },
-            source,
-            &packets,
-            false,
-        )?)
+        Ok(Self::new(layout, source, &packets)?)
     }
 
-    fn new(
-        container: Container,
+    pub(super) fn new(
+        layout: Layout,
         source: &Source,
         packets: &Packets,
-        is_estimated: bool,
     ) -> Result<Self, BadVideo> {
-        let entries = |stream: &Stream| {
+        let mut tables = BTreeMap::new();
+        for stream in source.streams() {
             let origin = stream.time_base.ticks(source.origin_s).clamp(-END, END);
-            (stream.index, Entries::new(packets.of(stream.index), origin))
-        };
-        let streams: BTreeMap<_, _> = streams(source).map(entries).collect();
-        let is_in_order = |entries: &Entries| match &container {
-            Container::Mp4(_) => entries.keys.is_sorted(),
-            Container::Sequence { data, .. } => {
-                let is_inside = entries.positions.last().is_none_or(|last| data.contains(last));
-                entries.keys.is_sorted() && entries.positions.is_sorted() && is_inside
-            }
-        };
-        match streams.values().all(is_in_order) && streams.values().any(|one| !one.keys.is_empty())
-        {
-            true => Ok(Self { container, streams, is_estimated }),
-            false => bad("The index of the file is not in order."),
+            tables.insert(stream.index, PacketTable::new(packets.get(stream.index), origin));
         }
+
+        let is_ordered = tables.values().all(|table| table.is_ordered(&layout));
+        let has_keyframes = tables.values().any(|table| !table.keyframes.is_empty());
+        if !is_ordered || !has_keyframes {
+            return bad("The index of the file is not in order.");
+        }
+        Ok(Self { layout, tables, is_estimated: false })
     }
 
-    /// Trims the source, and moves these packets to its new timeline.
+    /// Trims the source, and moves the index to the new timeline.
     ///
     /// # Errors
-    /// Nothing would be left.
+    /// Fails if nothing would be left.
     pub fn apply_trim(&mut self, source: &mut Source, edits: &Edits) -> Result<(), BadVideo> {
-        let video_track = source.video_track.as_ref().map(|video_track| video_track.stream);
-        let known = video_track.iter().filter(|_| edits.has_trim() && !self.is_estimated);
-        let shown_s = known.flat_map(|stream| {
-            self.entries(stream).shown.iter().map(|time| stream.time_base.seconds(*time))
-        });
-        source.apply_trim(edits, &Vec::from_iter(shown_s))?;
+        let video_stream = source.video_track.as_ref().map(|track| track.stream);
+        let frame_times_s = match video_stream {
+            Some(stream) if edits.has_trim() && !self.is_estimated => {
+                let times = &self.packet_table(&stream).presentation_times;
+                times.iter().map(|&time| stream.time_base.seconds(time)).collect()
+            }
+            _ => Vec::new(),
+        };
+        source.apply_trim(edits, &frame_times_s)?;
+
         let Some(trim) = source.trim else { return Ok(()) };
-        for stream in streams(source) {
-            let Some(entries) = self.streams.get_mut(&stream.index) else { continue };
-            let margin_s = if Some(*stream) == video_track { 0.0 } else { DECODER_MARGIN_S };
-            let end = stream.time_base.ticks(trim.frames_s().end + margin_s);
-            entries.shift(stream.time_base.ticks(trim.start_s));
-            entries.end = entries.end.min(end);
+        for stream in source.streams() {
+            let Some(table) = self.tables.get_mut(&stream.index) else { continue };
+            let margin_s = if Some(*stream) == video_stream { 0.0 } else { DECODER_MARGIN_S };
+            table.move_origin(stream.time_base.ticks(trim.start_s));
+            table.end = table.end.min(stream.time_base.ticks(trim.frames_s().end + margin_s));
         }
         Ok(())
     }
 
-    pub(crate) fn entries(&self, stream: &Stream) -> &Entries {
-        &self.streams[&stream.index]
+    pub(crate) fn packet_table(&self, stream: &Stream) -> &PacketTable {
+        &self.tables[&stream.index]
     }
 
-    /// The slice with these packets of each stream. For each stream it also returns how ffmpeg
-    /// selects it there, and what moves its time stamps to the timeline.
-    pub(crate) fn slice(
-        &self,
-        wanted: &[(Stream, Range<usize>)],
-    ) -> (Slice, Vec<(String, Timestamp)>) {
-        let place = |(stream, packets): &(Stream, Range<usize>)| {
-            let entries = self.entries(stream);
-            let start = match &self.container {
-                Container::Mp4(movie) => {
-                    let track = movie.tracks.iter().find(|track| Some(track.id) == stream.id);
-                    let samples = track.map_or(&[][..], |track| &track.samples);
-                    let skipped =
-                        samples.get(packets.start).map_or(0, |first| first.dts - samples[0].dts);
-                    entries.edit + skipped
-                }
-                Container::Sequence { .. } => 0,
-            };
-            // The order of the streams can depend on where a file begins.
-            let specifier = stream.id.map_or(stream.index.to_string(), |id| format!("i:{id}"));
-            (specifier, stream.time_base.at(start - entries.origin))
-        };
-        let slice = match &self.container {
-            Container::Mp4(movie) => {
-                let tracks = wanted
+    /// Builds the slice that holds a non-empty range of packets from each of some streams. It also
+    /// returns how these streams appear in the slice, in the same order.
+    pub(crate) fn slice(&self, selection: &[(Stream, Range<usize>)]) -> (Slice, Vec<SliceStream>) {
+        let slice = match &self.layout {
+            Layout::Mp4(movie) => {
+                let sample_ranges = selection
                     .iter()
                     .filter_map(|(stream, packets)| Some((stream.id?, packets.clone())));
-                movie.slice(&tracks.collect::<Vec<_>>())
+                movie.slice(sample_ranges)
             }
-            Container::Sequence { header, data } => {
-                let spare = if header.is_empty() { SPARE_PACKETS } else { 0 };
-                let ranges =
-                    wanted.iter().map(|(stream, packets)| self.bytes(stream, packets, spare, data));
-                let all =
-                    ranges.reduce(|one, other| one.start.min(other.start)..one.end.max(other.end));
-                Slice { header: header.clone(), ranges: all.into_iter().collect() }
+            Layout::Sequential { header, data } => {
+                let is_mpeg = header.is_empty();
+                let spare_packets = if is_mpeg { SPARE_PACKETS } else { 0 };
+                let byte_range = selection
+                    .iter()
+                    .map(|(stream, packets)| self.locate(stream, packets, spare_packets, data))
+                    .reduce(|left, right| left.start.min(right.start)..left.end.max(right.end));
+                Slice { header: header.clone(), ranges: byte_range.into_iter().collect() }
             }
         };
-        (slice, wanted.iter().map(place).collect())
+        let streams = selection
+            .iter()
+            .map(|(stream, packets)| self.describe_slice_stream(stream, packets.start))
+            .collect();
+        (slice, streams)
     }
 
-    /// Where these packets and `spare` more are in a sequence; there is at least one.
-    fn bytes(
+    fn describe_slice_stream(&self, stream: &Stream, first_packet: usize) -> SliceStream {
+        let table = self.packet_table(stream);
+        // An MP4 slice restarts at DTS 0, whereas other slices keep the timestamps of the source.
+        let slice_origin = match &self.layout {
+            Layout::Mp4(movie) => {
+                let track = stream.id.and_then(|id| movie.find_track(id));
+                let samples = track.map(|track| track.samples.as_slice()).unwrap_or_default();
+                let skipped_ticks =
+                    samples.get(first_packet).map_or(0, |first| first.dts - samples[0].dts);
+                table.first_dts + skipped_ticks
+            }
+            Layout::Sequential { .. } => 0,
+        };
+
+        // The id is preferred, because the order of streams can depend on where a slice starts.
+        let specifier = match stream.id {
+            Some(id) => format!("i:{id}"),
+            None => stream.index.to_string(),
+        };
+        SliceStream { specifier, shift: stream.time_base.at(slice_origin - table.origin) }
+    }
+
+    /// Returns the byte range of a sequential file that holds `packets` and `spare_packets` more.
+    fn locate(
         &self,
         stream: &Stream,
         packets: &Range<usize>,
-        spare: usize,
+        spare_packets: usize,
         data: &Range<u64>,
     ) -> Range<u64> {
-        let positions = &self.entries(stream).positions;
-        let last = positions[(packets.end - 1 + spare).min(positions.len() - 1)];
-        let next =
-            |all: &Vec<u64>| all.get(all.partition_point(|position| *position <= last)).copied();
-        let after = self.streams.values().filter_map(|entries| next(&entries.positions)).min();
+        let positions = &self.packet_table(stream).positions;
         let start = if packets.start == 0 { data.start } else { positions[packets.start] };
-        let rest =
-            if spare > 0 && packets.end + spare > positions.len() { LAST_PACKET_BYTES } else { 0 };
-        start..after.map_or(data.end, |after| data.end.min(after + rest))
+
+        // Packet sizes are unknown, so the range ends where the next packet of any stream starts.
+        let end_packet = packets.end + spare_packets;
+        let last_position = positions[end_packet.min(positions.len()) - 1];
+        let next_position =
+            self.tables.values().filter_map(|table| table.find_position_after(last_position)).min();
+        let Some(mut end) = next_position else { return start..data.end };
+
+        if spare_packets > 0 && end_packet > positions.len() {
+            end += LAST_PACKET_BYTES;
+        }
+        start..end.min(data.end)
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_clusters_whose_subtitles_are_known_to_have_ended_are_skipped() {
-        let subtitle = |time: i64, duration| CuePoint { time, duration, position: time as u64 };
-        for (subtitles, skipped) in [
-            (vec![subtitle(12, Some(3))], 3),
-            (vec![subtitle(12, Some(20)), subtitle(13, Some(1))], 1),
-            (vec![subtitle(12, None)], 1),
-            (vec![], 0),
-        ] {
-            let mut keyframes = [0, 10, 20, 30].map(|time| Packet {
-                pts: Some(time),
-                position: Some(time as u64),
-                ..Packet::default()
-            });
-            extend_over_subtitles(&mut keyframes, &subtitles);
-            assert_eq!(Entries::new(&keyframes, 0).count_ended(25), skipped);
+/// Gives each packet the position of its cluster, because Matroska can be cut only there.
+fn snap_to_clusters(packets: &mut Packets, clusters: &[u64]) {
+    for packet in packets.by_stream.values_mut().flatten() {
+        if let Some(position) = packet.position {
+            let next_cluster = clusters.partition_point(|&cluster| cluster <= position);
+            packet.position = Some(clusters[next_cluster.saturating_sub(1)]);
         }
     }
+}
+
+/// Takes everything before the first packet as the header.
+fn read_flv_layout(file: &mut dyn ReadAt, packets: &Packets) -> Result<Layout, MediaError> {
+    let positions = packets.by_stream.values().flatten().filter_map(|packet| packet.position);
+    let data_start = positions.min().unwrap_or_default();
+    let header = file.read(0..data_start.min(file.size()).min(MAX_FLV_HEADER_BYTES))?;
+    Ok(Layout::Sequential { header, data: data_start..file.size() })
+}
+
+fn has_safe_mpeg_timestamps(packets: &Packets) -> bool {
+    let mut timestamps = packets.by_stream.values().flatten().filter_map(|packet| packet.pts);
+    timestamps.all(|pts| SAFE_MPEG_TICKS.contains(&pts))
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Keyframe {
+    pub time: i64,
+    /// The index of its packet in decode order.
+    pub packet: usize,
+}
+
+/// The packets of one stream. Times are on the timeline, in the stream's time base.
+pub(crate) struct PacketTable {
+    /// The timestamp in the file that is 0 on the timeline.
+    origin: i64,
+    /// The DTS of the first packet, as a timestamp in the file with any edit list applied.
+    first_dts: i64,
+    /// For each packet, the earliest time among it and all later packets. Unlike the PTS, these
+    /// times are sorted even with B-frames, which allows a binary search.
+    earliest_times: Vec<i64>,
+    /// When each packet ends. These times are not sorted, because subtitles can overlap.
+    end_times: Vec<i64>,
+    /// The byte offset of each packet, or that of the previous one if it is unknown.
+    positions: Vec<u64>,
+    pub keyframes: Vec<Keyframe>,
+    /// The times of all visible packets, in ascending order.
+    pub presentation_times: Vec<i64>,
+    /// An edit list or a trim hides the packets from this time on.
+    pub end: i64,
+}
+
+impl PacketTable {
+    pub(super) fn new(packets: &[Packet], origin: i64) -> Self {
+        let to_time = |packet: &Packet| Some(packet.pts? - origin);
+
+        let mut presentation_times: Vec<i64> =
+            packets.iter().filter(|packet| !packet.is_hidden).filter_map(to_time).collect();
+        presentation_times.sort_unstable();
+
+        let hidden_times = packets.iter().filter(|packet| packet.is_hidden).filter_map(to_time);
+        let end = hidden_times.filter(|time| Some(time) > presentation_times.last()).min();
+
+        let keyframes = packets
+            .iter()
+            .enumerate()
+            .filter(|(_, packet)| packet.is_keyframe && packet.position.is_some())
+            .filter_map(|(index, packet)| Some(Keyframe { time: to_time(packet)?, packet: index }))
+            .collect();
+        let end_times = packets
+            .iter()
+            .map(|packet| to_time(packet).map_or(-END, |start| start + packet.duration))
+            .collect();
+
+        Self {
+            origin,
+            first_dts: packets.first().and_then(|packet| packet.dts).unwrap_or_default(),
+            earliest_times: list_earliest_times(packets, origin),
+            end_times,
+            positions: list_positions(packets),
+            keyframes,
+            presentation_times,
+            end: end.unwrap_or(END),
+        }
+    }
+
+    /// Counts the packets before the first one that has not yet ended at `time`.
+    pub fn count_ended(&self, time: i64) -> usize {
+        self.end_times.iter().take_while(|&&end| end <= time).count()
+    }
+
+    /// Counts the packets that must be read to get all that are presented at or before `time`.
+    pub fn count_until(&self, time: i64) -> usize {
+        self.earliest_times.partition_point(|&earliest| earliest <= time)
+    }
+
+    fn find_position_after(&self, offset: u64) -> Option<u64> {
+        let next = self.positions.partition_point(|&position| position <= offset);
+        self.positions.get(next).copied()
+    }
+
+    fn is_ordered(&self, layout: &Layout) -> bool {
+        let has_valid_positions = match layout {
+            Layout::Mp4(_) => true,
+            Layout::Sequential { data, .. } => {
+                self.positions.is_sorted()
+                    && self.positions.last().is_none_or(|last| data.contains(last))
+            }
+        };
+        has_valid_positions && self.keyframes.is_sorted_by_key(|keyframe| keyframe.time)
+    }
+
+    /// Shifts all times so that `new_origin` becomes 0.
+    fn move_origin(&mut self, new_origin: i64) {
+        let lists = [&mut self.earliest_times, &mut self.end_times, &mut self.presentation_times];
+        for time in lists.into_iter().flatten() {
+            *time -= new_origin;
+        }
+        for keyframe in &mut self.keyframes {
+            keyframe.time -= new_origin;
+        }
+        self.end -= new_origin;
+        self.origin += new_origin;
+    }
+}
+
+fn list_earliest_times(packets: &[Packet], origin: i64) -> Vec<i64> {
+    let mut times = Vec::with_capacity(packets.len());
+    let mut earliest = END;
+    for packet in packets.iter().rev() {
+        if let Some(timestamp) = packet.pts.or(packet.dts) {
+            earliest = earliest.min(timestamp - origin);
+        }
+        times.push(earliest);
+    }
+    times.reverse();
+    times
+}
+
+fn list_positions(packets: &[Packet]) -> Vec<u64> {
+    let mut positions = Vec::with_capacity(packets.len());
+    let mut position = 0;
+    for packet in packets {
+        position = packet.position.unwrap_or(position);
+        positions.push(position);
+    }
+    positions
 }

@@ -1,3 +1,23 @@
-pub mod duration;
+//! Finds out what a source contains, and where its packets are.
+//!
+//! There are two ways to get a `Source` and an [`index::Index`]:
+//!
+//! - [`ContainerIndex`] uses the index inside an MP4 or Matroska file, so ffprobe needs to see only
+//!   the beginning of the file.
+//! - For any other file, ffprobe lists all packets. [`describe()`] turns them into the source, and
+//!   [`index::Index::from_packets`] into the index.
+//!
+//! [`ffprobe`] parses what ffprobe prints. `timeline`, `timing` and `video` interpret it.
+
+mod container_index;
+mod describe;
 pub mod ffprobe;
 pub mod index;
+mod timeline;
+mod timing;
+mod truncation;
+mod video;
+
+pub use container_index::ContainerIndex;
+pub use describe::{describe, list_frame_times};
+pub use truncation::describe_truncation;

@@ -1,0 +1,205 @@
+//! Builds the description of a source from its header and its packets.
+
+use super::ffprobe::{Header, Packets, StreamHeader};
+use super::timeline::{Timeline, list_frames};
+use super::timing::measure_timing;
+use super::video::{choose_video_stream, describe_video_track};
+use crate::error::{BadVideo, bad};
+use crate::model::language::normalize_language_tag;
+use crate::model::source::{AudioTrack, Chapter, Label, Source, Subtitles, VideoTrack};
+use crate::model::time::{TimeBase, format_duration};
+
+const TEXT_SUBTITLE_CODECS: &[&str] =
+    &["ass", "ssa", "subrip", "srt", "webvtt", "mov_text", "text", "microdvd", "subviewer"];
+/// Further audio or subtitle tracks are ignored, because each one needs an encoder.
+const MAX_TRACKS: usize = 64;
+const MAX_CHAPTERS: usize = 1000;
+const FALLBACK_SAMPLE_RATE: u32 = 48_000;
+/// No codec compresses audio in shorter packets. Those of TrueHD last 0.83 ms.
+const MIN_PACKET_S: f64 = 0.0005;
+/// This many samples of silence take 1 GB of memory, and are 43 minutes of stereo.
+const MAX_GAP_SAMPLES: f64 = 250e6;
+
+/// Describes a file whose packets are all known.
+///
+/// # Errors
+/// Fails if there is nothing to transcode, if the video is empty or cannot be decoded, or if the
+/// audio has a gap that is too long to fill.
+pub fn describe(header: &Header, packets: &Packets) -> Result<Source, BadVideo> {
+    let file = ProbedFile {
+        header,
+        packets,
+        timeline: Timeline::new(header, packets),
+        origin_s: header.format.start_time.parse().unwrap_or(0.0),
+    };
+    file.check_audio_gaps()?;
+
+    // A stream has no sample format if ffmpeg has no decoder for it.
+    let (decodable_audio, other_audio): (Vec<_>, Vec<_>) = header
+        .select_streams("audio")
+        .filter(|stream| stream.channels > 0)
+        .partition(|stream| !stream.sample_fmt.is_empty());
+    let mut audio_tracks: Vec<AudioTrack> =
+        decodable_audio.iter().take(MAX_TRACKS).map(|stream| file.describe_audio(stream)).collect();
+    audio_tracks.sort_by_key(|track| !track.label.is_default);
+
+    let has_audio = !audio_tracks.is_empty();
+    let video_track = match choose_video_stream(header)? {
+        Some(stream) => Some(file.describe_video(stream, has_audio)?),
+        None if has_audio => None,
+        None => return bad("The file holds neither pictures nor audio that can be decoded."),
+    };
+
+    let (text_subtitles, other_subtitles): (Vec<_>, Vec<_>) = header
+        .select_streams("subtitle")
+        .partition(|stream| TEXT_SUBTITLE_CODECS.contains(&stream.codec_name.as_str()));
+    let subtitles = text_subtitles
+        .iter()
+        .take(MAX_TRACKS)
+        .map(|stream| Subtitles { stream: stream.to_stream(), label: read_label(stream) })
+        .collect();
+
+    Ok(Source {
+        container: header.format.format_name.clone(),
+        origin_s: file.origin_s,
+        first_stream: find_first_stream(header),
+        video_track,
+        audio_tracks,
+        subtitles,
+        chapters: file.list_chapters(),
+        duration_s: file.timeline.duration_s(),
+        has_other_subtitles: !other_subtitles.is_empty(),
+        has_other_audio_tracks: !other_audio.is_empty(),
+        warnings: Vec::new(),
+        trim: None,
+    })
+}
+
+/// Lists the time of each video frame on the untrimmed timeline, in seconds and in order. The list
+/// is empty if there is no video or it has no timestamps.
+pub fn list_frame_times(header: &Header, packets: &Packets, source: &Source) -> Vec<f64> {
+    let Some(track) = &source.video_track else { return Vec::new() };
+    let origin_s = round_origin(source.origin_s, track.stream.time_base);
+    let frames = list_frames(header, packets, track.stream).unwrap_or_default();
+    frames.iter().map(|frame| frame.start_s - origin_s).collect()
+}
+
+struct ProbedFile<'a> {
+    header: &'a Header,
+    packets: &'a Packets,
+    timeline: Timeline<'a>,
+    origin_s: f64,
+}
+
+impl ProbedFile<'_> {
+    /// Refuses very long gaps, because ffmpeg allocates the silence for a gap all at once.
+    fn check_audio_gaps(&self) -> Result<(), BadVideo> {
+        for stream in self.header.select_streams("audio") {
+            let Some(extent) = self.timeline.extent(stream.index) else { continue };
+            let sample_rate = stream.sample_rate.parse().unwrap_or(0.0);
+            if extent.longest_step_s * sample_rate * f64::from(stream.channels) > MAX_GAP_SAMPLES {
+                return bad(format!(
+                    "The audio has a gap of {}, which is too long to be filled with silence. \
+                     Upload the parts before and after it separately.",
+                    format_duration(extent.longest_step_s)
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn describe_audio(&self, stream: &StreamHeader) -> AudioTrack {
+        let extent = self.timeline.extent(stream.index);
+        let start_s = extent.map_or(self.origin_s, |extent| extent.start_s);
+        let end_s = extent.map_or(self.origin_s, |extent| extent.end_s);
+        let origin_s = round_origin(self.origin_s, stream.time_base());
+        let sample_rate = stream.sample_rate.parse().ok().filter(|rate| *rate > 0);
+
+        AudioTrack {
+            stream: stream.to_stream(),
+            label: read_label(stream),
+            codec: stream.codec_name.clone(),
+            channels: stream.channels,
+            sample_rate: sample_rate.unwrap_or(FALLBACK_SAMPLE_RATE),
+            start_s: start_s - origin_s,
+            end_s: end_s - origin_s,
+            has_overlapping_packets: self.has_overlapping_packets(stream, start_s, end_s),
+        }
+    }
+
+    /// Returns whether compressed audio has more packets than can fit between its start and end.
+    fn has_overlapping_packets(&self, stream: &StreamHeader, start_s: f64, end_s: f64) -> bool {
+        // The timeline's count would be too low, because it skips packets without a timestamp.
+        let packet_count = self.packets.iter_visible(stream.index).count();
+        let Some(last) = self.packets.iter_visible(stream.index).last() else { return false };
+        let last_start_s = end_s - stream.time_base().seconds(last.duration);
+        let average_step_s = (last_start_s - start_s) / packet_count as f64;
+
+        let is_compressed = !stream.codec_name.starts_with("pcm");
+        is_compressed && packet_count > 2 && average_step_s > 0.0 && average_step_s < MIN_PACKET_S
+    }
+
+    fn describe_video(
+        &self,
+        stream: &StreamHeader,
+        has_audio: bool,
+    ) -> Result<VideoTrack, BadVideo> {
+        let has_discontinuity = self.timeline.has_discontinuity(stream.index);
+        let mut timing = measure_timing(self.header, self.packets, stream, has_discontinuity)?;
+        timing.start_s = if stream.is_cover_art() {
+            0.0
+        } else {
+            (timing.start_s - round_origin(self.origin_s, stream.time_base())).max(0.0)
+        };
+
+        if timing.frames == 1 && has_audio {
+            // A single image, such as the cover of a song, stays on screen until the audio ends.
+            timing.duration_s = timing.duration_s.max(self.timeline.duration_s());
+            timing.last_frame_s = timing.duration_s;
+            timing.longest_frame_s = timing.duration_s;
+        }
+        Ok(describe_video_track(stream, timing))
+    }
+
+    fn list_chapters(&self) -> Vec<Chapter> {
+        let mut chapters = Vec::new();
+        for chapter in self.header.chapters.iter().take(MAX_CHAPTERS) {
+            let time_s: f64 = chapter.start_time.parse().unwrap_or(0.0);
+            // A chapter at 0 stays there, even if priming samples make the origin negative.
+            let start_s = if time_s > 0.0 { (time_s - self.origin_s).max(0.0) } else { 0.0 };
+            let title = chapter.tags.get("title").unwrap_or_default();
+            chapters.push(Chapter { start_s, title });
+        }
+        chapters.sort_by(|left, right| left.start_s.total_cmp(&right.start_s));
+        chapters
+    }
+}
+
+/// Rounds the origin to a tick of a stream, so that tasks can subtract it exactly.
+fn round_origin(origin_s: f64, time_base: TimeBase) -> f64 {
+    time_base.seconds(time_base.ticks(origin_s))
+}
+
+/// Finds the value for [`Source::first_stream`].
+fn find_first_stream(header: &Header) -> Option<usize> {
+    if !header.allows_discontinuities() {
+        return None;
+    }
+    header
+        .streams
+        .iter()
+        .filter(|stream| stream.is_decodable_video() || stream.channels > 0)
+        .filter_map(|stream| Some((stream.index, stream.start_time.parse::<f64>().ok()?)))
+        .min_by(|(_, left_s), (_, right_s)| left_s.total_cmp(right_s))
+        .map(|(index, _)| index)
+}
+
+fn read_label(stream: &StreamHeader) -> Label {
+    Label {
+        language: stream.tags.get("language").and_then(|tag| normalize_language_tag(&tag)),
+        // ffprobe calls the title of an MP4 track `name`.
+        title: stream.tags.get("title").or_else(|| stream.tags.get("name")),
+        is_default: stream.has_disposition("default"),
+        is_forced: stream.has_disposition("forced"),
+    }
+}
