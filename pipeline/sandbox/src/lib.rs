@@ -1,14 +1,14 @@
-//! Confines ffmpeg, ffprobe and the recognizer of speech, because a video may exploit them.
+//! Confines ffmpeg, ffprobe and speech-to-text, because a video may exploit them.
 //!
 //! ```text
 //! user          root becomes `nobody`
 //! environment   empty, so it has no credentials
-//! Landlock      it reads the system's programs and libraries, and writes files in one directory
+//! Landlock      it reads the system's binaries and libraries, and writes files in one directory
 //! seccomp       only what a decoder needs: no sockets, no new processes, no signals
 //! ```
 //!
-//! No process stays between the caller and the program. So the caller sees the signal that ended
-//! it, and can tell a crash from a bad video. None of this needs privileges or user namespaces.
+//! There is no wrapper process, so the caller sees the signal that ended the confined process, and
+//! can tell a crash from a bad video. None of this needs privileges or user namespaces.
 
 mod system_calls;
 
@@ -18,6 +18,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
 
 use anyhow::Context;
 use landlock::{
@@ -32,62 +33,86 @@ use nix::unistd::{fchdir, geteuid};
 use vp_config::files::change_owner;
 use vp_config::process::{NOBODY, find_program};
 
-/// What the dynamic linker and the libraries read.
-const SYSTEM: [&str; 4] = ["/usr", "/lib", "/lib64", "/etc/ld.so.cache"];
+/// The dynamic linker and the shared libraries read these paths.
+const SYSTEM_PATHS: [&str; 4] = ["/usr", "/lib", "/lib64", "/etc/ld.so.cache"];
 
-/// A command that runs `program` from `PATH` in the sandbox. It works in `directory`, and must get
-/// paths relative to it, because `nobody` may not search the directories above. It is killed when the
-/// thread that started it ends.
+/// Builds a command that runs `binary` from `PATH` in the sandbox. The process works in
+/// `directory` and must get paths relative to it, because `nobody` may be unable to search the
+/// directories above. It is killed when the thread that started it ends.
 ///
 /// If the caller is root, `directory` and its content are given to `nobody`.
 ///
 /// # Errors
-/// The program or the directory is missing, or the kernel has no Landlock.
-pub fn command(program: &str, directory: &Path) -> anyhow::Result<Command> {
-    confined(program, directory, None)
+/// The binary or the directory is missing, or the kernel has no Landlock.
+pub fn command(binary: &str, directory: &Path) -> anyhow::Result<Command> {
+    build_command(binary, directory, None)
 }
 
-/// As [`command`], but the program can also read the directory `shared`. It finds it at the returned
-/// path, whoever may search the directories above.
+/// A file or directory outside its own that a confined process may read.
+#[derive(Clone, Debug)]
+pub struct ReadOnly(Arc<File>);
+
+impl ReadOnly {
+    /// # Errors
+    /// The caller cannot read `path`.
+    pub fn open(path: &Path) -> io::Result<Self> {
+        Ok(Self(Arc::new(File::open(path)?)))
+    }
+
+    /// Where both the caller and the confined process find it. The path leads through an inherited
+    /// descriptor, because `nobody` may be unable to search the directories above it.
+    pub fn path(&self) -> PathBuf {
+        format!("/proc/self/fd/{}", self.0.as_raw_fd()).into()
+    }
+}
+
+/// Works like [`command`], but the process can also read `shared`.
 ///
 /// # Errors
-/// Also if `shared` is missing.
+/// They are those of [`command`].
 pub fn command_reading(
-    program: &str,
+    binary: &str,
     directory: &Path,
-    shared: &Path,
-) -> anyhow::Result<(Command, PathBuf)> {
-    let opened = File::open(shared).with_context(|| format!("opening {}", shared.display()))?;
-    let path = format!("/proc/self/fd/{}", opened.as_raw_fd());
-    Ok((confined(program, directory, Some(opened))?, path.into()))
+    shared: &ReadOnly,
+) -> anyhow::Result<Command> {
+    build_command(binary, directory, Some(Arc::clone(&shared.0)))
 }
 
-fn confined(program: &str, directory: &Path, shared: Option<File>) -> anyhow::Result<Command> {
-    let path = find_program(program).with_context(|| format!("{program} is not installed"))?;
-    let opened =
+fn build_command(
+    binary: &str,
+    directory: &Path,
+    shared: Option<Arc<File>>,
+) -> anyhow::Result<Command> {
+    let path = find_program(binary).with_context(|| format!("{binary} is not installed"))?;
+    let working_directory =
         File::open(directory).with_context(|| format!("opening {}", directory.display()))?;
-    let mut files = Some(file_rules(&path, &opened, shared.as_ref()).context(
+    let ruleset = build_ruleset(&path, &working_directory, shared.as_deref()).context(
         "the sandbox needs Landlock: Linux 5.13 or newer, with `landlock` in the boot option `lsm`",
-    )?);
-    let filter = system_calls::filter().context("building the filter of system calls")?;
+    )?;
+    let filter = system_calls::build_filter().context("building the seccomp filter")?;
+
     let mut command = Command::new(path);
     command.env_clear();
     if geteuid().is_root() {
         change_owner(directory, NOBODY, NOBODY)
-            .with_context(|| format!("giving {} away", directory.display()))?;
+            .with_context(|| format!("changing the owner of {}", directory.display()))?;
         command.uid(NOBODY).gid(NOBODY);
     }
+
+    // Applying the ruleset consumes it, but the closure must be an `FnMut`.
+    let mut ruleset = Some(ruleset);
     let confine = move || {
-        fchdir(&opened)?;
-        // SAFETY: this only marks descriptors, so that the program inherits no file or socket.
+        fchdir(&working_directory)?;
+        // SAFETY: this only marks descriptors, so that the process inherits no file or socket.
         Errno::result(unsafe { libc::syscall(SYS_close_range, 3, u32::MAX, CLOSE_RANGE_CLOEXEC) })?;
         if let Some(shared) = &shared {
             fcntl(shared, FcntlArg::F_SETFD(FdFlag::empty()))?;
         }
-        // After the change of the user, which clears this setting.
+        // This must come after the change of the user, which clears the setting.
         prctl::set_pdeathsig(Signal::SIGKILL)?;
-        let files = files.take().ok_or(io::ErrorKind::InvalidInput)?;
-        files.restrict_self().map_err(|_| io::Error::last_os_error())?;
+
+        let ruleset = ruleset.take().ok_or(io::ErrorKind::InvalidInput)?;
+        ruleset.restrict_self().map_err(|_| io::Error::last_os_error())?;
         seccompiler::apply_filter(&filter).map_err(|_| io::Error::last_os_error())
     };
     // SAFETY: rules and filter are built before the fork. The closure only makes system calls.
@@ -95,15 +120,18 @@ fn confined(program: &str, directory: &Path, shared: Option<File>) -> anyhow::Re
     Ok(command)
 }
 
-fn file_rules(
-    program: &Path,
+/// Builds the Landlock rules, which say what the process may do with which files.
+fn build_ruleset(
+    binary: &Path,
     directory: &File,
     shared: Option<&File>,
 ) -> Result<RulesetCreated, landlock::RulesetError> {
-    // A program outside /usr has its libraries in PREFIX/lib.
-    let libraries = program.ancestors().nth(2).map(|prefix| prefix.join("lib"));
-    let readable = SYSTEM.map(PathBuf::from).into_iter().chain([program.into()]).chain(libraries);
-    // No links and no pipes: the caller reads the outputs with its own rights.
+    let mut readable = SYSTEM_PATHS.map(PathBuf::from).to_vec();
+    readable.push(binary.to_owned());
+    // A binary outside /usr has its libraries in PREFIX/lib.
+    readable.extend(binary.ancestors().nth(2).map(|prefix| prefix.join("lib")));
+
+    // Links and pipes are not allowed, because the caller reads the outputs with its own rights.
     let writable = AccessFs::ReadFile
         | AccessFs::ReadDir
         | AccessFs::WriteFile
@@ -111,6 +139,7 @@ fn file_rules(
         | AccessFs::MakeReg
         | AccessFs::RemoveFile;
     let shared = shared.map(|shared| PathBeneath::new(shared, AccessFs::from_read(ABI::V1)));
+
     Ruleset::default()
         .set_compatibility(CompatLevel::HardRequirement)
         .handle_access(AccessFs::from_all(ABI::V1))?

@@ -1,5 +1,7 @@
 //! The system calls that a decoder needs. Landlock checks those that open a path.
 
+use std::collections::BTreeMap;
+
 use nix::libc::{self, c_long};
 use seccompiler::{
     BackendError, BpfProgram, SeccompAction, SeccompCmpArgLen, SeccompCmpOp, SeccompCondition,
@@ -8,22 +10,22 @@ use seccompiler::{
 
 #[rustfmt::skip]
 const ALLOWED: &[c_long] = &[
-    // Files.
+    // It reads and writes files.
     libc::SYS_openat, libc::SYS_close, libc::SYS_read, libc::SYS_readv, libc::SYS_pread64,
     libc::SYS_write, libc::SYS_writev, libc::SYS_pwrite64, libc::SYS_lseek, libc::SYS_ftruncate,
     libc::SYS_fstat, libc::SYS_newfstatat, libc::SYS_statx, libc::SYS_faccessat,
     libc::SYS_faccessat2, libc::SYS_getdents64, libc::SYS_getcwd, libc::SYS_readlinkat,
     libc::SYS_renameat, libc::SYS_unlinkat, libc::SYS_ppoll, libc::SYS_pselect6, libc::SYS_dup,
-    // Memory.
+    // It manages its memory.
     libc::SYS_brk, libc::SYS_mmap, libc::SYS_mprotect, libc::SYS_mremap, libc::SYS_munmap,
     libc::SYS_madvise, libc::SYS_mlock,
-    // The process and its threads.
+    // It starts, runs threads, handles its own signals, and exits.
     libc::SYS_execve, libc::SYS_exit, libc::SYS_exit_group, libc::SYS_futex, libc::SYS_rseq,
     libc::SYS_set_robust_list, libc::SYS_set_tid_address, libc::SYS_sched_getaffinity,
     libc::SYS_sched_yield, libc::SYS_rt_sigaction, libc::SYS_rt_sigprocmask,
     libc::SYS_rt_sigreturn, libc::SYS_restart_syscall, libc::SYS_getpid, libc::SYS_gettid,
     libc::SYS_getuid, libc::SYS_geteuid, libc::SYS_getgid, libc::SYS_getegid,
-    // Time and the machine.
+    // It asks about the time and the machine.
     libc::SYS_clock_gettime, libc::SYS_clock_getres, libc::SYS_clock_nanosleep,
     libc::SYS_nanosleep, libc::SYS_gettimeofday, libc::SYS_getrusage, libc::SYS_getrandom,
     libc::SYS_sysinfo, libc::SYS_uname,
@@ -38,30 +40,40 @@ const ALLOWED_ON_ARCHITECTURE: &[c_long] = &[
 #[cfg(not(target_arch = "x86_64"))]
 const ALLOWED_ON_ARCHITECTURE: &[c_long] = &[];
 
-/// Every other call fails with ENOSYS. Then glibc uses `clone` instead of `clone3`, whose flags a
-/// filter cannot read, and `abort` ends with SIGSEGV.
-pub fn filter() -> Result<BpfProgram, BackendError> {
-    let only_if = |index, operator, value| {
-        let condition = SeccompCondition::new(index, SeccompCmpArgLen::Dword, operator, value)?;
-        Ok::<_, BackendError>(vec![SeccompRule::new(vec![condition])?])
-    };
-    let thread = libc::CLONE_THREAD as u64;
-    let mut file_controls = only_if(1, SeccompCmpOp::Le, libc::F_SETFL as u64)?;
-    file_controls.extend(only_if(1, SeccompCmpOp::Eq, libc::F_DUPFD_CLOEXEC as u64)?);
-    let conditional = [
-        // No process that could outlive the task.
-        (libc::SYS_clone, only_if(0, SeccompCmpOp::MaskedEq(thread), thread)?),
-        // Only its own limits.
-        (libc::SYS_prlimit64, only_if(0, SeccompCmpOp::Eq, 0)?),
-        // Not F_SETOWN, which sends signals to another process.
-        (libc::SYS_fcntl, file_controls),
+/// Builds a filter under which every other call fails with ENOSYS. That makes glibc use `clone`
+/// instead of `clone3`, whose flags a filter cannot read, and makes `abort` end with SIGSEGV.
+pub fn build_filter() -> Result<BpfProgram, BackendError> {
+    // A call with an empty list of rules is allowed with any arguments.
+    let mut rules = BTreeMap::new();
+    for call in ALLOWED.iter().chain(ALLOWED_ON_ARCHITECTURE) {
+        rules.insert(*call, Vec::new());
+    }
+
+    // It may start threads, but no process, because that could outlive the task.
+    let thread_flag = libc::CLONE_THREAD as u64;
+    let starts_thread = match_argument(0, SeccompCmpOp::MaskedEq(thread_flag), thread_flag)?;
+    rules.insert(libc::SYS_clone, vec![starts_thread]);
+
+    // It may access only its own resource limits, for which the process id is 0.
+    rules.insert(libc::SYS_prlimit64, vec![match_argument(0, SeccompCmpOp::Eq, 0)?]);
+
+    // These commands exclude F_SETOWN, with which it could send signals to another process.
+    let fcntl_commands = vec![
+        match_argument(1, SeccompCmpOp::Le, libc::F_SETFL as u64)?,
+        match_argument(1, SeccompCmpOp::Eq, libc::F_DUPFD_CLOEXEC as u64)?,
     ];
-    let always = ALLOWED.iter().chain(ALLOWED_ON_ARCHITECTURE).map(|call| (*call, Vec::new()));
-    SeccompFilter::new(
-        always.chain(conditional).collect(),
-        SeccompAction::Errno(libc::ENOSYS as u32),
-        SeccompAction::Allow,
-        std::env::consts::ARCH.try_into()?,
-    )?
-    .try_into()
+    rules.insert(libc::SYS_fcntl, fcntl_commands);
+
+    let on_mismatch = SeccompAction::Errno(libc::ENOSYS as u32);
+    let architecture = std::env::consts::ARCH.try_into()?;
+    SeccompFilter::new(rules, on_mismatch, SeccompAction::Allow, architecture)?.try_into()
+}
+
+fn match_argument(
+    index: u8,
+    operator: SeccompCmpOp,
+    value: u64,
+) -> Result<SeccompRule, BackendError> {
+    let condition = SeccompCondition::new(index, SeccompCmpArgLen::Dword, operator, value)?;
+    SeccompRule::new(vec![condition])
 }

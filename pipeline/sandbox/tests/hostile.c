@@ -11,10 +11,10 @@ static void report(const char *attempt, int result) {
     if (result >= 0) puts(attempt);
 }
 
-int main(int count, char **words) {
-    if (count < 3) abort();
-    const char *secret = words[2];
-    struct sockaddr_in listener = {.sin_family = AF_INET, .sin_port = htons(atoi(words[1]))};
+int main(int argc, char **argv) {
+    if (argc < 3) abort();
+    const char *secret = argv[2];
+    struct sockaddr_in listener = {.sin_family = AF_INET, .sin_port = htons(atoi(argv[1]))};
     listener.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
     struct sockaddr *address = (struct sockaddr *)&listener;
 

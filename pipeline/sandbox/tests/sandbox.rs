@@ -1,4 +1,4 @@
-//! A hostile program in the place of ffmpeg.
+//! Runs a hostile binary in the place of ffmpeg.
 
 use std::fs::{self, Permissions};
 use std::net::TcpListener;
@@ -9,65 +9,70 @@ use std::process::Command;
 use nix::fcntl::{FcntlArg, fcntl};
 use tempfile::TempDir;
 
-/// A directory with `bin/ffmpeg`, a task's directory and another job's file. Everybody may use all of
-/// them, so that only the sandbox can refuse an access.
-fn machine() -> TempDir {
+/// Creates a directory with `bin/ffmpeg`, a task's directory and another job's file. Everybody may
+/// use all of them, so that only the sandbox can refuse an access.
+fn create_root() -> TempDir {
     let root = tempfile::tempdir().expect("a directory");
     for directory in ["bin", "task"] {
         fs::create_dir(root.path().join(directory)).expect("a directory");
     }
     fs::write(root.path().join("secret"), "key").expect("a file");
+
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/hostile.c");
     let mut compiler = Command::new("cc");
     compiler.arg(source).arg("-o").arg(root.path().join("bin/ffmpeg"));
     assert!(compiler.status().expect("a C compiler").success());
+
     for name in ["", "bin", "bin/ffmpeg", "secret"] {
         fs::set_permissions(root.path().join(name), Permissions::from_mode(0o777)).expect("a mode");
     }
     root
 }
 
-/// Programs that this process starts inherit descriptor 7.
-fn open_file() {
+/// Opens descriptor 7 in such a way that child processes inherit it.
+fn leak_descriptor() {
     let file = fs::File::open("/dev/null").expect("it exists");
     // `F_DUPFD` takes the first free number from 7 on, and does not set close-on-exec.
     fcntl(&file, FcntlArg::F_DUPFD(7)).expect("a copy");
 }
 
-fn confined(root: &Path, program: &str) -> anyhow::Result<Command> {
-    vp_sandbox::command(&root.join("bin").join(program).to_string_lossy(), &root.join("task"))
+fn confine(root: &Path, binary: &str) -> anyhow::Result<Command> {
+    vp_sandbox::command(&root.join("bin").join(binary).to_string_lossy(), &root.join("task"))
 }
 
-/// The attempts of `hostile.c` that succeed.
-fn successes(mut command: Command, root: &Path) -> String {
+/// Returns the attempts of `hostile.c` that succeed.
+fn run_attacks(mut command: Command, root: &Path) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = listener.local_addr().expect("an address").port();
     command.arg(port.to_string()).arg(root.join("secret"));
-    open_file();
+    leak_descriptor();
+
     let output = command.output().expect("it starts");
     assert!(output.status.success(), "{output:?}");
     String::from_utf8_lossy(&output.stdout).split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 #[test]
-fn a_hostile_program_can_only_write_its_output() {
-    let root = machine();
-    assert_eq!(successes(confined(root.path(), "ffmpeg").unwrap(), root.path()), "output");
+fn a_hostile_binary_can_only_write_its_output() {
+    let root = create_root();
+    assert_eq!(run_attacks(confine(root.path(), "ffmpeg").unwrap(), root.path()), "output");
 }
 
 #[test]
 fn a_shared_directory_can_be_read_but_not_changed_or_left() {
-    let root = machine();
+    let root = create_root();
     let shared = root.path().join("shared");
     fs::create_dir(&shared).unwrap();
     fs::write(shared.join("model"), "weights\n").unwrap();
     for path in [&shared, &shared.join("model")] {
         fs::set_permissions(path, Permissions::from_mode(0o777)).unwrap();
     }
+
     let succeeds = |script: &str| {
-        let (mut command, path) =
+        let shared = vp_sandbox::ReadOnly::open(&shared).unwrap();
+        let mut command =
             vp_sandbox::command_reading("sh", &root.path().join("task"), &shared).unwrap();
-        command.args(["-c", script]).arg(path).output().unwrap().status.success()
+        command.args(["-c", script]).arg(shared.path()).output().unwrap().status.success()
     };
     let scripts = ["exec <$0/model", "exec >>$0/model", "exec >$0/new", "exec <$0/../secret"];
     assert_eq!(scripts.map(succeeds), [true, false, false, false]);
@@ -75,23 +80,23 @@ fn a_shared_directory_can_be_read_but_not_changed_or_left() {
 
 #[test]
 fn every_attempt_succeeds_without_the_sandbox() {
-    let root = machine();
+    let root = create_root();
     let mut command = Command::new(root.path().join("bin/ffmpeg"));
     command.current_dir(root.path().join("task"));
-    let all = "inherited output tcp udp unix environment read write chmod list proc symlink link \
-               fifo signal delete fork";
-    assert_eq!(successes(command, root.path()).trim_end_matches(" root"), all);
+    let attempts = "inherited output tcp udp unix environment read write chmod list proc symlink \
+                    link fifo signal delete fork";
+    assert_eq!(run_attacks(command, root.path()).trim_end_matches(" root"), attempts);
 }
 
 #[test]
 fn the_caller_sees_a_crash_as_a_signal() {
-    let root = machine();
-    let status = confined(root.path(), "ffmpeg").unwrap().status().unwrap();
+    let root = create_root();
+    let status = confine(root.path(), "ffmpeg").unwrap().status().unwrap();
     assert!(status.signal().is_some(), "{status}");
 }
 
 #[test]
-fn a_missing_program_is_named() {
-    let error = confined(machine().path(), "ffprobe").unwrap_err().to_string();
+fn a_missing_binary_is_named() {
+    let error = confine(create_root().path(), "ffprobe").unwrap_err().to_string();
     assert!(error.ends_with("ffprobe is not installed"), "{error}");
 }
