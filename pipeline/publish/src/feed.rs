@@ -1,7 +1,7 @@
-//! Appends the keys of new objects to a stream in Redis. The web services wait for new entries, so
-//! the page shows the progress of a job at once.
+//! Appends the keys of new objects to a stream in Redis. The web app waits for new entries, so it
+//! shows the progress of a job at once.
 //!
-//! If Redis is unavailable, the keys are lost. So the services also read S3 from time to time.
+//! The keys are lost if Redis is unavailable, so the web app also reads S3 from time to time.
 
 use std::time::Duration;
 
@@ -13,15 +13,15 @@ use vp_cloud::s3::ObjectStore;
 use vp_config::keys::STATUS;
 use vp_config::ports::{REDIS_NODE_PORT, REDIS_PORT};
 
-/// The Redis stream. `web/service/feed.ts` reads it.
+/// `web/service/feed.ts` reads this Redis stream.
 const STREAM: &str = "objects";
 const MAX_ENTRIES: usize = 10_000;
 /// The Redis slot that accepts writes (`roles/redis`).
-const PRIMARY: &str = "redis-1";
+const PRIMARY_SLOT: &str = "redis-1";
 /// On Kubernetes, each node with this role forwards to the primary.
-const PROXY: &str = "kube-proxy-";
-/// Short, because later events wait. Redis normally answers in less than a millisecond.
-const PATIENCE: Duration = Duration::from_millis(500);
+const PROXY_SLOT_PREFIX: &str = "kube-proxy-";
+/// This is short, because later events wait. Redis normally responds within a millisecond.
+const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The cluster's status, which the leader writes (docs/reference/storage.md).
 #[derive(Deserialize)]
@@ -42,16 +42,19 @@ struct Slot {
 }
 
 impl Status {
-    /// Where Redis accepts writes, `address:port`.
-    fn primary(&self) -> Option<String> {
-        let of_node = |node: &Node| {
-            let port = node.slots.iter().filter(|slot| slot.healthy).find_map(|slot| {
-                let on_kubernetes = slot.name.starts_with(PROXY).then_some(REDIS_NODE_PORT);
-                on_kubernetes.or((slot.name == PRIMARY).then_some(REDIS_PORT))
-            });
-            Some(format!("{}:{}", node.address, port?))
-        };
-        self.nodes.iter().find_map(of_node)
+    /// Finds the `ADDRESS:PORT` at which Redis accepts writes.
+    fn find_primary(&self) -> Option<String> {
+        for node in &self.nodes {
+            for slot in node.slots.iter().filter(|slot| slot.healthy) {
+                if slot.name.starts_with(PROXY_SLOT_PREFIX) {
+                    return Some(format!("{}:{REDIS_NODE_PORT}", node.address));
+                }
+                if slot.name == PRIMARY_SLOT {
+                    return Some(format!("{}:{REDIS_PORT}", node.address));
+                }
+            }
+        }
+        None
     }
 }
 
@@ -67,36 +70,44 @@ impl Feed {
         Self { store, cluster_bucket, password, connection: Mutex::default() }
     }
 
+    /// Reconnects once if the connection has failed, and otherwise returns the error.
     pub async fn append(&self, keys: &[String]) -> anyhow::Result<()> {
         if keys.is_empty() {
             return Ok(());
         }
-        let mut kept = self.connection.lock().await;
-        if let Some(connection) = kept.as_mut()
-            && add(connection, keys).await.is_ok()
+
+        let mut cached = self.connection.lock().await;
+        if let Some(connection) = cached.as_mut()
+            && add_entries(connection, keys).await.is_ok()
         {
             return Ok(());
         }
+
         // This is the first event, or the primary has moved.
-        *kept = None;
+        *cached = None;
         let mut connection = self.connect().await?;
-        add(&mut connection, keys).await?;
-        *kept = Some(connection);
+        add_entries(&mut connection, keys).await?;
+        *cached = Some(connection);
         Ok(())
     }
 
     async fn connect(&self) -> anyhow::Result<MultiplexedConnection> {
         let status: Option<Status> = self.store.read(&self.cluster_bucket, STATUS).await?;
-        let primary = status.and_then(|status| status.primary()).context("no node has Redis")?;
+        let primary =
+            status.and_then(|status| status.find_primary()).context("no node has Redis")?;
+
         let client = redis::Client::open(format!("redis://default:{}@{primary}", self.password))?;
-        let config = AsyncConnectionConfig::new();
-        let config = config.set_connection_timeout(Some(PATIENCE));
-        let config = config.set_response_timeout(Some(PATIENCE));
+        let config = AsyncConnectionConfig::new()
+            .set_connection_timeout(Some(TIMEOUT))
+            .set_response_timeout(Some(TIMEOUT));
         Ok(client.get_multiplexed_async_connection_with_config(&config).await?)
     }
 }
 
-async fn add(connection: &mut MultiplexedConnection, keys: &[String]) -> redis::RedisResult<()> {
+async fn add_entries(
+    connection: &mut MultiplexedConnection,
+    keys: &[String],
+) -> redis::RedisResult<()> {
     let mut commands = redis::pipe();
     for key in keys {
         commands.cmd("XADD").arg(STREAM).arg("MAXLEN").arg("~").arg(MAX_ENTRIES);
