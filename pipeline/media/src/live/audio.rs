@@ -4,22 +4,23 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::recording::{AudioFormat, Packet};
-use super::write_track;
+use super::audio_format::AudioFormat;
+use super::mux::write_track;
+use super::recording::Packet;
 use crate::container::mp4::Sample;
 use crate::container::mp4::write::Content;
 use crate::model::time::TimeBase;
 
 /// A packet that is nearer than this to the end of the last one follows it without a gap.
-const JITTER_S: f64 = 0.06;
-/// Ten times what the longest recording of good audio has. Further packets are dropped.
+const MAX_JITTER_S: f64 = 0.06;
+/// This is ten times what the longest recording of good audio has. Further packets are dropped.
 const MAX_BYTES: usize = 10_000_000;
 
-/// The packets that later ranges need.
+/// The packets that later chunks need.
 #[derive(Clone, Default)]
 pub(super) struct AudioBuffer {
     format: AudioFormat,
-    /// Their times count samples on the timeline.
+    /// Their timestamps count samples on the timeline.
     packets: Vec<(Sample, Arc<[u8]>)>,
 }
 
@@ -36,14 +37,14 @@ impl AudioBuffer {
         TimeBase::per_second(self.format.sample_rate)
     }
 
-    /// On the timeline. 0 without packets.
+    /// Returns where the audio ends on the timeline, or 0 if there is none.
     pub fn end_s(&self) -> f64 {
         let end = self.packets.last().map_or(0, |(last, _)| last.dts + i64::from(last.duration));
         self.clock().seconds(end)
     }
 
-    /// Adds the packets whose times, on the timeline, are `allowed_s`. Another format replaces all
-    /// earlier packets.
+    /// Adds the packets whose times on the timeline are within `allowed_s`. If the format has
+    /// changed, all earlier packets are dropped, because they share one sample description.
     pub fn add(
         &mut self,
         format: &AudioFormat,
@@ -54,6 +55,7 @@ impl AudioBuffer {
         if packets.is_empty() {
             return placement;
         }
+
         if self.format.codec != format.codec || self.format.sample_rate != format.sample_rate {
             placement.dropped_s = (self.end_s() - allowed_s.start).max(0.0);
             self.packets.clear();
@@ -62,19 +64,20 @@ impl AudioBuffer {
 
         let clock = self.clock();
         let duration = format.packet_samples;
-        let cost = |data: &[u8]| data.len() + size_of::<Sample>();
-        let mut bytes: usize = self.packets.iter().map(|(_, data)| cost(data)).sum();
+        let memory_bytes = |data: &[u8]| data.len() + size_of::<Sample>();
+        let mut bytes: usize = self.packets.iter().map(|(_, data)| memory_bytes(data)).sum();
         for packet in packets {
-            bytes += cost(&packet.data);
+            bytes += memory_bytes(&packet.data);
             let gap_s = packet.time_s - self.end_s();
-            if bytes > MAX_BYTES || gap_s < -JITTER_S || !allowed_s.contains(&packet.time_s) {
+            let is_misplaced = gap_s < -MAX_JITTER_S || !allowed_s.contains(&packet.time_s);
+            if is_misplaced || bytes > MAX_BYTES {
                 placement.dropped_s += clock.seconds(duration.into());
                 continue;
             }
 
             let mut dts = clock.ticks(packet.time_s);
             match self.packets.last_mut() {
-                Some((last, _)) if gap_s < JITTER_S => {
+                Some((last, _)) if gap_s < MAX_JITTER_S => {
                     dts = last.dts + i64::from(last.duration);
                     placement.drift_s -= gap_s / packets.len() as f64;
                 }
@@ -82,7 +85,7 @@ impl AudioBuffer {
                 Some((last, _)) => last.duration = (dts - last.dts) as u32,
                 None => {}
             }
-            let sample = Sample { dts, duration, is_key: true, ..Sample::default() };
+            let sample = Sample { dts, duration, is_keyframe: true, ..Sample::default() };
             self.packets.push((sample, packet.data.clone()));
         }
         placement
@@ -95,10 +98,10 @@ impl AudioBuffer {
         let origin = origin_s * i64::from(*sample_rate);
         self.packets.retain(|(sample, _)| sample.dts >= origin);
 
-        let moved = self
+        let shifted_packets = self
             .packets
             .iter()
             .map(|(sample, data)| (Sample { dts: sample.dts - origin, ..*sample }, &**data));
-        write_track(Content::Audio, *sample_rate, description, moved)
+        write_track(Content::Audio, *sample_rate, description, shifted_packets)
     }
 }

@@ -2,59 +2,72 @@
 
 use num_rational::Rational64;
 
-use super::{MAX_RATE, RATES};
-use crate::model::time::float;
+use crate::model::time::to_f64;
 
-/// A frame may be shown so much earlier or later than its timestamp says. Viewers notice audio
+const MAX_RATE: i64 = 60;
+/// The frame rates to which a chunk can be raised, in ascending order.
+pub(super) const COMMON_RATES: [i64; 10] = [10, 12, 15, 20, 24, 25, 30, 48, 50, MAX_RATE];
+/// A frame may be shown this much earlier or later than its timestamp says. Viewers notice audio
 /// that leads by 45 ms (ITU-R BT.1359).
 const TOLERANCE_S: f64 = 0.035;
 
-/// Frames in the *slots* of a constant rate. An empty slot repeats the frame before it.
+/// Assigns frames to *slots*, the frame intervals of a constant rate. An empty slot repeats the
+/// frame before it.
 pub(super) struct Grid {
     pub rate: Rational64,
-    /// For each frame, in ascending order. Of frames that share a slot, only the last is shown.
+    /// The slot of each frame in presentation order. If frames share a slot, the last one is shown.
     pub slots: Vec<u64>,
+    /// Whether each frame has a slot of its own near its time.
+    fits: bool,
 }
 
 impl Grid {
-    /// Chooses the lowest usual rate from `lowest` on at which each frame has a slot near its time.
-    /// `times_s` ascend, and count from the slot 0.
-    pub fn choose(times_s: &[f64], lowest: Rational64) -> Self {
-        let higher = RATES.map(Rational64::from).into_iter().filter(|rate| *rate > lowest);
-        let mut grids = [lowest].into_iter().chain(higher).map(|rate| Self::place(times_s, rate));
-        let fitting = grids.find(|(_, fits)| *fits);
-        fitting.unwrap_or_else(|| Self::place(times_s, MAX_RATE.into())).0
-    }
+    /// Chooses the lowest rate from `min_rate` on at which all frames fit, or else the highest.
+    /// `times_s` must ascend, and count from the start of slot 0.
+    pub fn choose(times_s: &[f64], min_rate: Rational64) -> Self {
+        let mut rates = vec![min_rate];
+        rates.extend(COMMON_RATES.map(Rational64::from).iter().filter(|rate| **rate > min_rate));
 
-    /// Also returns whether each frame has its own slot near its time.
-    fn place(times_s: &[f64], rate: Rational64) -> (Self, bool) {
-        // The last slot of the grid before can last beyond the first frame. This grid catches up.
-        let longest_slot_s = 1.0 / RATES[0] as f64;
-        let first_s = times_s.first().copied().unwrap_or_default();
-        let backlog_s = (-first_s - TOLERANCE_S / 2.0).clamp(0.0, longest_slot_s);
-
-        let mut grid = Self { rate, slots: Vec::new() };
-        let mut fits = true;
-        for (index, time_s) in times_s.iter().enumerate() {
-            let remaining = 1.0 - index as f64 / times_s.len() as f64;
-            let nearest = (time_s * float(rate)).round() as u64;
-            let slot = nearest.max(grid.end());
-            let error_s = (slot as f64 / float(rate) - time_s).abs();
-            let is_near = error_s <= TOLERANCE_S + backlog_s * remaining;
-
-            fits &= is_near;
-            grid.slots.push(if is_near { slot } else { slot.saturating_sub(1) });
+        for rate in rates {
+            let grid = Self::place(times_s, rate);
+            if grid.fits {
+                return grid;
+            }
         }
-        (grid, fits)
+        Self::place(times_s, MAX_RATE.into())
     }
 
-    /// The slot after the last frame.
+    fn place(times_s: &[f64], rate: Rational64) -> Self {
+        // The last slot of the previous grid can reach beyond the first frame of this one. That lag
+        // is tolerated at first, and must be caught up by the last frame.
+        let longest_slot_s = 1.0 / COMMON_RATES[0] as f64;
+        let first_s = times_s.first().copied().unwrap_or_default();
+        let initial_lag_s = (-first_s - TOLERANCE_S / 2.0).clamp(0.0, longest_slot_s);
+
+        let mut grid = Self { rate, slots: Vec::new(), fits: true };
+        for (index, time_s) in times_s.iter().enumerate() {
+            let nearest_slot = (time_s * to_f64(rate)).round() as u64;
+            let free_slot = nearest_slot.max(grid.end());
+            let error_s = (free_slot as f64 / to_f64(rate) - time_s).abs();
+            let remaining_share = 1.0 - index as f64 / times_s.len() as f64;
+
+            if error_s <= TOLERANCE_S + initial_lag_s * remaining_share {
+                grid.slots.push(free_slot);
+            } else {
+                grid.slots.push(free_slot.saturating_sub(1));
+                grid.fits = false;
+            }
+        }
+        grid
+    }
+
+    /// Returns the slot after the last frame.
     pub fn end(&self) -> u64 {
         self.slots.last().map_or(0, |last| last + 1)
     }
 
-    /// The slots that have a frame.
-    pub fn filled(&self) -> impl Iterator<Item = u64> {
+    /// Returns each slot that has a frame, once.
+    pub fn filled_slots(&self) -> impl Iterator<Item = u64> {
         self.slots.chunk_by(u64::eq).map(|shared| shared[0])
     }
 }
@@ -65,9 +78,10 @@ mod tests {
 
     #[test]
     fn the_rate_rises_until_every_frame_is_shown() {
-        let times =
-            |count, time_s: fn(f64) -> f64| Vec::from_iter((0..count).map(f64::from).map(time_s));
-        // The times, the rate of the broadcast, the chosen rate, and the frames that are shown.
+        let times = |count, time_s: fn(f64) -> f64| {
+            (0..count).map(f64::from).map(time_s).collect::<Vec<_>>()
+        };
+        // Each case has the times, the broadcast's rate, the chosen rate, and the frames shown.
         let cases = [
             ("constant", times(50, |n| n / 25.0), 25, 25, 50),
             ("jitter", times(60, |n| n / 30.0 + n % 2.0 * 0.02), 30, 30, 60),
@@ -77,9 +91,9 @@ mod tests {
             ("after a long slot", times(60, |n| n / 30.0 - 0.067), 10, 48, 60),
             ("too fast", times(240, |n| n / 120.0), 60, 60, 122),
         ];
-        for (name, times_s, lowest, rate, shown) in cases {
-            let grid = Grid::choose(&times_s, Rational64::from(lowest));
-            assert_eq!((grid.rate, grid.filled().count()), (rate.into(), shown), "{name}");
+        for (name, times_s, min_rate, rate, shown) in cases {
+            let grid = Grid::choose(&times_s, Rational64::from(min_rate));
+            assert_eq!((grid.rate, grid.filled_slots().count()), (rate.into(), shown), "{name}");
         }
     }
 }

@@ -1,90 +1,112 @@
-//! Places the recordings of a broadcast on one timeline, and cuts it into ranges.
+//! Places the recordings of a broadcast on one timeline, and cuts it into chunks.
 
 use std::mem;
 
 use super::audio::AudioBuffer;
 use super::grid::Grid;
-use super::recording::Packet;
-use super::{
-    Appended, CLOCK, LONGEST_S, LiveChunk, Loss, Losses, RANGE_S, Recording, Totals, audio_s,
-    write_track,
-};
-use crate::container::mp4::write::Content;
-use crate::container::mp4::{Sample, coded_size};
+use super::mux::write_video;
+use super::recording::{Packet, Recording, first_time_s, last_time_s};
+use crate::container::mp4::coded_size;
+use crate::model::aac::OVERLAP_BEFORE;
+use crate::model::live_chunk::{CLOCK, LiveChunk, Totals, aac_frames_to_s};
+use crate::model::losses::{Loss, Losses};
 use crate::model::source::{Size, VideoTrack};
-use crate::model::time::float;
-use crate::package::segments::OVERLAP;
+use crate::model::time::to_f64;
 
-/// A broadcast may last so much longer than its publishers were connected. It covers the buffer
-/// that an encoder sends when it connects.
+/// One recording extends the timeline by at most this many seconds.
+pub const MAX_RECORDING_S: f64 = 30.0;
+/// The nominal duration of a chunk. Every chunk lasts less than one and a half times this.
+const CHUNK_S: f64 = 2.0;
+/// The `EXT-X-TARGETDURATION` of live playlists, which follows from `CHUNK_S`.
+pub const TARGET_DURATION_S: u32 = 3;
+/// Less video than this waits for the next recording, because each chunk costs a task.
+const MIN_CHUNK_S: f64 = 1.4;
+/// More video than this does not wait, however short it is.
+const MAX_PENDING_BYTES: usize = 16 << 20;
+
+/// A broadcast may last this much longer than its publishers were connected, because an encoder
+/// sends its buffer at once when it connects.
 const MAX_LEAD_S: f64 = 3.0;
 /// How fast the clock of a publisher may run. Sending 29.97 frames per second as 30 makes 1.001.
 const MAX_SPEED: f64 = 1.01;
-/// Less video waits for the next recording, because each range costs a task.
-const SHORTEST_S: f64 = 1.4;
-/// More video does not wait, however short it is.
-const MAX_PENDING_BYTES: usize = 16 << 20;
-/// The audio of a range ends so long before its video, because the encoder needs what follows.
-const AUDIO_DELAY_S: f64 = 0.6;
-/// Audio and video never begin or end at the same instant. So much audio is trimmed there.
-const EDGE_S: f64 = 0.15;
-/// The video follows the clock of the audio when they have drifted so far apart.
-const MAX_DRIFT_S: f64 = 0.01;
-/// Keyframes that are further apart get a note.
-const RARE_KEYFRAMES_S: f64 = 4.5;
 
-/// The end of a broadcast so far.
+/// The audio of a chunk ends this long before its video, because the encoder needs what follows.
+const AUDIO_DELAY_S: f64 = 0.6;
+/// Audio and video never begin or end at the same instant. Audio that sticks out by no more than
+/// this is trimmed, and does not extend the video.
+const AUDIO_OVERHANG_S: f64 = 0.15;
+/// The video follows the clock of the audio once the two have drifted this far apart.
+const MAX_DRIFT_S: f64 = 0.01;
+/// The user gets a note if keyframes are further apart than this.
+const LONG_GOP_S: f64 = 4.5;
+
+/// Consecutive chunks that are transcoded from the same input.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ChunkBatch {
+    /// An MP4 with the video, followed by one with the audio. Either can be missing.
+    pub input: Vec<u8>,
+    pub chunks: Vec<LiveChunk>,
+    /// Sentences for the user about what is unusual in the stream.
+    pub notes: Vec<String>,
+}
+
+/// Where the chunks of a batch find their media in its input.
+struct InputLayout {
+    preroll_frames: u64,
+    video_bytes: u64,
+    audio_origin_s: i64,
+}
+
+/// The growing end of a broadcast: where its chunks stop, and the packets that are in none yet.
 #[derive(Clone)]
 pub struct Timeline {
     video_track: VideoTrack,
-    /// Of the next range.
-    number: u64,
-    ticks: i64,
-    audio_frames: i64,
+    next_number: u64,
+    /// Where the video of the last chunk ends.
+    end_tick: i64,
+    /// Where the audio of the last chunk ends, in AAC frames.
+    end_audio_frame: i64,
     totals: Totals,
     notes: Vec<String>,
 
-    /// From the publisher's clock to the timeline. `None` if the next recording continues nothing.
+    /// What to add to the publisher's timestamps. It is `None` after a discontinuity.
     shift_s: Option<f64>,
-    /// How much of the timeline the earlier connections have paid for with real time.
-    earlier_s: f64,
-    /// For how long the publisher has been connected. `None` after it has disconnected.
+    /// How much of the timeline is covered by the real time of earlier connections.
+    earlier_connections_s: f64,
+    /// How long the publisher has been connected, or `None` after it has disconnected.
     connected_s: Option<f64>,
 
-    /// The content of the video's box `stsd`.
+    /// The content of the video's `stsd` box.
     description: Vec<u8>,
-    /// The frames that are in no range yet, in decoding order. Their times are on the timeline.
+    /// The frames that are in no chunk yet, in decoding order. Their times are on the timeline.
     pending: Vec<Packet>,
-    /// The frames before them, from a keyframe on.
+    /// The GOP before `pending` is kept, because the next chunk may need it as preroll.
     previous_gop: Vec<Packet>,
     audio: AudioBuffer,
+    /// This exceeds [`AUDIO_DELAY_S`] if frames are reordered over a long time.
     audio_delay_s: f64,
 }
 
-fn first_time_s(packets: &[Packet]) -> f64 {
-    packets.iter().map(|packet| packet.time_s).fold(f64::INFINITY, f64::min)
-}
-
-fn last_time_s(packets: &[Packet]) -> f64 {
-    packets.iter().map(|packet| packet.time_s).fold(f64::NEG_INFINITY, f64::max)
-}
-
 impl Timeline {
-    /// `picture` is from [`super::describe`]. The timeline continues after the range `last`, which
-    /// another process has written. What that process still held is lost.
+    /// Begins a timeline for the video track that `describe_broadcast` has returned, or resumes it
+    /// after the `last` chunk of another process. What that process still held is lost.
     pub fn new(video_track: &VideoTrack, last: Option<&LiveChunk>) -> Self {
-        let ticks = last.map_or(0, |last| last.ticks.end);
-        let mut totals = last.map(|last| last.totals.clone()).unwrap_or_default();
-        totals.losses.add(Loss::IngestFailures, last.is_some().into());
+        let mut totals = Totals::default();
+        if let Some(last) = last {
+            totals = last.totals.clone();
+            totals.losses.add(Loss::IngestFailures, 1);
+        }
+
+        let end_tick = last.map_or(0, |last| last.ticks.end);
         Self {
             video_track: video_track.clone(),
-            number: last.map_or(0, |last| last.number + 1),
-            ticks,
-            audio_frames: last.map_or(0, |last| last.audio_track.end),
+            next_number: last.map_or(0, |last| last.number + 1),
+            end_tick,
+            end_audio_frame: last.map_or(0, |last| last.audio_frames.end),
             totals,
             notes: Vec::new(),
             shift_s: None,
-            earlier_s: CLOCK.seconds(ticks),
+            earlier_connections_s: CLOCK.seconds(end_tick),
             connected_s: Some(0.0),
             description: Vec::new(),
             pending: Vec::new(),
@@ -94,89 +116,102 @@ impl Timeline {
         }
     }
 
-    /// Of all ranges so far.
-    pub fn length_s(&self) -> f64 {
-        CLOCK.seconds(self.ticks)
+    /// Returns the duration of all chunks so far.
+    pub fn duration_s(&self) -> f64 {
+        CLOCK.seconds(self.end_tick)
     }
 
-    /// Counts what was lost before it reached the timeline. The next range records it.
-    pub fn count(&mut self, losses: &Losses) {
+    /// Counts what was lost before it reached the timeline. The next chunk records it.
+    pub fn add_losses(&mut self, losses: &Losses) {
         self.totals.losses.merge(losses);
     }
 
-    /// `connected_s`: for how long the publisher had been connected when the recording was
-    /// complete. What is far ahead of that is dropped. What is late is kept.
-    pub fn append(&mut self, mut recording: Recording, connected_s: f64) -> Option<Appended> {
-        if self.connected_s.replace(connected_s).is_none() {
+    /// Adds a recording, and returns new chunks if enough video has accumulated.
+    ///
+    /// `connected_s` says how long the publisher had been connected when the recording was
+    /// complete. Media that is far ahead of that is dropped, but late media is kept.
+    pub fn append(&mut self, mut recording: Recording, connected_s: f64) -> Option<ChunkBatch> {
+        if self.connected_s.is_none() {
             self.totals.losses.add(Loss::Reconnects, 1);
         }
-        let real_time_s = self.earlier_s + connected_s * MAX_SPEED;
-        let limit_s = (real_time_s + MAX_LEAD_S).min(self.length_s() + LONGEST_S);
+        self.connected_s = Some(connected_s);
+        let real_time_s = self.earlier_connections_s + connected_s * MAX_SPEED;
+        let limit_s = (real_time_s + MAX_LEAD_S).min(self.duration_s() + MAX_RECORDING_S);
 
-        self.move_to_timeline(&mut recording);
+        self.shift_onto_timeline(&mut recording);
         if last_time_s(&recording.frames) > limit_s {
-            self.close_gap(&mut recording);
+            self.remove_timestamp_jump(&mut recording);
         }
-        self.explain(&recording);
+        self.count_track_losses(&recording);
+        self.notes = write_notes(&recording, self.video_track.size);
 
-        let dropped = drop_after(&mut recording, limit_s);
-        self.totals.losses.add(Loss::FramesAheadOfTime, dropped as u64);
+        let dropped_frames = drop_after(&mut recording, limit_s);
+        self.totals.losses.add(Loss::FramesAheadOfTime, dropped_frames as u64);
         self.add_audio(&recording, limit_s);
         self.description = recording.description;
         self.pending.extend(recording.frames);
 
-        let pending_s = last_time_s(&self.pending) - self.length_s();
+        let pending_s = last_time_s(&self.pending) - self.duration_s();
         let pending_bytes: usize =
             self.pending.iter().map(|frame| frame.data.len() + size_of::<Packet>()).sum();
-        if dropped > 0 {
+        if dropped_frames > 0 {
             // Without a minimum, the timestamps of a publisher could cause a task for each frame.
-            self.flush(if self.pending.is_empty() { 0.0 } else { SHORTEST_S })
-        } else if pending_s >= SHORTEST_S || pending_bytes > MAX_PENDING_BYTES {
+            self.flush(if self.pending.is_empty() { 0.0 } else { MIN_CHUNK_S })
+        } else if pending_s >= MIN_CHUNK_S || pending_bytes > MAX_PENDING_BYTES {
             self.cut(0.0)
         } else {
             None
         }
     }
 
-    /// Says that the next recording does not continue the last one. Returns what has waited for it.
-    pub fn interrupt(&mut self) -> Option<Appended> {
+    /// Marks a discontinuity before the next recording, and returns the pending video as chunks.
+    pub fn interrupt(&mut self) -> Option<ChunkBatch> {
         self.flush(0.0)
     }
 
-    /// As [`Self::interrupt`], at the end of a connection.
-    pub fn disconnect(&mut self) -> Option<Appended> {
-        let appended = self.interrupt();
-        let Some(connected_s) = self.connected_s.take() else { return appended };
-        // With SRT, ffmpeg discards its send buffer at the end. Only its speed gives that away.
-        let is_far_ahead = self.length_s() - self.earlier_s > 2.0 * connected_s;
-        self.totals.losses.add(Loss::EndsAheadOfTime, is_far_ahead.into());
+    /// Marks the end of a connection, and returns the pending video as chunks.
+    pub fn disconnect(&mut self) -> Option<ChunkBatch> {
+        let batch = self.interrupt();
+        let Some(connected_s) = self.connected_s.take() else { return batch };
+
+        // When ffmpeg publishes over SRT, it discards its send buffer at the end. The only sign of
+        // that loss is that it was sending much faster than real time.
+        let delivered_s = self.duration_s() - self.earlier_connections_s;
+        if delivered_s > 2.0 * connected_s {
+            self.totals.losses.add(Loss::EndsAheadOfTime, 1);
+        }
 
         // A publisher gains no new lead by reconnecting, and cannot save up time.
-        self.earlier_s = self.length_s().min(self.earlier_s + connected_s * MAX_SPEED);
-        appended
+        self.earlier_connections_s =
+            self.duration_s().min(self.earlier_connections_s + connected_s * MAX_SPEED);
+        batch
     }
 
-    /// The remaining ranges. The last one has only the rest of the audio.
-    pub fn end(&mut self) -> Vec<Appended> {
-        let rest = self.interrupt();
+    /// Ends the broadcast, and returns the remaining chunks. The last one has only audio.
+    pub fn end(&mut self) -> Vec<ChunkBatch> {
+        let mut batches = Vec::new();
+        batches.extend(self.interrupt());
+
         let audio_origin_s = self.audio_origin_s();
         let input = self.audio.write_from(audio_origin_s);
-        let range = LiveChunk { audio_origin_s, ..self.advance(self.ticks, 0.0) };
-        let last = Appended { input, ranges: vec![range], notes: Vec::new() };
-        rest.into_iter().chain([last]).collect()
+        let chunk = LiveChunk { audio_origin_s, ..self.advance(self.end_tick, 0.0) };
+        batches.push(ChunkBatch { input, chunks: vec![chunk], notes: Vec::new() });
+        batches
     }
 
-    /// Removes a jump of the timestamps before or in the recording, if there is one.
-    fn close_gap(&mut self, Recording { frames, audio, .. }: &mut Recording) {
-        let frame_s = 1.0 / float(self.video_track.timing.rate);
-        let mut times_s = Vec::from_iter(frames.iter().map(|frame| frame.time_s));
-        times_s.push(last_time_s(&self.pending).max(self.length_s() - frame_s));
+    /// Closes the first gap before or within the recording that is longer than a chunk, if any.
+    fn remove_timestamp_jump(&mut self, recording: &mut Recording) {
+        let frame_s = 1.0 / to_f64(self.video_track.timing.rate);
+        let previous_frame_s = last_time_s(&self.pending).max(self.duration_s() - frame_s);
+        let mut times_s: Vec<f64> = recording.frames.iter().map(|frame| frame.time_s).collect();
+        times_s.push(previous_frame_s);
         times_s.sort_by(f64::total_cmp);
+
         let mut gaps = times_s.windows(2).map(|pair| pair[0]..pair[1]);
-        let Some(gap) = gaps.find(|gap| gap.end - gap.start > RANGE_S) else { return };
+        let Some(gap) = gaps.find(|gap| gap.end - gap.start > CHUNK_S) else { return };
 
         let jump_s = gap.end - gap.start - frame_s;
-        for packet in frames.iter_mut().chain(audio) {
+        for packet in recording.packets_mut() {
             if packet.time_s > gap.start.midpoint(gap.end) {
                 packet.time_s -= jump_s;
             }
@@ -185,37 +220,39 @@ impl Timeline {
         self.totals.losses.add(Loss::TimestampJumps, 1);
     }
 
-    fn move_to_timeline(&mut self, recording: &mut Recording) {
-        let shift_s = self.shift_s.unwrap_or_else(|| self.begin_anew(recording));
+    fn shift_onto_timeline(&mut self, recording: &mut Recording) {
+        let shift_s = self.shift_s.unwrap_or_else(|| self.resynchronize(recording));
         self.shift_s = Some(shift_s);
-        for packet in recording.frames.iter_mut().chain(&mut recording.audio) {
+        for packet in recording.packets_mut() {
             packet.time_s += shift_s;
         }
     }
 
-    /// Removes what depends on an earlier recording. Returns the shift that puts the rest at the
-    /// end of the timeline.
-    fn begin_anew(&mut self, Recording { frames, audio, .. }: &mut Recording) -> f64 {
+    /// Drops the frames that cannot be decoded after a discontinuity, and returns the shift that
+    /// puts the rest of the recording at the end of the timeline.
+    fn resynchronize(&mut self, Recording { frames, audio, .. }: &mut Recording) -> f64 {
         let received = frames.len();
-        let keyframe = frames.iter().position(|frame| frame.is_key).unwrap_or_default();
+        let keyframe = frames.iter().position(|frame| frame.is_keyframe).unwrap_or_default();
         let keyframe_s = frames[keyframe].time_s;
         frames.drain(..keyframe);
         frames.retain(|frame| frame.time_s >= keyframe_s);
         self.totals.losses.add(Loss::FramesWithoutKeyframe, (received - frames.len()) as u64);
 
         let audio_lead_s = keyframe_s - first_time_s(audio);
-        if audio_lead_s > LONGEST_S / 2.0 {
+        if audio_lead_s > MAX_RECORDING_S / 2.0 {
             // This audio stays before the timeline, and `add_audio` counts it.
-            return self.length_s() - keyframe_s;
+            return self.duration_s() - keyframe_s;
         }
-        let start_s = if audio_lead_s > EDGE_S { first_time_s(audio) } else { keyframe_s };
-        let shift_s = self.length_s() - start_s;
+
+        let start_s =
+            if audio_lead_s > AUDIO_OVERHANG_S { first_time_s(audio) } else { keyframe_s };
+        let shift_s = self.duration_s() - start_s;
         audio.retain(|packet| packet.time_s + shift_s >= self.audio.end_s());
         shift_s
     }
 
     fn add_audio(&mut self, recording: &Recording, limit_s: f64) {
-        let allowed_s = audio_s(self.audio_frames)..limit_s + EDGE_S;
+        let allowed_s = aac_frames_to_s(self.end_audio_frame)..limit_s + AUDIO_OVERHANG_S;
         let placement = self.audio.add(&recording.audio_format, &recording.audio, allowed_s);
         self.totals.losses.add(Loss::MisplacedAudioMs, (placement.dropped_s * 1000.0) as u64);
         if placement.drift_s.abs() > MAX_DRIFT_S {
@@ -224,163 +261,164 @@ impl Timeline {
 
         // A recording has the audio up to the decoding time of its last frame.
         let missing_s = recording.reorder_delay_s + AUDIO_DELAY_S / 2.0;
-        self.audio_delay_s = missing_s.clamp(AUDIO_DELAY_S, LONGEST_S);
+        self.audio_delay_s = missing_s.clamp(AUDIO_DELAY_S, MAX_RECORDING_S);
     }
 
-    /// As [`Self::cut`], when no recording continues the pending frames.
-    fn flush(&mut self, shortest_s: f64) -> Option<Appended> {
+    /// Cuts the pending frames at a discontinuity.
+    fn flush(&mut self, min_duration_s: f64) -> Option<ChunkBatch> {
         // The last frame is shown for as long as the audio goes on.
-        let audio_s = self.audio.end_s() - self.length_s() - EDGE_S;
-        let appended = self.cut(shortest_s.max(audio_s));
+        let remaining_audio_s = self.audio.end_s() - self.duration_s() - AUDIO_OVERHANG_S;
+        let batch = self.cut(min_duration_s.max(remaining_audio_s));
         self.previous_gop.clear();
         self.shift_s = None;
-        appended
+        batch
     }
 
-    /// Makes ranges of the pending frames. Together they last at least `shortest_s`.
-    fn cut(&mut self, shortest_s: f64) -> Option<Appended> {
+    /// Turns the pending frames into chunks that together last at least `min_duration_s`.
+    fn cut(&mut self, min_duration_s: f64) -> Option<ChunkBatch> {
         let frames = mem::take(&mut self.pending);
-        let mut times_s = Vec::from_iter(frames.iter().map(|frame| frame.time_s - self.length_s()));
+        let start_s = self.duration_s();
+        let mut times_s: Vec<f64> = frames.iter().map(|frame| frame.time_s - start_s).collect();
         times_s.sort_by(f64::total_cmp);
+
         let grid = Grid::choose(&times_s, self.video_track.timing.rate);
-        let rate = float(grid.rate);
-        let slot_count = grid.end().max((shortest_s * rate).ceil() as u64);
+        let min_slots = (min_duration_s * to_f64(grid.rate)).ceil() as u64;
+        let slot_count = grid.end().max(min_slots);
         if slot_count == 0 {
             return None;
         }
-        let surplus = frames.len() - grid.filled().count();
-        self.totals.losses.add(Loss::FramesAboveMaxRate, surplus as u64);
+
+        let surplus_frames = frames.len() - grid.filled_slots().count();
+        self.totals.losses.add(Loss::FramesAboveMaxRate, surplus_frames as u64);
         self.totals.highest_rate = self.totals.highest_rate.max(grid.rate);
 
-        let pre_roll = if needs_pre_roll(&frames, &grid) { &self.previous_gop[..] } else { &[] };
-        let first_slot = pre_roll.len() as u64;
-        let video = self.write_video(pre_roll, &frames, &grid);
-        let audio_origin_s = self.audio_origin_s();
-        let audio = self.audio.write_from(audio_origin_s);
-        let last_keyframe = frames.iter().rposition(|frame| frame.is_key).unwrap_or_default();
+        let preroll = if needs_preroll(&frames, &grid) { &self.previous_gop[..] } else { &[] };
+        let video = write_video(&self.video_track, &self.description, preroll, &frames, &grid);
+        let layout = InputLayout {
+            preroll_frames: preroll.len() as u64,
+            video_bytes: video.len() as u64,
+            audio_origin_s: self.audio_origin_s(),
+        };
+        let audio = self.audio.write_from(layout.audio_origin_s);
+
+        let last_keyframe = frames.iter().rposition(|frame| frame.is_keyframe).unwrap_or_default();
         self.previous_gop = frames[last_keyframe..].to_vec();
 
-        let start = self.ticks;
-        let black_until = grid.filled().next().filter(|_| start == 0).unwrap_or(0);
-        let chunk_count = (slot_count as f64 / rate / RANGE_S).round().max(1.0) as u64;
-        let mut ranges = Vec::new();
-        for index in 0..chunk_count {
-            let slots = slot_count * index / chunk_count..slot_count * (index + 1) / chunk_count;
-            let end = start + CLOCK.ticks(slots.end as f64 / rate);
-            self.totals.frames += slots.end - slots.start;
-            ranges.push(LiveChunk {
-                rate: grid.rate,
-                frames: first_slot + slots.start..first_slot + slots.end,
-                received_frames: grid.filled().filter(|slot| slots.contains(slot)).count() as u64,
-                black_until,
-                recording_bytes: video.len() as u64,
-                audio_origin_s,
-                ..self.advance(end, self.audio_delay_s)
-            });
-        }
-        Some(Appended { input: [video, audio].concat(), ranges, notes: self.notes.clone() })
+        let chunks = self.split_into_chunks(&grid, slot_count, &layout);
+        Some(ChunkBatch { input: [video, audio].concat(), chunks, notes: self.notes.clone() })
     }
 
-    /// The range up to the tick `end`. It has no input yet.
-    fn advance(&mut self, end: i64, audio_delay_s: f64) -> LiveChunk {
-        let audio_end_s = CLOCK.seconds(end) - audio_delay_s;
-        let audio_end = ((audio_end_s / audio_s(1)).ceil() as i64).max(self.audio_frames + 1);
-        let range = LiveChunk {
-            number: self.number,
-            ticks: self.ticks..end,
+    /// Divides the slots evenly into chunks of about [`CHUNK_S`], and advances past them.
+    fn split_into_chunks(
+        &mut self,
+        grid: &Grid,
+        slot_count: u64,
+        layout: &InputLayout,
+    ) -> Vec<LiveChunk> {
+        let rate = to_f64(grid.rate);
+        let chunk_count = (slot_count as f64 / rate / CHUNK_S).round().max(1.0) as u64;
+        let start_tick = self.end_tick;
+        // At the start of a broadcast there is no earlier frame that empty slots could repeat.
+        let black_until = if start_tick == 0 { grid.filled_slots().next().unwrap_or(0) } else { 0 };
+
+        let mut chunks = Vec::new();
+        for index in 0..chunk_count {
+            let slots = slot_count * index / chunk_count..slot_count * (index + 1) / chunk_count;
+            let end_tick = start_tick + CLOCK.ticks(slots.end as f64 / rate);
+            let received_frames = grid.filled_slots().filter(|slot| slots.contains(slot)).count();
+
+            self.totals.frames += slots.end - slots.start;
+            chunks.push(LiveChunk {
+                rate: grid.rate,
+                frames: layout.preroll_frames + slots.start..layout.preroll_frames + slots.end,
+                received_frames: received_frames as u64,
+                black_until,
+                recording_bytes: layout.video_bytes,
+                audio_origin_s: layout.audio_origin_s,
+                ..self.advance(end_tick, self.audio_delay_s)
+            });
+        }
+        chunks
+    }
+
+    /// Moves the end of the timeline to `end_tick`, and returns the chunk for that interval. The
+    /// caller fills in what depends on the chunk's input.
+    fn advance(&mut self, end_tick: i64, audio_delay_s: f64) -> LiveChunk {
+        let audio_end_s = CLOCK.seconds(end_tick) - audio_delay_s;
+        let due_audio_frames = (audio_end_s / aac_frames_to_s(1)).ceil() as i64;
+        // No audio segment may be empty.
+        let audio_end = due_audio_frames.max(self.end_audio_frame + 1);
+
+        let chunk = LiveChunk {
+            number: self.next_number,
+            ticks: self.end_tick..end_tick,
             rate: self.video_track.timing.rate,
             frames: 0..0,
             received_frames: 0,
             black_until: 0,
-            audio_track: self.audio_frames..audio_end,
+            audio_frames: self.end_audio_frame..audio_end,
             recording_bytes: 0,
             audio_origin_s: 0,
             totals: self.totals.clone(),
         };
-        self.number += 1;
-        self.ticks = end;
-        self.audio_frames = audio_end;
-        range
+
+        self.next_number += 1;
+        self.end_tick = end_tick;
+        self.end_audio_frame = audio_end;
+        chunk
     }
 
-    /// The whole second from which the next range needs audio.
+    /// Returns the time from which the next chunk needs audio, rounded down to a second.
     fn audio_origin_s(&self) -> i64 {
-        audio_s((self.audio_frames - OVERLAP.0).max(0)) as i64
+        aac_frames_to_s((self.end_audio_frame - OVERLAP_BEFORE).max(0)) as i64
     }
 
-    /// An MP4 in which the frames of `pre_roll` have the first slots, and the grid follows.
-    fn write_video(&self, pre_roll: &[Packet], frames: &[Packet], grid: &Grid) -> Vec<u8> {
-        let first_slot = pre_roll.len() as u64;
-        let slots = (0..first_slot).chain(grid.slots.iter().map(|slot| first_slot + slot));
-        let mut times = Vec::<i64>::new();
-        for slot in slots.chain([first_slot + grid.end()]) {
-            // Frames that share a slot still need different times.
-            let earliest = times.last().map_or(0, |last| last + 1);
-            times.push(CLOCK.ticks(slot as f64 / float(grid.rate)).max(earliest));
-        }
-
-        let own_ranks = rank(frames).into_iter().map(|rank| pre_roll.len() + rank);
-        let ranks = rank(pre_roll).into_iter().chain(own_ranks);
-        let shown = Vec::from_iter(ranks.map(|rank| times[rank]));
-        let delay = times.iter().zip(&shown).map(|(dts, pts)| dts - pts).max().unwrap_or(0);
-        let samples = pre_roll.iter().chain(frames).enumerate().map(|(index, frame)| {
-            let dts = times[index] - delay;
-            let sample = Sample {
-                dts: dts + CLOCK.ticks(LiveChunk::VIDEO_ORIGIN_S),
-                duration: (times[index + 1] - times[index]) as u32,
-                offset: (shown[index] - dts) as i32,
-                is_key: frame.is_key,
-                ..Sample::default()
-            };
-            (sample, &*frame.data)
-        });
-
-        // Without a size in the track's header, ffmpeg takes the shape from the frames.
-        let content = Content::Video(&self.video_track, Size { width: 0, height: 0 });
-        write_track(content, self.video_track.timing.timescale(), &self.description, samples)
-    }
-
-    /// Notes what is unusual about the recording.
-    fn explain(&mut self, recording: &Recording) {
-        let length_s = last_time_s(&recording.frames) - first_time_s(&recording.frames);
+    fn count_track_losses(&mut self, recording: &Recording) {
+        let span_ms = (recording.span_s() * 1000.0) as u64;
         if recording.has_mistimed_audio() {
-            self.totals.losses.add(Loss::MistimedAudioMs, (length_s * 1000.0) as u64);
+            self.totals.losses.add(Loss::MistimedAudioMs, span_ms);
         }
         if recording.has_extra_tracks {
-            self.totals.losses.add(Loss::ExtraTrackMs, (length_s * 1000.0) as u64);
-        }
-
-        self.notes.clear();
-        // A very short recording can be between two packets of audio.
-        if recording.audio.is_empty() && length_s > EDGE_S {
-            self.notes.push("The stream has no audio.".to_owned());
-        }
-        if length_s > RARE_KEYFRAMES_S {
-            self.notes.push(format!(
-                "Keyframes are {length_s:.0} s apart, which delays the stream. \
-                 Set the keyframe interval of the publisher to 2 s."
-            ));
-        }
-        let first = self.video_track.size;
-        if let Some(Size { width, height }) =
-            coded_size(&recording.description).filter(|size| *size != first)
-        {
-            self.notes.push(format!(
-                "The picture has changed to {width} × {height}. It is scaled to its first size, \
-                 {} × {}.",
-                first.width, first.height
-            ));
+            self.totals.losses.add(Loss::ExtraTrackMs, span_ms);
         }
     }
 }
 
-/// Drops the frames after `limit_s` with their audio, and all if only a glimpse would remain.
-/// Returns their number.
+/// Tells the user what is unusual about a recording.
+fn write_notes(recording: &Recording, first_size: Size) -> Vec<String> {
+    let span_s = recording.span_s();
+    let mut notes = Vec::new();
+
+    // A very short recording can fall between two audio packets.
+    if recording.audio.is_empty() && span_s > AUDIO_OVERHANG_S {
+        notes.push("The stream has no audio.".to_owned());
+    }
+    if span_s > LONG_GOP_S {
+        notes.push(format!(
+            "Keyframes are {span_s:.0} s apart, which delays the stream. \
+             Set the keyframe interval of the publisher to 2 s."
+        ));
+    }
+    if let Some(size) = coded_size(&recording.description)
+        && size != first_size
+    {
+        notes.push(format!(
+            "The picture has changed to {} × {}. It is scaled to its first size, {} × {}.",
+            size.width, size.height, first_size.width, first_size.height
+        ));
+    }
+    notes
+}
+
+/// Drops the frames after `limit_s` with their audio, or everything if less than a chunk would
+/// remain. Returns the number of dropped frames.
 fn drop_after(Recording { frames, audio, .. }: &mut Recording, limit_s: f64) -> usize {
     let received = frames.len();
-    let Some(in_time) = frames.iter().position(|frame| frame.time_s > limit_s) else { return 0 };
-    let room_s = limit_s - first_time_s(frames);
-    frames.truncate(if room_s < RANGE_S { 0 } else { in_time });
+    let Some(first_ahead) = frames.iter().position(|frame| frame.time_s > limit_s) else {
+        return 0;
+    };
+    let remaining_s = limit_s - first_time_s(frames);
+    frames.truncate(if remaining_s < CHUNK_S { 0 } else { first_ahead });
 
     let end_s = last_time_s(frames);
     audio.retain(|packet| packet.time_s <= end_s);
@@ -389,18 +427,8 @@ fn drop_after(Recording { frames, audio, .. }: &mut Recording, limit_s: f64) -> 
 
 /// Whether the GOP before these frames must be decoded too: because they refer to it, as in an open
 /// GOP, or because its last frame is still shown in the first slot.
-fn needs_pre_roll(frames: &[Packet], grid: &Grid) -> bool {
+fn needs_preroll(frames: &[Packet], grid: &Grid) -> bool {
     let Some(keyframe) = frames.first() else { return true };
-    keyframe.is_recovery_point || first_time_s(frames) < keyframe.time_s || grid.slots[0] > 0
-}
-
-/// The position of each frame in the order of presentation.
-fn rank(frames: &[Packet]) -> Vec<usize> {
-    let mut order = Vec::from_iter(0..frames.len());
-    order.sort_by(|one, other| frames[*one].time_s.total_cmp(&frames[*other].time_s));
-    let mut ranks = vec![0; frames.len()];
-    for (rank, index) in order.into_iter().enumerate() {
-        ranks[index] = rank;
-    }
-    ranks
+    let is_open_gop = keyframe.is_recovery_point || first_time_s(frames) < keyframe.time_s;
+    is_open_gop || grid.slots[0] > 0
 }

@@ -4,19 +4,23 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// A way to lose input. Its name says what is counted.
+/// A way in which input gets lost. The name of each variant contains its unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Loss {
+    /// The publisher sent these faster than real time.
     FramesAheadOfTime,
     FramesWithoutKeyframe,
     FramesAboveMaxRate,
+    /// This audio overlapped other audio, or was too far from its video.
     MisplacedAudioMs,
+    /// The timestamps of this audio did not match its sample rate.
     MistimedAudioMs,
     ExtraTrackMs,
     TimestampJumps,
     NetworkPackets,
     UnusableRecordings,
+    /// A connection ended far ahead of real time, so its send buffer may have been discarded.
     EndsAheadOfTime,
     Reconnects,
     IngestFailures,
@@ -85,6 +89,7 @@ impl Loss {
     }
 }
 
+/// Everything that a broadcast, or a part of it, has lost.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Losses {
     amounts: BTreeMap<Loss, u64>,
@@ -99,6 +104,7 @@ impl Losses {
         }
     }
 
+    /// Adds the amounts of `later`, whose reason for a disconnection replaces an earlier one.
     pub fn merge(&mut self, later: &Self) {
         for (loss, amount) in &later.amounts {
             self.add(*loss, *amount);
@@ -108,9 +114,9 @@ impl Losses {
         }
     }
 
-    /// Sentences for the `reason` of the job. There are none if nothing was lost.
+    /// Returns sentences for the `reason` of the job, or none if nothing was lost.
     pub fn explain(&self) -> Vec<String> {
-        let counted = self.amounts.iter().map(|(loss, amount)| loss.explain(*amount));
-        counted.chain(self.disconnection.clone()).collect()
+        let sentences = self.amounts.iter().map(|(loss, amount)| loss.explain(*amount));
+        sentences.chain(self.disconnection.clone()).collect()
     }
 }

@@ -1,0 +1,69 @@
+//! The ffmpeg command that cuts a publisher's stream into recordings, and what its log means.
+
+use crate::encode::args::args;
+
+/// The advice for a publisher whose stream cannot be recorded.
+pub const CODEC_ADVICE: &str =
+    "Send H.264 with AAC or MP3 (ffmpeg: -c:v libx264 -c:a aac), or use SRT for HEVC.";
+pub(super) const NO_VIDEO: &str = "The stream has no pictures.";
+
+/// How a publisher connects. The recorder gets FLV from RTMP, and MPEG-TS from SRT.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Protocol {
+    Rtmp,
+    Srt,
+}
+
+/// Builds the arguments with which ffmpeg remuxes its standard input into recordings. `run` numbers
+/// the ffmpeg processes of one connection, so that the names of all their files sort by time.
+pub fn build_recorder_arguments(protocol: Protocol, run: u64) -> Vec<String> {
+    // ffmpeg waits for all tracks a little longer than MediaMTX does.
+    let demuxer = match protocol {
+        Protocol::Rtmp => args!["-analyzeduration", "2500k", "-f", "live_flv"],
+        Protocol::Srt => args!["-analyzeduration", "12M", "-scan_all_pmts", 0, "-f", "mpegts"],
+    };
+    let mp4_options = [
+        "movflags=+delay_moov+frag_discont+default_base_moof+skip_trailer",
+        // If no keyframe comes, the file must grow rather than the memory of ffmpeg.
+        "frag_size=70M",
+        "use_editlist=0",
+        "avoid_negative_ts=disabled",
+        "video_track_timescale=90000",
+    ];
+
+    [
+        args!["-nostdin", "-v", "warning", "-protocol_whitelist", "pipe"],
+        args!["-probesize", "32M", "-fpsprobesize", 0],
+        // Probing decodes a few frames. 8K passes here, so that it can be refused with a reason.
+        args!["-max_pixels", "40M"],
+        // ffmpeg still removes jumps back, but does not take a pause of one track for a jump ahead.
+        args!["-dts_delta_threshold", 3600],
+        demuxer,
+        args!["-i", "pipe:0", "-map", "0:v:0", "-map", "0:a:0?"],
+        // Second tracks, and frames before the first keyframe, are copied only to be counted.
+        args!["-map", "0:v:1?", "-map", "0:a:1?", "-c", "copy", "-copyinkf"],
+        args!["-max_interleave_delta", "3M", "-f", "segment", "-segment_time", "0.9"],
+        args!["-segment_format_options", mp4_options.join(":"), format!("{run:09}-%09d.mp4")],
+    ]
+    .concat()
+}
+
+/// Whether a recording is the first of its ffmpeg process, so that its timestamps start anew.
+pub fn is_first_of_run(path: &str) -> bool {
+    path.ends_with("-000000000.mp4")
+}
+
+/// Returns sentences for the user if this line of the recorder's log shows a problem with the
+/// stream. It has to match text, because ffmpeg has no codes for these cases.
+pub fn explain_log_line(line: &str) -> Option<String> {
+    if let Some((_, rest)) = line.split_once("Could not find tag for codec ") {
+        let codec = rest.split(' ').next()?;
+        Some(format!("The codec {codec:.20} is not supported. {CODEC_ADVICE}"))
+    } else if line.contains("matches no streams") && !line.contains("ignoring") {
+        Some(format!("{NO_VIDEO} {CODEC_ADVICE}"))
+    } else if line.contains("New audio stream") || line.contains("New video stream") {
+        Some("A track that began late is not recorded. Send all tracks from the start.".to_owned())
+    } else {
+        None
+    }
+}
