@@ -1,4 +1,4 @@
-//! The Lambdas `register` and `ingest`. The handler in the function's configuration selects one.
+//! The Lambda functions `register` and `ingest`. The configured handler selects one of them.
 //!
 //! ```text
 //! S3 ─> queue ─> register: the upload is a job at once ─> FIFO queue ─> ingest ─> Kafka
@@ -10,12 +10,12 @@ use anyhow::Context as _;
 use lambda_runtime::{LambdaEvent, service_fn};
 use vp_cloud::{Session, queues::Queues, s3::ObjectStore};
 use vp_config::clock::unix_ms;
-use vp_ingest::intake::{Ingest, remove_old_directories};
-use vp_ingest::{register::Register, settings::Settings};
+use vp_ingest::{ingest::Ingester, register::Registrar, settings::Settings};
 use vp_jobs::event::{self, Batch, Created, Message};
+use vp_transcode::DIRECTORY_PREFIX;
 
 /// Ingest stops retrying Kafka this long before the invocation times out.
-const RESERVE: Duration = Duration::from_secs(5);
+const DEADLINE_MARGIN: Duration = Duration::from_secs(5);
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
@@ -25,27 +25,46 @@ async fn main() -> anyhow::Result<()> {
         .with_writer(std::io::stderr)
         .init();
     let session = Session::from_environment().await;
-    let store = ObjectStore::new(&session);
+
     // Lambda sets this variable to the configured handler.
-    if std::env::var("_HANDLER").is_ok_and(|handler| handler == "register") {
-        let register = Register::from_environment(store, Queues::new(session.shared()));
-        let register = register.map_err(anyhow::Error::msg)?;
-        return serve(async |message, _| register.event(&message.id, &message.body).await).await;
+    match std::env::var("_HANDLER").as_deref() {
+        Ok("register") => serve_register(&session).await,
+        _ => serve_ingest(&session).await,
     }
-    let ingest = Ingest::new(store, Settings::from_environment().map_err(anyhow::Error::msg)?);
-    remove_old_directories();
-    let kafka = ingest.kafka.clone();
-    tokio::spawn(async move { kafka.connect().await });
+}
+
+async fn serve_register(session: &Session) -> anyhow::Result<()> {
+    let queues = Queues::new(session.shared());
+    let registrar = Registrar::from_environment(ObjectStore::new(session), queues)?;
+    serve(async |message, _| registrar.register(message).await).await
+}
+
+async fn serve_ingest(session: &Session) -> anyhow::Result<()> {
+    let ingester = Ingester::new(ObjectStore::new(session), Settings::from_environment()?);
+    remove_stale_directories();
+    tokio::spawn(ingester.kafka.clone().warm_up());
+
     serve(async |message, deadline| {
         let attempt = message.deliveries();
         for Created { bucket, key } in event::objects(&message.body) {
-            let outcome = Box::pin(ingest.attempt(attempt, &bucket, &key, deadline)).await;
+            let outcome = Box::pin(ingester.ingest(attempt, &bucket, &key, deadline)).await;
             let outcome = outcome.with_context(|| format!("ingest s3://{bucket}/{key}"))?;
             tracing::info!(bucket, key, attempt, ?outcome, "upload is handled");
         }
         Ok(())
     })
     .await
+}
+
+/// Removes what an earlier process has left, because Lambda keeps `/tmp` after a timeout or crash.
+fn remove_stale_directories() {
+    let Ok(entries) = std::fs::read_dir(std::env::temp_dir()) else { return };
+    for entry in entries.flatten() {
+        if entry.file_name().to_string_lossy().starts_with(DIRECTORY_PREFIX) {
+            // At worst the disk fills up, and the last attempt at an upload needs no disk.
+            let _ = std::fs::remove_dir_all(entry.path());
+        }
+    }
 }
 
 /// Calls `handle` for each message, with its deadline. After an error, SQS repeats the batch.
@@ -55,8 +74,9 @@ async fn serve(
     let handle = &handle;
     let run = lambda_runtime::run(service_fn(move |event: LambdaEvent<Batch>| {
         Box::pin(async move {
-            let left = Duration::from_millis(event.context.deadline.saturating_sub(unix_ms()));
-            let deadline = Instant::now() + left.saturating_sub(RESERVE);
+            let time_left = Duration::from_millis(event.context.deadline.saturating_sub(unix_ms()));
+            let deadline = Instant::now() + time_left.saturating_sub(DEADLINE_MARGIN);
+
             let mut result = Ok(());
             for message in &event.payload.messages {
                 if let Err(error) = handle(message, deadline).await {

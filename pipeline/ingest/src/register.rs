@@ -4,55 +4,63 @@ use anyhow::Context;
 use sha2::{Digest, Sha256};
 use vp_cloud::queues::{Ordering, Queues};
 use vp_cloud::s3::ObjectStore;
-use vp_jobs::event::{self, Created};
+use vp_jobs::event::{self, Created, Message};
 use vp_jobs::keys;
-use vp_transcode::{Transcoder, planning::identify};
+use vp_transcode::Transcoder;
+use vp_worker::{create_transcoder, identify};
 
-use crate::settings::needed;
+use crate::settings::require_variable;
 
-/// How many uploads of one owner are ingested at a time. Below the function's concurrency in
-/// `deploy/cluster.yaml`, so that another owner's upload never waits for them.
+/// How many uploads of one owner are ingested at a time. This is below the function's concurrency
+/// in `deploy/cluster.yaml`, so that another owner's upload never waits for them.
 const GROUPS_PER_OWNER: u8 = 2;
 
-pub struct Register {
+/// The handler of the Lambda function `register`.
+pub struct Registrar {
+    store: ObjectStore,
     transcoder: Transcoder,
     queues: Queues,
-    /// URL of the queue of `ingest`.
-    queue: String,
+    ingest_queue_url: String,
 }
 
-impl Register {
-    /// Reads `VP_RESULTS_BUCKET` and `VP_INGEST_QUEUE`.
-    pub fn from_environment(store: ObjectStore, queues: Queues) -> Result<Self, String> {
-        let results_bucket = needed("VP_RESULTS_BUCKET")?;
-        let queue = needed("VP_INGEST_QUEUE")?;
-        Ok(Self { transcoder: Transcoder::new(store, results_bucket), queues, queue })
+impl Registrar {
+    /// Reads `VP_RESULTS_BUCKET` and `VP_INGEST_QUEUE`, and fails if one of them is missing.
+    pub fn from_environment(store: ObjectStore, queues: Queues) -> anyhow::Result<Self> {
+        let transcoder = create_transcoder(store.clone(), require_variable("VP_RESULTS_BUCKET")?);
+        let ingest_queue_url = require_variable("VP_INGEST_QUEUE")?;
+        Ok(Self { store, transcoder, queues, ingest_queue_url })
     }
 
-    /// Records the upload of an S3 event, and passes the event to `ingest`. `id` is that of its
-    /// message.
+    /// Registers the upload of an S3 event as a job, and forwards the event to `ingest`.
     ///
     /// # Errors
     /// S3 or SQS is unavailable. The caller can retry.
-    pub async fn event(&self, id: &str, body: &str) -> anyhow::Result<()> {
+    pub async fn register(&self, message: &Message) -> anyhow::Result<()> {
         let mut group = None;
-        for Created { bucket, key } in event::objects(body) {
-            let upload = identify(&self.transcoder.store, &bucket, &key).await;
-            if let Some(upload) = upload.with_context(|| format!("s3://{bucket}/{key}"))? {
-                let upload = self.transcoder.register(upload).await?;
-                tracing::info!(bucket, key, job = %upload.job, "upload is registered");
-                group = Some(message_group(&key));
-            }
+        for Created { bucket, key } in event::objects(&message.body) {
+            let submitted = identify(&self.store, &bucket, &key)
+                .await
+                .with_context(|| format!("s3://{bucket}/{key}"))?;
+            let Some(submitted) = submitted else { continue };
+
+            let job = self.transcoder.register(submitted).await?.job;
+            tracing::info!(bucket, key, %job, "upload is registered");
+            group = Some(choose_message_group(&key));
         }
-        let Some(group) = group else { return Ok(()) };
-        Ok(self.queues.send(&self.queue, body, Some(Ordering { group, id: id.to_owned() })).await?)
+
+        if let Some(group) = group {
+            let ordering = Ordering { group, id: message.id.clone() };
+            self.queues.send(&self.ingest_queue_url, &message.body, Some(ordering)).await?;
+        }
+        Ok(())
     }
 }
 
-/// Has a hash of the owner, because SQS allows only ASCII.
-fn message_group(key: &str) -> String {
-    let owner = hex::encode(Sha256::digest(keys::owner(key)));
-    format!("{owner}-{}", Sha256::digest(key)[0] % GROUPS_PER_OWNER)
+/// Chooses one of the owner's FIFO groups. The name is hashed, because SQS allows only ASCII.
+fn choose_message_group(upload_key: &str) -> String {
+    let owner_hash = hex::encode(Sha256::digest(keys::owner(upload_key)));
+    let index = Sha256::digest(upload_key)[0] % GROUPS_PER_OWNER;
+    format!("{owner_hash}-{index}")
 }
 
 #[cfg(test)]
@@ -64,7 +72,9 @@ mod tests {
     #[test]
     fn each_owner_has_two_message_groups_of_their_own() {
         let groups = |owner: &str| -> BTreeSet<String> {
-            (0..50).map(|number| message_group(&format!("{owner}/{number}/clip.mp4"))).collect()
+            (0..50)
+                .map(|number| choose_message_group(&format!("{owner}/{number}/clip.mp4")))
+                .collect()
         };
         let ada = groups("ada");
         let other = groups("Jörg K");

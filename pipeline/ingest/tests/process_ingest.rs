@@ -1,5 +1,5 @@
 //! Ingest with a real S3 server, ZooKeeper and Kafka: the records on the topic have every byte of a
-//! small upload, and the ranges of a large one.
+//! small upload, and the byte ranges of a large one.
 #![allow(clippy::unwrap_used, reason = "a test's unwrap is its assertion, in its helpers too")]
 
 use std::{
@@ -20,7 +20,7 @@ use rdkafka::{
 };
 use vp_cloud::{Endpoints, Session, s3::ObjectStore};
 use vp_ingest::{
-    intake::{Ingest, Outcome},
+    ingest::{Ingester, Outcome},
     settings::Settings,
 };
 use vp_jobs::{
@@ -28,14 +28,17 @@ use vp_jobs::{
     records::{JobResult, State},
     tasks::Tasks,
 };
-use vp_media::plan::limits::Limits;
+use vp_media::model::limits::Limits;
 use vp_testkit::{
     components,
     program::Program,
     s3::{self, KEY},
     wait_until,
 };
-use vp_transcode::{Transcoder, planning};
+use vp_transcode::planning;
+use vp_worker::{create_transcoder, identify};
+
+const PARTITIONS: i32 = 6;
 
 /// Where S3, ZooKeeper and Kafka listen.
 fn host() -> Ipv4Addr {
@@ -43,52 +46,78 @@ fn host() -> Ipv4Addr {
 }
 
 /// Starts a Java server of the components and waits until it listens.
-async fn java(directory: &Path, name: &str, main: &str, port: u16, settings: &str) -> Program {
+async fn start_java(
+    directory: &Path,
+    name: &str,
+    main_class: &str,
+    port: u16,
+    settings: &str,
+) -> Program {
     let file = directory.join(format!("{name}.cfg"));
     fs::write(&file, settings).unwrap();
     let mut command = Command::new("java");
     let classes = components().join(name).join("lib/*");
     // The optimising compiler would cost more than it saves in so short a run.
     command.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]);
-    command.args(["-Xmx320m", "-cp"]).arg(classes).arg(main).arg(file);
-    let program = Program::start(command, &directory.join(format!("{name}.log"))).unwrap();
+    command.args(["-Xmx320m", "-cp"]).arg(classes).arg(main_class).arg(file);
+
+    let server = Program::start(command, &directory.join(format!("{name}.log"))).unwrap();
     let listens = async || TcpStream::connect((host(), port)).ok();
     wait_until(name, Duration::from_secs(90), listens).await;
-    program
+    server
 }
 
-/// S3, ZooKeeper and one Kafka broker, with their data in `directory`.
-async fn start(directory: &Path) -> [Program; 3] {
+/// Starts S3, ZooKeeper and one Kafka broker, with their data in `directory`.
+async fn start_servers(directory: &Path) -> [Program; 3] {
     let host = host();
     let data = directory.display();
     let s3 = s3::start((host, 7070).into(), directory, &[]).unwrap();
+
     let settings = format!(
         "dataDir={data}/zk\nclientPort=2181\nclientPortAddress={host}\nadmin.enableServer=false\n"
     );
-    let main = "org.apache.zookeeper.server.quorum.QuorumPeerMain";
-    let zookeeper = java(directory, "zookeeper", main, 2181, &settings).await;
+    let main_class = "org.apache.zookeeper.server.quorum.QuorumPeerMain";
+    let zookeeper = start_java(directory, "zookeeper", main_class, 2181, &settings).await;
+
     let settings = format!(
         "broker.id=1\nlisteners=PLAINTEXT://{host}:9092\nzookeeper.connect={host}:2181\n\
          log.dirs={data}/kafka\noffsets.topic.replication.factor=1\n\
          auto.create.topics.enable=false\n"
     );
-    let kafka = java(directory, "kafka", "kafka.Kafka", 9092, &settings).await;
+    let kafka = start_java(directory, "kafka", "kafka.Kafka", 9092, &settings).await;
     [s3, zookeeper, kafka]
 }
 
-/// Makes the file `name` in `directory`.
-fn ffmpeg(directory: &Path, arguments: &str, name: &str) -> PathBuf {
-    let mut command = Command::new("ffmpeg");
-    command.args(["-nostdin", "-v", "error", "-y"]).args(arguments.split(' ')).arg(name);
-    assert!(command.current_dir(directory).status().unwrap().success(), "ffmpeg {arguments}");
-    directory.join(name)
+/// Encodes 40 s of noise, which compresses so badly that it fills several blocks.
+fn make_clip(directory: &Path) -> PathBuf {
+    let path = directory.join("clip.mp4");
+    let status = Command::new("ffmpeg")
+        .args(["-nostdin", "-v", "error", "-y", "-f", "lavfi"])
+        .args(["-i", "testsrc2=size=128x72:duration=40,noise=alls=99:allf=t"])
+        .args(["-preset", "ultrafast", "-g", "50"])
+        .arg(&path)
+        .status()
+        .unwrap();
+    assert!(status.success());
+    path
 }
 
-/// By job and block: the offset and the length in the headers, and the value.
-type Topic = BTreeMap<String, BTreeMap<u64, (u64, u64, Vec<u8>)>>;
+#[derive(PartialEq)]
+struct Block {
+    offset: u64,
+    length: u64,
+    payload: Vec<u8>,
+}
 
-/// What is on the topic now, and the number of its records.
-fn topic() -> (Topic, usize) {
+#[derive(Default)]
+struct Topic {
+    /// The blocks of each job, by their numbers.
+    blocks: BTreeMap<String, BTreeMap<u64, Block>>,
+    /// This also counts duplicates.
+    record_count: usize,
+}
+
+fn read_topic() -> Topic {
     let consumer: BaseConsumer = ClientConfig::new()
         .set("bootstrap.servers", format!("{}:9092", host()))
         .set("group.id", "test")
@@ -96,31 +125,37 @@ fn topic() -> (Topic, usize) {
         .create()
         .unwrap();
     let mut partitions = TopicPartitionList::new();
-    for partition in 0..6 {
+    for partition in 0..PARTITIONS {
         partitions.add_partition_offset("video-blocks", partition, Offset::Beginning).unwrap();
     }
     consumer.assign(&partitions).unwrap();
-    let mut ends = 0;
-    let mut records = 0;
-    let mut found = Topic::new();
-    while ends < 6 {
-        let message = match consumer.poll(Duration::from_secs(90)).expect("Kafka answers") {
+
+    let mut topic = Topic::default();
+    let mut finished_partitions = 0;
+    while finished_partitions < PARTITIONS {
+        let message = match consumer.poll(Duration::from_secs(90)).expect("Kafka responds") {
             Err(KafkaError::PartitionEOF(_)) => {
-                ends += 1;
+                finished_partitions += 1;
                 continue;
             }
             message => message.unwrap(),
         };
-        records += 1;
+        topic.record_count += 1;
+
         let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
         let headers = message.headers().unwrap().iter();
         let headers: BTreeMap<_, u64> = headers
             .map(|header| (header.key, text(header.value.unwrap()).parse().unwrap()))
             .collect();
-        let record = (headers["offset"], headers["length"], message.payload().unwrap().to_vec());
-        found.entry(text(message.key().unwrap())).or_default().insert(headers["block"], record);
+        let block = Block {
+            offset: headers["offset"],
+            length: headers["length"],
+            payload: message.payload().unwrap().to_vec(),
+        };
+        let job = text(message.key().unwrap());
+        topic.blocks.entry(job).or_default().insert(headers["block"], block);
     }
-    (found, records)
+    topic
 }
 
 struct Uploads {
@@ -134,66 +169,73 @@ impl Uploads {
         let kind = "video/mp4";
         let metadata = BTreeMap::new();
         self.store.upload_file("uploads", key, file, kind, &metadata, &mut |_| {}).await.unwrap();
-        let upload = planning::identify(&self.store, "uploads", key).await.unwrap().unwrap();
-        Transcoder::new(self.store.clone(), "results".into()).register(upload).await.unwrap().job
+
+        let submitted = identify(&self.store, "uploads", key).await.unwrap().unwrap();
+        let transcoder = create_transcoder(self.store.clone(), "results".into());
+        transcoder.register(submitted).await.unwrap().job
     }
 
     async fn attempt(&self, number: u32, key: &str) -> anyhow::Result<Outcome> {
         let deadline = Instant::now() + Duration::from_secs(60);
-        Ingest::new(self.store.clone(), self.settings.clone())
-            .attempt(number, "uploads", key, deadline)
-            .await
+        let ingester = Ingester::new(self.store.clone(), self.settings.clone());
+        ingester.ingest(number, "uploads", key, deadline).await
     }
 
     async fn read<T: serde::de::DeserializeOwned>(&self, key: String) -> T {
         self.store.read("results", &key).await.unwrap().unwrap()
     }
 
-    /// The values of a job's records, after a check that their ranges cover the upload.
-    async fn values(&self, job: &JobId) -> Vec<Vec<u8>> {
+    /// Returns the payloads of a job's blocks, and checks that their byte ranges cover the upload.
+    async fn read_payloads(&self, job: &JobId) -> Vec<Vec<u8>> {
         let plan = self.read::<Plan>(keys::plan(job)).await;
+        let upload = plan.upload().unwrap();
+        let blocks = read_topic().blocks.remove(job.as_str()).unwrap();
+
         let mut end = 0;
-        let records = topic().0.remove(job.as_str()).unwrap();
-        for (offset, length, _) in records.values() {
-            assert_eq!(*offset, end);
-            end += length;
+        for block in blocks.values() {
+            assert_eq!(block.offset, end);
+            end += block.length;
         }
-        assert_eq!((end, records.len() as u64), (plan.size, plan.blocks()));
-        records.into_values().map(|record| record.2).collect()
+        assert_eq!(end, upload.object.size);
+        assert_eq!(blocks.len() as u64, upload.block_count());
+        blocks.into_values().map(|block| block.payload).collect()
     }
 }
 
-/// Also when the event is repeated. After the end of the job nothing is sent.
+/// Kafka gets every byte, a repeated event changes nothing, and an ended job sends nothing.
 async fn check_small_upload(uploads: &Uploads, clip: &Path) {
     let key = "a b/ä+%41 #?.mp4";
     let job = uploads.add(key, clip).await;
     assert_eq!(uploads.attempt(1, key).await.unwrap(), Outcome::Planned { job: job.clone() });
     let plan = uploads.read::<Plan>(keys::plan(&job)).await;
-    let values = uploads.values(&job).await;
-    assert!(values.len() > 2 && values.concat() == fs::read(clip).unwrap());
-    assert_eq!(Vec::from_iter(values.iter().map(|value| hash::of_bytes(value))), plan.block_sha256);
-    let first = topic().0;
+    let payloads = uploads.read_payloads(&job).await;
+    assert!(payloads.len() > 2 && payloads.concat() == fs::read(clip).unwrap());
+    let hashes: Vec<_> = payloads.iter().map(|payload| hash::digest(payload)).collect();
+    assert_eq!(hashes, plan.upload().unwrap().block_sha256);
+
+    let before_repeat = read_topic();
     uploads.attempt(1, key).await.unwrap();
-    let (again, sent) = topic();
-    assert!(again == first && uploads.read::<Plan>(keys::plan(&job)).await == plan);
+    let after_repeat = read_topic();
+    assert!(after_repeat.blocks == before_repeat.blocks);
+    assert!(uploads.read::<Plan>(keys::plan(&job)).await == plan);
+
     let result = JobResult::before_plan(job.clone(), State::Done, String::new());
     uploads.store.write_once("results", &keys::result(&job), &result).await.unwrap();
-    assert_eq!(
-        (uploads.attempt(1, key).await.unwrap(), topic().1),
-        (Outcome::Closed { job }, sent)
-    );
+    assert_eq!(uploads.attempt(1, key).await.unwrap(), Outcome::Closed { job });
+    assert_eq!(read_topic().record_count, after_repeat.record_count);
+
     assert!(matches!(uploads.attempt(1, "nothing").await.unwrap(), Outcome::Gone));
 }
 
-/// Its index is enough for a plan with ranges. The last attempt reads nothing of an upload.
+/// The container's index is enough to plan chunks. The last attempt does not read the upload.
 async fn check_large_upload(uploads: &mut Uploads, clip: &Path) {
     uploads.settings.planning =
         planning::Settings { kafka_bytes: 1000, scan_bytes: 1000, ..Default::default() };
     for (key, attempt) in [("large.mp4", 1), ("slow.mp4", 3)] {
         let job = uploads.add(key, clip).await;
         uploads.attempt(attempt, key).await.unwrap();
-        assert!(uploads.values(&job).await.iter().all(Vec::is_empty));
-        assert_eq!(uploads.read::<Tasks>(keys::tasks(&job)).await.ranges.is_empty(), attempt == 3);
+        assert!(uploads.read_payloads(&job).await.iter().all(Vec::is_empty));
+        assert_eq!(uploads.read::<Tasks>(keys::tasks(&job)).await.chunks.is_empty(), attempt == 3);
     }
     let outcome = uploads.attempt(4, "large.mp4").await.unwrap();
     assert!(matches!(outcome, Outcome::Planned { .. }), "a job with a plan failed: {outcome:?}");
@@ -213,7 +255,10 @@ async fn check_refusals(uploads: &mut Uploads, clip: &Path) {
         uploads.store.write_once("results", &keys::result(&job), &claim).await.unwrap();
         // Without readable recipes, each attempt fails.
         uploads.settings.recipes = if attempt == 3 { clip.to_owned() } else { recipes.clone() };
-        assert!(attempt != 3 || uploads.attempt(2, key).await.is_err());
+        if attempt == 3 {
+            assert!(uploads.attempt(2, key).await.is_err());
+        }
+
         assert!(matches!(uploads.attempt(attempt, key).await.unwrap(), Outcome::Refused { .. }));
         let JobResult { state, reason, .. } = uploads.read(keys::result(&job)).await;
         assert!(
@@ -227,8 +272,8 @@ async fn check_refusals(uploads: &mut Uploads, clip: &Path) {
 #[ignore = "needs ffmpeg, Kafka and the S3 server: run make test"]
 async fn uploads_become_plans_and_records_or_are_refused_with_a_reason() {
     let directory = tempfile::tempdir().unwrap();
-    let at = directory.path();
-    let _servers = start(at).await;
+    let _servers = start_servers(directory.path()).await;
+
     let session = Session::load(Endpoints {
         region: Some("us-east-1".into()),
         endpoint_url: None,
@@ -242,6 +287,7 @@ async fn uploads_become_plans_and_records_or_are_refused_with_a_reason() {
     }
     let brokers = format!(r#"{{"brokers":["{}:9092"],"revision":1}}"#, host());
     store.put("cluster", "kafka/brokers.json", brokers.into(), "application/json").await.unwrap();
+
     let settings = Settings {
         results_bucket: "results".into(),
         cluster_bucket: "cluster".into(),
@@ -250,14 +296,16 @@ async fn uploads_become_plans_and_records_or_are_refused_with_a_reason() {
         planning: planning::Settings::default(),
     };
     let mut uploads = Uploads { store: store.clone(), settings };
-    let noise =
-        "-f lavfi -i testsrc2=size=128x72:duration=40,noise=alls=99:allf=t -preset ultrafast -g 50";
-    let clip = ffmpeg(at, noise, "clip.mp4");
+
+    let clip = make_clip(directory.path());
     check_small_upload(&uploads, &clip).await;
     check_large_upload(&mut uploads, &clip).await;
     check_refusals(&mut uploads, &clip).await;
+    check_conditional_writes(&store).await;
+}
 
-    // Twenty writers with one entity tag: one wins. The driver's fence depends on this.
+/// Only one of twenty writers with the same ETag wins. The driver's fencing depends on this.
+async fn check_conditional_writes(store: &ObjectStore) {
     for round in 0..10 {
         let start = format!("start {round}").into();
         let etag = store.put("cluster", "race", start, "text/plain").await.unwrap();

@@ -16,13 +16,17 @@ const ALLOWED: &str = "
     vp-media:
     vp-jobs: vp-media
     vp-sandbox: vp-config
-    vp-transcode: vp-cloud vp-config vp-jobs vp-media vp-sandbox
-    vp-ingest: vp-cloud vp-config vp-transcode vp-jobs vp-media
-    vp-live: vp-cloud vp-config vp-transcode vp-ingest vp-jobs vp-media vp-sandbox
+    vp-transcode: vp-config vp-jobs vp-media vp-sandbox
+    vp-worker: vp-cloud vp-config vp-jobs vp-transcode
+    vp-kafka: vp-cloud vp-config vp-jobs
+    vp-ingest: vp-cloud vp-config vp-transcode vp-jobs vp-kafka vp-media vp-worker
+    vp-live: vp-cloud vp-config vp-transcode vp-jobs vp-kafka vp-media vp-sandbox vp-worker
     vp-publish: vp-cloud vp-config vp-jobs
     vp-deploy: vp-cloud vp-config vp-jobs vp-trust
     vp-localcloud: vp-cloud vp-config vp-deploy vp-jobs vp-trust
-    vpctl: vp-cloud vp-cluster vp-config vp-deploy vp-jobs vp-localcloud vp-media vp-proto vp-trust
+    vp-docs: vp-deploy vp-jobs vp-media vp-transcode vpctl
+    vpctl: vp-cloud vp-cluster vp-config vp-deploy vp-jobs vp-localcloud vp-media vp-proto \
+        vp-transcode vp-trust vp-worker
 ";
 
 /// Why `name` may not use `used`.
@@ -67,4 +71,18 @@ fn crates_use_only_what_they_may_use() {
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+/// `make transcode` builds only this crate, and the SDK would add minutes to that.
+#[test]
+fn vp_transcode_does_not_link_the_aws_sdk() {
+    let output = Command::new(env!("CARGO"))
+        .args(["tree", "--package=vp-transcode", "--edges=no-dev", "--prefix=none", "--offline"])
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+
+    let tree = String::from_utf8(output.stdout).unwrap();
+    assert!(tree.lines().any(|line| line.starts_with("vp-media ")), "{tree}");
+    assert!(!tree.lines().any(|line| line.starts_with("aws-")), "{tree}");
 }

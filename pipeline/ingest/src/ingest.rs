@@ -1,0 +1,171 @@
+//! Handles one upload, from its S3 event to its last block in Kafka. Steps that an earlier
+//! invocation has completed are skipped.
+
+use std::time::Instant;
+
+use anyhow::Context;
+use bytes::Bytes;
+use vp_cloud::s3::ObjectStore;
+use vp_jobs::recipe::{self, RecipeError};
+use vp_jobs::records::{JobResult, State, Submitted};
+use vp_jobs::{JobId, Plan, keys};
+use vp_kafka::Kafka;
+use vp_transcode::{Failure, Transcoder, planning};
+use vp_worker::{create_transcoder, identify};
+
+use crate::blocks;
+use crate::settings::Settings;
+
+const MAX_ATTEMPTS: u32 = 3;
+
+/// What has become of an upload. None of these needs another attempt.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// The job has a plan, so the driver can run it.
+    Planned { job: JobId },
+    /// The job had already ended, so nothing was done.
+    Closed { job: JobId },
+    /// The job has ended without a plan.
+    Refused { job: JobId, reason: String },
+    /// The object or its job no longer exists.
+    Gone,
+}
+
+/// The handler of the Lambda function `ingest`.
+pub struct Ingester {
+    store: ObjectStore,
+    transcoder: Transcoder,
+    settings: Settings,
+    pub kafka: Kafka,
+}
+
+impl Ingester {
+    pub fn new(store: ObjectStore, settings: Settings) -> Self {
+        let kafka =
+            Kafka::new(store.clone(), settings.cluster_bucket.clone(), settings.topic_replication);
+        let transcoder = create_transcoder(store.clone(), settings.results_bucket.clone());
+        Self { store, transcoder, settings, kafka }
+    }
+
+    /// Plans an upload and sends it to Kafka, which it retries until `deadline`. `attempt` counts
+    /// from 1, and a job that has no plan after the third attempt fails.
+    ///
+    /// # Errors
+    /// The infrastructure has failed, and the caller must make another attempt.
+    pub async fn ingest(
+        &self,
+        attempt: u32,
+        bucket: &str,
+        key: &str,
+        deadline: Instant,
+    ) -> anyhow::Result<Outcome> {
+        let Some(submitted) = identify(&self.store, bucket, key).await? else {
+            return Ok(Outcome::Gone);
+        };
+        if self.has_ended(&submitted.job).await? {
+            return Ok(Outcome::Closed { job: submitted.job });
+        }
+        if attempt > MAX_ATTEMPTS {
+            // The last attempt has crashed or timed out.
+            return self.give_up(submitted.job).await;
+        }
+
+        // The last attempt leaves probing to a worker, because the earlier ones may have exceeded
+        // Lambda's limits of time, memory or disk.
+        let is_last_attempt = attempt == MAX_ATTEMPTS;
+        let settings = planning::Settings { probes: !is_last_attempt, ..self.settings.planning };
+        match Box::pin(self.plan_and_send(&submitted, settings, deadline)).await {
+            Err(error) if is_last_attempt => {
+                tracing::error!(key, error = format!("{error:#}"), "giving up");
+                self.give_up(submitted.job).await
+            }
+            result => result,
+        }
+    }
+
+    async fn plan_and_send(
+        &self,
+        submitted: &Submitted,
+        settings: planning::Settings,
+        deadline: Instant,
+    ) -> anyhow::Result<Outcome> {
+        let job = submitted.job.clone();
+        let started = Instant::now();
+        let bucket = &self.settings.results_bucket;
+        if let Some(plan) = self.store.read(bucket, &keys::plan(&job)).await? {
+            return self.send(plan, deadline).await;
+        }
+        if self.exists(&keys::cancel(&job)).await? {
+            let reason = "The job was cancelled before it was planned.".to_owned();
+            return self.refuse(job, State::Cancelled, reason).await;
+        }
+
+        let recipe = match recipe::load(&self.settings.recipes, &submitted.recipe) {
+            Ok(recipe) => recipe,
+            Err(error @ RecipeError::Unknown { .. }) => {
+                let reason = format!("The job cannot be planned: {error}.");
+                return self.refuse(job, State::Failed, reason).await;
+            }
+            Err(error) => return Err(error).context("recipe"),
+        };
+
+        match self.transcoder.plan(submitted, recipe, settings).await {
+            Ok(plan) => {
+                tracing::info!(%job, ms = started.elapsed().as_millis(), "video is planned");
+                self.send(plan, deadline).await
+            }
+            Err(Failure::Bad(reason)) => self.refuse(job, State::Failed, reason.0).await,
+            Err(Failure::Cancelled) => Ok(Outcome::Gone),
+            Err(failure) => Err(failure.into()),
+        }
+    }
+
+    async fn send(&self, plan: Plan, deadline: Instant) -> anyhow::Result<Outcome> {
+        blocks::send_upload(&self.kafka, &self.transcoder, &plan, deadline).await?;
+        Ok(Outcome::Planned { job: plan.job })
+    }
+
+    async fn give_up(&self, job: JobId) -> anyhow::Result<Outcome> {
+        // The plan is enough for the driver, because tasks read the upload if blocks are missing.
+        if self.exists(&keys::plan(&job)).await? {
+            return Ok(Outcome::Planned { job });
+        }
+
+        let reason = format!(
+            "The cluster could not take in the video, in {MAX_ATTEMPTS} attempts. Try the job \
+             again; if it fails again, ask the operator to read the log of the function `ingest`."
+        );
+        self.refuse(job, State::Failed, reason).await
+    }
+
+    /// Ends a job that has no plan, unless it has already ended.
+    async fn refuse(&self, job: JobId, state: State, reason: String) -> anyhow::Result<Outcome> {
+        let result = JobResult::before_plan(job.clone(), state, reason.clone());
+        let body = Bytes::from(serde_json::to_vec(&result)?);
+        let bucket = &self.settings.results_bucket;
+        let key = keys::result(&job);
+
+        // The write is conditional, because the driver also writes the result of a job that has
+        // been without a plan for long, to say what it waits for.
+        loop {
+            let existing = self.store.find(bucket, &key).await?;
+            let is_final = existing.as_ref().is_some_and(|(json, _)| {
+                serde_json::from_slice::<JobResult>(json).is_ok_and(|old| old.state.is_final())
+            });
+            let etag = existing.as_ref().map(|(_, etag)| etag.as_str());
+            if is_final || self.store.put_if(bucket, &key, etag, body.clone()).await? {
+                return Ok(Outcome::Refused { job, reason });
+            }
+        }
+    }
+
+    async fn has_ended(&self, job: &JobId) -> anyhow::Result<bool> {
+        let bucket = &self.settings.results_bucket;
+        let result = self.store.read::<JobResult>(bucket, &keys::result(job)).await?;
+        Ok(result.is_some_and(|result| result.state.is_final()))
+    }
+
+    async fn exists(&self, key: &str) -> anyhow::Result<bool> {
+        Ok(self.store.find(&self.settings.results_bucket, key).await?.is_some())
+    }
+}
