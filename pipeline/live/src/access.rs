@@ -9,15 +9,16 @@ use std::time::{Duration, Instant};
 use tokio::time::timeout;
 use vp_cloud::s3::StoreError;
 
+use crate::notice::Notice;
 use crate::quota::Quota;
-use crate::streams::{Address, Streams};
+use crate::streams::{StreamPath, Streams};
 
-const WRONG_KEY: &str = "A publisher was refused, because its key is wrong or has been replaced.";
-const NOTICE_EVERY: Duration = Duration::from_secs(60);
-/// Half of the time for which MediaMTX waits for the answer by default.
+const WRONG_KEY_NOTICE_INTERVAL: Duration = Duration::from_secs(60);
+/// This is half of the time for which MediaMTX waits for our response by default.
 const QUOTA_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Allows about ten lookups at once, then one a second, and slow ones for a fifth of the time.
+/// A rate limit for lookups on S3. Each lookup adds debt, which the passing time repays. That
+/// allows a burst of about ten, then one a second, and slow ones for a fifth of the time.
 #[derive(Default)]
 struct Budget {
     repaid_at: Option<Instant>,
@@ -40,22 +41,23 @@ impl Budget {
 
 #[derive(Default)]
 struct CachedStream {
-    /// Of its record, in the last listing.
+    /// The ETag of its record in the last listing.
     etag: String,
     /// Whether `key_sha256` was read after that listing.
-    is_read: bool,
-    /// `None` if the key has been revoked.
+    is_fresh: bool,
+    /// It is `None` if the key has been revoked.
     key_sha256: Option<String>,
-    /// For connections that have the key.
+    /// Limits the connections that have the key.
     budget: Budget,
-    wrong_key_told_at: Option<Instant>,
+    wrong_key_notified_at: Option<Instant>,
 }
 
 pub struct Access {
     streams: Streams,
     quota: Quota,
-    cache: BTreeMap<Address, CachedStream>,
-    /// For all connections without a valid key. A load balancer can hide their IP addresses.
+    cache: BTreeMap<StreamPath, CachedStream>,
+    /// All connections without a valid key share this budget, because a load balancer can hide
+    /// their IP addresses.
     unauthenticated: Budget,
 }
 
@@ -71,32 +73,32 @@ impl Access {
     /// S3 is unavailable, or a record is damaged.
     pub async fn may_publish(
         &mut self,
-        address: &Address,
+        stream: &StreamPath,
         key_sha256: &str,
         now: Instant,
     ) -> Result<bool, StoreError> {
-        if !self.find_key(address, key_sha256, now).await? {
-            self.tell_wrong_key(address, now).await;
+        if !self.find_key(stream, key_sha256, now).await? {
+            self.notify_wrong_key(stream, now).await;
             return Ok(false);
         }
-        if self.entry(address).budget.is_spent(now) {
+        if self.entry(stream).budget.is_spent(now) {
             return Ok(false);
         }
 
         let started = Instant::now();
-        let verdict = Box::pin(self.check_records(address, key_sha256, now)).await;
-        self.entry(address).budget.charge(now, started.elapsed());
+        let verdict = Box::pin(self.check_records(stream, key_sha256, now)).await;
+        self.entry(stream).budget.charge(now, started.elapsed());
         verdict
     }
 
     /// Looks in the cache. The key may be new, so a miss updates the cache if the budget allows.
     async fn find_key(
         &mut self,
-        address: &Address,
+        stream: &StreamPath,
         key_sha256: &str,
         now: Instant,
     ) -> Result<bool, StoreError> {
-        if self.has_key(address, key_sha256).await? {
+        if self.has_key(stream, key_sha256).await? {
             return Ok(true);
         }
         if self.unauthenticated.is_spent(now) {
@@ -104,31 +106,33 @@ impl Access {
         }
 
         let started = Instant::now();
-        self.list_streams().await?;
-        let is_found = self.has_key(address, key_sha256).await?;
+        self.refresh_cache().await?;
+        let is_found = self.has_key(stream, key_sha256).await?;
         if !is_found {
             self.unauthenticated.charge(now, started.elapsed());
         }
         Ok(is_found)
     }
 
-    /// Reads each version of a listed stream once.
-    async fn has_key(&mut self, address: &Address, key_sha256: &str) -> Result<bool, StoreError> {
-        let Some(cached) = self.cache.get_mut(address) else { return Ok(false) };
-        if !cached.is_read {
-            cached.key_sha256 = self.streams.read(address).await?.map(|stream| stream.key_sha256);
-            cached.is_read = true;
+    /// Compares with the cached key. It reads each version of a listed stream only once.
+    async fn has_key(&mut self, stream: &StreamPath, key_sha256: &str) -> Result<bool, StoreError> {
+        let Some(cached) = self.cache.get_mut(stream) else { return Ok(false) };
+        if !cached.is_fresh {
+            cached.key_sha256 = self.streams.read(stream).await?.map(|record| record.key_sha256);
+            cached.is_fresh = true;
         }
         Ok(cached.key_sha256.as_deref() == Some(key_sha256))
     }
 
-    async fn list_streams(&mut self) -> Result<(), StoreError> {
+    async fn refresh_cache(&mut self) -> Result<(), StoreError> {
         let etags = self.streams.list().await?;
-        self.cache.retain(|address, _| etags.contains_key(address));
-        for (address, etag) in etags {
-            let cached = self.entry(&address);
-            cached.is_read &= cached.etag == etag;
-            cached.etag = etag;
+        self.cache.retain(|stream, _| etags.contains_key(stream));
+        for (stream, etag) in etags {
+            let cached = self.entry(&stream);
+            if cached.etag != etag {
+                cached.is_fresh = false;
+                cached.etag = etag;
+            }
         }
         Ok(())
     }
@@ -136,35 +140,38 @@ impl Access {
     /// The cache alone admits nobody, because the key may have been revoked since.
     async fn check_records(
         &mut self,
-        address: &Address,
+        stream: &StreamPath,
         key_sha256: &str,
         now: Instant,
     ) -> Result<bool, StoreError> {
-        self.entry(address).is_read = false;
-        if !self.has_key(address, key_sha256).await? {
-            self.tell_wrong_key(address, now).await;
+        self.entry(stream).is_fresh = false;
+        if !self.has_key(stream, key_sha256).await? {
+            self.notify_wrong_key(stream, now).await;
             return Ok(false);
         }
 
         // A count that takes too long is left to the broadcast, which repeats it when it begins.
-        let checked = timeout(QUOTA_TIMEOUT, Box::pin(self.quota.check(address))).await;
-        let Some(limit) = checked.unwrap_or(Ok(None))? else { return Ok(true) };
-        self.streams.tell(address, &limit.explain("The broadcast was refused"), true).await;
+        let Ok(result) = timeout(QUOTA_TIMEOUT, Box::pin(self.quota.check(stream))).await else {
+            return Ok(true);
+        };
+        let Some(limit) = result? else { return Ok(true) };
+        self.streams.notify(stream, &Notice::RefusedAtLimit(limit)).await;
         Ok(false)
     }
 
-    async fn tell_wrong_key(&mut self, address: &Address, now: Instant) {
-        let Some(cached) = self.cache.get_mut(address) else { return };
-        let is_due = cached.wrong_key_told_at.is_none_or(|at| now >= at + NOTICE_EVERY);
-        // The lists of streams explain a revoked key themselves.
+    async fn notify_wrong_key(&mut self, stream: &StreamPath, now: Instant) {
+        let Some(cached) = self.cache.get_mut(stream) else { return };
+        let is_due =
+            cached.wrong_key_notified_at.is_none_or(|at| now >= at + WRONG_KEY_NOTICE_INTERVAL);
+        // A revoked key needs no notice, because the web app and vpctl already show it as revoked.
         if is_due && cached.key_sha256.is_some() {
-            cached.wrong_key_told_at = Some(now);
-            self.streams.tell(address, WRONG_KEY, true).await;
+            cached.wrong_key_notified_at = Some(now);
+            self.streams.notify(stream, &Notice::WrongKey).await;
         }
     }
 
-    fn entry(&mut self, address: &Address) -> &mut CachedStream {
-        self.cache.entry(address.clone()).or_default()
+    fn entry(&mut self, stream: &StreamPath) -> &mut CachedStream {
+        self.cache.entry(stream.clone()).or_default()
     }
 }
 
@@ -176,12 +183,13 @@ mod tests {
     use tempfile::TempDir;
     use vp_cloud::{Endpoints, Session, s3::ObjectStore};
     use vp_config::keys::PAGE_SETTINGS;
+    use vp_jobs::input::{Broadcast, Upload};
     use vp_jobs::records::Submitted;
     use vp_jobs::{JobId, keys};
     use vp_testkit::{program::Program, s3};
 
     use super::*;
-    use crate::quota::Limit;
+    use crate::notice::Limit;
 
     const BUCKET: &str = "everything";
     const ID: &str = "0123456789ab";
@@ -192,7 +200,7 @@ mod tests {
         _directory: TempDir,
         store: ObjectStore,
         access: Access,
-        address: Address,
+        stream: StreamPath,
         now: Instant,
     }
 
@@ -223,7 +231,7 @@ mod tests {
                 _directory: directory,
                 store,
                 access: Access::new(quota),
-                address: Address::parse(&format!("ada/{ID}")).unwrap(),
+                stream: StreamPath::parse(&format!("ada/{ID}")).unwrap(),
                 now: Instant::now(),
             };
             fixture.set_key("right", json!({"epoch": 0})).await;
@@ -243,8 +251,13 @@ mod tests {
             self.put(&keys::stream("ada", ID), stream).await;
         }
 
-        async fn open_job(&self, key: &str, bytes: u64) -> JobId {
-            let submitted = Submitted::now(BUCKET, key, "etag", bytes, "recipe");
+        async fn open_job(&self, key: &str, size: u64) -> JobId {
+            let upload =
+                Upload { bucket: BUCKET.into(), key: key.into(), etag: "etag".into(), size };
+            self.register(Submitted::from_upload(upload, "recipe", None)).await
+        }
+
+        async fn register(&self, submitted: Submitted) -> JobId {
             self.put(&keys::submitted(&submitted.job), json!(submitted)).await;
             for marker in submitted.markers() {
                 self.put(&marker, Value::Null).await;
@@ -253,7 +266,7 @@ mod tests {
         }
 
         async fn connect(&mut self, key_sha256: &str) -> bool {
-            Box::pin(self.access.may_publish(&self.address, key_sha256, self.now)).await.unwrap()
+            Box::pin(self.access.may_publish(&self.stream, key_sha256, self.now)).await.unwrap()
         }
 
         /// Connects when all budgets are repaid.
@@ -263,7 +276,7 @@ mod tests {
         }
 
         async fn check_quota(&self) -> Option<Limit> {
-            Box::pin(self.access.quota.check(&self.address)).await.unwrap()
+            Box::pin(self.access.quota.check(&self.stream)).await.unwrap()
         }
     }
 
@@ -290,7 +303,7 @@ mod tests {
 
     #[tokio::test]
     #[ignore = "needs the S3 server: run make test"]
-    async fn a_flood_of_connections_is_answered_without_s3() {
+    async fn a_flood_of_connections_is_refused_without_s3() {
         let mut fixture = Fixture::start().await;
         for _ in 0..10 {
             assert!(!fixture.connect("wrong").await);
@@ -309,7 +322,7 @@ mod tests {
         drop(fixture.server.take());
         assert!(!fixture.connect("right").await);
         assert!(!fixture.connect("wrong").await);
-        fixture.address = Address::parse(&format!("eve/{ID}")).unwrap();
+        fixture.stream = StreamPath::parse(&format!("eve/{ID}")).unwrap();
         assert!(!fixture.connect("wrong").await);
     }
 
@@ -321,9 +334,17 @@ mod tests {
         fixture.open_job("ada/1/open.mp4", 1000).await;
         let done = fixture.open_job("ada/2/done.mp4", 200).await;
         fixture.store.delete(BUCKET, &keys::open(&done)).await.unwrap();
-        fixture.put(&keys::made("ada", 1, &done, 100), Value::Null).await;
-        let broadcast = fixture.open_job(&format!("ada/{ID}/talk"), 0).await;
+        fixture.put(&keys::output_size("ada", 1, &done, 100), Value::Null).await;
+
+        let broadcast = Broadcast {
+            owner: "ada".into(),
+            stream: ID.into(),
+            title: "talk".into(),
+            started_unix_ms: 1,
+        };
+        let broadcast = fixture.register(Submitted::from_broadcast(broadcast)).await;
         fixture.put(&keys::artifact(&broadcast, "four-bytes"), json!(1234)).await;
+
         fixture.put("ada/1/open.mp4", Value::Null).await;
         let reservations = json!([
             {"key": "ada/1/open.mp4", "bytes": 1000, "expires_unix_ms": u64::MAX},
@@ -332,7 +353,7 @@ mod tests {
         ]);
         fixture.put(&keys::reservations("ada"), json!({"reservations": reservations})).await;
 
-        for (user, limits, wanted) in [
+        for (user, limits, expected) in [
             (json!({}), json!({"quota_gb": 0}), None),
             (json!({"quota_bytes": null}), json!({"open_jobs": 3}), None),
             (json!({}), json!({"open_jobs": 2}), Some(Limit::OpenJobs)),
@@ -341,11 +362,11 @@ mod tests {
         ] {
             fixture.put(&keys::user("ada"), user.clone()).await;
             fixture.put(PAGE_SETTINGS, json!({"limits": limits})).await;
-            assert_eq!(fixture.check_quota().await, wanted, "{user} {limits}");
+            assert_eq!(fixture.check_quota().await, expected, "{user} {limits}");
         }
 
         assert!(!fixture.connect("right").await);
-        let mut watch = fixture.access.quota.watch(fixture.address.clone());
+        let mut watch = fixture.access.quota.watch(fixture.stream.clone());
         while watch.poll().is_none() {
             tokio::task::yield_now().await;
         }

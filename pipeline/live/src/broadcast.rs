@@ -1,154 +1,187 @@
-//! One broadcast: sends its recordings to Kafka, and then writes the records of their segments.
+//! One broadcast. It sends the input of each chunk to Kafka, and then commits the chunk by writing
+//! its segment record to S3.
 
 use std::collections::VecDeque;
+use std::rc::Rc;
 
 use serde::de::IgnoredAny;
 use vp_config::clock::{moment, unix_ms};
-use vp_jobs::live::Segment;
 use vp_jobs::records::Submitted;
-use vp_jobs::{Plan, keys};
-use vp_media::live::{Appended, Losses, RECIPE, Timeline};
+use vp_jobs::tasks::Segment;
+use vp_jobs::{Plan, input, keys};
+use vp_kafka::Block;
+use vp_media::live::{ChunkBatch, Timeline};
+use vp_media::model::losses::Losses;
 use vp_transcode::Failure;
 use vp_transcode::planning::BLOCK_BYTES;
 
-use crate::Services;
 use crate::quota::QuotaWatch;
-use crate::streams::Address;
+use crate::services::Services;
+use crate::streams::StreamPath;
 
-/// Block numbers follow the clock. So an entrance does not reuse a number that the one before it
-/// has sent without a record.
+/// Block numbers follow the clock, so that a new process does not reuse a number that its
+/// predecessor has sent but not committed.
 const BLOCKS_PER_MS: u64 = 100;
 
 pub struct Broadcast {
+    services: Rc<Services>,
     plan: Plan,
-    /// `None` after the last segment, and if another entrance has ended the broadcast.
+    /// It is `None` once this process or another one has ended the broadcast.
     timeline: Option<Timeline>,
-    /// Kafka has their blocks, and S3 does not have them yet.
-    unrecorded: VecDeque<Segment>,
+    /// Kafka has the blocks of these segments, but S3 does not have their records yet.
+    uncommitted: VecDeque<Segment>,
     next_block: u64,
     pub quota: QuotaWatch,
 }
 
 impl Broadcast {
-    /// `recording` is its first one, and began at `begun_unix_ms`. The caller must still append it.
-    /// A repeated call makes no second job.
+    /// Creates the job, unless an earlier call with the same arguments has done so. The recording
+    /// only decides the format, so the caller must still append it.
     pub async fn begin(
-        services: &Services,
-        (address, name): (&Address, &str),
-        begun_unix_ms: u64,
-        recording: &[u8],
+        services: &Rc<Services>,
+        stream: &StreamPath,
+        stream_name: &str,
+        started_unix_ms: u64,
+        first_recording: &[u8],
     ) -> Result<Self, Failure> {
-        // No such object exists. The last part of the key is the name of the video.
-        let name = name.replace('/', " ");
-        let begun = moment(begun_unix_ms);
-        let key = format!("{address}/{name}, {} UTC", &begun[..16]);
-        let job =
-            Submitted::now(&services.uploads_bucket, &key, &begun_unix_ms.to_string(), 0, RECIPE);
-        Self::open(services, services.transcoder.begin_broadcast(job, recording).await?).await
+        // The title serves as a file name.
+        let name = stream_name.replace('/', " ");
+        let start_time = moment(started_unix_ms);
+        let start_minute = &start_time[.."YYYY-MM-DD hh:mm".len()];
+        let submitted = Submitted::from_broadcast(input::Broadcast {
+            owner: stream.owner.clone(),
+            stream: stream.id.clone(),
+            title: format!("{name}, {start_minute} UTC"),
+            started_unix_ms,
+        });
+
+        let plan = services.transcoder.begin_broadcast(submitted, first_recording).await?;
+        Self::open(services, stream, plan).await
     }
 
-    async fn open(services: &Services, plan: Plan) -> Result<Self, Failure> {
-        let timeline = services.transcoder.read_timeline(&plan).await?;
-        let address = Address::from_job_key(&plan.key);
-        let quota = address.map(|address| services.quota.watch(address)).unwrap_or_default();
-        Ok(Self { plan, timeline, unrecorded: VecDeque::new(), next_block: 0, quota })
-    }
+    /// Finds the broadcasts that an earlier process has left open.
+    pub async fn find_open(services: &Rc<Services>) -> anyhow::Result<Vec<(StreamPath, Self)>> {
+        let store = &services.store;
+        let bucket = &services.results_bucket;
 
-    /// The broadcasts that an earlier entrance has not ended.
-    pub async fn find_open(services: &Services) -> anyhow::Result<Vec<(Address, Self)>> {
-        let store = &services.transcoder.store;
-        let bucket = &services.transcoder.results_bucket;
-        let mut found = Vec::new();
+        let mut broadcasts = Vec::new();
         for marker in store.list(bucket, keys::OPEN).await? {
             let Some(job) = keys::parse_marker(&marker.key) else { continue };
-            let Some((bytes, _)) = store.find(bucket, &keys::plan(&job)).await? else { continue };
-            let plan = serde_json::from_slice::<Plan>(&bytes).ok();
-            let Some(plan) = plan.filter(|plan| plan.live_sizes.is_some()) else { continue };
-            let address = Address::from_job_key(&plan.key);
-            let broadcast = Self::open(services, plan).await?;
-            if !broadcast.has_ended() && !broadcast.is_aborted(services).await? {
-                found.extend(address.map(|address| (address, broadcast)));
+            let Some((json, _)) = store.find(bucket, &keys::plan(&job)).await? else { continue };
+            // One damaged plan must not keep live ingest from starting.
+            let Ok(plan) = serde_json::from_slice::<Plan>(&json) else { continue };
+            let Some(stream) = StreamPath::from_plan(&plan) else { continue };
+
+            let broadcast = Self::open(services, &stream, plan).await?;
+            if !broadcast.has_ended() && !broadcast.is_aborted().await? {
+                broadcasts.push((stream, broadcast));
             }
         }
-        Ok(found)
+        Ok(broadcasts)
     }
 
-    pub fn length_s(&self) -> f64 {
-        self.timeline.as_ref().map_or(0.0, Timeline::length_s)
+    async fn open(
+        services: &Rc<Services>,
+        stream: &StreamPath,
+        plan: Plan,
+    ) -> Result<Self, Failure> {
+        Ok(Self {
+            services: services.clone(),
+            timeline: services.transcoder.read_timeline(&plan).await?,
+            plan,
+            uncommitted: VecDeque::new(),
+            next_block: 0,
+            quota: services.quota.watch(stream.clone()),
+        })
+    }
+
+    pub fn duration_s(&self) -> f64 {
+        self.timeline.as_ref().map_or(0.0, Timeline::duration_s)
     }
 
     pub fn has_ended(&self) -> bool {
-        self.timeline.is_none() && self.unrecorded.is_empty()
+        self.timeline.is_none() && self.uncommitted.is_empty()
     }
 
     /// Whether its job was cancelled or has failed.
-    pub async fn is_aborted(&self, services: &Services) -> anyhow::Result<bool> {
-        let store = &services.transcoder.store;
-        let bucket = &services.transcoder.results_bucket;
-        let is_open = !store.list(bucket, &keys::open(&self.plan.job)).await?.is_empty();
-        Ok(!is_open
-            || store.read::<IgnoredAny>(bucket, &keys::cancel(&self.plan.job)).await?.is_some())
+    pub async fn is_aborted(&self) -> anyhow::Result<bool> {
+        let store = &self.services.store;
+        let bucket = &self.services.results_bucket;
+        let job = &self.plan.job;
+
+        let is_closed = store.list(bucket, &keys::open(job)).await?.is_empty();
+        Ok(is_closed || store.read::<IgnoredAny>(bucket, &keys::cancel(job)).await?.is_some())
     }
 
-    /// The next segment records them.
-    pub fn count(&mut self, losses: &Losses) {
+    /// Adds to the losses that the next segment reports.
+    pub fn add_losses(&mut self, losses: &Losses) {
         if let Some(timeline) = &mut self.timeline {
-            timeline.count(losses);
+            timeline.add_losses(losses);
         }
     }
 
-    /// Changes the timeline, and sends the new ranges to Kafka. Then call `record`.
+    /// Changes the timeline, and sends the resulting chunks to Kafka. The driver sees them only
+    /// after [`Self::commit_segments`].
     ///
     /// # Errors
-    /// Kafka is unavailable. Nothing has changed, and the caller can try again.
-    pub async fn extend<Ranges: IntoIterator<Item = Appended>>(
+    /// Kafka is unavailable. The timeline is then unchanged, so the caller can try again.
+    pub async fn extend<Batches: IntoIterator<Item = ChunkBatch>>(
         &mut self,
-        services: &Services,
-        change: impl FnOnce(&mut Timeline) -> Ranges,
+        change: impl FnOnce(&mut Timeline) -> Batches,
     ) -> anyhow::Result<()> {
         let Some(mut timeline) = self.timeline.clone() else { return Ok(()) };
         let mut segments = Vec::new();
-        for appended in change(&mut timeline) {
-            segments.extend(self.send(services, &appended).await?);
+        for batch in change(&mut timeline) {
+            let block_numbers = self.send_input(&batch.input).await?;
+            segments.extend(vp_transcode::live::build_segments(
+                &self.plan,
+                &batch,
+                &block_numbers,
+            )?);
         }
-        self.unrecorded.extend(segments);
+
+        self.uncommitted.extend(segments);
         self.timeline = Some(timeline);
         Ok(())
     }
 
-    /// The same for the last segment.
-    pub async fn end(&mut self, services: &Services) -> anyhow::Result<()> {
-        self.extend(services, Timeline::end).await?;
+    /// Extends the broadcast by its last chunks.
+    pub async fn end(&mut self) -> anyhow::Result<()> {
+        self.extend(Timeline::end).await?;
         self.timeline = None;
         Ok(())
     }
 
-    async fn send(
-        &mut self,
-        services: &Services,
-        appended: &Appended,
-    ) -> anyhow::Result<Vec<Segment>> {
-        let first = self.next_block.max(unix_ms() * BLOCKS_PER_MS);
-        let blocks: Vec<_> = (first..).zip(appended.input.chunks(BLOCK_BYTES as usize)).collect();
-        self.next_block = first + blocks.len() as u64;
-        services.kafka.send_live(&self.plan.job, &blocks).await?;
-        let numbers = Vec::from_iter(first..self.next_block);
-        Ok(vp_transcode::live::segments(&self.plan, appended, &numbers)?)
+    /// Returns the numbers of the blocks into which it has split the input.
+    async fn send_input(&mut self, input: &[u8]) -> anyhow::Result<Vec<u64>> {
+        self.next_block = self.next_block.max(unix_ms() * BLOCKS_PER_MS);
+        let mut blocks = Vec::new();
+        for payload in input.chunks(BLOCK_BYTES as usize) {
+            let byte_range = 0..payload.len() as u64;
+            blocks.push(Block { number: self.next_block, byte_range, payload });
+            self.next_block += 1;
+        }
+
+        self.services.kafka.send_blocks(&self.plan.job, &blocks).await?;
+        Ok(blocks.iter().map(|block| block.number).collect())
     }
 
-    /// Writes the records of the segments that Kafka has.
-    pub async fn record(&mut self, services: &Services) -> anyhow::Result<()> {
-        while let Some(segment) = self.unrecorded.front() {
-            if services.transcoder.add_segment(&self.plan.job, segment).await? {
-                self.unrecorded.pop_front();
-            } else {
-                tracing::warn!(job = %self.plan.job, "another entrance has added a segment");
-                // This one has no publisher if it wanted to end the broadcast, but the other has.
-                if self.timeline.is_some() {
-                    self.timeline = services.transcoder.read_timeline(&self.plan).await?;
-                }
-                self.unrecorded.clear();
+    /// Writes the records of the segments that Kafka has. If another process has taken a segment's
+    /// number, this one drops its own segments and continues after those of the other.
+    pub async fn commit_segments(&mut self) -> anyhow::Result<()> {
+        let transcoder = &self.services.transcoder;
+        while let Some(segment) = self.uncommitted.front() {
+            if transcoder.add_segment(&self.plan.job, segment).await? {
+                self.uncommitted.pop_front();
+                continue;
             }
+
+            tracing::warn!(job = %self.plan.job, "another live ingest has added a segment");
+            // A process that was ending the broadcast leaves it to the one that has the publisher.
+            if self.timeline.is_some() {
+                self.timeline = transcoder.read_timeline(&self.plan).await?;
+            }
+            self.uncommitted.clear();
         }
         Ok(())
     }

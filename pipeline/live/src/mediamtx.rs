@@ -1,4 +1,4 @@
-//! The API of MediaMTX.
+//! A client for the control API of MediaMTX.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -9,14 +9,15 @@ use vp_media::live::Protocol;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A connection that sends to a stream.
+/// Identifies a publisher's connection in MediaMTX.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Publisher {
     pub protocol: Protocol,
     pub id: String,
 }
 
 impl Publisher {
-    fn path(&self, action: &str) -> String {
+    fn api_path(&self, action: &str) -> String {
         match self.protocol {
             Protocol::Rtmp => format!("rtmpconns/{action}/{}", self.id),
             Protocol::Srt => format!("srtconns/{action}/{}", self.id),
@@ -26,16 +27,17 @@ impl Publisher {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Details {
+struct ConnectionDetails {
     remote_addr: SocketAddr,
 }
 
 #[derive(Clone)]
 pub struct MediaMtx {
     client: Client,
-    /// `ADDRESS:PORT`.
+    /// Where the API listens, as `HOST:PORT`.
     address: String,
-    /// Other programs of the cluster can reach the API too. MediaMTX asks us about each call.
+    /// Other processes of the cluster can reach the API too, so MediaMTX asks us to check this
+    /// password for each call.
     pub password: String,
 }
 
@@ -45,26 +47,30 @@ impl MediaMtx {
         Ok(Self { client, address, password: uuid::Uuid::new_v4().to_string() })
     }
 
-    /// `None` if the thing does not exist.
+    /// Returns `None` if the resource does not exist.
     async fn call(&self, method: Method, path: &str) -> reqwest::Result<Option<Response>> {
         let request = self.client.request(method, format!("http://{}/v3/{path}", self.address));
-        let answer = request.basic_auth("vp-live", Some(&self.password)).send().await?;
-        (answer.status() != StatusCode::NOT_FOUND).then(|| answer.error_for_status()).transpose()
+        let response = request.basic_auth("vp-live", Some(&self.password)).send().await?;
+        if response.status() == StatusCode::NOT_FOUND {
+            return Ok(None);
+        }
+        response.error_for_status().map(Some)
     }
 
     pub async fn is_serving(&self) -> bool {
         matches!(self.call(Method::GET, "paths/list?itemsPerPage=1").await, Ok(Some(_)))
     }
 
-    /// Where MediaMTX sees the connection come from. `None` if it has ended.
+    /// Returns the address from which MediaMTX sees the connection come, unless it has ended.
     pub async fn find_source(&self, publisher: &Publisher) -> reqwest::Result<Option<SocketAddr>> {
-        let Some(answer) = self.call(Method::GET, &publisher.path("get")).await? else {
+        let Some(response) = self.call(Method::GET, &publisher.api_path("get")).await? else {
             return Ok(None);
         };
-        Ok(Some(answer.json::<Details>().await?.remote_addr))
+        Ok(Some(response.json::<ConnectionDetails>().await?.remote_addr))
     }
 
+    /// Also succeeds if the connection has already ended.
     pub async fn disconnect(&self, publisher: &Publisher) -> reqwest::Result<()> {
-        self.call(Method::POST, &publisher.path("kick")).await.map(drop)
+        self.call(Method::POST, &publisher.api_path("kick")).await.map(drop)
     }
 }

@@ -8,36 +8,21 @@ use serde::Deserialize;
 use tokio::task::JoinSet;
 use vp_cloud::s3::{Listed, ObjectStore, StoreError};
 use vp_config::clock::unix_ms;
+use vp_jobs::input::JobInput;
 use vp_jobs::records::Submitted;
 use vp_jobs::{JobId, keys};
 
-use crate::streams::{Address, Streams};
+use crate::notice::Limit;
+use crate::streams::{StreamPath, Streams};
 
-const CHECK_EVERY: Duration = Duration::from_secs(60);
-
-/// The limit that an owner has reached.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Limit {
-    Storage,
-    OpenJobs,
-}
-
-impl Limit {
-    /// A notice for the owner. `effect` is its beginning, such as "The broadcast has ended".
-    pub fn explain(self, effect: &str) -> String {
-        let cause = match self {
-            Self::Storage => "your quota is full. Delete videos, or discard unfinished uploads",
-            Self::OpenJobs => "you have too many videos in progress. Wait until one is done",
-        };
-        format!("{effect}, because {cause}.")
-    }
-}
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Default, Deserialize)]
 struct Reservations {
     reservations: Vec<Reservation>,
 }
 
+/// The web app reserves quota for each upload before it begins.
 #[derive(Deserialize)]
 struct Reservation {
     key: String,
@@ -45,10 +30,15 @@ struct Reservation {
     expires_unix_ms: u64,
 }
 
-#[derive(Default)]
-struct Usage {
+/// The size of a job's upload or outputs, as the key of a marker gives it.
+struct JobSize {
+    job: JobId,
     bytes: u64,
-    open_jobs: usize,
+}
+
+struct OpenBroadcast {
+    job: JobId,
+    stream_id: String,
 }
 
 #[derive(Clone)]
@@ -69,7 +59,7 @@ pub struct QuotaWatch {
 }
 
 impl QuotaWatch {
-    /// The limit that a check has found reached, if any. It does not wait.
+    /// Returns the limit that the owner has reached, if any, without waiting for a check.
     pub fn poll(&mut self) -> Option<Limit> {
         if let Some(Ok(limit)) = self.task.try_join_next() {
             self.reached = Some(limit);
@@ -79,98 +69,116 @@ impl QuotaWatch {
 }
 
 impl Quota {
-    /// Checks now and then every minute.
-    pub fn watch(&self, address: Address) -> QuotaWatch {
+    /// Checks at once and then every minute, until a limit is reached.
+    pub fn watch(&self, stream: StreamPath) -> QuotaWatch {
         let quota = self.clone();
         let mut watch = QuotaWatch::default();
         watch.task.spawn(async move {
             loop {
-                match Box::pin(quota.check(&address)).await {
+                match Box::pin(quota.check(&stream)).await {
                     Ok(Some(limit)) => return limit,
                     Ok(None) => {}
-                    Err(error) => tracing::warn!(stream = %address, %error, "quota not checked"),
+                    Err(error) => tracing::warn!(%stream, %error, "quota not checked"),
                 }
-                tokio::time::sleep(CHECK_EVERY).await;
+                tokio::time::sleep(CHECK_INTERVAL).await;
             }
         });
         watch
     }
 
-    /// The limit that forbids a broadcast on this stream, if any.
+    /// Returns the limit that forbids a broadcast on this stream, if any.
     ///
     /// # Errors
     /// S3 is unavailable, or a record is damaged.
-    pub async fn check(&self, address: &Address) -> Result<Option<Limit>, StoreError> {
+    pub async fn check(&self, stream: &StreamPath) -> Result<Option<Limit>, StoreError> {
         let limits = self.streams.read_limits().await?;
-        let user = self.streams.read_user(address.owner()).await?;
-        // The uploads come first, so that one that becomes a job meanwhile is not missed.
-        let uploads = self.count_unfinished_uploads(address.owner()).await?;
-        let jobs = self.count_jobs(address).await?;
-
+        let user = self.streams.read_user(&stream.owner).await?;
         let quota_bytes = match user.get("quota_bytes") {
-            // Null means no limit here, and 0 does in the settings.
-            Some(own) => own.as_u64(),
-            None => (limits.quota_gb > 0).then(|| limits.quota_gb.saturating_mul(1_000_000_000)),
+            // In a user's record, null means that there is no limit.
+            Some(own_quota) => own_quota.as_u64(),
+            None if limits.quota_gb == 0 => None,
+            None => Some(limits.quota_gb.saturating_mul(1_000_000_000)),
         };
-        if quota_bytes.is_some_and(|quota| uploads.bytes + jobs.bytes >= quota) {
-            return Ok(Some(Limit::Storage));
+
+        // Uploads are read before jobs, so that one that becomes a job meanwhile is not missed.
+        let uploads = self.list_unfinished_uploads(&stream.owner).await?;
+        let jobs = self.list_sizes(&keys::owned_by(&stream.owner)).await?;
+        let outputs = self.list_sizes(&keys::output_sizes(&stream.owner)).await?;
+        let open_jobs = self.select_open(&jobs).await?;
+        let broadcasts = self.find_broadcasts(&open_jobs).await?;
+
+        if let Some(quota_bytes) = quota_bytes {
+            let reserved_bytes: u64 = uploads.iter().map(|upload| upload.bytes).sum();
+            let stored_bytes: u64 = jobs.iter().chain(&outputs).map(|size| size.bytes).sum();
+            let free_bytes = quota_bytes.saturating_sub(reserved_bytes + stored_bytes);
+            // Listing segments is the expensive part, so it happens only if it decides the matter.
+            if free_bytes == 0 || self.measure_segments(&broadcasts).await? >= free_bytes {
+                return Ok(Some(Limit::Storage));
+            }
         }
-        Ok((uploads.open_jobs + jobs.open_jobs >= limits.open_jobs).then_some(Limit::OpenJobs))
+
+        // Unfinished uploads count, because they become jobs without another check. This stream's
+        // own broadcast does not, so that it can continue.
+        let is_on_air = broadcasts.iter().any(|broadcast| broadcast.stream_id == stream.id);
+        let other_jobs = uploads.len() + open_jobs.len() - usize::from(is_on_air);
+        Ok((other_jobs >= limits.open_jobs).then_some(Limit::OpenJobs))
     }
 
-    /// Each of them becomes a job without another check.
-    async fn count_unfinished_uploads(&self, owner: &str) -> Result<Usage, StoreError> {
-        let stored = self.store.read(&self.cluster_bucket, &keys::reservations(owner)).await?;
-        let Reservations { mut reservations } = stored.unwrap_or_default();
+    async fn list_unfinished_uploads(&self, owner: &str) -> Result<Vec<Reservation>, StoreError> {
+        let record = self.store.read(&self.cluster_bucket, &keys::reservations(owner)).await?;
+        let Reservations { mut reservations } = record.unwrap_or_default();
         reservations.retain(|reservation| reservation.expires_unix_ms > unix_ms());
 
-        let mut usage = Usage::default();
+        let mut unfinished = Vec::new();
         for reservation in reservations {
             match self.store.head(&self.uploads_bucket, &reservation.key).await {
-                // The upload is complete, and counts as a job.
+                // The upload is complete, so it counts as a job.
                 Ok(_) => {}
-                Err(StoreError::NotFound { .. }) => {
-                    usage.bytes += reservation.bytes;
-                    usage.open_jobs += 1;
-                }
+                Err(StoreError::NotFound { .. }) => unfinished.push(reservation),
                 Err(error) => return Err(error),
             }
         }
-        Ok(usage)
+        Ok(unfinished)
     }
 
-    /// One broadcast of this stream is not counted as open, so that it can continue.
-    async fn count_jobs(&self, address: &Address) -> Result<Usage, StoreError> {
-        let originals = self.list_sizes(&keys::owned_by(address.owner())).await?;
-        let results = self.list_sizes(&keys::made_for(address.owner())).await?;
-        let open = self.list(keys::OPEN).await?;
-        let open = BTreeSet::from_iter(open.into_iter().map(|marker| marker.key));
+    async fn select_open<'a>(&self, jobs: &'a [JobSize]) -> Result<Vec<&'a JobSize>, StoreError> {
+        let markers = self.list(keys::OPEN).await?;
+        let open_keys: BTreeSet<String> = markers.into_iter().map(|marker| marker.key).collect();
+        Ok(jobs.iter().filter(|size| open_keys.contains(&keys::open(&size.job))).collect())
+    }
 
-        let stored_bytes = originals.iter().chain(&results).map(|(_, bytes)| bytes).sum();
-        let mut usage = Usage { bytes: stored_bytes, open_jobs: 0 };
-        let mut has_broadcast = false;
-        for (job, bytes) in originals.iter().filter(|(job, _)| open.contains(&keys::open(job))) {
-            usage.open_jobs += 1;
-            // A broadcast has no original. Its segments count until they become its result.
-            if *bytes == 0 {
-                let segments = self.list(&keys::artifact(job, "")).await?;
-                usage.bytes += segments.iter().map(|segment| segment.size).sum::<u64>();
-                has_broadcast |= self.find_stream(job).await?.as_ref() == Some(address);
+    async fn find_broadcasts(
+        &self,
+        open_jobs: &[&JobSize],
+    ) -> Result<Vec<OpenBroadcast>, StoreError> {
+        let mut broadcasts = Vec::new();
+        for JobSize { job, bytes } in open_jobs {
+            // Only an upload has a size, so most records need not be read.
+            if *bytes > 0 {
+                continue;
+            }
+            let record = self.store.read(&self.results_bucket, &keys::submitted(job)).await?;
+            if let Some(Submitted { input: JobInput::Broadcast(broadcast), .. }) = record {
+                broadcasts.push(OpenBroadcast { job: job.clone(), stream_id: broadcast.stream });
             }
         }
-        usage.open_jobs -= usize::from(has_broadcast);
-        Ok(usage)
+        Ok(broadcasts)
     }
 
-    async fn find_stream(&self, job: &JobId) -> Result<Option<Address>, StoreError> {
-        let submitted: Option<Submitted> =
-            self.store.read(&self.results_bucket, &keys::submitted(job)).await?;
-        Ok(submitted.and_then(|submitted| Address::from_job_key(&submitted.key)))
+    /// Adds up the bytes that these broadcasts have stored, which will become their outputs.
+    async fn measure_segments(&self, broadcasts: &[OpenBroadcast]) -> Result<u64, StoreError> {
+        let mut bytes = 0;
+        for broadcast in broadcasts {
+            let segments = self.list(&keys::artifact(&broadcast.job, "")).await?;
+            bytes += segments.iter().map(|segment| segment.size).sum::<u64>();
+        }
+        Ok(bytes)
     }
 
-    async fn list_sizes(&self, prefix: &str) -> Result<Vec<(JobId, u64)>, StoreError> {
+    async fn list_sizes(&self, prefix: &str) -> Result<Vec<JobSize>, StoreError> {
         let markers = self.list(prefix).await?;
-        Ok(markers.iter().filter_map(|marker| keys::parse_sized_marker(&marker.key)).collect())
+        let sizes = markers.iter().filter_map(|marker| keys::parse_sized_marker(&marker.key));
+        Ok(sizes.map(|(job, bytes)| JobSize { job, bytes }).collect())
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<Listed>, StoreError> {

@@ -12,27 +12,31 @@ use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStderr, ChildStdin, Command};
 use tokio::task::{JoinHandle, spawn_local};
-use vp_media::live::{self, Loss, Losses, Protocol};
+use vp_media::live::{self, Protocol};
+use vp_media::model::losses::{Loss, Losses};
 
+use crate::flv::FlvWriter;
+use crate::notice::Notice;
 use crate::relay::{Closed, Connection, Status};
-use crate::rtmp::{FlvWriter, Parser};
+use crate::rtmp::Parser;
 
-/// Each change of a codec's configuration starts ffmpeg anew. After these, one a second is allowed.
-const FREE_RUNS: u64 = 5;
+/// Each change of a codec's configuration restarts ffmpeg. A connection gets this many runs, and
+/// one more for each second that it lasts.
+const INITIAL_RUNS: u64 = 5;
 /// ffmpeg only copies packets, so it hangs if it needs this long for the last ones.
-const FINISH_WITHIN: Duration = Duration::from_secs(60);
+const FINISH_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Recorder {
-    /// `None` when all files are complete.
+    /// It is `None` once all files are complete.
     task: Option<JoinHandle<anyhow::Result<()>>>,
     directory: TempDir,
     status: Arc<Status>,
-    /// Those that no broadcast has taken yet.
+    /// The losses that no broadcast has taken yet.
     pub losses: Losses,
 }
 
 impl Recorder {
-    /// Its files are in a new directory in `parent`, until it is dropped.
+    /// Records into a new directory in `parent`, which is deleted when the recorder is dropped.
     pub fn start(connection: Connection, parent: &Path) -> io::Result<Self> {
         fs::create_dir_all(parent)?;
         let directory = TempDir::new_in(parent)?;
@@ -41,26 +45,31 @@ impl Recorder {
         Ok(Self { task: Some(task), directory, status, losses: Losses::default() })
     }
 
-    /// `None` while the publisher is connected.
+    /// Who has closed the connection, or `None` while it is open.
     pub fn closed(&self) -> Option<Closed> {
-        self.status.closed.get().map(|(how, _)| *how)
+        self.status.closed.get().map(|(closed, _)| *closed)
     }
 
-    /// Notices the end of the recording, without waiting for it. If it has failed, this returns the
-    /// reason once, as sentences for the user.
-    pub async fn poll(&mut self) -> Option<String> {
-        let ended = self.task.take_if(|task| task.is_finished())?.await;
-        let error = ended.unwrap_or_else(|panic| Err(panic.into())).err()?;
-        self.losses.disconnection = Some(format!("The publisher was disconnected. {error:#}"));
-        self.losses.disconnection.clone()
+    /// Checks whether the recorder has ended, without waiting. A failure is returned only once.
+    pub async fn poll(&mut self) -> Option<Notice> {
+        let task = self.task.take_if(|task| task.is_finished())?;
+        let error = match task.await {
+            Ok(Ok(())) => return None,
+            Ok(Err(error)) => error,
+            Err(panic) => panic.into(),
+        };
+
+        let notice = Notice::UnusableInput(format!("{error:#}"));
+        self.losses.disconnection = Some(notice.to_string());
+        Some(notice)
     }
 
-    /// As of the last [`Self::poll`].
+    /// Whether [`Self::poll`] has seen the end.
     pub fn has_ended(&self) -> bool {
         self.task.is_none()
     }
 
-    /// The oldest first. The last one is incomplete until the recorder has ended.
+    /// Lists the recordings, oldest first. The last one is incomplete until the recorder has ended.
     pub fn list_files(&self) -> io::Result<Vec<PathBuf>> {
         let entries = fs::read_dir(&self.directory)?;
         let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
@@ -68,18 +77,22 @@ impl Recorder {
         Ok(paths)
     }
 
-    /// Of these files, in bytes.
-    pub fn list_sizes(&self) -> io::Result<Vec<u64>> {
+    pub fn find_oldest_file(&self) -> anyhow::Result<PathBuf> {
+        self.list_files()?.into_iter().next().context("there is no recording")
+    }
+
+    /// Returns the size in bytes of each file of [`Self::list_files`].
+    pub fn measure_files(&self) -> io::Result<Vec<u64>> {
         self.list_files()?.iter().map(|path| Ok(path.metadata()?.len())).collect()
     }
 
-    /// For how long the publisher had been connected at this time.
+    /// How many seconds the publisher had been connected at this time.
     pub fn connected_s(&self, at: SystemTime) -> f64 {
         let until = self.status.closed.get().map_or(at, |(_, closed_at)| at.min(*closed_at));
         until.duration_since(self.status.opened_at).unwrap_or_default().as_secs_f64()
     }
 
-    /// Resets the counts. The reason of a disconnection stays.
+    /// Returns the losses and resets their counts. The reason for a disconnection stays.
     pub fn take_losses(&mut self) -> Losses {
         self.losses.add(Loss::NetworkPackets, self.status.lost_packets.swap(0, Ordering::Relaxed));
         let losses = mem::take(&mut self.losses);
@@ -90,39 +103,51 @@ impl Recorder {
 
 async fn record(mut connection: Connection, directory: PathBuf) -> anyhow::Result<()> {
     let mut ffmpeg = None;
-    let fed = feed(&mut connection, &directory, &mut ffmpeg).await;
-    // Also after an error, so that the last file is complete.
-    let finished = match ffmpeg {
+    let feed_result = match connection.protocol {
+        Protocol::Srt => feed_srt(&mut connection, &directory, &mut ffmpeg).await,
+        Protocol::Rtmp => feed_rtmp(&mut connection, &directory, &mut ffmpeg).await,
+    };
+
+    // ffmpeg must finish even after an error, so that the last file is complete.
+    let ffmpeg_result = match ffmpeg {
         Some(ffmpeg) => ffmpeg.finish().await,
         None => Ok(()),
     };
-    match fed {
-        // Its own reason says more than the broken pipe to it.
-        Err(error) if error.is::<io::Error>() => finished.and(Err(error)),
-        fed => fed.and(finished),
+    match feed_result {
+        // The reason why ffmpeg has stopped says more than the broken pipe to it.
+        Err(error) if error.is::<io::Error>() => ffmpeg_result.and(Err(error)),
+        Err(error) => Err(error),
+        Ok(()) => ffmpeg_result,
     }
 }
 
-/// Writes the media to `running` until the connection ends, and starts it when that is needed.
-async fn feed(
+/// Pipes MPEG-TS to ffmpeg until the connection ends, and leaves the process in `running`.
+async fn feed_srt(
     connection: &mut Connection,
     directory: &Path,
     running: &mut Option<Ffmpeg>,
 ) -> anyhow::Result<()> {
-    if connection.protocol == Protocol::Srt {
-        let mut payload = BufReader::new(&mut connection.copy);
-        // ffmpeg would take a connection without payload for a damaged stream.
-        if !payload.fill_buf().await?.is_empty() {
-            let ffmpeg = running.insert(Ffmpeg::start(Protocol::Srt, 0, directory)?);
-            tokio::io::copy_buf(&mut payload, &mut ffmpeg.input).await?;
-        }
-        return Ok(());
+    let mut payload = BufReader::new(&mut connection.copy);
+    // ffmpeg would take a connection without payload for a damaged stream.
+    if !payload.fill_buf().await?.is_empty() {
+        let ffmpeg = running.insert(Ffmpeg::start(Protocol::Srt, 0, directory)?);
+        tokio::io::copy_buf(&mut payload, &mut ffmpeg.input).await?;
     }
+    Ok(())
+}
 
+/// Pipes FLV to ffmpeg until the connection ends. Each FLV file gets a process of its own, and the
+/// last one is left in `running`.
+async fn feed_rtmp(
+    connection: &mut Connection,
+    directory: &Path,
+    running: &mut Option<Ffmpeg>,
+) -> anyhow::Result<()> {
     let mut parser = Parser::new();
     let mut writer = FlvWriter::default();
     let mut runs = 0;
     let mut buffer = vec![0; 1 << 16];
+
     while let size @ 1.. = connection.copy.read(&mut buffer).await? {
         for message in parser.push(&buffer[..size])? {
             let Some(tags) = writer.write(message)? else { continue };
@@ -130,8 +155,8 @@ async fn feed(
                 if let Some(ffmpeg) = running.take() {
                     ffmpeg.finish().await?;
                 }
-                let connected = connection.status.opened_at.elapsed().unwrap_or_default();
-                ensure!(runs < FREE_RUNS + connected.as_secs(), "Its format changes too often.");
+                let age = connection.status.opened_at.elapsed().unwrap_or_default();
+                ensure!(runs < INITIAL_RUNS + age.as_secs(), "Its format changes too often.");
                 *running = Some(Ffmpeg::start(Protocol::Rtmp, runs, directory)?);
                 runs += 1;
             }
@@ -146,39 +171,43 @@ async fn feed(
 struct Ffmpeg {
     child: Child,
     input: ChildStdin,
-    refusal: JoinHandle<Option<String>>,
+    /// Yields the first problem with the stream that the log shows, as sentences for the user.
+    problem: JoinHandle<Option<String>>,
 }
 
 impl Ffmpeg {
     fn start(protocol: Protocol, run: u64, directory: &Path) -> anyhow::Result<Self> {
         let mut command = Command::from(vp_sandbox::command("ffmpeg", directory)?);
-        command.args(live::record(protocol, run)).kill_on_drop(true);
+        command.args(live::build_recorder_arguments(protocol, run)).kill_on_drop(true);
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
+
         let mut child = command.spawn().context("ffmpeg cannot be started")?;
         let input = child.stdin.take().context("ffmpeg has no input")?;
         let log = child.stderr.take().context("ffmpeg has no log")?;
-        Ok(Self { child, input, refusal: spawn_local(find_refusal(log)) })
+        Ok(Self { child, input, problem: spawn_local(find_problem(log)) })
     }
 
+    /// Closes the input, and waits until the last file is complete.
     async fn finish(mut self) -> anyhow::Result<()> {
         drop(self.input);
-        let ended = tokio::time::timeout(FINISH_WITHIN, self.child.wait()).await;
-        let status = ended.context("ffmpeg hangs")??;
-        if let Some(refusal) = self.refusal.await? {
-            bail!(refusal);
+        let exit = tokio::time::timeout(FINISH_TIMEOUT, self.child.wait()).await;
+        let status = exit.context("ffmpeg hangs")??;
+
+        if let Some(problem) = self.problem.await? {
+            bail!(problem);
         }
-        let advice = live::SUPPORTED_CODECS;
+        let advice = live::CODEC_ADVICE;
         ensure!(status.success(), "ffmpeg cannot read the stream ({status}). {advice}");
         Ok(())
     }
 }
 
 /// Reads the log to its end, so that ffmpeg never waits for a reader.
-async fn find_refusal(log: ChildStderr) -> Option<String> {
+async fn find_problem(log: ChildStderr) -> Option<String> {
     let mut lines = BufReader::new(log).split(b'\n');
-    let mut refusal = None;
+    let mut problem = None;
     while let Ok(Some(line)) = lines.next_segment().await {
-        refusal = refusal.or_else(|| live::explain_log(&String::from_utf8_lossy(&line)));
+        problem = problem.or_else(|| live::explain_log_line(&String::from_utf8_lossy(&line)));
     }
-    refusal
+    problem
 }

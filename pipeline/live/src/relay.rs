@@ -1,5 +1,8 @@
 //! Passes each connection on to MediaMTX, and keeps a copy of what the publisher sends.
 //! `docs/internals/live.md` says why the media is not read from MediaMTX.
+//!
+//! A connection is *unclaimed* until its key has been accepted. Anybody can open one, so the
+//! unclaimed connections share a limited amount of memory.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -16,47 +19,48 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use vp_media::live::Protocol;
 
-use crate::RETRY_AFTER;
 use crate::srt::{Packet, Reorderer};
 
 /// MediaMTX reads 2 s of RTMP before it asks about the key. This holds them at 60 Mbit/s.
-const COPY_BYTES: usize = 16 << 20;
-/// What the connections of one protocol may hold together while they wait for their admission.
+const COPY_BUFFER_BYTES: usize = 16 << 20;
+/// How much the unclaimed connections of one protocol may hold together.
 const MAX_UNCLAIMED_BYTES: usize = 64 << 20;
-/// Each counts as at least this, which limits their number to 64.
+/// Each of them counts as at least this much, which limits their number to 64.
 const MIN_CONNECTION_BYTES: usize = 1 << 20;
-/// The largest packet of SRT.
+/// No SRT packet is larger.
 const DATAGRAM_BYTES: usize = 1500;
 const QUEUED_DATAGRAMS: usize = 4096;
 /// MediaMTX has forgotten a connection to which it has not reacted for so long.
-const FORGOTTEN: Duration = Duration::from_secs(15);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Closed {
     ByPublisher,
-    /// By MediaMTX: because we have asked for it, or after a timeout or an error.
+    /// MediaMTX has closed it, either at our request or after a timeout or an error.
     ByServer,
 }
 
 /// What the relay knows about a connection.
 pub struct Status {
     pub opened_at: SystemTime,
+    /// Who has closed the connection, and when.
     pub closed: OnceLock<(Closed, SystemTime)>,
     pub lost_packets: AtomicU64,
     is_claimed: AtomicBool,
-    /// What it has sent before it was claimed.
+    /// How much it has sent before it was claimed.
     unclaimed_bytes: AtomicUsize,
 }
 
 impl Status {
-    fn close(&self, how: Closed) {
-        self.closed.get_or_init(|| (how, SystemTime::now()));
+    fn close(&self, closed: Closed) {
+        self.closed.get_or_init(|| (closed, SystemTime::now()));
     }
 }
 
 pub struct Connection {
     pub protocol: Protocol,
-    /// All bytes of RTMP, or the payload of SRT. The publisher is slowed down if nobody reads them.
+    /// Yields all bytes of RTMP, or the payload of SRT. If nobody reads it, the publisher stalls.
     pub copy: Box<dyn AsyncRead + Send + Unpin>,
     pub status: Arc<Status>,
 }
@@ -64,7 +68,7 @@ pub struct Connection {
 impl Connection {
     /// Also returns the end to which the copy is written.
     fn new(protocol: Protocol) -> (Self, DuplexStream) {
-        let (writer, copy) = tokio::io::duplex(COPY_BYTES);
+        let (writer, copy) = tokio::io::duplex(COPY_BUFFER_BYTES);
         let status = Status {
             opened_at: SystemTime::now(),
             closed: OnceLock::new(),
@@ -84,9 +88,21 @@ struct Unclaimed {
     task: AbortHandle,
 }
 
+impl Unclaimed {
+    fn measure(&self) -> MemoryUsage {
+        let bytes = self.connection.status.unclaimed_bytes.load(Ordering::Relaxed);
+        MemoryUsage { publisher: self.publisher, bytes: bytes.max(MIN_CONNECTION_BYTES) }
+    }
+}
+
+struct MemoryUsage {
+    publisher: IpAddr,
+    bytes: usize,
+}
+
 #[derive(Clone, Default)]
 pub struct Relay {
-    /// The oldest first.
+    /// Each list begins with the oldest connection.
     unclaimed: Arc<Mutex<BTreeMap<Protocol, Vec<Unclaimed>>>>,
 }
 
@@ -95,7 +111,7 @@ impl Relay {
     pub async fn claim(&self, protocol: Protocol, source: SocketAddr) -> Option<Connection> {
         let mut unclaimed = self.unclaimed.lock().await;
         let waiting = unclaimed.get_mut(&protocol)?;
-        let index = waiting.iter().rposition(|one| one.source == source)?;
+        let index = waiting.iter().rposition(|unclaimed| unclaimed.source == source)?;
         let connection = waiting.remove(index).connection;
         connection.status.is_claimed.store(true, Ordering::Relaxed);
         Some(connection)
@@ -124,7 +140,7 @@ impl Relay {
         evict(waiting);
     }
 
-    /// `ended` gets the connections that have ended before anybody claimed them.
+    /// Relays RTMP to `server`. Connections that end while they are unclaimed go to `ended`.
     pub async fn serve_rtmp(
         self,
         listener: TcpListener,
@@ -134,7 +150,7 @@ impl Relay {
         loop {
             if let Err(error) = self.accept_rtmp(&listener, server, ended.clone()).await {
                 tracing::info!(%error, "RTMP connection not relayed");
-                sleep(RETRY_AFTER / 10).await;
+                sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
@@ -166,26 +182,30 @@ impl Relay {
         Ok(())
     }
 
+    /// Relays SRT to `server`. A handshake with a new socket id begins a new session.
     pub async fn serve_srt(self, listener: UdpSocket, server: SocketAddr) -> Infallible {
         let listener = Arc::new(listener);
-        // The SRT socket id of each publisher, and the queue of its task.
-        let mut sessions = BTreeMap::<SocketAddr, (u32, mpsc::Sender<Vec<u8>>)>::new();
+        let mut sessions = BTreeMap::<SocketAddr, SrtSessionHandle>::new();
         let mut buffer = vec![0; DATAGRAM_BYTES];
         loop {
             let Ok((size, publisher)) = listener.recv_from(&mut buffer).await else { continue };
             let datagram = &buffer[..size];
-            if let Some(Packet::Handshake { socket, .. }) = Packet::parse(datagram) {
-                sessions.retain(|_, (_, queue)| !queue.is_closed());
-                if sessions.get(&publisher).is_none_or(|(known, _)| *known != socket) {
+
+            if let Some(Packet::Handshake { socket_id, .. }) = Packet::parse(datagram) {
+                sessions.retain(|_, session| !session.queue.is_closed());
+                if sessions.get(&publisher).is_none_or(|session| session.socket_id != socket_id) {
                     match self.accept_srt(&listener, publisher, server).await {
-                        Ok(queue) => drop(sessions.insert(publisher, (socket, queue))),
+                        Ok(queue) => {
+                            sessions.insert(publisher, SrtSessionHandle { socket_id, queue });
+                        }
                         Err(error) => tracing::info!(%error, "SRT connection not relayed"),
                     }
                 }
             }
-            if let Some((_, queue)) = sessions.get(&publisher) {
+
+            if let Some(session) = sessions.get(&publisher) {
                 // A full queue is like a lossy network: MediaMTX asks for the packet again.
-                let _ = queue.try_send(datagram.to_vec());
+                let _ = session.queue.try_send(datagram.to_vec());
             }
         }
     }
@@ -213,6 +233,7 @@ impl Relay {
         let relay = self.clone();
         let task = async move {
             session.run(datagrams).await;
+            // This frees the connection if nobody else has claimed it.
             relay.claim(Protocol::Srt, source).await;
         };
         self.start(connection, publisher.ip(), source, task).await;
@@ -222,30 +243,29 @@ impl Relay {
 
 /// Ends connections until the others are within [`MAX_UNCLAIMED_BYTES`].
 fn evict(waiting: &mut Vec<Unclaimed>) {
-    let measure = |one: &Unclaimed| {
-        let bytes = one.connection.status.unclaimed_bytes.load(Ordering::Relaxed);
-        (one.publisher, bytes.max(MIN_CONNECTION_BYTES))
-    };
-    let mut sizes = Vec::from_iter(waiting.iter().map(measure));
-    while let Some(index) = choose_evicted(&sizes, MAX_UNCLAIMED_BYTES) {
-        sizes.remove(index);
+    let mut usages: Vec<_> = waiting.iter().map(Unclaimed::measure).collect();
+    while let Some(index) = choose_victim(&usages, MAX_UNCLAIMED_BYTES) {
+        usages.remove(index);
         waiting.remove(index).task.abort();
     }
 }
 
-/// Above the limit: the oldest connection of the address that holds the most bytes. So a client
-/// that opens many displaces only its own.
-fn choose_evicted(sizes: &[(IpAddr, usize)], limit: usize) -> Option<usize> {
-    let mut held = BTreeMap::<IpAddr, usize>::new();
-    for (publisher, bytes) in sizes {
-        *held.entry(*publisher).or_default() += bytes;
+/// If the limit is exceeded, chooses the oldest connection of the IP address that holds the most,
+/// so that a client that opens many connections displaces only its own.
+fn choose_victim(usages: &[MemoryUsage], limit_bytes: usize) -> Option<usize> {
+    let mut bytes_by_address = BTreeMap::<IpAddr, usize>::new();
+    for usage in usages {
+        *bytes_by_address.entry(usage.publisher).or_default() += usage.bytes;
     }
-    if held.values().sum::<usize>() <= limit {
+    if bytes_by_address.values().sum::<usize>() <= limit_bytes {
         return None;
     }
-    (0..sizes.len()).rev().max_by_key(|index| held[&sizes[*index].0])
+
+    let most_bytes = *bytes_by_address.values().max()?;
+    usages.iter().position(|usage| bytes_by_address[&usage.publisher] == most_bytes)
 }
 
+/// Forwards bytes in both directions until one side closes.
 async fn relay_rtmp(
     relay: &Relay,
     mut publisher: TcpStream,
@@ -255,32 +275,42 @@ async fn relay_rtmp(
 ) {
     let (mut from_publisher, mut to_publisher) = publisher.split();
     let (mut from_server, mut to_server) = server.split();
-    let forward = async {
+
+    let inbound = async {
         let mut buffer = vec![0; 1 << 16];
         while let Ok(size @ 1..) = from_publisher.read(&mut buffer).await {
             relay.charge(status, size).await;
-            // The copy of a refused publisher has no reader, and `answer` sees the server's end.
+            // Errors are ignored, because the copy of a refused publisher has no reader, and
+            // `outbound` notices when the server has closed.
             let _ = copy.write_all(&buffer[..size]).await;
             let _ = to_server.write_all(&buffer[..size]).await;
         }
         status.close(Closed::ByPublisher);
         let _ = to_server.shutdown().await;
         // MediaMTX may still ask about the key.
-        sleep(FORGOTTEN).await;
+        sleep(IDLE_TIMEOUT).await;
     };
-    let answer = async {
+
+    let outbound = async {
         let mut buffer = vec![0; 1 << 12];
         while let Ok(size @ 1..) = from_server.read(&mut buffer).await {
-            // A failed write is no end, because the publisher's last bytes may still be unread.
-            if timeout(FORGOTTEN, to_publisher.write_all(&buffer[..size])).await.is_err() {
+            // A failed write is ignored, because the publisher's last bytes may still be unread.
+            if timeout(IDLE_TIMEOUT, to_publisher.write_all(&buffer[..size])).await.is_err() {
                 break;
             }
         }
     };
+
     tokio::select! {
-        () = forward => {}
-        () = answer => status.close(Closed::ByServer),
+        () = inbound => {}
+        () = outbound => status.close(Closed::ByServer),
     }
+}
+
+struct SrtSessionHandle {
+    socket_id: u32,
+    /// Carries the publisher's datagrams to the session's task.
+    queue: mpsc::Sender<Vec<u8>>,
 }
 
 struct SrtSession {
@@ -295,8 +325,8 @@ struct SrtSession {
 impl SrtSession {
     async fn run(mut self, mut datagrams: mpsc::Receiver<Vec<u8>>) {
         let mut buffer = vec![0; DATAGRAM_BYTES];
-        let mut answered_at = Instant::now();
-        // Errors of sending are ignored, because SRT repeats what is lost.
+        let mut replied_at = Instant::now();
+        // Send errors are ignored, because SRT retransmits what is lost.
         let closed = loop {
             tokio::select! {
                 datagram = datagrams.recv() => {
@@ -308,20 +338,20 @@ impl SrtSession {
                         break Closed::ByPublisher;
                     }
                 }
-                answer = timeout_at(answered_at + FORGOTTEN, self.server.recv(&mut buffer)) => {
-                    let Ok(Ok(size)) = answer else { break Closed::ByServer };
-                    answered_at = Instant::now();
+                reply = timeout_at(replied_at + IDLE_TIMEOUT, self.server.recv(&mut buffer)) => {
+                    let Ok(Ok(size)) = reply else { break Closed::ByServer };
+                    replied_at = Instant::now();
                     let _ = self.listener.send_to(&buffer[..size], self.publisher).await;
                     match Packet::parse(&buffer[..size]) {
                         Some(Packet::End) => break Closed::ByServer,
-                        Some(ack @ Packet::Ack { .. }) => self.follow(ack).await,
+                        Some(ack @ Packet::Ack { .. }) => self.update_copy(ack).await,
                         _ => {}
                     }
                 }
             }
         };
         self.status.close(closed);
-        self.follow(Packet::End).await;
+        self.update_copy(Packet::End).await;
     }
 
     /// MediaMTX asks about the key during the handshake, so earlier data is unauthenticated.
@@ -332,12 +362,12 @@ impl SrtSession {
             Some(Packet::Handshake { first_sequence, .. }) if !is_claimed => {
                 self.reorderer = Reorderer::new(first_sequence);
             }
-            Some(data @ Packet::Data { .. }) if is_claimed => self.follow(data).await,
+            Some(data @ Packet::Data { .. }) if is_claimed => self.update_copy(data).await,
             _ => {}
         }
     }
 
-    async fn follow(&mut self, packet: Packet<'_>) {
+    async fn update_copy(&mut self, packet: Packet<'_>) {
         let bytes = self.reorderer.push(packet);
         let lost = std::mem::take(&mut self.reorderer.lost_packets);
         self.status.lost_packets.fetch_add(lost, Ordering::Relaxed);
@@ -352,7 +382,7 @@ mod tests {
 
     #[test]
     fn a_flood_of_connections_displaces_its_own() {
-        // The host and the bytes of each connection.
+        // Each connection is given by its host and its bytes.
         let cases: [(&[(u8, usize)], _); 4] = [
             (&[(1, 1), (2, 1), (2, 1)], None),
             (&[(1, 1), (2, 1), (2, 1), (3, 1)], Some(1)),
@@ -360,8 +390,11 @@ mod tests {
             (&[(1, 1), (1, 1), (2, 3)], Some(2)),
         ];
         for (hosts, expected) in cases {
-            let sizes = hosts.iter().map(|(host, bytes)| ([10, 0, 0, *host].into(), *bytes));
-            assert_eq!(choose_evicted(&Vec::from_iter(sizes), 3), expected, "{hosts:?}");
+            let usages: Vec<_> = hosts
+                .iter()
+                .map(|&(host, bytes)| MemoryUsage { publisher: [10, 0, 0, host].into(), bytes })
+                .collect();
+            assert_eq!(choose_victim(&usages, 3), expected, "{hosts:?}");
         }
     }
 
@@ -377,7 +410,7 @@ mod tests {
             copy,
             status: connection.status.clone(),
         };
-        let handshake = |first_sequence| Packet::Handshake { first_sequence, socket: 1 };
+        let handshake = |first_sequence| Packet::Handshake { first_sequence, socket_id: 1 };
         let steps = [
             (false, handshake(0)),
             (false, Packet::Data { sequence: 0, payload: b"unauthenticated" }),

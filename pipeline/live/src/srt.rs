@@ -8,8 +8,13 @@ const HEADER_BYTES: usize = 16;
 const SEQUENCE_MASK: u64 = (1 << 31) - 1;
 /// A packet that seems further ahead is an old one.
 const MAX_DISTANCE: u64 = 1 << 20;
-/// So many packets wait behind a missing one. It is the default receive buffer of libsrt.
+/// How many packets may wait behind a missing one. This is the default receive buffer of libsrt.
 const MAX_WAITING: usize = 8192;
+
+// The first 16 bits of a packet give its type. Lower values than these belong to data packets.
+const HANDSHAKE: u32 = 0x8000;
+const ACK: u32 = 0x8002;
+const SHUTDOWN: u32 = 0x8005;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Packet<'a> {
@@ -19,34 +24,37 @@ pub enum Packet<'a> {
     },
     Handshake {
         first_sequence: u32,
-        socket: u32,
+        socket_id: u32,
     },
     /// The receiver waits for no packet before `next`.
     Ack {
         next: u32,
     },
-    /// A shutdown, or the rejection of a handshake.
+    /// The connection is shut down, or its handshake is rejected.
     End,
 }
 
 impl<'a> Packet<'a> {
-    /// `None` for packets of other types.
+    /// Returns `None` if the datagram is truncated or has another type.
     pub fn parse(datagram: &'a [u8]) -> Option<Self> {
-        let word =
+        let read_word =
             |index: usize| Some(u32::from_be_bytes(*datagram.get(4 * index..)?.first_chunk()?));
         let payload = datagram.get(HEADER_BYTES..)?;
-        match word(0)? >> 16 {
-            ..0x8000 => Some(Self::Data { sequence: word(0)?, payload }),
-            // In the place of the handshake's type, the reasons for a rejection begin at 1000.
-            0x8000 if word(9)?.cast_signed() >= 1000 => Some(Self::End),
-            0x8000 => Some(Self::Handshake { first_sequence: word(6)?, socket: word(10)? }),
-            0x8002 => Some(Self::Ack { next: word(4)? }),
-            0x8005 => Some(Self::End),
+        match read_word(0)? >> 16 {
+            ..HANDSHAKE => Some(Self::Data { sequence: read_word(0)?, payload }),
+            // A handshake type of 1000 or more is the reason for a rejection.
+            HANDSHAKE if read_word(9)?.cast_signed() >= 1000 => Some(Self::End),
+            HANDSHAKE => {
+                Some(Self::Handshake { first_sequence: read_word(6)?, socket_id: read_word(10)? })
+            }
+            ACK => Some(Self::Ack { next: read_word(4)? }),
+            SHUTDOWN => Some(Self::End),
             _ => None,
         }
     }
 }
 
+/// Holds back early packets until the missing ones have arrived or are given up.
 pub struct Reorderer {
     /// The sequence number of the next payload. Unlike those in packets, it does not wrap around.
     next: u64,
@@ -64,9 +72,11 @@ impl Reorderer {
         let mut awaited_from = self.next;
         match packet {
             Packet::Data { sequence, payload } => {
-                self.waiting.extend(self.locate(sequence).map(|at| (at, payload.to_vec())));
+                if let Some(position) = self.unwrap_sequence(sequence) {
+                    self.waiting.insert(position, payload.to_vec());
+                }
             }
-            Packet::Ack { next } => awaited_from = self.locate(next).unwrap_or(self.next),
+            Packet::Ack { next } => awaited_from = self.unwrap_sequence(next).unwrap_or(self.next),
             Packet::End => awaited_from = u64::MAX,
             Packet::Handshake { .. } => {}
         }
@@ -82,8 +92,8 @@ impl Reorderer {
         bytes
     }
 
-    /// `None` if the number is before the next one.
-    fn locate(&self, sequence: u32) -> Option<u64> {
+    /// Undoes the wraparound of a sequence number. Returns `None` if it is before the next one.
+    fn unwrap_sequence(&self, sequence: u32) -> Option<u64> {
         let distance = u64::from(sequence).wrapping_sub(self.next) & SEQUENCE_MASK;
         (distance < MAX_DISTANCE).then_some(self.next + distance)
     }
@@ -98,7 +108,7 @@ mod tests {
         let data =
             |sequence, text: &'static str| Packet::Data { sequence, payload: text.as_bytes() };
         let highest = SEQUENCE_MASK as u32;
-        // The packet, the bytes that it releases, and the losses so far.
+        // Each step has a packet, the bytes that it releases, and the losses so far.
         let steps = [
             ("in order", data(highest, "a"), "a", 0),
             ("early, after the wrap", data(1, "c"), "", 0),

@@ -1,4 +1,4 @@
-//! The records of streams in the cluster's bucket.
+//! Reads streams, their owners and their limits from the cluster's bucket, and writes notices.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,20 +7,23 @@ use serde::Deserialize;
 use serde_json::Value;
 use vp_cloud::s3::{ObjectStore, StoreError};
 use vp_config::clock::unix_ms;
-use vp_jobs::keys;
-use vp_jobs::live::{Notice, Stream, is_stream_id};
+use vp_jobs::live::{self, Stream, is_stream_id};
+use vp_jobs::{Plan, keys};
+
+use crate::notice::Notice;
 
 /// The limits for each user, from the settings of the web app.
 #[derive(Deserialize)]
 #[serde(default)]
 pub struct Limits {
+    /// 0 means that there is no limit.
     pub quota_gb: u64,
     pub open_jobs: usize,
-    broadcast_hours: f64,
+    pub broadcast_hours: f64,
 }
 
 impl Default for Limits {
-    /// As in web/service/shared-settings.ts.
+    /// These must equal the defaults in web/service/shared-settings.ts.
     fn default() -> Self {
         Self { quota_gb: 100, open_jobs: 100, broadcast_hours: 8.0 }
     }
@@ -28,30 +31,30 @@ impl Default for Limits {
 
 /// Names a stream. As text it is MediaMTX's path, `OWNER/ID`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Address {
-    owner: String,
-    id: String,
+pub struct StreamPath {
+    pub owner: String,
+    pub id: String,
 }
 
-impl Address {
-    /// The path comes from anybody on the network.
+impl StreamPath {
     pub fn parse(path: &str) -> Option<Self> {
         let (owner, id) = path.split_once('/')?;
+        Self::new(owner, id)
+    }
+
+    /// Returns the stream of a broadcast, or `None` for the plan of an upload.
+    pub fn from_plan(plan: &Plan) -> Option<Self> {
+        Self::new(&plan.owner, &plan.broadcast()?.stream)
+    }
+
+    /// Validates both parts, because they come from anybody on the network and go into S3 keys.
+    fn new(owner: &str, id: &str) -> Option<Self> {
         let is_valid = keys::is_owner(owner) && is_stream_id(id);
         is_valid.then(|| Self { owner: owner.to_owned(), id: id.to_owned() })
     }
-
-    /// The stream of a broadcast, whose job has the key `OWNER/ID/NAME`.
-    pub fn from_job_key(key: &str) -> Option<Self> {
-        Self::parse(key.rsplit_once('/')?.0)
-    }
-
-    pub fn owner(&self) -> &str {
-        &self.owner
-    }
 }
 
-impl fmt::Display for Address {
+impl fmt::Display for StreamPath {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.owner, self.id)
     }
@@ -68,23 +71,23 @@ impl Streams {
         Self { store, bucket }
     }
 
-    /// All streams, each with the entity tag of its record.
-    pub async fn list(&self) -> Result<BTreeMap<Address, String>, StoreError> {
+    /// Lists all streams, each with the ETag of its record.
+    pub async fn list(&self) -> Result<BTreeMap<StreamPath, String>, StoreError> {
         let records = self.store.list(&self.bucket, keys::STREAMS).await?;
         let streams = records.into_iter().filter_map(|record| {
-            let address = Address::parse(record.key.strip_prefix(keys::STREAMS)?)?;
-            Some((address, record.etag))
+            let stream = StreamPath::parse(record.key.strip_prefix(keys::STREAMS)?)?;
+            Some((stream, record.etag))
         });
         Ok(streams.collect())
     }
 
-    /// `None` if the stream is deleted, or if the access with which its key was made has ended.
-    pub async fn read(
-        &self,
-        Address { owner, id }: &Address,
-    ) -> Result<Option<Stream>, StoreError> {
+    /// Returns `None` if the stream is deleted, or if its key is revoked because the access with
+    /// which it was made has ended.
+    pub async fn read(&self, path: &StreamPath) -> Result<Option<Stream>, StoreError> {
+        let StreamPath { owner, id } = path;
         let stream = self.store.read::<Stream>(&self.bucket, &keys::stream(owner, id)).await?;
         let Some(stream) = stream else { return Ok(None) };
+
         if let Some(token) = &stream.grant.token
             && self.store.find(&self.bucket, &keys::api_token(owner, token)).await?.is_none()
         {
@@ -94,33 +97,29 @@ impl Streams {
         Ok(stream.grant.is_current(&user).then_some(stream))
     }
 
-    /// Null for an owner without a record, for whom only `vpctl` can make streams.
+    /// Returns null for an owner without a record, for whom only `vpctl` can make streams.
     pub async fn read_user(&self, owner: &str) -> Result<Value, StoreError> {
         Ok(self.store.read(&self.bucket, &keys::user(owner)).await?.unwrap_or_default())
     }
 
     /// Invalid settings give the defaults. The web app logs what is wrong with them.
     pub async fn read_limits(&self) -> Result<Limits, StoreError> {
-        let found = self.store.find(&self.bucket, vp_config::keys::PAGE_SETTINGS).await?;
-        let settings = found.and_then(|(bytes, _)| serde_json::from_slice::<Value>(&bytes).ok());
+        let object = self.store.find(&self.bucket, vp_config::keys::PAGE_SETTINGS).await?;
+        let settings = object.and_then(|(bytes, _)| serde_json::from_slice::<Value>(&bytes).ok());
         let limits = settings.and_then(|settings| Limits::deserialize(&settings["limits"]).ok());
         Ok(limits.unwrap_or_default())
     }
 
-    /// How long a broadcast may last.
-    pub async fn read_limit_s(&self) -> Result<f64, StoreError> {
-        Ok(3600.0 * self.read_limits().await?.broadcast_hours)
-    }
+    /// Replaces the stream's notice. A failure is only logged, because nothing depends on a notice.
+    pub async fn notify(&self, stream: &StreamPath, notice: &Notice) {
+        let text = notice.to_string();
+        tracing::info!(%stream, text, "notice");
 
-    /// Tells the user what has happened. A notice that is lost changes nothing else.
-    pub async fn tell(&self, address: &Address, text: &str, is_problem: bool) {
-        tracing::info!(stream = %address, "{text}");
-        let notice = Notice { text: text.to_owned(), is_problem, unix_ms: unix_ms() };
-        let key = keys::notice(&address.owner, &address.id);
-        let body = serde_json::to_vec(&notice);
-        let body = body.unwrap_or_default().into();
+        let record = live::Notice { text, is_problem: notice.is_problem(), unix_ms: unix_ms() };
+        let key = keys::notice(&stream.owner, &stream.id);
+        let body = serde_json::to_vec(&record).unwrap_or_default().into();
         if let Err(error) = self.store.put(&self.bucket, &key, body, "application/json").await {
-            tracing::warn!(stream = %address, %error, "notice not written");
+            tracing::warn!(%stream, %error, "notice not written");
         }
     }
 }

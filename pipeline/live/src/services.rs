@@ -1,0 +1,63 @@
+//! The clients and settings that all channels share.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::Context;
+use vp_cloud::{Session, s3::ObjectStore};
+use vp_kafka::Kafka;
+use vp_transcode::Transcoder;
+
+use crate::mediamtx::MediaMtx;
+use crate::quota::Quota;
+use crate::streams::Streams;
+
+/// How long to wait after one of the services has failed.
+pub const RETRY_DELAY: Duration = Duration::from_secs(1);
+const KAFKA_REPLICATION_FACTOR: i32 = 3;
+
+pub struct Services {
+    pub store: ObjectStore,
+    pub results_bucket: String,
+    pub transcoder: Transcoder,
+    pub kafka: Kafka,
+    pub mediamtx: MediaMtx,
+    pub streams: Streams,
+    pub quota: Quota,
+    /// Each recorder has a directory of its own in it.
+    pub recordings_directory: PathBuf,
+}
+
+impl Services {
+    /// Fails if a variable of `roles/live/role.yaml` is missing.
+    pub async fn from_environment() -> anyhow::Result<Self> {
+        let store = ObjectStore::new(&Session::from_environment().await);
+        let cluster_bucket = require_variable("VP_CLUSTER_BUCKET")?;
+        let results_bucket = require_variable("VP_RESULTS_BUCKET")?;
+        let streams = Streams::new(store.clone(), cluster_bucket.clone());
+        let quota = Quota {
+            store: store.clone(),
+            streams: streams.clone(),
+            cluster_bucket: cluster_bucket.clone(),
+            uploads_bucket: require_variable("VP_UPLOADS_BUCKET")?,
+            results_bucket: results_bucket.clone(),
+        };
+
+        Ok(Self {
+            transcoder: vp_worker::create_transcoder(store.clone(), results_bucket.clone()),
+            kafka: Kafka::new(store.clone(), cluster_bucket, KAFKA_REPLICATION_FACTOR),
+            mediamtx: MediaMtx::new(require_variable("VP_MEDIAMTX_API")?)?,
+            recordings_directory: require_variable("VP_RECORDINGS")?.into(),
+            store,
+            results_bucket,
+            streams,
+            quota,
+        })
+    }
+}
+
+/// Reads an environment variable, and fails if it is missing or empty.
+pub fn require_variable(name: &str) -> anyhow::Result<String> {
+    let value = std::env::var(name).ok().filter(|value| !value.is_empty());
+    value.with_context(|| format!("environment variable {name} is not set"))
+}
