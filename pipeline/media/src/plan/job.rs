@@ -1,0 +1,80 @@
+//! Decides how an upload is transcoded: in chunks if it can be split, and otherwise by one task.
+
+use crate::error::BadVideo;
+use crate::model::limits::Limits;
+use crate::model::recipe::Recipe;
+use crate::model::renditions::Renditions;
+use crate::model::source::Source;
+use crate::plan::chunks::ChunkPlan;
+use crate::plan::cost::Cost;
+use crate::probe::index::Index;
+
+/// The cost of a file that was not probed is estimated as if it were 1080p at 8 Mbit/s.
+const ASSUMED_BYTES_PER_CPU_S: f64 = 700_000.0;
+/// A file gets the time limit for ffprobe once for each part of this size.
+const BYTES_PER_PROBE_LIMIT: u64 = 10_000_000_000;
+
+/// What probing has found out about a file.
+pub struct Probe {
+    pub source: Source,
+    /// Where its packets are, or why that is unknown.
+    pub index: Result<Index, String>,
+}
+
+/// The decisions from which the tasks of a job follow.
+#[derive(Clone, Debug, PartialEq)]
+pub struct JobPlan {
+    /// The source after the trim, or `None` if the file was not probed.
+    pub source: Option<Source>,
+    /// It is empty if the file was not probed.
+    pub renditions: Renditions,
+    /// The chunks, or why the file cannot be split.
+    pub chunks: Result<ChunkPlan, String>,
+    /// An estimate of the CPU time that one task needs for the entire file.
+    pub unchunked_cost_s: f64,
+}
+
+impl JobPlan {
+    /// Applies the recipe's trim, chooses the renditions, and splits the work into chunks.
+    ///
+    /// # Errors
+    /// The trim or the recipe does not fit the source, or the job would exceed a limit.
+    pub fn new(recipe: &Recipe, limits: &Limits, probe: Probe) -> Result<Self, BadVideo> {
+        let Probe { mut source, mut index } = probe;
+        match &mut index {
+            Ok(index) => index.apply_trim(&mut source, &recipe.edits)?,
+            Err(_) => source.apply_trim(&recipe.edits, &[])?,
+        }
+
+        let renditions = Renditions::new(recipe, &source)?;
+        limits.check(&source, &renditions)?;
+
+        let chunks = index.and_then(|index| {
+            ChunkPlan::new(&source, &renditions, &index).map_err(|reason| reason.to_string())
+        });
+        let unchunked_cost_s = Cost::estimate(&source, &renditions).total_s();
+        Ok(Self { source: Some(source), renditions, chunks, unchunked_cost_s })
+    }
+
+    /// Plans a file that was not probed. One task will both probe and transcode it.
+    pub fn from_file_size(file_bytes: u64) -> Self {
+        Self {
+            source: None,
+            renditions: Renditions::default(),
+            chunks: Err("it was not probed".to_owned()),
+            unchunked_cost_s: file_bytes as f64 / ASSUMED_BYTES_PER_CPU_S,
+        }
+    }
+}
+
+/// Gives ffprobe more time for a large file, because one pass reads all of it.
+///
+/// # Errors
+/// The file is empty.
+pub fn scale_limits(limits: Limits, file_bytes: u64) -> Result<Limits, BadVideo> {
+    if file_bytes == 0 {
+        return Err(BadVideo("The file is empty.".to_owned()));
+    }
+    let probe_s = limits.probe_s.saturating_mul(file_bytes.div_ceil(BYTES_PER_PROBE_LIMIT));
+    Ok(Limits { probe_s, ..limits })
+}
