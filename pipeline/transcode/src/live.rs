@@ -1,260 +1,163 @@
-//! Broadcasts: what the entrance writes, and the tasks (`docs/live.md`).
+//! The records of a broadcast: its plan, and one record for each segment. Live ingest writes them
+//! (`docs/internals/live.md`).
 
-use std::cell::Cell;
-use std::collections::BTreeSet;
 use std::fs;
 
-use futures::future::try_join_all;
-use futures::{StreamExt, TryStreamExt, stream};
-use vp_jobs::live::{Durations, Segment};
-use vp_jobs::plan::PlannedOutput;
+use vp_jobs::live::Durations;
+use vp_jobs::plan::{PlannedBroadcast, PlannedInput, PlannedOutput};
 use vp_jobs::records::Submitted;
-use vp_jobs::tasks::{Task, Tasks};
+use vp_jobs::tasks::Segment;
+use vp_jobs::tasks::Task;
 use vp_jobs::{JobId, Plan, hash, keys};
-use vp_media::encode::command::{self, Commands, LiveInputs};
-use vp_media::live::{self, Appended, LiveChunk, Loss, Losses, Timeline, Totals};
-use vp_media::model::renditions::Renditions;
+use vp_media::encode::files::INPUT;
+use vp_media::live::{self, ChunkBatch, Timeline};
+use vp_media::model::limits::Limits;
+use vp_media::model::live_chunk::LiveChunk;
 use vp_media::model::source::Source;
+use vp_media::model::task::{JobSpec, Work};
 use vp_media::package::hls;
-use vp_media::package::report::{Artifact, Collector, Report, WHOLE};
-use vp_media::plan::chunks::{JobSpec, Work, cost_s};
-use vp_media::plan::limits::Limits;
+use vp_media::plan::cost::Cost;
 
-use crate::ffmpeg::Tools;
-use crate::files::Scratch;
-use crate::planning::{ASSEMBLE, BLOCK_BYTES, task};
-use crate::tasks::Attempt;
-use crate::{AT_ONCE, Failure, Transcoder, probing};
+use crate::failure::Failure;
+use crate::probe;
+use crate::tools::Tools;
+use crate::transcoder::Transcoder;
 
-/// 4K of the cinema. A task must be faster than its segment plays.
+/// DCI 4K is the limit, because a task must be faster than its segment plays.
 const MAX_PIXELS: u64 = 4096 * 2160;
-/// In the names of all artifacts, so that the page can compute them.
-const ARTIFACTS: &str = "live";
 
-/// The entrance limits the length. To refuse the result would lose the recording.
-fn limits() -> Limits {
-    Limits { pixels: MAX_PIXELS, output_bytes: u64::MAX, ..Limits::default() }
-}
-
-/// The source and the renditions of a broadcast.
-fn parts(plan: &Plan) -> Result<(&Source, Renditions), Failure> {
-    let JobSpec { recipe, source, .. } = &plan.spec;
-    let source = source.as_ref().ok_or_else(|| Failure::Broken("the plan has no source".into()))?;
-    Ok((source, live::renditions(recipe, source)?))
-}
-
-fn range_of(segment: &Segment) -> Result<&LiveChunk, Failure> {
-    match &segment.task.work {
-        Work::Live { range, .. } => Ok(range),
-        _ => Err(Failure::Broken("a segment has no live task".to_owned())),
-    }
-}
-
-/// The records of these ranges. `blocks`: those that have their input.
+/// Builds the record of each chunk in a batch. `blocks` numbers the Kafka records with its input.
 ///
 /// # Errors
 /// The plan is not that of a broadcast.
-pub fn segments(plan: &Plan, appended: &Appended, blocks: &[u64]) -> Result<Vec<Segment>, Failure> {
-    let (source, renditions) = parts(plan)?;
-    let sha256 = hash::of_bytes(&appended.input);
-    let segment = |range: &LiveChunk| {
-        let own = live::with_length(source, range.video_s(), range.frame_count(), range.rate);
-        let (pictures_s, audio_s) = cost_s(&own, &renditions);
-        let work = Work::Live { range: range.clone(), sha256: sha256.clone() };
-        let task = Task {
-            start_s: range.start_s(),
-            blocks: blocks.to_vec(),
-            ..task(&LiveChunk::task_name(range.number), pictures_s + audio_s, work)
-        };
-        let durations = Durations { video_s: own.length_s, audio_s: range.audio_s() };
-        Segment { task, durations, notes: appended.notes.clone() }
+pub fn build_segments(
+    plan: &Plan,
+    batch: &ChunkBatch,
+    blocks: &[u64],
+) -> Result<Vec<Segment>, Failure> {
+    let source = require_source(plan)?;
+    let renditions = live::plan_renditions(&plan.spec.recipe, source)?;
+    let sha256 = hash::digest(&batch.input);
+
+    let build_segment = |chunk: &LiveChunk| {
+        let excerpt = live::with_duration(source, chunk.video_s(), chunk.frame_count(), chunk.rate);
+        let cost_s = Cost::estimate(&excerpt, &renditions).total_s();
+        let work = Work::Live { chunk: chunk.clone(), sha256: sha256.clone() };
+        let task = Task::new(&LiveChunk::task_name(chunk.number), cost_s, work);
+        Segment {
+            task: Task { start_s: chunk.start_s(), blocks: blocks.to_vec(), ..task },
+            durations: Durations { video_s: excerpt.duration_s, audio_s: chunk.audio_s() },
+            notes: batch.notes.clone(),
+        }
     };
-    Ok(appended.ranges.iter().map(segment).collect())
+    Ok(batch.chunks.iter().map(build_segment).collect())
 }
 
 impl Transcoder {
-    /// Makes a broadcast a job, unless it is one. `recording` is its first.
+    /// Plans a broadcast from its first recording and registers its job, unless that exists.
     ///
     /// # Errors
-    /// `Failure::Bad` if it cannot be transcoded. After other errors the caller can try again.
-    pub async fn begin_broadcast(&self, job: Submitted, recording: &[u8]) -> Result<Plan, Failure> {
-        let directory = Scratch::new()?;
-        let limits = limits();
-        fs::write(directory.path(command::INPUT), recording)?;
-        let tools = Tools { directory: &directory, limits: &limits, nice: 0 };
-        let source = live::describe(probing::scan(&tools, command::INPUT).await?.0)?;
+    /// [`Failure::Bad`] if it cannot be transcoded. After other errors the caller can try again.
+    pub async fn begin_broadcast(
+        &self,
+        submitted: Submitted,
+        recording: &[u8],
+    ) -> Result<Plan, Failure> {
+        let job = &submitted.job;
+        let broadcast =
+            submitted.input.broadcast().ok_or_else(|| Failure::missing("the broadcast"))?;
+
+        // Refusing a large result would lose the recording, so live ingest limits the duration.
+        let limits = Limits { pixels: MAX_PIXELS, output_bytes: u64::MAX, ..Limits::default() };
+        let source = probe_recording(recording, limits).await?;
         let recipe = live::recipe();
-        let renditions = live::renditions(&recipe, &source)?;
+        let renditions = live::plan_renditions(&recipe, &source)?;
         limits.check(&source, &renditions)?;
-        let name = live::MP4.to_owned();
-        let kind = "transcode".to_owned();
-        let mp4 = PlannedOutput { name, kind, columns: None, rows: None };
+
+        let mp4 = PlannedOutput {
+            name: live::MP4.to_owned(),
+            kind: "transcode".to_owned(),
+            columns: None,
+            rows: None,
+        };
         let plan = Plan {
-            job: job.job.clone(),
-            owner: keys::owner(&job.key).to_owned(),
-            bucket: job.bucket.clone(),
-            key: job.key.clone(),
-            etag: job.etag.clone(),
-            size: 0,
-            block_bytes: BLOCK_BYTES,
-            block_sha256: Vec::new(),
+            job: job.clone(),
+            owner: broadcast.owner.clone(),
+            input: PlannedInput::Broadcast(PlannedBroadcast {
+                stream: broadcast.stream.clone(),
+                renditions: renditions.videos.len(),
+            }),
             outputs: recipe.outputs.iter().map(Into::into).chain([mp4]).collect(),
             duration_s: None,
-            live_sizes: Some(renditions.videos.len()),
             spec: JobSpec { recipe, limits, source: Some(source) },
         };
-        let tasks = Tasks {
-            measurements: Vec::new(),
-            ranges: Vec::new(),
-            whole: task(WHOLE, 0.0, Work::Unchunked),
-            assemble: task(ASSEMBLE, 0.0, Work::Assemble),
-            has_preview: false,
-        };
-        self.put(&keys::tasks(&plan.job), serde_json::to_vec(&tasks)?).await?;
-        self.put(&keys::artifact(&plan.job, hls::LIVE), hls::live(&renditions)).await?;
-        let plan = self.settle(&keys::plan(&plan.job), plan).await?;
-        // Last, so that every open broadcast has a plan.
-        self.register(job).await?;
+
+        let master_playlist = hls::write_live_master(&renditions);
+        self.store.write(&keys::artifact(job, hls::LIVE), master_playlist).await?;
+        let plan = self.store.get_or_insert(&keys::plan(job), plan).await?;
+        // The job is registered last, so that every open broadcast has a plan.
+        self.register(submitted).await?;
         Ok(plan)
     }
 
-    /// Where a broadcast continues. `None` if it has ended.
+    /// Reads where a broadcast continues. Returns `None` if it has ended.
     ///
     /// # Errors
-    /// S3 is unavailable.
+    /// The store is unavailable.
     pub async fn read_timeline(&self, plan: &Plan) -> Result<Option<Timeline>, Failure> {
-        let last = self.last_chunk(&plan.job).await?;
-        let timeline = Timeline::new(live::video_track(parts(plan)?.0)?, last.as_ref());
-        Ok(last.is_none_or(|last| !last.frames.is_empty()).then_some(timeline))
+        let last_chunk = self.read_last_chunk(&plan.job).await?;
+        if last_chunk.as_ref().is_some_and(is_end_marker) {
+            return Ok(None);
+        }
+        let track = live::video_track(require_source(plan)?)?;
+        Ok(Some(Timeline::new(track, last_chunk.as_ref())))
     }
 
-    /// Writes a segment's record. False if another entrance has written this number.
+    /// Stores a segment's record. Returns false if another live ingest has taken its number.
     ///
     /// # Errors
-    /// S3 is unavailable. The caller can try again.
+    /// The store is unavailable. The caller can try again.
     pub async fn add_segment(&self, job: &JobId, segment: &Segment) -> Result<bool, Failure> {
-        let key = keys::segment(job, &range_of(segment)?.number.to_string());
-        Ok(self.settle(&key, segment.clone()).await?.task.work == segment.task.work)
+        let key = keys::segment(job, &require_chunk(segment)?.number.to_string());
+        let stored = self.store.get_or_insert(&key, segment.clone()).await?;
+        Ok(stored.task.work == segment.task.work)
     }
 
-    async fn segment(&self, job: &JobId, number: u64) -> Result<Segment, Failure> {
-        self.require(&keys::segment(job, &number.to_string())).await
+    pub(crate) async fn read_segment(
+        &self,
+        job: &JobId,
+        number: usize,
+    ) -> Result<Segment, Failure> {
+        self.store.require_json(&keys::segment(job, &number.to_string())).await
     }
 
-    async fn last_chunk(&self, job: &JobId) -> Result<Option<LiveChunk>, Failure> {
-        let count = self.store.list(&self.results_bucket, &keys::segment(job, "")).await?.len();
+    pub(crate) async fn read_last_chunk(&self, job: &JobId) -> Result<Option<LiveChunk>, Failure> {
+        let count = self.store.list(&keys::segment(job, "")).await?.len();
         let Some(number) = count.checked_sub(1) else { return Ok(None) };
-        Ok(Some(range_of(&self.segment(job, number as u64).await?)?.clone()))
+        let segment = self.read_segment(job, number).await?;
+        Ok(Some(require_chunk(&segment)?.clone()))
     }
 }
 
-/// All of a broadcast that has ended.
-pub(crate) struct Ended {
-    pub source: Source,
-    pub renditions: Renditions,
-    /// The names of its tasks, in order.
-    pub tasks: Vec<String>,
+/// Live ingest ends a broadcast with a chunk that has no video frames.
+pub(crate) fn is_end_marker(chunk: &LiveChunk) -> bool {
+    chunk.frames.is_empty()
 }
 
-impl Attempt<'_> {
-    /// An input that is lost or damaged does not fail the broadcast: its segment is left empty.
-    pub async fn live_chunk(
-        &self,
-        range: &LiveChunk,
-        input: Option<Vec<u8>>,
-        dropped: usize,
-    ) -> Result<(), Failure> {
-        let (recording, audio_track) = input
-            .as_ref()
-            .and_then(|input| input.split_at_checked(range.recording_bytes as usize))
-            .unwrap_or_default();
-        fs::write(self.tools.directory.path(command::INPUT), recording)?;
-        fs::write(self.tools.directory.path(command::AUDIO_INPUT), audio_track)?;
-        let pictures = !recording.is_empty();
-        let audio_track = !audio_track.is_empty();
-        let mut choices =
-            vec![(pictures, audio_track), (pictures, false), (false, audio_track), (false, false)];
-        choices.dedup();
-        let mut choices = choices.into_iter().enumerate().peekable();
-        while let Some((tried, (has_video, has_audio))) = choices.next() {
-            match self.encode(range, dropped, LiveInputs { has_video, has_audio }).await {
-                Err(Failure::Bad(_) | Failure::Crashed(_)) if choices.peek().is_some() => {}
-                encoded => {
-                    let (mut report, artifacts) = encoded?;
-                    if tried > 0 || input.is_none() {
-                        report.losses = Losses::default();
-                        report.losses.add(Loss::EmptySegments, 1);
-                    }
-                    return self.store(&report, &artifacts).await;
-                }
-            }
-        }
-        unreachable!("the last choice returns")
-    }
+async fn probe_recording(recording: &[u8], limits: Limits) -> Result<Source, Failure> {
+    let tools = Tools::new(limits)?;
+    fs::write(tools.scratch.path(INPUT), recording)?;
+    let scan = probe::scan(&tools, INPUT).await?;
+    Ok(live::describe_broadcast(scan.source)?)
+}
 
-    /// The content of these blocks. `None` if one is missing or wrong.
-    pub async fn read_blocks(
-        &self,
-        blocks: &[u64],
-        sha256: &str,
-    ) -> Result<Option<Vec<u8>>, Failure> {
-        let Transcoder { store, results_bucket, .. } = self.transcoder;
-        let read = async |block: &u64| {
-            store.find(results_bucket, &keys::block(&self.plan.job, &block.to_string())).await
-        };
-        let found = try_join_all(blocks.iter().map(read)).await?;
-        let input = Vec::from_iter(found.into_iter().flatten().map(|(bytes, _)| bytes)).concat();
-        Ok(Some(input).filter(|input| hash::of_bytes(input) == sha256))
-    }
+fn require_source(plan: &Plan) -> Result<&Source, Failure> {
+    plan.spec.source.as_ref().ok_or_else(|| Failure::missing("the plan's source"))
+}
 
-    async fn encode(
-        &self,
-        range: &LiveChunk,
-        dropped: usize,
-        inputs: LiveInputs,
-    ) -> Result<(Report, Vec<Artifact>), Failure> {
-        let (source, renditions) = &parts(self.plan)?;
-        let video_track = live::video_track(source)?;
-        let commands = Commands { source, renditions, limits: self.tools.limits };
-        let arguments = commands.live_chunk(video_track, range, dropped, inputs);
-        let run = self.tools.ffmpeg(arguments, &Cell::default()).await?;
-        run.check()?;
-
-        let collector = Collector::new(source, renditions, self.tools.directory, ARTIFACTS);
-        let (mut report, artifacts) = collector.live_chunk(video_track, range, dropped)?;
-        report.losses.add(Loss::DamagedSegments, run.has_skipped_packets.into());
-        Ok((report, artifacts))
-    }
-
-    pub async fn read_ended(&self) -> Result<Ended, Failure> {
-        let (source, renditions) = parts(self.plan)?;
-        let last = self.transcoder.last_chunk(&self.plan.job).await?;
-        let last =
-            last.ok_or_else(|| Failure::Broken("the broadcast has no segment".to_owned()))?;
-        let tasks = (0..=last.number).map(LiveChunk::task_name).collect();
-
-        let length_s = last.start_s() + last.video_s();
-        let Totals { frames, highest_rate, mut losses } = last.totals;
-        // If live ingest never returns, the driver ends the broadcast without its last range.
-        losses.add(Loss::IngestFailures, (!last.frames.is_empty()).into());
-        let mut source = live::with_length(source, length_s, frames, highest_rate);
-        source.warnings = losses.explain();
-        Ok(Ended { source, renditions, tasks })
-    }
-
-    /// The tasks of the segments that were skipped, or transcoded without some sizes.
-    pub async fn find_unconverted(
-        &self,
-        Ended { tasks, .. }: &Ended,
-    ) -> Result<Vec<Task>, Failure> {
-        let Transcoder { store, results_bucket, .. } = self.transcoder;
-        let job = &self.plan.job;
-        let reports = store.list(results_bucket, &keys::report(job, "")).await?;
-        let reports: BTreeSet<String> = reports.into_iter().map(|report| report.key).collect();
-        let missing =
-            (0..).zip(tasks).filter(|(_, name)| !reports.contains(&keys::report(job, name)));
-        let segments =
-            stream::iter(missing).map(|(number, _)| self.transcoder.segment(job, number));
-        segments.buffered(AT_ONCE).map_ok(|segment| segment.task).try_collect().await
+fn require_chunk(segment: &Segment) -> Result<&LiveChunk, Failure> {
+    match &segment.task.work {
+        Work::Live { chunk, .. } => Ok(chunk),
+        _ => Err(Failure::missing("the live task of a segment")),
     }
 }

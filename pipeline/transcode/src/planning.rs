@@ -1,38 +1,34 @@
-//! From an upload to a job with a plan and tasks.
+//! Probes an upload, lets `vp-media` plan it, and stores the plan with its tasks.
+
+use std::fs::File;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
-use serde::de::IgnoredAny;
-use vp_cloud::s3::{ObjectStore, StoreError};
+use vp_jobs::plan::{PlannedInput, PlannedUpload};
 use vp_jobs::records::Submitted;
-use vp_jobs::tasks::{Task, Tasks};
-use vp_jobs::{Plan, Recipe, hash, keys};
-use vp_media::encode::command::WATERMARK;
-use vp_media::model::renditions::Renditions;
+use vp_jobs::tasks::Tasks;
+use vp_jobs::{JobId, Plan, Recipe, hash, keys};
+use vp_media::container::ReadAt;
+use vp_media::encode::files::WATERMARK;
+use vp_media::model::limits::Limits;
 use vp_media::model::source::Source;
+use vp_media::model::task::JobSpec;
 use vp_media::package::hls;
-use vp_media::package::report;
-use vp_media::plan::chunks::{ChunkPlan, ChunkTask, JobSpec, TASK_OVERHEAD_S, Work, cost_s};
-use vp_media::plan::limits::Limits;
-use vp_media::probe::index::{Index, ReadAt};
+use vp_media::plan::job::{JobPlan, Probe, scale_limits};
 
-use crate::edits::gain_task;
-use crate::ffmpeg::Tools;
-use crate::files::Scratch;
-use crate::upload::{Original, blocks_of};
-use crate::{Failure, Transcoder, bad, probing};
+use crate::failure::Failure;
+use crate::task_list::list_tasks;
+use crate::tools::Tools;
+use crate::transcoder::Transcoder;
+use crate::upload::UploadReader;
+use crate::{edits, probe};
 
-const DEFAULT_RECIPE: &str = "web";
-/// Largest value of a Kafka record.
+/// The most that one Kafka record carries.
 pub const BLOCK_BYTES: u64 = 1_000_000;
-/// The number of records that carry the ranges of a large upload.
-const RANGE_RECORDS: u64 = 16;
-/// The limit for ffprobe applies to each part of this size, because a pass reads the whole file.
-const PROBE_BYTES: u64 = 10_000_000_000;
-/// For the cost of an upload that was not probed: 1080p at 8 Mbit/s.
-const ASSUMED_BYTES_PER_CPU_S: f64 = 700_000.0;
-pub(crate) const ASSEMBLE: &str = "assemble";
+/// The bytes of a large upload bypass Kafka. This many empty records stand for them.
+const LARGE_UPLOAD_BLOCKS: u64 = 16;
 
+/// How much work planning may do, and how much it may cause.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
     pub limits: Limits,
@@ -41,7 +37,7 @@ pub struct Settings {
     /// Up to this size, an upload without an index is downloaded to find its keyframes. It must
     /// fit on Lambda's disk of 10 GB.
     pub scan_bytes: u64,
-    /// If not, a worker probes the upload and transcodes it as a whole.
+    /// If this is false, a worker probes the upload and transcodes it unchunked.
     pub probes: bool,
 }
 
@@ -56,203 +52,167 @@ impl Default for Settings {
     }
 }
 
-/// The record of an upload as it would be written now. `None` if the object no longer exists.
-///
-/// # Errors
-/// S3 is unavailable.
-pub async fn identify(
-    store: &ObjectStore,
-    bucket: &str,
-    key: &str,
-) -> Result<Option<Submitted>, StoreError> {
-    let head = match store.head(bucket, key).await {
-        Err(StoreError::NotFound { .. }) => return Ok(None),
-        head => head?,
-    };
-    let recipe = head.metadata.get("vp-recipe").map_or(DEFAULT_RECIPE, String::as_str);
-    let edits = head.metadata.get(keys::EDITS_METADATA).filter(|json| !json.is_empty()).cloned();
-    Ok(Some(Submitted::now(bucket, key, &head.etag, head.size, recipe).with_edits(edits)))
+/// An upload whose tasks can run.
+#[derive(Clone, Debug)]
+pub struct Job {
+    pub plan: Plan,
+    pub tasks: Tasks,
+    /// Why the video is not split into chunks, for example "it is short".
+    pub unchunked_reason: Option<String>,
 }
+
+/// The content of an intermediate file, after its name.
+type NamedArtifact = (String, Vec<u8>);
 
 impl Transcoder {
-    /// Makes an upload a job, unless it is one. The markers are written again, because the first
-    /// writer may have died before them.
+    /// Probes a registered upload and stores its plan. If it has a plan already, that one stays.
     ///
     /// # Errors
-    /// S3 is unavailable.
-    pub async fn register(&self, upload: Submitted) -> Result<Submitted, Failure> {
-        let stored = self.settle(&keys::submitted(&upload.job), upload).await?;
-        let markers = stored.markers();
-        try_join_all(markers.iter().map(|key| self.put(key, Vec::new()))).await?;
-        Ok(stored)
-    }
-
-    /// Probes an upload and writes its plan, unless it has one.
-    ///
-    /// # Errors
-    /// `Failure::Bad` if the job must fail. After other errors the caller can try again.
+    /// After [`Failure::Bad`] the job must fail. After other errors the caller can try again.
     pub async fn plan(
         &self,
-        upload: &Submitted,
+        submitted: &Submitted,
         recipe: Recipe,
         settings: Settings,
     ) -> Result<Plan, Failure> {
-        // The future is large.
-        Box::pin(self.write_plan(upload, recipe, settings)).await
+        Ok(self.plan_job(submitted, recipe, settings).await?.plan)
     }
 
-    async fn write_plan(
+    pub(crate) async fn plan_job(
         &self,
-        upload: &Submitted,
-        recipe: Recipe,
+        submitted: &Submitted,
+        mut recipe: Recipe,
         settings: Settings,
-    ) -> Result<Plan, Failure> {
-        let Submitted { job, bucket, key, etag, size, .. } = upload.clone();
-        if size == 0 {
-            return bad("The file is empty.");
-        }
-        let probe_s = settings.limits.probe_s.saturating_mul(size.div_ceil(PROBE_BYTES));
-        let mut plan = Plan {
-            owner: keys::owner(&key).to_owned(),
-            job,
-            bucket,
-            key,
-            etag,
-            size,
-            block_bytes: size.div_ceil(RANGE_RECORDS),
+    ) -> Result<Job, Failure> {
+        let job = &submitted.job;
+        let object = submitted.input.upload().ok_or_else(|| Failure::missing("the upload"))?;
+        let limits = scale_limits(settings.limits, object.size)?;
+        let watermark =
+            edits::merge_into_recipe(&*self.store, submitted, &mut recipe, limits).await?;
+
+        let mut upload = PlannedUpload {
+            object: object.clone(),
+            block_bytes: object.size.div_ceil(LARGE_UPLOAD_BLOCKS),
             block_sha256: Vec::new(),
+        };
+        let probe = Box::pin(self.probe(&mut upload, Settings { limits, ..settings })).await?;
+        let JobPlan { source, renditions, chunks, unchunked_cost_s } = match probe {
+            Some(probe) => JobPlan::new(&recipe, &limits, probe)?,
+            None => JobPlan::from_file_size(object.size),
+        };
+
+        let unchunked_reason = chunks.as_ref().err().cloned();
+        if let Some(reason) = &unchunked_reason {
+            tracing::info!(%job, reason, "one task transcodes the video");
+        }
+        let preview = match (&source, &chunks) {
+            (Some(source), Ok(chunks)) => hls::write_preview(source, &renditions, chunks),
+            _ => Vec::new(),
+        };
+        let chunks = chunks.unwrap_or_default();
+        let tasks = list_tasks(&upload, &chunks, unchunked_cost_s, !preview.is_empty());
+
+        let mut artifacts = preview;
+        artifacts.extend(watermark.map(|png| (WATERMARK.to_owned(), png)));
+        self.store_work(job, &tasks, chunks.headers, artifacts).await?;
+
+        // The plan is written last, because the driver starts the job as soon as it sees one.
+        let plan = Plan {
+            job: job.clone(),
+            owner: submitted.input.owner().to_owned(),
+            input: PlannedInput::Upload(upload),
             outputs: recipe.outputs.iter().map(Into::into).collect(),
-            duration_s: None,
-            live_sizes: None,
-            spec: JobSpec { recipe, limits: Limits { probe_s, ..settings.limits }, source: None },
+            duration_s: source.as_ref().map(Source::video_duration_s),
+            spec: JobSpec { recipe, limits, source },
         };
-        let watermark = self.add_edits(&mut plan, upload.edits.as_deref()).await?;
-        let probed = if settings.probes { self.probe(&mut plan, settings).await? } else { None };
-        let mut chunk_plan = ChunkPlan::default();
-        let mut preview = Vec::new();
-        let mut whole_s = size as f64 / ASSUMED_BYTES_PER_CPU_S;
-        if let Some((mut source, mut index)) = probed {
-            let edits = &plan.spec.recipe.edits;
-            match &mut index {
-                Ok(index) => index.apply_trim(&mut source, edits)?,
-                Err(_) => source.apply_trim(edits, &[])?,
-            }
-            let renditions = Renditions::new(&plan.spec.recipe, &source)?;
-            plan.spec.limits.check(&source, &renditions)?;
-            match index.and_then(|index| Ok(ChunkPlan::new(&source, &renditions, &index)?)) {
-                Ok(found) => {
-                    (preview, chunk_plan) = (hls::preview(&source, &renditions, &found), found)
-                }
-                Err(reason) => {
-                    tracing::info!(job = %plan.job, reason, "one task transcodes the video")
-                }
-            }
-            let (pictures_s, audio_s) = cost_s(&source, &renditions);
-            whole_s = pictures_s + audio_s;
-            plan.duration_s = Some(source.duration_s());
-            plan.spec.source = Some(source);
-        }
-        // The job may have been cancelled or deleted meanwhile. Nothing would remove its files.
-        let submitted = keys::submitted(&plan.job);
-        let cancel = keys::cancel(&plan.job);
-        if let (None, _) | (_, Some(IgnoredAny)) =
-            tokio::try_join!(self.read::<IgnoredAny>(&submitted), self.read(&cancel))?
-        {
-            return Err(Failure::Cancelled);
-        }
-        let with_blocks = |tasks: Vec<ChunkTask>| {
-            Vec::from_iter(tasks.into_iter().map(|task| chunk_task(task, plan.block_bytes)))
-        };
-        let measurements =
-            (0..).zip(chunk_plan.measurements).filter(|(_, tasks)| !tasks.is_empty());
-        let stages = |(turn, tasks)| [with_blocks(tasks), vec![gain_task(turn)]];
-        let tasks = Tasks {
-            measurements: measurements.flat_map(stages).collect(),
-            ranges: with_blocks(chunk_plan.tasks),
-            whole: Task {
-                blocks: (0..plan.blocks()).collect(),
-                ..task(report::WHOLE, whole_s, Work::Unchunked)
-            },
-            assemble: task(ASSEMBLE, 0.0, Work::Assemble),
-            has_preview: !preview.is_empty(),
-        };
-        let artifacts = preview.into_iter().chain(watermark.map(|png| (WATERMARK.to_owned(), png)));
-        let mut objects: Vec<_> =
-            artifacts.map(|(name, bytes)| (keys::artifact(&plan.job, &name), bytes)).collect();
-        objects.push((keys::tasks(&plan.job), serde_json::to_vec(&tasks)?));
-        objects.extend(
-            (!chunk_plan.headers.is_empty())
-                .then(|| (keys::headers(&plan.job), chunk_plan.headers)),
-        );
-        try_join_all(objects.into_iter().map(async |(key, bytes)| self.put(&key, bytes).await))
-            .await?;
-        self.settle(&keys::plan(&plan.job), plan).await
+        let plan = self.store.get_or_insert(&keys::plan(job), plan).await?;
+        Ok(Job { plan, tasks, unchunked_reason })
     }
 
-    /// The source with its index, or with the reason why it has none. `None` if it is too large to
-    /// be probed here. The plan of a small upload gets the hashes of its blocks.
+    /// Returns `None` if probing is left to a worker. An upload that is small enough for Kafka is
+    /// read entirely, so it also gets the hashes of its blocks here.
     async fn probe(
         &self,
-        plan: &mut Plan,
+        upload: &mut PlannedUpload,
         settings: Settings,
-    ) -> Result<Option<(Source, Result<Index, String>)>, Failure> {
-        let directory = Scratch::new()?;
-        let limits = plan.spec.limits;
-        let original = Original::of(self, plan);
-        let tools = Tools { directory: &directory, limits: &limits, nice: 0 };
-        let name = original.file_name();
-        let is_small = plan.size <= settings.kafka_bytes;
-        if is_small {
-            original.download(&original.whole(), &directory.path(&name)).await?;
-            plan.block_bytes = BLOCK_BYTES;
-            let mut file = directory.file(&name)?;
-            let hashes = (0..plan.blocks())
-                .map(|number| Ok(hash::of_bytes(&file.read(plan.block(number))?)));
-            plan.block_sha256 = hashes.collect::<std::io::Result<_>>()?;
+    ) -> Result<Option<Probe>, Failure> {
+        if !settings.probes {
+            return Ok(None);
         }
-        match probing::by_index(&tools, &original, is_small.then_some(&name)).await {
-            Err(Failure::Bad(reason)) => tracing::debug!(%reason, "the index is not used"),
-            found => return found.map(|(source, index)| Some((source, Ok(index)))),
+        let tools = Tools::new(settings.limits)?;
+        let reader = UploadReader::new(&self.store, &upload.object);
+
+        if upload.object.size <= settings.kafka_bytes {
+            let name = reader.link_or_download(&tools.scratch).await?;
+            hash_blocks(upload, tools.scratch.open_file(&name)?)?;
+            return match probe::read_local_index(&tools, &name).await? {
+                Some(probe) => Ok(Some(probe)),
+                None => probe::index_packets(&tools, &name).await.map(Some),
+            };
         }
-        if !is_small {
-            if plan.size > settings.scan_bytes {
-                return Ok(None);
-            }
-            original.download(&original.whole(), &directory.path(&name)).await?;
+
+        let probe = probe::read_remote_index(&tools, &reader).await?;
+        if probe.is_some() || upload.object.size > settings.scan_bytes {
+            return Ok(probe);
         }
-        let (source, header, packets) = probing::scan(&tools, &name).await?;
-        match Index::of_packets(&mut directory.file(&name)?, &header, packets, &source) {
-            Err(vp_media::MediaError::Io(error)) => Err(error.into()),
-            index => Ok(Some((source, index.map_err(|reason| reason.to_string())))),
-        }
+        let name = reader.link_or_download(&tools.scratch).await?;
+        probe::index_packets(&tools, &name).await.map(Some)
     }
 
-    /// The value of a Kafka record: a block of the upload, or nothing if it is large.
+    /// Stores the tasks and the files that they read.
+    async fn store_work(
+        &self,
+        job: &JobId,
+        tasks: &Tasks,
+        container_headers: Vec<u8>,
+        artifacts: Vec<NamedArtifact>,
+    ) -> Result<(), Failure> {
+        // Nothing would remove the files of a job that has ended while it was probed.
+        if self.is_cancelled_or_deleted(job).await? {
+            return Err(Failure::Cancelled);
+        }
+
+        let mut objects = vec![(keys::tasks(job), serde_json::to_vec(tasks)?)];
+        if !container_headers.is_empty() {
+            objects.push((keys::headers(job), container_headers));
+        }
+        for (name, body) in artifacts {
+            objects.push((keys::artifact(job, &name), body));
+        }
+
+        let writes =
+            objects.into_iter().map(async |(key, body)| self.store.write(&key, body).await);
+        try_join_all(writes).await?;
+        Ok(())
+    }
+
+    async fn is_cancelled_or_deleted(&self, job: &JobId) -> Result<bool, Failure> {
+        let cancel_key = keys::cancel(job);
+        let submitted_key = keys::submitted(job);
+        let (cancel, submitted) =
+            tokio::try_join!(self.store.get(&cancel_key), self.store.get(&submitted_key))?;
+        Ok(cancel.is_some() || submitted.is_none())
+    }
+
+    /// Reads what a Kafka record carries: a block of the upload, or nothing if that is large.
     ///
     /// # Errors
-    /// S3 is unavailable, or the upload is gone.
+    /// The store is unavailable, or the upload is gone.
     pub async fn record_value(&self, plan: &Plan, block: u64) -> Result<Bytes, Failure> {
-        if plan.block_sha256.is_empty() {
+        let upload = plan.upload()?;
+        if upload.block_sha256.is_empty() {
             return Ok(Bytes::new());
         }
-        Original::of(self, plan).read(plan.block(block)).await
+        UploadReader::new(&self.store, &upload.object).read(upload.block_range(block)).await
     }
 }
 
-/// A task that needs no block.
-pub(crate) fn task(name: &str, cost_s: f64, work: Work) -> Task {
-    Task {
-        name: name.to_owned(),
-        start_s: 0.0,
-        cost_s: cost_s + TASK_OVERHEAD_S,
-        blocks: Vec::new(),
-        work,
+/// Divides an upload into blocks for Kafka, with hashes by which tasks can verify them.
+fn hash_blocks(upload: &mut PlannedUpload, mut file: File) -> std::io::Result<()> {
+    upload.block_bytes = BLOCK_BYTES;
+    for number in 0..upload.block_count() {
+        let block = file.read(upload.block_range(number))?;
+        upload.block_sha256.push(hash::digest(&block));
     }
-}
-
-fn chunk_task(ChunkTask { name, start_s, cost_s, work }: ChunkTask, block_bytes: u64) -> Task {
-    let ranges = work.input().into_iter().flat_map(|input| &input.ranges);
-    let mut blocks: Vec<u64> = ranges.flat_map(|range| blocks_of(range, block_bytes)).collect();
-    blocks.dedup();
-    Task { start_s, blocks, ..task(&name, cost_s, work) }
+    Ok(())
 }

@@ -5,176 +5,199 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::ops::Range;
 use std::path::Path;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::{StreamExt, stream};
+use futures::{StreamExt, TryStreamExt, stream};
 use tokio::runtime::Handle;
-use vp_cloud::s3::{ObjectStore, StoreError};
+use vp_jobs::input::Upload;
 use vp_jobs::{Plan, hash, keys};
-use vp_media::probe::index::{ReadAt, Slice};
+use vp_media::container::{ReadAt, Slice};
 
-use crate::{AT_ONCE, Failure, Transcoder, bad};
+use crate::failure::Failure;
+use crate::scratch::Scratch;
+use crate::store::{CONCURRENT_REQUESTS, Store};
 
-/// Of the uploaded object.
+/// A download asks for this much in each request.
 const REQUEST_BYTES: u64 = 4 << 20;
 /// The next box of an index is often near the one before.
 const READ_AHEAD_BYTES: u64 = 64 << 10;
-/// For one index. With more fragments than this, a download is faster.
+/// If an index has more fragments than this, downloading the file is faster.
 const MAX_INDEX_REQUESTS: u32 = 10_000;
 
-/// The uploaded object, as long as it is unchanged.
+/// Reads the uploaded object, as long as that is unchanged.
 #[derive(Clone)]
-pub struct Original {
-    pub store: ObjectStore,
-    pub bucket: String,
-    pub key: String,
-    pub etag: String,
-    pub size: u64,
+pub struct UploadReader {
+    store: Arc<dyn Store>,
+    upload: Upload,
 }
 
-impl Original {
-    pub fn of(transcoder: &Transcoder, plan: &Plan) -> Self {
-        let bucket = plan.bucket.clone();
-        let key = plan.key.clone();
-        let etag = plan.etag.clone();
-        Self { store: transcoder.store.clone(), bucket, key, etag, size: plan.size }
+impl UploadReader {
+    pub fn new(store: &Arc<dyn Store>, upload: &Upload) -> Self {
+        Self { store: Arc::clone(store), upload: upload.clone() }
     }
 
     pub async fn read(&self, range: Range<u64>) -> Result<Bytes, Failure> {
-        match self.store.get_range(&self.bucket, &self.key, Some(&self.etag), range).await {
-            Err(StoreError::NotFound { .. } | StoreError::PreconditionFailed { .. }) => {
-                bad("The uploaded file was deleted or replaced before it was transcoded.")
-            }
-            read => Ok(read?),
-        }
+        let gone = "The uploaded file was deleted or replaced before it was transcoded.";
+        self.store.read_upload(&self.upload, range).await?.ok_or_else(|| Failure::bad_video(gone))
     }
 
-    /// All of it as a slice.
-    pub fn whole(&self) -> Slice {
-        Slice { header: Vec::new(), ranges: std::iter::once(0..self.size).collect() }
-    }
-
-    /// A name for a local copy. The key is untrusted. Only its ending is used, because ffmpeg
-    /// recognises some formats by it.
-    pub fn file_name(&self) -> String {
-        format!("source{}", ending(&self.key))
+    /// The slice that covers the entire file.
+    pub fn full_slice(&self) -> Slice {
+        Slice { header: Vec::new(), ranges: std::iter::once(0..self.upload.size).collect() }
     }
 
     pub async fn download(&self, slice: &Slice, path: &Path) -> Result<(), Failure> {
         write_slice(slice, path, REQUEST_BYTES, |range| self.read(range)).await
     }
+
+    /// Links the file into the scratch directory if it is on this machine. Returns whether it did.
+    pub fn try_link(&self, scratch: &Scratch, name: &str) -> io::Result<bool> {
+        match self.store.find_local_upload(&self.upload) {
+            Some(path) => scratch.try_link_input(&path, name),
+            None => Ok(false),
+        }
+    }
+
+    /// Makes the entire file readable in the scratch directory, and returns its name there.
+    pub async fn link_or_download(&self, scratch: &Scratch) -> Result<String, Failure> {
+        let name = choose_file_name(&self.upload.key);
+        if !self.try_link(scratch, &name)? {
+            self.download(&self.full_slice(), &scratch.path(&name)).await?;
+        }
+        Ok(name)
+    }
 }
 
-fn ending(key: &str) -> String {
-    let is_plain = |text: &&str| {
-        (1..=5).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_alphanumeric())
-    };
-    let ending = key.rsplit_once('.').map(|(_, ending)| ending).filter(is_plain);
-    ending.map(|ending| format!(".{}", ending.to_ascii_lowercase())).unwrap_or_default()
+/// Names an upload in a scratch directory. The key is untrusted, so only its extension is kept,
+/// by which ffmpeg recognizes some formats.
+pub fn choose_file_name(key: &str) -> String {
+    let extension = key.rsplit_once('.').map_or("", |(_, extension)| extension);
+    let is_plain = (1..=5).contains(&extension.len())
+        && extension.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    if is_plain { format!("source.{}", extension.to_ascii_lowercase()) } else { "source".into() }
 }
 
-/// Calls `read` for ranges that cross no multiple of `step`.
+/// Returns the numbers of the blocks that overlap a byte range.
+pub fn find_blocks(range: &Range<u64>, block_bytes: u64) -> Range<u64> {
+    if range.is_empty() { 0..0 } else { range.start / block_bytes..range.end.div_ceil(block_bytes) }
+}
+
+/// Writes a slice to a file. No range that `read` gets crosses a multiple of `block_bytes`.
 async fn write_slice<F: Future<Output = Result<Bytes, Failure>>>(
     slice: &Slice,
     path: &Path,
-    step: u64,
+    block_bytes: u64,
     read: impl Fn(Range<u64>) -> F,
 ) -> Result<(), Failure> {
+    let mut requests = Vec::new();
+    for range in &slice.ranges {
+        for block in find_blocks(range, block_bytes) {
+            let start = range.start.max(block * block_bytes);
+            let end = range.end.min((block + 1) * block_bytes);
+            requests.push(start..end);
+        }
+    }
+
     let mut file = File::create(path)?;
     file.write_all(&slice.header)?;
-    let ranges = slice.ranges.iter().flat_map(|range| {
-        let part =
-            move |number: u64| range.start.max(number * step)..range.end.min((number + 1) * step);
-        blocks_of(range, step).map(part)
-    });
-    let mut parts = stream::iter(ranges).map(read).buffered(AT_ONCE);
-    while let Some(bytes) = parts.next().await {
-        file.write_all(&bytes?)?;
+    let mut responses = stream::iter(requests).map(read).buffered(CONCURRENT_REQUESTS);
+    while let Some(bytes) = responses.try_next().await? {
+        file.write_all(&bytes)?;
     }
     Ok(())
 }
 
-/// The numbers of the blocks that have some of these bytes.
-pub fn blocks_of(range: &Range<u64>, block_bytes: u64) -> Range<u64> {
-    if range.is_empty() { 0..0 } else { range.start / block_bytes..range.end.div_ceil(block_bytes) }
-}
-
-/// Writes a slice for a task. Returns how many bytes came from the original.
-pub async fn fetch(
-    transcoder: &Transcoder,
+/// Writes a slice of a job's upload to a file, from Kafka's blocks where they are intact. Returns
+/// how many bytes came from the uploaded object instead.
+pub async fn fetch_slice(
+    store: &Arc<dyn Store>,
     plan: &Plan,
     slice: &Slice,
     path: &Path,
 ) -> Result<u64, Failure> {
-    let original = &Original::of(transcoder, plan);
-    if plan.block_sha256.is_empty() {
-        original.download(slice, path).await?;
+    let upload = plan.upload()?;
+    let reader = &UploadReader::new(store, &upload.object);
+    if upload.block_sha256.is_empty() {
+        reader.download(slice, path).await?;
         return Ok(slice.ranges.iter().map(|range| range.end - range.start).sum());
     }
-    let from_original = &Cell::new(0);
+
+    let bytes_from_object = &Cell::new(0);
     let read = |range: Range<u64>| async move {
-        let number = range.start / plan.block_bytes;
-        let key = keys::block(&plan.job, &number.to_string());
-        let stored = transcoder.store.find(&transcoder.results_bucket, &key).await?;
+        let number = range.start / upload.block_bytes;
         // Anybody in the cluster's network can write to Kafka, and Kafka can lose records.
-        let wanted = plan.block_sha256.get(number as usize);
-        if let Some((block, _)) = stored.filter(|(block, _)| wanted == Some(&hash::of_bytes(block)))
+        if let Some(block) = store.get(&keys::block(&plan.job, &number.to_string())).await?
+            && upload.block_sha256.get(number as usize) == Some(&hash::digest(&block))
         {
-            let start = plan.block(number).start;
-            return Ok(block.slice((range.start - start) as usize..(range.end - start) as usize));
+            return Ok(block.slice(make_relative(&range, upload.block_range(number).start)));
         }
-        from_original.set(from_original.get() + range.end - range.start);
-        original.read(range).await
+        bytes_from_object.update(|bytes| bytes + range.end - range.start);
+        reader.read(range).await
     };
-    write_slice(slice, path, plan.block_bytes, read).await?;
-    Ok(from_original.get())
+    write_slice(slice, path, upload.block_bytes, read).await?;
+    Ok(bytes_from_object.get())
 }
 
-/// The original for code that blocks, so only for a thread outside the runtime.
-pub struct RemoteFile {
-    original: Original,
+fn make_relative(range: &Range<u64>, origin: u64) -> Range<usize> {
+    (range.start - origin) as usize..(range.end - origin) as usize
+}
+
+/// Lets the container parsers read an upload. It blocks, so it needs a thread outside the runtime.
+pub struct BlockingReader {
+    reader: UploadReader,
     runtime: Handle,
-    /// The last answer, and where it begins.
-    buffer: (u64, Bytes),
+    buffer: Bytes,
+    /// The position of `buffer` in the file.
+    buffer_start: u64,
     requests: u32,
 }
 
-impl RemoteFile {
-    pub fn new(original: Original) -> Self {
-        Self { original, runtime: Handle::current(), buffer: (0, Bytes::new()), requests: 0 }
+impl BlockingReader {
+    pub fn new(reader: UploadReader) -> Self {
+        let runtime = Handle::current();
+        Self { reader, runtime, buffer: Bytes::new(), buffer_start: 0, requests: 0 }
+    }
+
+    fn fill_buffer(&mut self, range: &Range<u64>) -> Result<(), Failure> {
+        self.requests += 1;
+        if self.requests > MAX_INDEX_REQUESTS {
+            return Err(Failure::bad_video("The index of the file has too many parts."));
+        }
+
+        let end = range.end.max(range.start + READ_AHEAD_BYTES).min(self.size());
+        self.buffer = self.runtime.block_on(self.reader.read(range.start..end))?;
+        self.buffer_start = range.start;
+        Ok(())
     }
 }
 
-impl ReadAt for RemoteFile {
+impl ReadAt for BlockingReader {
     fn size(&self) -> u64 {
-        self.original.size
+        self.reader.upload.size
     }
 
     fn read(&mut self, range: Range<u64>) -> io::Result<Vec<u8>> {
         if range.is_empty() {
             return Ok(Vec::new());
         }
-        if range.start < self.buffer.0 || range.end > self.buffer.0 + self.buffer.1.len() as u64 {
-            self.requests += 1;
-            let wanted =
-                range.start..range.end.max(range.start + READ_AHEAD_BYTES).min(self.size());
-            let answer = match self.requests > MAX_INDEX_REQUESTS {
-                true => bad("The index of the file has too many parts."),
-                false => self.runtime.block_on(self.original.read(wanted)),
-            };
-            self.buffer = (range.start, answer.map_err(io::Error::other)?);
+
+        let buffer_end = self.buffer_start + self.buffer.len() as u64;
+        if range.start < self.buffer_start || range.end > buffer_end {
+            self.fill_buffer(&range).map_err(io::Error::other)?;
         }
-        let (start, bytes) = &self.buffer;
-        Ok(bytes[(range.start - start) as usize..(range.end - start) as usize].to_vec())
+        Ok(self.buffer[make_relative(&range, self.buffer_start)].to_vec())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+
     #[test]
     fn a_key_that_leads_out_of_its_directory_is_never_a_path() {
-        for (key, ending) in [("up/../../a.MP4", ".mp4"), ("a.mp4/../../b", ""), ("a./b", "")] {
-            assert_eq!(super::ending(key), ending, "{key}");
-        }
+        assert_eq!(choose_file_name("up/../../a.MP4"), "source.mp4");
+        assert_eq!(choose_file_name("a.mp4/../../b"), "source");
+        assert_eq!(choose_file_name("a./b"), "source");
     }
 }

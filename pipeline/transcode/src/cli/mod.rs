@@ -1,0 +1,69 @@
+//! The command line of `vp-transcode`. It is in the library because the reference in the book is
+//! generated from it, and because `vpctl` shares the flags for edits.
+
+mod edits;
+
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+
+use clap::{Args, CommandFactory, Parser, Subcommand};
+use vp_jobs::records::DEFAULT_RECIPE;
+
+pub use self::edits::{EditArguments, EditError, LoadedEdits};
+
+const AFTER_HELP: &str = "\
+Examples:
+  vp-transcode run talk.mov                              An MP4 for the web, in talk-web/
+  vp-transcode run talk.mov --recipe hls --output site   An HLS ladder, in site/
+  vp-transcode run talk.mov --start 1:30 --loudness -16  Trim it, and normalize its loudness
+  vp-transcode run talk.mov --recipe my.yaml --dry-run   See what your own recipe would run
+
+Exit codes: 0 done, 1 failed, 64 wrong arguments or recipe, 130 interrupted.";
+
+/// Transcode a video on this computer, without a cluster
+///
+/// It runs the same plan, tasks and sandbox as a cluster, so with the same ffmpeg it writes the
+/// same bytes. It needs only ffmpeg and ffprobe in PATH.
+#[derive(Debug, Parser)]
+#[command(name = "vp-transcode", version, after_help = AFTER_HELP)]
+pub struct Arguments {
+    #[command(subcommand)]
+    pub command: Command,
+    /// Print the result as JSON
+    #[arg(long, global = true, display_order = 10)]
+    pub json: bool,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Split a video into chunks, transcode them on all cores, and write a recipe's outputs
+    #[command(after_help = AFTER_HELP)]
+    Run(RunArguments),
+    /// List the recipes in pipeline/recipes, or in the directory $VP_RECIPES
+    Recipes,
+}
+
+#[derive(Debug, Args)]
+pub struct RunArguments {
+    /// A video or audio file that ffmpeg can read
+    pub video: PathBuf,
+    /// A name from `vp-transcode recipes`, or a YAML file
+    #[arg(short, long, value_name = "NAME|FILE", default_value = DEFAULT_RECIPE)]
+    pub recipe: String,
+    /// A new or empty directory for the outputs [default: VIDEO-RECIPE]
+    #[arg(long, value_name = "DIR")]
+    pub output: Option<PathBuf>,
+    /// Only print the plan and the ffmpeg commands
+    #[arg(long)]
+    pub dry_run: bool,
+    /// How many tasks run at a time [default: the number of cores]
+    #[arg(long, value_name = "N")]
+    pub cores: Option<NonZeroUsize>,
+    #[command(flatten)]
+    pub edits: EditArguments,
+}
+
+/// Returns the definition of all commands and flags.
+pub fn command() -> clap::Command {
+    Arguments::command()
+}

@@ -1,0 +1,86 @@
+//! The error of planning and of tasks.
+
+use std::io;
+
+use vp_jobs::plan::NoUpload;
+use vp_jobs::tasks::TaskState;
+use vp_media::{BadVideo, MediaError};
+
+/// Why work has ended without a result. The variant decides whether it is tried again.
+#[derive(Debug, thiserror::Error)]
+pub enum Failure {
+    /// The video cannot be transcoded this way.
+    #[error(transparent)]
+    Bad(#[from] BadVideo),
+    #[error("The job was cancelled.")]
+    Cancelled,
+    /// ffmpeg has crashed, most likely because of the video.
+    #[error("{0}")]
+    Crashed(String),
+    /// ffmpeg was killed, or the machine lacks memory or disk space.
+    #[error("{0}")]
+    Exhausted(String),
+    /// The store is unavailable.
+    #[error("{0}")]
+    Interrupted(String),
+    /// A record is missing or damaged, or vp has a bug.
+    #[error("{0}")]
+    Broken(String),
+}
+
+impl Failure {
+    /// `sentence` is shown to the person who submitted the video.
+    pub(crate) fn bad_video(sentence: impl Into<String>) -> Self {
+        Self::Bad(BadVideo(sentence.into()))
+    }
+
+    pub(crate) fn missing(what: &str) -> Self {
+        Self::Broken(format!("{what} is missing"))
+    }
+
+    /// The state that a task reports when it ends with this failure.
+    pub fn task_state(&self) -> TaskState {
+        match self {
+            Self::Bad(_) => TaskState::Failed,
+            Self::Cancelled => TaskState::Cancelled,
+            Self::Crashed(_) => TaskState::Crashed,
+            Self::Exhausted(_) => TaskState::Exhausted,
+            Self::Interrupted(_) => TaskState::Interrupted,
+            Self::Broken(_) => TaskState::Broken,
+        }
+    }
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        // A `ReadAt` that reads from the store wraps its failures in I/O errors.
+        error.downcast().unwrap_or_else(|error| Self::Exhausted(format!("local disk: {error}")))
+    }
+}
+
+impl From<MediaError> for Failure {
+    fn from(error: MediaError) -> Self {
+        match error {
+            MediaError::Io(error) => error.into(),
+            MediaError::Bad(error) => error.into(),
+        }
+    }
+}
+
+impl From<NoUpload> for Failure {
+    fn from(error: NoUpload) -> Self {
+        Self::Broken(error.to_string())
+    }
+}
+
+impl From<serde_json::Error> for Failure {
+    fn from(error: serde_json::Error) -> Self {
+        Self::Broken(error.to_string())
+    }
+}
+
+impl From<tokio::task::JoinError> for Failure {
+    fn from(error: tokio::task::JoinError) -> Self {
+        Self::Broken(error.to_string())
+    }
+}

@@ -1,0 +1,254 @@
+//! Schedules the tasks of a job on this machine, by the rules of `pipeline/driver`.
+//!
+//! ```text
+//! measurements ──> chunks ──> assemble ──> the stages that outcomes add ──> finished
+//!      │             │         │    ^
+//!      └───failed────┴─────────┴─> unchunked
+//! ```
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::num::NonZeroUsize;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{slice, thread};
+
+use futures::{StreamExt, stream};
+use vp_jobs::records::Submitted;
+use vp_jobs::tasks::{Finished, Outcome, Progress, Request, Task, TaskState};
+use vp_jobs::{Plan, Recipe, hash, keys};
+
+use super::directory_store::DirectoryStore;
+use crate::failure::Failure;
+use crate::planning::{Job, Settings};
+use crate::transcoder::Transcoder;
+
+const OWNER: &str = keys::SHARED;
+/// ffmpeg prints its progress this often.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A task has ended without a result.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{task}: {reason}")]
+pub struct TaskFailure {
+    pub task: String,
+    pub state: TaskState,
+    pub reason: String,
+}
+
+/// What a runner tells its observer.
+#[derive(Clone, Copy, Debug)]
+pub enum Event<'a> {
+    /// These tasks now run side by side.
+    StageStarted(&'a [Task]),
+    /// This share of the current stage is done, from 0 to 1.
+    Progress(f64),
+    /// A task has failed, and runs again.
+    Retry(&'a TaskFailure),
+    /// The chunks are discarded, and one task transcodes the entire file.
+    Fallback(&'a TaskFailure),
+}
+
+/// Plans and runs jobs. Dropping one of its futures kills the ffmpegs that it has started.
+pub struct Runner {
+    pub transcoder: Transcoder,
+    pub store: Arc<DirectoryStore>,
+    /// How many tasks run at a time. The outputs do not depend on it.
+    pub cores: NonZeroUsize,
+    observer: Box<dyn Fn(Event<'_>)>,
+}
+
+impl Runner {
+    /// Creates a runner that uses all cores, and keeps its objects in the existing `directory`.
+    pub fn new(directory: &Path, observer: impl Fn(Event<'_>) + 'static) -> Self {
+        let store = Arc::new(DirectoryStore::new(directory));
+        let transcoder = Transcoder::new(store.clone());
+        Self {
+            transcoder: Transcoder { progress_interval: PROGRESS_INTERVAL, ..transcoder },
+            store,
+            cores: thread::available_parallelism().unwrap_or(NonZeroUsize::MIN),
+            observer: Box::new(observer),
+        }
+    }
+
+    /// Stores a PNG, and returns the hash by which edits name it as their watermark.
+    ///
+    /// # Errors
+    /// The directory cannot be written.
+    pub async fn add_watermark(&self, png: Vec<u8>) -> Result<String, Failure> {
+        let sha256 = hash::digest(&png);
+        self.transcoder.store.write(&keys::watermark(OWNER, &sha256), png).await?;
+        Ok(sha256)
+    }
+
+    /// Registers and plans a new job. The video is read in place, so it must not change.
+    ///
+    /// # Errors
+    /// The video cannot be read, or cannot be transcoded with this recipe and these edits.
+    pub async fn plan(
+        &self,
+        video: &Path,
+        recipe: Recipe,
+        edits_json: Option<String>,
+        settings: Settings,
+    ) -> Result<Job, Failure> {
+        let upload = self.store.link_upload(video, OWNER)?;
+        let submitted = Submitted::from_upload(upload, &recipe.name, edits_json);
+        let submitted = self.transcoder.register(submitted).await?;
+        Box::pin(self.transcoder.plan_job(&submitted, recipe, settings)).await
+    }
+
+    /// Runs all tasks of a job. [`DirectoryStore::path`] finds the outputs by their keys.
+    ///
+    /// # Errors
+    /// A task has failed, and neither retries nor the fallback have helped.
+    pub async fn run(&self, job: &Job) -> Result<Finished, TaskFailure> {
+        if !job.tasks.chunks.is_empty() {
+            match self.run_chunked(job).await {
+                Err(failure) if allows_fallback(job, &failure) => {
+                    (self.observer)(Event::Fallback(&failure))
+                }
+                result => return result,
+            }
+        }
+        self.run_unchunked(job).await
+    }
+
+    /// Runs a job in chunks, without a fallback.
+    pub async fn run_chunked(&self, job: &Job) -> Result<Finished, TaskFailure> {
+        for stage in job.tasks.measurements.iter().chain([&job.tasks.chunks]) {
+            self.run_stage(&job.plan, stage).await?;
+        }
+        self.assemble(&job.plan).await
+    }
+
+    /// Runs a job with one task for the entire file, even if it has chunks.
+    pub async fn run_unchunked(&self, job: &Job) -> Result<Finished, TaskFailure> {
+        let stage = slice::from_ref(&job.tasks.unchunked);
+        tokio::select! {
+            outcomes = self.run_stage(&job.plan, stage) => outcomes?,
+            never = self.forward_progress(&job.plan) => match never {},
+        };
+        self.assemble(&job.plan).await
+    }
+
+    async fn forward_progress(&self, plan: &Plan) -> Infallible {
+        let key = keys::progress(&plan.job);
+        loop {
+            tokio::time::sleep(PROGRESS_INTERVAL).await;
+            if let Ok(Some(Progress { progress })) = self.transcoder.store.read_json(&key).await {
+                (self.observer)(Event::Progress(progress));
+            }
+        }
+    }
+
+    /// Runs `assemble`, and all stages that follow from it. If only the captions fail, the other
+    /// outputs are returned with a warning.
+    pub async fn assemble(&self, plan: &Plan) -> Result<Finished, TaskFailure> {
+        let mut stages = VecDeque::from([vec![Task::assemble()]]);
+        let mut finished = Finished::default();
+        while let Some(stage) = stages.pop_front() {
+            let outcomes = match self.run_stage(plan, &stage).await {
+                Ok(outcomes) => outcomes,
+                Err(failure) if finished.outputs.is_empty() => return Err(failure),
+                Err(failure) => {
+                    let reason = Some(format!("There are no captions. {}", failure.reason));
+                    return Ok(merge(finished, Finished { reason, ..Finished::default() }));
+                }
+            };
+            for outcome in outcomes {
+                stages.extend(outcome.stages);
+                finished = merge(finished, outcome.finished.unwrap_or_default());
+            }
+        }
+        Ok(finished)
+    }
+
+    /// Runs independent tasks on all cores. The first task that fails for good stops the others.
+    pub async fn run_stage(
+        &self,
+        plan: &Plan,
+        tasks: &[Task],
+    ) -> Result<Vec<Outcome>, TaskFailure> {
+        (self.observer)(Event::StageStarted(tasks));
+        let total_cost_s: f64 = tasks.iter().map(|task| task.cost_s).sum();
+        let mut results = stream::iter(tasks)
+            .map(async |task| (task, self.run_task(plan, task).await))
+            .buffer_unordered(self.cores.get());
+
+        let mut outcomes = Vec::new();
+        let mut done_cost_s = 0.0;
+        while let Some((task, result)) = results.next().await {
+            outcomes.push(result?);
+            done_cost_s += task.cost_s;
+            (self.observer)(Event::Progress(done_cost_s / total_cost_s));
+        }
+        Ok(outcomes)
+    }
+
+    /// Runs a task until it is done, or has failed too often in the same way.
+    pub async fn run_task(&self, plan: &Plan, task: &Task) -> Result<Outcome, TaskFailure> {
+        let fail = |state, reason| TaskFailure { task: task.name.clone(), state, reason };
+        let request = build_request(plan, task)
+            .map_err(|error| fail(TaskState::Broken, error.to_string()))?;
+
+        let mut failed_states = Vec::new();
+        loop {
+            let outcome = self.transcoder.run(&request).await;
+            if outcome.state == TaskState::Done {
+                return Ok(outcome);
+            }
+
+            let failure = fail(outcome.state, outcome.reason.unwrap_or_default());
+            failed_states.push(failure.state);
+            let attempts = failed_states.iter().filter(|state| **state == failure.state).count();
+            if attempts >= max_attempts(failure.state) {
+                return Err(failure);
+            }
+            (self.observer)(Event::Retry(&failure));
+        }
+    }
+}
+
+/// The request passes through JSON as on its way to a worker, because parsing can change the last
+/// bit of a floating-point number, and the outputs must equal those of a cluster.
+fn build_request(plan: &Plan, task: &Task) -> serde_json::Result<Request> {
+    let request =
+        Request { plan: plan.clone(), task: task.clone(), nice: 0, dropped_renditions: 0 };
+    serde_json::from_slice(&serde_json::to_vec(&request)?)
+}
+
+/// These are the driver's limits, except that a directory has no outages to wait for.
+fn max_attempts(state: TaskState) -> usize {
+    match state {
+        TaskState::Crashed => 2,
+        TaskState::Broken => 3,
+        TaskState::Exhausted => 6,
+        TaskState::Done | TaskState::Failed | TaskState::Cancelled | TaskState::Interrupted => 1,
+    }
+}
+
+/// Decides whether the unchunked task may succeed where the chunks have not. It needs no less
+/// memory or disk space than a chunk, so it is no remedy for an exhausted machine.
+fn allows_fallback(job: &Job, failure: &TaskFailure) -> bool {
+    let mut chunk_tasks = job.tasks.measurements.iter().flatten().chain(&job.tasks.chunks);
+    let is_chunk = chunk_tasks.any(|task| task.name == failure.task);
+    let is_assemble = failure.task == job.tasks.assemble.name;
+    match failure.state {
+        TaskState::Failed | TaskState::Broken => is_chunk || is_assemble,
+        TaskState::Crashed => is_chunk,
+        _ => false,
+    }
+}
+
+/// Adds the outputs and the warning of a later stage to those of the earlier ones.
+fn merge(earlier: Finished, later: Finished) -> Finished {
+    let warnings = earlier.reason.into_iter().chain(later.reason);
+    Finished {
+        reason: warnings.reduce(|first, second| format!("{first} {second}")),
+        outputs: [earlier.outputs, later.outputs].concat(),
+        video: earlier.video.or(later.video),
+        audio: earlier.audio.or(later.audio),
+    }
+}

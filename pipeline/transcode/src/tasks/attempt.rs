@@ -1,0 +1,187 @@
+//! What all kinds of tasks share: how they fetch their input, and store artifacts and reports.
+
+use std::cell::Cell;
+use std::fs;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::{Stream, StreamExt, TryStreamExt, stream};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use vp_jobs::tasks::Request;
+use vp_jobs::{JobId, Plan, keys};
+use vp_media::container::Slice;
+use vp_media::encode::command::Commands;
+use vp_media::encode::files::{INPUT, WATERMARK};
+use vp_media::model::renditions::Renditions;
+use vp_media::model::source::Source;
+use vp_media::model::task::{Extent, Input};
+use vp_media::package::collect::{Artifact, Collector};
+use vp_media::package::report::Report;
+
+use crate::failure::Failure;
+use crate::store::{CONCURRENT_REQUESTS, Store};
+use crate::tools::Tools;
+use crate::transcoder::Transcoder;
+use crate::upload::{self, UploadReader};
+
+/// Reports are small, so reading them is limited by latency and not by bandwidth.
+const CONCURRENT_REPORTS: usize = 32;
+
+/// One run of a task.
+pub struct Attempt<'a> {
+    pub transcoder: &'a Transcoder,
+    pub store: &'a Arc<dyn Store>,
+    pub plan: &'a Plan,
+    pub job: &'a JobId,
+    /// The name of its report, which is also in the names of its artifacts.
+    pub name: &'a str,
+    pub tools: Tools,
+    upload_bytes: Cell<u64>,
+}
+
+impl<'a> Attempt<'a> {
+    pub fn new(transcoder: &'a Transcoder, request: &'a Request) -> Result<Self, Failure> {
+        let Request { plan, task, nice, dropped_renditions } = request;
+        Ok(Self {
+            transcoder,
+            store: &transcoder.store,
+            plan,
+            job: &plan.job,
+            // A report under the task's name would claim that a live segment has all renditions.
+            name: if *dropped_renditions > 0 { "reduced" } else { &task.name },
+            tools: Tools { nice: *nice, ..Tools::new(plan.spec.limits)? },
+            upload_bytes: Cell::new(0),
+        })
+    }
+
+    /// How many bytes it has read from the uploaded object, and not from Kafka's blocks.
+    pub fn upload_bytes(&self) -> u64 {
+        self.upload_bytes.get()
+    }
+
+    /// The source as it was probed for the plan.
+    pub fn source(&self) -> Result<&'a Source, Failure> {
+        self.plan.spec.source.as_ref().ok_or_else(|| Failure::missing("the plan's source"))
+    }
+
+    /// The renditions that the recipe makes of [`Self::source`].
+    pub fn renditions(&self) -> Result<Renditions, Failure> {
+        Ok(Renditions::new(&self.plan.spec.recipe, self.source()?)?)
+    }
+
+    /// The builder of ffmpeg's arguments.
+    pub fn commands(&'a self, source: &'a Source, renditions: &'a Renditions) -> Commands<'a> {
+        Commands { source, renditions, limits: &self.tools.limits }
+    }
+
+    /// The reader of the files that these commands make ffmpeg write.
+    pub fn collector(&'a self, commands: &Commands<'a>) -> Collector<'a> {
+        Collector::new(commands.source, commands.renditions, &self.tools.scratch, self.name)
+    }
+
+    /// Writes a chunk's input file: a container header, followed by byte ranges of the upload.
+    pub async fn fetch_chunk(&self, input: &Input) -> Result<(), Failure> {
+        let mut slice = Slice { header: Vec::new(), ranges: input.ranges.clone() };
+        if !input.header.is_empty() {
+            let key = keys::headers(self.job);
+            slice.header = self.store.get_range(&key, input.header.clone()).await?.into();
+        }
+        self.fetch_slice(&slice, INPUT).await
+    }
+
+    /// Makes the entire upload readable in the scratch directory, and returns its name there.
+    pub async fn fetch_upload(&self) -> Result<String, Failure> {
+        let object = &self.plan.upload()?.object;
+        let name = upload::choose_file_name(&object.key);
+        let reader = UploadReader::new(self.store, object);
+        if !reader.try_link(&self.tools.scratch, &name)? {
+            self.fetch_slice(&reader.full_slice(), &name).await?;
+        }
+        Ok(name)
+    }
+
+    async fn fetch_slice(&self, slice: &Slice, name: &str) -> Result<(), Failure> {
+        let path = self.tools.scratch.path(name);
+        self.upload_bytes.set(upload::fetch_slice(self.store, self.plan, slice, &path).await?);
+        Ok(())
+    }
+
+    /// Copies the watermark into the scratch directory, if the job has one.
+    pub async fn fetch_watermark(&self) -> Result<(), Failure> {
+        if self.plan.spec.recipe.edits.watermark.is_some() {
+            self.fetch_artifact(WATERMARK).await?;
+        }
+        Ok(())
+    }
+
+    /// Copies a small artifact into the scratch directory.
+    pub async fn fetch_artifact(&self, name: &str) -> Result<(), Failure> {
+        let bytes = self.store.require(&keys::artifact(self.job, name)).await?;
+        Ok(fs::write(self.tools.scratch.path(name), bytes)?)
+    }
+
+    /// Reads, in order, the entire artifacts to which these extents belong.
+    pub fn read_artifacts(
+        &'a self,
+        extents: impl IntoIterator<Item = &'a Extent>,
+    ) -> impl Stream<Item = Result<Bytes, Failure>> {
+        stream::iter(extents).map(|extent| self.read_artifact(extent)).buffered(CONCURRENT_REQUESTS)
+    }
+
+    async fn read_artifact(&self, extent: &Extent) -> Result<Bytes, Failure> {
+        let bytes = self.store.require(&keys::artifact(self.job, &extent.artifact)).await?;
+        if bytes.len() as u64 != extent.artifact_bytes {
+            return Err(Failure::bad_video(
+                "Two versions of ffmpeg have transcoded the same part. Try the job again.",
+            ));
+        }
+        Ok(bytes)
+    }
+
+    /// Reads the report of a task. Returns `None` if that is not done.
+    pub async fn find_report<T: DeserializeOwned>(&self, task: &str) -> Result<Option<T>, Failure> {
+        self.store.read_json(&keys::report(self.job, task)).await
+    }
+
+    /// Reads the report of a task that must be done.
+    pub async fn read_report<T: DeserializeOwned>(&self, task: &str) -> Result<T, Failure> {
+        self.store.require_json(&keys::report(self.job, task)).await
+    }
+
+    pub async fn read_reports<T: DeserializeOwned>(
+        &self,
+        tasks: impl IntoIterator<Item = String>,
+    ) -> Result<Vec<T>, Failure> {
+        let read = async |task: String| self.read_report(&task).await;
+        stream::iter(tasks).map(read).buffered(CONCURRENT_REPORTS).try_collect().await
+    }
+
+    /// Stores what ffmpeg has written, and then the report that describes it.
+    pub async fn store_results(
+        &self,
+        report: &Report,
+        artifacts: &[Artifact],
+    ) -> Result<(), Failure> {
+        let writes = stream::iter(artifacts).map(async |artifact| {
+            let bytes = self.tools.scratch.read_artifact(artifact)?;
+            self.store.write(&keys::artifact(self.job, &artifact.name), bytes).await
+        });
+        writes.buffer_unordered(CONCURRENT_REQUESTS).try_collect::<()>().await?;
+        self.store_report(report).await
+    }
+
+    /// Stores the report, which marks this task as done.
+    pub async fn store_report(&self, report: &impl Serialize) -> Result<(), Failure> {
+        self.store.write_json(&keys::report(self.job, self.name), report).await?;
+
+        // A duplicate of a task can outlive its job. `publish` deletes the job's marker before its
+        // intermediate files, so either `publish` or this task deletes what was just written.
+        let is_closed = self.store.list(&keys::open(self.job)).await?.is_empty();
+        if is_closed {
+            self.store.delete_all(&keys::work(self.job)).await?;
+            return Err(Failure::Cancelled);
+        }
+        Ok(())
+    }
+}

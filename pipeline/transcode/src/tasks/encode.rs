@@ -1,0 +1,206 @@
+//! The tasks that encode an upload: a chunk of its video, a chunk of its audio, or all of it.
+
+use std::cell::Cell;
+use std::convert::Infallible;
+
+use serde::Deserialize;
+use vp_jobs::keys;
+use vp_jobs::tasks::Progress;
+use vp_media::encode::command::Commands;
+use vp_media::encode::loudness::Gain;
+use vp_media::model::renditions::{Renditions, enlarge};
+use vp_media::model::source::Source;
+use vp_media::model::task::{AudioChunk, LOUDNESS_PASSES, VideoChunk};
+use vp_media::model::time::to_f64;
+use vp_media::package::bitrate::{MAX_CORRECTIONS, lower_caps};
+use vp_media::package::collect::{Artifact, Collected};
+use vp_media::package::report::{BoundaryFrames, Report};
+use vp_media::probe::list_frame_times;
+
+use super::attempt::Attempt;
+use super::loudness::{self, Normalization};
+use crate::failure::Failure;
+use crate::probe::{self, Scan};
+use crate::tools::{Exit, Position};
+
+pub async fn encode_video_chunk(attempt: &Attempt<'_>, chunk: &VideoChunk) -> Result<(), Failure> {
+    let source = attempt.source()?;
+    let renditions = attempt.renditions()?;
+    let commands = attempt.commands(source, &renditions);
+    let Some(track) = &source.video_track else {
+        return Err(Failure::bad_video("The file has no video track."));
+    };
+    attempt.fetch_watermark().await?;
+    attempt.fetch_chunk(&chunk.input).await?;
+
+    let encode = async |commands: &Commands<'_>| {
+        attempt.tools.run_ffmpeg(commands.encode_video_chunk(track, chunk)).await
+    };
+    let exit = encode(&commands).await?;
+    // All chunks must have one resolution, so only the unchunked task can choose a higher one.
+    if find_larger_source(attempt, source, &exit).is_some() {
+        return Err(Failure::bad_video("The picture grows midway."));
+    }
+
+    let collect = || attempt.collector(&commands).collect_video_chunk(track, chunk);
+    let (report, artifacts) = enforce_bitrates(&commands, encode, collect).await?;
+    attempt.store_results(&report, &artifacts).await?;
+
+    // The report is stored first, so that the later one of two neighbours always sees the other.
+    check_boundaries(attempt, chunk, report.boundaries).await
+}
+
+/// Checks that a chunk and its finished neighbours have decoded the same frames where they meet.
+async fn check_boundaries(
+    attempt: &Attempt<'_>,
+    chunk: &VideoChunk,
+    own: Option<BoundaryFrames>,
+) -> Result<(), Failure> {
+    #[derive(Deserialize)]
+    struct PartialReport {
+        boundaries: Option<BoundaryFrames>,
+    }
+
+    let read = async |number: Option<u32>| -> Result<_, Failure> {
+        let Some(number) = number else { return Ok(None) };
+        let report = attempt.find_report::<PartialReport>(&VideoChunk::task_name(number)).await?;
+        Ok(report.and_then(|report| report.boundaries))
+    };
+    let previous_number = chunk.number.checked_sub(1);
+    let next_number = (!chunk.is_last).then_some(chunk.number + 1);
+    let (previous, next) = tokio::try_join!(read(previous_number), read(next_number))?;
+
+    let boundaries: Vec<_> = [previous, own, next].into_iter().flatten().collect();
+    for pair in boundaries.windows(2) {
+        pair[0].check(&pair[1])?;
+    }
+    Ok(())
+}
+
+pub async fn encode_audio_chunk(attempt: &Attempt<'_>, chunk: &AudioChunk) -> Result<(), Failure> {
+    let renditions = attempt.renditions()?;
+    let commands = attempt.commands(attempt.source()?, &renditions);
+    let gains = loudness::read_gains(attempt, &renditions, LOUDNESS_PASSES).await?;
+    attempt.fetch_chunk(&chunk.input).await?;
+
+    let arguments = |gains: &[Gain]| commands.encode_audio_chunk(chunk, gains);
+    let Normalization { loudness, .. } =
+        loudness::encode_within_peak(attempt, &commands, Some(chunk), gains, arguments).await?;
+
+    let (report, artifacts) = attempt.collector(&commands).collect_audio_chunk(chunk)?;
+    attempt.store_results(&Report { loudness, ..report }, &artifacts).await
+}
+
+/// Encodes the entire file with one ffmpeg. This is the last resort for a difficult file, so it
+/// starts over with fewer tracks if ffmpeg fails, or with a higher resolution if the frames grow.
+pub async fn encode_unchunked(attempt: &Attempt<'_>) -> Result<(), Failure> {
+    let file = attempt.fetch_upload().await?;
+    attempt.fetch_watermark().await?;
+    let mut source = probe_and_trim(attempt, &file).await?;
+
+    loop {
+        let renditions = Renditions::new(&attempt.plan.spec.recipe, &source)?;
+        attempt.tools.limits.check(&source, &renditions)?;
+        let commands = attempt.commands(&source, &renditions);
+        if let Some(arguments) = commands.extract_amr(&file) {
+            attempt.tools.run_ffmpeg(arguments).await?;
+        }
+
+        let normalization = match loudness::measure_unchunked(attempt, &commands, &file).await {
+            Ok(normalization) => normalization,
+            Err(Failure::Bad(_)) if source.drop_extra_tracks() => continue,
+            Err(failure) => return Err(failure),
+        };
+
+        let encode = async |commands: &Commands<'_>| {
+            let arguments = commands.encode_unchunked(&file, &normalization.gains);
+            run_with_progress(attempt, commands.source, arguments).await
+        };
+        let exit = encode(&commands).await?;
+        match exit.check() {
+            Ok(()) => {}
+            Err(_) if source.drop_extra_tracks() => continue,
+            Err(reason) => return Err(reason.into()),
+        }
+        if let Some(larger) = find_larger_source(attempt, &source, &exit) {
+            source = larger;
+            continue;
+        }
+
+        let collect = || attempt.collector(&commands).collect_unchunked();
+        let (report, artifacts) = enforce_bitrates(&commands, encode, collect).await?;
+        let report = Report { loudness: normalization.loudness, ..report };
+        return attempt.store_results(&report, &artifacts).await;
+    }
+}
+
+/// Probes the file again, because the plan may have no source, or one from a wrong index.
+async fn probe_and_trim(attempt: &Attempt<'_>, file: &str) -> Result<Source, Failure> {
+    let Scan { mut source, header, packets } = probe::scan(&attempt.tools, file).await?;
+    let edits = &attempt.plan.spec.recipe.edits;
+    if edits.has_trim() {
+        source.apply_trim(edits, &list_frame_times(&header, &packets, &source))?;
+    }
+    Ok(source)
+}
+
+/// Returns a corrected source if ffmpeg has met frames that deserve larger renditions.
+fn find_larger_source(attempt: &Attempt<'_>, source: &Source, exit: &Exit) -> Option<Source> {
+    enlarge(&attempt.plan.spec.recipe, source, exit.largest_frame?)
+}
+
+/// Collects what ffmpeg has written. While a rendition exceeds its bitrate limit, `encode` runs
+/// again with a lower cap.
+async fn enforce_bitrates(
+    planned: &Commands<'_>,
+    encode: impl AsyncFn(&Commands<'_>) -> Result<Exit, Failure>,
+    collect: impl Fn() -> Collected,
+) -> Result<(Report, Vec<Artifact>), Failure> {
+    let mut capped = planned.renditions.clone();
+    for _ in 0..MAX_CORRECTIONS {
+        let (report, artifacts) = collect()?;
+        match lower_caps(planned.source, planned.renditions, &capped, &report) {
+            Some(lowered) => capped = lowered,
+            None => return Ok((report, artifacts)),
+        }
+        encode(&Commands { renditions: &capped, ..*planned }).await?.check()?;
+    }
+    Ok(collect()?)
+}
+
+/// Runs ffmpeg, and keeps the job's progress record up to date. The caller must check the exit.
+async fn run_with_progress(
+    attempt: &Attempt<'_>,
+    source: &Source,
+    arguments: Vec<String>,
+) -> Result<Exit, Failure> {
+    let position = Cell::default();
+    tokio::select! {
+        exit = attempt.tools.run_ffmpeg_unchecked(arguments, &position) => exit,
+        never = report_progress(attempt, source, &position) => match never {},
+    }
+}
+
+async fn report_progress(
+    attempt: &Attempt<'_>,
+    source: &Source,
+    position: &Cell<Position>,
+) -> Infallible {
+    loop {
+        tokio::time::sleep(attempt.transcoder.progress_interval).await;
+        let record = Progress { progress: estimate_progress(source, position.get()).min(1.0) };
+        // A failed write is ignored, because the next one may succeed.
+        let _ = attempt.store.write_json(&keys::progress(attempt.job), &record).await;
+    }
+}
+
+fn estimate_progress(source: &Source, position: Position) -> f64 {
+    match &source.video_track {
+        Some(track) if position.frames > 0 => {
+            // ffmpeg also counts the frames before the start of a trim.
+            let skipped_frames = source.skipped_s() * to_f64(track.timing.rate);
+            position.frames as f64 / (skipped_frames + track.timing.frames as f64)
+        }
+        _ => position.seconds / source.duration_s,
+    }
+}

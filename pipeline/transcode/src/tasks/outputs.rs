@@ -1,0 +1,257 @@
+//! The tasks that join the artifacts of all other tasks into a job's output files.
+//!
+//! ```text
+//! assemble ─┬─ small files ───────────────────────────────────────> finished
+//!           └─ large files ─> a task for each part ─> complete ───> finished
+//! ```
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::Write;
+
+use futures::TryStreamExt;
+use serde::{Deserialize, Serialize};
+use vp_jobs::records::{AudioSummary, Output, VideoSummary};
+use vp_jobs::tasks::{ASSEMBLE_TASK, Finished, Outcome, Task, Tasks};
+use vp_jobs::{hash, keys};
+use vp_media::encode::command::tile_sheets;
+use vp_media::encode::files::{INPUT, sheet_file};
+use vp_media::model::renditions::Renditions;
+use vp_media::model::source::Source;
+use vp_media::model::stills::Purpose;
+use vp_media::model::task::{CaptionStep, Extent, Part, UNCHUNKED_TASK, Work};
+use vp_media::package::assemble::{self, Sheets, Speech};
+use vp_media::package::file::File;
+use vp_media::package::report::Report;
+use vp_media::package::stills::choose_poster;
+
+use super::attempt::Attempt;
+use super::live;
+use crate::failure::Failure;
+use crate::task_list::create_caption_task;
+
+/// This estimate is high because a machine's first caption task also fetches the model.
+const CAPTION_SPLIT_COST_S: f64 = 20.0;
+
+#[derive(Serialize, Deserialize)]
+pub struct AssembleReport {
+    /// The outputs that are written in parts have no hashes yet.
+    finished: Finished,
+    /// The parts that remain to be written.
+    parts: Vec<Part>,
+    /// The audio from which captions are to be made.
+    pub speech: Option<Speech>,
+}
+
+impl AssembleReport {
+    /// Says what comes next: the parts, or else the end of the job, perhaps followed by captions.
+    fn into_outcome(self) -> Outcome {
+        if !self.parts.is_empty() {
+            let create = |part| Task::new(&name_part_task(&part), 0.0, Work::Part(part));
+            let parts = self.parts.into_iter().map(create).collect();
+            let complete = Task::new("complete", 0.0, Work::Complete);
+            return Outcome { stages: vec![parts, vec![complete]], ..Outcome::default() };
+        }
+
+        let mut stages = Vec::new();
+        if self.speech.is_some() {
+            stages.push(vec![create_caption_task(CaptionStep::Split, CAPTION_SPLIT_COST_S)]);
+        }
+        Outcome { finished: Some(self.finished), stages, ..Outcome::default() }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct PartReport {
+    etag: String,
+    sha256: String,
+}
+
+fn name_part_task(part: &Part) -> String {
+    format!("part-{}-{:05}", part.file, part.index)
+}
+
+/// Writes the small outputs, and divides the large ones into parts.
+pub async fn assemble(attempt: &Attempt<'_>) -> Result<Outcome, Failure> {
+    if let Some(report) = attempt.find_report::<AssembleReport>(ASSEMBLE_TASK).await? {
+        return Ok(report.into_outcome());
+    }
+
+    let report = if attempt.plan.broadcast().is_some() {
+        let broadcast = live::read_ended_broadcast(attempt).await?;
+        let unfinished = live::find_unfinished_tasks(attempt, &broadcast).await?;
+        if !unfinished.is_empty() {
+            let stages = vec![unfinished, vec![Task::assemble()]];
+            return Ok(Outcome { stages, ..Outcome::default() });
+        }
+
+        let reports = attempt.read_reports(broadcast.task_names).await?;
+        write_outputs(attempt, &broadcast.source, &broadcast.renditions, &reports).await?
+    } else {
+        assemble_upload(attempt).await?
+    };
+
+    // All parts must go to the same multipart uploads, so the first attempt's report counts.
+    let key = keys::report(attempt.job, ASSEMBLE_TASK);
+    Ok(attempt.store.get_or_insert(&key, report).await?.into_outcome())
+}
+
+async fn assemble_upload(attempt: &Attempt<'_>) -> Result<AssembleReport, Failure> {
+    let reports = match attempt.find_report::<Report>(UNCHUNKED_TASK).await? {
+        Some(report) => vec![report],
+        None => {
+            let tasks: Tasks = attempt.store.require_json(&keys::tasks(attempt.job)).await?;
+            attempt.read_reports(tasks.chunks.into_iter().map(|task| task.name)).await?
+        }
+    };
+
+    // The unchunked task probes the file itself, and its source replaces that of the plan.
+    let source = match reports.first().and_then(|report| report.source.as_ref()) {
+        Some(source) => source,
+        None => attempt.source()?,
+    };
+    let renditions = Renditions::new(&attempt.plan.spec.recipe, source)?;
+    write_outputs(attempt, source, &renditions, &reports).await
+}
+
+async fn write_outputs(
+    attempt: &Attempt<'_>,
+    source: &Source,
+    renditions: &Renditions,
+    reports: &[Report],
+) -> Result<AssembleReport, Failure> {
+    let assembly = assemble::assemble(source, renditions, reports)?;
+    attempt.tools.limits.check_output(assembly.files.iter().map(File::bytes).sum())?;
+
+    let mut outputs = Vec::new();
+    let mut parts = Vec::new();
+    for sheets in &assembly.sheets {
+        encode_sheets(attempt, sheets).await?;
+        for number in 0..sheets.stills.sheets() {
+            let jpeg = fs::read(attempt.tools.scratch.path(&sheet_file(number)))?;
+            let file = File::from_bytes(sheets.stills.sheet_name(&sheets.name, number), jpeg);
+            outputs.push(write_or_split(attempt, &file, &mut parts).await?);
+        }
+    }
+    for file in &assembly.files {
+        outputs.push(write_or_split(attempt, file, &mut parts).await?);
+    }
+    outputs.sort_by(|left, right| left.name.cmp(&right.name));
+
+    let frames = assembly.frames;
+    let duration_s = (source.video_duration_s() * 1e6).round() / 1e6;
+    let warning = assembly.warnings.join(" ");
+    let finished = Finished {
+        reason: (!warning.is_empty()).then_some(warning),
+        outputs,
+        video: (frames > 0).then_some(VideoSummary { frames, duration_s }),
+        audio: (!renditions.audios.is_empty()).then_some(AudioSummary { duration_s }),
+    };
+    Ok(AssembleReport { finished, parts, speech: assembly.speech })
+}
+
+/// Turns raw frames into JPEGs in the scratch directory: a poster, or sheets of tiles.
+async fn encode_sheets(attempt: &Attempt<'_>, sheets: &Sheets) -> Result<(), Failure> {
+    let mut input = fs::File::create(attempt.tools.scratch.path(INPUT))?;
+    let mut frames = attempt.read_artifacts(&sheets.artifacts);
+    if sheets.stills.purpose == Purpose::Poster {
+        let candidates: Vec<_> = frames.try_collect().await?;
+        input.write_all(&candidates[choose_poster(&candidates)])?;
+    } else {
+        while let Some(frame) = frames.try_next().await? {
+            input.write_all(&frame)?;
+        }
+    }
+
+    attempt.tools.run_ffmpeg(tile_sheets(&sheets.stills)).await?;
+    Ok(())
+}
+
+/// Writes a small file. For a large one it begins a multipart upload, and adds to `parts`.
+async fn write_or_split(
+    attempt: &Attempt<'_>,
+    file: &File,
+    parts: &mut Vec<Part>,
+) -> Result<Output, Failure> {
+    if file.bytes() <= attempt.transcoder.part_bytes {
+        return write_small_file(attempt, file).await;
+    }
+
+    // The header becomes an artifact, so that parts consist of nothing but extents of artifacts.
+    let header_name = format!("header-{}", file.name);
+    attempt.store.write(&keys::artifact(attempt.job, &header_name), file.header.clone()).await?;
+
+    let output = describe_without_hash(attempt, file);
+    let upload_id = attempt.store.begin_multipart(&output.key, file.content_type()).await?;
+    let (part_bytes, extents_by_part) =
+        file.split_into_parts(&header_name, attempt.transcoder.part_bytes);
+    for (index, extents) in (0..).zip(extents_by_part) {
+        parts.push(Part { file: file.name.clone(), upload_id: upload_id.clone(), index, extents });
+    }
+    Ok(Output { part_bytes: Some(part_bytes), ..output })
+}
+
+pub async fn write_small_file(attempt: &Attempt<'_>, file: &File) -> Result<Output, Failure> {
+    let mut body = file.header.clone();
+    body.extend(join_extents(attempt, &file.extents).await?);
+
+    let output = Output { sha256: hash::digest(&body), ..describe_without_hash(attempt, file) };
+    attempt.store.put(&output.key, body.into(), file.content_type()).await?;
+    Ok(output)
+}
+
+fn describe_without_hash(attempt: &Attempt<'_>, file: &File) -> Output {
+    Output {
+        name: file.name.clone(),
+        key: keys::output(attempt.job, &file.name),
+        bytes: file.bytes(),
+        sha256: String::new(),
+        part_bytes: None,
+        content_type: file.content_type().to_owned(),
+        language: None,
+    }
+}
+
+/// Concatenates extents. An artifact is read only once, even if many of them lie in it.
+async fn join_extents(attempt: &Attempt<'_>, extents: &[Extent]) -> Result<Vec<u8>, Failure> {
+    let distinct: BTreeMap<_, _> =
+        extents.iter().map(|extent| (&extent.artifact, extent)).collect();
+    let contents: Vec<_> = attempt.read_artifacts(distinct.values().copied()).try_collect().await?;
+    let artifacts: BTreeMap<_, _> = distinct.into_keys().zip(contents).collect();
+
+    let slices = extents.iter().map(|Extent { artifact, bytes, .. }| {
+        &artifacts[artifact][bytes.start as usize..bytes.end as usize]
+    });
+    Ok(slices.collect::<Vec<_>>().concat())
+}
+
+/// Writes one part of a large output, unless an earlier attempt has done so.
+pub async fn write_part(attempt: &Attempt<'_>, part: &Part) -> Result<(), Failure> {
+    if attempt.find_report::<PartReport>(attempt.name).await?.is_some() {
+        return Ok(());
+    }
+
+    let body = join_extents(attempt, &part.extents).await?;
+    let sha256 = hash::digest(&body);
+    let key = keys::output(attempt.job, &part.file);
+    let etag = attempt.store.put_part(&key, &part.upload_id, part.index, body.into()).await?;
+    attempt.store_report(&PartReport { etag, sha256 }).await
+}
+
+/// Completes the multipart uploads of all large outputs, and computes their hashes.
+pub async fn complete(attempt: &Attempt<'_>) -> Result<Outcome, Failure> {
+    let mut report: AssembleReport = attempt.read_report(ASSEMBLE_TASK).await?;
+    let all_parts = std::mem::take(&mut report.parts);
+
+    for output in &mut report.finished.outputs {
+        let parts: Vec<&Part> = all_parts.iter().filter(|part| part.file == output.name).collect();
+        let Some(Part { upload_id, .. }) = parts.first() else { continue };
+
+        let task_names = parts.iter().map(|part| name_part_task(part));
+        let part_reports: Vec<PartReport> = attempt.read_reports(task_names).await?;
+        let etags = part_reports.iter().map(|part| part.etag.clone()).collect();
+        attempt.store.complete_multipart(&output.key, upload_id, etags).await?;
+        output.sha256 = hash::digest_parts(part_reports.into_iter().map(|part| part.sha256));
+    }
+    Ok(report.into_outcome())
+}

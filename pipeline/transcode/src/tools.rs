@@ -1,0 +1,375 @@
+//! Runs ffmpeg, ffprobe and speech-to-text, and tells a bad video from a failure of the machine.
+//! A process is killed when its future is dropped.
+
+use std::cell::Cell;
+use std::os::unix::process::ExitStatusExt;
+use std::process::{Command, ExitStatus, Stdio};
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, setpriority_process};
+use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
+use tokio::process::Child;
+use vp_media::BadVideo;
+use vp_media::encode::command::parse_frame_size;
+use vp_media::model::limits::Limits;
+use vp_media::model::source::Size;
+use vp_media::model::time::format_duration;
+
+use crate::failure::Failure;
+use crate::scratch::Scratch;
+
+/// These options only choose what is printed. `level` puts a tag such as `[error]` on each line.
+const FFMPEG_OPTIONS: &[&str] =
+    &["-nostdin", "-hide_banner", "-nostats", "-v", "level+info", "-y", "-progress", "pipe:1"];
+const FFPROBE_OPTIONS: &[&str] = &["-v", "level+error"];
+const SPEECH_TO_TEXT: &str = "Speech-to-text";
+
+/// Decoding one frame can take long, but not this long.
+const STALL_TIMEOUT: Duration = Duration::from_secs(300);
+const WATCHDOG_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_ERRORS: usize = 20;
+const MAX_ERROR_CHARS: usize = 300;
+/// Speech-to-text prints a line for each word, and a chunk of speech has far fewer.
+const MAX_TRANSCRIPT_LINES: usize = 10_000;
+
+const CRASH_SIGNALS: [Signal; 5] =
+    [Signal::SEGV, Signal::ABORT, Signal::BUS, Signal::FPE, Signal::ILL];
+const EXIT_DYNAMIC_LINKER_FAILED: i32 = 127;
+/// ffmpeg exits with this code after SIGTERM or SIGINT.
+const EXIT_ASKED_TO_STOP: i32 = 255;
+const MEMORY_ERROR: &str = "Cannot allocate memory";
+const DISK_ERRORS: [&str; 2] = ["No space left on device", "Input/output error"];
+/// The first is the message of ffmpeg 5, and the others are those of ffmpeg 7.
+const DECODE_ERRORS: [&str; 3] =
+    ["Error while decoding stream", "Error submitting packet to decoder", "Decoding error"];
+
+/// How much ffmpeg has written so far.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Position {
+    pub frames: u64,
+    pub seconds: f64,
+}
+
+impl Position {
+    /// Applies a line that ffmpeg prints for `-progress`.
+    fn advance(self, line: &str) -> Self {
+        let Some((name, value)) = line.split_once('=') else { return self };
+        match (name, value.parse::<u64>()) {
+            ("frame", Ok(frames)) => Self { frames, ..self },
+            ("out_time_us", Ok(time_us)) => Self { seconds: time_us as f64 / 1e6, ..self },
+            _ => self,
+        }
+    }
+}
+
+/// What is known of a process that has exited by itself, with or without success.
+#[derive(Default)]
+pub struct Exit {
+    has_succeeded: bool,
+    last_errors: Vec<String>,
+    exceeds_pixel_limit: bool,
+    /// ffmpeg skips a packet that it cannot decode, and still succeeds.
+    pub has_skipped_packets: bool,
+    pub largest_frame: Option<Size>,
+}
+
+impl Exit {
+    fn add_log_line(&mut self, line: &str) {
+        if let Some(size) = parse_frame_size(line)
+            && self.largest_frame.is_none_or(|largest| size.pixels() > largest.pixels())
+        {
+            self.largest_frame = Some(size);
+        }
+
+        let Some(message) = parse_error(line) else { return };
+        self.exceeds_pixel_limit |= message.contains("exceeds specified max pixel count");
+        self.has_skipped_packets |= DECODE_ERRORS.iter().any(|error| message.contains(error));
+        if self.last_errors.len() == MAX_ERRORS {
+            self.last_errors.remove(0);
+        }
+        self.last_errors.push(message.chars().take(MAX_ERROR_CHARS).collect());
+    }
+
+    /// The last errors that it has logged, one on each line.
+    pub fn errors(&self) -> String {
+        self.last_errors.join("\n")
+    }
+
+    fn reason(&self) -> &str {
+        self.last_errors.last().map_or("it gives no reason", String::as_str)
+    }
+
+    /// Blames the video if ffmpeg has failed.
+    pub fn check(&self) -> Result<(), BadVideo> {
+        if self.has_succeeded {
+            return Ok(());
+        }
+        Err(BadVideo(format!("ffmpeg cannot transcode this file: {}", self.reason())))
+    }
+}
+
+fn parse_error(line: &str) -> Option<&str> {
+    let (prefix, message) = line.split_once("[error] ").or(line.split_once("[fatal] "))?;
+    // ffmpeg logs the titles of a file, and they can look like errors.
+    (!prefix.contains("[info] ")).then_some(message)
+}
+
+/// Starts the processes of one task, which all work in its scratch directory.
+pub struct Tools {
+    pub scratch: Scratch,
+    pub limits: Limits,
+    /// The niceness of the processes.
+    pub nice: i32,
+}
+
+impl Tools {
+    pub fn new(limits: Limits) -> std::io::Result<Self> {
+        Ok(Self { scratch: Scratch::new()?, limits, nice: 0 })
+    }
+
+    /// Runs ffprobe within its time limit, and passes each line of its output to `on_line`.
+    pub async fn run_ffprobe(
+        &self,
+        arguments: Vec<String>,
+        on_line: impl FnMut(&str),
+    ) -> Result<Exit, Failure> {
+        let limit = Duration::from_secs(self.limits.probe_s);
+        let ffprobe = self.run("ffprobe", FFPROBE_OPTIONS, arguments, on_line);
+        tokio::time::timeout(limit, ffprobe).await.map_err(|_| {
+            Failure::bad_video(format!(
+                "The file cannot be probed within the limit of {}: it is damaged or too large.",
+                format_duration(limit.as_secs_f64())
+            ))
+        })?
+    }
+
+    /// Runs ffmpeg, and fails unless it succeeds.
+    pub async fn run_ffmpeg(&self, arguments: Vec<String>) -> Result<Exit, Failure> {
+        let exit = self.run_ffmpeg_unchecked(arguments, &Cell::default()).await?;
+        exit.check()?;
+        Ok(exit)
+    }
+
+    /// Runs ffmpeg, and keeps `position` up to date. [`Exit::check`] tells whether it succeeded.
+    pub async fn run_ffmpeg_unchecked(
+        &self,
+        arguments: Vec<String>,
+        position: &Cell<Position>,
+    ) -> Result<Exit, Failure> {
+        let input_bytes = self.scratch.count_bytes()?;
+        let on_line = |line: &str| position.set(position.get().advance(line));
+        tokio::select! {
+            exit = self.run("ffmpeg", FFMPEG_OPTIONS, arguments, on_line) => exit,
+            Err(failure) = self.run_watchdog("ffmpeg", input_bytes, position) => Err(failure),
+        }
+    }
+
+    /// Runs the command that `build` returns. Returns the lines of its output that are not empty.
+    pub async fn run_speech_to_text(
+        &self,
+        build: impl FnOnce() -> anyhow::Result<Command>,
+    ) -> Result<Vec<String>, Failure> {
+        let input_bytes = self.scratch.count_bytes()?;
+        let mut lines = Vec::new();
+        let line_count = Cell::new(0_u64);
+        let on_line = |line: &str| {
+            line_count.set(line_count.get() + 1);
+            if !line.is_empty() && lines.len() < MAX_TRANSCRIPT_LINES {
+                lines.push(line.to_owned());
+            }
+        };
+
+        let child = self.spawn(SPEECH_TO_TEXT, build)?;
+        let watchdog = self.run_watchdog(SPEECH_TO_TEXT, input_bytes, &line_count);
+        let exit = tokio::select! {
+            exit = wait_for_exit(SPEECH_TO_TEXT, child, on_line) => exit?,
+            Err(failure) = watchdog => return Err(failure),
+        };
+
+        if !exit.has_succeeded {
+            let reason = exit.reason();
+            return Err(Failure::bad_video(format!("{SPEECH_TO_TEXT} has failed: {reason}.")));
+        }
+        Ok(lines)
+    }
+
+    /// Fails when the process writes too much or `progress` stops changing. It never succeeds.
+    async fn run_watchdog(
+        &self,
+        name: &str,
+        input_bytes: u64,
+        progress: &Cell<impl Copy + PartialEq>,
+    ) -> Result<(), Failure> {
+        let mut last_progress = progress.get();
+        let mut changed_at = Instant::now();
+        while changed_at.elapsed() < STALL_TIMEOUT {
+            tokio::time::sleep(WATCHDOG_INTERVAL).await;
+            self.limits.check_output(self.scratch.count_bytes()?.saturating_sub(input_bytes))?;
+            if progress.get() != last_progress {
+                last_progress = progress.get();
+                changed_at = Instant::now();
+            }
+        }
+
+        let timeout = format_duration(STALL_TIMEOUT.as_secs_f64());
+        Err(Failure::bad_video(format!("{name} made no progress for {timeout}.")))
+    }
+
+    async fn run(
+        &self,
+        binary: &str,
+        options: &[&str],
+        arguments: Vec<String>,
+        on_line: impl FnMut(&str),
+    ) -> Result<Exit, Failure> {
+        let child = self.spawn(binary, || {
+            let mut command = self.scratch.build_command(binary)?;
+            command.args(options).args(arguments);
+            Ok(command)
+        })?;
+        let exit = wait_for_exit(binary, child, on_line).await?;
+
+        // Decoders skip such frames, so the process may still have succeeded.
+        if exit.exceeds_pixel_limit {
+            return Err(Failure::bad_video(format!(
+                "The picture is too large: the limit is {} pixels. Choose a lower resolution.",
+                self.limits.pixels
+            )));
+        }
+        Ok(exit)
+    }
+
+    fn spawn(
+        &self,
+        name: &str,
+        build: impl FnOnce() -> anyhow::Result<Command>,
+    ) -> Result<Child, Failure> {
+        let spawned = build().and_then(|mut command| {
+            command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+            Ok(tokio::process::Command::from(command).kill_on_drop(true).spawn()?)
+        });
+        let child = spawned
+            .map_err(|error| Failure::Exhausted(format!("{name} cannot be started: {error:#}")))?;
+
+        if let Some(pid) = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed())) {
+            // This fails if the priority is lower already. Threads that start later inherit it.
+            let _ = setpriority_process(Some(pid), self.nice);
+        }
+        Ok(child)
+    }
+}
+
+/// Reads a process's output and log until it ends. Fails if it crashed or the machine stopped it.
+async fn wait_for_exit(
+    name: &str,
+    mut child: Child,
+    on_line: impl FnMut(&str),
+) -> Result<Exit, Failure> {
+    let mut exit = Exit::default();
+    let output = read_lines(child.stdout.take(), on_line);
+    let log = read_lines(child.stderr.take(), |line| exit.add_log_line(line));
+    let ((), (), status) = tokio::try_join!(output, log, child.wait())?;
+
+    if let Some(signal) = status.signal()
+        && CRASH_SIGNALS.map(Signal::as_raw).contains(&signal)
+    {
+        return Err(Failure::Crashed(format!("{name} crashes on this file (signal {signal}).")));
+    }
+    if is_machine_failure(name, status, &exit.errors()) {
+        let last_error = exit.last_errors.last().map_or("", String::as_str);
+        return Err(Failure::Exhausted(format!("{name} ended with {status}: {last_error}")));
+    }
+    Ok(Exit { has_succeeded: status.success(), ..exit })
+}
+
+fn is_machine_failure(name: &str, status: ExitStatus, errors: &str) -> bool {
+    // ffprobe also reports a truncated file as an I/O error, so only ffmpeg is believed.
+    let lacks_disk = name == "ffmpeg" && DISK_ERRORS.iter().any(|error| errors.contains(error));
+    match status.code() {
+        Some(0) => false,
+        None | Some(EXIT_DYNAMIC_LINKER_FAILED | EXIT_ASKED_TO_STOP) => true,
+        Some(_) => lacks_disk || errors.contains(MEMORY_ERROR),
+    }
+}
+
+async fn read_lines(
+    pipe: Option<impl AsyncRead + Unpin>,
+    mut on_line: impl FnMut(&str),
+) -> std::io::Result<()> {
+    let Some(pipe) = pipe else { return Ok(()) };
+    let mut lines = BufReader::with_capacity(1 << 16, pipe).split(b'\n');
+    while let Some(line) = lines.next_segment().await? {
+        on_line(&String::from_utf8_lossy(&line));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::PermissionsExt;
+
+    use vp_testkit::processes::{self, Signal, command_line};
+    use vp_testkit::wait_until;
+
+    use super::*;
+
+    /// Runs a shell in the place of ffmpeg.
+    async fn run_shell(tools: &Tools, script: &str) -> Result<Exit, Failure> {
+        tools.run("sh", &["-c", script], Vec::new(), |_| ()).await
+    }
+
+    #[tokio::test]
+    async fn a_tool_writes_only_into_its_directory() {
+        let tools = Tools::new(Limits::default()).unwrap();
+        let other = Scratch::new().unwrap();
+        fs::set_permissions(other.root(), PermissionsExt::from_mode(0o777)).unwrap();
+
+        let script = format!("echo >output; echo >{}", other.path("output").display());
+        assert!(run_shell(&tools, &script).await.unwrap().check().is_err());
+        assert!(tools.scratch.path("output").exists());
+        assert!(!other.path("output").exists());
+    }
+
+    #[test]
+    fn a_title_is_no_error() {
+        let mut exit = Exit::default();
+        exit.add_log_line("[info]     title : [error] No space left on device");
+        exit.add_log_line("[h264 @ 0x1] [error] no frame");
+        assert_eq!(exit.errors(), "no frame");
+    }
+
+    #[tokio::test]
+    async fn a_crash_or_a_kill_is_no_verdict_on_the_video() {
+        for signal in [Signal::SIGSEGV, Signal::SIGKILL] {
+            let tools = Tools::new(Limits::default()).unwrap();
+            // The command line identifies the shell, because reading it needs no CAP_SYS_PTRACE.
+            let script = format!("while :; do :; done # {}", tools.scratch.root().display());
+            let find = async || processes::all().find(|pid| command_line(*pid).contains(&script));
+            let kill = async {
+                let pid = wait_until("the shell runs", Duration::from_secs(30), find).await;
+                processes::signal(pid, signal);
+            };
+
+            let (result, ()) = tokio::join!(run_shell(&tools, &script), kill);
+            match result.err().unwrap() {
+                Failure::Crashed(_) => assert_eq!(signal, Signal::SIGSEGV),
+                Failure::Exhausted(_) => assert_eq!(signal, Signal::SIGKILL),
+                other => panic!("{other:?}"),
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_lack_of_memory_a_request_to_stop_or_a_missing_binary_is_the_machines_fault() {
+        let tools = Tools::new(Limits::default()).unwrap();
+        // The sandbox allows no redirection, so the shell's own complaint carries the message.
+        for script in ["cd '[error] Cannot allocate memory'", "exit 255"] {
+            let result = run_shell(&tools, script).await;
+            assert!(matches!(result, Err(Failure::Exhausted(_))), "{script}");
+        }
+
+        let result = tools.run("no-such-binary", &[], Vec::new(), |_| ()).await;
+        assert!(matches!(result, Err(Failure::Exhausted(_))));
+    }
+}
