@@ -1,5 +1,5 @@
-# The targets that test, lint and measure. The Makefile includes this file. docs/testing.md explains
-# the tiers.
+# The targets that test, lint and measure. The Makefile includes this file.
+# docs/internals/testing.md explains the tiers.
 
 .PHONY: check test e2e test-all fixtures tools speech-model lint audit sim mutants fuzz chaos bench
 SEEDS ?= 20000
@@ -31,7 +31,7 @@ test: ## also test real daemons, ffmpeg, the browser and one region; SUITES='web
 e2e: ## run the slow tests and all scenarios on regions; as root with machines and Kubernetes
 test-all: ## run all tiers, and for hours: chaos, mutants, the deployment, containers
 test-all: export VP_TEST_FULL := 1
-test-all: export FEATURES := $(RELEASE_FEATURES)
+test-all: export FEATURES := --features vpctl/iam
 e2e test-all:
 	@$(check-suites) ami/host check
 	$(call set-up,$(E2E_PURPOSES),$(E2E_STEPS) $(TEST_STEPS))
@@ -63,13 +63,14 @@ not-run.check := make test, make e2e, make test-all
 not-run.e2e := make test, make test-all
 
 # The Rust test binaries of each tier. tests/setup/ checks that none is forgotten.
-DAEMON_TESTS := agent attacks clusters coordinator lambda process_ingest region sandbox vpctl
+DAEMON_TESTS := agent attacks clusters coordinator lambda process_ingest region sandbox stores \
+	vpctl
 binaries.check := fuzz rules schema simulation snapshots
 binaries.test := $(binaries.check) $(DAEMON_TESTS) media smoke
 binaries.e2e := $(binaries.test) machines system
 binaries.test-all := $(binaries.e2e) cloud strict
 select = $(addprefix --test ,$(1))
-UNIT_TESTS := --lib --bin vpctl --bin vp-live --bin chaos $(call select,$(binaries.check))
+UNIT_TESTS := --lib --bin vp-live --bin chaos $(call select,$(binaries.check))
 
 # No suite runs beside the compiler, which would make it miss its deadlines.
 compile-%:
@@ -81,7 +82,7 @@ compile-%:
 UNMET := $(if $(PRIVILEGED),,as_root_) $(if $(MACHINES),,with_machines_) \
 	$(if $(NAMESPACES),,with_namespaces_) $(if $(CONDA),,with_mediamtx_)
 IMPOSSIBLE := $(if $(MACHINES),,machines strict disk container first-run demo-full) \
-	$(if $(CONDA),,links shellcheck cargo-deny)
+	$(if $(CONDA),,links book shellcheck cargo-deny)
 left-out = $(strip $(filter $(IMPOSSIBLE),$(together.$*) $(alone.$*)) \
 	$(if $(filter-out lint,$*),$(UNMET:%=%*)))
 
@@ -175,8 +176,12 @@ suite.chaos = tests/chaos/run
 # ---- Lints and other targets
 
 TEMPLATE := deploy/cluster.yaml
-suite.files = tests/lint/files && tests/mutants/run --check
-suite.links = git ls-files '*.md' | xargs lychee --offline --include-fragments --no-progress
+suite.files = tests/lint/files && tests/lint/imports && tests/mutants/run --check
+check-links = xargs lychee --offline --include-fragments --no-progress
+suite.links = git ls-files '*.md' | $(check-links)
+# The links of 404.html work only on a web server.
+suite.book = $(MAKE) book && find build/book -name '*.html' ! -name 404.html | $(check-links)
+suite.reference = $(generate-reference) --check
 suite.shellcheck = git grep --untracked -lIE '^\#(!| shellcheck shell).*\b(ba)?sh$$' -- ':!*.j2' | \
 	xargs shellcheck
 suite.cargo-deny = $(CARGO) deny --locked --all-features check bans licenses sources
@@ -186,12 +191,14 @@ suite.mypy = build/python-lint/bin/mypy --config-file pipeline/driver/mypy.ini
 suite.cfn-lint = build/components/moto/bin/cfn-lint --regions us-east-1 eu-west-1 -- $(TEMPLATE)
 suite.prettier = web/node_modules/.bin/prettier --check 'web/**/*.{ts,tsx}'
 suite.rustfmt = $(CARGO) fmt --all --check
-suite.clippy = $(CARGO) clippy $(WORKSPACE) $(RELEASE_FEATURES) --all-targets -- -D warnings
+clippy = $(CARGO) clippy $(WORKSPACE) $(1) --all-targets -- -D warnings
+# The two runs differ only in vpctl's own feature `dev`, so the second reuses all dependencies.
+suite.clippy = $(call clippy,--features vpctl/iam) && $(call clippy,$(RELEASE_FEATURES))
 
 alone.lint := files links shellcheck cargo-deny cfn-lint ruff ruff-format mypy prettier rustfmt \
-	clippy
+	book clippy reference
 LINTERS := tools build/python-lint $C/moto $C/spark web/node_modules
-lint: ## check formats, code style, links and licenses; SUITES=clippy: only this
+lint: ## check formats, code style, documentation and licenses; SUITES=clippy: only this
 	@$(check-suites)
 	$(call set-up,region,$(call step,Downloading linters,$(LINTERS)))
 	@$(MAKE) run-$@
@@ -211,10 +218,13 @@ sim: ## simulate clusters with random failures; SEEDS=20000 SECONDS=600
 mutants: ## insert known bugs into a copy of the code; fails if no test notices one of them
 	@tests/mutants/run
 
-# With optimisation and all run-time checks. tests/system/tests/fuzz/main.rs lists the variables.
-fuzz: ## give ten million random inputs to each parser
-	@VP_FUZZ_INPUTS=$${VP_FUZZ_INPUTS:-10000000} \
-		$(CARGO) test --workspace --locked --quiet --profile fuzz --test fuzz -- --nocapture
+build/cargo-fuzz:
+	$(begin); $(CARGO) install --locked --root $@.new cargo-fuzz@0.13.2; $(finish)
+
+fuzz: SECONDS = 60
+fuzz: ## fuzz the parsers with libFuzzer; TARGETS='mp4 matroska' SECONDS=60 (for each)
+	$(call set-up,,$(call step,Building cargo-fuzz,build/cargo-fuzz))
+	@PATH="$(CURDIR)/build/cargo-fuzz/bin:$$PATH" tests/fuzz/run $(SECONDS) $(TARGETS)
 
 chaos: ## inject faults into real coordinators and agents, up to an hour; CHAOS='--seconds 60'
 	@tests/chaos/run $(CHAOS)

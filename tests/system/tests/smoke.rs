@@ -1,6 +1,6 @@
 //! One life of a small region of processes. It needs no privileges and no optional component.
 
-use std::{fs, time::Duration};
+use std::{fs, process::Command, time::Duration};
 
 use anyhow::{Context, ensure};
 use vp_system_tests::{
@@ -8,7 +8,8 @@ use vp_system_tests::{
     barrier::Barrier,
     fixture::{Fixture, run_alone},
     get,
-    jobs::{CLIP, JOB_LIMIT, RECIPE},
+    jobs::{CLIP, Hashes, JOB_LIMIT, RECIPE},
+    region::sample,
     wait_until,
 };
 
@@ -29,10 +30,13 @@ roles:
 
 #[test]
 #[ignore = "needs a region: run make test"]
-fn a_clip_has_the_same_bytes_when_its_worker_is_terminated() -> anyhow::Result<()> {
+fn a_clip_has_the_same_bytes_without_a_cluster_and_when_its_worker_dies() -> anyhow::Result<()> {
     run_alone(start_region, |Fixture { region, .. }| {
         let undisturbed = region.transcode_once(CLIP, RECIPE)?;
         ensure!(undisturbed.keys().eq(["360p.mp4"]), "{undisturbed:?}");
+
+        let local = transcode_locally()?;
+        ensure!(local == undisturbed, "vp-transcode wrote {local:?}, not {undisturbed:?}");
 
         let mut barrier = Barrier::close(region)?;
         let job = region.submit(CLIP, RECIPE)?;
@@ -48,6 +52,25 @@ fn a_clip_has_the_same_bytes_when_its_worker_is_terminated() -> anyhow::Result<(
 
         ensure_web_app_answers(region)
     })
+}
+
+/// Runs `vp-transcode` on the clip, which is long enough for chunks, and hashes its files.
+fn transcode_locally() -> anyhow::Result<Hashes> {
+    let directory = tempfile::tempdir()?;
+    let mut command = Command::new(vp_testkit::programs().join("vp-transcode"));
+    command.arg("run").arg(sample(CLIP));
+    command.args(["--recipe", RECIPE, "--output"]).arg(directory.path());
+    // The bytes depend on ffmpeg's version, so it must be the one that the instances find.
+    let output = command.env("PATH", "/usr/local/bin:/usr/bin:/bin").output()?;
+    ensure!(output.status.success(), "{output:?}");
+
+    let mut hashes = Hashes::new();
+    for entry in fs::read_dir(&directory)? {
+        let entry = entry?;
+        let sha256 = vp_jobs::hash::digest_file(&entry.path(), None)?;
+        hashes.insert(entry.file_name().display().to_string(), sha256);
+    }
+    Ok(hashes)
 }
 
 fn start_region() -> anyhow::Result<Fixture> {

@@ -1,61 +1,61 @@
-//! Plans uploads and runs their tasks.
+//! Makes clips with ffmpeg, and transcodes them with the runner of `vp-transcode`.
 
 use std::fs;
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
-use futures::future::try_join_all;
 use tempfile::TempDir;
-use vp_cloud::{Endpoints, Session, s3::ObjectStore};
-use vp_jobs::tasks::{Finished, Outcome, Request, Task, TaskState, Tasks};
-use vp_jobs::{Plan, Recipe, hash, keys};
-use vp_testkit::program::Program;
-use vp_testkit::s3::{self, KEY};
-use vp_transcode::Transcoder;
-use vp_transcode::planning::{Settings, identify};
+use vp_jobs::tasks::{Finished, Outcome, Task, TaskState};
+use vp_jobs::{Plan, Recipe, hash};
+use vp_transcode::local::{Event, Runner, TaskFailure};
+use vp_transcode::planning::{Job, Settings};
+use vp_transcode::store::Store;
 
 use crate::player::call;
 
-pub const FILM: &str = "{name: film.mp4, kind: transcode}";
+/// The output that most tests ask for. [`Outputs::video`] is its file.
+pub const VIDEO: &str = "{name: video.mp4, kind: transcode}";
+/// Tests run side by side, so each one takes only a few cores.
+const CORES: NonZeroUsize = NonZeroUsize::new(2).unwrap();
 
-/// Abbreviations in the arguments of ffmpeg.
-const WORDS: [(&str, &str); 5] = [
-    ("PICTURES", "-f lavfi -i testsrc2=size=320x180:rate=25:duration=2"),
+/// [`Fixture::make`] expands these words in ffmpeg's arguments.
+const ABBREVIATIONS: [(&str, &str); 5] = [
+    ("SHORT_VIDEO", "-f lavfi -i testsrc2=size=320x180:rate=25:duration=2"),
     ("TONE", "-f lavfi -i sine=duration=2"),
     ("LONG_VIDEO", "-f lavfi -i testsrc2=size=128x72:rate=25:duration=26"),
     ("LONG_AUDIO", "-f lavfi -i sine=333:duration=26:sample_rate=48000"),
     ("X264", "-c:v libx264 -preset veryfast -pix_fmt yuv420p"),
 ];
 
-/// The state and the reason of the task that has failed.
-pub type Refusal = (TaskState, String);
-
-pub struct Cluster {
-    pub transcoder: Transcoder,
+pub struct Fixture {
+    pub runner: Runner,
     pub settings: Settings,
-    /// Of the next uploads, as JSON.
+    /// The edits of the next jobs, as JSON.
     pub edits: Option<String>,
     directory: TempDir,
-    _server: Program,
 }
 
-pub struct Job {
-    pub plan: Plan,
-    pub tasks: Tasks,
-}
-
-/// The files of a result.
-pub struct Made {
+/// A copy of a job's output files, whose sizes and hashes were verified.
+pub struct Outputs {
     pub finished: Finished,
     directory: TempDir,
 }
 
-impl Made {
+impl Outputs {
     pub fn file(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
 
-    pub fn film(&self) -> PathBuf {
-        self.file("film.mp4")
+    pub fn video(&self) -> PathBuf {
+        self.file("video.mp4")
+    }
+
+    pub fn names(&self) -> Vec<&str> {
+        self.finished.outputs.iter().map(|output| output.name.as_str()).collect()
+    }
+
+    pub fn hashes(&self) -> Vec<&str> {
+        self.finished.outputs.iter().map(|output| output.sha256.as_str()).collect()
     }
 
     pub fn text(&self, name: &str) -> String {
@@ -63,30 +63,20 @@ impl Made {
     }
 }
 
-impl Cluster {
-    pub async fn start() -> Self {
+impl Fixture {
+    pub fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let address = vp_testkit::address(vp_testkit::next_subnet(), 2);
-        let server = s3::start((address, 7070).into(), directory.path(), &["--quiet"]).unwrap();
-        let endpoints = Endpoints {
-            s3_endpoint_url: Some(format!("http://{address}:7070")),
-            credentials: Some((KEY.0.into(), KEY.1.into())),
-            ..Endpoints::default()
-        };
-        let store = ObjectStore::new(&Session::load(endpoints).await);
-        for bucket in ["uploads", "results"] {
-            store.create_bucket(bucket).await.unwrap();
-        }
-        Self {
-            transcoder: Transcoder {
-                cache: directory.path().join("cache"),
-                ..Transcoder::new(store, "results".into())
-            },
-            settings: Settings::default(),
-            edits: None,
-            directory,
-            _server: server,
-        }
+        let store_directory = directory.path().join("store");
+        fs::create_dir(&store_directory).unwrap();
+
+        let mut runner = Runner::new(&store_directory, forbid_crashes);
+        runner.cores = CORES;
+        runner.transcoder.cache = directory.path().join("cache");
+        Self { runner, settings: Settings::default(), edits: None, directory }
+    }
+
+    pub fn store(&self) -> &dyn Store {
+        &*self.runner.store
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
@@ -95,143 +85,95 @@ impl Cluster {
 
     /// Makes a file with ffmpeg. The arguments can name earlier files.
     pub fn make(&self, name: &str, arguments: &str) -> PathBuf {
-        let arguments =
-            WORDS.iter().fold(arguments.to_owned(), |text, (word, full)| text.replace(word, full));
+        let mut arguments = arguments.to_owned();
+        for (word, expansion) in ABBREVIATIONS {
+            arguments = arguments.replace(word, expansion);
+        }
         call("ffmpeg", self.directory.path(), &format!("-nostdin -y {arguments} {name}"));
         self.path(name)
     }
 
-    /// Makes a file of the bytes of others.
+    /// Makes a file from the bytes of others.
     pub fn concatenate(&self, name: &str, parts: &[&Path]) -> PathBuf {
-        fs::write(
-            self.path(name),
-            Vec::from_iter(parts.iter().flat_map(|part| fs::read(part).unwrap())),
-        )
-        .unwrap();
+        let bytes: Vec<u8> = parts.iter().flat_map(|part| fs::read(part).unwrap()).collect();
+        fs::write(self.path(name), bytes).unwrap();
         self.path(name)
     }
 
-    /// Each call makes a new job. `outputs`: those of a recipe, separated by commas.
-    pub async fn plan(&self, clip: &Path, outputs: &str) -> Result<Job, Refusal> {
-        let recipe =
-            Recipe::parse("test", "test.yaml", &format!("summary: s\noutputs: [{outputs}]"))
-                .unwrap();
-        self.plan_with(clip, recipe).await
+    /// Plans a new job. `outputs` are those of a recipe, separated by commas.
+    pub async fn plan(&self, clip: &Path, outputs: &str) -> Result<Job, TaskFailure> {
+        let yaml = format!("summary: s\noutputs: [{outputs}]");
+        self.plan_with(clip, Recipe::parse("test", "test.yaml", &yaml).unwrap()).await
     }
 
-    pub async fn plan_with(&self, clip: &Path, recipe: Recipe) -> Result<Job, Refusal> {
-        let store = &self.transcoder.store;
-        let name = clip.file_name().unwrap().display();
-        let key = format!("ada/{}/{name}", store.list("uploads", "").await.unwrap().len());
-        store.put("uploads", &key, fs::read(clip).unwrap().into(), "video/mp4").await.unwrap();
-        let upload = identify(store, "uploads", &key).await.unwrap().unwrap();
-        let upload = self.transcoder.register(upload.with_edits(self.edits.clone())).await.unwrap();
-        let plan = self.transcoder.plan(&upload, recipe, self.settings).await;
-        let plan = plan.map_err(|failure| (TaskState::Failed, failure.to_string()))?;
-        for block in 0..plan.blocks() {
-            let value = self.transcoder.record_value(&plan, block).await.unwrap();
-            store
-                .put("results", &keys::block(&plan.job, &block.to_string()), value, "video/mp4")
-                .await
-                .unwrap();
-        }
-        Ok(Job {
-            tasks: store.read("results", &keys::tasks(&plan.job)).await.unwrap().unwrap(),
-            plan,
+    /// Plans a new job. A refusal is returned as the failure of a task named `plan`.
+    pub async fn plan_with(&self, clip: &Path, recipe: Recipe) -> Result<Job, TaskFailure> {
+        let result = self.runner.plan(clip, recipe, self.edits.clone(), self.settings).await;
+        result.map_err(|failure| TaskFailure {
+            task: "plan".to_owned(),
+            state: failure.task_state(),
+            reason: failure.to_string(),
         })
     }
 
-    pub async fn run(&self, job: &Job, task: &Task) -> Result<Outcome, Refusal> {
-        // Through JSON, as the driver sends it.
-        let request = serde_json::to_string(&Request {
-            plan: job.plan.clone(),
-            task: task.clone(),
-            nice: 0,
-            dropped: 0,
-        });
-        let outcome = self.transcoder.run(&serde_json::from_str(&request.unwrap()).unwrap()).await;
-        match outcome.state {
-            TaskState::Done => Ok(outcome),
-            state => Err((state, format!("{}: {}", task.name, outcome.reason.unwrap()))),
-        }
+    pub async fn run(&self, job: &Job, task: &Task) -> Result<Outcome, TaskFailure> {
+        self.runner.run_task(&job.plan, task).await
     }
 
-    /// Runs these tasks and all that follow. It fetches the result, and verifies its hashes.
-    pub async fn finish(&self, job: &Job, first: &[Task]) -> Result<Made, Refusal> {
-        for tasks in first.chunks(2) {
-            try_join_all(tasks.iter().map(|task| self.run(job, task))).await?;
-        }
-        let mut outcome = self.run(job, &job.tasks.assemble).await?;
-        while outcome.finished.is_none() {
-            outcome = self.run_stages(job, outcome).await?;
-        }
-        self.fetch(outcome).await
+    /// Runs these tasks, and then assembles the outputs.
+    pub async fn finish(&self, plan: &Plan, tasks: &[Task]) -> Result<Outputs, TaskFailure> {
+        self.runner.run_stage(plan, tasks).await?;
+        Ok(self.copy_outputs(self.runner.assemble(plan).await?))
     }
 
-    /// Runs the stages of an outcome, and returns that of their last task.
-    pub async fn run_stages(&self, job: &Job, mut outcome: Outcome) -> Result<Outcome, Refusal> {
-        for stage in std::mem::take(&mut outcome.stages) {
-            for tasks in stage.chunks(2) {
-                outcome =
-                    try_join_all(tasks.iter().map(|task| self.run(job, task))).await?.remove(0);
-            }
-        }
-        Ok(outcome)
-    }
-
-    pub async fn fetch(&self, outcome: Outcome) -> Result<Made, Refusal> {
-        let made =
-            Made { finished: outcome.finished.unwrap(), directory: tempfile::tempdir().unwrap() };
-        for output in &made.finished.outputs {
-            let path = made.file(&output.name);
-            let bytes = self
-                .transcoder
-                .store
-                .get_to_file("results", &output.key, None, &path)
-                .await
-                .unwrap();
-            assert_eq!(
-                (bytes, &hash::of_file(&path, output.part_bytes).unwrap()),
-                (output.bytes, &output.sha256)
-            );
-        }
-        Ok(made)
-    }
-
-    pub async fn try_unchunked(&self, clip: &Path, outputs: &str) -> Result<Made, Refusal> {
+    pub async fn try_unchunked(&self, clip: &Path, outputs: &str) -> Result<Outputs, TaskFailure> {
         let job = self.plan(clip, outputs).await?;
-        self.finish(&job, std::slice::from_ref(&job.tasks.whole)).await
+        Ok(self.copy_outputs(self.runner.run_unchunked(&job).await?))
     }
 
-    pub async fn whole(&self, clip: &Path, outputs: &str) -> Made {
-        self.try_unchunked(clip, outputs)
-            .await
-            .unwrap_or_else(|error| panic!("{}: {error:?}", clip.display()))
+    pub async fn transcode_unchunked(&self, clip: &Path, outputs: &str) -> Outputs {
+        let result = self.try_unchunked(clip, outputs).await;
+        result.unwrap_or_else(|failure| panic!("{}: {failure}", clip.display()))
     }
 
-    pub async fn in_chunks(&self, clip: &Path, outputs: &str) -> Made {
+    /// Fails the test where a job would fall back to the unchunked task.
+    pub async fn transcode_chunked(&self, clip: &Path, outputs: &str) -> Outputs {
         let job = self.plan(clip, outputs).await.unwrap();
-        assert!(job.tasks.ranges.len() > 1, "{} is not divided", clip.display());
-        for task in job.tasks.measurements.concat() {
-            self.run(&job, &task).await.unwrap();
+        assert!(job.tasks.chunks.len() > 1, "{}: {:?}", clip.display(), job.unchunked_reason);
+
+        let result = self.runner.run_chunked(&job).await;
+        self.copy_outputs(result.unwrap_or_else(|failure| panic!("{}: {failure}", clip.display())))
+    }
+
+    pub fn copy_outputs(&self, finished: Finished) -> Outputs {
+        let outputs = Outputs { finished, directory: tempfile::tempdir().unwrap() };
+        for output in &outputs.finished.outputs {
+            let copy = outputs.file(&output.name);
+            assert_eq!(fs::copy(self.runner.store.path(&output.key), &copy).unwrap(), output.bytes);
+            assert_eq!(hash::digest_file(&copy, output.part_bytes).unwrap(), output.sha256);
         }
-        self.finish(&job, &job.tasks.ranges)
-            .await
-            .unwrap_or_else(|error| panic!("{}: {error:?}", clip.display()))
+        outputs
     }
 }
 
-/// Replaces the bytes at `offset` after the first occurrence of `name` in a file.
-pub fn patch(path: &Path, name: &[u8; 4], offset: usize, numbers: &[i32]) {
+/// A retry must not hide that ffmpeg crashes or runs out of memory now and then.
+fn forbid_crashes(event: Event<'_>) {
+    if let Event::Retry(failure) = event {
+        assert_eq!(failure.state, TaskState::Broken, "{failure}");
+    }
+}
+
+/// Overwrites 32-bit fields of an MP4's first box of this type, from `offset` in its body.
+pub fn patch_box(path: &Path, box_type: &[u8; 4], offset: usize, fields: &[i32]) {
     let mut bytes = fs::read(path).unwrap();
-    let at = bytes.windows(4).position(|found| found == name).unwrap() + 4 + offset;
-    bytes
-        .splice(at..at + 4 * numbers.len(), numbers.iter().flat_map(|number| number.to_be_bytes()));
+    let start = bytes.windows(4).position(|window| window == box_type).unwrap() + 4 + offset;
+    let end = start + 4 * fields.len();
+    bytes.splice(start..end, fields.iter().flat_map(|field| field.to_be_bytes()));
     fs::write(path, bytes).unwrap();
 }
 
-/// Gives the first track of an MP4 a display matrix.
-pub fn turn(path: &Path, matrix: [i32; 4]) {
+/// Rotates or mirrors the first track of an MP4.
+pub fn set_display_matrix(path: &Path, matrix: [i32; 4]) {
     let [a, b, c, d] = matrix.map(|value| value << 16);
-    patch(path, b"tkhd", 40, &[a, b, 0, c, d, 0, 0, 0, 1 << 30]);
+    patch_box(path, b"tkhd", 40, &[a, b, 0, c, d, 0, 0, 0, 1 << 30]);
 }

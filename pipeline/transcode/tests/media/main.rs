@@ -1,11 +1,12 @@
-//! Whatever ffmpeg transcodes, vp transcodes, and the result looks and sounds like the source. ffmpeg
-//! makes every source. The tasks run with a real S3 server, in the order of the driver.
+//! Checks that vp transcodes whatever ffmpeg can, and that the result looks and sounds like the
+//! source. ffmpeg makes every source, and the runner of `vp-transcode` runs the tasks.
 #![allow(clippy::unwrap_used, reason = "a test's unwrap is its assertion, in its helpers too")]
 
 mod audio;
 mod av1;
 mod captions;
 mod chunks;
+mod cli;
 mod edits;
 mod fixture;
 mod limits;

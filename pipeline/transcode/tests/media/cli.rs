@@ -1,0 +1,185 @@
+//! The binary `vp-transcode`, as a person or a script uses it.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::process::{Command, Output, Stdio};
+use std::time::Duration;
+
+use serde_json::Value;
+use vp_jobs::hash;
+use vp_testkit::processes::{self, Signal, alive, command_line, signal};
+use vp_testkit::wait_until;
+
+use crate::fixture::{Fixture, patch_box};
+use crate::player::probe_packets;
+
+const CHUNKED: &str = "LONG_VIDEO LONG_AUDIO X264 -g 50";
+
+/// The command works in the fixture's directory, and keeps its temporary files in `tmp` there.
+fn build_command(fixture: &Fixture, arguments: &[&str]) -> Command {
+    fs::create_dir_all(fixture.path("tmp")).unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_vp-transcode"));
+    command.args(arguments).current_dir(fixture.path("")).env("TMPDIR", fixture.path("tmp"));
+    command
+}
+
+fn run(fixture: &Fixture, arguments: &[&str]) -> Output {
+    build_command(fixture, arguments).output().unwrap()
+}
+
+fn run_for_json(fixture: &Fixture, arguments: &[&str]) -> Value {
+    let output = build_command(fixture, arguments).arg("--json").output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+#[track_caller]
+fn assert_exit(output: &Output, code: i32, message: &str) {
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(code), "{stderr}");
+    assert!(stderr.contains(message), "{stderr}");
+}
+
+fn list_files(directory: &Path) -> Vec<String> {
+    let entries = fs::read_dir(directory).unwrap();
+    let mut names: Vec<_> =
+        entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+    names.sort();
+    names
+}
+
+#[test]
+#[ignore = "needs ffmpeg: run make test"]
+fn edits_give_the_same_bytes_on_any_number_of_cores_and_leave_only_the_outputs() {
+    let fixture = Fixture::new();
+    fs::rename(fixture.make("clip.mp4", CHUNKED), fixture.path("my talk.mp4")).unwrap();
+    fixture.make("logo.png", "SHORT_VIDEO -frames:v 1");
+    let edits = ["--start=2", "--end=0:12", "--loudness=-16", "--watermark=logo.png"];
+    let transcode =
+        |cores| run_for_json(&fixture, &[&["run", "my talk.mp4", cores], &edits[..]].concat());
+
+    let first = transcode("--cores=1");
+    assert_eq!(first["video"]["frames"], 250);
+    assert_eq!(first["outputs"][2]["path"], "my talk-web/video.mp4");
+
+    transcode("--cores=3");
+    let second = fixture.path("my talk-web-2");
+    assert_eq!(list_files(&second), ["contact-sheet.jpg", "poster.jpg", "video.mp4"]);
+    for output in first["outputs"].as_array().unwrap() {
+        let file = second.join(output["name"].as_str().unwrap());
+        assert_eq!(output["sha256"], hash::digest_file(&file, None).unwrap());
+    }
+    assert!(list_files(&fixture.path("tmp")).is_empty());
+}
+
+#[test]
+#[ignore = "needs ffmpeg: run make test"]
+fn a_private_file_whose_chunks_do_not_fit_together_is_transcoded_unchunked() {
+    let fixture = Fixture::new();
+    let h263 = "-s 128x96 -c:v h263 -g 100 -sc_threshold 1000000000 -movflags +faststart";
+    let clip = fixture.make("clip.mov", &format!("LONG_VIDEO {h263}"));
+    // The index now lists a keyframe that is none.
+    patch_box(&clip, b"stss", 12, &[51]);
+    fs::set_permissions(&clip, PermissionsExt::from_mode(0o600)).unwrap();
+
+    let output = run(&fixture, &["run", "clip.mov", "--recipe=360p", "--output=out"]);
+
+    assert_exit(&output, 0, "starting over without chunks");
+    assert_eq!(probe_packets(&fixture.path("out/360p.mp4")).len(), 650);
+}
+
+#[test]
+#[ignore = "needs ffmpeg: run make test"]
+fn a_dry_run_writes_nothing_and_prints_commands_that_a_shell_can_run() {
+    let fixture = Fixture::new();
+    fixture.make("long.mp4", CHUNKED);
+    let plan = run_for_json(&fixture, &["run", "long.mp4", "--dry-run", "--output=out"]);
+    assert_eq!(plan["tasks"][0]["name"], "video-00000");
+    assert_eq!(plan["tasks"][0]["commands"][0][0], "ffmpeg");
+    assert_eq!(list_files(&fixture.path("")), ["long.mp4", "store", "tmp"]);
+
+    // The unchunked task knows its input by this name.
+    fixture.make("source.mp4", "SHORT_VIDEO TONE X264");
+    let recipe = "summary: Mine\noutputs: [{name: a.mp4, kind: transcode, video: {crf: 31}}]";
+    fs::write(fixture.path("mine.yaml"), recipe).unwrap();
+    let output = run(&fixture, &["run", "source.mp4", "--recipe=mine.yaml", "--dry-run"]);
+    let text = String::from_utf8(output.stdout).unwrap();
+    let ffmpeg = text.lines().find(|line| line.starts_with("ffmpeg ")).unwrap();
+    assert!(ffmpeg.contains("-crf 31"), "{text}");
+
+    let shell = Command::new("sh").args(["-c", ffmpeg]).current_dir(fixture.path("")).output();
+    assert_exit(&shell.unwrap(), 0, "");
+    assert_eq!(probe_packets(&fixture.path("video-0.mp4")).len(), 50);
+}
+
+#[test]
+#[ignore = "needs ffmpeg: run make test"]
+fn a_mistake_is_explained_and_changes_no_file() {
+    let fixture = Fixture::new();
+    fs::write(fixture.path("video.mp4"), "no video").unwrap();
+    let recipe = "summary: s\noutputs:\n  - {name: a.mp4, kind: wrong}";
+    fs::write(fixture.path("bad.yaml"), recipe).unwrap();
+
+    for (flag, code, message) in [
+        ("--output=new/deep", 1, "not a video that can be read"),
+        ("--output=.", 64, "is not empty"),
+        ("--recipe=bad.yaml", 64, "bad.yaml:3"),
+        ("--recipe=hsl", 64, "hls, hls-av1"),
+        ("--recipe=captions", 64, "vpctl captions on"),
+        ("--loudness=3", 64, "allowed: -40 to -10"),
+        ("--watermark=logo.png", 64, "logo.png"),
+        ("--cores=0", 64, "--cores"),
+    ] {
+        assert_exit(&run(&fixture, &["run", "video.mp4", flag]), code, message);
+    }
+    assert_exit(&run(&fixture, &["run", "gone.mp4"]), 64, "cannot read gone.mp4");
+    let without_ffmpeg = build_command(&fixture, &["run", "video.mp4"]).env("PATH", "").output();
+    assert_exit(&without_ffmpeg.unwrap(), 1, "apt-get install ffmpeg");
+
+    assert_eq!(list_files(&fixture.path("")), ["bad.yaml", "store", "tmp", "video.mp4"]);
+    assert_eq!(fs::read(fixture.path("video.mp4")).unwrap(), b"no video");
+}
+
+/// Waits for an ffmpeg that encodes a file with this extension, and stops it so that it cannot end.
+async fn catch_ffmpeg(extension: &str) -> i32 {
+    let arguments = format!("source.{extension}\0-filter");
+    let find = async || processes::all().find(|pid| command_line(*pid).contains(&arguments));
+    let pid = wait_until("ffmpeg runs", Duration::from_secs(60), find).await;
+    signal(pid, Signal::SIGSTOP);
+    pid
+}
+
+async fn wait_for_end(pid: i32) {
+    let has_ended = async || (!alive(pid)).then_some(());
+    wait_until("ffmpeg has ended", Duration::from_secs(60), has_ended).await;
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg: run make test"]
+async fn a_killed_ffmpeg_is_retried_and_ctrl_c_leaves_nothing() {
+    let fixture = Fixture::new();
+    // Raw H.264 is not split into chunks. The file is small, but takes long to transcode.
+    let part = fixture.make("part.h264", "-f lavfi -i color=size=1280x720:duration=2 X264");
+    fixture.concatenate("clip.ctrlc", &[&*part; 200]);
+    let mut command = build_command(&fixture, &["run", "clip.ctrlc", "--output=out"]);
+    let child = command.stderr(Stdio::piped()).spawn().unwrap();
+
+    let first = catch_ffmpeg("ctrlc").await;
+    signal(first, Signal::SIGKILL);
+    wait_for_end(first).await;
+
+    let second = catch_ffmpeg("ctrlc").await;
+    signal(child.id().cast_signed(), Signal::SIGINT);
+    assert_exit(&child.wait_with_output().unwrap(), 130, "retrying unchunked");
+    wait_for_end(second).await;
+
+    assert!(!fixture.path("out").exists());
+    assert!(list_files(&fixture.path("tmp")).is_empty());
+}
+
+#[test]
+fn the_shipped_recipes_are_found_from_any_directory() {
+    let recipes = run_for_json(&Fixture::new(), &["recipes"]);
+    assert!(recipes.as_array().unwrap().iter().any(|recipe| recipe["name"] == "hls"), "{recipes}");
+}
