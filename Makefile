@@ -5,7 +5,7 @@ SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help demo demo-full build image crates programs release pins clean
+.PHONY: help demo demo-full transcode build image crates programs transcoder release pins clean
 MAKEFLAGS += --no-print-directory
 # The goals that a person names run in turn, even with -j. They start parallel makes themselves.
 ifeq ($(MAKELEVEL),0)
@@ -23,8 +23,10 @@ CARGO := MAKEFLAGS= cargo
 CARGO_TARGET_DIR ?= target
 # With only some crates, Cargo would choose other features and compile the dependencies again.
 WORKSPACE = --workspace --locked $(FEATURES)
-RELEASE_FEATURES := --features vpctl/iam
-PROGRAMS := vpctl vp-agent vp-coordinator vp-localcloud vp-ingest vp-publish vp-worker vp-live
+# A release lacks vpctl's default feature `dev`, and with it the emulator.
+RELEASE_FEATURES := --no-default-features --features vpctl/iam
+PROGRAMS := vpctl vp-agent vp-coordinator vp-localcloud vp-ingest vp-publish vp-worker vp-live \
+	vp-transcode
 
 # Set once ami/toolchains has reached conda-forge. So it is reliable only in a make that starts
 # after the set-up.
@@ -37,8 +39,9 @@ define set-up
 @umask 022; exec ami/steps build/logs/set-up.log \
 	'Installing Debian packages' 'ami/prerequisites $(1)' \
 	'Installing toolchains' 'ami/toolchains $(1)' $(2)
-@[ -e build/conda-forge ] || echo "Left out, because conda-forge cannot be reached: live streams," \
-	"nextest, lychee, shellcheck and cargo-deny."
+@[ -e build/conda-forge ] || [ "$(1)" = transcode ] || \
+	echo "Left out, because conda-forge cannot be reached: live streams," \
+	"nextest, lychee, mdBook, shellcheck and cargo-deny."
 endef
 # $(call step,TITLE,TARGETS): a step that makes targets, in parallel if the memory allows it.
 step = '$(1)' '$(MAKE) --silent --jobs=$(if $(filter 1,$(JOBS)),1,4) $(2)'
@@ -47,7 +50,7 @@ BUILD_STEPS = $(call step,Downloading Rust crates,crates) \
 	$(call step,Building vp and its components,programs components)
 IMAGE_STEP = $(call step,Building the machine image,machine-image)
 
-include ami/components.mk ami/image.mk ami/release.mk tests/tests.mk
+include ami/components.mk ami/image.mk ami/release.mk docs/docs.mk tests/tests.mk
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -60,6 +63,18 @@ demo: build ## start a region, transcode videos, add workers and terminate an in
 demo-full: image ## as root: the same with machines that boot the image, systemd and Kubernetes
 	@tests/demo/run machines
 
+# The shell gets the paths as variables, so that spaces, quotes and dollar signs stay as they are.
+transcode: override export VIDEO := $(value VIDEO)
+transcode: override export RECIPE := $(value RECIPE)
+transcode: override export OUTPUT := $(value OUTPUT)
+transcode: ## transcode one file without a cluster; VIDEO=talk.mov RECIPE=hls OUTPUT=site
+	@[ -f "$$VIDEO" ] || { echo "$${VIDEO:-VIDEO} is not a file." \
+		"Run: make transcode VIDEO=FILE [RECIPE=NAME] [OUTPUT=DIR]" >&2; exit 1; }
+	@ami/host check-platform
+	$(call set-up,transcode,$(call step,Building vp-transcode,transcoder))
+	@bin/vp-transcode run $${RECIPE:+"--recipe=$$RECIPE"} $${OUTPUT:+"--output=$$OUTPUT"} \
+		-- "$$VIDEO"
+
 build: ## compile the binaries into bin/, and get Kafka, Spark and the other components
 	@ami/host check
 	$(call set-up,region,$(BUILD_STEPS))
@@ -71,14 +86,22 @@ image: ## as root: the same, and the file system that machines boot
 crates:
 	$(CARGO) fetch --locked --target host-tuple
 
-# Replaces only binaries that changed, by rename, because a running region uses the old files.
-programs:
-	$(CARGO) build $(WORKSPACE) $(addprefix --bin ,$(PROGRAMS))
-	mkdir -p bin; chmod --recursive go+rX pipeline/recipes
-	for name in $(PROGRAMS); do \
+# $(call install-binaries,NAMES): replaces only those that changed, and by rename, because a running
+# region uses the old files.
+install-binaries = mkdir -p bin; for name in $(1); do \
 		cmp -s "$(CARGO_TARGET_DIR)/debug/$$name" "bin/$$name" && continue; \
 		install "$(CARGO_TARGET_DIR)/debug/$$name" bin/.new; mv bin/.new "bin/$$name"; \
 	done
+
+programs:
+	$(CARGO) build $(WORKSPACE) $(addprefix --bin ,$(PROGRAMS))
+	chmod --recursive go+rX pipeline/recipes
+	$(call install-binaries,$(PROGRAMS))
+
+# Only the AWS SDK needs so much memory that the number of compilers must be limited.
+transcoder:
+	$(CARGO) build --locked --package vp-transcode --jobs default
+	$(call install-binaries,vp-transcode)
 
 pins: ## update the committed hashes after a change of a *.in file or a pom.xml
 	$(call set-up,region,$(call step,Downloading uv,build/uv))

@@ -138,6 +138,20 @@ def test_without_conda_forge_the_installed_toolchains_are_enough(computer: Compu
     assert "Rust 1.95" in result.stderr
 
 
+def test_transcoding_needs_little_memory_and_no_toolchain_but_rust(computer: Computer):
+    computer.set_memory(2)
+    computer.set_programs(go="exit 127", javac="exit 127", micromamba="exit 127")
+    assert computer.run("ami/host", "check-platform").returncode == 0
+
+    result = computer.run("ami/toolchains", "transcode")
+    assert result.returncode == 0
+    assert result.stdout == ""
+
+    computer.set_programs(cargo="exit 127")
+    result = computer.run("ami/toolchains", "transcode")
+    assert re.findall(r"build/toolchains/(\w+)", result.stdout) == ["micromamba", "rust"]
+
+
 def test_steps_show_only_the_end_of_the_output_of_a_failure(computer: Computer):
     steps = ["First", "echo noise", "Second", "seq 1000; false", "Third", "true"]
 
@@ -179,3 +193,19 @@ def test_every_rust_test_binary_is_in_a_tier():
     selected = re.findall(r"--(test|bin) (\S+)", read_output("make --dry-run compile-test-all"))
 
     assert set(selected) == {(kind, name) for kind, name in tested if kind != "lib"}
+
+
+def test_a_release_does_not_contain_the_emulator():
+    # With MAKE=true, the dry run starts no further makes.
+    commands = read_output("make --dry-run MAKE=true release").replace("\\\n", " ")
+    [options] = re.findall(r"cargo build --release (.*)", commands)
+    binaries = set(re.findall(r"--bin (\S+)", options))
+    selection = re.sub(r"--bin \S+", "", options)
+
+    tree = read_output(
+        f"cargo tree {selection} --offline --edges normal --prefix none --invert vp-localcloud"
+    )
+    packages_with_emulator = {line.split()[0] for line in tree.splitlines()}
+
+    assert "vpctl" in binaries
+    assert not binaries & packages_with_emulator
