@@ -1,16 +1,10 @@
 //! What a group launches: launch templates, instance types and images.
 
 use aws_sdk_ec2::types;
+pub use vp_cluster::Launch;
 
 use super::Compute;
 use crate::error::{CloudError, translate};
-
-/// The part of a launch template that a resize changes.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Launch {
-    pub instance_type: String,
-    pub image: String,
-}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InstanceType {

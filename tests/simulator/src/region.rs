@@ -141,10 +141,7 @@ impl Region for SimRegion {
 
     async fn launch_template(&self, name: &str) -> Result<Launch, CloudError> {
         let name = name.to_owned();
-        let read = move |world: &mut World| {
-            let template = world.auto_scaling(&name)?.template.clone();
-            Ok(Launch { instance_type: template.instance_type, image: template.image })
-        };
+        let read = move |world: &mut World| Ok(world.auto_scaling(&name)?.template.clone());
         self.call("DescribeLaunchTemplateVersions", read).await
     }
 
