@@ -1,9 +1,9 @@
-# One stack is one cluster. `vpctl cloud up` and `vpctl dev up` deploy it (docs/aws.md).
+# One stack is one cluster. `vpctl cloud up` and `vpctl dev up` deploy it (docs/operating/aws.md).
 #
-# With Running = false the stack has only its buckets. So it can be created before the code of the
-# functions is in a bucket, and the videos stay when the cluster is removed.
+# With Running = false the stack has only its buckets, so that it can be created before the
+# functions' code is uploaded, and so that the videos stay when the cluster is removed.
 AWSTemplateFormatVersion: "2010-09-09"
-Description: vp, a cluster that converts videos, repairs itself and scales itself
+Description: vp, a cluster that transcodes videos, repairs itself and scales itself
 Transform: AWS::LanguageExtensions
 Metadata:
   # The images are strings, because AWS would look for an Image::Id also while Running is false.
@@ -16,7 +16,7 @@ Parameters:
   Zone2: {Type: String, Default: none}
   Zone3: {Type: String, Default: none}
   Operators: {Type: String, Default: 192.0.2.1/32, Description: Addresses that may use the cluster}
-  Certificate: {Type: String, Default: "", Description: An ARN; opens the page to all, with HTTPS}
+  Certificate: {Type: String, Default: "", Description: ARN for a public web app with HTTPS}
   ExistingRole: {Type: String, Default: none, Description: Name of an IAM role that replaces ours}
   Ssh: {Type: String, AllowedValues: ["true", "false"], Default: "false"}
   Live: {Type: String, AllowedValues: ["true", "false"], Default: "false"}
@@ -27,13 +27,13 @@ Parameters:
   WorkersType: {Type: String, Default: t3.small}
   WorkersImage: {Type: String, Default: ami-00000000}
   WorkersSpot: {Type: String, AllowedValues: ["true", "false"], Default: "false"}
-  UserData: {Type: String, Default: "", Description: What all instances read, as YAML}
-  Functions: {Type: String, Default: none, Description: Directory of the zips in the cluster's bucket}
+  UserData: {Type: String, Default: "", Description: Settings of all instances as YAML}
+  Functions: {Type: String, Default: none, Description: Prefix of the zips in the cluster bucket}
   KafkaMaxMb: {Type: String, Default: "256", Description: Larger videos bypass Kafka}
   RedisPassword: {Type: String, Default: "", NoEcho: true}
 
 Mappings:
-  # Both allow logs. The second also lets Lambda create network interfaces.
+  # Both policies allow logging. The one for a VPC also lets Lambda create network interfaces.
   ManagedPolicies:
     Register: {Arn: "arn:aws:iam::aws:policy/service-role/AWSLambdaBasicExecutionRole"}
     Ingest: {Arn: "arn:aws:iam::aws:policy/service-role/AWSLambdaVPCAccessExecutionRole"}
@@ -48,7 +48,7 @@ Conditions:
   IsSpot: !Equals [!Ref WorkersSpot, "true"]
 
 Resources:
-  # Network. The subnets are public: up to nine addresses cost less than a NAT gateway.
+  # The subnets are public, because up to nine addresses cost less than a NAT gateway.
   Vpc:
     Type: AWS::EC2::VPC
     Condition: Runs
@@ -85,7 +85,7 @@ Resources:
             Resource: "*"
             Condition: {StringEquals: {"aws:ResourceAccount": !Ref "AWS::AccountId"}}
 
-  # Every instance and function is a member. Operators reach only the ports below.
+  # All instances are in this group and can reach each other. Operators reach only the ports below.
   Members:
     Type: AWS::EC2::SecurityGroup
     Condition: Runs
@@ -103,11 +103,11 @@ Resources:
     Type: AWS::EC2::SecurityGroup
     Condition: Runs
     Properties: {GroupDescription: Functions of vp, VpcId: !Ref Vpc}
-  Entrance:
+  WebAccess:
     Type: AWS::EC2::SecurityGroup
     Condition: Runs
     Properties:
-      GroupDescription: Load balancer of vp
+      GroupDescription: Load balancer of vp for the web app
       VpcId: !Ref Vpc
       SecurityGroupIngress:
         - !If
@@ -129,9 +129,9 @@ Resources:
       GroupDescription: Core nodes of vp
       VpcId: !Ref Vpc
       SecurityGroupIngress:
-        # The API of Kubernetes, the page, Redis without and with Kubernetes, and Kafka.
+        # These are the Kubernetes API, the web app, Redis without and with Kubernetes, and Kafka.
         - {IpProtocol: tcp, FromPort: 6443, ToPort: 6443, CidrIp: !Ref Operators}
-        - {IpProtocol: tcp, FromPort: 8088, ToPort: 8088, SourceSecurityGroupId: !Ref Entrance}
+        - {IpProtocol: tcp, FromPort: 8088, ToPort: 8088, SourceSecurityGroupId: !Ref WebAccess}
         - {IpProtocol: tcp, FromPort: 6379, ToPort: 6379, SourceSecurityGroupId: !Ref Lambdas}
         - {IpProtocol: tcp, FromPort: 8379, ToPort: 8379, SourceSecurityGroupId: !Ref Lambdas}
         - {IpProtocol: tcp, FromPort: 9092, ToPort: 9092, SourceSecurityGroupId: !Ref Lambdas}
@@ -188,13 +188,14 @@ Resources:
       CoordinatorGroup${Z}:
         Type: AWS::AutoScaling::AutoScalingGroup
         Condition: Runs
-        # Last, because a rollback could not delete the protected nodes that the leader launches.
-        DependsOn: [Listener, IngestEvents, PublishEvents, WorkersGroup, CoordinatorAssociation1,
+        # The coordinators are created last, because a rollback could not delete the protected nodes
+        # that the leader launches.
+        DependsOn: [WebListener, IngestEvents, PublishEvents, WorkersGroup, CoordinatorAssociation1,
           CoordinatorAssociation2, CoordinatorAssociation3]
         Metadata: {After: !If [HasLive, [!Ref RtmpListener, !Ref SrtListener], ""]}
         Properties:
           AutoScalingGroupName: !Join ["-", [!Ref "AWS::StackName", coordinator, !Ref Z]]
-          # No subnet, because the interface has one.
+          # The group names no subnet, because the network interface already has one.
           AvailabilityZones: [!Ref {"Fn::Sub": "Zone${Z}"}]
           MinSize: "1"
           MaxSize: "1"
@@ -216,7 +217,7 @@ Resources:
             SecurityGroupIds: [!Ref Members, !Ref CoreAccess]
             BlockDeviceMappings:
               - {DeviceName: /dev/xvda, Ebs: {VolumeSize: 20, VolumeType: gp3, Encrypted: true}}
-            # The pods of the page are one hop away.
+            # The web app's pods need a second hop to reach the metadata service.
             MetadataOptions: {HttpTokens: required, HttpPutResponseHopLimit: 2}
             UserData: {"Fn::Base64": !Sub "run: agent\n${UserData}"}
       # The leader sets the capacity and the MaxSize of the node groups. An update writes these
@@ -231,9 +232,10 @@ Resources:
           MinSize: "0"
           MaxSize: "201"
           NewInstancesProtectedFromScaleIn: true
-          # Only for requests: a node without a pod of the page fails the check, and is healthy.
+          # The target groups' health checks only route requests. They must not replace instances,
+          # because a healthy node without a web app pod fails them.
           TargetGroupARNs:
-            - !Ref Page
+            - !Ref WebTargets
             - !If [HasLive, !Ref RtmpTargets, !Ref "AWS::NoValue"]
             - !If [HasLive, !Ref SrtTargets, !Ref "AWS::NoValue"]
           LifecycleHookSpecificationList:
@@ -285,16 +287,16 @@ Resources:
         - {Key: "vp:cluster", Value: !Ref "AWS::StackName", PropagateAtLaunch: true}
         - {Key: Name, Value: workers, PropagateAtLaunch: true}
 
-  # The page. The balancer comes after the coordinators' interfaces, so it cannot take an address
-  # of theirs. The same holds for the functions.
-  Balancer:
+  # The load balancers and the functions are created after the coordinators' interfaces, so that
+  # they cannot take one of those fixed addresses.
+  WebBalancer:
     Type: AWS::ElasticLoadBalancingV2::LoadBalancer
     Condition: Runs
     DependsOn: [InternetRoute, CoordinatorInterface1, CoordinatorInterface2, CoordinatorInterface3]
     Properties:
       Subnets: [!Ref Subnet1, !Ref Subnet2, !Ref Subnet3]
-      SecurityGroups: [!Ref Entrance]
-  Page:
+      SecurityGroups: [!Ref WebAccess]
+  WebTargets:
     Type: AWS::ElasticLoadBalancingV2::TargetGroup
     Condition: Runs
     Properties:
@@ -307,26 +309,26 @@ Resources:
       HealthyThresholdCount: 2
       UnhealthyThresholdCount: 2
       TargetGroupAttributes:
-        # A termination waits for this.
+        # The delay is short, because the termination of an instance waits for it.
         - {Key: deregistration_delay.timeout_seconds, Value: "10"}
-        # During a rollout two versions of the page run, each with its own scripts.
+        # During a rollout two versions of the web app run, each with its own scripts.
         - {Key: stickiness.enabled, Value: "true"}
-  Listener:
+  WebListener:
     Type: AWS::ElasticLoadBalancingV2::Listener
     Condition: Runs
     Properties:
-      LoadBalancerArn: !Ref Balancer
+      LoadBalancerArn: !Ref WebBalancer
       Protocol: !If [HasCertificate, HTTPS, HTTP]
       Port: !If [HasCertificate, 443, 80]
       Certificates: !If [HasCertificate, [{CertificateArn: !Ref Certificate}], !Ref "AWS::NoValue"]
       SslPolicy: !If [HasCertificate, ELBSecurityPolicy-TLS13-1-2-2021-06, !Ref "AWS::NoValue"]
-      DefaultActions: [{Type: forward, TargetGroupArn: !Ref Page}]
+      DefaultActions: [{Type: forward, TargetGroupArn: !Ref WebTargets}]
 
-  # Live streams. Whoever may open the page may send, with the key of a stream.
-  LiveIngest:
+  # Live ingest is open to the same addresses as the web app. A publisher also needs a stream key.
+  LiveIngestAccess:
     Type: AWS::EC2::SecurityGroup
     Condition: HasLive
-    Properties: {GroupDescription: Load balancer of vp for live streams, VpcId: !Ref Vpc}
+    Properties: {GroupDescription: Load balancer of vp for live ingest, VpcId: !Ref Vpc}
   LiveBalancer:
     Type: AWS::ElasticLoadBalancingV2::LoadBalancer
     Condition: HasLive
@@ -334,14 +336,14 @@ Resources:
     Properties:
       Type: network
       Subnets: [!Ref Subnet1, !Ref Subnet2, !Ref Subnet3]
-      SecurityGroups: [!Ref LiveIngest]
-      # Only one node has the role.
+      SecurityGroups: [!Ref LiveIngestAccess]
+      # Traffic must cross zones, because only one node runs live ingest.
       LoadBalancerAttributes: [{Key: load_balancing.cross_zone.enabled, Value: "true"}]
   RtmpPublishers:
     Type: AWS::EC2::SecurityGroupIngress
     Condition: HasLive
     Properties:
-      GroupId: !Ref LiveIngest
+      GroupId: !Ref LiveIngestAccess
       IpProtocol: tcp
       FromPort: 1935
       ToPort: 1935
@@ -351,7 +353,7 @@ Resources:
     Condition: HasLive
     Properties:
       {GroupId: !Ref CoreAccess, IpProtocol: tcp, FromPort: 1935, ToPort: 1935,
-        SourceSecurityGroupId: !Ref LiveIngest}
+        SourceSecurityGroupId: !Ref LiveIngestAccess}
   RtmpTargets:
     Type: AWS::ElasticLoadBalancingV2::TargetGroup
     Condition: HasLive
@@ -378,7 +380,7 @@ Resources:
     Type: AWS::EC2::SecurityGroupIngress
     Condition: HasLive
     Properties:
-      GroupId: !Ref LiveIngest
+      GroupId: !Ref LiveIngestAccess
       IpProtocol: udp
       FromPort: 8890
       ToPort: 8890
@@ -388,7 +390,7 @@ Resources:
     Condition: HasLive
     Properties:
       {GroupId: !Ref CoreAccess, IpProtocol: udp, FromPort: 8890, ToPort: 8890,
-        SourceSecurityGroupId: !Ref LiveIngest}
+        SourceSecurityGroupId: !Ref LiveIngestAccess}
   SrtTargets:
     Type: AWS::ElasticLoadBalancingV2::TargetGroup
     Condition: HasLive
@@ -412,7 +414,8 @@ Resources:
       Port: 8890
       DefaultActions: [{Type: forward, TargetGroupArn: !Ref SrtTargets}]
 
-  # Uploads -> register -> ingest -> Kafka. Results -> publish. Each function has a queue before it.
+  # An upload triggers `register` and then `ingest`, which writes to Kafka. A result triggers
+  # `publish`. Each function reads its events from a queue.
   ClusterBucket:
     Type: AWS::S3::Bucket
     DeletionPolicy: RetainExceptOnCreate
@@ -457,7 +460,8 @@ Resources:
       LifecycleConfiguration:
         Rules:
           - {Status: Enabled, AbortIncompleteMultipartUpload: {DaysAfterInitiation: 3}}
-          # What a killed task has left. Not sooner, because `cloud down` pauses open jobs.
+          # This removes what killed tasks leave behind. It waits so long because open jobs still
+          # need their files while `cloud down` pauses them.
           - {Status: Enabled, Prefix: work/, ExpirationInDays: 90}
           - {Status: Enabled, Prefix: watermarks/, ExpirationInDays: 90}
       NotificationConfiguration: !If
@@ -489,13 +493,13 @@ Resources:
                 Condition:
                   StringEquals: {"aws:SourceAccount": !Ref "AWS::AccountId"}
                   ArnLike: {"aws:SourceArn": !Sub "arn:aws:s3:::${AWS::StackName}-*"}
-  # `register` gives each owner two message groups. So one owner never occupies all of `ingest`.
+  # `register` gives each owner two message groups, so one owner never occupies all of `ingest`.
   IngestQueue:
     Type: AWS::SQS::Queue
     Condition: Runs
     Properties: {FifoQueue: true, VisibilityTimeout: 900, MessageRetentionPeriod: 1209600}
   Logs: {Type: "AWS::Logs::LogGroup", Condition: Runs, Properties: {RetentionInDays: 14}}
-  # Not in the VPC, because it sends to SQS.
+  # This function runs outside the VPC, because it must reach SQS.
   RegisterFunction:
     Type: AWS::Lambda::Function
     Condition: Runs
@@ -527,7 +531,7 @@ Resources:
         - !GetAtt IngestRole.Arn
         - !Sub arn:aws:iam::${AWS::AccountId}:role/${ExistingRole}
       LoggingConfig: {LogGroup: !Ref Logs}
-      # A whole processor, and the largest disk and time that Lambda allows.
+      # This much memory comes with one full vCPU. Disk and timeout are Lambda's maximum.
       MemorySize: 1769
       EphemeralStorage: {Size: 10240}
       Timeout: 900
@@ -566,7 +570,7 @@ Resources:
           VP_RESULTS_BUCKET: !Ref ResultsBucket
           VP_CLUSTER_BUCKET: !Ref ClusterBucket
           VP_REDIS_PASSWORD: !Ref RedisPassword
-  # Seven invocations at most: a new account may run only ten.
+  # Together these allow seven concurrent invocations, because a new account may run only ten.
   RegisterEvents:
     Type: AWS::Lambda::EventSourceMapping
     Condition: Runs
@@ -595,7 +599,7 @@ Resources:
       BatchSize: 10
       ScalingConfig: {MaximumConcurrency: 2}
 
-  # Rights. Without ListBucket, S3 answers 403 instead of 404 for a key that does not exist.
+  # The policies include ListBucket, because without it S3 reports a missing key as 403, not 404.
   Fn::ForEach::InstanceRoles:
     - R
     - [Coordinator, Core, Workers]
@@ -766,21 +770,21 @@ Resources:
             Action: "s3:PutObject"
             Resource: [!Sub "${ResultsBucket.Arn}/jobs/*/closed.json",
               !Sub "${ResultsBucket.Arn}/results/*/manifest.json",
-              !Sub "${ResultsBucket.Arn}/made/*"]
+              !Sub "${ResultsBucket.Arn}/output-sizes/*"]
           - Effect: Allow
             Action: "s3:DeleteObject"
             Resource: [!Sub "${ResultsBucket.Arn}/work/*", !Sub "${ResultsBucket.Arn}/open/*"]
 
 Outputs:
-  Page:
+  WebUrl:
     Condition: Runs
     Value: !If
       - HasCertificate
-      - !Sub https://${Balancer.DNSName}/
-      - !Sub http://${Balancer.DNSName}/
+      - !Sub https://${WebBalancer.DNSName}/
+      - !Sub http://${WebBalancer.DNSName}/
   Coordinators:
     Condition: Runs
     Value: !Sub ${CoordinatorAddress1},${CoordinatorAddress2},${CoordinatorAddress3}
-  Live: {Condition: HasLive, Value: !GetAtt LiveBalancer.DNSName}
+  LiveIngestHost: {Condition: HasLive, Value: !GetAtt LiveBalancer.DNSName}
   UploadEvents: {Condition: Runs, Value: !Ref RegisterQueue}
   ResultEvents: {Condition: Runs, Value: !Ref PublishQueue}

@@ -1,33 +1,34 @@
 # What `vpctl cloud up` deploys. Copy this file to config.yaml. Every key is optional, and the
 # values here are the defaults. After a change, `vpctl cloud up` rolls it out.
 
-# Names the CloudFormation stack, the buckets and the instances.
+# The stack, the buckets and the instances are named after the cluster.
 name: vp
 region: us-east-1
 
 groups:
   coordinators: {type: t3.small}
-  # Kafka, ZooKeeper, Kubernetes and the page. It has a fixed size, so min and max are equal.
+  # These nodes run Kafka, ZooKeeper, Kubernetes and the web app. Their number is fixed, so min and
+  # max must be equal.
   core: {type: t3.large, min: 3, max: 3}
-  # They convert the videos. Their number follows the work (docs/scaling.md).
+  # Workers transcode the videos. Their number follows the waiting work.
   workers: {type: c6i.large, min: 1, max: 2, spot: false}
 
 zookeeper_min_nodes: 3
 zookeeper_pref_nodes: 3
 zookeeper_max_nodes: 5
 
-# A key for `ssh root@INSTANCE`: its .pub file, or the private key, in this directory. Only the public
-# half is sent to AWS. Without it, ssh is off. A changed key reaches only new instances.
+# A key for `ssh root@INSTANCE`: its .pub file, or the private key, in this directory. Only the
+# public half is sent to AWS. Without it, ssh is off. A changed key reaches only new instances.
 # ssh_path: key.pem
 
-# The addresses that may reach the page and the APIs. Default: this computer's public address.
+# The addresses that may reach the web app and the APIs. Default: this computer's public address.
 # operators: 192.0.2.0/24
 
-# A certificate in ACM. With it the page uses HTTPS, and is open to everybody who has a password.
+# A certificate in ACM. With it the web app uses HTTPS, and is open to everybody with a password.
 # Then give the certificate's domain a CNAME record with the host name that `vpctl cloud up` prints.
 # certificate: arn:aws:acm:us-east-1:123456789012:certificate/…
 
-# An existing role for instances and functions, if the account may create none.
+# An existing role for instances and functions, for accounts that may not create roles.
 # iam_role: LabRole
 
 # The first two bytes of the private addresses.
@@ -36,7 +37,7 @@ network: "10.20"
 lease_ms: 15000
 # The bytes of a video up to this size travel through Kafka. Workers read a larger one from S3.
 kafka_max_mb: 256
-# Without Kubernetes, the page and Redis are roles like the others.
+# Without Kubernetes, the web app and Redis are roles like the others.
 kubernetes: true
-# Live streams by RTMP and SRT (docs/live.md). Their load balancer costs about $27 a month.
+# Accept live streams over RTMP and SRT. Their load balancer costs about $27 a month.
 live: false

@@ -1,16 +1,22 @@
-//! What differs between two deployments, in the words of `config.yaml`. No I/O.
+//! Compares two deployments, and describes the differences in the words of `config.yaml`.
+
+use std::collections::BTreeMap;
 
 use serde::Serialize;
+use vp_config::user_data::GroupFile;
 
-use crate::Wanted;
+use crate::StackSettings;
 
-/// The addresses of the coordinators and the safety of leases depend on these.
-const FIXED: [&str; 3] = ["network", "lease_ms", "kubernetes"];
+/// These cannot change while a cluster runs, because the coordinators' addresses and the safety of
+/// leases depend on them.
+const FIXED_SETTINGS: [&str; 3] = ["network", "lease_ms", "kubernetes"];
 
+/// One setting that a deployment would change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Change {
+    /// The name of the setting, such as `workers type`.
     pub what: String,
-    /// `None`: the cluster is new.
+    /// The current value, or `None` if the cluster is new.
     pub from: Option<String>,
     pub to: String,
 }
@@ -20,9 +26,9 @@ impl Change {
         Self { what: what.to_owned(), from: from.map(str::to_owned), to: to.to_owned() }
     }
 
-    /// Whether a cluster that runs cannot make this change.
+    /// Whether the cluster must be taken down for this change.
     pub fn needs_down(&self) -> bool {
-        FIXED.contains(&self.what.as_str())
+        FIXED_SETTINGS.contains(&self.what.as_str())
     }
 
     pub fn replaces_instances(&self) -> bool {
@@ -30,40 +36,55 @@ impl Change {
     }
 }
 
-/// Keys of one type differ only in their ends.
-fn abbreviated(key: &str) -> String {
+/// Keeps the end of a key, because all keys of one type begin alike.
+fn abbreviate_ssh_key(key: &str) -> String {
     format!("…{}", key.get(key.len().saturating_sub(12)..).unwrap_or_default())
 }
 
-impl Wanted {
-    /// Without `before`, lists all settings.
-    pub fn changes(&self, before: Option<&Self>) -> Vec<Change> {
-        let before = before.map(Self::settings).unwrap_or_default();
-        let change = |(what, to): (String, String)| {
-            let from = before.iter().find(|(name, _)| *name == what).map(|(_, from)| from);
-            (from != Some(&to)).then(|| Change { what, from: from.cloned(), to })
-        };
-        self.settings().into_iter().filter_map(change).collect()
+fn describe_size(group: &GroupFile) -> String {
+    let mut text = format!("{} to {}", group.min, group.max);
+    if group.spot {
+        text += ", spot";
+    }
+    let durations =
+        [("target_s", group.target_s), ("idle_s", group.idle_s), ("timeout_s", group.timeout_s)];
+    for (key, seconds) in durations {
+        if let Some(seconds) = seconds {
+            text += &format!(", {key} {seconds}");
+        }
+    }
+    text
+}
+
+impl StackSettings {
+    /// Lists the settings that differ from `current`, or all of them for a new cluster.
+    pub fn diff(&self, current: Option<&Self>) -> Vec<Change> {
+        let mut old_values: BTreeMap<_, _> = current.into_iter().flat_map(Self::describe).collect();
+        self.describe()
+            .into_iter()
+            .map(|(what, to)| Change { from: old_values.remove(&what), what, to })
+            .filter(|change| change.from.as_ref() != Some(&change.to))
+            .collect()
     }
 
-    fn settings(&self) -> Vec<(String, String)> {
-        let or_none = |value: &Option<String>| value.as_deref().unwrap_or("none").to_owned();
-        let number = |value: Option<u32>| value.map_or("default".to_owned(), |n| n.to_string());
-        let mut all = Vec::new();
+    /// Lists the name and value of each setting.
+    fn describe(&self) -> Vec<(String, String)> {
+        let mut settings = Vec::new();
         for (name, launch) in &self.launches {
-            all.push((format!("{name} type"), launch.instance_type.clone()));
-            all.push((format!("{name} image"), launch.image.clone()));
-            let Some(group) = self.spec.groups.get(*name) else { continue };
-            let mut size = format!("{} to {}", group.min, group.max);
-            size.extend(group.spot.then_some(", spot"));
-            let times = [group.target_s, group.idle_s, group.timeout_s];
-            for (key, value) in ["target_s", "idle_s", "timeout_s"].into_iter().zip(times) {
-                size.extend(value.map(|value| format!(", {key} {value}")));
+            settings.push((format!("{name} type"), launch.instance_type.clone()));
+            settings.push((format!("{name} image"), launch.image.clone()));
+            if let Some(group) = self.spec.groups.get(*name) {
+                settings.push((format!("{name} size"), describe_size(group)));
             }
-            all.push((format!("{name} size"), size));
         }
-        let count = self.spec.roles.get("zookeeper").copied().unwrap_or_default();
-        let [min, pref, max] = [count.min, count.pref, count.max].map(number);
+
+        let or_default = |count: Option<u32>| count.map_or("default".into(), |n| n.to_string());
+        let zookeeper = self.spec.roles.get("zookeeper").copied().unwrap_or_default();
+        let min = or_default(zookeeper.min);
+        let pref = or_default(zookeeper.pref);
+        let max = or_default(zookeeper.max);
+
+        let or_none = |value: &Option<String>| value.as_deref().unwrap_or("none").to_owned();
         let others = [
             ("zookeeper", format!("min {min}, pref {pref}, max {max}")),
             ("kubernetes", self.spec.roles.contains_key("kubelet").to_string()),
@@ -72,13 +93,13 @@ impl Wanted {
             ("operators", self.operators.clone()),
             ("certificate", or_none(&self.certificate)),
             ("iam_role", or_none(&self.role)),
-            ("ssh key", or_none(&self.ssh_key.as_deref().map(abbreviated))),
+            ("ssh key", or_none(&self.ssh_key.as_deref().map(abbreviate_ssh_key))),
             ("zones", self.zones.join(", ")),
             ("network", format!("{}.{}", self.network[0], self.network[1])),
             ("lease_ms", self.lease_ms.to_string()),
             ("kafka_max_mb", self.kafka_max_mb.to_string()),
         ];
-        all.extend(others.map(|(what, value)| (what.to_owned(), value)));
-        all
+        settings.extend(others.map(|(what, value)| (what.to_owned(), value)));
+        settings
     }
 }

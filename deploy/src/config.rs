@@ -1,76 +1,145 @@
-//! `config.yaml`. `config.example.yaml` explains its keys.
+//! Parses and validates `config.yaml`. The book's reference is generated from these types.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
+use schemars::{JsonSchema, Schema};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_saphyr::Spanned;
+use vp_cloud::ec2::Launch;
+use vp_cluster::GroupSpec;
 use vp_config::instance_type::{self, FAMILIES};
 use vp_config::user_data::{Count, GroupFile, SpecFile};
 
-use crate::{Names, default_roles};
+use crate::{GROUPS, Launches, Names, default_roles};
 
 /// A replacement in the zone of a volume can take minutes on AWS.
 const VOLUME_WAIT_MS: u64 = 600_000;
 
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+const COORDINATORS_TYPE: &str = "t3.small";
+const CORE_TYPE: &str = "t3.large";
+const CORE_NODES: u32 = 3;
+const WORKERS_TYPE: &str = "c6i.large";
+const MIN_WORKERS: u32 = 1;
+const MAX_WORKERS: u32 = 2;
+
+/// Returns the JSON Schema of `config.yaml`, with the description and default of each key.
+pub fn schema() -> Schema {
+    schemars::schema_for!(Config)
+}
+
+/// The cluster that `vpctl cloud up` deploys. Every key is optional.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
+    /// The cluster's name, after which its stack, buckets and groups are named. It has 2 to 26
+    /// lowercase letters, digits and hyphens, and begins with a letter.
     pub name: String,
+    /// The AWS region. It must offer all instance types of the cluster in three zones.
     pub region: String,
+    /// The instance type and size of each group of instances.
     groups: Groups,
+    /// The smallest allowed ZooKeeper ensemble. It must not exceed the size of `core`.
     zookeeper_min_nodes: u32,
+    /// The preferred size of the ZooKeeper ensemble.
     zookeeper_pref_nodes: u32,
+    /// The largest ensemble that `vpctl scale zookeeper` may ask for.
     zookeeper_max_nodes: u32,
+    /// The CIDR block that may reach the web app and the APIs, such as `192.0.2.0/24`. The default
+    /// is the public address of the computer that deploys.
     pub operators: Option<String>,
+    /// The ARN of a certificate in ACM. With it, the web app uses HTTPS and can be reached from
+    /// everywhere. Without it, the web app uses HTTP and only `operators` can reach it.
     pub certificate: Option<String>,
+    /// The name of an existing IAM role for all instances and functions, for accounts that may not
+    /// create roles. By default, the stack creates its own.
     pub iam_role: Option<String>,
-    /// Relative to the directory of `config.yaml`.
+    /// A public or private key for `ssh root@INSTANCE`, relative to `config.yaml`. Only the public
+    /// half is sent to AWS, and a change reaches only new instances. Without it, SSH is off.
     pub ssh_path: Option<PathBuf>,
+    /// The first two bytes of all private addresses. It cannot change while the cluster runs.
     network: String,
+    /// A node that sends no heartbeat for this many milliseconds (2000 to 60000) is replaced. It
+    /// cannot change while the cluster runs.
     pub lease_ms: u64,
+    /// Whether the web app and Redis run on Kubernetes rather than as ordinary roles. It cannot
+    /// change while the cluster runs.
     pub kubernetes: bool,
+    /// Uploads of up to this many megabytes (0 to 1000) travel through Kafka. Workers read larger
+    /// ones from S3.
     pub kafka_max_mb: u64,
+    /// Whether the cluster accepts live streams over RTMP and SRT. Their load balancer costs about
+    /// $27 a month.
     pub live: bool,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 struct Groups {
+    /// The three coordinators, one in each zone.
     coordinators: Coordinators,
-    core: Nodes,
-    workers: Nodes,
+    /// The nodes for Kafka, ZooKeeper, Kubernetes and the web app. Their number is fixed, so `min`
+    /// and `max` must be equal, and at least 3.
+    #[schemars(extend("default" = {"type": CORE_TYPE, "min": CORE_NODES, "max": CORE_NODES}))]
+    core: NodeGroup,
+    /// The nodes that transcode. Their number follows the waiting work.
+    #[schemars(extend("default" = {"type": WORKERS_TYPE, "min": MIN_WORKERS, "max": MAX_WORKERS}))]
+    workers: NodeGroup,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 struct Coordinators {
+    /// The EC2 instance type.
+    #[schemars(extend("default" = COORDINATORS_TYPE))]
     r#type: Option<String>,
 }
 
-/// A [`GroupFile`] whose keys are all optional.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+/// The settings of `core` or `workers`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
-struct Nodes {
+struct NodeGroup {
+    /// The EC2 instance type.
     r#type: Option<String>,
+    /// The smallest number of nodes.
     min: Option<u32>,
+    /// The largest number of nodes.
     max: Option<u32>,
+    /// Whether to use spot instances, which only workers can.
     spot: bool,
+    /// The workers get enough cores to finish the waiting work in this many seconds.
+    #[schemars(extend("default" = GroupSpec::DEFAULT_TARGET_S))]
     target_s: Option<u32>,
+    /// A worker leaves after it has not been needed for this many seconds.
+    #[schemars(extend("default" = GroupSpec::DEFAULT_IDLE_S))]
     idle_s: Option<u32>,
+    /// How many seconds an instance may take to join, and a job to finish its next task.
+    #[schemars(extend("default" = GroupSpec::DEFAULT_TIMEOUT_S))]
     timeout_s: Option<u32>,
 }
 
-impl Nodes {
-    fn or(&self, kind: &str, min: u32, max: u32) -> GroupFile {
+impl NodeGroup {
+    /// Fills in missing keys. A default bound gives way if it would contradict the other bound.
+    fn apply_defaults(&self, default_type: &str, default_min: u32, default_max: u32) -> GroupFile {
         let Self { spot, target_s, idle_s, timeout_s, .. } = *self;
-        let kind = Some(self.r#type.as_deref().unwrap_or(kind).to_owned());
-        let min = self.min.unwrap_or(min.min(self.max.unwrap_or(min)));
-        let max = self.max.unwrap_or(max.max(min));
+        let kind = Some(self.r#type.as_deref().unwrap_or(default_type).to_owned());
+        let min = self.min.unwrap_or(default_min.min(self.max.unwrap_or(u32::MAX)));
+        let max = self.max.unwrap_or(default_max.max(min));
         GroupFile { kind, min, max, spot, target_s, idle_s, timeout_s }
     }
+}
+
+/// A value that is not allowed.
+struct InvalidValue {
+    /// The path of its key, such as `groups.core.min`.
+    key: &'static str,
+    advice: String,
+}
+
+fn require(is_valid: bool, key: &'static str, advice: &str) -> Result<(), InvalidValue> {
+    if is_valid { Ok(()) } else { Err(InvalidValue { key, advice: advice.to_owned() }) }
 }
 
 impl Default for Config {
@@ -104,12 +173,16 @@ struct GroupPositions {
 }
 
 impl Config {
+    /// Parses and validates the text of `config.yaml`.
+    ///
     /// # Errors
-    /// One sentence that begins with the line.
+    /// Returns a sentence about the first wrong value, which begins with its line number.
     pub fn parse(text: &str) -> Result<Self, String> {
         let config = vp_config::parse_yaml::<Option<Self>>(text)?.unwrap_or_default();
-        let Some((key, problem)) = config.problem() else { return Ok(config) };
-        Err(Self::describe_problem(text, key, &problem))
+        config
+            .validate()
+            .map_err(|InvalidValue { key, advice }| Self::describe_problem(text, key, &advice))?;
+        Ok(config)
     }
 
     /// Puts the line and the key before a problem. `key` is a path in the YAML `text`, such as
@@ -121,96 +194,112 @@ impl Config {
         }
     }
 
-    /// The key of the first wrong value, and what is wrong with it.
-    fn problem(&self) -> Option<(&'static str, String)> {
-        if let Some(refusal) = Names::refusal(&self.name) {
-            return Some(("name", refusal));
-        }
-        for (key, kind) in [
-            ("groups.coordinators.type", &self.groups.coordinators.r#type),
-            ("groups.core.type", &self.groups.core.r#type),
-            ("groups.workers.type", &self.groups.workers.r#type),
-        ] {
-            if let Some(kind) = kind.as_ref().filter(|kind| instance_type::size(kind).is_none()) {
-                return Some((key, format!("{kind}: the families {FAMILIES} are allowed")));
-            }
-        }
+    /// If two values contradict each other, the one that is not the default gets the blame.
+    fn validate(&self) -> Result<(), InvalidValue> {
+        Names::validate(&self.name).map_err(|advice| InvalidValue { key: "name", advice })?;
+        self.validate_instance_types()?;
 
+        let is_region = self.region.split('-').count() == 3
+            && self.region.ends_with(|last: char| last.is_ascii_digit());
+        require(is_region, "region", "write a region such as eu-west-1")?;
+
+        self.validate_group_sizes()?;
+        self.validate_zookeeper()?;
+
+        require(self.operators.as_deref().is_none_or(is_cidr), "operators", "write ADDRESS/BITS")?;
+        let is_arn = self.certificate.as_ref().is_none_or(|arn| arn.starts_with("arn:aws:acm:"));
+        require(is_arn, "certificate", "write the ARN of a certificate in ACM")?;
+        let is_role_name = self.iam_role.as_ref().is_none_or(|name| !name.contains([':', '/']));
+        require(is_role_name, "iam_role", "write the role's name, not its ARN")?;
+
+        require(self.network().is_some(), "network", "write two numbers, such as \"10.20\"")?;
+        require((2000..=60_000).contains(&self.lease_ms), "lease_ms", "2000 to 60000 are allowed")?;
+        // An upload must fit into the 2 GiB that a partition keeps (roles/kafka).
+        require(self.kafka_max_mb <= 1000, "kafka_max_mb", "0 to 1000 are allowed")
+    }
+
+    fn validate_instance_types(&self) -> Result<(), InvalidValue> {
+        let keys = ["groups.coordinators.type", "groups.core.type", "groups.workers.type"];
+        for (key, name) in keys.into_iter().zip(self.instance_types()) {
+            let advice = format!("{name}: the families {FAMILIES} are allowed");
+            require(instance_type::size(name).is_some(), key, &advice)?;
+        }
+        Ok(())
+    }
+
+    fn validate_group_sizes(&self) -> Result<(), InvalidValue> {
         let core = self.core();
+        let core_key = match self.groups.core.min {
+            Some(min) if min != CORE_NODES => "groups.core.min",
+            _ => "groups.core.max",
+        };
+        require(core.min == core.max, core_key, "the size is fixed, so min and max must be equal")?;
+        require(core.min >= 3, core_key, "Kafka and ZooKeeper need at least 3 nodes")?;
+        require(!core.spot, "groups.core.spot", "only workers can be spot instances")?;
+
         let workers = self.workers();
+        let workers_key = match self.groups.workers.min {
+            Some(min) if min != MIN_WORKERS => "groups.workers.min",
+            _ => "groups.workers.max",
+        };
+        require(workers.min <= workers.max, workers_key, "min must not be above max")?;
+        require(workers.max > 0, "groups.workers.max", "max must be at least 1")
+    }
+
+    fn validate_zookeeper(&self) -> Result<(), InvalidValue> {
         let min = self.zookeeper_min_nodes;
         let pref = self.zookeeper_pref_nodes;
         let max = self.zookeeper_max_nodes;
-        let is_region = self.region.split('-').count() == 3
-            && self.region.ends_with(|last: char| last.is_ascii_digit());
+        let has_own_pref = pref != Self::default().zookeeper_pref_nodes;
+        let blame = |bound| if has_own_pref { "zookeeper_pref_nodes" } else { bound };
 
-        // If two values contradict each other, the one that is not the default gets the blame.
-        let default = Self::default();
-        let core_key = match self.groups.core.min {
-            Some(min) if min != default.core().min => "groups.core.min",
-            _ => "groups.core.max",
-        };
-        let workers_key = match self.groups.workers.min {
-            Some(min) if min != default.workers().min => "groups.workers.min",
-            _ => "groups.workers.max",
-        };
-        let has_own_pref = pref != default.zookeeper_pref_nodes;
-        let pref_or = |other| if has_own_pref { "zookeeper_pref_nodes" } else { other };
-
-        let rules = [
-            ("region", is_region, "write a region such as eu-west-1"),
-            (core_key, core.min == core.max, "the size is fixed, so min and max must be equal"),
-            (core_key, core.min >= 3, "Kafka and ZooKeeper need at least 3 nodes"),
-            ("groups.core.spot", !core.spot, "only workers can be spot instances"),
-            (workers_key, workers.min <= workers.max, "min must not be above max"),
-            ("groups.workers.max", workers.max > 0, "max must be at least 1"),
-            ("zookeeper_min_nodes", min > 0, "min must be at least 1"),
-            (pref_or("zookeeper_min_nodes"), min <= pref, "min must not be above pref"),
-            (pref_or("zookeeper_max_nodes"), pref <= max, "pref must not be above max"),
-            ("zookeeper_min_nodes", min <= core.min, "min must not be above the size of core"),
-            ("operators", self.operators.as_deref().is_none_or(is_network), "write ADDRESS/BITS"),
-            (
-                "certificate",
-                self.certificate.as_ref().is_none_or(|arn| arn.starts_with("arn:aws:acm:")),
-                "write the ARN of a certificate in ACM",
-            ),
-            (
-                "iam_role",
-                self.iam_role.as_ref().is_none_or(|name| !name.contains([':', '/'])),
-                "write the role's name, not its ARN",
-            ),
-            ("network", self.network().is_some(), "write two numbers, such as \"10.20\""),
-            ("lease_ms", (2000..=60_000).contains(&self.lease_ms), "2000 to 60000 are allowed"),
-            // A partition keeps 2 GiB (roles/kafka).
-            ("kafka_max_mb", self.kafka_max_mb <= 1000, "0 to 1000 are allowed"),
-        ];
-        let (key, _, advice) = rules.into_iter().find(|(_, holds, _)| !holds)?;
-        Some((key, advice.to_owned()))
+        require(min > 0, "zookeeper_min_nodes", "min must be at least 1")?;
+        require(min <= pref, blame("zookeeper_min_nodes"), "min must not be above pref")?;
+        require(pref <= max, blame("zookeeper_max_nodes"), "pref must not be above max")?;
+        let fits_core = min <= self.core().min;
+        require(fits_core, "zookeeper_min_nodes", "min must not be above the size of core")
     }
 
+    /// Returns the first two bytes of all private addresses, or `None` if they are malformed.
     pub fn network(&self) -> Option<[u8; 2]> {
         let (first, second) = self.network.split_once('.')?;
         Some([first.parse().ok()?, second.parse().ok()?])
     }
 
-    pub fn coordinators_type(&self) -> &str {
-        self.groups.coordinators.r#type.as_deref().unwrap_or("t3.small")
+    /// Returns the instance type of each of [`GROUPS`].
+    pub fn instance_types(&self) -> [&str; 3] {
+        let Groups { coordinators, core, workers } = &self.groups;
+        [
+            coordinators.r#type.as_deref().unwrap_or(COORDINATORS_TYPE),
+            core.r#type.as_deref().unwrap_or(CORE_TYPE),
+            workers.r#type.as_deref().unwrap_or(WORKERS_TYPE),
+        ]
     }
 
+    /// Returns what each group should launch, given the id of the machine image.
+    pub fn launches(&self, image: &str) -> Launches {
+        let to_launch = |name: &str| Launch { instance_type: name.into(), image: image.into() };
+        GROUPS.into_iter().zip(self.instance_types().map(to_launch)).collect()
+    }
+
+    /// Returns the settings of the group `core`, including defaults.
     pub fn core(&self) -> GroupFile {
-        let size = self.groups.core.min.or(self.groups.core.max).unwrap_or(3);
-        self.groups.core.or("t3.large", size, size)
+        let size = self.groups.core.min.or(self.groups.core.max).unwrap_or(CORE_NODES);
+        self.groups.core.apply_defaults(CORE_TYPE, size, size)
     }
 
+    /// Returns the settings of the group `workers`, including defaults.
     pub fn workers(&self) -> GroupFile {
-        self.groups.workers.or("c6i.large", 1, 2)
+        self.groups.workers.apply_defaults(WORKERS_TYPE, MIN_WORKERS, MAX_WORKERS)
     }
 
+    /// Builds the cluster spec, which tells the coordinators which roles and groups to run.
     pub fn spec(&self) -> SpecFile {
         let mut spec: SpecFile =
             vp_config::parse_yaml(&default_roles(self.kubernetes, self.live)).unwrap_or_default();
         let groups = [("core", self.core()), ("workers", self.workers())];
         spec.groups = groups.map(|(name, group)| (name.to_owned(), group)).into();
+
         let zookeeper = Count {
             min: Some(self.zookeeper_min_nodes),
             pref: Some(self.zookeeper_pref_nodes),
@@ -233,7 +322,7 @@ fn find_line(text: &str, key: &str) -> Option<u64> {
     Some(position.referenced.line())
 }
 
-fn is_network(text: &str) -> bool {
+fn is_cidr(text: &str) -> bool {
     text.split_once('/').is_some_and(|(address, bits)| {
         address.parse::<Ipv4Addr>().is_ok() && bits.parse().is_ok_and(|bits: u8| bits <= 32)
     })
@@ -249,7 +338,7 @@ mod tests {
         let empty = Config::parse("# nothing\n").unwrap();
         assert_eq!(Config { groups: Groups::default(), ..example.clone() }, empty);
         assert_eq!(example.spec(), empty.spec());
-        assert_eq!(example.coordinators_type(), empty.coordinators_type());
+        assert_eq!(example.instance_types(), empty.instance_types());
         assert!(empty.spec().roles.contains_key("kubelet"));
     }
 

@@ -2,35 +2,41 @@
 
 use std::time::{Duration, Instant};
 
+use vp_cloud::ec2::Instance;
 use vp_cloud::s3::StoreError;
 use vp_config::keys::{STATUS, sealing_key};
 use vp_config::user_data::Buckets;
+use vp_jobs::input::JobInput;
 use vp_jobs::records::{JobResult, Submitted};
 use vp_jobs::{JobId, event, keys};
 
-use crate::{DeployError, Deployment, Report};
+use crate::{DeployError, Deployment, Progress};
 
-const POLL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A volume may still be attached shortly after the termination of its instance.
-const DETACHMENT: Duration = Duration::from_secs(120);
+const DETACH_TIMEOUT: Duration = Duration::from_secs(120);
 
 impl Deployment {
     /// Removes everything that costs money, except the buckets. Returns the resources that
     /// CloudFormation could not delete in an earlier call, each with its reason.
-    pub async fn down(&self, progress: Report<'_>) -> Result<Vec<String>, DeployError> {
+    pub async fn down(&self, progress: Progress<'_>) -> Result<Vec<String>, DeployError> {
         let cluster = &self.names.cluster;
-        let mut left = Vec::new();
+        let mut failed_deletions = Vec::new();
         if self.stack.describe().await?.is_some() {
             // An interrupted `up` may still be creating groups.
             self.stack.wait(cluster, progress).await?;
             self.terminate_all(progress).await?;
-            // Before the slow step. After an interruption, a new cluster would not know them.
+            // The volumes go before the slow stack update. If that were interrupted, a new cluster
+            // would not know them.
             self.delete_volumes().await?;
             if self.stack.launches().await?.is_some() {
-                self.stack.set([("Running".to_owned(), false.to_string())], progress).await?;
+                self.stack
+                    .set_parameters([("Running".to_owned(), false.to_string())], progress)
+                    .await?;
             }
-            left = self.stack.not_deleted().await?;
+            failed_deletions = self.stack.list_failed_deletions().await?;
         }
+
         progress("deleting images");
         for image in self.compute.find_images(&self.image_name("*")).await? {
             self.compute.deregister_image(&image).await?;
@@ -38,49 +44,55 @@ impl Deployment {
         for (snapshot, _) in self.compute.snapshots(cluster).await? {
             self.compute.delete_snapshot(&snapshot).await?;
         }
-        Ok(left)
+        Ok(failed_deletions)
     }
 
     async fn delete_volumes(&self) -> Result<(), DeployError> {
         for volume in self.compute.volumes_of(&self.names.cluster).await? {
-            let begun = Instant::now();
+            let started = Instant::now();
             while let Err(error) = self.compute.delete_volume(&volume).await {
-                if error.code() != Some("VolumeInUse") || begun.elapsed() > DETACHMENT {
+                if error.code() != Some("VolumeInUse") || started.elapsed() > DETACH_TIMEOUT {
                     return Err(error.into());
                 }
-                tokio::time::sleep(POLL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
         Ok(())
     }
 
-    /// CloudFormation would wait in vain for instances that are protected from scale-in.
-    async fn terminate_all(&self, progress: Report<'_>) -> Result<(), DeployError> {
+    /// Terminates all instances, because CloudFormation would wait in vain for those that are
+    /// protected from scale-in.
+    async fn terminate_all(&self, progress: Progress<'_>) -> Result<(), DeployError> {
         for group in self.groups.describe(&self.names.all_groups()).await? {
             self.groups.suspend(&group.name, "Launch").await?;
         }
+
         let coordinators = self.names.coordinator_groups();
         loop {
-            let mut left = self.compute.instances_of(&self.names.cluster).await?;
-            if left.is_empty() {
+            let mut instances = self.compute.instances_of(&self.names.cluster).await?;
+            if instances.is_empty() {
                 return Ok(());
             }
-            progress(&format!("terminating instances, {} left", left.len()));
-            // First, because the leader would create volumes for the slots of terminated nodes.
-            let leads =
-                |group: &Option<String>| coordinators.iter().any(|g| Some(g) == group.as_ref());
-            if left.iter().any(|instance| leads(&instance.group)) {
-                left.retain(|instance| leads(&instance.group));
+            progress(&format!("terminating instances, {} left", instances.len()));
+
+            // The coordinators go first, because the leader would create new volumes for the slots
+            // of terminated nodes.
+            let is_coordinator = |instance: &Instance| {
+                instance.group.as_ref().is_some_and(|group| coordinators.contains(group))
+            };
+            if instances.iter().any(is_coordinator) {
+                instances.retain(is_coordinator);
             }
-            for instance in left {
+            for instance in instances {
                 self.compute.terminate(&instance.id).await?;
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// After [`Self::down`]: deletes all videos and users, the buckets, the stack and the keys.
-    pub async fn delete_buckets(&self, progress: Report<'_>) -> Result<(), DeployError> {
+    /// Deletes the buckets with all videos and users, the stack and the sealing key. Call
+    /// [`Self::down`] first.
+    pub async fn delete_buckets(&self, progress: Progress<'_>) -> Result<(), DeployError> {
         let Buckets { uploads, results, cluster } = self.names.buckets();
         for bucket in [uploads, results, cluster] {
             progress(&format!("deleting {bucket}"));
@@ -108,7 +120,8 @@ impl Deployment {
             self.store.delete_all(&cluster, prefix).await?;
         }
         self.store.delete_all(&results, "driver/").await?;
-        for job in self.open_jobs().await? {
+
+        for job in self.list_open_jobs().await? {
             let result = self.store.read::<JobResult>(&results, &keys::result(&job)).await?;
             if result.is_some_and(|result| !result.state.is_final()) {
                 self.store.delete(&results, &keys::result(&job)).await?;
@@ -120,21 +133,27 @@ impl Deployment {
     /// Repeats the events of open jobs, because `down` deletes the queues and Kafka's records.
     pub async fn resume_jobs(&self) -> Result<(), DeployError> {
         let bucket = self.names.buckets().results;
-        let jobs = self.open_jobs().await?;
-        let [uploads, results] = self.stack.outputs(["UploadEvents", "ResultEvents"]).await?;
+        let jobs = self.list_open_jobs().await?;
+        let [upload_queue, result_queue] =
+            self.stack.outputs(["UploadEvents", "ResultEvents"]).await?;
+
         for job in &jobs {
-            self.queues.send(&results, &event::body(&bucket, &keys::result(job)), None).await?;
-            if let Some(upload) =
+            self.queues
+                .send(&result_queue, &event::body(&bucket, &keys::result(job)), None)
+                .await?;
+            if let Some(Submitted { input: JobInput::Upload(upload), .. }) =
                 self.store.read::<Submitted>(&bucket, &keys::submitted(job)).await?
             {
-                self.queues.send(&uploads, &event::body(&upload.bucket, &upload.key), None).await?;
+                self.queues
+                    .send(&upload_queue, &event::body(&upload.bucket, &upload.key), None)
+                    .await?;
             }
         }
         Ok(())
     }
 
-    async fn open_jobs(&self) -> Result<Vec<JobId>, StoreError> {
-        let listed = self.store.list(&self.names.buckets().results, keys::OPEN).await?;
-        Ok(listed.iter().filter_map(|marker| keys::parse_marker(&marker.key)).collect())
+    async fn list_open_jobs(&self) -> Result<Vec<JobId>, StoreError> {
+        let markers = self.store.list(&self.names.buckets().results, keys::OPEN).await?;
+        Ok(markers.iter().filter_map(|marker| keys::parse_marker(&marker.key)).collect())
     }
 }

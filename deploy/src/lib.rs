@@ -1,38 +1,38 @@
 //! Deploys a cluster as one CloudFormation stack (`cluster.yaml`), on AWS and in a local region.
 //!
 //! ```text
-//! prepare   the stack with only its buckets, the sealing key and the root certificate
-//! upload    the disk and the zips of a `Release`; a local region needs none
-//! apply     the stack with everything, for a `Wanted`
-//! down      the stack with only its buckets again
+//! prepare   creates the stack with only its buckets, the sealing key and the root certificate
+//! upload    stores the disk and the zips of a `Release`, which a local region does not need
+//! apply     updates the stack to the full cluster that `StackSettings` describes
+//! down      reduces the stack to its buckets again
 //! ```
 //!
-//! Each step first reads what exists. So it can be repeated after an interruption.
+//! Each step first reads what exists, so it can be repeated after an interruption.
 
 mod changes;
-mod config;
+pub mod config;
 mod cost;
 mod down;
 mod keys;
 mod names;
+mod permissions;
 mod release;
-mod rights;
+mod settings;
 mod ssh;
 mod stack;
 mod trust;
-mod wanted;
 
 pub use changes::Change;
 pub use config::Config;
 pub use cost::Usage;
 pub use keys::Keys;
 pub use names::{Names, ZONES};
+pub use permissions::list_required_actions;
 pub use release::Release;
-pub use rights::needed_rights;
-pub use ssh::public_key;
-pub use stack::{ClusterStack, Report};
+pub use settings::{GROUPS, Launches, StackSettings, default_roles};
+pub use ssh::read_public_key;
+pub use stack::{ClusterStack, Progress};
 pub use trust::{Trust, expires_soon};
-pub use wanted::{GROUPS, Launches, Wanted, default_roles};
 
 use vp_cloud::autoscaling::Groups;
 use vp_cloud::ec2::Compute;
@@ -41,6 +41,8 @@ use vp_cloud::s3::{ObjectStore, StoreError};
 use vp_cloud::{Session, queues::Queues, secrets::Secrets, snapshots::Snapshots};
 use vp_config::ports::{RTMP_PORT, SRT_PORT};
 use vp_jobs::{keys::LIVE_INGEST, live::LiveIngest};
+
+use crate::settings::Capacity;
 
 /// Why a deployment failed.
 #[derive(Debug, thiserror::Error)]
@@ -81,7 +83,7 @@ pub struct Deployment {
 }
 
 impl Deployment {
-    /// Makes no call.
+    /// Creates the clients without calling AWS.
     pub fn new(names: Names, session: &Session) -> Self {
         Self {
             stack: ClusterStack::new(&names.cluster, session),
@@ -95,11 +97,15 @@ impl Deployment {
         }
     }
 
-    /// What the stack has now; `None`: it has at most its buckets.
-    pub async fn running(&self) -> Result<Option<Wanted>, DeployError> {
+    /// Reads the settings of the running cluster, or returns `None` if no cluster runs.
+    ///
+    /// # Errors
+    /// Returns [`DeployError::HalfRemoved`] if [`Self::down`] was interrupted.
+    pub async fn read_settings(&self) -> Result<Option<StackSettings>, DeployError> {
         if self.stack.describe().await?.is_none() {
             return Ok(None);
         }
+
         // An operation of an interrupted command may still be rolled back.
         let stack = self.stack.wait(&self.names.cluster, &mut |_| ()).await?;
         let groups = self.groups.describe(&self.names.all_groups()).await?;
@@ -107,49 +113,57 @@ impl Deployment {
         if !groups.is_empty() && groups.iter().all(|group| group.launch_suspended) {
             return Err(DeployError::HalfRemoved);
         }
-        wanted::launches(&stack.parameters).map(|_| Wanted::read(&stack.parameters)).transpose()
+
+        if settings::parse_launches(&stack.parameters).is_none() {
+            return Ok(None);
+        }
+        StackSettings::from_parameters(&stack.parameters).map(Some)
     }
 
     /// Creates what must exist before the first instance. Also returns whether the stack is new.
-    pub async fn prepare(&self, progress: Report<'_>) -> Result<(Trust, bool), DeployError> {
+    pub async fn prepare(&self, progress: Progress<'_>) -> Result<(Trust, bool), DeployError> {
         let is_new = self.stack.create(progress).await?;
         self.create_trust().await?;
-        Ok((self.trust().await?, is_new))
+        Ok((self.load_trust().await?, is_new))
     }
 
-    /// Makes the stack match `wanted`, and returns whether it changed. Instances that run stay as
+    /// Makes the stack match `settings`, and returns whether it changed. Instances that run stay as
     /// they are: the leader replaces them in a resize.
     pub async fn apply(
         &self,
-        wanted: &Wanted,
+        settings: &StackSettings,
         trust: &Trust,
-        progress: Report<'_>,
+        progress: Progress<'_>,
     ) -> Result<bool, DeployError> {
         let was_running = self.stack.launches().await?.is_some();
         if !was_running {
             self.forget_earlier_cluster().await?;
         }
-        let changed = self.stack.update(wanted.parameters(&self.names, trust)?, progress).await?;
-        // AWS would terminate workers that have tasks. A template cannot say this.
+
+        let changed =
+            self.stack.update(settings.to_parameters(&self.names, trust)?, progress).await?;
+        // Rebalancing would terminate busy workers, and a template cannot turn it off.
         self.groups.suspend(&self.names.workers_group(), "AZRebalance").await?;
-        self.publish_live_ingest(wanted).await?;
+        self.publish_live_ingest(settings).await?;
         if !was_running {
             // The leader would do this too, but only after the coordinators have booted.
-            for (group, size, limit) in wanted.first_capacities(&self.names) {
-                self.groups.set_capacity(&group, size, limit).await?;
+            for Capacity { group, desired, max } in settings.initial_capacities(&self.names) {
+                self.groups.set_capacity(&group, desired, max).await?;
             }
         }
         Ok(changed)
     }
 
-    /// Tells the page and `vpctl` where senders of live streams connect, if anywhere.
-    async fn publish_live_ingest(&self, wanted: &Wanted) -> Result<(), DeployError> {
+    /// Tells the web app and `vpctl` where the publishers of live streams connect, if anywhere.
+    async fn publish_live_ingest(&self, settings: &StackSettings) -> Result<(), DeployError> {
         let bucket = self.names.buckets().cluster;
-        if !wanted.has_live() {
+        if !settings.has_live() {
             return Ok(self.store.delete(&bucket, LIVE_INGEST).await?);
         }
-        let [host] = self.stack.outputs(["Live"]).await?;
-        let [rtmp, srt] = [RTMP_PORT, SRT_PORT].map(|port| format!("{host}:{port}"));
+
+        let [host] = self.stack.outputs(["LiveIngestHost"]).await?;
+        let rtmp = format!("{host}:{RTMP_PORT}");
+        let srt = format!("{host}:{SRT_PORT}");
         let record = serde_json::to_vec(&LiveIngest { rtmp, srt });
         let record = record.map_err(|error| DeployError::unusable(LIVE_INGEST, &error))?;
         self.store.put(&bucket, LIVE_INGEST, record.into(), "application/json").await?;

@@ -10,17 +10,18 @@ use futures::{StreamExt, TryStreamExt, stream};
 use sha2::{Digest, Sha256};
 use vp_cloud::snapshots::BLOCK_BYTES;
 
-use crate::{DeployError, Deployment, Report};
+use crate::{DeployError, Deployment, Progress};
 
 const DISK: &str = "disk.img";
 const ZIPS: [&str; 2] = ["ingest.zip", "publish.zip"];
 const SAMPLE: &str = "sample.mp4";
 /// This directory has a copy of the recipes in `ingest.zip`.
 const RECIPES: &str = "recipes";
-/// Few, because many connections from outside AWS stall.
-const BLOCKS_AT_ONCE: usize = 8;
+/// The number is low, because uploads from outside AWS stall with many connections.
+const CONCURRENT_BLOCKS: usize = 8;
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1200);
 
+/// A directory that `make release` has filled.
 #[derive(Debug, Clone)]
 pub struct Release {
     directory: PathBuf,
@@ -30,45 +31,53 @@ pub struct Release {
 }
 
 impl Release {
-    /// Reads all files, which takes seconds.
+    /// Hashes the release's files, which takes seconds.
+    ///
+    /// # Errors
+    /// Fails if a file is missing or unreadable.
     pub fn open(directory: &Path) -> Result<Self, DeployError> {
-        let hash = |names: &[&str]| {
-            let mut hash = Sha256::new();
-            for path in names.iter().map(|name| directory.join(name)) {
-                let read = File::open(&path).and_then(|mut file| io::copy(&mut file, &mut hash));
-                read.map_err(|error| DeployError::unusable(path.display().to_string(), &error))?;
-            }
-            Ok::<_, DeployError>(hex::encode(&hash.finalize()[..10]))
-        };
-        hash(&[SAMPLE])?;
-        let recipes = vp_jobs::recipe::known(&directory.join(RECIPES))
+        // A missing sample would otherwise be noticed only at the end of a deployment.
+        hash_files(directory, &[SAMPLE])?;
+        let recipes = vp_jobs::recipe::list_names(&directory.join(RECIPES))
             .map_err(|error| DeployError::unusable(directory.display().to_string(), &error))?;
         Ok(Self {
             directory: directory.to_owned(),
-            disk_hash: hash(&[DISK])?,
-            zips_hash: hash(&ZIPS)?,
+            disk_hash: hash_files(directory, &[DISK])?,
+            zips_hash: hash_files(directory, &ZIPS)?,
             recipes,
         })
     }
 
-    /// The directory of its zips in the cluster's bucket.
+    /// Returns the prefix of the functions' zips in the cluster bucket.
     pub fn functions(&self) -> String {
         format!("functions/{}", self.zips_hash)
     }
 
-    /// A short video, to try a cluster.
+    /// Returns the path of a short video with which a new cluster is tested.
     pub fn sample(&self) -> PathBuf {
         self.directory.join(SAMPLE)
     }
 }
 
+/// Returns the first 20 hex digits of the SHA-256 of the concatenated files.
+fn hash_files(directory: &Path, names: &[&str]) -> Result<String, DeployError> {
+    let mut hasher = Sha256::new();
+    for name in names {
+        let path = directory.join(name);
+        File::open(&path)
+            .and_then(|mut file| io::copy(&mut file, &mut hasher))
+            .map_err(|error| DeployError::unusable(path.display().to_string(), &error))?;
+    }
+    Ok(hex::encode(&hasher.finalize()[..10]))
+}
+
 impl Deployment {
-    /// The name of the cluster's image with this hash.
+    /// Returns the name of the cluster's image with this hash.
     pub(crate) fn image_name(&self, hash: &str) -> String {
         format!("vp/{}/{hash}", self.names.cluster)
     }
 
-    /// The id of the release's image; `None`: it is not uploaded.
+    /// Returns the id of the release's machine image, or `None` if it is not uploaded yet.
     pub async fn find_image(&self, release: &Release) -> Result<Option<String>, DeployError> {
         Ok(self.compute.find_images(&self.image_name(&release.disk_hash)).await?.pop())
     }
@@ -77,12 +86,15 @@ impl Deployment {
     pub async fn upload(
         &self,
         release: &Release,
-        progress: Report<'_>,
+        progress: Progress<'_>,
     ) -> Result<String, DeployError> {
         let bucket = self.names.buckets().cluster;
         let functions = release.functions();
         let stored = self.store.list(&bucket, &functions).await?;
-        for name in ZIPS.iter().filter(|name| !stored.iter().any(|one| one.key.ends_with(*name))) {
+        for name in ZIPS {
+            if stored.iter().any(|object| object.key.ends_with(name)) {
+                continue;
+            }
             progress(name);
             let key = format!("{functions}/{name}");
             let path = release.directory.join(name);
@@ -90,6 +102,7 @@ impl Deployment {
                 .upload_file(&bucket, &key, &path, "application/zip", &[].into(), &mut |_| ())
                 .await?;
         }
+
         if let Some(image) = self.find_image(release).await? {
             return Ok(image);
         }
@@ -112,15 +125,21 @@ impl Deployment {
 
     /// Returns the snapshot's id. Blocks of zeros are sent too, because on an encrypted volume a
     /// missing block reads as random bytes.
-    async fn upload_disk(&self, path: &Path, progress: Report<'_>) -> Result<String, DeployError> {
+    async fn upload_disk(
+        &self,
+        path: &Path,
+        progress: Progress<'_>,
+    ) -> Result<String, DeployError> {
         let unreadable = |error| DeployError::unusable(path.display().to_string(), &error);
         let mut file = File::open(path).map_err(unreadable)?;
         let bytes = file.metadata().map_err(unreadable)?.len();
         let size_gib = bytes.div_ceil(1 << 30).try_into().unwrap_or(u32::MAX);
         let snapshot = &self.snapshots.start(&self.names.cluster, size_gib).await?;
-        let count = i32::try_from(bytes.div_ceil(BLOCK_BYTES as u64)).unwrap_or(i32::MAX);
-        let uploads = stream::iter(0..count).map(|index| {
-            progress(&format!("disk, {} %", 10 * (10 * i64::from(index) / i64::from(count))));
+
+        let block_count = i32::try_from(bytes.div_ceil(BLOCK_BYTES as u64)).unwrap_or(i32::MAX);
+        let uploads = stream::iter(0..block_count).map(|index| {
+            let tenths_done = 10 * i64::from(index) / i64::from(block_count);
+            progress(&format!("disk, {} %", 10 * tenths_done));
             let mut block = Vec::with_capacity(BLOCK_BYTES);
             let read = file.by_ref().take(BLOCK_BYTES as u64).read_to_end(&mut block);
             async move {
@@ -131,20 +150,25 @@ impl Deployment {
                 Ok::<_, DeployError>(())
             }
         });
-        uploads.buffer_unordered(BLOCKS_AT_ONCE).try_collect::<()>().await?;
-        self.snapshots.complete(snapshot, count).await?;
+        uploads.buffer_unordered(CONCURRENT_BLOCKS).try_collect::<()>().await?;
+
+        self.snapshots.complete(snapshot, block_count).await?;
         Ok(snapshot.clone())
     }
 
-    /// EC2 may not list a new snapshot for minutes.
+    /// Waits until a snapshot is usable. EC2 may not even list a new one for minutes.
     async fn wait_for_snapshot(&self, snapshot: &str) -> Result<(), DeployError> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let reason = loop {
-            let all = self.compute.snapshots(&self.names.cluster).await?;
-            match all.into_iter().find(|(id, _)| id == snapshot).and_then(|(_, usable)| usable) {
+            let snapshots = self.compute.snapshots(&self.names.cluster).await?;
+            match snapshots
+                .into_iter()
+                .find(|(id, _)| id == snapshot)
+                .and_then(|(_, is_usable)| is_usable)
+            {
                 Some(true) => return Ok(()),
                 Some(false) => break "EBS has refused it",
-                None if begun.elapsed() > SNAPSHOT_TIMEOUT => break "EBS has not finished it",
+                None if started.elapsed() > SNAPSHOT_TIMEOUT => break "EBS has not finished it",
                 None => tokio::time::sleep(Duration::from_secs(5)).await,
             }
         };

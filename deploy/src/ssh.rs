@@ -4,17 +4,18 @@ use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// `TYPE BASE64`, from a public key or from a private key without a passphrase.
+/// Returns `TYPE BASE64` for a public key, or for a private key without a passphrase.
 ///
 /// # Errors
-/// A sentence that says what to do, without any content of the file.
-pub fn public_key(path: &Path) -> Result<String, String> {
+/// Returns a sentence that says what to do, without any content of the file.
+pub fn read_public_key(path: &Path) -> Result<String, String> {
     let name = path.display();
     let content = std::fs::read(path).map_err(|error| {
         format!("{name}: {error}; in a container, the key must be in the directory of config.yaml")
     })?;
-    let public = keygen("-l", &content).filter(|_| !content.starts_with(b"-----"));
-    let line = public.map(|_| content.clone()).or_else(|| keygen("-y", &content));
+
+    let is_public = !content.starts_with(b"-----") && run_ssh_keygen("-l", &content).is_some();
+    let line = if is_public { Some(content) } else { run_ssh_keygen("-y", &content) };
     let line = String::from_utf8_lossy(line.as_deref().unwrap_or_default());
     match line.split_whitespace().collect::<Vec<_>>()[..] {
         [kind, key, ..] if kind.starts_with("ssh-") || kind.contains("ecdsa-") => {
@@ -27,8 +28,8 @@ pub fn public_key(path: &Path) -> Result<String, String> {
     }
 }
 
-/// Through a pipe, because ssh-keygen refuses a key file that others may read.
-fn keygen(action: &str, key: &[u8]) -> Option<Vec<u8>> {
+/// Passes the key through a pipe, because ssh-keygen refuses a key file that others may read.
+fn run_ssh_keygen(action: &str, key: &[u8]) -> Option<Vec<u8>> {
     let mut command = Command::new("ssh-keygen");
     command.args([action, "-P", "", "-f", "/dev/stdin"]).stderr(Stdio::null());
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().ok()?;
@@ -45,19 +46,19 @@ mod tests {
     #[ignore = "needs ssh-keygen: run make test"]
     fn both_halves_of_a_key_give_the_public_one() {
         let directory = tempfile::tempdir().unwrap();
-        let made = |name: &str, options: &[&str]| {
+        let generate = |name: &str, options: &[&str]| {
             let path = directory.path().join(name);
             let mut command = Command::new("ssh-keygen");
             assert!(command.args(options).arg("-qf").arg(&path).status().unwrap().success());
-            (public_key(&path), public_key(&path.with_extension("pub")).unwrap())
+            (read_public_key(&path), read_public_key(&path.with_extension("pub")).unwrap())
         };
         // EC2 creates keys in the first format.
         for kind in [["-t", "rsa", "-m", "PEM"], ["-t", "ed25519", "-C", "a comment"]] {
-            let (private, public) = made(kind[1], &[&kind[..], &["-N", ""]].concat());
+            let (private, public) = generate(kind[1], &[&kind[..], &["-N", ""]].concat());
             assert!(public.starts_with("ssh-") && public.split(' ').count() == 2, "{public}");
             assert_eq!(private, Ok(public));
         }
-        assert!(made("locked", &["-N", "passphrase"]).0.unwrap_err().contains("its .pub file"));
-        assert!(public_key(&directory.path().join("none")).unwrap_err().contains("container"));
+        assert!(generate("locked", &["-N", "passphrase"]).0.unwrap_err().contains("its .pub file"));
+        assert!(read_public_key(&directory.path().join("none")).unwrap_err().contains("container"));
     }
 }

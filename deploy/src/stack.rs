@@ -8,15 +8,16 @@ use vp_cloud::ec2::Launch;
 use vp_cloud::stacks::{Stack, StackEvent, Stacks};
 
 use crate::DeployError;
-use crate::wanted::{Launches, launch_parameters, launches};
+use crate::settings::{Launches, launch_parameters, parse_launches};
 
 pub(crate) const TEMPLATE: &str = include_str!("../cluster.yaml");
-/// A local operation takes seconds, one on AWS minutes. So the interval grows with the time waited.
-const POLL: std::ops::Range<Duration> = Duration::from_millis(100)..Duration::from_secs(5);
+/// A local operation takes seconds, one on AWS minutes, so the interval grows with the time waited.
+const POLL_INTERVAL: std::ops::Range<Duration> = Duration::from_millis(100)..Duration::from_secs(5);
 
-/// Receives a line about what CloudFormation is doing, again and again.
-pub type Report<'a> = &'a mut (dyn FnMut(&str) + Send);
+/// A callback that repeatedly receives one line about the current step.
+pub type Progress<'a> = &'a mut (dyn FnMut(&str) + Send);
 
+/// A client for the CloudFormation stack of one cluster.
 #[derive(Debug, Clone)]
 pub struct ClusterStack {
     name: String,
@@ -24,32 +25,36 @@ pub struct ClusterStack {
 }
 
 impl ClusterStack {
-    /// Makes no call.
+    /// Creates the client without calling AWS.
     pub fn new(cluster: &str, session: &Session) -> Self {
         Self { name: cluster.to_owned(), stacks: Stacks::new(session.shared()) }
     }
 
-    /// `None`: there is no such stack.
+    /// Reads the stack, or returns `None` if it does not exist.
     pub async fn describe(&self) -> Result<Option<Stack>, DeployError> {
         Ok(self.stacks.describe(&self.name).await?)
     }
 
-    /// What each group launches; `None`: the stack has no groups.
+    /// Reads what each group launches, or returns `None` if the stack has only its buckets.
     pub async fn launches(&self) -> Result<Option<Launches>, DeployError> {
-        Ok(self.describe().await?.and_then(|stack| launches(&stack.parameters)))
+        Ok(self.describe().await?.and_then(|stack| parse_launches(&stack.parameters)))
     }
 
-    /// Outputs of the template. It has them while the cluster runs.
+    /// Reads the named outputs of the stack.
+    ///
+    /// # Errors
+    /// Returns [`DeployError::NotRunning`] if one is missing, because only a running cluster has
+    /// them.
     pub async fn outputs<const N: usize>(
         &self,
         keys: [&str; N],
     ) -> Result<[String; N], DeployError> {
         let mut outputs = self.describe().await?.unwrap_or_default().outputs;
-        let found: Vec<String> = keys.iter().filter_map(|key| outputs.remove(*key)).collect();
-        found.try_into().map_err(|_| DeployError::NotRunning(self.name.clone()))
+        let values: Vec<String> = keys.iter().filter_map(|key| outputs.remove(*key)).collect();
+        values.try_into().map_err(|_| DeployError::NotRunning(self.name.clone()))
     }
 
-    /// Whether the stack has the template of this program.
+    /// Whether the stack has the template of this binary.
     pub async fn has_this_template(&self) -> Result<bool, DeployError> {
         Ok(self.stacks.template(&self.name).await? == TEMPLATE)
     }
@@ -59,22 +64,24 @@ impl ClusterStack {
         &self,
         group: &str,
         launch: &Launch,
-        progress: Report<'_>,
+        progress: Progress<'_>,
     ) -> Result<(), DeployError> {
         let values = [launch.instance_type.clone(), launch.image.clone()];
-        self.set(launch_parameters(group).into_iter().zip(values), progress).await
+        self.set_parameters(launch_parameters(group).into_iter().zip(values), progress).await
     }
 
-    /// Keeps the stack's template, which may be of another version than this program.
-    pub(crate) async fn set(
+    /// Changes some parameters. It keeps the stack's template, which may belong to another version
+    /// of vp than this binary.
+    pub(crate) async fn set_parameters(
         &self,
         changed: impl IntoIterator<Item = (String, String)>,
-        progress: Report<'_>,
+        progress: Progress<'_>,
     ) -> Result<(), DeployError> {
         let stack = self.wait(&self.name, progress).await?;
         let mut parameters: BTreeMap<_, _> =
             stack.parameters.into_keys().map(|key| (key, None)).collect();
         parameters.extend(changed.into_iter().map(|(key, value)| (key, Some(value))));
+
         let template = self.stacks.template(&self.name).await?;
         if self.stacks.update(&self.name, &template, parameters).await? {
             self.finish(&stack.id, progress).await?;
@@ -83,23 +90,26 @@ impl ClusterStack {
     }
 
     /// Creates the stack with only its buckets, unless it exists. Returns whether it is new.
-    pub(crate) async fn create(&self, progress: Report<'_>) -> Result<bool, DeployError> {
+    pub(crate) async fn create(&self, progress: Progress<'_>) -> Result<bool, DeployError> {
         if self.describe().await?.is_some() {
-            // The creation has failed. Such a stack is empty, and can only be deleted.
+            // This status means that the creation failed. Such a stack is empty and can only be
+            // deleted.
             if self.wait(&self.name, progress).await?.status != "ROLLBACK_COMPLETE" {
                 return Ok(false);
             }
             self.delete(progress).await?;
         }
+
         self.stacks.create(&self.name, TEMPLATE).await?;
-        self.finish(&self.name, progress).await.map(|()| true)
+        self.finish(&self.name, progress).await?;
+        Ok(true)
     }
 
-    /// Deploys this program's template. Returns whether something differed.
+    /// Deploys this binary's template. Returns whether something differed.
     pub(crate) async fn update(
         &self,
         parameters: BTreeMap<String, String>,
-        progress: Report<'_>,
+        progress: Progress<'_>,
     ) -> Result<bool, DeployError> {
         let stack = self.wait(&self.name, progress).await?;
         let parameters = parameters.into_iter().map(|(key, value)| (key, Some(value))).collect();
@@ -110,25 +120,25 @@ impl ClusterStack {
         Ok(changed)
     }
 
-    /// The buckets stay.
-    pub(crate) async fn delete(&self, progress: Report<'_>) -> Result<(), DeployError> {
+    /// Deletes the stack, which retains its buckets.
+    pub(crate) async fn delete(&self, progress: Progress<'_>) -> Result<(), DeployError> {
         let stack = self.wait(&self.name, progress).await?;
         self.stacks.delete(&self.name).await?;
         self.finish(&stack.id, progress).await
     }
 
-    /// The resources that the latest operation could not delete, each with its reason.
-    pub(crate) async fn not_deleted(&self) -> Result<Vec<String>, DeployError> {
+    /// Lists the resources that the latest operation could not delete, each with its reason.
+    pub(crate) async fn list_failed_deletions(&self) -> Result<Vec<String>, DeployError> {
         let mut events = self.stacks.events(&self.name).await?;
         events.retain(|event| event.status.starts_with("DELETE_"));
-        Ok(failures(&events))
+        Ok(list_failures(&events))
     }
 
     /// Waits for the operation that was just begun, and fails unless it has succeeded.
-    async fn finish(&self, stack: &str, progress: Report<'_>) -> Result<(), DeployError> {
-        let Stack { id, status, .. } = self.wait(stack, progress).await?;
+    async fn finish(&self, name_or_id: &str, progress: Progress<'_>) -> Result<(), DeployError> {
+        let Stack { id, status, .. } = self.wait(name_or_id, progress).await?;
         // An update is complete even if it could not delete a resource, which then costs money.
-        let reasons = failures(&self.stacks.events(&id).await?);
+        let reasons = list_failures(&self.stacks.events(&id).await?);
         if reasons.is_empty() && status.ends_with("_COMPLETE") && !status.contains("ROLLBACK") {
             return Ok(());
         }
@@ -138,30 +148,34 @@ impl ClusterStack {
     /// Waits until no operation runs, also one of an earlier command.
     pub(crate) async fn wait(
         &self,
-        stack: &str,
-        progress: Report<'_>,
+        name_or_id: &str,
+        progress: Progress<'_>,
     ) -> Result<Stack, DeployError> {
-        let begun = Instant::now();
+        let started = Instant::now();
         loop {
-            let found = self.stacks.describe(stack).await?;
-            let found = found.ok_or_else(|| DeployError::NotRunning(self.name.clone()))?;
-            if !found.is_busy() {
-                return Ok(found);
+            let stack = self.stacks.describe(name_or_id).await?;
+            let stack = stack.ok_or_else(|| DeployError::NotRunning(self.name.clone()))?;
+            if !stack.is_busy() {
+                return Ok(stack);
             }
-            progress(&summary(&self.stacks.events(&found.id).await?));
-            tokio::time::sleep((begun.elapsed() / 10).clamp(POLL.start, POLL.end)).await;
+            progress(&summarize_progress(&self.stacks.events(&stack.id).await?));
+            tokio::time::sleep(
+                (started.elapsed() / 10).clamp(POLL_INTERVAL.start, POLL_INTERVAL.end),
+            )
+            .await;
         }
     }
 }
 
-/// The latest event of each resource.
-fn latest(events: &[StackEvent]) -> BTreeMap<&str, &StackEvent> {
+/// Finds the latest event of each resource.
+fn find_latest_events(events: &[StackEvent]) -> BTreeMap<&str, &StackEvent> {
     events.iter().filter_map(|event| Some((event.resource.as_deref()?, event))).collect()
 }
 
-fn summary(events: &[StackEvent]) -> String {
-    let (busy, done): (Vec<_>, Vec<_>) =
-        latest(events).into_iter().partition(|(_, event)| event.status.ends_with("_IN_PROGRESS"));
+fn summarize_progress(events: &[StackEvent]) -> String {
+    let (busy, done): (Vec<_>, Vec<_>) = find_latest_events(events)
+        .into_iter()
+        .partition(|(_, event)| event.status.ends_with("_IN_PROGRESS"));
     match busy.as_slice() {
         [] => format!("{} resources done", done.len()),
         [(name, _)] => format!("{} resources done; waiting for {name}", done.len()),
@@ -171,9 +185,10 @@ fn summary(events: &[StackEvent]) -> String {
     }
 }
 
-fn failures(events: &[StackEvent]) -> Vec<String> {
-    let latest = latest(events);
-    let failure = |event: &StackEvent| {
+/// Lists the causes of a failed operation, without the failures that merely followed from them.
+fn list_failures(events: &[StackEvent]) -> Vec<String> {
+    let latest = find_latest_events(events);
+    let describe_failure = |event: &StackEvent| {
         let name = event.resource.as_deref();
         let has_failed = match (name, event.status.as_str()) {
             // CloudFormation tries a deletion three times.
@@ -187,7 +202,7 @@ fn failures(events: &[StackEvent]) -> Vec<String> {
         };
         has_failed.then(|| format!("{}: {}", name.unwrap_or("template"), event.reason))
     };
-    events.iter().filter_map(failure).collect()
+    events.iter().filter_map(describe_failure).collect()
 }
 
 #[cfg(test)]
@@ -211,9 +226,9 @@ mod tests {
             ("", "UPDATE_ROLLBACK_IN_PROGRESS", "The following resource(s) failed"),
             ("Role", "DELETE_COMPLETE", ""),
         ]);
-        assert_eq!(failures(&rolled_back), ["Role: not authorized"]);
+        assert_eq!(list_failures(&rolled_back), ["Role: not authorized"]);
         let transform = events(&[("", "ROLLBACK_IN_PROGRESS", "Transform failed")]);
-        assert_eq!(failures(&transform), ["template: Transform failed"]);
+        assert_eq!(list_failures(&transform), ["template: Transform failed"]);
     }
 
     #[test]
@@ -223,7 +238,7 @@ mod tests {
             ("Vpc", "DELETE_FAILED", "has dependencies"),
             ("Subnet1", "DELETE_COMPLETE", ""),
         ]);
-        assert_eq!(failures(&cleanup), ["Vpc: has dependencies"]);
+        assert_eq!(list_failures(&cleanup), ["Vpc: has dependencies"]);
     }
 
     /// CloudFormation returns other characters as `?`, so the template would never seem unchanged.

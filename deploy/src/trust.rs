@@ -9,27 +9,29 @@ use vp_trust::{Authority, Credentials, Rank, SealingKey};
 use crate::{DeployError, Deployment};
 
 /// An operator's certificate is valid for a year. It is renewed when it expires within this time.
-const RENEW_S: u64 = 30 * 24 * 3600;
+const RENEWAL_PERIOD_S: u64 = 30 * 24 * 3600;
 
-/// When an operator's certificate expires, in Unix seconds; `None`: not within a month of `now_s`.
+/// Returns the end of a certificate's validity in Unix seconds, if it is less than a month after
+/// `now_s`.
 pub fn expires_soon(credentials: &Credentials, now_s: u64) -> Option<u64> {
-    let not_after = credentials.certificate().map_or(0, |read| read.not_after);
-    (not_after <= now_s + RENEW_S).then_some(not_after)
+    let not_after = credentials.certificate().map_or(0, |certificate| certificate.not_after);
+    (not_after <= now_s + RENEWAL_PERIOD_S).then_some(not_after)
 }
 
+/// The secrets from which all certificates and passwords of a cluster are derived.
 pub struct Trust {
     pub authority: Authority,
     pub sealing_key: SealingKey,
 }
 
 impl Trust {
-    /// The leader derives the same for the role `redis`.
+    /// Derives the same password that the leader gives to the role `redis`.
     pub fn redis_password(&self) -> String {
         self.sealing_key.derive_password("redis")
     }
 
-    /// Makes sure that `directory` has a certificate that is valid for another month. `name` is shown
-    /// in the cluster's events. Returns whether it is new.
+    /// Makes sure that `directory` has a certificate that is valid for another month, and returns
+    /// whether it had to issue one. The cluster's events show the operator as `name`.
     pub fn renew_operator(
         &self,
         rank: Rank,
@@ -37,23 +39,27 @@ impl Trust {
         directory: &Path,
     ) -> Result<bool, DeployError> {
         let now_s = vp_config::clock::unix_ms() / 1000;
-        let is_good = |kept: Credentials| {
-            kept.root() == self.authority.hash() && expires_soon(&kept, now_s).is_none()
+        let is_valid = |existing: Credentials| {
+            existing.root() == self.authority.hash() && expires_soon(&existing, now_s).is_none()
         };
-        if Credentials::load(directory).is_ok_and(is_good) {
+        if Credentials::load(directory).is_ok_and(is_valid) {
             return Ok(false);
         }
-        let what = directory.display().to_string();
-        let made = self.authority.operator(rank, name, now_s);
-        let made = made.map_err(|error| DeployError::unusable(&what, &error))?;
-        made.save(directory).map(|()| true).map_err(|error| DeployError::unusable(what, &error))
+
+        let path = directory.display().to_string();
+        let credentials = self
+            .authority
+            .operator(rank, name, now_s)
+            .map_err(|error| DeployError::unusable(&path, &error))?;
+        credentials.save(directory).map_err(|error| DeployError::unusable(path, &error))?;
+        Ok(true)
     }
 }
 
 impl Deployment {
     /// Reads what [`Self::prepare`] has stored.
-    pub async fn trust(&self) -> Result<Trust, DeployError> {
-        let sealing_key = self.sealing_key().await?;
+    pub async fn load_trust(&self) -> Result<Trust, DeployError> {
+        let sealing_key = self.load_sealing_key().await?;
         let (sealed, _) = self.store.get(&self.names.buckets().cluster, ROOT).await?;
         let authority = Authority::open(&self.names.cluster, &sealed, &sealing_key, None);
         let authority = authority.map_err(|error| DeployError::unusable(ROOT, &error))?;
@@ -67,17 +73,19 @@ impl Deployment {
         if self.store.find(&bucket, ROOT).await?.is_some() {
             return Ok(());
         }
+
         let key = SealingKey::generate().map_err(|error| DeployError::unusable(ROOT, &error))?;
         let stored = self.secrets.get_or_create(&sealing_key(cluster), &key.to_base64()).await?;
         let key = SealingKey::from_base64(&stored)
             .map_err(|error| DeployError::unusable(ROOT, &error))?;
+
         let sealed = Authority::create(cluster).and_then(|authority| authority.seal(&key));
         let sealed = sealed.map_err(|error| DeployError::unusable(ROOT, &error))?;
         self.store.put_if(&bucket, ROOT, None, sealed.into()).await?;
         Ok(())
     }
 
-    async fn sealing_key(&self) -> Result<SealingKey, DeployError> {
+    async fn load_sealing_key(&self) -> Result<SealingKey, DeployError> {
         let name = sealing_key(&self.names.cluster);
         let key = SealingKey::from_base64(&self.secrets.get(&name).await?);
         key.map_err(|error| DeployError::unusable(name, &error))

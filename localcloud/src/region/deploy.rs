@@ -12,7 +12,7 @@ use anyhow::Context;
 use vp_cloud::ec2::Launch;
 use vp_config::role::Group;
 use vp_config::user_data::{self, SpecFile};
-use vp_deploy::{Deployment, Trust, StackSettings};
+use vp_deploy::{Deployment, StackSettings, Trust};
 use vp_trust::Rank;
 
 use super::{Record, RegionError, UpOptions, spec};

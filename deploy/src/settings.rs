@@ -1,4 +1,4 @@
-//! What an operator wants, and the template's parameters for it. No I/O.
+//! The settings of a cluster, and their translation to and from the template's parameters.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -12,13 +12,13 @@ use crate::{DeployError, Names, Trust, ZONES};
 /// The groups of instances, in the order in which a new version reaches them.
 pub const GROUPS: [&str; 3] = ["coordinators", "core", "workers"];
 
-/// For each of [`GROUPS`].
+/// The instance type and image of each of [`GROUPS`].
 pub type Launches = BTreeMap<&'static str, Launch>;
 
 /// The default of the parameter `ExistingRole`.
 const NO_ROLE: &str = "none";
 
-const ROLES: &str = "roles:
+const PIPELINE_ROLES: &str = "roles:
   zookeeper: {min: 3, pref: 3, max: 5}
   kafka: {min: 3, pref: 3}
   spark-master: {pref: 2}
@@ -26,11 +26,12 @@ const ROLES: &str = "roles:
   driver: {pref: 1}
 ";
 
-/// The web page without Kubernetes.
-const PAGE: &str = "  web: {pref: 2}\n  redis: {pref: 2}\n";
+/// Without Kubernetes, the web app and Redis are ordinary roles.
+const WEB_ROLES: &str = "  web: {pref: 2}\n  redis: {pref: 2}\n";
 
-/// Runs the page. A lower `pref` would not remove members from etcd (docs/roles/etcd.md, rule 5).
-const KUBERNETES: &str = "  etcd: {min: 3, pref: 3, max: 3}
+/// Kubernetes runs the web app. etcd has a fixed size, because a lower `pref` would not remove
+/// members from it.
+const KUBERNETES_ROLES: &str = "  etcd: {min: 3, pref: 3, max: 3}
   kube-apiserver: {pref: 2, max: 250}
   kube-controller-manager: {pref: 2, max: 250}
   kube-scheduler: {pref: 2, max: 250}
@@ -41,29 +42,38 @@ const KUBERNETES: &str = "  etcd: {min: 3, pref: 3, max: 3}
   kube-proxy: {}
 ";
 
-const LIVE: &str = "  live: {pref: 1, max: 1}\n";
+const LIVE_ROLES: &str = "  live: {pref: 1, max: 1}\n";
 
-/// The YAML of a spec with the roles of a cluster whose operator names none.
+/// Returns the YAML of a spec with the roles that a cluster has unless its operator names others.
 pub fn default_roles(with_kubernetes: bool, with_live: bool) -> String {
-    [ROLES, if with_kubernetes { KUBERNETES } else { PAGE }, if with_live { LIVE } else { "" }]
-        .concat()
+    let web_roles = if with_kubernetes { KUBERNETES_ROLES } else { WEB_ROLES };
+    let live_roles = if with_live { LIVE_ROLES } else { "" };
+    [PIPELINE_ROLES, web_roles, live_roles].concat()
 }
 
+/// The size of one Auto Scaling group.
+pub(crate) struct Capacity {
+    pub group: String,
+    pub desired: u32,
+    pub max: u32,
+}
+
+/// Everything that determines the stack of a running cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Wanted {
+pub struct StackSettings {
     /// The first two bytes of all addresses.
     pub network: [u8; 2],
     pub zones: [String; ZONES as usize],
-    /// The addresses that may reach the page and the APIs, e.g. `192.0.2.1/32`.
+    /// The CIDR block that may reach the web app and the APIs, such as `192.0.2.1/32`.
     pub operators: String,
-    /// ARN of a certificate. With it the page is open to everybody, over HTTPS.
+    /// The ARN of a certificate, with which the web app is open to everybody over HTTPS.
     pub certificate: Option<String>,
-    /// Name of an IAM role that is used instead of the template's roles.
+    /// The name of an IAM role that is used instead of the template's roles.
     pub role: Option<String>,
     /// The public key that may log in. Only new instances get a changed one.
     pub ssh_key: Option<String>,
     pub launches: Launches,
-    /// Directory of the functions' zips in the cluster's bucket.
+    /// The prefix of the functions' zips in the cluster bucket.
     pub functions: String,
     /// The spec at the first start.
     pub spec: SpecFile,
@@ -74,15 +84,17 @@ pub struct Wanted {
     pub aws: user_data::Aws,
 }
 
-/// The names of the parameters with a group's type and image.
+/// Returns the names of the parameters with a group's type and image.
 pub(crate) fn launch_parameters(group: &str) -> [String; 2] {
     let (first, rest) = group.split_at_checked(1).unwrap_or_default();
     ["Type", "Image"].map(|part| format!("{}{rest}{part}", first.to_uppercase()))
 }
 
-/// What each group launches with these parameters; `None`: the stack has no groups.
-pub(crate) fn launches(parameters: &BTreeMap<String, String>) -> Option<Launches> {
-    parameters.get("Running").filter(|value| *value == "true")?;
+/// Returns what each group launches, or `None` if the stack has only its buckets.
+pub(crate) fn parse_launches(parameters: &BTreeMap<String, String>) -> Option<Launches> {
+    if parameters.get("Running")? != "true" {
+        return None;
+    }
     let launch = |group: &'static str| {
         let [instance_type, image] = launch_parameters(group).map(|key| parameters.get(&key));
         Some((group, Launch { instance_type: instance_type?.clone(), image: image?.clone() }))
@@ -90,28 +102,34 @@ pub(crate) fn launches(parameters: &BTreeMap<String, String>) -> Option<Launches
     GROUPS.into_iter().map(launch).collect()
 }
 
-impl Wanted {
-    /// The reverse of [`Self::parameters`].
-    pub(crate) fn read(parameters: &BTreeMap<String, String>) -> Result<Self, DeployError> {
+impl StackSettings {
+    /// Reverses [`Self::to_parameters`].
+    pub(crate) fn from_parameters(
+        parameters: &BTreeMap<String, String>,
+    ) -> Result<Self, DeployError> {
         let value = |key: &str| parameters.get(key).cloned().unwrap_or_default();
-        let data: UserData =
+        let user_data: UserData =
             vp_config::parse_yaml(&format!("run: agent\n{}", value("UserData"))).map_err(
                 |reason| DeployError::Unusable { what: "the stack's UserData".into(), reason },
             )?;
-        let [first, second, ..] = data.coordinators.first().map_or([0; 4], |c| c.address.octets());
+        let [first, second, ..] = user_data
+            .coordinators
+            .first()
+            .map_or([0; 4], |coordinator| coordinator.address.octets());
+
         Ok(Self {
             network: [first, second],
             zones: ["Zone1", "Zone2", "Zone3"].map(value),
             operators: value("Operators"),
             certificate: Some(value("Certificate")).filter(|arn| !arn.is_empty()),
             role: Some(value("ExistingRole")).filter(|name| name != NO_ROLE),
-            ssh_key: data.ssh_key,
-            launches: launches(parameters).unwrap_or_default(),
+            ssh_key: user_data.ssh_key,
+            launches: parse_launches(parameters).unwrap_or_default(),
             functions: value("Functions"),
-            spec: data.spec,
-            lease_ms: data.lease_ms,
+            spec: user_data.spec,
+            lease_ms: user_data.lease_ms,
             kafka_max_mb: value("KafkaMaxMb").parse().unwrap_or_default(),
-            aws: data.aws,
+            aws: user_data.aws,
         })
     }
 
@@ -120,23 +138,23 @@ impl Wanted {
         self.spec.roles.contains_key("live")
     }
 
-    /// The spec as `vpctl apply` takes it.
+    /// Returns the spec as `vpctl apply` takes it.
     pub fn spec_yaml(&self) -> Result<String, DeployError> {
         serde_saphyr::to_string(&self.spec).map_err(|error| DeployError::unusable("spec", &error))
     }
 
-    /// The fixed address of the coordinator in the zone with this number, from 1.
+    /// Returns the fixed address of the coordinator in a zone. Zones are counted from 1.
     pub fn coordinator_address([first, second]: [u8; 2], zone: u8) -> Ipv4Addr {
         Ipv4Addr::new(first, second, zone, 10)
     }
 
-    pub(crate) fn parameters(
+    pub(crate) fn to_parameters(
         &self,
         names: &Names,
         trust: &Trust,
     ) -> Result<BTreeMap<String, String>, DeployError> {
         let workers = self.group(Group::Workers);
-        let plain = [
+        let values = [
             ("Running", true.to_string()),
             ("Network", format!("{}.{}", self.network[0], self.network[1])),
             ("Operators", self.operators.clone()),
@@ -145,35 +163,41 @@ impl Wanted {
             ("Ssh", self.ssh_key.is_some().to_string()),
             ("Live", self.has_live().to_string()),
             ("WorkersSpot", workers.spot.to_string()),
-            ("UserData", self.user_data(names, trust)?),
+            ("UserData", self.render_user_data(names, trust)?),
             ("Functions", self.functions.clone()),
             ("KafkaMaxMb", self.kafka_max_mb.to_string()),
             ("RedisPassword", trust.redis_password()),
         ];
-        let mut all = BTreeMap::from(plain.map(|(key, value)| (key.to_owned(), value)));
-        all.extend((1..).zip(&self.zones).map(|(n, zone)| (format!("Zone{n}"), zone.clone())));
+
+        let mut parameters = BTreeMap::from(values.map(|(key, value)| (key.to_owned(), value)));
+        parameters
+            .extend((1..).zip(&self.zones).map(|(n, zone)| (format!("Zone{n}"), zone.clone())));
         for (group, Launch { instance_type, image }) in self.launches.clone() {
-            all.extend(launch_parameters(group).into_iter().zip([instance_type, image]));
+            parameters.extend(launch_parameters(group).into_iter().zip([instance_type, image]));
         }
-        Ok(all)
+        Ok(parameters)
     }
 
-    /// Each Auto Scaling group of nodes with its capacity and its limit at the first start. One
-    /// more instance may start while a node leaves.
-    pub(crate) fn first_capacities(&self, names: &Names) -> Vec<(String, u32, u32)> {
-        let core = self.group(Group::Core);
-        let workers = self.group(Group::Workers);
-        let of_core = names.core_groups().into_iter().zip(shares(core.min));
-        let of_core = of_core.map(|(name, share)| (name, share, share + 1));
-        of_core.chain([(names.workers_group(), workers.min, workers.max + 1)]).collect()
+    /// Returns the sizes of the node groups at the first start. Each maximum has room for one more
+    /// instance, so that a replacement can start while a node leaves.
+    pub(crate) fn initial_capacities(&self, names: &Names) -> Vec<Capacity> {
+        let mut capacities = Vec::new();
+        let core_per_zone = spread_over_zones(self.group(Group::Core).min);
+        for (group, desired) in names.core_groups().into_iter().zip(core_per_zone) {
+            capacities.push(Capacity { group, desired, max: desired + 1 });
+        }
+
+        let GroupFile { min, max, .. } = self.group(Group::Workers);
+        capacities.push(Capacity { group: names.workers_group(), desired: min, max: max + 1 });
+        capacities
     }
 
     fn group(&self, group: Group) -> GroupFile {
         self.spec.groups.get(group.as_str()).cloned().unwrap_or_default()
     }
 
-    /// Without `run` and `coordinator`, which each launch template adds.
-    fn user_data(&self, names: &Names, trust: &Trust) -> Result<String, DeployError> {
+    /// Renders the instances' user data as YAML. Each launch template adds `run` and `coordinator`.
+    fn render_user_data(&self, names: &Names, trust: &Trust) -> Result<String, DeployError> {
         let coordinators = (1..).zip(names.coordinator_groups()).zip(&self.zones);
         let coordinators = coordinators.map(|((number, group), zone)| Coordinator {
             id: u32::from(number),
@@ -181,15 +205,18 @@ impl Wanted {
             zone: zone.clone(),
             group,
         });
+
         let core = names.core_groups().into_iter().zip(self.zones.clone());
-        let core = core.map(|(name, zone)| (name, Group::Core, Some(zone)));
-        let groups = core.chain([(names.workers_group(), Group::Workers, None)]);
-        let data = UserData {
+        let mut groups: Vec<_> = core
+            .map(|(name, zone)| AutoScalingGroup { name, group: Group::Core, zone: Some(zone) })
+            .collect();
+        let name = names.workers_group();
+        groups.push(AutoScalingGroup { name, group: Group::Workers, zone: None });
+
+        let user_data = UserData {
             cluster: names.cluster.clone(),
             run: String::new(),
-            groups: groups
-                .map(|(name, group, zone)| AutoScalingGroup { name, group, zone })
-                .collect(),
+            groups,
             coordinators: coordinators.collect(),
             coordinator: None,
             lease_ms: self.lease_ms,
@@ -199,12 +226,13 @@ impl Wanted {
             ssh_key: self.ssh_key.clone(),
             spec: self.spec.clone(),
         };
-        serde_saphyr::to_string(&data).map_err(|error| DeployError::unusable("user data", &error))
+        serde_saphyr::to_string(&user_data)
+            .map_err(|error| DeployError::unusable("user data", &error))
     }
 }
 
-/// How many of `size` instances each zone gets. The first zones get the remainder.
-fn shares(size: u32) -> impl Iterator<Item = u32> {
+/// Returns how many of `size` instances each zone gets. The first zones get the remainder.
+fn spread_over_zones(size: u32) -> impl Iterator<Item = u32> {
     let zones = u32::from(ZONES);
     (0..zones).map(move |zone| size / zones + u32::from(zone < size % zones))
 }
@@ -217,8 +245,8 @@ mod tests {
 
     #[test]
     fn the_first_zones_get_the_remainder() {
-        assert_eq!(shares(5).collect::<Vec<_>>(), [2, 2, 1]);
-        assert_eq!(shares(1).collect::<Vec<_>>(), [1, 0, 0]);
+        assert_eq!(spread_over_zones(5).collect::<Vec<_>>(), [2, 2, 1]);
+        assert_eq!(spread_over_zones(1).collect::<Vec<_>>(), [1, 0, 0]);
     }
 
     #[test]
@@ -226,13 +254,13 @@ mod tests {
         let cluster = "a".repeat(26);
         let names = Names { cluster, account: "1".repeat(12), region: "eu-west-1".into() };
         let launch = Launch { instance_type: "t3.small".into(), image: "ami-1".into() };
-        let wanted = Wanted {
+        let settings = StackSettings {
             network: [10, 20],
             zones: ["a", "b", "c"].map(|letter| format!("eu-west-1{letter}")),
             operators: "192.0.2.1/32".into(),
             certificate: None,
             role: None,
-            // As long as an RSA key of 4096 bits.
+            // This is as long as an RSA key of 4096 bits.
             ssh_key: Some(format!("ssh-rsa {}", "A".repeat(716))),
             launches: GROUPS.map(|group| (group, launch.clone())).into(),
             functions: "functions/1".into(),
@@ -243,18 +271,20 @@ mod tests {
         };
         let authority = Authority::create(&names.cluster).unwrap();
         let trust = Trust { authority, sealing_key: SealingKey::generate().unwrap() };
-        let parameters = wanted.parameters(&names, &trust).unwrap();
+        let parameters = settings.to_parameters(&names, &trust).unwrap();
 
         let after = crate::stack::TEMPLATE.split_once("\nParameters:\n").unwrap().1;
         let declared: BTreeMap<String, serde_json::Value> =
             vp_config::parse_yaml(after.split_once("\n\n").unwrap().0).unwrap();
-        assert_eq!(Vec::from_iter(parameters.keys()), Vec::from_iter(declared.keys()));
+        assert_eq!(parameters.keys().collect::<Vec<_>>(), declared.keys().collect::<Vec<_>>());
+
         let key = trust.sealing_key.to_base64();
-        // CloudFormation's limit for a parameter.
+        // CloudFormation allows 4096 bytes for a parameter.
         assert!(parameters.values().all(|value| value.len() <= 4096 && !value.contains(&key)));
-        assert_eq!(Wanted::read(&parameters).unwrap(), wanted);
+        assert_eq!(StackSettings::from_parameters(&parameters).unwrap(), settings);
+
         let text = format!("run: coordinator\ncoordinator: 2\n{}", parameters["UserData"]);
-        let read: UserData = vp_config::parse_yaml(&text).unwrap();
-        assert_eq!(read.coordinators[1].address.to_string(), "10.20.2.10");
+        let parsed: UserData = vp_config::parse_yaml(&text).unwrap();
+        assert_eq!(parsed.coordinators[1].address.to_string(), "10.20.2.10");
     }
 }

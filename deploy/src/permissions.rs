@@ -1,8 +1,8 @@
-//! The rights that a deployment needs to create its resources. The rights to read, tag and delete
-//! them are not listed: accounts give them together.
+//! The IAM permissions that a deployment needs to create its resources. Those to read, tag and
+//! delete them are not listed, because accounts grant them together.
 
-/// Types of resources in the template, each with its actions.
-const OF_RESOURCES: [(&str, &str); 27] = [
+/// Each resource type of the template, with the actions that create it.
+const RESOURCE_ACTIONS: [(&str, &str); 27] = [
     ("AutoScaling::AutoScalingGroup", "autoscaling:CreateAutoScalingGroup ec2:RunInstances"),
     ("EC2::EIP", "ec2:AllocateAddress"),
     ("EC2::EIPAssociation", "ec2:AssociateAddress"),
@@ -31,19 +31,22 @@ const OF_RESOURCES: [(&str, &str); 27] = [
     ("SQS::Queue", "sqs:CreateQueue"),
     ("SQS::QueuePolicy", "sqs:SetQueueAttributes"),
 ];
-/// For what `vpctl` does itself, and for the use of roles, also of AWS's own.
-const OTHERS: &str = "autoscaling:SuspendProcesses cloudformation:CreateStack \
+/// The actions that `vpctl` calls itself, and those that let services use roles.
+const OTHER_ACTIONS: &str = "autoscaling:SuspendProcesses cloudformation:CreateStack \
     cloudformation:UpdateStack ebs:CompleteSnapshot ebs:PutSnapshotBlock ebs:StartSnapshot \
     ec2:RegisterImage iam:CreateServiceLinkedRole iam:PassRole s3:PutObject sqs:SendMessage \
     secretsmanager:CreateSecret";
 
-/// IAM's names of the actions. With an existing role, the stack creates none.
-pub fn needed_rights(has_existing_role: bool) -> Vec<String> {
-    let created = OF_RESOURCES
+/// Lists the IAM actions of a deployment. With an existing role, the stack creates no roles.
+pub fn list_required_actions(has_existing_role: bool) -> Vec<String> {
+    RESOURCE_ACTIONS
         .iter()
-        .filter(|(kind, _)| !(has_existing_role && kind.starts_with("IAM::Role")));
-    let lists = created.map(|(_, actions)| *actions).chain([OTHERS]);
-    lists.flat_map(str::split_whitespace).map(str::to_owned).collect()
+        .filter(|(resource_type, _)| !(has_existing_role && resource_type.starts_with("IAM::Role")))
+        .map(|(_, actions)| *actions)
+        .chain([OTHER_ACTIONS])
+        .flat_map(str::split_whitespace)
+        .map(str::to_owned)
+        .collect()
 }
 
 #[cfg(test)]
@@ -57,15 +60,19 @@ mod tests {
     fn each_type_of_the_template_is_listed() {
         let is_name = |letter: char| letter.is_alphanumeric() || letter == ':';
         let types = TEMPLATE.split("Type: ").skip(1).filter_map(|rest| {
-            rest.trim_start_matches('"').strip_prefix("AWS::")?.split(|one| !is_name(one)).next()
+            rest.trim_start_matches('"')
+                .strip_prefix("AWS::")?
+                .split(|letter| !is_name(letter))
+                .next()
         });
-        let listed = OF_RESOURCES.map(|(kind, _)| kind);
+        let listed = RESOURCE_ACTIONS.map(|(resource_type, _)| resource_type);
         assert_eq!(types.collect::<BTreeSet<_>>(), BTreeSet::from(listed));
     }
 
     #[test]
-    fn an_existing_role_needs_no_right_to_create_one() {
-        let creates_roles = |existing| needed_rights(existing).contains(&"iam:CreateRole".into());
+    fn an_existing_role_needs_no_permission_to_create_one() {
+        let creates_roles =
+            |existing| list_required_actions(existing).contains(&"iam:CreateRole".into());
         assert_eq!([false, true].map(creates_roles), [true, false]);
     }
 }
