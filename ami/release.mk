@@ -1,14 +1,16 @@
 # Rules for what `vpctl cloud up` deploys. The Dockerfile runs them.
 
 R := build/release
+RELEASE_BINARIES := $(filter-out vp-localcloud,$(PROGRAMS))
 
-release: ## as root: optimised programs, their disk and the functions' zips, in build/release
+release: ## as root: optimised binaries, their disk and the functions' zips, in build/release
 	@[ "$$(id -u)" = 0 ] || { echo "make release needs root."; exit 1; }
 	$(call set-up,region machines kubernetes release,$(IMAGE_STEP) \
 		$(call step,Compiling ffprobe for Lambda,build/ffmpeg $C/samples))
-	$(CARGO) build --release $(WORKSPACE) $(RELEASE_FEATURES) $(addprefix --bin ,$(PROGRAMS))
+	$(CARGO) build --release $(WORKSPACE) $(RELEASE_FEATURES) \
+		$(addprefix --bin ,$(RELEASE_BINARIES))
 	rm -rf $R && mkdir -p $R/bin
-	cd "$(CARGO_TARGET_DIR)/release" && install $(PROGRAMS) "$(CURDIR)/$R/bin/"
+	cd "$(CARGO_TARGET_DIR)/release" && install $(RELEASE_BINARIES) "$(CURDIR)/$R/bin/"
 	cp --archive --link build/image $R/root
 	ami/install $R/root $R/bin
 	ami/verify $R/root
@@ -18,7 +20,7 @@ release: ## as root: optimised programs, their disk and the functions' zips, in 
 	cp $C/samples/clip-10s.mp4 $R/sample.mp4
 	cp --recursive pipeline/recipes $R/
 
-# For the function `ingest`, which only examines. Debian's ffprobe with its libraries is too large
+# For the function `ingest`, which only probes. Debian's ffprobe with its libraries is too large
 # for Lambda. This is the source of the image's ffmpeg, so both see the same streams and times.
 FFMPEG_OPTIONS := --disable-{autodetect,debug,devices,doc,hwaccels,network,x86asm} \
 	--disable-{encoders,filters,muxers,protocols} --enable-zlib --enable-protocol=file,pipe \

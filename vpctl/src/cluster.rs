@@ -1,9 +1,8 @@
-//! Client of the coordinators.
+//! The client of the coordinators.
 //!
-//! `status` asks all of them at the same time, and returns the leader's answer, otherwise the
-//! newest. All other calls need the leader. The client tries one coordinator after another until
-//! one leads. A follower answers with the leader's address, which the client tries after the
-//! addresses that it was given.
+//! `status` asks all of them at once, and prefers the leader's response to the newest of the
+//! others. All other calls need the leader, so the client tries one coordinator after another. A
+//! follower responds with the leader's address, which is tried after the known addresses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,14 +21,14 @@ use vp_trust::{Credentials, DialError, DialOptions, tls};
 
 use crate::failure::Failure;
 
-/// Timeout of a call, including the connection.
-const CALL: Duration = Duration::from_millis(2_500);
+/// This limits one call, including its connection.
+const CALL_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// How long to search for a leader: two elections at the default lease.
-const SEARCH: Duration = Duration::from_secs(8);
-/// Delay before all coordinators are tried again.
-const ROUND: Duration = Duration::from_millis(250);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(8);
+/// The client pauses this long before it tries all coordinators again.
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// Calls that change something. Without an answer, their outcome is unknown.
+/// These calls change something, so without a response their outcome is unknown.
 const MUTATIONS: [&str; 9] = [
     "drain",
     "cordon",
@@ -42,10 +41,10 @@ const MUTATIONS: [&str; 9] = [
     "coordinators",
 ];
 
-/// Client of one coordinator. Its methods are the calls for [`Cluster::at_leader`].
-pub type Api = OperatorsClient<Channel>;
+/// The client of one coordinator. Its methods are the calls for [`Cluster::at_leader`].
+pub type Client = OperatorsClient<Channel>;
 
-/// Client of one cluster's coordinators.
+/// The client of one cluster's coordinators.
 #[derive(Debug, Clone)]
 pub struct Cluster {
     addresses: Vec<String>,
@@ -63,96 +62,105 @@ impl Cluster {
     }
 
     /// With `true`, `status` may return any coordinator's copy of the state.
-    pub fn stale(self, stale: bool) -> Self {
+    pub fn allow_stale(self, stale: bool) -> Self {
         Self { stale, ..self }
     }
 
-    fn tried(&self, reasons: &[String]) -> String {
+    fn describe_attempts(&self, reasons: &[String]) -> String {
         if reasons.is_empty() { self.addresses.join(", ") } else { reasons.join("; ") }
     }
 
-    /// The status from the leader, otherwise the newest from any coordinator.
+    /// Fetches the leader's status, or else the newest one that any coordinator has.
+    ///
+    /// # Errors
+    /// Fails if no coordinator responds, or if they refuse the certificate.
     pub async fn status(&self) -> Result<ClusterStatus, Failure> {
-        let mut asked: FuturesUnordered<_> =
-            self.addresses.iter().map(|a| self.ask_status(a, self.stale)).collect();
-        let mut best: Option<ClusterStatus> = None;
+        let mut requests: FuturesUnordered<_> = self
+            .addresses
+            .iter()
+            .map(async |address| (address, self.request_status(address, self.stale).await))
+            .collect();
+        let recency =
+            |status: &ClusterStatus| (status.leader_id != 0, status.term, status.revision);
+        let mut newest: Option<ClusterStatus> = None;
         let mut hint = None;
-        let mut untrusted = false;
+        let mut is_untrusted = false;
         let mut reasons = Vec::new();
-        while let Some((address, answer)) = asked.next().await {
-            match answer {
-                // The first answer is enough, because it contains its age.
+
+        while let Some((address, response)) = requests.next().await {
+            match response {
+                // The first response is enough, because it contains its age.
                 Ok(status) if self.stale => return Ok(status),
                 Ok(status) => {
-                    let leader = leader_address(&status);
-                    if leader.as_deref() == Some(address) {
+                    let leader = find_leader_address(&status);
+                    if leader.as_ref() == Some(address) {
                         return Ok(status);
                     }
-                    let rank = |s: &ClusterStatus| (s.leader_id != 0, s.term, s.revision);
-                    if best.as_ref().is_none_or(|b| rank(b) < rank(&status)) {
+                    if newest.as_ref().is_none_or(|newest| recency(newest) < recency(&status)) {
                         hint = leader.or(hint);
-                        best = Some(status);
+                        newest = Some(status);
                     }
                 }
-                Err(status) => {
-                    untrusted |=
-                        matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied);
-                    hint = leader_hint(&status).map(|leader| leader.to_string()).or(hint);
-                    reasons.push(format!("{address}: {}", why(&status)));
+                Err(error) => {
+                    is_untrusted |=
+                        matches!(error.code(), Code::Unauthenticated | Code::PermissionDenied);
+                    hint = leader_hint(&error).map(|leader| leader.to_string()).or(hint);
+                    reasons.push(format!("{address}: {}", describe_error(&error)));
                 }
             }
         }
+
         // The list of addresses may be old, so the leader may not be in it.
         if let Some(leader) = hint.filter(|leader| !self.addresses.contains(leader))
-            && let (_, Ok(status)) = self.ask_status(&leader, false).await
+            && let Ok(status) = self.request_status(&leader, false).await
         {
             return Ok(status);
         }
-        best.ok_or_else(|| match self.tried(&reasons) {
-            reason if untrusted => Failure::Untrusted { reason },
-            tried => Failure::Unreachable { tried },
-        })
+
+        let tried = self.describe_attempts(&reasons);
+        match newest {
+            Some(status) => Ok(status),
+            None if is_untrusted => Err(Failure::Untrusted { reason: tried }),
+            None => Err(Failure::Unreachable { tried }),
+        }
     }
 
-    /// The leader's planned actions and what it waits for.
+    /// Fetches the leader's planned actions and what it waits for.
     pub async fn plan(&self) -> Result<PlanReport, Failure> {
-        self.at_leader("plan", Api::plan, PlanRequest {}).await
+        self.call_leader("plan", Client::plan, PlanRequest {}).await
     }
 
-    /// Events after a revision and, with `follow`, new ones. The stream has no time limit.
+    /// Streams the events after a revision and, with `follow`, new ones without a time limit.
     pub async fn events(
         &self,
         after_revision: u64,
         follow: bool,
     ) -> Result<Streaming<Event>, Failure> {
-        self.at_leader("events", Api::events, EventsRequest { after_revision, follow }).await
+        self.call_leader("events", Client::events, EventsRequest { after_revision, follow }).await
     }
 
-    async fn ask_status<'a>(
-        &self,
-        address: &'a str,
-        stale: bool,
-    ) -> (&'a str, Result<ClusterStatus, Status>) {
-        let ask = async {
+    async fn request_status(&self, address: &str, stale: bool) -> Result<ClusterStatus, Status> {
+        let request = async {
             let mut client = self.connect(address).await?;
             Ok(client.status(StatusRequest { stale }).await?.into_inner())
         };
-        (address, in_time(ask).await)
+        limit_time(request).await
     }
 
-    async fn connect(&self, address: &str) -> Result<Api, Status> {
+    async fn connect(&self, address: &str) -> Result<Client, Status> {
         let unknown = || Status::unavailable(format!("the address of {address} cannot be found"));
         let to = tokio::net::lookup_host(address)
             .await
             .map_err(|_| unknown())?
             .next()
             .ok_or_else(unknown)?;
+
         let endpoint = Endpoint::from_static("http://coordinator")
             .http2_keep_alive_interval(Duration::from_secs(1))
             .keep_alive_timeout(Duration::from_secs(2))
             .keep_alive_while_idle(true);
-        let way = DialOptions { to, from: None, tls: self.tls.clone(), within: CALL };
-        let channel = vp_trust::dial(endpoint, &way).await.map_err(|error| {
+        let options = DialOptions { to, from: None, tls: self.tls.clone(), within: CALL_TIMEOUT };
+        let channel = vp_trust::dial(endpoint, &options).await.map_err(|error| {
             let reason = vp_config::with_causes(&error);
             match error {
                 DialError::Refused { .. } | DialError::Untrusted { .. } => {
@@ -164,125 +172,156 @@ impl Cluster {
                 DialError::Http { .. } => Status::unavailable(reason),
             }
         })?;
-        Ok(Api::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES))
+        Ok(Client::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES))
     }
 
-    /// Finds the leader and sends `request` to it. `what` names the call in errors.
-    pub async fn at_leader<R: Clone, T>(
+    /// Finds the leader and sends `request` to it. `name` names the call in errors.
+    ///
+    /// # Errors
+    /// Fails if the leader refuses the call, or if none is found within [`SEARCH_TIMEOUT`].
+    pub async fn call_leader<R: Clone, T>(
         &self,
-        what: &str,
-        call: impl AsyncFn(&mut Api, R) -> Result<tonic::Response<T>, Status>,
+        name: &str,
+        call: impl AsyncFn(&mut Client, R) -> Result<tonic::Response<T>, Status>,
         request: R,
     ) -> Result<T, Failure> {
-        let until = Instant::now() + SEARCH;
-        let mut hint: Option<String> = None;
-        let mut answered = false;
-        // A call that was sent but not answered may have taken effect.
-        let mut unanswered = false;
-        let mut reasons = Vec::new();
-        let mut untrusted = None;
-        while Instant::now() < until {
-            let round: Vec<String> = self.addresses.iter().cloned().chain(hint.take()).collect();
-            reasons.clear();
-            for address in round {
+        let deadline = Instant::now() + SEARCH_TIMEOUT;
+        let mut search = LeaderSearch::default();
+        while Instant::now() < deadline {
+            search.reasons.clear();
+            // The hint comes last, because its private address is unreachable from outside AWS.
+            for address in self.addresses.iter().cloned().chain(search.hint.take()) {
                 let mut client = match self.connect(&address).await {
                     Ok(client) => client,
-                    Err(status) => {
-                        // Try the others too: maybe only this coordinator's clock is wrong, or
-                        // another server has its old address.
-                        if status.code() == Code::Unauthenticated {
-                            untrusted = Some(status.message().to_owned());
-                        }
-                        reasons.push(format!("{address}: {}", why(&status)));
+                    Err(error) => {
+                        search.note_failed_connection(&address, &error);
                         continue;
                     }
                 };
-                let status = match in_time(call(&mut client, request.clone())).await {
-                    Ok(answer) => return Ok(answer.into_inner()),
-                    Err(status) => status,
-                };
-                // Only a broken connection gives a status with a source.
-                let broken = std::error::Error::source(&status).is_some();
-                unanswered |=
-                    broken || matches!(status.code(), Code::DeadlineExceeded | Code::Unknown);
-                reasons.push(format!("{address}: {}", why(&status)));
-                if let Some(leader) = leader_hint(&status) {
-                    answered = true;
-                    // From outside AWS this private address cannot be reached. So it comes last.
-                    hint = Some(leader.to_string()).filter(|hint| !self.addresses.contains(hint));
-                    continue;
-                }
-                match status.code() {
-                    // A follower that knows no leader. Without this key, the leader itself has
-                    // refused the call.
-                    Code::FailedPrecondition if status.metadata().contains_key(LEADER_KEY) => {
-                        answered = true
-                    }
-                    Code::Unavailable
-                    | Code::DeadlineExceeded
-                    | Code::Cancelled
-                    | Code::Unknown => {}
-                    _ if broken => {}
-                    _ => return Err(refusal(what, &status)),
+                match limit_time(call(&mut client, request.clone())).await {
+                    Ok(response) => return Ok(response.into_inner()),
+                    Err(error) if is_retryable(&error) => search.note_failed_call(&address, &error),
+                    Err(error) => return Err(to_refusal(name, &error)),
                 }
             }
-            if let Some(reason) = untrusted.take().filter(|_| !answered && !unanswered) {
+
+            // A refused certificate counts only after a full pass, because just one coordinator's
+            // clock may be wrong, or another server may have its old address.
+            if let Some(reason) = search.certificate_error.take()
+                && !search.has_reached_follower
+                && !search.may_have_applied
+            {
                 return Err(Failure::Untrusted { reason });
             }
-            if hint.is_none() {
-                tokio::time::sleep(ROUND).await;
+            search.hint = search.hint.filter(|hint| !self.addresses.contains(hint));
+            if search.hint.is_none() {
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
-        let tried = self.tried(&reasons);
-        if unanswered && MUTATIONS.contains(&what) {
-            let next = "check before trying again: `vpctl status`, `vpctl events`";
-            return Err(Failure::not_now(format!("{what} ({tried}): outcome unknown"), next));
-        }
-        if answered {
-            let next = "`vpctl status` shows which coordinators are missing; a majority must run";
-            return Err(Failure::not_now(format!("no coordinator leads ({tried})"), next));
-        }
-        Err(Failure::Unreachable { tried })
+        Err(search.to_failure(name, self.describe_attempts(&search.reasons)))
     }
 }
 
-async fn in_time<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
-    let answer = tokio::time::timeout(CALL, call).await;
-    answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time")))
+/// What the failed attempts of one call have revealed.
+#[derive(Default)]
+struct LeaderSearch {
+    /// The leader's address according to a follower.
+    hint: Option<String>,
+    has_reached_follower: bool,
+    /// A request that was sent but got no response may have taken effect.
+    may_have_applied: bool,
+    certificate_error: Option<String>,
+    /// Why each coordinator failed in the latest pass.
+    reasons: Vec<String>,
 }
 
-/// The leader's `HOST:PORT` from a status.
-fn leader_address(status: &ClusterStatus) -> Option<String> {
+impl LeaderSearch {
+    fn note_failed_connection(&mut self, address: &str, error: &Status) {
+        self.reasons.push(format!("{address}: {}", describe_error(error)));
+        if error.code() == Code::Unauthenticated {
+            self.certificate_error = Some(error.message().to_owned());
+        }
+    }
+
+    fn note_failed_call(&mut self, address: &str, error: &Status) {
+        self.reasons.push(format!("{address}: {}", describe_error(error)));
+        self.has_reached_follower |= is_from_follower(error);
+        self.may_have_applied |= is_broken_connection(error)
+            || matches!(error.code(), Code::DeadlineExceeded | Code::Unknown);
+        if let Some(leader) = leader_hint(error) {
+            self.hint = Some(leader.to_string());
+        }
+    }
+
+    fn to_failure(&self, name: &str, tried: String) -> Failure {
+        if self.may_have_applied && MUTATIONS.contains(&name) {
+            let advice = "check before trying again: `vpctl status`, `vpctl events`";
+            Failure::with_advice(format!("{name} ({tried}): outcome unknown"), advice)
+        } else if self.has_reached_follower {
+            let advice = "`vpctl status` shows which coordinators are missing; a majority must run";
+            Failure::with_advice(format!("no coordinator leads ({tried})"), advice)
+        } else {
+            Failure::Unreachable { tried }
+        }
+    }
+}
+
+fn is_retryable(error: &Status) -> bool {
+    let is_transient = matches!(
+        error.code(),
+        Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown
+    );
+    is_transient || is_from_follower(error) || is_broken_connection(error)
+}
+
+/// A follower sets [`LEADER_KEY`] even if it knows no leader. The leader's refusals lack it.
+fn is_from_follower(error: &Status) -> bool {
+    leader_hint(error).is_some()
+        || (error.code() == Code::FailedPrecondition && error.metadata().contains_key(LEADER_KEY))
+}
+
+/// Only a broken connection gives a status with a source.
+fn is_broken_connection(error: &Status) -> bool {
+    std::error::Error::source(error).is_some()
+}
+
+async fn limit_time<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    let response = tokio::time::timeout(CALL_TIMEOUT, call).await;
+    response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response in time")))
+}
+
+/// Returns the leader's `HOST:PORT` from a status.
+fn find_leader_address(status: &ClusterStatus) -> Option<String> {
     let leader = status
         .coordinators
         .iter()
-        .find(|c| c.leader || (status.leader_id != 0 && c.id == status.leader_id))?;
+        .find(|member| member.leader || (status.leader_id != 0 && member.id == status.leader_id))?;
     let address = leader.address.as_str();
     Some(if address.contains(':') {
         address.to_owned()
     } else {
-        format!("{address}:{}", COORDINATOR_PORT)
+        format!("{address}:{COORDINATOR_PORT}")
     })
 }
 
-/// A new id for a call. All attempts use the same one, so that the leader applies the call once.
-pub fn request_id() -> String {
+/// Creates the id of a call. All attempts share it, so that the leader applies the call only once.
+pub fn new_request_id() -> String {
     uuid::Uuid::new_v4().to_string()
 }
 
-/// A short reason, such as "connection refused".
-fn why(status: &Status) -> String {
+/// Returns a short reason, such as "connection refused".
+fn describe_error(status: &Status) -> String {
     match status.message() {
         "" => format!("{:?}", status.code()),
         message => message.to_owned(),
     }
 }
 
-fn refusal(what: &str, status: &Status) -> Failure {
+fn to_refusal(name: &str, status: &Status) -> Failure {
     match status.code() {
         Code::Unimplemented => Failure::Refused(format!(
-            "{what}: the coordinator does not support this call; it may have an older version"
+            "{name}: the coordinator does not support this call; it may have an older version"
         )),
-        _ => Failure::Refused(format!("{what}: {}", why(status))),
+        _ => Failure::Refused(format!("{name}: {}", describe_error(status))),
     }
 }

@@ -1,18 +1,18 @@
 //! Finds the addresses and credentials of the cluster: in the options, the environment or the
-//! record of a local region. Makes no network calls.
+//! record of a local region. It makes no network calls.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use vp_cloud::Session;
 use vp_cloud::ec2::Compute;
 use vp_cloud::s3::ObjectStore;
+use vp_cloud::{Endpoints, Session};
 use vp_config::ports::COORDINATOR_PORT;
 use vp_config::user_data::Buckets;
-use vp_localcloud::region::{Region, RegionError, state_of};
-use vp_trust::{Credentials, Rank};
+use vp_trust::Credentials;
 
 use crate::arguments::ContextArguments;
+use crate::dev;
 use crate::failure::Failure;
 
 /// The options and the local region, if there is one. If something is missing, only commands that
@@ -20,7 +20,37 @@ use crate::failure::Failure;
 #[derive(Debug)]
 pub struct Context {
     flags: ContextArguments,
-    region: Result<Region, RegionError>,
+    region: Result<LocalRegion, NoRegion>,
+}
+
+/// What commands need to know about a local region.
+#[derive(Debug)]
+pub struct LocalRegion {
+    /// The directory with the region's record, disks and logs.
+    pub state: PathBuf,
+    pub coordinators: Vec<String>,
+    /// The directory with the admin's certificate and key.
+    pub admin_certificate: PathBuf,
+    pub endpoints: Endpoints,
+    pub buckets: Buckets,
+    pub recipes: PathBuf,
+    pub first_user: String,
+    pub kubernetes_address: Option<String>,
+    /// Whether instances boot the machine image. Otherwise they are groups of processes.
+    pub has_machines: bool,
+}
+
+/// An instance of a local region.
+pub struct LocalInstance {
+    pub id: String,
+    pub is_running: bool,
+}
+
+/// Why no local region can be used.
+#[derive(Debug)]
+pub enum NoRegion {
+    Absent(String),
+    Unreadable(String),
 }
 
 /// The pipeline's store and buckets.
@@ -38,13 +68,13 @@ pub struct Pipeline {
 impl Context {
     /// Reads the flags and, if there is one, the local region's record.
     pub fn find(flags: &ContextArguments) -> Self {
-        Self { region: Region::open(&state_directory(flags)), flags: flags.clone() }
+        Self { region: dev::find_region(flags), flags: flags.clone() }
     }
 
-    /// The local region, unless the user named the coordinators of another cluster.
-    pub fn region_of_cluster(&self) -> Result<&Region, Failure> {
+    /// Returns the local region, unless the user named the coordinators of another cluster.
+    pub fn cluster_region(&self) -> Result<&LocalRegion, Failure> {
         let region = self.region()?;
-        let is_local = |address: &String| region.record().coordinators.contains(address);
+        let is_local = |address: &String| region.coordinators.contains(address);
         if self.region_is_named() || self.coordinators()?.iter().any(is_local) {
             return Ok(region);
         }
@@ -55,13 +85,11 @@ impl Context {
         ))
     }
 
-    /// The local region, if there is one.
-    pub fn region(&self) -> Result<&Region, Failure> {
+    /// Returns the local region, if there is one.
+    pub fn region(&self) -> Result<&LocalRegion, Failure> {
         self.region.as_ref().map_err(|error| match error {
-            RegionError::Absent(path) => {
-                Failure::NoCluster { reason: format!("no local region in {}", path.display()) }
-            }
-            other => Failure::malformed("the region's record", other),
+            NoRegion::Absent(reason) => Failure::NoCluster { reason: reason.clone() },
+            NoRegion::Unreadable(reason) => Failure::malformed("the region's record", reason),
         })
     }
 
@@ -73,60 +101,64 @@ impl Context {
     /// Whether the environment variables are those of the local region. Then its record is used
     /// instead, because the region may have been started again with other keys.
     fn region_is_exported(&self) -> bool {
-        let is_of = |region: &Region| {
-            variable("VP_COORDINATORS")
-                .is_none_or(|listed| listed == region.record().coordinators.join(","))
+        let matches_variables = |region: &LocalRegion| {
+            read_variable("VP_COORDINATORS")
+                .is_none_or(|addresses| addresses == region.coordinators.join(","))
         };
         self.flags.coordinators.is_empty()
-            && variable("VP_STATE").is_some()
-            && self.region.as_ref().map_or(true, is_of)
+            && read_variable("VP_STATE").is_some()
+            && self.region.as_ref().map_or(true, matches_variables)
     }
 
-    /// The value of an environment variable, unless the local region is used.
-    fn exported(&self, name: &str) -> Option<String> {
-        variable(name).filter(|_| !self.region_is_named() && !self.region_is_exported())
+    /// Reads an environment variable, unless the local region takes precedence.
+    fn read_cluster_variable(&self, name: &str) -> Option<String> {
+        read_variable(name).filter(|_| !self.region_is_named() && !self.region_is_exported())
     }
 
-    /// Owner of videos if the option `--owner` is missing.
+    /// Returns the user who owns videos if `--owner` is not given.
     pub fn first_user(&self) -> &str {
-        self.region.as_ref().map_or(vp_jobs::keys::SHARED, |region| &region.record().first_user)
+        self.region.as_ref().map_or(vp_jobs::keys::SHARED, |region| &region.first_user)
     }
 
-    /// The coordinators' addresses, `HOST:PORT`.
+    /// Returns the coordinators' addresses, `HOST:PORT`.
     pub fn coordinators(&self) -> Result<Vec<String>, Failure> {
-        let listed = if !self.flags.coordinators.is_empty() {
+        let addresses = if !self.flags.coordinators.is_empty() {
             self.flags.coordinators.clone()
-        } else if let Some(list) = self.exported("VP_COORDINATORS") {
-            list.split(',').filter(|one| !one.trim().is_empty()).map(str::to_owned).collect()
+        } else if let Some(list) = self.read_cluster_variable("VP_COORDINATORS") {
+            list.split(',')
+                .filter(|address| !address.trim().is_empty())
+                .map(str::to_owned)
+                .collect()
         } else {
-            self.region()?.record().coordinators.clone()
+            self.region()?.coordinators.clone()
         };
-        listed.iter().map(|address| with_port(address)).collect()
+        addresses.iter().map(|address| add_default_port(address)).collect()
     }
 
     /// The operator's certificate: from the given directory, otherwise the local region's admin.
     pub fn certificate(&self) -> Result<Credentials, Failure> {
         if let Some(directory) = &self.flags.certificate {
-            return certificate(directory);
+            return load_certificate(directory);
         }
         if !self.region_is_named()
-            && let Some(directory) = variable("VP_CERTIFICATE")
+            && let Some(directory) = read_variable("VP_CERTIFICATE")
         {
-            return certificate(directory.as_ref());
+            return load_certificate(directory.as_ref());
         }
-        let none = |_| Failure::NoCertificate {
+
+        let no_certificate = |_| Failure::NoCertificate {
             reason: "none is given, and there is no local region".to_owned(),
         };
-        let region = self.region.as_ref().map_err(none)?;
-        let directory = region.operator(Rank::Admin);
+        let region = self.region.as_ref().map_err(no_certificate)?;
+        let directory = &region.admin_certificate;
         if !directory.exists() {
-            let state = region.state().display();
-            return Err(Failure::not_now(
+            let state = region.state.display();
+            return Err(Failure::with_advice(
                 format!("the region in {state} is not up yet: its certificates do not exist yet"),
                 "`vpctl dev up` continues from where it stopped",
             ));
         }
-        certificate(&directory)
+        load_certificate(directory)
     }
 
     /// What to do if the coordinators refuse the certificate. This depends on where addresses and
@@ -140,7 +172,7 @@ impl Context {
             );
         }
         if !self.region_is_named()
-            && let Some(directory) = variable("VP_CERTIFICATE")
+            && let Some(directory) = read_variable("VP_CERTIFICATE")
         {
             return format!(
                 "the certificate in {directory} (VP_CERTIFICATE) does not belong to this cluster, \
@@ -149,7 +181,9 @@ impl Context {
                  for another cluster name its certificate with --certificate DIR"
             );
         }
-        if !self.flags.coordinators.is_empty() || self.exported("VP_COORDINATORS").is_some() {
+        if !self.flags.coordinators.is_empty()
+            || self.read_cluster_variable("VP_COORDINATORS").is_some()
+        {
             return "the certificate of the local region was used, but these are not its \
                     coordinators: name their certificate with --certificate DIR"
                 .to_owned();
@@ -157,91 +191,83 @@ impl Context {
         "`vpctl dev up` renews the certificates of the local region".to_owned()
     }
 
-    /// The configuration for clients of the cluster's account and region.
+    /// Loads the AWS configuration for the cluster's account and region.
     pub async fn session(&self) -> Result<Session, Failure> {
         let names =
             ["AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3", "VP_UPLOADS_BUCKET", "VP_RESULTS_BUCKET"];
         // `dev env` may have set the variables, while `--coordinators` names another cluster.
         let is_local = self.region.as_ref().is_ok_and(|region| {
-            variable("AWS_ENDPOINT_URL_S3") == region.record().endpoints().s3_endpoint_url
+            read_variable("AWS_ENDPOINT_URL_S3") == region.endpoints.s3_endpoint_url
         });
-        if !is_local && names.iter().any(|name| self.exported(name).is_some()) {
+        if !is_local && names.iter().any(|name| self.read_cluster_variable(name).is_some()) {
             return Ok(Session::from_environment().await);
         }
-        Ok(Session::load(self.region_of_cluster()?.record().endpoints()).await)
+        Ok(Session::load(self.cluster_region()?.endpoints.clone()).await)
     }
 
     pub async fn ec2(&self) -> Result<Compute, Failure> {
         Ok(Compute::new(self.session().await?.shared()))
     }
 
-    /// Client of S3, with the pipeline's buckets.
+    /// Creates an S3 client, and finds the pipeline's buckets.
     pub async fn pipeline(&self) -> Result<Pipeline, Failure> {
-        let uploads = self.bucket("VP_UPLOADS_BUCKET", |local| &local.uploads)?;
-        let results = self.bucket("VP_RESULTS_BUCKET", |local| &local.results)?;
-        let cluster = self.bucket("VP_CLUSTER_BUCKET", |local| &local.cluster).ok();
-        let owns_uploads = |region: &&Region| region.record().names().buckets().uploads == uploads;
-        let local_recipes = self.region.as_ref().ok().filter(owns_uploads).map(Region::recipes);
+        let uploads = self.find_bucket("VP_UPLOADS_BUCKET", |local| &local.uploads)?;
+        let results = self.find_bucket("VP_RESULTS_BUCKET", |local| &local.results)?;
+        let cluster = self.find_bucket("VP_CLUSTER_BUCKET", |local| &local.cluster).ok();
+
+        let owns_uploads = |region: &&LocalRegion| region.buckets.uploads == uploads;
+        let local_recipes =
+            self.region.as_ref().ok().filter(owns_uploads).map(|region| region.recipes.clone());
         let store = ObjectStore::new(&self.session().await?);
         Ok(Pipeline { store, uploads, results, cluster, local_recipes })
     }
 
-    /// Client of S3, with the coordinators' bucket.
+    /// Creates an S3 client, and finds the name of the cluster bucket.
     pub async fn cluster_bucket(&self) -> Result<(ObjectStore, String), Failure> {
-        let bucket = self.bucket("VP_CLUSTER_BUCKET", |local| &local.cluster)?;
+        let bucket = self.find_bucket("VP_CLUSTER_BUCKET", |local| &local.cluster)?;
         Ok((ObjectStore::new(&self.session().await?), bucket))
     }
 
-    fn bucket(&self, name: &str, select: fn(&Buckets) -> &str) -> Result<String, Failure> {
-        if let Some(bucket) = self.exported(name) {
+    fn find_bucket(&self, name: &str, select: fn(&Buckets) -> &str) -> Result<String, Failure> {
+        if let Some(bucket) = self.read_cluster_variable(name) {
             return Ok(bucket);
         }
         let missing = || Failure::NoCluster {
             reason: format!("there is no local region, and no {name} of another cluster"),
         };
         let region = self.region.as_ref().map_err(|_| missing())?;
-        Ok(select(&region.record().names().buckets()).to_owned())
+        Ok(select(&region.buckets).to_owned())
     }
 }
 
-pub fn certificate(directory: &std::path::Path) -> Result<Credentials, Failure> {
+pub fn load_certificate(directory: &std::path::Path) -> Result<Credentials, Failure> {
     Credentials::load(directory)
         .map_err(|error| Failure::NoCertificate { reason: vp_config::with_causes(&error) })
 }
 
-pub fn region_name(flags: &ContextArguments) -> String {
-    flags.region_name.clone().unwrap_or_else(|| "dev".to_owned())
-}
-
-/// State directory of the local region. `--region-name` takes precedence over `VP_STATE`, which may
-/// belong to another region.
-pub fn state_directory(flags: &ContextArguments) -> PathBuf {
-    let from_variable =
-        || variable("VP_STATE").filter(|_| flags.region_name.is_none()).map(PathBuf::from);
-    flags.state.clone().or_else(from_variable).unwrap_or_else(|| state_of(&region_name(flags)))
-}
-
-fn variable(name: &str) -> Option<String> {
+/// Reads an environment variable. An empty one counts as missing.
+pub fn read_variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 /// Parses `host`, `host:port`, `ip`, `ip:port` or `[v6]:port`. Adds the coordinators' port if there
 /// is none.
-fn with_port(address: &str) -> Result<String, Failure> {
+fn add_default_port(address: &str) -> Result<String, Failure> {
     let address = address.trim();
-    let wrong = |why: &str| Err(Failure::Usage(format!("coordinator address {address:?}: {why}")));
+    let refuse =
+        |reason: &str| Err(Failure::Usage(format!("coordinator address {address:?}: {reason}")));
     if address.parse::<SocketAddr>().is_ok() {
         return Ok(address.to_owned());
     }
     match address.rsplit_once(':') {
-        None if address.is_empty() => wrong("it is empty"),
-        _ if address.contains('/') => wrong("HOST or HOST:PORT is allowed, without a scheme"),
+        None if address.is_empty() => refuse("it is empty"),
+        _ if address.contains('/') => refuse("HOST or HOST:PORT is allowed, without a scheme"),
         None => Ok(format!("{address}:{COORDINATOR_PORT}")),
         Some((host, _)) if host.is_empty() || host.contains(':') => {
-            wrong("HOST or HOST:PORT is allowed")
+            refuse("HOST or HOST:PORT is allowed")
         }
         Some((_, port)) if port.parse::<u16>().is_err() => {
-            wrong("the port is a number from 1 to 65535")
+            refuse("the port is a number from 1 to 65535")
         }
         Some(_) => Ok(address.to_owned()),
     }
@@ -253,14 +279,14 @@ mod tests {
 
     #[test]
     fn an_address_without_a_port_gets_the_coordinators_port() {
-        assert_eq!(with_port("127.38.1.10").expect("an address"), "127.38.1.10:7400");
-        assert_eq!(with_port(" db1:99 ").expect("an address"), "db1:99");
+        assert_eq!(add_default_port("127.38.1.10").expect("an address"), "127.38.1.10:7400");
+        assert_eq!(add_default_port(" db1:99 ").expect("an address"), "db1:99");
     }
 
     #[test]
     fn a_malformed_address_is_wrong_usage() {
         for wrong in ["", "http://127.0.0.1:7400", "host:port", ":7400"] {
-            assert_eq!(with_port(wrong).expect_err(wrong).exit_code(), 64, "{wrong}");
+            assert_eq!(add_default_port(wrong).expect_err(wrong).exit_code(), 64, "{wrong}");
         }
     }
 }

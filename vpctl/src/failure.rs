@@ -1,4 +1,4 @@
-//! Errors: what happened, what to do next, and the exit code.
+//! Every error says what happened and what to do next, and has an exit code.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -6,19 +6,18 @@ use std::path::Path;
 use vp_cloud::error::CloudError;
 use vp_cloud::s3::StoreError;
 use vp_deploy::DeployError;
-use vp_localcloud::region::RegionError;
 
 /// The command failed, no coordinator answers, or a job failed.
 pub const EXIT_FAILED: u8 = 1;
-/// Degraded, or not restored after a drill.
+/// The cluster is degraded, or was not restored after a drill.
 pub const EXIT_DEGRADED: u8 = 2;
 /// The next failure stops a service.
 pub const EXIT_NO_TOLERANCE: u8 = 3;
 /// The coordinators, or a service, have no quorum.
 pub const EXIT_QUORUM_LOST: u8 = 4;
-/// Invalid arguments (sysexits' EX_USAGE).
+/// The arguments are invalid. This is `EX_USAGE` of sysexits.h.
 pub const EXIT_USAGE: u8 = 64;
-/// Ended by Ctrl-C: 128 + SIGINT, as in shells.
+/// Ctrl-C ended the command. As in shells, the code is 128 + SIGINT.
 pub const EXIT_INTERRUPTED: u8 = 130;
 
 /// How a command ends: with an exit code, or with an error that is not printed yet.
@@ -27,6 +26,7 @@ pub type Exit = Result<u8, Failure>;
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
+    /// The arguments are invalid.
     #[error("{0}")]
     Usage(String),
     /// A wrong setting, with its file and line.
@@ -40,38 +40,41 @@ pub enum Failure {
     /// Coordinator and certificate belong to different clusters, or the certificate has expired.
     #[error("{reason}")]
     Untrusted { reason: String },
-    /// No coordinator answered.
+    /// No coordinator responded.
     #[error("no coordinator answers ({tried})")]
     Unreachable { tried: String },
+    /// The leader, or the user at a prompt, has refused the command.
     #[error("{0}")]
     Refused(String),
-    #[error("{what}")]
-    NotNow { what: String, next: String },
+    /// The user can solve this problem by following the advice.
+    #[error("{problem}")]
+    WithAdvice { problem: String, advice: String },
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error(transparent)]
     Cloud(#[from] CloudError),
-    #[error(transparent)]
-    Region(#[from] RegionError),
+    /// An operation on a local region failed.
+    #[error("{problem}")]
+    Region { problem: String, advice: Option<&'static str>, exit_code: u8 },
     #[error(transparent)]
     Deploy(#[from] DeployError),
     #[error("{path}")]
     File { path: String, source: std::io::Error },
-    /// A file or record of another program has unexpected content.
+    /// A file or record has unexpected content.
     #[error("{what} has unexpected content: {reason}")]
     Malformed { what: String, reason: String },
 }
 
 impl Failure {
-    /// `what` prevents the command now; `next` is the next step for the user.
-    pub fn not_now(what: impl Into<String>, next: impl Into<String>) -> Self {
-        Self::NotNow { what: what.into(), next: next.into() }
+    /// Creates an error that says what prevents the command, and what the user can do about it.
+    pub fn with_advice(problem: impl Into<String>, advice: impl Into<String>) -> Self {
+        Self::WithAdvice { problem: problem.into(), advice: advice.into() }
     }
 
-    /// `list_command` lists the existing objects.
+    /// Creates an error for an unknown name. `list_command` lists the existing ones.
     pub fn missing(what: &str, name: impl Display, list_command: &str) -> Self {
-        let next = format!("`{list_command}` lists the existing ones");
-        Self::not_now(format!("{what} {name} does not exist"), next)
+        let advice = format!("`{list_command}` lists the existing ones");
+        Self::with_advice(format!("{what} {name} does not exist"), advice)
     }
 
     pub fn malformed(what: impl Into<String>, reason: impl ToString) -> Self {
@@ -80,17 +83,19 @@ impl Failure {
 
     pub fn exit_code(&self) -> u8 {
         match self {
-            Self::Usage(_)
-            | Self::Setting(_)
-            | Self::Region(RegionError::Invalid(_) | RegionError::Spec(_)) => EXIT_USAGE,
+            Self::Usage(_) | Self::Setting(_) => EXIT_USAGE,
+            Self::Region { exit_code, .. } => *exit_code,
             _ => EXIT_FAILED,
         }
     }
 
-    /// The next step for the user, if there is one.
+    /// Returns the next step for the user, if there is one.
     pub fn next_step(&self) -> Option<&str> {
-        let text = match self {
+        let advice = match self {
             Self::Usage(_) => "vpctl --help lists the commands",
+            Self::NoCluster { .. } if cfg!(not(feature = "dev")) => {
+                "run this in `vpctl cloud shell`"
+            }
             Self::NoCluster { .. } => {
                 "start one with `vpctl dev up`, select another one with --region-name NAME, \
                  or give its coordinators with --coordinators HOST:PORT,… or $VP_COORDINATORS"
@@ -104,7 +109,7 @@ impl Failure {
                 "for a local region: `vpctl dev status`, then `vpctl dev up` repairs it; \
                  otherwise check --coordinators"
             }
-            Self::NotNow { next, .. } => next,
+            Self::WithAdvice { advice, .. } => advice,
             Self::Store(StoreError::Unreachable { .. }) => {
                 "is the S3 service up? for a local region: `vpctl dev status`"
             }
@@ -115,37 +120,21 @@ impl Failure {
                 "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY \
                  (`vpctl dev env` prints a local region's)"
             }
-            Self::Region(RegionError::Malformed { .. }) => {
-                "`vpctl dev down` removes what is left of the region, also without its record"
-            }
-            Self::Region(RegionError::ControlApiStateLost { .. }) => {
-                "the region cannot be repaired: `vpctl dev down`, then `vpctl dev up`"
-            }
-            Self::Region(RegionError::Spec(_)) => {
-                "docs/reference/spec.md shows a spec with its keys"
-            }
-            Self::Region(RegionError::Other(_) | RegionError::Deploy(_)) => {
-                "`vpctl dev status` shows what runs, `vpctl dev logs` its output; \
-                 the same command continues from where it stopped"
-            }
+            Self::Region { advice, .. } => return *advice,
             _ => return None,
         };
-        Some(text)
+        Some(advice)
     }
 
-    /// Adds the file name to an error about a spec.
+    /// Puts the name of a file before the leader's reason for refusing its content.
     pub fn in_file(self, path: &Path) -> Self {
-        let named = |reason: String| format!("{}: {reason}", path.display());
         match self {
-            Self::Region(RegionError::Spec(reason)) => {
-                Self::Region(RegionError::Spec(named(reason)))
-            }
-            Self::Refused(reason) => Self::Refused(named(reason)),
+            Self::Refused(reason) => Self::Refused(format!("{}: {reason}", path.display())),
             other => other,
         }
     }
 
-    /// For `map_err` on errors of a local file.
+    /// Returns a function for `map_err` that adds the path to an I/O error.
     pub fn file(path: &Path) -> impl FnOnce(std::io::Error) -> Self {
         let path = path.display().to_string();
         move |source| Self::File { path, source }
@@ -161,23 +150,13 @@ mod tests {
     #[test]
     fn only_wrong_usage_ends_with_64() {
         assert_eq!(Failure::Usage("x".to_owned()).exit_code(), 64);
-        assert_eq!(Failure::Region(RegionError::Invalid("x".to_owned())).exit_code(), 64);
-        assert_eq!(Failure::Region(RegionError::Spec("x".to_owned())).exit_code(), 64);
         assert_eq!(Failure::Unreachable { tried: "a".to_owned() }.exit_code(), 1);
         assert_eq!(Failure::NoCluster { reason: "x".to_owned() }.exit_code(), 1);
     }
 
     #[test]
-    fn only_errors_about_a_spec_contain_its_file() {
-        let text_of = |failure: Failure| with_causes(&failure.in_file(Path::new("wanted.yaml")));
-        assert_eq!(
-            text_of(Failure::Region(RegionError::Spec("line 2, column 3: no".to_owned()))),
-            "wanted.yaml: line 2, column 3: no"
-        );
-        assert_eq!(text_of(Failure::Refused("apply: no".to_owned())), "wanted.yaml: apply: no");
-        assert_eq!(
-            text_of(Failure::Region(RegionError::Invalid("lease_ms is 5".to_owned()))),
-            "lease_ms is 5"
-        );
+    fn a_refused_spec_is_named() {
+        let failure = Failure::Refused("apply: no".to_owned()).in_file(Path::new("spec.yaml"));
+        assert_eq!(with_causes(&failure), "spec.yaml: apply: no");
     }
 }

@@ -1,14 +1,14 @@
-//! The command line as people use it, one module for each subject.
+//! Runs the `vpctl` binary as people do, with one module for each subject.
 #![allow(clippy::unwrap_used, reason = "a test's unwrap is its assertion, in its helpers too")]
 
 use std::process::Command;
 
-mod conversations;
-mod downloads;
+mod cluster;
+mod jobs;
 mod store;
 mod uploads;
+mod usage;
 mod users;
-mod words;
 
 /// Runs `vpctl` and returns what it prints. Checks its exit code, and that its errors contain these
 /// texts.

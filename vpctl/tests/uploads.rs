@@ -1,4 +1,4 @@
-//! `vpctl submit` with a real S3 server: a refused or interrupted upload leaves nothing.
+//! Tests `vpctl submit` with a real S3 server: a refused or interrupted upload leaves nothing.
 
 use std::{
     fs,
@@ -12,33 +12,35 @@ use vp_testkit::{
     wait_until,
 };
 
-use crate::store::Store;
+use crate::{run, store::Store};
 
-/// More than arrives before the test has sent its signal.
-const BYTES: u64 = 8 << 30;
+/// The file is so large that its upload cannot finish before the test interrupts it.
+const VIDEO_BYTES: u64 = 8 << 30;
 
-/// Bytes of the files in a directory.
-fn size(directory: &Path) -> u64 {
+/// Adds up the sizes of all files below a directory.
+fn count_bytes(directory: &Path) -> u64 {
     let paths = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     let bytes = |path: PathBuf| match path.metadata() {
-        Ok(found) if found.is_dir() => size(&path),
-        found => found.map_or(0, |file| file.len()),
+        Ok(metadata) if metadata.is_dir() => count_bytes(&path),
+        metadata => metadata.map_or(0, |file| file.len()),
     };
     paths.map(bytes).sum()
 }
 
-/// Starts an upload, and returns when S3 has stored a part of it. `None` if vpctl ends before that.
+/// Starts an upload, and waits until S3 has stored a part. Returns `None` if vpctl exits first.
 async fn begin_upload(store: &Store, options: &[&str]) -> Option<Child> {
     // This counts the uploaded parts, wherever the server keeps them.
-    let stored = || size(&store.directory.path().join("s3"));
-    let before = stored();
+    let stored_bytes = || count_bytes(&store.directory.path().join("s3"));
+    let before = stored_bytes();
+
     let video = store.directory.path().join("long.mp4");
-    fs::File::create(&video).unwrap().set_len(BYTES).unwrap();
+    fs::File::create(&video).unwrap().set_len(VIDEO_BYTES).unwrap();
     let mut command = store.vpctl();
     command.arg("submit").args(options).arg(&video).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();
+
     let outcome = async || {
-        let has_part = stored() > before + (8 << 20);
+        let has_part = stored_bytes() > before + (8 << 20);
         (has_part || child.try_wait().unwrap().is_some()).then_some(has_part)
     };
     let has_part = wait_until("a part has arrived", Duration::from_secs(120), outcome).await;
@@ -46,9 +48,9 @@ async fn begin_upload(store: &Store, options: &[&str]) -> Option<Child> {
 }
 
 async fn check_that_nothing_is_left(store: &Store, vpctl: Child, code: i32) {
-    let ended = vpctl.wait_with_output().unwrap();
-    assert_eq!(ended.status.code(), Some(code), "{ended:?}");
-    assert!(String::from_utf8_lossy(&ended.stderr).contains("submit it again"), "{ended:?}");
+    let output = vpctl.wait_with_output().unwrap();
+    assert_eq!(output.status.code(), Some(code), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("submit it again"), "{output:?}");
     assert_eq!(store.objects.list("uploads", "").await.unwrap(), []);
     assert_eq!(store.objects.abort_uploads("uploads", "", u64::MAX).await.unwrap(), [""; 0]);
 }
@@ -80,6 +82,7 @@ async fn an_upload_that_times_out_leaves_nothing_in_s3() {
 async fn an_unknown_recipe_is_refused_before_the_upload() {
     let store = Store::start().await;
     store.objects.write_once("cluster", vp_config::keys::RECIPES, &["own", "web"]).await.unwrap();
+
     let video = store.directory.path().join("clip.mp4");
     fs::write(&video, "video").unwrap();
     let submit = |recipe| store.vpctl().args(["submit", "--recipe", recipe]).arg(&video).output();
@@ -91,4 +94,24 @@ async fn an_unknown_recipe_is_refused_before_the_upload() {
 
     let accepted = submit("own").unwrap();
     assert!(accepted.status.success(), "{accepted:?}");
+}
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn a_wrong_edit_is_refused_before_the_upload() {
+    let store = Store::start().await;
+    for (edits, error) in [
+        ("--start soon", "write a time as 90"),
+        ("--start 5 --end 0:04", "the end must be at least"),
+        ("--start 1:00", "the video lasts only 10.00 s"),
+        ("--loudness 16", "allowed: -40 to -10 LUFS"),
+        ("--watermark bikes.mp4", "not a complete PNG"),
+        ("--watermark-position center", "--watermark <FILE>"),
+        ("--watermark logo.png --watermark-position middle", "allowed: top-left"),
+    ] {
+        let mut command = store.vpctl();
+        command.current_dir(vp_testkit::components().join("samples"));
+        run(command.args(["submit", "bikes.mp4"]).args(edits.split(' ')), 64, &[error]);
+    }
+    assert!(store.objects.list("uploads", "").await.unwrap().is_empty());
 }

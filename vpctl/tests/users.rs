@@ -1,5 +1,5 @@
-//! `vpctl user` with a real S3 server. web/tests/accounts.test.ts checks what the page does with
-//! these records.
+//! Tests `vpctl user` with a real S3 server. web/tests/accounts.test.ts checks what the web app
+//! does with these records.
 
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -30,8 +30,9 @@ async fn a_removed_user_keeps_the_name_and_tokens_end_with_the_password() {
     user(&["token", "ada", "--days", "2"], 0, &[]);
     let expires = read(&tokens().await[0].key).await["expires_unix_ms"].as_u64().unwrap();
     assert_eq!((expires - unix_ms()).div_ceil(24 * 3600 * 1000), 2);
-    let entrance = json!({"rtmp": "host:1935", "srt": "host:8890"});
-    store.objects.write_once("cluster", "web/live-ingest.json", &entrance).await.unwrap();
+
+    let live_ingest = json!({"rtmp": "host:1935", "srt": "host:8890"});
+    store.objects.write_once("cluster", "web/live-ingest.json", &live_ingest).await.unwrap();
     streams(&["create", "talk"], 0, &[]);
     user(&["add", "ada"], 0, &[]);
     assert!(streams(&["list"], 0, &[]).contains("Replace the key"));

@@ -1,4 +1,4 @@
-//! Options of `captions`.
+//! The options of `captions`.
 
 use clap::{Args, Subcommand};
 
@@ -16,13 +16,13 @@ pub struct CaptionsArguments {
 
 #[derive(Debug, Subcommand)]
 pub enum CaptionsCommand {
-    /// Fetch the recognizer and a model, and give both to the workers; needs Python
+    /// Install the speech-to-text runtime and a model for the workers; needs Python
     On {
         /// A Whisper model: its name on Hugging Face, or a directory
         #[arg(long, default_value = "openai/whisper-small", value_name = "NAME|DIR")]
         model: String,
     },
-    /// Make no more captions, and delete the recognizer and the models from S3
+    /// Stop making captions, and delete the speech-to-text runtime and the models from S3
     Off,
     /// Show whether captions are on, and with which model
     Show,

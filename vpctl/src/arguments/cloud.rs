@@ -1,4 +1,4 @@
-//! Options of the commands that deploy a cluster on AWS.
+//! The options of the commands that deploy a cluster on AWS.
 
 use std::path::PathBuf;
 
@@ -29,20 +29,20 @@ pub enum CloudCommand {
     ///
     /// Shows the changes and the cost, and asks first. After Ctrl-C or an error, run it again
     Up {
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(short, long)]
         yes: bool,
         /// Stop waiting for a healthy cluster after this many seconds
         #[arg(long, value_name = "SECONDS", default_value_t = 1200)]
         timeout: u64,
     },
-    /// Show the stack, its instances and the page's address
+    /// Show the stack, its instances and the web app's address
     Status,
     /// Show what `up` would change, and the cost
     Diff,
     /// Remove everything that costs money, except the buckets with the videos
     Down {
-        /// Do not ask; the buckets are never deleted without a typed answer
+        /// Do not ask for confirmation, except before deleting the buckets
         #[arg(short, long)]
         yes: bool,
         /// Also delete the buckets, with all videos and users
@@ -51,7 +51,7 @@ pub enum CloudCommand {
     },
     /// Start a shell or a command in which vpctl and kubectl use this cluster
     Shell {
-        /// For example: vpctl status [default: $SHELL]
+        /// Command to run, e.g. vpctl status [default: $SHELL]
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         command: Vec<String>,
     },

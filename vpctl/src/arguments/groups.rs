@@ -1,4 +1,4 @@
-//! Options of the commands that change the size of a group or of its instances.
+//! The options of the commands that change the size of a group or of its instances.
 
 use clap::Args;
 
@@ -24,7 +24,6 @@ A type that is unknown, has another architecture or is too small is refused befo
 changes. The resize halts at the first failure. It continues after Ctrl-C, and the same command
 follows it again. The command needs AWS credentials, because it changes the CloudFormation stack.";
 
-/// Options of `scale`.
 #[derive(Debug, Args)]
 #[command(after_help = SCALE_EXAMPLES)]
 pub struct ScaleArguments {
@@ -41,11 +40,10 @@ pub struct ScaleArguments {
     pub max: Option<u32>,
 }
 
-/// Options of `resize`.
 #[derive(Debug, Args)]
 #[command(after_help = RESIZE_EXAMPLES)]
 pub struct ResizeArguments {
-    /// Whose instances are replaced
+    /// The group whose instances are replaced
     #[arg(value_parser = GROUPS)]
     pub group: String,
     /// New EC2 instance type [default: unchanged]

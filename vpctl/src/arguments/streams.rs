@@ -1,4 +1,4 @@
-//! Options of `streams`.
+//! The options of `streams`.
 
 use clap::{Args, Subcommand};
 
@@ -6,7 +6,7 @@ const EXAMPLES: &str = "\
 Examples:
   url=$(vpctl streams create talk)
   ffmpeg -re -i video.mp4 -c:v libx264 -preset veryfast -g 50 -c:a aac -f flv \"$url\"
-Each broadcast is a job. It plays on the page, and ends a minute after its publisher has stopped.";
+Each broadcast is a job. It plays in the web app, and ends a minute after its publisher stops.";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
@@ -22,19 +22,19 @@ pub struct StreamsArguments {
 pub enum StreamsCommand {
     /// Create a stream; prints its address with the secret key
     Create {
-        /// Its recordings get this name
+        /// Name of the stream, which its recordings also get
         name: String,
     },
     /// List the streams, and what last happened to their publishers
     List,
-    /// Replace the key; a broadcast that runs ends, and its recording stays
+    /// Replace the key; a running broadcast ends, and its recording stays
     ReplaceKey {
-        /// Id or name
+        /// Id or name of the stream
         stream: String,
     },
-    /// Delete a stream; a broadcast that runs ends, and all recordings stay
+    /// Delete a stream; a running broadcast ends, and all recordings stay
     Delete {
-        /// Id or name
+        /// Id or name of the stream
         stream: String,
     },
 }

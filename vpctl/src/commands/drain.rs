@@ -1,84 +1,94 @@
-//! `drain`: moves all slots off an instance.
+//! `drain` moves all slots off an instance.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 use vp_proto::v1::{DrainRequest, PlanReport};
 
-use super::mutations::{node_named, print_accepted};
+use super::mutations::{find_node, print_accepted};
 use crate::arguments::DrainArguments;
-use crate::cluster::{Api, Cluster, request_id};
+use crate::cluster::{Client, Cluster, new_request_id};
 use crate::failure::{EXIT_DEGRADED, Exit};
-use crate::terminal::{Screen, spinner};
+use crate::terminal::{Screen, start_spinner};
 use crate::view::model::Gate;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long to wait for a new instance if no other one can take the slots.
-const JOINING: Duration = Duration::from_secs(10);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Starts or cancels a drain. With `wait`, it waits until the node has no slots.
-pub async fn drain(cluster: &Cluster, screen: &Screen, options: DrainArguments) -> Exit {
+pub async fn run(cluster: &Cluster, screen: &Screen, options: DrainArguments) -> Exit {
     let DrainArguments { node, undo, wait, timeout } = options;
-    let instance = node_named(&cluster.status().await?, &node)?;
-    let request = DrainRequest { instance_id: instance.clone(), undo, request_id: request_id() };
-    let accepted = cluster.at_leader("drain", Api::drain, request).await?;
+    let instance = find_node(&cluster.status().await?, &node)?;
+    let request =
+        DrainRequest { instance_id: instance.clone(), undo, request_id: new_request_id() };
+    let accepted = cluster.call_leader("drain", Client::drain, request).await?;
     print_accepted(screen, "drain", &instance, accepted)?;
     if !wait {
         return Ok(0);
     }
-    let work = until_empty(cluster, screen, &instance, Duration::from_secs(timeout));
-    let left = format!(
+
+    let work = wait_until_empty(cluster, screen, &instance, Duration::from_secs(timeout));
+    let advice = format!(
         "the drain continues; `vpctl nodes` shows it, `vpctl drain {instance} --undo` cancels it"
     );
-    screen.interruptible(work, &left).await
+    screen.run_interruptibly(work, &advice).await
 }
 
-async fn until_empty(
+async fn wait_until_empty(
     cluster: &Cluster,
     screen: &Screen,
     instance: &str,
     timeout: Duration,
 ) -> Exit {
-    let bar = spinner(instance);
-    let until = Instant::now() + timeout;
-    let mut text = "has an unknown state".to_owned();
-    let mut blocked = Vec::new();
-    let mut without_target = None;
+    let bar = start_spinner(instance);
+    let deadline = Instant::now() + timeout;
+    let mut progress = "has an unknown state".to_owned();
+    let mut shown_blockers = Vec::new();
+    let mut stuck_since = None;
+
     loop {
-        // Ignores errors, because the leader may change.
+        // Errors are ignored, because the leader may be changing.
         if let Ok(status) = cluster.status().await {
-            let node = status.nodes.iter().filter(|n| n.instance_id == instance);
-            let left: Vec<String> = node.flat_map(|n| &n.slots).map(ToString::to_string).collect();
-            if left.is_empty() {
+            let node = status.nodes.iter().filter(|node| node.instance_id == instance);
+            let remaining: Vec<String> =
+                node.flat_map(|node| &node.slots).map(ToString::to_string).collect();
+            if remaining.is_empty() {
                 bar.finish_and_clear();
                 screen.note(&format!("{instance} has no slots any more"));
                 return Ok(0);
             }
-            text = format!("still has {}", left.join(" "));
-            screen.progress(&bar, &format!("{instance} "), &text);
+            progress = format!("still has {}", remaining.join(" "));
+            screen.show_progress(&bar, &format!("{instance} "), &progress);
+
             if let Ok(plan) = cluster.plan().await {
-                let now = blocked_moves(&plan, &left);
-                for line in now.iter().filter(|line| !blocked.contains(*line)) {
+                let blockers = describe_blocked_moves(&plan, &remaining);
+                for line in blockers.iter().filter(|line| !shown_blockers.contains(*line)) {
                     bar.suspend(|| screen.note(&format!("  {line}")));
                 }
-                blocked = now;
-                if !lacks_target(&plan, &left) {
-                    without_target = None;
-                } else if without_target.get_or_insert_with(Instant::now).elapsed() >= JOINING {
+                shown_blockers = blockers;
+
+                stuck_since = if lacks_target(&plan, &remaining) {
+                    stuck_since.or(Some(Instant::now()))
+                } else {
+                    None
+                };
+                if stuck_since.is_some_and(|since| since.elapsed() >= JOIN_TIMEOUT) {
                     bar.finish_and_clear();
                     screen.note(&format!(
                         "{instance} keeps {} until another instance joins; \
                          `vpctl drain {instance} --undo` cancels the drain",
-                        left.join(" ")
+                        remaining.join(" ")
                     ));
                     return Ok(EXIT_DEGRADED);
                 }
             }
         }
-        if Instant::now() >= until {
+
+        if Instant::now() >= deadline {
             bar.finish_and_clear();
             screen.note(&format!(
-                "{instance} {text} after {} s; `vpctl plan` shows what each waits for",
+                "{instance} {progress} after {} s; `vpctl plan` shows what each waits for",
                 timeout.as_secs()
             ));
             return Ok(EXIT_DEGRADED);
@@ -87,13 +97,13 @@ async fn until_empty(
     }
 }
 
-/// Why these slots cannot move now, one line for each gate in the leader's plan.
-fn blocked_moves(plan: &PlanReport, slots: &[String]) -> Vec<String> {
-    let of_node = plan.gates.iter().filter(|gate| slots.contains(&gate.subject));
+/// Says why these slots cannot move now, with one line for each gate in the leader's plan.
+fn describe_blocked_moves(plan: &PlanReport, slots: &[String]) -> Vec<String> {
+    let gates = plan.gates.iter().filter(|gate| slots.contains(&gate.subject));
     let line = |Gate { subject, blocked_by, unblocked_when, .. }| {
         format!("{subject} cannot move now: {blocked_by}. It waits until {unblocked_when}")
     };
-    of_node.cloned().map(Gate::from).map(line).collect()
+    gates.cloned().map(Gate::from).map(line).collect()
 }
 
 /// Whether no other node can take any of these slots, so that the drain needs a new instance.
@@ -118,7 +128,7 @@ mod tests {
         };
         let plan =
             PlanReport { gates: vec![gate("kafka-1"), gate("kafka-2")], ..Default::default() };
-        let lines = blocked_moves(&plan, &["kafka-1".to_owned(), "driver-1".to_owned()]);
+        let lines = describe_blocked_moves(&plan, &["kafka-1".to_owned(), "driver-1".to_owned()]);
         assert_eq!(
             lines,
             ["kafka-1 cannot move now: nodes are still joining. \

@@ -1,4 +1,4 @@
-//! `events`: prints past events and, with `--follow`, new ones, across changes of the leader.
+//! `events` prints past events and, with `--follow`, new ones, across changes of the leader.
 
 use std::time::Duration;
 
@@ -8,34 +8,35 @@ use crate::arguments::Format;
 use crate::cluster::Cluster;
 use crate::failure::{Exit, Failure};
 use crate::terminal::{Screen, Style, until_ctrl_c};
-use crate::view::json_line;
 use crate::view::model::Event;
+use crate::view::to_json_line;
 
-/// Delay before a broken stream is opened again.
+/// The delay before a broken stream is opened again.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Prints events after a revision. With `follow`, it continues with new ones until Ctrl-C.
-pub async fn events(cluster: &Cluster, screen: &Screen, follow: bool, after: u64) -> Exit {
-    let printed = async {
-        let mut position = Position { revision: after, count_at_revision: 0 };
-        let mut first = true;
-        loop {
-            match stream_once(cluster, screen, follow, &mut position).await {
-                Ok(()) if !follow => return Ok(0),
-                Err(failure) if !follow || first && position.revision == after => {
-                    return Err(failure);
-                }
-                Ok(()) => {}
-                Err(failure) => screen.print_error(&failure),
-            }
-            first = false;
-            tokio::time::sleep(RETRY_DELAY).await;
-        }
-    };
-    until_ctrl_c(printed).await.unwrap_or(Ok(0))
+pub async fn run(cluster: &Cluster, screen: &Screen, follow: bool, after: u64) -> Exit {
+    until_ctrl_c(print_events(cluster, screen, follow, after)).await.unwrap_or(Ok(0))
 }
 
-/// Where to continue after the stream broke. Several events may have the same revision. So the last
+async fn print_events(cluster: &Cluster, screen: &Screen, follow: bool, after: u64) -> Exit {
+    let mut position = Position { revision: after, count_at_revision: 0 };
+    let mut result = stream_once(cluster, screen, follow, &mut position).await;
+    let has_never_worked = result.is_err() && position.revision == after;
+    if !follow || has_never_worked {
+        return result.map(|()| 0);
+    }
+
+    loop {
+        if let Err(failure) = result {
+            screen.print_error(&failure);
+        }
+        tokio::time::sleep(RETRY_DELAY).await;
+        result = stream_once(cluster, screen, follow, &mut position).await;
+    }
+}
+
+/// Where to continue after the stream broke. Several events may have the same revision, so the last
 /// revision is requested again, and its events that were already printed are skipped.
 struct Position {
     revision: u64,
@@ -48,38 +49,41 @@ async fn stream_once(
     follow: bool,
     position: &mut Position,
 ) -> Result<(), Failure> {
-    let Position { revision: again, count_at_revision: mut skip } = *position;
-    let after = if skip > 0 { again.saturating_sub(1) } else { again };
+    let last_revision = position.revision;
+    let mut already_printed = position.count_at_revision;
+    let after = if already_printed > 0 { last_revision.saturating_sub(1) } else { last_revision };
     let mut stream = cluster.events(after, follow).await?;
-    let broke = |status: tonic::Status| {
+    let to_failure = |status: tonic::Status| {
         Failure::Refused(format!("the event stream broke: {}", status.message()))
     };
-    while let Some(event) = stream.message().await.map_err(broke)?.map(Event::from) {
-        if event.revision == again && skip > 0 {
-            skip -= 1;
+
+    while let Some(event) = stream.message().await.map_err(to_failure)?.map(Event::from) {
+        if event.revision == last_revision && already_printed > 0 {
+            already_printed -= 1;
             continue;
         }
         position.count_at_revision =
             if event.revision == position.revision { position.count_at_revision + 1 } else { 1 };
         position.revision = event.revision;
+
         if screen.format == Format::Json {
-            screen.data(&json_line(&event)?);
+            screen.print_data(&to_json_line(&event)?);
         } else {
-            screen.line(&line(&event, screen));
+            screen.print_line(&render(&event, screen));
         }
     }
     Ok(())
 }
 
-/// One event as text.
-pub fn line(event: &Event, screen: &Screen) -> String {
+/// Renders an event as one line.
+pub fn render(event: &Event, screen: &Screen) -> String {
     let Event { unix_ms, revision, kind, subject, detail, .. } = event;
     let time = screen.paint(Style::Dim, &format!("{} {revision:>6}", moment(*unix_ms)));
-    let kind = screen.paint(style(kind), &format!("{kind:<20}"));
+    let kind = screen.paint(choose_style(kind), &format!("{kind:<20}"));
     format!("{time}  {kind} {subject:<20} {detail}").trim_end().to_owned()
 }
 
-fn style(kind: &str) -> Style {
+fn choose_style(kind: &str) -> Style {
     match kind {
         "node_lost" | "node_fenced" | "join_refused" | "volume_lost" | "volume_abandoned"
         | "alarm_raised" | "brake_on" | "slot_exited" | "slot_hung" => Style::Bad,
@@ -113,8 +117,8 @@ mod tests {
 
     #[test]
     fn an_event_is_one_line() {
-        let golden = "2026-11-23 20:15:04.123     41  slot_assigned        kafka-2              \
+        let expected = "2026-11-23 20:15:04.123     41  slot_assigned        kafka-2              \
                       to i-1, generation 41";
-        assert_eq!(line(&assigned(1_795_464_904_123, "i-1"), &Screen::plain()), golden);
+        assert_eq!(render(&assigned(1_795_464_904_123, "i-1"), &Screen::plain()), expected);
     }
 }

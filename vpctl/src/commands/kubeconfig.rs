@@ -1,11 +1,13 @@
-//! `kubeconfig`: settings for kubectl with the API server's address and the operator's certificate,
-//! which Kubernetes accepts too.
+//! `kubeconfig` prints the settings for kubectl. Kubernetes accepts the same operator certificate
+//! as the coordinators.
+
+use std::path::Path;
 
 use vp_cloud::ec2::{Compute, Instance};
 use vp_config::kubernetes::{self, API_SERVER};
 use vp_config::ports::KUBE_APISERVER_PORT;
-use vp_localcloud::region::Region;
 use vp_proto::v1::{ClusterStatus, Phase};
+use vp_trust::Credentials;
 
 use crate::cluster::Cluster;
 use crate::context::Context;
@@ -14,21 +16,28 @@ use crate::terminal::Screen;
 
 /// Prints the settings as JSON, which kubectl accepts. The address is that of the local region's
 /// load balancer, otherwise that of an API server which is healthy now.
-pub async fn kubeconfig(context: &Context, cluster: &Cluster, screen: &Screen) -> Exit {
-    let address = match context.region_of_cluster().ok().and_then(Region::kubernetes_address) {
+pub async fn run(context: &Context, cluster: &Cluster, screen: &Screen) -> Exit {
+    let region = context.cluster_region().ok();
+    let address = match region.and_then(|region| region.kubernetes_address.clone()) {
         Some(address) => address,
-        None => public_server(cluster, &context.ec2().await?).await?,
+        None => find_public_server(cluster, &context.ec2().await?).await?,
     };
     let settings = kubernetes::kubeconfig(&address, &context.certificate()?.to_pem());
-    screen.data(&format!("{settings:#}"));
+    screen.print_data(&format!("{settings:#}"));
     Ok(0)
 }
 
-/// `address:port` of an API server that is healthy now, as a computer outside the VPC reaches it.
-pub async fn public_server(cluster: &Cluster, compute: &Compute) -> Result<String, Failure> {
+/// Writes the settings into a private file.
+pub fn write(path: &Path, address: &str, certificate: &Credentials) -> Result<(), Failure> {
+    let settings = kubernetes::kubeconfig(address, &certificate.to_pem()).to_string();
+    vp_config::files::replace(path, settings.as_bytes()).map_err(Failure::file(path))
+}
+
+/// Returns `address:port` of a healthy API server, as a computer outside the VPC reaches it.
+pub async fn find_public_server(cluster: &Cluster, compute: &Compute) -> Result<String, Failure> {
     let status = cluster.status().await?;
-    let holder = healthy_server(&status).ok_or_else(|| {
-        Failure::not_now(
+    let holder = find_healthy_server(&status).ok_or_else(|| {
+        Failure::with_advice(
             "no API server of Kubernetes is healthy",
             "`vpctl roles` shows its roles; a local region has them with \
              `vpctl dev up --instances machines`",
@@ -38,8 +47,8 @@ pub async fn public_server(cluster: &Cluster, compute: &Compute) -> Result<Strin
     Ok(format!("{}:{KUBE_APISERVER_PORT}", public_address.or(address).unwrap_or_default()))
 }
 
-/// The id of its instance.
-fn healthy_server(status: &ClusterStatus) -> Option<&str> {
+/// Returns the id of an instance with a healthy API server.
+fn find_healthy_server(status: &ClusterStatus) -> Option<&str> {
     let is_server = |slot: &&vp_proto::v1::SlotStatus| {
         slot.slot.as_ref().is_some_and(|slot| slot.role == API_SERVER)
             && slot.phase() == Phase::Healthy
@@ -63,8 +72,8 @@ mod tests {
         };
         let slots = vec![slot(1, Phase::Starting), slot(2, Phase::Healthy)];
         let mut status = ClusterStatus { slots, ..ClusterStatus::default() };
-        assert_eq!(healthy_server(&status), Some("i-2"));
+        assert_eq!(find_healthy_server(&status), Some("i-2"));
         status.slots.pop();
-        assert_eq!(healthy_server(&status), None);
+        assert_eq!(find_healthy_server(&status), None);
     }
 }

@@ -1,38 +1,32 @@
 //! The commands, one module each, and their dispatch.
 
+mod brake;
 mod captions;
 mod cloud;
 mod coordinators;
-pub mod dev;
-mod dev_logs;
 mod drain;
 mod drill;
-mod drill_spot;
-mod edits;
 mod events;
 mod explain;
-mod get;
-mod healing;
-mod healing_text;
 mod jobs;
-mod kubeconfig;
+pub mod kubeconfig;
 mod logs;
 mod mutations;
-mod page_settings;
 mod resize;
-mod results;
 mod snapshot;
+pub mod startup;
+mod status;
 mod streams;
-mod submit;
-mod user;
-mod watch_job;
+pub mod user;
+mod web_settings;
 
 use clap::CommandFactory;
 use vp_config::clock::{moment, unix_ms};
 
-use crate::arguments::{Arguments, Command};
+use crate::arguments::{Arguments, Command, ContextArguments};
 use crate::cluster::Cluster;
 use crate::context::Context;
+use crate::dev;
 use crate::failure::{Exit, Failure};
 use crate::terminal::Screen;
 
@@ -40,75 +34,74 @@ use crate::terminal::Screen;
 pub async fn run(arguments: Arguments, screen: &Screen) -> Exit {
     let context = Context::find(&arguments.context);
     dispatch(arguments, &context, screen).await.map_err(|failure| match failure {
-        Failure::Untrusted { reason } => Failure::not_now(reason, context.certificate_advice()),
+        Failure::Untrusted { reason } => Failure::with_advice(reason, context.certificate_advice()),
         other => other,
     })
 }
 
+/// Creates a client of the coordinators, and warns if the operator's certificate expires soon.
+fn connect(
+    context: &Context,
+    flags: &ContextArguments,
+    screen: &Screen,
+) -> Result<Cluster, Failure> {
+    let coordinators = context.coordinators()?;
+    let certificate = context.certificate()?;
+    if let Some(end_s) = vp_deploy::expires_soon(&certificate, unix_ms() / 1000) {
+        screen.note(&format!(
+            "warning: your certificate is valid until {} UTC; `vpctl cloud status` renews it, \
+             or `vpctl dev up` for a local region",
+            &moment(end_s * 1000)[.."YYYY-MM-DD hh:mm".len()]
+        ));
+    }
+    Ok(Cluster::new(coordinators, &certificate)?.allow_stale(flags.stale))
+}
+
 async fn dispatch(arguments: Arguments, context: &Context, screen: &Screen) -> Exit {
     let Arguments { context: flags, command, .. } = arguments;
-    let cluster = || -> Result<Cluster, Failure> {
-        let coordinators = context.coordinators()?;
-        let certificate = context.certificate()?;
-        if let Some(end_s) = vp_deploy::expires_soon(&certificate, unix_ms() / 1000) {
-            screen.note(&format!(
-                "warning: your certificate is valid until {} UTC; `vpctl cloud status` renews it, \
-                 or `vpctl dev up` for a local region",
-                &moment(end_s * 1000)[..16]
-            ));
-        }
-        Ok(Cluster::new(coordinators, &certificate)?.stale(flags.stale))
-    };
+    let cluster = || connect(context, &flags, screen);
     match command {
-        Command::Status { watch: false } => get::status(&cluster()?, screen).await,
-        Command::Status { watch: true } => get::watch(&cluster()?, screen).await,
-        Command::Nodes => get::nodes(&cluster()?, screen).await,
-        Command::Roles => get::roles(&cluster()?, screen).await,
-        Command::Events { follow, after } => {
-            events::events(&cluster()?, screen, follow, after).await
-        }
-        Command::Plan => explain::plan(&cluster()?, screen).await,
+        Command::Status { watch: false } => status::show(&cluster()?, screen).await,
+        Command::Status { watch: true } => status::watch(&cluster()?, screen).await,
+        Command::Nodes => status::list_nodes(&cluster()?, screen).await,
+        Command::Roles => status::list_roles(&cluster()?, screen).await,
+        Command::Events { follow, after } => events::run(&cluster()?, screen, follow, after).await,
+        Command::Plan => explain::show_plan(&cluster()?, screen).await,
         Command::Explain { slot } => explain::explain(&cluster()?, screen, &slot).await,
         Command::Logs { slot, follow, lines } => {
             let cluster = cluster()?;
-            let ended = logs::logs(&cluster, screen, &slot, follow, lines).await;
-            explain::with_pod_advice(&cluster, &slot, ended).await
+            let result = logs::run(&cluster, screen, &slot, follow, lines).await;
+            explain::add_pod_advice(&cluster, &slot, result).await
         }
-        Command::Drain(options) => drain::drain(&cluster()?, screen, options).await,
+        Command::Drain(options) => drain::run(&cluster()?, screen, options).await,
         Command::Cordon { node, undo } => mutations::cordon(&cluster()?, screen, &node, undo).await,
         Command::Move(options) => mutations::move_slot(&cluster()?, screen, options).await,
         Command::Scale(options) => mutations::scale(&cluster()?, screen, options).await,
-        Command::Resize(options) => resize::resize(context, &cluster()?, screen, options).await,
+        Command::Resize(options) => resize::run(context, &cluster()?, screen, options).await,
         Command::Apply { file } => mutations::apply(&cluster()?, screen, &file).await,
-        Command::Brake { command } => mutations::brake(&cluster()?, screen, command).await,
-        Command::Gone { instance, by } => mutations::gone(&cluster()?, screen, &instance, by).await,
-        Command::Coordinators { command } => {
-            coordinators::coordinators(&cluster()?, screen, command).await
+        Command::Brake { command } => brake::run(&cluster()?, screen, command).await,
+        Command::Gone { instance, by } => {
+            mutations::confirm_gone(&cluster()?, screen, &instance, by).await
         }
-        Command::Snapshot { command } => {
-            snapshot::snapshot(context, cluster, screen, command).await
-        }
+        Command::Coordinators { command } => coordinators::run(&cluster()?, screen, command).await,
+        Command::Snapshot { command } => snapshot::run(context, cluster, screen, command).await,
         Command::Submit(options) => {
-            submit::submit(&context.pipeline().await?, screen, options, context.first_user()).await
+            jobs::submit::run(&context.pipeline().await?, screen, options, context.first_user())
+                .await
         }
-        Command::Jobs { command } => jobs::jobs(&context.pipeline().await?, screen, command).await,
-        Command::Streams(arguments) => streams::streams(context, screen, arguments).await,
-        Command::Captions(arguments) => captions::captions(context, screen, arguments).await,
-        Command::PageSettings { file } => {
-            page_settings::page_settings(context, screen, file.as_deref()).await
-        }
-        Command::User { command } => user::user(context, screen, command).await,
-        Command::Kubeconfig => kubeconfig::kubeconfig(context, &cluster()?, screen).await,
-        Command::Drill(options) if options.spot => {
-            drill_spot::drill(context, &cluster()?, screen, &options).await
-        }
-        Command::Drill(options) => drill::drill(context, &cluster()?, screen, options).await,
-        Command::Cloud(arguments) => cloud::cloud(screen, arguments).await,
-        Command::Dev { command } => dev::dev(&flags, screen, command).await,
+        Command::Jobs { command } => jobs::run(&context.pipeline().await?, screen, command).await,
+        Command::Streams(arguments) => streams::run(context, screen, arguments).await,
+        Command::Captions(arguments) => captions::run(context, screen, arguments).await,
+        Command::WebSettings { file } => web_settings::run(context, screen, file.as_deref()).await,
+        Command::User { command } => user::run(context, screen, command).await,
+        Command::Kubeconfig => kubeconfig::run(context, &cluster()?, screen).await,
+        Command::Drill(options) => drill::run(context, &cluster()?, screen, options).await,
+        Command::Cloud(arguments) => cloud::run(screen, arguments).await,
+        Command::Dev { command } => dev::run(&flags, screen, command).await,
         Command::Completion { shell } => {
             let mut text = Vec::new();
             clap_complete::generate(shell, &mut Arguments::command(), "vpctl", &mut text);
-            screen.text(&String::from_utf8_lossy(&text));
+            screen.print_text(&String::from_utf8_lossy(&text));
             Ok(0)
         }
     }

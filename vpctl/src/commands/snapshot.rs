@@ -1,4 +1,4 @@
-//! `snapshot`: saves the replicated state to a file, and restores the cluster from it if most
+//! `snapshot` saves the replicated state to a file, and restores the cluster from it if most
 //! coordinators are lost. See docs/operating/lost-quorum.md.
 
 use std::path::Path;
@@ -11,20 +11,20 @@ use vp_config::snapshot::{self, Header, sha256};
 use vp_proto::v1::{ClusterStatus, CoordinatorStatus, SaveSnapshotRequest, SavedSnapshot};
 
 use crate::arguments::SnapshotCommand;
-use crate::cluster::{Api, Cluster};
+use crate::cluster::{Client, Cluster};
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::terminal::Screen;
 use crate::view;
 
 /// A snapshot file after its verification.
-struct Saved {
+struct SnapshotFile {
     header: Header,
     state: Value,
     bytes: Vec<u8>,
 }
 
-pub async fn snapshot(
+pub async fn run(
     context: &Context,
     cluster: impl FnOnce() -> Result<Cluster, Failure>,
     screen: &Screen,
@@ -34,28 +34,19 @@ pub async fn snapshot(
         SnapshotCommand::Save { file } => save(&cluster()?, screen, &file).await,
         SnapshotCommand::Inspect { file } => inspect(screen, &file),
         SnapshotCommand::Restore { file, confirm, all_gone } => {
-            let (cluster_id, revision) =
-                restore(context, &cluster()?, &file, &confirm, all_gone).await?;
-            let answer =
-                json!({"cluster": confirm, "cluster_id": cluster_id, "revision": revision});
-            let text = format!("{confirm} restarts as {cluster_id}, from revision {revision}\n");
-            view::show(screen, &answer, &text)?;
-            screen.note(
-                "running coordinators restart within seconds, and lost ones are replaced; \
-                 `vpctl status --watch` shows the progress",
-            );
-            Ok(0)
+            restore(context, &cluster()?, screen, &file, &confirm, all_gone).await
         }
     }
 }
 
 async fn save(cluster: &Cluster, screen: &Screen, file: &Path) -> Exit {
     let SavedSnapshot { file: bytes } =
-        cluster.at_leader("snapshot", Api::save_snapshot, SaveSnapshotRequest {}).await?;
-    let (header, _) = snapshot::parse(&bytes).map_err(|reason| malformed(file, reason))?;
+        cluster.call_leader("snapshot", Client::save_snapshot, SaveSnapshotRequest {}).await?;
+    let (header, _) = snapshot::parse(&bytes).map_err(|reason| to_failure(file, reason))?;
     let index = header.index;
     replace(file, &bytes)?;
-    let answer = json!({
+
+    let output = json!({
         "file": file,
         "cluster": header.cluster,
         "cluster_id": header.cluster_id,
@@ -68,13 +59,13 @@ async fn save(cluster: &Cluster, screen: &Screen, file: &Path) -> Exit {
         header.cluster_id,
         bytes.len()
     );
-    view::show(screen, &answer, &text)
+    view::show(screen, &output, &text)
 }
 
 /// Replaces the file atomically. Only its owner can read it, because it contains the whole state.
 fn replace(file: &Path, bytes: &[u8]) -> Result<(), Failure> {
-    if let Ok(there) = std::fs::symlink_metadata(file)
-        && !there.is_file()
+    if let Ok(existing) = std::fs::symlink_metadata(file)
+        && !existing.is_file()
     {
         return Err(Failure::file(file)(std::io::Error::other(
             "exists and is not a regular file: use another name",
@@ -86,7 +77,8 @@ fn replace(file: &Path, bytes: &[u8]) -> Result<(), Failure> {
 fn inspect(screen: &Screen, file: &Path) -> Exit {
     let saved = read(file)?;
     let count = |entries: &Value| entries.as_object().map_or(0, serde_json::Map::len);
-    let answer = json!({
+
+    let output = json!({
         "cluster": saved.header.cluster,
         "cluster_id": saved.header.cluster_id,
         "revision": saved.header.index,
@@ -97,6 +89,7 @@ fn inspect(screen: &Screen, file: &Path) -> Exit {
         "slots": count(&saved.state["slots"]),
         "bytes": saved.bytes.len(),
     });
+
     let keys = [
         "cluster_id",
         "revision",
@@ -109,54 +102,71 @@ fn inspect(screen: &Screen, file: &Path) -> Exit {
     ];
     let lines = keys.map(|key| match key {
         "saved" => format!("{key:<14} {}\n", moment(saved.header.saved_unix_ms)),
-        _ => format!("{key:<14} {}\n", answer[key].to_string().trim_matches('"')),
+        _ => format!("{key:<14} {}\n", output[key].to_string().trim_matches('"')),
     });
-    view::show(screen, &answer, &lines.concat())
+    view::show(screen, &output, &lines.concat())
 }
 
-/// Restores the cluster: uploads the snapshot, then starts a new incarnation with one conditional
-/// write. The new incarnation refuses all members of the old one. Returns the new cluster id and
-/// the revision.
+/// Uploads the snapshot, and then starts a new incarnation of the cluster with one conditional
+/// write. The new incarnation refuses all members of the old one.
 async fn restore(
     context: &Context,
     cluster: &Cluster,
+    screen: &Screen,
     file: &Path,
-    confirm: &str,
+    cluster_name: &str,
     all_gone: bool,
-) -> Result<(String, u64), Failure> {
+) -> Exit {
     let saved = read(file)?;
-    if saved.header.cluster != confirm {
+    if saved.header.cluster != cluster_name {
         return Err(Failure::Usage(format!(
-            "the snapshot belongs to cluster '{}', but --confirm has '{confirm}'",
+            "the snapshot belongs to cluster '{}', but --confirm has '{cluster_name}'",
             saved.header.cluster
         )));
     }
     match cluster.status().await {
-        Ok(status) => nobody_else(&status, &saved.state)?,
+        Ok(status) => check_restore_is_safe(&status, &saved.state)?,
         Err(Failure::Unreachable { .. }) if all_gone => {}
         Err(Failure::Unreachable { tried }) => {
-            return Err(Failure::not_now(
+            return Err(Failure::with_advice(
                 format!("no coordinator answers ({tried}), so it is not known whether one leads"),
                 "run this where they can be reached; \
                  if all of them are terminated, add --all-gone",
             ));
         }
-        // A coordinator answers but refuses this caller.
+        // A coordinator that refuses this caller may still lead.
         Err(refusal) => return Err(refusal),
     }
+
+    let revision = saved.header.index;
+    let incarnation = start_incarnation(context, saved).await?;
+
+    let cluster_id = format!("{cluster_name}#{incarnation}");
+
+    let output = json!({"cluster": cluster_name, "cluster_id": cluster_id, "revision": revision});
+    let text = format!("{cluster_name} restarts as {cluster_id}, from revision {revision}\n");
+    view::show(screen, &output, &text)?;
+    screen.note(
+        "running coordinators restart within seconds, and lost ones are replaced; \
+         `vpctl status --watch` shows the progress",
+    );
+    Ok(0)
+}
+
+/// Replaces the cluster's record in S3, and returns the id of the new incarnation.
+async fn start_incarnation(context: &Context, saved: SnapshotFile) -> Result<String, Failure> {
     let (store, bucket) = context.cluster_bucket().await?;
-    let before = store.find(&bucket, RECORD).await?.map(|(record, etag)| {
-        (serde_json::from_slice::<Value>(&record).unwrap_or(Value::Null), etag)
-    });
+    let (old_record, etag) = store.find(&bucket, RECORD).await?.unzip();
+
     // Each restore raises index and term by one more step, even if the same file is restored again.
-    // The record and the index show how many restores there were.
-    let restored = before.as_ref().and_then(|(record, _)| {
-        record["restored"]["times"].as_u64().or(record["restored"].is_object().then_some(1))
-    });
-    let times = restored.unwrap_or(0).max(saved.header.index / INDEX_STEP) + 1;
+    // Both the record and the snapshot's index show how many restores there were.
+    let recorded_restores = old_record.map_or(0, |record| count_restores(&record));
+    let times = recorded_restores.max(saved.header.index / INDEX_STEP) + 1;
+
     let sha256 = sha256(&saved.bytes);
     let key = format!("coordinators/snapshots/{sha256}");
     store.put(&bucket, &key, saved.bytes.into(), "application/x-ndjson").await?;
+
     let incarnation = hex::encode(&uuid::Uuid::new_v4().as_bytes()[..8]);
     let record = json!({
         "incarnation": incarnation,
@@ -164,33 +174,39 @@ async fn restore(
         "apply_version": saved.state["apply_version"],
         "restored": {"key": key, "sha256": sha256, "unix_ms": unix_ms(), "times": times},
     });
-    let etag = before.as_ref().map(|(_, etag)| etag.as_str());
-    if !store.put_if(&bucket, RECORD, etag, record.to_string().into()).await? {
-        return Err(Failure::not_now(
+    if !store.put_if(&bucket, RECORD, etag.as_deref(), record.to_string().into()).await? {
+        return Err(Failure::with_advice(
             "another operator has just restored the cluster",
             "`vpctl status` shows its state",
         ));
     }
-    Ok((format!("{confirm}#{incarnation}"), saved.header.index))
+    Ok(incarnation)
+}
+
+/// A damaged record counts as never restored, because it must not prevent a restore.
+fn count_restores(record: &[u8]) -> u64 {
+    let record: Value = serde_json::from_slice(record).unwrap_or_default();
+    let restored = &record["restored"];
+    if restored.is_object() { restored["times"].as_u64().unwrap_or(1) } else { 0 }
 }
 
 /// Refuses a restore in two cases. If a coordinator leads, acknowledged changes would be lost. If a
 /// coordinator is not in the snapshot, it could continue beside the restored cluster.
-fn nobody_else(status: &ClusterStatus, saved: &Value) -> Result<(), Failure> {
+fn check_restore_is_safe(status: &ClusterStatus, saved: &Value) -> Result<(), Failure> {
     let leader = status.leader_id;
     if leader != 0 {
-        return Err(Failure::not_now(
+        return Err(Failure::with_advice(
             format!("coordinator {leader} leads: a restore would lose acknowledged changes"),
             "`vpctl status` shows what is wrong; \
              a restore is for clusters without a majority of their coordinators",
         ));
     }
-    let unknown = status
-        .coordinators
-        .iter()
-        .find(|one| saved["coordinators"]["slots"].get(one.id.to_string()).is_none());
+
+    let unknown = status.coordinators.iter().find(|coordinator| {
+        saved["coordinators"]["slots"].get(coordinator.id.to_string()).is_none()
+    });
     match unknown {
-        Some(CoordinatorStatus { id, .. }) => Err(Failure::not_now(
+        Some(CoordinatorStatus { id, .. }) => Err(Failure::with_advice(
             format!("coordinator {id} is not in the snapshot: it could continue beside the others"),
             "use a newer snapshot, or terminate that coordinator's instance first and name \
              the others with --coordinators",
@@ -199,13 +215,13 @@ fn nobody_else(status: &ClusterStatus, saved: &Value) -> Result<(), Failure> {
     }
 }
 
-fn read(file: &Path) -> Result<Saved, Failure> {
+fn read(file: &Path) -> Result<SnapshotFile, Failure> {
     let bytes = std::fs::read(file).map_err(Failure::file(file))?;
-    let (header, state) = snapshot::parse(&bytes).map_err(|reason| malformed(file, reason))?;
-    let state = serde_json::from_slice(state).map_err(|error| malformed(file, error))?;
-    Ok(Saved { header, state, bytes })
+    let (header, state) = snapshot::parse(&bytes).map_err(|reason| to_failure(file, reason))?;
+    let state = serde_json::from_slice(state).map_err(|error| to_failure(file, error))?;
+    Ok(SnapshotFile { header, state, bytes })
 }
 
-fn malformed(file: &Path, reason: impl ToString) -> Failure {
+fn to_failure(file: &Path, reason: impl ToString) -> Failure {
     Failure::malformed(format!("the snapshot {}", file.display()), reason)
 }

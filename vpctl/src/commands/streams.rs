@@ -1,4 +1,4 @@
-//! `streams`: create, list, replace a key, delete. Uses the records on S3, like the web page
+//! `streams` manages live streams through their records in S3, as the web app does
 //! (web/service/streams.ts).
 
 use serde::Serialize;
@@ -9,13 +9,13 @@ use vp_jobs::live::{Grant, LiveIngest, Notice, Stream};
 use vp_jobs::{hash, keys};
 
 use crate::arguments::{StreamsArguments, StreamsCommand};
-use crate::commands::user::not_removed;
+use crate::commands::user::require_not_removed;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::terminal::Screen;
 use crate::view;
 use crate::view::table::Table;
-use crate::view::units::span;
+use crate::view::units::format_duration;
 
 const MAX_NAME_CHARACTERS: usize = 100;
 const REVOKED: &str = "The key has ended with the password or token that made it. Replace the key.";
@@ -30,45 +30,42 @@ struct Streams {
 }
 
 #[derive(Serialize)]
-struct Listed {
+struct StreamSummary {
     id: String,
     name: String,
     notice: Option<Notice>,
 }
 
-pub async fn streams(context: &Context, screen: &Screen, arguments: StreamsArguments) -> Exit {
+pub async fn run(context: &Context, screen: &Screen, arguments: StreamsArguments) -> Exit {
     let owner = arguments.owner.unwrap_or_else(|| context.first_user().to_owned());
     if !keys::is_owner(&owner) {
         return Err(Failure::Usage(format!("{owner:?} is not the name of a user")));
     }
+
     let (store, bucket) = context.cluster_bucket().await?;
     let user = store.read(&bucket, &keys::user(&owner)).await?.unwrap_or_default();
     let streams = Streams { store, bucket, owner, user };
+
     match arguments.command {
-        StreamsCommand::Create { name } => streams.set_key(screen, streams.make(&name)?).await,
+        StreamsCommand::Create { name } => {
+            streams.set_key(screen, streams.build_stream(&name)?).await
+        }
         StreamsCommand::List => streams.list(screen).await,
         StreamsCommand::ReplaceKey { stream } => {
             streams.set_key(screen, streams.find(&stream).await?).await
         }
-        StreamsCommand::Delete { stream } => {
-            let Stream { id, owner, name, .. } = streams.find(&stream).await?;
-            for key in [keys::stream(&owner, &id), keys::notice(&owner, &id)] {
-                streams.store.delete(&streams.bucket, &key).await?;
-            }
-            let text = format!("stream {name} is deleted; its recordings stay\n");
-            view::show(screen, &json!({"id": id, "deleted": true}), &text)
-        }
+        StreamsCommand::Delete { stream } => streams.delete(screen, &stream).await,
     }
 }
 
-/// 32 hex digits. The first 12 are all random.
-fn random() -> String {
+/// Returns the 32 hex digits of a UUID, of which the first 12 are fully random.
+fn generate_hex() -> String {
     uuid::Uuid::new_v4().simple().to_string()
 }
 
 impl Streams {
-    /// A new stream, without a key.
-    fn make(&self, name: &str) -> Result<Stream, Failure> {
+    /// Builds a new stream that has no key yet.
+    fn build_stream(&self, name: &str) -> Result<Stream, Failure> {
         let name = name.trim().to_owned();
         if !(1..=MAX_NAME_CHARACTERS).contains(&name.chars().count())
             || name.contains(char::is_control)
@@ -77,7 +74,8 @@ impl Streams {
                 format!("a stream's name is one line of 1 to {MAX_NAME_CHARACTERS} characters");
             return Err(Failure::Usage(problem));
         }
-        let id = random()[..12].to_owned();
+
+        let id = generate_hex()[..12].to_owned();
         let owner = self.owner.clone();
         Ok(Stream {
             id,
@@ -89,24 +87,24 @@ impl Streams {
         })
     }
 
-    /// The oldest first.
-    async fn read(&self) -> Result<Vec<Stream>, Failure> {
-        let mut all: Vec<Stream> = Vec::new();
-        for listed in self.store.list(&self.bucket, &keys::stream(&self.owner, "")).await? {
-            all.extend(self.store.read(&self.bucket, &listed.key).await?);
+    /// Reads the owner's streams, oldest first.
+    async fn read_all(&self) -> Result<Vec<Stream>, Failure> {
+        let mut streams: Vec<Stream> = Vec::new();
+        for object in self.store.list(&self.bucket, &keys::stream(&self.owner, "")).await? {
+            streams.extend(self.store.read(&self.bucket, &object.key).await?);
         }
-        all.sort_by_key(|stream| stream.created_unix_ms);
-        Ok(all)
+        streams.sort_by_key(|stream| stream.created_unix_ms);
+        Ok(streams)
     }
 
-    async fn find(&self, wanted: &str) -> Result<Stream, Failure> {
-        let mut found = self.read().await?;
-        found.retain(|stream| stream.id == wanted || stream.name == wanted);
-        if found.len() > 1 {
-            let problem = format!("{} streams are named {wanted}", found.len());
-            return Err(Failure::not_now(problem, "`vpctl streams list` shows their ids"));
+    async fn find(&self, id_or_name: &str) -> Result<Stream, Failure> {
+        let mut matches = self.read_all().await?;
+        matches.retain(|stream| stream.id == id_or_name || stream.name == id_or_name);
+        if matches.len() > 1 {
+            let problem = format!("{} streams are named {id_or_name}", matches.len());
+            return Err(Failure::with_advice(problem, "`vpctl streams list` shows their ids"));
         }
-        found.pop().ok_or_else(|| Failure::missing("stream", wanted, "vpctl streams list"))
+        matches.pop().ok_or_else(|| Failure::missing("stream", id_or_name, "vpctl streams list"))
     }
 
     /// Stores the stream with a new key. Only the address for RTMP goes to the standard output.
@@ -114,24 +112,37 @@ impl Streams {
         let Some(LiveIngest { rtmp, srt }) =
             self.store.read(&self.bucket, keys::LIVE_INGEST).await?
         else {
-            return Err(Failure::not_now(
+            return Err(Failure::with_advice(
                 "this cluster takes no live streams",
                 "on AWS, set `live: true` in config.yaml; a local region needs conda-forge",
             ));
         };
-        let key = random();
+
+        let key = generate_hex();
         let Stream { id, owner, name, .. } = stream.clone();
-        let grant = Grant::from_user(&not_removed(&owner, self.user.clone())?);
-        let record = json!(Stream { key_sha256: hash::of_bytes(key.as_bytes()), grant, ..stream });
+        let grant = Grant::from_user(&require_not_removed(&owner, self.user.clone())?);
+        let record = json!(Stream { key_sha256: hash::digest(key.as_bytes()), grant, ..stream });
         let body = record.to_string().into();
         self.store.put(&self.bucket, &keys::stream(&owner, &id), body, "application/json").await?;
+
         let rtmp = format!("rtmp://{rtmp}/{owner}/{id}?key={key}");
         // Without `linger`, ffmpeg closes the connection before its last frames have left.
         let options = "pkt_size=1316&linger=2";
         let srt = format!("srt://{srt}?streamid=publish:{owner}/{id}:{owner}:{key}&{options}");
+
         screen.note(&format!("stream {name} ({id}); its key is shown only now. For SRT:\n{srt}"));
-        let answer = json!({"id": id, "name": name, "rtmp": rtmp, "srt": srt});
-        view::show(screen, &answer, &format!("{rtmp}\n"))
+
+        let output = json!({"id": id, "name": name, "rtmp": rtmp, "srt": srt});
+        view::show(screen, &output, &format!("{rtmp}\n"))
+    }
+
+    async fn delete(&self, screen: &Screen, id_or_name: &str) -> Exit {
+        let Stream { id, owner, name, .. } = self.find(id_or_name).await?;
+        for key in [keys::stream(&owner, &id), keys::notice(&owner, &id)] {
+            self.store.delete(&self.bucket, &key).await?;
+        }
+        let text = format!("stream {name} is deleted; its recordings stay\n");
+        view::show(screen, &json!({"id": id, "deleted": true}), &text)
     }
 
     async fn is_revoked(&self, grant: &Grant) -> Result<bool, Failure> {
@@ -144,24 +155,25 @@ impl Streams {
     }
 
     async fn list(&self, screen: &Screen) -> Exit {
-        let mut all = Vec::new();
-        for Stream { id, owner, name, grant, .. } in self.read().await? {
+        let mut streams = Vec::new();
+        for Stream { id, owner, name, grant, .. } in self.read_all().await? {
             let notice = if self.is_revoked(&grant).await? {
                 Some(Notice { text: REVOKED.to_owned(), is_problem: true, unix_ms: unix_ms() })
             } else {
                 self.store.read(&self.bucket, &keys::notice(&owner, &id)).await?
             };
-            all.push(Listed { id, name, notice });
+            streams.push(StreamSummary { id, name, notice });
         }
-        if all.is_empty() {
-            return view::show(screen, &all, "no streams yet: `vpctl streams create NAME`\n");
+        if streams.is_empty() {
+            return view::show(screen, &streams, "no streams yet: `vpctl streams create NAME`\n");
         }
-        let age = |notice: &Notice| span(unix_ms().saturating_sub(notice.unix_ms));
-        let table = Table::new(&all)
+
+        let age = |notice: &Notice| format_duration(unix_ms().saturating_sub(notice.unix_ms));
+        let table = Table::new(&streams)
             .column("ID", |stream| &stream.id)
             .column("NAME", |stream| &stream.name)
             .optional("AGE", |stream| stream.notice.as_ref().map(age))
             .optional("LAST EVENT", |stream| stream.notice.as_ref().map(|notice| &notice.text));
-        view::show(screen, &all, &table.render(screen))
+        view::show(screen, &streams, &table.render(screen))
     }
 }

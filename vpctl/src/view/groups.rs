@@ -1,17 +1,16 @@
-//! Groups of instances: their JSON, as described in docs/reference/json.md, and their lines in
-//! `status`.
-
-use std::fmt;
+//! The JSON of instance groups, and their lines in `status`.
 
 use serde::Serialize;
+use vp_cluster::Launch;
 use vp_proto::v1::{self, ResizePhase};
 
-use super::model::{Event, Gate, transcoded};
-use super::page::{self, COLUMNS};
-use super::units::span;
+use super::layout::{self, COLUMNS};
+use super::model::{Event, Gate, convert_all};
+use super::table::Cell;
+use super::units::format_duration;
 use crate::terminal::{Screen, Style};
 
-/// Lines for one note below a group.
+/// A note below a group takes at most this many lines.
 const NOTE_LINES: usize = 2;
 
 #[derive(Debug, Clone, Serialize)]
@@ -26,10 +25,11 @@ pub struct Group {
     pub booting: u32,
     pub unhealthy: u32,
     pub leaving: u32,
-    /// Only for workers, and only while the driver's report is current.
+    /// The waiting work. Only workers have it, and only while the driver's report is current.
     pub demand: Option<Demand>,
+    /// The age of the driver's last report.
     pub signal_age_ms: Option<u64>,
-    /// The latest one.
+    /// The latest resize, even if it is done.
     pub resize: Option<Resize>,
     pub gates: Vec<Gate>,
     pub is_alarm: bool,
@@ -41,12 +41,6 @@ pub struct Demand {
     pub tasks: u32,
     pub cores: u32,
     pub wanted: u32,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Launch {
-    pub instance_type: String,
-    pub image: String,
 }
 
 #[derive(Debug, Clone, Serialize)]
@@ -69,7 +63,7 @@ pub enum Phase {
     Unknown,
 }
 
-/// `vpctl explain GROUP`.
+/// The output of `vpctl explain GROUP`.
 #[derive(Debug, Clone, Serialize)]
 pub struct GroupExplanation {
     pub group: Group,
@@ -94,23 +88,16 @@ impl From<v1::GroupStatus> for Group {
             demand: raw.demand.map(demand),
             signal_age_ms: raw.signal_age_ms,
             resize: raw.resize.map(Resize::from),
-            gates: transcoded(raw.gates),
+            gates: convert_all(raw.gates),
             is_alarm: raw.is_alarm,
         }
     }
 }
 
-impl From<Option<v1::Launch>> for Launch {
-    fn from(raw: Option<v1::Launch>) -> Self {
-        let v1::Launch { instance_type, image } = raw.unwrap_or_default();
-        Self { instance_type, image }
-    }
-}
-
-impl fmt::Display for Launch {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} with {}", self.instance_type, self.image)
-    }
+/// Converts a launch from its protobuf message. A missing one has an empty type and image.
+pub fn to_launch(raw: Option<v1::Launch>) -> Launch {
+    let v1::Launch { instance_type, image } = raw.unwrap_or_default();
+    Launch { instance_type, image }
 }
 
 impl From<v1::ResizeStatus> for Resize {
@@ -123,25 +110,25 @@ impl From<v1::ResizeStatus> for Resize {
         };
         let v1::ResizeStatus { from, to, halt, replaced, of, .. } = raw;
         let halt = Some(halt).filter(|halt| !halt.is_empty());
-        Self { from: from.into(), to: to.into(), phase, halt, replaced, of }
+        Self { from: to_launch(from), to: to_launch(to), phase, halt, replaced, of }
     }
 }
 
 impl From<v1::GroupExplanation> for GroupExplanation {
     fn from(raw: v1::GroupExplanation) -> Self {
         let group = raw.group.unwrap_or_default().into();
-        Self { group, sentences: raw.sentences, history: transcoded(raw.history) }
+        Self { group, sentences: raw.sentences, history: convert_all(raw.history) }
     }
 }
 
 impl Resize {
-    /// `2 of 5 replaced`.
-    pub fn progress(&self) -> String {
+    /// Returns a text such as `2 of 5 replaced`.
+    pub fn describe_progress(&self) -> String {
         format!("{} of {} replaced", self.replaced, self.of)
     }
 
     /// Names only what changes.
-    fn target(&self) -> String {
+    fn describe_target(&self) -> String {
         match (self.from.instance_type == self.to.instance_type, self.from.image == self.to.image) {
             (true, false) => self.to.image.clone(),
             (_, true) => self.to.instance_type.clone(),
@@ -151,18 +138,24 @@ impl Resize {
 }
 
 impl Group {
-    /// `4 ready, 2 booting, 1 leaving  (1..8, c7a.4xlarge)`.
-    fn summary(&self, has_reports: bool) -> String {
+    /// Returns a line such as `4 ready, 2 booting, 1 leaving  (1..8, c7a.4xlarge)`.
+    fn summarize(&self, has_reports: bool) -> String {
         let mut counts = vec![format!("{} ready", self.ready)];
         let changing =
             [(self.unhealthy, "unhealthy"), (self.booting, "booting"), (self.leaving, "leaving")];
-        counts.extend(changing.iter().filter(|(n, _)| *n > 0).map(|(n, is)| format!("{n} {is}")));
+        for (count, state) in changing {
+            if count > 0 {
+                counts.push(format!("{count} {state}"));
+            }
+        }
         if !has_reports {
             counts = vec![format!("? of {} ready", self.size)];
         }
-        let mut settings = match self.min == self.max {
-            true => format!("fixed at {}", self.min),
-            false => format!("{}..{}", self.min, self.max),
+
+        let mut settings = if self.min == self.max {
+            format!("fixed at {}", self.min)
+        } else {
+            format!("{}..{}", self.min, self.max)
         };
         if !self.instance_type.is_empty() {
             settings += &format!(", {}", self.instance_type);
@@ -170,44 +163,53 @@ impl Group {
         format!("{}  ({settings})", counts.join(", "))
     }
 
-    fn resize_note(&self) -> Option<(Style, String)> {
+    fn describe_resize(&self) -> Option<Cell> {
         let resize = self.resize.as_ref()?;
-        let target = resize.target();
-        let progress = resize.progress();
+        let target = resize.describe_target();
+        let progress = resize.describe_progress();
         match resize.phase {
-            Phase::Running => Some((Style::Plain, format!("resize to {target}: {progress}"))),
+            Phase::Running => {
+                Some(Cell::new(Style::Plain, format!("resize to {target}: {progress}")))
+            }
             Phase::Halted => {
-                let why = resize.halt.as_deref().unwrap_or_default();
-                Some((Style::Bad, format!("resize to {target} has halted, {progress}: {why}")))
+                let reason = resize.halt.as_deref().unwrap_or_default();
+                Some(Cell::new(
+                    Style::Bad,
+                    format!("resize to {target} has halted, {progress}: {reason}"),
+                ))
             }
             Phase::Done | Phase::Unknown => None,
         }
     }
 
-    fn signal_note(&self) -> Option<(Style, String)> {
+    fn describe_missing_demand(&self) -> Option<Cell> {
         if self.name != "workers" || self.demand.is_some() {
             return None;
         }
-        let why = match self.signal_age_ms {
-            Some(ms) => format!("the driver's last report is {} old", span(ms)),
+        let reason = match self.signal_age_ms {
+            Some(ms) => format!("the driver's last report is {} old", format_duration(ms)),
             None => "the driver has not reported yet".to_owned(),
         };
-        Some((Style::Warn, format!("the waiting work is unknown: {why}")))
+        Some(Cell::new(Style::Warn, format!("the waiting work is unknown: {reason}")))
     }
 }
 
-/// The text of each group: one line, and notes below it. `has_reports`: the leader answered.
-pub fn texts(groups: &[Group], has_reports: bool, screen: &Screen) -> Vec<String> {
+/// Renders each group as one line with notes below it. `has_reports` says whether the status came
+/// from the leader, which alone knows the nodes' states.
+pub fn render(groups: &[Group], has_reports: bool, screen: &Screen) -> Vec<String> {
     let width = groups.iter().map(|group| group.name.len()).max().unwrap_or(0);
     let indent = " ".repeat(width + 4);
-    let text = |group: &Group| {
-        let mut text = format!("  {:<width$}  {}\n", group.name, group.summary(has_reports));
-        let signal = group.signal_note().filter(|_| has_reports);
-        for (style, note) in group.resize_note().into_iter().chain(signal) {
-            let lines = page::wrapped(&note, COLUMNS - indent.len(), NOTE_LINES);
-            text += &super::lines(&indent, lines.iter().map(|line| screen.paint(style, line)));
+    let render_group = |group: &Group| {
+        let mut text = format!("  {:<width$}  {}\n", group.name, group.summarize(has_reports));
+        let demand_note = group.describe_missing_demand().filter(|_| has_reports);
+        for note in group.describe_resize().into_iter().chain(demand_note) {
+            let lines = layout::wrap(&note.text, COLUMNS - indent.len(), NOTE_LINES);
+            text += &super::render_lines(
+                &indent,
+                lines.iter().map(|line| screen.paint(note.style, line)),
+            );
         }
         text
     };
-    groups.iter().map(text).collect()
+    groups.iter().map(render_group).collect()
 }

@@ -1,4 +1,4 @@
-//! The answers in JSON, as described in docs/reference/json.md. Keys may be added, but never
+//! The JSON output of the cluster's commands (docs/reference/json.md). Keys may be added, but never
 //! renamed or removed. `null` means "not known".
 
 use std::collections::BTreeMap;
@@ -11,16 +11,17 @@ use vp_proto::v1::{self, Health};
 use super::groups::Group;
 use crate::failure::{EXIT_DEGRADED, EXIT_NO_TOLERANCE, EXIT_QUORUM_LOST};
 
-/// `vpctl status`.
+/// The output of `vpctl status`.
 #[derive(Debug, Clone, Serialize)]
 pub struct Status {
     pub cluster: String,
-    /// healthy, degraded, no_tolerance, quorum_lost; unknown if a follower answered
+    /// One of `healthy`, `degraded`, `no_tolerance` and `quorum_lost`, or `unknown` if a follower
+    /// responded.
     pub health: String,
     pub reasons: Vec<String>,
     pub revision: u64,
     pub term: u64,
-    /// Number of the leading coordinator.
+    /// The id of the leading coordinator.
     pub leader: Option<u64>,
     pub coordinators: Vec<Coordinator>,
     pub groups: Vec<Group>,
@@ -30,11 +31,11 @@ pub struct Status {
     pub pods: Vec<Pod>,
     pub moves: Vec<String>,
     pub alarms: Vec<String>,
-    /// Number of the coordinator that answered.
+    /// The id of the coordinator that responded.
     pub answered_by: Option<u64>,
-    /// Age of its copy of the state; 0 if it leads.
+    /// The age of that coordinator's copy of the state, which is 0 if it leads.
     pub age_ms: u64,
-    /// Whether the leader answered. Only it receives reports from agents.
+    /// Whether the leader responded. Only it receives reports from agents.
     #[serde(skip)]
     pub has_reports: bool,
 }
@@ -49,9 +50,9 @@ pub struct Coordinator {
     pub reachable: bool,
     /// The last Raft index that it has applied.
     pub applied: Option<u64>,
-    /// Raft id of its current instance; never reused.
+    /// The Raft id of its current instance, which is never reused.
     pub member: Option<u64>,
-    /// voter, learner, joining
+    /// One of `voter`, `learner` and `joining`.
     pub state: Option<String>,
 }
 
@@ -61,17 +62,17 @@ pub struct Node {
     pub address: String,
     pub zone: String,
     pub instance_type: String,
-    /// core, workers
+    /// Either `core` or `workers`.
     pub group: String,
     /// Why it leaves, for example `scale_in`; null if it stays.
     pub leaving: Option<String>,
-    /// ready, draining, lost, fenced
+    /// One of `ready`, `draining`, `lost` and `fenced`.
     pub lifecycle: String,
     /// It has booted, but one of its per-node slots is not healthy.
     pub unhealthy: bool,
     pub cordoned: bool,
     pub session: u64,
-    /// Time since its last heartbeat; null if the coordinator that answered never received one.
+    /// The time since its last heartbeat, if the responding coordinator has received one.
     pub silent_ms: Option<u64>,
     pub cpu_used_permille: Option<u32>,
     pub memory_used_bytes: Option<u64>,
@@ -102,13 +103,13 @@ pub struct Service {
     pub role: String,
     pub wanted: u32,
     pub placed: u32,
-    /// This and the next two are null if a follower answered (`--stale`): only the leader receives
+    /// This and the next two are null if a follower responded (`--stale`): only the leader receives
     /// reports.
     pub healthy: Option<u32>,
     /// How many more members may fail before it stops.
     pub tolerates: Option<u32>,
     pub serving: Option<bool>,
-    /// exclusive, quorum, disposable
+    /// One of `exclusive`, `quorum` and `disposable`.
     pub fencing: String,
 }
 
@@ -122,7 +123,8 @@ pub struct Slot {
     pub instance: Option<String>,
     pub zone: Option<String>,
     pub volume: Option<String>,
-    /// unknown, waiting, starting, healthy, unhealthy, stopping, stopped, backoff
+    /// One of `unknown`, `waiting`, `starting`, `healthy`, `unhealthy`, `stopping`, `stopped` and
+    /// `backoff`.
     pub phase: String,
     pub message: String,
     pub pid: Option<i32>,
@@ -130,9 +132,11 @@ pub struct Slot {
     pub facts: BTreeMap<String, String>,
     /// The proof that allowed the last move.
     pub last_proof: Option<String>,
+    /// Whether its holder has been told to give it up.
+    pub releasing: bool,
 }
 
-/// `vpctl roles`.
+/// The output of `vpctl roles`.
 #[derive(Debug, Clone, Serialize)]
 pub struct Roles {
     pub services: Vec<Service>,
@@ -147,7 +151,7 @@ pub struct Event {
     pub kind: String,
     pub subject: String,
     pub fields: Map<String, Value>,
-    /// The same as text. The text may change with every version.
+    /// A description for people, which may change with every version.
     pub detail: String,
 }
 
@@ -157,12 +161,12 @@ pub struct Gate {
     /// A stable code, for example `volume_not_attached`. Scripts should match this and `fields`.
     pub reason: String,
     pub fields: Map<String, Value>,
-    /// The same as text. The text may change with every version.
+    /// A description for people, which may change with every version.
     pub blocked_by: String,
     pub unblocked_when: String,
 }
 
-/// `vpctl plan`.
+/// The output of `vpctl plan`.
 #[derive(Debug, Clone, Serialize)]
 pub struct Plan {
     pub revision: u64,
@@ -170,7 +174,7 @@ pub struct Plan {
     pub gates: Vec<Gate>,
 }
 
-/// `vpctl explain`.
+/// The output of `vpctl explain`.
 #[derive(Debug, Clone, Serialize)]
 pub struct Explanation {
     pub slot: Option<Slot>,
@@ -184,29 +188,29 @@ pub struct Explanation {
 pub struct LastExit {
     pub unix_ms: u64,
     pub instance: String,
-    /// As text. The event `slot_exited` has it as a field.
+    /// How the process ended, for people. The event `slot_exited` has it as a field.
     pub end: String,
     pub log: Vec<String>,
 }
 
-fn some(text: String) -> Option<String> {
+fn non_empty(text: String) -> Option<String> {
     (!text.is_empty()).then_some(text)
 }
 
-pub(super) fn transcoded<T>(raw: Vec<impl Into<T>>) -> Vec<T> {
+pub(super) fn convert_all<T>(raw: Vec<impl Into<T>>) -> Vec<T> {
     raw.into_iter().map(Into::into).collect()
 }
 
-/// Transcodes the name of a wire enum: `HEALTH_NO_TOLERANCE` becomes `no_tolerance`.
-fn word(name: &str) -> String {
+/// Converts the name of a protobuf enum value, so `HEALTH_NO_TOLERANCE` becomes `no_tolerance`.
+fn to_code(name: &str) -> String {
     match name.split_once('_') {
         Some((_, word)) if word != "UNSPECIFIED" => word.to_lowercase(),
         _ => "unknown".to_owned(),
     }
 }
 
-/// The exit code of `vpctl status`. An unknown health counts as degraded.
-pub fn health_code(health: Health) -> u8 {
+/// Returns the exit code of `vpctl status`. An unknown health counts as degraded.
+pub fn to_exit_code(health: Health) -> u8 {
     match health {
         Health::Healthy => 0,
         Health::Degraded | Health::Unspecified => EXIT_DEGRADED,
@@ -220,40 +224,49 @@ impl From<v1::ClusterStatus> for Status {
         let health = raw.health();
         let is_leaderless = health == Health::QuorumLost && raw.leader_id == 0;
         let has_reports = health != Health::Unspecified && !is_leaderless;
+
         let mut status = Self {
-            health: word(health.as_str_name()),
+            health: to_code(health.as_str_name()),
             cluster: raw.cluster,
             reasons: raw.reasons,
             revision: raw.revision,
             term: raw.term,
             leader: (raw.leader_id != 0).then_some(raw.leader_id),
-            coordinators: transcoded(raw.coordinators),
-            groups: transcoded(raw.groups),
-            nodes: transcoded(raw.nodes),
-            services: raw.services.into_iter().map(|one| Service::of(one, has_reports)).collect(),
-            slots: transcoded(raw.slots),
-            pods: transcoded(raw.pods),
+            coordinators: convert_all(raw.coordinators),
+            groups: convert_all(raw.groups),
+            nodes: convert_all(raw.nodes),
+            services: raw
+                .services
+                .into_iter()
+                .map(|service| Service::from_status(service, has_reports))
+                .collect(),
+            slots: convert_all(raw.slots),
+            pods: convert_all(raw.pods),
             moves: raw.moves,
             alarms: raw.alarms,
             answered_by: (raw.answered_by != 0).then_some(raw.answered_by),
             age_ms: raw.age_ms,
             has_reports,
         };
+
         for node in &mut status.nodes {
-            let own =
+            let pods =
                 status.pods.iter().filter(|pod| pod.instance.as_ref() == Some(&node.instance));
-            node.pods = own.map(|pod| pod.app.clone()).collect();
+            node.pods = pods.map(|pod| pod.app.clone()).collect();
         }
+
         status.services.sort_by(|a, b| a.role.cmp(&b.role));
-        status.coordinators.sort_by_key(|c| c.id);
-        status.nodes.sort_by_cached_key(|n| (n.group.clone(), n.zone.clone(), n.instance.clone()));
-        status.slots.sort_by(|a, b| order(&a.slot).cmp(&order(&b.slot)));
+        status.coordinators.sort_by_key(|coordinator| coordinator.id);
+        status.nodes.sort_by_cached_key(|node| {
+            (node.group.clone(), node.zone.clone(), node.instance.clone())
+        });
+        status.slots.sort_by(|a, b| split_slot_name(&a.slot).cmp(&split_slot_name(&b.slot)));
         status
     }
 }
 
-/// Sort key of a slot: `kafka-10` comes after `kafka-9`.
-pub(super) fn order(slot: &str) -> (&str, u32) {
+/// Splits a slot's name into role and index. As a sort key, this puts `kafka-10` after `kafka-9`.
+pub(super) fn split_slot_name(slot: &str) -> (&str, u32) {
     slot.rsplit_once('-')
         .and_then(|(role, index)| Some((role, index.parse().ok()?)))
         .unwrap_or((slot, 0))
@@ -264,10 +277,10 @@ impl From<v1::CoordinatorStatus> for Coordinator {
         Self {
             id: raw.id,
             state: (raw.state() != v1::Membership::Unspecified)
-                .then(|| word(raw.state().as_str_name())),
+                .then(|| to_code(raw.state().as_str_name())),
             address: raw.address,
             zone: raw.zone,
-            instance: some(raw.instance_id),
+            instance: non_empty(raw.instance_id),
             leader: raw.leader,
             reachable: raw.reachable,
             applied: (raw.applied != 0).then_some(raw.applied),
@@ -280,24 +293,24 @@ impl From<v1::NodeStatus> for Node {
     fn from(raw: v1::NodeStatus) -> Self {
         let measures = raw.measures;
         let mut slots: Vec<String> = raw.slots.iter().map(ToString::to_string).collect();
-        slots.sort_by(|a, b| order(a).cmp(&order(b)));
+        slots.sort_by(|a, b| split_slot_name(a).cmp(&split_slot_name(b)));
         Self {
-            lifecycle: word(raw.lifecycle().as_str_name()),
+            lifecycle: to_code(raw.lifecycle().as_str_name()),
             instance: raw.instance_id,
             address: raw.address,
             zone: raw.zone,
             instance_type: raw.instance_type,
             group: raw.group,
-            leaving: some(raw.leaving),
+            leaving: non_empty(raw.leaving),
             unhealthy: raw.unhealthy,
             cordoned: raw.cordoned,
             session: raw.session,
             silent_ms: raw.seen.then_some(raw.silent_ms),
-            cpu_used_permille: measures.map(|m| m.cpu_used_permille),
-            memory_used_bytes: measures.map(|m| m.memory_used_bytes),
-            memory_total_bytes: measures.map(|m| m.memory_total_bytes),
-            disk_free_bytes: measures.map(|m| m.disk_free_bytes),
-            agent_rss_bytes: measures.map(|m| m.agent_rss_bytes),
+            cpu_used_permille: measures.map(|measures| measures.cpu_used_permille),
+            memory_used_bytes: measures.map(|measures| measures.memory_used_bytes),
+            memory_total_bytes: measures.map(|measures| measures.memory_total_bytes),
+            disk_free_bytes: measures.map(|measures| measures.disk_free_bytes),
+            agent_rss_bytes: measures.map(|measures| measures.agent_rss_bytes),
             agent_version: raw.agent_version,
             slots,
             pods: Vec::new(),
@@ -308,14 +321,14 @@ impl From<v1::NodeStatus> for Node {
 impl From<v1::PodStatus> for Pod {
     fn from(raw: v1::PodStatus) -> Self {
         let v1::PodStatus { name, namespace, service, app, instance_id, healthy, message } = raw;
-        Self { name, namespace, service, app, instance: some(instance_id), healthy, message }
+        Self { name, namespace, service, app, instance: non_empty(instance_id), healthy, message }
     }
 }
 
 impl Service {
-    /// `has_reports`: whether the coordinator that answered receives reports from agents.
-    fn of(raw: v1::ServiceStatus, has_reports: bool) -> Self {
-        let fencing = word(raw.fencing().as_str_name());
+    /// `has_reports` says whether the responding coordinator receives reports from agents.
+    fn from_status(raw: v1::ServiceStatus, has_reports: bool) -> Self {
+        let fencing = to_code(raw.fencing().as_str_name());
         let v1::ServiceStatus { role, wanted, placed, healthy, tolerates, serving, .. } = raw;
         Self {
             role,
@@ -331,22 +344,23 @@ impl Service {
 
 impl From<v1::SlotStatus> for Slot {
     fn from(raw: v1::SlotStatus) -> Self {
-        let phase = word(raw.phase().as_str_name());
+        let phase = to_code(raw.phase().as_str_name());
         let slot = raw.slot.unwrap_or_default();
         Self {
             slot: slot.to_string(),
             role: slot.role,
             generation: raw.generation,
             member_id: raw.member_id,
-            instance: some(raw.instance_id),
-            zone: some(raw.zone),
-            volume: some(raw.volume_id),
+            instance: non_empty(raw.instance_id),
+            zone: non_empty(raw.zone),
+            volume: non_empty(raw.volume_id),
             phase,
             message: raw.message,
             pid: (raw.pid != 0).then_some(raw.pid),
             restarts: raw.restarts,
             facts: raw.facts.into_iter().collect(),
-            last_proof: some(raw.last_proof),
+            last_proof: non_empty(raw.last_proof),
+            releasing: raw.releasing,
         }
     }
 }
@@ -354,19 +368,20 @@ impl From<v1::SlotStatus> for Slot {
 impl From<v1::Event> for Event {
     fn from(raw: v1::Event) -> Self {
         let fields = raw.json_fields();
-        let detail = event_kind(&raw).map_or_else(|| listed(&fields), |kind| kind.to_string());
+        let detail =
+            parse_event_kind(&raw).map_or_else(|| format_fields(&fields), |kind| kind.to_string());
         let v1::Event { revision, unix_ms, kind, subject, .. } = raw;
         Self { revision, unix_ms, kind, subject, fields, detail }
     }
 }
 
-/// `None`: a coordinator of a newer version sent a kind that this program does not know.
-pub fn event_kind(event: &v1::Event) -> Option<EventKind> {
+/// Parses an event, or returns `None` for a kind that only a newer coordinator knows.
+pub fn parse_event_kind(event: &v1::Event) -> Option<EventKind> {
     serde_json::from_value(event.to_json()).ok()
 }
 
-/// Fields of an unknown kind of event, as text.
-fn listed(fields: &Map<String, Value>) -> String {
+/// Formats the fields of an unknown event or gate as `name=value`.
+fn format_fields(fields: &Map<String, Value>) -> String {
     let fields = fields.iter().map(|(name, value)| match value {
         Value::String(text) => format!("{name}={text}"),
         value => format!("{name}={value}"),
@@ -377,17 +392,18 @@ fn listed(fields: &Map<String, Value>) -> String {
 impl From<v1::Gate> for Gate {
     fn from(raw: v1::Gate) -> Self {
         let fields = raw.json_fields();
-        // `None`: a newer coordinator sent a reason that this program does not know.
+        // A newer coordinator may send a reason that this binary does not know.
         let known: Option<GateReason> = serde_json::from_value(raw.to_json()).ok();
-        let blocked_by = known
-            .as_ref()
-            .map_or_else(|| format!("{} {}", raw.reason, listed(&fields)), ToString::to_string);
+        let blocked_by = known.as_ref().map_or_else(
+            || format!("{} {}", raw.reason, format_fields(&fields)),
+            ToString::to_string,
+        );
         let unblocked_when = known.map_or_else(String::new, |reason| reason.unblocked_when());
         Self { subject: raw.subject, reason: raw.reason, fields, blocked_by, unblocked_when }
     }
 }
 
-/// `vpctl brake show -o json`.
+/// The output of `vpctl brake show -o json`.
 #[derive(Debug, Serialize)]
 pub struct Brake {
     /// The brake is on.
@@ -405,19 +421,19 @@ impl From<v1::BrakeStatus> for Brake {
     fn from(raw: v1::BrakeStatus) -> Self {
         Self {
             closed: raw.closed,
-            reason: some(raw.reason),
+            reason: non_empty(raw.reason),
             silent: raw.silent,
-            released_by: some(raw.released_by),
+            released_by: non_empty(raw.released_by),
             released_unix_ms: (raw.released_unix_ms != 0).then_some(raw.released_unix_ms),
             released: raw.released,
-            gates: transcoded(raw.gates),
+            gates: convert_all(raw.gates),
         }
     }
 }
 
 impl From<v1::PlanReport> for Plan {
     fn from(raw: v1::PlanReport) -> Self {
-        Self { revision: raw.revision, actions: raw.actions, gates: transcoded(raw.gates) }
+        Self { revision: raw.revision, actions: raw.actions, gates: convert_all(raw.gates) }
     }
 }
 
@@ -426,8 +442,8 @@ impl From<v1::Explanation> for Explanation {
         Self {
             slot: raw.slot.map(Slot::from),
             sentences: raw.sentences,
-            gates: transcoded(raw.gates),
-            history: transcoded(raw.history),
+            gates: convert_all(raw.gates),
+            history: convert_all(raw.history),
             last_exit: raw.last_exit.map(|exit| {
                 let v1::LastExit { unix_ms, instance_id: instance, end, log } = exit;
                 LastExit { unix_ms, instance, end, log }
@@ -464,14 +480,14 @@ mod tests {
             Health::QuorumLost,
             Health::Unspecified,
         ]
-        .map(health_code);
+        .map(to_exit_code);
         assert_eq!(codes, [0, 2, 3, 4, 2]);
     }
 
     #[test]
     fn slots_are_ordered_by_index_as_a_number() {
         let mut names = ["kafka-10", "spark-worker-2", "kafka-9"];
-        names.sort_by(|a, b| order(a).cmp(&order(b)));
+        names.sort_by(|a, b| split_slot_name(a).cmp(&split_slot_name(b)));
         assert_eq!(names, ["kafka-9", "kafka-10", "spark-worker-2"]);
     }
 }

@@ -1,95 +1,110 @@
-//! The cluster on one screen. Kubernetes is one service, similar nodes share a row, and only what
-//! is not healthy is shown in detail.
+//! Renders the cluster on one screen. Kubernetes counts as one service, similar nodes share a row,
+//! and only what is not healthy is shown in detail.
 
 use std::collections::BTreeSet;
 
 use vp_config::kubernetes;
 
 use super::groups;
-use super::model::{Node, Service, Status};
-use super::page::{self, COLUMNS, Entry, Section};
+use super::layout::{self, COLUMNS, Entry, Section};
+use super::model::{Node, Service, Slot, Status};
 use super::status::{self, Titles};
 use super::table::{Cell, Table};
-use super::units::span;
+use super::units::format_duration;
 use crate::terminal::{Screen, Style};
 
-/// The first reasons are the causes. The tables repeat the others.
-const REASONS: usize = 4;
+/// Only the first reasons are shown, because they are the causes and the tables repeat the others.
+const MAX_REASONS: usize = 4;
 /// This many alarms stay as long as anything else can be omitted.
-const ALARMS: usize = 6;
+const MIN_ALARMS: usize = 6;
 /// The message of a probe is cut to this many characters. `vpctl explain` shows all of it.
 const MESSAGE_WIDTH: usize = 44;
 /// Up to this many similar nodes have a row each.
 const MAX_SIMILAR: usize = 3;
 /// One reason, alarm or row has at most this many lines.
 const ENTRY_LINES: usize = 3;
-/// Slots that are named for one problem of a service.
-const NAMES: usize = 3;
+/// A problem of a service names at most this many slots.
+const MAX_NAMES: usize = 3;
 
-pub fn screen(status: &Status, screen: &Screen) -> String {
+pub fn render(status: &Status, screen: &Screen) -> String {
     // Shorter entries are better than hidden ones.
     let mut layouts =
         (2..=ENTRY_LINES).rev().map(|entry_lines| lay_out(status, entry_lines, screen));
-    let complete = layouts.find(|sections| page::fits(sections));
-    page::fitted(complete.unwrap_or_else(|| lay_out(status, 1, screen)), screen)
+    let complete = layouts.find(|sections| layout::fits(sections));
+    layout::render_to_fit(complete.unwrap_or_else(|| lay_out(status, 1, screen)), screen)
 }
 
 /// Makes all sections, with at most `entry_lines` lines for each alarm and row.
 fn lay_out(status: &Status, entry_lines: usize, screen: &Screen) -> Vec<Section> {
     let titles = Titles { screen };
-    let (reasons, others) = status.reasons.split_at(status.reasons.len().min(REASONS));
+    let (reasons, others) = status.reasons.split_at(status.reasons.len().min(MAX_REASONS));
     let mut sections = vec![Section {
-        head: status::headline(status, screen),
-        entries: sentences(reasons, Style::Plain, ENTRY_LINES, screen),
+        head: status::render_headline(status, screen),
+        entries: wrap_sentences(reasons, Style::Plain, ENTRY_LINES, screen),
         omitted: others.len(),
-        kept: REASONS,
+        kept: MAX_REASONS,
     }];
     if !status.alarms.is_empty() {
-        let head = titles.title("ALARMS", &status.alarms.len().to_string());
-        let entries = sentences(&status.alarms, Style::Bad, entry_lines, screen);
-        sections.push(Section { head, entries, omitted: 0, kept: ALARMS });
+        let head = titles.render("ALARMS", &status.alarms.len().to_string());
+        let entries = wrap_sentences(&status.alarms, Style::Bad, entry_lines, screen);
+        sections.push(Section { head, entries, omitted: 0, kept: MIN_ALARMS });
     }
     sections.extend([
-        coordinators(status, screen),
-        groups(status, screen),
-        nodes(titles.nodes(&status.nodes), &status.nodes, entry_lines, screen),
-        services(status, entry_lines, screen),
+        lay_out_coordinators(status, screen),
+        lay_out_groups(status, screen),
+        lay_out_nodes(titles.render_nodes(&status.nodes), &status.nodes, entry_lines, screen),
+        lay_out_services(status, entry_lines, screen),
     ]);
     sections
 }
 
-fn sentences(texts: &[String], style: Style, entry_lines: usize, screen: &Screen) -> Vec<Entry> {
+fn wrap_sentences(
+    texts: &[String],
+    style: Style,
+    entry_lines: usize,
+    screen: &Screen,
+) -> Vec<Entry> {
     let entry = |text: &String| {
-        let lines = page::wrapped(text, COLUMNS - 4, entry_lines);
+        let lines = layout::wrap(text, COLUMNS - 4, entry_lines);
         let lines: Vec<_> = lines.iter().map(|line| screen.paint(style, line)).collect();
         Entry { text: format!("  {}\n", lines.join("\n    ")), is_important: true }
     };
     texts.iter().map(entry).collect()
 }
 
-/// A section with the rows of a table. `important` has one value for each row.
-fn section(title: String, rows: Vec<String>, important: impl Iterator<Item = bool>) -> Section {
+/// Builds a section from a table's heading and rows. `important` has one value for each row.
+fn lay_out_table(
+    title: String,
+    rows: Vec<String>,
+    important: impl Iterator<Item = bool>,
+) -> Section {
     let mut rows = rows.into_iter();
     let head = title + &rows.next().unwrap_or_default();
     let entries = rows.zip(important).map(|(text, is_important)| Entry { text, is_important });
     Section { head, entries: entries.collect(), ..Section::default() }
 }
 
-fn coordinators(status: &Status, screen: &Screen) -> Section {
-    let missing = status.coordinators.iter().filter(|one| !one.reachable).map(|one| {
-        let state = status::coordinator_state(one).1;
-        let instance = one.instance.as_ref().map_or(String::new(), |id| format!(", {id}"));
-        format!("coordinator {} is {state}: {}, {}{instance}", one.id, one.zone, one.address)
-    });
+fn lay_out_coordinators(status: &Status, screen: &Screen) -> Section {
+    let unreachable = status.coordinators.iter().filter(|coordinator| !coordinator.reachable).map(
+        |coordinator| {
+            let state = status::describe_coordinator(coordinator).text;
+            let instance =
+                coordinator.instance.as_ref().map_or(String::new(), |id| format!(", {id}"));
+            format!(
+                "coordinator {} is {state}: {}, {}{instance}",
+                coordinator.id, coordinator.zone, coordinator.address
+            )
+        },
+    );
     Section {
-        head: Titles { screen }.coordinators(&status.coordinators),
-        entries: sentences(&missing.collect::<Vec<_>>(), Style::Warn, ENTRY_LINES, screen),
+        head: Titles { screen }.render_coordinators(&status.coordinators),
+        entries: wrap_sentences(&unreachable.collect::<Vec<_>>(), Style::Warn, ENTRY_LINES, screen),
         ..Section::default()
     }
 }
 
-fn groups(status: &Status, screen: &Screen) -> Section {
-    let texts = groups::texts(&status.groups, status.has_reports, screen);
+fn lay_out_groups(status: &Status, screen: &Screen) -> Section {
+    let texts = groups::render(&status.groups, status.has_reports, screen);
     if texts.is_empty() {
         return Section::default();
     }
@@ -99,56 +114,77 @@ fn groups(status: &Status, screen: &Screen) -> Section {
     Section { head, kept: entries.len(), entries, omitted: 0 }
 }
 
-/// `kafka` of `kafka-2`. The name of a pod may have no number.
-fn role_of(name: &str) -> &str {
-    super::model::order(name).0
+/// Turns `kafka-2` into `kafka`. A name without an index, as a pod may have, stays as it is.
+fn strip_index(name: &str) -> &str {
+    super::model::split_slot_name(name).0
 }
 
-/// What runs on a node, each by the name that `named` gives it. Kubernetes comes once, and last.
-fn running<'a>(node: &'a Node, named: fn(&'a str) -> &'a str) -> Vec<&'a str> {
-    let all = node.slots.iter().chain(&node.pods).map(String::as_str);
+/// Lists what runs on a node, each under the name that `label` gives it. Kubernetes comes once, and
+/// last.
+fn list_workloads<'a>(node: &'a Node, label: fn(&'a str) -> &'a str) -> Vec<&'a str> {
+    let workloads = node.slots.iter().chain(&node.pods).map(String::as_str);
     let (parts, others): (Vec<_>, Vec<_>) =
-        all.partition(|name| kubernetes::PARTS.contains(&role_of(name)));
-    let mut names: Vec<&str> = others.into_iter().map(named).collect();
+        workloads.partition(|name| kubernetes::PARTS.contains(&strip_index(name)));
+
+    let mut names: Vec<&str> = others.into_iter().map(label).collect();
     names.dedup();
-    names.extend(parts.first().map(|_| kubernetes::NAME));
+    if !parts.is_empty() {
+        names.push(kubernetes::NAME);
+    }
     names
 }
 
 /// The most important fact about a node, as one word.
-fn state(node: &Node) -> (Style, &str) {
-    match node.lifecycle.as_str() {
-        // The termination of an empty node that leaves is no failure.
-        _ if node.leaving.is_some() && (!is_gone(node) || node.slots.is_empty()) => {
-            (Style::Plain, "leaving")
-        }
-        "ready" if status::silent_ms(node).is_some() => (Style::Warn, "silent"),
-        "ready" if node.unhealthy => (Style::Warn, "unhealthy"),
-        "ready" if node.cordoned => (Style::Warn, "cordoned"),
-        "ready" => (Style::Good, "ready"),
-        gone if is_gone(node) => (Style::Bad, gone),
-        other => (Style::Warn, other),
+struct NodeState<'a> {
+    word: &'a str,
+    style: Style,
+}
+
+fn classify(node: &Node) -> NodeState<'_> {
+    // The termination of an empty node that is leaving is not a failure.
+    if node.leaving.is_some() && (!is_gone(node) || node.slots.is_empty()) {
+        return NodeState { word: "leaving", style: Style::Plain };
     }
+
+    let word = match node.lifecycle.as_str() {
+        "ready" if status::find_unusual_silence_ms(node).is_some() => "silent",
+        "ready" if node.unhealthy => "unhealthy",
+        "ready" if node.cordoned => "cordoned",
+        lifecycle => lifecycle,
+    };
+    let style = match word {
+        "ready" => Style::Good,
+        _ if is_gone(node) => Style::Bad,
+        _ => Style::Warn,
+    };
+    NodeState { word, style }
 }
 
 fn is_gone(node: &Node) -> bool {
     matches!(node.lifecycle.as_str(), "lost" | "fenced")
 }
 
-/// What runs on a node, after the facts that [`state`] leaves out.
-fn details(node: &Node) -> String {
-    let silent = status::silent_ms(node).map(|ms| format!("(no heartbeat for {})", span(ms)));
-    let cordoned =
-        (node.cordoned && matches!(state(node).1, "silent" | "unhealthy")).then_some("(cordoned)");
-    let leaving = status::why_it_leaves(node).map(|why| format!("({why})"));
-    let notes = leaving.as_deref().into_iter().chain(silent.as_deref()).chain(cordoned);
-    notes.chain(running(node, |name| name)).collect::<Vec<_>>().join(" ")
+/// Lists what runs on a node, after the facts that its [`NodeState`] leaves out.
+fn describe_node(node: &Node) -> String {
+    let mut parts = Vec::new();
+    if let Some(reason) = status::format_leave_reason(node) {
+        parts.push(format!("({reason})"));
+    }
+    if let Some(silent_ms) = status::find_unusual_silence_ms(node) {
+        parts.push(format!("(no heartbeat for {})", format_duration(silent_ms)));
+    }
+    if node.cordoned && matches!(classify(node).word, "silent" | "unhealthy") {
+        parts.push("(cordoned)".to_owned());
+    }
+    parts.extend(list_workloads(node, |name| name).into_iter().map(str::to_owned));
+    parts.join(" ")
 }
 
-/// `vpctl nodes`: every node, with its address. Groups are headings, because no column is free.
-pub fn all_nodes(nodes: &[Node], screen: &Screen) -> String {
+/// Renders every node with its address, for `vpctl nodes`. Groups are headings, because there is no
+/// room for another column.
+pub fn render_all_nodes(nodes: &[Node], screen: &Screen) -> String {
     let rows: Vec<Vec<&Node>> = nodes.iter().map(|node| vec![node]).collect();
-    let mut rows = node_table(&rows, true).wrapped(screen, usize::MAX).into_iter();
+    let mut rows = build_node_table(&rows, true).wrap(screen, usize::MAX).into_iter();
     let mut text = rows.next().unwrap_or_default();
     let mut group_above = "";
     for (node, row) in nodes.iter().zip(rows) {
@@ -161,42 +197,44 @@ pub fn all_nodes(nodes: &[Node], screen: &Screen) -> String {
     text
 }
 
-fn nodes(title: String, nodes: &[Node], entry_lines: usize, screen: &Screen) -> Section {
-    let kinds: Vec<_> = nodes.iter().map(|node| (state(node).1, running(node, role_of))).collect();
+fn lay_out_nodes(title: String, nodes: &[Node], entry_lines: usize, screen: &Screen) -> Section {
+    let kinds: Vec<_> =
+        nodes.iter().map(|node| (classify(node).word, list_workloads(node, strip_index))).collect();
     let mut rows = Vec::new();
     let mut shared = Vec::new();
-    for (at, (node, kind)) in nodes.iter().zip(&kinds).enumerate() {
+    for (index, (node, kind)) in nodes.iter().zip(&kinds).enumerate() {
         let similar = nodes.iter().zip(&kinds).filter(|(_, other)| *other == kind);
         let similar: Vec<&Node> = similar.map(|(node, _)| node).collect();
         if similar.len() <= MAX_SIMILAR {
             rows.push(vec![node]);
-        } else if !kinds[..at].contains(kind) {
+        } else if !kinds[..index].contains(kind) {
             shared.push(similar);
         }
     }
     rows.extend(shared);
-    let important = rows.iter().map(|row| row.len() > 1 || state(row[0]).0 != Style::Good);
-    section(title, node_table(&rows, false).wrapped(screen, entry_lines), important)
+
+    let important = rows.iter().map(|row| row.len() > 1 || classify(row[0]).style != Style::Good);
+    lay_out_table(title, build_node_table(&rows, false).wrap(screen, entry_lines), important)
 }
 
 /// Each row has one node, or several similar ones.
-fn node_table<'a>(rows: &'a [Vec<&'a Node>], with_address: bool) -> Table<'a, Vec<&'a Node>> {
+fn build_node_table<'a>(rows: &'a [Vec<&'a Node>], with_address: bool) -> Table<'a, Vec<&'a Node>> {
     Table::indented(rows)
-        .column("ZONE", |row| match BTreeSet::from_iter(row.iter().map(|node| &node.zone)).len() {
-            1 => row[0].zone.clone(),
-            zones => format!("{zones} zones"),
+        .column("ZONE", |row| {
+            let zones: BTreeSet<_> = row.iter().map(|node| &node.zone).collect();
+            if zones.len() == 1 { row[0].zone.clone() } else { format!("{} zones", zones.len()) }
         })
         .column("INSTANCE", |row| match row[..] {
             [node] => node.instance.clone(),
             _ => format!("{} nodes", row.len()),
         })
         .optional("ADDRESS", |row| with_address.then_some(&row[0].address))
-        .column("STATE", |row| Cell::new(state(row[0]).0, state(row[0]).1))
-        .optional("CPU", |row| mean_percent(row, cpu_percent))
-        .optional("MEMORY", |row| mean_percent(row, memory_percent))
+        .column("STATE", |row| Cell::new(classify(row[0]).style, classify(row[0]).word))
+        .optional("CPU", |row| format_mean_percent(row, cpu_percent))
+        .optional("MEMORY", |row| format_mean_percent(row, memory_percent))
         .column("RUNS", |row| match row[..] {
-            [node] => details(node),
-            _ => running(row[0], role_of).join(" "),
+            [node] => describe_node(node),
+            _ => list_workloads(row[0], strip_index).join(" "),
         })
 }
 
@@ -209,29 +247,35 @@ fn memory_percent(node: &Node) -> Option<u128> {
     Some((u128::from(node.memory_used_bytes?) * 100).div_ceil(total.into()))
 }
 
-fn mean_percent(nodes: &[&Node], percent: fn(&Node) -> Option<u128>) -> Option<String> {
+fn format_mean_percent(nodes: &[&Node], percent: fn(&Node) -> Option<u128>) -> Option<String> {
     let alive = nodes.iter().filter(|node| !is_gone(node));
     let known: Vec<u128> = alive.filter_map(|node| percent(node)).collect();
     Some(format!("{} %", known.iter().sum::<u128>().checked_div(known.len() as u128)?))
 }
 
-fn services(status: &Status, entry_lines: usize, screen: &Screen) -> Section {
-    let (parts, mut services): (Vec<_>, Vec<_>) =
-        status.services.iter().cloned().partition(|one| kubernetes::PARTS.contains(&&*one.role));
-    services.extend(as_one(&parts));
-    let table = status::service_table(&services)
-        .column("DETAILS", |service| Cell::new(Style::Warn, problems(status, &service.role)));
-    let important = services.iter().map(|one| {
-        one.healthy.is_some_and(|healthy| healthy < one.wanted)
-            || !problems(status, &one.role).is_empty()
+fn lay_out_services(status: &Status, entry_lines: usize, screen: &Screen) -> Section {
+    let (parts, mut services): (Vec<_>, Vec<_>) = status
+        .services
+        .iter()
+        .cloned()
+        .partition(|service| kubernetes::PARTS.contains(&&*service.role));
+    services.extend(merge_kubernetes(&parts));
+
+    let table = status::build_service_table(&services).column("DETAILS", |service| {
+        Cell::new(Style::Warn, describe_problems(status, &service.role))
+    });
+
+    let important = services.iter().map(|service| {
+        service.healthy.is_some_and(|healthy| healthy < service.wanted)
+            || !describe_problems(status, &service.role).is_empty()
     });
     let kept = important.clone().filter(|is_important| *is_important).count();
-    let title = Titles { screen }.services(&services);
-    Section { kept, ..section(title, table.wrapped(screen, entry_lines), important) }
+    let title = Titles { screen }.render_services(&services);
+    Section { kept, ..lay_out_table(title, table.wrap(screen, entry_lines), important) }
 }
 
-/// Kubernetes is as good as the worst part that it needs.
-fn as_one(parts: &[Service]) -> Option<Service> {
+/// Merges the parts of Kubernetes into one service, which is as good as the worst part it needs.
+fn merge_kubernetes(parts: &[Service]) -> Option<Service> {
     let needed = || parts.iter().filter(|part| part.wanted > 0 && part.role != kubernetes::ADDONS);
     Some(Service {
         role: kubernetes::NAME.to_owned(),
@@ -244,39 +288,23 @@ fn as_one(parts: &[Service]) -> Option<Service> {
     })
 }
 
-/// The slots and pods of a service that move or are not healthy. Those in one state are listed
-/// together.
-fn problems(status: &Status, service: &str) -> String {
-    let belongs = |role: &str| match kubernetes::PARTS.contains(&role) {
-        true => service == kubernetes::NAME,
-        false => service == role,
+/// Describes the slots and pods of a service that are moving or unhealthy, grouped by state.
+fn describe_problems(status: &Status, service: &str) -> String {
+    let belongs = |role: &str| {
+        if kubernetes::PARTS.contains(&role) {
+            service == kubernetes::NAME
+        } else {
+            service == role
+        }
     };
-    let is_lost = |instance: &String| {
-        status.nodes.iter().any(|node| node.instance == *instance && is_gone(node))
+    let has_quorum = |role: &str| {
+        status.services.iter().any(|service| service.role == role && service.fencing == "quorum")
     };
-    let leaves = |instance: &String| {
-        status.nodes.iter().any(|node| node.instance == *instance && node.leaving.is_some())
-    };
-    let has_quorum =
-        |role: &str| status.services.iter().any(|one| one.role == role && one.fencing == "quorum");
 
     // etcd comes first, because the other parts of Kubernetes fail with it.
     let mut slots: Vec<_> = status.slots.iter().filter(|slot| belongs(&slot.role)).collect();
     slots.sort_by_key(|slot| !has_quorum(&slot.role));
-    let slots = slots.into_iter().filter_map(|slot| {
-        let prefix = format!("{} ", slot.slot);
-        let moves = status.moves.iter().any(|text| text.starts_with(&prefix));
-        let (state, message) = match &slot.instance {
-            None => ("waiting for a node", ""),
-            Some(instance) if is_lost(instance) => ("on a lost node", ""),
-            Some(instance) if moves && leaves(instance) => ("on a leaving node", ""),
-            Some(_) if moves => ("moving", ""),
-            // A follower knows no phases.
-            Some(_) if slot.phase == "healthy" || !status.has_reports => return None,
-            Some(_) => (slot.phase.as_str(), slot.message.as_str()),
-        };
-        Some(Problem { names: vec![&slot.slot], state, message })
-    });
+    let slots = slots.into_iter().filter_map(|slot| find_slot_problem(status, slot));
     let pods = status.pods.iter().filter(|pod| belongs(&pod.service) && !pod.healthy);
     let pods = pods.map(|pod| Problem {
         names: vec![&pod.app],
@@ -292,6 +320,25 @@ fn problems(status: &Status, service: &str) -> String {
         }
     }
     merged.iter().map(Problem::describe).collect::<Vec<_>>().join("; ")
+}
+
+fn find_slot_problem<'a>(status: &Status, slot: &'a Slot) -> Option<Problem<'a>> {
+    let node = status.nodes.iter().find(|node| slot.instance.as_ref() == Some(&node.instance));
+
+    let mut message = "";
+    let state = match node {
+        _ if slot.instance.is_none() => "waiting for a node",
+        Some(node) if is_gone(node) => "on a lost node",
+        Some(node) if slot.releasing && node.leaving.is_some() => "on a leaving node",
+        _ if slot.releasing => "moving",
+        // A follower knows no phases.
+        _ if slot.phase == "healthy" || !status.has_reports => return None,
+        _ => {
+            message = &slot.message;
+            &slot.phase
+        }
+    };
+    Some(Problem { names: vec![&slot.slot], state, message })
 }
 
 /// Slots or pods that are in the same state.
@@ -312,7 +359,7 @@ impl Problem<'_> {
 
     fn describe(&self) -> String {
         let mut state = self.state.to_owned();
-        if let Some(message) = page::wrapped(self.message, MESSAGE_WIDTH, 1).first() {
+        if let Some(message) = layout::wrap(self.message, MESSAGE_WIDTH, 1).first() {
             state += &format!(" ({message})");
         }
         if let [name] = self.names[..] {
@@ -320,7 +367,7 @@ impl Problem<'_> {
         }
 
         // Several names come last, so that the state remains if the row is cut.
-        let (named, others) = self.names.split_at(self.names.len().min(NAMES));
+        let (named, others) = self.names.split_at(self.names.len().min(MAX_NAMES));
         let mut text = format!("{} {state}: {}", self.names.len(), named.join(" "));
         if !others.is_empty() {
             text += &format!(" and {} more", others.len());

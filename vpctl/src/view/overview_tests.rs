@@ -1,4 +1,4 @@
-//! The status of a region of machines in good and bad times.
+//! Tests the one-screen status of healthy and troubled clusters.
 
 use vp_proto::v1;
 
@@ -40,28 +40,31 @@ fn region(workers: usize, lost: &[usize]) -> v1::ClusterStatus {
         health: if lost.is_empty() { v1::Health::Healthy } else { v1::Health::NoTolerance }.into(),
         ..Default::default()
     };
-    raw.coordinators.extend((0..3).map(|at| v1::CoordinatorStatus {
-        id: at as u64 + 1,
-        address: format!("10.120.{}.10:7400", at + 1),
-        zone: zone(at),
-        instance_id: instance(900 + at),
-        leader: at == 0,
+
+    raw.coordinators.extend((0..3).map(|position| v1::CoordinatorStatus {
+        id: position as u64 + 1,
+        address: format!("10.120.{}.10:7400", position + 1),
+        zone: zone(position),
+        instance_id: instance(900 + position),
+        leader: position == 0,
         reachable: true,
         ..Default::default()
     }));
-    let all: Vec<usize> = (0..3 + workers).collect();
-    raw.nodes.extend(all.iter().map(|at| node(*at, lost.contains(at))));
-    for (role, places) in ON_EVERY_NODE.map(|role| (role, &all[..])).into_iter().chain(PLACES) {
+
+    let all_nodes: Vec<usize> = (0..3 + workers).collect();
+    raw.nodes.extend(all_nodes.iter().map(|position| node(*position, lost.contains(position))));
+    for (role, places) in ON_EVERY_NODE.map(|role| (role, &all_nodes[..])).into_iter().chain(PLACES)
+    {
         let has_quorum = ["etcd", "kafka", "zookeeper"].contains(&role);
-        for (index, at) in (1..).zip(places) {
+        for (index, position) in (1..).zip(places) {
             let id = v1::SlotRef { role: role.to_owned(), index };
             let mut slot = v1::SlotStatus { slot: Some(id.clone()), ..Default::default() };
-            if !lost.contains(at) {
+            if !lost.contains(position) {
                 slot.set_phase(v1::Phase::Healthy);
             }
-            if has_quorum || !lost.contains(at) {
-                slot.instance_id = instance(*at);
-                raw.nodes[*at].slots.push(id);
+            if has_quorum || !lost.contains(position) {
+                slot.instance_id = instance(*position);
+                raw.nodes[*position].slots.push(id);
             } else {
                 raw.moves.push(format!("{id} waits for a node"));
             }
@@ -69,18 +72,26 @@ fn region(workers: usize, lost: &[usize]) -> v1::ClusterStatus {
         }
         add_service(&mut raw, role, places, lost, 1 + u32::from(has_quorum));
     }
+
     for service in ["coredns", "redis", "web"] {
-        let pods = PODS.iter().filter(|(app, _)| role_of(app) == service);
-        raw.pods.extend(pods.clone().map(|(app, at)| v1::PodStatus {
-            name: format!("{app}-6d4b75cb6d-x7k2{at}"),
+        let pods = PODS.iter().filter(|(app, _)| strip_index(app) == service);
+        raw.pods.extend(pods.clone().map(|(app, position)| v1::PodStatus {
+            name: format!("{app}-6d4b75cb6d-x7k2{position}"),
             service: service.to_owned(),
             app: (*app).to_owned(),
-            instance_id: instance(*at),
-            healthy: !lost.contains(at),
+            instance_id: instance(*position),
+            healthy: !lost.contains(position),
             ..Default::default()
         }));
-        add_service(&mut raw, service, &pods.map(|(_, at)| *at).collect::<Vec<_>>(), lost, 1);
+        add_service(
+            &mut raw,
+            service,
+            &pods.map(|(_, position)| *position).collect::<Vec<_>>(),
+            lost,
+            1,
+        );
     }
+
     raw.reasons.sort_by_key(|text| !text.ends_with("stops it"));
     if let Some(first) = lost.first() {
         raw.reasons.insert(0, format!("node {} is lost and being terminated", instance(*first)));
@@ -88,16 +99,16 @@ fn region(workers: usize, lost: &[usize]) -> v1::ClusterStatus {
     raw
 }
 
-fn node(at: usize, is_lost: bool) -> v1::NodeStatus {
+fn node(position: usize, is_lost: bool) -> v1::NodeStatus {
     v1::NodeStatus {
-        instance_id: instance(at),
-        address: format!("10.120.{}.{}", at % 3 + 1, 100 + at / 3),
-        zone: zone(at),
+        instance_id: instance(position),
+        address: format!("10.120.{}.{}", position % 3 + 1, 100 + position / 3),
+        zone: zone(position),
         lifecycle: if is_lost { v1::Lifecycle::Lost } else { v1::Lifecycle::Ready }.into(),
         silent_ms: if is_lost { 6_500 } else { 40 },
         seen: true,
         measures: Some(v1::NodeMeasures {
-            cpu_used_permille: if at < 3 { 121 } else { 1_000 },
+            cpu_used_permille: if position < 3 { 121 } else { 1_000 },
             memory_used_bytes: 3 << 30,
             memory_total_bytes: 8 << 30,
             ..Default::default()
@@ -106,9 +117,15 @@ fn node(at: usize, is_lost: bool) -> v1::NodeStatus {
     }
 }
 
-fn add_service(raw: &mut v1::ClusterStatus, role: &str, on: &[usize], lost: &[usize], needed: u32) {
-    let wanted = on.len() as u32;
-    let healthy = on.iter().filter(|at| !lost.contains(at)).count() as u32;
+fn add_service(
+    raw: &mut v1::ClusterStatus,
+    role: &str,
+    nodes: &[usize],
+    lost: &[usize],
+    needed: u32,
+) {
+    let wanted = nodes.len() as u32;
+    let healthy = nodes.iter().filter(|position| !lost.contains(position)).count() as u32;
     let consequence = match (healthy, needed) {
         (2, 2) => "; one more failure stops it",
         _ if healthy < needed => "; it does not serve",
@@ -128,10 +145,10 @@ fn add_service(raw: &mut v1::ClusterStatus, role: &str, on: &[usize], lost: &[us
     });
 }
 
-/// The text of `vpctl status`. It must fit on the screen.
+/// Renders `vpctl status`, and checks that it fits on the screen.
 #[track_caller]
-fn shown(raw: v1::ClusterStatus) -> String {
-    let text = status::screen(&Status::from(raw), &Screen::plain());
+fn render_checked(raw: v1::ClusterStatus) -> String {
+    let text = status::render(&Status::from(raw), &Screen::plain());
     println!("{text}");
     assert!(text.lines().count() < 40, "{text}");
     assert!(text.lines().all(|line| line.chars().count() <= 100), "{text}");
@@ -140,7 +157,7 @@ fn shown(raw: v1::ClusterStatus) -> String {
 
 #[test]
 fn a_healthy_cluster_has_one_entry_for_kubernetes_and_one_for_its_workers() {
-    let golden = "\
+    let expected = "\
 demo  HEALTHY  revision 412, term 3, leader coordinator 1
 
 COORDINATORS  3 of 3 reachable
@@ -149,29 +166,30 @@ NODES  63 of 63 ready
   ZONE        INSTANCE             STATE  CPU    MEMORY  RUNS
   us-east-1a  i-0000b1f8d23c5e790  ready  13 %   38 %    kafka-1 spark-master-1 spark-worker-1
                                                          zookeeper-1 kubernetes
-  us-east-1b  i-0001b1f8d23c5e790  ready  13 %   38 %    kafka-2 spark-master-2 spark-worker-2
-                                                         driver-1 zookeeper-2 redis-1 web kubernetes
+  us-east-1b  i-0001b1f8d23c5e790  ready  13 %   38 %    driver-1 kafka-2 spark-master-2
+                                                         spark-worker-2 zookeeper-2 redis-1 web
+                                                         kubernetes
   us-east-1c  i-0002b1f8d23c5e790  ready  13 %   38 %    kafka-3 spark-worker-3 zookeeper-3 redis-2
                                                          web kubernetes
   3 zones     60 nodes             ready  100 %  38 %    spark-worker kubernetes
 
 SERVICES  8 of 8 serving
   SERVICE       STATE    HEALTHY     TOLERATES
+  driver        serving  1 of 1      moves
   kafka         serving  3 of 3      1 failure
   redis         serving  2 of 2      1 failure
   spark-master  serving  2 of 2      1 failure
   spark-worker  serving  63 of 63    62 failures
-  driver        serving  1 of 1      moves
   web           serving  2 of 2      1 failure
   zookeeper     serving  3 of 3      1 failure
   kubernetes    serving  264 of 264  1 failure
 ";
-    assert_eq!(shown(region(60, &[])), golden);
+    assert_eq!(render_checked(region(60, &[])), expected);
 }
 
 #[test]
 fn a_lost_instance_is_shown_with_what_ran_on_it() {
-    let golden = "\
+    let expected = "\
 demo  NO TOLERANCE LEFT: etcd, kafka, zookeeper  revision 412, term 3, leader coordinator 1
   node i-0001b1f8d23c5e790 is lost and being terminated
   2 of 3 etcd healthy; one more failure stops it
@@ -192,18 +210,18 @@ NODES  2 of 3 ready
 
 SERVICES  7 of 8 serving
   SERVICE       STATE        HEALTHY   TOLERATES   DETAILS
+  driver        not serving  0 of 1    -           driver-1: waiting for a node
   kafka         serving      2 of 3    no failure  kafka-2: on a lost node
   redis         serving      1 of 2    no failure  redis-1: not ready
   spark-master  serving      1 of 2    no failure  spark-master-2: waiting for a node
   spark-worker  serving      2 of 3    1 failure   spark-worker-2: waiting for a node
-  driver        not serving  0 of 1    -           driver-1: waiting for a node
   web           serving      1 of 2    no failure  web: not ready
   zookeeper     serving      2 of 3    no failure  zookeeper-2: on a lost node
   kubernetes    serving      14 of 24  no failure  etcd-2: on a lost node; 8 waiting for a node:
                                                    containerd-2 flannel-2 kube-addons-1 and 5 more;
                                                    coredns: not ready
 ";
-    assert_eq!(shown(region(0, &[1])), golden);
+    assert_eq!(render_checked(region(0, &[1])), expected);
 }
 
 #[test]
@@ -214,8 +232,8 @@ fn problems_are_shown_before_what_is_healthy_if_not_everything_fits() {
     let log = "java.lang.OutOfMemoryError: Java heap space | ".repeat(20);
     let alarm = |index| format!("spark-worker-{index}: it hangs; its last log lines: {log}");
     raw.alarms.extend((1..30).map(alarm));
-    let text = shown(raw);
-    for wanted in [
+    let text = render_checked(raw);
+    for expected in [
         "2 of 3 etcd healthy; one more failure stops it",
         "coordinator 2 is unreachable",
         &instance(1),
@@ -228,7 +246,7 @@ fn problems_are_shown_before_what_is_healthy_if_not_everything_fits() {
         "ALARMS  29\n  spark-worker-1: it hangs",
         "more; -o wide shows all",
     ] {
-        assert!(text.contains(wanted), "{wanted}\n{text}");
+        assert!(text.contains(expected), "{expected}\n{text}");
     }
 }
 
@@ -240,8 +258,8 @@ fn group(name: &str, instance_type: &str, min: u32, max: u32, ready: u32) -> v1:
 
 /// The first three nodes are `core`. The last node leaves.
 fn with_groups(mut raw: v1::ClusterStatus) -> v1::ClusterStatus {
-    for (at, node) in raw.nodes.iter_mut().enumerate() {
-        node.group = if at < 3 { "core" } else { "workers" }.to_owned();
+    for (position, node) in raw.nodes.iter_mut().enumerate() {
+        node.group = if position < 3 { "core" } else { "workers" }.to_owned();
     }
     let last = raw.nodes.last_mut().unwrap();
     last.leaving = "scale_in".to_owned();
@@ -255,8 +273,9 @@ fn with_groups(mut raw: v1::ClusterStatus) -> v1::ClusterStatus {
 }
 
 fn resize(phase: v1::ResizePhase, halt: &str) -> v1::ResizeStatus {
-    let launch =
-        |kind: &str| Some(v1::Launch { instance_type: kind.into(), image: "ami-1".into() });
+    let launch = |instance_type: &str| {
+        Some(v1::Launch { instance_type: instance_type.into(), image: "ami-1".into() })
+    };
     let from = launch("t3.large");
     let to = launch("m7a.large");
     v1::ResizeStatus { from, to, phase: phase.into(), halt: halt.to_owned(), replaced: 1, of: 3 }
@@ -272,7 +291,7 @@ GROUPS
   workers  4 ready, 2 booting, 1 leaving  (1..8, c7a.4xlarge)
 
 ";
-    let text = shown(raw.clone());
+    let text = render_checked(raw.clone());
     assert!(text.contains(calm), "{text}");
     let row = text.lines().find(|line| line.contains(&instance(7))).unwrap();
     assert!(row.contains("leaving") && row.contains("(scale-in)"), "{text}");
@@ -286,9 +305,9 @@ GROUPS
   workers  4 ready, 2 booting, 1 leaving  (1..8, c7a.4xlarge)
            the waiting work is unknown: the driver's last report is 42.0 s old
 ";
-    assert!(shown(raw.clone()).contains(busy));
+    assert!(render_checked(raw.clone()).contains(busy));
     raw.set_health(v1::Health::Unspecified);
-    assert!(!shown(raw).contains("waiting work"), "a follower receives no signal");
+    assert!(!render_checked(raw).contains("waiting work"), "a follower receives no signal");
 }
 
 #[test]
@@ -299,13 +318,13 @@ fn all_groups_are_shown_if_not_everything_fits() {
     raw.groups[0].resize = Some(resize(v1::ResizePhase::Halted, &"it did not join; ".repeat(30)));
     raw.groups[1].demand = None;
     raw.alarms.extend((1..30).map(|index| format!("spark-worker-{index}: it hangs")));
-    let text = shown(raw);
-    for wanted in [
+    let text = render_checked(raw);
+    for expected in [
         "resize to m7a.large has halted, 1 of 3 replaced: it did not join",
         "the driver has not reported yet",
         "coordinators  3 ready",
     ] {
-        assert!(text.contains(wanted), "{wanted}\n{text}");
+        assert!(text.contains(expected), "{expected}\n{text}");
     }
 }
 
@@ -313,9 +332,9 @@ fn all_groups_are_shown_if_not_everything_fits() {
 fn overloaded_region() -> v1::ClusterStatus {
     let mut raw = region(2, &[]);
     raw.set_health(v1::Health::QuorumLost);
-    for (at, node) in raw.nodes.iter_mut().enumerate() {
+    for (position, node) in raw.nodes.iter_mut().enumerate() {
         node.measures.as_mut().unwrap().cpu_used_permille = 1_000;
-        node.unhealthy = at >= 3;
+        node.unhealthy = position >= 3;
     }
     raw.groups = vec![
         group("core", "t3.large", 3, 3, 3),
@@ -350,7 +369,7 @@ fn overloaded_region() -> v1::ClusterStatus {
 
 #[test]
 fn under_overload_the_lost_quorum_is_named_and_no_alarm_is_hidden() {
-    let golden = "\
+    let expected = "\
 demo  QUORUM LOST: zookeeper  revision 412, term 3, leader coordinator 1
   node i-0000b1f8d23c5e790 and 4 more are at full CPU load
   1 of 3 zookeeper healthy
@@ -377,21 +396,21 @@ NODES  3 of 5 ready
   ZONE        INSTANCE             STATE      CPU    MEMORY  RUNS
   us-east-1a  i-0000b1f8d23c5e790  ready      100 %  38 %    kafka-1 spark-master-1 spark-worker-1 …
   us-east-1a  i-0003b1f8d23c5e790  unhealthy  100 %  38 %    spark-worker-4 kubernetes
-  us-east-1b  i-0001b1f8d23c5e790  ready      100 %  38 %    kafka-2 spark-master-2 spark-worker-2 …
+  us-east-1b  i-0001b1f8d23c5e790  ready      100 %  38 %    driver-1 kafka-2 spark-master-2 …
   us-east-1b  i-0004b1f8d23c5e790  unhealthy  100 %  38 %    spark-worker-5 kubernetes
   us-east-1c  i-0002b1f8d23c5e790  ready      100 %  38 %    kafka-3 spark-worker-3 zookeeper-3 …
 
 SERVICES  5 of 8 serving
   SERVICE       STATE        HEALTHY   TOLERATES   DETAILS
+  driver        not serving  0 of 1    -           driver-1: unhealthy (no answer within 2000 ms)
   kafka         serving      2 of 3    no failure  kafka-3: unhealthy (no answer within 2000 ms)
   redis         serving      2 of 2    1 failure
   spark-master  not serving  0 of 2    -           2 unhealthy (no answer within 2000 ms): …
   spark-worker  serving      3 of 5    no failure  2 unhealthy (no answer within 2000 ms): …
-  driver        not serving  0 of 1    -           driver-1: unhealthy (no answer within 2000 ms)
   zookeeper     not serving  1 of 3    -           2 unhealthy (no answer within 2000 ms): …
   and 2 more; -o wide shows all
 ";
-    assert_eq!(shown(overloaded_region()), golden);
+    assert_eq!(render_checked(overloaded_region()), expected);
 }
 
 #[test]
@@ -399,13 +418,13 @@ fn the_message_of_a_probe_is_cut() {
     let mut raw = region(0, &[]);
     raw.slots[0].set_phase(v1::Phase::Unhealthy);
     raw.slots[0].message = "mismatch ".repeat(30);
-    let text = shown(raw);
+    let text = render_checked(raw);
     assert_eq!(text.matches("mismatch").count(), 4, "{text}");
 }
 
 #[test]
 fn without_a_leader_only_the_coordinators_are_blamed() {
-    let text = shown(v1::ClusterStatus { leader_id: 0, ..overloaded_region() });
+    let text = render_checked(v1::ClusterStatus { leader_id: 0, ..overloaded_region() });
     assert!(text.starts_with("demo  QUORUM LOST: coordinators  "), "{text}");
     assert!(!text.contains("not serving") && !text.contains("2 unhealthy"), "{text}");
 }
@@ -414,13 +433,14 @@ fn without_a_leader_only_the_coordinators_are_blamed() {
 fn the_list_of_nodes_shows_groups_and_who_leaves() {
     let status = Status::from(with_groups(region(2, &[])));
     let mut screen = Screen::plain();
-    let text = status::nodes(&status.nodes, &screen);
+    let text = status::render_nodes(&status.nodes, &screen);
     assert!(text.lines().all(|line| line.chars().count() <= 100), "{text}");
     let (core, workers) = text.split_once("\nworkers\n").unwrap();
     assert!(core.contains("\ncore\n") && core.contains(&instance(2)), "{text}");
     assert!(workers.contains(&instance(3)) && workers.contains("(scale-in)"), "{text}");
+
     screen.format = Format::Wide;
-    let wide = status::nodes(&status.nodes, &screen);
+    let wide = status::render_nodes(&status.nodes, &screen);
     let last = wide.lines().last().unwrap();
     assert!(last.starts_with("  workers") && last.contains("leaving (scale-in)"), "{wide}");
 }
@@ -431,8 +451,9 @@ fn a_part_of_kubernetes_is_named_when_it_is_not_healthy() {
     let slot = &mut raw.slots[7];
     slot.set_phase(v1::Phase::Backoff);
     slot.message = "exited with 1".to_owned();
-    raw.moves.push(format!("kafka-3 is leaving {}", instance(2)));
-    let text = shown(raw);
+    let kafka_3 = Some(v1::SlotRef { role: "kafka".to_owned(), index: 3 });
+    raw.slots.iter_mut().find(|slot| slot.slot == kafka_3).unwrap().releasing = true;
+    let text = render_checked(raw);
     assert!(text.contains("containerd-8: backoff (exited with 1)"), "{text}");
     assert!(text.contains("kafka-3: moving"), "{text}");
 }
@@ -442,12 +463,12 @@ fn the_wide_format_has_every_node_slot_and_pod() {
     let status = Status::from(region(60, &[1]));
     let mut wide = Screen::plain();
     wide.format = Format::Wide;
-    let text = status::screen(&status, &wide);
+    let text = status::render(&status, &wide);
     let nodes = status.nodes.iter().map(|node| &node.instance);
     let slots = status.slots.iter().map(|slot| &slot.slot);
     let pods = status.pods.iter().map(|pod| &pod.name);
-    for wanted in nodes.chain(slots).chain(pods).chain(&status.reasons).chain(&status.moves) {
-        assert!(text.contains(wanted), "{wanted}");
+    for expected in nodes.chain(slots).chain(pods).chain(&status.reasons).chain(&status.moves) {
+        assert!(text.contains(expected), "{expected}");
     }
     assert!(text.lines().all(|line| line == line.trim_end()), "{text}");
     assert!(!text.contains('\u{1b}'));
@@ -456,7 +477,7 @@ fn the_wide_format_has_every_node_slot_and_pod() {
 #[test]
 fn the_list_of_nodes_has_all_of_them_in_100_columns() {
     let status = Status::from(region(60, &[1]));
-    let text = status::nodes(&status.nodes, &Screen::plain());
+    let text = status::render_nodes(&status.nodes, &Screen::plain());
     println!("{text}");
     assert!(text.lines().all(|line| line.chars().count() <= 100), "{text}");
     assert!(status.nodes.iter().all(|node| text.contains(&node.address)), "{text}");

@@ -1,35 +1,38 @@
-//! The cluster's whole status as text, and the tables of nodes, services and slots for `nodes` and
-//! `roles`. `overview.rs` has the short forms.
+//! Renders the full status, and the tables for `nodes` and `roles`. `overview.rs` has the short
+//! forms.
 
 use super::model::{Coordinator, Node, Pod, Service, Slot, Status};
 use super::table::{Cell, Table};
-use super::units::{size, span};
-use super::{groups, lines, overview};
+use super::units::{format_duration, format_size};
+use super::{groups, overview, render_lines};
 use crate::arguments::Format;
 use crate::terminal::{Screen, Style};
 
-/// Health, coordinators, nodes, services and alarms on one screen. The wide format lists all.
-pub fn screen(status: &Status, screen: &Screen) -> String {
+/// Renders the status on one screen or, in the wide format, completely.
+pub fn render(status: &Status, screen: &Screen) -> String {
     if screen.format != Format::Wide {
-        return overview::screen(status, screen);
+        return overview::render(status, screen);
     }
+
     let titles = Titles { screen };
-    let list = |items: &[String], style| lines("  ", items.iter().map(|i| screen.paint(style, i)));
-    let groups = groups::texts(&status.groups, status.has_reports, screen);
+    let list = |items: &[String], style| {
+        render_lines("  ", items.iter().map(|item| screen.paint(style, item)))
+    };
+    let groups = groups::render(&status.groups, status.has_reports, screen);
     [
-        headline(status, screen),
-        lines("  ", &status.reasons),
-        screen.section("ALARMS", &list(&status.alarms, Style::Bad)),
-        titles.coordinators(&status.coordinators),
-        coordinators(&status.coordinators, screen),
-        screen.section("GROUPS", &groups.concat()),
-        titles.nodes(&status.nodes),
-        nodes(&status.nodes, screen),
-        titles.services(&status.services),
-        services(&status.services, screen),
-        screen.section("SLOTS", &slots(&status.slots, screen, true)),
-        screen.section("PODS", &pods(&status.pods, screen)),
-        screen.section("MOVES", &list(&status.moves, Style::Warn)),
+        render_headline(status, screen),
+        render_lines("  ", &status.reasons),
+        screen.render_section("ALARMS", &list(&status.alarms, Style::Bad)),
+        titles.render_coordinators(&status.coordinators),
+        render_coordinators(&status.coordinators, screen),
+        screen.render_section("GROUPS", &groups.concat()),
+        titles.render_nodes(&status.nodes),
+        render_nodes(&status.nodes, screen),
+        titles.render_services(&status.services),
+        render_services(&status.services, screen),
+        screen.render_section("SLOTS", &render_slots(&status.slots, screen, true)),
+        screen.render_section("PODS", &render_pods(&status.pods, screen)),
+        screen.render_section("MOVES", &list(&status.moves, Style::Warn)),
     ]
     .concat()
 }
@@ -40,37 +43,42 @@ pub(super) struct Titles<'a> {
 }
 
 impl Titles<'_> {
-    pub fn title(&self, title: &str, count: &str) -> String {
+    pub fn render(&self, title: &str, count: &str) -> String {
         format!("\n{}  {count}\n", self.screen.paint(Style::Bold, title))
     }
 
-    pub fn coordinators(&self, all: &[Coordinator]) -> String {
-        let reachable = all.iter().filter(|one| one.reachable).count();
-        self.title("COORDINATORS", &format!("{reachable} of {} reachable", all.len()))
+    pub fn render_coordinators(&self, coordinators: &[Coordinator]) -> String {
+        let reachable = coordinators.iter().filter(|coordinator| coordinator.reachable).count();
+        self.render("COORDINATORS", &format!("{reachable} of {} reachable", coordinators.len()))
     }
 
-    pub fn nodes(&self, all: &[Node]) -> String {
-        let ready = all.iter().filter(|node| node.lifecycle == "ready" && !node.unhealthy).count();
-        self.title("NODES", &format!("{ready} of {} ready", all.len()))
+    pub fn render_nodes(&self, nodes: &[Node]) -> String {
+        let ready =
+            nodes.iter().filter(|node| node.lifecycle == "ready" && !node.unhealthy).count();
+        self.render("NODES", &format!("{ready} of {} ready", nodes.len()))
     }
 
-    pub fn services(&self, all: &[Service]) -> String {
-        let serving: Option<usize> = all.iter().map(|one| one.serving.map(usize::from)).sum();
-        self.title("SERVICES", &format!("{} of {} serving", or_unknown(serving), all.len()))
+    pub fn render_services(&self, services: &[Service]) -> String {
+        let serving: Option<usize> =
+            services.iter().map(|service| service.serving.map(usize::from)).sum();
+        self.render("SERVICES", &format!("{} of {} serving", format_count(serving), services.len()))
     }
 }
 
 /// Describes the health in a few words that name the affected quorums: `QUORUM LOST: zookeeper`.
-fn describe_health(status: &Status) -> (Style, String) {
-    let (style, word) = match status.health.as_str() {
-        "healthy" => (Style::Good, "HEALTHY"),
-        "degraded" => (Style::Warn, "DEGRADED"),
-        "no_tolerance" => (Style::Bad, "NO TOLERANCE LEFT"),
-        "quorum_lost" => (Style::Bad, "QUORUM LOST"),
-        _ => (Style::Warn, "HEALTH UNKNOWN"),
+fn describe_health(status: &Status) -> Cell {
+    let mut health = match status.health.as_str() {
+        "healthy" => Cell::new(Style::Good, "HEALTHY"),
+        "degraded" => Cell::new(Style::Warn, "DEGRADED"),
+        "no_tolerance" => Cell::new(Style::Bad, "NO TOLERANCE LEFT"),
+        "quorum_lost" => Cell::new(Style::Bad, "QUORUM LOST"),
+        _ => Cell::new(Style::Warn, "HEALTH UNKNOWN"),
     };
-    let quorums = find_affected_quorums(status).join(", ");
-    (style, if quorums.is_empty() { word.to_owned() } else { format!("{word}: {quorums}") })
+    let quorums = find_affected_quorums(status);
+    if !quorums.is_empty() {
+        health.text += &format!(": {}", quorums.join(", "));
+    }
+    health
 }
 
 /// Finds the quorums that the health refers to: the lost ones, or those without tolerance.
@@ -82,7 +90,7 @@ fn find_affected_quorums(status: &Status) -> Vec<&str> {
     };
     let mut names = Vec::new();
 
-    let reachable = status.coordinators.iter().filter(|one| one.reachable).count();
+    let reachable = status.coordinators.iter().filter(|coordinator| coordinator.reachable).count();
     let majority = status.coordinators.len() / 2 + 1;
     let has_quorum = status.leader.is_some() && reachable >= majority;
     let is_at_limit = reachable == majority && status.coordinators.len() > 1;
@@ -99,57 +107,58 @@ fn find_affected_quorums(status: &Status) -> Vec<&str> {
     names
 }
 
-pub(super) fn headline(status: &Status, screen: &Screen) -> String {
-    let (style, health) = describe_health(status);
+pub(super) fn render_headline(status: &Status, screen: &Screen) -> String {
+    let health = describe_health(status);
     let leader = status
         .leader
         .map_or_else(|| "no leader".to_owned(), |id| format!("leader coordinator {id}"));
     let copy = match (status.answered_by, status.age_ms) {
         (None, _) | (_, 0) => String::new(),
         (Some(id), u64::MAX) => format!(", copy of coordinator {id}, age unknown"),
-        (Some(id), age_ms) => format!(", copy of coordinator {id}, {} old", span(age_ms)),
+        (Some(id), age_ms) => {
+            format!(", copy of coordinator {id}, {} old", format_duration(age_ms))
+        }
     };
     let facts = format!("revision {}, term {}, {leader}{copy}", status.revision, status.term);
+
     let cluster = screen.paint(Style::Bold, &status.cluster);
-    let fits = status.cluster.len() + health.len() + facts.len() + 4 <= super::page::COLUMNS;
+    let fits = status.cluster.len() + health.text.len() + facts.len() + 4 <= super::layout::COLUMNS;
     let gap = if fits { "  " } else { "\n  " };
     format!(
         "{cluster}  {}{gap}{}\n",
-        screen.paint(style, &health),
+        screen.paint(health.style, &health.text),
         screen.paint(Style::Dim, &facts)
     )
 }
 
-/// Coordinators with their Raft role.
-pub fn coordinators(coordinators: &[Coordinator], screen: &Screen) -> String {
+/// Renders the coordinators with their Raft roles.
+pub fn render_coordinators(coordinators: &[Coordinator], screen: &Screen) -> String {
     Table::indented(coordinators)
-        .column("ID", |one| one.id)
-        .column("STATE", |one| {
-            let (style, word) = coordinator_state(one);
-            Cell::new(style, word)
-        })
-        .column("ADDRESS", |one| &one.address)
-        .column("ZONE", |one| &one.zone)
-        .optional("INSTANCE", |one| one.instance.as_ref())
-        .optional("MEMBER", |one| one.member)
-        .optional("APPLIED", |one| one.applied)
+        .column("ID", |coordinator| coordinator.id)
+        .column("STATE", describe_coordinator)
+        .column("ADDRESS", |coordinator| &coordinator.address)
+        .column("ZONE", |coordinator| &coordinator.zone)
+        .optional("INSTANCE", |coordinator| coordinator.instance.as_ref())
+        .optional("MEMBER", |coordinator| coordinator.member)
+        .optional("APPLIED", |coordinator| coordinator.applied)
         .render(screen)
 }
 
-pub(super) fn coordinator_state(one: &Coordinator) -> (Style, &'static str) {
-    match (one.leader, one.reachable, one.state.as_deref()) {
-        (true, true, _) => (Style::Good, "leads"),
-        (false, true, _) => (Style::Plain, "follows"),
-        (_, false, Some("learner" | "joining")) => (Style::Warn, "joining"),
-        (_, false, _) => (Style::Bad, "unreachable"),
+pub(super) fn describe_coordinator(coordinator: &Coordinator) -> Cell {
+    match (coordinator.leader, coordinator.reachable, coordinator.state.as_deref()) {
+        (true, true, _) => Cell::new(Style::Good, "leads"),
+        (false, true, _) => Cell::new(Style::Plain, "follows"),
+        (_, false, Some("learner" | "joining")) => Cell::new(Style::Warn, "joining"),
+        (_, false, _) => Cell::new(Style::Bad, "unreachable"),
     }
 }
 
-/// Nodes, by group and zone.
-pub fn nodes(nodes: &[Node], screen: &Screen) -> String {
+/// Renders the nodes by group and zone.
+pub fn render_nodes(nodes: &[Node], screen: &Screen) -> String {
     if screen.format != Format::Wide {
-        return overview::all_nodes(nodes, screen);
+        return overview::render_all_nodes(nodes, screen);
     }
+
     let mut zone_above = None;
     let table = Table::indented(nodes)
         .column("GROUP", |node| &node.group)
@@ -160,61 +169,68 @@ pub fn nodes(nodes: &[Node], screen: &Screen) -> String {
         })
         .column("INSTANCE", |node| &node.instance)
         .column("ADDRESS", |node| &node.address)
-        .column("STATE", lifecycle)
-        .optional("CPU", |node| node.cpu_used_permille.map(|p| format!("{} %", p.div_ceil(10))))
-        .optional("MEMORY", memory)
+        .column("STATE", render_node_state)
+        .optional("CPU", |node| {
+            node.cpu_used_permille.map(|permille| format!("{} %", permille.div_ceil(10)))
+        })
+        .optional("MEMORY", format_memory)
         .column("TYPE", |node| &node.instance_type)
-        .optional("DISK FREE", |node| node.disk_free_bytes.map(size))
-        .column("HEARD", |node| node.silent_ms.map_or("never".into(), |ms| span(ms) + " ago"))
+        .optional("DISK FREE", |node| node.disk_free_bytes.map(format_size))
+        .column("HEARD", |node| {
+            node.silent_ms.map_or("never".into(), |ms| format_duration(ms) + " ago")
+        })
         .column("SESSION", |node| node.session)
         .column("AGENT", |node| &node.agent_version)
-        .optional("AGENT RSS", |node| node.agent_rss_bytes.map(size));
+        .optional("AGENT RSS", |node| node.agent_rss_bytes.map(format_size));
     let heading =
         if nodes.iter().all(|node| node.pods.is_empty()) { "SLOTS" } else { "SLOTS AND PODS" };
     table.column(heading, |node| [&node.slots[..], &node.pods].concat().join(" ")).render(screen)
 }
 
-fn memory(node: &Node) -> Option<String> {
+fn format_memory(node: &Node) -> Option<String> {
     let total = node.memory_total_bytes.filter(|total| *total > 0)?;
-    Some(format!("{} of {}", size(node.memory_used_bytes?), size(total)))
+    Some(format!("{} of {}", format_size(node.memory_used_bytes?), format_size(total)))
 }
 
-/// The time since the last heartbeat, if it is unusually long.
-pub(super) fn silent_ms(node: &Node) -> Option<u64> {
+/// Returns the time since the last heartbeat, if it is unusually long.
+pub(super) fn find_unusual_silence_ms(node: &Node) -> Option<u64> {
     node.silent_ms.filter(|ms| *ms >= 2_000)
 }
 
-/// `scale-in` of `scale_in`.
-pub(super) fn why_it_leaves(node: &Node) -> Option<String> {
+/// Turns a code such as `scale_in` into `scale-in`.
+pub(super) fn format_leave_reason(node: &Node) -> Option<String> {
     node.leaving.as_ref().map(|code| code.replace('_', "-"))
 }
 
-fn lifecycle(node: &Node) -> Cell {
+fn render_node_state(node: &Node) -> Cell {
     let state = if node.unhealthy { "unhealthy" } else { node.lifecycle.as_str() };
     let style = match state {
         "ready" => Style::Good,
         "lost" | "fenced" => Style::Bad,
         _ => Style::Warn,
     };
-    let silent = silent_ms(node).map(|ms| format!(", silent {}", span(ms)));
+
+    let silent =
+        find_unusual_silence_ms(node).map(|ms| format!(", silent {}", format_duration(ms)));
     let cordoned = if node.cordoned && node.lifecycle != "draining" { ", cordoned" } else { "" };
-    let leaving = why_it_leaves(node).map(|why| format!(", leaving ({why})")).unwrap_or_default();
+    let leaving =
+        format_leave_reason(node).map(|reason| format!(", leaving ({reason})")).unwrap_or_default();
     Cell::new(
         if silent.is_some() && style == Style::Good { Style::Warn } else { style },
         format!("{state}{leaving}{cordoned}{}", silent.unwrap_or_default()),
     )
 }
 
-fn or_unknown(count: Option<impl ToString>) -> String {
+fn format_count(count: Option<impl ToString>) -> String {
     count.map_or_else(|| "?".to_owned(), |count| count.to_string())
 }
 
-/// Services with the number of further failures that each tolerates.
-pub fn services(services: &[Service], screen: &Screen) -> String {
-    service_table(services).column("FENCING", |service| &service.fencing).render(screen)
+/// Renders the services with the number of further failures that each tolerates.
+pub fn render_services(services: &[Service], screen: &Screen) -> String {
+    build_service_table(services).column("FENCING", |service| &service.fencing).render(screen)
 }
 
-pub(super) fn service_table(services: &[Service]) -> Table<'_, Service> {
+pub(super) fn build_service_table(services: &[Service]) -> Table<'_, Service> {
     Table::indented(services)
         .column("SERVICE", |service| &service.role)
         .column("STATE", |service| match service.serving {
@@ -225,7 +241,7 @@ pub(super) fn service_table(services: &[Service]) -> Table<'_, Service> {
         .column("HEALTHY", |service| {
             let too_few = service.healthy.is_some_and(|healthy| healthy < service.wanted);
             let style = if too_few { Style::Warn } else { Style::Plain };
-            Cell::new(style, format!("{} of {}", or_unknown(service.healthy), service.wanted))
+            Cell::new(style, format!("{} of {}", format_count(service.healthy), service.wanted))
         })
         .column("TOLERATES", |service| match (service.serving, service.tolerates) {
             (None, _) | (_, None) => Cell::from("?"),
@@ -234,15 +250,15 @@ pub(super) fn service_table(services: &[Service]) -> Table<'_, Service> {
             // The only slot of a service cannot tolerate a failure. It moves to another node.
             (_, Some(0)) => Cell::from("moves"),
             (_, Some(1)) => Cell::from("1 failure"),
-            (_, Some(n)) => Cell::from(format!("{n} failures")),
+            (_, Some(count)) => Cell::from(format!("{count} failures")),
         })
 }
 
-/// Slots with holder, generation and phase; `wide` adds member id, volume and pid.
-pub fn slots(slots: &[Slot], screen: &Screen, wide: bool) -> String {
+/// Renders slots with holder, generation and phase; `wide` adds member id, volume and pid.
+pub fn render_slots(slots: &[Slot], screen: &Screen, wide: bool) -> String {
     let mut table = Table::indented(slots)
         .column("SLOT", |slot| &slot.slot)
-        .column("STATE", phase)
+        .column("STATE", render_phase)
         .column("INSTANCE", |slot| slot.instance.as_deref().unwrap_or("nowhere"))
         .optional("ZONE", |slot| slot.zone.as_ref())
         .column("GENERATION", |slot| slot.generation);
@@ -257,25 +273,32 @@ pub fn slots(slots: &[Slot], screen: &Screen, wide: bool) -> String {
             (slot.restarts > 0).then(|| Cell::new(Style::Warn, slot.restarts))
         })
         .column("FACTS", |slot| {
-            slot.facts.iter().map(|(k, v)| format!("{k}={v}")).collect::<Vec<_>>().join(" ")
+            slot.facts
+                .iter()
+                .map(|(name, value)| format!("{name}={value}"))
+                .collect::<Vec<_>>()
+                .join(" ")
         })
         .column("MESSAGE", |slot| &slot.message)
         .render(screen)
 }
 
-pub fn pods(pods: &[Pod], screen: &Screen) -> String {
+pub fn render_pods(pods: &[Pod], screen: &Screen) -> String {
     Table::indented(pods)
         .column("POD", |pod| &pod.name)
-        .column("STATE", |pod| match pod.healthy {
-            true => Cell::new(Style::Good, "healthy"),
-            false => Cell::new(Style::Warn, "not ready"),
+        .column("STATE", |pod| {
+            if pod.healthy {
+                Cell::new(Style::Good, "healthy")
+            } else {
+                Cell::new(Style::Warn, "not ready")
+            }
         })
         .column("INSTANCE", |pod| pod.instance.as_deref().unwrap_or("nowhere"))
         .column("MESSAGE", |pod| &pod.message)
         .render(screen)
 }
 
-fn phase(slot: &Slot) -> Cell {
+fn render_phase(slot: &Slot) -> Cell {
     let style = match slot.phase.as_str() {
         "healthy" => Style::Good,
         "waiting" | "starting" | "stopping" => Style::Warn,
@@ -290,7 +313,7 @@ mod tests {
 
     use super::*;
 
-    /// Regression test: when a follower answered, a healthy service was shown as not serving,
+    /// Regression test: when a follower responded, a healthy service was shown as not serving,
     /// because followers receive no reports.
     #[test]
     fn values_that_a_follower_does_not_have_are_shown_as_unknown() {
@@ -302,7 +325,7 @@ mod tests {
         };
         let status =
             Status::from(v1::ClusterStatus { services: vec![kafka], ..Default::default() });
-        let text = services(&status.services, &Screen::plain());
+        let text = render_services(&status.services, &Screen::plain());
         assert!(text.contains("? of 3") && !text.contains("not serving"), "{text}");
         assert_eq!(
             serde_json::to_value(&status.services[0]).unwrap()["serving"],

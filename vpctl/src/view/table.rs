@@ -1,12 +1,13 @@
-//! Tables: columns padded to their widest cell.
+//! Renders tables whose columns are padded to their widest cell.
 
-use super::page::{self, COLUMNS};
+use super::layout::{self, COLUMNS};
 use crate::terminal::{Screen, Style};
 
+/// One line of text with its style.
 #[derive(Debug, Clone)]
 pub struct Cell {
-    text: String,
-    style: Style,
+    pub text: String,
+    pub style: Style,
 }
 
 impl Cell {
@@ -23,14 +24,21 @@ impl<T: ToString> From<T> for Cell {
 }
 
 /// A wrapped column has this width even if the others leave less room.
-const NARROWEST: usize = 16;
+const MIN_WRAPPED_WIDTH: usize = 16;
+/// The number of spaces between two columns.
+const GAP: usize = 2;
 
 /// A table with one row for each `T`. It is built column by column.
 pub struct Table<'a, T> {
     rows: &'a [T],
     indent: usize,
-    /// The width and the cells of each column. The first cell is the heading.
-    columns: Vec<(usize, Vec<Cell>)>,
+    columns: Vec<Column>,
+}
+
+struct Column {
+    width: usize,
+    /// The first cell is the heading.
+    cells: Vec<Cell>,
 }
 
 impl<'a, T> Table<'a, T> {
@@ -48,46 +56,50 @@ impl<'a, T> Table<'a, T> {
         if cells.iter().any(|cell| !cell.text.is_empty()) {
             cells.insert(0, Cell::new(Style::Dim, heading));
             let width = cells.iter().map(|cell| cell.text.chars().count()).max();
-            self.columns.push((width.unwrap_or(0), cells));
+            self.columns.push(Column { width: width.unwrap_or(0), cells });
         }
         self
     }
 
-    /// Like [`Self::column`]; `None` is an empty cell.
+    /// Adds a column in which `None` is an empty cell.
     pub fn optional<C: Into<Cell>>(self, heading: &str, cell: impl Fn(&'a T) -> Option<C>) -> Self {
         self.column(heading, |row| cell(row).map_or(Cell::from(""), Into::into))
     }
 
-    /// The text without trailing blanks; empty if there are no rows.
+    /// Renders the table without trailing spaces, or nothing if it has no rows.
     pub fn render(&self, screen: &Screen) -> String {
-        super::lines("", self.padded(&self.columns, screen).iter().map(|line| line.trim_end()))
+        super::render_lines(
+            "",
+            self.pad_rows(&self.columns, screen).iter().map(|line| line.trim_end()),
+        )
     }
 
-    /// The heading, and the text of each row. The last column continues on up to `most` lines, so
-    /// that the table fits on the screen.
-    pub fn wrapped(&self, screen: &Screen, most: usize) -> Vec<String> {
-        let Some(((_, last), others)) = self.columns.split_last() else { return Vec::new() };
-        let start = self.indent + others.iter().map(|(width, _)| width + 2).sum::<usize>();
-        let width = COLUMNS.saturating_sub(start).max(NARROWEST);
+    /// Renders the heading and each row separately. The last column wraps onto up to `max_lines`
+    /// lines, so that the table fits on the screen.
+    pub fn wrap(&self, screen: &Screen, max_lines: usize) -> Vec<String> {
+        let Some((last, others)) = self.columns.split_last() else { return Vec::new() };
+        let start = self.indent + others.iter().map(|column| column.width + GAP).sum::<usize>();
+        let width = COLUMNS.saturating_sub(start).max(MIN_WRAPPED_WIDTH);
         let next_line = format!("\n{}", " ".repeat(start));
-        let rows = self.padded(others, screen).into_iter().zip(last).map(|(row, cell)| {
-            let lines = page::wrapped(&cell.text, width, most);
+
+        let rows = self.pad_rows(others, screen).into_iter().zip(&last.cells).map(|(row, cell)| {
+            let lines = layout::wrap(&cell.text, width, max_lines);
             let lines: Vec<_> = lines.iter().map(|line| screen.paint(cell.style, line)).collect();
             format!("{}\n", (row + &lines.join(&next_line)).trim_end())
         });
         rows.collect()
     }
 
-    /// The heading and each row, with these columns.
-    fn padded(&self, columns: &[(usize, Vec<Cell>)], screen: &Screen) -> Vec<String> {
+    /// Renders the given columns of the heading and of each row.
+    fn pad_rows(&self, columns: &[Column], screen: &Screen) -> Vec<String> {
         if self.rows.is_empty() {
             return Vec::new();
         }
         let mut lines = vec![" ".repeat(self.indent); self.rows.len() + 1];
-        for (width, cells) in columns {
+        for Column { width, cells } in columns {
             for (line, cell) in lines.iter_mut().zip(cells) {
                 line.push_str(&screen.paint(cell.style, &cell.text));
-                line.push_str(&" ".repeat(width - cell.text.chars().count() + 2));
+                line.push_str(&" ".repeat(width - cell.text.chars().count() + GAP));
             }
         }
         lines

@@ -1,14 +1,14 @@
-//! Formatting of durations, sizes and names.
+//! Formats durations, sizes and names.
 
 use std::path::Path;
 use std::time::Duration;
 
-pub fn millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+pub fn to_millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// `850 ms`, `4.2 s`, `3 min 5 s`, `2 h 10 min`.
-pub fn span(ms: u64) -> String {
+/// Formats milliseconds as `850 ms`, `4.2 s`, `3 min 5 s` or `2 h 10 min`.
+pub fn format_duration(ms: u64) -> String {
     match ms {
         0..1_000 => format!("{ms} ms"),
         1_000..60_000 => format!("{}.{} s", ms / 1_000, ms % 1_000 / 100),
@@ -18,12 +18,13 @@ pub fn span(ms: u64) -> String {
     }
 }
 
-/// `812 B`, `4.0 KiB`, `1.5 GiB`.
-pub fn size(bytes: u64) -> String {
+/// Formats a size as `812 B`, `4.0 KiB` or `1.5 GiB`.
+pub fn format_size(bytes: u64) -> String {
     const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
     if bytes < 1_024 {
         return format!("{bytes} B");
     }
+
     let mut tenths = u128::from(bytes) * 10 / 1_024;
     let mut unit = 0;
     while tenths >= 10_240 && unit + 1 < UNITS.len() {
@@ -37,17 +38,18 @@ pub fn file_name(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
-/// Shortens a text to `most` characters by removing its middle, so that a file name keeps its
+/// Shortens a text to `max_chars` characters by removing its middle, so that a file name keeps its
 /// extension.
-pub fn shortened(text: &str, most: usize) -> String {
-    let letters: Vec<char> = text.chars().collect();
-    if letters.len() <= most {
+pub fn shorten(text: &str, max_chars: usize) -> String {
+    let chars: Vec<char> = text.chars().collect();
+    if chars.len() <= max_chars {
         return text.to_owned();
     }
-    let end = most / 3;
-    let first = &letters[..most - end - 1];
-    let last = &letters[letters.len() - end..];
-    first.iter().chain(&['…']).chain(last).collect()
+
+    let tail_chars = max_chars / 3;
+    let head = &chars[..max_chars - tail_chars - 1];
+    let tail = &chars[chars.len() - tail_chars..];
+    head.iter().chain(&['…']).chain(tail).collect()
 }
 
 #[cfg(test)]
@@ -56,16 +58,17 @@ mod tests {
 
     #[test]
     fn durations_and_sizes_are_formatted_at_their_limits() {
-        let spans = [
+        let durations = [
             (0, "0 ms"),
             (999, "999 ms"),
             (1_000, "1.0 s"),
             (59_999, "59.9 s"),
             (185_000, "3 min 5 s"),
         ];
-        for (ms, text) in spans {
-            assert_eq!(span(ms), text);
+        for (ms, text) in durations {
+            assert_eq!(format_duration(ms), text);
         }
+
         let sizes = [
             (0, "0 B"),
             (1_023, "1023 B"),
@@ -74,20 +77,20 @@ mod tests {
             (1 << 30, "1.0 GiB"),
         ];
         for (bytes, text) in sizes {
-            assert_eq!(size(bytes), text);
+            assert_eq!(format_size(bytes), text);
         }
-        assert_eq!(size(u64::MAX), "16777215.9 TiB");
+        assert_eq!(format_size(u64::MAX), "16777215.9 TiB");
     }
 
     #[test]
     fn a_long_name_loses_its_middle() {
-        for (name, kept) in [
+        for (name, expected) in [
             ("", ""),
             ("twelve-1.mp4", "twelve-1.mp4"),
             ("holidays-1.mp4", "holiday….mp4"),
             ("äöüäöüäöüäöüß", "äöüäöüä…äöüß"),
         ] {
-            assert_eq!(shortened(name, 12), kept, "{name}");
+            assert_eq!(shorten(name, 12), expected, "{name}");
         }
     }
 }

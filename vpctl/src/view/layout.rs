@@ -1,4 +1,4 @@
-//! Text that fits on one screen.
+//! Shortens text so that it fits on one screen.
 
 use crate::terminal::{Screen, Style};
 
@@ -11,7 +11,7 @@ pub const LINES: usize = 39;
 pub struct Section {
     pub head: String,
     pub entries: Vec<Entry>,
-    /// Number of entries that are not shown.
+    /// The number of entries that are not shown.
     pub omitted: usize,
     /// This many entries stay as long as another section can be shortened.
     pub kept: usize,
@@ -26,12 +26,12 @@ pub struct Entry {
 }
 
 impl Section {
-    fn entry_lines(&self) -> usize {
+    fn count_entry_lines(&self) -> usize {
         self.entries.iter().map(|entry| entry.text.lines().count()).sum()
     }
 
-    fn lines(&self) -> usize {
-        self.head.lines().count() + self.entry_lines() + usize::from(self.omitted > 0)
+    fn count_lines(&self) -> usize {
+        self.head.lines().count() + self.count_entry_lines() + usize::from(self.omitted > 0)
     }
 
     fn omit_one(&mut self) {
@@ -43,17 +43,20 @@ impl Section {
 
 /// Whether the sections have at most [`LINES`] lines.
 pub fn fits(sections: &[Section]) -> bool {
-    sections.iter().map(Section::lines).sum::<usize>() <= LINES
+    sections.iter().map(Section::count_lines).sum::<usize>() <= LINES
 }
 
-/// The sections in at most [`LINES`] lines. Entries of the longest section are omitted first.
-pub fn fitted(mut sections: Vec<Section>, screen: &Screen) -> String {
+/// Renders the sections in at most [`LINES`] lines, omitting entries of the longest section first.
+pub fn render_to_fit(mut sections: Vec<Section>, screen: &Screen) -> String {
     while !fits(&sections) {
         let shortenable = sections.iter_mut().filter(|section| section.entries.len() > 1);
-        let rank = |one: &&mut Section| (one.entries.len() > one.kept, one.entry_lines());
+        let rank = |section: &&mut Section| {
+            (section.entries.len() > section.kept, section.count_entry_lines())
+        };
         let Some(longest) = shortenable.max_by_key(rank) else { break };
         longest.omit_one();
     }
+
     let mut text = String::new();
     for Section { head, entries, omitted, .. } in sections {
         text += &head;
@@ -66,19 +69,20 @@ pub fn fitted(mut sections: Vec<Section>, screen: &Screen) -> String {
     text
 }
 
-/// Breaks a text at blanks into at most `most` lines. `…` marks where text is missing.
-pub fn wrapped(text: &str, width: usize, most: usize) -> Vec<String> {
+/// Breaks a text at blanks into at most `max_lines` lines. `…` marks where text is missing.
+pub fn wrap(text: &str, width: usize, max_lines: usize) -> Vec<String> {
     let length = |text: &str| text.chars().count();
     let mut lines: Vec<String> = Vec::new();
     for word in text.split_whitespace() {
         match lines.last_mut() {
             Some(line) if length(line) + 1 + length(word) <= width => *line += &format!(" {word}"),
-            _ => lines.push(super::units::shortened(word, width)),
+            _ => lines.push(super::units::shorten(word, width)),
         }
     }
-    let is_cut = lines.len() > most;
-    lines.truncate(most);
-    if let Some(last) = lines.last_mut().filter(|_| is_cut) {
+
+    let is_cut = lines.len() > max_lines;
+    lines.truncate(max_lines);
+    if is_cut && let Some(last) = lines.last_mut() {
         while length(last) + 2 > width {
             last.truncate(last.rfind(' ').unwrap_or(0));
         }
@@ -99,7 +103,7 @@ mod tests {
             ("kafka-1 web redis-1 etcd coredns", vec!["kafka-1 web", "redis-1 …"]),
             ("a-name-that-is-too-long", vec!["a-name-…long"]),
         ] {
-            assert_eq!(wrapped(text, 12, 2), lines, "{text}");
+            assert_eq!(wrap(text, 12, 2), lines, "{text}");
         }
     }
 }

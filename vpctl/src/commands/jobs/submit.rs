@@ -1,4 +1,4 @@
-//! `submit`: uploads videos. With `--wait`, it also waits for the results, and can download them.
+//! `submit` uploads videos. With `--wait`, it also waits for the results, and can download them.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,28 +10,30 @@ use serde::Serialize;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use vp_cloud::s3::{StoreError, percent_encoded};
+use vp_jobs::input::Upload;
 use vp_jobs::recipe::{self, RecipeError, is_recipe_name};
 use vp_jobs::records::{Output, Submitted};
 use vp_jobs::{JobId, keys};
 
-use super::edits::Checked;
-use super::results::{self, Job};
-use super::watch_job::until_over;
+use super::download::download;
+use super::edits::CheckedEdits;
+use super::records::{self, Job, JobState};
+use super::watch::wait_until_finished;
 use crate::arguments::{Format, SubmitArguments};
 use crate::context::Pipeline;
 use crate::failure::{EXIT_FAILED, EXIT_INTERRUPTED, Exit, Failure};
-use crate::terminal::{Screen, Style, bytes_bar, until_ctrl_c};
+use crate::terminal::{Screen, Style, add_bytes_bar, until_ctrl_c};
 use crate::view;
-use crate::view::units::{file_name, millis, size, span};
+use crate::view::units::{file_name, format_duration, format_size, to_millis};
 
-const UPLOADS: usize = 3;
+const CONCURRENT_UPLOADS: usize = 3;
 /// How long Ctrl-C waits for S3 to discard incomplete uploads.
-const ABORT_WITHIN: Duration = Duration::from_secs(10);
-const RECIPE_METADATA: &str = "vp-recipe";
-/// Object metadata with the original file name, percent-encoded. The key cannot contain it, because
-/// clients encode some characters in different ways.
+const ABORT_TIMEOUT: Duration = Duration::from_secs(10);
+/// This metadata has the original file name, percent-encoded. The key cannot hold that name,
+/// because S3 clients encode some characters in different ways.
 const NAME_METADATA: &str = "vp-name";
 
+/// The output of `vpctl submit` for one file.
 #[derive(Debug, Clone, Serialize)]
 struct Submission {
     file: String,
@@ -39,8 +41,8 @@ struct Submission {
     key: String,
     bytes: u64,
     upload_ms: u64,
-    /// With --wait: done, failed or cancelled; otherwise uploaded.
-    state: String,
+    /// The job's final state with `--wait`, and otherwise `uploaded`.
+    state: JobState,
     reason: Option<String>,
     total_ms: u64,
     outputs: Vec<Output>,
@@ -53,19 +55,19 @@ struct Batch<'a> {
     screen: &'a Screen,
     options: &'a SubmitArguments,
     owner: &'a str,
-    /// As JSON.
+    /// The edits as JSON, for the metadata of each upload.
     edits: Option<String>,
     bars: MultiProgress,
     upload_permits: Semaphore,
-    /// File → job, for uploaded files.
+    /// The job of each file that has been uploaded.
     jobs: RefCell<BTreeMap<String, JobId>>,
-    /// Keys of incomplete uploads.
+    /// The keys of incomplete uploads.
     uploading: RefCell<BTreeSet<String>>,
 }
 
 /// Submits all files; returns 0 if all succeeded. `first_user` owns them unless another owner is
 /// given.
-pub async fn submit(
+pub async fn run(
     pipeline: &Pipeline,
     screen: &Screen,
     options: SubmitArguments,
@@ -78,17 +80,9 @@ pub async fn submit(
             "owner {owner:?}: letters, digits, - and _ are allowed, and dots inside; 64 at most"
         )));
     }
-    for file in &options.files {
-        let found = tokio::fs::metadata(file).await.map_err(Failure::file(file))?;
-        if !found.is_file() {
-            return Err(Failure::file(file)(std::io::Error::other("not a file")));
-        }
-    }
-    // Checked before the work starts.
-    if let Some(dir) = options.output.as_ref().filter(|dir| dir.exists() && !dir.is_dir()) {
-        return Err(Failure::file(dir)(std::io::Error::other("not a directory")));
-    }
-    let edits = Checked::new(&options.edits, &options.files)?.store(pipeline, owner).await?;
+    check_paths(&options).await?;
+    let edits = CheckedEdits::new(&options.edits, &options.files)?.store(pipeline, owner).await?;
+
     let batch = Batch {
         pipeline,
         screen,
@@ -96,40 +90,68 @@ pub async fn submit(
         owner,
         edits,
         bars: MultiProgress::new(),
-        upload_permits: Semaphore::new(UPLOADS),
+        upload_permits: Semaphore::new(CONCURRENT_UPLOADS),
         jobs: RefCell::default(),
         uploading: RefCell::default(),
     };
-    let files = options.files.iter().zip(directories(&options));
-    let work = futures::future::join_all(files.map(|(file, directory)| batch.one(file, directory)));
+    let files = options.files.iter().zip(choose_directories(&options));
+    let work = futures::future::join_all(
+        files.map(|(file, directory)| batch.submit_file(file, directory)),
+    );
+
     let limit = options.timeout.map_or(Duration::MAX, Duration::from_secs);
-    let Some(ended) = until_ctrl_c(tokio::time::timeout(limit, work)).await else {
-        batch.interrupted("interrupted").await;
+    let Some(outcomes) = until_ctrl_c(tokio::time::timeout(limit, work)).await else {
+        batch.abandon("interrupted").await;
         return Ok(EXIT_INTERRUPTED);
     };
-    let Ok(ended) = ended else {
-        batch.interrupted(&format!("not finished after {} s", limit.as_secs())).await;
+    let Ok(outcomes) = outcomes else {
+        batch.abandon(&format!("not finished after {} s", limit.as_secs())).await;
         return Ok(EXIT_FAILED);
     };
-    let mut code = 0;
+    report_results(screen, outcomes, options.wait)
+}
+
+/// Refuses wrong paths now, so that they do not show up only after a long upload.
+async fn check_paths(options: &SubmitArguments) -> Result<(), Failure> {
+    for file in &options.files {
+        let metadata = tokio::fs::metadata(file).await.map_err(Failure::file(file))?;
+        if !metadata.is_file() {
+            return Err(Failure::file(file)(std::io::Error::other("not a file")));
+        }
+    }
+    if let Some(directory) =
+        options.output.as_ref().filter(|directory| directory.exists() && !directory.is_dir())
+    {
+        return Err(Failure::file(directory)(std::io::Error::other("not a directory")));
+    }
+    Ok(())
+}
+
+fn report_results(
+    screen: &Screen,
+    outcomes: Vec<Result<Submission, Failure>>,
+    has_waited: bool,
+) -> Exit {
+    let mut exit_code = 0;
     let mut submissions = Vec::new();
-    for one in ended {
-        match one {
+    for outcome in outcomes {
+        match outcome {
             Ok(submission) => {
-                if options.wait && submission.state != "done" {
-                    code = EXIT_FAILED;
+                if has_waited && submission.state != JobState::Done {
+                    exit_code = EXIT_FAILED;
                 }
                 submissions.push(submission);
             }
             Err(failure) => {
-                code = EXIT_FAILED;
+                exit_code = EXIT_FAILED;
                 screen.print_error(&failure);
             }
         }
     }
+
     // Without JSON, a line was already printed for each file.
     view::show(screen, &submissions, "")?;
-    Ok(code)
+    Ok(exit_code)
 }
 
 /// Refuses a recipe that the cluster does not have.
@@ -148,34 +170,41 @@ async fn check_recipe(pipeline: &Pipeline, name: &str) -> Result<(), Failure> {
     }
 }
 
-/// Returns `None` if the names cannot be read. That must not stop an upload, because the right to
-/// upload does not include the cluster's bucket. An unknown recipe then fails the job.
+/// Returns `None` if the names cannot be read. That must not stop an upload, because uploaders may
+/// have no access to the cluster bucket. An unknown recipe then fails the job.
 async fn list_recipes(pipeline: &Pipeline) -> Option<Vec<String>> {
     if let Some(directory) = &pipeline.local_recipes {
-        return recipe::known(directory).ok();
+        return recipe::list_names(directory).ok();
     }
     let bucket = pipeline.cluster.as_ref()?;
     pipeline.store.read(bucket, vp_config::keys::RECIPES).await.ok().flatten()
 }
 
 impl Batch<'_> {
-    async fn one(&self, file: &Path, directory: Option<PathBuf>) -> Result<Submission, Failure> {
-        let name = &label(file, &self.options.files);
+    /// Uploads one file and, with `--wait`, waits for its job and downloads the outputs.
+    async fn submit_file(
+        &self,
+        file: &Path,
+        directory: Option<PathBuf>,
+    ) -> Result<Submission, Failure> {
+        let name = &choose_label(file, &self.options.files);
         let started = Instant::now();
         let mut submission = self.upload(file, name).await?;
         if !self.options.wait {
             let state = self.screen.paint(Style::Good, "submitted");
             let Submission { bytes, job, .. } = &submission;
-            self.print(&format!("{state}  {name}  {}  job {job}", size(*bytes)));
+            self.print(&format!("{state}  {name}  {}  job {job}", format_size(*bytes)));
             return Ok(submission);
         }
-        let job = until_over(self.pipeline, &submission.job, name, &self.bars, self.screen).await?;
-        submission.total_ms = millis(started.elapsed());
-        if job.state == "done"
+
+        let job =
+            wait_until_finished(self.pipeline, &submission.job, name, &self.bars, self.screen)
+                .await?;
+        submission.total_ms = to_millis(started.elapsed());
+        if job.state == JobState::Done
             && let Some(directory) = directory
         {
-            submission.downloaded =
-                results::download(self.pipeline, &submission.job, &directory).await?;
+            submission.downloaded = download(self.pipeline, &submission.job, &directory).await?;
         }
         self.print_result(name, &job, &submission);
         Ok(Submission { state: job.state, reason: job.reason, outputs: job.outputs, ..submission })
@@ -187,31 +216,31 @@ impl Batch<'_> {
         let _permit = self.upload_permits.acquire().await.ok();
         let started = Instant::now();
         let bytes = tokio::fs::metadata(file).await.map_err(Failure::file(file))?.len();
-        let bar = bytes_bar(&self.bars, label, bytes);
+        let bar = add_bytes_bar(&self.bars, label, bytes);
         bar.set_message("uploading");
-        let key = format!("{}/{}/{}", self.owner, uuid::Uuid::new_v4(), key_name(name));
-        let mut metadata = BTreeMap::from([
-            (RECIPE_METADATA.to_owned(), self.options.recipe.clone()),
-            (NAME_METADATA.to_owned(), percent_encoded(name)),
-        ]);
-        metadata.extend(self.edits.clone().map(|json| (keys::EDITS_METADATA.to_owned(), json)));
+
+        let key = format!("{}/{}/{}", self.owner, uuid::Uuid::new_v4(), to_key_name(name));
+        let metadata = self.build_metadata(name);
         let mut progress = |sent: u64| bar.set_position(sent);
         let Pipeline { store, uploads, .. } = self.pipeline;
         self.uploading.borrow_mut().insert(key.clone());
         let uploaded = store
-            .upload_file(uploads, &key, file, content_type(name), &metadata, &mut progress)
+            .upload_file(uploads, &key, file, guess_content_type(name), &metadata, &mut progress)
             .await;
         self.uploading.borrow_mut().remove(&key);
         let etag = uploaded?;
         bar.finish_and_clear();
-        let submitted = Submitted::now(uploads, &key, &etag, bytes, &self.options.recipe)
-            .with_edits(self.edits.clone());
-        let job = results::register(self.pipeline, &submitted).await;
+
+        let upload = Upload { bucket: uploads.clone(), key: key.clone(), etag, size: bytes };
+        let submitted = Submitted::from_upload(upload, &self.options.recipe, self.edits.clone());
+        let job = records::register(self.pipeline, &submitted).await;
         self.jobs.borrow_mut().insert(file.display().to_string(), job.clone());
-        let upload_ms = millis(started.elapsed());
-        if self.options.wait && !self.screen.is_live() {
-            let took = span(upload_ms);
-            self.screen.note(&format!("{label}: uploaded {} in {took}, job {job}", size(bytes)));
+
+        let upload_ms = to_millis(started.elapsed());
+        if self.options.wait && !self.screen.can_draw_bars() {
+            let took = format_duration(upload_ms);
+            self.screen
+                .note(&format!("{label}: uploaded {} in {took}, job {job}", format_size(bytes)));
         }
         Ok(Submission {
             file: file.display().to_string(),
@@ -219,7 +248,7 @@ impl Batch<'_> {
             key,
             bytes,
             upload_ms,
-            state: "uploaded".to_owned(),
+            state: JobState::Uploaded,
             reason: None,
             total_ms: upload_ms,
             outputs: vec![],
@@ -227,28 +256,38 @@ impl Batch<'_> {
         })
     }
 
+    fn build_metadata(&self, name: &str) -> BTreeMap<String, String> {
+        let mut metadata = BTreeMap::from([
+            (keys::RECIPE_METADATA.to_owned(), self.options.recipe.clone()),
+            (NAME_METADATA.to_owned(), percent_encoded(name)),
+        ]);
+        metadata.extend(self.edits.clone().map(|json| (keys::EDITS_METADATA.to_owned(), json)));
+        metadata
+    }
+
     fn print_result(&self, name: &str, job: &Job, submission: &Submission) {
-        let style = if job.state == "done" { Style::Good } else { Style::Bad };
+        let style = if job.state == JobState::Done { Style::Good } else { Style::Bad };
         let reason = match &job.reason {
-            Some(warning) if job.state == "done" => {
+            Some(warning) if job.state == JobState::Done => {
                 format!("\n  {}  {warning}", self.screen.paint(Style::Warn, "warning"))
             }
             Some(reason) => format!(": {reason}"),
             None => String::new(),
         };
+
         let mut text = format!(
             "{}  {name}  in {}  job {}{reason}",
-            self.screen.paint(style, &job.state),
-            span(submission.total_ms),
+            self.screen.paint(style, &job.state.to_string()),
+            format_duration(submission.total_ms),
             job.job
         );
         for output in &job.outputs {
-            text += &format!("\n  {}  {}", output.name, size(output.bytes));
+            text += &format!("\n  {}  {}", output.name, format_size(output.bytes));
         }
         for path in &submission.downloaded {
             text += &format!("\n  verified  {path}");
         }
-        if job.state == "done" && submission.downloaded.is_empty() {
+        if job.state == JobState::Done && submission.downloaded.is_empty() {
             text += &format!("\n  fetch them with `vpctl jobs fetch {} --output DIR`", job.job);
         }
         self.print(&text);
@@ -256,7 +295,7 @@ impl Batch<'_> {
 
     fn print(&self, text: &str) {
         if self.screen.format != Format::Json {
-            self.bars.suspend(|| self.screen.line(text));
+            self.bars.suspend(|| self.screen.print_line(text));
         }
     }
 
@@ -271,9 +310,10 @@ impl Batch<'_> {
             while !store.abort_uploads(uploads, key, u64::MAX).await?.is_empty() {}
             Ok(())
         };
+
         let aborted = futures::future::try_join_all(keys.iter().map(abort));
         let confirmed =
-            async { matches!(tokio::time::timeout(ABORT_WITHIN, aborted).await, Ok(Ok(_))) };
+            async { matches!(tokio::time::timeout(ABORT_TIMEOUT, aborted).await, Ok(Ok(_))) };
         // A second Ctrl-C ends the wait.
         if until_ctrl_c(confirmed).await != Some(true) {
             self.screen.note(
@@ -283,62 +323,66 @@ impl Batch<'_> {
         }
     }
 
-    async fn interrupted(&self, why: &str) {
+    /// Cleans up after Ctrl-C or a timeout, and says what has become of each file.
+    async fn abandon(&self, reason: &str) {
         // If this fails, only a progress bar stays on the screen.
         let _ = self.bars.clear();
         self.abort_uploads().await;
+
         let jobs = self.jobs.take();
         for file in &self.options.files {
             let file = file.display().to_string();
-            let next = match jobs.get(&file) {
+            let advice = match jobs.get(&file) {
                 Some(job) => format!("; the job continues: `vpctl jobs show {job}`"),
                 None => " before it was uploaded: submit it again".to_owned(),
             };
-            self.screen.note(&format!("{file}: {why}{next}"));
+            self.screen.note(&format!("{file}: {reason}{advice}"));
         }
     }
 }
 
-/// What messages call a file: its name, or its path if several of `all` have that name.
-fn label(file: &Path, all: &[PathBuf]) -> String {
+/// Chooses what messages call a file: its name, or its path if several files share that name.
+fn choose_label(file: &Path, files: &[PathBuf]) -> String {
     let name = file_name(file);
-    let is_unique = all.iter().filter(|other| file_name(other) == name).count() == 1;
+    let is_unique = files.iter().filter(|other| file_name(other) == name).count() == 1;
     if is_unique { name } else { file.display().to_string() }
 }
 
-/// The directory for each file's results: DIR itself for a single file, otherwise a directory in DIR.
-fn directories(options: &SubmitArguments) -> Vec<Option<PathBuf>> {
-    let Some(dir) = &options.output else {
+/// Chooses where each file's outputs go: into `--output` itself for a single file, and otherwise
+/// into a subdirectory that is named after the file.
+fn choose_directories(options: &SubmitArguments) -> Vec<Option<PathBuf>> {
+    let Some(parent) = &options.output else {
         return vec![None; options.files.len()];
     };
     if options.files.len() == 1 {
-        return vec![Some(dir.clone())];
+        return vec![Some(parent.clone())];
     }
+
     let mut taken = BTreeSet::new();
-    let directory = |file: &PathBuf| {
+    let choose_subdirectory = |file: &PathBuf| {
         let stem = file.file_stem().unwrap_or("video".as_ref()).to_string_lossy();
         let mut name = stem.to_string();
-        let mut n = 1;
+        let mut suffix = 1;
         while !taken.insert(name.clone()) {
-            n += 1;
-            name = format!("{stem}-{n}");
+            suffix += 1;
+            name = format!("{stem}-{suffix}");
         }
-        Some(dir.join(name))
+        Some(parent.join(name))
     };
-    options.files.iter().map(directory).collect()
+    options.files.iter().map(choose_subdirectory).collect()
 }
 
-/// The file's name as part of a key: characters that need encoding become `_`.
-fn key_name(name: &str) -> String {
+/// Turns a file name into a part of an S3 key, in which characters that need encoding become `_`.
+fn to_key_name(name: &str) -> String {
     let safe = name.replace(|c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c), "_");
     // S3 allows keys of 1024 bytes. Some S3 servers store objects as files, whose names have at
     // most 255.
-    let kept = &safe[safe.len().saturating_sub(150)..];
-    if kept.trim_matches('.').is_empty() { "video".to_owned() } else { kept.to_owned() }
+    let tail = &safe[safe.len().saturating_sub(150)..];
+    if tail.trim_matches('.').is_empty() { "video".to_owned() } else { tail.to_owned() }
 }
 
-fn content_type(name: &str) -> &'static str {
-    match name.rsplit_once('.').map(|(_, e)| e.to_ascii_lowercase()).as_deref() {
+fn guess_content_type(name: &str) -> &'static str {
+    match name.rsplit_once('.').map(|(_, extension)| extension.to_ascii_lowercase()).as_deref() {
         Some("mp4" | "m4v") => "video/mp4",
         Some("mov") => "video/quicktime",
         Some("mkv") => "video/x-matroska",
@@ -362,10 +406,10 @@ mod tests {
             ("a%20b", "a_20b"),
         ];
         for (name, key) in names {
-            assert_eq!(key_name(name), key, "{name}");
+            assert_eq!(to_key_name(name), key, "{name}");
         }
         let long = format!("{}.mp4", "x".repeat(300));
-        assert!(key_name(&long).len() == 150 && key_name(&long).ends_with("x.mp4"));
+        assert!(to_key_name(&long).len() == 150 && to_key_name(&long).ends_with("x.mp4"));
     }
 
     #[test]
@@ -379,9 +423,9 @@ mod tests {
             timeout: None,
             edits: Default::default(),
         };
-        assert_eq!(directories(&options(&["a.mp4"])), [Some(PathBuf::from("out"))]);
+        assert_eq!(choose_directories(&options(&["a.mp4"])), [Some(PathBuf::from("out"))]);
         assert_eq!(
-            directories(&options(&["a.mp4", "b/a.mov"])),
+            choose_directories(&options(&["a.mp4", "b/a.mov"])),
             [Some(PathBuf::from("out/a")), Some(PathBuf::from("out/a-2"))]
         );
     }

@@ -1,5 +1,9 @@
-//! `drill`: kills an instance and measures the recovery. This module chooses and kills the
-//! instance, and collects observations. `healing` computes the times from them.
+//! `drill` kills an instance and measures the recovery. This module chooses and kills the
+//! instance, and collects observations. `recovery` computes the times from them.
+
+mod recovery;
+mod report;
+mod spot;
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -7,43 +11,47 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 use vp_cloud::ec2::{Compute, InstanceState};
-use vp_localcloud::process::{self, Held};
 use vp_proto::v1::{ClusterStatus, Health, Lifecycle, NodeStatus};
 
-use super::healing::{Healing, Target};
-use super::healing_text;
-use super::mutations::node_named;
+use self::recovery::{Recovery, Target};
+use super::mutations::find_node;
 use crate::arguments::DrillArguments;
 use crate::cluster::Cluster;
 use crate::context::Context;
 use crate::failure::{EXIT_DEGRADED, EXIT_INTERRUPTED, Exit, Failure};
-use crate::terminal::{Screen, spinner, until_ctrl_c};
-use crate::view;
-use crate::view::units::millis;
+use crate::terminal::{Screen, start_spinner, until_ctrl_c};
+use crate::view::units::to_millis;
+use crate::{dev, view};
 
-/// Interval at which the status is read. Measured times are as exact as this.
+/// The status is polled at this interval, which limits the precision of the measured times.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Interval at which the plan and the state in EC2 are read.
+/// The plan and the instance's state in EC2 are polled at this interval.
 const SLOW_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns 0 if the cluster in the end tolerates as many failures as before, otherwise 2.
-pub async fn drill(
+pub async fn run(
     context: &Context,
     cluster: &Cluster,
     screen: &Screen,
     options: DrillArguments,
 ) -> Exit {
+    if options.spot {
+        return spot::run(context, cluster, screen, &options).await;
+    }
+
     let before = cluster.status().await?;
-    let target = choose(&before, &options)?;
+    let target = choose_target(&before, &options)?;
     refuse_without_tolerance(&before, options.force)?;
+
     let compute = context.ec2().await?;
     let instance = compute.describe_instance(&target.instance).await?;
     if instance.state != InstanceState::Running {
-        return Err(Failure::not_now(
+        return Err(Failure::with_advice(
             format!("{} is {} already", instance.id, instance.state.as_str()),
             "`vpctl nodes` lists the others",
         ));
     }
+
     let slots = target.slots.keys().cloned().collect::<Vec<_>>().join(" ");
     let slots = if slots.is_empty() { "no slots that move" } else { &slots };
     screen.note(&format!("drill on {}: {slots}", target.what));
@@ -54,17 +62,19 @@ pub async fn drill(
         compute.terminate(&target.instance).await?;
         started
     };
-    let healing = watch::Sender::new(Healing::new(target, &before, options.silent));
+
+    let recovery = watch::Sender::new(Recovery::new(target, &before, options.silent));
     let measure = async {
         tokio::select! {
-            () = observe(cluster, &compute, &instance.id, before.revision, started, &healing) => {}
-            () = until_restored(screen, healing.subscribe()) => {}
+            () = observe(cluster, &compute, &instance.id, before.revision, started, &recovery) => {}
+            () = wait_until_restored(screen, recovery.subscribe()) => {}
             () = tokio::time::sleep_until(started + Duration::from_secs(options.timeout)) => {}
         }
     };
     let interrupted = until_ctrl_c(measure).await.is_none();
-    let report = healing.borrow().report();
-    view::show(screen, &report, &healing_text::text(&report, screen))?;
+
+    let report = recovery.borrow().report();
+    view::show(screen, &report, &report.render(screen))?;
     if interrupted {
         screen.note("the recovery continues; follow it with `vpctl status --watch`");
         return Ok(EXIT_INTERRUPTED);
@@ -74,36 +84,45 @@ pub async fn drill(
 
 /// Chooses the instance: that of a coordinator, one with a role, a given one, or the one with the
 /// most slots.
-fn choose(status: &ClusterStatus, options: &DrillArguments) -> Result<Target, Failure> {
+fn choose_target(status: &ClusterStatus, options: &DrillArguments) -> Result<Target, Failure> {
     if let Some(id) = options.coordinator {
-        let one = status.coordinators.iter().find(|c| c.id == id && !c.instance_id.is_empty());
-        let one = one.ok_or_else(|| Failure::missing("coordinator", id, "vpctl status"))?;
-        return Ok(Target::coordinator(one));
+        let coordinator = status
+            .coordinators
+            .iter()
+            .find(|coordinator| coordinator.id == id && !coordinator.instance_id.is_empty())
+            .ok_or_else(|| Failure::missing("coordinator", id, "vpctl status"))?;
+        return Ok(Target::from_coordinator(coordinator));
     }
+
     let instance = match &options.node {
-        Some(name) => node_named(status, name)?,
-        None => most_loaded(status, options.role.as_deref())?,
+        Some(name) => find_node(status, name)?,
+        None => find_busiest_node(status, options.role.as_deref())?,
     };
     let node = status
         .nodes
         .iter()
-        .find(|n| n.instance_id == instance && n.lifecycle() == Lifecycle::Ready);
+        .find(|node| node.instance_id == instance && node.lifecycle() == Lifecycle::Ready);
     let node = node.ok_or_else(|| {
-        Failure::not_now(format!("{instance} is not ready"), "`vpctl nodes` lists the others")
+        Failure::with_advice(format!("{instance} is not ready"), "`vpctl nodes` lists the others")
     })?;
-    Ok(Target::node(node, status))
+    Ok(Target::from_node(node, status))
 }
 
-/// The ready node with the most slots of this role, then with the most slots, then with the lowest
-/// id.
-fn most_loaded(status: &ClusterStatus, role: Option<&str>) -> Result<String, Failure> {
-    let of_role =
-        |n: &NodeStatus| n.slots.iter().filter(|s| role.is_none_or(|r| s.role == r)).count();
-    let ready = status.nodes.iter().filter(|n| n.lifecycle() == Lifecycle::Ready && of_role(n) > 0);
-    let best = ready.max_by_key(|n| (of_role(n), n.slots.len(), Reverse(&n.instance_id)));
-    best.map(|n| n.instance_id.clone()).ok_or_else(|| match role {
+/// Finds the ready node with the most slots of `role`. Ties go to the node with the most slots
+/// overall, and then to the lowest id.
+fn find_busiest_node(status: &ClusterStatus, role: Option<&str>) -> Result<String, Failure> {
+    let count_slots = |node: &NodeStatus| {
+        node.slots.iter().filter(|slot| role.is_none_or(|role| slot.role == role)).count()
+    };
+    let ready = status
+        .nodes
+        .iter()
+        .filter(|node| node.lifecycle() == Lifecycle::Ready && count_slots(node) > 0);
+    let busiest =
+        ready.max_by_key(|node| (count_slots(node), node.slots.len(), Reverse(&node.instance_id)));
+    busiest.map(|node| node.instance_id.clone()).ok_or_else(|| match role {
         Some(role) => Failure::missing("a holder of role", role, "vpctl roles"),
-        None => Failure::not_now(
+        None => Failure::with_advice(
             "no node holds a slot",
             "`vpctl plan` shows what the cluster waits for",
         ),
@@ -115,14 +134,13 @@ fn refuse_without_tolerance(status: &ClusterStatus, force: bool) -> Result<(), F
         return Ok(());
     }
     let reasons = status.reasons.join("; ");
-    Err(Failure::not_now(
+    Err(Failure::with_advice(
         format!("the cluster tolerates no failure now ({reasons}): a drill would stop a service"),
         "wait until `vpctl status` is better, or add --force",
     ))
 }
 
-/// Sends SIGKILL to the instance's PID 1, which ends all its processes. EC2 still reports
-/// `running`.
+/// Kills an instance without EC2 knowing, and returns the time at which it did.
 async fn kill_silently(context: &Context, instance: &str) -> Result<Instant, Failure> {
     let only_local = |_| {
         Failure::Usage(
@@ -131,28 +149,11 @@ async fn kill_silently(context: &Context, instance: &str) -> Result<Instant, Fai
                 .to_owned(),
         )
     };
-    let status = context.region().map_err(only_local)?.status().await;
-    let gone = || {
-        Failure::not_now(
-            format!("{instance} has no running process here"),
-            "`vpctl dev status` lists the instances",
-        )
-    };
-    let pid = status
-        .instances
-        .iter()
-        .find(|i| i.id == instance && i.alive)
-        .and_then(|i| i.pid)
-        .ok_or_else(gone)?;
-    let recorded = process::record(pid).ok_or_else(gone)?;
-    let trouble = |source| Failure::File { path: format!("process {pid}"), source };
-    let held = Held::adopt(&recorded).map_err(trouble)?.ok_or_else(gone)?;
-    let started = Instant::now();
-    held.kill().map_err(trouble)?;
-    Ok(started)
+    dev::kill_instance(context.region().map_err(only_local)?, instance).await?;
+    Ok(Instant::now())
 }
 
-/// Passes observations to `healing`, for ever. Errors are ignored, because coordinators may be
+/// Passes observations to `recovery`, for ever. Errors are ignored, because coordinators may be
 /// unavailable for a moment during a drill.
 async fn observe(
     cluster: &Cluster,
@@ -160,34 +161,34 @@ async fn observe(
     instance: &str,
     mut revision: u64,
     started: Instant,
-    healing: &watch::Sender<Healing>,
+    recovery: &watch::Sender<Recovery>,
 ) {
-    let now = || millis(started.elapsed());
-    let events = every(POLL_INTERVAL, async || {
+    let elapsed_ms = || to_millis(started.elapsed());
+    let events = repeat_every(POLL_INTERVAL, async || {
         let Ok(mut stream) = cluster.events(revision, true).await else { return };
         while let Ok(Some(event)) = stream.message().await {
             revision = revision.max(event.revision);
-            healing.send_modify(|healing| healing.on_event(now(), &event));
+            recovery.send_modify(|recovery| recovery.on_event(elapsed_ms(), &event));
         }
     });
-    let statuses = every(POLL_INTERVAL, async || {
+    let statuses = repeat_every(POLL_INTERVAL, async || {
         let Ok(status) = cluster.status().await else { return };
-        healing.send_modify(|healing| healing.on_status(now(), &status));
+        recovery.send_modify(|recovery| recovery.on_status(elapsed_ms(), &status));
     });
-    let plans = every(SLOW_POLL_INTERVAL, async || {
+    let plans = repeat_every(SLOW_POLL_INTERVAL, async || {
         let Ok(plan) = cluster.plan().await else { return };
-        healing.send_modify(|healing| healing.on_plan(now(), &plan));
+        recovery.send_modify(|recovery| recovery.on_plan(elapsed_ms(), &plan));
     });
-    let ec2 = every(SLOW_POLL_INTERVAL, async || {
-        let Ok(found) = compute.describe_instance(instance).await else { return };
-        if found.state == InstanceState::Terminated {
-            healing.send_modify(|healing| healing.on_terminated(now()));
+    let ec2 = repeat_every(SLOW_POLL_INTERVAL, async || {
+        let Ok(described) = compute.describe_instance(instance).await else { return };
+        if described.state == InstanceState::Terminated {
+            recovery.send_modify(|recovery| recovery.on_terminated(elapsed_ms()));
         }
     });
     tokio::join!(events, statuses, plans, ec2);
 }
 
-async fn every(period: Duration, mut action: impl AsyncFnMut()) {
+async fn repeat_every(period: Duration, mut action: impl AsyncFnMut()) {
     let mut ticks = tokio::time::interval(period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
@@ -197,12 +198,12 @@ async fn every(period: Duration, mut action: impl AsyncFnMut()) {
 }
 
 /// Shows the stages of the recovery until it is over.
-async fn until_restored(screen: &Screen, mut healing: watch::Receiver<Healing>) {
-    let bar = spinner("recovery");
-    while healing.changed().await.is_ok() {
-        let healing = healing.borrow();
-        screen.progress(&bar, "  ", &healing.stage());
-        if healing.is_over() {
+async fn wait_until_restored(screen: &Screen, mut recovery: watch::Receiver<Recovery>) {
+    let bar = start_spinner("recovery");
+    while recovery.changed().await.is_ok() {
+        let recovery = recovery.borrow();
+        screen.show_progress(&bar, "  ", &recovery.describe_stage());
+        if recovery.is_over() {
             return;
         }
     }
@@ -238,9 +239,9 @@ mod tests {
 
     #[test]
     fn the_ready_node_with_most_slots_is_chosen_and_of_several_the_lowest_id() {
-        assert_eq!(most_loaded(&cluster(), None).expect("one"), "i-2");
-        assert_eq!(most_loaded(&cluster(), Some("driver")).expect("one"), "i-3");
-        assert_eq!(most_loaded(&cluster(), Some("redis")).expect_err("none").exit_code(), 1);
+        assert_eq!(find_busiest_node(&cluster(), None).expect("one"), "i-2");
+        assert_eq!(find_busiest_node(&cluster(), Some("driver")).expect("one"), "i-3");
+        assert_eq!(find_busiest_node(&cluster(), Some("redis")).expect_err("none").exit_code(), 1);
     }
 
     #[test]

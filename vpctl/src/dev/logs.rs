@@ -1,4 +1,4 @@
-//! `dev logs`: prints the logs of a local region's services, instances and slots. It reads their
+//! `dev logs` prints the logs of a local region's services, instances and slots. It reads their
 //! disks, so it also works for terminated instances, and without coordinators.
 
 use std::path::{Path, PathBuf};
@@ -15,40 +15,42 @@ use crate::view::table::Table;
 use crate::view::units::file_name;
 
 struct Log {
-    /// A service, or `INSTANCE/NAME`.
+    /// The name of a service, or `INSTANCE/NAME`.
     name: String,
     /// A file, or the directory of a machine's journal.
     path: PathBuf,
 }
 
 /// Prints the last lines of all logs with this name. Without a name, it lists the logs.
-pub async fn logs(
+pub async fn run(
     region: &Region,
     screen: &Screen,
     name: Option<&str>,
     follow: bool,
     lines: usize,
 ) -> Exit {
-    let mut logs = find(region);
+    let mut logs = find_logs(region);
     let Some(name) = name else {
         let table = Table::new(&logs)
             .column("NAME", |log| &log.name)
             .column("PATH", |log| log.path.display());
-        screen.text(&table.render(screen));
+        screen.print_text(&table.render(screen));
         return Ok(0);
     };
+
     logs.retain(|log| log.name == name || log.name.split('/').any(|part| part == name));
     if logs.is_empty() {
         return Err(Failure::missing("log", name, "vpctl dev logs"));
     }
+
     if follow {
-        let printed = try_join_all(logs.iter().map(|log| log.print(screen, lines, true)));
-        until_ctrl_c(printed).await.transpose()?;
+        let printing = try_join_all(logs.iter().map(|log| log.print(screen, lines, true)));
+        until_ctrl_c(printing).await.transpose()?;
         return Ok(0);
     }
     for log in &logs {
         if logs.len() > 1 {
-            screen.line(&screen.paint(Style::Bold, &format!("==> {}", log.name)));
+            screen.print_line(&screen.paint(Style::Bold, &format!("==> {}", log.name)));
         }
         log.print(screen, lines, false).await?;
     }
@@ -58,50 +60,60 @@ pub async fn logs(
 impl Log {
     async fn print(&self, screen: &Screen, lines: usize, follow: bool) -> Result<(), Failure> {
         let is_journal = self.path.is_dir();
-        let program = Path::new(if is_journal { "journalctl" } else { "tail" });
-        let mut command = Command::new(program);
+        let tool = Path::new(if is_journal { "journalctl" } else { "tail" });
+        let mut command = Command::new(tool);
         command.arg(format!("--lines={lines}")).args(follow.then_some("--follow"));
         if is_journal {
             let identifier = file_name(Path::new(&self.name));
             command.args(["--merge", "--output=cat", "--identifier", &identifier, "--directory"]);
         }
+
         let reader = command.arg(&self.path).stdout(Stdio::piped()).kill_on_drop(true).spawn();
-        let mut reader = reader.map_err(Failure::file(program))?;
+        let mut reader = reader.map_err(Failure::file(tool))?;
+
         let Some(output) = reader.stdout.take() else { return Ok(()) };
         let mut output = BufReader::new(output).split(b'\n');
         while let Some(line) = output.next_segment().await.map_err(Failure::file(&self.path))? {
-            screen.line(&String::from_utf8_lossy(&line));
+            screen.print_line(&String::from_utf8_lossy(&line));
         }
         Ok(())
     }
 }
 
-/// First the services, then for each instance its console, its daemon and its slots.
-fn find(region: &Region) -> Vec<Log> {
-    let mut found = region.logs();
-    for instance in entries(&region.state().join("instances")) {
+/// Finds the logs of the services, and then each instance's console, daemon and slots.
+fn find_logs(region: &Region) -> Vec<Log> {
+    let mut candidates = region.logs();
+    for instance in list_directory(&region.state().join("instances")) {
         let id = file_name(&instance);
         let journal = instance.join("system/upper/var/log/journal");
-        found.push((format!("{id}/console"), instance.join("console.log")));
-        let slots = entries(&instance.join("root/slots"));
+        candidates.push((format!("{id}/console"), instance.join("console.log")));
+        let slots = list_directory(&instance.join("root/slots"));
         for daemon in ["vp-agent", "vp-coordinator"] {
             let file = instance.join(format!("root/log/{daemon}.log"));
-            found.extend([file, journal.clone()].map(|path| (format!("{id}/{daemon}"), path)));
+            candidates.extend([file, journal.clone()].map(|path| (format!("{id}/{daemon}"), path)));
         }
         for slot in slots {
-            let files = entries(&slot.join("log")).into_iter().filter(|path| path.is_file());
+            let files = list_directory(&slot.join("log")).into_iter().filter(|path| path.is_file());
             let name = format!("{id}/{}", file_name(&slot));
-            found.extend(files.chain([journal.clone()]).map(|path| (name.clone(), path)));
+            candidates.extend(files.chain([journal.clone()]).map(|path| (name.clone(), path)));
         }
     }
-    let logs = found.into_iter().map(|(name, path)| Log { name, path });
-    logs.filter(|log| log.path.exists()).collect()
+
+    candidates
+        .into_iter()
+        .map(|(name, path)| Log { name, path })
+        .filter(|log| log.path.exists())
+        .collect()
 }
 
-fn entries(directory: &Path) -> Vec<PathBuf> {
+fn list_directory(directory: &Path) -> Vec<PathBuf> {
     // A missing or unreadable directory has no logs.
-    let mut paths: Vec<PathBuf> =
-        std::fs::read_dir(directory).into_iter().flatten().flatten().map(|e| e.path()).collect();
+    let mut paths: Vec<PathBuf> = std::fs::read_dir(directory)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path())
+        .collect();
     paths.sort();
     paths
 }

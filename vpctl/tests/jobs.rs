@@ -1,8 +1,8 @@
-//! `vpctl jobs` with a real S3 server.
+//! Tests `vpctl jobs` with a real S3 server.
 
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
-use vp_jobs::{JobId, keys, records::Submitted};
+use vp_jobs::{JobId, input::Upload, keys, records::Submitted};
 
 use crate::{run, store::Store};
 
@@ -12,16 +12,16 @@ const NAME: &str = "360p.mp4";
 #[ignore = "needs the S3 server: run make test"]
 async fn a_result_is_downloaded_only_if_it_has_the_announced_bytes() {
     let store = Store::start().await;
-    let job = &JobId::of("uploads", "clip.mp4", "e", "default");
+    let job = &JobId::from_upload("uploads", "clip.mp4", "e", "default");
     let output = keys::output(job, NAME);
     let outputs = json!([{
         "name": NAME,
         "key": output,
         "bytes": 8,
-        "sha256": hex::encode(Sha256::digest("pictures")),
+        "sha256": hex::encode(Sha256::digest("mp4 data")),
         "content_type": "video/mp4",
     }]);
-    let source = json!({"bucket": "uploads", "key": "clip.mp4", "etag": "e"});
+    let source = json!({"bucket": "uploads", "key": "clip.mp4", "etag": "e", "size": 8});
     let manifest = json!({"job": job, "source": source, "recipe": "default", "outputs": outputs});
     let result = json!({"job": job, "state": "done", "generation": 1, "closed_unix_ms": 2});
     store.objects.write_once("results", &keys::manifest(job), &manifest).await.unwrap();
@@ -29,7 +29,7 @@ async fn a_result_is_downloaded_only_if_it_has_the_announced_bytes() {
 
     let directory = store.directory.path().join("out");
     for (content, code, errors, files) in
-        [("pictureS", 1, &["SHA-256", NAME][..], vec![]), ("pictures", 0, &[], vec!["pictures"])]
+        [("mp4 datA", 1, &["SHA-256", NAME][..], vec![]), ("mp4 data", 0, &[], vec!["mp4 data"])]
     {
         store.objects.put("results", &output, content.into(), "video/mp4").await.unwrap();
         let mut command = store.vpctl();
@@ -39,8 +39,9 @@ async fn a_result_is_downloaded_only_if_it_has_the_announced_bytes() {
         let written: Vec<_> = written.map(|path| std::fs::read_to_string(path).unwrap()).collect();
         assert_eq!(written, files);
     }
+
     // A download may be repeated, but it replaces no other file.
-    for (content, code, errors) in [("pictures", 0, &[][..]), ("source", 1, &["exists already"])] {
+    for (content, code, errors) in [("mp4 data", 0, &[][..]), ("source", 1, &["exists already"])] {
         std::fs::write(directory.join(NAME), content).unwrap();
         run(
             store.vpctl().args(["jobs", "fetch", job.as_str()]).current_dir(&directory),
@@ -57,8 +58,9 @@ async fn a_job_can_be_repeated_only_after_its_end() {
     let store = Store::start().await;
     let objects = &store.objects;
     let key = "ada/1/clip.mp4";
-    let etag = objects.put("uploads", key, "pictures".into(), "video/mp4").await.unwrap();
-    let submitted = Submitted::now("uploads", key, &etag, 8, "default");
+    let etag = objects.put("uploads", key, "mp4 data".into(), "video/mp4").await.unwrap();
+    let upload = Upload { bucket: "uploads".into(), key: key.into(), etag, size: 8 };
+    let submitted = Submitted::from_upload(upload, "default", None);
     let job = &submitted.job;
     objects.write_once("results", &keys::submitted(job), &submitted).await.unwrap();
     for marker in submitted.markers() {
@@ -67,10 +69,12 @@ async fn a_job_can_be_repeated_only_after_its_end() {
     let jobs = |arguments: &[&str], code, errors: &[&str]| {
         run(store.vpctl().args(["-o", "json", "jobs"]).args(arguments), code, errors)
     };
-    let newer = keys::newest(0, &JobId::of("uploads", "newer", "e", "default"));
+
+    let newer = keys::newest(0, &JobId::from_upload("uploads", "newer", "e", "default"));
     objects.put("results", &newer, "".into(), "text/plain").await.unwrap();
     assert!(jobs(&["list", "-n", "1"], 0, &[]).contains(job.as_str()), "an open job is hidden");
     objects.delete("results", &newer).await.unwrap();
+
     jobs(&["retry", job.as_str()], 1, &["it is not over yet"]);
     jobs(&["cancel", job.as_str()], 0, &[]);
     assert!(objects.find("results", &keys::cancel(job)).await.unwrap().is_some());
@@ -82,7 +86,7 @@ async fn a_job_can_be_repeated_only_after_its_end() {
     assert_ne!(repeated["job"], job.as_str());
 
     // An S3 client uses the key again. The new video belongs to another job.
-    objects.put("uploads", key, "other pictures".into(), "video/mp4").await.unwrap();
+    objects.put("uploads", key, "other mp4 data".into(), "video/mp4").await.unwrap();
     jobs(&["retry", job.as_str()], 1, &["deleted or replaced"]);
     jobs(&["delete", job.as_str()], 0, &[]);
     assert!(objects.find("results", &keys::submitted(job)).await.unwrap().is_none());
@@ -106,11 +110,12 @@ async fn a_job_can_be_repeated_only_after_its_end() {
 #[ignore = "needs the S3 server: run make test"]
 async fn a_job_says_that_no_driver_runs() {
     let store = Store::start().await;
-    let job = &JobId::of("uploads", "clip.mp4", "e", "default");
+    let job = &JobId::from_upload("uploads", "clip.mp4", "e", "default");
     let claim = json!({"job": job, "state": "processing", "generation": 1});
     store.objects.write_once("results", &keys::result(job), &claim).await.unwrap();
     let show = || run(store.vpctl().args(["jobs", "show", job.as_str()]), 0, &[]);
     assert!(!show().contains("waiting"));
+
     let status = json!({"jobs_blocked": "No driver."});
     store.objects.write_once("cluster", "status.json", &status).await.unwrap();
     assert!(show().contains("waiting  No driver."), "{}", show());
@@ -121,10 +126,10 @@ async fn a_job_says_that_no_driver_runs() {
 async fn a_video_is_fetched_while_its_captions_are_made() {
     let store = Store::start().await;
     let objects = &store.objects;
-    let job = &JobId::of("uploads", "clip.mp4", "e", "captions");
+    let job = &JobId::from_upload("uploads", "clip.mp4", "e", "captions");
     let key = keys::output(job, NAME);
-    let sha256 = hex::encode(Sha256::digest("pictures"));
-    objects.put("results", &key, "pictures".into(), "video/mp4").await.unwrap();
+    let sha256 = hex::encode(Sha256::digest("mp4 data"));
+    objects.put("results", &key, "mp4 data".into(), "video/mp4").await.unwrap();
     let output =
         json!({"name": NAME, "key": key, "bytes": 8, "sha256": sha256, "content_type": ""});
     let result = json!({"job": job, "state": "processing", "generation": 1, "outputs": [output]});
@@ -133,25 +138,5 @@ async fn a_video_is_fetched_while_its_captions_are_made() {
     let directory = store.directory.path().join("out");
     command.args(["jobs", "fetch", job.as_str(), "--output"]).arg(&directory);
     run(&mut command, 0, &["the captions are not done yet"]);
-    assert_eq!(std::fs::read_to_string(directory.join(NAME)).unwrap(), "pictures");
-}
-
-#[tokio::test]
-#[ignore = "needs the S3 server: run make test"]
-async fn a_wrong_edit_is_refused_before_the_upload() {
-    let store = Store::start().await;
-    for (edits, error) in [
-        ("--start soon", "write a time as 90"),
-        ("--start 5 --end 0:04", "the end must be at least"),
-        ("--start 1:00", "the video lasts only 10.00 s"),
-        ("--loudness 16", "allowed: -40 to -10 LUFS"),
-        ("--watermark bikes.mp4", "not a complete PNG"),
-        ("--watermark-position center", "--watermark <FILE>"),
-        ("--watermark logo.png --watermark-position middle", "allowed: top-left"),
-    ] {
-        let mut command = store.vpctl();
-        command.current_dir(vp_testkit::components().join("samples"));
-        run(command.args(["submit", "bikes.mp4"]).args(edits.split(' ')), 64, &[error]);
-    }
-    assert!(store.objects.list("uploads", "").await.unwrap().is_empty());
+    assert_eq!(std::fs::read_to_string(directory.join(NAME)).unwrap(), "mp4 data");
 }

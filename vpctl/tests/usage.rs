@@ -1,4 +1,4 @@
-//! `vpctl` without a cluster: help, and errors that say what is wrong and what to do.
+//! Tests `vpctl` without a cluster: help, and errors that say what is wrong and what to do.
 
 use std::{
     fs::{self, File},
@@ -12,7 +12,7 @@ use vp_trust::{Authority, Rank};
 use crate::run;
 
 /// Nobody listens here.
-const CLOSED: &str = "127.38.0.9:1";
+const CLOSED_ADDRESS: &str = "127.38.0.9:1";
 
 /// An operator's certificate.
 static CERTIFICATE: LazyLock<TempDir> = LazyLock::new(|| {
@@ -23,12 +23,12 @@ static CERTIFICATE: LazyLock<TempDir> = LazyLock::new(|| {
     directory
 });
 
-/// `vpctl` with the variables of a local region that was removed: it does not use them.
+/// Prepares `vpctl` with the variables of a removed local region, which it must not use.
 fn vpctl(arguments: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_vpctl"));
     command
         .env("VP_STATE", "/nonexistent/region")
-        .env("VP_COORDINATORS", CLOSED)
+        .env("VP_COORDINATORS", CLOSED_ADDRESS)
         .env("VP_UPLOADS_BUCKET", "uploads")
         .env("VP_CERTIFICATE", CERTIFICATE.path())
         .args(arguments.split_whitespace());
@@ -67,9 +67,10 @@ fn wrong_usage_ends_with_64_and_names_what_is_wrong() {
 }
 
 #[test]
-fn an_answer_that_cannot_be_written_is_an_error_unless_its_reader_has_ended() {
+fn output_that_cannot_be_written_is_an_error_unless_its_reader_has_ended() {
     let full = File::create("/dev/full").unwrap();
     run(vpctl("completion bash").stdout(full), 1, &["cannot be written"]);
+
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
     run(vpctl("completion bash").stdout(writer), 0, &[]);
@@ -111,21 +112,23 @@ fn completion_knows_the_commands() {
 #[test]
 fn without_a_cluster_the_error_says_how_to_get_one() {
     for command in ["status", "nodes", "plan", "jobs list", "drill", "submit a.mp4"] {
-        let printed = run(&mut vpctl(command), 1, &["no cluster is known", "vpctl dev up"]);
-        assert_eq!(printed, "", "{command}");
+        let stdout = run(&mut vpctl(command), 1, &["no cluster is known", "vpctl dev up"]);
+        assert_eq!(stdout, "", "{command}");
     }
 }
 
 #[test]
 fn what_is_missing_is_named() {
-    let status = format!("status --coordinators {CLOSED}");
+    let status = format!("status --coordinators {CLOSED_ADDRESS}");
     run(&mut vpctl(&status), 1, &["127.38.0.9:1: connection refused"]);
     let errors = ["no operator certificate", "--certificate"];
     run(vpctl(&status).env_remove("VP_CERTIFICATE"), 1, &errors);
+
     let mut submit = vpctl("submit /nonexistent/clip.mp4");
     submit.env_remove("VP_STATE").env("VP_RESULTS_BUCKET", "results");
     run(&mut submit, 1, &["/nonexistent/clip.mp4: No such file"]);
     run(submit.args(["--recipe", "../x"]), 64, &["recipe \"../x\""]);
+
     let state = CERTIFICATE.path().join("state");
     let mut up = vpctl("dev up --spec /nonexistent/spec.yaml");
     run(up.env("VP_STATE", &state), 1, &["/nonexistent/spec.yaml: No such file"]);
@@ -139,12 +142,13 @@ fn dev_down_removes_only_the_region_that_is_named() {
     let region = path("region");
     let link = path("link");
     let letters = path("letters");
-    // As a region that was interrupted while it was made: it has no record with its name.
+    // This looks like a region whose creation was interrupted before it had a record with its name.
     for (directory, file) in [(&region, "vp-region"), (&letters, "letter")] {
         fs::create_dir(directory).unwrap();
         fs::write(format!("{directory}/{file}"), "").unwrap();
     }
     std::os::unix::fs::symlink(&region, &link).unwrap();
+
     let foreign: &str = &format!("{letters} is not a region's directory");
     for (options, code, error) in [
         (format!("--state {letters}"), 1, foreign),
@@ -153,13 +157,13 @@ fn dev_down_removes_only_the_region_that_is_named() {
         ("--region-name demo".to_owned(), 0, ""),
     ] {
         let mut down = vpctl(&format!("{options} dev down"));
-        // The variable is of another region than the one that is named.
+        // The variable points to another region than the options do.
         down.env("VP_STATE", &region).env("XDG_STATE_HOME", home.path()).env("HOME", home.path());
-        let printed = run(&mut down, code, &[error]);
-        let none = format!("no region in {}: nothing to remove", path("vp/demo"));
-        assert!(code != 0 || printed.contains(&none), "{printed}");
-        let left = ["region/vp-region", "link", "letters/letter"];
-        assert!(left.iter().all(|file| home.path().join(file).exists()), "{options}");
+        let stdout = run(&mut down, code, &[error]);
+        let nothing_to_remove = format!("no region in {}: nothing to remove", path("vp/demo"));
+        assert!(code != 0 || stdout.contains(&nothing_to_remove), "{stdout}");
+        let survivors = ["region/vp-region", "link", "letters/letter"];
+        assert!(survivors.iter().all(|file| home.path().join(file).exists()), "{options}");
         assert_eq!(fs::read_dir(home.path()).unwrap().count(), 3, "{options}");
     }
 }

@@ -1,0 +1,117 @@
+//! The options of the commands that act on coordinators, nodes and slots.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+#[derive(Debug, Subcommand)]
+pub enum CoordinatorsCommand {
+    /// List coordinators and their Raft role
+    List,
+    /// Add coordinators, two at a time, so that their number stays odd
+    Add {
+        /// Number, address, zone and Auto Scaling Group of each
+        #[arg(required = true, value_name = "ID=ADDRESS,ZONE,GROUP")]
+        coordinators: Vec<String>,
+    },
+    /// Remove coordinators, two at a time
+    Remove {
+        /// Numbers of the coordinators
+        #[arg(required = true, value_name = "ID")]
+        ids: Vec<u32>,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub enum SnapshotCommand {
+    /// Save the current state to a file
+    Save {
+        /// File to write
+        file: PathBuf,
+    },
+    /// Show a snapshot's description and verify it
+    Inspect {
+        /// The snapshot
+        file: PathBuf,
+    },
+    /// Restore the cluster from a snapshot, if no coordinator can lead any more
+    ///
+    /// See docs/operating/lost-quorum.md
+    Restore {
+        /// The snapshot
+        file: PathBuf,
+        /// The cluster's name, to confirm that changes after the snapshot are lost
+        #[arg(long, value_name = "CLUSTER")]
+        confirm: String,
+        /// Restore although no coordinator answers, because all of them are terminated
+        #[arg(long)]
+        all_gone: bool,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct DrainArguments {
+    /// Instance id (or an unambiguous prefix) or address
+    pub node: String,
+    /// Cancel the drain
+    #[arg(long)]
+    pub undo: bool,
+    /// Wait until no slot is left on it
+    #[arg(short, long, conflicts_with = "undo")]
+    pub wait: bool,
+    /// Stop waiting after this many seconds
+    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    pub timeout: u64,
+}
+
+#[derive(Debug, Args)]
+pub struct MoveArguments {
+    /// Role and index, e.g. kafka-2
+    pub slot: String,
+    /// Target instance: id, prefix, or address [default: chosen by the planner]
+    #[arg(long, value_name = "NODE")]
+    pub to: Option<String>,
+    /// Start with an empty volume; other members of the role must have the data
+    #[arg(long)]
+    pub empty_disk: bool,
+    /// Cancel the move
+    #[arg(long, conflicts_with_all = ["to", "empty_disk"])]
+    pub undo: bool,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum BrakeCommand {
+    /// Show whether the brake is on, which nodes are silent, and which were released
+    Show,
+    /// Confirm that all silent instances are gone, so that vp terminates and replaces them
+    Release {
+        /// Your name, for the event [default: $USER]
+        #[arg(long, value_name = "NAME")]
+        by: Option<String>,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct DrillArguments {
+    /// Instance to kill: id, prefix, or address [default: the one with most slots]
+    #[arg(value_name = "NODE", conflicts_with_all = ["role", "coordinator"])]
+    pub node: Option<String>,
+    /// Kill an instance that holds a slot of this role
+    #[arg(long, value_name = "ROLE", conflicts_with = "coordinator")]
+    pub role: Option<String>,
+    /// Kill the instance of this coordinator
+    #[arg(long, value_name = "ID")]
+    pub coordinator: Option<u64>,
+    /// Kill it with SIGKILL, without a call to EC2 (only in a local region)
+    #[arg(long)]
+    pub silent: bool,
+    /// Give a worker a spot notice instead (only in a local region)
+    #[arg(long, conflicts_with_all = ["role", "coordinator", "silent"])]
+    pub spot: bool,
+    /// Run even if the cluster tolerates no failure
+    #[arg(long)]
+    pub force: bool,
+    /// Stop measuring after this many seconds
+    #[arg(long, value_name = "SECONDS", default_value_t = 180)]
+    pub timeout: u64,
+}

@@ -1,0 +1,71 @@
+//! The options of `submit` and `jobs`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use vp_transcode::cli::EditArguments;
+
+#[derive(Debug, Args)]
+pub struct SubmitArguments {
+    /// Video files
+    #[arg(required = true, value_name = "FILE")]
+    pub files: Vec<PathBuf>,
+    /// Recipe that says which outputs to make
+    #[arg(short, long, default_value = "web", value_name = "NAME")]
+    pub recipe: String,
+    /// Owner of the videos [default: the region's first user]
+    #[arg(long, value_name = "NAME")]
+    pub owner: Option<String>,
+    /// Wait for the results
+    #[arg(short, long)]
+    pub wait: bool,
+    /// Download results here (several videos: subdirectories); replaces no file
+    #[arg(long, value_name = "DIR", requires = "wait")]
+    pub output: Option<PathBuf>,
+    /// Stop waiting after this many seconds (the jobs continue)
+    #[arg(long, value_name = "SECONDS", requires = "wait")]
+    pub timeout: Option<u64>,
+    #[command(flatten)]
+    pub edits: EditArguments,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum JobsCommand {
+    /// List the newest jobs, and older ones that are unfinished
+    List {
+        /// Number of newest jobs
+        #[arg(short = 'n', long, default_value_t = 20)]
+        limit: usize,
+    },
+    /// Show one job with all details
+    Show {
+        /// Job id (or an unambiguous prefix)
+        job: String,
+    },
+    /// Download a finished job's results and verify them
+    Fetch {
+        /// Job id (or an unambiguous prefix)
+        job: String,
+        /// Directory to write to; replaces no file
+        #[arg(long, value_name = "DIR", default_value = ".")]
+        output: PathBuf,
+    },
+    /// Cancel a job
+    Cancel {
+        /// Job id (or an unambiguous prefix)
+        job: String,
+    },
+    /// Delete a finished job: the uploaded video, the results and the records
+    Delete {
+        /// Job id (or an unambiguous prefix)
+        job: String,
+    },
+    /// Submit a finished job's video again, as a new job
+    Retry {
+        /// Job id (or an unambiguous prefix)
+        job: String,
+        /// Wait for the results
+        #[arg(short, long)]
+        wait: bool,
+    },
+}

@@ -1,0 +1,74 @@
+//! `cloud status` shows the stack, its instances and the cluster's health.
+
+use serde_json::{Value, json};
+use vp_cloud::ec2::Instance;
+use vp_config::with_causes;
+use vp_deploy::{Deployment, Names};
+
+use super::Cloud;
+use crate::failure::{EXIT_DEGRADED, Exit, Failure};
+use crate::terminal::Screen;
+use crate::view::{self, model::Status, table::Table};
+
+pub async fn run(cloud: &Cloud, screen: &Screen) -> Exit {
+    let Deployment { names, stack, compute, .. } = &cloud.deployment;
+    let stack_status = stack.describe().await?.map(|stack| stack.status);
+    let instances = compute.instances_of(&names.cluster).await?;
+
+    let mut web_url = None;
+    let mut health = "not running".to_owned();
+    let mut reasons = Vec::new();
+    if stack.launches().await?.is_some() {
+        web_url = cloud.find_web_url().await.ok();
+        match fetch_cluster_status(cloud).await {
+            Ok(status) => {
+                health = status.health;
+                reasons = status.reasons;
+            }
+            Err(failure) => health = with_causes(&failure),
+        }
+    }
+
+    let Names { cluster, account, region } = names;
+    let mut text = format!("{cluster} in {region}, account {account}: {health}\n");
+    text += &view::render_lines("  ", &reasons);
+    text += &format!("  stack:   {}\n", stack_status.as_deref().unwrap_or("none"));
+    text += &view::render_lines("  web app: ", &web_url);
+    if !instances.is_empty() {
+        text += &format!("\n{}", render_instances(&instances, screen));
+    }
+
+    let instances: Vec<_> = instances.iter().map(to_json).collect();
+
+    let output =
+        json!({"stack": stack_status, "health": health, "page": web_url, "instances": instances});
+    view::show(screen, &output, &text)?;
+    Ok(if health == "healthy" { 0 } else { EXIT_DEGRADED })
+}
+
+async fn fetch_cluster_status(cloud: &Cloud) -> Result<Status, Failure> {
+    let cluster = cloud.connect_to_cluster().await?;
+    Ok(cluster.status().await?.into())
+}
+
+fn render_instances(instances: &[Instance], screen: &Screen) -> String {
+    Table::indented(instances)
+        .column("INSTANCE", |instance| &instance.id)
+        .column("STATE", |instance| instance.state.as_str())
+        .optional("GROUP", |instance| instance.group.as_ref())
+        .column("ZONE", |instance| &instance.zone)
+        .optional("PUBLIC ADDRESS", |instance| instance.public_address.as_ref())
+        .column("TYPE", |instance| &instance.kind)
+        .column("IMAGE", |instance| &instance.image)
+        .render(screen)
+}
+
+fn to_json(instance: &Instance) -> Value {
+    json!({
+        "id": instance.id,
+        "group": instance.group,
+        "type": instance.kind,
+        "image": instance.image,
+        "public_address": instance.public_address,
+    })
+}

@@ -1,0 +1,50 @@
+//! Checks the edits of `submit` before anything is uploaded.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+
+use vp_jobs::{hash, keys};
+use vp_media::container::mp4::Movie;
+use vp_media::model::trim::check_start;
+use vp_transcode::cli::{EditArguments, EditError, LoadedEdits};
+
+use crate::context::Pipeline;
+use crate::failure::Failure;
+
+/// Edits that are valid for all videos, as far as `vpctl` can tell.
+pub struct CheckedEdits(LoadedEdits);
+
+impl CheckedEdits {
+    pub fn new(options: &EditArguments, videos: &[PathBuf]) -> Result<Self, Failure> {
+        let edits = options.load().map_err(|error| match error {
+            EditError::Invalid(problem) => Failure::Usage(problem),
+            EditError::Unreadable { path, source } => Failure::file(&path)(source),
+        })?;
+
+        for video in videos {
+            if let Some(start_s) = options.start
+                && let Some(duration_s) = read_duration_s(video)
+            {
+                check_start(start_s, duration_s)
+                    .map_err(|error| Failure::Usage(format!("{}: {error}", video.display())))?;
+            }
+        }
+        Ok(Self(edits))
+    }
+
+    /// Stores the watermark. Returns the edits for the metadata of an upload, if there are any.
+    pub async fn store(self, pipeline: &Pipeline, owner: &str) -> Result<Option<String>, Failure> {
+        let json = self.0.to_json();
+        if let Some(png) = self.0.watermark {
+            let key = keys::watermark(owner, &hash::digest(&png));
+            pipeline.store.put(&pipeline.results, &key, png.into(), "image/png").await?;
+        }
+        Ok(json)
+    }
+}
+
+/// Reads the duration of an MP4. Other formats need ffprobe, so the cluster checks them.
+fn read_duration_s(video: &Path) -> Option<f64> {
+    let movie = Movie::read(&mut File::open(video).ok()?).ok()?;
+    Some(movie.longest_s()).filter(|duration_s| *duration_s > 0.0)
+}

@@ -1,0 +1,106 @@
+//! Waits for a starting cluster and shows its progress, for `dev up` and `cloud up`.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use vp_proto::v1::{ClusterStatus, Health, Lifecycle, Phase};
+
+use crate::cluster::Cluster;
+use crate::failure::Failure;
+use crate::terminal::{Screen, start_spinner};
+use crate::view::units::{format_duration, to_millis};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The progress line names at most this many of the slots that are not healthy yet.
+const MAX_NAMES: usize = 4;
+
+/// How the wait for a cluster has ended.
+pub enum Startup {
+    Healthy,
+    TimedOut { progress: String },
+}
+
+/// Waits until the cluster is healthy or the time is up.
+///
+/// # Errors
+/// Calls `check` after each poll, and returns its first error.
+pub async fn wait_for_health(
+    cluster: &Cluster,
+    screen: &Screen,
+    timeout: Duration,
+    check: impl Fn() -> Result<(), Failure>,
+) -> Result<Startup, Failure> {
+    let started = Instant::now();
+    let bar = start_spinner("cluster");
+    loop {
+        let progress = match cluster.status().await {
+            Ok(status) if has_started(&status) => break,
+            Ok(status) => describe_progress(&status),
+            Err(_) => "coordinators are starting".to_owned(),
+        };
+        check()?;
+        screen.show_progress(&bar, "  cluster: ", &progress);
+
+        if started.elapsed() >= timeout {
+            bar.finish_and_clear();
+            return Ok(Startup::TimedOut { progress });
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+
+    bar.finish_and_clear();
+    print_step(screen, "cluster healthy", started.elapsed(), "");
+    Ok(Startup::Healthy)
+}
+
+/// Prints the line for a finished step.
+pub fn print_step(screen: &Screen, step: &str, duration: Duration, note: &str) {
+    screen.report(&format!("  {step:<20} {:>9}{note}", format_duration(to_millis(duration))));
+}
+
+/// Health alone is not enough, because a node that has not joined has no slot that could be missed.
+fn has_started(status: &ClusterStatus) -> bool {
+    status.health() == Health::Healthy
+        && !status.slots.is_empty()
+        && list_incomplete_groups(status).is_empty()
+}
+
+fn list_incomplete_groups(status: &ClusterStatus) -> Vec<&str> {
+    status
+        .groups
+        .iter()
+        .filter(|group| group.ready < group.min)
+        .map(|group| group.name.as_str())
+        .collect()
+}
+
+/// Returns a line such as `nodes: 4, healthy: 11 of 12; waiting for kafka-3`.
+fn describe_progress(status: &ClusterStatus) -> String {
+    let leader = if status.leader_id == 0 { "no leader yet, " } else { "" };
+    let ready = status.nodes.iter().filter(|node| node.lifecycle() == Lifecycle::Ready).count();
+    let mut text = format!("{leader}nodes: {ready}");
+
+    let incomplete_groups = list_incomplete_groups(status);
+    if !incomplete_groups.is_empty() {
+        text += &format!(" (too few in {})", incomplete_groups.join(" and "));
+    }
+
+    let unhealthy: Vec<String> = status
+        .slots
+        .iter()
+        .filter(|slot| slot.phase() != Phase::Healthy)
+        .filter_map(|slot| Some(slot.slot.as_ref()?.to_string()))
+        .chain(status.pods.iter().filter(|pod| !pod.healthy).map(|pod| pod.app.clone()))
+        .collect();
+    let total = status.slots.len() + status.pods.len();
+    text += &format!(", healthy: {} of {total}", total - unhealthy.len());
+
+    let (named, others) = unhealthy.split_at(unhealthy.len().min(MAX_NAMES));
+    if !named.is_empty() {
+        text += &format!("; waiting for {}", named.join(" "));
+    }
+    if !others.is_empty() {
+        text += &format!(" and {} more", others.len());
+    }
+    text
+}

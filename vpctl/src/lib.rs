@@ -1,0 +1,65 @@
+//! `vpctl`, the command line for operators. It calls the coordinators, which make all decisions,
+//! and prints their responses.
+
+#![allow(
+    clippy::large_futures,
+    reason = "the lint guards the memory of daemons; this is one short-lived task"
+)]
+#![cfg_attr(not(feature = "dev"), allow(dead_code, reason = "some code serves only local regions"))]
+
+mod arguments;
+mod cluster;
+mod commands;
+mod context;
+#[cfg_attr(not(feature = "dev"), path = "dev/disabled.rs")]
+mod dev;
+mod failure;
+mod terminal;
+mod view;
+
+use std::process::ExitCode;
+
+use clap::{CommandFactory, Parser};
+
+use crate::arguments::Arguments;
+use crate::failure::EXIT_USAGE;
+use crate::terminal::Screen;
+
+/// Returns the definition of the command line, with all help texts.
+pub fn command() -> clap::Command {
+    Arguments::command()
+}
+
+/// Runs the command that the arguments of this process name.
+#[tokio::main]
+pub async fn run() -> ExitCode {
+    let arguments = match Arguments::try_parse() {
+        Ok(arguments) => arguments,
+        Err(error) => {
+            // clap writes help and version to standard output. Everything else is wrong usage.
+            let code = if error.use_stderr() { EXIT_USAGE } else { 0 };
+            return match error.print() {
+                Ok(()) => ExitCode::from(code),
+                Err(_) => ExitCode::FAILURE,
+            };
+        }
+    };
+
+    log_to_stderr(arguments.verbose);
+    let screen = Screen::detect(&arguments);
+    match commands::run(arguments, &screen).await {
+        Ok(code) => ExitCode::from(code),
+        Err(failure) => {
+            screen.print_error(&failure);
+            ExitCode::from(failure.exit_code())
+        }
+    }
+}
+
+/// Hides the logs of libraries by default, because `print_error` prints each error.
+fn log_to_stderr(verbose: bool) {
+    let filter = if verbose { "info" } else { "off" };
+    let filter =
+        tracing_subscriber::EnvFilter::try_from_env("VP_LOG").unwrap_or_else(|_| filter.into());
+    tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
+}
