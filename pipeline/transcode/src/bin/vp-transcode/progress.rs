@@ -1,0 +1,57 @@
+//! Shows on the standard error how far a job is: as a bar on a terminal, and otherwise as lines.
+
+use std::time::Duration;
+
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use vp_jobs::tasks::Task;
+use vp_media::model::task::{LOUDNESS_PASSES, Work};
+use vp_transcode::local::Event;
+
+const STEPS: u64 = 1000;
+const TEMPLATE: &str = "{spinner:.cyan} {msg:23} {wide_bar:.cyan/dim} {percent:>3}%  {elapsed:>3}";
+
+/// The bar disappears when this is dropped.
+pub struct Progress(ProgressBar);
+
+impl Progress {
+    pub fn start() -> Self {
+        let style = ProgressStyle::with_template(TEMPLATE).expect("the template is valid");
+        let bar = ProgressBar::new(STEPS)
+            .with_style(style.progress_chars("━╸─"))
+            .with_finish(ProgressFinish::AndClear)
+            .with_message("Probing");
+        bar.enable_steady_tick(Duration::from_millis(100));
+        Self(bar)
+    }
+
+    pub fn show(&self, event: Event<'_>) {
+        let bar = &self.0;
+        match event {
+            Event::StageStarted(tasks) => {
+                let title = describe_stage(tasks);
+                if bar.is_hidden() && title != bar.message() {
+                    eprintln!("{title}");
+                }
+                bar.set_position(0);
+                bar.set_message(title);
+            }
+            Event::Progress(share) => bar.set_position((share * STEPS as f64).round() as u64),
+            Event::Retry(failure) => bar.suspend(|| eprintln!("note: retrying {failure}")),
+            Event::Fallback(failure) => bar
+                .suspend(|| eprintln!("note: starting over without chunks, because of {failure}")),
+        }
+    }
+}
+
+fn describe_stage(tasks: &[Task]) -> String {
+    match tasks.first().map(|task| &task.work) {
+        Some(Work::Measure { pass, .. } | Work::Gain { pass }) => {
+            format!("Measuring loudness {}/{LOUDNESS_PASSES}", pass + 1)
+        }
+        Some(Work::Video(_) | Work::Audio(_)) if tasks.len() > 1 => {
+            format!("Encoding {} chunks", tasks.len())
+        }
+        Some(Work::Video(_) | Work::Audio(_) | Work::Unchunked) => "Encoding".to_owned(),
+        _ => "Packaging".to_owned(),
+    }
+}

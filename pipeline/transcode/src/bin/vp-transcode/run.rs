@@ -1,0 +1,104 @@
+//! The command `run`.
+
+use std::env;
+use std::fs::File;
+use std::path::Path;
+use std::time::Instant;
+
+use vp_config::process::find_program;
+use vp_jobs::Recipe;
+use vp_media::model::recipe::Kind;
+use vp_transcode::cli::{LoadedEdits, RunArguments};
+use vp_transcode::local::Runner;
+use vp_transcode::planning::{Job, Settings};
+
+use crate::destination::{Destination, choose_default_path, create_work_directory};
+use crate::error::Error;
+use crate::progress::Progress;
+use crate::{print, recipes};
+
+/// Returns the text for the standard output.
+pub async fn run(arguments: &RunArguments, as_json: bool) -> Result<String, Error> {
+    let started_at = Instant::now();
+    let video = &arguments.video;
+    check_readable(video)?;
+    let recipe = recipes::load(&arguments.recipe)?;
+    refuse_captions(&recipe)?;
+    let edits = arguments.edits.load().map_err(Error::usage)?;
+    check_ffmpeg_is_installed()?;
+
+    if arguments.dry_run {
+        let work_directory = create_work_directory(&env::temp_dir())?;
+        let runner = create_runner(work_directory.path(), arguments);
+        let job = plan(&runner, video, recipe, edits).await?;
+        return Ok(print::format_plan(&job, as_json)?);
+    }
+
+    let path = arguments.output.clone().unwrap_or_else(|| choose_default_path(video, &recipe.name));
+    let destination = Destination::create(path)?;
+    // The store lies in the destination, so that the outputs can be moved instead of copied.
+    let work_directory = create_work_directory(&destination.path)?;
+    let runner = create_runner(work_directory.path(), arguments);
+
+    let job = plan(&runner, video, recipe, edits).await?;
+    let finished = runner.run(&job).await?;
+    for output in &finished.outputs {
+        destination.move_in(runner.store.path(&output.key), &output.name)?;
+    }
+    Ok(print::format_result(&finished, &destination.path, started_at.elapsed(), as_json))
+}
+
+fn create_runner(directory: &Path, arguments: &RunArguments) -> Runner {
+    let progress = Progress::start();
+    let mut runner = Runner::new(directory, move |event| progress.show(event));
+    if let Some(cores) = arguments.cores {
+        runner.cores = cores;
+    }
+    runner
+}
+
+async fn plan(
+    runner: &Runner,
+    video: &Path,
+    recipe: Recipe,
+    edits: LoadedEdits,
+) -> Result<Job, Error> {
+    let edits_json = edits.to_json();
+    if let Some(png) = edits.watermark {
+        runner.add_watermark(png).await?;
+    }
+    // The settings decide how a file is probed and split, so they must be those of a cluster.
+    Ok(runner.plan(video, recipe, edits_json, Settings::default()).await?)
+}
+
+fn check_readable(video: &Path) -> Result<(), Error> {
+    let name = video.display();
+    if video.exists() && !video.is_file() {
+        return Err(Error::Usage(format!("{name} is not a regular file")));
+    }
+    File::open(video).map_err(|error| Error::Usage(format!("cannot read {name}: {error}")))?;
+    Ok(())
+}
+
+fn refuse_captions(recipe: &Recipe) -> Result<(), Error> {
+    if recipe.outputs.iter().any(|output| matches!(output.kind, Kind::Captions { .. })) {
+        return Err(Error::Usage(format!(
+            "the recipe `{}` has captions, and only a cluster has the speech-to-text model.\n\
+             Choose a recipe without captions, such as `web`, or use a local cluster:\n  \
+             make build && bin/vpctl dev up && bin/vpctl captions on\n  \
+             bin/vpctl submit VIDEO --recipe captions --wait",
+            recipe.name
+        )));
+    }
+    Ok(())
+}
+
+fn check_ffmpeg_is_installed() -> Result<(), Error> {
+    for binary in ["ffmpeg", "ffprobe"] {
+        if find_program(binary).is_none() {
+            let advice = "On Debian or Ubuntu, install it with: sudo apt-get install ffmpeg";
+            return Err(Error::Failed(format!("{binary} is not in PATH. {advice}")));
+        }
+    }
+    Ok(())
+}
