@@ -1,199 +1,237 @@
-//! Broadcasts, from the FLV or MPEG-TS of a publisher to the result.
+//! Tests broadcasts, from the FLV or MPEG-TS that a publisher sends to the job's outputs.
 
 use std::fs;
 use std::process::Command;
 
-use vp_jobs::keys;
-use vp_jobs::live::Segment;
+use vp_jobs::input::Broadcast;
 use vp_jobs::records::Submitted;
-use vp_jobs::tasks::{Request, TaskState};
-use vp_media::live::{self, Protocol, Recording};
+use vp_jobs::tasks::{Request, Segment, TaskState};
+use vp_jobs::{Plan, keys};
+use vp_media::live::{self, ChunkBatch, Protocol, Recording, Timeline};
+use vp_transcode::live::build_segments;
 
-use crate::fixture::{Cluster, Job, Made};
-use crate::player::{assert_near, frames, length_s, peak, samples, times, video};
+use crate::fixture::{Fixture, Outputs};
+use crate::player::{
+    FRAME_HEIGHT, FRAME_WIDTH, assert_near, decode_frames, decode_samples, find_peak,
+    probe_duration_s, probe_frame_times, probe_video,
+};
 
-const RATE: u32 = 48_000;
+const SAMPLE_RATE: u32 = 48_000;
+const LEFT_EDGE_PIXEL: usize = FRAME_HEIGHT / 2 * FRAME_WIDTH;
+const CENTRE_PIXEL: usize = LEFT_EDGE_PIXEL + FRAME_WIDTH / 2;
 /// The brightness of frame N is 20 + 2 × (N mod 101).
 const COUNTER: &str = "color=s=2x2:r=25,geq=lum=20+2*mod(N\\,101):cb=128:cr=128";
 
-/// The recordings of a connection that sends what ffmpeg makes with these arguments.
-fn record(cluster: &Cluster, protocol: Protocol, arguments: &str) -> Vec<Vec<u8>> {
+/// Returns the recordings of a connection that sends what ffmpeg makes with these arguments.
+fn record(fixture: &Fixture, protocol: Protocol, arguments: &str) -> Vec<Vec<u8>> {
     let name = if protocol == Protocol::Rtmp { "sent.flv" } else { "sent.ts" };
-    let sent = fs::File::open(cluster.make(name, arguments)).unwrap();
+    let sent = fs::File::open(fixture.make(name, arguments)).unwrap();
+
     let directory = tempfile::tempdir().unwrap();
     let mut ffmpeg = Command::new("ffmpeg");
-    ffmpeg.args(live::record(protocol, 0)).current_dir(&directory).stdin(sent);
+    ffmpeg.args(live::build_recorder_arguments(protocol, 0)).current_dir(&directory).stdin(sent);
     let output = ffmpeg.output().unwrap();
     assert!(output.status.success(), "{output:?}");
 
-    let mut paths = Vec::from_iter(fs::read_dir(&directory).unwrap().map(|it| it.unwrap().path()));
+    let entries = fs::read_dir(&directory).unwrap();
+    let mut paths: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
     paths.sort();
     paths.iter().map(|path| fs::read(path).unwrap()).collect()
 }
 
-/// Does the work of the entrance and of Kafka.
-async fn take_in(cluster: &Cluster, connections: &[Vec<Vec<u8>>]) -> (Job, Vec<Segment>) {
-    let transcoder = &cluster.transcoder;
-    let store = &cluster.transcoder.store;
-    let submitted = Submitted::now("uploads", "ada/0/talk", "0", 0, vp_jobs::live::RECIPE);
+/// Does the work of live ingest and of Kafka, given the recordings of each connection.
+async fn ingest(fixture: &Fixture, connections: &[Vec<Vec<u8>>]) -> (Plan, Vec<Segment>) {
+    let transcoder = &fixture.runner.transcoder;
+    let store = fixture.store();
+    let submitted = Submitted::from_broadcast(Broadcast {
+        owner: "ada".into(),
+        stream: "0".into(),
+        title: "talk".into(),
+        started_unix_ms: 0,
+    });
     let plan = Box::pin(transcoder.begin_broadcast(submitted, &connections[0][0])).await.unwrap();
+
     let mut timeline = transcoder.read_timeline(&plan).await.unwrap().unwrap();
-    let mut all = Vec::new();
+    let mut batches = Vec::new();
     for recordings in connections {
         for recording in recordings {
-            all.extend(timeline.append(Recording::parse(recording).unwrap(), 60.0));
+            batches.extend(timeline.append(Recording::parse(recording).unwrap(), 60.0));
         }
-        all.extend(timeline.disconnect());
+        batches.extend(timeline.disconnect());
     }
-    all.extend(timeline.end());
+    batches.extend(timeline.end());
+
     let mut segments = Vec::new();
-    for (block, appended) in (0_u64..).zip(all) {
-        segments.extend(vp_transcode::live::segments(&plan, &appended, &[block]).unwrap());
+    for (block, batch) in (0_u64..).zip(batches) {
+        segments.extend(build_segments(&plan, &batch, &[block]).unwrap());
         let key = keys::block(&plan.job, &block.to_string());
-        store.put("results", &key, appended.input.into(), "video/mp4").await.unwrap();
+        store.put(&key, batch.input.into(), "video/mp4").await.unwrap();
     }
+
     for segment in &segments {
         assert!(transcoder.add_segment(&plan.job, segment).await.unwrap());
     }
     assert!(transcoder.read_timeline(&plan).await.unwrap().is_none(), "it has ended");
-    let tasks = store.read("results", &keys::tasks(&plan.job)).await.unwrap().unwrap();
-    (Job { plan, tasks }, segments)
+    (plan, segments)
 }
 
-async fn transcode(cluster: &Cluster, job: &Job, segments: &[Segment]) -> Made {
+async fn transcode(fixture: &Fixture, plan: &Plan, segments: &[Segment]) -> Outputs {
     let tasks: Vec<_> = segments.iter().map(|segment| segment.task.clone()).collect();
-    cluster.finish(job, &tasks).await.unwrap()
+    fixture.finish(plan, &tasks).await.unwrap()
 }
 
-/// The number of each frame, modulo 101.
-fn counted(made: &Made) -> Vec<i64> {
-    let number = |frame: &Vec<u8>| (f64::from(frame[9 * 32 + 16]) * 219.0 / 255.0 - 4.0) / 2.0;
-    frames(&made.file("recording.mp4")).iter().map(|frame| number(frame).round() as i64).collect()
+/// Returns the number of each frame of a [`COUNTER`] video, modulo 101.
+fn read_frame_numbers(result: &Outputs) -> Vec<i64> {
+    let read_number = |frame: &Vec<u8>| {
+        // The frames are decoded to full range, but the counter is in limited range.
+        let luma = 16.0 + f64::from(frame[CENTRE_PIXEL]) * 219.0 / 255.0;
+        ((luma - 20.0) / 2.0).round() as i64
+    };
+    decode_frames(&result.file("recording.mp4")).iter().map(read_number).collect()
 }
 
 /// Broadcasts 4 s of the frames that `select` keeps. Checks the audio, and that no loss is
 /// reported.
-async fn check_complete(protocol: Protocol, select: &str, codecs: &str) -> Made {
-    let cluster = Cluster::start().await;
+async fn check_complete(protocol: Protocol, select: &str, codecs: &str) -> Outputs {
+    let fixture = Fixture::new();
     let video = format!("-f lavfi -i {COUNTER},select='{select}',scale=320:180");
     let arguments = format!("{video} -f lavfi -i sine=333:r=44100 -t 4 -fps_mode vfr {codecs}");
-    let (job, segments) = take_in(&cluster, &[record(&cluster, protocol, &arguments)]).await;
+    let (plan, segments) = ingest(&fixture, &[record(&fixture, protocol, &arguments)]).await;
     assert!(segments.iter().all(|segment| segment.notes.is_empty()), "{segments:?}");
-    let made = transcode(&cluster, &job, &segments).await;
-    assert_eq!(made.finished.reason, None);
-    assert!(made.text("hls.m3u8").contains("RESOLUTION=320x180"));
 
-    // Each sample of a tone follows from the two before it. A seam would not.
-    let audio = samples(&made.file("recording.mp4"), 0, RATE);
-    let audio = &audio[RATE as usize / 4..15 * RATE as usize / 4];
-    let factor = 2.0 * (std::f64::consts::TAU * 333.0 / f64::from(RATE)).cos();
-    let errors: Vec<f64> = audio.windows(3).map(|it| it[2] - factor * it[1] + it[0]).collect();
-    assert!(peak(&errors) < 0.01 * peak(audio), "a seam of {}", peak(&errors));
-    let quietest = audio.chunks_exact(200).map(peak).fold(f64::MAX, f64::min);
+    let result = transcode(&fixture, &plan, &segments).await;
+    assert_eq!(result.finished.reason, None);
+    assert!(result.text("hls.m3u8").contains("RESOLUTION=320x180"));
+
+    // Each sample of a sine follows from the two before it, unless a chunk boundary clicks.
+    let audio = decode_samples(&result.file("recording.mp4"), 0, SAMPLE_RATE);
+    let audio = &audio[SAMPLE_RATE as usize / 4..15 * SAMPLE_RATE as usize / 4];
+    let factor = 2.0 * (std::f64::consts::TAU * 333.0 / f64::from(SAMPLE_RATE)).cos();
+    let errors: Vec<f64> =
+        audio.windows(3).map(|window| window[2] - factor * window[1] + window[0]).collect();
+    assert!(find_peak(&errors) < 0.01 * find_peak(audio), "a click of {}", find_peak(&errors));
+
+    let quietest = audio.chunks_exact(200).map(find_peak).fold(f64::MAX, f64::min);
     assert!(quietest > 0.7 * 4096.0, "the audio has a gap: {quietest}");
-    made
+    result
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg and the S3 server: run make test"]
+#[ignore = "needs ffmpeg: run make test"]
 async fn a_recording_has_every_frame_once_also_with_open_gops() {
     let h264 = "X264 -g 50 -sc_threshold 0 -x264-params open-gop=1:bframes=3:b-adapt=0";
     let hevc = "-c:v libx265 -preset ultrafast -x265-params keyint=50:lossless=1 -c:a mp2";
+
     for (protocol, codecs) in
         [(Protocol::Rtmp, &*format!("{h264} -c:a aac")), (Protocol::Srt, hevc)]
     {
-        let made = check_complete(protocol, "1", codecs).await;
-        assert_eq!(counted(&made), Vec::from_iter(0..100), "{codecs}");
-        assert_near(times(&made.file("recording.mp4"))[99], 99.0 / 25.0, 1e-3, "the last frame");
+        let result = check_complete(protocol, "1", codecs).await;
+        assert_eq!(read_frame_numbers(&result), (0..100).collect::<Vec<_>>(), "{codecs}");
+        assert_near(
+            probe_frame_times(&result.file("recording.mp4"))[99],
+            99.0 / 25.0,
+            1e-3,
+            "the last frame",
+        );
     }
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg and the S3 server: run make test"]
-async fn a_rising_frame_rate_loses_no_frame_and_leaves_mp3_without_seams() {
+#[ignore = "needs ffmpeg: run make test"]
+async fn a_rising_frame_rate_loses_no_frame_and_leaves_mp3_without_clicks() {
     let codecs = "X264 -g 25 -sc_threshold 0 -c:a libmp3lame -b:a 192k";
-    let made = check_complete(Protocol::Rtmp, "gte(n,50)+not(mod(n,2))", codecs).await;
-    let mut found = counted(&made);
-    found.dedup();
-    assert_eq!(found, Vec::from_iter((0..50).step_by(2).chain(50..100)));
+    let result = check_complete(Protocol::Rtmp, "gte(n,50)+not(mod(n,2))", codecs).await;
+
+    let mut numbers = read_frame_numbers(&result);
+    numbers.dedup();
+    assert_eq!(numbers, (0..50).step_by(2).chain(50..100).collect::<Vec<_>>());
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg and the S3 server: run make test"]
+#[ignore = "needs ffmpeg: run make test"]
 async fn frames_that_cannot_be_decoded_are_counted() {
-    let cluster = Cluster::start().await;
-    cluster.make("good.mp4", &format!("-f lavfi -i {COUNTER},scale=64:36 -t 1 X264 -bf 0"));
+    let fixture = Fixture::new();
+    fixture.make("good.mp4", &format!("-f lavfi -i {COUNTER},scale=64:36 -t 1 X264 -bf 0"));
     let damaged = "-i good.mp4 -c copy -bsf:v noise=amount=gte(n\\,22)";
-    let (job, segments) = take_in(&cluster, &[record(&cluster, Protocol::Rtmp, damaged)]).await;
-    let reason = transcode(&cluster, &job, &segments).await.finished.reason.unwrap();
+
+    let (plan, segments) = ingest(&fixture, &[record(&fixture, Protocol::Rtmp, damaged)]).await;
+    let reason = transcode(&fixture, &plan, &segments).await.finished.reason.unwrap();
     assert!(reason.starts_with("3 frames could not be decoded."), "{reason}");
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg and the S3 server: run make test"]
-async fn a_publisher_returns_with_another_size_rare_keyframes_and_no_audio() {
-    let cluster = Cluster::start().await;
+#[ignore = "needs ffmpeg: run make test"]
+async fn a_publisher_returns_with_another_resolution_rare_keyframes_and_no_audio() {
+    let fixture = Fixture::new();
     let connections = [
         format!("-f lavfi -i {COUNTER},scale=320:180,setsar=1 -f lavfi -i sine -t 4 X264"),
         format!("-f lavfi -i {COUNTER},scale=240:240,setsar=1 -t 7 X264 -sc_threshold 0"),
     ];
-    let connections = connections.map(|arguments| record(&cluster, Protocol::Rtmp, &arguments));
-    let (job, segments) = take_in(&cluster, &connections).await;
+    let connections = connections.map(|arguments| record(&fixture, Protocol::Rtmp, &arguments));
+
+    let (plan, segments) = ingest(&fixture, &connections).await;
     let notes = segments[segments.len() - 2].notes.join(" ");
-    for wanted in ["no audio", "Keyframes are 7 s apart", "changed to 240 × 240"] {
-        assert!(notes.contains(wanted), "{notes}");
+    for expected in ["no audio", "Keyframes are 7 s apart", "changed to 240 × 240"] {
+        assert!(notes.contains(expected), "{notes}");
     }
     assert!(segments.iter().all(|segment| segment.durations.video_s <= 3.0), "{segments:?}");
-    let made = transcode(&cluster, &job, &segments).await;
-    let file = made.file("recording.mp4");
-    let found = counted(&made);
-    let second = 1 + found[1..].iter().position(|number| *number == 0).unwrap();
-    assert_eq!(second, 100, "{found:?}");
-    assert_eq!(found[second..][..170], Vec::from_iter((0..170).map(|number| number % 101)));
-    assert_eq!(video(&file)["width"], 320);
-    // The encoder is lossy. A stretched picture would have 98 there.
-    assert_near(f64::from(frames(&file)[140][9 * 32]), 0.0, 3.0, "the brightness of a bar");
-    let audio = samples(&file, 0, RATE);
-    assert_near(audio.len() as f64 / f64::from(RATE), length_s(&file), 0.05, "length of the audio");
-    assert!(peak(&audio[..RATE as usize]) > 3000.0 && peak(&audio[5 * RATE as usize..]) < 10.0);
+
+    let result = transcode(&fixture, &plan, &segments).await;
+    let file = result.file("recording.mp4");
+    let numbers = read_frame_numbers(&result);
+    let reconnect = 1 + numbers[1..].iter().position(|number| *number == 0).unwrap();
+    assert_eq!(reconnect, 100, "{numbers:?}");
+    let expected: Vec<_> = (0..170).map(|number| number % 101).collect();
+    assert_eq!(numbers[reconnect..][..170], expected);
+
+    // The square video must be pillarboxed. If it were stretched, this pixel would be 98.
+    assert_eq!(probe_video(&file)["width"], 320);
+    let brightness = f64::from(decode_frames(&file)[140][LEFT_EDGE_PIXEL]);
+    assert_near(brightness, 0.0, 3.0, "the brightness of a bar");
+
+    let audio = decode_samples(&file, 0, SAMPLE_RATE);
+    let audio_s = audio.len() as f64 / f64::from(SAMPLE_RATE);
+    assert_near(audio_s, probe_duration_s(&file), 0.05, "the duration of the audio");
+    assert!(find_peak(&audio[..SAMPLE_RATE as usize]) > 3000.0);
+    assert!(find_peak(&audio[5 * SAMPLE_RATE as usize..]) < 10.0);
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg and the S3 server: run make test"]
-async fn dropped_sizes_are_made_at_the_end_and_a_lost_segment_is_black() {
-    let cluster = Cluster::start().await;
+#[ignore = "needs ffmpeg: run make test"]
+async fn dropped_renditions_are_encoded_at_the_end_and_a_lost_segment_is_black() {
+    let fixture = Fixture::new();
     let arguments = format!("-f lavfi -i {COUNTER},scale=854:480 -t 5 X264 -g 50 -sc_threshold 0");
-    let (job, segments) = take_in(&cluster, &[record(&cluster, Protocol::Rtmp, &arguments)]).await;
-    let store = &cluster.transcoder.store;
-    let id = &job.plan.job;
-    assert_eq!(job.plan.live_sizes, Some(2));
-    // The record of another entrance stays.
-    let mut other = vp_transcode::live::segments(&job.plan, &empty_first(&job), &[9]).unwrap();
-    assert!(!cluster.transcoder.add_segment(id, &other.remove(0)).await.unwrap());
+    let (plan, segments) = ingest(&fixture, &[record(&fixture, Protocol::Rtmp, &arguments)]).await;
+    let store = fixture.store();
+    let id = &plan.job;
+    assert_eq!(plan.broadcast().unwrap().renditions, 2);
 
-    store.put("results", &keys::block(id, "1"), "wrong".into(), "video/mp4").await.unwrap();
+    // A second live ingest cannot replace a segment that is already recorded.
+    let rival = build_segments(&plan, &build_empty_batch(&plan), &[9]).unwrap().remove(0);
+    assert!(!fixture.runner.transcoder.add_segment(id, &rival).await.unwrap());
+
+    store.put(&keys::block(id, "1"), "wrong".into(), "video/mp4").await.unwrap();
     let task = segments[0].task.clone();
-    let reduced = cluster
-        .transcoder
-        .run(&Request { plan: job.plan.clone(), task, nice: 0, dropped: 1 })
-        .await;
-    assert_eq!(reduced.state, TaskState::Done);
-    let artifacts = store.list("results", &keys::artifact(id, "")).await.unwrap();
-    let names =
-        Vec::from_iter(artifacts.iter().filter_map(|artifact| artifact.key.rsplit('/').next()));
+    let request = Request { plan: plan.clone(), task, nice: 0, dropped_renditions: 1 };
+    assert_eq!(fixture.runner.transcoder.run(&request).await.state, TaskState::Done);
+    let artifacts = store.list(&keys::artifact(id, "")).await.unwrap();
+    let names: Vec<_> = artifacts.iter().filter_map(|key| key.rsplit('/').next()).collect();
     assert_eq!(names, ["a0.mp4", "live-a0-0.m4s", "live-v1-0.m4s", "live.m3u8", "v1.mp4"]);
 
-    // `assemble` asks for all segments.
-    let made = cluster.finish(&job, &[]).await.unwrap();
-    assert!(made.finished.reason.as_ref().unwrap().contains("left empty"));
-    assert_eq!(made.text("hls.m3u8").matches("RESOLUTION").count(), 2);
-    let found = counted(&made);
-    // Black is darker than the frame 0.
-    assert!(found[49] == 49 && found[50..100].iter().all(|it| *it < 0) && found[100] == 100);
+    // No task needs to be listed, because `assemble` asks for the segments that are missing.
+    let result = fixture.finish(&plan, &[]).await.unwrap();
+    assert!(result.finished.reason.as_ref().unwrap().contains("left empty"));
+    assert_eq!(result.text("hls.m3u8").matches("RESOLUTION").count(), 2);
+
+    let numbers = read_frame_numbers(&result);
+    assert_eq!(numbers[49], 49);
+    // Black is darker than frame 0, so it reads as a negative number.
+    assert!(numbers[50..100].iter().all(|number| *number < 0), "{numbers:?}");
+    assert_eq!(numbers[100], 100);
 }
 
-/// A segment 0 that differs from any with pictures.
-fn empty_first(job: &Job) -> vp_media::live::Appended {
-    let source = job.plan.spec.source.as_ref().unwrap();
-    vp_media::live::Timeline::new(source.video_track.as_ref().unwrap(), None).end().remove(0)
+/// Returns a batch whose segment 0 has no frames, and so differs from the real one.
+fn build_empty_batch(plan: &Plan) -> ChunkBatch {
+    let source = plan.spec.source.as_ref().unwrap();
+    Timeline::new(source.video_track.as_ref().unwrap(), None).end().remove(0)
 }

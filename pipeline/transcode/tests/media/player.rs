@@ -1,4 +1,4 @@
-//! Reads files as a player would.
+//! Probes and decodes files as a player would, and compares what it gets.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -8,137 +8,180 @@ use std::process::Command;
 use serde_json::Value;
 use vp_jobs::hash;
 
-const SMALL: (usize, usize) = (32, 18);
+/// Frames are scaled down to this size, so that a comparison ignores the noise of compression.
+pub const FRAME_WIDTH: usize = 32;
+pub const FRAME_HEIGHT: usize = 18;
 
-/// What the program prints. No argument contains a space.
-pub fn call(program: &str, directory: &Path, arguments: &str) -> Vec<u8> {
-    let mut command = Command::new(program);
-    command.args(["-v", "error"]).args(arguments.split_whitespace()).current_dir(directory);
+/// Runs ffmpeg or ffprobe, which must succeed, and returns its standard output.
+pub fn run_tool(tool: &str, directory: &Path, arguments: &[String]) -> Vec<u8> {
+    let mut command = Command::new(tool);
+    command.args(["-v", "error"]).args(arguments).current_dir(directory);
     let output = command.output().unwrap();
-    assert!(
-        output.status.success(),
-        "{program} {arguments}: {}",
-        String::from_utf8_lossy(&output.stderr)
-    );
+
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{command:?}: {stderr}");
     output.stdout
 }
 
-/// Runs each command only once for an unchanged file, because checks often repeat a question, and
-/// starting ffmpeg or ffprobe costs more than reading a small file.
-pub fn read(program: &str, path: &Path, options: &str) -> Vec<u8> {
+/// Calls [`run_tool`] with a command line from a test, in which no argument contains a space.
+pub fn call(tool: &str, directory: &Path, command_line: &str) -> Vec<u8> {
+    let arguments: Vec<_> = command_line.split_whitespace().map(str::to_owned).collect();
+    run_tool(tool, directory, &arguments)
+}
+
+/// Runs ffmpeg or ffprobe on a file. The output is cached until the file changes, because checks
+/// often repeat a question, and starting a process costs more than hashing a small file.
+pub fn inspect(tool: &str, path: &Path, options: &str) -> Vec<u8> {
     thread_local! {
         static OUTPUTS: RefCell<HashMap<String, Vec<u8>>> = RefCell::default();
     }
-    let content = hash::of_file(path, None).unwrap();
-    let key = format!("{program} {} {content} {options}", path.display());
+
+    let sha256 = hash::digest_file(path, None).unwrap();
+    let key = format!("{tool} {} {sha256} {options}", path.display());
     let arguments = format!("-i {} {options}", path.file_name().unwrap().display());
-    let run = || call(program, path.parent().unwrap(), &arguments);
+    let run = || call(tool, path.parent().unwrap(), &arguments);
     OUTPUTS.with_borrow_mut(|outputs| outputs.entry(key).or_insert_with(run).clone())
 }
 
+/// Returns what ffmpeg writes with these output options, which must name a format.
 pub fn decode(path: &Path, options: &str) -> Vec<u8> {
-    read("ffmpeg", path, &format!("-nostdin {options} -"))
+    inspect("ffmpeg", path, &format!("-nostdin {options} -"))
+}
+
+/// Returns the subtitle track as WebVTT.
+pub fn decode_subtitles(path: &Path) -> String {
+    String::from_utf8(decode(path, "-map 0:s -f webvtt")).unwrap()
 }
 
 fn read_section(path: &Path, section: &str, options: &str) -> Vec<Value> {
-    let output = read("ffprobe", path, &format!("{options} -of json=compact=1"));
+    let output = inspect("ffprobe", path, &format!("{options} -of json=compact=1"));
     let mut json: Value = serde_json::from_slice(&output).unwrap();
     std::mem::take(json[section].as_array_mut().unwrap())
 }
 
-/// One section of ffprobe's output, such as `streams`.
+/// Returns one section of ffprobe's output, such as `streams`.
 pub fn probe(path: &Path, section: &str, options: &str) -> Vec<Value> {
     read_section(path, section, &format!("-show_{section} {options}"))
 }
 
-/// With these options, [`video`] and [`packets`] share one run of ffprobe.
+/// Returns each chapter's start in seconds and its title, such as `20 "Questions"`.
+pub fn probe_chapters(path: &Path) -> Vec<String> {
+    probe(path, "chapters", "")
+        .iter()
+        .map(|chapter| {
+            format!("{} {}", parse_number(&chapter["start_time"]), chapter["tags"]["title"])
+        })
+        .collect()
+}
+
+/// With these options, [`probe_video`] and [`probe_packets`] share one run of ffprobe.
 const VIDEO_STREAM: &str = "-select_streams v:0 -show_streams \
     -show_entries packet=pts,dts,pts_time,duration_time,flags,pos,size";
 
-pub fn video(path: &Path) -> Value {
+/// Returns ffprobe's description of the first video stream.
+pub fn probe_video(path: &Path) -> Value {
     read_section(path, "streams", VIDEO_STREAM).remove(0)
 }
 
-pub fn packets(path: &Path) -> Vec<Value> {
+/// Returns the packets of the first video stream, in decoding order.
+pub fn probe_packets(path: &Path) -> Vec<Value> {
     read_section(path, "packets", VIDEO_STREAM)
 }
 
-/// ffprobe prints numbers as texts.
-pub fn number(value: &Value) -> f64 {
+/// Parses a number that ffprobe has printed as a JSON string.
+pub fn parse_number(value: &Value) -> f64 {
     value.as_str().unwrap().parse().unwrap()
 }
 
-/// Every frame after these filters, small and gray.
-pub fn frames_after(path: &Path, filters: &str) -> Vec<Vec<u8>> {
-    let filters =
-        format!("{filters},scale={}:{}:flags=area:out_range=full,format=gray", SMALL.0, SMALL.1);
-    let raw = decode(path, &format!("-map 0:v:0 -vf {filters} -fps_mode passthrough -f rawvideo"));
-    raw.chunks(SMALL.0 * SMALL.1).map(<[u8]>::to_vec).collect()
+/// Applies the filters, and returns every frame as a small grayscale image.
+pub fn decode_filtered_frames(path: &Path, filters: &str) -> Vec<Vec<u8>> {
+    let shrink = format!("scale={FRAME_WIDTH}:{FRAME_HEIGHT}:flags=area:out_range=full");
+    let options =
+        format!("-map 0:v:0 -vf {filters},{shrink},format=gray -fps_mode passthrough -f rawvideo");
+    decode(path, &options).chunks(FRAME_WIDTH * FRAME_HEIGHT).map(<[u8]>::to_vec).collect()
 }
 
-pub fn frames(path: &Path) -> Vec<Vec<u8>> {
-    frames_after(path, "null")
+/// Returns every frame as a small grayscale image.
+pub fn decode_frames(path: &Path) -> Vec<Vec<u8>> {
+    decode_filtered_frames(path, "null")
 }
 
-/// The mean distance of two pictures, from 0 to 255.
-pub fn difference(one: &[u8], other: &[u8]) -> f64 {
-    assert_eq!(one.len(), other.len());
-    one.iter().zip(other).map(|(a, b)| f64::from(a.abs_diff(*b))).sum::<f64>() / one.len() as f64
+/// Returns the mean absolute difference of two images, from 0 to 255.
+pub fn measure_difference(left: &[u8], right: &[u8]) -> f64 {
+    assert_eq!(left.len(), right.len());
+    let total: f64 = left.iter().zip(right).map(|(a, b)| f64::from(a.abs_diff(*b))).sum();
+    total / left.len() as f64
 }
 
-/// The largest difference of two frames with the same number.
-pub fn largest_difference(one: &Path, other: &Path) -> f64 {
-    let wanted = frames(one);
-    let found = frames(other);
-    assert_eq!(wanted.len(), found.len(), "frames of {}", one.display());
-    wanted.iter().zip(&found).map(|(a, b)| difference(a, b)).fold(0.0, f64::max)
+/// Compares two videos frame by frame, and returns the largest [`measure_difference`].
+pub fn compare_frames(reference: &Path, path: &Path) -> f64 {
+    let expected = decode_frames(reference);
+    let actual = decode_frames(path);
+    assert_eq!(expected.len(), actual.len(), "frames of {}", reference.display());
+
+    expected.iter().zip(&actual).map(|(a, b)| measure_difference(a, b)).fold(0.0, f64::max)
 }
 
-/// When each frame is shown.
-pub fn times(path: &Path) -> Vec<f64> {
-    let shown =
-        packets(path).into_iter().filter(|packet| !packet["flags"].as_str().unwrap().contains('D'));
-    let mut times: Vec<f64> = shown.map(|packet| number(&packet["pts_time"])).collect();
+/// Returns the sorted presentation times, in seconds, of the frames that are not discarded.
+pub fn probe_frame_times(path: &Path) -> Vec<f64> {
+    let mut times: Vec<f64> = probe_packets(path)
+        .iter()
+        .filter(|packet| !packet["flags"].as_str().unwrap().contains('D'))
+        .map(|packet| parse_number(&packet["pts_time"]))
+        .collect();
     times.sort_by(f64::total_cmp);
     times
 }
 
-/// From the first frame to the end of the last one.
-pub fn length_s(path: &Path) -> f64 {
-    let stream = video(path);
-    let times = times(path);
+/// Returns the time from the first frame to the end of the last one.
+pub fn probe_duration_s(path: &Path) -> f64 {
+    let stream = probe_video(path);
+    let times = probe_frame_times(path);
     if stream["duration"].is_string() {
-        return number(&stream["duration"]);
+        return parse_number(&stream["duration"]);
     }
-    times[times.len() - 1] - times[0] + number(&packets(path).last().unwrap()["duration_time"])
+
+    let last_duration_s = parse_number(&probe_packets(path).last().unwrap()["duration_time"]);
+    times[times.len() - 1] - times[0] + last_duration_s
 }
 
-/// The largest distance of two frames with the same number, each from the first of its file.
-pub fn largest_time_error_s(one: &Path, other: &Path) -> f64 {
-    let wanted = times(one);
-    let found = times(other);
-    assert_eq!(wanted.len(), found.len(), "frames of {}", one.display());
-    wanted
+/// Returns the largest difference between the presentation times of corresponding frames. Times
+/// count from the first frame of each file.
+pub fn compare_frame_times_s(reference: &Path, path: &Path) -> f64 {
+    let expected = probe_frame_times(reference);
+    let actual = probe_frame_times(path);
+    assert_eq!(expected.len(), actual.len(), "frames of {}", reference.display());
+
+    expected
         .iter()
-        .zip(&found)
-        .map(|(a, b)| (a - wanted[0] - (b - found[0])).abs())
+        .zip(&actual)
+        .map(|(expected_s, actual_s)| (expected_s - expected[0] - (actual_s - actual[0])).abs())
         .fold(0.0, f64::max)
 }
 
-/// An audio track in mono, from the time 0.
-pub fn samples(path: &Path, track: usize, rate: u32) -> Vec<f64> {
-    let raw = decode(
-        path,
-        &format!("-map 0:a:{track} -af aresample={rate}:async=1:first_pts=0 -ac 1 -f s16le"),
-    );
-    raw.as_chunks().0.iter().map(|sample| f64::from(i16::from_le_bytes(*sample))).collect()
+/// Decodes an audio track to 16-bit mono. A track that starts after 0 is padded with silence.
+pub fn decode_samples(path: &Path, track: usize, sample_rate: u32) -> Vec<f64> {
+    let resample = format!("aresample={sample_rate}:async=1:first_pts=0");
+    parse_pcm(&decode(path, &format!("-map 0:a:{track} -af {resample} -ac 1 -f s16le")))
 }
 
-pub fn peak(samples: &[f64]) -> f64 {
-    samples.iter().fold(0.0, |most, sample| sample.abs().max(most))
+/// Parses samples in the format `s16le`.
+pub fn parse_pcm(pcm: &[u8]) -> Vec<f64> {
+    let (samples, _) = pcm.as_chunks();
+    samples.iter().map(|sample| f64::from(i16::from_le_bytes(*sample))).collect()
+}
+
+/// Returns the largest absolute value.
+pub fn find_peak(samples: &[f64]) -> f64 {
+    samples.iter().fold(0.0, |peak, sample| sample.abs().max(peak))
+}
+
+/// Returns the index of the first sample that is louder than `threshold`.
+pub fn find_onset(samples: &[f64], threshold: f64) -> usize {
+    samples.iter().position(|sample| sample.abs() > threshold).unwrap()
 }
 
 #[track_caller]
-pub fn assert_near(found: f64, wanted: f64, tolerance: f64, what: &str) {
-    assert!((found - wanted).abs() <= tolerance, "{what}: {found} instead of {wanted}");
+pub fn assert_near(actual: f64, expected: f64, tolerance: f64, context: &str) {
+    assert!((actual - expected).abs() <= tolerance, "{context}: {actual} instead of {expected}");
 }

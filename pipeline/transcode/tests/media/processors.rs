@@ -1,58 +1,62 @@
-//! Other processors write the same bytes.
+//! Checks that the output bytes do not depend on the processor.
 
 use std::fs;
 use std::path::Path;
 
 use vp_jobs::hash;
 use vp_media::encode::command::{self, Commands};
+use vp_media::encode::files;
 use vp_media::model::renditions::Renditions;
-use vp_media::plan::chunks::JobSpec;
+use vp_media::model::task::JobSpec;
 
-use crate::fixture::{Cluster, FILM};
-use crate::player::call;
+use crate::fixture::{Fixture, VIDEO};
+use crate::player::run_tool;
 
 /// Runs ffmpeg on this processor, and as if on one with seven cores and no SIMD instructions.
 fn assert_equal_bytes(directory: &Path, arguments: &[String], outputs: &[String]) {
-    let native = arguments.join(" ");
-    // The encoders detect the processor by themselves.
-    let restricted = format!("-cpuflags 0 -cpucount 7 {native}")
-        .replace("-x264-params ", "-x264-params asm=0:")
-        .replace("-svtav1-params ", "-svtav1-params asm=c:");
+    let mut native = vec!["-nostdin".to_owned(), "-y".to_owned()];
+    native.extend_from_slice(arguments);
 
-    let run = |arguments: &str| {
-        call("ffmpeg", directory, &format!("-nostdin -y {arguments}"));
-        Vec::from_iter(
-            outputs.iter().map(|name| hash::of_file(&directory.join(name), None).unwrap()),
-        )
+    let mut restricted = ["-cpuflags", "0", "-cpucount", "7"].map(str::to_owned).to_vec();
+    for argument in &native {
+        // The encoders detect the processor by themselves, so each needs its own option.
+        let prefix = match restricted.last().unwrap().as_str() {
+            "-x264-params" => "asm=0:",
+            "-svtav1-params" => "asm=c:",
+            _ => "",
+        };
+        restricted.push(format!("{prefix}{argument}"));
+    }
+
+    let run_and_hash = |arguments: &[String]| -> Vec<_> {
+        run_tool("ffmpeg", directory, arguments);
+        outputs.iter().map(|name| hash::digest_file(&directory.join(name), None).unwrap()).collect()
     };
-    assert_eq!(run(&native), run(&restricted), "{outputs:?}");
+    assert_eq!(run_and_hash(&native), run_and_hash(&restricted), "{outputs:?}");
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg and the S3 server: run make test"]
+#[ignore = "needs ffmpeg: run make test"]
 async fn videos_and_stills_do_not_depend_on_the_processor() {
-    let cluster = Cluster::start().await;
-    // The decoder of H.263 has inexact shortcuts, and this matrix is transcoded by zscale.
+    let fixture = Fixture::new();
+    // The H.263 decoder has inexact shortcuts, and this colour matrix is converted by zscale.
     let frames = "-f lavfi -i testsrc2=s=352x288:d=0.6 -c:v h263p -colorspace bt709";
-    let clip = cluster.make("clip.mkv", frames);
+    let clip = fixture.make("clip.mkv", frames);
     let av1 = "{name: av1.mp4, kind: transcode, height: 144, video: {codec: av1, preset: 12}}";
-    let outputs = format!("{FILM}, {av1}, {{name: poster.jpg, kind: poster}}");
+    let outputs = format!("{VIDEO}, {av1}, {{name: poster.jpg, kind: poster}}");
 
-    let job = cluster.plan(&clip, &outputs).await.unwrap();
+    let job = fixture.plan(&clip, &outputs).await.unwrap();
     let JobSpec { recipe, limits, source } = &job.plan.spec;
     let source = source.as_ref().unwrap();
     let renditions = &Renditions::new(recipe, source).unwrap();
 
-    let directory = &cluster.path("");
-    let transcode = Commands { source, renditions, limits }.whole("clip.mkv", &[]);
-    let still = command::still_file(0, 0);
-    let files = [command::video_file(0), command::video_file(1), still.clone()];
+    let directory = &fixture.path("");
+    let transcode = Commands { source, renditions, limits }.encode_unchunked("clip.mkv", &[]);
+    let still = files::still_file(0, 0);
+    let files = [files::video_file(0), files::video_file(1), still.clone()];
     assert_equal_bytes(directory, &transcode, &files);
 
-    fs::rename(directory.join(still), directory.join(command::INPUT)).unwrap();
-    assert_equal_bytes(
-        directory,
-        &command::sheets(&renditions.stills[0]),
-        &[command::sheet_file(0)],
-    );
+    fs::rename(directory.join(still), directory.join(files::INPUT)).unwrap();
+    let tile = command::tile_sheets(&renditions.stills[0]);
+    assert_equal_bytes(directory, &tile, &[files::sheet_file(0)]);
 }
