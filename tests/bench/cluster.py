@@ -31,9 +31,9 @@ print(time.time())
 """
 ROLES = ("zookeeper", "kafka", "spark-master", "spark-worker", "driver")
 MOMENTS = ("detected_ms", "fenced_ms", "placed_ms", "healthy_ms")
-PICTURES = "ffmpeg -nostdin -v error -f lavfi -i testsrc2=s=1280x720:r=200 -c:v libx264 -f null -"
+ENCODER = "ffmpeg -nostdin -v error -f lavfi -i testsrc2=s=1280x720:r=200 -c:v libx264 -f null -"
 # Two programs that only compute, and two that compute and move memory.
-LOAD = (["yes"], ["yes"], PICTURES.split(), PICTURES.split())
+LOAD = (["yes"], ["yes"], ENCODER.split(), ENCODER.split())
 LOSSES = {"node_lost", "node_fenced", "slot_unassigned"}
 
 

@@ -39,8 +39,8 @@ def spread(times_ms: list[float]) -> str:
     return f"{statistics.median(times_ms) / 1000:.1f} s ({max(times_ms) / 1000:.1f} s)"
 
 
-def minutes(length_s: float) -> str:
-    return f"{length_s / 60:.3g} min"
+def minutes(duration_s: float) -> str:
+    return f"{duration_s / 60:.3g} min"
 
 
 def until(what: str, find: Callable[[], T], limit_s: float, every_s: float = 0.1) -> T:

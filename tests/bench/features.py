@@ -43,9 +43,9 @@ def make_speech(directory: Path) -> None:
             break
     (directory / "talk.txt").write_text("\n".join(spoken))
     (directory / "talk.pcm").write_bytes(pcm)
-    pictures = f"-f lavfi -i testsrc2=s=320x180:d={len(pcm) / 32_000}"
+    video = f"-f lavfi -i testsrc2=s=320x180:d={len(pcm) / 32_000}"
     audio = ("-f s16le -ar 16000 -i", directory / "talk.pcm", "-ar 48000")
-    inputs.ffmpeg(pictures, *audio, "-preset ultrafast -g 50", directory / "talk.mp4")
+    inputs.ffmpeg(video, *audio, "-preset ultrafast -g 50", directory / "talk.mp4")
 
 
 def speech() -> Path:
@@ -127,7 +127,7 @@ def measure_audio(file: Path) -> tuple[float, float]:
 
 def loudness(region: Region) -> None:
     table("audio", "before", "setting", "result", "true peak")
-    clips = {"film": SAMPLES / "clip-60s.mp4", "speech": speech() / "talk.mp4"}
+    clips = {"soundtrack": SAMPLES / "clip-60s.mp4", "speech": speech() / "talk.mp4"}
     for (name, clip), lufs in itertools.product(clips.items(), ("-23", "-16", "-14")):
         with tempfile.TemporaryDirectory() as directory:
             transcode(region, clip, directory, "--recipe", "audio", "--loudness", lufs)
@@ -145,7 +145,7 @@ def encode(clip: Path) -> list[tuple[int, float]]:
     with tempfile.NamedTemporaryFile("w", suffix=".yaml") as recipe:
         print(f"summary: s\noutputs: [{', '.join(outputs)}]", file=recipe, flush=True)
         with tasks.planned(clip, Path(recipe.name)) as job, tasks.transcoder(job) as transcoder:
-            for task in [*(job.tasks["ranges"] or [job.tasks["whole"]]), job.tasks["assemble"]]:
+            for task in [*(job.tasks["chunks"] or [job.tasks["unchunked"]]), job.tasks["assemble"]]:
                 transcoder.send(task)
                 transcoder.receive()
             results = job.directory / "s3/results/results" / job.plan["job"]

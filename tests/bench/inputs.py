@@ -36,49 +36,49 @@ def five_minutes(lines: int) -> Path:
         options = f"-vf scale=-2:{lines} -c:v libx264 -preset ultrafast -crf 18 -g 50 -c:a copy"
         ffmpeg("-i", CLIP, options, directory / "one.mp4")
         ffmpeg(
-            "-stream_loop -1 -i", directory / "one.mp4", "-c copy -t 300", directory / "film.mp4"
+            "-stream_loop -1 -i", directory / "one.mp4", "-c copy -t 300", directory / "source.mp4"
         )
 
-    return cached(f"film-{lines}p", key(), make) / "film.mp4"
+    return cached(f"source-{lines}p", key(), make) / "source.mp4"
 
 
-def large(length_s: int, is_twin: bool = False) -> Path:
+def large(duration_s: int, is_twin: bool = False) -> Path:
     """1080p that takes the path of large uploads: a short one is padded, and no task reads that.
 
-    A twin has the same frames and keyframes, so its plan has the same tasks. But its pictures are
+    A twin has the same frames and keyframes, so its plan has the same tasks. But its frames are
     tiny, and it is silent.
     """
-    name, (pictures, audio) = ("twin", TWIN) if is_twin else ("real", REAL)
+    name, (video, audio) = ("twin", TWIN) if is_twin else ("real", REAL)
 
     def encode(directory: Path) -> None:
-        ffmpeg("-i", CLIP, pictures, directory / "one.mp4", "-vn", audio, directory / "one.aac")
+        ffmpeg("-i", CLIP, video, directory / "one.mp4", "-vn", audio, directory / "one.aac")
 
     def repeat(directory: Path) -> None:
-        sample, film = cached(f"{name}-sample", key(), encode), directory / "film.mp4"
-        # Apart from the pictures. It is a little longer, and would put gaps between them.
+        sample, source = cached(f"{name}-sample", key(), encode), directory / "source.mp4"
+        # The audio is looped separately, because it is longer and would leave gaps in the video.
         track = directory / "audio.aac"
-        track.write_bytes((sample / "one.aac").read_bytes() * (length_s // 10 + 1))
-        count = f"-stream_loop {(length_s - 1) // 10} -i"
-        ffmpeg(count, sample / "one.mp4", "-i", track, f"-c copy -t {length_s}", film)
+        track.write_bytes((sample / "one.aac").read_bytes() * (duration_s // 10 + 1))
+        count = f"-stream_loop {(duration_s - 1) // 10} -i"
+        ffmpeg(count, sample / "one.mp4", "-i", track, f"-c copy -t {duration_s}", source)
         track.unlink()
-        if (missing := LARGE_BYTES - film.stat().st_size) > 8:
-            with film.open("ab") as file:
+        if (missing := LARGE_BYTES - source.stat().st_size) > 8:
+            with source.open("ab") as file:
                 file.write(struct.pack(">I4s", missing, b"free"))
                 file.truncate(LARGE_BYTES)
 
-    return cached(f"{name}-{length_s}s", key(), repeat) / "film.mp4"
+    return cached(f"{name}-{duration_s}s", key(), repeat) / "source.mp4"
 
 
 def plain_ffmpeg(clip: Path, directory: Path) -> None:
     """One command makes the three files of the recipe `web`, with the workers' nice value."""
     probe = "ffprobe -v error -show_entries format=duration -of csv=p=0".split()
-    length_s = float(subprocess.check_output([*probe, clip]))
+    duration_s = float(subprocess.check_output([*probe, clip]))
     video = "-map 0:a? -c:v libx264 -preset veryfast -crf 23 -c:a aac -b:a 128k"
     still = "-frames:v 1 -update 1"
     outputs = {
         "video.mp4": f"{video} -movflags +faststart",
-        "poster.jpg": f"-vf select=gte(t\\,{length_s / 10}),scale=-2:min(720\\,ih) {still}",
-        "contact-sheet.jpg": f"-vf fps=16/{length_s},scale=160:-2,tile=4x4 {still}",
+        "poster.jpg": f"-vf select=gte(t\\,{duration_s / 10}),scale=-2:min(720\\,ih) {still}",
+        "contact-sheet.jpg": f"-vf fps=16/{duration_s},scale=160:-2,tile=4x4 {still}",
     }
     command = ["nice", "-n", "15", *FFMPEG, "-i", clip]
     for name, options in outputs.items():

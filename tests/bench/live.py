@@ -1,4 +1,4 @@
-"""Measures the delay of a live stream: from sending a frame until the page's playlist has it."""
+"""Measures the delay of a live stream: from sending a frame until the web app's playlist has it."""
 
 import contextlib
 import re
@@ -12,26 +12,26 @@ from pathlib import Path
 from common import SAMPLES, cached, row, table, until
 from region import Region
 
-LENGTH_S = 300
+DURATION_S = 300
 RATE, KEYFRAME_S = 25, 2
 OPTIONS = ("--instances", "processes", "--workers", "2", "--instance-type", "t3.medium")
 
 
 def make_clip(directory: Path) -> None:
     encoder = f"-r {RATE} -c:v libx264 -preset veryfast -g {RATE * KEYFRAME_S} -sc_threshold 0"
-    words = f"-t {LENGTH_S} -vf scale=640:360 {encoder} -c:a aac -ac 2".split()
+    words = f"-t {DURATION_S} -vf scale=640:360 {encoder} -c:a aac -ac 2".split()
     source = ["-stream_loop", "-1", "-i", SAMPLES / "clip-10s.mp4"]
     subprocess.run(["ffmpeg", "-v", "error", *source, *words, directory / "clip.mp4"], check=True)
 
 
 def follow(
-    region: Region, name: str, length_s: int, fail_at_s: int | None
+    region: Region, name: str, duration_s: int, fail_at_s: int | None
 ) -> tuple[list[float], str]:
     """Sends a stream. Returns the delay of each frame, and the job."""
-    clip = cached("live", f"{LENGTH_S}", make_clip) / "clip.mp4"
+    clip = cached("live", f"{DURATION_S}", make_clip) / "clip.mp4"
     token = region.json("user", "token", region.environment["VP_WEB_USER"])["token"]
     url = region.json("streams", "create", name)["rtmp"]
-    words = ["-v", "error", "-nostdin", "-re", "-t", str(length_s), "-i", clip, "-c", "copy"]
+    words = ["-v", "error", "-nostdin", "-re", "-t", str(duration_s), "-i", clip, "-c", "copy"]
     delays_s: list[float] = []
     with contextlib.ExitStack() as running:
         begun = time.monotonic()
@@ -44,13 +44,13 @@ def follow(
             headers={"Authorization": f"Bearer {token}"},
         )
         # The last recording is complete only when the publisher has gone.
-        while shown < length_s // KEYFRAME_S - 1:
+        while shown < duration_s // KEYFRAME_S - 1:
             time.sleep(0.2)
             if fail_at_s is not None and time.monotonic() - begun > fail_at_s:
                 drill = [*region.vpctl, "drill", "--role", "spark-worker"]
                 running.enter_context(subprocess.Popen(drill, stdout=subprocess.DEVNULL))
                 fail_at_s = None
-            if time.monotonic() - begun > length_s + 120:
+            if time.monotonic() - begun > duration_s + 120:
                 raise SystemExit(f"bench: the playlist ends after {shown} segments")
             with contextlib.suppress(urllib.error.HTTPError):
                 text = urllib.request.urlopen(playlist).read().decode()
@@ -66,16 +66,16 @@ def follow(
 def measure(region: Region) -> None:
     region.transcode_clip()
     table("live stream, 360p", "median", "p95", "longest", "frames sent", "in the recording")
-    for what, length_s, fail_at_s in [
-        ("5 min", LENGTH_S, None),
+    for what, duration_s, fail_at_s in [
+        ("5 min", DURATION_S, None),
         ("a worker is terminated", 90, 20),
     ]:
         until("no job is open", lambda: not list((region.results / "open").glob("*")), 60)
-        delays_s, job = follow(region, what, length_s, fail_at_s)
+        delays_s, job = follow(region, what, duration_s, fail_at_s)
         figures = (
             statistics.median(delays_s),
             statistics.quantiles(delays_s, n=20)[-1],
             max(delays_s),
         )
         frames = region.record(job, "closed")["video"]["frames"]
-        row(what, *(f"{seconds:.1f} s" for seconds in figures), length_s * RATE, frames)
+        row(what, *(f"{seconds:.1f} s" for seconds in figures), duration_s * RATE, frames)

@@ -91,8 +91,8 @@ class Region:
         def find_closed() -> dict:
             nonlocal noted
             if time.monotonic() - noted > 30:
-                noted, ranges = time.monotonic(), self.record(job, "result").get("segments", "")
-                note(f"{ranges.count('1')} of {len(ranges)} ranges are done")
+                noted, chunks = time.monotonic(), self.record(job, "result").get("chunks", "")
+                note(f"{chunks.count('1')} of {len(chunks)} chunks are done")
             return self.record(job, "closed")
 
         closed = until(f"job {job} is closed", find_closed, limit_s)

@@ -1,8 +1,8 @@
 """Measures one video on many cores, with real Kafka, Spark, driver, `vp-worker` and S3, and with
 simulated encoders.
 
-The region transcodes a twin of the video (inputs.py). In the place of each ffmpeg, stand-in.c writes
-the twin's outputs, and takes the time that a task of that length took on real 1080p.
+The region transcodes a twin of the video (inputs.py). In place of each ffmpeg, stand-in.c writes
+the twin's outputs, and takes the time that a task of that duration took on real 1080p.
 """
 
 import contextlib
@@ -54,7 +54,7 @@ NOTES = f"""
 The encoders are **simulated**. Time is from the end of the upload until the job is closed, with
 warm workers. Each worker has one executor for all its cores; in a real cluster each two cores have
 one. The times of the tasks and of the one ffmpeg were taken beside the idle region, and the latter
-is multiplied up to the video's length. Each task also waits {LATENCIES_S:.2f} s for S3, and for
+is multiplied up to the video's duration. Each task also waits {LATENCIES_S:.2f} s for S3, and for
 its real bytes at {S3_BYTES_PER_S / 1e6:.0f} MB/s. The tasks that copy the result are an estimate:
 {PART_S:.1f} s for each 32 MiB on all cores, and {COMPLETE_S:.0f} s to complete the file. Absent:
 S3's latency for `ingest`, the driver and `publish`, and limits of network and memory bandwidth.
@@ -75,28 +75,28 @@ def adapt(clone: Path, prefix: Path) -> None:
     role = clone / "roles/spark-worker/role.yaml"
     replace(role, r"^environment:$", f'environment:\n  PATH: "{prefix}/bin:{PATH}"')
     replace(role, r'(?<="--cores"\n  - ).*', '"{{ node.vcpus }}"')
-    replace(clone / "pipeline/driver/vpdriver/cluster.py", r'"spark.executor.cores": .*', "")
+    replace(clone / "pipeline/driver/vpdriver/session.py", r'"spark.executor.cores": .*', "")
 
 
-def with_lengths(runs: list[dict], length_s: int) -> Iterator[tuple[str, float, dict]]:
+def add_durations(runs: list[dict], duration_s: int) -> Iterator[tuple[str, float, dict]]:
     """Each run with its kind, and the seconds of video that it transcodes."""
     for kind, group in itertools.groupby(runs, lambda run: run["task"].split("-")[0]):
         own = list(group)
-        for run, end_s in zip(own, [*(run["start_s"] for run in own[1:]), length_s], strict=True):
+        for run, end_s in zip(own, [*(run["start_s"] for run in own[1:]), duration_s], strict=True):
             yield kind, 1 if kind == "assemble" else round(end_s - run["start_s"], 1), run
 
 
 def choose_times(real: list[dict], real_s: int, twin: list[dict], twin_s: int) -> dict[str, float]:
-    """The seconds of each run of the twin. Real runs of the nearest length are used in turn."""
-    known = list(with_lengths(real, real_s))
+    """The seconds of each run of the twin. Real runs of the nearest duration are used in turn."""
+    known = list(add_durations(real, real_s))
     times, turns = {}, Counter[tuple[str, float]]()
-    for kind, length_s, run in with_lengths(twin, twin_s):
-        _, nearest_s = min((abs(at - length_s), at) for other, at, _ in known if other == kind)
+    for kind, duration_s, run in add_durations(twin, twin_s):
+        _, nearest_s = min((abs(at - duration_s), at) for other, at, _ in known if other == kind)
         models = [model for *found, model in known if found == [kind, nearest_s]]
         model = models[turns[kind, nearest_s] % len(models)]
         turns[kind, nearest_s] += 1
         seconds = model["seconds"] + model["bytes"] / S3_BYTES_PER_S
-        times[run["key"]] = seconds * length_s / nearest_s + LATENCIES_S
+        times[run["key"]] = seconds * duration_s / nearest_s + LATENCIES_S
     return times
 
 
@@ -145,35 +145,37 @@ class Simulation:
             if result.get("state") == "failed":
                 self.check(job)
                 sys.exit(f"bench: job {job} has failed: {result['reason']}")
-            return result.get("state") == "done" or result.get("segments", "").count("1") >= cores
+            return result.get("state") == "done" or result.get("chunks", "").count("1") >= cores
 
         until("each core has run a task", is_warm, 600)
         self.region.discard(job)
 
     def check(self, job: str) -> list[dict]:
-        """Returns what the driver has logged about a job, unless the job has left its ranges."""
+        """Returns what the driver has logged about a job, unless the job has left its chunks."""
         lines = [line for line in self.region.driver_log() if line.get("job") == job]
         for line in lines:
-            if line["message"] == "transcoding the job as a whole":
+            if line["message"] == "falling back to an unchunked transcode":
                 sys.exit(f"bench: {line['task']} has failed: {line['cause']}")
         return lines
 
-    def transcode(self, film: Path) -> dict[str, float]:
+    def transcode(self, source: Path) -> dict[str, float]:
         region = self.region
-        job = region.submit(film)
+        job = region.submit(source)
         wall_s, cpu_s = timed(region.finish, job, 4 * HOUR_S)
         total_s, lines = region.finish(job), self.check(job)
         zero_s = region.record(job, "submitted")["submitted_unix_ms"] / 1000
         done = [line for line in lines if line["message"] == "task done"]
-        ranges = [line for line in done if line["task"].startswith(("video-", "audio-"))]
-        ends_s = [line["time_unix_ms"] / 1000 - zero_s for line in ranges]
+        chunks = [line for line in done if line["task"].startswith(("video-", "audio-"))]
+        ends_s = [line["time_unix_ms"] / 1000 - zero_s for line in chunks]
         region.discard(job)
         return {
             "total_s": total_s,
-            "before_s": min(end - line["all_s"] for end, line in zip(ends_s, ranges, strict=True)),
+            "before_s": min(
+                end - line["elapsed_s"] for end, line in zip(ends_s, chunks, strict=True)
+            ),
             "after_s": total_s - max(ends_s),
             "host": cpu_s / wall_s / (os.cpu_count() or 1),
-            "spark_s": statistics.mean(line["all_s"] - line["spent_s"] for line in ranges),
+            "spark_s": statistics.mean(line["elapsed_s"] - line["spent_s"] for line in chunks),
             "extra": sum(line["message"] in ("task failed", "task duplicated") for line in lines),
         }
 
@@ -182,10 +184,10 @@ class Simulation:
         self.region.transcode_clip()
         return self.transcode(inputs.large(self.record_s))
 
-    def replay(self, cores: int, length_s: int) -> dict[str, float]:
-        twin = inputs.large(length_s, is_twin=True)
-        recording, outputs = tasks.recording(length_s, is_twin=True)
-        times = choose_times(self.real, self.record_s, recording["runs"], length_s)
+    def replay(self, cores: int, duration_s: int) -> dict[str, float]:
+        twin = inputs.large(duration_s, is_twin=True)
+        recording, outputs = tasks.recording(duration_s, is_twin=True)
+        times = choose_times(self.real, self.record_s, recording["runs"], duration_s)
         self.provide(cores)
         shutil.copytree(outputs, self.prefix / "lib")
         tasks.compile_stand_in(self.prefix / "bin/ffmpeg")
@@ -195,15 +197,15 @@ class Simulation:
         measured = self.transcode(twin)
         (self.prefix / "bin/ffmpeg").unlink()
         shutil.rmtree(self.prefix / "lib")
-        result_bytes = sum(run["result_bytes"] for run in self.real) * length_s / self.record_s
+        result_bytes = sum(run["result_bytes"] for run in self.real) * duration_s / self.record_s
         parts = math.ceil(result_bytes / PART_BYTES)
         parts_s = math.ceil(parts / cores) * PART_S + COMPLETE_S if parts > 1 else 0
         return measured | {"parts_s": parts_s, "total_s": measured["total_s"] + parts_s}
 
 
-def time_ffmpeg(length_s: int) -> float:
+def time_ffmpeg(duration_s: int) -> float:
     with tempfile.TemporaryDirectory() as directory:
-        return timed(inputs.plain_ffmpeg, inputs.large(length_s), Path(directory))[0]
+        return timed(inputs.plain_ffmpeg, inputs.large(duration_s), Path(directory))[0]
 
 
 def report(simulation: Simulation, replays: list[tuple[int, int]]) -> None:
@@ -219,18 +221,18 @@ def report(simulation: Simulation, replays: list[tuple[int, int]]) -> None:
     times = (f"{seconds:.1f} s" for seconds in (plain_s, real_s, replayed_s))
     target = "≤ 10 %" if is_calibrated else "≤ 10 %, **missed**"
     row(f"{minutes(record_s)} of 1080p", *times, f"{error:+.1%}", target)
-    # The picture also has the points of earlier calls.
+    # The chart also has the points of earlier calls.
     points = cached("points", key, lambda _: None)
     columns = """cores (simulated), 1080p, one ffmpeg, vp, speed-up, target, before the first task,
-        after the last range, parts (estimate), Spark for each task, repeated tasks, host CPU"""
+        after the last chunk, parts (estimate), Spark for each task, repeated tasks, host CPU"""
     table(*re.split(r",\s+", columns))
-    for cores, length_s in replays:
-        run, one_s = simulation.replay(cores, length_s), plain_s * length_s / record_s
+    for cores, duration_s in replays:
+        run, one_s = simulation.replay(cores, duration_s), plain_s * duration_s / record_s
         factor, is_bound = one_s / run["total_s"], run["host"] > MOST_HOST_CPU
         label = f"{'≥ ' if is_bound else ''}{factor:.1f}×"
         row(
             cores,
-            minutes(length_s),
+            minutes(duration_s),
             f"{one_s:.0f} s",
             f"{run['total_s']:.1f} s",
             label + ("" if is_calibrated else ", **not calibrated**"),
@@ -240,11 +242,11 @@ def report(simulation: Simulation, replays: list[tuple[int, int]]) -> None:
             run["extra"],
             f"{run['host']:.0%}" + (": the speed-up is only a lower bound" if is_bound else ""),
         )
-        label += "" if length_s == HOUR_S else f" ({minutes(length_s)})"
+        label += "" if duration_s == HOUR_S else f" ({minutes(duration_s)})"
         (points / str(cores)).write_text(json.dumps([cores, factor, label]))
         drawn = sorted(json.loads(file.read_text()) for file in points.iterdir())
-        picture = speed_up_chart(drawn, TARGETS, is_calibrated)
-        (HERE / "docs/images/speed-up.svg").write_text(picture)
+        chart = speed_up_chart(drawn, TARGETS, is_calibrated)
+        (HERE / "docs/images/speed-up.svg").write_text(chart)
     print(NOTES, flush=True)
 
 
@@ -252,8 +254,8 @@ def measure(replays: list[tuple[int, int]], record_s: int) -> None:
     """`replays`: the cores and the seconds of video of each."""
     # Before the region, which would take a share of the processors.
     inputs.large(record_s)
-    for length_s in sorted({record_s, *(length_s for _, length_s in replays)}):
-        tasks.recording(length_s, is_twin=True)
+    for duration_s in sorted({record_s, *(duration_s for _, duration_s in replays)}):
+        tasks.recording(duration_s, is_twin=True)
     with tempfile.TemporaryDirectory(prefix="vp-stand-in-") as name:
         prefix = Path(name)
         # The sandbox runs ffmpeg as `nobody`.

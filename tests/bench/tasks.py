@@ -22,7 +22,7 @@ from pathlib import Path
 import inputs
 from common import CACHE, COMPONENTS, HERE, HOUR_S, cached, digest, minutes, note, row, table, until
 
-CONVERT = HERE / "bin/vp-worker"
+WORKER = HERE / "bin/vp-worker"
 RECIPE = HERE / "pipeline/recipes/web.yaml"
 STAND_IN = Path(__file__).with_name("stand-in.c")
 # Like the task that a busy worker would have on its other core.
@@ -40,7 +40,7 @@ class Job:
 @functools.cache
 def key() -> str:
     """Changes when a recording would."""
-    sources = (HERE / "pipeline" / crate / "src" for crate in ("media", "transcode"))
+    sources = (HERE / "pipeline" / crate / "src" for crate in ("media", "transcode", "worker"))
     return digest(inputs.key(), RECIPE, STAND_IN, Path(__file__), *sources)
 
 
@@ -58,13 +58,13 @@ def running(command: list, **options: object) -> Iterator[subprocess.Popen]:
 
 
 @contextlib.contextmanager
-def planned(film: Path, recipe: Path = RECIPE) -> Iterator[Job]:
+def planned(source: Path, recipe: Path = RECIPE) -> Iterator[Job]:
     with tempfile.TemporaryDirectory(dir=CACHE) as name:
         directory = Path(name)
         for bucket in ("uploads", "results"):
             (directory / "s3" / bucket).mkdir(parents=True)
-        os.link(film, directory / "s3/uploads/film.mp4")
-        os.setxattr(film, "user.etag", b'"%s"' % (b"0" * 32))
+        os.link(source, directory / "s3/uploads/source.mp4")
+        os.setxattr(source, "user.etag", b'"%s"' % (b"0" * 32))
         with socket.create_server(("127.0.0.1", 0)) as free:
             host, port = free.getsockname()
         environment = {
@@ -86,13 +86,13 @@ def planned(film: Path, recipe: Path = RECIPE) -> Iterator[Job]:
         s3 += ["--access", "bench", "--secret", "bench", "posix", directory / "s3"]
         with running(s3, stdout=subprocess.DEVNULL):
             until("S3 listens", listens, 30)
-            command = [CONVERT, "plan", recipe, "uploads", "film.mp4"]
+            command = [WORKER, "plan", recipe, "uploads", "source.mp4"]
             plan = json.loads(subprocess.check_output(command, env=environment))
             tasks = json.loads(
                 (directory / f"s3/results/work/{plan['job']}/tasks.json").read_text()
             )
-            if recipe == RECIPE and not tasks["ranges"]:
-                sys.exit(f"bench: {film} is not divided into ranges")
+            if recipe == RECIPE and not tasks["chunks"]:
+                sys.exit(f"bench: {source} is not divided into chunks")
             yield Job(directory, environment, plan, tasks)
 
 
@@ -137,7 +137,7 @@ def transcoder(job: Job, records: bool = False) -> Iterator[Transcoder]:
         environment |= {"VP_SANDBOX": "off", "PATH": f"{prefix}/bin:{os.environ['PATH']}"}
     pipe = subprocess.PIPE
     # It ends, and kills its ffmpeg, when its input is closed.
-    with subprocess.Popen([CONVERT], stdin=pipe, stdout=pipe, env=environment) as process:
+    with subprocess.Popen([WORKER], stdin=pipe, stdout=pipe, env=environment) as process:
         try:
             yield Transcoder(job, process, prefix)
         finally:
@@ -178,12 +178,12 @@ def keep_runs(lib: Path, task: dict, outputs: Path) -> list[dict]:
     return runs
 
 
-def record(film: Path, directory: Path) -> None:
-    """Runs the ranges, two at a time, and `assemble`. Fills outputs/, and recording.json."""
+def record(source: Path, directory: Path) -> None:
+    """Runs the chunks, two at a time, and `assemble`. Fills outputs/, and recording.json."""
     (outputs := directory / "outputs").mkdir()
     runs: list[dict] = []
-    with planned(film) as job, ThreadPoolExecutor() as pool:
-        todo = deque(job.tasks["ranges"])
+    with planned(source) as job, ThreadPoolExecutor() as pool:
+        todo = deque(job.tasks["chunks"])
 
         def work(own: Transcoder) -> None:
             with contextlib.suppress(IndexError):
@@ -191,8 +191,8 @@ def record(film: Path, directory: Path) -> None:
                     own.send(task)
                     own.receive()
                     runs.extend(keep_runs(own.prefix / "lib", task, outputs))
-                    if len(runs) % (len(job.tasks["ranges"]) // 10 + 1) == 0:
-                        note(f"{len(runs)} of {len(job.tasks['ranges'])} ranges are recorded")
+                    if len(runs) % (len(job.tasks["chunks"]) // 10 + 1) == 0:
+                        note(f"{len(runs)} of {len(job.tasks['chunks'])} chunks are recorded")
 
         with transcoder(job, records=True) as one, transcoder(job, records=True) as other:
             both = [pool.submit(work, one), pool.submit(work, other)]
@@ -208,29 +208,29 @@ def record(film: Path, directory: Path) -> None:
     (directory / "recording.json").write_text(json.dumps({"runs": runs, "assemble_peaks": peaks}))
 
 
-def recording(length_s: int, is_twin: bool) -> tuple[dict, Path]:
+def recording(duration_s: int, is_twin: bool) -> tuple[dict, Path]:
     """The description of all runs of ffmpeg for a video, and the directory with their outputs."""
-    film, name = inputs.large(length_s, is_twin), "twin" if is_twin else "real"
-    directory = cached(f"recording-{name}-{length_s}s", key(), functools.partial(record, film))
+    source, name = inputs.large(duration_s, is_twin), "twin" if is_twin else "real"
+    directory = cached(f"recording-{name}-{duration_s}s", key(), functools.partial(record, source))
     return json.loads((directory / "recording.json").read_text()), directory / "outputs"
 
 
 def task_size() -> None:
-    def show(task: str, length_s: int, peaks: list[int]) -> None:
+    def show(task: str, duration_s: int, peaks: list[int]) -> None:
         own, ffmpeg, disk = peaks
         cells = (f"{count / 1e6:.1f} MB" for count in (own + ffmpeg, own, ffmpeg, disk))
-        row(task, minutes(length_s), *cells)
+        row(task, minutes(duration_s), *cells)
 
-    films = {length_s: inputs.large(length_s) for length_s in (300, HOUR_S)}
+    sources = {duration_s: inputs.large(duration_s) for duration_s in (300, HOUR_S)}
     table("task", "video", "peak memory", "of vp-worker", "of ffmpeg", "peak scratch disk")
-    for length_s, film in films.items():
-        with planned(film) as job, transcoder(job) as one:
-            videos = [task for task in job.tasks["ranges"] if "video" in task["work"]]
-            # The first after the middle that begins with the sample: both have the same pictures.
+    for duration_s, source in sources.items():
+        with planned(source) as job, transcoder(job) as one:
+            videos = [task for task in job.tasks["chunks"] if "video" in task["work"]]
+            # The first after the middle that begins with the sample: both have the same frames.
             task = min(videos[len(videos) // 2 :], key=lambda task: round(task["start_s"]) % 10)
-            show("a range of 1080p from the middle", length_s, one.measure(task))
-    for length_s in films:
-        peaks = recording(length_s, is_twin=True)[0]["assemble_peaks"]
-        show("`assemble`, of a twin with tiny pictures", length_s, peaks)
-    print("\nA twin has the real number of frames. Its poster candidates lack 12 MB at any length.")
+            show("a chunk of 1080p from the middle", duration_s, one.measure(task))
+    for duration_s in sources:
+        peaks = recording(duration_s, is_twin=True)[0]["assemble_peaks"]
+        show("`assemble`, of a twin with tiny frames", duration_s, peaks)
+    print("\nA twin has the real number of frames. Its poster candidates always lack 12 MB.")
     print("Its result is so small that `assemble` holds all of it. That of 1080p is made in parts.")

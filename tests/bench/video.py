@@ -1,4 +1,4 @@
-"""Measures transcodes with real encoders: against one ffmpeg, and until the page plays."""
+"""Measures transcodes with real encoders: against one ffmpeg, and until the web app plays."""
 
 import json
 import os
@@ -44,9 +44,9 @@ def against_ffmpeg(region: Region, turns: int, titles: list[str]) -> None:
         row(title, *times, f"{wall:.2f}×", f"{cpu:.2f}×", f"{size:+.1%}")
 
 
-def watch(region: Region, film: Path) -> list[float]:
+def watch(region: Region, source: Path) -> list[float]:
     """Milliseconds from the end of the upload until the plan, `playable_s` and playback."""
-    command = [COMPONENTS / "node/bin/node", HERE / "web/tests/first-frame.ts", film]
+    command = [COMPONENTS / "node/bin/node", HERE / "web/tests/first-frame.ts", source]
     environment = os.environ | region.environment
     with subprocess.Popen(command, env=environment, stdout=subprocess.PIPE) as browser:
 
@@ -60,7 +60,7 @@ def watch(region: Region, film: Path) -> list[float]:
             return bool(result.get("playable_s"))
 
         try:
-            note("the page uploads the video")
+            note("the web app uploads the video")
             uploaded = read()
             job = uploaded["job"]
             until("the beginning is transcoded", is_playable, 180, every_s=0.05)
@@ -69,7 +69,7 @@ def watch(region: Region, film: Path) -> list[float]:
         except BaseException:
             browser.terminate()
             raise
-    # The job can begin before the page has the answer.
+    # The job can begin before the web app has the answer.
     zero_ms = min(uploaded["unix_ms"], region.record(job, "submitted")["submitted_unix_ms"])
     planned_ms = (region.results / "jobs" / job / "plan.json").stat().st_mtime * 1000
     times_ms = [at - zero_ms for at in (planned_ms, playable_ms, played_ms)]
@@ -79,11 +79,11 @@ def watch(region: Region, film: Path) -> list[float]:
 
 
 def first_frame(region: Region, turns: int) -> None:
-    film = inputs.large(HOUR_S)
+    source = inputs.large(HOUR_S)
     region.transcode_clip()
-    planned, playable, played = zip(*(watch(region, film) for _ in range(turns)), strict=True)
-    size = f"{film.stat().st_size / 1e9:.1f} GB"
+    planned, playable, played = zip(*(watch(region, source) for _ in range(turns)), strict=True)
+    size = f"{source.stat().st_size / 1e9:.1f} GB"
     table(f"an hour of 1080p ({size}) on 2 cores: upload complete →", "measured", "target")
     row("plan.json", spread(planned), "")
     row("the first `playable_s`", spread(playable), "")
-    row("the page has played 0.2 s", spread(played), "≤ 10 s")
+    row("the web app has played 0.2 s", spread(played), "≤ 10 s")

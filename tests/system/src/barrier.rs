@@ -28,8 +28,8 @@ use crate::{Region, wait_until};
 /// No service of a region uses this port.
 const PORT: u16 = 7999;
 const DEADLINE: Duration = Duration::from_secs(300);
-/// This is about a third of the ranges of `clip-30s.mp4`.
-const RANGES_BEFORE_MIDWAY: usize = 3;
+/// This is about a third of the chunks of `clip-30s.mp4`.
+const CHUNKS_BEFORE_MIDWAY: usize = 3;
 
 /// No task begins without the test's consent until this is opened or dropped.
 pub struct Barrier<'a> {
@@ -57,13 +57,13 @@ impl<'a> Barrier<'a> {
         self.hold_after(job, 0)
     }
 
-    /// Waits until some ranges of the job are done and another one is held.
+    /// Waits until some chunks of the job are done and another one is held.
     pub fn hold_midway(&mut self, job: &str) -> anyhow::Result<()> {
-        self.hold_after(job, RANGES_BEFORE_MIDWAY)?;
+        self.hold_after(job, CHUNKS_BEFORE_MIDWAY)?;
 
-        wait_until("the ranges that have passed the barrier are done", DEADLINE, || {
+        wait_until("the chunks that have passed the barrier are done", DEADLINE, || {
             let shown = self.region.json(&["jobs", "show", job])?;
-            ensure!(shown["segments_done"] == RANGES_BEFORE_MIDWAY, "{shown}");
+            ensure!(shown["chunks_done"] == CHUNKS_BEFORE_MIDWAY, "{shown}");
             Ok(Some(()))
         })
     }
