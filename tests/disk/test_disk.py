@@ -75,7 +75,7 @@ class Instance:
         return self.ssh(f"systemctl start vp-role@{slot}").returncode == 0
 
     def qemu(self, disk: Path) -> list[str]:
-        user_data = next((CLONE / "tests/fuzz-corpus/agent-user-data").iterdir()).read_text()
+        user_data = next((CLONE / "tests/fuzz/corpus/agent-user-data").iterdir()).read_text()
         user_data += f"ssh_key: {self.key.with_suffix('.pub').read_text()}"
         answers = {
             "/latest/api/token": "token",

@@ -1,4 +1,4 @@
-//! Every parser of external input, as a function that returns whether the input was accepted.
+//! The targets for the daemons' messages, files and settings.
 
 use std::path::Path;
 use std::sync::LazyLock;
@@ -22,14 +22,12 @@ use vp_coordinator::raft::Machine as _;
 use vp_coordinator::raft::storage::frame::{self, Found};
 use vp_coordinator::raft::storage::{applied, snapshot};
 use vp_coordinator::state_machine::{ClusterMachine, Entry};
-use vp_jobs::recipe::Recipe;
 use vp_proto::v1;
 use vp_trust::{Authority, Certificate, Name, Request, SealingKey};
 
-type Parser = fn(&[u8]) -> bool;
+use crate::Parser;
 
-/// Parsers by name, which is also the name of the corpus.
-pub const PARSERS: &[(&str, Parser)] = &[
+pub const TARGETS: &[(&str, Parser)] = &[
     ("agent-generations", agent_generations),
     ("agent-message", agent_message),
     ("agent-user-data", agent_user_data),
@@ -53,7 +51,6 @@ pub const PARSERS: &[(&str, Parser)] = &[
     ("peer-envelope", peer_envelope),
     ("probe-answer", probe_answer),
     ("process-record", |bytes| Record::read(bytes).is_some()),
-    ("recipe", |bytes| text(bytes, |text| Recipe::parse("default", "default.yaml", text).is_ok())),
     ("role", |bytes| text(bytes, |text| catalogue::parse(text, Path::new("/none")).is_ok())),
     ("s3-event", s3_event),
     ("saved-snapshot", saved_snapshot),
@@ -118,16 +115,11 @@ fn agent_user_data(bytes: &[u8]) -> bool {
 /// Replaces the checksum, which would stop nearly every mutation.
 fn applied_state(bytes: &[u8]) -> bool {
     let Some(body) = bytes.get(4..) else { return false };
-    let found = applied::decode(&[&crc32(body).to_le_bytes()[..], body].concat());
+    let found = applied::decode(&[&crc32fast::hash(body).to_le_bytes()[..], body].concat());
     if let Some(found) = &found {
         assert_eq!(applied::decode(&applied::encode(found)).as_ref(), Some(found));
     }
     found.is_some()
-}
-
-fn crc32(bytes: &[u8]) -> u32 {
-    let step = |crc: u32, _| (crc >> 1) ^ (0xEDB8_8320 & (crc & 1).wrapping_neg());
-    !bytes.iter().fold(u32::MAX, |crc, byte| (0..8).fold(crc ^ u32::from(*byte), step))
 }
 
 fn cluster_state(bytes: &[u8]) -> bool {
@@ -258,7 +250,7 @@ fn sealed_root(bytes: &[u8]) -> bool {
 /// Corrects the checksum after the first nine bytes.
 fn stored_snapshot(bytes: &[u8]) -> bool {
     let Some((head, body)) = bytes.split_at_checked(13) else { return false };
-    let bytes = [&head[..9], &crc32(body).to_le_bytes(), body].concat();
+    let bytes = [&head[..9], &crc32fast::hash(body).to_le_bytes(), body].concat();
     let directory = tempfile::tempdir_in("/dev/shm").unwrap();
     std::fs::write(directory.path().join("snapshot"), bytes).unwrap();
     snapshot::read(directory.path()).is_ok_and(|found| found.is_some())

@@ -1,0 +1,37 @@
+//! The targets for `vp-media`, whose container readers run outside ffmpeg's sandbox.
+
+use vp_media::MediaError;
+use vp_media::container::InMemory;
+use vp_media::container::matroska::Matroska;
+use vp_media::container::mp4;
+use vp_media::live::Recording;
+use vp_media::model::recipe::Recipe;
+use vp_media::probe::ContainerIndex;
+
+use crate::Parser;
+
+pub const TARGETS: &[(&str, Parser)] = &[
+    ("live-recording", |bytes| Recording::parse(bytes).is_ok()),
+    ("matroska", |bytes| read_matroska(bytes).unwrap_or(false)),
+    ("mp4", read_mp4),
+    ("recipe", parse_recipe),
+];
+
+fn read_mp4(bytes: &[u8]) -> bool {
+    let mut file = InMemory(bytes);
+    let find_incomplete_fragment = mp4::find_incomplete_fragment(&mut file);
+    let index = ContainerIndex::read(&mut file, true);
+    find_incomplete_fragment.is_ok() && index.is_ok()
+}
+
+fn read_matroska(bytes: &[u8]) -> Result<bool, MediaError> {
+    let mut file = InMemory(bytes);
+    let Some(matroska) = Matroska::read(&mut file)? else { return Ok(false) };
+    let clusters = matroska.locate_clusters(&mut file);
+    let index = ContainerIndex::read(&mut file, false);
+    Ok(clusters.is_ok() && index.is_ok())
+}
+
+fn parse_recipe(bytes: &[u8]) -> bool {
+    str::from_utf8(bytes).is_ok_and(|yaml| Recipe::parse("default", "default.yaml", yaml).is_ok())
+}
