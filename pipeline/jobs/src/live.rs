@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::hash;
-use crate::tasks::Task;
 
 pub use vp_media::live::RECIPE;
 
@@ -74,15 +73,6 @@ pub struct Durations {
     /// This is 0 in the last segment of a broadcast, which has only audio.
     pub video_s: f64,
     pub audio_s: f64,
-}
-
-/// One segment of a broadcast. Live ingest writes the record once Kafka has the task's blocks.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Segment {
-    pub task: Task,
-    pub durations: Durations,
-    /// Sentences for the user about what the publisher sends.
-    pub notes: Vec<String>,
 }
 
 /// The sliding window of a broadcast, from which the web app writes its media playlists.

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use vp_media::model::task::{UNCHUNKED_TASK, Work};
 use vp_media::plan::cost::TASK_OVERHEAD_S;
 
+use crate::live::Durations;
 use crate::plan::Plan;
 use crate::records::{AudioSummary, Output, VideoSummary};
 
@@ -135,4 +136,13 @@ pub struct Finished {
 pub struct Progress {
     /// The fraction that is done, from 0 to 1.
     pub progress: f64,
+}
+
+/// One segment of a broadcast. Live ingest writes the record once Kafka has the task's blocks.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Segment {
+    pub task: Task,
+    pub durations: Durations,
+    /// Sentences for the user about what the publisher sends.
+    pub notes: Vec<String>,
 }

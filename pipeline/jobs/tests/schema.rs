@@ -7,9 +7,9 @@ use std::{env, fs, path::Path};
 use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
-use vp_jobs::live::{LiveIngest, Notice, Segment, Stream};
+use vp_jobs::live::{LiveIngest, Notice, Stream};
 use vp_jobs::records::{self, Closed, JobResult, Manifest, Submitted};
-use vp_jobs::tasks::{Outcome, Progress, Request, Task, Tasks};
+use vp_jobs::tasks::{Outcome, Progress, Request, Segment, Task, Tasks};
 use vp_jobs::{Plan, keys};
 use vp_media::package::hls;
 
