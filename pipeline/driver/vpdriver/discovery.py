@@ -1,4 +1,8 @@
-"""Finds the open jobs on S3, watches those that cannot run, and loads those that can."""
+"""Finds the open jobs on S3, watches those that cannot run, and loads those that can.
+
+A job is open until the Lambda `publish` closes it. Its *claim* is its result.json while it is
+processing. Its *early result* lists the outputs that are ready before its captions.
+"""
 
 import math
 import threading
@@ -15,7 +19,7 @@ from .registry import OVERDUE_POLL_EVERY_S, POLL_EVERY_S, Entry, Registry
 from .upload import UploadJob
 
 LIST_EVERY_S = 1.0
-# Together with the checks of the fence, this keeps an idle driver at 10 requests a minute.
+# Together with the checks for a newer driver, this keeps an idle driver at 10 requests a minute.
 IDLE_LIST_EVERY_S = 8.0
 # Only this many known jobs are inspected again after each listing, so that a large batch of
 # uploads without plans does not delay the tasks.
@@ -84,7 +88,7 @@ class Discovery:
         prefix = keys.records(job_id)
         records = {prefix + name for name in self.store.list_names(prefix)}
         if keys.closed(job_id) in records or keys.submitted(job_id) not in records:
-            # A late duplicate of the upload's event has written the marker again.
+            # A late duplicate of the upload's event has written the marker in `open/` again.
             self.store.delete(keys.open(job_id))
             del self.registry.entries[job_id]
             return None

@@ -2,7 +2,7 @@
 (docs/reference/storage.md).
 
 All writes that other processes act on are conditional, so those of an older driver fail. `check`
-only makes it stop sooner. Each generation has its own checkpoint directory.
+only makes it stop sooner. Each generation has its own directory for Spark's checkpoints.
 """
 
 from . import events, keys, validation
@@ -75,6 +75,7 @@ def take_directory(store: Store, generation: int, holder: str) -> str:
 def _copy(store: Store, source: str, target: str) -> bool:
     """Copies a checkpoint without its unfinished batches. Returns False if none is finished."""
     names = store.list_names(source)
+    # Spark keeps the checkpoint of its streaming query in the subdirectory `q`.
     commits = (name.removeprefix("q/commits/") for name in names)
     batches = [int(name) for name in commits if name.isdigit() and f"q/offsets/{name}" in names]
     if not batches:

@@ -69,7 +69,7 @@ impl MediaMtx {
         Ok(Some(response.json::<ConnectionDetails>().await?.remote_addr))
     }
 
-    /// Also succeeds if the connection has already ended.
+    /// Closes the connection of a publisher. This also succeeds if it has already ended.
     pub async fn disconnect(&self, publisher: &Publisher) -> reqwest::Result<()> {
         self.call(Method::POST, &publisher.api_path("kick")).await.map(drop)
     }

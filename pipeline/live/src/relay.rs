@@ -66,7 +66,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Also returns the end to which the copy is written.
+    /// Creates a connection, and returns it with the writer that feeds its `copy`.
     fn new(protocol: Protocol) -> (Self, DuplexStream) {
         let (writer, copy) = tokio::io::duplex(COPY_BUFFER_BYTES);
         let status = Status {

@@ -83,7 +83,7 @@ impl Parser {
         Ok(messages)
     }
 
-    /// Returns `None` if the next chunk is incomplete.
+    /// Reads a chunk, and adds any message that it completes. Returns `None` if bytes are missing.
     fn read_chunk(&mut self, messages: &mut Vec<Message>) -> Option<()> {
         let rest = &mut self.input.get(self.position..)?;
         let basic_header = take_number(rest, 1)?;

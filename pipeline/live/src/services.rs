@@ -24,7 +24,7 @@ pub struct Services {
     pub mediamtx: MediaMtx,
     pub streams: Streams,
     pub quota: Quota,
-    /// Each recorder has a directory of its own in it.
+    /// Each ffmpeg that records an incoming stream has a subdirectory of its own here.
     pub recordings_directory: PathBuf,
 }
 

@@ -18,6 +18,7 @@ pub mod local;
 pub mod planning;
 mod probe;
 mod scratch;
+pub mod speech_model;
 pub mod store;
 mod task_list;
 mod tasks;

@@ -55,7 +55,7 @@ pub fn create_caption_task(step: CaptionStep, cost_s: f64) -> Task {
 pub fn name_caption_task(step: CaptionStep) -> String {
     match step {
         CaptionStep::Split => "captions-split".to_owned(),
-        CaptionStep::Recognize(number) => format!("captions-{number:05}"),
+        CaptionStep::Transcribe(number) => format!("captions-{number:05}"),
         CaptionStep::Join => "captions-join".to_owned(),
     }
 }

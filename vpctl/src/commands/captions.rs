@@ -1,15 +1,14 @@
 //! `captions` gives the workers the speech-to-text runtime and a model.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::path::Path;
 
 use indicatif::MultiProgress;
 use serde_json::json;
-use tokio::process::Command;
 use vp_cloud::s3::StoreError;
 use vp_jobs::records::Captions;
 use vp_jobs::{hash, keys};
+use vp_transcode::speech_model;
 
 use crate::arguments::{CaptionsArguments, CaptionsCommand};
 use crate::context::{Context, Pipeline};
@@ -19,16 +18,6 @@ use crate::view;
 
 /// The runtime is compiled for one version of Python, so it must match that of the machine image.
 const IMAGE_PYTHON: &str = "3.13";
-const SCRIPT_FILES: [(&str, &str); 3] = [
-    ("prepare.py", include_str!("../../../pipeline/captions/prepare.py")),
-    ("convert_model.py", include_str!("../../../pipeline/captions/convert_model.py")),
-    ("requirements.txt", include_str!("../../../pipeline/captions/requirements.txt")),
-];
-
-struct Archives {
-    runtime: PathBuf,
-    model: PathBuf,
-}
 
 pub async fn run(context: &Context, screen: &Screen, arguments: CaptionsArguments) -> Exit {
     let pipeline = &context.pipeline().await?;
@@ -61,7 +50,10 @@ fn show(screen: &Screen, captions: Option<&Captions>) -> Exit {
 
 /// `has_image` says whether workers boot the machine image, or are processes of this computer.
 async fn turn_on(pipeline: &Pipeline, model: String, has_image: bool) -> Result<Captions, Failure> {
-    let archives = prepare(&model, has_image).await?;
+    let python_version = has_image.then_some(IMAGE_PYTHON);
+    let archives = speech_model::prepare(&model, python_version).await.map_err(|error| {
+        Failure::with_advice(error.to_string(), "`vpctl captions on --help` explains the model")
+    })?;
     let (runtime_sha256, _) = upload(pipeline, &archives.runtime, "runtime").await?;
     let (model_sha256, model_bytes) = upload(pipeline, &archives.model, "model").await?;
 
@@ -69,36 +61,6 @@ async fn turn_on(pipeline: &Pipeline, model: String, has_image: bool) -> Result<
     let body = json!(captions).to_string().into();
     pipeline.store.put(&pipeline.results, keys::CAPTIONS, body, "application/json").await?;
     Ok(captions)
-}
-
-/// Runs `prepare.py`, which reports its progress and errors itself, and prints the paths of the two
-/// archives.
-async fn prepare(model: &str, has_image: bool) -> Result<Archives, Failure> {
-    let directory = tempfile::tempdir().map_err(Failure::file(&std::env::temp_dir()))?;
-    for (name, text) in SCRIPT_FILES {
-        std::fs::write(directory.path().join(name), text)
-            .map_err(Failure::file(directory.path()))?;
-    }
-
-    let mut python = Command::new("python3");
-    python
-        .arg(directory.path().join("prepare.py"))
-        .arg(model)
-        .args(has_image.then_some(IMAGE_PYTHON));
-    let child = python.stdout(Stdio::piped()).kill_on_drop(true).spawn().map_err(|error| {
-        Failure::with_advice(format!("python3 cannot be started: {error}"), "install python3-venv")
-    })?;
-
-    let stdout = child.wait_with_output().await.map(|output| output.stdout).unwrap_or_default();
-    let stdout = String::from_utf8_lossy(&stdout);
-    let Some((runtime, model)) = stdout.trim_end().split_once('\n') else {
-        let advice = "the lines above say why; `vpctl captions on --help` explains the model";
-        return Err(Failure::with_advice(
-            "the speech-to-text runtime or the model cannot be prepared",
-            advice,
-        ));
-    };
-    Ok(Archives { runtime: runtime.into(), model: model.into() })
 }
 
 /// Uploads an archive unless S3 has it. Returns its hash and its size.

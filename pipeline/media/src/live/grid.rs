@@ -13,7 +13,7 @@ const TOLERANCE_S: f64 = 0.035;
 
 /// Assigns frames to *slots*, the frame intervals of a constant rate. An empty slot repeats the
 /// frame before it.
-pub(super) struct Grid {
+pub(super) struct FrameGrid {
     pub rate: Rational64,
     /// The slot of each frame in presentation order. If frames share a slot, the last one is shown.
     pub slots: Vec<u64>,
@@ -21,7 +21,7 @@ pub(super) struct Grid {
     fits: bool,
 }
 
-impl Grid {
+impl FrameGrid {
     /// Chooses the lowest rate from `min_rate` on at which all frames fit, or else the highest.
     /// `times_s` must ascend, and count from the start of slot 0.
     pub fn choose(times_s: &[f64], min_rate: Rational64) -> Self {
@@ -92,7 +92,7 @@ mod tests {
             ("too fast", times(240, |n| n / 120.0), 60, 60, 122),
         ];
         for (name, times_s, min_rate, rate, shown) in cases {
-            let grid = Grid::choose(&times_s, Rational64::from(min_rate));
+            let grid = FrameGrid::choose(&times_s, Rational64::from(min_rate));
             assert_eq!((grid.rate, grid.filled_slots().count()), (rate.into(), shown), "{name}");
         }
     }

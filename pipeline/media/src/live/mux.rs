@@ -1,7 +1,7 @@
 //! Writes the MP4 files that are the input of live chunks. Packets get new timestamps here, but
 //! are not decoded.
 
-use super::grid::Grid;
+use super::grid::FrameGrid;
 use super::recording::Packet;
 use crate::container::mp4::Sample;
 use crate::container::mp4::write::{self, Content};
@@ -16,7 +16,7 @@ pub(super) fn write_video(
     description: &[u8],
     preroll: &[Packet],
     frames: &[Packet],
-    grid: &Grid,
+    grid: &FrameGrid,
 ) -> Vec<u8> {
     let ticks = list_frame_ticks(preroll.len() as u64, grid);
     let (preroll_ticks, own_ticks) = ticks.split_at(preroll.len());
@@ -42,7 +42,7 @@ pub(super) fn write_video(
 }
 
 /// Lists the presentation times of all frames in ascending order, and then the end of the last.
-fn list_frame_ticks(preroll_frames: u64, grid: &Grid) -> Vec<i64> {
+fn list_frame_ticks(preroll_frames: u64, grid: &FrameGrid) -> Vec<i64> {
     let mut slots: Vec<u64> = (0..preroll_frames).collect();
     slots.extend(grid.slots.iter().map(|slot| preroll_frames + slot));
     slots.push(preroll_frames + grid.end());

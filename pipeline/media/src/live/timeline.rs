@@ -1,9 +1,12 @@
 //! Places the recordings of a broadcast on one timeline, and cuts it into chunks.
+//!
+//! A *recording* is a short fragmented MP4 that ffmpeg has cut from the incoming stream. A *slot*
+//! is one frame interval at the constant frame rate of a chunk.
 
 use std::mem;
 
 use super::audio::AudioBuffer;
-use super::grid::Grid;
+use super::grid::FrameGrid;
 use super::mux::write_video;
 use super::recording::{Packet, Recording, first_time_s, last_time_s};
 use crate::container::mp4::coded_size;
@@ -281,7 +284,7 @@ impl Timeline {
         let mut times_s: Vec<f64> = frames.iter().map(|frame| frame.time_s - start_s).collect();
         times_s.sort_by(f64::total_cmp);
 
-        let grid = Grid::choose(&times_s, self.video_track.timing.rate);
+        let grid = FrameGrid::choose(&times_s, self.video_track.timing.rate);
         let min_slots = (min_duration_s * to_f64(grid.rate)).ceil() as u64;
         let slot_count = grid.end().max(min_slots);
         if slot_count == 0 {
@@ -311,7 +314,7 @@ impl Timeline {
     /// Divides the slots evenly into chunks of about [`CHUNK_S`], and advances past them.
     fn split_into_chunks(
         &mut self,
-        grid: &Grid,
+        grid: &FrameGrid,
         slot_count: u64,
         layout: &InputLayout,
     ) -> Vec<LiveChunk> {
@@ -333,7 +336,7 @@ impl Timeline {
                 frames: layout.preroll_frames + slots.start..layout.preroll_frames + slots.end,
                 received_frames: received_frames as u64,
                 black_until,
-                recording_bytes: layout.video_bytes,
+                video_bytes: layout.video_bytes,
                 audio_origin_s: layout.audio_origin_s,
                 ..self.advance(end_tick, self.audio_delay_s)
             });
@@ -357,7 +360,7 @@ impl Timeline {
             received_frames: 0,
             black_until: 0,
             audio_frames: self.end_audio_frame..audio_end,
-            recording_bytes: 0,
+            video_bytes: 0,
             audio_origin_s: 0,
             totals: self.totals.clone(),
         };
@@ -427,7 +430,7 @@ fn drop_after(Recording { frames, audio, .. }: &mut Recording, limit_s: f64) -> 
 
 /// Whether the GOP before these frames must be decoded too: because they refer to it, as in an open
 /// GOP, or because its last frame is still shown in the first slot.
-fn needs_preroll(frames: &[Packet], grid: &Grid) -> bool {
+fn needs_preroll(frames: &[Packet], grid: &FrameGrid) -> bool {
     let Some(keyframe) = frames.first() else { return true };
     let is_open_gop = keyframe.is_recovery_point || first_time_s(frames) < keyframe.time_s;
     is_open_gop || grid.slots[0] > 0

@@ -136,7 +136,7 @@ fn the_video_follows_audio_whose_timestamps_drift() {
         for number in 0..100 {
             let start_s = f64::from(number) * duration_s;
             let batch = timeline.append(make_gop(start_s, duration_s), start_s + 2.0).unwrap();
-            let audio = &batch.input[batch.chunks[0].recording_bytes as usize..];
+            let audio = &batch.input[batch.chunks[0].video_bytes as usize..];
             let audio = Movie::read(&mut InMemory(audio)).unwrap();
             assert!(audio.tracks[0].samples.iter().all(|packet| packet.duration == 960));
         }

@@ -33,7 +33,7 @@ pub struct LiveChunk {
     /// The numbers of its AAC frames on the timeline. There is at least one.
     pub audio_frames: Range<i64>,
     /// The input is an MP4 of this size with the video, followed by one with the audio, if any.
-    pub recording_bytes: u64,
+    pub video_bytes: u64,
     /// The time on the timeline that corresponds to 0 in the MP4 with the audio.
     pub audio_origin_s: i64,
     pub totals: Totals,

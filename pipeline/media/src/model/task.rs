@@ -184,7 +184,7 @@ pub enum CaptionStep {
     /// Cuts the audio into chunks, and detects its language.
     Split,
     /// Runs speech-to-text on the chunk with this number, counted from 0.
-    Recognize(usize),
+    Transcribe(usize),
     /// Joins the words of all chunks into one WebVTT file.
     Join,
 }

@@ -1,7 +1,7 @@
 //! Builds the description of a source from its header and its packets.
 
 use super::ffprobe::{Header, Packets, StreamHeader};
-use super::timeline::{Timeline, list_frames};
+use super::timeline::{FileTimeline, list_frames};
 use super::timing::measure_timing;
 use super::video::{choose_video_stream, describe_video_track};
 use crate::error::{BadVideo, bad};
@@ -29,7 +29,7 @@ pub fn describe(header: &Header, packets: &Packets) -> Result<Source, BadVideo> 
     let file = ProbedFile {
         header,
         packets,
-        timeline: Timeline::new(header, packets),
+        timeline: FileTimeline::new(header, packets),
         origin_s: header.format.start_time.parse().unwrap_or(0.0),
     };
     file.check_audio_gaps()?;
@@ -87,7 +87,7 @@ pub fn list_frame_times(header: &Header, packets: &Packets, source: &Source) -> 
 struct ProbedFile<'a> {
     header: &'a Header,
     packets: &'a Packets,
-    timeline: Timeline<'a>,
+    timeline: FileTimeline<'a>,
     origin_s: f64,
 }
 
@@ -95,13 +95,13 @@ impl ProbedFile<'_> {
     /// Refuses very long gaps, because ffmpeg allocates the silence for a gap all at once.
     fn check_audio_gaps(&self) -> Result<(), BadVideo> {
         for stream in self.header.select_streams("audio") {
-            let Some(extent) = self.timeline.extent(stream.index) else { continue };
+            let Some(span) = self.timeline.span(stream.index) else { continue };
             let sample_rate = stream.sample_rate.parse().unwrap_or(0.0);
-            if extent.longest_step_s * sample_rate * f64::from(stream.channels) > MAX_GAP_SAMPLES {
+            if span.longest_step_s * sample_rate * f64::from(stream.channels) > MAX_GAP_SAMPLES {
                 return bad(format!(
                     "The audio has a gap of {}, which is too long to be filled with silence. \
                      Upload the parts before and after it separately.",
-                    format_duration(extent.longest_step_s)
+                    format_duration(span.longest_step_s)
                 ));
             }
         }
@@ -109,9 +109,9 @@ impl ProbedFile<'_> {
     }
 
     fn describe_audio(&self, stream: &StreamHeader) -> AudioTrack {
-        let extent = self.timeline.extent(stream.index);
-        let start_s = extent.map_or(self.origin_s, |extent| extent.start_s);
-        let end_s = extent.map_or(self.origin_s, |extent| extent.end_s);
+        let span = self.timeline.span(stream.index);
+        let start_s = span.map_or(self.origin_s, |span| span.start_s);
+        let end_s = span.map_or(self.origin_s, |span| span.end_s);
         let origin_s = round_origin(self.origin_s, stream.time_base());
         let sample_rate = stream.sample_rate.parse().ok().filter(|rate| *rate > 0);
 

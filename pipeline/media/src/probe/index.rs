@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::ffprobe::{Header, Packets};
-use super::timeline::Timeline;
+use super::timeline::FileTimeline;
 use crate::container::matroska::Matroska;
 use crate::container::mp4::Movie;
 use crate::container::{Packet, ReadAt, Slice};
@@ -75,7 +75,7 @@ impl Index {
         mut packets: Packets,
         source: &Source,
     ) -> Result<Self, MediaError> {
-        let timeline = Timeline::new(header, &packets);
+        let timeline = FileTimeline::new(header, &packets);
         if source.streams().any(|stream| timeline.has_discontinuity(stream.index)) {
             return Err(BadVideo("The clock of the file jumps.".into()).into());
         }

@@ -20,8 +20,9 @@ pub struct Interval {
     pub duration_s: f64,
 }
 
-/// A summary of a stream's visible packets. Those without a timestamp are not included.
-pub struct Extent {
+/// A summary of a stream's packets that have a timestamp and are visible, which means that no
+/// edit list hides them.
+pub struct StreamSpan {
     pub packet_count: u64,
     pub start_s: f64,
     pub end_s: f64,
@@ -30,51 +31,51 @@ pub struct Extent {
     has_discontinuity: bool,
 }
 
-/// The extents of all streams of a file. Times are still those of the file, so need not start at 0.
-pub struct Timeline<'a> {
+/// The spans of all streams of a file. Times are still those of the file, so need not start at 0.
+pub struct FileTimeline<'a> {
     header: &'a Header,
-    extents: BTreeMap<usize, Extent>,
+    spans: BTreeMap<usize, StreamSpan>,
 }
 
-impl<'a> Timeline<'a> {
+impl<'a> FileTimeline<'a> {
     pub fn new(header: &'a Header, packets: &Packets) -> Self {
-        let mut extents = BTreeMap::new();
+        let mut spans = BTreeMap::new();
         for stream in &header.streams {
-            if let Some(extent) = measure_extent(header, packets, stream.to_stream()) {
-                extents.insert(stream.index, extent);
+            if let Some(span) = measure_span(header, packets, stream.to_stream()) {
+                spans.insert(stream.index, span);
             }
         }
-        Self { header, extents }
+        Self { header, spans }
     }
 
-    pub fn extent(&self, stream_index: usize) -> Option<&Extent> {
-        self.extents.get(&stream_index)
+    pub fn span(&self, stream_index: usize) -> Option<&StreamSpan> {
+        self.spans.get(&stream_index)
     }
 
-    /// Iterates over the extents of the video and audio streams.
-    pub fn media_extents(&self) -> impl Iterator<Item = &Extent> {
-        self.header.media_streams().filter_map(|stream| self.extent(stream.index))
+    /// Iterates over the spans of the video and audio streams.
+    pub fn media_spans(&self) -> impl Iterator<Item = &StreamSpan> {
+        self.header.media_streams().filter_map(|stream| self.span(stream.index))
     }
 
     pub fn has_discontinuity(&self, stream_index: usize) -> bool {
-        self.extent(stream_index).is_some_and(|extent| extent.has_discontinuity)
+        self.span(stream_index).is_some_and(|span| span.has_discontinuity)
     }
 
     /// Returns the duration of the longest video or audio stream.
     pub fn duration_s(&self) -> f64 {
-        self.media_extents().map(|extent| extent.end_s - extent.start_s).fold(0.0, f64::max)
+        self.media_spans().map(|span| span.end_s - span.start_s).fold(0.0, f64::max)
     }
 
     /// Returns when the last stream of any type ends.
     pub fn end_s(&self) -> f64 {
-        self.extents.values().map(|extent| extent.end_s).fold(0.0, f64::max)
+        self.spans.values().map(|span| span.end_s).fold(0.0, f64::max)
     }
 }
 
-fn measure_extent(header: &Header, packets: &Packets, stream: Stream) -> Option<Extent> {
+fn measure_span(header: &Header, packets: &Packets, stream: Stream) -> Option<StreamSpan> {
     let may_jump = header.allows_discontinuities();
     let mut corrector = DiscontinuityCorrector::default();
-    let mut extent = None;
+    let mut span = None;
     let mut previous_s = None;
 
     for packet in packets.iter_visible(stream.index) {
@@ -86,21 +87,21 @@ fn measure_extent(header: &Header, packets: &Packets, stream: Stream) -> Option<
             time_s += corrector.advance(time_s, duration_s);
         }
 
-        let extent = extent.get_or_insert(Extent {
+        let span = span.get_or_insert(StreamSpan {
             packet_count: 0,
             start_s: time_s,
             end_s: time_s,
             longest_step_s: 0.0,
             has_discontinuity: false,
         });
-        extent.packet_count += 1;
-        extent.start_s = extent.start_s.min(time_s);
-        extent.end_s = extent.end_s.max(time_s + duration_s);
-        extent.longest_step_s = extent.longest_step_s.max(time_s - previous_s.unwrap_or(time_s));
-        extent.has_discontinuity |= corrector.offset_s != 0.0;
+        span.packet_count += 1;
+        span.start_s = span.start_s.min(time_s);
+        span.end_s = span.end_s.max(time_s + duration_s);
+        span.longest_step_s = span.longest_step_s.max(time_s - previous_s.unwrap_or(time_s));
+        span.has_discontinuity |= corrector.offset_s != 0.0;
         previous_s = Some(time_s);
     }
-    extent
+    span
 }
 
 /// Lists the visible frames of a video stream in presentation order. It falls back to the DTS if a
@@ -171,7 +172,7 @@ pub(super) mod tests {
     fn a_timestamp_jump_adds_to_the_duration_unless_ffmpeg_closes_it() {
         let packets = build_packets(&[0, 1000, 90_000_000, 90_001_000], 1000);
         for (format, expected_s) in [("mpegts", 4.0), ("matroska,webm", 90_002.0)] {
-            let duration_s = Timeline::new(&build_header(format, "0"), &packets).duration_s();
+            let duration_s = FileTimeline::new(&build_header(format, "0"), &packets).duration_s();
             assert!((duration_s - expected_s).abs() < 1e-6, "{format}: {duration_s}");
         }
     }

@@ -1,7 +1,7 @@
 //! Detects a truncated file by comparing its packets with the duration that its header declares.
 
 use super::ffprobe::{Header, Packets, StreamHeader};
-use super::timeline::Timeline;
+use super::timeline::FileTimeline;
 use crate::model::time::format_duration;
 
 /// These formats store their duration. For the others, ffprobe only estimates it.
@@ -23,13 +23,13 @@ pub fn describe_truncation(
     log: &str,
     is_shortened: bool,
 ) -> Option<String> {
-    let timeline = Timeline::new(header, packets);
+    let timeline = FileTimeline::new(header, packets);
     let readable = format_duration(timeline.duration_s());
     let ends_abruptly =
         is_shortened || log.contains("partial file") || log.contains("File ended prematurely");
 
     // The last frame of a slide show may have no duration, yet last as long as any other.
-    let longest_steps_s = timeline.media_extents().map(|extent| extent.longest_step_s);
+    let longest_steps_s = timeline.media_spans().map(|span| span.longest_step_s);
     let tolerance_s = longest_steps_s.fold(TOLERANCE_S, f64::max);
 
     let details = match find_declared_duration_s(header, &timeline) {
@@ -44,7 +44,7 @@ pub fn describe_truncation(
 }
 
 /// Returns the longest duration that a stream declares, or else that of the container.
-fn find_declared_duration_s(header: &Header, timeline: &Timeline) -> Option<f64> {
+fn find_declared_duration_s(header: &Header, timeline: &FileTimeline) -> Option<f64> {
     let format = header.format.format_name.split(',').next()?;
     let is_piped_avi = header.media_streams().any(|stream| stream.nb_frames == AVI_UNKNOWN_FRAMES);
     if !FORMATS_WITH_DURATION.contains(&format) || is_piped_avi {
@@ -58,10 +58,14 @@ fn find_declared_duration_s(header: &Header, timeline: &Timeline) -> Option<f64>
 }
 
 /// Returns the duration that a stream declares, or 0 if that must not cause a warning.
-fn find_stream_duration_s(stream: &StreamHeader, format: &str, timeline: &Timeline) -> Option<f64> {
+fn find_stream_duration_s(
+    stream: &StreamHeader,
+    format: &str,
+    timeline: &FileTimeline,
+) -> Option<f64> {
     let declared_frames = stream.nb_frames.parse::<u64>().ok();
-    let extent = timeline.extent(stream.index);
-    let is_complete = extent.is_some_and(|extent| declared_frames == Some(extent.packet_count));
+    let span = timeline.span(stream.index);
+    let is_complete = span.is_some_and(|span| declared_frames == Some(span.packet_count));
 
     if is_complete {
         // It can still seem short: in an MP4 with B-frames, ffprobe does not report how long the

@@ -13,17 +13,19 @@ use std::fs;
 use insta::assert_snapshot;
 use serde_json::json;
 use vp_media::encode::command::{self, Commands, LiveInputs};
+use vp_media::encode::ffprobe::{show_header, show_packets};
 use vp_media::encode::loudness::Gain;
 use vp_media::live;
 use vp_media::model::edits::Edits;
+use vp_media::model::limits::Limits;
 use vp_media::model::recipe::Recipe;
 use vp_media::model::renditions::Renditions;
 use vp_media::model::source::Source;
+use vp_media::model::task::Work;
 use vp_media::package::assemble::assemble;
 use vp_media::package::hls;
-use vp_media::plan::chunks::{ChunkPlan, Work};
-use vp_media::plan::limits::Limits;
-use vp_media::probe::index::Index;
+use vp_media::plan::chunks::ChunkPlan;
+use vp_media::plan::job::{JobPlan, Probe};
 
 use render::{render_command, render_plan, render_text_file};
 
@@ -34,7 +36,7 @@ const MULTILINGUAL: &str = "multilingual.mkv";
 /// A probed input, with the renditions that a recipe asks for.
 struct Job {
     source: Source,
-    index: Index,
+    chunks: Result<ChunkPlan, String>,
     renditions: Renditions,
     limits: Limits,
 }
@@ -49,14 +51,15 @@ impl Job {
         let yaml = fs::read_to_string(&path).unwrap();
         let recipe = Recipe { edits, ..Recipe::parse(recipe_name, &path, &yaml).unwrap() };
 
-        let (mut source, mut index) = recorded::probe(input);
-        index.apply_trim(&mut source, &recipe.edits).unwrap();
-        let renditions = Renditions::new(&recipe, &source).unwrap();
-        Self { source, index, renditions, limits: Limits::default() }
+        let (source, index) = recorded::probe(input);
+        let limits = Limits::default();
+        let JobPlan { source, renditions, chunks, .. } =
+            JobPlan::new(&recipe, &limits, Probe { source, index: Ok(index) }).unwrap();
+        Self { source: source.unwrap(), chunks, renditions, limits }
     }
 
     fn plan(&self) -> ChunkPlan {
-        ChunkPlan::new(&self.source, &self.renditions, &self.index).unwrap()
+        self.chunks.clone().unwrap()
     }
 
     fn commands(&self) -> Commands<'_> {
@@ -74,10 +77,10 @@ impl Job {
             let task = tasks.find(|task| task.name == *name).expect(name);
             let arguments = match &task.work {
                 Work::Video(chunk) => {
-                    commands.video_chunk(self.source.video_track.as_ref().unwrap(), chunk)
+                    commands.encode_video_chunk(self.source.video_track.as_ref().unwrap(), chunk)
                 }
-                Work::Audio(chunk) => commands.audio_chunk(chunk, gains),
-                Work::Measure { range: chunk, .. } => commands.measure_chunk(chunk, &[]),
+                Work::Audio(chunk) => commands.encode_audio_chunk(chunk, gains),
+                Work::Measure { chunk, .. } => commands.measure_chunk(chunk, &[]),
                 other => panic!("a chunk plan has the task {other:?}"),
             };
             text += &render_command(name, &arguments);
@@ -86,15 +89,15 @@ impl Job {
     }
 
     fn render_unchunked(&self, gains: &[Gain]) -> String {
-        render_command("unchunked", &self.commands().whole("input", gains))
+        render_command("unchunked", &self.commands().encode_unchunked("input", gains))
     }
 }
 
 #[test]
 fn probe_commands() {
     let limits = Limits::default();
-    let header = render_command("header", &command::header("input", &limits));
-    let packets = render_command("packets", &command::packets("input", &limits));
+    let header = render_command("header", &show_header("input", &limits));
+    let packets = render_command("packets", &show_packets("input", &limits));
     assert_snapshot!(header + &packets);
 }
 
@@ -117,7 +120,7 @@ fn commands_of_every_shipped_recipe() {
 
         let mut text = job.render_unchunked(&[]);
         for stills in &job.renditions.stills {
-            text += &render_command("sheets", &command::sheets(stills));
+            text += &render_command("sheets", &command::tile_sheets(stills));
         }
         assert_snapshot!(format!("recipe-{recipe_name}"), text);
     }
@@ -167,7 +170,7 @@ fn preview_playlists() {
     let job = Job::new(HD, "web");
 
     let mut text = String::new();
-    for (name, content) in hls::preview(&job.source, &job.renditions, &job.plan()) {
+    for (name, content) in hls::write_preview(&job.source, &job.renditions, &job.plan()) {
         text += &render_text_file(&name, &content);
     }
     assert_snapshot!(text);
@@ -191,17 +194,20 @@ fn hls_playlists() {
 #[test]
 fn live_playlist_and_command() {
     let (first_recording, _index) = recorded::probe(HD);
-    let source = live::describe(first_recording).unwrap();
-    let renditions = live::renditions(&live::recipe(), &source).unwrap();
-    assert_snapshot!("live-playlist", render_text_file("master", &hls::live(&renditions)));
+    let source = live::describe_broadcast(first_recording).unwrap();
+    let renditions = live::plan_renditions(&live::recipe(), &source).unwrap();
+    assert_snapshot!(
+        "live-playlist",
+        render_text_file("master", &hls::write_live_master(&renditions))
+    );
 
     let video_track = source.video_track.as_ref().unwrap();
     let recording = live::Recording::parse(include_bytes!("inputs/live.mp4")).unwrap();
-    let appended = live::Timeline::new(video_track, None).append(recording, 2.0).unwrap();
+    let batch = live::Timeline::new(video_track, None).append(recording, 2.0).unwrap();
 
     let commands =
         Commands { source: &source, renditions: &renditions, limits: &Limits::default() };
     let inputs = LiveInputs { has_video: true, has_audio: true };
-    let arguments = commands.live_chunk(video_track, &appended.ranges[0], 0, inputs);
+    let arguments = commands.encode_live_chunk(video_track, &batch.chunks[0], 0, inputs);
     assert_snapshot!("live-command", render_command("live", &arguments));
 }

@@ -6,36 +6,41 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use tempfile::TempDir;
-use vp_media::encode::command::{self, Commands};
+use vp_media::container::ReadAt;
+use vp_media::encode::command::Commands;
+use vp_media::encode::ffprobe::{show_header, show_packets};
+use vp_media::model::limits::Limits;
 use vp_media::model::source::Source;
-use vp_media::package::report::{Collector, Directory, Report};
-use vp_media::plan::limits::Limits;
-use vp_media::probe::ffprobe::{self, Header, Packets};
-use vp_media::probe::index::{Index, OwnIndex, ReadAt};
+use vp_media::package::collect::{Collector, Directory};
+use vp_media::package::report::Report;
+use vp_media::probe;
+use vp_media::probe::ContainerIndex;
+use vp_media::probe::ffprobe::{Header, Packets};
+use vp_media::probe::index::Index;
 
 /// Describes an input as ingest does: from its own index if it has one, or else from its packets.
 pub fn probe(input: &str) -> (Source, Index) {
     let limits = Limits::default();
     let json = replay(&format!("{input}.header.txt"), || {
-        Workspace::new(input).run("ffprobe", &command::header(input, &limits))
+        Workspace::new(input).run("ffprobe", &show_header(input, &limits))
     });
     let header = Header::parse(&json, "", false).unwrap();
 
     let mut file = File::open(locate(input)).unwrap();
-    if let Ok(own_index) = OwnIndex::read(&mut file, true) {
-        return own_index.describe(header, Packets::default()).unwrap();
+    if let Ok(container_index) = ContainerIndex::read(&mut file, true) {
+        return container_index.describe(header, Packets::default()).unwrap();
     }
 
     let listing = replay(&format!("{input}.packets.txt"), || {
-        Workspace::new(input).run("ffprobe", &command::packets(input, &limits))
+        Workspace::new(input).run("ffprobe", &show_packets(input, &limits))
     });
     let mut packets = Packets::default();
     for line in listing.lines() {
         packets.add_line(line);
     }
 
-    let source = ffprobe::describe(&header, &packets).unwrap();
-    let index = Index::of_packets(&mut file, &header, packets, &source).unwrap();
+    let source = probe::describe(&header, &packets).unwrap();
+    let index = Index::from_packets(&mut file, &header, packets, &source).unwrap();
     (source, index)
 }
 
@@ -43,11 +48,11 @@ pub fn probe(input: &str) -> (Source, Index) {
 pub fn transcode(input: &str, recipe_name: &str, commands: &Commands) -> Report {
     let json = replay(&format!("{input}.{recipe_name}.report.txt"), || {
         let workspace = Workspace::new(input);
-        workspace.run("ffmpeg", &commands.whole(input, &[]));
+        workspace.run("ffmpeg", &commands.encode_unchunked(input, &[]));
 
         let collector =
             Collector::new(commands.source, commands.renditions, &workspace, "unchunked");
-        let (report, _artifacts) = collector.whole().unwrap();
+        let (report, _artifacts) = collector.collect_unchunked().unwrap();
         serde_json::to_string(&Report { source: None, ..report }).unwrap()
     });
     serde_json::from_str(&json).expect("the format of reports has changed: run with VP_RECORD=1")

@@ -1,6 +1,7 @@
 //! Renders plans, commands and playlists as text whose diffs are easy to review.
 
-use vp_media::plan::chunks::{ChunkPlan, ChunkTask, Work};
+use vp_media::model::task::Work;
+use vp_media::plan::chunks::{ChunkPlan, ChunkTask};
 
 /// Lists each task with its boundaries, its estimated cost and the bytes that it reads.
 pub fn render_plan(plan: &ChunkPlan) -> String {
@@ -11,7 +12,7 @@ pub fn render_plan(plan: &ChunkPlan) -> String {
 fn render_task(task: &ChunkTask) -> String {
     let boundaries = match &task.work {
         Work::Video(chunk) => format!("ticks {}..{}", chunk.start.ticks, chunk.end.ticks),
-        Work::Audio(chunk) | Work::Measure { range: chunk, .. } => {
+        Work::Audio(chunk) | Work::Measure { chunk, .. } => {
             format!("segments {:?}", chunk.segments)
         }
         other => panic!("a chunk plan has the task {other:?}"),
@@ -19,9 +20,10 @@ fn render_task(task: &ChunkTask) -> String {
     let byte_ranges = &task.work.input().unwrap().ranges;
     let first_byte = byte_ranges[0].start;
     let byte_count: u64 = byte_ranges.iter().map(|range| range.end - range.start).sum();
+    let input = format!("{byte_count} bytes from {first_byte}");
 
     format!(
-        "{:<16} at {:>6.3} s  {boundaries:<22} cost {:.2} s  {byte_count} bytes from {first_byte}\n",
+        "{:<16} at {:>6.3} s  {boundaries:<22} cost {:.2} s  {input}\n",
         task.name, task.start_s, task.cost_s,
     )
 }

@@ -59,6 +59,9 @@ pub struct RunArguments {
     /// How many tasks run at a time [default: the number of cores]
     #[arg(long, value_name = "N")]
     pub cores: Option<NonZeroUsize>,
+    /// The Whisper model for captions: its name on Hugging Face, or a directory
+    #[arg(long, value_name = "NAME|DIR", default_value = crate::speech_model::DEFAULT_MODEL)]
+    pub model: String,
     #[command(flatten)]
     pub edits: EditArguments,
 }

@@ -55,6 +55,13 @@ impl DirectoryStore {
         Ok(upload)
     }
 
+    /// Makes a file an object without copying it.
+    pub(super) fn link(&self, key: &str, file: &Path) -> io::Result<()> {
+        let path = self.path(key);
+        create_parent(&path)?;
+        symlink(fs::canonicalize(file)?, path)
+    }
+
     /// Returns the name of the new directory.
     fn create_unique_directory(&self, prefix: &str) -> io::Result<String> {
         let path = TempDir::with_prefix_in(prefix, &self.root)?.keep();

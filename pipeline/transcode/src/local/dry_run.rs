@@ -12,7 +12,7 @@ use crate::upload::choose_file_name;
 
 /// A planned task with its commands.
 #[derive(Debug, Serialize)]
-pub struct TaskPreview {
+pub struct TaskDescription {
     pub name: String,
     /// Where its chunk begins in the output.
     pub start_s: f64,
@@ -26,8 +26,8 @@ pub struct TaskPreview {
 /// find out: the gains for the loudness, and repetitions with a lower bitrate or peak.
 ///
 /// # Errors
-/// The job's plan is damaged.
-pub fn preview_tasks(job: &Job) -> Result<Vec<TaskPreview>, Failure> {
+/// Fails if the job's plan is damaged.
+pub fn describe_tasks(job: &Job) -> Result<Vec<TaskDescription>, Failure> {
     let JobSpec { recipe, limits, source } = &job.plan.spec;
     let file = choose_file_name(&job.plan.upload()?.object.key);
     let renditions = match source {
@@ -44,7 +44,7 @@ pub fn preview_tasks(job: &Job) -> Result<Vec<TaskPreview>, Failure> {
     }
     tasks.push(&job.tasks.assemble);
 
-    let preview = |task: &Task| TaskPreview {
+    let describe = |task: &Task| TaskDescription {
         name: task.name.clone(),
         start_s: task.start_s,
         cost_s: task.cost_s,
@@ -54,7 +54,7 @@ pub fn preview_tasks(job: &Job) -> Result<Vec<TaskPreview>, Failure> {
             .map(|arguments| [vec!["ffmpeg".to_owned()], arguments].concat())
             .collect(),
     };
-    Ok(tasks.into_iter().map(preview).collect())
+    Ok(tasks.into_iter().map(describe).collect())
 }
 
 /// Returns the arguments of each ffmpeg that a task starts.

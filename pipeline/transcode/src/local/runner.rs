@@ -15,13 +15,14 @@ use std::time::Duration;
 use std::{slice, thread};
 
 use futures::{StreamExt, stream};
-use vp_jobs::records::Submitted;
+use vp_jobs::records::{Captions, Submitted};
 use vp_jobs::tasks::{Finished, Outcome, Progress, Request, Task, TaskState};
 use vp_jobs::{Plan, Recipe, hash, keys};
 
 use super::directory_store::DirectoryStore;
 use crate::failure::Failure;
 use crate::planning::{Job, Settings};
+use crate::speech_model::Archives;
 use crate::transcoder::Transcoder;
 
 const OWNER: &str = keys::SHARED;
@@ -65,7 +66,11 @@ impl Runner {
         let store = Arc::new(DirectoryStore::new(directory));
         let transcoder = Transcoder::new(store.clone());
         Self {
-            transcoder: Transcoder { progress_interval: PROGRESS_INTERVAL, ..transcoder },
+            transcoder: Transcoder {
+                progress_interval: PROGRESS_INTERVAL,
+                cache: directory.join("cache"),
+                ..transcoder
+            },
             store,
             cores: thread::available_parallelism().unwrap_or(NonZeroUsize::MIN),
             observer: Box::new(observer),
@@ -79,6 +84,27 @@ impl Runner {
     pub async fn add_watermark(&self, png: Vec<u8>) -> Result<String, Failure> {
         let sha256 = hash::digest(&png);
         self.transcoder.store.write(&keys::watermark(OWNER, &sha256), png).await?;
+        Ok(sha256)
+    }
+
+    /// Gives the tasks a speech-to-text model, as `vpctl captions on` does for a cluster.
+    ///
+    /// # Errors
+    /// An archive cannot be read, or the directory cannot be written.
+    pub async fn enable_captions(&self, model: &str, archives: &Archives) -> Result<(), Failure> {
+        let settings = Captions {
+            model: model.to_owned(),
+            model_bytes: archives.model.metadata()?.len(),
+            model_sha256: self.link_archive(&archives.model)?,
+            runtime_sha256: self.link_archive(&archives.runtime)?,
+        };
+        self.transcoder.store.write(keys::CAPTIONS, serde_json::to_vec(&settings)?).await
+    }
+
+    /// Makes an archive available under its hash, and returns that hash.
+    fn link_archive(&self, archive: &Path) -> Result<String, Failure> {
+        let sha256 = hash::digest_file(archive, None)?;
+        self.store.link(&keys::archive(&sha256), archive)?;
         Ok(sha256)
     }
 

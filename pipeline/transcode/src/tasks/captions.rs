@@ -51,7 +51,7 @@ pub async fn run_step(attempt: &Attempt<'_>, step: CaptionStep) -> Result<Outcom
 
     match step {
         CaptionStep::Split => Ok(plan_transcription(&split)),
-        CaptionStep::Recognize(number) => {
+        CaptionStep::Transcribe(number) => {
             transcribe_chunk(attempt, &split.settings, language, number).await?;
             Ok(Outcome::default())
         }
@@ -107,7 +107,7 @@ async fn decode_to_pcm(attempt: &Attempt<'_>, audio: &File) -> Result<fs::File, 
 fn plan_transcription(split: &SplitReport) -> Outcome {
     let cost_per_s = split.settings.model_bytes as f64 / REAL_TIME_MODEL_BYTES;
     let chunk_tasks = split.chunks_s.iter().enumerate().map(|(number, span)| {
-        create_caption_task(CaptionStep::Recognize(number), cost_per_s * (span.end - span.start))
+        create_caption_task(CaptionStep::Transcribe(number), cost_per_s * (span.end - span.start))
     });
     let join_task = create_caption_task(CaptionStep::Join, 0.0);
     Outcome { stages: vec![chunk_tasks.collect(), vec![join_task]], ..Outcome::default() }
@@ -136,7 +136,7 @@ async fn join_transcripts(
     split: &SplitReport,
     language: &str,
 ) -> Result<Outcome, Failure> {
-    let task_names = (0..split.chunks_s.len()).map(CaptionStep::Recognize).map(name_caption_task);
+    let task_names = (0..split.chunks_s.len()).map(CaptionStep::Transcribe).map(name_caption_task);
     let transcripts: Vec<Vec<Word>> = attempt.read_reports(task_names).await?;
 
     let mut cues = Vec::new();

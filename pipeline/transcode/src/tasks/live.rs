@@ -46,7 +46,7 @@ pub async fn encode_chunk(
 ) -> Result<(), Failure> {
     let (video, audio) = input
         .as_ref()
-        .and_then(|input| input.split_at_checked(chunk.recording_bytes as usize))
+        .and_then(|input| input.split_at_checked(chunk.video_bytes as usize))
         .unwrap_or_default();
     fs::write(attempt.tools.scratch.path(INPUT), video)?;
     fs::write(attempt.tools.scratch.path(AUDIO_INPUT), audio)?;

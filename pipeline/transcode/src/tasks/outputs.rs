@@ -1,4 +1,5 @@
-//! The tasks that join the artifacts of all other tasks into a job's output files.
+//! The tasks that join the artifacts of all other tasks into a job's output files. An *artifact*
+//! is an intermediate file, such as a media segment, and an *extent* is a byte range of one.
 //!
 //! ```text
 //! assemble ─┬─ small files ───────────────────────────────────────> finished

@@ -3,10 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use serde_json::json;
-use vp_jobs::records::Captions;
-use vp_jobs::{hash, keys};
+use vp_jobs::keys;
 use vp_media::encode::{command, files};
+use vp_transcode::speech_model::Archives;
 
 use crate::fixture::{Fixture, Outputs, VIDEO};
 use crate::player::{assert_near, call, find_peak, parse_pcm, run_tool};
@@ -29,24 +28,9 @@ const SENTENCES: [Sentence; 3] = [
 ];
 
 async fn enable_captions(fixture: &Fixture) {
-    let store = fixture.store();
-    let upload = async |path: &Path| {
-        let sha256 = hash::digest_file(path, None).unwrap();
-        let key = keys::archive(&sha256);
-        let bytes = fs::read(path).unwrap();
-        store.put(&key, bytes.into(), "application/gzip").await.unwrap();
-        sha256
-    };
-
     let [runtime, model] = vp_testkit::prepare_captions();
-    let settings = Captions {
-        model: vp_testkit::MODEL.to_owned(),
-        model_sha256: upload(&model).await,
-        model_bytes: 1,
-        runtime_sha256: upload(&runtime).await,
-    };
-    let body = json!(settings).to_string().into();
-    store.put(keys::CAPTIONS, body, "application/json").await.unwrap();
+    let archives = Archives { runtime, model };
+    fixture.runner.enable_captions(vp_testkit::MODEL, &archives).await.unwrap();
 }
 
 /// Returns the result without its video, and the number of chunks that were transcribed.

@@ -126,7 +126,6 @@ fn a_mistake_is_explained_and_changes_no_file() {
         ("--output=.", 64, "is not empty"),
         ("--recipe=bad.yaml", 64, "bad.yaml:3"),
         ("--recipe=hsl", 64, "hls, hls-av1"),
-        ("--recipe=captions", 64, "vpctl captions on"),
         ("--loudness=3", 64, "allowed: -40 to -10"),
         ("--watermark=logo.png", 64, "logo.png"),
         ("--cores=0", 64, "--cores"),

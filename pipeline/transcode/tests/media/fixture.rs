@@ -71,7 +71,6 @@ impl Fixture {
 
         let mut runner = Runner::new(&store_directory, forbid_crashes);
         runner.cores = CORES;
-        runner.transcoder.cache = directory.path().join("cache");
         Self { runner, settings: Settings::default(), edits: None, directory }
     }
 

@@ -46,5 +46,5 @@ impl CheckedEdits {
 /// Reads the duration of an MP4. Other formats need ffprobe, so the cluster checks them.
 fn read_duration_s(video: &Path) -> Option<f64> {
     let movie = Movie::read(&mut File::open(video).ok()?).ok()?;
-    Some(movie.longest_s()).filter(|duration_s| *duration_s > 0.0)
+    Some(movie.longest_track_s()).filter(|duration_s| *duration_s > 0.0)
 }

@@ -60,7 +60,7 @@ impl Movie {
     }
 
     /// Returns an upper bound for the duration. It includes samples that an edit list cuts off.
-    pub fn longest_s(&self) -> f64 {
+    pub fn longest_track_s(&self) -> f64 {
         let find_end_s = |track: &Track| {
             let packets = track.packets();
             let ends = packets.iter().filter_map(|packet| Some(packet.pts? + packet.duration));

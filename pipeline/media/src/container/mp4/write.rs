@@ -42,7 +42,7 @@ pub struct Track<'a> {
     pub timescale: u32,
     /// The content of the `stsd` box.
     pub description: Vec<u8>,
-    /// Times are on the timeline, and positions are relative to the content of `mdat`.
+    /// Times count from the start of the output, and positions from the content of `mdat`.
     pub samples: Vec<Sample>,
 }
 
@@ -198,8 +198,8 @@ impl Track<'_> {
         self.build_edit_list().entries.iter().map(|entry| entry.segment_duration).sum()
     }
 
-    /// Builds the edit list that puts the samples on the timeline. It delays a track that starts
-    /// after 0, and hides what lies before 0, such as AAC's priming samples.
+    /// Builds the edit list that puts the samples on the output's timeline. It delays a track that
+    /// starts after 0, and hides what lies before 0, such as AAC's priming samples.
     fn build_edit_list(&self) -> Elst {
         let time_base = TimeBase::per_second(self.timescale);
         let movie_time_base = TimeBase::per_second(MOVIE_TIMESCALE);

@@ -60,7 +60,8 @@ pub fn create_group<'a>(
     members: impl IntoIterator<Item = (String, &'a Label)>,
 ) -> Vec<AlternativeMedia> {
     let is_audio = *media_type == AlternativeMediaType::Audio;
-    let fallback_name = if is_audio { "Audio" } else { "Subtitles" };
+    // Players show this name to viewers, so it is an everyday word.
+    let fallback_name = if is_audio { "Sound" } else { "Subtitles" };
 
     let mut group: Vec<AlternativeMedia> = Vec::new();
     for (uri, label) in members {

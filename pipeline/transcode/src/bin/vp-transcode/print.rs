@@ -11,7 +11,7 @@ use vp_media::model::renditions::Renditions;
 use vp_media::model::source::{Size, Source};
 use vp_media::model::time::format_duration;
 use vp_transcode::Failure;
-use vp_transcode::local::{TaskPreview, preview_tasks};
+use vp_transcode::local::{TaskDescription, describe_tasks};
 use vp_transcode::planning::Job;
 
 pub fn format_recipes(recipes: &[Recipe], as_json: bool) -> String {
@@ -69,7 +69,7 @@ fn convert_result_to_json(finished: &Finished, directory: &Path) -> Value {
 pub fn format_plan(job: &Job, as_json: bool) -> Result<String, Failure> {
     let recipe = &job.plan.spec.recipe;
     let outputs: Vec<&str> = recipe.outputs.iter().map(|output| output.name.as_str()).collect();
-    let tasks = preview_tasks(job)?;
+    let tasks = describe_tasks(job)?;
     if as_json {
         let plan = json!({
             "recipe": recipe.name,
@@ -133,7 +133,7 @@ fn format_size(size: Size) -> String {
     format!("{}x{}", size.width, size.height)
 }
 
-fn format_task(task: &TaskPreview) -> String {
+fn format_task(task: &TaskDescription) -> String {
     let mut text = format!("\n# {}", task.name);
     if task.start_s > 0.0 {
         text += &format!(", from {:.3} s", task.start_s);

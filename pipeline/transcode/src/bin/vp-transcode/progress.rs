@@ -52,6 +52,7 @@ fn describe_stage(tasks: &[Task]) -> String {
             format!("Encoding {} chunks", tasks.len())
         }
         Some(Work::Video(_) | Work::Audio(_) | Work::Unchunked) => "Encoding".to_owned(),
+        Some(Work::Captions(_)) => "Transcribing".to_owned(),
         _ => "Packaging".to_owned(),
     }
 }

@@ -11,6 +11,7 @@ use vp_media::model::recipe::Kind;
 use vp_transcode::cli::{LoadedEdits, RunArguments};
 use vp_transcode::local::Runner;
 use vp_transcode::planning::{Job, Settings};
+use vp_transcode::speech_model::{self, Archives};
 
 use crate::destination::{Destination, choose_default_path, create_work_directory};
 use crate::error::Error;
@@ -23,7 +24,6 @@ pub async fn run(arguments: &RunArguments, as_json: bool) -> Result<String, Erro
     let video = &arguments.video;
     check_readable(video)?;
     let recipe = recipes::load(&arguments.recipe)?;
-    refuse_captions(&recipe)?;
     let edits = arguments.edits.load().map_err(Error::usage)?;
     check_ffmpeg_is_installed()?;
 
@@ -36,9 +36,14 @@ pub async fn run(arguments: &RunArguments, as_json: bool) -> Result<String, Erro
 
     let path = arguments.output.clone().unwrap_or_else(|| choose_default_path(video, &recipe.name));
     let destination = Destination::create(path)?;
+    let speech_archives = prepare_captions(&recipe, &arguments.model).await?;
+
     // The store lies in the destination, so that the outputs can be moved instead of copied.
     let work_directory = create_work_directory(&destination.path)?;
     let runner = create_runner(work_directory.path(), arguments);
+    if let Some(archives) = &speech_archives {
+        runner.enable_captions(&arguments.model, archives).await?;
+    }
 
     let job = plan(&runner, video, recipe, edits).await?;
     let finished = runner.run(&job).await?;
@@ -80,17 +85,15 @@ fn check_readable(video: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-fn refuse_captions(recipe: &Recipe) -> Result<(), Error> {
-    if recipe.outputs.iter().any(|output| matches!(output.kind, Kind::Captions { .. })) {
-        return Err(Error::Usage(format!(
-            "the recipe `{}` has captions, and only a cluster has the speech-to-text model.\n\
-             Choose a recipe without captions, such as `web`, or use a local cluster:\n  \
-             make build && bin/vpctl dev up && bin/vpctl captions on\n  \
-             bin/vpctl submit VIDEO --recipe captions --wait",
-            recipe.name
-        )));
+/// Fetches the speech-to-text model, but only if the recipe has captions.
+async fn prepare_captions(recipe: &Recipe, model: &str) -> Result<Option<Archives>, Error> {
+    if !recipe.outputs.iter().any(|output| matches!(output.kind, Kind::Captions { .. })) {
+        return Ok(None);
     }
-    Ok(())
+    match speech_model::prepare(model, None).await {
+        Ok(archives) => Ok(Some(archives)),
+        Err(error) => Err(Error::Failed(error.to_string())),
+    }
 }
 
 fn check_ffmpeg_is_installed() -> Result<(), Error> {
