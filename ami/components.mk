@@ -11,7 +11,7 @@ components: $(addprefix $C/,spark-roles zookeeper kafka moto web redis samples b
 begin = echo "set-up: $@"; rm -rf $@.new; mkdir -p $(@D)
 # The old result stays until the next one replaces it, because a running region may use it.
 finish = rm -rf $@.old; [ ! -e $@ ] || mv $@ $@.old; touch $@.new; mv $@.new $@
-# $(call jars,NAME,DIRECTORY): downloads the jars that NAME's pom.xml lists, and checks their hashes.
+# $(call jars,NAME,DIRECTORY): downloads the jars in NAME's pom.xml, and checks their hashes.
 jars = mvn --quiet --batch-mode --strict-checksums \
 	--file $(PINS)/$(1)/pom.xml dependency:copy-dependencies -DoutputDirectory="$(CURDIR)/$(2)"; \
 	(cd $(2) && sha256sum --quiet --check "$(CURDIR)/$(PINS)/$(1)/jars.sha256")

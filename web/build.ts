@@ -1,6 +1,6 @@
 //
 //   DIRECTORY/service.mjs   the service, with its packages
-//   DIRECTORY/client/       the page's files; each also as NAME.gz and NAME.br
+//   DIRECTORY/client/       the client's files; each also as NAME.gz and NAME.br
 
 // Bundles the service and the client: node web/build.ts DIRECTORY. The result needs only Node.
 //

@@ -19,7 +19,8 @@ pub struct Slot {
 pub struct BadSlot(String);
 
 impl Slot {
-    /// Checks that the role's name, which comes over the wire, is safe as a directory and host name.
+    /// Checks that the role's name, which comes over the wire, is safe as a directory and host
+    /// name.
     pub fn new(role: &str, index: u32) -> Result<Self, BadSlot> {
         if !vp_config::role::is_name(role) {
             return Err(BadSlot(format!("{role}-{index}")));

@@ -62,7 +62,7 @@ impl StoreError {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ObjectHead {
-    /// Entity tag without quotes.
+    /// ETag without quotes.
     pub etag: String,
     /// Size, bytes.
     pub size: u64,
@@ -73,7 +73,7 @@ pub struct ObjectHead {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
     pub key: String,
-    /// Entity tag without quotes.
+    /// ETag without quotes.
     pub etag: String,
     /// Size, bytes.
     pub size: u64,
@@ -165,7 +165,7 @@ impl ObjectStore {
         answer.map(drop).map_err(|error| classify(bucket, "", error))
     }
 
-    /// Size, entity tag and metadata of an object.
+    /// Size, ETag and metadata of an object.
     pub async fn head(&self, bucket: &str, key: &str) -> Result<ObjectHead, StoreError> {
         let answer = self.client.head_object().bucket(bucket).key(key).send().await;
         let answer = answer.map_err(|error| classify(bucket, key, error))?;
@@ -177,13 +177,13 @@ impl ObjectStore {
         })
     }
 
-    /// The content of an object, and its entity tag without quotes. For small objects.
+    /// The content of an object, and its ETag without quotes. For small objects.
     pub async fn get(&self, bucket: &str, key: &str) -> Result<(Bytes, String), StoreError> {
         download(bucket, key, self.client.get_object()).await
     }
 
     /// Some bytes of an object; the range must not be empty. It fails with `PreconditionFailed` if
-    /// the object has another entity tag than `etag`.
+    /// the object has another ETag than `etag`.
     pub async fn get_range(
         &self,
         bucket: &str,
@@ -267,7 +267,7 @@ impl ObjectStore {
         }
     }
 
-    /// Writes an object, and replaces an existing one. Returns its entity tag without quotes.
+    /// Writes an object, and replaces an existing one. Returns its ETag without quotes.
     pub async fn put(
         &self,
         bucket: &str,
@@ -280,7 +280,7 @@ impl ObjectStore {
         Ok(unquoted(answer.map_err(|error| classify(bucket, key, error))?.e_tag()))
     }
 
-    /// Writes a JSON object only if the existing one has this entity tag; `None`: only if none
+    /// Writes a JSON object only if the existing one has this ETag; `None`: only if none
     /// exists. Returns whether it was written.
     ///
     /// `false` can be wrong: the SDK may have retried a write that had succeeded. To be sure, read
@@ -350,7 +350,7 @@ impl ObjectStore {
         deletes.buffer_unordered(DELETES_AT_ONCE).try_collect().await
     }
 
-    /// Copies an object with its metadata. Returns the entity tag of the copy without quotes.
+    /// Copies an object with its metadata. Returns the ETag of the copy without quotes.
     pub async fn copy(
         &self,
         bucket: &str,

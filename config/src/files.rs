@@ -26,8 +26,8 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
 }
 
-/// Gives a file, or a directory with its content, to a user and a group. Follows no links. A directory
-/// comes after its content, so its owner shows whether an earlier call was interrupted.
+/// Gives a file, or a directory with its content, to a user and a group. Follows no links. A
+/// directory comes after its content, so its owner shows whether an earlier call was interrupted.
 pub fn change_owner(path: &Path, uid: u32, gid: u32) -> io::Result<()> {
     if path.symlink_metadata()?.is_dir() {
         fs::read_dir(path)?.try_for_each(|entry| change_owner(&entry?.path(), uid, gid))?;

@@ -11,7 +11,7 @@ pub const API_SERVER: &str = "kube-apiserver";
 /// The role that applies vp's manifests. Kubernetes serves without it.
 pub const ADDONS: &str = "kube-addons";
 
-/// `vpctl` and the web page show the [`PARTS`] as one service with this name.
+/// `vpctl` and the web app show the [`PARTS`] as one service with this name.
 pub const NAME: &str = "kubernetes";
 
 /// The roles of Kubernetes, and its own pods.

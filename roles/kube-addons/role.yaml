@@ -1,4 +1,4 @@
-# Applies vp's own manifests to Kubernetes every 30 s: access rules, DNS, Redis, the web page.
+# Applies vp's own manifests to Kubernetes every 30 s: access rules, DNS, Redis, the web app.
 summary: "applies the cluster's own manifests to Kubernetes"
 machine: true
 fencing: disposable
@@ -6,7 +6,7 @@ after: [kube-apiserver]
 resources: {memory_mib: 50}
 certificates:
   client: {user: kube-addons, group: "system:masters"}
-# For the pods of Redis and of the web page.
+# For the pods of Redis and of the web app.
 passwords: [redis]
 files:
   kubeconfig: ../kubelet/kubeconfig.j2

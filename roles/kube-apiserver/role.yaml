@@ -41,7 +41,7 @@ command:
   - "--enable-admission-plugins=NodeRestriction"
   - "--allow-privileged"
   - "--service-cluster-ip-range=100.65.0.0/16"
-  # Contains 8088: the web page has this port as a role and as pods.
+  # Contains 8088: the web app has this port as a role and as pods.
   - "--service-node-port-range=8000-8999"
   - "--service-account-issuer=https://kubernetes.default.svc.cluster.local"
   - "--service-account-key-file={{ config_dir }}/service-accounts.key"

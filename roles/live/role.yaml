@@ -1,6 +1,6 @@
 # MediaMTX, and vp-live beside it (docs/internals/live.md). An old copy does no harm: each segment
 # of a broadcast is written under a condition.
-summary: "the entrance of live streams: takes RTMP and SRT, and sends the bytes to Kafka"
+summary: "live ingest: takes RTMP and SRT, and sends the bytes to Kafka"
 fencing: disposable
 spread: none
 resources: {memory_mib: 200}

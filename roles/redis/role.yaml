@@ -1,9 +1,9 @@
-# For the web page: a feed of new objects on S3, and a cache. All data can be rebuilt from S3, so
+# For the web app: a feed of new objects on S3, and a cache. All data can be rebuilt from S3, so
 # there is no volume.
 #
 # Slot 1 is the primary, the other slots are read replicas. No replica is promoted: a primary that
 # moves starts empty.
-summary: "the web page's event feed and cache"
+summary: "the web app's event feed and cache"
 fencing: disposable
 spread: zone
 resources: {memory_mib: 40}

@@ -1,13 +1,13 @@
-# The web page and its API (web/). All state is on S3, so any copy can answer any request.
-summary: "the web page: uploads, live progress, results"
+# The web app and its API (web/). All state is on S3, so any copy can answer any request.
+summary: "the web app: uploads, live progress, results"
 fencing: disposable
 spread: zone
 resources: {memory_mib: 180}
-ports: {page: 8088}
+ports: {http: 8088}
 passwords: [redis]
 environment:
-  VP_WEB_LISTEN: "{{ node.address }}:{{ ports.page }}"
-  # A local region's load balancer serves the page and S3 at one address. Where S3 has a name, on
+  VP_WEB_LISTEN: "{{ node.address }}:{{ ports.http }}"
+  # A local region's load balancer serves the web app and S3 at one address. Where S3 has a name, on
   # AWS and in a strict region, browsers connect to it directly.
   VP_WEB_S3:
     "{% if aws.s3_endpoint_url and '//s3.' not in aws.s3_endpoint_url %}same-origin{% endif %}"

@@ -1,4 +1,4 @@
-// For tests/bench: uploads the file that its argument names through a running region's web app.
+// tests/bench runs this script to upload the given file through a running region's web app.
 // Prints a line when the upload is complete, and one when the video plays.
 
 import { chooseFiles, DESKTOP, openBrowser, signIn } from "./support/browser.ts";

@@ -50,8 +50,8 @@ pub struct Limits {
 }
 
 impl Unit {
-    /// Makes the directories that belong to the role's user, and returns `command_line` with the role's
-    /// environment and working directory. No process of the slot may run.
+    /// Makes the directories that belong to the role's user, and returns `command_line` with the
+    /// role's environment and working directory. No process of the slot may run.
     fn prepare(&self, layout: &Layout, command_line: &[String]) -> Result<Command, FileError> {
         let slot = &self.slot;
         let temporary = layout.temp_dir(&self.slot);

@@ -12,8 +12,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rustix::process;
 
-/// Environment variable in every process of a slot; its value is the slot's directory, which is unique
-/// on the machine.
+/// Environment variable in every process of a slot; its value is the slot's directory, which is
+/// unique on the machine.
 pub const SLOT_ENV: &str = "VP_SLOT_DIR";
 
 /// Fields of `/proc/PID/stat`.

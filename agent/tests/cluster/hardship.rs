@@ -14,8 +14,8 @@ use vp_testkit::disk::SmallDisk;
 
 const MOUNT: &str = "the right to mount (root)";
 
-/// A small disk in place of a directory. It is in a mount namespace of this thread, so a killed test
-/// leaves no mount.
+/// A small disk in place of a directory. It is in a mount namespace of this thread, so a killed
+/// test leaves no mount.
 pub fn small_disk(at: &Path) -> SmallDisk {
     unshare(CloneFlags::CLONE_NEWNS).expect(MOUNT);
     let none = None::<&str>;

@@ -25,7 +25,7 @@ fn with_body_timeout() -> Builder {
 
 impl ObjectStore {
     /// Uploads a file: a small one with one request, a large one in concurrent parts. After each
-    /// part it calls `progress` with the number of bytes sent. Returns the entity tag without
+    /// part it calls `progress` with the number of bytes sent. Returns the ETag without
     /// quotes.
     ///
     /// If the upload fails, it is aborted, so that S3 keeps no parts.
@@ -105,7 +105,7 @@ impl ObjectStore {
         Ok(begun.map_err(|error| classify(bucket, key, error))?.upload_id.unwrap_or_default())
     }
 
-    /// Uploads the part with this index, from 0. Returns its entity tag.
+    /// Uploads the part with this index, from 0. Returns its ETag.
     pub async fn put_part(
         &self,
         bucket: &str,
@@ -131,7 +131,7 @@ impl ObjectStore {
         Ok(answer.map_err(|error| classify(bucket, key, error))?.e_tag.unwrap_or_default())
     }
 
-    /// Creates the object from the parts with these entity tags. Returns its own, without quotes.
+    /// Creates the object from the parts with these ETags. Returns its own, without quotes.
     pub async fn complete_upload(
         &self,
         bucket: &str,

@@ -85,8 +85,8 @@ pub fn address_of(region: &Region, number: u8) -> Ipv4Addr {
 }
 
 impl Coordinators {
-    /// Starts three with empty directories below `directory`, and waits until one leads. `own`: additional
-    /// environment variables of each.
+    /// Starts three with empty directories below `directory`, and waits until one leads. `own`:
+    /// additional environment variables of each.
     pub async fn start(
         program: &Path,
         region: &mut Region,

@@ -50,8 +50,8 @@ pub fn repository() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap_or(Path::new("."))
 }
 
-/// The directory `build/`. The first call brings it and `bin/` up to date, so that no test uses stale
-/// programs. `make test` has done that already, and says so by setting `VP_BIN`.
+/// The directory `build/`. The first call brings it and `bin/` up to date, so that no test uses
+/// stale programs. `make test` has done that already, and says so by setting `VP_BIN`.
 ///
 /// # Panics
 /// `make fixtures` fails.
@@ -90,7 +90,8 @@ pub fn programs() -> PathBuf {
 /// The smallest model for captions.
 pub const MODEL: &str = "openai/whisper-tiny";
 
-/// The archives of the recognizer and of [`MODEL`]. The first call on a machine needs the network.
+/// The archives of the speech-to-text runtime and of [`MODEL`]. The first call on a machine needs
+/// the network.
 ///
 /// # Panics
 /// They cannot be made.
@@ -99,10 +100,10 @@ pub fn prepare_captions() -> [PathBuf; 2] {
     python.arg(repository().join("pipeline/captions/prepare.py")).arg(MODEL);
     let output = python.output().expect("Python is installed");
     let text = String::from_utf8_lossy(&output.stdout);
-    let Some((recognizer, model)) = text.trim_end().split_once('\n') else {
+    let Some((runtime, model)) = text.trim_end().split_once('\n') else {
         panic!("prepare.py: {}", String::from_utf8_lossy(&output.stderr));
     };
-    [recognizer.into(), model.into()]
+    [runtime.into(), model.into()]
 }
 
 /// Waits until `condition` returns a value.
@@ -124,8 +125,8 @@ pub async fn wait_until<T>(
     }
 }
 
-/// Builds `lossy.c` in `directory`, for `LD_PRELOAD`: a program that is killed then loses what it has
-/// written but not synced, as with its power.
+/// Builds `lossy.c` in `directory`, for `LD_PRELOAD`: a program that is killed then loses what it
+/// has written but not synced, as with its power.
 ///
 /// # Errors
 /// There is no C compiler.

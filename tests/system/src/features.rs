@@ -7,7 +7,8 @@ use anyhow::ensure;
 
 use crate::Region;
 
-/// Runs ffmpeg in the scratch directory, and returns what it prints. `words` are separated by spaces.
+/// Runs ffmpeg in the scratch directory, and returns what it prints. `words` are separated by
+/// spaces.
 fn ffmpeg(region: &Region, words: &str) -> anyhow::Result<Vec<u8>> {
     let mut ffmpeg = Command::new("ffmpeg");
     ffmpeg.args(["-nostdin", "-v", "error"]).args(words.split(' ')).current_dir(region.scratch());

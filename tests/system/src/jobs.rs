@@ -6,7 +6,7 @@ use anyhow::{Context, ensure};
 
 use crate::{Region, region::sample, wait_until};
 
-/// Failures interrupt a job of this sample, which is the shortest that is divided into ranges.
+/// Failures interrupt a job of this sample, which is the shortest that is split into chunks.
 pub const CLIP: &str = "clip-30s.mp4";
 /// This recipe transcodes video and audio with little work.
 pub const RECIPE: &str = "360p";

@@ -210,7 +210,7 @@ fn with_machines_the_container_runs_the_whole_life_of_a_cluster_in_a_strict_regi
     let submit = || region.submit("clip-10s.mp4", "web");
     let mut jobs = Vec::new();
 
-    run_step(region, "kubectl is ready, and a video goes through the page", || {
+    run_step(region, "kubectl is ready, and a video goes through the web app", || {
         let nodes = operator.run("shell kubectl get nodes -o json");
         assert_eq!(nodes["items"].as_array().unwrap().len(), 3);
         let password = up["password"].as_str().unwrap();
@@ -261,7 +261,7 @@ fn with_machines_the_container_runs_the_whole_life_of_a_cluster_in_a_strict_regi
         for job in &jobs {
             assert_eq!(region.wait_job(job, JOB_LIMIT)?, first);
         }
-        // The others are the page's video, and the samples of three `up`.
+        // The others are the web app's video, and the samples of three `up`.
         let listed = region.json(&["jobs", "list"])?;
         assert_eq!(listed.as_array().map(Vec::len), Some(jobs.len() + 4), "{listed:#}");
         Ok(())

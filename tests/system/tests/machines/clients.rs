@@ -82,9 +82,9 @@ fn with_machines_vpctl_shows_pods_like_slots() -> anyhow::Result<()> {
 /// Its last line opens a browser. The test `system` has one.
 #[test]
 #[ignore = "needs root and the image: run make e2e"]
-fn with_machines_the_live_stream_of_the_readme_works_as_written() -> anyhow::Result<()> {
+fn with_machines_the_documented_live_stream_works_as_written() -> anyhow::Result<()> {
     run_scenario(|region| {
-        let lines = include_str!("../../../../README.md").lines().map(str::trim);
+        let lines = include_str!("../../../../docs/using/live.md").lines().map(str::trim);
         let lines: Vec<&str> = lines.skip_while(|line| !line.starts_with("url=")).take(2).collect();
         std::fs::copy(sample("clip-10s.mp4"), region.scratch().join("video.mp4"))?;
         let played = "until curl -sf -H \"Authorization: Bearer $token\" \

@@ -7,7 +7,7 @@ use serde_json::Value;
 use vp_system_tests::Region;
 use vp_testkit::components;
 
-/// A pod of the web page, Redis or DNS.
+/// A pod of the web app, Redis or DNS.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Pod {
     pub name: String,

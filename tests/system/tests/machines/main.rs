@@ -50,7 +50,7 @@ fn with_machines_the_region_stays_healthy_on_a_busy_host() -> anyhow::Result<()>
     run_scenario(busy_host::ensure_region_stays_healthy)
 }
 
-/// Waits until the web page, Redis and DNS have two ready pods each, and none is on another node
+/// Waits until the web app, Redis and DNS have two ready pods each, and none is on another node
 /// than Kubernetes knows.
 fn wait_pods_ready(region: &Region, deadline: Duration) -> anyhow::Result<()> {
     wait_until("all pods are ready", deadline, || {

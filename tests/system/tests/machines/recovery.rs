@@ -21,7 +21,7 @@ use crate::{
 /// This is enough for pods to start elsewhere on a busy host. `tests/bench/run` measures the time.
 const MOVED: Duration = Duration::from_secs(60);
 
-/// During a job, an instance with a pod of the page, an API server and a member of etcd dies.
+/// During a job, an instance with a pod of the web app, an API server and a member of etcd dies.
 #[test]
 #[ignore = "needs root and the image: run make e2e"]
 fn with_machines_the_pods_of_a_terminated_instance_run_elsewhere() -> anyhow::Result<()> {

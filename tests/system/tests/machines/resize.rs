@@ -10,7 +10,7 @@ use crate::{
     wait_pods_ready,
 };
 
-/// Videos are transcoded and the page is requested all the time. The fixture checks what
+/// Videos are transcoded and the web app is requested all the time. The fixture checks what
 /// Kafka has acknowledged meanwhile.
 #[test]
 #[ignore = "needs root and the image: run make test-all"]

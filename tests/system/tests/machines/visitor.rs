@@ -1,4 +1,4 @@
-//! A client that requests the web page all the time.
+//! A client that requests the web app all the time.
 
 use std::{
     sync::{
@@ -32,7 +32,7 @@ pub struct Visitor {
 impl Visitor {
     pub fn begin(region: &Region) -> anyhow::Result<Self> {
         let url = region.env("VP_WEB_URL")?;
-        let address = url.split('/').nth(2).context("the page has an address")?.to_owned();
+        let address = url.split('/').nth(2).context("the web app has an address")?.to_owned();
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
         let requests = thread::spawn(move || {
@@ -59,7 +59,7 @@ impl Visitor {
         self.stop.store(true, Ordering::Relaxed);
         let visit = self.requests.join().map_err(|_| anyhow!("the visitor panicked"))?;
         println!("   {visit:?}");
-        ensure!(visit.requests > 0, "nobody visited the page");
+        ensure!(visit.requests > 0, "nobody visited the web app");
         Ok(visit)
     }
 }

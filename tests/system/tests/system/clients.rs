@@ -11,7 +11,7 @@ use vp_testkit::program::Program;
 
 use crate::{JOB_LIMIT, run_scenario};
 
-/// `web/tests/region.test.ts` moves the page's instances meanwhile.
+/// `web/tests/region.test.ts` moves the web app's instances meanwhile.
 #[test]
 #[ignore = "needs a region: run make e2e"]
 fn a_person_uploads_a_video_in_the_web_app_and_plays_it() -> anyhow::Result<()> {
@@ -95,7 +95,7 @@ fn any_s3_client_makes_a_job_and_only_one() -> anyhow::Result<()> {
             python.args(["-c", UPLOAD, key]).arg(sample("clip-10s.mp4")).env_clear();
             region.run_client(&mut python)
         };
-        let job = JobId::of(&region.bucket("uploads"), key, &upload()?, "contact-sheet");
+        let job = JobId::from_upload(&region.bucket("uploads"), key, &upload()?, "contact-sheet");
         let outputs = region.wait_job(job.as_str(), JOB_LIMIT)?;
         ensure!(outputs.keys().eq(["contact-sheet.jpg"]), "{outputs:?}");
 

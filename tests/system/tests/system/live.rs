@@ -132,7 +132,7 @@ fn kill(region: &Region, slot: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A broker and the driver are killed while SRT arrives. Then the entrance is killed, and another
+/// A broker and the driver are killed while SRT arrives. Then live ingest is killed, and another
 /// publisher continues with RTMP until the limit of the length.
 #[test]
 #[ignore = "needs a region with MediaMTX: run make e2e"]

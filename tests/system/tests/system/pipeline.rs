@@ -48,7 +48,10 @@ fn a_job_continues_when_vpctl_stops_waiting() -> anyhow::Result<()> {
         let bucket = region.bucket("results");
         let object = |key: String| region.block_on(store.get(&bucket, &key));
         let plan: Plan = serde_json::from_slice(&object(format!("jobs/{job}/plan.json"))?.0)?;
-        ensure!(plan.block_sha256.len() as u64 == plan.blocks(), "the video has bypassed Kafka");
+        ensure!(
+            plan.upload()?.block_sha256.len() as u64 == plan.upload()?.block_count(),
+            "the video has bypassed Kafka"
+        );
         let mut tasks = log.tasks_done()?;
         tasks.retain(|task| task["job"] == job);
         ensure!(
@@ -61,7 +64,7 @@ fn a_job_continues_when_vpctl_stops_waiting() -> anyhow::Result<()> {
         let result = region.scratch().join("360p.mp4");
         fs::write(&result, object(format!("results/{job}/360p.mp4"))?.0)?;
         let counted = format!("-{job}-{}", fs::metadata(&result)?.len());
-        let markers = region.block_on(store.list(&bucket, "made/"))?;
+        let markers = region.block_on(store.list(&bucket, "output-sizes/"))?;
         ensure!(
             markers.iter().any(|one| one.key.ends_with(&counted)),
             "no quota counts the result"
@@ -109,7 +112,7 @@ fn vpctl_refuses_an_unknown_recipe_and_reports_a_failed_job() -> anyhow::Result<
             &metadata,
             &mut |_| (),
         ))?;
-        let job = JobId::of(&bucket, key, &etag, "no-such-recipe");
+        let job = JobId::from_upload(&bucket, key, &etag, "no-such-recipe");
         let failure = region.wait_job(job.as_str(), JOB_LIMIT).err().context("it is done")?;
         ensure!(failure.to_string().contains("contact-sheet"), "{failure}");
 

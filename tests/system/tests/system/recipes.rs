@@ -1,5 +1,5 @@
 //! Every recipe of `pipeline/recipes/`, on a video that is transcoded as a whole and on one that is
-//! transcoded in ranges. The results are decoded and compared with the source.
+//! transcoded in chunks. The results are decoded and compared with the source.
 
 use std::{
     fs,
@@ -9,14 +9,13 @@ use std::{
 
 use anyhow::{Context, bail, ensure};
 use sha2::{Digest, Sha256};
-use vp_jobs::Recipe;
 use vp_jobs::recipe::{Codec, Effect, Excerpt, Grid, Kind};
 use vp_system_tests::{Region, jobs::Hashes};
 
 use crate::{JOB_LIMIT, run_scenario};
 
 const RECIPES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../pipeline/recipes");
-/// The picture has 16 × 9 blocks of 10 × 10 pixels.
+/// A frame has 16 × 9 blocks of 10 × 10 pixels.
 const BLOCKS: usize = 16 * 9;
 const FRAMES_A_SECOND: usize = 6;
 const TONE_HZ: usize = 500;
@@ -73,7 +72,7 @@ impl Clip {
             // A rectangle that is off by a few pixels has gray blocks.
             let is = |(value, bright): (&u8, bool)| if bright { *value > 190 } else { *value < 65 };
             let found = (0..self.seconds).find(|at| frame.iter().zip(pattern(*at)).all(is));
-            found.with_context(|| format!("a picture after {filters} is not of the source"))
+            found.with_context(|| format!("a frame after {filters} is not of the source"))
         };
         ffmpeg("", file, &options)?.chunks(BLOCKS).map(second_of).collect()
     }
@@ -135,8 +134,8 @@ impl Clip {
         ensure!(cues.len() == starts.len(), "{text}");
         for (cue, start) in cues.iter().zip(starts) {
             ensure!(cue.starts_with(&format!("00:00:{start:02}.000 --> ")), "{cue}");
-            let picture = cue.lines().nth(1).and_then(|line| line.split_once("#xywh="));
-            let (sheet, rectangle) = picture.with_context(|| cue.to_string())?;
+            let thumbnail = cue.lines().nth(1).and_then(|line| line.split_once("#xywh="));
+            let (sheet, rectangle) = thumbnail.with_context(|| cue.to_string())?;
             let numbers: Vec<&str> = rectangle.split(',').collect();
             let [left, top, width, height] = numbers[..] else { bail!("{cue}") };
             let crop = format!("crop={width}:{height}:{left}:{top}");
@@ -164,7 +163,7 @@ impl Clip {
                 }
             }
             Kind::Audio { .. } => {
-                ensure!(self.seconds_shown(file, "null").is_err(), "it has pictures")
+                ensure!(self.seconds_shown(file, "null").is_err(), "it has video")
             }
             Kind::Poster { .. } => {
                 ensure!(self.seconds_shown(file, "null")? == [self.seconds / 10])
@@ -202,11 +201,11 @@ pub struct Reference {
     pub hashes: Hashes,
 }
 
-/// Transcodes a video that is divided into ranges, unless an earlier test has done so.
+/// Transcodes a video that is split into chunks, unless an earlier test has done so.
 pub fn transcode_with_every_recipe(region: &Region) -> anyhow::Result<Vec<Reference>> {
     let clip = Clip::make(region.scratch(), LONG_S)?.path.display().to_string();
     let mut jobs = Vec::new();
-    for recipe in vp_jobs::recipe::known(Path::new(RECIPES))? {
+    for recipe in vp_jobs::recipe::list_names(Path::new(RECIPES))? {
         jobs.push((region.submit_once(&clip, &recipe)?, recipe));
     }
 
@@ -224,10 +223,10 @@ fn every_shipped_recipe_shows_the_video() -> anyhow::Result<()> {
     run_scenario(|region| {
         let clips = [Clip::make(region.scratch(), 10)?, Clip::make(region.scratch(), LONG_S)?];
         let mut jobs = Vec::new();
-        for name in vp_jobs::recipe::known(Path::new(RECIPES))? {
+        for name in vp_jobs::recipe::list_names(Path::new(RECIPES))? {
             for clip in &clips {
                 let job = region.submit_once(&clip.path.to_string_lossy(), &name)?;
-                jobs.push((job, clip, Recipe::load(Path::new(RECIPES), &name)?));
+                jobs.push((job, clip, vp_jobs::recipe::load(Path::new(RECIPES), &name)?));
             }
         }
         ensure!(!jobs.is_empty(), "there are no recipes");

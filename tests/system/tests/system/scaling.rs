@@ -105,6 +105,7 @@ fn submit_without_workers(region: &Region) -> anyhow::Result<String> {
     let job = region.submit(CLIP, RECIPE)?;
     wait_until("the job says why it waits", seconds(90), || {
         let shown = region.json(&["jobs", "show", &job])?;
+        ensure!(shown["reason_code"] == "no_worker", "{shown}");
         ensure!(shown["reason"] == "Waiting for a worker to start.", "{shown}");
         Ok(Some(()))
     })?;
