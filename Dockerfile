@@ -26,16 +26,16 @@ RUN --mount=type=bind,target=/context \
     --mount=type=cache,target=/usr/local/cargo/registry \
     rsync --recursive --links --perms --checksum --delete \
     --exclude=/build --exclude=/target --exclude=node_modules /context/ ./ && \
-    make release && mkdir /release /programs && cd build/release && \
+    make release && mkdir /release /binaries && cd build/release && \
     cp --recursive disk.img ingest.zip publish.zip sample.mp4 recipes /release/ && \
-    cp bin/vpctl root/usr/local/bin/kubectl /programs/
+    cp bin/vpctl root/usr/local/bin/kubectl /binaries/
 
 FROM --platform=$PLATFORM debian:bookworm-slim
 RUN apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qq \
     --no-install-recommends ca-certificates openssh-client python3-venv >/dev/null && \
     rm -r /var/lib/apt/lists
 COPY --from=build /release /usr/lib/vp/release
-COPY --from=build /programs /usr/local/bin
+COPY --from=build /binaries /usr/local/bin
 ENV VP_RELEASE=/usr/lib/vp/release SHELL=/bin/bash LANG=C.UTF-8
 WORKDIR /deploy
 CMD ["vpctl", "cloud", "up"]

@@ -1,18 +1,18 @@
 # The targets for people and CI. `make` lists them, from the comments behind them.
-# Cargo writes to target/. The programs are copied to bin/, and all else is made in build/.
+# Cargo writes to target/. The binaries are copied to bin/, and all else is made in build/.
 
 SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help demo demo-full transcode build image crates programs transcoder release pins clean
+.PHONY: help demo demo-full transcode build image crates binaries transcoder release pins clean
 MAKEFLAGS += --no-print-directory
 # The goals that a person names run in turn, even with -j. They start parallel makes themselves.
 ifeq ($(MAKELEVEL),0)
 .NOTPARALLEL:
 endif
 
-# What the set-up has installed comes before the programs of this computer.
+# What the set-up has installed comes before the binaries of this computer.
 INSTALLED := components/node tools uv $(addprefix toolchains/,debian go micromamba rust)
 export PATH := $(shell printf '%s:' $(INSTALLED:%='$(CURDIR)/build/%/bin'))$(PATH)
 
@@ -25,7 +25,7 @@ CARGO_TARGET_DIR ?= target
 WORKSPACE = --workspace --locked $(FEATURES)
 # A release lacks vpctl's default feature `dev`, and with it the emulator.
 RELEASE_FEATURES := --no-default-features --features vpctl/iam
-PROGRAMS := vpctl vp-agent vp-coordinator vp-localcloud vp-ingest vp-publish vp-worker vp-live \
+BINARIES := vpctl vp-agent vp-coordinator vp-localcloud vp-ingest vp-publish vp-worker vp-live \
 	vp-transcode
 
 # Set once ami/toolchains has reached conda-forge. So it is reliable only in a make that starts
@@ -47,7 +47,7 @@ endef
 step = '$(1)' '$(MAKE) --silent --jobs=$(if $(filter 1,$(JOBS)),1,4) $(2)'
 # The downloads are in the same step as the compilers, so that no core waits for the network.
 BUILD_STEPS = $(call step,Downloading Rust crates,crates) \
-	$(call step,Building vp and its components,programs components)
+	$(call step,Building vp and its components,binaries components)
 IMAGE_STEP = $(call step,Building the machine image,machine-image)
 
 include ami/components.mk ami/image.mk ami/release.mk docs/docs.mk tests/tests.mk
@@ -93,10 +93,10 @@ install-binaries = mkdir -p bin; for name in $(1); do \
 		install "$(CARGO_TARGET_DIR)/debug/$$name" bin/.new; mv bin/.new "bin/$$name"; \
 	done
 
-programs:
-	$(CARGO) build $(WORKSPACE) $(addprefix --bin ,$(PROGRAMS))
+binaries:
+	$(CARGO) build $(WORKSPACE) $(addprefix --bin ,$(BINARIES))
 	chmod --recursive go+rX pipeline/recipes
-	$(call install-binaries,$(PROGRAMS))
+	$(call install-binaries,$(BINARIES))
 
 # Only the AWS SDK needs so much memory that the number of compilers must be limited.
 transcoder:

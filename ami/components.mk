@@ -1,4 +1,4 @@
-# Rules for what vp runs besides its own programs. Versions and hashes are in ami/components/.
+# Rules for what vp runs besides its own binaries. Versions and hashes are in ami/components/.
 # A rule fills $@.new and renames it at its end, so a failed step never counts as done.
 
 C := build/components
@@ -134,7 +134,7 @@ GO_FLAGS = -p $(JOBS) -buildvcs=false -trimpath -gcflags='all=-dwarf=false $(UNO
 # The S3 server runs only in local regions.
 $C/bin/versitygw: UNOPTIMISED := -N -l
 
-# A pin names a release, its hash and the program's directory. The release's go.sum pins the rest.
+# A pin names a release, its hash and the binary's directory. The release's go.sum pins the rest.
 # Go runs at a low priority, so that it fills the cores that Cargo's largest crates leave idle.
 # With the default of GOGC, its compiler spends much of its time on collecting garbage.
 $C/bin/%: export GOGC := 400

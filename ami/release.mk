@@ -1,7 +1,7 @@
 # Rules for what `vpctl cloud up` deploys. The Dockerfile runs them.
 
 R := build/release
-RELEASE_BINARIES := $(filter-out vp-localcloud,$(PROGRAMS))
+RELEASE_BINARIES := $(filter-out vp-localcloud,$(BINARIES))
 
 release: ## as root: optimised binaries, their disk and the functions' zips, in build/release
 	@[ "$$(id -u)" = 0 ] || { echo "make release needs root."; exit 1; }

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The oldest toolchains that build vp. Each function takes the program that it should try.
+# The oldest toolchains that build vp. Each function takes the binary that it should try.
 
 # The PATH of an instance in a local region, without the directories of administrators.
 export SYSTEM_PATH=/usr/local/bin:/usr/bin:/bin

@@ -93,7 +93,7 @@ struct Entry {
 
 impl Entry {
     /// Whether it is one of systemd's notes about starting and stopping a unit. A failure to
-    /// execute the program is not among them, because systemd's child process logs it.
+    /// execute the binary is not among them, because systemd's child process logs it.
     fn is_bookkeeping(&self) -> bool {
         self.pid.as_deref() == Some("1") && self.message_id.as_deref() != Some(OUT_OF_MEMORY_ID)
     }

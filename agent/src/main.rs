@@ -1,4 +1,4 @@
-//! `vp-agent`: the daemon, and the helper programs that it starts for its slots.
+//! `vp-agent`: the daemon, and the helper binaries that it starts for its slots.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use vp_agent::durable::make_directory;
 use vp_agent::settings::{Places, Settings};
 use vp_agent::shared::Shared;
 use vp_agent::slot::Slot;
-use vp_agent::supervisor::systemd::programs;
+use vp_agent::supervisor::systemd::binaries;
 use vp_agent::watchdog::{self, Options};
 use vp_agent::{control, metrics, notices, session};
 use vp_config::{imds, process, user_data::UserData};
@@ -58,15 +58,15 @@ fn main() -> Result<()> {
         Some(Command::Watchdog(options)) => watchdog::exit_as(&watchdog::run(&options)?),
         Some(Command::Role { slot }) => {
             let layout = Places::from_environment()?.layout;
-            match programs::role(&layout, &Slot::try_from(slot)?)? {}
+            match binaries::role(&layout, &Slot::try_from(slot)?)? {}
         }
         Some(Command::Mount { slot }) => {
-            return programs::mount(&Places::from_environment()?.layout, &Slot::try_from(slot)?);
+            return binaries::mount(&Places::from_environment()?.layout, &Slot::try_from(slot)?);
         }
-        Some(Command::Unmount) => return programs::unmount(),
+        Some(Command::Unmount) => return binaries::unmount(),
         Some(Command::SshKey) => return print_ssh_key(),
         Some(Command::RoleWatchdog { slot }) => {
-            std::process::exit(programs::watchdog(&Slot::try_from(slot)?)?)
+            std::process::exit(binaries::watchdog(&Slot::try_from(slot)?)?)
         }
         Some(Command::Reaper { watchdog, since, slot: _ }) => {
             return Ok(watchdog::reaper::run(watchdog, since)?);

@@ -21,7 +21,7 @@ use crate::machine::size;
 pub enum SettingsError {
     #[error(
         "the environment variable {0} is not set; \
-         the image's boot program sets it (docs/reference/local-region.md)"
+         the image's boot script sets it (docs/reference/local-region.md)"
     )]
     Environment(&'static str),
     /// Invalid YAML: the message names line and column.
@@ -130,7 +130,7 @@ impl Settings {
             vp_config::parse_yaml(&metadata.user_data).map_err(SettingsError::UserData)?;
         let value = |key, reason: &str| SettingsError::Value { key, reason: reason.to_owned() };
         if data.run != "agent" {
-            return Err(value("run", &format!("{:?}, but this program is the agent", data.run)));
+            return Err(value("run", &format!("{:?}, but this binary is the agent", data.run)));
         }
         if data.cluster.is_empty() {
             return Err(value("cluster", "is empty"));

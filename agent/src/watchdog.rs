@@ -38,7 +38,7 @@ use crate::clock::Instant;
 use crate::supervisor::End;
 use crate::supervisor::process_tree::{ProcessTree, SLOT_ENV, of_unit, pidfd, stat};
 
-/// The running program, even if its file was replaced by an upgrade: the watchdog has the same
+/// The running binary, even if its file was replaced by an upgrade: the watchdog has the same
 /// version as the agent that started it, and the reaper the same as the watchdog.
 pub const SELF_EXE: &str = "/proc/self/exe";
 

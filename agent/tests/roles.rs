@@ -42,7 +42,7 @@ fn start_exclusive() -> (Node, i32) {
     (node, seen.pid)
 }
 
-/// Installs the agent's program as a new file with the same content and an old date.
+/// Installs the agent's binary as a new file with the same content and an old date.
 fn install(at: &Path) {
     let new = at.with_extension("new");
     fs::copy(env!("CARGO_BIN_EXE_vp-agent"), &new).unwrap();

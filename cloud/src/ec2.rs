@@ -41,7 +41,7 @@ pub enum InstanceState {
     Stopped,
     /// The only state that proves that no process of the instance runs any more.
     Terminated,
-    /// A state that this program does not know. It proves nothing.
+    /// A state that this binary does not know. It proves nothing.
     Unknown,
 }
 

@@ -1,4 +1,4 @@
-//! Formats that several programs share (docs/reference/), and functions that all daemons need:
+//! Formats that several binaries share (docs/reference/), and functions that all daemons need:
 //! they read the instance metadata, write files durably, and keep the daemon in memory.
 
 pub mod clock;
@@ -12,7 +12,7 @@ pub mod role;
 pub mod snapshot;
 pub mod user_data;
 
-/// Keys in the cluster's bucket that several programs use (docs/reference/storage.md).
+/// Keys in the cluster's bucket that several binaries use (docs/reference/storage.md).
 pub mod keys {
     pub const BROKERS: &str = "kafka/brokers.json";
     pub const PAGE_SETTINGS: &str = "web/settings.json";

@@ -1,4 +1,4 @@
-//! Ports that several programs use. A test compares those of roles with their `role.yaml`.
+//! Ports that several binaries use. A test compares those of roles with their `role.yaml`.
 
 /// For clients with a certificate: agents, operators, other coordinators.
 pub const COORDINATOR_PORT: u16 = 7400;

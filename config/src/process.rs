@@ -9,7 +9,7 @@ use nix::sys::resource::{RLIM_INFINITY, Resource, setrlimit};
 pub const NOBODY: u32 = 65534;
 
 /// The first file with this name in a directory of `PATH`, with all links resolved.
-pub fn find_program(name: &str) -> Option<PathBuf> {
+pub fn find_binary(name: &str) -> Option<PathBuf> {
     let directories = std::env::var_os("PATH")?;
     let found = std::env::split_paths(&directories).map(|directory| directory.join(name));
     found.filter_map(|path| path.canonicalize().ok()).find(|path| path.is_file())

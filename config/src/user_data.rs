@@ -1,6 +1,6 @@
 //! The user data of an instance (docs/reference/spec.md).
 //!
-//! Unknown keys are ignored outside of `spec`. During a rollout or a rollback, programs read the
+//! Unknown keys are ignored outside of `spec`. During a rollout or a rollback, binaries read the
 //! user data of another version.
 
 use std::collections::BTreeMap;

@@ -237,7 +237,7 @@ async fn serve(
     };
     bootstrap::shut_down(&leader.raft, raft_ended).await.context("the Raft task ended")?;
     if quarantined {
-        // Does not exit, because the boot program would start it again with the same result. It
+        // Does not exit, because the boot script would start it again with the same result. It
         // still answers `Identify`.
         tokio::select! {
             _ = terminate.recv() => {}

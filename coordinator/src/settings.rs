@@ -20,7 +20,7 @@ const LIFETIMES_S: std::ops::RangeInclusive<u64> = 10..=7 * 24 * 3600;
 
 #[derive(Debug, thiserror::Error)]
 pub enum SettingsError {
-    #[error("the environment variable {0} is not set; the image's boot program sets it")]
+    #[error("the environment variable {0} is not set; the image's boot script sets it")]
     Missing(&'static str),
     #[error(transparent)]
     Metadata(#[from] ImdsError),

@@ -1,4 +1,4 @@
-//! The program `vp-coordinator check-spec`. It is silent if a spec is valid, and otherwise prints
+//! The binary `vp-coordinator check-spec`. It is silent if a spec is valid, and otherwise prints
 //! one line that says what is wrong.
 
 use std::{
@@ -20,7 +20,7 @@ fn run(arguments: &[&str], input: &str) -> (Option<i32>, String) {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    // This fails if the program ends before it has read everything.
+    // This fails if the binary ends before it has read everything.
     let _ = child.stdin.take().unwrap().write_all(input.as_bytes());
     let output = child.wait_with_output().unwrap();
     assert!(output.stdout.is_empty(), "{output:?}");

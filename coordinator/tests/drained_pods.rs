@@ -25,7 +25,7 @@ const SERVICES: [(&str, &str, &str); 3] = [
 
 struct ControlPlane {
     client: Client,
-    programs: Vec<Program>,
+    binaries: Vec<Program>,
     directory: TempDir,
 }
 
@@ -44,7 +44,7 @@ impl ControlPlane {
         fs::write(directory.path().join("kubeconfig"), settings.to_string()).unwrap();
         fs::write(directory.path().join("tokens"), "test,test,test,system:masters").unwrap();
         let client = kubernetes::client(serde_json::from_value(settings).unwrap()).await.unwrap();
-        let mut new = Self { client, programs: Vec::new(), directory };
+        let mut new = Self { client, binaries: Vec::new(), directory };
         new.spawn(&format!(
             "etcd --unsafe-no-fsync --listen-client-urls=http://{at}:2379 \
              --advertise-client-urls=http://{at}:2379 --listen-peer-urls=http://{at}:2380"
@@ -80,7 +80,7 @@ impl ControlPlane {
 
     fn spawn(&mut self, line: &str) {
         let log = self.directory.path().join("log");
-        self.programs.push(Program::start(self.command(line), &log).unwrap());
+        self.binaries.push(Program::start(self.command(line), &log).unwrap());
     }
 
     fn create(&self, objects: &[String]) {

@@ -27,7 +27,7 @@ pub struct Function {
     pub handler: String,
     /// The bucket of its zip.
     pub bucket: String,
-    /// The key of its zip. For `functions/local/NAME.zip` the program `vp-NAME` runs instead.
+    /// The key of its zip. For `functions/local/NAME.zip` the binary `vp-NAME` runs instead.
     pub code: String,
     pub environment: BTreeMap<String, String>,
     /// Variables with the keys of its role. Empty: it has the operator's.

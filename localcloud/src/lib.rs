@@ -1,6 +1,6 @@
 //! A local region on one machine: the control API (moto behind our launcher), S3 (versitygw),
 //! Lambda, an instance manager, and a load balancer for the web app. It treats the cluster's
-//! programs as files of an image.
+//! binaries as files of an image.
 
 pub mod balancer;
 mod deployed;
@@ -23,7 +23,7 @@ async fn listen(address: &str) -> anyhow::Result<TcpListener> {
     TcpListener::bind(address).await.with_context(|| format!("listen on {address}"))
 }
 
-/// Runs a program to its end.
+/// Runs a binary to its end.
 ///
 /// # Errors
 /// Contains its arguments and its error output.

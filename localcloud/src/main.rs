@@ -1,4 +1,4 @@
-//! `vp-localcloud`: the programs of a local region: instance manager, instance start, Lambda
+//! `vp-localcloud`: the binaries of a local region: instance manager, instance start, Lambda
 //! service, load balancer.
 
 use std::path::PathBuf;
@@ -7,12 +7,12 @@ use anyhow::Context;
 use clap::{Parser, ValueEnum};
 use vp_localcloud::{balancer, instance_manager, lambda};
 
-/// Programs of a local region; `vpctl dev up` starts them.
+/// Binaries of a local region; `vpctl dev up` starts them.
 #[derive(Parser)]
 #[command(name = "vp-localcloud", version)]
 struct Arguments {
     program: Program,
-    /// State directory of the region, with the program's configuration
+    /// State directory of the region, with the binary's configuration
     directory: PathBuf,
 }
 

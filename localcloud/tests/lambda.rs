@@ -171,7 +171,7 @@ impl Fixture {
         let config = Config {
             address: format!("{host}:9001"),
             region: "us-east-1".into(),
-            programs: directory.path().to_owned(),
+            binaries: directory.path().to_owned(),
             environment: BTreeMap::from([("PATH".into(), path)]),
             directories: BTreeMap::new(),
             s3_log: "s3.log".into(),

@@ -37,8 +37,8 @@ LOAD = (["yes"], ["yes"], ENCODER.split(), ENCODER.split())
 LOSSES = {"node_lost", "node_fenced", "slot_unassigned"}
 
 
-def at_rest(programs: list[str]) -> None:
-    """Memory and CPU time of idle daemons. `programs`: the names of their programs."""
+def at_rest(binaries: list[str]) -> None:
+    """Memory and CPU time of idle daemons. `binaries`: the names of their binaries."""
 
     def used_s(process: pathlib.Path) -> float:
         fields = (process / "stat").read_text().rsplit(")", 1)[1].split()
@@ -57,7 +57,7 @@ def at_rest(programs: list[str]) -> None:
 
     processes = {
         name: [one for one in pathlib.Path("/proc").glob("[0-9]*") if runs(one, name)]
-        for name in programs
+        for name in binaries
     }
     before = {process: used_s(process) for found in processes.values() for process in found}
     time.sleep(60)
@@ -216,14 +216,14 @@ def scaling(region: Region, turns: int) -> bool:
 def saturation(region: Region) -> bool:
     """Keeps both cores busy for five minutes. True if no node was lost and no slot moved."""
     before = region.json("status")
-    programs = [
+    binaries = [
         subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
         for command in LOAD
     ]
     try:
         time.sleep(300)
     finally:
-        for program in programs:
+        for program in binaries:
             program.kill()
     losses = [event for event in region.events(before["revision"]) if event["kind"] in LOSSES]
     table("both cores busy for 5 minutes", "measured")

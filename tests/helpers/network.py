@@ -1,4 +1,4 @@
-"""A loopback network 127.N.0.0/16 for a Python test program: the same locks as src/network.rs."""
+"""A loopback network 127.N.0.0/16 for a Python test binary: the same locks as src/network.rs."""
 
 import fcntl
 import pathlib

@@ -14,12 +14,12 @@ GIB = 2**30
 
 
 class Computer:
-    """A working directory, with programs that hide the real ones. At first it lacks nothing."""
+    """A working directory, with binaries that hide the real ones. At first it lacks nothing."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         self.set_memory(32)
-        self.set_programs(
+        self.set_binaries(
             uname="echo Linux x86_64",
             df="echo Avail 100",
             id="echo 0",
@@ -45,7 +45,7 @@ class Computer:
         self.write("proc/meminfo", f"MemTotal: {kib} kB\nMemAvailable: {kib * 9 // 10} kB\n")
         self.write("sys/fs/cgroup/memory.max", f"{container_limit}\n")
 
-    def set_programs(self, **scripts: str) -> None:
+    def set_binaries(self, **scripts: str) -> None:
         for name, script in scripts.items():
             self.write(f"path/{name}", f"#!/bin/sh\n{script}\n")
 
@@ -66,7 +66,7 @@ def computer(tmp_path: Path) -> Computer:
 
 
 @pytest.mark.parametrize(
-    ("programs", "advice"),
+    ("binaries", "advice"),
     [
         ({"uname": "echo Linux aarch64"}, "x86-64"),
         ({"perl": "false"}, "Landlock"),
@@ -75,9 +75,9 @@ def computer(tmp_path: Path) -> Computer:
         ({"id": "echo 1000"}, "Only root outside a container"),
     ],
 )
-def test_the_check_stops_with_advice(computer: Computer, programs: dict[str, str], advice: str):
+def test_the_check_stops_with_advice(computer: Computer, binaries: dict[str, str], advice: str):
     assert computer.run("ami/host", "check", "machines").returncode == 0
-    computer.set_programs(**programs)
+    computer.set_binaries(**binaries)
 
     result = computer.run("ami/host", "check", "machines")
 
@@ -86,7 +86,7 @@ def test_the_check_stops_with_advice(computer: Computer, programs: dict[str, str
 
 
 def test_a_container_needs_memory_but_no_namespaces(computer: Computer):
-    computer.set_programs(unshare="false")
+    computer.set_binaries(unshare="false")
     result = computer.run("ami/host", "check")
     assert result.returncode == 0
     assert "no namespaces" in result.stdout
@@ -107,7 +107,7 @@ def test_compilers_fit_into_the_memory(computer: Computer, gib: int, limit: int 
 
 
 @pytest.mark.parametrize(
-    ("programs", "installed"),
+    ("binaries", "installed"),
     [
         ({}, []),
         ({"cargo": "echo cargo 1.63.0"}, ["rust"]),
@@ -116,9 +116,9 @@ def test_compilers_fit_into_the_memory(computer: Computer, gib: int, limit: int 
     ],
 )
 def test_only_missing_and_old_toolchains_are_installed(
-    computer: Computer, programs: dict[str, str], installed: list[str]
+    computer: Computer, binaries: dict[str, str], installed: list[str]
 ):
-    computer.set_programs(**programs)
+    computer.set_binaries(**binaries)
 
     result = computer.run("ami/toolchains", "region")
 
@@ -127,12 +127,12 @@ def test_only_missing_and_old_toolchains_are_installed(
 
 
 def test_without_conda_forge_the_installed_toolchains_are_enough(computer: Computer):
-    computer.set_programs(make="false")
+    computer.set_binaries(make="false")
     result = computer.run("ami/toolchains", "region")
     assert result.returncode == 0
     assert result.stdout == "apt:npm\n"
 
-    computer.set_programs(cargo="exit 127")
+    computer.set_binaries(cargo="exit 127")
     result = computer.run("ami/toolchains", "region")
     assert result.returncode == 1
     assert "Rust 1.95" in result.stderr
@@ -140,14 +140,14 @@ def test_without_conda_forge_the_installed_toolchains_are_enough(computer: Compu
 
 def test_transcoding_needs_little_memory_and_no_toolchain_but_rust(computer: Computer):
     computer.set_memory(2)
-    computer.set_programs(go="exit 127", javac="exit 127", micromamba="exit 127")
+    computer.set_binaries(go="exit 127", javac="exit 127", micromamba="exit 127")
     assert computer.run("ami/host", "check-platform").returncode == 0
 
     result = computer.run("ami/toolchains", "transcode")
     assert result.returncode == 0
     assert result.stdout == ""
 
-    computer.set_programs(cargo="exit 127")
+    computer.set_binaries(cargo="exit 127")
     result = computer.run("ami/toolchains", "transcode")
     assert re.findall(r"build/toolchains/(\w+)", result.stdout) == ["micromamba", "rust"]
 

@@ -24,7 +24,7 @@ pub struct Stat {
     pub session: i32,
     /// Start time in ticks since boot: together with the pid it identifies a process.
     pub start: u64,
-    /// It is executing another program (execve): its environment looks empty for a moment.
+    /// It is executing another binary (execve): its environment looks empty for a moment.
     pub changing: bool,
 }
 
@@ -166,11 +166,11 @@ impl ProcessTree {
     }
 }
 
-/// How long one search waits in total for processes that are executing another program. An execve
+/// How long one search waits in total for processes that are executing another binary. An execve
 /// takes a millisecond, or longer on an overloaded machine.
 const PATIENCE: Duration = Duration::from_millis(20);
 
-/// `None`: it is still executing another program after the time limit.
+/// `None`: it is still executing another binary after the time limit.
 fn belongs(pid: i32, session: i32, mark: Option<&str>, until: Instant) -> Option<bool> {
     let Some(first) = stat(pid) else { return Some(false) };
     if matches!(first.state, 'Z' | 'X') {
@@ -282,7 +282,7 @@ mod tests {
     /// Regression test: during execve a process shows no environment for a moment, and was not
     /// counted as the slot's.
     #[test]
-    fn a_child_that_is_changing_programs_all_the_time_is_not_overlooked() {
+    fn a_child_that_is_changing_binaries_all_the_time_is_not_overlooked() {
         let mark = format!("/nowhere/changing/{}", std::process::id());
         let again = "i=0; while [ $i -lt 300 ]; do i=$((i+1)); done; exec sh -c \"$again\"";
         let mut child = std::process::Command::new("setsid")

@@ -1,4 +1,4 @@
-//! One instance with the real agent program, and a coordinator that the test controls.
+//! One instance with the real agent binary, and a coordinator that the test controls.
 
 mod enrolment;
 pub mod hardship;
@@ -201,7 +201,7 @@ pub struct Node {
     pub enroller: Arc<Enroller>,
     /// Between the agent and the leader.
     pub proxy: Proxy,
-    /// The program of the next agent, and additional environment variables.
+    /// The binary of the next agent, and additional environment variables.
     pub program: PathBuf,
     pub environment: Vec<(&'static str, PathBuf)>,
     directory: TempDir,

@@ -1,4 +1,4 @@
-//! The tests of the decision logic in one program, one module per file. They need no disk, network
+//! The tests of the decision logic in one binary, one module per file. They need no disk, network
 //! or time, so that thousands run in seconds.
 
 #[macro_use]

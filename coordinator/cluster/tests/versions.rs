@@ -79,7 +79,7 @@ fn the_history_has_an_accepted_command_of_each_kind() {
     let kinds = [variants::<Command>(), variants::<Action>(), variants::<CoordinatorChange>()];
     assert!(kinds.iter().all(|names| names.len() > 2), "{kinds:?}");
     for kind in kinds.concat() {
-        // No program supports a newer version than the one in force.
+        // No binary supports a newer version than the one in force.
         let is_possible = kind != "raise_apply_version";
         assert!(!is_possible || text.contains(&format!("\"{kind}\":{{")), "{kind}");
     }

@@ -75,7 +75,7 @@ pub enum BootstrapError {
     OtherCluster { directory: PathBuf, found: String, wanted: String },
     #[error(
         "the cluster uses `apply` rules of version {found}, \
-         but this program knows only versions up to {known}: start a newer program"
+         but this binary knows only versions up to {known}: start a newer binary"
     )]
     Newer { found: u32, known: u32 },
     /// The only error that a retry can fix.

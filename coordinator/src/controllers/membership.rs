@@ -223,7 +223,7 @@ impl MembershipController {
         error
     }
 
-    /// Asks every member for its instance and program version. If a member does not answer, its
+    /// Asks every member for its instance and binary version. If a member does not answer, its
     /// instance is read from its claim.
     async fn ask_members(&self) {
         let state = self.leader.state();

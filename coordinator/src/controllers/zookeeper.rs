@@ -291,7 +291,7 @@ mod tests {
 
     #[test]
     fn the_digest_is_the_one_of_zookeepers_own_provider() {
-        // base64(SHA-1("super:test")), computed with another program.
+        // base64(SHA-1("super:test")), computed with another binary.
         let administrator = Administrator { password: "test".to_owned() };
         assert_eq!(administrator.digest(), "super:D/InIHSb7yEEbrWz8b9l71RjZJU=");
     }

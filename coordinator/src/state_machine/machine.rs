@@ -41,7 +41,7 @@ pub enum BadState {
     Unreadable(#[from] serde_json::Error),
     #[error(
         "the state uses `apply` rules of version {found}, \
-         but this program knows only versions up to {known}: start a newer program"
+         but this binary knows only versions up to {known}: start a newer binary"
     )]
     Newer { found: u32, known: u32 },
 }
@@ -80,7 +80,7 @@ impl Machine for ClusterMachine {
                 entry.request.as_deref(),
                 &entry.command,
             ),
-            // A committed entry that this program cannot parse is refused. Newer programs refuse it
+            // A committed entry that this binary cannot parse is refused. Newer binaries refuse it
             // as well until the version of the rules is raised.
             Err(error) => {
                 tracing::error!(index, %error, "log entry refused: it cannot be read");
@@ -128,7 +128,7 @@ impl Machine for ClusterMachine {
     }
 }
 
-/// Refuses a state with newer rules than this program has.
+/// Refuses a state with newer rules than this binary has.
 fn known(state: &ClusterState) -> Result<(), BadState> {
     if state.apply_version > version::LATEST {
         return Err(BadState::Newer { found: state.apply_version, known: version::LATEST });
@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    #[should_panic(expected = "start a newer program")]
+    #[should_panic(expected = "start a newer binary")]
     fn a_program_stops_when_rules_that_it_does_not_know_come_into_force() {
         let (mut machine, ..) = ClusterMachine::new();
         let command = Command::RaiseApplyVersion { to: version::LATEST + 1 };

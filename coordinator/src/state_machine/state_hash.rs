@@ -13,7 +13,7 @@ use vp_proto::v1::IdentifyResponse;
 
 use crate::raft::peers::{Hashed, StateHash};
 
-/// Distance of checkpoints in log entries; must be the same in all programs that are compared.
+/// Distance of checkpoints in log entries; must be the same in all binaries that are compared.
 const CHECKPOINT_INTERVAL: u64 = 256;
 /// How many checkpoints are kept. Two members have one in common unless they are further apart.
 const MAX_CHECKPOINTS: usize = 8;

@@ -41,7 +41,7 @@ impl Disk {
         self.directory.join("block")
     }
 
-    /// Output of the boot program and its children.
+    /// Output of the boot script and its children.
     pub fn console(&self) -> PathBuf {
         self.directory.join("console.log")
     }

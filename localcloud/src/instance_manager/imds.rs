@@ -1,5 +1,5 @@
 //! The instance metadata service (IMDSv2) of one instance: returns a token, then data from the
-//! control API. It implements only what our programs use.
+//! control API. It implements only what our binaries use.
 
 use std::sync::Arc;
 

@@ -37,7 +37,7 @@ pub const LAYER: &str = "system";
 /// How long PID 1 may take to appear.
 const SPAWN_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(5);
-/// The first program of a machine. It waits for the instance manager's "go" and then starts
+/// The first binary of a machine. It waits for the instance manager's "go" and then starts
 /// systemd.
 const PRE_INIT: &str = "read -r go && exec </dev/null && ip link set lo up \
     && ip address add \"$1\" dev eth0 && ip link set eth0 up \
@@ -262,7 +262,7 @@ fn init_of(nspawn: u32) -> Option<i32> {
     })
 }
 
-/// The program `machine-init DIRECTORY`: becomes systemd-nspawn in namespaces and control groups of
+/// The binary `machine-init DIRECTORY`: becomes systemd-nspawn in namespaces and control groups of
 /// its own. Returns only when it fails.
 ///
 /// # Errors

@@ -20,7 +20,7 @@ pub trait Mode {
     /// Address and port of the instance's metadata service, which starts before the instance.
     fn metadata(&self, instance: &Listed) -> String;
 
-    /// Boots an instance for the first time. It runs no program before its disk has the record, and
+    /// Boots an instance for the first time. It runs no binary before its disk has the record, and
     /// none at all if another process wrote the record first.
     ///
     /// # Errors

@@ -1,12 +1,12 @@
 //! Process mode: an instance has its own namespaces with a PID 1, an address in 127.0.0.0/8 and,
 //! with root, a control group. It shares the host's network and root file system. PID 1 keeps
-//! running after the image's boot program has ended, and ends only by SIGKILL from outside.
+//! running after the image's boot script has ended, and ends only by SIGKILL from outside.
 //!
 //! ```text
 //! manager: spawns `outer`
 //! outer:  new session, cgroup, unshare; forks PID 1, which waits for "go"
 //! outer:  writes init.json (host pid, start time) durably; sends "go"; ends
-//! PID 1:  mounts /proc; starts the boot program; reaps orphans
+//! PID 1:  mounts /proc; starts the boot script; reaps orphans
 //! ```
 //!
 //! Where the host forbids namespaces, as in a container, "PID 1" is an ordinary process, and a
@@ -44,7 +44,7 @@ const BOOTED_BEFORE: i32 = 3;
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct InitSpec {
-    /// The image's boot program.
+    /// The image's boot script.
     boot: PathBuf,
     /// Its complete environment.
     environment: BTreeMap<String, String>,
@@ -79,7 +79,7 @@ impl Mode for Processes<'_> {
     async fn boot(&self, disk: &Disk, instance: &Listed) -> anyhow::Result<()> {
         let image = instance.image_directory(self.state);
         let boot = image.join("boot");
-        ensure!(boot.is_file(), "the image has no boot program at {}", boot.display());
+        ensure!(boot.is_file(), "the image has no boot script at {}", boot.display());
         let environment = [
             ("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin".to_owned()),
             ("HOME", disk.root().display().to_string()),
@@ -127,7 +127,7 @@ pub async fn kill_instance(disk: &Disk) -> anyhow::Result<bool> {
     Ok(was_running)
 }
 
-/// The program `instance-init DIRECTORY`: returns the exit code of the outer process; PID 1 never
+/// The binary `instance-init DIRECTORY`: returns the exit code of the outer process; PID 1 never
 /// returns.
 ///
 /// Must be called while the process has a single thread.
@@ -207,7 +207,7 @@ fn be_init(spec: &InitSpec, wait: OwnedFd) -> ! {
     std::process::exit(1)
 }
 
-/// Starts the boot program, and reaps orphans as long as the instance lives.
+/// Starts the boot script, and reaps orphans as long as the instance lives.
 fn run_instance(spec: &InitSpec) -> anyhow::Result<()> {
     let init = getpid();
     if spec.has_namespaces {
@@ -215,9 +215,9 @@ fn run_instance(spec: &InitSpec) -> anyhow::Result<()> {
     } else {
         subreaper::start().context("starting the subreaper")?;
     }
-    let boot = start_boot_program(spec);
+    let boot = start_boot_script(spec);
 
-    // The signal is blocked only now, so that the boot program does not inherit the mask.
+    // The signal is blocked only now, so that the boot script does not inherit the mask.
     let wake_up = SigSet::from(Signal::SIGCHLD);
     wake_up.thread_block()?;
     while spec.has_namespaces || getppid() == init {
@@ -229,14 +229,14 @@ fn run_instance(spec: &InitSpec) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn start_boot_program(spec: &InitSpec) -> Option<Pid> {
+fn start_boot_script(spec: &InitSpec) -> Option<Pid> {
     println!("instance: starting {}", spec.boot.display());
     let mut command = std::process::Command::new(&spec.boot);
     command.env_clear().envs(&spec.environment).stdin(Stdio::null()).process_group(0);
     match command.spawn() {
         Ok(child) => i32::try_from(child.id()).ok().map(Pid::from_raw),
         Err(error) => {
-            println!("instance: boot program could not be started: {error}");
+            println!("instance: boot script could not be started: {error}");
             None
         }
     }
@@ -257,9 +257,9 @@ fn reap(boot: Option<Pid>) {
             Ok(WaitStatus::StillAlive) | Err(_) => return,
             Ok(status) if status.pid() != boot => {}
             Ok(WaitStatus::Exited(_, code)) => {
-                println!("instance: boot program ended with code {code}")
+                println!("instance: boot script ended with code {code}")
             }
-            Ok(other) => println!("instance: boot program ended: {other:?}"),
+            Ok(other) => println!("instance: boot script ended: {other:?}"),
         }
     }
 }

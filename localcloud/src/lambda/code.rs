@@ -1,4 +1,4 @@
-//! A function's zip, unpacked. `vpctl dev up` uploads none: its functions are the clone's programs.
+//! A function's zip, unpacked. `vpctl dev up` uploads none: its functions are the clone's binaries.
 
 use std::collections::BTreeMap;
 use std::fs::Permissions;
@@ -37,7 +37,7 @@ impl Code {
         Ok(Some(Self(directory)))
     }
 
-    /// The program `bootstrap`, with the template's variables. They replace those of the region.
+    /// The binary `bootstrap`, with the template's variables. They replace those of the region.
     pub fn command(&self, function: &Function, region: &BTreeMap<String, String>) -> Command {
         let root = self.0.path().display().to_string();
         let mut command = Command::new(self.0.path().join("bootstrap"));

@@ -11,8 +11,8 @@ pub struct Config {
     /// Where it listens, `address:port`.
     pub address: String,
     pub region: String,
-    /// Directory of the functions' programs. Each is a custom runtime: it asks for its events.
-    pub programs: PathBuf,
+    /// Directory of the functions' binaries. Each is a custom runtime: it asks for its events.
+    pub binaries: PathBuf,
     /// Variables that every function gets. Without a zip, they replace those of the template.
     pub environment: BTreeMap<String, String>,
     /// The same for variables that name directories. A function can read these, but not those

@@ -1,5 +1,5 @@
 //! Lambda for the local region: runs the functions of the stack, which are real `lambda_runtime`
-//! programs.
+//! binaries.
 //!
 //! ```text
 //! S3 webhook ─> notifications ─> SQS ─> delivery ─> Runtime API ─> function

@@ -46,7 +46,7 @@ impl Drop for Session {
 }
 
 /// Keeps one worker of a function running; `config` and `directory` are the service's. If the
-/// program cannot be started, it is retried, because a build may still be running.
+/// binary cannot be started, it is retried, because a build may still be running.
 pub async fn keep(
     delivery: Arc<Delivery>,
     code: Option<Arc<Code>>,
@@ -149,7 +149,7 @@ fn start(
         code.command(function, &config.environment)
     } else {
         let zip = Path::new(&function.code).file_stem().unwrap_or_default();
-        let program = config.programs.join(format!("vp-{}", zip.display()));
+        let program = config.binaries.join(format!("vp-{}", zip.display()));
         let program = program.canonicalize().with_context(|| program.display().to_string())?;
         let (parent, name) = program.parent().zip(program.file_name()).context("not a program")?;
         let mut command = Command::new(inherit(parent)?.join(name));

@@ -25,7 +25,7 @@ pub(super) const CONTROL_API_PORT: u16 = 5000;
 pub(super) const S3_PORT: u16 = 7070;
 pub(super) const LAMBDA_PORT: u16 = 9001;
 pub(super) const LOAD_BALANCER_PORT: u16 = 8080;
-/// The program that validates a spec.
+/// The binary that validates a spec.
 const COORDINATOR: &str = "vp-coordinator";
 /// Begin of its errors about the lease.
 const LEASE: &str = "lease_ms ";
@@ -45,13 +45,13 @@ pub(super) fn options(options: &UpOptions) -> Result<(), RegionError> {
     Err(RegionError::Invalid(problem))
 }
 
-/// Validates spec and lease with the coordinator's own program: a coordinator with an invalid one
+/// Validates spec and lease with the coordinator's own binary: a coordinator with an invalid one
 /// would fail at every start.
 pub(super) async fn spec(options: &UpOptions, spec: &SpecFile) -> Result<(), RegionError> {
     if !options.coordinators {
         return Ok(());
     }
-    let program = options.programs.join(COORDINATOR);
+    let program = options.binaries.join(COORDINATOR);
     let doing = || format!("checking the spec with {}", program.display());
     let text = serde_saphyr::to_string(spec).with_context(doing)?;
     let mut command = tokio::process::Command::new(&program);
@@ -60,7 +60,7 @@ pub(super) async fn spec(options: &UpOptions, spec: &SpecFile) -> Result<(), Reg
     command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
     let mut child = command.spawn().with_context(doing)?;
     if let Some(mut input) = child.stdin.take() {
-        // This fails if the program ends early. Its output then has the reason.
+        // This fails if the binary ends early. Its output then has the reason.
         let _ = input.write_all(text.as_bytes()).await;
     }
     let output = child.wait_with_output().await.with_context(doing)?;
@@ -77,9 +77,9 @@ pub(super) async fn spec(options: &UpOptions, spec: &SpecFile) -> Result<(), Reg
     }
 }
 
-/// Programs, components, tools, disk and memory.
+/// Binaries, components, tools, disk and memory.
 pub(super) fn machine(options: &UpOptions) -> Result<(), RegionError> {
-    let mut missing = missing_programs(options);
+    let mut missing = missing_binaries(options);
     missing.extend(missing_components(options));
     if options.coordinators {
         missing.extend(missing_tool("curl", "curl", "make build"));
@@ -113,23 +113,23 @@ fn missing_for_machines(image: &Path) -> Vec<String> {
     missing
 }
 
-fn missing_programs(options: &UpOptions) -> Vec<String> {
+fn missing_binaries(options: &UpOptions) -> Vec<String> {
     let mut missing = Vec::new();
-    let mut programs = vec!["vp-localcloud"];
+    let mut binaries = vec!["vp-localcloud"];
     if options.coordinators {
-        programs.extend([COORDINATOR, "vp-agent", "vp-worker", "vp-live"]);
+        binaries.extend([COORDINATOR, "vp-agent", "vp-worker", "vp-live"]);
     }
     if options.lambda {
-        programs.extend(["vp-ingest", "vp-publish"]);
+        binaries.extend(["vp-ingest", "vp-publish"]);
     }
-    let directory = &options.programs;
-    for program in programs.iter().filter(|program| !directory.join(program).is_file()) {
+    let directory = &options.binaries;
+    for program in binaries.iter().filter(|program| !directory.join(program).is_file()) {
         missing
             .push(format!("program {program} is not in {}: run make build", directory.display()));
     }
     for (file, what) in [
         (options.launcher.join("launcher.py"), "the control API's launcher"),
-        (options.image.join("boot"), "the image's boot program"),
+        (options.image.join("boot"), "the image's boot script"),
     ] {
         if !file.is_file() {
             missing.push(format!(
@@ -303,7 +303,7 @@ pub(super) fn network(options: &UpOptions) -> Result<u8, RegionError> {
 }
 
 fn missing_tool(tool: &str, package: &str, setup: &str) -> Option<String> {
-    if vp_config::process::find_program(tool).is_some() {
+    if vp_config::process::find_binary(tool).is_some() {
         return None;
     }
     Some(format!("tool {tool} is not on the path: apt-get install {package} (or run {setup})"))
@@ -370,7 +370,7 @@ mod tests {
     fn everything_missing_is_listed_at_once_with_how_to_get_it() {
         let directory = tempfile::tempdir().unwrap();
         let mut wanted = UpOptions::new("dev", directory.path().join("state"));
-        wanted.programs = directory.path().to_path_buf();
+        wanted.binaries = directory.path().to_path_buf();
         wanted.components = directory.path().to_path_buf();
         wanted.roles = shipped_roles();
         let error = machine(&wanted).unwrap_err().to_string();
@@ -418,9 +418,9 @@ mod tests {
     /// Options with this script as coordinator, which finds `$directory` next to itself.
     fn with_coordinator(directory: &Path, script: &str) -> UpOptions {
         let mut options = UpOptions::new("dev", directory.join("state"));
-        options.programs = directory.to_path_buf();
+        options.binaries = directory.to_path_buf();
         options.roles = directory.join("roles");
-        // Another process writes it: a program cannot run while this process, or a child that it
+        // Another process writes it: a binary cannot run while this process, or a child that it
         // forked, has the file open for writing.
         let write =
             r#"printf '#!/bin/sh\ndirectory=$(dirname "$0")\n%s\n' "$2" >"$1" && chmod 755 "$1""#;

@@ -132,7 +132,7 @@ fn remove(state: &Path) -> std::io::Result<()> {
     std::fs::remove_dir_all(state)
 }
 
-/// Processes of the region, recorded or not, that run this service or program.
+/// Processes of the region, recorded or not, that run this service or binary.
 pub(super) fn orphans(state: &Path, name: &str) -> Vec<RecordedProcess> {
     let words = match name {
         CONTROL_API => vec!["launcher.py"],

@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn every_variable_that_other_programs_need_is_exported() {
+    fn every_variable_that_other_binaries_need_is_exported() {
         let names = names();
         let promised = "AWS_ENDPOINT_URL AWS_ENDPOINT_URL_S3 AWS_ACCESS_KEY_ID \
                         AWS_SECRET_ACCESS_KEY AWS_REGION KAFKA_BOOTSTRAP_SERVERS ZOOKEEPER_CONNECT \

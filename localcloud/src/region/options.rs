@@ -32,8 +32,8 @@ pub struct UpOptions {
     pub spec_yaml: Option<String>,
     /// Directory of the fetched components (docs/reference/local-region.md).
     pub components: PathBuf,
-    /// Directory of the built programs.
-    pub programs: PathBuf,
+    /// Directory of the built binaries.
+    pub binaries: PathBuf,
     /// Directory of the image's roles.
     pub roles: PathBuf,
     /// The clone, with the driver, the web app and the recipes.
@@ -54,14 +54,14 @@ pub struct UpOptions {
 }
 
 impl UpOptions {
-    /// The default region: 3 coordinators, the default spec, lease 4 s; programs next to the
+    /// The default region: 3 coordinators, the default spec, lease 4 s; binaries next to the
     /// running executable, sources one directory up.
     pub fn new(name: &str, state: PathBuf) -> Self {
-        let programs = std::env::current_exe()
+        let binaries = std::env::current_exe()
             .ok()
             .and_then(|exe| exe.parent().map(Path::to_path_buf))
             .unwrap_or_else(|| PathBuf::from("bin"));
-        let clone = programs.parent().map_or_else(|| PathBuf::from("."), Path::to_path_buf);
+        let clone = binaries.parent().map_or_else(|| PathBuf::from("."), Path::to_path_buf);
         Self {
             name: name.to_owned(),
             state,
@@ -80,7 +80,7 @@ impl UpOptions {
             image: clone.join("ami"),
             launcher: clone.join("localcloud/aws"),
             sources: clone,
-            programs,
+            binaries,
             coordinators: true,
             lambda: true,
             machines: None,

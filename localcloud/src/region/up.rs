@@ -75,9 +75,9 @@ pub(super) async fn up(options: &UpOptions, progress: Report<'_>) -> Result<Regi
     write_json(&state.join("instance-manager.json"), &instance_manager_config(&record, options))?;
     step.done(progress, lock.fresh);
 
-    // One of our own programs, which reads its configuration from `STATE/NAME.json`.
+    // One of our own binaries, which reads its configuration from `STATE/NAME.json`.
     let own = |name: &'static str, ready| {
-        let mut command = command(&options.programs.join("vp-localcloud"), &state);
+        let mut command = command(&options.binaries.join("vp-localcloud"), &state);
         command.arg(name).arg(&state);
         Service { name, command, ready }
     };
@@ -237,7 +237,7 @@ fn image_files(directory: &Path, options: &UpOptions) -> std::io::Result<bool> {
     let mut changed = false;
     let files = [
         ("boot", options.image.join("boot")),
-        ("bin", options.programs.clone()),
+        ("bin", options.binaries.clone()),
         ("roles", options.roles.clone()),
         ("driver", options.sources.join("pipeline/driver")),
         ("recipes", options.sources.join("pipeline/recipes")),
@@ -257,7 +257,7 @@ fn image_files(directory: &Path, options: &UpOptions) -> std::io::Result<bool> {
     Ok(changed)
 }
 
-/// Creates the overlay's layer above the image's root file system: programs, roles and units of
+/// Creates the overlay's layer above the image's root file system: binaries, roles and units of
 /// this clone, installed by `ami/install`. Created once, because running machines have it mounted.
 async fn image_layer(
     directory: &Path,
@@ -270,7 +270,7 @@ async fn image_layer(
     }
     let fresh = directory.join("system.new");
     let mut install = Command::new(options.image.join("install"));
-    crate::output_of(install.arg(&fresh).arg(&options.programs)).await?;
+    crate::output_of(install.arg(&fresh).arg(&options.binaries)).await?;
     if record.is_strict {
         let mut copy = Command::new("cp");
         copy.current_dir(options.image.join("disk/root")).args(["--recursive", "--parents"]);
@@ -306,7 +306,7 @@ fn lambda_config(record: &Record, options: &UpOptions) -> lambda::Config {
     lambda::Config {
         address: record.service_address(LAMBDA_PORT),
         region: record.aws_region.clone(),
-        programs: options.programs.clone(),
+        binaries: options.binaries.clone(),
         environment,
         directories: [("VP_RECIPES".into(), options.sources.join("pipeline/recipes"))].into(),
         s3_log: format!("logs/{S3}.log").into(),

@@ -44,7 +44,7 @@ pub fn options(directory: &Path, network: &Network, nodes: u32) -> UpOptions {
         network: Some(network.number()),
         nodes: Some(nodes),
         spec_yaml: Some("groups: {workers: {min: 0, max: 2, spot: true}}".to_owned()),
-        programs: Path::new(env!("CARGO_BIN_EXE_vp-localcloud")).parent().unwrap().to_path_buf(),
+        binaries: Path::new(env!("CARGO_BIN_EXE_vp-localcloud")).parent().unwrap().to_path_buf(),
         components: vp_testkit::components(),
         launcher: sources.join("aws"),
         image,

@@ -190,7 +190,7 @@ async fn boot_and_kill(has_namespaces: bool) {
     if has_namespaces && nix::unistd::geteuid().is_root() {
         command.uid(65534).gid(65534);
     }
-    // A process that another test forks may still have the copied program open for writing.
+    // A process that another test forks may still have the copied binary open for writing.
     let status = until("the program can be executed", async || command.status().ok()).await;
     assert!(status.success());
     let processes =

@@ -31,7 +31,7 @@ use nix::libc::{self, CLOSE_RANGE_CLOEXEC, SYS_close_range};
 use nix::sys::{prctl, signal::Signal};
 use nix::unistd::{fchdir, geteuid};
 use vp_config::files::change_owner;
-use vp_config::process::{NOBODY, find_program};
+use vp_config::process::{NOBODY, find_binary};
 
 /// The dynamic linker and the shared libraries read these paths.
 const SYSTEM_PATHS: [&str; 4] = ["/usr", "/lib", "/lib64", "/etc/ld.so.cache"];
@@ -83,7 +83,7 @@ fn build_command(
     directory: &Path,
     shared: Option<Arc<File>>,
 ) -> anyhow::Result<Command> {
-    let path = find_program(binary).with_context(|| format!("{binary} is not installed"))?;
+    let path = find_binary(binary).with_context(|| format!("{binary} is not installed"))?;
     let working_directory =
         File::open(directory).with_context(|| format!("opening {}", directory.display()))?;
     let ruleset = build_ruleset(&path, &working_directory, shared.as_deref()).context(

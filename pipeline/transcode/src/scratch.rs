@@ -10,7 +10,7 @@ use std::sync::OnceLock;
 use anyhow::Context;
 use rustix::process::geteuid;
 use tempfile::TempDir;
-use vp_config::process::find_program;
+use vp_config::process::find_binary;
 use vp_media::container::ReadAt;
 use vp_media::package::collect::{Artifact, Directory};
 use vp_sandbox::ReadOnly;
@@ -90,7 +90,7 @@ impl Scratch {
     /// Builds a command that runs a binary from `PATH` in the sandbox, in this directory.
     pub fn build_command(&self, binary: &str) -> anyhow::Result<Command> {
         if !is_sandbox_on() {
-            let mut command = Command::new(find_program(binary).context("it is not installed")?);
+            let mut command = Command::new(find_binary(binary).context("it is not installed")?);
             command.current_dir(self.root()).env_clear();
             return Ok(command);
         }

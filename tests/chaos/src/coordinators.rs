@@ -1,5 +1,5 @@
 //! Three or more real `vp-coordinator` daemons in a simulated [`Region`], started as the boot
-//! program of an image starts them.
+//! binary of an image starts them.
 
 use std::collections::BTreeMap;
 use std::fs;

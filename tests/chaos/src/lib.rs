@@ -1,5 +1,5 @@
 //! Real coordinators in a simulated region, for `make chaos` and for tests that need all three
-//! daemons. The faults of `make chaos` are in `programs/chaos/`.
+//! daemons. The faults of `make chaos` are in `binaries/chaos/`.
 //!
 //! ```text
 //! coordinators ──> three or more `vp-coordinator` processes

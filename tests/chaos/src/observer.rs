@@ -13,7 +13,7 @@ use std::{
 use vp_testkit::processes::{Process, all, environment};
 
 const PERIOD: Duration = Duration::from_millis(50);
-/// A process younger than this may not have executed its program yet: its environment is read
+/// A process younger than this may not have executed its binary yet: its environment is read
 /// again.
 const YOUNG: Duration = Duration::from_secs(3);
 
@@ -113,7 +113,7 @@ impl Scanner {
         }
     }
 
-    /// Reads the environment once: a process that begins another program has none for a moment.
+    /// Reads the environment once: a process that begins another binary has none for a moment.
     fn holder(&self, pid: i32) -> Option<Holder> {
         let environment = environment(pid)?;
         let directory = PathBuf::from(environment.get("VP_SLOT_DIR")?);

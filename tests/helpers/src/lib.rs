@@ -1,10 +1,10 @@
-//! What test programs of all crates share. It uses no other crate of the workspace, so that every
+//! What test binaries of all crates share. It uses no other crate of the workspace, so that every
 //! crate can use it in its tests.
 //!
 //! ```text
-//! build(), programs() ──> what `make` builds, brought up to date
-//! network ──────────────> loopback addresses of a test program's own
-//! program, s3 ──────────> programs that end with the test
+//! build(), binaries() ──> what `make` builds, brought up to date
+//! network ──────────────> loopback addresses of a test binary's own
+//! program, s3 ──────────> binaries that end with the test
 //! processes ────────────> all processes of the machine
 //! proxy, disk, lossy() ─> faults: of links, small disks and the power
 //! random ───────────────> what a seed decides
@@ -51,7 +51,7 @@ pub fn repository() -> &'static Path {
 }
 
 /// The directory `build/`. The first call brings it and `bin/` up to date, so that no test uses
-/// stale programs. `make test` has done that already, and says so by setting `VP_BIN`.
+/// stale binaries. `make test` has done that already, and says so by setting `VP_BIN`.
 ///
 /// # Panics
 /// `make fixtures` fails.
@@ -81,8 +81,8 @@ pub fn components() -> PathBuf {
     env::var_os("VP_COMPONENTS").map_or(built, PathBuf::from)
 }
 
-/// The directory of vp's programs: `VP_BIN`, else `bin/`.
-pub fn programs() -> PathBuf {
+/// The directory of vp's binaries: `VP_BIN`, else `bin/`.
+pub fn binaries() -> PathBuf {
     let built = build().with_file_name("bin");
     env::var_os("VP_BIN").map_or(built, PathBuf::from)
 }
@@ -125,7 +125,7 @@ pub async fn wait_until<T>(
     }
 }
 
-/// Builds `lossy.c` in `directory`, for `LD_PRELOAD`: a program that is killed then loses what it
+/// Builds `lossy.c` in `directory`, for `LD_PRELOAD`: a binary that is killed then loses what it
 /// has written but not synced, as with its power.
 ///
 /// # Errors

@@ -1,4 +1,4 @@
-//! Loopback networks 127.N.0.0/16. A test program locks the number it uses, so that programs which
+//! Loopback networks 127.N.0.0/16. A test binary locks the number it uses, so that binaries which
 //! run at the same time never listen on the same address. The Python tests take the same locks.
 
 use std::{
@@ -50,7 +50,7 @@ impl Network {
     }
 }
 
-/// An address in the network of this program, which all its tests share.
+/// An address in the network of this binary, which all its tests share.
 ///
 /// # Panics
 /// No network is free.
@@ -60,7 +60,7 @@ pub fn address(subnet: u8, host: u8) -> Ipv4Addr {
     NETWORK.address(subnet, host)
 }
 
-/// A subnet of this program's network that no other test of the program has.
+/// A subnet of this binary's network that no other test of the binary has.
 pub fn next_subnet() -> u8 {
     static NEXT: AtomicU8 = AtomicU8::new(1);
     NEXT.fetch_add(1, Ordering::Relaxed)

@@ -24,7 +24,7 @@ pub fn all() -> impl Iterator<Item = i32> {
 }
 
 /// The environment a process was started with. Empty for a moment while the process begins another
-/// program.
+/// binary.
 pub fn environment(pid: i32) -> Option<BTreeMap<String, String>> {
     let bytes = read_environment(pid)?;
     Some(pairs(&bytes).map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
@@ -36,7 +36,7 @@ pub fn variable(pid: i32, name: &str) -> Option<String> {
     pairs(&bytes).find(|(key, _)| *key == name).map(|(_, value)| value.to_owned())
 }
 
-/// In one piece: read bit by bit, it ends in the middle when its process begins another program.
+/// In one piece: read bit by bit, it ends in the middle when its process begins another binary.
 fn read_environment(pid: i32) -> Option<Vec<u8>> {
     let mut bytes = vec![0; 256 * 1024];
     let read = fs::File::open(format!("/proc/{pid}/environ")).ok()?.read(&mut bytes).ok()?;

@@ -1,4 +1,4 @@
-//! A running program: its output goes to a log, and it is killed when dropped.
+//! A running binary: its output goes to a log, and it is killed when dropped.
 
 use std::fs::File;
 use std::path::Path;
@@ -8,7 +8,7 @@ use anyhow::Context;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-/// One running program.
+/// One running binary.
 pub struct Program {
     child: Child,
 }
@@ -17,7 +17,7 @@ impl Program {
     /// Starts `command`; what it says is appended to `log`.
     ///
     /// # Errors
-    /// The log cannot be written or the program not started.
+    /// The log cannot be written or the binary not started.
     pub fn start(mut command: Command, log: &Path) -> anyhow::Result<Self> {
         let log_file = File::options()
             .create(true)

@@ -1,4 +1,4 @@
-//! The S3 server of local regions, for tests of single programs.
+//! The S3 server of local regions, for tests of single binaries.
 
 use std::{
     fs,

@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::Context;
 
-use crate::region::programs;
+use crate::region::binaries;
 
 pub const ROLE: &str = "status-page";
 
@@ -30,14 +30,14 @@ pub fn write_roles(directory: &Path, shipped: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Creates a directory of programs that start regions with the new role, and returns it.
-pub fn programs_with_role(directory: &Path) -> anyhow::Result<PathBuf> {
-    let shipped = fs::canonicalize(programs()).context("the programs are not built")?;
+/// Creates a directory of binaries that start regions with the new role, and returns it.
+pub fn binaries_with_role(directory: &Path) -> anyhow::Result<PathBuf> {
+    let shipped = fs::canonicalize(binaries()).context("the binaries are not built")?;
     let bin = directory.join("bin");
     fs::create_dir(&bin)?;
     for entry in fs::read_dir(&shipped)? {
         let (from, to) = entry.map(|entry| (entry.path(), bin.join(entry.file_name())))?;
-        // No symbolic link: the program would find the roles beside its target.
+        // No symbolic link: the binary would find the roles beside its target.
         if from.is_file() && fs::hard_link(&from, &to).is_err() {
             fs::copy(&from, &to)?;
         }

@@ -14,7 +14,7 @@ use vp_chaos::{
 };
 use vp_trust::Rank;
 
-use crate::region::programs;
+use crate::region::binaries;
 
 #[derive(Clone)]
 pub struct Operator {
@@ -40,7 +40,7 @@ impl Operator {
 
     /// Calls `vpctl` and waits for its end, whatever its exit code.
     pub fn call(&self, words: &[&str]) -> anyhow::Result<Output> {
-        let mut command = Command::new(programs().join("vpctl"));
+        let mut command = Command::new(binaries().join("vpctl"));
         command
             .args(["--coordinators", &self.coordinators, "--certificate"])
             .arg(&self.certificate)

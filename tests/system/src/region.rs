@@ -1,4 +1,4 @@
-//! A local region for one test program. A shell removes it, also if the test program is killed.
+//! A local region for one test binary. A shell removes it, also if the test binary is killed.
 
 use std::{
     collections::BTreeMap,
@@ -13,7 +13,7 @@ use anyhow::{Context, bail, ensure};
 use serde_json::Value;
 use vp_cloud::{Session, ec2::Compute, s3::ObjectStore};
 use vp_localcloud::{process, region::Record};
-pub use vp_testkit::programs;
+pub use vp_testkit::binaries;
 use vp_testkit::{Network, build, components, processes::command_line, repository};
 
 use crate::wait_until;
@@ -53,7 +53,7 @@ pub fn sample(name: &str) -> PathBuf {
 impl Region {
     /// Starts a region with options for `vpctl dev up`, and waits until its cluster is healthy.
     pub fn up(name: &str, options: &[&str]) -> anyhow::Result<Self> {
-        Self::up_with_binaries(name, options, |_| Ok(programs()))
+        Self::up_with_binaries(name, options, |_| Ok(binaries()))
     }
 
     /// Like [`Region::up`], with the directory of binaries that `prepare` returns. It may create
@@ -162,7 +162,7 @@ impl Region {
         env[name].as_str().map(str::to_owned).with_context(|| format!("{name} is not exported"))
     }
 
-    /// Runs a program with the exports of `vpctl dev env`. Returns its output. The command's own
+    /// Runs a binary with the exports of `vpctl dev env`. Returns its output. The command's own
     /// variables stay.
     pub fn run_client(&self, command: &mut Command) -> anyhow::Result<String> {
         let exports = self.json(&["dev", "env"])?;
@@ -219,7 +219,7 @@ impl Drop for Region {
         }
         // `wait` closes the input of the cleanup shell. The shell then removes the region.
         let ended = self.cleanup.wait();
-        // A second panic would end the program and hide the first.
+        // A second panic would end the binary and hide the first.
         if failing {
             return;
         }

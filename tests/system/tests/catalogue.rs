@@ -240,7 +240,7 @@ fn the_roles_that_need_a_machine_are_the_parts_of_kubernetes() {
 }
 
 #[test]
-fn programs_and_roles_agree_on_ports() {
+fn binaries_and_roles_agree_on_ports() {
     let catalogue = shipped();
     for (role, port) in [
         ("kafka", KAFKA_PORT),

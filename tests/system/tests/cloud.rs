@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use vp_system_tests::Region;
-use vp_system_tests::region::{Answer, programs, sample};
+use vp_system_tests::region::{Answer, binaries, sample};
 use vp_system_tests::{barrier::Barrier, strict::Holders, wait_until};
 use vp_testkit::repository;
 
@@ -92,7 +92,7 @@ impl Operator {
         fs::write(self.directory.join(version).join("version"), version).unwrap();
         for name in ["ingest", "publish"] {
             let mut pack = Command::new(repository().join("ami/function"));
-            pack.arg(format!("{name}.zip")).arg(programs().join(format!("vp-{name}")));
+            pack.arg(format!("{name}.zip")).arg(binaries().join(format!("vp-{name}")));
             pack.arg(&recipes).arg(version);
             succeed(pack.current_dir(&self.directory));
         }
@@ -101,8 +101,8 @@ impl Operator {
     /// `vpctl`, and its options for `cloud`.
     fn vpctl(&self) -> (Command, &[&str]) {
         if !self.uses_container {
-            let mut command = Command::new(programs().join("vpctl"));
-            command.env("PATH", format!("{}:/usr/bin", programs().display()));
+            let mut command = Command::new(binaries().join("vpctl"));
+            command.env("PATH", format!("{}:/usr/bin", binaries().display()));
             return (command, &["--release", "."]);
         }
         let mut command = Command::new("podman");

@@ -26,7 +26,7 @@ fn change_state(disk: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the programs in bin/: run make test"]
+#[ignore = "needs the binaries in bin/: run make test"]
 async fn process_a_diverged_leader_hands_over_stops_and_does_not_serve_again() {
     let mut cluster = Cluster::start().await;
     let Cluster { coordinators, admin, .. } = &mut cluster;

@@ -13,7 +13,7 @@ use vp_chaos::{
     coordinators::{Coordinators, Wanted},
     region::Region,
 };
-use vp_system_tests::region::programs;
+use vp_system_tests::region::binaries;
 use vp_testkit::Network;
 
 const CLUSTERS: usize = 6;
@@ -61,7 +61,7 @@ async fn create_cluster(number: usize, library: &Path) -> usize {
     let directory = tempfile::tempdir().unwrap();
     let network = Network::take().unwrap();
     let mut region = Region::start(network.number()).await.unwrap();
-    let program = programs().join("vp-coordinator");
+    let program = binaries().join("vp-coordinator");
     let wanted = Wanted::idle(1);
     let mut coordinators =
         Coordinators::prepare(&program, &mut region, wanted, directory.path(), Vec::new())
@@ -82,7 +82,7 @@ async fn create_cluster(number: usize, library: &Path) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the programs in bin/: run make test"]
+#[ignore = "needs the binaries in bin/: run make test"]
 async fn process_three_founders_that_lose_power_at_any_write_make_one_cluster() {
     let directory = tempfile::tempdir().unwrap();
     let library = vp_testkit::lossy(directory.path()).unwrap();

@@ -40,7 +40,7 @@ fn check_metrics(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the programs in bin/: run make test"]
+#[ignore = "needs the binaries in bin/: run make test"]
 async fn process_an_admin_confirms_the_termination_of_an_instance_that_ec2_has_forgotten() {
     let cluster = Cluster::start().await;
     let lifecycle = || {

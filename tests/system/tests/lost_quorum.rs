@@ -25,7 +25,7 @@ fn wait_led(admin: &Operator) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the programs in bin/: run make test"]
+#[ignore = "needs the binaries in bin/: run make test"]
 async fn process_the_runbook_for_the_lost_quorum_brings_the_cluster_back() {
     let mut cluster = Cluster::start().await;
     let Cluster { coordinators, admin, region, directory, .. } = &mut cluster;
@@ -82,7 +82,7 @@ async fn process_the_runbook_for_the_lost_quorum_brings_the_cluster_back() {
     let restored = admin.must_succeed(&restore).unwrap();
     assert!(restored.contains("restarts as core#"), "{restored}");
 
-    // Step 6: the remaining coordinator ends, and its boot program starts it again. The others are
+    // Step 6: the remaining coordinator ends, and its boot script starts it again. The others are
     // replaced and have empty disks.
     wait_until("the remaining coordinator ends", Duration::from_secs(30), || {
         Ok(coordinators.process_mut(2).and_then(|process| process.ended()))
@@ -111,7 +111,7 @@ async fn process_the_runbook_for_the_lost_quorum_brings_the_cluster_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the programs in bin/: run make test"]
+#[ignore = "needs the binaries in bin/: run make test"]
 async fn process_an_operator_is_warned_a_month_before_the_certificate_expires() {
     let cluster = Cluster::start().await;
     let admin = &cluster.admin;

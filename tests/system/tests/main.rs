@@ -1,4 +1,4 @@
-//! Several programs of the project together, one module for each subject.
+//! Several binaries of the project together, one module for each subject.
 #![allow(clippy::unwrap_used, reason = "a test's unwrap is its assertion, in its helpers too")]
 
 mod catalogue;

@@ -34,7 +34,7 @@ fn wait_voters(admin: &Operator, numbers: &[u64]) -> BTreeMap<u64, u64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the programs in bin/: run make test"]
+#[ignore = "needs the binaries in bin/: run make test"]
 async fn process_three_coordinators_become_five_lose_two_and_become_three_again() {
     let mut cluster = Cluster::start().await;
     let Cluster { coordinators, admin, region, .. } = &mut cluster;

@@ -57,7 +57,7 @@ fn a_clip_has_the_same_bytes_without_a_cluster_and_when_its_worker_dies() -> any
 /// Runs `vp-transcode` on the clip, which is long enough for chunks, and hashes its files.
 fn transcode_locally() -> anyhow::Result<Hashes> {
     let directory = tempfile::tempdir()?;
-    let mut command = Command::new(vp_testkit::programs().join("vp-transcode"));
+    let mut command = Command::new(vp_testkit::binaries().join("vp-transcode"));
     command.arg("run").arg(sample(CLIP));
     command.args(["--recipe", RECIPE, "--output"]).arg(directory.path());
     // The bytes depend on ffmpeg's version, so it must be the one that the instances find.

@@ -9,8 +9,8 @@
 //! The file exists as long as a process of the slot may run, so the next agent
 //! knows what to adopt. One task for each slot talks to systemd, so the control loop never waits.
 
+pub mod binaries;
 mod bus;
-pub mod programs;
 mod user;
 
 use std::collections::BTreeMap;

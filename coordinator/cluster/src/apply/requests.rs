@@ -15,7 +15,7 @@ pub fn apply_idempotent(
     request: Option<&str>,
     command: &Command,
 ) -> Answer {
-    // Older programs cannot read such an entry, not even its request id.
+    // Older binaries cannot read such an entry, not even its request id.
     if let Some(refused) = refuse_newer(state, index, command.needs()) {
         return refused;
     }
@@ -40,7 +40,7 @@ pub fn apply_idempotent(
     answer
 }
 
-/// Skips a command that needs a newer apply version, as older programs do.
+/// Skips a command that needs a newer apply version, as older binaries do.
 fn refuse_newer(state: &mut ClusterState, index: u64, needs: u32) -> Option<Answer> {
     let rejection = version::check(needs, state.apply_version).err()?;
     skip_entry(state, index);
@@ -58,7 +58,7 @@ mod tests {
 
     /// No command needs a newer version yet, so the rule is tested directly.
     #[test]
-    fn a_command_that_older_programs_cannot_read_leaves_every_state_alike() {
+    fn a_command_that_older_binaries_cannot_read_leaves_every_state_alike() {
         let mut old = ClusterState::default();
         let mut new = ClusterState::default();
         skip_entry(&mut old, 5);

@@ -1,6 +1,6 @@
 //! The version of the rules that `apply` follows.
 //!
-//! All coordinators must compute equal states from the log, also while they run different program
+//! All coordinators must compute equal states from the log, also while they run different binary
 //! versions. So a changed rule gets a new version number. It comes into force with
 //! `RaiseApplyVersion`, which the leader proposes when every member supports the new version.
 //!
@@ -11,7 +11,7 @@
 use super::events::Events;
 use crate::model::{COORDINATORS, ClusterState, Command, EventKind, Rejection};
 
-/// The newest version that this program supports. It stops when a newer one comes into force.
+/// The newest version that this binary supports. It stops when a newer one comes into force.
 pub const LATEST: u32 = 0;
 
 impl Command {

@@ -206,7 +206,7 @@ pub enum Command {
 
 impl Command {
     /// The apply version from which this command exists. While an older version is in force, every
-    /// coordinator skips it, because older programs cannot read it. A command or event that is
+    /// coordinator skips it, because older binaries cannot read it. A command or event that is
     /// added after a release needs a new version.
     pub fn needs(&self) -> u32 {
         0

@@ -39,7 +39,7 @@ pub struct Member {
     /// A resize replaces it. At most one member leaves.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub leaving: bool,
-    /// The newest `apply_version` that its program supports.
+    /// The newest `apply_version` that its binary supports.
     pub max_apply_version: u32,
     /// It has stopped, because a majority had another state at this index.
     pub diverged_at: Option<Revision>,
@@ -60,7 +60,7 @@ pub struct Coordinators {
 pub enum CoordinatorChange {
     /// Replaces the wanted coordinators. A coordinator keeps its address.
     SetSlots { slots: BTreeMap<u32, CoordinatorSlot> },
-    /// A member reported its instance and program version.
+    /// A member reported its instance and binary version.
     Identified { member: MemberId, instance: NodeId, max_apply_version: u32 },
     /// A resize has chosen the member, so its instance may be terminated.
     Leaves { member: MemberId },

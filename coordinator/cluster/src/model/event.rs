@@ -1,7 +1,7 @@
 //! The cluster's history as data: what happened to whom, as a code with typed fields.
 //!
 //! Events are replicated state, so they hold no sentences: a corrected word would make the states
-//! of two program versions differ. The text of an event is made where it is shown. It follows the
+//! of two binary versions differ. The text of an event is made where it is shown. It follows the
 //! event's code and subject, so it repeats neither.
 //!
 //! To add an event, add a variant with its text. The names of variants and fields are stored, sent

@@ -18,7 +18,7 @@ pub enum Rejection {
     Stale { based_on: Revision, revision: Revision },
     #[error("entry {index} comes after revision {revision}: a revision never goes back")]
     EntryOutOfOrder { index: u64, revision: Revision },
-    #[error("entry {index} cannot be read by this program")]
+    #[error("entry {index} cannot be read by this binary")]
     UnreadableEntry { index: u64 },
     #[error("a request id has at most {limit} bytes")]
     RequestIdTooLong { limit: usize },

@@ -190,7 +190,7 @@ impl World {
         if let Some(agent) = host.and_then(|host| host.agent.as_mut()) {
             let (last, count) = agent.crashes.entry(process.slot.clone()).or_default();
             *last = now;
-            *count = *count + 1;
+            *count += 1;
         }
         self.end_process(pid);
     }

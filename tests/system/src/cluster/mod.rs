@@ -35,7 +35,7 @@ use vp_trust::{
     tls,
 };
 
-use crate::{operator::Operator, region::programs, speed::check_limit, wait_until};
+use crate::{operator::Operator, region::binaries, speed::check_limit, wait_until};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 /// The cluster's lease.
@@ -59,7 +59,7 @@ impl Cluster {
         let directory = tempfile::tempdir().unwrap();
         let network = Network::take().unwrap();
         let mut region = Region::start(network.number()).await.unwrap();
-        let program = programs().join("vp-coordinator");
+        let program = binaries().join("vp-coordinator");
         let wanted = Wanted::idle(64);
         let coordinators =
             Coordinators::start(&program, &mut region, wanted, directory.path(), Vec::new())

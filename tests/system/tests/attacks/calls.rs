@@ -16,7 +16,7 @@ use super::{assert_refused, attack, until_ended};
 
 /// The complete table of callers and calls is tested in `api::admission`.
 #[test]
-#[ignore = "needs the programs in bin/: run make test"]
+#[ignore = "needs the binaries in bin/: run make test"]
 fn a_node_may_not_call_the_services_of_operators_and_coordinators() {
     attack(async |cluster| {
         let agent = Agent::launch(cluster, "i-caller");
@@ -31,7 +31,7 @@ fn a_node_may_not_call_the_services_of_operators_and_coordinators() {
 }
 
 #[test]
-#[ignore = "needs the programs in bin/: run make test"]
+#[ignore = "needs the binaries in bin/: run make test"]
 fn a_session_needs_the_newest_certificate_of_its_own_instance() {
     attack(async |cluster| {
         let attacker = Agent::launch(cluster, "i-attacker");
@@ -60,7 +60,7 @@ fn a_session_needs_the_newest_certificate_of_its_own_instance() {
 }
 
 #[test]
-#[ignore = "needs the programs in bin/: run make test"]
+#[ignore = "needs the binaries in bin/: run make test"]
 fn a_node_can_neither_renew_nor_release_the_slot_of_another_node() {
     attack(async |cluster| {
         // `i-honest` registered first and has the lower id, so this node does not get `idle-1`.
@@ -99,7 +99,7 @@ fn a_node_can_neither_renew_nor_release_the_slot_of_another_node() {
 }
 
 #[test]
-#[ignore = "needs the programs in bin/: run make test"]
+#[ignore = "needs the binaries in bin/: run make test"]
 fn a_session_with_too_many_too_large_or_wrong_messages_is_ended() {
     attack(async |cluster| {
         let agent = Agent::launch(cluster, "i-flood");
@@ -144,7 +144,7 @@ fn a_session_with_too_many_too_large_or_wrong_messages_is_ended() {
 }
 
 #[test]
-#[ignore = "needs the programs in bin/: run make test"]
+#[ignore = "needs the binaries in bin/: run make test"]
 fn a_stream_that_does_not_begin_with_a_hello_is_ended() {
     attack(async |cluster| {
         let agent = Agent::launch(cluster, "i-silent");

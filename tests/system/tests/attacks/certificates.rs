@@ -37,7 +37,7 @@ fn signed_by_node(authority: &Authority, key: &KeyAndCsr) -> Credentials {
 }
 
 #[test]
-#[ignore = "needs the programs in bin/: run make test"]
+#[ignore = "needs the binaries in bin/: run make test"]
 fn a_caller_without_a_valid_certificate_of_this_cluster_is_refused() {
     attack(async |cluster| {
         let root = cluster.coordinators.root();
@@ -72,7 +72,7 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 
 /// Four callers send frames for ever, and read no answer.
 #[test]
-#[ignore = "needs the programs in bin/: run make test"]
+#[ignore = "needs the binaries in bin/: run make test"]
 fn endless_connections_without_a_complete_request_are_closed() {
     const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
     const POST: &[u8] = &[0x83, 0x86, 0x84];
@@ -108,7 +108,7 @@ fn endless_connections_without_a_complete_request_are_closed() {
 }
 
 #[tokio::test]
-#[ignore = "needs the programs in bin/: run make test"]
+#[ignore = "needs the binaries in bin/: run make test"]
 async fn a_client_refuses_a_server_that_is_no_coordinator_of_its_cluster() {
     let ours = Authority::create(CLUSTER).unwrap();
     let other = Authority::create(CLUSTER).unwrap();

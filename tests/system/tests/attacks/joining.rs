@@ -13,7 +13,7 @@ use vp_trust::{Name, Rank, request::KeyAndCsr};
 use super::{assert_refused, attack};
 
 #[test]
-#[ignore = "needs the programs in bin/: run make test"]
+#[ignore = "needs the binaries in bin/: run make test"]
 fn a_false_request_is_refused_without_a_call_to_ec2_and_causes_few_events() {
     attack(async |cluster| {
         let agent = Agent::launch(cluster, "i-false");
@@ -52,7 +52,7 @@ fn a_false_request_is_refused_without_a_call_to_ec2_and_causes_few_events() {
 }
 
 #[test]
-#[ignore = "needs the programs in bin/: run make test"]
+#[ignore = "needs the binaries in bin/: run make test"]
 fn one_address_causes_few_calls_to_ec2_and_uses_up_no_other_instances_limit() {
     attack(async |cluster| {
         let thief = Agent::launch(cluster, "i-thief");
@@ -69,7 +69,7 @@ fn one_address_causes_few_calls_to_ec2_and_uses_up_no_other_instances_limit() {
 }
 
 #[test]
-#[ignore = "needs the programs in bin/: run make test"]
+#[ignore = "needs the binaries in bin/: run make test"]
 fn an_instance_that_ec2_does_not_report_as_running_in_the_nodes_group_is_refused() {
     attack(async |cluster| {
         let agent = Agent::launch(cluster, "i-dead");
@@ -96,7 +96,7 @@ fn an_instance_that_ec2_does_not_report_as_running_in_the_nodes_group_is_refused
 }
 
 #[test]
-#[ignore = "needs the programs in bin/: run make test"]
+#[ignore = "needs the binaries in bin/: run make test"]
 fn a_copied_request_gives_no_certificate_and_does_not_keep_its_owner_out() {
     attack(async |cluster| {
         let victim = Agent::launch(cluster, "i-victim");

@@ -16,7 +16,7 @@ use vp_trust::DialError;
 use super::{DEADLINE, attack};
 
 #[test]
-#[ignore = "needs the programs in bin/: run make test"]
+#[ignore = "needs the binaries in bin/: run make test"]
 fn instances_enroll_while_others_hold_connections_and_send_forged_requests() {
     attack(async |cluster| {
         vp_coordinator::api::limits::raise_descriptors();

@@ -17,7 +17,7 @@ use vp_system_tests::cluster::Agent;
 use super::{assert_refused, attack};
 
 #[test]
-#[ignore = "needs the programs in bin/: run make test"]
+#[ignore = "needs the binaries in bin/: run make test"]
 fn a_coordinator_joins_only_with_a_true_claim_and_after_its_predecessor_is_terminated() {
     attack(async |cluster| {
         let claim = |instance: &Agent| JoinRequest {
@@ -55,7 +55,7 @@ fn a_coordinator_joins_only_with_a_true_claim_and_after_its_predecessor_is_termi
 }
 
 #[test]
-#[ignore = "needs the programs in bin/: run make test"]
+#[ignore = "needs the binaries in bin/: run make test"]
 fn messages_that_no_honest_member_sends_are_refused() {
     attack(async |cluster| {
         let own = cluster.coordinators.root().authority.coordinator(2).unwrap();

@@ -4,7 +4,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, ensure};
 use vp_system_tests::{
-    region::{programs, sample},
+    region::{binaries, sample},
     wait_until,
 };
 
@@ -19,7 +19,7 @@ use crate::{
 fn with_machines_commands_for_another_cluster_do_not_use_this_region() -> anyhow::Result<()> {
     run_scenario(|region| {
         for (command, expected) in [("kubeconfig", "127.0.0.1:1"), ("jobs list", "not those of")] {
-            let mut vpctl = Command::new(programs().join("vpctl"));
+            let mut vpctl = Command::new(binaries().join("vpctl"));
             vpctl.args(["--coordinators", "127.0.0.1:1"]).args(command.split(' '));
             let error = region.run_client(&mut vpctl).err().context("the command succeeded")?;
             ensure!(error.to_string().contains(expected), "{error}");
@@ -94,7 +94,7 @@ fn with_machines_the_documented_live_stream_works_as_written() -> anyhow::Result
              vpctl streams delete talk\nwait",
             lines.join("\n")
         );
-        let path = format!("{}:{}", programs().display(), std::env::var("PATH")?);
+        let path = format!("{}:{}", binaries().display(), std::env::var("PATH")?);
         let mut shell = Command::new("timeout");
         shell.args(["120", "bash", "-ec", &script]).current_dir(region.scratch()).env("PATH", path);
         region.run_client(shell.stdin(Stdio::null()))?;

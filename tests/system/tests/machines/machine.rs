@@ -59,7 +59,7 @@ impl Machine {
         processes
     }
 
-    /// Its agent. The watchdogs are the same program with arguments.
+    /// Its agent. The watchdogs are the same binary with arguments.
     pub fn agent(&self) -> anyhow::Result<Process> {
         let mut processes = self.processes().into_iter();
         processes

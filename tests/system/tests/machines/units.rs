@@ -4,7 +4,7 @@ use std::{fs, process::Command};
 
 use anyhow::{Context, ensure};
 use serde_json::json;
-use vp_system_tests::{Region, region::programs, wait_until};
+use vp_system_tests::{Region, region::binaries, wait_until};
 use vp_testkit::{processes::Process, program::Program};
 
 use crate::{
@@ -30,7 +30,7 @@ fn with_machines_the_log_of_a_slot_is_followed_in_the_journal() -> anyhow::Resul
         let proxy = region.slots()?.into_iter().find(|slot| slot.role == "kube-proxy");
         let proxy = proxy.context("there is no kube-proxy")?.name;
 
-        let mut follow = Command::new(programs().join("vpctl"));
+        let mut follow = Command::new(binaries().join("vpctl"));
         follow.arg("--state").arg(region.state()).args(["logs", &proxy, "--follow", "-n", "1"]);
         let output = region.scratch().join("followed");
         let _follow = Program::start(follow, &output)?;
@@ -105,7 +105,7 @@ pub fn ensure_limits(region: &Region, slot: &str, mib: u64) -> anyhow::Result<()
     Ok(())
 }
 
-/// The program's file is replaced, as in an upgrade.
+/// The binary's file is replaced, as in an upgrade.
 #[test]
 #[ignore = "needs root and the image: run make e2e"]
 fn with_machines_a_restart_of_the_agent_stops_no_role() -> anyhow::Result<()> {

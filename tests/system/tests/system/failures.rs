@@ -185,7 +185,7 @@ fn ensure_unmoved(region: &Region, generations: &BTreeMap<String, u64>) -> anyho
     Ok(())
 }
 
-/// The leader's program crashes, and its instance continues. `ami/boot` starts the program again,
+/// The leader's binary crashes, and its instance continues. `ami/boot` starts the binary again,
 /// another term begins, and no slot moves.
 #[test]
 #[ignore = "needs a region: run make e2e"]

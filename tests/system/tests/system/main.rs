@@ -18,7 +18,7 @@ use std::{fs, time::Duration};
 use vp_system_tests::{
     Region,
     counted::CountedNetwork,
-    example::programs_with_role,
+    example::binaries_with_role,
     fixture::{Fixture, run_shared},
     jobs::JOB_LIMIT,
     observer::Observer,
@@ -70,7 +70,7 @@ fn start_region() -> anyhow::Result<Fixture> {
     let path = spec.path().to_string_lossy();
     let options = ["--instances", "processes", "--instance-type", INSTANCE_TYPE, "--spec", &path];
     let mut fixture =
-        Fixture::new(Region::up_with_binaries("system", &options, programs_with_role)?);
+        Fixture::new(Region::up_with_binaries("system", &options, binaries_with_role)?);
 
     fixture.network = network;
     fixture.observer = Some(Observer::watch(fixture.region.state().join("instances"), "driver-1"));

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::path::Path;
 use std::time::Instant;
 
-use vp_config::process::find_program;
+use vp_config::process::find_binary;
 use vp_jobs::Recipe;
 use vp_media::model::recipe::Kind;
 use vp_transcode::cli::{LoadedEdits, RunArguments};
@@ -98,7 +98,7 @@ async fn prepare_captions(recipe: &Recipe, model: &str) -> Result<Option<Archive
 
 fn check_ffmpeg_is_installed() -> Result<(), Error> {
     for binary in ["ffmpeg", "ffprobe"] {
-        if find_program(binary).is_none() {
+        if find_binary(binary).is_none() {
             let advice = "On Debian or Ubuntu, install it with: sudo apt-get install ffmpeg";
             return Err(Error::Failed(format!("{binary} is not in PATH. {advice}")));
         }

@@ -1,5 +1,5 @@
-//! What a program under test runs on: a wall clock that can jump, power that can fail, and
-//! connections to the coordinators that can be cut or slow. The programs are unchanged: preloaded
+//! What a binary under test runs on: a wall clock that can jump, power that can fail, and
+//! connections to the coordinators that can be cut or slow. The binaries are unchanged: preloaded
 //! libraries change the clock, and redirect the connections to proxies.
 
 use std::fs;
@@ -18,7 +18,7 @@ use vp_testkit::proxy::{Flow, Proxy};
 pub struct Preload {
     /// Built from `preload/faults.c`.
     pub faults: PathBuf,
-    /// A killed program loses what it has not synced (`vp_testkit::lossy`).
+    /// A killed binary loses what it has not synced (`vp_testkit::lossy`).
     pub lossy: PathBuf,
 }
 
@@ -55,7 +55,7 @@ impl Host {
         Ok(Self { preload: preload.clone(), clock, links, via })
     }
 
-    /// The environment variables of a program on this host.
+    /// The environment variables of a binary on this host.
     pub fn environment(&self) -> Vec<(String, String)> {
         vec![
             ("LD_PRELOAD".to_owned(), self.preload.faults.display().to_string()),
@@ -64,7 +64,7 @@ impl Host {
         ]
     }
 
-    /// Additional variables for a program whose power fails before its disk changes for the
+    /// Additional variables for a binary whose power fails before its disk changes for the
     /// `change`th time.
     pub fn power_cut(&self, change: u64) -> Vec<(String, String)> {
         let Preload { faults, lossy } = &self.preload;
@@ -80,7 +80,7 @@ impl Host {
 
     /// Sets the wall clock to the real time plus `seconds`, which may be negative.
     pub fn set_clock(&self, seconds: i64) -> anyhow::Result<()> {
-        // In place, because the program has the file mapped.
+        // In place, because the binary has the file mapped.
         let file = fs::OpenOptions::new().write(true).open(&self.clock)?;
         Ok(file.write_all_at(&seconds.to_ne_bytes(), 0)?)
     }

@@ -57,7 +57,7 @@ async fn main() -> anyhow::Result<()> {
     let plan = Plan {
         faults: chosen.iter().flat_map(|fault| vec![*fault; fault.weight()]).collect(),
         until: Instant::now() + Duration::from_secs(arguments.seconds),
-        programs: program.parent().context("this program has no directory")?.to_owned(),
+        binaries: program.parent().context("this binary has no directory")?.to_owned(),
         preload: Preload { faults: arguments.preload, lossy: vp_testkit::lossy(&directory)? },
     };
     let mut clusters = JoinSet::new();

@@ -80,8 +80,8 @@ pub struct Plan {
     pub faults: Vec<Fault>,
     /// No fault is injected later.
     pub until: Instant,
-    /// The directory of the daemons' programs.
-    pub programs: PathBuf,
+    /// The directory of the daemons' binaries.
+    pub binaries: PathBuf,
     pub preload: Preload,
 }
 
@@ -161,7 +161,7 @@ impl Cluster {
             hosts.push(Host::new(&plan.preload, &directory, &region, subnet).await?);
         }
         let variables = hosts.iter().map(Host::environment).collect();
-        let program = plan.programs.join("vp-coordinator");
+        let program = plan.binaries.join("vp-coordinator");
         let mut coordinators =
             Coordinators::prepare(&program, &mut region, wanted, directory, variables).await?;
         let mut disks = Vec::new();
@@ -171,7 +171,7 @@ impl Cluster {
         }
         coordinators.wait_founded(&region, LEADER_WITHIN).await?;
         let instances = Instances {
-            program: plan.programs.join("vp-agent"),
+            program: plan.binaries.join("vp-agent"),
             preload: plan.preload.clone(),
             directory: directory.to_owned(),
             user_data: coordinators.user_data(&region, None),
@@ -210,7 +210,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Does the work of EC2 and of the boot program: terminates and boots instances, and restarts
+    /// Does the work of EC2 and of the boot script: terminates and boots instances, and restarts
     /// daemons that have ended. Returns whether a daemon had ended.
     pub async fn run_region(&mut self) -> anyhow::Result<bool> {
         for id in self.region.shutting_down() {

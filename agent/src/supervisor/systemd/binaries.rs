@@ -1,4 +1,4 @@
-//! The programs of a slot's two units. systemd writes their errors to the journal.
+//! The binaries of a slot's two units. systemd writes their errors to the journal.
 
 use std::convert::Infallible;
 use std::io::Write;

@@ -75,7 +75,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Starts several clients with the same history, which run until the program ends.
+    /// Starts several clients with the same history, which run until the binary ends.
     pub fn start(&self) {
         for number in 0..CLIENTS {
             tokio::spawn(Self { random: self.random.fork(number), ..self.clone() }.run());
