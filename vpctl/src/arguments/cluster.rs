@@ -12,7 +12,7 @@ pub enum CoordinatorsCommand {
     Add {
         /// Number, address, zone and Auto Scaling Group of each
         #[arg(required = true, value_name = "ID=ADDRESS,ZONE,GROUP")]
-        coordinators: Vec<String>,
+        members: Vec<String>,
     },
     /// Remove coordinators, two at a time
     Remove {

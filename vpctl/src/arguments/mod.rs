@@ -259,6 +259,23 @@ pub enum Command {
 mod tests {
     use super::*;
 
+    /// clap would silently pass the value of such an argument to the global flag too.
+    #[test]
+    fn no_argument_has_the_name_of_a_global_flag() {
+        let root = crate::command();
+        let mut commands: Vec<_> = root.get_subcommands().collect();
+        while let Some(command) = commands.pop() {
+            for argument in command.get_arguments() {
+                let id = argument.get_id();
+                assert!(
+                    root.get_arguments().all(|global| global.get_id() != id),
+                    "{command}: {id}"
+                );
+            }
+            commands.extend(command.get_subcommands());
+        }
+    }
+
     #[test]
     fn exports_survive_a_shell() {
         assert_eq!(quote_for_shell("http://127.38.0.2:5000"), "http://127.38.0.2:5000");

@@ -15,8 +15,8 @@ pub async fn run(cluster: &Cluster, screen: &Screen, command: CoordinatorsComman
         ChangeCoordinatorsRequest { request_id: new_request_id(), ..Default::default() };
     match command {
         CoordinatorsCommand::List => return list(cluster, screen).await,
-        CoordinatorsCommand::Add { coordinators } => {
-            request.add = coordinators.iter().map(|text| parse(text)).collect::<Result<_, _>>()?;
+        CoordinatorsCommand::Add { members } => {
+            request.add = members.iter().map(|text| parse(text)).collect::<Result<_, _>>()?;
         }
         CoordinatorsCommand::Remove { ids } => request.remove = ids,
     }
