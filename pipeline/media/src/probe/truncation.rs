@@ -47,7 +47,10 @@ pub fn describe_truncation(
 fn find_declared_duration_s(header: &Header, timeline: &FileTimeline) -> Option<f64> {
     let format = header.format.format_name.split(',').next()?;
     let is_piped_avi = header.media_streams().any(|stream| stream.nb_frames == AVI_UNKNOWN_FRAMES);
-    if !FORMATS_WITH_DURATION.contains(&format) || is_piped_avi {
+    // One such stream is enough, because ffprobe copies its duration to streams without packets.
+    let is_unknown =
+        header.media_streams().any(|stream| stream.duration_ts == MP4_UNKNOWN_DURATION);
+    if !FORMATS_WITH_DURATION.contains(&format) || is_piped_avi || is_unknown {
         return None;
     }
     header
@@ -74,8 +77,6 @@ fn find_stream_duration_s(
     } else if format == "avi" && stream.codec_type == "video" {
         // ffprobe scales an AVI's duration to the size of the file, but not its frame count.
         Some(stream.time_base().seconds(declared_frames?.cast_signed()))
-    } else if stream.duration_ts == MP4_UNKNOWN_DURATION {
-        Some(0.0)
     } else {
         stream.duration.parse().ok()
     }

@@ -23,7 +23,7 @@ Exit codes: 0 done, 1 failed, 64 wrong arguments or recipe, 130 interrupted.";
 /// Transcode a video on this computer, without a cluster
 ///
 /// It runs the same plan, tasks and sandbox as a cluster, so with the same ffmpeg it writes the
-/// same bytes. It needs only ffmpeg and ffprobe in PATH.
+/// same bytes. It needs ffmpeg and ffprobe, a kernel with Landlock, and for captions Python.
 #[derive(Debug, Parser)]
 #[command(name = "vp-transcode", version, after_help = AFTER_HELP)]
 pub struct Arguments {

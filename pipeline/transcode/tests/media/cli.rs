@@ -178,6 +178,16 @@ async fn a_killed_ffmpeg_is_retried_and_ctrl_c_leaves_nothing() {
 }
 
 #[test]
+fn a_closed_standard_error_does_not_change_the_exit_code() {
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+
+    let fixture = Fixture::new();
+    let status = build_command(&fixture, &["run", "gone.mp4"]).stderr(writer).status().unwrap();
+    assert_eq!(status.code(), Some(64));
+}
+
+#[test]
 fn the_shipped_recipes_are_found_from_any_directory() {
     let recipes = run_for_json(&Fixture::new(), &["recipes"]);
     assert!(recipes.as_array().unwrap().iter().any(|recipe| recipe["name"] == "hls"), "{recipes}");

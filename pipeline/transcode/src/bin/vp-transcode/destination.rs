@@ -62,7 +62,7 @@ pub fn choose_default_path(video: &Path, recipe_name: &str) -> PathBuf {
     let name = format!("{}-{recipe_name}", video.file_stem().unwrap_or_default().display());
     let mut path = PathBuf::from(&name);
     let mut number = 1;
-    while path.exists() {
+    while path.exists() || path.is_symlink() {
         number += 1;
         path = format!("{name}-{number}").into();
     }

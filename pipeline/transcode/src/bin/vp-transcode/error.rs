@@ -54,7 +54,7 @@ impl From<TaskFailure> for Error {
         Self::Failed(match failure.state {
             TaskState::Exhausted => format!(
                 "{failure}\nThis computer may lack memory or disk space. Try fewer --cores, or \
-                 set TMPDIR to a larger disk."
+                 put --output and TMPDIR on a larger disk."
             ),
             TaskState::Broken => format!("{failure}\nThis is a bug in vp. Please report it."),
             _ => failure.reason,

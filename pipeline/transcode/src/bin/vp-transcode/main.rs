@@ -7,6 +7,7 @@ mod progress;
 mod recipes;
 mod run;
 
+use std::fs;
 use std::io::{self, ErrorKind, Write};
 use std::process::ExitCode;
 
@@ -37,7 +38,7 @@ async fn main() -> ExitCode {
     match result.and_then(|text| write_stdout(&text)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("error: {error}");
+            print::write_stderr(&format!("error: {error}"));
             error.exit_code().into()
         }
     }
@@ -57,7 +58,21 @@ async fn wait_for_signal() -> io::Result<()> {
     tokio::select! {
         _ = interrupt.recv() => Ok(()),
         _ = terminate.recv() => Ok(()),
+        Some(()) = wait_for_hangup() => Ok(()),
     }
+}
+
+/// Returns `None` if SIGHUP is ignored, because a handler would defeat `nohup`.
+async fn wait_for_hangup() -> Option<()> {
+    const HANGUP_BIT: u64 = 1;
+
+    let status = fs::read_to_string("/proc/self/status").ok()?;
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"))?;
+    let ignored_signals = u64::from_str_radix(mask.trim(), 16).ok()?;
+    if ignored_signals & HANGUP_BIT != 0 {
+        return None;
+    }
+    signal(SignalKind::hangup()).ok()?.recv().await
 }
 
 fn write_stdout(text: &str) -> Result<(), Error> {

@@ -1,5 +1,6 @@
 //! Formats what the commands print, for people or as JSON.
 
+use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
 
@@ -13,6 +14,11 @@ use vp_media::model::time::format_duration;
 use vp_transcode::Failure;
 use vp_transcode::local::{TaskDescription, describe_tasks};
 use vp_transcode::planning::Job;
+
+/// Unlike `eprintln!`, this does not panic if the pipe or the terminal is closed.
+pub fn write_stderr(line: &str) {
+    let _ = writeln!(io::stderr(), "{line}");
+}
 
 pub fn format_recipes(recipes: &[Recipe], as_json: bool) -> String {
     if as_json {

@@ -7,6 +7,8 @@ use vp_jobs::tasks::Task;
 use vp_media::model::task::{LOUDNESS_PASSES, Work};
 use vp_transcode::local::Event;
 
+use crate::print::write_stderr;
+
 const STEPS: u64 = 1000;
 const TEMPLATE: &str = "{spinner:.cyan} {msg:23} {wide_bar:.cyan/dim} {percent:>3}%  {elapsed:>3}";
 
@@ -30,16 +32,21 @@ impl Progress {
             Event::StageStarted(tasks) => {
                 let title = describe_stage(tasks);
                 if bar.is_hidden() && title != bar.message() {
-                    eprintln!("{title}");
+                    write_stderr(&title);
                 }
                 bar.set_position(0);
                 bar.set_message(title);
             }
             Event::Progress(share) => bar.set_position((share * STEPS as f64).round() as u64),
-            Event::Retry(failure) => bar.suspend(|| eprintln!("note: retrying {failure}")),
-            Event::Fallback(failure) => bar
-                .suspend(|| eprintln!("note: starting over without chunks, because of {failure}")),
+            Event::Retry(failure) => self.show_note(&format!("retrying {failure}")),
+            Event::Fallback(failure) => {
+                self.show_note(&format!("starting over without chunks, because of {failure}"));
+            }
         }
+    }
+
+    fn show_note(&self, note: &str) {
+        self.0.suspend(|| write_stderr(&format!("note: {note}")));
     }
 }
 
