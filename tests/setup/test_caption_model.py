@@ -12,8 +12,8 @@ ROOT = Path(__file__).resolve().parents[2]
 
 
 def test_the_default_model_is_downloaded_at_a_fixed_commit(monkeypatch, tmp_path):
-    arguments = (ROOT / "vpctl/src/arguments/captions.rs").read_text()
-    [default_model] = re.findall(r'default_value = "(.+?)"', arguments)
+    source = (ROOT / "pipeline/transcode/src/speech_model.rs").read_text()
+    [default_model] = re.findall(r'DEFAULT_MODEL: &str = "(.+?)"', source)
 
     download = Mock(side_effect=OSError("offline"))
     monkeypatch.setitem(sys.modules, "huggingface_hub", Mock(snapshot_download=download))

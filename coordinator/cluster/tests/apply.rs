@@ -139,10 +139,10 @@ fn a_slot_is_assigned_only_to_a_node_that_can_take_it_and_removed_only_if_it_is_
 #[test]
 fn a_generation_is_the_revision_of_the_assignment() {
     let mut s = Fixture::healthy();
-    let first = s.slot("driver-1").generation;
-    s.fence(&s.holder("driver-1").0);
+    let first = s.slot("spark-driver-1").generation;
+    s.fence(&s.holder("spark-driver-1").0);
     s.apply_plan();
-    let second = s.slot("driver-1").generation;
+    let second = s.slot("spark-driver-1").generation;
     assert!(second > first && second.0 == s.state.revision.0);
 }
 
@@ -161,7 +161,7 @@ fn only_the_holder_at_the_current_generation_can_report_a_stop() {
 #[test]
 fn a_slot_is_taken_from_its_holder_only_with_a_true_proof_that_is_enough_for_its_class() {
     for (id, lease_is_proof) in
-        [("worker-1", true), ("driver-1", true), ("vault-1", false), ("kafka-1", false)]
+        [("worker-1", true), ("spark-driver-1", true), ("vault-1", false), ("kafka-1", false)]
     {
         let mut s = Fixture::healthy();
         let unassign = |proof| Action::Unassign { slot: slot(id), proof };

@@ -128,7 +128,7 @@ fn the_next_node_of_a_lost_zone_waits_until_the_slots_of_the_previous_one_have_m
     s.settle();
     s.silence(1..=3);
     s.lose("i-1");
-    s.lose(&s.holder("driver-1").0);
+    s.lose(&s.holder("spark-driver-1").0);
     assert_eq!(s.newly_lost().len(), 0);
     let gates = format!("{:?}", detect_failures(&s.state, &s.obs).gates);
     assert!(gates.contains("ZoneEvacuation"), "{gates}");

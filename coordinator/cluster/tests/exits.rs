@@ -5,17 +5,17 @@ use vp_cluster::{
     exits::{BURST, ExitLimits, INTERVAL_MS, new_exits},
 };
 
-/// The agent of driver-1 reports an exit with code 3.
+/// The agent of spark-driver-1 reports an exit with code 3.
 fn report(s: &mut Fixture, number: u32) -> Exit {
     let exit = Exit {
-        node: s.holder("driver-1"),
-        generation: s.slot("driver-1").generation,
+        node: s.holder("spark-driver-1"),
+        generation: s.slot("spark-driver-1").generation,
         number,
         unix_ms: s.obs.now_ms,
         end: End::Code(3),
         log: vec![ExternalText::new("the last line")],
     };
-    s.observed_slot("driver-1").last_exit = Some(exit.clone());
+    s.observed_slot("spark-driver-1").last_exit = Some(exit.clone());
     exit
 }
 
@@ -43,11 +43,11 @@ fn an_exit_is_one_event_also_after_a_change_of_leader() {
     assert_eq!(record(&mut s, &mut limits), 1);
     assert_eq!(record(&mut s, &mut limits), 0);
     assert_eq!(record(&mut s, &mut ExitLimits::new()), 0, "a new leader");
-    s.ok(Command::SlotExited { slot: slot("driver-1"), exit: exit.clone() });
+    s.ok(Command::SlotExited { slot: slot("spark-driver-1"), exit: exit.clone() });
     assert_eq!(counted(&s), [1], "a repeated proposal");
     let text = format!("its process on {} exited with code 3", exit.node);
     assert_eq!(s.state.events.back().map(|event| event.kind.to_string()), Some(text));
-    assert_eq!(s.slot("driver-1").last_exit, Some(exit));
+    assert_eq!(s.slot("spark-driver-1").last_exit, Some(exit));
 
     // A restarted agent counts from 1 again.
     s.obs.now_ms += 1;

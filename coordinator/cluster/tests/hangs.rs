@@ -29,17 +29,17 @@ fn record(s: &mut Fixture) -> Vec<Command> {
 #[test]
 fn a_slot_that_hung_once_stays_and_ten_minutes_later_the_hang_does_not_count() {
     let mut s = Fixture::healthy();
-    hang(&mut s, "driver-1", 1);
+    hang(&mut s, "spark-driver-1", 1);
     assert_eq!(s.plan(), []);
     assert_eq!(record(&mut s), [], "the agent reports the same hang again");
-    let hung = EventKind::SlotHung { node: s.holder("driver-1"), then: AfterHang::Restart };
+    let hung = EventKind::SlotHung { node: s.holder("spark-driver-1"), then: AfterHang::Restart };
     assert_eq!(s.state.events.iter().filter(|event| event.kind == hung).count(), 1);
-    s.set_phase("driver-1", Phase::Healthy);
+    s.set_phase("spark-driver-1", Phase::Healthy);
     s.obs.now_ms += WINDOW_MS - 1;
     assert_eq!(record(&mut s), []);
     s.obs.now_ms += 1;
-    assert_eq!(record(&mut s), [Command::HangsExpired { slot: slot("driver-1") }]);
-    hang(&mut s, "driver-1", 2);
+    assert_eq!(record(&mut s), [Command::HangsExpired { slot: slot("spark-driver-1") }]);
+    hang(&mut s, "spark-driver-1", 2);
     assert_eq!(s.plan(), [], "it counts as the first");
 }
 
@@ -50,7 +50,7 @@ fn a_slot_that_hung_twice_on_a_node_moves_once_and_is_an_alarm_if_it_hangs_there
         alarms.retain(|alarm| matches!(alarm.kind, AlarmKind::HangLoop { .. }));
         alarms
     };
-    for id in ["driver-1", "vault-1", "worker-1"] {
+    for id in ["spark-driver-1", "vault-1", "worker-1"] {
         let mut s = Fixture::healthy();
         hang(&mut s, id, 1);
         hang(&mut s, id, 2);
@@ -76,19 +76,19 @@ fn a_slot_that_hung_twice_on_a_node_moves_once_and_is_an_alarm_if_it_hangs_there
 fn a_slot_that_no_other_node_can_take_stays_and_is_an_alarm() {
     let mut s = Fixture::healthy();
     ["i-1", "i-2", "i-3", "i-4", "i-5"].iter().for_each(|node| s.cordon(node));
-    hang(&mut s, "driver-1", 1);
-    hang(&mut s, "driver-1", 2);
+    hang(&mut s, "spark-driver-1", 1);
+    hang(&mut s, "spark-driver-1", 2);
     assert_eq!(s.plan(), []);
     s.assert_gate("NoOtherNode");
-    hang(&mut s, "driver-1", 3);
+    hang(&mut s, "spark-driver-1", 3);
     assert_eq!(s.alarms().len(), 1);
 }
 
 #[test]
 fn at_most_one_hang_of_a_slot_is_recorded_in_five_seconds() {
     let mut s = Fixture::healthy();
-    hang(&mut s, "driver-1", 1);
-    s.observed_slot("driver-1").hang = Some(ObservedHang { at_ms: 2, log: String::new() });
+    hang(&mut s, "spark-driver-1", 1);
+    s.observed_slot("spark-driver-1").hang = Some(ObservedHang { at_ms: 2, log: String::new() });
     s.obs.now_ms += 4_999;
     assert_eq!(record(&mut s), []);
     s.obs.now_ms += 1;

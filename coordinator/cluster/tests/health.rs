@@ -45,7 +45,7 @@ fn unhealthy_slots_reduce_the_health_most_if_they_are_members_of_a_quorum() {
         (&["kafka-1", "kafka-3"][..], (Health::QuorumLost, 0)),
         (&["worker-1"][..], (Health::Degraded, 1)),
         (&["worker-1", "worker-2"][..], (Health::Degraded, 1)),
-        (&["driver-1"][..], (Health::Degraded, 1)),
+        (&["spark-driver-1"][..], (Health::Degraded, 1)),
     ] {
         let mut s = Fixture::healthy();
         ids.iter().for_each(|id| s.set_phase(id, Phase::Unhealthy));
@@ -70,10 +70,13 @@ fn a_pod_counts_only_if_it_is_ready_on_a_live_node() {
 #[test]
 fn a_slot_that_was_reassigned_or_must_stop_is_not_healthy() {
     let mut s = Fixture::healthy();
-    s.fence(&s.holder("driver-1").0);
+    s.fence(&s.holder("spark-driver-1").0);
     s.lose_disk("kafka-1");
     s.apply_plan();
-    assert!(!serving(&s.state, &s.obs, &"driver".into()), "the report is of the old generation");
+    assert!(
+        !serving(&s.state, &s.obs, &"spark-driver".into()),
+        "the report is of the old generation"
+    );
     let role = "kafka".into();
     let expected = Service { role, wanted: 3, placed: 3, healthy: 2, tolerates: 0, serving: true };
     assert_eq!(service(&s.state, &s.obs, &"kafka".into()), Some(expected));
@@ -97,12 +100,12 @@ fn the_reasons_name_nodes_that_are_not_ready_and_the_brake() {
 #[test]
 fn the_most_serious_reason_is_first_and_a_node_comes_before_its_roles() {
     let mut s = Fixture::healthy();
-    s.observed_slot("driver-1").generation = Generation(0);
+    s.observed_slot("spark-driver-1").generation = Generation(0);
     s.drain("i-1");
     let brake = Brake::On { group: Group::Core, silent: 3, of: 5, zones: Vec::new() };
     let (_, reasons) = evaluate_health(&s.state, &s.obs, ALL, &brake);
     assert_eq!(reasons.len(), 3, "{reasons:?}");
-    for (reason, start) in reasons.iter().zip(["the brake", "node i-1", "0 of 1 driver"]) {
+    for (reason, start) in reasons.iter().zip(["the brake", "node i-1", "0 of 1 spark-driver"]) {
         assert!(reason.starts_with(start), "{reasons:?}");
     }
 }
@@ -116,14 +119,16 @@ fn under_overload_causes_come_before_their_effects() {
     for id in ["kafka-1", "kafka-2", "zookeeper-1", "zookeeper-2"] {
         s.set_phase(id, Phase::Unhealthy);
     }
-    s.observed_slot("driver-1").facts.insert("alarm".to_owned(), "a job is stalled".to_owned());
+    s.observed_slot("spark-driver-1")
+        .facts
+        .insert("alarm".to_owned(), "a job is stalled".to_owned());
     let (health, reasons) = evaluate_health(&s.state, &s.obs, ALL, &Brake::Off);
     assert_eq!(health, Health::QuorumLost);
     assert!(reasons[0].contains("more are at full CPU load"), "{reasons:?}");
     let effects = [
         "1 of 3 zookeeper healthy; it has no quorum",
         "1 of 3 kafka healthy; it has no quorum",
-        "driver-1: a job is stalled",
+        "spark-driver-1: a job is stalled",
     ];
     assert_eq!(reasons[1..], effects);
 
@@ -131,7 +136,7 @@ fn under_overload_causes_come_before_their_effects() {
     alarms_after(&mut s, 0);
     let alarms = alarms_after(&mut s, ALARM_DELAY_MS);
     let subjects: Vec<_> = alarms.iter().map(|alarm| alarm.subject.as_str()).collect();
-    assert_eq!(subjects, [CLUSTER, "zookeeper", "kafka", "driver-1"]);
+    assert_eq!(subjects, [CLUSTER, "zookeeper", "kafka", "spark-driver-1"]);
 }
 
 // Alarms. `zookeeper_rules.rs` has the one for too few members, in rule 9.
@@ -163,11 +168,13 @@ fn a_nearly_full_disk_is_an_alarm_and_the_cluster_is_degraded() {
 #[test]
 fn a_problem_that_a_slot_reports_is_an_alarm_and_the_cluster_is_degraded() {
     let mut s = Fixture::healthy();
-    s.observed_slot("driver-1").facts.insert("alarm".to_owned(), String::new());
+    s.observed_slot("spark-driver-1").facts.insert("alarm".to_owned(), String::new());
     assert_eq!((s.alarms(), health(&s, ALL).0), (vec![], Health::Healthy));
-    s.observed_slot("driver-1").facts.insert("alarm".to_owned(), "a job is stalled".to_owned());
+    s.observed_slot("spark-driver-1")
+        .facts
+        .insert("alarm".to_owned(), "a job is stalled".to_owned());
     let alarms: Vec<String> = s.alarms().iter().map(ToString::to_string).collect();
-    assert_eq!(alarms, ["driver-1: a job is stalled"]);
+    assert_eq!(alarms, ["spark-driver-1: a job is stalled"]);
     assert_eq!(evaluate_health(&s.state, &s.obs, ALL, &Brake::Off), (Health::Degraded, alarms));
 }
 
@@ -182,7 +189,7 @@ fn alarms_after(s: &mut Fixture, ms: u64) -> Vec<Alarm> {
 
 #[test]
 fn an_unhealthy_slot_is_an_alarm_after_a_delay_which_is_longer_before_its_first_start() {
-    for id in ["zookeeper-1", "kafka-1", "worker-1", "driver-1"] {
+    for id in ["zookeeper-1", "kafka-1", "worker-1", "spark-driver-1"] {
         let mut s = Fixture::healthy();
         s.set_phase(id, Phase::Unhealthy);
         assert_eq!(alarms_after(&mut s, 0), [], "{id}");

@@ -73,7 +73,7 @@ fn impossible_moves_are_refused() {
     for (id, to, empty_disk, reason) in [
         ("kafka-9", None, false, "NoSuchSlot"),
         ("vault-1", None, false, "NoHolder"),
-        ("driver-1", None, false, "NodeState"),
+        ("spark-driver-1", None, false, "NodeState"),
         ("worker-2", None, false, "Releasing"),
         ("kafka-3", None, false, "SlotSurplus"),
         ("worker-1", None, true, "NoVolume"),
@@ -141,11 +141,11 @@ fn a_drain_releases_only_slots_that_have_room_elsewhere() {
 #[test]
 fn a_drain_does_not_wait_for_a_requested_move_that_is_not_possible() {
     let mut s = Fixture::with_spares();
-    s.request_move("driver-1", Some("i-8"), false);
+    s.request_move("spark-driver-1", Some("i-8"), false);
     s.cordon("i-8");
-    assert!(!s.releases("driver-1"));
+    assert!(!s.releases("spark-driver-1"));
     s.drain("i-4");
-    assert!(s.releases("driver-1"));
+    assert!(s.releases("spark-driver-1"));
 }
 
 #[test]

@@ -20,7 +20,7 @@ fn a_slot_leaves_a_lost_node_only_if_the_lease_fences_it_and_a_terminated_one_al
         ("kafka-1", false),
         ("vault-1", false),
         ("worker-1", true),
-        ("driver-1", true),
+        ("spark-driver-1", true),
     ] {
         let mut s = Fixture::healthy();
         let holder = s.holder(id);

@@ -38,7 +38,7 @@ fn a_slot_that_a_new_leader_has_not_seen_start_is_not_recorded() {
 fn each_text_that_a_slot_reports_is_recorded_once() {
     let mut s = Fixture::healthy();
     for (fact, wanted) in [("", &[][..]), ("a|b", &["a", "b"]), ("a|b", &[]), ("b|c", &["c"])] {
-        s.observed_slot("driver-1").facts.insert("events".to_owned(), fact.to_owned());
+        s.observed_slot("spark-driver-1").facts.insert("events".to_owned(), fact.to_owned());
         let mut texts = Vec::new();
         for (slot, event) in find_reported(&s.state, &s.obs) {
             texts.push(event.to_string());

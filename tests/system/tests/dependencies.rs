@@ -10,7 +10,7 @@ const ALLOWED: &str = "
     vp-proto:
     vp-config:
     vp-trust: vp-config
-    vp-cloud: vp-config
+    vp-cloud: vp-cluster vp-config
     vp-agent: vp-config vp-proto vp-trust
     vp-coordinator: vp-cloud vp-cluster vp-config vp-proto vp-trust
     vp-media:
@@ -22,7 +22,7 @@ const ALLOWED: &str = "
     vp-ingest: vp-cloud vp-config vp-transcode vp-jobs vp-kafka vp-media vp-worker
     vp-live: vp-cloud vp-config vp-transcode vp-jobs vp-kafka vp-media vp-sandbox vp-worker
     vp-publish: vp-cloud vp-config vp-jobs
-    vp-deploy: vp-cloud vp-config vp-jobs vp-trust
+    vp-deploy: vp-cloud vp-cluster vp-config vp-jobs vp-trust
     vp-localcloud: vp-cloud vp-config vp-deploy vp-jobs vp-trust
     vp-docs: vp-deploy vp-jobs vp-media vp-transcode vpctl
     vpctl: vp-cloud vp-cluster vp-config vp-deploy vp-jobs vp-localcloud vp-media vp-proto \
