@@ -233,7 +233,6 @@ pub enum Command {
     /// Print the settings for kubectl. They contain your key: save them in a private file
     Kubeconfig,
     /// Show or replace the web app's settings: webhook, OpenID sign-in
-    #[command(name = "page-settings")]
     WebSettings {
         /// The new settings (JSON); without a file the current ones are printed
         file: Option<PathBuf>,

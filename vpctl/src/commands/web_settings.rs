@@ -1,4 +1,4 @@
-//! `page-settings` shows or replaces the web app's settings (web/service/shared-settings.ts).
+//! `web-settings` shows or replaces the web app's settings (web/service/shared-settings.ts).
 
 use std::num::NonZeroU32;
 use std::path::Path;

@@ -118,7 +118,7 @@ async fn up(flags: &ContextArguments, screen: &Screen, arguments: &UpArguments) 
         "network": region.record().addresses().to_string(),
         "healthy": should_wait.then_some(exit_code == 0),
         "took_ms": took_ms,
-        "page": web_url,
+        "web_url": web_url,
     });
     let summary = render_summary(&region, &options, &web_url, took_ms);
     view::show(screen, &output, if exit_code == 0 { &summary } else { "" })?;

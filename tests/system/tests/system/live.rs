@@ -165,7 +165,7 @@ fn with_mediamtx_a_stream_outlasts_a_broker_the_driver_and_its_server() -> anyho
         let settings = region.scratch().join("settings.json");
         let set = |text: &str| {
             fs::write(&settings, text)?;
-            region.must_succeed(&["page-settings", &settings.to_string_lossy()])
+            region.must_succeed(&["web-settings", &settings.to_string_lossy()])
         };
         set(r#"{"limits": {"broadcast_hours": 0.005}}"#)?;
         let ended = stream.wait_notice("at its limit of 18 s", seconds(30));

@@ -222,5 +222,9 @@ async fn show_summary(cloud: &Cloud, screen: &Screen, password: &str) -> Exit {
              {host}, and open that domain.\n"
         );
     }
-    view::show(screen, &json!({"page": web_url, "user": FIRST_USER, "password": password}), &text)
+    view::show(
+        screen,
+        &json!({"web_url": web_url, "user": FIRST_USER, "password": password}),
+        &text,
+    )
 }
