@@ -40,7 +40,12 @@ pub async fn run(cloud: &Cloud, screen: &Screen) -> Exit {
 
     let instances: Vec<_> = instances.iter().map(to_json).collect();
 
-    let output = json!({"stack": stack_status, "health": health, "web_url": web_url, "instances": instances});
+    let output = json!({
+        "stack": stack_status,
+        "health": health,
+        "web_url": web_url,
+        "instances": instances,
+    });
     view::show(screen, &output, &text)?;
     Ok(if health == "healthy" { 0 } else { EXIT_DEGRADED })
 }
