@@ -49,9 +49,7 @@ impl DirectoryStore {
             size: metadata.len(),
         };
 
-        let link = self.upload_path(&upload);
-        create_parent(&link)?;
-        symlink(video.canonicalize()?, link)?;
+        self.link(&format!("{}/{}", upload.bucket, upload.key), video)?;
         Ok(upload)
     }
 
