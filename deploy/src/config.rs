@@ -121,7 +121,7 @@ struct NodeGroup {
 }
 
 impl NodeGroup {
-    /// Fills in missing keys. A default bound gives way if it would contradict the other bound.
+    /// Fills in missing keys. A default bound is adjusted if it would contradict the other bound.
     fn apply_defaults(&self, default_type: &str, default_min: u32, default_max: u32) -> GroupFile {
         let Self { spot, target_s, idle_s, timeout_s, .. } = *self;
         let kind = Some(self.r#type.as_deref().unwrap_or(default_type).to_owned());

@@ -97,7 +97,9 @@ impl Cgroup {
                 debug!(directory = %directory.display(), %error, "no control group");
                 return false;
             }
-            if let (true, Some(parent)) = (unified(), directory.parent()) {
+            if unified()
+                && let Some(parent) = directory.parent()
+            {
                 for at in [Path::new(BASE), parent] {
                     set(&at.join("cgroup.subtree_control"), "+cpu +memory +pids");
                 }

@@ -236,7 +236,7 @@ class Job:
 
     @property
     def backlog(self) -> int:
-        """The number of tasks by which the scheduler judges whether the job is near its end."""
+        """The number of tasks by which the scheduler decides whether the job is near its end."""
         # One task stands for assembly and all follow-up stages.
         backlog = len(self.unfinished) + 1
         # Captions must not be preferred to the videos of other jobs.

@@ -132,7 +132,7 @@ pub struct Slot {
     pub facts: BTreeMap<String, String>,
     /// The proof that allowed the last move.
     pub last_proof: Option<String>,
-    /// Whether its holder has been told to give it up.
+    /// Whether the leader has asked its holder to release it.
     pub releasing: bool,
 }
 

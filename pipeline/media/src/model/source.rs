@@ -15,7 +15,7 @@ const DEFAULT_TIMESCALE: i64 = 90_000;
 const MIN_RATE_FOR_B_FRAMES: f64 = 5.0;
 /// Video with a longer frame gets no B-frames either, because Firefox would drop frames.
 const LONG_FRAME_S: f64 = 1.0;
-/// The encoder is never told a higher frame rate, because that would raise the H.264 level.
+/// The encoder never receives a higher frame rate, because that would raise the H.264 level.
 const MAX_ENCODER_RATE: i64 = 240;
 /// Outputs are limited to 4K by default, because players refuse larger H.264.
 const DEFAULT_MAX_HEIGHT: u32 = 2160;
@@ -324,7 +324,7 @@ impl Matrix {
     }
 }
 
-/// The transfer function. Only those of HDR need to be told apart.
+/// The transfer function. Only those of HDR need to be distinguished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Transfer {
     Sdr,
