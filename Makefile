@@ -95,7 +95,6 @@ install-binaries = mkdir -p bin; for name in $(1); do \
 
 binaries:
 	$(CARGO) build $(WORKSPACE) $(addprefix --bin ,$(BINARIES))
-	chmod --recursive go+rX pipeline/recipes
 	$(call install-binaries,$(BINARIES))
 
 # Only the AWS SDK needs so much memory that the number of compilers must be limited.

@@ -78,7 +78,7 @@ build/container-with-%: build/debian-versions
 # $(call insert,IMAGE,FROM,TO): adds a layer. The paths are those that the roles name.
 insert = umoci insert --image $@.new:localhost/vp/$(1):1 $(2) $(3)
 build/containers.tar: $(addprefix build/container-with-,catatonit redis-tools) $C/bin/coredns \
-		$(addprefix $C/,node web redis) $(wildcard pipeline/recipes/*) ami/image.mk
+		$(addprefix $C/,node web redis) ami/image.mk
 	$(begin)
 	umoci init --layout $@.new
 	for name in pause coredns redis web; do umoci new --image $@.new:localhost/vp/$$name:1; done
@@ -94,7 +94,5 @@ build/containers.tar: $(addprefix build/container-with-,catatonit redis-tools) $
 	rm -r $@.new/node/{bin/np?,include,lib/node_modules,share}
 	$(call insert,web,$@.new/node,$(VP)/components/node)
 	$(call insert,web,$C/web,$(VP)/components/web)
-	chmod --recursive go+rX pipeline/recipes
-	$(call insert,web,pipeline/recipes,$(VP)/recipes)
 	rm -r $@.new/node; umoci gc --layout $@.new
 	rm -f $@; tar --create --file $@ --directory $@.new .; rm -r $@.new

@@ -15,7 +15,7 @@ release: ## as root: optimised binaries, their disk and the functions' zips, in 
 	ami/install $R/root $R/bin
 	ami/verify $R/root
 	ami/disk/build $R/root $R/disk.img
-	ami/function $R/ingest.zip $R/bin/vp-ingest build/ffmpeg/bin pipeline/recipes
+	ami/function $R/ingest.zip $R/bin/vp-ingest build/ffmpeg/bin
 	ami/function $R/publish.zip $R/bin/vp-publish
 	$R/bin/vp-coordinator apply-version >$R/apply-version
 	cp $C/samples/clip-10s.mp4 $R/sample.mp4

@@ -48,6 +48,11 @@ zookeeper_max_nodes: 5
 # Who gets an e-mail when an alarm begins and ends. Follow the link that AWS sends there first.
 # alarm_email: ops@example.org
 
+# Up to five prefixes that `vpctl batch` may read, and five others to which it may deliver. Their
+# buckets must be in the cluster's account and region.
+# batch_sources: [s3://archive/2019/]
+# batch_destinations: [s3://site/video/]
+
 # An existing role for instances and functions, for accounts that may not create roles.
 # iam_role: LabRole
 

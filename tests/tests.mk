@@ -75,14 +75,14 @@ not-run.check := make test, make e2e, make test-all
 not-run.e2e := make test, make test-all
 
 # The Rust test binaries of each tier. tests/setup/ checks that none is forgotten.
-DAEMON_TESTS := agent attacks clusters coordinator lambda process_ingest region sandbox stores \
-	vpctl
+DAEMON_TESTS := agent attacks clusters coordinator delivery lambda process_ingest region sandbox \
+	stores vpctl
 binaries.check := fuzz rules schema simulation snapshots
 binaries.test := $(binaries.check) $(DAEMON_TESTS) media smoke
 binaries.e2e := $(binaries.test) machines system
 binaries.test-all := $(binaries.e2e) cloud strict
 select = $(addprefix --test ,$(1))
-UNIT_TESTS := --lib --bin vp-live --bin chaos $(call select,$(binaries.check))
+UNIT_TESTS := --lib --bin vp-live --bin vp-worker --bin chaos $(call select,$(binaries.check))
 
 # No suite runs beside the compiler, which would make it miss its deadlines.
 compile-%:

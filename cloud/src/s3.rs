@@ -2,6 +2,7 @@
 //! or nothing.
 
 pub mod presigned;
+mod replace;
 mod uploads;
 mod versions;
 
@@ -21,6 +22,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::io::AsyncWriteExt;
 use vp_config::with_causes;
 
+pub use self::replace::Replacement;
 pub use self::versions::{History, Version};
 use crate::Session;
 
@@ -39,9 +41,9 @@ pub enum StoreError {
     /// before.
     #[error("s3://{place}: the condition does not hold")]
     PreconditionFailed { place: String },
-    /// The credentials are invalid or do not allow it.
+    /// The credentials are invalid or do not allow it. `code` is empty if S3 has sent none.
     #[error("s3://{place}: access refused: {reason}")]
-    Denied { place: String, reason: String },
+    Denied { place: String, code: String, reason: String },
     /// No answer, or a temporary error. A write may have happened. Reads can be repeated, and
     /// conditional writes too if the caller then reads the object.
     #[error("s3://{place}: the store does not answer: {reason}")]
@@ -58,6 +60,18 @@ pub enum StoreError {
 }
 
 impl StoreError {
+    /// Whether S3 will refuse the request again, even with fresh credentials.
+    pub fn is_lasting_refusal(&self) -> bool {
+        match self {
+            // An object in Glacier has an invalid state.
+            Self::Denied { code, .. } => {
+                ["AccessDenied", "AllAccessDisabled", "InvalidObjectState"].contains(&code.as_str())
+            }
+            Self::Refused { .. } => true,
+            _ => false,
+        }
+    }
+
     fn file(path: &Path, source: impl Into<std::io::Error>) -> Self {
         Self::File { path: path.display().to_string(), source: source.into() }
     }
@@ -129,9 +143,12 @@ where
         }
         // S3 answers a token that is not valid with 400.
         (Some(401 | 403), _) | (_, "ExpiredToken" | "InvalidToken") => {
-            StoreError::Denied { place, reason }
+            StoreError::Denied { place, code: code.to_owned(), reason }
         }
-        (None | Some(429 | 500..), _) => StoreError::Unreachable { place, reason },
+        // A copy or a completion can still fail after S3 has sent the status 200.
+        (None | Some(429 | 500..), _) | (_, "RequestTimeout" | "InternalError" | "SlowDown") => {
+            StoreError::Unreachable { place, reason }
+        }
         _ => StoreError::Refused { place, reason },
     }
 }
@@ -157,8 +174,8 @@ impl ObjectStore {
         Self { client: Client::from_conf(config.build()) }
     }
 
-    /// Creates a bucket in us-east-1 unless this account has it, for tests. Returns whether it was
-    /// created. The buckets of a cluster come from its stack.
+    /// Creates a bucket unless this account has it, for tests and local regions. Returns whether it
+    /// was created. The buckets of a cluster come from its stack.
     pub async fn create_bucket(&self, bucket: &str) -> Result<bool, StoreError> {
         match self.client.create_bucket().bucket(bucket).send().await {
             Ok(_) => Ok(true),

@@ -20,8 +20,6 @@ pub mod keys {
     /// The coordinators' state after its latest change. Unlike [`SNAPSHOTS`], it never expires.
     pub const LATEST_SNAPSHOT: &str = "coordinators/latest.snapshot";
     pub const PAGE_SETTINGS: &str = "web/settings.json";
-    /// The names of the recipes that are deployed on AWS, as a JSON array.
-    pub const RECIPES: &str = "recipes.json";
     /// The cluster's incarnation: its founders, or the snapshot from which it was restored.
     pub const RECORD: &str = "coordinators/cluster.json";
     /// The root certificate, with its encrypted key.

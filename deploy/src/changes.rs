@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use vp_config::user_data::GroupFile;
+use vp_jobs::location::Location;
 
 use crate::StackSettings;
 
@@ -56,6 +57,11 @@ fn describe_size(group: &GroupFile) -> String {
     text
 }
 
+fn describe_locations(locations: &[Location]) -> String {
+    let urls: Vec<_> = locations.iter().map(Location::to_string).collect();
+    if urls.is_empty() { "none".to_owned() } else { urls.join(", ") }
+}
+
 impl StackSettings {
     /// Lists the settings that differ from `current`, or all of them for a new cluster.
     pub fn diff(&self, current: Option<&Self>) -> Vec<Change> {
@@ -100,6 +106,8 @@ impl StackSettings {
             ("network", format!("{}.{}", self.network[0], self.network[1])),
             ("lease_ms", self.lease_ms.to_string()),
             ("kafka_max_mb", self.kafka_max_mb.to_string()),
+            ("batch_sources", describe_locations(&self.batch_access.sources)),
+            ("batch_destinations", describe_locations(&self.batch_access.destinations)),
         ];
         settings.extend(others.map(|(what, value)| (what.to_owned(), value)));
         settings

@@ -11,9 +11,10 @@ use serde_saphyr::Spanned;
 use vp_cloud::ec2::Launch;
 use vp_cluster::GroupSpec;
 use vp_config::user_data::{Count, GroupFile, SpecFile};
+use vp_jobs::location::BatchAccess;
 
 use crate::template::MAX_OPERATOR_NETWORKS;
-use crate::{GROUPS, Launches, Names, default_roles};
+use crate::{GROUPS, Launches, Names, batch_access, default_roles};
 
 /// A replacement in the zone of a volume can take minutes on AWS.
 const VOLUME_WAIT_MS: u64 = 600_000;
@@ -80,6 +81,12 @@ pub struct Config {
     /// The host name for publishers, which `certificate` must cover. It is required with `live` and
     /// `certificate`, because live streams then use RTMPS instead of RTMP.
     pub live_domain: Option<String>,
+    /// Up to five prefixes that batches may read, such as `[s3://archive/2019/]`. Their buckets
+    /// must be in the cluster's account and region.
+    batch_sources: Vec<String>,
+    /// Up to five prefixes to which batches may deliver, such as `[s3://site/video/]`. None may
+    /// overlap a source.
+    batch_destinations: Vec<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, JsonSchema)]
@@ -182,6 +189,8 @@ impl Default for Config {
             kafka_max_mb: 256,
             live: false,
             live_domain: None,
+            batch_sources: Vec::new(),
+            batch_destinations: Vec::new(),
         }
     }
 }
@@ -229,6 +238,7 @@ impl Config {
         self.validate_zookeeper()?;
         self.validate_operators()?;
         self.validate_live_domain()?;
+        self.validate_batch_access()?;
 
         let is_arn = self.certificate.as_ref().is_none_or(|arn| arn.starts_with("arn:aws:acm:"));
         require(is_arn, "certificate", "write the ARN of a certificate in ACM")?;
@@ -277,6 +287,24 @@ impl Config {
         require(self.certificate.is_some(), "live_domain", "it needs a certificate that covers it")
     }
 
+    fn validate_batch_access(&self) -> Result<(), InvalidValue> {
+        let validate = |key, urls| {
+            batch_access::validate(urls, &self.name, &self.region)
+                .map_err(|advice| InvalidValue { key, advice })
+        };
+        validate("batch_sources", &self.batch_sources)?;
+        validate("batch_destinations", &self.batch_destinations)?;
+
+        // With this rule, no role has the permission to change a source.
+        let BatchAccess { sources, destinations } = self.batch_access();
+        for destination in destinations {
+            let overlaps = sources.iter().any(|source| source.overlaps(&destination));
+            let advice = format!("{destination} overlaps a source, so name separate prefixes");
+            require(!overlaps, "batch_destinations", &advice)?;
+        }
+        Ok(())
+    }
+
     fn validate_operators(&self) -> Result<(), InvalidValue> {
         let Some(networks) = &self.operators else { return Ok(()) };
         let key = "operators";
@@ -311,6 +339,15 @@ impl Config {
     pub fn network(&self) -> Option<[u8; 2]> {
         let (first, second) = self.network.split_once('.')?;
         Some([first.parse().ok()?, second.parse().ok()?])
+    }
+
+    /// Returns what batches may reach, without any malformed entry.
+    pub fn batch_access(&self) -> BatchAccess {
+        let parse = |urls: &[String]| urls.iter().filter_map(|url| url.parse().ok()).collect();
+        BatchAccess {
+            sources: parse(&self.batch_sources),
+            destinations: parse(&self.batch_destinations),
+        }
     }
 
     /// Returns the instance type of each of [`GROUPS`], written as in [`Launch`].
@@ -431,6 +468,11 @@ mod tests {
             ("{live: true, certificate: 'arn:aws:acm:a'}", "also set live_domain"),
             ("live_domain: live.example.org", "needs a certificate"),
             ("live_domain: rtmps://live.example.org", "only a host name"),
+            ("batch_sources: [archive]", "s3://BUCKET/PREFIX/"),
+            ("batch_sources: [a, b, c, d, e, f]", "at most 5"),
+            ("batch_sources: [s3://vp-cluster-1-us-east-1/trust]", "of your own"),
+            ("batch_destinations: [s3://site/*]", "without *"),
+            ("{batch_sources: [s3://site/in], batch_destinations: [s3://site]}", "overlaps"),
             ("operators: []", "1 to 5"),
             ("operators: [a, b, c, d, e, f]", "1 to 5"),
             ("iam_role: arn:aws:iam::1:role/LabRole", "not its ARN"),

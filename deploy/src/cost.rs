@@ -1,13 +1,15 @@
 //! Estimates the resources that a cluster needs, and what they cost.
 //!
 //! The prices are on-demand prices of us-east-1 in July 2026, in US dollars. Other regions differ
-//! by tens of percent. S3, Lambda, traffic and CPU credits depend on the use, and are left out.
+//! by tens of percent. S3, Lambda, traffic and CPU credits depend on the use, and [`Usage`] leaves
+//! them out.
 
 use crate::{Config, ZONES};
 
 const HOURS_PER_MONTH: f64 = 730.0;
 const ADDRESS_PER_HOUR: f64 = 0.005;
 const BALANCER_PER_HOUR: f64 = 0.0225;
+const CPU_CREDITS_PER_VCPU_HOUR: f64 = 0.05;
 const SECRET_PER_MONTH: f64 = 0.4;
 const DISK_PER_GIB_MONTH: f64 = 0.08;
 /// Each member of ZooKeeper, Kafka and etcd has a volume of this size.
@@ -47,15 +49,54 @@ pub struct Usage {
 pub fn find_hourly_price(type_name: &str) -> Option<f64> {
     let (family, size) = type_name.split_once('.')?;
     let (_, large_price) = LARGE_PER_HOUR.iter().find(|(name, _)| *name == family)?;
-    let factor = match size {
+    Some(large_price * find_size_factor(size)?)
+}
+
+/// Returns how many instances of the size `large` equal one of this size.
+fn find_size_factor(size: &str) -> Option<f64> {
+    Some(match size {
         "micro" => 0.125,
         "small" => 0.25,
         "medium" => 0.5,
         "large" => 1.0,
         "xlarge" => 2.0,
         _ => 2.0 * f64::from(size.strip_suffix("xlarge")?.parse::<u32>().ok()?),
-    };
-    Some(large_price * factor)
+    })
+}
+
+/// What fully loaded workers cost. Among several types, the least favourable one counts.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct WorkerPrice {
+    pub dollars_per_vcpu_hour: f64,
+    /// The vCPUs of one worker.
+    pub vcpus: f64,
+}
+
+impl WorkerPrice {
+    /// Returns `None` unless all of the comma-separated types have a known price.
+    pub fn find(type_names: &str) -> Option<Self> {
+        let mut worst = Self { dollars_per_vcpu_hour: 0.0, vcpus: f64::INFINITY };
+        for name in type_names.split(',') {
+            let price = Self::find_for_type(name)?;
+            worst = Self {
+                dollars_per_vcpu_hour: worst.dollars_per_vcpu_hour.max(price.dollars_per_vcpu_hour),
+                vcpus: worst.vcpus.min(price.vcpus),
+            };
+        }
+        Some(worst)
+    }
+
+    fn find_for_type(name: &str) -> Option<Self> {
+        let (family, size) = name.split_once('.')?;
+        let mut vcpus = 2.0 * find_size_factor(size)?;
+        let mut credits = 0.0;
+        // Even the smallest burstable type has two vCPUs, and it pays extra to keep them busy.
+        if family.starts_with('t') {
+            vcpus = vcpus.max(2.0);
+            credits = CPU_CREDITS_PER_VCPU_HOUR;
+        }
+        Some(Self { dollars_per_vcpu_hour: find_hourly_price(name)? / vcpus + credits, vcpus })
+    }
 }
 
 /// Estimates the monthly cost of one instance with its address and its root volume.
@@ -125,6 +166,21 @@ mod tests {
             ("g5.xlarge", None),
         ] {
             assert_eq!(find_hourly_price(name), price, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_busy_vcpu_has_the_price_of_the_most_expensive_type() {
+        for (names, expected) in [
+            ("c6i.8xlarge", Some("32 at 0.0425")),
+            ("m6i.xlarge,c6a.large", Some("2 at 0.0480")),
+            ("t3.small", Some("2 at 0.0604")),
+            ("c6i.large,c5d.large", None),
+            ("", None),
+        ] {
+            let price = WorkerPrice::find(names)
+                .map(|price| format!("{} at {:.4}", price.vcpus, price.dollars_per_vcpu_hour));
+            assert_eq!(price.as_deref(), expected, "{names}");
         }
     }
 

@@ -10,6 +10,7 @@
 //!
 //! Each step first reads what exists, so it can be repeated after an interruption.
 
+mod batch_access;
 mod changes;
 pub mod config;
 mod cost;
@@ -17,6 +18,7 @@ mod down;
 mod keys;
 mod names;
 mod permissions;
+pub mod recipes;
 mod recovery;
 mod release;
 mod roles;
@@ -29,7 +31,7 @@ mod trust;
 
 pub use changes::Change;
 pub use config::Config;
-pub use cost::{Usage, find_hourly_price};
+pub use cost::{Usage, WorkerPrice, find_hourly_price};
 pub use keys::Keys;
 pub use names::{Names, ZONES};
 pub use permissions::list_required_actions;
@@ -50,7 +52,8 @@ use vp_cloud::error::CloudError;
 use vp_cloud::s3::{ObjectStore, StoreError};
 use vp_cloud::{Session, queues::Queues, secrets::Secrets, snapshots::Snapshots};
 use vp_config::ports::{RTMP_PORT, RTMPS_PORT, SRT_PORT};
-use vp_jobs::{keys::LIVE_INGEST, live::LiveIngest};
+use vp_jobs::keys::{BATCH_ACCESS, LIVE_INGEST};
+use vp_jobs::live::LiveIngest;
 
 use crate::settings::Capacity;
 
@@ -174,6 +177,7 @@ impl Deployment {
         // Rebalancing would terminate busy workers, and a template cannot turn it off.
         self.groups.suspend(&self.names.workers_group(), "AZRebalance").await?;
         self.publish_live_ingest(settings).await?;
+        self.publish(BATCH_ACCESS, &settings.batch_access).await?;
         if !was_running {
             // The leader would do this too, but only after the coordinators have booted.
             for Capacity { group, desired, max } in settings.initial_capacities(&self.names) {
@@ -212,9 +216,14 @@ impl Deployment {
             format!("rtmp://{host}:{RTMP_PORT}")
         };
         let srt = format!("srt://{host}:{SRT_PORT}");
-        let record = serde_json::to_vec(&LiveIngest { rtmp, srt });
-        let record = record.map_err(|error| DeployError::unusable(LIVE_INGEST, &error))?;
-        self.store.put(&bucket, LIVE_INGEST, record.into(), "application/json").await?;
+        self.publish(LIVE_INGEST, &LiveIngest { rtmp, srt }).await
+    }
+
+    /// Writes a record to the cluster bucket.
+    async fn publish(&self, key: &str, record: &impl serde::Serialize) -> Result<(), DeployError> {
+        let json =
+            serde_json::to_vec(record).map_err(|error| DeployError::unusable(key, &error))?;
+        self.store.put(&self.names.buckets().cluster, key, json.into(), "application/json").await?;
         Ok(())
     }
 }

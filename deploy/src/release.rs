@@ -10,6 +10,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use sha2::{Digest, Sha256};
 use vp_cloud::snapshots::BLOCK_BYTES;
 use vp_cluster::apply::version;
+use vp_jobs::recipe::{self, RecipeSource};
 
 use crate::{DeployError, Deployment, Progress};
 
@@ -19,7 +20,6 @@ const APPLY_VERSION: &str = "apply-version";
 const DISK: &str = "disk.img";
 const ZIPS: [&str; 2] = ["ingest.zip", "publish.zip"];
 const SAMPLE: &str = "sample.mp4";
-/// This directory has a copy of the recipes in `ingest.zip`.
 const RECIPES: &str = "recipes";
 /// The number is low, because uploads from outside AWS stall with many connections.
 const CONCURRENT_BLOCKS: usize = 8;
@@ -30,10 +30,10 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1200);
 pub struct Release {
     /// The newest apply version that its binaries support.
     pub apply_version: u32,
+    pub recipes: Vec<RecipeSource>,
     directory: PathBuf,
     disk_hash: String,
     zips_hash: String,
-    recipes: Vec<String>,
 }
 
 impl Release {
@@ -44,7 +44,7 @@ impl Release {
     pub fn open(directory: &Path) -> Result<Self, DeployError> {
         // A missing sample would otherwise be noticed only at the end of a deployment.
         hash_files(directory, &[SAMPLE])?;
-        let recipes = vp_jobs::recipe::list_names(&directory.join(RECIPES))
+        let recipes = recipe::read_directory(&directory.join(RECIPES))
             .map_err(|error| DeployError::unusable(directory.display().to_string(), &error))?;
         Ok(Self {
             apply_version: read_number(&directory.join(APPLY_VERSION))?,
@@ -153,17 +153,6 @@ impl Deployment {
         progress("waiting for the snapshot");
         self.wait_for_snapshot(&snapshot).await?;
         Ok(self.compute.ensure_image(&name, Some(&snapshot)).await?)
-    }
-
-    /// Stores the names of the release's recipes, so that `vpctl submit` can refuse others.
-    ///
-    /// # Errors
-    /// The cluster's bucket cannot be written.
-    pub async fn publish_recipes(&self, release: &Release) -> Result<(), DeployError> {
-        let bucket = self.names.buckets().cluster;
-        let names = serde_json::json!(release.recipes).to_string();
-        self.store.put(&bucket, vp_config::keys::RECIPES, names.into(), "application/json").await?;
-        Ok(())
     }
 
     /// Returns the snapshot's id. Blocks of zeros are sent too, because on an encrypted volume a

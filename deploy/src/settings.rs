@@ -7,9 +7,10 @@ use vp_cloud::ec2::Launch;
 use vp_cluster::instance_types::MAX_WORKER_TYPES;
 use vp_config::role::Group;
 use vp_config::user_data::{self, AutoScalingGroup, Coordinator, GroupFile, SpecFile, UserData};
+use vp_jobs::location::BatchAccess;
 
 use crate::template::MAX_OPERATOR_NETWORKS;
-use crate::{DeployError, Names, Trust, ZONES};
+use crate::{DeployError, Names, Trust, ZONES, batch_access};
 
 /// The groups of instances, in the order in which a new version reaches them.
 pub const GROUPS: [&str; 3] = ["coordinators", "core", "workers"];
@@ -86,6 +87,7 @@ pub struct StackSettings {
     pub lease_ms: u64,
     /// The bytes of an upload up to this size travel through Kafka.
     pub kafka_max_mb: u64,
+    pub batch_access: BatchAccess,
     /// Where instances reach AWS.
     pub aws: user_data::Aws,
 }
@@ -165,6 +167,7 @@ impl StackSettings {
             spec: user_data.spec,
             lease_ms: user_data.lease_ms,
             kafka_max_mb: value("KafkaMaxMb").parse().unwrap_or_default(),
+            batch_access: batch_access::from_parameters(parameters),
             aws: user_data.aws,
         })
     }
@@ -233,6 +236,7 @@ impl StackSettings {
         for (group, launch) in &self.launches {
             parameters.extend(to_launch_parameters(group, launch));
         }
+        parameters.extend(batch_access::to_parameters(&self.batch_access));
         Ok(parameters)
     }
 
@@ -328,6 +332,10 @@ mod tests {
             spec: vp_config::parse_yaml(&default_roles(true, true)).unwrap(),
             lease_ms: 15_000,
             kafka_max_mb: 256,
+            batch_access: BatchAccess {
+                sources: vec!["s3://archive".parse().unwrap(), "s3://site/in".parse().unwrap()],
+                destinations: vec!["s3://site/video".parse().unwrap()],
+            },
             aws: vp_config::parse_yaml("region: eu-west-1").unwrap(),
         }
     }

@@ -6,6 +6,7 @@
 use minijinja::{Environment, UndefinedBehavior, context};
 
 use crate::DeployError;
+use crate::batch_access::MAX_BATCH_PREFIXES;
 
 const SOURCE: &str = include_str!("../cluster.yaml.j2");
 /// The template of a new stack, which has only the bucket for the real template.
@@ -29,6 +30,7 @@ pub fn render() -> Result<String, DeployError> {
     let mut environment = Environment::new();
     environment.set_undefined_behavior(UndefinedBehavior::Strict);
     environment.add_global("backup_days", BACKUP_DAYS);
+    environment.add_global("max_batch_prefixes", MAX_BATCH_PREFIXES);
     let expanded = environment
         .render_str(SOURCE, context! { max_operator_networks => MAX_OPERATOR_NETWORKS })
         .map_err(|error| DeployError::unusable("the template", &error))?;
@@ -107,7 +109,18 @@ mod tests {
                 early_prefixes.push(rule["Prefix"].clone());
             }
         }
-        assert_eq!(early_prefixes, ["status.json", "history.json", "open/", "driver/", "work/"]);
+        assert_eq!(
+            early_prefixes,
+            [
+                "status.json",
+                "history.json",
+                "open/",
+                "driver/",
+                "references/",
+                "batch-state/",
+                "work/"
+            ]
+        );
     }
 
     #[test]
@@ -123,7 +136,8 @@ mod tests {
         ];
         for (name, policy) in find_resources("AWS::IAM::RolePolicy") {
             for statement in policy["PolicyDocument"]["Statement"].as_array().unwrap() {
-                let actions = &statement["Action"];
+                // A statement inside `!If` comes after the name of its condition.
+                let actions = &statement.get(1).unwrap_or(statement)["Action"];
                 for action in
                     actions.as_array().map_or(std::slice::from_ref(actions), Vec::as_slice)
                 {

@@ -178,7 +178,6 @@ impl Fixture {
             region: "us-east-1".into(),
             binaries: directory.path().to_owned(),
             environment: BTreeMap::from([("PATH".into(), path)]),
-            directories: BTreeMap::new(),
             s3_log: "s3.log".into(),
             sweep_every_ms: SWEEP_EVERY_MS,
         };

@@ -23,6 +23,7 @@ from vpdriver import events, fence, heartbeat, intake, masters, progress, sessio
 from vpdriver.checkpoint import Checkpoint
 from vpdriver.errors import Fenced, Interrupted
 from vpdriver.executors import Executors
+from vpdriver.feeder import Feeder
 from vpdriver.log import log
 from vpdriver.processor import Processor
 from vpdriver.serialization import create_context
@@ -178,9 +179,12 @@ def main() -> int:
         executors, settings.store, settings.generation, settings.timeout_s, settings.target_s
     )
 
+    feeder = Feeder(settings.store)
+    has_batches = processor.discovery.has_batches
     pool = ThreadPoolExecutor()
     background = [
         pool.submit(run_intake, settings, processor),
+        pool.submit(feeder.run, has_batches, lambda: processor.batch_jobs_at_once),
         pool.submit(masters.watch_registration, settings.master_uis, app),
     ]
     return run_control_loop(settings, executors, processor, background)

@@ -11,7 +11,6 @@ environment:
   # AWS and in a strict region, browsers connect to it directly.
   VP_WEB_S3:
     "{% if aws.s3_endpoint_url and '//s3.' not in aws.s3_endpoint_url %}same-origin{% endif %}"
-  VP_RECIPES: "{{ image }}/recipes"
   VP_UPLOADS_BUCKET: "{{ buckets.uploads }}"
   VP_RESULTS_BUCKET: "{{ buckets.results }}"
   VP_CLUSTER_BUCKET: "{{ buckets.cluster }}"

@@ -69,10 +69,15 @@ def large(duration_s: int, is_twin: bool = False) -> Path:
     return cached(f"{name}-{duration_s}s", key(), repeat) / "source.mp4"
 
 
+@functools.cache
+def measure_duration_s(clip: Path) -> float:
+    probe = "ffprobe -v error -show_entries format=duration -of csv=p=0".split()
+    return float(subprocess.check_output([*probe, clip]))
+
+
 def plain_ffmpeg(clip: Path, directory: Path) -> None:
     """One command makes the three files of the recipe `web`, with the workers' nice value."""
-    probe = "ffprobe -v error -show_entries format=duration -of csv=p=0".split()
-    duration_s = float(subprocess.check_output([*probe, clip]))
+    duration_s = measure_duration_s(clip)
     video = "-map 0:a? -c:v libx264 -preset veryfast -crf 23 -c:a aac -b:a 128k"
     still = "-frames:v 1 -update 1"
     outputs = {

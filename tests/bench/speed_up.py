@@ -38,7 +38,7 @@ from common import (
 )
 from region import SMALL, SMALL_TYPE, Region, start
 
-TARGETS = {8: 3.6, 32: 13, 128: 40}
+TARGETS = {8: 3.6, 32: 13, 128: 35}
 # By their cores. More than 16 cores are several of the largest type.
 TYPES = {2: SMALL_TYPE, 4: "c6i.xlarge", 8: "c6i.2xlarge", 16: "c6i.4xlarge"}
 # Assumed for S3 on AWS. A task makes six requests, one after another.

@@ -10,11 +10,13 @@ import time
 from pathlib import Path
 
 import inputs
-from common import COMPONENTS, HERE, HOUR_S, note, row, spread, table, timed, until
+from common import COMPONENTS, HERE, HOUR_S, SAMPLES, note, row, spread, table, timed, until
 from region import CLIP, Region
 
 # Title → lines of a video of five minutes.
 CLIPS = {"10 s, 720p": None, "5 min, 720p": 720, "5 min, 1080p": 1080}
+# Spark ends the Python processes of a worker that has had no task for a minute.
+LONG_PAUSE_S = 75
 
 
 def compare(region: Region, clip: Path) -> tuple[float, ...]:
@@ -42,6 +44,22 @@ def against_ffmpeg(region: Region, turns: int, titles: list[str]) -> None:
         plain_s, plain_cpu_s, ours_s, ours_cpu_s, wall, cpu, size = map(statistics.median, columns)
         times = f"{plain_s:.1f} s, {plain_cpu_s:.1f} s", f"{ours_s:.1f} s, {ours_cpu_s:.1f} s"
         row(title, *times, f"{wall:.2f}×", f"{cpu:.2f}×", f"{size:+.1%}")
+
+
+def short_clip(region: Region, turns: int) -> None:
+    """Measures the fixed cost of a job, from the start of its upload to the end of its download."""
+    region.transcode_clip()
+    clip = SAMPLES / "bigbuckbunny.mp4"
+    runs = [compare(region, clip) for _ in range(turns)]
+    plain_ms = [1000 * plain_s for plain_s, *_ in runs]
+    extra_ms = [1000 * (ours_s - plain_s) for plain_s, _, ours_s, *_ in runs]
+    table("5 s of 720p on an idle cluster", "measured", "target")
+    row("plain ffmpeg", spread(plain_ms), "")
+    row("vp's time beyond that", spread(extra_ms), "≤ 3 s")
+
+    time.sleep(LONG_PAUSE_S)
+    plain_s, _, ours_s, *_ = compare(region, clip)
+    row(f"the same after {LONG_PAUSE_S} s without a job", f"{ours_s - plain_s:.1f} s", "≤ 3 s")
 
 
 def watch(region: Region, source: Path) -> list[float]:
@@ -86,4 +104,4 @@ def first_frame(region: Region, turns: int) -> None:
     table(f"an hour of 1080p ({size}) on 2 cores: upload complete →", "measured", "target")
     row("plan.json", spread(planned), "")
     row("the first `playable_s`", spread(playable), "")
-    row("the web app has played 0.2 s", spread(played), "≤ 10 s")
+    row("the web app has played 0.2 s", spread(played), "≤ 6 s")

@@ -33,7 +33,6 @@ pub struct LocalRegion {
     pub admin_certificate: PathBuf,
     pub endpoints: Endpoints,
     pub buckets: Buckets,
-    pub recipes: PathBuf,
     pub first_user: String,
     pub kubernetes_address: Option<String>,
     /// Whether instances boot the machine image. Otherwise they are groups of processes.
@@ -59,10 +58,8 @@ pub struct Pipeline {
     pub store: ObjectStore,
     pub uploads: String,
     pub results: String,
-    /// The coordinators' bucket, if it is known. It has the cluster's status.
+    /// The coordinators' bucket, if it is known. It has the cluster's status and recipes.
     pub cluster: Option<String>,
-    /// The directory with the recipes, if the buckets are those of a local region.
-    pub local_recipes: Option<PathBuf>,
 }
 
 impl Context {
@@ -221,11 +218,8 @@ impl Context {
         let results = self.find_bucket("VP_RESULTS_BUCKET", |local| &local.results)?;
         let cluster = self.find_bucket("VP_CLUSTER_BUCKET", |local| &local.cluster).ok();
 
-        let owns_uploads = |region: &&LocalRegion| region.buckets.uploads == uploads;
-        let local_recipes =
-            self.region.as_ref().ok().filter(owns_uploads).map(|region| region.recipes.clone());
         let store = ObjectStore::new(&self.session().await?);
-        Ok(Pipeline { store, uploads, results, cluster, local_recipes })
+        Ok(Pipeline { store, uploads, results, cluster })
     }
 
     /// Creates an S3 client, and finds the name of the cluster bucket.

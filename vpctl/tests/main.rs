@@ -4,9 +4,11 @@
 use std::process::Command;
 
 mod audit;
+mod batch;
 mod cluster;
 mod jobs;
 mod logs;
+mod recipes;
 mod store;
 mod uploads;
 mod usage;

@@ -4,10 +4,13 @@ use std::{net::SocketAddr, process::Command};
 
 use tempfile::TempDir;
 use vp_cloud::{Endpoints, Session, s3::ObjectStore};
+use vp_deploy::recipes::RecipeStore;
 use vp_testkit::{
     program::Program,
     s3::{self, KEY},
 };
+
+pub const SHIPPED_RECIPES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../pipeline/recipes");
 
 pub struct Store {
     _server: Program,
@@ -33,6 +36,12 @@ impl Store {
             objects.create_bucket(bucket).await.unwrap();
         }
         Self { _server: server, endpoint, objects, directory }
+    }
+
+    /// Stores the shipped recipes, as a deployment does.
+    pub async fn ship_recipes(&self) {
+        let sources = vp_jobs::recipe::read_directory(SHIPPED_RECIPES.as_ref()).unwrap();
+        RecipeStore { store: &self.objects, bucket: "cluster" }.ship(&sources).await.unwrap();
     }
 
     pub fn vpctl(&self) -> Command {

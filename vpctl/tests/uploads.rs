@@ -79,25 +79,6 @@ async fn an_upload_that_times_out_leaves_nothing_in_s3() {
 
 #[tokio::test]
 #[ignore = "needs the S3 server: run make test"]
-async fn an_unknown_recipe_is_refused_before_the_upload() {
-    let store = Store::start().await;
-    store.objects.write_once("cluster", vp_config::keys::RECIPES, &["own", "web"]).await.unwrap();
-
-    let video = store.directory.path().join("clip.mp4");
-    fs::write(&video, "video").unwrap();
-    let submit = |recipe| store.vpctl().args(["submit", "--recipe", recipe]).arg(&video).output();
-
-    let refused = submit("wbe").unwrap();
-    assert_eq!(refused.status.code(), Some(64), "{refused:?}");
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("own, web"), "{refused:?}");
-    assert_eq!(store.objects.list("uploads", "").await.unwrap(), []);
-
-    let accepted = submit("own").unwrap();
-    assert!(accepted.status.success(), "{accepted:?}");
-}
-
-#[tokio::test]
-#[ignore = "needs the S3 server: run make test"]
 async fn a_wrong_edit_is_refused_before_the_upload() {
     let store = Store::start().await;
     for (edits, error) in [

@@ -91,6 +91,8 @@ fn help_is_narrow_and_begins_with_the_commands_own_options() {
         "submit",
         "drill",
         "jobs fetch",
+        "batch start",
+        "recipes add",
         "dev up",
         "dev logs",
     ] {

@@ -30,6 +30,7 @@ export function Outcome({ job }: { job: Job }) {
   const processingS = job.closed_unix_ms
     ? (job.closed_unix_ms - job.submitted_unix_ms) / 1000
     : undefined;
+  const cpuTime = job.cpu_s ? `${formatDuration(job.cpu_s)} of CPU time` : undefined;
 
   return (
     <>
@@ -40,6 +41,7 @@ export function Outcome({ job }: { job: Job }) {
           {[
             job.duration_s && describeContents(result, job.duration_s),
             processingS && !job.is_broadcast && `processed in ${formatDuration(processingS)}`,
+            cpuTime && `using ${cpuTime}`,
           ]
             .filter(Boolean)
             .join(", ")}
@@ -49,6 +51,7 @@ export function Outcome({ job }: { job: Job }) {
       {job.state === "done" && <Warning title="Note:" text={job.reason} />}
       {job.state === "failed" && <p>{job.reason ?? "The video could not be processed."}</p>}
       {job.state === "cancelled" && <p>Cancelled</p>}
+      {job.state !== "done" && cpuTime && <p>It used {cpuTime}.</p>}
       <EditsNote job={job} />
     </>
   );

@@ -36,6 +36,11 @@ interface Options {
   onTracks: (tracks: Tracks) => void;
 }
 
+/** Loads hls.js ahead of time, so that a preview starts sooner. */
+export function preloadPlayer(): void {
+  if (!isSafari) import("hls.js").catch(() => undefined);
+}
+
 /** Returns a function that stops loading. */
 export function loadMedia(element: HTMLMediaElement, source: string, options: Options): () => void {
   // The style sheet hides the spinner of a video that waits for data.

@@ -4,6 +4,7 @@ import { signal } from "@preact/signals";
 import type { Edits, JobReference, Upload, UploadedParts } from "../service/schema.ts";
 import { ApiError, callApi } from "./api.ts";
 import type { PickedFile } from "./file-picker.ts";
+import { preloadPlayer } from "./media.ts";
 import { FileGoneError, sendParts } from "./multipart.ts";
 import { retry } from "./retry.ts";
 import { savedUploads } from "./saved-uploads.ts";
@@ -288,6 +289,7 @@ async function sendFile(entry: Entry, signal: AbortSignal): Promise<string> {
     await savedUploads.put(saved);
   }
 
+  preloadPlayer();
   entry.samples = [];
   await sendParts(entry.file, saved.upload, saved.partBytes ?? 0, {
     signal,

@@ -7,7 +7,7 @@ import type { Broadcast, Submitted } from "./records.ts";
 const JOB_ID = /^[0-9a-f]{20}$/;
 
 /** How an upload is to be transcoded. */
-export type JobSettings = Pick<Submitted, "recipe" | "edits">;
+export type JobSettings = Pick<Submitted, "recipe" | "recipe_version" | "edits">;
 
 export function computeUploadJobId(
   bucket: string,

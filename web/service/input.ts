@@ -7,6 +7,11 @@ export function isUpload(input: JobInput): input is Upload {
   return "key" in input;
 }
 
+/** Batches are for operators, so the web app ignores their jobs and has no type for them. */
+export function isBatchItem(record: object): boolean {
+  return "batch" in record;
+}
+
 export function getInputOwner(input: JobInput): string {
   return isUpload(input) ? getOwner(input.key) : input.owner;
 }

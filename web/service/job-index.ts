@@ -4,7 +4,7 @@
 import type { Accounts } from "./accounts.ts";
 import { isJobId, isVisible, shareKey } from "./ids.ts";
 import type { JobSettings } from "./ids.ts";
-import { computeJobId, getInputOwner, isUpload } from "./input.ts";
+import { computeJobId, getInputOwner, isBatchItem, isUpload } from "./input.ts";
 import { buildJob, createSubmission, isFinished, isShareValid } from "./job.ts";
 import type { Records, Share } from "./job.ts";
 import { log } from "./log.ts";
@@ -42,6 +42,8 @@ export class JobIndex {
   readonly #entries = new ReadCache<Entry | undefined>(5000);
   /** The cached keys by prefix: all of `open/`, or the first page of an owner. */
   readonly #listings = new ReadCache<string[]>(1000);
+  /** The open jobs of batches. No user sees them, so each is read only once. */
+  #batchJobs = new Set<string>();
   readonly #listeners = new Set<() => void>();
   #hasFeed = false;
   /** Markers can change without an event until `performance.now()` reaches this value. */
@@ -119,8 +121,10 @@ export class JobIndex {
 
   async #listOpen(maxAgeMs: number): Promise<Job[]> {
     const markers = await this.#listings.get(keys.OPEN, maxAgeMs, () => this.#listKeys(keys.OPEN));
-    const jobs = await readJobs(markers, async (key) => {
-      const id = key.slice(keys.OPEN.length);
+    const ids = markers.map((key) => key.slice(keys.OPEN.length));
+    this.#batchJobs = new Set(ids.filter((id) => this.#batchJobs.has(id)));
+    const jobs = await readJobs(ids, async (id) => {
+      if (this.#batchJobs.has(id)) return undefined;
       return this.#entries.last(id)?.job ?? this.getRecent(id);
     });
     return jobs.filter((job) => !isFinished(job));
@@ -227,13 +231,17 @@ export class JobIndex {
 
     const [submitted, plan, result, closed] = await Promise.all([
       readRecord<Submitted>(keys.submitted(id), previous?.submitted, (value) =>
-        validateSubmission(id, value),
+        isBatchItem(value) ? value : validateSubmission(id, value),
       ),
       readRecord<Plan>(keys.plan(id), previous?.plan),
       readRecord<JobResult>(keys.result(id), previous?.result),
       readRecord<Closed>(keys.closed(id), previous?.closed),
     ]);
     if (!submitted) return undefined;
+    if (isBatchItem(submitted)) {
+      this.#batchJobs.add(id);
+      return undefined;
+    }
 
     const canBeShared = (closed ?? result)?.outputs?.length || (!closed && !isUpload(submitted));
     const [metadata = {}, share] = await Promise.all([

@@ -4,8 +4,13 @@ import { hasEnded } from "./broadcast.ts";
 import { computeUploadJobId, decodeFileName, encodeFileName } from "./ids.ts";
 import type { JobSettings } from "./ids.ts";
 import { getInputOwner, isUpload } from "./input.ts";
-import { DEFAULT_RECIPE, EDITS_METADATA, RECIPE_METADATA } from "./records.ts";
-import type { Closed, Grant, JobResult, Plan, Submitted } from "./records.ts";
+import {
+  DEFAULT_RECIPE,
+  EDITS_METADATA,
+  RECIPE_METADATA,
+  RECIPE_VERSION_METADATA,
+} from "./records.ts";
+import type { CatalogEntry, Closed, Grant, JobResult, Plan, Submitted } from "./records.ts";
 import { Edits } from "./schema.ts";
 import type { Job, JobState } from "./schema.ts";
 
@@ -66,6 +71,7 @@ export function buildJob(records: Records): Job {
     submitted_unix_ms: submitted.submitted_unix_ms,
     closed_unix_ms: closed?.closed_unix_ms ?? null,
     duration_s: duration ?? null,
+    cpu_s: result?.cpu_s ?? null,
     chunks: running?.chunks || null,
     progress: running?.progress ?? null,
     playable_s: running?.playable_s || null,
@@ -115,15 +121,23 @@ function getState({ plan, result, closed }: Records): JobState {
 
 export function parseJobSettings(metadata: Record<string, string>): JobSettings {
   const edits = metadata[EDITS_METADATA];
-  return { recipe: metadata[RECIPE_METADATA] || DEFAULT_RECIPE, ...(edits ? { edits } : {}) };
+  return {
+    recipe: metadata[RECIPE_METADATA] || DEFAULT_RECIPE,
+    recipe_version: metadata[RECIPE_VERSION_METADATA] ?? null,
+    ...(edits ? { edits } : {}),
+  };
 }
 
 export function buildUploadMetadata(
   name: string,
-  recipe: string,
+  recipe: CatalogEntry,
   edits: Edits,
 ): Record<string, string> {
-  const metadata = { "vp-name": encodeFileName(name), [RECIPE_METADATA]: recipe };
+  const metadata = {
+    "vp-name": encodeFileName(name),
+    [RECIPE_METADATA]: recipe.name,
+    [RECIPE_VERSION_METADATA]: recipe.version,
+  };
   return Object.keys(edits).length
     ? { ...metadata, [EDITS_METADATA]: JSON.stringify(edits) }
     : metadata;
@@ -147,7 +161,7 @@ export function createSubmission(
   key: string,
   etag: string,
   size: number,
-  { recipe, edits }: JobSettings,
+  { recipe, recipe_version, edits }: JobSettings,
 ): Submitted {
   return {
     job: computeUploadJobId(bucket, key, etag, { recipe, edits }),
@@ -156,6 +170,7 @@ export function createSubmission(
     etag,
     size,
     recipe,
+    recipe_version,
     edits,
     submitted_unix_ms: Date.now(),
   };

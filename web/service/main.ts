@@ -13,7 +13,7 @@ import { JobFiles } from "./job-files.ts";
 import { JobIndex } from "./job-index.ts";
 import { log } from "./log.ts";
 import { Quota } from "./quota.ts";
-import { listAvailableRecipes, readRecipes } from "./recipes.ts";
+import { listAvailableRecipes } from "./recipes.ts";
 import { Store } from "./s3.ts";
 import { readSettings, SettingsError } from "./settings.ts";
 import type { Settings } from "./settings.ts";
@@ -54,7 +54,6 @@ const feed = new Feed(
 const sharedSettings = new SharedSettings(store, buckets.cluster);
 const quota = new Quota({ store, index, accounts, settings: sharedSettings, buckets });
 const actions = new JobActions({ store, index, accounts, quota, buckets });
-const recipes = await readRecipes(settings.recipeDirectory);
 let isStopping = false;
 
 const app = createApp({
@@ -64,7 +63,7 @@ const app = createApp({
   actions,
   files: new JobFiles(store, index, buckets.results),
   cluster,
-  recipes: () => listAvailableRecipes(recipes, store, buckets.results),
+  recipes: () => listAvailableRecipes(store, buckets),
   assets: await readAssets(path.join(import.meta.dirname, "client")),
   accounts,
   quota,

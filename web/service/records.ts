@@ -4,6 +4,7 @@ export const DEFAULT_RECIPE = "web";
 export const LAST_UNIX_MS = 9999999999999;
 export const SHARED = "shared";
 export const RECIPE_METADATA = "vp-recipe";
+export const RECIPE_VERSION_METADATA = "vp-recipe-version";
 export const EDITS_METADATA = "vp-edits";
 export const LIVE_MASTER_PLAYLIST = "live.m3u8";
 export const LIVE_PREFIX = "live";
@@ -24,12 +25,31 @@ export interface Broadcast {
   title: string;
 }
 
+// The record `recipes/catalog.json`, which lists the recipes that new jobs can use.
+export interface Catalog {
+  // Operators have added these. Each overrides a shipped recipe of the same name.
+  added: CatalogEntry[];
+  // Each deployment replaces these with the recipes of its release.
+  shipped: CatalogEntry[];
+}
+
+// The current version of a recipe, and what a menu needs to know about it.
+export interface CatalogEntry {
+  has_captions: boolean;
+  name: string;
+  summary: string;
+  // The SHA-256 under which the recipe's source is stored.
+  version: string;
+}
+
 // The record `closed.json`: the final result and when the job was closed.
 export interface Closed {
   audio?: AudioSummary | null;
   // During a chunked transcode, this has one digit for each chunk: `1` if it is done, else `0`.
   chunks?: string | null;
   closed_unix_ms: number;
+  // The CPU time of all attempts that have ended, whether they have succeeded or not.
+  cpu_s?: number | null;
   // The latest failures, oldest first. A job that is done can have some too.
   failed_attempts?: FailedAttempt[];
   // The generation of the driver that wrote the record, or 0 if `ingest` wrote it.
@@ -92,6 +112,8 @@ export interface JobResult {
   audio?: AudioSummary | null;
   // During a chunked transcode, this has one digit for each chunk: `1` if it is done, else `0`.
   chunks?: string | null;
+  // The CPU time of all attempts that have ended, whether they have succeeded or not.
+  cpu_s?: number | null;
   // The latest failures, oldest first. A job that is done can have some too.
   failed_attempts?: FailedAttempt[];
   // The generation of the driver that wrote the record, or 0 if `ingest` wrote it.
@@ -129,6 +151,13 @@ export interface Live {
 export interface LiveIngest {
   rtmp: string;
   srt: string;
+}
+
+// A directory in S3.
+export interface Location {
+  bucket: string;
+  // The prefix is empty, or ends with a slash.
+  prefix: string;
 }
 
 // The record `manifest.json`: the outputs, for clients. It does not depend on when or where they
@@ -172,6 +201,10 @@ export interface Period {
 
 // The record `plan.json`. Each task gets a copy, so its size must not grow with the video.
 export interface Plan {
+  // Only the job of a batch's item has this.
+  batch?: PlannedBatch | null;
+  // The directory to which the outputs of a batch's item are delivered.
+  destination?: Location | null;
   // The duration is unknown for a broadcast, and for an upload that was not probed.
   duration_s?: number | null;
   input: PlannedInput;
@@ -181,8 +214,18 @@ export interface Plan {
   owner: string;
   // When an upload was probed and planned. Only the job's trace uses this.
   planning?: Period | null;
+  // The job of a sample transcodes only an excerpt, and delivers nothing. The entire file
+  // should take this many times its CPU time.
+  sample_factor?: number | null;
   // The recipe, limits and probed source are opaque outside Rust.
   spec: unknown;
+}
+
+// What the driver needs to know to schedule a job of a batch.
+export interface PlannedBatch {
+  // About how many more items will take this job's place in the batch's window.
+  following: number;
+  id: string;
 }
 
 // A broadcast, whose tasks arrive one by one in `Segment` records.
@@ -211,8 +254,8 @@ export interface PlannedOutput {
 export interface PlannedUpload {
   // The size of each block but the last, which may be smaller.
   block_bytes: number;
-  // The SHA-256 of each block. It is empty for a large upload, whose Kafka records name byte
-  // ranges but do not carry the bytes.
+  // The SHA-256 of each block. It is empty for a large upload, which is a single block whose
+  // Kafka record does not carry the bytes.
   block_sha256: string[];
   object: Upload;
 }
@@ -274,6 +317,8 @@ export type Submitted = (Upload | Broadcast) & {
   edits?: string | null;
   job: JobId;
   recipe: string;
+  // Without a version, the job gets the one that is current when it is planned.
+  recipe_version?: string | null;
   submitted_unix_ms: number;
   // How long the upload took, which only the uploading client knows.
   upload_ms?: number | null;
@@ -327,6 +372,7 @@ export const keys = {
   NEWEST: "newest/",
   CAPTIONS: "captions/settings.json",
   LIVE_INGEST: "web/live-ingest.json",
+  RECIPE_CATALOG: "recipes/catalog.json",
   // The prefix of all records of a job.
   records: (job: string) =>
     `jobs/${job}/`,
@@ -387,6 +433,9 @@ export const keys = {
   // Holds an intermediate file, such as a media segment or a playlist of the preview.
   artifact: (job: string, name: string) =>
     `work/${job}/out/${name}`,
+  // Holds one output file of a batch's job, which is delivered from there.
+  staged: (job: string, name: string) =>
+    `work/${job}/staged/${name}`,
   // Lists what a task has produced. It is written last, so it also marks the task as done.
   report: (job: string, task: string) =>
     `work/${job}/done/${task}`,
@@ -402,12 +451,36 @@ export const keys = {
   // Holds a `Segment` of a broadcast. Segments are numbered from 0, without gaps.
   segment: (job: string, number: string) =>
     `work/${job}/segments/${number}`,
+  // Holds a `Batch`.
+  batch: (batch: string) =>
+    `batches/${batch}.json`,
+  // An empty marker that exists while a batch runs. The driver finds it among those of the jobs.
+  open_batch: (batch: string) =>
+    `open/batch.${batch}`,
+  // Holds an `ItemPage`. Pages are numbered from 0.
+  batch_items: (batch: string, page: string) =>
+    `batch-state/${batch}/items/${page}`,
+  // Holds the `BatchProgress`, once the driver has found the batch.
+  batch_progress: (batch: string) =>
+    `batch-state/${batch}/progress.json`,
+  // Holds the `ItemFailure` of the item with this number.
+  batch_failure: (batch: string, number: string) =>
+    `batch-state/${batch}/failures/${number}`,
+  // Exists if somebody has asked to cancel the batch.
+  batch_cancel: (batch: string) =>
+    `batch-state/${batch}/cancel.json`,
+  // Holds the `Reference` of a batch's job, until that has ended.
+  reference: (job: string) =>
+    `references/${job}`,
   // Holds the PNG with this SHA-256. It expires 90 days after it was last written.
   watermark: (owner: string, sha256: string) =>
     `watermarks/${owner}/${sha256}`,
   // Holds the tar archive with this SHA-256: the speech-to-text runtime or a model.
   archive: (sha256: string) =>
     `captions/${sha256}`,
+  // Holds the `RecipeSource` with this version, in the cluster's bucket.
+  recipe: (version: string) =>
+    `recipes/versions/${version}`,
   // Holds a `Stream`, in the cluster's bucket.
   stream: (owner: string, stream: string) =>
     `web/streams/${owner}/${stream}`,

@@ -11,6 +11,7 @@ import { isFinished } from "./job.ts";
 import type { FileResponse, JobFiles } from "./job-files.ts";
 import type { JobIndex } from "./job-index.ts";
 import type { Quota } from "./quota.ts";
+import type { CatalogEntry } from "./records.ts";
 import type { Origin } from "./s3.ts";
 import {
   Cluster,
@@ -71,7 +72,7 @@ export interface Services {
   uploads: Uploads;
   actions: JobActions;
   files: JobFiles;
-  recipes: () => Promise<Recipe[]>;
+  recipes: () => Promise<CatalogEntry[]>;
   cluster: ClusterWatcher;
   accounts: Accounts;
   quota: Quota;
@@ -262,7 +263,7 @@ function defineInfoRoutes({ accounts, quota, recipes, cluster }: Services): Rout
       "/api/recipes",
       "The recipes for transcoding a video. The first one is the default.",
       { response: z.array(Recipe) },
-      recipes,
+      async () => (await recipes()).map(({ name, summary }) => ({ name, summary })),
     ),
     defineRoute(
       "GET",
@@ -296,9 +297,10 @@ function defineUploadRoutes({ uploads, recipes, watermarks }: Services): Route[]
       "Begins an upload.",
       { body: NewUpload, response: Upload },
       async ({ owner, body }) => {
-        const names = (await recipes()).map((recipe) => recipe.name);
-        if (!names.includes(body.recipe)) {
-          const advice = `Choose one of: ${names.join(", ")}.`;
+        const available = await recipes();
+        const recipe = available.find(({ name }) => name === body.recipe);
+        if (!recipe) {
+          const advice = `Choose one of: ${available.map(({ name }) => name).join(", ")}.`;
           throw new ApiError(
             400,
             "recipe-unknown",
@@ -306,7 +308,7 @@ function defineUploadRoutes({ uploads, recipes, watermarks }: Services): Route[]
           );
         }
         await watermarks.validateEdits(owner, body.edits);
-        return uploads.begin(owner, body);
+        return uploads.begin(owner, body, recipe);
       },
     ),
     defineRoute(

@@ -69,6 +69,7 @@ export const Job = z.object({
   submitted_unix_ms: unixMs,
   closed_unix_ms: unixMs.nullable(),
   duration_s: z.number().nullable().describe("duration of the video"),
+  cpu_s: z.number().nullable().describe("CPU time on the workers so far, with failed attempts"),
   chunks: z
     .string()
     .nullable()

@@ -24,7 +24,6 @@ export interface Settings {
   /** Each replica is given as HOST:PORT. */
   redisReplicas: string[];
   redisAccess: RedisAccess;
-  recipeDirectory: string;
 }
 
 export class SettingsError extends Error {}
@@ -54,7 +53,6 @@ export function readSettings(environment: NodeJS.ProcessEnv): Settings {
       password: environment["VP_REDIS_PASSWORD"] ?? "",
       hostsFile: environment["VP_HOSTS_FILE"] || undefined,
     },
-    recipeDirectory: readRequired("VP_RECIPES"),
   };
   if (missing.length) {
     throw new SettingsError(

@@ -9,7 +9,7 @@ import { buildUploadMetadata, parseJobSettings } from "./job.ts";
 import type { JobIndex } from "./job-index.ts";
 import { measureAgeMs } from "./quota.ts";
 import type { Quota, Reservation } from "./quota.ts";
-import { DEFAULT_RECIPE } from "./records.ts";
+import type { CatalogEntry } from "./records.ts";
 import type { Origin, Part, Store } from "./s3.ts";
 import type { NewUpload, PartUrl, Upload, UploadedParts } from "./schema.ts";
 import { MAX_UPLOAD_GB } from "./upload-limit.ts";
@@ -46,7 +46,7 @@ export class Uploads {
     this.#bucket = bucket;
   }
 
-  async begin(owner: string, file: NewUpload): Promise<Upload> {
+  async begin(owner: string, file: NewUpload, recipe: CatalogEntry): Promise<Upload> {
     if (file.bytes === 0) {
       throw new ApiError(
         400,
@@ -70,7 +70,7 @@ export class Uploads {
       this.#bucket,
       key,
       type,
-      buildUploadMetadata(shortenFileName(file.name), file.recipe || DEFAULT_RECIPE, file.edits),
+      buildUploadMetadata(shortenFileName(file.name), recipe, file.edits),
     );
     try {
       await this.#quota.reserve(owner, { key, bytes: file.bytes, upload_id: uploadId });

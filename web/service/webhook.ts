@@ -93,6 +93,7 @@ const MESSAGE_FIELDS = [
   "recipe",
   "reason",
   "duration_s",
+  "cpu_s",
   "submitted_unix_ms",
   "closed_unix_ms",
   "outputs",

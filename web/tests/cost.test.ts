@@ -7,6 +7,7 @@ import path from "node:path";
 import { after, test } from "node:test";
 import { PAGE_SIZE } from "../service/job-index.ts";
 import { listMarkerKeys } from "../service/markers.ts";
+import { keys } from "../service/records.ts";
 import type { JobPage } from "../service/schema.ts";
 import { createApiClient } from "./support/api-client.ts";
 import { submitVideo } from "./support/fake-pipeline.ts";
@@ -116,6 +117,23 @@ test("an idle service makes at most 5 requests a minute, even after a browser le
       `${prefix} is not read`,
     );
   }
+});
+
+test("the job of a batch is hidden, and is read only once", async () => {
+  const job = "b".repeat(20);
+  const record = { job, batch: "0123abcd", recipe: "web", submitted_unix_ms: newest };
+  await harness.store.put(buckets.results, keys.submitted(job), JSON.stringify(record));
+  await harness.store.put(buckets.results, keys.open(job), "");
+
+  for (const isFirstPage of [true, false]) {
+    requests = [];
+    await harness.advanceClock(20_000);
+    assert.ok((await listJobs()).jobs.every((listed) => listed.job !== job));
+    const wasRead = requests.some((line) => line.includes(job));
+    assert.equal(wasRead, isFirstPage);
+  }
+  assert.equal((await request("GET", `/api/jobs/${job}`)).status, 404);
+  await harness.store.delete(buckets.results, [keys.open(job), keys.submitted(job)]);
 });
 
 /** Adds old jobs of 10 kB. It only hard-links their markers, because S3 would need minutes. */

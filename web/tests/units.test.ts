@@ -22,7 +22,6 @@ import { RateLimiter } from "../service/limiter.ts";
 import { listMarkerKeys } from "../service/markers.ts";
 import { isAdmitted } from "../service/oidc.ts";
 import { truncatePlaylist } from "../service/preview.ts";
-import { parseRecipe } from "../service/recipes.ts";
 import { formatAttachmentHeader } from "../service/s3.ts";
 import { readSettings } from "../service/settings.ts";
 import { MAX_UPLOAD_GB } from "../service/upload-limit.ts";
@@ -128,24 +127,6 @@ test("a playlist is cut to the segments that exist, and names only its own direc
   }
 });
 
-test("recipes are read as YAML, and a broken one keeps its name", () => {
-  const folded = "summary: >-\n  Web video\n  with captions\noutputs: [{'kind': captions}]";
-  assert.deepEqual(parseRecipe("a", folded), {
-    name: "a",
-    summary: "Web video with captions",
-    hasCaptions: true,
-  });
-
-  const misleading = 'summary: "No kind: captions" # comment\noutputs: [{kind: hls}]';
-  assert.deepEqual(parseRecipe("b", misleading), {
-    name: "b",
-    summary: "No kind: captions",
-    hasCaptions: false,
-  });
-
-  assert.equal(parseRecipe("broken", "outputs: [").summary, "broken");
-});
-
 test("a download keeps the name of the video in every alphabet", () => {
   assert.equal(buildDownloadName("Ferien.mov", "360p.mp4"), "Ferien 360p.mp4");
   assert.equal(
@@ -219,7 +200,7 @@ test("private addresses are known in every form", () => {
 test("missing settings are named all at once, with what to do", () => {
   assert.throws(
     () => readSettings({}),
-    /VP_UPLOADS_BUCKET, VP_RESULTS_BUCKET, VP_CLUSTER_BUCKET, VP_RECIPES.*vpctl dev env/,
+    /VP_UPLOADS_BUCKET, VP_RESULTS_BUCKET, VP_CLUSTER_BUCKET.*vpctl dev env/,
   );
   assert.throws(() => readSettings({ VP_WEB_LISTEN: "8080" }), /ADDRESS:PORT/);
   assert.throws(() => readSettings({ VP_WEB_PROXIES: "10.0.0.1" }), /expected networks/);

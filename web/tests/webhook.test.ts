@@ -75,6 +75,7 @@ test("two instances report a job's end once, signed, and again after a failure",
   );
   assert.ok(Math.abs(Number(headers["webhook-timestamp"]) - Date.now() / 1000) < 60);
   assert.deepEqual([JSON.parse(body).type, JSON.parse(body).data.file], ["job.done", "news.mp4"]);
+  assert.equal(JSON.parse(body).data.cpu_s, 200);
 });
 
 test("API, live events and webhook have the reason of a stall, and a warning", async () => {

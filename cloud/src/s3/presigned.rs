@@ -86,7 +86,7 @@ impl PresignedReader {
         let reason = format!("the presigned URL has returned the status {status}");
         match status {
             200 | 206 if body.len() as u64 == range.end - range.start => Ok(body),
-            403 => Err(StoreError::Denied { place, reason }),
+            403 => Err(StoreError::Denied { place, code: String::new(), reason }),
             404 => Err(StoreError::NotFound { place }),
             412 => Err(StoreError::PreconditionFailed { place }),
             429 | 500.. => Err(StoreError::Unreachable { place, reason }),

@@ -19,8 +19,14 @@ const PARTS_AT_ONCE: usize = 4;
 const BODY_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// For a request that sends a file. The session's timeout for an answer includes the sending.
-fn with_body_timeout() -> Builder {
+pub(super) fn with_body_timeout() -> Builder {
     Builder::new().timeout_config(TimeoutConfig::builder().read_timeout(BODY_TIMEOUT).build())
+}
+
+pub(super) fn list_parts(etags: impl IntoIterator<Item = String>) -> CompletedMultipartUpload {
+    let to_part = |(number, etag)| CompletedPart::builder().part_number(number).e_tag(etag).build();
+    let parts = (1..).zip(etags).map(to_part).collect();
+    CompletedMultipartUpload::builder().set_parts(Some(parts)).build()
 }
 
 impl ObjectStore {
@@ -139,16 +145,13 @@ impl ObjectStore {
         upload_id: &str,
         etags: impl IntoIterator<Item = String>,
     ) -> Result<String, StoreError> {
-        let part =
-            |(number, etag)| CompletedPart::builder().part_number(number).e_tag(etag).build();
-        let completed = (1..).zip(etags).map(part).collect();
-        let completed = CompletedMultipartUpload::builder().set_parts(Some(completed)).build();
         let call = self.client.complete_multipart_upload().bucket(bucket).key(key);
-        let answer = call.upload_id(upload_id).multipart_upload(completed).send().await;
+        let answer = call.upload_id(upload_id).multipart_upload(list_parts(etags)).send().await;
         Ok(unquoted(answer.map_err(|error| classify(bucket, key, error))?.e_tag()))
     }
 
-    async fn abort_upload(&self, bucket: &str, key: &str, id: &str) -> Result<(), StoreError> {
+    /// Ends a multipart upload, and deletes its parts.
+    pub async fn abort_upload(&self, bucket: &str, key: &str, id: &str) -> Result<(), StoreError> {
         let call = self.client.abort_multipart_upload().bucket(bucket).key(key).upload_id(id);
         call.send().await.map(drop).map_err(|error| classify(bucket, key, error))
     }

@@ -132,6 +132,7 @@ impl StatusRecord {
         });
         let groups = groups::report(&state, &obs).into_iter().map(|report| {
             let numbers = json!({
+                "instance_type": report.instance_type,
                 "size": report.size,
                 "ready": report.ready,
                 "booting": report.booting,

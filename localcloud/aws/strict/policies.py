@@ -3,10 +3,12 @@
 Anything else raises an error, so that no part of a policy is ignored.
 """
 
+import operator
 from collections.abc import Iterable
 from fnmatch import fnmatchcase
 
 ELEMENTS = {"Effect", "Action", "Resource", "Condition"}
+OPERATORS = {"StringEquals": operator.eq, "StringLike": fnmatchcase}
 
 
 def allows(statements: Iterable[dict], action: str, resource: str, context: dict[str, str]) -> bool:
@@ -18,14 +20,21 @@ def allows(statements: Iterable[dict], action: str, resource: str, context: dict
 
 def _matches(statement: dict, action: str, resource: str, context: dict[str, str]) -> bool:
     condition = statement.get("Condition", {})
-    is_known = statement.keys() <= ELEMENTS and condition.keys() <= {"StringEquals"}
+    is_known = statement.keys() <= ELEMENTS and condition.keys() <= OPERATORS.keys()
     if not is_known or statement["Effect"] != "Allow":
         raise NotImplementedError(f"A local region cannot evaluate {statement}")
-    wanted = condition.get("StringEquals", {})
     return (
         any(fnmatchcase(action.lower(), one.lower()) for one in _list(statement["Action"]))
         and any(fnmatchcase(resource, one) for one in _list(statement["Resource"]))
-        and all(context.get(key) in _list(values) for key, values in wanted.items())
+        and all(_holds(name, wanted, context) for name, wanted in condition.items())
+    )
+
+
+def _holds(operator_name: str, wanted: dict, context: dict[str, str]) -> bool:
+    compare = OPERATORS[operator_name]
+    return all(
+        key in context and any(compare(context[key], value) for value in _list(values))
+        for key, values in wanted.items()
     )
 
 

@@ -58,8 +58,9 @@ def _answer(keys: Keys, call: str, request: dict) -> tuple[int, dict]:
     if call == "derive-signing-key":
         time.sleep(DELAY_S)
         return 200, {"derivedKey": base64.b64encode(_signing_key(session, request)).decode()}
+    context = {key: values[0] for key, values in request.get("condition", {}).items() if values}
     decisions = [
-        [_decide(keys, session, action, resource) for action in request["actions"]]
+        [_decide(keys, session, action, resource, context) for action in request["actions"]]
         for resource in request["resources"]
     ]
     return 200, {"decisions": decisions}
@@ -73,8 +74,8 @@ def _signing_key(session: Session, scope: dict) -> bytes:
     return key
 
 
-def _decide(keys: Keys, session: Session, action: str, resource: str) -> str:
-    is_allowed = keys.authorize(session, action, resource)
+def _decide(keys: Keys, session: Session, action: str, resource: str, context: dict) -> str:
+    is_allowed = keys.authorize(session, action, resource, context)
     # S3 tells that an object does not exist only to those who may list its bucket.
     place = resource.removeprefix(ARN)
     if is_allowed and action == "s3:GetObject" and not pathlib.Path("s3", place).is_file():

@@ -126,7 +126,7 @@ def test_a_stack_that_does_not_run_has_only_its_buckets(stack, region):
         return [one["prefix"] for one in ours]
 
     stack.update(ExistingRole="LabRole", Certificate="arn:aws:acm:us-east-1:1:certificate/a")
-    assert sorted(deployed()) == ["", "jobs/"]
+    assert sorted(deployed()) == ["", "jobs/", "references/"]
     assert stack.outputs()["WebUrl"].startswith("https://")
     for name, group in stack.groups().items():
         stack.autoscaling.suspend_processes(

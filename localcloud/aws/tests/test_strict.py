@@ -1,5 +1,6 @@
 """The strict region, with the template that ships and the real S3 server."""
 
+import contextlib
 import json
 import os
 import pathlib
@@ -35,6 +36,9 @@ class Cluster:
     def __init__(self, region: Region, s3_url: str):
         self.region, self.s3_url = region, s3_url
         self.stack = Stack(region, region.client("s3", OPERATOR_KEYS, url=s3_url))
+        self.stack.s3.create_bucket(Bucket="library")
+        self.stack.parameters |= {"SourceBucket1": "library", "SourcePrefix1": "in/"}
+        self.stack.parameters |= {"DestinationBucket2": "library", "DestinationPrefix2": "out/"}
         assert self.stack.update() == "UPDATE_COMPLETE", self.stack.failures()
         self.ec2, self.name = self.stack.ec2, self.stack.name
         for group in ("core-1", "workers"):
@@ -150,6 +154,48 @@ def test_probe_has_no_rights_and_only_ingest_may_invoke_it_and_only_for_a_tenant
     for caller, error in [("probe", "AccessDenied"), ("ingest", "InvalidParameterValueException")]:
         with pytest.raises(ClientError, match=error):
             cluster.function_client(caller, "lambda").invoke(FunctionName=probe)
+
+
+def test_batches_read_only_their_sources_and_write_only_their_destinations(cluster):
+    keys = ["in/a", "out/a", "inside/a"]
+    for key in keys:
+        cluster.stack.s3.put_object(Bucket="library", Key=key, Body=b"frames")
+
+    def find_allowed(call, parameter="Key") -> list[str]:
+        allowed = []
+        for key in keys:
+            with contextlib.suppress(ClientError):
+                call(Bucket="library", **{parameter: key})
+                allowed.append(key)
+        return allowed
+
+    for s3, readable, writable in [
+        (cluster.client("workers", "s3"), ["in/a", "out/a"], ["out/a"]),
+        (cluster.function_client("ingest", "s3"), ["in/a"], []),
+        (cluster.client("core-1", "s3"), [], []),
+    ]:
+        assert find_allowed(s3.head_object) == readable
+        assert find_allowed(s3.put_object) == writable
+        assert find_allowed(s3.list_objects_v2, "Prefix") == writable
+        assert find_allowed(s3.delete_object) == []
+
+
+def test_a_worker_copies_parts_to_a_destination_and_is_denied_a_deleted_source(cluster):
+    s3 = cluster.client("workers", "s3")
+    staged = {"Bucket": cluster.bucket("results"), "Key": "work/job/staged/video.mp4"}
+    s3.put_object(**staged, Body=b"frames")
+
+    target = {"Bucket": "library", "Key": "out/video.mp4"}
+    upload = target | {"UploadId": s3.create_multipart_upload(**target)["UploadId"]}
+    part = s3.upload_part_copy(
+        **upload, PartNumber=1, CopySource=staged, CopySourceRange="bytes=0-4"
+    )
+    parts = [{"PartNumber": 1, "ETag": part["CopyPartResult"]["ETag"]}]
+    s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts}, IfNoneMatch="*")
+    assert s3.get_object(**target)["Body"].read() == b"frame"
+
+    with pytest.raises(ClientError, match="AccessDenied"):
+        s3.get_object(Bucket="library", Key="in/deleted")
 
 
 def test_a_missing_object_is_403_for_a_role_that_may_not_list(cluster):

@@ -15,9 +15,6 @@ pub struct Config {
     pub binaries: PathBuf,
     /// Variables that every function gets. Without a zip, they replace those of the template.
     pub environment: BTreeMap<String, String>,
-    /// The same for variables that name directories. A function can read these, but not those
-    /// above.
-    pub directories: BTreeMap<String, PathBuf>,
     /// The output of the S3 server, in the region's directory.
     pub s3_log: PathBuf,
     /// Interval of the sweep, which finds lost events, ms.

@@ -138,13 +138,6 @@ fn start(
     let temporary = temporary_directory(&temporary, function.disk_mib)
         .with_context(|| format!("make {}", temporary.display()))?;
     let mut inherited = Vec::new();
-    let mut inherit = |directory: &Path| {
-        let opened =
-            File::open(directory).with_context(|| format!("open {}", directory.display()))?;
-        let path = path_of(&opened);
-        inherited.push(opened);
-        anyhow::Ok(path)
-    };
     let mut command = if let Some(code) = code {
         code.command(function, &config.environment)
     } else {
@@ -152,11 +145,10 @@ fn start(
         let program = config.binaries.join(format!("vp-{}", zip.display()));
         let program = program.canonicalize().with_context(|| program.display().to_string())?;
         let (parent, name) = program.parent().zip(program.file_name()).context("not a program")?;
-        let mut command = Command::new(inherit(parent)?.join(name));
+        let binaries = File::open(parent).with_context(|| format!("open {}", parent.display()))?;
+        let mut command = Command::new(path_of(&binaries).join(name));
+        inherited.push(binaries);
         command.env_clear().envs(&function.environment).envs(&config.environment);
-        for (variable, directory) in &config.directories {
-            command.env(variable, inherit(directory)?);
-        }
         command
     };
     command.envs(&function.keys).env("TMPDIR", path_of(&temporary));

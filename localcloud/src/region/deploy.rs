@@ -14,6 +14,7 @@ use vp_cloud::ec2::Launch;
 use vp_config::role::Group;
 use vp_config::user_data::{self, SpecFile};
 use vp_deploy::{Deployment, StackSettings, Trust};
+use vp_jobs::location::{BatchAccess, Location};
 use vp_trust::Rank;
 
 use super::{Record, RegionError, UpOptions, spec};
@@ -21,6 +22,10 @@ use super::{Record, RegionError, UpOptions, spec};
 pub(super) const SPARK_DIRECTORY: &str = "trust/spark";
 pub(super) const KCAT_CONFIG: &str = "trust/kcat.conf";
 pub(super) const JAAS_CONFIG: &str = "trust/jaas.conf";
+
+/// These buckets stand for the operator's own.
+const SOURCE_BUCKET: &str = "archive";
+const DESTINATION_BUCKET: &str = "site";
 
 /// Directory of an operator's certificate in a region's state directory.
 pub(super) fn operator(state: &Path, rank: Rank) -> PathBuf {
@@ -64,6 +69,21 @@ fn save_logins(trust: &Trust, state: &Path) -> std::io::Result<()> {
     vp_config::files::replace(&state.join(JAAS_CONFIG), jaas.as_bytes())
 }
 
+/// Creates the buckets for batches. A region that enforces no policies also lets them use others.
+pub(super) async fn prepare_batches(
+    deployment: &Deployment,
+    record: &Record,
+) -> anyhow::Result<()> {
+    for bucket in [SOURCE_BUCKET, DESTINATION_BUCKET] {
+        deployment.store.create_bucket(bucket).await?;
+    }
+    if !record.is_strict {
+        let bucket = deployment.names.buckets().cluster;
+        deployment.store.delete(&bucket, vp_jobs::keys::BATCH_ACCESS).await?;
+    }
+    Ok(())
+}
+
 /// What the stack should have. Groups that exist keep their type and image: a resize changes them.
 pub(super) async fn build_settings(
     deployment: &Deployment,
@@ -82,6 +102,7 @@ pub(super) async fn build_settings(
     // An ordinary region is open to everybody, because its load balancer may listen on any address.
     let own_address = format!("{}/32", record.addresses().services());
     let operators = if record.is_strict { own_address } else { "0.0.0.0/0".to_owned() };
+    let whole_bucket = |name: &str| Location { bucket: name.to_owned(), prefix: String::new() };
 
     Ok(StackSettings {
         network: record.addresses().prefix(),
@@ -97,6 +118,10 @@ pub(super) async fn build_settings(
         spec,
         lease_ms: record.lease_ms,
         kafka_max_mb: vp_deploy::Config::default().kafka_max_mb,
+        batch_access: BatchAccess {
+            sources: vec![whole_bucket(SOURCE_BUCKET)],
+            destinations: vec![whole_bucket(DESTINATION_BUCKET)],
+        },
         aws: user_data::Aws {
             region: record.aws_region.clone(),
             endpoint_url: Some(record.endpoint_url.clone()),

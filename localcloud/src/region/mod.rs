@@ -32,7 +32,7 @@ use std::time::Duration;
 use vp_config::ports::KUBE_APISERVER_PORT;
 use vp_trust::Rank;
 
-use crate::instance_manager::launcher::{DEFAULT_IMAGE, Launcher};
+use crate::instance_manager::launcher::Launcher;
 
 /// Time between a spot notice and the termination.
 pub const SPOT_NOTICE: Duration = Duration::from_secs(120);
@@ -133,11 +133,6 @@ impl Region {
     pub async fn interrupt(&self, instance: &str) -> Result<(), RegionError> {
         let launcher = Launcher::new(&self.record.endpoint_url);
         Ok(launcher.interrupt(instance, SPOT_NOTICE).await?)
-    }
-
-    /// The directory from which the region reads its recipes at each upload.
-    pub fn recipes(&self) -> PathBuf {
-        self.state.join(DEFAULT_IMAGE).join("recipes")
     }
 
     pub fn state(&self) -> &Path {

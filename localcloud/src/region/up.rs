@@ -46,6 +46,8 @@ pub(super) async fn up(options: &UpOptions, progress: Report<'_>) -> Result<Regi
     let spec = super::spec::spec(options)?;
     checks::machine(options)?;
     checks::spec(options, &spec).await?;
+    let recipes = vp_jobs::recipe::read_directory(&options.sources.join("pipeline/recipes"))
+        .map_err(|error| RegionError::Invalid(error.to_string()))?;
     let state = options.state.clone();
     if !Record::is_ours(&state) {
         return Err(RegionError::Foreign(state));
@@ -149,10 +151,12 @@ pub(super) async fn up(options: &UpOptions, progress: Report<'_>) -> Result<Regi
     record.kafka_password = Some(trust.sealing_key.derive_password("kafka_admin"));
     record.zookeeper_password = Some(trust.sealing_key.derive_password("zookeeper_admin"));
     record.save(&state)?;
+    deployment.ship_recipes(&recipes).await?;
     step.done(progress, deploy::save_trust(&trust, &state)? || is_new);
     let step = Step::begin(progress, "stack");
     let settings = deploy::build_settings(&deployment, &record, options, spec).await?;
     step.done(progress, deployment.apply(&settings, &trust, &mut |_| ()).await?);
+    deploy::prepare_batches(&deployment, &record).await.context("creating the batch buckets")?;
     Ok(Region { record, state })
 }
 
@@ -252,7 +256,6 @@ fn image_files(directory: &Path, options: &UpOptions) -> std::io::Result<bool> {
         ("bin", options.binaries.clone()),
         ("roles", options.roles.clone()),
         ("driver", options.sources.join("pipeline/driver")),
-        ("recipes", options.sources.join("pipeline/recipes")),
     ];
     for (name, target) in files {
         let link = directory.join(name);
@@ -320,7 +323,6 @@ fn lambda_config(record: &Record, options: &UpOptions) -> lambda::Config {
         region: record.aws_region.clone(),
         binaries: options.binaries.clone(),
         environment,
-        directories: [("VP_RECIPES".into(), options.sources.join("pipeline/recipes"))].into(),
         s3_log: format!("logs/{S3}.log").into(),
         sweep_every_ms: 10_000,
     }

@@ -26,7 +26,7 @@ def make_record(
 
 def make_plan(job: str, owner: str, duration_s: float | None = None) -> Plan:
     upload = Upload(bucket="b", key="k", etag="e", size=1)
-    planned = PlannedUpload(object=upload, block_bytes=1, block_sha256=[])
+    planned = PlannedUpload(object=upload, block_bytes=1, block_sha256=["0"])
     return Plan(job=job, owner=owner, input=planned, duration_s=duration_s, outputs=[], spec={})
 
 

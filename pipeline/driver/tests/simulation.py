@@ -114,6 +114,18 @@ class Simulation:
         for number in numbers:
             self.store.objects[Block(job, number).key] = b"x"
 
+    def add_batch_job(
+        self, job: str, *, chunks: int = 0, duration_s: float = 10, following: int = 0
+    ) -> None:
+        """Adds a planned job of a batch, which has no blocks."""
+        self.add_upload(job, chunks=chunks, owner="(batch)", duration_s=duration_s)
+        plan = json.loads(self.store.objects[keys.plan(job)])
+        plan["input"]["block_sha256"] = []
+        plan["batch"] = {"id": "1", "following": following}
+        self.store.objects[keys.plan(job)] = to_json(plan)
+        for number in range(chunks):
+            del self.store.objects[Block(job, number).key]
+
     def add_broadcast(self, job: str = JOB, owner: str = "ada") -> None:
         """Adds a broadcast with three renditions, which has no segment yet."""
         plan = make_plan(job, owner)

@@ -46,7 +46,7 @@ def make_jobs(descriptions: str) -> list[Job]:
 def launch(allocator: Allocator, jobs: list[Job], cores: int, now: float) -> list[tuple[Job, str]]:
     started = []
     for job, task in allocator.choose(jobs, cores, now):
-        job.running[task["name"]] = [Attempt(job.id, task["name"], "", now, 1)]
+        job.running[task["name"]] = [Attempt(job.id, task["name"], "", now, 1, expected_s=4)]
         started.append((job, task["name"]))
     return started
 

@@ -11,13 +11,13 @@ from vpdriver.blocks import Block
 OPEN = {keys.open(JOB): b""}
 
 
-def test_blocks_with_and_without_bytes_are_stored_once_and_malformed_records_are_skipped() -> None:
+def test_blocks_are_stored_once_and_references_and_malformed_records_are_not() -> None:
     store = MemoryStore(OPEN)
     rows = [make_record(JOB, 0, b"abc"), (None, None, None), make_record(JOB, 7, b"", length=10**9)]
     assert blocks.store_records(store, rows) == [Block(JOB, 0), None, Block(JOB, 7)]
 
     blocks.store_records(store, [make_record(JOB, 0, b"xyz")])
-    assert store.objects == OPEN | {f"work/{JOB}/in/0": b"abc", f"work/{JOB}/in/7": b""}
+    assert store.objects == OPEN | {f"work/{JOB}/in/0": b"abc"}
 
 
 @pytest.mark.parametrize(

@@ -3,7 +3,7 @@
 import pytest
 
 from fakes import JOB, OTHER_JOB
-from simulation import Simulation
+from simulation import KEEPS_RUNNING, Simulation
 from vpdriver import discovery, keys
 from vpdriver.blocks import Block
 from vpdriver.errors import Fenced
@@ -32,6 +32,25 @@ def test_finished_jobs_cost_nothing() -> None:
         return [(method, key.partition("/trace/")[0]) for method, key in sim.store.requests]
 
     assert list_requests(old) == list_requests(new)
+
+
+@pytest.mark.parametrize("jobs", [30, 400])
+def test_waiting_jobs_share_a_fixed_number_of_requests_and_can_be_cancelled(jobs: int) -> None:
+    sim = Simulation()
+    sim.outcomes["unchunked"] = KEEPS_RUNNING
+    for number in range(jobs):
+        sim.add_upload(f"{number:020}", chunks=0)
+    sim.run_for(200)
+    sim.store.requests.clear()
+    sim.run_for(60, step_s=0.25)
+    assert len(sim.store.requests) <= 7 * 60
+    assert sim.store.requests.count(("list", keys.OPEN)) * jobs <= 250 * 60
+    assert sim.demand.tasks == jobs
+
+    last_job = f"{jobs - 1:020}"
+    assert sim.read_result(last_job)["reason_code"] == "queued"
+    sim.store.objects[keys.cancel(last_job)] = b"{}"
+    assert sim.run_to_end(last_job)["state"] == "cancelled"
 
 
 def test_the_first_task_starts_before_the_other_new_jobs_are_read() -> None:
@@ -69,6 +88,21 @@ def test_the_marker_of_a_closed_or_deleted_job_is_deleted() -> None:
     sim.run_for(6)
     assert not sim.store.list_names(keys.OPEN)
     assert not sim.read_result(OTHER_JOB)
+
+
+def test_the_marker_of_a_batch_wakes_the_feeder_and_is_no_job() -> None:
+    sim = Simulation()
+    has_batches = sim.driver.discovery.has_batches
+    marker = keys.open_batch("0123abcd")
+    sim.store.objects[marker] = b""
+    sim.step()
+    assert has_batches.is_set()
+    assert not sim.driver.registry.entries
+    assert not [key for _, key in sim.store.requests if "0123abcd" in key]
+
+    del sim.store.objects[marker]
+    sim.run_for(discovery.IDLE_LIST_EVERY_S)
+    assert not has_batches.is_set()
 
 
 def test_a_deleted_job_can_be_submitted_again() -> None:

@@ -26,7 +26,7 @@ def test_a_job_goes_through_its_stages_to_the_result() -> None:
 
     del sim.outcomes["part-1"]
     ours = {"job": JOB, "state": "done", "generation": 5, "video": None, "audio": None}
-    assert sim.run_to_end() == FINISHED | ours
+    assert sim.run_to_end() == FINISHED | ours | {"cpu_s": 7}
     assert sim.log_messages == ["job opened", *["task done"] * 7, "job ended"]
 
     sim.run_for(20)
@@ -142,6 +142,18 @@ def test_a_cancelled_job_ends_when_none_of_its_tasks_can_write(has_workers: bool
         sim.cores = 0
     assert sim.run_to_end()["state"] == "cancelled"
     assert bool(sim.cancelled) != has_workers
+
+
+def test_a_job_that_delivers_while_it_is_cancelled_is_done() -> None:
+    sim = Simulation()
+    sim.add_batch_job(JOB, chunks=0, following=0)
+    sim.outcomes["unchunked"] = KEEPS_RUNNING
+    sim.run_for(2)
+    sim.store.objects[keys.cancel(JOB)] = b"{}"
+    sim.run_for(10)
+
+    sim.outcomes["unchunked"] = build_success(finished={"outputs": []})
+    assert sim.run_to_end()["state"] == "done"
 
 
 def test_a_task_that_sees_the_cancellation_first_ends_the_job() -> None:

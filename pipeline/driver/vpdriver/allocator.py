@@ -1,8 +1,8 @@
-"""Divides the workers' cores between live and VOD jobs. It does no I/O and reads no clock.
+"""Divides the workers' cores between the jobs. It does no I/O and reads no clock.
 
 Live jobs go first, but only within a share: half of the cores for one owner, and all cores but one
 for all owners together. Beyond that they get the cores that no VOD job wants. A broadcast that has
-ended counts as VOD while its recording is assembled.
+ended counts as VOD while its recording is assembled. Batches get the cores that are left then.
 """
 
 from collections import Counter, defaultdict
@@ -14,6 +14,9 @@ from .job import Job, Stage
 from .records import Task
 from .scheduler import Queue, Scheduler
 
+# Preempting a task wastes its work, so it happens only if no core becomes free for this long.
+PREEMPT_AFTER_S = 2.0
+
 
 class Choice(NamedTuple):
     job: Job
@@ -24,39 +27,54 @@ class Allocator:
     def __init__(self) -> None:
         self.live_scheduler = Scheduler()
         self.vod_scheduler = Scheduler()
+        self.starving_since: float | None = None
+
+    def choose_preempted(self, jobs: Collection[Job], cores: int, now: float) -> Choice | None:
+        """Returns a batch's task that must give its core to an upload or a broadcast, if any."""
+        batch_jobs = [job for job in jobs if job.running and job.is_batch and not job.is_halted]
+        if not (cores and batch_jobs and _is_any_starving(jobs, cores, now)):
+            self.starving_since = None
+            return None
+
+        if self.starving_since is None:
+            self.starving_since = now
+        if now - self.starving_since < PREEMPT_AFTER_S:
+            return None
+
+        self.starving_since = None
+        # The task that has started last loses the least work.
+        candidates = (Choice(job, job.pending[name]) for job in batch_jobs for name in job.running)
+        return max(candidates, key=_get_start_time)
 
     def choose(self, jobs: Collection[Job], cores: int, now: float) -> Iterator[Choice]:
         """Yields the tasks that get a core. The caller starts each one before it takes the next."""
-        live_jobs = [job for job in jobs if job.stage is Stage.LIVE]
-        vod_jobs = [job for job in jobs if job.stage is not Stage.LIVE]
-        owner_share = max(1, cores // 2)
-        live_share = max(1, cores - 1)
+        if not _count_free_cores(jobs, cores):
+            return
 
-        def count_free_cores() -> int:
-            return cores - sum(job.busy_cores for job in jobs)
+        live = LiveShare(jobs, cores, now)
+        priority_cores = min(_count_free_cores(jobs, cores), live.count_unused_cores())
+        yield from islice(self._choose_live(live.jobs, live.cores_per_owner, now), priority_cores)
 
-        def count_needed_cores(job: Job) -> int:
-            return max(job.busy_cores, job.estimate_live_cores(now))
+        reserved_cores = live.count_reserved_cores()
+        idle_reserve = live.count_idle_reserve()
 
-        def sum_within_shares(count_cores: Callable[[Job], int]) -> int:
-            by_owner = _sum_by_owner(live_jobs, count_cores)
-            return sum(min(count, owner_share) for count in by_owner.values())
-
-        unused_live_share = live_share - sum_within_shares(_count_busy_cores)
-        priority_cores = max(0, min(count_free_cores(), unused_live_share))
-        yield from islice(self._choose_live(live_jobs, owner_share, now), priority_cores)
-
-        # Some cores stay idle, because the next segment would otherwise wait for a VOD task.
-        reserved_cores = min(sum_within_shares(count_needed_cores), cores - 1)
-        idle_reserve = max(0, reserved_cores - sum_within_shares(_count_busy_cores))
-
-        remaining_cores = max(0, count_free_cores() - idle_reserve)
+        vod_jobs = [job for job in jobs if job.stage is not Stage.LIVE and not job.is_batch]
+        remaining_cores = max(0, _count_free_cores(jobs, cores) - idle_reserve)
         by_priority = chain(
             self._choose_vod(vod_jobs, cores - reserved_cores, now),
-            self._choose_live(live_jobs, cores, now),
+            self._choose_live(live.jobs, cores, now),
             (Choice(job, task) for job in vod_jobs for task in job.find_stragglers(now)),
         )
         yield from islice(by_priority, remaining_cores)
+
+        if not any(job.is_batch for job in jobs):
+            return
+
+        # An upload that waits for Kafka needs a core, first for the intake and then for itself.
+        is_intake_awaited = any(job.waits_for_blocks for job in vod_jobs if not job.running)
+        intake_reserve = 1 if is_intake_awaited else 0
+        batch_cores = max(0, _count_free_cores(jobs, cores) - idle_reserve - intake_reserve)
+        yield from islice(_choose_batch(jobs, cores - reserved_cores, now), batch_cores)
 
     def _choose_live(self, jobs: list[Job], cores_per_owner: int, now: float) -> Iterator[Choice]:
         busy_cores = _sum_by_owner(jobs, _count_busy_cores)
@@ -71,20 +89,90 @@ class Allocator:
         yield from _schedule(self.live_scheduler, jobs, offer_tasks)
 
     def _choose_vod(self, jobs: list[Job], cores: int, now: float) -> Iterator[Choice]:
-        # Long unchunked videos and captions leave one core to the other jobs.
-        max_long_tasks = max(1, cores - 1)
-        long_tasks = sum(job.busy_cores for job in jobs if job.has_long_tasks)
+        limit = LongTaskLimit(jobs, cores, now)
+        yield from _schedule(self.vod_scheduler, jobs, limit.offer_tasks)
 
-        def offer_tasks(job: Job) -> Iterator[Choice]:
-            nonlocal long_tasks
-            for task in job.find_runnable(now):
-                if job.has_long_tasks:
-                    if long_tasks >= max_long_tasks:
-                        return
-                    long_tasks += 1
-                yield Choice(job, task)
 
-        yield from _schedule(self.vod_scheduler, jobs, offer_tasks)
+class LiveShare:
+    """The cores on which live jobs go first."""
+
+    def __init__(self, jobs: Collection[Job], cores: int, now: float) -> None:
+        self.jobs = [job for job in jobs if job.stage is Stage.LIVE]
+        self.cores = cores
+        self.cores_per_owner = max(1, cores // 2)
+        self.now = now
+
+    def count_unused_cores(self) -> int:
+        share = max(1, self.cores - 1)
+        return max(0, share - self._sum_within_shares(_count_busy_cores))
+
+    def count_reserved_cores(self) -> int:
+        def count_needed_cores(job: Job) -> int:
+            return max(job.busy_cores, job.estimate_live_cores(self.now))
+
+        return min(self._sum_within_shares(count_needed_cores), self.cores - 1)
+
+    def count_idle_reserve(self) -> int:
+        """Some cores stay idle, because the next segment would otherwise wait for a VOD task."""
+        return max(0, self.count_reserved_cores() - self._sum_within_shares(_count_busy_cores))
+
+    def _sum_within_shares(self, count_cores: Callable[[Job], int]) -> int:
+        by_owner = _sum_by_owner(self.jobs, count_cores)
+        return sum(min(count, self.cores_per_owner) for count in by_owner.values())
+
+
+class LongTaskLimit:
+    """Makes long unchunked videos and captions leave one core to the other jobs."""
+
+    def __init__(self, jobs: Collection[Job], cores: int, now: float) -> None:
+        running = sum(job.busy_cores for job in jobs if job.running and job.has_long_tasks)
+        self.remaining = max(1, cores - 1) - running
+        self.now = now
+
+    def offer_tasks(self, job: Job) -> Iterator[Choice]:
+        for task in job.find_runnable(self.now):
+            if job.has_long_tasks:
+                if self.remaining <= 0:
+                    return
+                self.remaining -= 1
+            yield Choice(job, task)
+
+
+def _choose_batch(jobs: Collection[Job], cores: int, now: float) -> Iterator[Choice]:
+    """Serves the oldest job first, because with fair shares all of them would finish late."""
+    batch_jobs = [job for job in jobs if job.is_batch]
+    limit = LongTaskLimit(jobs, cores, now)
+    for job in batch_jobs:
+        yield from limit.offer_tasks(job)
+    for job in batch_jobs:
+        yield from (Choice(job, task) for task in job.find_stragglers(now))
+
+
+def _is_any_starving(jobs: Collection[Job], cores: int, now: float) -> bool:
+    """Whether broadcasts lack their reserve, or a job without a core would get that of a batch."""
+    live = LiveShare(jobs, cores, now)
+    free_cores = _count_free_cores(jobs, cores)
+    idle_reserve = live.count_idle_reserve()
+    if free_cores > idle_reserve:
+        return False
+    if free_cores < idle_reserve:
+        return True
+
+    urgent_jobs = [job for job in jobs if not job.is_batch]
+    idle_jobs = [job for job in urgent_jobs if not job.running]
+    if free_cores:
+        # These cores are reserved, so broadcasts can use them and uploads cannot.
+        idle_jobs = [job for job in idle_jobs if job.stage is not Stage.LIVE]
+    limit = LongTaskLimit(urgent_jobs, cores - live.count_reserved_cores(), now)
+    return any(job.waits_for_blocks or any(limit.offer_tasks(job)) for job in idle_jobs)
+
+
+def _count_free_cores(jobs: Collection[Job], cores: int) -> int:
+    return max(0, cores - sum(job.busy_cores for job in jobs if job.running))
+
+
+def _get_start_time(choice: Choice) -> float:
+    return choice.job.running[choice.task["name"]][0].started_at
 
 
 def _schedule(

@@ -41,7 +41,7 @@ def decode(
 
     if numbers["length"] == 0:
         return None
-    # The records of a large upload have no value. They only name a byte range.
+    # The record of a large upload or of a batch's video has no value. It only announces the job.
     if value and (len(value) != numbers["length"] or len(value) > MAX_VALUE_BYTES):
         return None
     return Block(key.decode(), numbers["block"])
@@ -57,8 +57,8 @@ def store_records(store: Store, records: Iterable[Sequence[Any]]) -> list[Block 
     for key, value, headers in records:
         block = decode(key, value, headers)
         blocks.append(block)
-        if block:
-            contents[block] = bytes(value or b"")
+        if block and value:
+            contents[block] = bytes(value)
 
     with ThreadPoolExecutor(CONNECTIONS) as pool:
         # `list` waits for all requests, and raises the first error.

@@ -165,7 +165,7 @@ class BroadcastJob(Job):
 
         # A short segment before a pause costs about as much as a usual one.
         duration_s = max(segment["durations"]["video_s"], USUAL_SEGMENT_S)
-        needed_cores = CORE_HEADROOM * self._estimate_cost_s(segment["task"]) / duration_s
+        needed_cores = CORE_HEADROOM * self.estimate_cost_s(segment["task"]) / duration_s
         # More segments than this never wait, because the playlist skips them.
         usable_cores = MAX_DELAY_S / duration_s
         return max(1, math.ceil(min(needed_cores, usable_cores)))

@@ -12,6 +12,7 @@ from . import keys, stalls, validation
 from .broadcast import BroadcastJob
 from .ending import CANCELLED, Ending, find_early_result
 from .errors import Damaged
+from .feeder import find_batch_ids
 from .job import Job, build_claim
 from .objects import Store
 from .records import ASSEMBLE_TASK, UNCHUNKED_TASK, JobResult, Plan, Tasks
@@ -21,6 +22,8 @@ from .upload import UploadJob
 LIST_EVERY_S = 1.0
 # Together with the checks for a newer driver, this keeps an idle driver at 10 requests a minute.
 IDLE_LIST_EVERY_S = 8.0
+# A long listing is repeated less often, so that its cost per second does not grow with it.
+MAX_LISTED_JOBS_PER_S = 250
 # Only this many known jobs are inspected again after each listing, so that a large batch of
 # uploads without plans does not delay the tasks.
 REINSPECTIONS_PER_LISTING = 10
@@ -43,6 +46,8 @@ class Discovery:
         self.queue: deque[str] = deque()
         # Any thread may set this when there may be a new job.
         self.listing_requested = threading.Event()
+        # The feeder waits for this, so that it makes no requests while no batch runs.
+        self.has_batches = threading.Event()
         self.listed_at = -math.inf
 
     def prioritize(self, job_id: str) -> None:
@@ -51,6 +56,8 @@ class Discovery:
             self.queue.appendleft(job_id)
 
     def list_if_due(self, now: float) -> None:
+        if now - self.listed_at < len(self.registry.entries) / MAX_LISTED_JOBS_PER_S:
+            return
         interval_s = LIST_EVERY_S if self.registry.entries else IDLE_LIST_EVERY_S
         if self.listing_requested.is_set() or now - self.listed_at >= interval_s:
             self.listing_requested.clear()
@@ -60,8 +67,14 @@ class Discovery:
             self.listed_at = now
 
     def _list_open_jobs(self, now: float) -> None:
+        markers = self.store.list_names(keys.OPEN)
+        if find_batch_ids(markers):
+            self.has_batches.set()
+        else:
+            self.has_batches.clear()
+
         # S3 may refuse a key that is made from the name of a foreign object.
-        open_ids = {name for name in self.store.list_names(keys.OPEN) if name.isalnum()}
+        open_ids = {name for name in markers if name.isalnum()}
         open_ids.update(self.registry.active_jobs)
 
         known = self.registry.entries
@@ -110,6 +123,7 @@ class Discovery:
         entry = self.registry.entries[job_id]
         if claim:
             entry.failed_attempts = claim.get("failed_attempts", [])
+            entry.cpu_s = max(entry.cpu_s, claim.get("cpu_s") or 0)
         elif entry.is_over:
             # Its final result is damaged, or the job was deleted and submitted again.
             entry = Entry(now)

@@ -19,6 +19,8 @@ from .tracing import MAX_REASON_LENGTH
 
 # result.json is written every second, so it has only the newest failures, with short reasons.
 MAX_FAILED_ATTEMPTS = 10
+# Workers are not trusted, and an absurd sum would make result.json invalid.
+MAX_ATTEMPT_CPU_S = 30 * 24 * 3600
 
 
 class Workers(Protocol):
@@ -59,8 +61,16 @@ class Dispatcher:
 
     def fill_free_cores(self, now: float) -> None:
         jobs = self.registry.active_jobs.values()
+        if preempted := self.allocator.choose_preempted(jobs, self.workers.cores, now):
+            self._preempt(preempted.job, preempted.task, now)
         for job, task in self.allocator.choose(jobs, self.workers.cores, now):
             self._start(job, task, now)
+
+    def _preempt(self, job: Job, task: Task, now: float) -> None:
+        """The task stays pending, and this does not count as a failure."""
+        log("task preempted", job=job.id, task=task["name"])
+        self.cancel(job, [task["name"]], now)
+        self.registry.entries[job.id].changed_at = now
 
     def _start(self, job: Job, task: Task, now: float) -> None:
         name = task["name"]
@@ -70,10 +80,14 @@ class Dispatcher:
         if not job.running and not job.consecutive_failures:
             # The time that the job has spent in the queue must not make this task look slow.
             job.no_progress_since = now
+        if job.is_batch and not job.attempt_counts:
+            # A short clip then ends before anything is read or written about its progress.
+            self.registry.entries[job.id].restart_timers(now)
 
         job.attempt_counts[name] += 1
         group = f"{job.id} {name} {next(self.serial_numbers)}"
-        attempt = Attempt(job.id, name, group, now, job.attempt_counts[name])
+        expected_s = job.estimate_cost_s(task)
+        attempt = Attempt(job.id, name, group, now, job.attempt_counts[name], expected_s)
         job.running.setdefault(name, []).append(attempt)
         self.registry.entries[job.id].tracer.begin_attempt(attempt)
 
@@ -88,15 +102,16 @@ class Dispatcher:
         self.completions.append(Completion(attempt, outcome, time.monotonic() - started_at))
         self.wake.set()
 
-    def cancel(self, job: Job, task_names: Iterable[str]) -> None:
+    def cancel(self, job: Job, task_names: Iterable[str], now: float) -> None:
         """Cancels the running attempts of these tasks. Their outcomes will be ignored."""
         for name in task_names:
             for attempt in job.running.pop(name, []):
                 self.workers.cancel(attempt.group)
                 self.registry.entries[job.id].tracer.cancel_attempt(attempt)
+                self._count_cpu_time(attempt, None, now)
 
-    def cancel_all(self, job: Job) -> None:
-        self.cancel(job, list(job.running))
+    def cancel_all(self, job: Job, now: float) -> None:
+        self.cancel(job, list(job.running), now)
 
     def apply(self, completion: Completion, now: float) -> None:
         """Passes an outcome to its job, unless the attempt was cancelled."""
@@ -107,7 +122,9 @@ class Dispatcher:
             return
 
         job.running[attempt.task].remove(attempt)
+        self.registry.entries[job.id].changed_at = now
         self.registry.entries[job.id].tracer.end_attempt(attempt, outcome, completion.elapsed_s)
+        self._count_cpu_time(attempt, outcome.get("cpu_s"), now)
         _log_completion(completion)
         if outcome["state"] == "done":
             self.registry.totals["attempts_done"] += 1
@@ -118,8 +135,12 @@ class Dispatcher:
         if job.running[attempt.task] and outcome["state"] in ("interrupted", "exhausted"):
             # The task's other attempt may be on a healthier machine.
             return
-        self.cancel(job, [attempt.task])
+        self.cancel(job, [attempt.task], now)
         job.apply_outcome(attempt.task, outcome, now)
+
+    def _count_cpu_time(self, attempt: Attempt, reported_s: float | None, now: float) -> None:
+        cpu_s = attempt.estimate_cpu_s(now) if reported_s is None else reported_s
+        self.registry.entries[attempt.job_id].cpu_s += min(max(cpu_s, 0), MAX_ATTEMPT_CPU_S)
 
     def _record_failure(self, attempt: Attempt, outcome: Outcome) -> None:
         reason = outcome.get("reason") or outcome["state"]

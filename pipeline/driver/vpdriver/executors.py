@@ -28,7 +28,10 @@ class Executors:
         self.profile = self.scala.resourceProfileManager().defaultResourceProfile()
         # All tasks share this RDD and get their request as a local property, because a new RDD
         # costs a temporary file and many round trips to the JVM.
-        self.rdd = context.parallelize([environment], 1).map(spark_task.run)
+        self.rdd = context.parallelize([environment], 1).map(spark_task.run)._jrdd
+        # This is roles/driver/Tasks.java.
+        jvm: Any = context._jvm
+        self.run_job = jvm.vp.Tasks.run
 
         # `refresh` updates these. `busy` counts the running tasks by the worker's address.
         self.cores = 0
@@ -40,9 +43,9 @@ class Executors:
     def run(self, group: str, request: Request) -> Outcome:
         """Runs one task as one Spark job, and waits for it."""
         try:
-            self.context.setJobGroup(group, group)
-            self.context.setLocalProperty(spark_task.REQUEST_PROPERTY, json.dumps(request))
-            response = self.rdd.collect()[0]
+            output = self.run_job(self.rdd, group, spark_task.REQUEST_PROPERTY, json.dumps(request))
+            # PySpark serialises results in lists.
+            [response] = json.loads(output)
         except Exception as error:  # It was cancelled, or Spark's own retries are used up.
             return self._describe_loss(group, str(error))
         if response is None:
@@ -51,7 +54,8 @@ class Executors:
             return {**transcoder.build_failure("broken", fault), "worker": self.find_worker(group)}
 
         self.instances[response["address"]] = response["instance"]
-        return {**response["outcome"], "worker": response["instance"]}
+        outcome: Outcome = response["outcome"]
+        return {**outcome, "worker": response["instance"]}
 
     def _describe_loss(self, group: str, default_reason: str) -> Outcome:
         """Asks Spark where and why the first run of a task has ended without a response."""

@@ -27,7 +27,8 @@ FAILURE_MESSAGES: dict[TaskState, str] = {
 }
 MAX_BACKOFF_S = 10.0
 
-# ffmpeg gets more CPU time for a broadcast and for a job that is near its end.
+# ffmpeg gets most CPU time for a broadcast and for a job near its end, and least for a batch.
+BATCH_NICENESS = 19
 NORMAL_NICENESS = 15
 URGENT_NICENESS = 10
 
@@ -63,6 +64,15 @@ class Attempt:
     started_at: float
     # The attempts of each task are numbered from 1.
     number: int
+    # The CPU time that the task was expected to take when the attempt started.
+    expected_s: float
+
+    def estimate_cpu_s(self, now: float) -> float:
+        """Estimates the CPU time of an attempt that ends without reporting it.
+
+        It has had one core, but Spark may report its loss only when another worker has started.
+        """
+        return min(now - self.started_at, self.expected_s)
 
 
 class Job:
@@ -76,6 +86,7 @@ class Job:
         self.plan = plan
         self.id = plan["job"]
         self.owner = plan["owner"]
+        self.is_batch = plan.get("batch") is not None
         self.follow_up_stages: deque[list[Task]] = deque()
 
         # Both are indexed by the task's name. A straggler has two running attempts.
@@ -127,10 +138,12 @@ class Job:
 
     def apply_outcome(self, task_name: str, outcome: Outcome, now: float) -> None:
         """Updates the job after an attempt of a task of the current stage."""
-        if self.is_halted:
+        finished = outcome.get("finished")
+        # Once a batch's job has delivered its outputs, it is too late to cancel it.
+        has_delivered = self.is_batch and finished is not None and not outcome["stages"]
+        if self.is_halted and not has_delivered:
             return
 
-        finished = outcome.get("finished")
         if outcome["state"] == "cancelled":
             self.ending = CANCELLED
         elif outcome["state"] != "done":
@@ -221,7 +234,7 @@ class Job:
             return
         for name, attempts in self.running.items():
             task = self.pending[name]
-            limit_s = max(MIN_STRAGGLER_S, 2 * self._estimate_cost_s(task))
+            limit_s = max(MIN_STRAGGLER_S, 2 * self.estimate_cost_s(task))
             if name not in self.duplicated and now - attempts[0].started_at > limit_s:
                 yield task
 
@@ -244,6 +257,8 @@ class Job:
 
     @property
     def niceness(self) -> int:
+        if self.is_batch:
+            return BATCH_NICENESS
         is_urgent = self.stage is Stage.LIVE or self.backlog <= NEAR_END_TASKS
         return URGENT_NICENESS if is_urgent else NORMAL_NICENESS
 
@@ -262,14 +277,18 @@ class Job:
     def estimate_costs_s(self) -> list[float]:
         """Estimates the CPU seconds that each unfinished task still needs."""
         fraction_left = 1 - (self.progress or 0) if self.stage is Stage.UNCHUNKED else 1
-        costs_s = (fraction_left * self._estimate_cost_s(task) for task in self.unfinished.values())
+        costs_s = (fraction_left * self.estimate_cost_s(task) for task in self.unfinished.values())
         return [min(max(cost_s, MIN_TASK_COST_S), MAX_TASK_COST_S) for cost_s in costs_s]
+
+    def estimate_following_s(self) -> float:
+        """Estimates the CPU seconds of a batch's videos that will take this job's place."""
+        return 0
 
     def estimate_live_cores(self, now: float) -> int:
         """Estimates how many cores the job needs continuously to keep up with its input."""
         return 0
 
-    def _estimate_cost_s(self, task: Task) -> float:
+    def estimate_cost_s(self, task: Task) -> float:
         calibration = self.actual_s / self.estimated_s if self.estimated_s else 1
         return task["cost_s"] * calibration
 

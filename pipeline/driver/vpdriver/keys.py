@@ -5,6 +5,7 @@ OPEN = "open/"
 NEWEST = "newest/"
 CAPTIONS = "captions/settings.json"
 LIVE_INGEST = "web/live-ingest.json"
+RECIPE_CATALOG = "recipes/catalog.json"
 
 
 # The prefix of all records of a job.
@@ -107,6 +108,11 @@ def artifact(job: str, name: str) -> str:
     return f"work/{job}/out/{name}"
 
 
+# Holds one output file of a batch's job, which is delivered from there.
+def staged(job: str, name: str) -> str:
+    return f"work/{job}/staged/{name}"
+
+
 # Lists what a task has produced. It is written last, so it also marks the task as done.
 def report(job: str, task: str) -> str:
     return f"work/{job}/done/{task}"
@@ -132,6 +138,41 @@ def segment(job: str, number: str) -> str:
     return f"work/{job}/segments/{number}"
 
 
+# Holds a `Batch`.
+def batch(batch: str) -> str:
+    return f"batches/{batch}.json"
+
+
+# An empty marker that exists while a batch runs. The driver finds it among those of the jobs.
+def open_batch(batch: str) -> str:
+    return f"open/batch.{batch}"
+
+
+# Holds an `ItemPage`. Pages are numbered from 0.
+def batch_items(batch: str, page: str) -> str:
+    return f"batch-state/{batch}/items/{page}"
+
+
+# Holds the `BatchProgress`, once the driver has found the batch.
+def batch_progress(batch: str) -> str:
+    return f"batch-state/{batch}/progress.json"
+
+
+# Holds the `ItemFailure` of the item with this number.
+def batch_failure(batch: str, number: str) -> str:
+    return f"batch-state/{batch}/failures/{number}"
+
+
+# Exists if somebody has asked to cancel the batch.
+def batch_cancel(batch: str) -> str:
+    return f"batch-state/{batch}/cancel.json"
+
+
+# Holds the `Reference` of a batch's job, until that has ended.
+def reference(job: str) -> str:
+    return f"references/{job}"
+
+
 # Holds the PNG with this SHA-256. It expires 90 days after it was last written.
 def watermark(owner: str, sha256: str) -> str:
     return f"watermarks/{owner}/{sha256}"
@@ -140,6 +181,11 @@ def watermark(owner: str, sha256: str) -> str:
 # Holds the tar archive with this SHA-256: the speech-to-text runtime or a model.
 def archive(sha256: str) -> str:
     return f"captions/{sha256}"
+
+
+# Holds the `RecipeSource` with this version, in the cluster's bucket.
+def recipe(version: str) -> str:
+    return f"recipes/versions/{version}"
 
 
 # Holds a `Stream`, in the cluster's bucket.

@@ -17,14 +17,17 @@ from .discovery import Discovery
 from .dispatcher import Dispatcher, Workers
 from .ending import Ending, find_early_result
 from .errors import Damaged, Fenced, Interrupted
-from .job import MIN_TASK_COST_S, Job, build_claim
+from .job import MIN_TASK_COST_S, Job, Stage, build_claim
 from .objects import Store
-from .progress import Demand
+from .progress import Demand, Work
 from .registry import OVERDUE_POLL_EVERY_S, Registry
 from .supervisor import Supervisor
+from .upload import UploadJob
 
 CHECK_FENCE_EVERY_S = 2.0
 IDLE_CHECK_FENCE_EVERY_S = 30.0
+# A job that cannot use workers at present still keeps one, such as a paused broadcast.
+MIN_WORK = Work(MIN_TASK_COST_S, tasks=1)
 
 
 class Processor:
@@ -49,6 +52,8 @@ class Processor:
         self.fence_checked_at = -math.inf
         # After the start and after a failure of S3, this is false until all open jobs are read.
         self.knows_all_jobs = False
+        # So many jobs of batches fill all cores. Other threads may read this.
+        self.batch_jobs_at_once = 0
 
     def announce_batch(self) -> None:
         """Notes that Kafka has new records, which may belong to a new job."""
@@ -76,10 +81,12 @@ class Processor:
         self._check_fence(now)
         self._collect_blocks(now)
         self._collect_outcomes(now)
-        self._for_each_active_job(self.supervisor.poll_segments, now)
+        live_jobs = [job for job in self.registry.active_jobs.values() if job.stage is Stage.LIVE]
+        self._for_each_job(live_jobs, self.supervisor.poll_segments, now)
         self.dispatcher.fill_free_cores(now)
         self._discover_one_job(now)
-        self._for_each_active_job(self.supervisor.maintain, now)
+        self._for_each_job(self.supervisor.choose_due_jobs(now), self.supervisor.maintain, now)
+        self._update_batch_jobs_at_once()
 
         self.knows_all_jobs = knew_all_jobs or not self.discovery.queue
 
@@ -121,8 +128,23 @@ class Processor:
         self.dispatcher.fill_free_cores(now)
         self.wake.set()
 
-    def _for_each_active_job(self, action: Callable[[Job, float], None], now: float) -> None:
-        for job in list(self.registry.active_jobs.values()):
+    def _update_batch_jobs_at_once(self) -> None:
+        """A long video fills many cores, and all its tasks are in memory while it waits."""
+        task_counts = [
+            len(job.encoding_tasks)
+            for job in self.registry.active_jobs.values()
+            if job.is_batch and isinstance(job, UploadJob)
+        ]
+        if task_counts:
+            tasks_per_job = sum(task_counts) / len(task_counts)
+            self.batch_jobs_at_once = math.ceil(self.dispatcher.workers.cores / tasks_per_job)
+        elif self.is_idle:
+            self.batch_jobs_at_once = 0
+
+    def _for_each_job(
+        self, jobs: list[Job], action: Callable[[Job, float], None], now: float
+    ) -> None:
+        for job in jobs:
             with self._contain_errors(job.id, now):
                 action(job, now)
 
@@ -155,7 +177,7 @@ class Processor:
     def _suspend(self, job_id: str, now: float) -> None:
         """Forgets a job's state in memory. It is loaded again later, as by a new driver."""
         if job := self.registry.active_jobs.pop(job_id, None):
-            self.dispatcher.cancel_all(job)
+            self.dispatcher.cancel_all(job, now)
         entry = self.registry.entries[job_id]
         entry.tracer.set_wait(None)
         entry.alarm = stalls.BUG
@@ -176,21 +198,25 @@ class Processor:
         jobs = self.registry.active_jobs
         stuck_ids = {job.id for job in jobs.values() if self.supervisor.is_stuck(job, now)}
 
-        costs_s: list[float] = []
+        parts: list[Work] = []
         for job_id, entry in self.registry.entries.items():
             job = jobs.get(job_id)
             if job and not job.ending and job_id not in stuck_ids:
-                costs_s += self._estimate_costs_s(job, now)
+                entry.work = entry.work or self._estimate_work(job, now)
+                parts.append(entry.work)
             elif not entry.is_over:
-                costs_s.append(MIN_TASK_COST_S)
-        return Demand(round(sum(costs_s)), len(costs_s), min(stuck_ids, default=""))
+                parts.append(MIN_WORK)
 
-    def _estimate_costs_s(self, job: Job, now: float) -> list[float]:
+        work_s = round(sum(part.cpu_s for part in parts))
+        return Demand(work_s, sum(part.tasks for part in parts), min(stuck_ids, default=""))
+
+    def _estimate_work(self, job: Job, now: float) -> Work:
         if live_cores := job.estimate_live_cores(now):
             # Autoscaling provides one core for each `target_s` of work (docs/operating/scaling.md).
-            return [self.target_s] * live_cores
-        # A paused broadcast has no task, but keeps a worker for its next segment.
-        return job.estimate_costs_s() or [MIN_TASK_COST_S]
+            return Work(self.target_s * live_cores, live_cores)
+        if costs_s := job.estimate_costs_s():
+            return Work(sum(costs_s) + job.estimate_following_s(), len(costs_s))
+        return MIN_WORK
 
     def count_jobs(self) -> dict[str, int]:
         """Returns the numbers that coordinator/cluster/src/job_counts.rs reads."""

@@ -11,6 +11,14 @@ MAX_FACT_LENGTH = 4096
 
 
 @dataclass(frozen=True)
+class Work:
+    """One job's part of the `Demand`."""
+
+    cpu_s: float
+    tasks: int
+
+
+@dataclass(frozen=True)
 class Demand:
     """The waiting work, by which the coordinators scale the workers."""
 

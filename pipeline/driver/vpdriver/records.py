@@ -11,6 +11,65 @@ class AudioSummary(TypedDict):
     duration_s: float
 
 
+# What an operator has asked for. The record is written once, after the pages of its items.
+@final
+class Batch(TypedDict):
+    # The size of all items together.
+    bytes: int
+    destination: Location
+    estimated_cpu_s: NotRequired[float | None]
+    id: str
+    # A sample only measures the CPU time for an estimate, and delivers nothing.
+    is_sample: bool
+    item_count: int
+    recipe: str
+    # Recipes with the same fingerprint make the same outputs.
+    recipe_fingerprint: str
+    recipe_version: str
+    # The number of objects that are no items, because earlier batches have delivered them.
+    skipped: int
+    source: Location
+    started_unix_ms: int
+
+
+# An object in an operator's own bucket. It is kept apart from uploads, which vp may delete.
+@final
+class BatchItem(TypedDict):
+    # The id of the batch.
+    batch: str
+    # The destination of the whole batch.
+    destination: Location
+    # About how many more items will take this job's place in the batch's window.
+    following: int
+    # A sample only measures the CPU time for an estimate, and delivers nothing.
+    is_sample: bool
+    # The object's key, without the prefix of the batch's source.
+    name: str
+    number: int
+    source: Upload
+
+
+# How far a batch is. An item before `next_item` is done, unless it is open, is cancelled or has
+# an `ItemFailure`.
+@final
+class BatchProgress(TypedDict):
+    cancelled_items: list[int]
+    # The number of jobs that have failed on workers since the last one that is done.
+    consecutive_failures: int
+    # The CPU time of the jobs that have ended.
+    cpu_s: float
+    done: int
+    # The size of the items that are done.
+    done_bytes: int
+    # The size of the items that are done, have failed or are cancelled.
+    ended_bytes: int
+    failed: int
+    # The number of the first item that has no job yet.
+    next_item: int
+    open_items: list[int]
+    updated_unix_ms: int
+
+
 # The durations of a segment's tracks, which differ because video and audio frames do not align.
 @final
 class Durations(TypedDict):
@@ -40,12 +99,28 @@ class Finished(TypedDict):
     video: NotRequired[VideoSummary | None]
 
 
+# Why an item has no result. It outlives the records of the job.
+@final
+class ItemFailure(TypedDict):
+    job: str
+    name: str
+    reason: str
+
+
+# Consecutive items of a batch.
+@final
+class ItemPage(TypedDict):
+    items: list[ListedItem]
+
+
 # The record `result.json`: the state of the job, and its outputs.
 @final
 class JobResult(TypedDict):
     audio: NotRequired[AudioSummary | None]
     # During a chunked transcode, this has one digit for each chunk: `1` if it is done, else `0`.
     chunks: NotRequired[str | None]
+    # The CPU time of all attempts that have ended, whether they have succeeded or not.
+    cpu_s: NotRequired[float | None]
     # The latest failures, oldest first. A job that is done can have some too.
     failed_attempts: NotRequired[list[FailedAttempt]]
     # The generation of the driver that wrote the record, or 0 if `ingest` wrote it.
@@ -67,6 +142,17 @@ class JobResult(TypedDict):
     video: NotRequired[VideoSummary | None]
 
 
+# The version that an object had when its batch was started.
+@final
+class ListedItem(TypedDict):
+    # The object's ETag, without quotes.
+    etag: str
+    # The object's key, without the prefix of the batch's source.
+    name: str
+    # The object's size in bytes.
+    size: int
+
+
 # The sliding window of a broadcast, from which the web app writes its media playlists.
 @final
 class Live(TypedDict):
@@ -80,9 +166,19 @@ class Live(TypedDict):
     segments: list[Durations]
 
 
+# A directory in S3.
+@final
+class Location(TypedDict):
+    bucket: str
+    # The prefix is empty, or ends with a slash.
+    prefix: str
+
+
 # The line with which `vp-worker` responds to a request.
 @final
 class Outcome(TypedDict):
+    # The CPU time of `vp-worker` and its children. A lost attempt has not reported any.
+    cpu_s: NotRequired[float | None]
     # The last task of the job sets this. If there are also `stages`, these outputs are ready,
     # and the stages only add captions.
     finished: NotRequired[Finished | None]
@@ -125,6 +221,10 @@ class Period(TypedDict):
 # The record `plan.json`. Each task gets a copy, so its size must not grow with the video.
 @final
 class Plan(TypedDict):
+    # Only the job of a batch's item has this.
+    batch: NotRequired[PlannedBatch | None]
+    # The directory to which the outputs of a batch's item are delivered.
+    destination: NotRequired[Location | None]
     # The duration is unknown for a broadcast, and for an upload that was not probed.
     duration_s: NotRequired[float | None]
     input: PlannedInput
@@ -134,8 +234,19 @@ class Plan(TypedDict):
     owner: str
     # When an upload was probed and planned. Only the job's trace uses this.
     planning: NotRequired[Period | None]
+    # The job of a sample transcodes only an excerpt, and delivers nothing. The entire file
+    # should take this many times its CPU time.
+    sample_factor: NotRequired[float | None]
     # The recipe, limits and probed source are opaque outside Rust.
     spec: object
+
+
+# What the driver needs to know to schedule a job of a batch.
+@final
+class PlannedBatch(TypedDict):
+    # About how many more items will take this job's place in the batch's window.
+    following: int
+    id: str
 
 
 # A broadcast, whose tasks arrive one by one in `Segment` records.
@@ -163,8 +274,8 @@ class PlannedOutput(TypedDict):
 class PlannedUpload(TypedDict):
     # The size of each block but the last, which may be smaller.
     block_bytes: int
-    # The SHA-256 of each block. It is empty for a large upload, whose Kafka records name byte
-    # ranges but do not carry the bytes.
+    # The SHA-256 of each block. It is empty for a large upload, which is a single block whose
+    # Kafka record does not carry the bytes.
     block_sha256: list[str]
     object: Upload
 
@@ -174,6 +285,14 @@ class PlannedUpload(TypedDict):
 class Progress(TypedDict):
     # The fraction that is done, from 0 to 1.
     progress: float
+
+
+# Takes the place of an upload for an item: the S3 event of this record begins its job.
+@final
+class Reference(TypedDict):
+    item: BatchItem
+    recipe: str
+    recipe_version: str
 
 
 # One line on the standard input of `vp-worker`.
@@ -306,6 +425,9 @@ State = Literal[
 TaskState = Literal[
     "done", "failed", "cancelled", "crashed", "exhausted", "interrupted", "broken"
 ]
+
+ITEMS_PER_PAGE = 1000
+MAX_CONSECUTIVE_FAILURES = 100
 
 ASSEMBLE_TASK: Task = {
   "name": "assemble",

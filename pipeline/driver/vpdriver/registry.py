@@ -12,6 +12,7 @@ from .ending import Ending
 from .job import Job
 from .log import log
 from .objects import Store
+from .progress import Work
 from .records import FailedAttempt, JobResult
 from .stalls import Stall
 from .tracing import Tracer
@@ -31,9 +32,11 @@ class Entry:
     is_over: bool = False
     alarm: Stall | None = None
     failed_attempts: list[FailedAttempt] = field(default_factory=list)
+    # This is the sum over all attempts that have ended, also under earlier drivers.
+    cpu_s: float = 0.0
     tracer: Tracer = field(default_factory=Tracer)
 
-    # This is what the driver has last written to result.json.
+    # This is what the driver has last written to result.json, apart from the CPU time.
     claim: JobResult | None = None
     claim_etag: str | None = None
 
@@ -43,6 +46,16 @@ class Entry:
     traced_at: float = -math.inf
     polled_at: float = -math.inf
     segments_polled_at: float = -math.inf
+    maintained_at: float = -math.inf
+    # This is when the job became active, or when its latest attempt ended.
+    changed_at: float = -math.inf
+    # The estimate is kept until the job is maintained, because it takes a pass over all tasks.
+    work: Work | None = None
+
+    def restart_timers(self, now: float) -> None:
+        self.polled_at = now
+        self.reported_at = now
+        self.traced_at = now
 
 
 class Registry:
@@ -51,6 +64,7 @@ class Registry:
         self.generation = generation
         # Every open job has an entry. It is also active if it has a plan and is not over.
         self.entries: dict[str, Entry] = {}
+        # These are in the order in which they became active.
         self.active_jobs: dict[str, Job] = {}
         # These count the jobs and attempts that have ended under this driver, for the metrics.
         self.totals = dict.fromkeys(
@@ -77,7 +91,11 @@ class Registry:
             result = {**result, "failed_attempts": entry.failed_attempts}
 
         if result != entry.claim:
-            entry.claim_etag = fence.write(self.store, result, entry.claim_etag)
+            # The CPU time alone is not worth a write, because each one invokes `publish`.
+            record = result.copy()
+            if entry.cpu_s:
+                record["cpu_s"] = round(entry.cpu_s, 3)
+            entry.claim_etag = fence.write(self.store, record, entry.claim_etag)
             entry.claim = result
 
         if not entry.claim_etag or result["state"] != "processing":

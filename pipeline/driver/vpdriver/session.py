@@ -56,6 +56,12 @@ def _build_spark_options(settings: Settings) -> dict[str, str]:
         "spark.locality.wait": "0",
         "spark.task.maxFailures": str(MAX_RUNS),
         "spark.python.worker.reuse": "true",
+        # A cancelled task never ends by itself, and an upload may be waiting for its core.
+        "spark.python.task.killTimeout": "100ms",
+        # Each Spark job broadcasts a few kilobytes, for which it allocates a whole block.
+        "spark.broadcast.blockSize": "64k",
+        # Otherwise the intake gets its own Python workers and class loader on each executor.
+        "spark.sql.artifact.isolation.enabled": "false",
         "spark.executor.heartbeatInterval": "3s",
         "spark.network.timeout": "30s",
         "spark.network.timeoutInterval": "10s",
@@ -75,6 +81,10 @@ def _build_s3a_options(settings: Settings) -> dict[str, str]:
     provider = f"software.amazon.awssdk.auth.credentials.{source}CredentialsProvider"
     uses_tls = not settings.s3_endpoint.startswith("http:")
     return {
+        # The default writes a temporary file and renames it, which doubles the requests to S3.
+        "spark.sql.streaming.checkpointFileManagerClass": (
+            "org.apache.spark.internal.io.cloud.AbortableStreamBasedCheckpointFileManager"
+        ),
         # Hadoop buffers each checkpoint here. It ignores TMPDIR and java.io.tmpdir.
         "spark.hadoop.hadoop.tmp.dir": "${java.io.tmpdir}/hadoop",
         # The default is derived from the directory above, and fails if the path has a space.

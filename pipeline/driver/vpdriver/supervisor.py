@@ -1,5 +1,6 @@
 """Keeps each active job in step with S3: polls its input, and writes its claim and its result."""
 
+import heapq
 import math
 import time
 from dataclasses import asdict
@@ -20,6 +21,8 @@ REPORT_EVERY_S = 1.0
 # A driver that dies loses the spans of this time.
 TRACE_EVERY_S = 1.0
 LIVE_TRACE_EVERY_S = 5.0
+# Nobody watches a single job of a batch, and each write of a claim invokes `publish`.
+BATCH_WRITE_EVERY_S = 10.0
 # No task starts while spans are written, so after a slow write no job writes any for a while.
 SLOW_TRACE_S = 0.5
 TRACE_PAUSE_S = 10.0
@@ -27,6 +30,12 @@ TRACE_PAUSE_S = 10.0
 POLL_SEGMENTS_EVERY_S = 1.0
 # After an outage many segments wait, and reading them all at once would delay the other jobs.
 MAX_SEGMENTS_PER_POLL = 50
+
+# Jobs that have run no task for this long only wait. They are maintained in turns, so that the
+# number of requests does not grow with them.
+WAITING_AFTER_S = 2.0
+TURN_EVERY_S = 1.0
+JOBS_PER_TURN = 4
 
 
 class Supervisor:
@@ -41,12 +50,16 @@ class Supervisor:
         self.has_workers = False
         self.has_workers_changed_at = -math.inf
         self.traces_paused_until = -math.inf
+        self.next_turn_at = -math.inf
 
     def observe_workers(self, now: float) -> None:
         has_workers = self.dispatcher.workers.cores > 0
         if has_workers != self.has_workers:
             self.has_workers = has_workers
             self.has_workers_changed_at = now
+            # All stalls begin anew, and an alarm must not last until its job's turn.
+            for job_id in self.registry.active_jobs:
+                self.registry.entries[job_id].alarm = None
 
     def activate(self, job: Job, now: float) -> None:
         """Claims a job that was just loaded, so that its tasks can start."""
@@ -62,12 +75,38 @@ class Supervisor:
         if self.registry.write_result(job.to_claim(self.registry.generation, stall=None), now):
             entry.polled_at = now
             entry.reported_at = now
+            entry.changed_at = now
             self.registry.active_jobs[job.id] = job
             log("job opened", job=job.id, stage=job.stage.name.lower(), pending=len(job.pending))
+
+    def choose_due_jobs(self, now: float) -> list[Job]:
+        """Returns the jobs to maintain: all that work, and the waiting ones whose turn it is."""
+        entries = self.registry.entries
+        due_jobs = []
+        waiting_uploads = []
+        waiting_batch_jobs = []
+        for job in self.registry.active_jobs.values():
+            has_changed = now - entries[job.id].changed_at <= WAITING_AFTER_S
+            if has_changed or job.running or job.is_halted or job.stage is Stage.LIVE:
+                due_jobs.append(job)
+            elif job.is_batch:
+                waiting_batch_jobs.append(job)
+            else:
+                waiting_uploads.append(job)
+
+        if now >= self.next_turn_at:
+            self.next_turn_at = now + TURN_EVERY_S
+            for waiting_jobs in (waiting_uploads, waiting_batch_jobs):
+                due_jobs += heapq.nsmallest(
+                    JOBS_PER_TURN, waiting_jobs, key=lambda job: entries[job.id].maintained_at
+                )
+        return due_jobs
 
     def maintain(self, job: Job, now: float) -> None:
         """Does the reads and writes that are due for an active job."""
         entry = self.registry.entries[job.id]
+        entry.maintained_at = now
+        entry.work = None
         if not job.ending and now - entry.polled_at >= POLL_EVERY_S:
             self._poll(job, now)
             entry.polled_at = now
@@ -77,21 +116,22 @@ class Supervisor:
             # Running tasks stop soon by themselves. The job waits for them, because what they wrote
             # after its end would stay on S3.
             if not job.running or not self.has_workers:
-                self.dispatcher.cancel_all(job)
+                self.dispatcher.cancel_all(job, now)
                 # The final result makes `publish` read the spans, so they are written first.
                 self._save_trace(job, now)
                 self.registry.finish(job.id, job.ending.merge(job.early_result), now)
             return
 
         if isinstance(job, UploadJob) and job.requested_fallback:
-            self._fall_back(job, job.requested_fallback)
+            self._fall_back(job, job.requested_fallback, now)
 
         is_urgent = not entry.claim or job.has_urgent_update(entry.claim)
-        if is_urgent or now - entry.reported_at >= REPORT_EVERY_S:
+        report_every_s = BATCH_WRITE_EVERY_S if job.is_batch else REPORT_EVERY_S
+        if is_urgent or now - entry.reported_at >= report_every_s:
             self._report(job, now)
             entry.reported_at = now
 
-        trace_every_s = LIVE_TRACE_EVERY_S if job.stage is Stage.LIVE else TRACE_EVERY_S
+        trace_every_s = _choose_trace_interval_s(job)
         is_trace_due = now >= max(entry.traced_at + trace_every_s, self.traces_paused_until)
         if is_trace_due and job.id in self.registry.active_jobs:
             entry.traced_at = now
@@ -124,7 +164,7 @@ class Supervisor:
             job.add_segment(segment)
             if skipped := job.skip_if_delayed():
                 log("segments skipped", job=job.id, count=len(skipped))
-                self.dispatcher.cancel(job, skipped)
+                self.dispatcher.cancel(job, skipped, now)
 
     def _read_next_segment(self, job: BroadcastJob) -> Segment | None:
         if job.ending or not job.expects_segments:
@@ -146,7 +186,7 @@ class Supervisor:
         # The workers read from Kafka, so no block can arrive without them.
         if not job.waits_for_blocks or not self.has_workers:
             job.no_block_since = now
-        elif now - job.no_block_since >= job.block_timeout_s:
+        elif now - max(job.no_block_since, self.has_workers_changed_at) >= job.block_timeout_s:
             job.give_up_blocks()
             log("blocks are missing, starting without them", job=job.id)
 
@@ -185,13 +225,13 @@ class Supervisor:
         if elapsed_s > SLOW_TRACE_S:
             self.traces_paused_until = now + elapsed_s + TRACE_PAUSE_S
 
-    def _fall_back(self, job: UploadJob, fallback: Fallback) -> None:
+    def _fall_back(self, job: UploadJob, fallback: Fallback, now: float) -> None:
         self.store.put_if_absent(keys.fallback(job.id), to_json(asdict(fallback)))
         log("falling back to an unchunked transcode", job=job.id, **asdict(fallback))
         if fallback.state == "broken":
             events.record("chunks discarded", job.id, str(fallback.cause))
 
-        self.dispatcher.cancel_all(job)
+        self.dispatcher.cancel_all(job, now)
         job.fall_back()
         self.dispatcher.wake.set()
 
@@ -206,7 +246,15 @@ class Supervisor:
 
         # A job that has no runnable task waits for its input, and not for other jobs.
         waits_for_input = stall is stalls.QUEUED and not any(job.find_runnable(now))
-        is_visible = stall.is_visible(stalled_s) and not waits_for_input
+        # Most jobs of a batch wait for other jobs, so that is not worth a write.
+        is_expected = stall is stalls.QUEUED and job.is_batch
+        is_visible = stall.is_visible(stalled_s) and not waits_for_input and not is_expected
         claim = job.to_claim(self.registry.generation, stall if is_visible else None)
         if not self.registry.write_result(claim, now):
-            self.dispatcher.cancel_all(job)
+            self.dispatcher.cancel_all(job, now)
+
+
+def _choose_trace_interval_s(job: Job) -> float:
+    if job.is_batch:
+        return BATCH_WRITE_EVERY_S
+    return LIVE_TRACE_EVERY_S if job.stage is Stage.LIVE else TRACE_EVERY_S

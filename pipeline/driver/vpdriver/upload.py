@@ -2,13 +2,13 @@
 
 loudness ──> chunks ──> assemble ──> as in job.py
     │           │        │    ^
-    └──failed───┴────────┴─> unchunked
+    └──failed───┴────────┴─> unchunked ──> ending, if it has written the outputs itself
 """
 
 from collections import deque
 from dataclasses import dataclass
 
-from .job import Job, Stage
+from .job import MIN_TASK_COST_S, Job, Stage
 from .records import JobResult, Plan, Task, Tasks, TaskState
 from .stalls import Stall
 
@@ -39,7 +39,8 @@ class UploadJob(Job):
         self.chunks = [] if has_fallen_back else tasks["chunks"]
         # The supervisor writes this to S3, and then calls `fall_back`.
         self.requested_fallback: Fallback | None = None
-        self.bypasses_kafka = False
+        # Without hashes, Kafka carries only a reference, for which no task needs to wait.
+        self.bypasses_kafka = not plan["input"].get("block_sha256")
 
         if self.chunks:
             stages = [(Stage.LOUDNESS, measuring) for measuring in tasks.get("measurements", [])]
@@ -110,6 +111,18 @@ class UploadJob(Job):
         return super().has_long_tasks or (self.stage is Stage.UNCHUNKED and not is_short)
 
     @property
+    def encoding_tasks(self) -> list[Task]:
+        return self.chunks or [self.tasks["unchunked"]]
+
+    def estimate_following_s(self) -> float:
+        """The videos of a batch that are no jobs yet are assumed to cost as much as this one."""
+        batch = self.plan.get("batch")
+        if not batch:
+            return 0
+        video_s = sum(self.estimate_cost_s(task) for task in self.encoding_tasks)
+        return batch["following"] * max(video_s, MIN_TASK_COST_S)
+
+    @property
     def playable_s(self) -> float:
         """The time up to which the preview can be played, which is 0 if there is no preview."""
         has_preview = self.chunks and self.tasks["has_preview"]
@@ -122,6 +135,8 @@ class UploadJob(Job):
         return (self.plan.get("duration_s") or 0) + 1
 
     def has_urgent_update(self, claim: JobResult) -> bool:
+        if self.is_batch:
+            return False
         became_playable = bool(self.playable_s) and not claim.get("playable_s")
         return became_playable or super().has_urgent_update(claim)
 

@@ -8,16 +8,18 @@ use bytes::Bytes;
 use vp_cloud::error::CloudError;
 use vp_cloud::functions::Response;
 use vp_cloud::s3::{ObjectStore, StoreError};
-use vp_jobs::recipe::{self, RecipeError};
+use vp_jobs::recipe::RecipeError;
 use vp_jobs::records::{JobResult, State, Submitted};
 use vp_jobs::{JobId, Plan, keys};
 use vp_transcode::{Failure, Transcoder, planning};
-use vp_worker::{create_transcoder, identify};
+use vp_worker::create_transcoder;
 
 use crate::invoke::Invoke;
 use crate::probe::RemoteFfprobe;
 use crate::produce;
+use crate::recipes;
 use crate::settings::Settings;
+use crate::submission;
 
 const MAX_ATTEMPTS: u32 = 3;
 /// Planning also counts a lasting refusal of S3 as an interruption, so those retries are limited.
@@ -88,7 +90,8 @@ impl Ingester {
         key: &str,
         deadline: Instant,
     ) -> anyhow::Result<Outcome> {
-        let Some(submitted) = identify(&self.store, bucket, key).await? else {
+        let results = &self.settings.results_bucket;
+        let Some(submitted) = submission::read(&self.store, results, bucket, key).await? else {
             return Ok(Outcome::Gone);
         };
         if self.has_ended(&submitted.job).await? {
@@ -129,9 +132,10 @@ impl Ingester {
             return self.refuse(job, State::Cancelled, reason).await;
         }
 
-        let recipe = match recipe::load(&self.settings.recipes, &submitted.recipe) {
+        let cluster_bucket = &self.settings.cluster_bucket;
+        let recipe = match recipes::fetch(&self.store, cluster_bucket, submitted).await {
             Ok(recipe) => recipe,
-            Err(error @ RecipeError::Unknown { .. }) => {
+            Err(error) if error.is::<RecipeError>() => {
                 let reason = format!("The job cannot be planned: {error}.");
                 return self.refuse(job, State::Failed, reason).await;
             }

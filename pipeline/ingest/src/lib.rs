@@ -5,6 +5,8 @@
 //!                                                                   └─> produce (Kafka)
 //! ```
 //!
+//! The event is that of an upload, or that of a reference to an item of a batch.
+//!
 //! Each of the four is a Lambda function with its own role. `probe` has no rights, because a video
 //! may exploit it. Only `produce` runs in the VPC, from where no function could invoke another.
 //!
@@ -17,5 +19,7 @@ pub mod ingest;
 pub mod invoke;
 pub mod probe;
 pub mod produce;
+mod recipes;
 pub mod register;
 pub mod settings;
+mod submission;

@@ -92,7 +92,8 @@ impl Ffprobe for RemoteFfprobe<'_> {
         let Upload { bucket, key, etag, .. } = upload;
         // An exploit can stay in its execution environment and read later events, so each owner is
         // a tenant with environments of their own. Lambda allows only some characters in the id.
-        let tenant = hash::digest(keys::owner(key).as_bytes());
+        // The bucket keeps a batch's directory `ada/` apart from the user of that name.
+        let tenant = hash::digest(format!("{bucket}/{}", keys::owner(key)).as_bytes());
 
         let mut attempt = 0;
         loop {

@@ -5,11 +5,11 @@ use sha2::{Digest, Sha256};
 use vp_cloud::queues::{Ordering, Queues};
 use vp_cloud::s3::ObjectStore;
 use vp_jobs::event::{self, Created, Message};
-use vp_jobs::keys;
 use vp_transcode::Transcoder;
-use vp_worker::{create_transcoder, identify};
+use vp_worker::create_transcoder;
 
 use crate::settings::require_variable;
+use crate::submission;
 
 /// How many uploads of one owner are ingested at a time. This is below the function's concurrency
 /// in `deploy/cluster.yaml.j2`, so that another owner's upload never waits for them.
@@ -18,6 +18,7 @@ const GROUPS_PER_OWNER: u8 = 2;
 /// The handler of the Lambda function `register`.
 pub struct Registrar {
     store: ObjectStore,
+    results_bucket: String,
     transcoder: Transcoder,
     queues: Queues,
     ingest_queue_url: String,
@@ -26,9 +27,10 @@ pub struct Registrar {
 impl Registrar {
     /// Reads `VP_RESULTS_BUCKET` and `VP_INGEST_QUEUE`, and fails if one of them is missing.
     pub fn from_environment(store: ObjectStore, queues: Queues) -> anyhow::Result<Self> {
-        let transcoder = create_transcoder(store.clone(), require_variable("VP_RESULTS_BUCKET")?);
+        let results_bucket = require_variable("VP_RESULTS_BUCKET")?;
+        let transcoder = create_transcoder(store.clone(), results_bucket.clone());
         let ingest_queue_url = require_variable("VP_INGEST_QUEUE")?;
-        Ok(Self { store, transcoder, queues, ingest_queue_url })
+        Ok(Self { store, results_bucket, transcoder, queues, ingest_queue_url })
     }
 
     /// Registers the upload of an S3 event as a job, and forwards the event to `ingest`.
@@ -38,14 +40,14 @@ impl Registrar {
     pub async fn register(&self, message: &Message) -> anyhow::Result<()> {
         let mut group = None;
         for Created { bucket, key } in event::objects(&message.body) {
-            let submitted = identify(&self.store, &bucket, &key)
+            let submitted = submission::read(&self.store, &self.results_bucket, &bucket, &key)
                 .await
                 .with_context(|| format!("s3://{bucket}/{key}"))?;
             let Some(submitted) = submitted else { continue };
 
+            group = Some(choose_message_group(submitted.input.owner(), &key));
             let job = self.transcoder.register(submitted).await?.job;
             tracing::info!(bucket, key, %job, "upload is registered");
-            group = Some(choose_message_group(&key));
         }
 
         if let Some(group) = group {
@@ -57,8 +59,8 @@ impl Registrar {
 }
 
 /// Chooses one of the owner's FIFO groups. The name is hashed, because SQS allows only ASCII.
-fn choose_message_group(upload_key: &str) -> String {
-    let owner_hash = hex::encode(Sha256::digest(keys::owner(upload_key)));
+fn choose_message_group(owner: &str, upload_key: &str) -> String {
+    let owner_hash = hex::encode(Sha256::digest(owner));
     let index = Sha256::digest(upload_key)[0] % GROUPS_PER_OWNER;
     format!("{owner_hash}-{index}")
 }
@@ -73,7 +75,7 @@ mod tests {
     fn each_owner_has_two_message_groups_of_their_own() {
         let groups = |owner: &str| -> BTreeSet<String> {
             (0..50)
-                .map(|number| choose_message_group(&format!("{owner}/{number}/clip.mp4")))
+                .map(|number| choose_message_group(owner, &format!("{owner}/{number}/clip.mp4")))
                 .collect()
         };
         let ada = groups("ada");

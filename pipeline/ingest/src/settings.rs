@@ -1,8 +1,6 @@
 //! Settings from the environment of `ingest`, validated once.
 
-use std::path::PathBuf;
-
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, anyhow};
 use vp_media::model::limits::Limits;
 use vp_transcode::planning;
 
@@ -13,8 +11,8 @@ pub struct Settings {
     pub results_bucket: String,
     pub probe_function: String,
     pub produce_function: String,
-    /// The directory with the recipes' YAML files.
-    pub recipes: PathBuf,
+    /// The recipes are in this bucket.
+    pub cluster_bucket: String,
     pub planning: planning::Settings,
 }
 
@@ -32,15 +30,12 @@ pub(crate) fn read_number<T: std::str::FromStr>(name: &str, default: T) -> anyho
 }
 
 impl Settings {
-    /// Reads `VP_RESULTS_BUCKET`, `VP_PROBE_FUNCTION`, `VP_PRODUCE_FUNCTION`, `VP_RECIPES`, and if
-    /// set the limits `VP_MAX_…` (`docs/using/videos.md`).
+    /// Reads `VP_RESULTS_BUCKET`, `VP_PROBE_FUNCTION`, `VP_PRODUCE_FUNCTION`, `VP_CLUSTER_BUCKET`,
+    /// and if set the limits `VP_MAX_…` (`docs/using/videos.md`).
     ///
     /// # Errors
     /// A required variable is missing, or a value is invalid.
     pub fn from_environment() -> anyhow::Result<Self> {
-        let recipes = PathBuf::from(require_variable("VP_RECIPES")?);
-        ensure!(recipes.is_dir(), "VP_RECIPES={} is not a directory", recipes.display());
-
         let default = planning::Settings::default();
         let limits = Limits {
             duration_s: read_number("VP_MAX_DURATION_S", default.limits.duration_s)?,
@@ -56,7 +51,7 @@ impl Settings {
             results_bucket: require_variable("VP_RESULTS_BUCKET")?,
             probe_function: require_variable("VP_PROBE_FUNCTION")?,
             produce_function: require_variable("VP_PRODUCE_FUNCTION")?,
-            recipes,
+            cluster_bucket: require_variable("VP_CLUSTER_BUCKET")?,
             planning: planning::Settings { limits, kafka_bytes, scan_bytes, ..default },
         })
     }

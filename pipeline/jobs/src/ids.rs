@@ -37,6 +37,11 @@ impl JobId {
         Self::from_fields(&["broadcast", &address, &started_unix_ms.to_string()])
     }
 
+    /// Derives the id of the job for a batch's item, also from fewer fields than an upload has.
+    pub fn from_batch(batch: &str, number: u64) -> Self {
+        Self::from_fields(&["batch", batch, &number.to_string()])
+    }
+
     fn from_fields(fields: &[&str]) -> Self {
         let mut digits = hash::digest(fields.join("\0").as_bytes());
         digits.truncate(DIGITS);
@@ -87,6 +92,12 @@ mod tests {
         assert_ne!(id, JobId::from_upload("up", "a.mp4", "abd", "default"));
         assert_ne!(id, JobId::from_upload("up", "a.mp4", "abc", "360p"));
         assert_eq!(id.to_string().parse::<JobId>().unwrap(), id);
+    }
+
+    #[test]
+    fn the_job_of_an_item_has_the_id_that_the_driver_expects() {
+        // pipeline/driver/tests/test_feeder.py has the same id.
+        assert_eq!(JobId::from_batch("0123abcd", 7).as_str(), "a64b9766491982e6bda1");
     }
 
     #[test]

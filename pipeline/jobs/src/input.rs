@@ -1,9 +1,10 @@
-//! What a job transcodes: an uploaded file or a live broadcast.
+//! What a job transcodes: an uploaded file, a live broadcast or an item of a batch.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::keys;
+use crate::location::Location;
 
 /// The input of a job. The variants have no field in common, so their JSON needs no tag.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -11,6 +12,9 @@ use crate::keys;
 pub enum JobInput {
     Upload(Upload),
     Broadcast(Broadcast),
+    /// The web app ignores these jobs, so its types leave them out.
+    #[schemars(skip)]
+    BatchItem(BatchItem),
 }
 
 /// One version of an uploaded S3 object.
@@ -36,25 +40,62 @@ pub struct Broadcast {
     pub started_unix_ms: u64,
 }
 
+/// An object in an operator's own bucket. It is kept apart from uploads, which vp may delete.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BatchItem {
+    /// The id of the batch.
+    pub batch: String,
+    pub number: u64,
+    /// The object's key, without the prefix of the batch's source.
+    pub name: String,
+    pub source: Upload,
+    /// The destination of the whole batch.
+    pub destination: Location,
+    /// About how many more items will take this job's place in the batch's window.
+    pub following: u64,
+    /// A sample only measures the CPU time for an estimate, and delivers nothing.
+    pub is_sample: bool,
+}
+
+impl BatchItem {
+    /// Returns where the item's outputs are delivered.
+    pub fn directory(&self) -> Location {
+        self.destination.join(&self.name)
+    }
+}
+
 impl JobInput {
     /// Returns the user who sees the job, and whose quota it counts against.
     pub fn owner(&self) -> &str {
         match self {
             Self::Upload(upload) => keys::owner(&upload.key),
             Self::Broadcast(broadcast) => &broadcast.owner,
+            Self::BatchItem(_) => keys::BATCH_OWNER,
         }
     }
 
     pub fn upload(&self) -> Option<&Upload> {
         match self {
             Self::Upload(upload) => Some(upload),
-            Self::Broadcast(_) => None,
+            Self::Broadcast(_) | Self::BatchItem(_) => None,
         }
+    }
+
+    pub fn batch_item(&self) -> Option<&BatchItem> {
+        match self {
+            Self::Upload(_) | Self::Broadcast(_) => None,
+            Self::BatchItem(item) => Some(item),
+        }
+    }
+
+    /// Returns the object to transcode. It may be a batch's source, so it must only be read.
+    pub fn object(&self) -> Option<&Upload> {
+        self.upload().or(self.batch_item().map(|item| &item.source))
     }
 
     pub fn broadcast(&self) -> Option<&Broadcast> {
         match self {
-            Self::Upload(_) => None,
+            Self::Upload(_) | Self::BatchItem(_) => None,
             Self::Broadcast(broadcast) => Some(broadcast),
         }
     }

@@ -60,6 +60,8 @@ keys! {
     block(job: &JobId, block: &str) = "work/{job}/in/{block}";
     /// Holds an intermediate file, such as a media segment or a playlist of the preview.
     artifact(job: &JobId, name: &str) = "work/{job}/out/{name}";
+    /// Holds one output file of a batch's job, which is delivered from there.
+    staged(job: &JobId, name: &str) = "work/{job}/staged/{name}";
     /// Lists what a task has produced. It is written last, so it also marks the task as done.
     report(job: &JobId, task: &str) = "work/{job}/done/{task}";
     /// Exists if a chunk has failed, so that the video is transcoded unchunked instead.
@@ -70,10 +72,26 @@ keys! {
     trace_page(job: &JobId, page: &str) = "work/{job}/trace/{page}";
     /// Holds a `Segment` of a broadcast. Segments are numbered from 0, without gaps.
     segment(job: &JobId, number: &str) = "work/{job}/segments/{number}";
+    /// Holds a `Batch`.
+    batch(batch: &str) = "batches/{batch}.json";
+    /// An empty marker that exists while a batch runs. The driver finds it among those of the jobs.
+    open_batch(batch: &str) = "open/batch.{batch}";
+    /// Holds an `ItemPage`. Pages are numbered from 0.
+    batch_items(batch: &str, page: u64) = "batch-state/{batch}/items/{page}";
+    /// Holds the `BatchProgress`, once the driver has found the batch.
+    batch_progress(batch: &str) = "batch-state/{batch}/progress.json";
+    /// Holds the `ItemFailure` of the item with this number.
+    batch_failure(batch: &str, number: &str) = "batch-state/{batch}/failures/{number}";
+    /// Exists if somebody has asked to cancel the batch.
+    batch_cancel(batch: &str) = "batch-state/{batch}/cancel.json";
+    /// Holds the `Reference` of a batch's job, until that has ended.
+    reference(job: &JobId) = "references/{job}";
     /// Holds the PNG with this SHA-256. It expires 90 days after it was last written.
     watermark(owner: &str, sha256: &str) = "watermarks/{owner}/{sha256}";
     /// Holds the tar archive with this SHA-256: the speech-to-text runtime or a model.
     archive(sha256: &str) = "captions/{sha256}";
+    /// Holds the `RecipeSource` with this version, in the cluster's bucket.
+    recipe(version: &str) = "recipes/versions/{version}";
     /// Holds a `Stream`, in the cluster's bucket.
     stream(owner: &str, stream: &str) = "web/streams/{owner}/{stream}";
     /// Holds a stream's latest `Notice`, in the cluster's bucket.
@@ -89,20 +107,29 @@ keys! {
 pub const JOBS: &str = "jobs/";
 pub const OPEN: &str = "open/";
 pub const NEWEST: &str = "newest/";
+pub const BATCHES: &str = "batches/";
 /// Holds the `Captions` record, and exists only while captions are on.
 pub const CAPTIONS: &str = "captions/settings.json";
 /// The prefix of all [`stream`] keys.
 pub const STREAMS: &str = "web/streams/";
+/// Holds the `BatchAccess` record, in the cluster's bucket. It is absent where nothing enforces it.
+pub const BATCH_ACCESS: &str = "batch-access.json";
 /// Holds the `LiveIngest` record, in the cluster's bucket.
 pub const LIVE_INGEST: &str = "web/live-ingest.json";
+/// Holds the `Catalog` of recipes, in the cluster's bucket.
+pub const RECIPE_CATALOG: &str = "recipes/catalog.json";
 
 /// The entry in an upload's S3 metadata that names its recipe.
 pub const RECIPE_METADATA: &str = "vp-recipe";
+/// The entry in an upload's S3 metadata that pins the version of its recipe.
+pub const RECIPE_VERSION_METADATA: &str = "vp-recipe-version";
 /// The entry in an upload's S3 metadata that holds its `Edits`, as JSON.
 pub const EDITS_METADATA: &str = "vp-edits";
 
 /// The owner of uploads whose key names no owner. All users can see their jobs.
 pub const SHARED: &str = "shared";
+/// The owner of the jobs of all batches. No user can have this name, so no quota applies.
+pub const BATCH_OWNER: &str = "(batch)";
 
 /// Returns the owner of the upload with the key `OWNER/…`.
 pub fn owner(upload_key: &str) -> &str {
@@ -164,6 +191,7 @@ mod tests {
             ("..", false),
             ("a/b", false),
             ("a b", false),
+            (BATCH_OWNER, false),
             ("ä", false),
         ] {
             assert_eq!(is_owner(name), is_valid, "{name}");

@@ -4,12 +4,15 @@
 //! Readers ignore unknown fields, and a new field must be optional, so that two versions can run
 //! during a rollout.
 
+pub mod batch;
+pub mod catalog;
 pub mod event;
 pub mod hash;
 pub mod ids;
 pub mod input;
 pub mod keys;
 pub mod live;
+pub mod location;
 pub mod plan;
 pub mod recipe;
 pub mod records;

@@ -8,7 +8,8 @@ use vp_media::model::recipe::{Kind, Output};
 use vp_media::model::task::JobSpec;
 
 use crate::ids::JobId;
-use crate::input::Upload;
+use crate::input::{BatchItem, Upload};
+use crate::location::Location;
 use crate::trace::Period;
 
 /// The record `plan.json`. Each task gets a copy, so its size must not grow with the video.
@@ -17,6 +18,16 @@ pub struct Plan {
     pub job: JobId,
     pub owner: String,
     pub input: PlannedInput,
+    /// Only the job of a batch's item has this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub batch: Option<PlannedBatch>,
+    /// The directory to which the outputs of a batch's item are delivered.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub destination: Option<Location>,
+    /// The job of a sample transcodes only an excerpt, and delivers nothing. The entire file
+    /// should take this many times its CPU time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sample_factor: Option<f64>,
     /// The outputs are in the order of the recipe.
     pub outputs: Vec<PlannedOutput>,
     /// The duration is unknown for a broadcast, and for an upload that was not probed.
@@ -27,6 +38,20 @@ pub struct Plan {
     /// The recipe, limits and probed source are opaque outside Rust.
     #[schemars(with = "serde_json::Value")]
     pub spec: JobSpec,
+}
+
+/// What the driver needs to know to schedule a job of a batch.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PlannedBatch {
+    pub id: String,
+    /// About how many more items will take this job's place in the batch's window.
+    pub following: u64,
+}
+
+impl From<&BatchItem> for PlannedBatch {
+    fn from(item: &BatchItem) -> Self {
+        Self { id: item.batch.clone(), following: item.following }
+    }
 }
 
 /// Where tasks get their input. The variants have no field in common, so their JSON needs no tag.
@@ -43,8 +68,8 @@ pub struct PlannedUpload {
     pub object: Upload,
     /// The size of each block but the last, which may be smaller.
     pub block_bytes: u64,
-    /// The SHA-256 of each block. It is empty for a large upload, whose Kafka records name byte
-    /// ranges but do not carry the bytes.
+    /// The SHA-256 of each block. It is empty for a large upload, which is a single block whose
+    /// Kafka record does not carry the bytes.
     pub block_sha256: Vec<String>,
 }
 

@@ -3,8 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use vp_media::model::edits::check_image;
+use serde::{Deserialize, Serialize};
 pub use vp_media::model::recipe::*;
+
+use crate::hash;
 
 /// Why a recipe cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -12,11 +14,70 @@ pub enum RecipeError {
     /// No recipe has this name. `known` lists the names that exist.
     #[error("there is no recipe {name:?}; there are: {known}")]
     Unknown { name: String, known: String },
+    #[error("the recipe {name:?} has no version {version:?}")]
+    UnknownVersion { name: String, version: String },
     #[error(transparent)]
     Invalid(#[from] InvalidRecipe),
     /// The recipe's file or directory cannot be read.
     #[error("{path}: {source}")]
     Unreadable { path: PathBuf, source: io::Error },
+}
+
+/// A recipe as its author wrote it, which is how a cluster stores it. A release that does not know
+/// one of its settings therefore refuses the recipe, instead of ignoring the setting.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecipeSource {
+    pub name: String,
+    pub yaml: String,
+    /// The PNG that the recipe names as its watermark.
+    pub watermark_hex: Option<String>,
+}
+
+impl RecipeSource {
+    /// Reads and checks a recipe with its watermark, whose path is relative to the recipe.
+    ///
+    /// # Errors
+    /// Fails if the recipe or its watermark is unreadable or invalid.
+    pub fn read(path: &Path) -> Result<Self, RecipeError> {
+        let yaml = fs::read_to_string(path)
+            .map_err(|source| RecipeError::Unreadable { path: path.to_owned(), source })?;
+        let name = path.file_stem().unwrap_or_default().to_string_lossy();
+
+        let recipe = Recipe::parse_with(&name, &path.to_string_lossy(), &yaml, |watermark| {
+            let image_path = path.with_file_name(&watermark.image);
+            fs::read(&image_path).map_err(|error| format!("{}: {error}", image_path.display()))
+        })?;
+        Ok(Self { name: recipe.name, yaml, watermark_hex: recipe.watermark_png.map(hex::encode) })
+    }
+
+    /// # Errors
+    /// Fails if the recipe or its watermark is invalid.
+    pub fn parse(&self) -> Result<Recipe, InvalidRecipe> {
+        Recipe::parse_with(&self.name, &format!("{}.yaml", self.name), &self.yaml, |_| {
+            let digits = self.watermark_hex.as_deref().unwrap_or_default();
+            hex::decode(digits).map_err(|error| format!("the watermark is damaged: {error}"))
+        })
+    }
+
+    /// Returns a SHA-256 over all fields.
+    pub fn version(&self) -> String {
+        let watermark = self.watermark_hex.as_deref().unwrap_or_default();
+        hash::digest([&self.name, watermark, &self.yaml].join("\0").as_bytes())
+    }
+}
+
+/// Hashes what determines a recipe's outputs. Unlike a version, this ignores the name, the summary
+/// and comments, so that a batch does not transcode a library again because of them.
+pub fn fingerprint(recipe: &Recipe) -> String {
+    let mut edits = recipe.edits.clone();
+    if let Some(watermark) = &mut edits.watermark {
+        watermark.image = hash::digest(recipe.watermark_png.as_deref().unwrap_or_default());
+    }
+
+    let mut settings = serde_json::json!([recipe.outputs, edits]);
+    // The order of keys would otherwise depend on the features of serde_json.
+    settings.sort_all_objects();
+    hash::digest(settings.to_string().as_bytes())
 }
 
 /// Returns whether a recipe can have this name: up to 40 lowercase letters, digits and dashes.
@@ -25,7 +86,7 @@ pub fn is_recipe_name(name: &str) -> bool {
     (1..=40).contains(&name.len()) && !name.starts_with('-') && name.bytes().all(is_allowed)
 }
 
-/// Loads `DIRECTORY/NAME.yaml`. The name may come from an uploader, because it is checked first.
+/// Loads `DIRECTORY/NAME.yaml`.
 ///
 /// # Errors
 /// Fails if there is no such recipe, or as [`load_file`] does.
@@ -38,23 +99,21 @@ pub fn load(directory: &Path, name: &str) -> Result<Recipe, RecipeError> {
     load_file(&path)
 }
 
-/// Loads a recipe, and resolves the path of its watermark against the recipe's directory.
+/// Loads a recipe with its watermark.
 ///
 /// # Errors
-/// Fails if the recipe or its watermark is unreadable or invalid.
+/// Fails as [`RecipeSource::read`] does.
 pub fn load_file(path: &Path) -> Result<Recipe, RecipeError> {
-    let text = fs::read_to_string(path)
-        .map_err(|source| RecipeError::Unreadable { path: path.to_owned(), source })?;
-    let name = path.file_stem().unwrap_or_default().to_string_lossy();
+    Ok(RecipeSource::read(path)?.parse()?)
+}
 
-    let recipe = Recipe::parse_with(&name, &path.to_string_lossy(), &text, |watermark| {
-        let image_path = path.with_file_name(&watermark.image);
-        watermark.image = image_path.display().to_string();
-        let png = fs::read(image_path).map_err(|error| format!("{}: {error}", watermark.image))?;
-        check_image(&png)?;
-        Ok(())
-    })?;
-    Ok(recipe)
+/// Reads all recipes in a directory.
+///
+/// # Errors
+/// Fails if the directory cannot be read, or as [`RecipeSource::read`] does.
+pub fn read_directory(directory: &Path) -> Result<Vec<RecipeSource>, RecipeError> {
+    let names = list_names(directory)?;
+    names.iter().map(|name| RecipeSource::read(&directory.join(format!("{name}.yaml")))).collect()
 }
 
 /// Lists the names of the recipes in a directory, in alphabetical order.
@@ -103,6 +162,33 @@ mod tests {
             let error = load(Path::new(SHIPPED), name).unwrap_err();
             assert!(matches!(error, RecipeError::Unknown { .. }), "{name}: {error}");
             assert!(error.to_string().ends_with(&format!("there are: {known}")), "{error}");
+        }
+    }
+
+    #[test]
+    fn every_change_makes_a_version_but_only_other_outputs_change_the_fingerprint() {
+        const YAML: &str = "summary: old\noutputs: [{name: a.jpg, kind: poster, height: 360}]\n\
+                            edits: {watermark: {image: a.png}}";
+        let build_source = |name: &str, yaml: &str, pixels: &str| {
+            let start = b"\x89PNG\r\n\x1a\n\0\0\0\x0dIHDR\0\0\0\x01\0\0\0\x01".as_slice();
+            let png = [start, pixels.as_bytes(), b"\0\0\0\0IEND\xaeB`\x82"].concat();
+            let watermark_hex = Some(hex::encode(png));
+            RecipeSource { name: name.to_owned(), yaml: yaml.to_owned(), watermark_hex }
+        };
+        let original = build_source("a", YAML, "red");
+        let original_fingerprint = fingerprint(&original.parse().unwrap());
+
+        for (changed, has_same_outputs) in [
+            (build_source("b", YAML, "red"), true),
+            (build_source("a", &YAML.replace("old", "new # comment"), "red"), true),
+            (build_source("a", &YAML.replace("a.png", "b.png"), "red"), true),
+            (build_source("a", &YAML.replace("a.png", "a.png, position: center"), "red"), false),
+            (build_source("a", &YAML.replace("360", "720"), "red"), false),
+            (build_source("a", YAML, "blue"), false),
+        ] {
+            assert_ne!(changed.version(), original.version(), "{changed:?}");
+            let is_same = fingerprint(&changed.parse().unwrap()) == original_fingerprint;
+            assert_eq!(is_same, has_same_outputs, "{changed:?}");
         }
     }
 

@@ -5,6 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::batch::Reference;
 use crate::ids::JobId;
 use crate::input::{Broadcast, JobInput, Upload};
 use crate::keys;
@@ -25,6 +26,9 @@ pub struct Submitted {
     #[serde(flatten)]
     pub input: JobInput,
     pub recipe: String,
+    /// Without a version, the job gets the one that is current when it is planned.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recipe_version: Option<String>,
     /// The edits as JSON, byte for byte as in the upload's metadata, because the id covers them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub edits: Option<String>,
@@ -52,15 +56,35 @@ impl Submitted {
         Self::new(job, JobInput::Broadcast(broadcast), live::RECIPE, None)
     }
 
+    /// Creates the record of a batch's item that is submitted now.
+    pub fn from_reference(reference: Reference) -> Self {
+        let Reference { item, recipe, recipe_version } = reference;
+        let job = JobId::from_batch(&item.batch, item.number);
+        let submitted = Self::new(job, JobInput::BatchItem(item), &recipe, None);
+        Self { recipe_version: Some(recipe_version), ..submitted }
+    }
+
     fn new(job: JobId, input: JobInput, recipe: &str, edits: Option<String>) -> Self {
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let submitted_unix_ms = u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX);
-        Self { job, input, recipe: recipe.to_owned(), edits, submitted_unix_ms, upload_ms: None }
+        Self {
+            job,
+            input,
+            recipe: recipe.to_owned(),
+            recipe_version: None,
+            edits,
+            submitted_unix_ms,
+            upload_ms: None,
+        }
     }
 
     /// Returns the keys of the empty objects by which the job is found in listings. They are
     /// written after this record, and deleted with the job.
     pub fn markers(&self) -> Vec<String> {
+        // The jobs of a batch would push all others out of the lists.
+        if self.input.batch_item().is_some() {
+            return vec![keys::open(&self.job)];
+        }
         let mut markers = vec![keys::open(&self.job), keys::newest(self.rank(), &self.job)];
 
         let owner = self.input.owner();
@@ -194,6 +218,9 @@ pub struct JobResult {
     /// The latest failures, oldest first. A job that is done can have some too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failed_attempts: Vec<FailedAttempt>,
+    /// The CPU time of all attempts that have ended, whether they have succeeded or not.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cpu_s: Option<f64>,
     #[serde(default)]
     pub outputs: Vec<Output>,
     pub video: Option<VideoSummary>,
@@ -214,6 +241,7 @@ impl JobResult {
             playable_s: None,
             live: None,
             failed_attempts: Vec::new(),
+            cpu_s: None,
             outputs: Vec::new(),
             video: None,
             audio: None,
@@ -300,6 +328,7 @@ mod tests {
             playable_s: None,
             live: None,
             failed_attempts: Vec::new(),
+            cpu_s: Some(1.5),
             outputs: vec![Output {
                 name: "a".into(),
                 key: "results/x/a".into(),

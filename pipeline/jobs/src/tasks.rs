@@ -3,6 +3,8 @@
 //! ```text
 //! measurements and chunks, or unchunked ──> assemble ──> the stages in its outcome ──> `finished`
 //! ```
+//!
+//! The unchunked task itself returns `finished`, unless the outputs need parts or captions.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -112,6 +114,8 @@ pub struct Outcome {
     pub worker: Option<String>,
     /// The wall-clock time that the task took.
     pub spent_s: f64,
+    /// The CPU time of `vp-worker` and its children. A lost attempt has not reported any.
+    pub cpu_s: Option<f64>,
     /// How many bytes the task has read directly from the upload instead of from blocks.
     pub upload_bytes: u64,
     /// Further tasks that the job needs. Each stage begins when the one before is done.
@@ -129,6 +133,20 @@ pub struct Finished {
     pub outputs: Vec<Output>,
     pub video: Option<VideoSummary>,
     pub audio: Option<AudioSummary>,
+}
+
+impl Finished {
+    /// Adds the outputs and the warning of a later stage.
+    #[must_use]
+    pub fn merge(self, later: Self) -> Self {
+        let warnings = self.reason.into_iter().chain(later.reason);
+        Self {
+            reason: warnings.reduce(|first, second| format!("{first} {second}")),
+            outputs: [self.outputs, later.outputs].concat(),
+            video: self.video.or(later.video),
+            audio: self.audio.or(later.audio),
+        }
+    }
 }
 
 /// The record `progress.json`, which the unchunked task updates while ffmpeg runs.

@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
+use futures::{StreamExt, TryStreamExt, stream};
 use serde::de::IgnoredAny;
 use vp_config::clock::{moment, unix_ms};
 use vp_jobs::records::Submitted;
@@ -22,6 +23,8 @@ use crate::streams::StreamPath;
 /// Block numbers follow the clock, so that a new process does not reuse a number that its
 /// predecessor has sent but not committed.
 const BLOCKS_PER_MS: u64 = 100;
+/// A batch can have a thousand open jobs, whose plans must not delay the recovery of a stream.
+const CONCURRENT_READS: usize = 32;
 
 pub struct Broadcast {
     services: Rc<Services>,
@@ -64,10 +67,13 @@ impl Broadcast {
         let store = &services.store;
         let bucket = &services.results_bucket;
 
+        let markers = store.list(bucket, keys::OPEN).await?;
+        let jobs = markers.iter().filter_map(|marker| keys::parse_marker(&marker.key));
+        let reads = jobs.map(async |job| store.find(bucket, &keys::plan(&job)).await);
+        let plans: Vec<_> = stream::iter(reads).buffered(CONCURRENT_READS).try_collect().await?;
+
         let mut broadcasts = Vec::new();
-        for marker in store.list(bucket, keys::OPEN).await? {
-            let Some(job) = keys::parse_marker(&marker.key) else { continue };
-            let Some((json, _)) = store.find(bucket, &keys::plan(&job)).await? else { continue };
+        for (json, _) in plans.into_iter().flatten() {
             // One damaged plan must not keep live ingest from starting.
             let Ok(plan) = serde_json::from_slice::<Plan>(&json) else { continue };
             let Some(stream) = StreamPath::from_plan(&plan) else { continue };

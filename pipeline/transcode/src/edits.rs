@@ -1,7 +1,6 @@
 //! Checks the edits that come with an upload, and finds the watermark that they name.
 
 use std::fmt::Display;
-use std::fs;
 
 use vp_jobs::records::Submitted;
 use vp_jobs::{Edits, Recipe, hash, keys};
@@ -22,13 +21,10 @@ pub async fn merge_into_recipe(
     let job_edits: Edits = serde_json::from_str(json).map_err(refuse)?;
     job_edits.check().map_err(refuse)?;
 
-    let png = if let Some(watermark) = &job_edits.watermark {
-        Some(fetch_watermark(store, submitted.input.owner(), &watermark.image).await?)
-    } else if let Some(watermark) = &recipe.edits.watermark {
-        Some(fs::read(&watermark.image)?)
-    } else {
-        None
-    };
+    let mut png = recipe.watermark_png.take();
+    if let Some(watermark) = &job_edits.watermark {
+        png = Some(fetch_watermark(store, submitted.input.owner(), &watermark.image).await?);
+    }
     recipe.edits = job_edits.or(recipe.edits.clone());
 
     let Some(png) = png else { return Ok(None) };

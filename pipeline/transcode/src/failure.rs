@@ -23,6 +23,9 @@ pub enum Failure {
     /// The store is unavailable.
     #[error("{0}")]
     Interrupted(String),
+    /// S3 refuses access to the job's input or destination, until somebody changes a setting.
+    #[error("{0}")]
+    Refused(String),
     /// A record is missing or damaged, or vp has a bug.
     #[error("{0}")]
     Broken(String),
@@ -36,11 +39,24 @@ impl Failure {
 
     /// The upload no longer has the content for which its job was created.
     pub fn upload_gone() -> Self {
-        Self::bad_video("The uploaded file was deleted or replaced before it was transcoded.")
+        Self::bad_video("The file was deleted or replaced before it was transcoded.")
     }
 
     pub(crate) fn missing(what: &str) -> Self {
         Self::Broken(format!("{what} is missing"))
+    }
+
+    /// Decides what a refusal means. A batch's job fails, so that a few archived files cannot hold
+    /// up the rest. An upload waits, because the cluster's own permissions must be at fault.
+    pub(crate) fn resolve_refusal(self, is_batch: bool) -> Self {
+        match self {
+            Self::Refused(cause) if is_batch => Self::bad_video(format!(
+                "S3 has refused a request. Check that the source still exists, and that the \
+                 cluster may read it and write to the destination: {cause}"
+            )),
+            Self::Refused(cause) => Self::Interrupted(cause),
+            failure => failure,
+        }
     }
 
     /// The state that a task reports when it ends with this failure.
@@ -50,7 +66,7 @@ impl Failure {
             Self::Cancelled => TaskState::Cancelled,
             Self::Crashed(_) => TaskState::Crashed,
             Self::Exhausted(_) => TaskState::Exhausted,
-            Self::Interrupted(_) => TaskState::Interrupted,
+            Self::Interrupted(_) | Self::Refused(_) => TaskState::Interrupted,
             Self::Broken(_) => TaskState::Broken,
         }
     }

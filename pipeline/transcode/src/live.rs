@@ -90,6 +90,9 @@ impl Transcoder {
             outputs: recipe.outputs.iter().map(Into::into).chain([mp4]).collect(),
             duration_s: None,
             planning: None,
+            sample_factor: None,
+            batch: None,
+            destination: None,
             spec: JobSpec { recipe, limits, source: Some(source) },
         };
 

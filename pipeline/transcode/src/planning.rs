@@ -5,6 +5,7 @@ use std::fs::File;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use vp_config::clock::unix_ms;
+use vp_jobs::input::BatchItem;
 use vp_jobs::plan::{PlannedInput, PlannedUpload};
 use vp_jobs::records::Submitted;
 use vp_jobs::tasks::Tasks;
@@ -17,6 +18,7 @@ use vp_media::model::source::Source;
 use vp_media::model::task::JobSpec;
 use vp_media::package::hls;
 use vp_media::plan::job::{JobPlan, Probe, scale_limits};
+use vp_media::plan::sample::SamplePlan;
 
 use crate::edits;
 use crate::failure::Failure;
@@ -29,8 +31,9 @@ use crate::upload::{BlockingReader, UploadReader};
 
 /// The most that one Kafka record carries.
 pub const BLOCK_BYTES: u64 = 1_000_000;
-/// The bytes of a large upload bypass Kafka. This many empty records stand for them.
-const LARGE_UPLOAD_BLOCKS: u64 = 16;
+/// Without a duration, an excerpt says nothing about the entire file.
+const UNPROBED_SAMPLE: &str =
+    "The file cannot be probed for a sample. The batch will still try it, at an unknown price.";
 
 /// How much work planning may do, and how much it may cause.
 #[derive(Clone, Copy, Debug)]
@@ -80,7 +83,10 @@ impl Transcoder {
         settings: Settings,
         ffprobe: &dyn Ffprobe,
     ) -> Result<Plan, Failure> {
-        Ok(self.plan_job(submitted, recipe, settings, ffprobe).await?.plan)
+        match self.plan_job(submitted, recipe, settings, ffprobe).await {
+            Ok(job) => Ok(job.plan),
+            Err(failure) => Err(failure.resolve_refusal(submitted.input.batch_item().is_some())),
+        }
     }
 
     pub(crate) async fn plan_job(
@@ -92,7 +98,15 @@ impl Transcoder {
     ) -> Result<Job, Failure> {
         let start_unix_ms = unix_ms();
         let job = &submitted.job;
-        let object = submitted.input.upload().ok_or_else(|| Failure::missing("the upload"))?;
+        let object = submitted.input.object().ok_or_else(|| Failure::missing("the upload"))?;
+        let batch_item = submitted.input.batch_item();
+        let destination = batch_item.map(BatchItem::directory);
+        if let Some(directory) = &destination {
+            directory.validate().map_err(|error| {
+                Failure::bad_video(format!("Rename the file to have it delivered: {error}."))
+            })?;
+        }
+
         let limits = scale_limits(settings.limits, object.size)?;
         let prober = Prober { ffprobe, upload: object, limits };
         let watermark =
@@ -100,11 +114,22 @@ impl Transcoder {
 
         let mut upload = PlannedUpload {
             object: object.clone(),
-            block_bytes: object.size.div_ceil(LARGE_UPLOAD_BLOCKS),
+            // If the bytes bypass Kafka, one empty record stands for all of them.
+            block_bytes: object.size,
             block_sha256: Vec::new(),
         };
-        let probe = Box::pin(self.probe(&prober, &mut upload, settings)).await?;
+        // Kafka's traffic can cost as much as transcoding, so a batch sends only references.
+        let sends_bytes = batch_item.is_none();
+        let probe = Box::pin(self.probe(&prober, &mut upload, settings, sends_bytes)).await?;
+        let is_sample = batch_item.is_some_and(|item| item.is_sample);
+        let mut sample_factor = None;
         let JobPlan { source, renditions, chunks, unchunked_cost_s } = match probe {
+            Some(probe) if is_sample => {
+                let sample = SamplePlan::new(&mut recipe, &limits, probe)?;
+                sample_factor = Some(sample.factor);
+                sample.plan
+            }
+            None if is_sample => return Err(Failure::bad_video(UNPROBED_SAMPLE)),
             Some(probe) => JobPlan::new(&recipe, &limits, probe)?,
             None => JobPlan::from_file_size(object.size),
         };
@@ -129,6 +154,9 @@ impl Transcoder {
             job: job.clone(),
             owner: submitted.input.owner().to_owned(),
             input: PlannedInput::Upload(upload),
+            batch: batch_item.map(Into::into),
+            destination,
+            sample_factor,
             outputs: recipe.outputs.iter().map(Into::into).collect(),
             duration_s: source.as_ref().map(Source::video_duration_s),
             planning: Some(Period { start_unix_ms, end_unix_ms: unix_ms() }),
@@ -139,12 +167,13 @@ impl Transcoder {
     }
 
     /// Returns `None` if probing is left to a worker. An upload that is small enough for Kafka is
-    /// read entirely, so it also gets the hashes of its blocks here.
+    /// read entirely, so with `sends_bytes` it also gets the hashes of its blocks here.
     async fn probe(
         &self,
         prober: &Prober<'_>,
         upload: &mut PlannedUpload,
         settings: Settings,
+        sends_bytes: bool,
     ) -> Result<Option<Probe>, Failure> {
         if !settings.probes {
             return Ok(None);
@@ -158,7 +187,9 @@ impl Transcoder {
 
         let (file, scan) = if upload.object.size <= settings.kafka_bytes {
             let mut file = download.await?;
-            hash_blocks(upload, &mut file)?;
+            if sends_bytes {
+                hash_blocks(upload, &mut file)?;
+            }
             if let Some(probe) = prober.read_index(file.try_clone()?, true).await? {
                 return Ok(Some(probe));
             }

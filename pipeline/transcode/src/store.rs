@@ -1,5 +1,6 @@
 //! Where jobs keep their records, artifacts and outputs: S3 in a cluster, or a local directory.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -9,6 +10,8 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use vp_jobs::input::Upload;
+use vp_jobs::location::Location;
+use vp_jobs::records::Output;
 
 use crate::failure::Failure;
 
@@ -69,6 +72,25 @@ pub trait Store: Debug + Send + Sync {
 
     /// Returns the path of a job's input if it is on this machine, so that it need not be copied.
     fn find_local_upload(&self, upload: &Upload) -> Option<PathBuf>;
+}
+
+/// The operator's own buckets, to which batches deliver their outputs.
+#[async_trait]
+pub trait Destinations: Debug + Send + Sync {
+    /// Returns the ETag of each key below a directory.
+    async fn list_etags(&self, directory: &Location) -> Result<BTreeMap<String, String>, Failure>;
+
+    /// Whether the directory is known to have this output, with the same content.
+    async fn is_delivered(&self, output: &Output, directory: &Location) -> bool;
+
+    /// Copies an output from the [`Store`] into the directory. That fails unless the file there
+    /// still has `old_etag`, or is still missing if that is `None`.
+    async fn deliver(
+        &self,
+        output: &Output,
+        directory: &Location,
+        old_etag: Option<&str>,
+    ) -> Result<(), Failure>;
 }
 
 impl dyn Store {

@@ -10,7 +10,7 @@ use vp_jobs::keys;
 use vp_jobs::records::Submitted;
 
 use crate::failure::Failure;
-use crate::store::Store;
+use crate::store::{Destinations, Store};
 
 const DEFAULT_PART_BYTES: u64 = 32 << 20;
 const DEFAULT_PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
@@ -19,6 +19,8 @@ const DEFAULT_PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug)]
 pub struct Transcoder {
     pub store: Arc<dyn Store>,
+    /// Only a cluster has destinations, because only it runs batches.
+    pub destinations: Option<Arc<dyn Destinations>>,
     /// A larger output is written in parts of this size, each by a task. S3 needs at least 5 MiB.
     pub part_bytes: u64,
     /// How often an unchunked task stores its progress.
@@ -36,6 +38,7 @@ impl Transcoder {
         };
         Self {
             store,
+            destinations: None,
             part_bytes: DEFAULT_PART_BYTES,
             progress_interval: DEFAULT_PROGRESS_INTERVAL,
             cache,

@@ -1,5 +1,6 @@
 //! Connects `vp-transcode` to S3, for the workers and for all that registers or plans their jobs.
 
+mod s3_destinations;
 mod s3_store;
 
 use std::sync::Arc;
@@ -15,7 +16,8 @@ pub use self::s3_store::classify;
 
 /// Creates a transcoder whose jobs are in this bucket.
 pub fn create_transcoder(client: ObjectStore, results_bucket: String) -> Transcoder {
-    Transcoder::new(Arc::new(S3Store { client, bucket: results_bucket }))
+    let store = Arc::new(S3Store { client, bucket: results_bucket });
+    Transcoder { destinations: Some(store.clone()), ..Transcoder::new(store) }
 }
 
 /// Builds the job record of an uploaded object from its metadata. Returns `None` if it is gone.
@@ -33,8 +35,9 @@ pub async fn identify(
     };
 
     let recipe = head.metadata.get(keys::RECIPE_METADATA).map_or(DEFAULT_RECIPE, String::as_str);
+    let recipe_version = head.metadata.get(keys::RECIPE_VERSION_METADATA).cloned();
     let edits = head.metadata.get(keys::EDITS_METADATA).filter(|json| !json.is_empty()).cloned();
     let upload =
         Upload { bucket: bucket.into(), key: key.into(), etag: head.etag, size: head.size };
-    Ok(Some(Submitted::from_upload(upload, recipe, edits)))
+    Ok(Some(Submitted { recipe_version, ..Submitted::from_upload(upload, recipe, edits) }))
 }

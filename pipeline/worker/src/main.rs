@@ -1,6 +1,8 @@
 //! The binary that runs tasks for Spark. One process serves many of them, so that it keeps its
 //! connections and credentials.
 
+mod cpu_time;
+
 use std::env;
 use std::os::fd::AsFd;
 use std::path::Path;
@@ -44,7 +46,7 @@ async fn serve() -> anyhow::Result<()> {
     while let Some(line) = lines.next_line().await? {
         let outcome = match serde_json::from_str(&line) {
             Ok(request) => tokio::select! {
-                outcome = transcoder.run(&request) => outcome,
+                outcome = cpu_time::measure(transcoder.run(&request)) => outcome?,
                 _ = lines.next_line() => break,
             },
             Err(error) => Outcome {

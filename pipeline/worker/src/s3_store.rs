@@ -28,6 +28,11 @@ pub fn classify(error: StoreError) -> Failure {
     }
 }
 
+/// Like [`classify`], for a bucket that may not be one of the cluster's.
+pub fn classify_external(error: StoreError) -> Failure {
+    if error.is_lasting_refusal() { Failure::Refused(with_causes(&error)) } else { classify(error) }
+}
+
 #[async_trait]
 impl Store for S3Store {
     async fn get(&self, key: &str) -> Result<Option<Bytes>, Failure> {
@@ -104,7 +109,7 @@ impl Store for S3Store {
         match self.client.get_range(&upload.bucket, &upload.key, Some(&upload.etag), range).await {
             Ok(bytes) => Ok(Some(bytes)),
             Err(StoreError::NotFound { .. } | StoreError::PreconditionFailed { .. }) => Ok(None),
-            Err(error) => Err(classify(error)),
+            Err(error) => Err(classify_external(error)),
         }
     }
 

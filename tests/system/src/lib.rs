@@ -17,6 +17,7 @@ use std::{
 
 pub mod alarms;
 pub mod barrier;
+pub mod batches;
 pub mod broadcasts;
 pub mod busy_host;
 pub mod cluster;

@@ -50,7 +50,7 @@ fn a_clip_has_the_same_bytes_without_a_cluster_and_when_its_worker_dies() -> any
         ensure!(local == undisturbed, "vp-transcode wrote {local:?}, not {undisturbed:?}");
 
         let mut barrier = Barrier::close(region)?;
-        let job = region.submit(CLIP, RECIPE)?;
+        let job = submit_with_removed_recipe(region)?;
         barrier.hold_midway(&job)?;
 
         let worker = region.members("workers")?.pop().context("there is no worker")?;
@@ -74,6 +74,18 @@ fn a_clip_has_the_same_bytes_without_a_cluster_and_when_its_worker_dies() -> any
         ensure_web_app_answers(region)?;
         ensure_monitoring_works(region, &prometheus)
     })
+}
+
+/// Submits the clip with a copy of the usual recipe, which is removed at once.
+fn submit_with_removed_recipe(region: &Region) -> anyhow::Result<String> {
+    let recipe = region.json(&["recipes", "show", RECIPE])?;
+    let file = region.scratch().join("copy.yaml");
+    fs::write(&file, recipe["yaml"].as_str().context("the recipe has no YAML")?)?;
+
+    region.must_succeed(&["recipes", "add", &file.to_string_lossy()])?;
+    let job = region.submit(CLIP, "copy")?;
+    region.must_succeed(&["recipes", "remove", "copy"])?;
+    Ok(job)
 }
 
 fn ensure_trace_shows_the_loss(region: &Region, job: &str, worker: &str) -> anyhow::Result<()> {
@@ -164,6 +176,7 @@ fn share(region: &Region, job: &str) -> anyhow::Result<String> {
 
 fn ensure_changes_are_audited(region: &Region) -> anyhow::Result<()> {
     region.wait_audited("vpctl", "alarms webhook", "ok")?;
+    region.wait_audited("vpctl", "recipes add", "ok")?;
     region.wait_audited("coordinator", "TestAlarm", "ok")?;
     let entry = region.wait_audited("web", "jobs share", "ok")?;
     ensure!(entry["proxy"].is_string(), "{entry} has the load balancer's address");

@@ -6,6 +6,7 @@ use anyhow::{Context, ensure};
 use vp_system_tests::{
     Region,
     barrier::Barrier,
+    batches,
     broadcasts::{self, Stream},
     features,
     fixture::{Fixture, run_shared},
@@ -57,6 +58,12 @@ fn with_machines_captions_are_turned_on_made_and_turned_off() -> anyhow::Result<
 #[ignore = "needs root and the image: run make test-all"]
 fn with_machines_vpctl_edits_a_video() -> anyhow::Result<()> {
     run_scenario(features::check_edits)
+}
+
+#[test]
+#[ignore = "needs root and the image: run make test-all"]
+fn with_machines_a_batch_is_delivered_to_another_bucket() -> anyhow::Result<()> {
+    run_scenario(|region| batches::check_batch(region, || Ok(())))
 }
 
 #[test]

@@ -10,7 +10,7 @@ pub struct SubmitArguments {
     /// Video files
     #[arg(required = true, value_name = "FILE")]
     pub files: Vec<PathBuf>,
-    /// Recipe that says which outputs to make
+    /// Which outputs to make; see `vpctl recipes list`
     #[arg(short, long, default_value = "web", value_name = "NAME")]
     pub recipe: String,
     /// Owner of the videos [default: the region's first user]

@@ -2,6 +2,7 @@
 //! book's reference also shows.
 
 mod backup;
+mod batch;
 mod captions;
 mod cloud;
 mod cluster;
@@ -9,6 +10,7 @@ pub mod dev;
 mod groups;
 mod jobs;
 mod logs;
+mod recipes;
 mod streams;
 mod users;
 
@@ -17,6 +19,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
 pub use self::backup::{BackupCommand, RestoreArguments};
+pub use self::batch::{BatchCommand, BatchStartArguments, DEFAULT_FAILURES};
 pub use self::captions::{CaptionsArguments, CaptionsCommand};
 pub use self::cloud::{
     Check, CloudArguments, CloudCommand, RotateRootArguments, RotationStep, VerifyArguments,
@@ -29,6 +32,7 @@ pub use self::dev::DevCommand;
 pub use self::groups::{GROUPS, NODE_GROUPS, ResizeArguments, ScaleArguments};
 pub use self::jobs::{JobsCommand, SubmitArguments};
 pub use self::logs::{AuditArguments, BundleArguments, LogsArguments};
+pub use self::recipes::{RecipesArguments, RecipesCommand};
 pub use self::streams::{StreamsArguments, StreamsCommand};
 pub use self::users::UserCommand;
 pub use vp_transcode::cli::EditArguments;
@@ -247,6 +251,13 @@ pub enum Command {
         #[command(subcommand)]
         command: JobsCommand,
     },
+    /// Transcode a library from one bucket to another
+    Batch {
+        #[command(subcommand)]
+        command: BatchCommand,
+    },
+    /// Manage the recipes, which say what to make from a video
+    Recipes(RecipesArguments),
     /// Manage live streams: addresses and keys for RTMP and SRT
     Streams(StreamsArguments),
     /// Turn automatic captions on or off

@@ -3,6 +3,7 @@
 mod alarms;
 mod audit;
 mod backup;
+mod batch;
 mod brake;
 mod bundle;
 mod captions;
@@ -17,6 +18,7 @@ pub mod kubeconfig;
 mod log_archive;
 mod logs;
 mod mutations;
+mod recipes;
 mod resize;
 mod snapshot;
 pub mod startup;
@@ -137,6 +139,8 @@ async fn dispatch(arguments: Arguments, context: &Context, screen: &Screen) -> E
                 .await
         }
         Command::Jobs { command } => jobs::run(&context.pipeline().await?, screen, command).await,
+        Command::Batch { command } => batch::run(&context.pipeline().await?, screen, command).await,
+        Command::Recipes(arguments) => recipes::run(context, screen, arguments).await,
         Command::Streams(arguments) => streams::run(context, screen, arguments).await,
         Command::Captions(arguments) => captions::run(context, screen, arguments).await,
         Command::WebSettings { file } => web_settings::run(context, screen, file.as_deref()).await,

@@ -47,7 +47,6 @@ pub fn find_region(flags: &ContextArguments) -> Result<LocalRegion, NoRegion> {
         admin_certificate: region.operator(Rank::Admin),
         endpoints: record.endpoints(),
         buckets: record.names().buckets(),
-        recipes: region.recipes(),
         first_user: record.first_user.clone(),
         kubernetes_address: region.kubernetes_address(),
         has_machines: record.machines,

@@ -106,6 +106,15 @@ impl<'a, T> Table<'a, T> {
     }
 }
 
+/// Renders one line for each field of a record, with its name and its value.
+pub fn render_fields(fields: &[(&str, String)], screen: &Screen) -> String {
+    let table = Table::new(fields)
+        .column("", |(name, _)| Cell::new(Style::Dim, name))
+        .column("", |(_, value)| value);
+    // The table has no headings, so its first line is empty.
+    table.render(screen).trim_start_matches(['\n', ' ']).to_owned()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

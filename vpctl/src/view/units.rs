@@ -18,6 +18,15 @@ pub fn format_duration(ms: u64) -> String {
     }
 }
 
+pub fn format_seconds(seconds: f64) -> String {
+    format_duration((seconds * 1000.0).round() as u64)
+}
+
+/// Formats CPU time like a duration, but never in days, because prices are per hour.
+pub fn format_cpu_time(cpu_s: f64) -> String {
+    if cpu_s < 3600.0 { format_seconds(cpu_s) } else { format!("{:.1} h", cpu_s / 3600.0) }
+}
+
 /// Formats a size as `812 B`, `4.0 KiB` or `1.5 GiB`.
 pub fn format_size(bytes: u64) -> String {
     const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];

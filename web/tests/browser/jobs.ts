@@ -34,7 +34,9 @@ test("a card shows the progress of a video, and then plays it", async () => {
     .waitFor();
 
   await clip.finish();
-  await findCard(page, "Ørsted.mov").getByText("Done.").waitFor();
+  await findCard(page, "Ørsted.mov")
+    .getByText(/Done\..*using 3\smin 20\ss of CPU time/)
+    .waitFor();
   await page.getByTitle("Play from 0:28").click();
   await page.waitForFunction(() => document.querySelector("video")?.played.length);
   const start = await readStartPosition(findCard(page, "Ørsted.mov"));

@@ -50,6 +50,7 @@ export async function submitVideo(
     if (bytes) await harness.put(buckets.results, outputSizePrefix(submission) + bytes, "");
     await writeRecord(keys.closed(id), {
       generation: 1,
+      cpu_s: 200,
       ...result,
       closed_unix_ms: submittedUnixMs + 108_000,
     });

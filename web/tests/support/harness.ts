@@ -22,11 +22,13 @@ import { JobIndex } from "../../service/job-index.ts";
 import { Outbox } from "../../service/outbox.ts";
 import { hashPassword } from "../../service/passwords.ts";
 import { Quota } from "../../service/quota.ts";
+import { keys } from "../../service/records.ts";
 import { Retention } from "../../service/retention.ts";
 import { Store } from "../../service/s3.ts";
 import type { Job, JobPage } from "../../service/schema.ts";
 import { SharedSettings } from "../../service/shared-settings.ts";
 import { Signer } from "../../service/signer.ts";
+import { buildCatalog } from "./catalog.ts";
 import { DEADLINE_MS } from "./deadline.ts";
 
 export const components =
@@ -177,6 +179,7 @@ export async function startHarness(variables: Record<string, string> = {}, setti
 
   const store = new Store({ region: "us-east-1", endpoint: s3Url });
   await store.put(buckets.cluster, "web/settings.json", JSON.stringify(settings));
+  await store.put(buckets.cluster, keys.RECIPE_CATALOG, JSON.stringify(buildCatalog()));
 
   const listen = `127.0.0.1:${await findFreePort()}`;
   const url = `http://${listen}`;
@@ -191,7 +194,6 @@ export async function startHarness(variables: Record<string, string> = {}, setti
         VP_UPLOADS_BUCKET: buckets.uploads,
         VP_RESULTS_BUCKET: buckets.results,
         VP_CLUSTER_BUCKET: buckets.cluster,
-        VP_RECIPES: path.join(import.meta.dirname, "../../../pipeline/recipes"),
         AWS_ENDPOINT_URL_S3: s3Url,
         AWS_REGION: "us-east-1",
         ...variables,

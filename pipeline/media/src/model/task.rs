@@ -49,6 +49,8 @@ pub enum Work {
     Complete,
     /// Runs one step of automatic captioning.
     Captions(CaptionStep),
+    /// Tries again to copy the outputs of a batch's job to its destination.
+    Deliver,
 }
 
 impl Work {

@@ -21,12 +21,33 @@ const MIN_LAST_CHUNK_S: f64 = 1.0;
 /// because each boundary adds a little noise.
 const AUDIO_CHUNK_SEGMENTS: [u64; 4] = [1, 2, 5, 8];
 
+/// How long the first chunks are.
+#[derive(Clone, Copy)]
+pub(super) enum Opening {
+    /// They are short, so that playback begins soon.
+    ShortChunks,
+    /// They are like all later ones, so that they cost as much as the middle of a long video.
+    FullChunks,
+}
+
+impl Opening {
+    /// Selects the target of the chunk `number` from growing `targets`, of which the last repeats.
+    fn select_target<T: Copy>(self, targets: &[T], number: usize) -> T {
+        let last = targets.len() - 1;
+        match self {
+            Self::ShortChunks => targets[number.min(last)],
+            Self::FullChunks => targets[last],
+        }
+    }
+}
+
 /// Groups the numbers of the audio segments into chunks.
-pub(super) fn group_audio_segments(segment_count: u64) -> Vec<Range<u64>> {
+pub(super) fn group_audio_segments(segment_count: u64, opening: Opening) -> Vec<Range<u64>> {
     let mut chunks = Vec::new();
     let mut start = 0;
     while start < segment_count {
-        let end = segment_count.min(start + get_or_last(&AUDIO_CHUNK_SEGMENTS, chunks.len()));
+        let target = opening.select_target(&AUDIO_CHUNK_SEGMENTS, chunks.len());
+        let end = segment_count.min(start + target);
         chunks.push(start..end);
         start = end;
     }
@@ -43,6 +64,7 @@ pub(super) fn choose_video_starts(
     trim: Option<Trim>,
     packets: &PacketTable,
     is_estimated: bool,
+    opening: Opening,
 ) -> Result<Vec<i64>, &'static str> {
     let time_base = track.stream.time_base;
     let cut_points = CutPoints {
@@ -58,7 +80,7 @@ pub(super) fn choose_video_starts(
         // Starting exactly on a frame saves decoding the previous GOP if it is a keyframe.
         first_start = cut_points.snap_to_frame(first_start).unwrap_or(first_start);
     }
-    cut_points.choose_starts(first_start)
+    cut_points.choose_starts(first_start, opening)
 }
 
 /// The times at which a video can be cut, sorted and in ticks of `time_base`.
@@ -71,7 +93,7 @@ struct CutPoints<'a> {
 }
 
 impl CutPoints<'_> {
-    fn choose_starts(&self, first_start: i64) -> Result<Vec<i64>, &'static str> {
+    fn choose_starts(&self, first_start: i64, opening: Opening) -> Result<Vec<i64>, &'static str> {
         let first_keyframe = *self.keyframes.first().ok_or("it has no keyframe")?;
 
         let mut starts = Vec::new();
@@ -82,7 +104,7 @@ impl CutPoints<'_> {
                 return Err("its keyframes are too far apart");
             }
 
-            let target_s = get_or_last(&VIDEO_CHUNKS_S, starts.len());
+            let target_s = opening.select_target(&VIDEO_CHUNKS_S, starts.len());
             starts.push(start);
             // The duration counts from the first keyframe, because nothing before it is decodable.
             next_start = self.choose_end(start.max(first_keyframe), target_s);
@@ -130,10 +152,6 @@ fn find_last_before(sorted_times: &[i64], limit: i64) -> Option<i64> {
     sorted_times[..sorted_times.partition_point(|time| *time < limit)].last().copied()
 }
 
-fn get_or_last<T: Copy>(values: &[T], index: usize) -> T {
-    values[index.min(values.len() - 1)]
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -147,7 +165,7 @@ mod tests {
             frames: Some(&frames),
             end: frame_count,
         };
-        cut_points.choose_starts(0)
+        cut_points.choose_starts(0, Opening::ShortChunks)
     }
 
     #[test]
@@ -171,7 +189,8 @@ mod tests {
 
     #[test]
     fn audio_chunks_grow_and_cover_all_segments() {
-        assert_eq!(group_audio_segments(2), [0..1, 1..2]);
-        assert_eq!(group_audio_segments(25), [0..1, 1..3, 3..8, 8..16, 16..24, 24..25]);
+        let group = |count| group_audio_segments(count, Opening::ShortChunks);
+        assert_eq!(group(2), [0..1, 1..2]);
+        assert_eq!(group(25), [0..1, 1..3, 3..8, 8..16, 16..24, 24..25]);
     }
 }

@@ -6,7 +6,7 @@ use crate::model::aac::{self, PREROLL_S};
 use crate::model::renditions::Renditions;
 use crate::model::source::{AudioTrack, Source, Stream, VideoTrack};
 use crate::model::task::{AudioChunk, Input, InputStream, LOUDNESS_PASSES, VideoChunk, Work};
-use crate::plan::boundaries::{choose_video_starts, group_audio_segments};
+use crate::plan::boundaries::{Opening, choose_video_starts, group_audio_segments};
 use crate::plan::cost::{Cost, LOUDNESS_PASS_SHARE};
 use crate::probe::index::{END, Index};
 
@@ -48,15 +48,17 @@ impl ChunkPlan {
     ///
     /// # Errors
     /// Returns the reason why the file must be transcoded unchunked, such as "it is short".
-    pub fn new(
+    pub(super) fn new(
         source: &Source,
         renditions: &Renditions,
         index: &Index,
+        opening: Opening,
     ) -> Result<Self, &'static str> {
         check_chunkable(source, renditions)?;
 
         let cost = Cost::estimate(source, renditions);
-        let mut planner = Planner { source, renditions, index, cost, plan: Self::default() };
+        let mut planner =
+            Planner { source, renditions, index, opening, cost, plan: Self::default() };
         if let Some(track) = &source.video_track
             && cost.video_s > 0.0
         {
@@ -92,6 +94,7 @@ struct Planner<'a> {
     source: &'a Source,
     renditions: &'a Renditions,
     index: &'a Index,
+    opening: Opening,
     cost: Cost,
     plan: ChunkPlan,
 }
@@ -99,7 +102,8 @@ struct Planner<'a> {
 impl Planner<'_> {
     fn add_video_tasks(&mut self, track: &VideoTrack) -> Result<(), &'static str> {
         let table = self.index.packet_table(&track.stream);
-        let starts = choose_video_starts(track, self.source.trim, table, self.index.is_estimated)?;
+        let Self { source, index, opening, .. } = *self;
+        let starts = choose_video_starts(track, source.trim, table, index.is_estimated, opening)?;
         let cost_per_s = self.cost.video_s / track.timing.duration_s;
 
         for (number, &start) in starts.iter().enumerate() {
@@ -163,7 +167,7 @@ impl Planner<'_> {
 
         let end_s = audio_tracks.iter().map(|track| track.end_s).fold(source.duration_s, f64::max);
         let segment_count = aac::count_segments(end_s);
-        for segments in group_audio_segments(segment_count) {
+        for segments in group_audio_segments(segment_count, self.opening) {
             let is_last = segments.end == segment_count;
             let mut selection = Vec::new();
             for track in audio_tracks {

@@ -5,6 +5,7 @@ use crate::model::limits::Limits;
 use crate::model::recipe::Recipe;
 use crate::model::renditions::Renditions;
 use crate::model::source::Source;
+use crate::plan::boundaries::Opening;
 use crate::plan::chunks::ChunkPlan;
 use crate::plan::cost::Cost;
 use crate::probe::index::Index;
@@ -15,6 +16,7 @@ const ASSUMED_BYTES_PER_CPU_S: f64 = 700_000.0;
 const BYTES_PER_PROBE_LIMIT: u64 = 10_000_000_000;
 
 /// What probing has found out about a file.
+#[derive(Clone)]
 pub struct Probe {
     pub source: Source,
     /// Where its packets are, or why that is unknown.
@@ -40,6 +42,15 @@ impl JobPlan {
     /// # Errors
     /// The trim or the recipe does not fit the source, or the job would exceed a limit.
     pub fn new(recipe: &Recipe, limits: &Limits, probe: Probe) -> Result<Self, BadVideo> {
+        Self::with_opening(recipe, limits, probe, Opening::ShortChunks)
+    }
+
+    pub(super) fn with_opening(
+        recipe: &Recipe,
+        limits: &Limits,
+        probe: Probe,
+        opening: Opening,
+    ) -> Result<Self, BadVideo> {
         let Probe { mut source, mut index } = probe;
         match &mut index {
             Ok(index) => index.apply_trim(&mut source, &recipe.edits)?,
@@ -50,7 +61,7 @@ impl JobPlan {
         limits.check(&source, &renditions)?;
 
         let chunks = index.and_then(|index| {
-            ChunkPlan::new(&source, &renditions, &index).map_err(|reason| reason.to_string())
+            ChunkPlan::new(&source, &renditions, &index, opening).map_err(str::to_owned)
         });
         let unchunked_cost_s = Cost::estimate(&source, &renditions).total_s();
         Ok(Self { source: Some(source), renditions, chunks, unchunked_cost_s })

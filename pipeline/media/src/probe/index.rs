@@ -37,6 +37,7 @@ const LAST_PACKET_BYTES: u64 = 8 << 20;
 const DECODER_MARGIN_S: f64 = 1.0;
 
 /// The times and positions of a source's packets.
+#[derive(Clone)]
 pub struct Index {
     layout: Layout,
     /// The key is the stream index.
@@ -47,6 +48,7 @@ pub struct Index {
 }
 
 /// How a container is sliced.
+#[derive(Clone)]
 pub(super) enum Layout {
     Mp4(Movie),
     /// The packets lie in the byte range `data`, and `header` with any run of them is a valid file.
@@ -248,6 +250,7 @@ pub(crate) struct Keyframe {
 }
 
 /// The packets of one stream. Times are on the timeline, in the stream's time base.
+#[derive(Clone)]
 pub(crate) struct PacketTable {
     /// The timestamp in the file that is 0 on the timeline.
     origin: i64,

@@ -26,6 +26,7 @@ use vp_media::package::assemble::assemble;
 use vp_media::package::hls;
 use vp_media::plan::chunks::ChunkPlan;
 use vp_media::plan::job::{JobPlan, Probe};
+use vp_media::plan::sample::SamplePlan;
 
 use render::{render_command, render_plan, render_text_file};
 
@@ -99,6 +100,30 @@ fn probe_commands() {
     let header = render_command("header", &show_header("input", &limits));
     let packets = render_command("packets", &show_packets("input", &limits));
     assert_snapshot!(header + &packets);
+}
+
+#[test]
+fn a_sample_is_an_excerpt_within_the_trim_of_its_recipe() {
+    let yaml = "summary: s\noutputs: [{name: video.mp4, kind: transcode}]";
+    let mut text = String::new();
+    for (case, input, start_s, end_s, has_index) in [
+        ("chunked", HD, None, None, true),
+        ("trimmed", HD, Some(2.0), None, true),
+        ("short", HD, None, Some(12.0), true),
+        ("audio", "audio-only.m4a", None, None, true),
+        ("unchunked", HD, Some(2.0), None, false),
+    ] {
+        let edits = Edits { start_s, end_s, ..Edits::default() };
+        let mut recipe = Recipe { edits, ..Recipe::parse("test", "test.yaml", yaml).unwrap() };
+        let (source, index) = recorded::probe(input);
+        let index = if has_index { Ok(index) } else { Err("it has no index".to_owned()) };
+
+        let SamplePlan { plan, factor } =
+            SamplePlan::new(&mut recipe, &Limits::default(), Probe { source, index }).unwrap();
+        let tasks = plan.chunks.unwrap_or_default().tasks.len();
+        text += &format!("{case}: {}, {tasks} chunks, factor {factor:.2}\n", json!(recipe.edits));
+    }
+    assert_snapshot!("samples", text);
 }
 
 #[test]

@@ -23,7 +23,8 @@ pub struct TaskDescription {
 }
 
 /// Lists the tasks that run if none fails, in their order. The commands lack what only a run can
-/// find out: the gains for the loudness, and repetitions with a lower bitrate or peak.
+/// find out: the gains for the loudness, and repetitions with a lower bitrate or peak. Those for
+/// JPEGs are listed under `assemble`, although an unchunked task with small outputs runs them.
 ///
 /// # Errors
 /// Fails if the job's plan is damaged.
@@ -79,6 +80,7 @@ fn list_ffmpeg_runs(commands: &Commands<'_>, work: &Work, file: &str) -> Vec<Vec
         Work::Gain { .. }
         | Work::Part(_)
         | Work::Complete
+        | Work::Deliver
         | Work::Captions(_)
         | Work::Live { .. } => {}
     }

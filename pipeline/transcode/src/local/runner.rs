@@ -182,12 +182,12 @@ impl Runner {
                 Err(failure) if finished.outputs.is_empty() => return Err(failure),
                 Err(failure) => {
                     let reason = Some(format!("There are no captions. {}", failure.reason));
-                    return Ok(merge(finished, Finished { reason, ..Finished::default() }));
+                    return Ok(finished.merge(Finished { reason, ..Finished::default() }));
                 }
             };
             for outcome in outcomes {
                 stages.extend(outcome.stages);
-                finished = merge(finished, outcome.finished.unwrap_or_default());
+                finished = finished.merge(outcome.finished.unwrap_or_default());
             }
         }
         Ok(finished)
@@ -267,16 +267,5 @@ fn allows_fallback(job: &Job, failure: &TaskFailure) -> bool {
         TaskState::Failed | TaskState::Broken => is_chunk || is_assemble,
         TaskState::Crashed => is_chunk,
         _ => false,
-    }
-}
-
-/// Adds the outputs and the warning of a later stage to those of the earlier ones.
-fn merge(earlier: Finished, later: Finished) -> Finished {
-    let warnings = earlier.reason.into_iter().chain(later.reason);
-    Finished {
-        reason: warnings.reduce(|first, second| format!("{first} {second}")),
-        outputs: [earlier.outputs, later.outputs].concat(),
-        video: earlier.video.or(later.video),
-        audio: earlier.audio.or(later.audio),
     }
 }

@@ -1,6 +1,7 @@
 //! What all kinds of tasks share: how they fetch their input, and store artifacts and reports.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::fs;
 use std::sync::Arc;
 
@@ -38,6 +39,8 @@ pub struct Attempt<'a> {
     pub name: &'a str,
     pub tools: Tools,
     upload_bytes: Cell<u64>,
+    /// The artifacts that exist only in the scratch directory, by their names.
+    local_artifacts: RefCell<BTreeMap<String, Artifact>>,
 }
 
 impl<'a> Attempt<'a> {
@@ -52,12 +55,21 @@ impl<'a> Attempt<'a> {
             name: if *dropped_renditions > 0 { "reduced" } else { &task.name },
             tools: Tools { nice: *nice, ..Tools::new(plan.spec.limits)? },
             upload_bytes: Cell::new(0),
+            local_artifacts: RefCell::default(),
         })
     }
 
     /// How many bytes it has read from the uploaded object, and not from Kafka's blocks.
     pub fn upload_bytes(&self) -> u64 {
         self.upload_bytes.get()
+    }
+
+    /// Where an output is written. One that will be delivered is only an intermediate file.
+    pub fn output_key(&self, name: &str) -> String {
+        match self.plan.destination {
+            Some(_) => keys::staged(self.job, name),
+            None => keys::output(self.job, name),
+        }
     }
 
     /// The source as it was probed for the plan.
@@ -121,6 +133,12 @@ impl<'a> Attempt<'a> {
         Ok(fs::write(self.tools.scratch.path(name), bytes)?)
     }
 
+    /// Lets this attempt read what its ffmpeg has written, without a detour through the store.
+    pub fn keep_artifacts(&self, artifacts: Vec<Artifact>) {
+        let by_name = artifacts.into_iter().map(|artifact| (artifact.name.clone(), artifact));
+        self.local_artifacts.borrow_mut().extend(by_name);
+    }
+
     /// Reads, in order, the entire artifacts to which these extents belong.
     pub fn read_artifacts(
         &'a self,
@@ -130,6 +148,10 @@ impl<'a> Attempt<'a> {
     }
 
     async fn read_artifact(&self, extent: &Extent) -> Result<Bytes, Failure> {
+        if let Some(artifact) = self.local_artifacts.borrow().get(&extent.artifact) {
+            return Ok(self.tools.scratch.read_artifact(artifact)?.into());
+        }
+
         let bytes = self.store.require(&keys::artifact(self.job, &extent.artifact)).await?;
         if bytes.len() as u64 != extent.artifact_bytes {
             return Err(Failure::bad_video(
@@ -174,7 +196,11 @@ impl<'a> Attempt<'a> {
     /// Stores the report, which marks this task as done.
     pub async fn store_report(&self, report: &impl Serialize) -> Result<(), Failure> {
         self.store.write_json(&keys::report(self.job, self.name), report).await?;
+        self.ensure_open().await
+    }
 
+    /// Fails with [`Failure::Cancelled`] if the job is closed, and deletes its intermediate files.
+    pub async fn ensure_open(&self) -> Result<(), Failure> {
         // A duplicate of a task can outlive its job. `publish` deletes the job's marker before its
         // intermediate files, so either `publish` or this task deletes what was just written.
         let is_closed = self.store.list(&keys::open(self.job)).await?.is_empty();

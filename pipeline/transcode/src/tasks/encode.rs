@@ -93,7 +93,7 @@ pub async fn encode_audio_chunk(attempt: &Attempt<'_>, chunk: &AudioChunk) -> Re
 
 /// Encodes the entire file with one ffmpeg. This is the last resort for a difficult file, so it
 /// starts over with fewer tracks if ffmpeg fails, or with a higher resolution if the frames grow.
-pub async fn encode_unchunked(attempt: &Attempt<'_>) -> Result<(), Failure> {
+pub async fn encode_unchunked(attempt: &Attempt<'_>) -> Result<(Report, Vec<Artifact>), Failure> {
     let file = attempt.fetch_upload().await?;
     attempt.fetch_watermark().await?;
     let mut source = probe_and_trim(attempt, &file).await?;
@@ -130,7 +130,7 @@ pub async fn encode_unchunked(attempt: &Attempt<'_>) -> Result<(), Failure> {
         let collect = || attempt.collector(&commands).collect_unchunked();
         let (report, artifacts) = enforce_bitrates(&commands, encode, collect).await?;
         let report = Report { loudness: normalization.loudness, ..report };
-        return attempt.store_results(&report, &artifacts).await;
+        return Ok((report, artifacts));
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod attempt;
 mod captions;
+mod delivery;
 mod encode;
 mod live;
 mod loudness;
@@ -18,17 +19,17 @@ use self::attempt::Attempt;
 use crate::failure::Failure;
 use crate::transcoder::Transcoder;
 
-/// A cancelled job's ffmpegs end after about this time. Each check costs a request to the store.
-const CANCEL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A cancelled job's ffmpegs end within this time, even if no driver stops their tasks. Each check
+/// costs a request to the store, from every core of the cluster.
+const CANCEL_CHECK_INTERVAL: Duration = Duration::from_secs(4);
 
 impl Transcoder {
     /// Runs a task. If the future is dropped, ffmpeg is killed and the temporary files are deleted.
     pub async fn run(&self, request: &Request) -> Outcome {
         let started_at = Instant::now();
-        let result = tokio::select! {
-            result = Box::pin(self.dispatch(request)) => result,
-            () = self.wait_for_cancellation(&request.plan.job) => Err(Failure::Cancelled),
-        };
+        let is_batch = request.plan.batch.is_some();
+        let result =
+            self.try_run(request).await.map_err(|failure| failure.resolve_refusal(is_batch));
 
         let outcome = result.unwrap_or_else(|failure| Outcome {
             state: failure.task_state(),
@@ -36,6 +37,18 @@ impl Transcoder {
             ..Outcome::default()
         });
         Outcome { spent_s: started_at.elapsed().as_secs_f64(), ..outcome }
+    }
+
+    async fn try_run(&self, request: &Request) -> Result<Outcome, Failure> {
+        let attempt = &Attempt::new(self, request)?;
+        let outcome = tokio::select! {
+            result = Box::pin(Self::dispatch(attempt, request)) => result?,
+            () = self.wait_for_cancellation(&request.plan.job) => return Err(Failure::Cancelled),
+        };
+
+        // The worker does not cancel a delivery, because that would leave half a result. The driver
+        // can still stop the task, and the next attempt or batch then delivers the rest.
+        Box::pin(delivery::deliver_if_finished(attempt, &request.task.work, outcome)).await
     }
 
     async fn wait_for_cancellation(&self, job: &JobId) {
@@ -48,12 +61,10 @@ impl Transcoder {
         }
     }
 
-    async fn dispatch(&self, request: &Request) -> Result<Outcome, Failure> {
-        let attempt = &Attempt::new(self, request)?;
+    async fn dispatch(attempt: &Attempt<'_>, request: &Request) -> Result<Outcome, Failure> {
         match &request.task.work {
             Work::Video(chunk) => encode::encode_video_chunk(attempt, chunk).await?,
             Work::Audio(chunk) => encode::encode_audio_chunk(attempt, chunk).await?,
-            Work::Unchunked => encode::encode_unchunked(attempt).await?,
             Work::Measure { chunk, pass } => loudness::measure_chunk(attempt, chunk, *pass).await?,
             Work::Gain { pass } => loudness::finish_pass(attempt, *pass).await?,
             Work::Live { chunk, sha256 } => {
@@ -63,9 +74,15 @@ impl Transcoder {
             Work::Part(part) => outputs::write_part(attempt, part).await?,
 
             // These tasks can finish the job or add stages to it, so they have their own outcomes.
+            Work::Unchunked => {
+                let (report, artifacts) = encode::encode_unchunked(attempt).await?;
+                let outcome = outputs::finish_unchunked(attempt, &report, artifacts).await?;
+                return Ok(Outcome { upload_bytes: attempt.upload_bytes(), ..outcome });
+            }
             Work::Assemble => return outputs::assemble(attempt).await,
             Work::Complete => return outputs::complete(attempt).await,
             Work::Captions(step) => return captions::run_step(attempt, *step).await,
+            Work::Deliver => return delivery::read_undelivered(attempt).await,
         }
         Ok(Outcome { upload_bytes: attempt.upload_bytes(), ..Outcome::default() })
     }

@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write;
+use std::slice;
 
 use futures::TryStreamExt;
 use serde::{Deserialize, Serialize};
@@ -22,6 +23,7 @@ use vp_media::model::source::Source;
 use vp_media::model::stills::Purpose;
 use vp_media::model::task::{CaptionStep, Extent, Part, UNCHUNKED_TASK, Work};
 use vp_media::package::assemble::{self, Sheets, Speech};
+use vp_media::package::collect::Artifact;
 use vp_media::package::file::File;
 use vp_media::package::report::Report;
 use vp_media::package::stills::choose_poster;
@@ -70,6 +72,45 @@ struct PartReport {
 
 fn name_part_task(part: &Part) -> String {
     format!("part-{}-{:05}", part.file, part.index)
+}
+
+/// Ends the unchunked task. If no later task needs its artifacts, it writes the outputs itself,
+/// which saves a task and three requests for each artifact.
+pub async fn finish_unchunked(
+    attempt: &Attempt<'_>,
+    report: &Report,
+    artifacts: Vec<Artifact>,
+) -> Result<Outcome, Failure> {
+    let source = report.source.as_ref().ok_or_else(|| Failure::missing("the probed source"))?;
+    let renditions = Renditions::new(&attempt.plan.spec.recipe, source)?;
+    let reports = slice::from_ref(report);
+
+    let assembly = assemble::assemble(source, &renditions, reports)?;
+    let has_parts = assembly.files.iter().any(|file| file.bytes() > attempt.transcoder.part_bytes);
+    if has_parts || assembly.speech.is_some() {
+        attempt.store_results(report, &artifacts).await?;
+        return Ok(Outcome::default());
+    }
+
+    // A late attempt must neither replace outputs, nor leave some behind for a job that is over.
+    let earlier = attempt.find_report::<AssembleReport>(ASSEMBLE_TASK).await?;
+    attempt.ensure_open().await?;
+    let assembled = match earlier {
+        Some(assembled) => assembled,
+        None => {
+            attempt.keep_artifacts(artifacts);
+            let assembled = write_outputs(attempt, source, &renditions, reports).await?;
+            let key = keys::report(attempt.job, ASSEMBLE_TASK);
+            attempt.store.get_or_insert(&key, assembled).await?
+        }
+    };
+
+    // This report comes last. A new driver that sees it runs `assemble`, which must then find its
+    // own report, because the store has no artifacts.
+    attempt.store_report(report).await?;
+
+    // A huge JPEG can still need parts, and the driver expects such stages from `assemble`.
+    Ok(if assembled.parts.is_empty() { assembled.into_outcome() } else { Outcome::default() })
 }
 
 /// Writes the small outputs, and divides the large ones into parts.
@@ -204,7 +245,7 @@ pub async fn write_small_file(attempt: &Attempt<'_>, file: &File) -> Result<Outp
 fn describe_without_hash(attempt: &Attempt<'_>, file: &File) -> Output {
     Output {
         name: file.name.clone(),
-        key: keys::output(attempt.job, &file.name),
+        key: attempt.output_key(&file.name),
         bytes: file.bytes(),
         sha256: String::new(),
         part_bytes: None,
@@ -234,7 +275,7 @@ pub async fn write_part(attempt: &Attempt<'_>, part: &Part) -> Result<(), Failur
 
     let body = join_extents(attempt, &part.extents).await?;
     let sha256 = hash::digest(&body);
-    let key = keys::output(attempt.job, &part.file);
+    let key = attempt.output_key(&part.file);
     let etag = attempt.store.put_part(&key, &part.upload_id, part.index, body.into()).await?;
     attempt.store_report(&PartReport { etag, sha256 }).await
 }

@@ -185,6 +185,7 @@ async fn a_task_that_outlives_its_job_leaves_nothing() {
 
     assert_eq!(failure.state, TaskState::Cancelled);
     assert!(store.list("work/").await.unwrap().is_empty());
+    assert!(store.list("results/").await.unwrap().is_empty());
 }
 
 /// The index is read outside the sandbox, so its reader must survive extreme values in any byte.

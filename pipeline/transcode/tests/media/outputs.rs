@@ -159,6 +159,36 @@ async fn an_excerpt_of_a_slide_show_has_the_slide_of_its_time() {
 
 #[tokio::test]
 #[ignore = "needs ffmpeg: run make test"]
+async fn the_unchunked_task_finishes_its_job_unless_later_tasks_need_its_artifacts() {
+    let mut fixture = Fixture::new();
+    let clip = fixture.make("clip.mp4", "SHORT_VIDEO TONE X264");
+    let outputs = format!("{VIDEO}, {{name: poster.jpg, kind: poster}}");
+    let job = fixture.plan(&clip, &outputs).await.unwrap();
+
+    let finished = fixture.run(&job, &job.tasks.unchunked).await.unwrap().finished.unwrap();
+    assert!(fixture.store().list(&keys::artifact(&job.plan.job, "")).await.unwrap().is_empty());
+    let at_once = fixture.copy_outputs(finished);
+
+    // A new driver may run either task, and neither writes an output again.
+    let stored_video = fixture.runner.store.path(&keys::output(&job.plan.job, "video.mp4"));
+    fs::remove_file(&stored_video).unwrap();
+    for task in [&job.tasks.unchunked, &job.tasks.assemble] {
+        assert_eq!(fixture.run(&job, task).await.unwrap().finished.unwrap(), at_once.finished);
+        assert!(!stored_video.exists(), "{}", task.name);
+    }
+
+    fixture.runner.transcoder.part_bytes = fs::metadata(at_once.video()).unwrap().len() - 1;
+    let job = fixture.plan(&clip, &outputs).await.unwrap();
+    assert_eq!(fixture.run(&job, &job.tasks.unchunked).await.unwrap().finished, None);
+    let in_parts = fixture.finish(&job.plan, &[]).await.unwrap();
+    for name in at_once.names() {
+        let expected = fs::read(at_once.file(name)).unwrap();
+        assert!(fs::read(in_parts.file(name)).unwrap() == expected, "{name}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg: run make test"]
 async fn a_poster_is_not_black() {
     let fixture = Fixture::new();
     let clip = fixture.make("clip.mp4", "LONG_VIDEO -vf fade=in:st=12:d=0.1 X264 -g 50");

@@ -218,7 +218,7 @@ fn pack_release(directory: &Path, version: &str, binaries: &Path) {
     for name in ["ingest", "publish"] {
         let mut pack = Command::new(repository().join("ami/function"));
         pack.arg(format!("{name}.zip")).arg(binaries.join(format!("vp-{name}")));
-        pack.arg(&recipes).arg(version);
+        pack.arg(version);
         succeed(pack.current_dir(directory));
     }
 }

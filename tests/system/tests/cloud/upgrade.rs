@@ -59,7 +59,7 @@ impl<'a> Build<'a> {
 
         let image_directory = region.state().join("images").join(&image);
         fs::create_dir(&image_directory)?;
-        for part in ["ami/boot", "bin", "roles", "pipeline/driver", "pipeline/recipes"] {
+        for part in ["ami/boot", "bin", "roles", "pipeline/driver"] {
             let target = sources.join(part);
             symlink(&target, image_directory.join(target.file_name().unwrap()))?;
         }

@@ -12,6 +12,7 @@ use anyhow::{Context, ensure};
 use vp_system_tests::{
     Region,
     barrier::Barrier,
+    batches,
     jobs::{CLIP, RECIPE},
     slots::Slot,
     speed::check_limit,
@@ -91,6 +92,26 @@ fn wait_for_event(region: &Region, text: &str) -> anyhow::Result<()> {
 #[ignore = "needs a region: run make e2e"]
 fn instances_are_killed_during_jobs() -> anyhow::Result<()> {
     run_scenario(|region| kill_instances(region, &[]))
+}
+
+#[test]
+#[ignore = "needs a region: run make e2e"]
+fn a_batch_survives_a_killed_worker_and_a_killed_driver() -> anyhow::Result<()> {
+    run_scenario(|region| {
+        batches::check_batch(region, || {
+            let worker = wait_for_busy_worker(region)?;
+            region.kill_instance(&worker)?;
+            let driver = region.slot_processes(&region.holder("driver-1")?, "driver-1");
+            ensure!(!driver.is_empty(), "the driver has no process");
+            for process in driver {
+                // It may have ended with its parent.
+                let _ = process.signal(Signal::SIGKILL);
+            }
+            region.wait_dead(&worker)
+        })?;
+        region.wait_size("workers", WORKERS, HEALED)?;
+        region.wait_healthy(HEALED)
+    })
 }
 
 #[test]

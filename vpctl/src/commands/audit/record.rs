@@ -23,7 +23,9 @@ const UNRECORDED: &[&str] = &[
     // These change nothing, and hand out neither secrets nor videos.
     "alarms runbook", "audit", "bundle", "captions show", "cloud diff", "cloud status",
     "cloud template", "completion", "events", "explain", "jobs list", "jobs show", "jobs trace",
-    "logs", "nodes", "plan", "roles", "snapshot inspect", "status", "streams list", "user list",
+    "logs", "nodes", "plan", "recipes list", "recipes schema", "recipes show", "roles",
+    "snapshot inspect", "status", "streams list", "user list",
+    "batch list", "batch show",
     // The coordinators record these.
     "alarms test", "apply", "brake", "coordinators", "cordon", "drain", "gone", "move", "reset",
     "resize", "scale", "snapshot save", "volumes",

@@ -201,6 +201,7 @@ async fn build_settings(
         lease_ms: config.lease_ms,
         alarm_email: config.alarm_email.clone(),
         kafka_max_mb: config.kafka_max_mb,
+        batch_access: config.batch_access(),
         aws: Aws {
             region: config.region.clone(),
             endpoint_url: session.shared().endpoint_url().map(str::to_owned),

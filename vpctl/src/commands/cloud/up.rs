@@ -72,13 +72,15 @@ pub async fn deploy(
     if plan.current.is_none() {
         // New coordinators begin with the newest version that they support.
         deployment.record_apply_version(release.apply_version).await?;
+        deployment.ship_recipes(&release.recipes).await?;
     }
 
     let exit_code = roll_out(cloud, plan, &trust, steps, timeout).await?;
     if exit_code != 0 {
         return Ok(exit_code);
     }
-    deployment.publish_recipes(release).await?;
+    // An upgrade changes the recipes last, so that a failed one leaves them as they were.
+    deployment.ship_recipes(&release.recipes).await?;
     run_step(steps, "open jobs", async |_| deployment.resume_jobs().await).await?;
 
     let password = &derive_first_password(&trust);
@@ -248,7 +250,6 @@ async fn transcode_sample(deployment: &Deployment, release: &Release, screen: &S
         uploads: buckets.uploads,
         results: buckets.results,
         cluster: Some(buckets.cluster),
-        local_recipes: None,
     };
     let options = SubmitArguments {
         files: vec![release.sample()],

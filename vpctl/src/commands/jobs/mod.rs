@@ -72,6 +72,10 @@ async fn fetch(pipeline: &Pipeline, screen: &Screen, name: &str, directory: &Pat
     } else if job.state != JobState::Done {
         return Err(explain_missing_result(&job));
     }
+    if let Some(destination) = &job.destination {
+        let problem = format!("job {id} has delivered its outputs to {destination}");
+        return Err(Failure::with_advice(problem, "download them from there with any S3 client"));
+    }
     if let Some(problem) = describe_deleted_outputs(&job) {
         return Err(Failure::with_advice(format!("job {id}: {problem}"), advise_retry(&job)));
     }
@@ -82,10 +86,12 @@ async fn fetch(pipeline: &Pipeline, screen: &Screen, name: &str, directory: &Pat
 
 fn explain_missing_result(job: &Job) -> Failure {
     let reason = job.reason.as_deref().map(|reason| format!(": {reason}")).unwrap_or_default();
-    let advice = if job.is_finished() {
-        format!("`vpctl jobs retry {}` submits it again", job.job)
-    } else {
+    let advice = if !job.is_finished() {
         format!("`vpctl jobs show {}` shows how far it is", job.job)
+    } else if let Some(batch) = &job.batch {
+        format!("start batch {batch} again, which retries what is not done")
+    } else {
+        format!("`vpctl jobs retry {}` submits it again", job.job)
     };
     Failure::with_advice(format!("job {} is {}{reason}", job.job, job.state), advice)
 }
@@ -174,7 +180,11 @@ async fn delete(pipeline: &Pipeline, screen: &Screen, name: &str) -> Exit {
     }
 
     let output = json!({"job": id.to_string(), "deleted": true});
-    let text = format!("job {id} is deleted, with its video and its results\n");
+    let text = if job.batch.is_some() {
+        format!("job {id} is deleted; its source and what it has delivered stay\n")
+    } else {
+        format!("job {id} is deleted, with its video and its results\n")
+    };
     view::show(screen, &output, &text)
 }
 
@@ -185,8 +195,12 @@ async fn retry(pipeline: &Pipeline, screen: &Screen, name: &str, wait: bool) -> 
         let advice = format!("`vpctl jobs fetch {id}`, then `vpctl submit`");
         return Err(Failure::with_advice(problem, advice));
     }
+    if let Some(batch) = &old_job.batch {
+        let advice = "start that batch again, which retries what is not done";
+        return Err(Failure::with_advice(format!("job {id} belongs to batch {batch}"), advice));
+    }
     old_job.require_finished(format!("wait for it, or `vpctl jobs cancel {id}` first"))?;
-    let Some(Submitted { input: JobInput::Upload(upload), recipe, edits, .. }) =
+    let Some(Submitted { input: JobInput::Upload(upload), recipe, recipe_version, edits, .. }) =
         find_original(pipeline, &id).await?
     else {
         return Err(Failure::with_advice(
@@ -200,7 +214,7 @@ async fn retry(pipeline: &Pipeline, screen: &Screen, name: &str, wait: bool) -> 
     let new_key = format!("{}/{}/{file}", keys::owner(&key), uuid::Uuid::new_v4());
     let etag = pipeline.store.copy(&bucket, &key, &pipeline.uploads, &new_key).await?;
     let copy = Upload { bucket: pipeline.uploads.clone(), key: new_key.clone(), etag, size };
-    let submitted = Submitted::from_upload(copy, &recipe, edits);
+    let submitted = Submitted { recipe_version, ..Submitted::from_upload(copy, &recipe, edits) };
     let new_id = records::register(pipeline, &submitted).await;
 
     if !wait {

@@ -61,7 +61,12 @@ pub struct Job {
     pub key: Option<String>,
     pub bytes: Option<u64>,
     pub recipe: Option<String>,
+    pub recipe_version: Option<String>,
     pub is_broadcast: bool,
+    /// The id of the batch to which the job belongs.
+    pub batch: Option<String>,
+    /// The URL of the directory to which a batch's job delivers its outputs.
+    pub destination: Option<String>,
     /// The job's own edits, without those of its recipe.
     pub edits: Option<serde_json::Value>,
     pub submitted_unix_ms: Option<u64>,
@@ -74,6 +79,8 @@ pub struct Job {
     pub reason: Option<String>,
     pub reason_code: Option<ReasonCode>,
     pub failed_attempts: Vec<FailedAttempt>,
+    /// The CPU time of all attempts that have ended.
+    pub cpu_s: Option<f64>,
     pub closed_unix_ms: Option<u64>,
     pub outputs: Vec<Output>,
     /// The names of the outputs that were deleted since.
@@ -140,6 +147,7 @@ async fn add_outcome(
     job.state = closed.result.state.into();
     job.reason = closed.result.reason;
     job.failed_attempts = closed.result.failed_attempts;
+    job.cpu_s = closed.result.cpu_s;
     job.outputs = closed.result.outputs;
     job.closed_unix_ms = Some(closed.closed_unix_ms);
 
@@ -168,6 +176,7 @@ async fn add_progress(pipeline: &Pipeline, id: &JobId, job: &mut Job) -> Result<
         job.reason = result.reason;
         job.reason_code = result.reason_code;
         job.failed_attempts = result.failed_attempts;
+        job.cpu_s = result.cpu_s;
         job.progress = result.progress;
         job.outputs = result.outputs;
         // The record has one character for each chunk, which is `1` once the chunk is done.
@@ -198,6 +207,7 @@ fn describe_submission(id: &JobId, submitted: Option<Submitted>) -> Job {
     let job = Job {
         owner: Some(submitted.input.owner().to_owned()),
         recipe: Some(submitted.recipe),
+        recipe_version: submitted.recipe_version,
         edits: submitted.edits.and_then(|json| serde_json::from_str(&json).ok()),
         submitted_unix_ms: Some(submitted.submitted_unix_ms),
         ..blank
@@ -208,6 +218,15 @@ fn describe_submission(id: &JobId, submitted: Option<Submitted>) -> Job {
             bucket: Some(upload.bucket),
             key: Some(upload.key),
             bytes: Some(upload.size),
+            ..job
+        },
+        JobInput::BatchItem(item) => Job {
+            destination: (!item.is_sample).then(|| item.directory().to_string()),
+            batch: Some(item.batch),
+            file: Some(item.name),
+            bucket: Some(item.source.bucket),
+            key: Some(item.source.key),
+            bytes: Some(item.source.size),
             ..job
         },
         JobInput::Broadcast(broadcast) => Job {

@@ -4,9 +4,10 @@ use vp_config::clock::moment;
 use vp_jobs::records::{FailedAttempt, Output};
 
 use super::records::{Job, JobState};
+use crate::commands::recipes;
 use crate::terminal::{Screen, Style};
-use crate::view::table::{Cell, Table};
-use crate::view::units::{format_duration, format_size, shorten};
+use crate::view::table::{Cell, Table, render_fields};
+use crate::view::units::{format_cpu_time, format_duration, format_size, shorten};
 
 /// A list shortens file names to this many characters.
 const MAX_NAME_CHARS: usize = 40;
@@ -81,14 +82,16 @@ pub fn render_details(job: &Job, screen: &Screen) -> String {
     add_row(label, describe_reason(job));
 
     add_row("owner", job.owner.clone());
+    add_row("batch", job.batch.clone());
     let source = job
         .bucket
         .as_ref()
         .zip(job.key.as_ref())
         .map(|(bucket, key)| format!("s3://{bucket}/{key}"));
     add_row("source", if job.is_broadcast { job.file.clone() } else { source });
+    add_row("destination", job.destination.clone());
     add_row("size", format_upload_size(job));
-    add_row("recipe", job.recipe.clone());
+    add_row("recipe", describe_recipe(job));
     add_row("edits", job.edits.as_ref().map(ToString::to_string));
 
     add_row("submitted", job.submitted_unix_ms.map(|unix_ms| format!("{} UTC", moment(unix_ms))));
@@ -98,6 +101,7 @@ pub fn render_details(job: &Job, screen: &Screen) -> String {
     add_row("closed", job.closed_unix_ms.map(|unix_ms| format!("{} UTC", moment(unix_ms))));
     let period = job.submitted_unix_ms.zip(job.closed_unix_ms);
     add_row("took", period.map(|(from, to)| format_duration(to.saturating_sub(from))));
+    add_row("CPU time", job.cpu_s.map(format_cpu_time));
 
     for FailedAttempt { task, attempt, worker, reason } in &job.failed_attempts {
         let worker = worker.as_deref().unwrap_or("an unknown worker");
@@ -109,11 +113,15 @@ pub fn render_details(job: &Job, screen: &Screen) -> String {
         add_row("output", Some(format!("{name}  {}  {kind} {sha256}", format_size(*bytes))));
     }
 
-    let table = Table::new(&rows)
-        .column("", |(name, _)| Cell::new(Style::Dim, name))
-        .column("", |(_, value)| value);
-    // The table has no headings, so its first line is empty.
-    table.render(screen).trim_start_matches(['\n', ' ']).to_owned()
+    render_fields(&rows, screen)
+}
+
+fn describe_recipe(job: &Job) -> Option<String> {
+    let name = job.recipe.clone()?;
+    match &job.recipe_version {
+        Some(version) => Some(format!("{name}, version {}", recipes::abbreviate(version))),
+        None => Some(name),
+    }
 }
 
 #[cfg(test)]
@@ -166,16 +174,17 @@ it is not a video
     }
 
     #[test]
-    fn a_job_says_which_attempt_failed_where() {
+    fn a_job_says_which_attempt_failed_where_and_how_much_cpu_time_it_took() {
         let failure = FailedAttempt {
             task: "video-3".to_owned(),
             attempt: 2,
             worker: Some("i-7".to_owned()),
             reason: "no\nspace".to_owned(),
         };
-        let job = Job { failed_attempts: vec![failure], ..job(JobState::Done) };
+        let job = Job { failed_attempts: vec![failure], cpu_s: Some(75.0), ..job(JobState::Done) };
         let text = render_details(&job, &Screen::plain());
         assert!(text.contains("attempt    2 of video-3 failed on i-7: no space\n"), "{text}");
+        assert!(text.contains("CPU time   1 min 15 s\n"), "{text}");
     }
 
     #[test]

@@ -11,7 +11,6 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use vp_cloud::s3::{StoreError, percent_encoded};
 use vp_jobs::input::Upload;
-use vp_jobs::recipe::{self, RecipeError, is_recipe_name};
 use vp_jobs::records::{Output, Submitted};
 use vp_jobs::{JobId, keys};
 
@@ -20,6 +19,7 @@ use super::edits::CheckedEdits;
 use super::records::{self, Job, JobState};
 use super::watch::wait_until_finished;
 use crate::arguments::{Format, SubmitArguments};
+use crate::commands::recipes;
 use crate::context::Pipeline;
 use crate::failure::{EXIT_FAILED, EXIT_INTERRUPTED, Exit, Failure};
 use crate::terminal::{Screen, Style, add_bytes_bar, until_ctrl_c};
@@ -55,6 +55,7 @@ struct Batch<'a> {
     screen: &'a Screen,
     options: &'a SubmitArguments,
     owner: &'a str,
+    recipe_version: Option<String>,
     /// The edits as JSON, for the metadata of each upload.
     edits: Option<String>,
     bars: MultiProgress,
@@ -73,7 +74,7 @@ pub async fn run(
     options: SubmitArguments,
     first_user: &str,
 ) -> Exit {
-    check_recipe(pipeline, &options.recipe).await?;
+    let recipe_version = pin_recipe(pipeline, &options.recipe).await?;
     let owner = options.owner.as_deref().unwrap_or(first_user);
     if !keys::is_owner(owner) {
         return Err(Failure::Usage(format!(
@@ -88,6 +89,7 @@ pub async fn run(
         screen,
         options: &options,
         owner,
+        recipe_version,
         edits,
         bars: MultiProgress::new(),
         upload_permits: Semaphore::new(CONCURRENT_UPLOADS),
@@ -154,30 +156,14 @@ fn report_results(
     Ok(exit_code)
 }
 
-/// Refuses a recipe that the cluster does not have.
-async fn check_recipe(pipeline: &Pipeline, name: &str) -> Result<(), Failure> {
-    if !is_recipe_name(name) {
-        return Err(Failure::Usage(format!(
-            "recipe {name:?}: lower-case letters, digits and - are allowed; 40 at most"
-        )));
+/// Returns the current version of a recipe, and refuses one that the cluster does not have.
+async fn pin_recipe(pipeline: &Pipeline, name: &str) -> Result<Option<String>, Failure> {
+    match recipes::find_version(pipeline, name).await {
+        Ok(version) => Ok(Some(version)),
+        Err(wrong_name @ Failure::Usage(_)) => Err(wrong_name),
+        // Uploaders may have no access to the cluster bucket, so `ingest` then finds the version.
+        Err(_) => Ok(None),
     }
-    match list_recipes(pipeline).await {
-        Some(known) if !known.iter().any(|recipe| recipe == name) => {
-            let error = RecipeError::Unknown { name: name.to_owned(), known: known.join(", ") };
-            Err(Failure::Usage(error.to_string()))
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Returns `None` if the names cannot be read. That must not stop an upload, because uploaders may
-/// have no access to the cluster bucket. An unknown recipe then fails the job.
-async fn list_recipes(pipeline: &Pipeline) -> Option<Vec<String>> {
-    if let Some(directory) = &pipeline.local_recipes {
-        return recipe::list_names(directory).ok();
-    }
-    let bucket = pipeline.cluster.as_ref()?;
-    pipeline.store.read(bucket, vp_config::keys::RECIPES).await.ok().flatten()
 }
 
 impl Batch<'_> {
@@ -234,7 +220,8 @@ impl Batch<'_> {
         let upload_ms = to_millis(started.elapsed());
         let upload = Upload { bucket: uploads.clone(), key: key.clone(), etag, size: bytes };
         let submitted = Submitted::from_upload(upload, &self.options.recipe, self.edits.clone());
-        let submitted = Submitted { upload_ms: Some(upload_ms), ..submitted };
+        let recipe_version = self.recipe_version.clone();
+        let submitted = Submitted { recipe_version, upload_ms: Some(upload_ms), ..submitted };
         let job = records::register(self.pipeline, &submitted).await;
         self.jobs.borrow_mut().insert(file.display().to_string(), job.clone());
 
@@ -262,6 +249,9 @@ impl Batch<'_> {
             (keys::RECIPE_METADATA.to_owned(), self.options.recipe.clone()),
             (NAME_METADATA.to_owned(), percent_encoded(name)),
         ]);
+        if let Some(version) = &self.recipe_version {
+            metadata.insert(keys::RECIPE_VERSION_METADATA.to_owned(), version.clone());
+        }
         metadata.extend(self.edits.clone().map(|json| (keys::EDITS_METADATA.to_owned(), json)));
         metadata
     }

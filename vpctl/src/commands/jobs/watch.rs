@@ -4,14 +4,16 @@ use std::time::Duration;
 
 use indicatif::{MultiProgress, ProgressBar};
 use vp_cloud::s3::StoreError;
-use vp_jobs::JobId;
+use vp_jobs::{JobId, keys};
 
 use super::records::{self, Job, JobState};
 use crate::context::Pipeline;
 use crate::failure::Failure;
 use crate::terminal::{Screen, add_chunks_bar, set_chunk_progress};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Reading a job takes six requests, but one tells whether it has ended, so that is asked more.
+const END_CHECKS_PER_POLL: u32 = 6;
 
 /// Polls a job until it has finished. It keeps trying while S3 does not respond.
 pub async fn wait_until_finished(
@@ -44,7 +46,18 @@ pub async fn wait_until_finished(
             bar.finish_and_clear();
             return Ok(job);
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        wait_for_next_poll(pipeline, id).await;
+    }
+}
+
+/// Waits for [`POLL_INTERVAL`], unless the job is closed sooner or S3 fails.
+async fn wait_for_next_poll(pipeline: &Pipeline, id: &JobId) {
+    for _ in 0..END_CHECKS_PER_POLL {
+        tokio::time::sleep(POLL_INTERVAL / END_CHECKS_PER_POLL).await;
+        let closed = pipeline.store.head(&pipeline.results, &keys::closed(id)).await;
+        if !matches!(closed, Err(StoreError::NotFound { .. })) {
+            return;
+        }
     }
 }
 

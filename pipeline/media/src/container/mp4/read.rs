@@ -18,6 +18,7 @@ const MAX_TRACKS: usize = 1000;
 const MAX_BOX_HEADER_BYTES: u64 = 16;
 
 /// The index of an MP4 file, whether fragmented or not.
+#[derive(Clone)]
 pub struct Movie {
     /// The content of the `moov` box.
     pub(super) moov: Vec<u8>,

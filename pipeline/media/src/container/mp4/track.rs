@@ -13,6 +13,7 @@ use crate::error::MediaError;
 use crate::model::time::{MAX_TICKS, TimeBase};
 
 /// A video, audio or text track of an existing file.
+#[derive(Clone)]
 pub struct Track {
     pub id: u32,
     handler: FourCc,
@@ -27,6 +28,7 @@ pub struct Track {
 }
 
 /// An edit list that presents the interval `media` after a `delay`, both in the track's time base.
+#[derive(Clone)]
 struct Edit {
     media: Range<i64>,
     delay: i64,

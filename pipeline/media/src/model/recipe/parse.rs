@@ -18,7 +18,7 @@ use super::resolved::{Kind, Output, Recipe};
 use super::setting::Setting;
 use super::syntax::{self, OutputSettings};
 use super::yaml::read_output;
-use crate::model::edits::{Edits, Watermark};
+use crate::model::edits::{Edits, Watermark, check_image};
 
 const MAX_FILE_NAME_BYTES: usize = 100;
 /// Every output has these keys, whatever its kind.
@@ -61,20 +61,20 @@ impl Recipe {
     /// # Errors
     /// The error names the line, what is wrong there, and what is allowed.
     pub fn parse(name: &str, file: &str, text: &str) -> Result<Self, InvalidRecipe> {
-        Self::parse_with(name, file, text, |_| Ok(()))
+        Self::parse_with(name, file, text, |_| Err("the watermark's image is missing".to_owned()))
     }
 
-    /// Works like [`Self::parse`], but lets the caller locate and check the watermark's image.
+    /// Works like [`Self::parse`], but lets the caller supply the watermark's image.
     ///
     /// # Errors
-    /// An error of `resolve_watermark` is reported at the line of the edits.
+    /// An error of `load_watermark` is reported at the line of the edits.
     pub fn parse_with(
         name: &str,
         file: &str,
         text: &str,
-        resolve_watermark: impl FnOnce(&mut Watermark) -> Result<(), String>,
+        load_watermark: impl FnOnce(&Watermark) -> Result<Vec<u8>, String>,
     ) -> Result<Self, InvalidRecipe> {
-        parse_recipe(name, text, resolve_watermark)
+        parse_recipe(name, text, load_watermark)
             .map_err(|Problem { line, message }| InvalidRecipe { file: file.into(), line, message })
     }
 }
@@ -82,7 +82,7 @@ impl Recipe {
 fn parse_recipe(
     name: &str,
     text: &str,
-    resolve_watermark: impl FnOnce(&mut Watermark) -> Result<(), String>,
+    load_watermark: impl FnOnce(&Watermark) -> Result<Vec<u8>, String>,
 ) -> Result<Recipe, Problem> {
     let file: RecipeFile = serde_saphyr::from_str(text)?;
     if file.outputs.value.is_empty() {
@@ -98,14 +98,18 @@ fn parse_recipe(
     }
 
     let mut edits = Edits::default();
+    let mut watermark_png = None;
     if let Some(setting) = file.edits.get() {
         edits = setting.value.clone();
         edits.check().map_err(|message| Problem::new(setting, message))?;
-        if let Some(watermark) = &mut edits.watermark {
-            resolve_watermark(watermark).map_err(|message| Problem::new(setting, message))?;
+        if let Some(watermark) = &edits.watermark {
+            let png =
+                load_watermark(watermark).map_err(|message| Problem::new(setting, message))?;
+            check_image(&png).map_err(|message| Problem::new(setting, message))?;
+            watermark_png = Some(png);
         }
     }
-    Ok(Recipe { name: name.to_owned(), summary: file.summary, outputs, edits })
+    Ok(Recipe { name: name.to_owned(), summary: file.summary, outputs, edits, watermark_png })
 }
 
 fn parse_output(text: &str, index: usize, header: &OutputHeader) -> Result<Output, Problem> {
@@ -232,7 +236,7 @@ impl JsonSchema for OutputHeader {
 }
 
 /// Describes every key of a recipe with its meaning, limits and default. The recipe reference is
-/// generated from this.
+/// generated from this, and `vpctl recipes schema` prints it.
 pub fn schema() -> Schema {
     schema_for!(RecipeFile)
 }

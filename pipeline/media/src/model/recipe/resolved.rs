@@ -17,6 +17,9 @@ pub struct Recipe {
     pub outputs: Vec<Output>,
     /// In a job's plan, these include the edits of the job itself.
     pub edits: Edits,
+    /// The image of the recipe's own watermark. A plan stores it as an artifact instead.
+    #[serde(skip)]
+    pub watermark_png: Option<Vec<u8>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,6 +8,7 @@ use std::ops::RangeInclusive;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use serde_saphyr::Spanned;
 
 use super::error::Problem;
@@ -88,7 +89,6 @@ pub struct Hls {
     #[schemars(extend("default" = false))]
     mute: Setting<bool>,
     /// The settings of the video encoder, or a list of them with one entry for each codec.
-    #[schemars(with = "VideoEncoder")]
     video: Setting<OneOrMany<VideoEncoder>>,
     /// The settings of the audio encoder. They are not allowed with `mute`.
     audio: Setting<AudioEncoder>,
@@ -221,6 +221,11 @@ impl OutputSettings for Captions {
 /// The settings of the video encoder. All AV1 outputs of a recipe need the same preset.
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
+#[schemars(extend(
+    "if" = {"properties": {"codec": {"const": "av1"}}, "required": ["codec"]},
+    "then" = SVT_AV1.build_schema(),
+    "else" = X264.build_schema(),
+))]
 struct VideoEncoder {
     /// H.264 is encoded by x264. AV1 is encoded by SVT-AV1, and is upscaled if it is below 64p.
     codec: Choice<Codec>,
@@ -229,6 +234,7 @@ struct VideoEncoder {
         X264.describe_presets(),
         SVT_AV1.describe_presets(),
     ))]
+    #[schemars(extend("type" = ["string", "integer"]))]
     preset: Setting<String>,
     #[schemars(description = format!(
         "A lower constant rate factor gives better quality. H.264 takes {}, and AV1 takes {}.",
@@ -264,6 +270,15 @@ const SVT_AV1: EncoderOptions = EncoderOptions {
 };
 
 impl EncoderOptions {
+    /// Expresses the limits in JSON Schema. To an editor, a preset such as `7` is a number.
+    fn build_schema(&self) -> Value {
+        let names = self.presets.iter().copied().map(Value::from);
+        let numbers = self.presets.iter().filter_map(|preset| preset.parse::<u32>().ok());
+        let presets: Vec<Value> = names.chain(numbers.map(Value::from)).collect();
+        let crf = json!({"minimum": self.crfs.start(), "maximum": self.crfs.end()});
+        json!({"properties": {"preset": {"enum": presets}, "crf": crf}})
+    }
+
     fn describe_presets(&self) -> String {
         format!("`{}` (default `{}`)", self.presets.join("`, `"), self.default_preset)
     }

@@ -1,6 +1,8 @@
 //! Ingest with a real S3 server, ZooKeeper and Kafka: the records on the topic have every byte of a
-//! small upload, and the byte ranges of a large one.
+//! small upload, and only announce a large one or a batch's item.
 #![allow(clippy::unwrap_used, reason = "a test's unwrap is its assertion, in its helpers too")]
+
+mod batches;
 
 use std::{
     cell::{Cell, RefCell},
@@ -21,6 +23,7 @@ use rdkafka::{
     error::KafkaError,
     message::Headers,
 };
+use tokio::net::TcpListener;
 use vp_cloud::{
     Endpoints, Session,
     error::CloudError,
@@ -36,7 +39,10 @@ use vp_ingest::{
     settings::Settings,
 };
 use vp_jobs::{
-    JobId, Plan, hash, keys,
+    JobId, Plan,
+    catalog::{Catalog, CatalogEntry},
+    hash, keys,
+    recipe::RecipeSource,
     records::{JobResult, State},
     tasks::Tasks,
 };
@@ -51,6 +57,7 @@ use vp_testkit::{
 use vp_transcode::planning;
 use vp_worker::{create_transcoder, identify};
 
+const WEB_RECIPE: &str = include_str!("../../../recipes/web.yaml");
 const PARTITIONS: i32 = 6;
 const PASSWORD: &str = "secret";
 
@@ -242,10 +249,19 @@ impl Uploads {
     }
 
     async fn attempt(&self, number: u32, key: &str) -> anyhow::Result<Outcome> {
+        self.attempt_in_bucket(number, "uploads", key).await
+    }
+
+    async fn attempt_in_bucket(
+        &self,
+        number: u32,
+        bucket: &str,
+        key: &str,
+    ) -> anyhow::Result<Outcome> {
         let deadline = Instant::now() + Duration::from_secs(60);
         let lambda = Box::new(self.lambda.clone());
         let ingester = Ingester::new(self.store.clone(), lambda, self.settings.clone());
-        ingester.ingest(number, "uploads", key, deadline).await
+        ingester.ingest(number, bucket, key, deadline).await
     }
 
     async fn read<T: serde::de::DeserializeOwned>(&self, key: String) -> T {
@@ -359,7 +375,7 @@ async fn check_large_upload(uploads: &mut Uploads, clip: &Path) {
     for (key, attempt) in [("large.mp4", 1), ("slow.mp4", 3)] {
         let job = uploads.add(key, clip).await;
         uploads.attempt(attempt, key).await.unwrap();
-        assert!(uploads.read_payloads(&job).await.iter().all(Vec::is_empty));
+        assert_eq!(uploads.read_payloads(&job).await, [b""]);
         assert_eq!(uploads.read::<Tasks>(keys::tasks(&job)).await.chunks.is_empty(), attempt == 3);
     }
     let outcome = uploads.attempt(4, "large.mp4").await.unwrap();
@@ -379,11 +395,15 @@ async fn connect_to_s3(port: u16) -> ObjectStore {
 /// Neither an outage nor throttling may use up the attempts of an upload.
 async fn check_outage_of_s3(uploads: &Uploads, clip: &Path) {
     let job = uploads.add("outage.mp4", clip).await;
-    let cut_off = Uploads { store: connect_to_s3(7071).await, ..uploads.clone() };
+    // The SDK's own retries would hide an outage that ends after one broken connection.
+    let store = connect_to_s3(7071).await.without_retries();
+    let cut_off = Uploads { store, ..uploads.clone() };
     cut_off.lambda.throttled.set(6);
+
+    let broken_server = TcpListener::bind((host(), 7071)).await.unwrap();
     let outage = async {
-        // This outlasts the SDK's own retries.
-        tokio::time::sleep(Duration::from_secs(2)).await;
+        drop(broken_server.accept().await.unwrap());
+        drop(broken_server);
         Proxy::start((host(), 7071).into(), (host(), 7070).into()).await.unwrap()
     };
 
@@ -391,9 +411,48 @@ async fn check_outage_of_s3(uploads: &Uploads, clip: &Path) {
     assert_eq!(outcome.unwrap(), Outcome::Planned { job });
 }
 
+/// Stores a recipe under the default name, and returns its version.
+async fn set_only_recipe(store: &ObjectStore, yaml: &str) -> String {
+    let source = RecipeSource { name: "web".into(), yaml: yaml.into(), watermark_hex: None };
+    store.write_once("cluster", &keys::recipe(&source.version()), &source).await.unwrap();
+
+    let mut catalog = Catalog::default();
+    catalog.add(CatalogEntry::from_source(&source).unwrap());
+    let json = serde_json::to_vec(&catalog).unwrap();
+    store.put("cluster", keys::RECIPE_CATALOG, json.into(), "application/json").await.unwrap();
+    source.version()
+}
+
+async fn check_recipe_versions(uploads: &Uploads, clip: &Path) {
+    let store = &uploads.store;
+    let old_version = set_only_recipe(store, &WEB_RECIPE.replace("video.mp4", "old.mp4")).await;
+    set_only_recipe(store, WEB_RECIPE).await;
+
+    for (key, name, version, expected) in [
+        ("current", "web", None, "video.mp4"),
+        ("pinned", "web", Some(old_version.clone()), "old.mp4"),
+        ("unknown", "hls", None, "there are: web"),
+        ("misnamed", "hls", Some(old_version), "has no version"),
+        ("invented", "web", Some(hash::digest(b"")), "has no version"),
+        ("path", "web", Some("../catalog.json".to_owned()), "has no version"),
+    ] {
+        let mut metadata = BTreeMap::from([(keys::RECIPE_METADATA.to_owned(), name.to_owned())]);
+        metadata.extend(version.map(|version| (keys::RECIPE_VERSION_METADATA.to_owned(), version)));
+        store.upload_file("uploads", key, clip, "video/mp4", &metadata, &mut |_| {}).await.unwrap();
+        let submitted = identify(store, "uploads", key).await.unwrap().unwrap();
+        let transcoder = create_transcoder(store.clone(), "results".into());
+        let job = transcoder.register(submitted).await.unwrap().job;
+
+        let reason_or_output = match uploads.attempt(1, key).await.unwrap() {
+            Outcome::Refused { reason, .. } => reason,
+            _ => uploads.read::<Plan>(keys::plan(&job)).await.outputs.remove(0).name,
+        };
+        assert!(reason_or_output.contains(expected), "{key}: {reason_or_output}");
+    }
+}
+
 /// A refusal replaces the claim of a driver, which says what the job waits for.
 async fn check_refusals(uploads: &mut Uploads, clip: &Path) {
-    let recipes = uploads.settings.recipes.clone();
     uploads.settings.planning.limits = Limits { duration_s: 1, ..Limits::default() };
     for (key, attempt, sentence) in [
         ("long.mp4", 1, "it lasts 40 s, and the limit is 1 s"),
@@ -404,7 +463,7 @@ async fn check_refusals(uploads: &mut Uploads, clip: &Path) {
         let claim = JobResult::before_plan(job.clone(), State::Processing, "waiting".to_owned());
         uploads.store.write_once("results", &keys::result(&job), &claim).await.unwrap();
         // Without readable recipes, each attempt fails.
-        uploads.settings.recipes = if attempt == 3 { clip.to_owned() } else { recipes.clone() };
+        uploads.settings.cluster_bucket = if attempt == 3 { "missing" } else { "cluster" }.into();
         if attempt == 3 {
             assert!(uploads.attempt(2, key).await.is_err());
         }
@@ -428,6 +487,7 @@ async fn uploads_become_plans_and_records_or_are_refused_with_a_reason() {
     for bucket in ["uploads", "results", "cluster"] {
         store.create_bucket(bucket).await.unwrap();
     }
+    set_only_recipe(&store, WEB_RECIPE).await;
     let brokers = format!(r#"{{"brokers":["{}:9092"],"revision":1}}"#, host());
     store.put("cluster", "kafka/brokers.json", brokers.into(), "application/json").await.unwrap();
 
@@ -444,7 +504,7 @@ async fn uploads_become_plans_and_records_or_are_refused_with_a_reason() {
         results_bucket: "results".into(),
         probe_function: "probe".into(),
         produce_function: "produce".into(),
-        recipes: Path::new(env!("CARGO_MANIFEST_DIR")).join("../recipes"),
+        cluster_bucket: "cluster".into(),
         planning: planning::Settings::default(),
     };
     let mut uploads = Uploads { store: store.clone(), lambda, settings };
@@ -454,8 +514,10 @@ async fn uploads_become_plans_and_records_or_are_refused_with_a_reason() {
     check_what_probe_gets(&uploads, &clip).await;
     check_packets_and_watermarks_are_probed(uploads.clone(), &clip).await;
     check_useless_responses_of_probe(uploads.clone(), &clip).await;
+    batches::check_references(&uploads, &clip).await;
     check_large_upload(&mut uploads, &clip).await;
     check_outage_of_s3(&uploads, &clip).await;
+    check_recipe_versions(&uploads, &clip).await;
     check_refusals(&mut uploads, &clip).await;
     check_conditional_writes(&store).await;
 }

@@ -1,0 +1,232 @@
+"""The feeder, with a pipeline whose jobs begin and end when a test says so."""
+
+import contextlib
+import json
+import random
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from fakes import MemoryStore
+from vpdriver import keys
+from vpdriver.errors import Interrupted
+from vpdriver.feeder import MIN_WINDOW, PLAN_TIMEOUT_S, STEP_EVERY_S, Feeder, compute_job_id
+from vpdriver.objects import to_json
+from vpdriver.records import ITEMS_PER_PAGE, MAX_CONSECUTIVE_FAILURES, Batch
+
+BATCH = "0123abcd"
+FIRST_JOB = compute_job_id(BATCH, 0)
+
+
+class Pipeline:
+    def __init__(self, item_count: int) -> None:
+        batch = Batch(
+            id=BATCH,
+            source={"bucket": "archive", "prefix": "2019/"},
+            destination={"bucket": "site", "prefix": ""},
+            recipe="web",
+            recipe_version="v",
+            recipe_fingerprint="f",
+            item_count=item_count,
+            bytes=item_count,
+            skipped=0,
+            is_sample=False,
+            started_unix_ms=0,
+        )
+        self.store = MemoryStore({keys.batch(BATCH): to_json(batch), keys.open_batch(BATCH): b""})
+        self.objects = self.store.objects
+        items = [{"name": f"{number}.mp4", "etag": "e", "size": 1} for number in range(item_count)]
+        for page, start in enumerate(range(0, item_count, ITEMS_PER_PAGE)):
+            content = {"items": items[start : start + ITEMS_PER_PAGE]}
+            self.objects[keys.batch_items(BATCH, str(page))] = to_json(content)
+
+        self.feeder = Feeder(self.store)
+        self.now = 0.0
+        # The source of each open job, and the sources of the jobs that have ended.
+        self.open: dict[str, str] = {}
+        self.ended: list[str] = []
+
+    @property
+    def progress(self) -> Any:
+        return json.loads(self.objects[keys.batch_progress(BATCH)])
+
+    def step(self, after_s: float = STEP_EVERY_S, jobs_at_once: int = 2) -> None:
+        """Steps the feeder, and then registers and plans a job for each reference written."""
+        self.now += after_s
+        self.store.requests.clear()
+        with contextlib.suppress(Interrupted):
+            self.feeder.step(jobs_at_once, self.now)
+
+        for method, key in self.store.requests:
+            job = key.removeprefix(keys.reference(""))
+            is_event = method == "put" and job != key and key in self.objects
+            if is_event and keys.closed(job) not in self.objects:
+                self.open[job] = json.loads(self.objects[key])["item"]["source"]["key"]
+                self.objects |= {keys.open(job): b"", keys.plan(job): b"{}"}
+
+    def end_jobs(self, state: str = "done", generation: int = 1) -> None:
+        for job in list(self.open):
+            result = {"job": job, "generation": generation, "reason": "Why.", "cpu_s": 2}
+            result["state"] = "cancelled" if keys.cancel(job) in self.objects else state
+            self.objects[keys.closed(job)] = self.objects[keys.result(job)] = to_json(result)
+            del self.objects[keys.open(job)]
+            self.ended.append(self.open.pop(job))
+
+    def finish(self, state: str = "done", generation: int = 1) -> None:
+        for _ in range(1000):
+            self.step()
+            self.end_jobs(state, generation)
+            if keys.open_batch(BATCH) not in self.objects:
+                return
+        pytest.fail(f"the batch has stalled: {self.progress}")
+
+
+def test_a_job_has_the_same_id_as_in_rust() -> None:
+    assert compute_job_id("0123abcd", 7) == "a64b9766491982e6bda1"
+
+
+def test_each_item_runs_and_counts_once_while_s3_fails_and_drivers_change() -> None:
+    pipeline = Pipeline(1100)
+    dice = random.Random(1)
+    pipeline.store.fails = lambda *_: dice.random() < 0.01
+    for _ in range(40):
+        pipeline.feeder = Feeder(pipeline.store)
+        pipeline.step()
+        assert len(pipeline.open) <= MIN_WINDOW
+        pipeline.end_jobs()
+    pipeline.finish()
+
+    assert sorted(pipeline.ended) == sorted(f"2019/{number}.mp4" for number in range(1100))
+    assert (pipeline.progress["done"], pipeline.progress["cpu_s"]) == (1100, 2200)
+    assert not any(key.startswith(keys.reference("")) for key in pipeline.objects)
+
+
+def test_a_superseded_driver_does_not_undo_the_progress() -> None:
+    pipeline = Pipeline(200)
+    pipeline.step()
+    pipeline.end_jobs()
+
+    def let_successor_finish(method: str, key: str) -> bool:
+        if (method, key) == ("put", keys.batch_progress(BATCH)):
+            pipeline.store.fails = lambda *_: False
+            pipeline.finish()
+        return False
+
+    pipeline.store.fails = let_successor_finish
+    Feeder(pipeline.store).step(2, pipeline.now)
+    assert pipeline.progress["done"] == 200
+
+
+def test_the_requests_do_not_depend_on_the_size_of_the_batch() -> None:
+    small = Pipeline(100)
+    large = Pipeline(100_000)
+    for _ in range(2):
+        small.step()
+        large.step()
+        assert small.store.requests == large.store.requests
+    assert len(large.store.requests) == 3
+
+
+def test_the_window_grows_with_the_cluster() -> None:
+    pipeline = Pipeline(2000)
+    for jobs_at_once, window in [(0, 32), (64, 256), (999, 1000)]:
+        pipeline.step(jobs_at_once=jobs_at_once)
+        assert len(pipeline.open) == window
+
+
+@pytest.mark.parametrize("missing", [[keys.plan], [keys.open], [keys.plan, keys.open]])
+def test_a_job_is_submitted_again_after_a_lost_event_or_its_deletion(
+    missing: list[Callable[[str], str]],
+) -> None:
+    pipeline = Pipeline(1)
+    pipeline.step()
+    pipeline.open.clear()
+    for key in missing:
+        del pipeline.objects[key(FIRST_JOB)]
+
+    pipeline.step()
+    assert not pipeline.open
+    pipeline.finish()
+    assert pipeline.progress["done"] == 1
+
+
+def test_a_job_counts_even_if_it_is_never_closed() -> None:
+    pipeline = Pipeline(1)
+    pipeline.step()
+    pipeline.end_jobs()
+    del pipeline.objects[keys.closed(FIRST_JOB)]
+    pipeline.objects[keys.open(FIRST_JOB)] = b""
+
+    pipeline.step(after_s=PLAN_TIMEOUT_S)
+    assert pipeline.progress["done"] == 1
+
+
+def test_a_cancelled_batch_cancels_its_jobs_and_begins_no_more() -> None:
+    pipeline = Pipeline(100)
+    pipeline.step()
+    pipeline.objects[keys.batch_cancel(BATCH)] = b"{}"
+    pipeline.finish()
+
+    assert pipeline.progress["cancelled_items"] == list(range(MIN_WINDOW))
+    assert len(pipeline.ended) == MIN_WINDOW
+
+
+def test_only_failures_on_workers_stop_a_batch() -> None:
+    refused = Pipeline(300)
+    refused.finish(state="failed", generation=0)
+    assert refused.progress["failed"] == 300
+    failure = json.loads(refused.objects[keys.batch_failure(BATCH, "000000000")])
+    assert failure == {"name": "0.mp4", "job": FIRST_JOB, "reason": "Why."}
+
+    failing = Pipeline(300)
+    failing.finish(state="failed")
+    assert 0 <= failing.progress["failed"] - MAX_CONSECUTIVE_FAILURES < MIN_WINDOW
+
+
+@pytest.mark.parametrize(
+    ("key", "done"),
+    [
+        (keys.batch_progress(BATCH), 40),
+        (keys.closed(FIRST_JOB), 39),
+        (keys.batch_items(BATCH, "0"), 0),
+        (keys.batch(BATCH), 0),
+    ],
+)
+def test_a_damaged_record_neither_stalls_a_batch_nor_repeats_a_job(key: str, done: int) -> None:
+    pipeline = Pipeline(40)
+    pipeline.step()
+    pipeline.end_jobs()
+    pipeline.objects[key] = b"[]"
+    pipeline.feeder = Feeder(pipeline.store)
+    pipeline.finish()
+
+    assert pipeline.progress["done"] == done
+    assert len(pipeline.ended) == len(set(pipeline.ended))
+
+
+def test_a_batch_that_damage_stops_leaves_no_job_that_could_deliver() -> None:
+    pipeline = Pipeline(40)
+    pipeline.step()
+    pipeline.objects[keys.batch_items(BATCH, "0")] = b"[]"
+    del pipeline.objects[keys.plan(FIRST_JOB)]
+    pipeline.feeder = Feeder(pipeline.store)
+    pipeline.step()
+
+    assert keys.open_batch(BATCH) not in pipeline.objects
+    assert sum(keys.cancel(job) in pipeline.objects for job in pipeline.open) == MIN_WINDOW
+
+
+@pytest.mark.parametrize("damage", [{"next_item": 39}, {"next_item": 3}, {"open_items": []}])
+def test_progress_that_does_not_add_up_is_counted_again(damage: dict[str, object]) -> None:
+    pipeline = Pipeline(40)
+    pipeline.step()
+    pipeline.objects[keys.batch_progress(BATCH)] = to_json(pipeline.progress | damage)
+    pipeline.finish()
+    assert pipeline.progress["done"] == len(pipeline.ended) == 40
+
+
+def test_a_job_that_is_closed_without_a_final_state_counts_as_failed() -> None:
+    pipeline = Pipeline(1)
+    pipeline.finish(state="processing")
+    assert pipeline.progress["failed"] == 1

@@ -1,0 +1,91 @@
+//! Ingests the references that stand for the items of a batch.
+
+use std::{fs, path::Path};
+
+use vp_ingest::ingest::Outcome;
+use vp_jobs::batch::Reference;
+use vp_jobs::input::{BatchItem, Upload};
+use vp_jobs::records::{JobResult, State, Submitted};
+use vp_jobs::{JobId, Plan, keys};
+use vp_worker::create_transcoder;
+
+use crate::{Uploads, WEB_RECIPE, set_only_recipe};
+
+const BATCH: &str = "0123abcd";
+
+pub async fn check_references(uploads: &Uploads, clip: &Path) {
+    let store = &uploads.store;
+    let video = fs::read(clip).unwrap();
+    let size = video.len() as u64;
+    store.create_bucket("archive").await.unwrap();
+    let etag = store.put("archive", "a.mp4", video.into(), "video/mp4").await.unwrap();
+    let source = Upload { bucket: "archive".into(), key: "a.mp4".into(), etag, size };
+
+    let recipe_version = set_only_recipe(store, WEB_RECIPE).await;
+    let build_reference = |number, name: &str| Reference {
+        item: BatchItem {
+            batch: BATCH.into(),
+            number,
+            name: name.into(),
+            source: source.clone(),
+            destination: "s3://site/video".parse().unwrap(),
+            following: 0,
+            is_sample: false,
+        },
+        recipe: "web".into(),
+        recipe_version: recipe_version.clone(),
+    };
+
+    check_plan(uploads, build_reference(0, "a.mp4")).await;
+    check_uploaded_reference(uploads, build_reference(1, "a.mp4")).await;
+    check_refusal(uploads, build_reference(2, "../a.mp4"), "Rename the file").await;
+
+    store.put("archive", "a.mp4", "another video".into(), "video/mp4").await.unwrap();
+    check_refusal(uploads, build_reference(3, "a.mp4"), "deleted or replaced").await;
+}
+
+async fn ingest_reference(uploads: &Uploads, reference: Reference) -> Outcome {
+    let submitted = Submitted::from_reference(reference.clone());
+    let key = keys::reference(&submitted.job);
+    uploads.store.write_once("results", &key, &reference).await.unwrap();
+
+    let transcoder = create_transcoder(uploads.store.clone(), "results".into());
+    transcoder.register(submitted).await.unwrap();
+    uploads.attempt_in_bucket(1, "results", &key).await.unwrap()
+}
+
+/// Kafka gets only one empty record, although the source is small enough for it.
+async fn check_plan(uploads: &Uploads, reference: Reference) {
+    assert!(reference.item.source.size < uploads.settings.planning.kafka_bytes);
+    let job = JobId::from_batch(BATCH, reference.item.number);
+    assert_eq!(ingest_reference(uploads, reference).await, Outcome::Planned { job: job.clone() });
+
+    let plan = uploads.read::<Plan>(keys::plan(&job)).await;
+    assert!(plan.upload().unwrap().block_sha256.is_empty());
+    assert_eq!(plan.batch.unwrap().id, BATCH);
+    assert_eq!(plan.destination.unwrap().to_string(), "s3://site/video/a.mp4/");
+    assert_eq!(uploads.read_payloads(&job).await, [b""]);
+}
+
+/// An uploader must not reach a batch's sources, even with the key and content of a reference.
+async fn check_uploaded_reference(uploads: &Uploads, reference: Reference) {
+    let key = keys::reference(&JobId::from_batch(BATCH, reference.item.number));
+    let file = tempfile::NamedTempFile::new().unwrap();
+    serde_json::to_writer(&file, &reference).unwrap();
+
+    let job = uploads.add(&key, file.path()).await;
+    uploads.attempt(1, &key).await.unwrap();
+    assert_failed(uploads, &job, "not a video").await;
+}
+
+async fn check_refusal(uploads: &Uploads, reference: Reference, expected: &str) {
+    let job = JobId::from_batch(BATCH, reference.item.number);
+    ingest_reference(uploads, reference).await;
+    assert_failed(uploads, &job, expected).await;
+}
+
+async fn assert_failed(uploads: &Uploads, job: &JobId, expected: &str) {
+    let JobResult { state, reason, .. } = uploads.read(keys::result(job)).await;
+    assert_eq!(state, State::Failed);
+    assert!(reason.as_ref().unwrap().contains(expected), "{reason:?}");
+}

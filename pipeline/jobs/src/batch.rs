@@ -1,0 +1,91 @@
+//! The records of a batch, which transcodes the objects under a prefix (`docs/using/batches.md`).
+//!
+//! `vpctl` lists these objects, its *items*, and numbers them from 0. The driver then feeds them to
+//! the pipeline, each as a job of its own.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::input::BatchItem;
+use crate::location::Location;
+
+/// Each [`ItemPage`] but the last has this many items.
+pub const ITEMS_PER_PAGE: u64 = 1000;
+/// A batch stops after this many jobs in a row have failed on workers, because a fault that affects
+/// all of them would otherwise cost as much as the whole batch.
+pub const MAX_CONSECUTIVE_FAILURES: u64 = 100;
+
+/// What an operator has asked for. The record is written once, after the pages of its items.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Batch {
+    pub id: String,
+    pub source: Location,
+    pub destination: Location,
+    pub recipe: String,
+    pub recipe_version: String,
+    /// Recipes with the same fingerprint make the same outputs.
+    pub recipe_fingerprint: String,
+    pub item_count: u64,
+    /// The size of all items together.
+    pub bytes: u64,
+    /// The number of objects that are no items, because earlier batches have delivered them.
+    pub skipped: u64,
+    /// A sample only measures the CPU time for an estimate, and delivers nothing.
+    pub is_sample: bool,
+    pub estimated_cpu_s: Option<f64>,
+    pub started_unix_ms: u64,
+}
+
+/// The version that an object had when its batch was started.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ListedItem {
+    /// The object's key, without the prefix of the batch's source.
+    pub name: String,
+    /// The object's ETag, without quotes.
+    pub etag: String,
+    /// The object's size in bytes.
+    pub size: u64,
+}
+
+/// Consecutive items of a batch.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ItemPage {
+    pub items: Vec<ListedItem>,
+}
+
+/// How far a batch is. An item before `next_item` is done, unless it is open, is cancelled or has
+/// an `ItemFailure`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct BatchProgress {
+    /// The number of the first item that has no job yet.
+    pub next_item: u64,
+    pub open_items: Vec<u64>,
+    pub cancelled_items: Vec<u64>,
+    pub done: u64,
+    pub failed: u64,
+    /// The number of jobs that have failed on workers since the last one that is done.
+    pub consecutive_failures: u64,
+    /// The size of the items that are done.
+    pub done_bytes: u64,
+    /// The size of the items that are done, have failed or are cancelled.
+    pub ended_bytes: u64,
+    /// The CPU time of the jobs that have ended.
+    pub cpu_s: f64,
+    pub updated_unix_ms: u64,
+}
+
+/// Why an item has no result. It outlives the records of the job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ItemFailure {
+    pub name: String,
+    pub job: String,
+    pub reason: String,
+}
+
+/// Takes the place of an upload for an item: the S3 event of this record begins its job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Reference {
+    pub item: BatchItem,
+    pub recipe: String,
+    pub recipe_version: String,
+}

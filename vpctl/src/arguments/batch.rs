@@ -1,0 +1,56 @@
+//! The options of `batch`.
+
+use clap::{Args, Subcommand};
+use vp_jobs::location::Location;
+
+/// A batch is shown with this many of its failures, unless the user asks for more.
+pub const DEFAULT_FAILURES: usize = 20;
+
+#[derive(Debug, Subcommand)]
+pub enum BatchCommand {
+    /// Transcode the videos under a prefix, except those that are done
+    Start(BatchStartArguments),
+    /// List the batches, newest first
+    List,
+    /// Show a batch's progress, rate, time left and failures
+    Show {
+        /// Batch id (or an unambiguous prefix)
+        batch: String,
+        /// Wait until the batch has ended
+        #[arg(short, long)]
+        wait: bool,
+        /// Number of failures to list
+        #[arg(long, value_name = "N", default_value_t = DEFAULT_FAILURES)]
+        failures: usize,
+    },
+    /// Stop a batch; what it has delivered stays
+    Cancel {
+        /// Batch id (or an unambiguous prefix)
+        batch: String,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct BatchStartArguments {
+    /// Where the videos are, as s3://BUCKET/PREFIX/
+    pub source: Location,
+    /// Where the results go, as s3://BUCKET/PREFIX/
+    #[arg(long = "to", value_name = "DESTINATION")]
+    pub destination: Location,
+    /// Recipe that says which outputs to make
+    #[arg(short, long, default_value = "web", value_name = "NAME")]
+    pub recipe: String,
+    /// Start without an estimate, and without asking
+    #[arg(short, long)]
+    pub yes: bool,
+    /// Only transcode a sample, and print the estimated CPU time and price
+    #[arg(long, conflicts_with_all = ["yes", "wait"])]
+    pub dry_run: bool,
+    /// Number of files to measure for the estimate
+    #[arg(long, value_name = "N", default_value_t = 40, conflicts_with = "yes")]
+    #[arg(value_parser = clap::value_parser!(u16).range(2..=1000))]
+    pub sample: u16,
+    /// Wait until the batch has ended
+    #[arg(short, long)]
+    pub wait: bool,
+}

@@ -1,0 +1,118 @@
+//! Reads and writes the records of batches (docs/reference/storage.md).
+
+use std::collections::BTreeSet;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use serde::de::DeserializeOwned;
+use vp_config::clock::unix_ms;
+use vp_jobs::batch::{Batch, BatchProgress, ITEMS_PER_PAGE, ItemFailure, ItemPage, ListedItem};
+use vp_jobs::keys;
+
+use super::CONCURRENT_REQUESTS;
+use crate::commands::jobs::records::fetch;
+use crate::context::Pipeline;
+use crate::failure::Failure;
+
+const ID_BYTES: usize = 6;
+
+/// Starts a batch of these items, and returns `draft` with its id, size and time filled in.
+pub async fn create(
+    pipeline: &Pipeline,
+    draft: Batch,
+    items: &[ListedItem],
+) -> Result<Batch, Failure> {
+    let Pipeline { store, results, .. } = pipeline;
+    let batch = Batch {
+        id: hex::encode(&uuid::Uuid::new_v4().as_bytes()[..ID_BYTES]),
+        item_count: items.len() as u64,
+        bytes: items.iter().map(|item| item.size).sum(),
+        started_unix_ms: unix_ms(),
+        ..draft
+    };
+
+    let pages = (0..).zip(items.chunks(ITEMS_PER_PAGE as usize));
+    let writes = stream::iter(pages).map(|(number, items)| {
+        let key = keys::batch_items(&batch.id, number);
+        let page = ItemPage { items: items.to_vec() };
+        async move { store.write_once(results, &key, &page).await.map(drop) }
+    });
+    writes.buffer_unordered(CONCURRENT_REQUESTS).try_collect::<()>().await?;
+    store.write_once(results, &keys::batch(&batch.id), &batch).await?;
+
+    // The marker comes last, because the driver begins as soon as it sees one.
+    if !items.is_empty() {
+        store.put(results, &keys::open_batch(&batch.id), Vec::new().into(), "text/plain").await?;
+    }
+    Ok(batch)
+}
+
+/// Reads all batches other than samples, oldest first.
+pub async fn list(pipeline: &Pipeline) -> Result<Vec<Batch>, Failure> {
+    let mut batches: Vec<Batch> = read_first(pipeline, keys::BATCHES, usize::MAX).await?;
+    batches.retain(|batch| !batch.is_sample);
+    batches.sort_by_key(|batch| batch.started_unix_ms);
+    Ok(batches)
+}
+
+/// Reads the batch whose id begins with `name`.
+pub async fn find_by_prefix(pipeline: &Pipeline, name: &str) -> Result<Batch, Failure> {
+    if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return Err(Failure::Usage(format!("{name:?} is not a batch id, which has hex digits")));
+    }
+
+    let prefix = format!("{}{}", keys::BATCHES, name.to_lowercase());
+    let mut batches = read_first(pipeline, &prefix, 2).await?;
+    if batches.len() > 1 {
+        let problem = format!("several batches begin with {name}: use a longer prefix");
+        return Err(Failure::Usage(problem));
+    }
+    batches.pop().ok_or_else(|| Failure::missing("batch", name, "vpctl batch list"))
+}
+
+pub async fn read_progress(pipeline: &Pipeline, batch: &Batch) -> Result<BatchProgress, Failure> {
+    Ok(fetch(pipeline, keys::batch_progress(&batch.id)).await?.unwrap_or_default())
+}
+
+/// Reads the items whose numbers are below `end`.
+pub async fn read_items(
+    pipeline: &Pipeline,
+    batch: &Batch,
+    end: u64,
+) -> Result<Vec<ListedItem>, Failure> {
+    let reads = stream::iter(0..end.div_ceil(ITEMS_PER_PAGE)).map(|number| async move {
+        let key = keys::batch_items(&batch.id, number);
+        let page = fetch::<ItemPage>(pipeline, key.clone()).await?;
+        page.map(|page| page.items).ok_or_else(|| Failure::malformed(key, "it is missing"))
+    });
+    let mut items = reads.buffered(CONCURRENT_REQUESTS).try_concat().await?;
+    items.truncate(end as usize);
+    Ok(items)
+}
+
+/// Reads the first `limit` failures, in the order of their items.
+pub async fn read_failures(
+    pipeline: &Pipeline,
+    batch: &Batch,
+    limit: usize,
+) -> Result<Vec<ItemFailure>, Failure> {
+    read_first(pipeline, &keys::batch_failure(&batch.id, ""), limit).await
+}
+
+/// Lists the numbers of the items that have failed.
+pub async fn list_failed(pipeline: &Pipeline, batch: &Batch) -> Result<BTreeSet<u64>, Failure> {
+    let prefix = keys::batch_failure(&batch.id, "");
+    let objects = pipeline.store.list(&pipeline.results, &prefix).await?;
+    Ok(objects.iter().filter_map(|object| object.key.strip_prefix(&prefix)?.parse().ok()).collect())
+}
+
+/// Reads the first `limit` records whose keys begin with `prefix`.
+async fn read_first<T: DeserializeOwned>(
+    pipeline: &Pipeline,
+    prefix: &str,
+    limit: usize,
+) -> Result<Vec<T>, Failure> {
+    let objects = pipeline.store.list_first(&pipeline.results, prefix, limit).await?;
+    let reads = stream::iter(objects).map(|object| fetch::<T>(pipeline, object.key));
+    let records: Vec<Option<T>> = reads.buffered(CONCURRENT_REQUESTS).try_collect().await?;
+    Ok(records.into_iter().flatten().collect())
+}

@@ -1,0 +1,109 @@
+//! Renders batches as text.
+
+use vp_config::clock::moment;
+use vp_jobs::batch::ItemFailure;
+
+use super::status::{BatchState, Status};
+use crate::terminal::{Screen, Style};
+use crate::view::table::{Cell, Table, render_fields};
+use crate::view::units::{format_cpu_time, format_duration, format_size};
+
+pub fn render_list(statuses: &[Status], screen: &Screen) -> String {
+    if statuses.is_empty() {
+        return "no batches yet: `vpctl batch start --help` shows how to start one\n".to_owned();
+    }
+    Table::new(statuses)
+        .column("BATCH", |status| &status.batch)
+        .column("STATE", render_state)
+        .column("DONE", |status| format!("{} of {}", status.done, status.total))
+        .optional("FAILED", |status| (status.failed > 0).then_some(status.failed))
+        .optional("LEFT", format_time_left)
+        .column("RECIPE", |status| &status.recipe)
+        .column("SOURCE", |status| &status.source)
+        .column("DESTINATION", |status| &status.destination)
+        .render(screen)
+}
+
+fn render_state(status: &Status) -> Cell {
+    let style = match status.state {
+        BatchState::Done if status.failed == 0 => Style::Good,
+        BatchState::Stopped => Style::Bad,
+        BatchState::Cancelled => Style::Dim,
+        _ => Style::Warn,
+    };
+    Cell::new(style, status.state)
+}
+
+/// Describes a batch in one line, while somebody waits for it.
+pub fn summarize(status: &Status) -> String {
+    let summary = format!("{}, {}", status.state, format_counts(status));
+    match &status.reason {
+        Some(reason) => format!("{summary} ({})", reason.trim_end_matches('.')),
+        None => summary,
+    }
+}
+
+fn format_counts(status: &Status) -> String {
+    let mut text = format!("{} of {} done", status.done, status.total);
+    for (count, label) in
+        [(status.failed, "failed"), (status.cancelled, "cancelled"), (status.open, "open")]
+    {
+        if count > 0 {
+            text += &format!(", {count} {label}");
+        }
+    }
+    text
+}
+
+fn format_time_left(status: &Status) -> Option<String> {
+    Some(format!("about {}", format_duration(status.left_s?.saturating_mul(1000))))
+}
+
+pub fn render_details(status: &Status, screen: &Screen) -> String {
+    let mut rows = Vec::new();
+    let mut add_row = |name, value: Option<String>| rows.extend(value.map(|value| (name, value)));
+    add_row("batch", Some(status.batch.clone()));
+    add_row("state", Some(status.state.to_string()));
+    add_row("reason", status.reason.clone());
+    add_row("source", Some(status.source.clone()));
+    add_row("destination", Some(status.destination.clone()));
+    add_row("recipe", Some(status.recipe.clone()));
+
+    add_row("videos", Some(format_counts(status)));
+    let skipped = format!("{}, done earlier and unchanged", status.skipped);
+    add_row("skipped", (status.skipped > 0).then_some(skipped));
+    let size = format!("{} of {} done", format_size(status.done_bytes), format_size(status.bytes));
+    add_row("size", (status.total > 0).then_some(size));
+
+    add_row("started", Some(format!("{} UTC", moment(status.started_unix_ms))));
+    let has_duration = status.state.has_ended() && status.elapsed_ms > 0;
+    add_row("took", has_duration.then(|| format_duration(status.elapsed_ms)));
+    add_row("rate", status.videos_per_hour.map(|rate| format!("{rate:.1} videos an hour")));
+    add_row("time left", format_time_left(status));
+    add_row("CPU time", (status.cpu_s > 0.0).then(|| format_cpu_time(status.cpu_s)));
+    let estimate = status.estimated_cpu_s.map(format_cpu_time);
+    add_row("estimate", estimate.map(|time| format!("{time} of CPU time in all")));
+
+    let mut text = render_fields(&rows, screen);
+    text += &screen.render_section("Failures", &render_failures(status));
+    if status.has_ended_incomplete() {
+        text += "\nThe command that started this batch also retries what is not done.\n";
+    } else if !status.state.has_ended() {
+        text += &format!("\n`vpctl batch show {} --wait` follows its progress.\n", status.batch);
+    }
+    text
+}
+
+fn render_failures(status: &Status) -> String {
+    let mut text = String::new();
+    for ItemFailure { name, job, reason } in &status.failures {
+        let [name, reason] = [name, reason].map(|text| text.replace(char::is_control, " "));
+        text += &format!("  {name} (job {job})\n    {reason}\n");
+    }
+
+    let Status { batch, failed, .. } = status;
+    if *failed > status.failures.len() as u64 {
+        text += &format!("  `vpctl batch show {batch} --failures {failed}` lists all of them\n");
+    }
+    text
+}

@@ -1,0 +1,179 @@
+//! Selects the objects that a new batch has to transcode.
+//!
+//! An object is skipped if the last job that could write to its directory has delivered the same
+//! version with the same recipe, and if that directory still exists.
+
+use std::collections::HashMap;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use vp_cloud::s3::StoreError;
+use vp_config::with_causes;
+use vp_jobs::batch::{Batch, ListedItem};
+use vp_jobs::keys;
+use vp_jobs::location::Location;
+use vp_jobs::records::State;
+
+use super::{CONCURRENT_REQUESTS, records};
+use crate::context::Pipeline;
+use crate::failure::Failure;
+
+pub struct Selection {
+    pub items: Vec<ListedItem>,
+    pub skipped: u64,
+}
+
+/// The last job that could write to a directory of the destination.
+struct LastJob<'a> {
+    batch: &'a Batch,
+    item: ListedItem,
+    /// A job that is not done may still have replaced some of the files.
+    state: State,
+}
+
+impl LastJob<'_> {
+    /// A file that was copied into the directory of a local bucket has no ETag.
+    fn has_same_content(&self, item: &ListedItem) -> bool {
+        !item.etag.is_empty() && self.item.etag == item.etag
+    }
+
+    fn has_delivered(&self, draft: &Batch, item: &ListedItem) -> bool {
+        self.state == State::Done
+            && self.has_same_content(item)
+            && self.batch.recipe_fingerprint == draft.recipe_fingerprint
+    }
+
+    /// Whether `item` is neither a new version of this job's source, nor a copy of it.
+    fn has_other_video(&self, draft: &Batch, item: &ListedItem) -> bool {
+        let is_same_key = self.batch.source.join(&self.item.name) == draft.source.join(&item.name);
+        !is_same_key && !self.has_same_content(item)
+    }
+}
+
+/// The last job for each directory, by the directory's prefix.
+type History<'a> = HashMap<String, LastJob<'a>>;
+
+/// `earlier` are the batches whose destinations overlap that of `draft`, oldest first.
+pub async fn select(
+    pipeline: &Pipeline,
+    draft: &Batch,
+    earlier: &[Batch],
+) -> Result<Selection, Failure> {
+    let mut history = History::new();
+    for batch in earlier {
+        let jobs = read_jobs(pipeline, batch).await;
+        history.extend(jobs.map_err(|failure| advise_on_damage(pipeline, batch, failure))?);
+    }
+
+    let mut items = Vec::new();
+    let mut delivered = Vec::new();
+    let mut failed = Vec::new();
+    for item in list_source(pipeline, &draft.source).await? {
+        let directory = draft.destination.join(&item.name);
+        match history.get(&directory.prefix) {
+            Some(job) if job.has_delivered(draft, &item) => delivered.push(item),
+            Some(job) if job.has_other_video(draft, &item) => {
+                require_empty(pipeline, &directory, job).await?;
+                items.push(item);
+            }
+            Some(job) if job.state == State::Failed => {
+                failed.push((job.batch.started_unix_ms, item));
+            }
+            _ => items.push(item),
+        }
+    }
+
+    let deleted = find_deleted_results(pipeline, &draft.destination, &delivered).await?;
+    let skipped = (delivered.len() - deleted.len()) as u64;
+    items.extend(deleted);
+    // These come last, because a long run of failures stops a batch. They take turns, so that those
+    // that always fail cannot keep the others from being retried.
+    failed.sort_by_key(|(tried_unix_ms, _)| *tried_unix_ms);
+    items.extend(failed.into_iter().map(|(_, item)| item));
+    Ok(Selection { items, skipped })
+}
+
+/// Keeps `2020/intro.mp4` from replacing the results of `2019/intro.mp4`.
+async fn require_empty(
+    pipeline: &Pipeline,
+    directory: &Location,
+    job: &LastJob<'_>,
+) -> Result<(), Failure> {
+    // Nothing is delivered to an invalid directory, and S3 may refuse to list it.
+    if directory.validate().is_err() || is_empty(pipeline, directory).await? {
+        return Ok(());
+    }
+    Err(Failure::with_advice(
+        format!("{directory} holds the results of another video, from {}", job.batch.source),
+        "choose another destination, or delete that directory",
+    ))
+}
+
+async fn is_empty(pipeline: &Pipeline, directory: &Location) -> Result<bool, StoreError> {
+    Ok(pipeline.store.list_first(&directory.bucket, &directory.prefix, 1).await?.is_empty())
+}
+
+async fn list_source(pipeline: &Pipeline, source: &Location) -> Result<Vec<ListedItem>, Failure> {
+    let mut items = Vec::new();
+    for object in pipeline.store.list(&source.bucket, &source.prefix).await? {
+        // S3's console stores a directory as an empty object.
+        let is_directory = object.key.ends_with('/') && object.size == 0;
+        if !is_directory && let Some(name) = object.key.strip_prefix(&source.prefix) {
+            items.push(ListedItem { name: name.to_owned(), etag: object.etag, size: object.size });
+        }
+    }
+
+    if items.is_empty() {
+        let advice = "name the directory that holds the videos, not a single file";
+        return Err(Failure::with_advice(format!("there is nothing under {source}"), advice));
+    }
+    Ok(items)
+}
+
+async fn read_jobs<'a>(pipeline: &Pipeline, batch: &'a Batch) -> Result<History<'a>, Failure> {
+    let progress = records::read_progress(pipeline, batch).await?;
+    let items = records::read_items(pipeline, batch, progress.next_item).await?;
+    let failed = records::list_failed(pipeline, batch).await?;
+    if (failed.len() as u64) < progress.failed {
+        // Those items would pass for delivered.
+        return Err(Failure::malformed(keys::batch_failure(&batch.id, ""), "records are missing"));
+    }
+    let unfinished = [progress.open_items, progress.cancelled_items].concat();
+
+    let mut history = History::new();
+    for (number, item) in (0..).zip(items) {
+        let state = if failed.contains(&number) {
+            State::Failed
+        } else if unfinished.contains(&number) {
+            State::Cancelled
+        } else {
+            State::Done
+        };
+        history.insert(batch.destination.join(&item.name).prefix, LastJob { batch, item, state });
+    }
+    Ok(history)
+}
+
+pub fn advise_on_damage(pipeline: &Pipeline, batch: &Batch, failure: Failure) -> Failure {
+    match failure {
+        Failure::Malformed { .. } | Failure::Store(StoreError::Malformed { .. }) => {
+            let record = format!("s3://{}/{}", pipeline.results, keys::batch(&batch.id));
+            let advice = format!("delete {record}, so that vp forgets what that batch has done");
+            Failure::with_advice(with_causes(&failure), advice)
+        }
+        other => other,
+    }
+}
+
+/// Asks for each directory separately, because the destination may hold far more than the results.
+async fn find_deleted_results(
+    pipeline: &Pipeline,
+    destination: &Location,
+    delivered: &[ListedItem],
+) -> Result<Vec<ListedItem>, StoreError> {
+    let checks = stream::iter(delivered).map(|item| async move {
+        let is_deleted = is_empty(pipeline, &destination.join(&item.name)).await?;
+        Ok::<_, StoreError>(is_deleted.then(|| item.clone()))
+    });
+    let deleted: Vec<_> = checks.buffered(CONCURRENT_REQUESTS).try_collect().await?;
+    Ok(deleted.into_iter().flatten().collect())
+}

@@ -1,0 +1,168 @@
+//! `batch start` checks the request, selects the items, and hands them to the driver.
+
+use vp_jobs::Recipe;
+use vp_jobs::batch::Batch;
+use vp_jobs::keys::{BATCH_ACCESS, CAPTIONS};
+use vp_jobs::location::{BatchAccess, Location};
+use vp_jobs::recipe::{Kind, fingerprint};
+
+use super::selection::{self, Selection};
+use super::status::{self, BatchState};
+use super::{estimate, records, request_cancel, show, wait_until_ended};
+use crate::arguments::{BatchStartArguments, DEFAULT_FAILURES};
+use crate::commands::cloud::confirm;
+use crate::commands::recipes;
+use crate::context::Pipeline;
+use crate::failure::{EXIT_INTERRUPTED, Exit, Failure};
+use crate::terminal::{Screen, start_spinner, until_ctrl_c};
+use crate::view;
+
+pub async fn run(pipeline: &Pipeline, screen: &Screen, arguments: BatchStartArguments) -> Exit {
+    check_locations(pipeline, &arguments.source, &arguments.destination).await?;
+    let mut draft = draft_batch(pipeline, &arguments).await?;
+    let earlier = list_earlier_batches(pipeline, &draft.destination).await?;
+    for batch in &earlier {
+        let ended = require_ended(pipeline, screen, batch).await;
+        ended.map_err(|failure| selection::advise_on_damage(pipeline, batch, failure))?;
+    }
+
+    let spinner = start_spinner("listing");
+    screen.show_progress(&spinner, "listing ", &draft.source.to_string());
+    let Selection { items, skipped } = selection::select(pipeline, &draft, &earlier).await?;
+    spinner.finish_and_clear();
+    draft.skipped = skipped;
+
+    let must_ask = !arguments.yes && !items.is_empty();
+    if must_ask || arguments.dry_run {
+        let measuring =
+            estimate::measure(pipeline, screen, &draft, &items, arguments.sample.into());
+        let Some(estimate) = measuring.await? else { return Ok(EXIT_INTERRUPTED) };
+        if arguments.dry_run {
+            return view::show(screen, &estimate, &estimate.render(screen));
+        }
+
+        screen.note(&estimate.render(&screen.for_step()));
+        let question = confirm(screen, "Start the batch?", "yes");
+        let Some(consent) = until_ctrl_c(question).await else { return Ok(EXIT_INTERRUPTED) };
+        consent?;
+        draft.estimated_cpu_s = (!estimate.has_only_failures()).then_some(estimate.cpu_s);
+    }
+
+    // The steps above can take minutes.
+    if list_earlier_batches(pipeline, &draft.destination).await? != earlier {
+        return Err(explain_conflict(&draft.destination));
+    }
+    let batch = records::create(pipeline, draft, &items).await?;
+
+    // Two commands can pass that check together, but at least one then sees the other's batch.
+    let all = list_earlier_batches(pipeline, &batch.destination).await?;
+    if all.iter().any(|other| other.id != batch.id && !earlier.contains(other)) {
+        request_cancel(pipeline, &batch).await?;
+        return Err(explain_conflict(&batch.destination));
+    }
+    show(pipeline, screen, &batch, arguments.wait, DEFAULT_FAILURES).await
+}
+
+fn explain_conflict(destination: &Location) -> Failure {
+    let problem = format!("another batch to {destination} was started meanwhile");
+    Failure::with_advice(problem, "try again when `vpctl batch list` shows that it has ended")
+}
+
+async fn check_locations(
+    pipeline: &Pipeline,
+    source: &Location,
+    destination: &Location,
+) -> Result<(), Failure> {
+    if source.overlaps(destination) {
+        return Err(Failure::Usage(format!(
+            "{source} and {destination} overlap, so results could replace sources: choose \
+             another destination"
+        )));
+    }
+
+    let own_buckets = [Some(&pipeline.uploads), Some(&pipeline.results), pipeline.cluster.as_ref()];
+    for location in [source, destination] {
+        if own_buckets.contains(&Some(&location.bucket)) {
+            let problem = format!("{location} belongs to the cluster: use a bucket of your own");
+            return Err(Failure::Usage(problem));
+        }
+    }
+
+    if let Some(bucket) = &pipeline.cluster
+        && let Some(access) = pipeline.store.read::<BatchAccess>(bucket, BATCH_ACCESS).await?
+    {
+        require_access(source, &access.sources, "batch_sources")?;
+        require_access(destination, &access.destinations, "batch_destinations")?;
+    }
+
+    // Otherwise a missing bucket would show only after the first videos are transcoded.
+    pipeline.store.list_first(&destination.bucket, &destination.prefix, 1).await?;
+    Ok(())
+}
+
+fn require_access(location: &Location, allowed: &[Location], setting: &str) -> Result<(), Failure> {
+    if allowed.iter().any(|directory| directory.contains(location)) {
+        return Ok(());
+    }
+    Err(Failure::with_advice(
+        format!("the cluster has no permission for {location}"),
+        format!("add it to `{setting}` in config.yaml, and run `vpctl cloud up`"),
+    ))
+}
+
+/// Builds a batch without items, which [`records::create`] completes.
+async fn draft_batch(
+    pipeline: &Pipeline,
+    arguments: &BatchStartArguments,
+) -> Result<Batch, Failure> {
+    let current = recipes::load(pipeline, &arguments.recipe).await?;
+    check_captions(pipeline, &current.recipe).await?;
+    Ok(Batch {
+        id: String::new(),
+        source: arguments.source.clone(),
+        destination: arguments.destination.clone(),
+        recipe: arguments.recipe.clone(),
+        recipe_version: current.version,
+        recipe_fingerprint: fingerprint(&current.recipe),
+        item_count: 0,
+        bytes: 0,
+        skipped: 0,
+        is_sample: false,
+        estimated_cpu_s: None,
+        started_unix_ms: 0,
+    })
+}
+
+/// While captions are off, each job would fail, but only after its video is transcoded.
+async fn check_captions(pipeline: &Pipeline, recipe: &Recipe) -> Result<(), Failure> {
+    let has_captions =
+        recipe.outputs.iter().any(|output| matches!(output.kind, Kind::Captions { .. }));
+    if has_captions && pipeline.store.find(&pipeline.results, CAPTIONS).await?.is_none() {
+        let problem = format!("recipe {} makes captions, but they are off", recipe.name);
+        return Err(Failure::with_advice(problem, "`vpctl captions on`"));
+    }
+    Ok(())
+}
+
+/// Lists the batches that may have written to this destination, oldest first.
+async fn list_earlier_batches(
+    pipeline: &Pipeline,
+    destination: &Location,
+) -> Result<Vec<Batch>, Failure> {
+    let mut batches = records::list(pipeline).await?;
+    batches.retain(|batch| batch.item_count > 0 && batch.destination.overlaps(destination));
+    Ok(batches)
+}
+
+/// Two batches must not deliver to one directory at a time, because their files could mix.
+async fn require_ended(pipeline: &Pipeline, screen: &Screen, batch: &Batch) -> Result<(), Failure> {
+    let Batch { id, destination, .. } = batch;
+    match status::read(pipeline, batch, 0).await?.state {
+        BatchState::Running => Err(Failure::with_advice(
+            format!("batch {id} still delivers to {destination}"),
+            format!("`vpctl batch show {id} --wait`, or `vpctl batch cancel {id}`"),
+        )),
+        BatchState::Cancelling => wait_until_ended(pipeline, screen, batch).await,
+        BatchState::Done | BatchState::Cancelled | BatchState::Stopped => Ok(()),
+    }
+}

@@ -1,0 +1,203 @@
+//! Combines the records of a batch into what `batch show` says.
+
+use std::fmt;
+
+use serde::Serialize;
+use vp_config::clock::unix_ms;
+use vp_jobs::batch::{Batch, BatchProgress, ItemFailure, MAX_CONSECUTIVE_FAILURES};
+use vp_jobs::{JobId, keys};
+
+use super::records;
+use crate::commands::jobs;
+use crate::context::Pipeline;
+use crate::failure::Failure;
+
+/// A batch that has not changed for this long is shown with what it waits for.
+const WAITING_AFTER_MS: u64 = 15_000;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum BatchState {
+    Running,
+    Cancelling,
+    /// The job of every item has ended, although some may have failed.
+    Done,
+    Cancelled,
+    /// vp has given up before it had tried every item.
+    Stopped,
+}
+
+impl BatchState {
+    pub fn has_ended(self) -> bool {
+        !matches!(self, Self::Running | Self::Cancelling)
+    }
+}
+
+impl fmt::Display for BatchState {
+    /// Writes the same word that the JSON output has.
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(formatter)
+    }
+}
+
+/// The output of `vpctl batch show`.
+#[derive(Debug, Serialize)]
+pub struct Status {
+    pub batch: String,
+    pub state: BatchState,
+    /// Why the batch has stopped, or what it waits for.
+    pub reason: Option<String>,
+    pub source: String,
+    pub destination: String,
+    pub recipe: String,
+    /// The sum of the next five counts, so it leaves out what was skipped.
+    pub total: u64,
+    pub done: u64,
+    pub failed: u64,
+    pub cancelled: u64,
+    pub open: u64,
+    /// The number of items that have no job.
+    pub waiting: u64,
+    pub skipped: u64,
+    pub bytes: u64,
+    pub done_bytes: u64,
+    pub cpu_s: f64,
+    pub estimated_cpu_s: Option<f64>,
+    pub started_unix_ms: u64,
+    pub elapsed_ms: u64,
+    pub videos_per_hour: Option<f64>,
+    pub left_s: Option<u64>,
+    pub failures: Vec<ItemFailure>,
+}
+
+impl Status {
+    fn new(batch: &Batch, progress: &BatchProgress, state: BatchState, now_unix_ms: u64) -> Self {
+        let until_unix_ms = if state.has_ended() { progress.updated_unix_ms } else { now_unix_ms };
+        let elapsed_ms = until_unix_ms.saturating_sub(batch.started_unix_ms);
+        let elapsed_s = elapsed_ms as f64 / 1000.0;
+        let has_rate = progress.done_bytes > 0 && elapsed_ms > 0;
+
+        // Videos differ in length, so their bytes predict the time better than their number does.
+        let left_bytes = batch.bytes.saturating_sub(progress.ended_bytes);
+        let left_s = elapsed_s * left_bytes as f64 / progress.done_bytes as f64;
+
+        Self {
+            batch: batch.id.clone(),
+            state,
+            reason: (state == BatchState::Stopped).then(|| explain_stop(progress)),
+            source: batch.source.to_string(),
+            destination: batch.destination.to_string(),
+            recipe: batch.recipe.clone(),
+            total: batch.item_count,
+            done: progress.done,
+            failed: progress.failed,
+            cancelled: progress.cancelled_items.len() as u64,
+            open: progress.open_items.len() as u64,
+            waiting: batch.item_count.saturating_sub(progress.next_item),
+            skipped: batch.skipped,
+            bytes: batch.bytes,
+            done_bytes: progress.done_bytes,
+            cpu_s: progress.cpu_s,
+            estimated_cpu_s: batch.estimated_cpu_s,
+            started_unix_ms: batch.started_unix_ms,
+            elapsed_ms,
+            videos_per_hour: has_rate.then(|| progress.done as f64 * 3600.0 / elapsed_s),
+            left_s: (has_rate && state == BatchState::Running).then_some(left_s.ceil() as u64),
+            failures: Vec::new(),
+        }
+    }
+
+    /// Whether the batch has ended, and has left an item without a result.
+    pub fn has_ended_incomplete(&self) -> bool {
+        self.state.has_ended() && self.done < self.total
+    }
+}
+
+/// Reads the status of a batch, with up to `max_failures` of its failures.
+pub async fn read(
+    pipeline: &Pipeline,
+    batch: &Batch,
+    max_failures: usize,
+) -> Result<Status, Failure> {
+    let Pipeline { store, results, .. } = pipeline;
+    // The marker is read first, because the progress is final once the marker is gone.
+    let is_open = store.find(results, &keys::open_batch(&batch.id)).await?.is_some();
+    let is_cancelled = store.find(results, &keys::batch_cancel(&batch.id)).await?.is_some();
+    let progress = records::read_progress(pipeline, batch).await?;
+
+    let has_tried_all = progress.next_item == batch.item_count && progress.open_items.is_empty();
+    let state = match (is_open, is_cancelled) {
+        (true, false) => BatchState::Running,
+        (true, true) => BatchState::Cancelling,
+        (false, true) => BatchState::Cancelled,
+        (false, false) if has_tried_all => BatchState::Done,
+        (false, false) => BatchState::Stopped,
+    };
+    let mut status = Status::new(batch, &progress, state, unix_ms());
+    status.failures = records::read_failures(pipeline, batch, max_failures).await?;
+
+    let changed_unix_ms = progress.updated_unix_ms.max(batch.started_unix_ms);
+    if is_open && unix_ms().saturating_sub(changed_unix_ms) > WAITING_AFTER_MS {
+        status.reason = Box::pin(explain_wait(pipeline, batch, &progress)).await?;
+    }
+    Ok(status)
+}
+
+/// Reads what holds up the oldest open job, which is the first one to get a core.
+async fn explain_wait(
+    pipeline: &Pipeline,
+    batch: &Batch,
+    progress: &BatchProgress,
+) -> Result<Option<String>, Failure> {
+    let Some(oldest) = progress.open_items.first() else {
+        return Ok(Some("Waiting for the driver; see `vpctl status`.".to_owned()));
+    };
+    let job = jobs::records::read(pipeline, &JobId::from_batch(&batch.id, *oldest)).await?;
+    Ok(if job.is_finished() { None } else { job.reason })
+}
+
+fn explain_stop(progress: &BatchProgress) -> String {
+    if progress.consecutive_failures >= MAX_CONSECUTIVE_FAILURES {
+        format!("{} videos in a row have failed.", progress.consecutive_failures)
+    } else {
+        "Its start was interrupted, or `vpctl events` names a damaged record.".to_owned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_videos_that_are_done_set_the_rate() {
+        let batch = Batch {
+            id: "b".into(),
+            source: "s3://archive/".parse().unwrap(),
+            destination: "s3://site/".parse().unwrap(),
+            recipe: "web".into(),
+            recipe_version: String::new(),
+            recipe_fingerprint: String::new(),
+            item_count: 10,
+            bytes: 1000,
+            skipped: 0,
+            is_sample: false,
+            estimated_cpu_s: None,
+            started_unix_ms: 0,
+        };
+        for (state, done, videos_per_hour, left_s) in [
+            (BatchState::Running, 0, None, None),
+            (BatchState::Running, 2, Some(120.0), Some(90)),
+            (BatchState::Cancelled, 2, Some(240.0), None),
+        ] {
+            let progress = BatchProgress {
+                done,
+                done_bytes: done * 100,
+                ended_bytes: done * 100 + 500,
+                updated_unix_ms: 30_000,
+                ..BatchProgress::default()
+            };
+            let status = Status::new(&batch, &progress, state, 60_000);
+            assert_eq!((status.videos_per_hour, status.left_s), (videos_per_hour, left_s));
+        }
+    }
+}

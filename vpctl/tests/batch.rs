@@ -1,0 +1,286 @@
+//! Tests `vpctl batch` with a real S3 server. The tests write what the driver would.
+
+use serde_json::{Value, json};
+use vp_jobs::batch::{BatchProgress, ItemPage, Reference};
+use vp_jobs::input::{BatchItem, Upload};
+use vp_jobs::keys;
+use vp_jobs::records::Submitted;
+
+use crate::{run, store::Store};
+
+const SOURCE: &str = "s3://archive/2019";
+const DESTINATION: &str = "s3://site/video";
+const NAMES: [&str; 6] = ["a b/ä+%41 #?.mp4", "b.mp4", "c.mp4", "d.mp4", "e.mp4", "f.mp4"];
+
+struct Library {
+    store: Store,
+}
+
+/// A batch that was started.
+struct Started {
+    id: String,
+    names: Vec<String>,
+}
+
+impl Library {
+    async fn create() -> Self {
+        let library = Self { store: Store::start().await };
+        library.store.ship_recipes().await;
+        for bucket in ["archive", "site"] {
+            library.store.objects.create_bucket(bucket).await.unwrap();
+        }
+        for name in NAMES {
+            library.put("archive", &format!("2019/{name}"), "video").await;
+        }
+        library.put("archive", "2019/directory/", "").await;
+        library.put("archive", "2019-private/a.mp4", "video").await;
+        library
+    }
+
+    async fn put(&self, bucket: &str, key: &str, content: impl ToString) {
+        let body = content.to_string().into();
+        self.store.objects.put(bucket, key, body, "text/plain").await.unwrap();
+    }
+
+    #[track_caller]
+    fn batch(&self, arguments: &[&str], code: i32, errors: &[&str]) -> Value {
+        let mut command = self.store.vpctl();
+        let output = run(command.args(["-o", "json", "batch"]).args(arguments), code, errors);
+        serde_json::from_str(&output).unwrap_or_default()
+    }
+
+    async fn start(&self, recipe: &str) -> Started {
+        let arguments = ["start", SOURCE, "--to", DESTINATION, "--recipe", recipe, "--yes"];
+        let status = self.batch(&arguments, 0, &[]);
+        let id = status["batch"].as_str().unwrap().to_owned();
+        let page = self.store.objects.read::<ItemPage>("results", &keys::batch_items(&id, 0)).await;
+        let items = page.unwrap().into_iter().flat_map(|page| page.items);
+        let names: Vec<_> = items.map(|item| item.name).collect();
+
+        assert_eq!(status["skipped"], NAMES.len() - names.len());
+        assert_eq!(status["state"], if names.is_empty() { "done" } else { "running" });
+        Started { id, names }
+    }
+
+    /// Every item gets a file, because one without a result may be delivered in part.
+    async fn end(&self, batch: &Started, progress: BatchProgress) {
+        for name in &batch.names {
+            self.put("site", &format!("video/{name}/720p.mp4"), "result").await;
+        }
+        self.put("results", &keys::batch_progress(&batch.id), json!(progress)).await;
+        self.store.objects.delete("results", &keys::open_batch(&batch.id)).await.unwrap();
+    }
+
+    /// Starts a batch whose items all succeed, and returns their names.
+    async fn transcode(&self, recipe: &str) -> Vec<String> {
+        let batch = self.start(recipe).await;
+        let done = batch.names.len() as u64;
+        self.end(&batch, BatchProgress { next_item: done, done, ..BatchProgress::default() }).await;
+        assert_eq!(self.batch(&["show", &batch.id, "--wait"], 0, &[])["state"], "done");
+        batch.names
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn a_batch_skips_only_what_is_delivered_and_unchanged() {
+    let library = Library::create().await;
+    assert_eq!(library.transcode("web").await, NAMES);
+    assert!(library.transcode("web").await.is_empty());
+
+    library.put("archive", "2019/b.mp4", "another video").await;
+    library.store.objects.delete_all("site", "video/c.mp4/").await.unwrap();
+    assert_eq!(library.transcode("web").await, ["b.mp4", "c.mp4"]);
+
+    // The second recipe may replace files of the first.
+    assert_eq!(library.transcode("hls").await, NAMES);
+    assert_eq!(library.transcode("web").await, NAMES);
+}
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn a_cancelled_batch_is_resumed_with_its_failures_last() {
+    let library = Library::create().await;
+    let batch = library.start("web").await;
+    library.batch(&["start", SOURCE, "--to", "s3://site", "--yes"], 1, &["still delivers"]);
+    library.batch(&["cancel", &batch.id[..4]], 0, &[]);
+    assert_eq!(library.batch(&["list"], 0, &[])[0]["state"], "cancelling");
+
+    let failure = json!({"name": "b.mp4", "job": "j", "reason": "It is not a video."});
+    library.put("results", &keys::batch_failure(&batch.id, "000000001"), &failure).await;
+    let progress = BatchProgress {
+        next_item: 4,
+        done: 2,
+        failed: 1,
+        cancelled_items: vec![2],
+        ..BatchProgress::default()
+    };
+    library.end(&batch, progress).await;
+
+    let status = library.batch(&["show", &batch.id], 1, &[]);
+    assert_eq!(status["state"], "cancelled");
+    assert_eq!(status["failures"], json!([failure]));
+    assert_eq!(library.transcode("web").await, ["c.mp4", "e.mp4", "f.mp4", "b.mp4"]);
+}
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn a_batch_with_a_wrong_location_does_not_start() {
+    let library = Library::create().await;
+    for (source, destination, code, error) in [
+        (SOURCE, "s3://archive/2019/out", 64, "overlap"),
+        (SOURCE, "s3://archive", 64, "overlap"),
+        (SOURCE, "s3://uploads/ada", 64, "belongs to the cluster"),
+        ("s3://cluster", DESTINATION, 64, "belongs to the cluster"),
+        (SOURCE, "s3://missing", 1, "does not exist"),
+        ("s3://archive/2020", DESTINATION, 1, "nothing under"),
+    ] {
+        library.batch(&["start", source, "--to", destination, "--yes"], code, &[error]);
+    }
+    assert_eq!(library.batch(&["list"], 0, &[]), json!([]));
+}
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn the_job_of_an_item_names_its_batch_and_is_deleted_without_its_source() {
+    let library = Library::create().await;
+    let key = "2019/b.mp4";
+    let head = library.store.objects.head("archive", key).await.unwrap();
+    let item = BatchItem {
+        batch: "0123abcd".into(),
+        number: 0,
+        name: "b.mp4".into(),
+        source: Upload { bucket: "archive".into(), key: key.into(), etag: head.etag, size: 5 },
+        destination: DESTINATION.parse().unwrap(),
+        following: 0,
+        is_sample: false,
+    };
+    let reference = Reference { item, recipe: "web".into(), recipe_version: "v".into() };
+    let submitted = Submitted::from_reference(reference);
+    let job = &submitted.job;
+    assert_eq!(submitted.markers(), [keys::open(job)], "it counts against no quota");
+
+    let mut closed = json!({"job": job, "state": "failed", "generation": 1, "closed_unix_ms": 2});
+    library.put("results", &keys::submitted(job), json!(submitted)).await;
+    library.put("results", &keys::closed(job), &closed).await;
+    let run_on_job = |command, code, errors: &[&str]| {
+        run(library.store.vpctl().args(["jobs", command, job.as_str()]), code, errors)
+    };
+    run_on_job("retry", 1, &["batch 0123abcd"]);
+    run_on_job("fetch", 1, &["start batch 0123abcd again"]);
+
+    closed["state"] = json!("done");
+    library.put("results", &keys::closed(job), &closed).await;
+    run_on_job("fetch", 1, &["s3://site/video/b.mp4/"]);
+    let details = run_on_job("show", 0, &[]);
+    for expected in ["0123abcd", "s3://archive/2019/b.mp4", "s3://site/video/b.mp4/"] {
+        assert!(details.contains(expected), "{details}");
+    }
+
+    run_on_job("delete", 0, &[]);
+    library.store.objects.head("archive", key).await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn a_batch_stays_within_the_prefixes_of_the_configuration() {
+    let library = Library::create().await;
+    let access = json!({
+        "sources": [{"bucket": "archive", "prefix": "2019/"}],
+        "destinations": [{"bucket": "site", "prefix": "video/"}],
+    });
+    library.put("cluster", keys::BATCH_ACCESS, access).await;
+
+    for (source, destination, setting) in [
+        ("s3://archive/2019-private", DESTINATION, "batch_sources"),
+        (SOURCE, "s3://site", "batch_destinations"),
+    ] {
+        library.batch(&["start", source, "--to", destination, "--yes"], 1, &[setting]);
+    }
+    assert_eq!(library.start("web").await.names, NAMES);
+}
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn a_video_does_not_replace_the_results_of_another_with_the_same_name() {
+    let library = Library::create().await;
+    library.transcode("web").await;
+    library.put("archive", "2020/b.mp4", "another video").await;
+    library.put("archive", "2020/c.mp4", "video").await;
+
+    let start = ["start", "s3://archive/2020", "--to", DESTINATION, "--yes"];
+    library.batch(&start, 1, &["s3://site/video/b.mp4/ holds the results of another video"]);
+    library.store.objects.delete_all("site", "video/b.mp4/").await.unwrap();
+    assert_eq!(library.batch(&start, 0, &[])["total"], 1);
+}
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn a_source_without_an_etag_is_never_skipped() {
+    let library = Library::create().await;
+    let path = library.store.directory.path().join("s3/archive/2019/b.mp4");
+    std::fs::remove_file(&path).unwrap();
+    std::fs::write(&path, "video").unwrap();
+    library.transcode("web").await;
+
+    std::fs::write(&path, "other").unwrap();
+    assert_eq!(library.transcode("web").await, ["b.mp4"]);
+}
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn failed_videos_are_retried_in_turns() {
+    let library = Library::create().await;
+    // The second batch stops after its first two items.
+    for failed in [6, 2] {
+        let batch = library.start("web").await;
+        for number in 0..failed {
+            library.put("results", &keys::batch_failure(&batch.id, &number.to_string()), "").await;
+        }
+        let progress = BatchProgress { next_item: failed, failed, ..BatchProgress::default() };
+        library.end(&batch, progress).await;
+    }
+    assert_eq!(library.start("web").await.names, [&NAMES[2..], &NAMES[..2]].concat());
+}
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn damaged_records_of_an_earlier_batch_are_not_trusted() {
+    let library = Library::create().await;
+    let batch = library.start("web").await;
+    let start = ["start", SOURCE, "--to", DESTINATION, "--yes"];
+    let advice = format!("delete s3://results/{}", keys::batch(&batch.id));
+
+    // The record of the failure is missing.
+    let progress = BatchProgress { next_item: 1, failed: 1, ..BatchProgress::default() };
+    library.end(&batch, progress).await;
+    library.batch(&start, 1, &[&advice]);
+
+    library.put("results", &keys::batch_progress(&batch.id), "damaged").await;
+    library.batch(&start, 1, &[&advice]);
+}
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn a_batch_with_captions_starts_only_while_they_are_on() {
+    let library = Library::create().await;
+    let start = ["start", SOURCE, "--to", DESTINATION, "--recipe", "captions", "--yes"];
+    library.batch(&start, 1, &["vpctl captions on"]);
+    library.put("results", keys::CAPTIONS, "{}").await;
+    library.batch(&start, 0, &[]);
+}
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn at_most_one_of_two_simultaneous_batches_runs() {
+    let library = Library::create().await;
+    let start = ["batch", "start", SOURCE, "--to", DESTINATION, "--yes"];
+    let spawn = |_| library.store.vpctl().args(start).spawn().unwrap();
+    for mut child in [1, 2].map(spawn) {
+        child.wait().unwrap();
+    }
+
+    let batches = library.batch(&["list"], 0, &[]);
+    let running = batches.as_array().unwrap().iter().filter(|batch| batch["state"] == "running");
+    assert!(running.count() <= 1, "{batches}");
+}
