@@ -90,7 +90,7 @@ fn start_batch(region: &Region) -> anyhow::Result<String> {
 
 fn wait_until_done(region: &Region, batch: &str) -> anyhow::Result<Value> {
     wait_until("the batch is done", JOB_LIMIT, || {
-        let status = region.ctl(&["-o", "json", "batch", "show", batch])?.json()?;
+        let status = region.ctl(&["batch", "show", batch])?.json()?;
         ensure!(status["state"] == "done", "{status}");
         Ok(Some(status))
     })
