@@ -181,7 +181,8 @@ impl Estimate {
         if left_out > 0 {
             rows.push(("left out", format!("{left_out} of the files, which may cost extra")));
         }
-        if let (Some(duration_s), Some(Workers { max, .. })) = (self.min_duration_s, &self.workers)
+        if let Some(duration_s) = self.min_duration_s
+            && let Some(Workers { max, .. }) = &self.workers
         {
             let duration = format_seconds(duration_s);
             rows.push(("duration", format!("at least {duration}, with workers limited to {max}")));
