@@ -284,3 +284,32 @@ async fn at_most_one_of_two_simultaneous_batches_runs() {
     let running = batches.as_array().unwrap().iter().filter(|batch| batch["state"] == "running");
     assert!(running.count() <= 1, "{batches}");
 }
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn a_damaged_batch_holds_up_others_only_while_it_runs() {
+    let library = Library::create().await;
+    let batch = library.start("web").await;
+    let key = keys::batch(&batch.id);
+    library.put("results", &key, "damaged").await;
+
+    let start = ["start", SOURCE, "--to", DESTINATION, "--yes"];
+    library.batch(&start, 1, &["still runs", &key]);
+    library.end(&batch, BatchProgress::default()).await;
+    let started = library.batch(&start, 0, &[&key]);
+    assert_eq!(library.batch(&["list"], 0, &[&key])[0]["batch"], started["batch"]);
+}
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn no_batch_delivers_to_the_source_of_another() {
+    let library = Library::create().await;
+    let batch = library.start("web").await;
+    let from_results = ["start", DESTINATION, "--to", "s3://site/small", "--yes"];
+    library.batch(&from_results, 1, &["still delivers"]);
+    library.end(&batch, BatchProgress::default()).await;
+    library.batch(&from_results, 0, &[]);
+
+    let to_sources = ["start", "s3://archive/2019-private", "--to", SOURCE, "--yes"];
+    library.batch(&to_sources, 1, &["could replace the sources", &batch.id]);
+}

@@ -150,3 +150,21 @@ def test_an_upload_that_gets_no_plan_does_not_stay_open_for_ever(end: str) -> No
         sim.add_upload()
     assert sim.run_to_end()["state"] == end
     assert sim.alarm == ""
+
+
+@pytest.mark.parametrize("is_batch", [True, False])
+def test_the_job_of_a_batch_may_wait_for_its_plan_while_others_get_theirs(is_batch: bool) -> None:
+    sim = Simulation()
+    sim.submit()
+    if is_batch:
+        sim.store.objects[keys.reference(JOB)] = b"{}"
+    for number in range(3):
+        job = f"{number:020}"
+        sim.add_batch_job(job)
+        sim.run_to_end(job)
+        del sim.store.objects[keys.open(job)]
+        sim.step(600)
+    assert bool(sim.alarm) != is_batch
+
+    sim.step(300)
+    assert JOB in sim.alarm

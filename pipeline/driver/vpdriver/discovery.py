@@ -49,6 +49,8 @@ class Discovery:
         # The feeder waits for this, so that it makes no requests while no batch runs.
         self.has_batches = threading.Event()
         self.listed_at = -math.inf
+        # This is when the plan of a batch's job was last found.
+        self.batch_planned_at = -math.inf
 
     def prioritize(self, job_id: str) -> None:
         """Makes an open job the next one to be inspected, unless it is already queued."""
@@ -135,7 +137,8 @@ class Discovery:
     def _await_plan(self, job_id: str, entry: Entry, now: float) -> None:
         waited_s = now - entry.created_at
         is_overdue = stalls.UNPLANNED.is_alarm(waited_s)
-        entry.alarm = stalls.UNPLANNED if is_overdue else None
+        is_alarm = is_overdue and not self._is_in_advancing_batch(job_id, now)
+        entry.alarm = stalls.UNPLANNED if is_alarm else None
         entry.next_inspection_at = now + (OVERDUE_POLL_EVERY_S if is_overdue else 0)
 
         if waited_s >= UNPLANNED_LIMIT_S:
@@ -143,6 +146,11 @@ class Discovery:
         elif stalls.UNPLANNED.is_visible(waited_s):
             claim = build_claim(job_id, self.registry.generation, stalls.UNPLANNED)
             self.registry.write_result(claim, now)
+
+    def _is_in_advancing_batch(self, job_id: str, now: float) -> bool:
+        """The jobs of all batches queue for `ingest`, which can take hours for a large window."""
+        is_advancing = not stalls.UNPLANNED.is_alarm(now - self.batch_planned_at)
+        return is_advancing and self.store.exists(keys.reference(job_id))
 
     def _load_job(self, job_id: str, claim: JobResult | None, now: float) -> Job:
         """Restores a job's state from S3, including what earlier drivers have done."""
@@ -158,6 +166,8 @@ class Discovery:
         done = self.store.list_names(keys.report(job_id, ""))
         has_fallen_back = self.store.exists(keys.fallback(job_id))
         job = UploadJob(plan, tasks, done, has_fallen_back, now)
+        if job.is_batch:
+            self.batch_planned_at = now
         if tasks["assemble"]["name"] in done:
             job.early_result = find_early_result(claim)
         return job

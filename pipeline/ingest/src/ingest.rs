@@ -103,10 +103,24 @@ impl Ingester {
         }
 
         // The last attempt leaves probing to a worker, because the earlier ones may have exceeded
-        // Lambda's limits of time, memory or disk.
+        // Lambda's limits of time, memory or disk. A batch's item is probed only once, because each
+        // failed attempt holds up the items of all batches behind it in the queue.
+        let is_batch = submitted.input.batch_item().is_some();
         let is_last_attempt = attempt == MAX_ATTEMPTS;
-        let settings = planning::Settings { probes: !is_last_attempt, ..self.settings.planning };
-        match Box::pin(self.plan_and_send(&submitted, settings, deadline)).await {
+        let probes = if is_batch { attempt == 1 } else { !is_last_attempt };
+        let mut settings = planning::Settings { probes, ..self.settings.planning };
+
+        let mut result = Box::pin(self.plan_and_send(&submitted, settings, deadline)).await;
+        if is_batch
+            && let Err(error) = &result
+            && matches!(error.downcast_ref(), Some(Failure::Crashed(_) | Failure::Exhausted(_)))
+        {
+            tracing::info!(key, error = format!("{error:#}"), "leaving probing to a worker");
+            settings.probes = false;
+            result = Box::pin(self.plan_and_send(&submitted, settings, deadline)).await;
+        }
+
+        match result {
             Err(error) if is_last_attempt && !is_transient(&error) => {
                 tracing::error!(key, error = format!("{error:#}"), "giving up");
                 self.give_up(submitted.job).await

@@ -1,8 +1,8 @@
 //! `user` manages the web app's users. docs/reference/storage.md describes their records.
 
 use argon2::Argon2;
-use argon2::password_hash::PasswordHasher;
 use argon2::password_hash::phc::PasswordHash;
+use argon2::password_hash::{PasswordHasher, PasswordVerifier};
 use icu_normalizer::ComposingNormalizerBorrowed;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -307,6 +307,13 @@ fn hash_password(password: &str) -> Result<String, Failure> {
         .map_err(|error| Failure::Usage(format!("this password cannot be hashed: {error}")))
 }
 
+/// Whether a user's record has the hash of this password.
+pub fn has_password(user: &Value, password: &str) -> bool {
+    let password = ComposingNormalizerBorrowed::new_nfkc().normalize(password);
+    let hash = PasswordHash::new(user["password"].as_str().unwrap_or_default());
+    hash.is_ok_and(|hash| Argon2::default().verify_password(password.as_bytes(), &hash).is_ok())
+}
+
 /// Changes to a user's record. `None` keeps a setting, and 0 removes a limit.
 #[derive(Clone, Copy, Default)]
 struct Settings {
@@ -346,8 +353,6 @@ fn generate_secret() -> String {
 
 #[cfg(test)]
 mod tests {
-    use argon2::password_hash::PasswordVerifier;
-
     use super::*;
 
     #[test]
@@ -366,6 +371,14 @@ mod tests {
         assert!(text.starts_with("$argon2id$v=19$m=19456,t=2,p=1$"), "{text}");
         let hash = PasswordHash::new(&text).expect("a PHC string");
         Argon2::default().verify_password("12 m2 café".as_bytes(), &hash).expect("NFKC");
+    }
+
+    #[test]
+    fn a_user_has_only_the_password_whose_hash_is_stored() {
+        let user = json!({"password": hash_password("from the old key").expect("a hash")});
+        assert!(has_password(&user, "from the old key"));
+        assert!(!has_password(&user, "from the new key"));
+        assert!(!has_password(&json!({"removed": true}), ""));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::{fs, path::Path};
 
+use vp_cloud::functions::Response;
 use vp_ingest::ingest::Outcome;
 use vp_jobs::batch::Reference;
 use vp_jobs::input::{BatchItem, Upload};
@@ -39,32 +40,46 @@ pub async fn check_references(uploads: &Uploads, clip: &Path) {
     check_plan(uploads, build_reference(0, "a.mp4")).await;
     check_uploaded_reference(uploads, build_reference(1, "a.mp4")).await;
     check_refusal(uploads, build_reference(2, "../a.mp4"), "Rename the file").await;
+    check_crashing_probe(uploads.clone(), build_reference(4, "a.mp4"), 1).await;
+    check_crashing_probe(uploads.clone(), build_reference(5, "a.mp4"), 2).await;
 
     store.put("archive", "a.mp4", "another video".into(), "video/mp4").await.unwrap();
     check_refusal(uploads, build_reference(3, "a.mp4"), "deleted or replaced").await;
 }
 
-async fn ingest_reference(uploads: &Uploads, reference: Reference) -> Outcome {
+async fn ingest_reference(uploads: &Uploads, reference: Reference, attempt: u32) -> Outcome {
     let submitted = Submitted::from_reference(reference.clone());
     let key = keys::reference(&submitted.job);
     uploads.store.write_once("results", &key, &reference).await.unwrap();
 
     let transcoder = create_transcoder(uploads.store.clone(), "results".into());
     transcoder.register(submitted).await.unwrap();
-    uploads.attempt_in_bucket(1, "results", &key).await.unwrap()
+    uploads.attempt_in_bucket(attempt, "results", &key).await.unwrap()
 }
 
 /// Kafka gets only one empty record, although the source is small enough for it.
 async fn check_plan(uploads: &Uploads, reference: Reference) {
     assert!(reference.item.source.size < uploads.settings.planning.kafka_bytes);
     let job = JobId::from_batch(BATCH, reference.item.number);
-    assert_eq!(ingest_reference(uploads, reference).await, Outcome::Planned { job: job.clone() });
+    let outcome = ingest_reference(uploads, reference, 1).await;
+    assert_eq!(outcome, Outcome::Planned { job: job.clone() });
 
     let plan = uploads.read::<Plan>(keys::plan(&job)).await;
     assert!(plan.upload().unwrap().block_sha256.is_empty());
     assert_eq!(plan.batch.unwrap().id, BATCH);
     assert_eq!(plan.destination.unwrap().to_string(), "s3://site/video/a.mp4/");
     assert_eq!(uploads.read_payloads(&job).await, [b""]);
+}
+
+/// The attempt must not fail, because SQS would hold back the following items.
+async fn check_crashing_probe(mut uploads: Uploads, reference: Reference, attempt: u32) {
+    let job = JobId::from_batch(BATCH, reference.item.number);
+    uploads.lambda.forged = Some(Response::Failed("ffprobe has crashed".into()));
+    uploads.lambda.probed.take();
+
+    ingest_reference(&uploads, reference, attempt).await;
+    assert_eq!(uploads.read::<Plan>(keys::plan(&job)).await.spec.source, None);
+    assert_eq!(uploads.lambda.probed.take().is_empty(), attempt > 1);
 }
 
 /// An uploader must not reach a batch's sources, even with the key and content of a reference.
@@ -80,7 +95,7 @@ async fn check_uploaded_reference(uploads: &Uploads, reference: Reference) {
 
 async fn check_refusal(uploads: &Uploads, reference: Reference, expected: &str) {
     let job = JobId::from_batch(BATCH, reference.item.number);
-    ingest_reference(uploads, reference).await;
+    ingest_reference(uploads, reference, 1).await;
     assert_failed(uploads, &job, expected).await;
 }
 

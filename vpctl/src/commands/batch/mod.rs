@@ -41,8 +41,11 @@ pub async fn run(pipeline: &Pipeline, screen: &Screen, command: BatchCommand) ->
 }
 
 async fn list(pipeline: &Pipeline, screen: &Screen) -> Exit {
-    let batches = records::list(pipeline).await?;
-    let reads = stream::iter(batches.iter().rev()).map(|batch| status::read(pipeline, batch, 0));
+    let listing = records::list(pipeline).await?;
+    listing.warn_of_damage(pipeline, screen);
+
+    let newest_first = listing.batches.iter().rev();
+    let reads = stream::iter(newest_first).map(|batch| status::read(pipeline, batch, 0));
     let statuses: Vec<Status> = reads.buffered(CONCURRENT_REQUESTS).try_collect().await?;
     view::show(screen, &statuses, &render::render_list(&statuses, screen))
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::de::DeserializeOwned;
+use vp_cloud::s3::StoreError;
 use vp_config::clock::unix_ms;
 use vp_jobs::batch::{Batch, BatchProgress, ITEMS_PER_PAGE, ItemFailure, ItemPage, ListedItem};
 use vp_jobs::keys;
@@ -12,6 +13,7 @@ use super::CONCURRENT_REQUESTS;
 use crate::commands::jobs::records::fetch;
 use crate::context::Pipeline;
 use crate::failure::Failure;
+use crate::terminal::Screen;
 
 const ID_BYTES: usize = 6;
 
@@ -46,12 +48,41 @@ pub async fn create(
     Ok(batch)
 }
 
-/// Reads all batches other than samples, oldest first.
-pub async fn list(pipeline: &Pipeline) -> Result<Vec<Batch>, Failure> {
-    let mut batches: Vec<Batch> = read_first(pipeline, keys::BATCHES, usize::MAX).await?;
+pub struct Listing {
+    /// All batches other than samples, oldest first.
+    pub batches: Vec<Batch>,
+    pub damaged_keys: Vec<String>,
+}
+
+impl Listing {
+    pub fn warn_of_damage(&self, pipeline: &Pipeline, screen: &Screen) {
+        for key in &self.damaged_keys {
+            screen.note(&format!(
+                "s3://{}/{key} is damaged, so vp ignores what that batch has done: restore or \
+                 delete the record",
+                pipeline.results
+            ));
+        }
+    }
+}
+
+pub async fn list(pipeline: &Pipeline) -> Result<Listing, Failure> {
+    let Pipeline { store, results, .. } = pipeline;
+    let objects = store.list(results, keys::BATCHES).await?;
+    let reads = stream::iter(&objects).map(|object| store.read::<Batch>(results, &object.key));
+    let records: Vec<_> = reads.buffered(CONCURRENT_REQUESTS).collect().await;
+
+    let mut batches = Vec::new();
+    let mut damaged_keys = Vec::new();
+    for (object, record) in objects.into_iter().zip(records) {
+        match record {
+            Err(StoreError::Malformed { .. }) => damaged_keys.push(object.key),
+            record => batches.extend(record?),
+        }
+    }
     batches.retain(|batch| !batch.is_sample);
     batches.sort_by_key(|batch| batch.started_unix_ms);
-    Ok(batches)
+    Ok(Listing { batches, damaged_keys })
 }
 
 /// Reads the batch whose id begins with `name`.

@@ -52,14 +52,14 @@ impl LastJob<'_> {
 /// The last job for each directory, by the directory's prefix.
 type History<'a> = HashMap<String, LastJob<'a>>;
 
-/// `earlier` are the batches whose destinations overlap that of `draft`, oldest first.
+/// `earlier` must include the batches whose destinations overlap that of `draft`, oldest first.
 pub async fn select(
     pipeline: &Pipeline,
     draft: &Batch,
     earlier: &[Batch],
 ) -> Result<Selection, Failure> {
     let mut history = History::new();
-    for batch in earlier {
+    for batch in earlier.iter().filter(|batch| batch.destination.overlaps(&draft.destination)) {
         let jobs = read_jobs(pipeline, batch).await;
         history.extend(jobs.map_err(|failure| advise_on_damage(pipeline, batch, failure))?);
     }

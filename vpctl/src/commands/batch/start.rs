@@ -2,7 +2,7 @@
 
 use vp_jobs::Recipe;
 use vp_jobs::batch::Batch;
-use vp_jobs::keys::{BATCH_ACCESS, CAPTIONS};
+use vp_jobs::keys::{self, BATCH_ACCESS, CAPTIONS};
 use vp_jobs::location::{BatchAccess, Location};
 use vp_jobs::recipe::{Kind, fingerprint};
 
@@ -20,8 +20,13 @@ use crate::view;
 pub async fn run(pipeline: &Pipeline, screen: &Screen, arguments: BatchStartArguments) -> Exit {
     check_locations(pipeline, &arguments.source, &arguments.destination).await?;
     let mut draft = draft_batch(pipeline, &arguments).await?;
-    let earlier = list_earlier_batches(pipeline, &draft.destination).await?;
+    let listing = records::list(pipeline).await?;
+    require_damaged_ended(pipeline, &listing.damaged_keys).await?;
+    listing.warn_of_damage(pipeline, screen);
+
+    let earlier = select_related(listing.batches, &draft);
     for batch in &earlier {
+        protect_source(pipeline, batch, &draft.destination)?;
         let ended = require_ended(pipeline, screen, batch).await;
         ended.map_err(|failure| selection::advise_on_damage(pipeline, batch, failure))?;
     }
@@ -49,22 +54,22 @@ pub async fn run(pipeline: &Pipeline, screen: &Screen, arguments: BatchStartArgu
     }
 
     // The steps above can take minutes.
-    if list_earlier_batches(pipeline, &draft.destination).await? != earlier {
-        return Err(explain_conflict(&draft.destination));
+    if select_related(records::list(pipeline).await?.batches, &draft) != earlier {
+        return Err(explain_conflict());
     }
     let batch = records::create(pipeline, draft, &items).await?;
 
     // Two commands can pass that check together, but at least one then sees the other's batch.
-    let all = list_earlier_batches(pipeline, &batch.destination).await?;
+    let all = select_related(records::list(pipeline).await?.batches, &batch);
     if all.iter().any(|other| other.id != batch.id && !earlier.contains(other)) {
         request_cancel(pipeline, &batch).await?;
-        return Err(explain_conflict(&batch.destination));
+        return Err(explain_conflict());
     }
     show(pipeline, screen, &batch, arguments.wait, DEFAULT_FAILURES).await
 }
 
-fn explain_conflict(destination: &Location) -> Failure {
-    let problem = format!("another batch to {destination} was started meanwhile");
+fn explain_conflict() -> Failure {
+    let problem = "another batch that uses these directories was started meanwhile";
     Failure::with_advice(problem, "try again when `vpctl batch list` shows that it has ended")
 }
 
@@ -144,17 +149,53 @@ async fn check_captions(pipeline: &Pipeline, recipe: &Recipe) -> Result<(), Fail
     Ok(())
 }
 
-/// Lists the batches that may have written to this destination, oldest first.
-async fn list_earlier_batches(
-    pipeline: &Pipeline,
-    destination: &Location,
-) -> Result<Vec<Batch>, Failure> {
-    let mut batches = records::list(pipeline).await?;
-    batches.retain(|batch| batch.item_count > 0 && batch.destination.overlaps(destination));
-    Ok(batches)
+/// Keeps the batches that write where `draft` reads or writes, or read where it writes.
+fn select_related(mut batches: Vec<Batch>, draft: &Batch) -> Vec<Batch> {
+    batches.retain(|batch| {
+        let is_related = batch.destination.overlaps(&draft.destination)
+            || batch.destination.overlaps(&draft.source)
+            || batch.source.overlaps(&draft.destination);
+        is_related && batch.item_count > 0
+    });
+    batches
 }
 
-/// Two batches must not deliver to one directory at a time, because their files could mix.
+/// On AWS, `config.yaml` keeps sources apart from destinations, but a local region has none.
+fn protect_source(
+    pipeline: &Pipeline,
+    batch: &Batch,
+    destination: &Location,
+) -> Result<(), Failure> {
+    let Batch { id, source, .. } = batch;
+    if !source.overlaps(destination) {
+        return Ok(());
+    }
+    let record = format!("s3://{}/{}", pipeline.results, keys::batch(id));
+    Err(Failure::with_advice(
+        format!("results in {destination} could replace the sources of batch {id} in {source}"),
+        format!("choose another destination, or delete {record} if they are no longer sources"),
+    ))
+}
+
+/// The driver keeps a batch's record in memory, so it may deliver after that was damaged.
+async fn require_damaged_ended(
+    pipeline: &Pipeline,
+    damaged_keys: &[String],
+) -> Result<(), Failure> {
+    let Pipeline { store, results, .. } = pipeline;
+    for key in damaged_keys {
+        let id = key.trim_start_matches(keys::BATCHES).trim_end_matches(".json");
+        if store.find(results, &keys::open_batch(id)).await?.is_some() {
+            return Err(Failure::with_advice(
+                format!("batch {id} still runs, and a damaged record hides where it delivers"),
+                format!("restore s3://{results}/{key}, or try again when the batch has ended"),
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// A batch that still delivers could mix its files with those of a new one, or replace its sources.
 async fn require_ended(pipeline: &Pipeline, screen: &Screen, batch: &Batch) -> Result<(), Failure> {
     let Batch { id, destination, .. } = batch;
     match status::read(pipeline, batch, 0).await?.state {

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use vp_deploy::{Deployment, GROUPS, Recovery, Release, StackSettings, Trust};
+use vp_jobs::keys;
 use vp_proto::v1::{ApplyRequest, ResizePhase};
 
 use super::{Cloud, confirm, contact, plan::Plan, run_step};
@@ -39,8 +40,8 @@ pub async fn run(
     if exit_code != 0 {
         return Ok(exit_code);
     }
-    let trust = cloud.deployment.load_trust().await?;
-    show_summary(cloud, screen, &derive_first_password(&trust)).await
+    let password = find_first_password(&cloud.deployment).await?;
+    show_summary(cloud, screen, password.as_deref()).await
 }
 
 /// Plans and makes all changes, and then transcodes a sample.
@@ -100,6 +101,15 @@ pub async fn deploy(
 /// The password is derived rather than random, so that an interrupted `up` cannot lose it.
 fn derive_first_password(trust: &Trust) -> String {
     trust.sealing_key.derive_password("first user")[..24].to_owned()
+}
+
+/// Returns `None` if the user has another password, because it was changed or the keys were reset.
+async fn find_first_password(deployment: &Deployment) -> Result<Option<String>, Failure> {
+    let password = derive_first_password(&deployment.load_trust().await?);
+    let bucket = deployment.names.buckets().cluster;
+    let record = deployment.store.read(&bucket, &keys::user(FIRST_USER)).await?;
+    let is_valid = record.is_some_and(|record| user::has_password(&record, &password));
+    Ok(is_valid.then_some(password))
 }
 
 async fn recover(cloud: &Cloud, recovery: &Recovery, screen: &Screen) -> Result<(), Failure> {
@@ -263,13 +273,15 @@ async fn transcode_sample(deployment: &Deployment, release: &Release, screen: &S
     submit::run(&pipeline, screen, options, FIRST_USER).await
 }
 
-async fn show_summary(cloud: &Cloud, screen: &Screen, password: &str) -> Exit {
+async fn show_summary(cloud: &Cloud, screen: &Screen, password: Option<&str>) -> Exit {
+    let advice = format!("as before; `vpctl cloud shell vpctl user add {FIRST_USER}` replaces it");
+    let password_text = password.unwrap_or(&advice);
     let web_url = cloud.find_web_url().await?;
     let mut text = format!(
         "{} is up, and has transcoded a video\
          \n  web app:  {web_url}\
          \n  user:     {FIRST_USER}\
-         \n  password: {password} (unless you have changed it)\
+         \n  password: {password_text}\
          \n  next: `vpctl cloud shell`, then `vpctl status`; `vpctl cloud down` ends the cost\n",
         cloud.deployment.names.cluster
     );
