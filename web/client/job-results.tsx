@@ -182,7 +182,7 @@ function describeContents(result: Result, seconds: number): string {
     audio: "audio",
     excerpt: "video, shown in a short preview",
     transcode: height ? `${height} video` : "video",
-    hls: "video in several resolutions",
+    hls: "video for streaming",
   };
   const hasImages = findOutput(result, "poster", "contact_sheet", "thumbnails");
   const content =

@@ -177,9 +177,9 @@ impl Estimate {
         rows.push(("sample", format!("{}, which took {sample_time} of CPU time", self.sampled)));
         rows.push(("CPU time", self.describe_cpu_time()));
         rows.push(("price", self.describe_price()));
-        let left_out: usize = self.failures.iter().map(|failure| failure.represents).sum();
-        if left_out > 0 {
-            rows.push(("left out", format!("{left_out} of the files, which may cost extra")));
+        let unpriced: usize = self.failures.iter().map(|failure| failure.represents).sum();
+        if unpriced > 0 {
+            rows.push(("unpriced", format!("{unpriced} of the files, which may cost extra")));
         }
         if let Some(duration_s) = self.min_duration_s
             && let Some(Workers { max, .. }) = &self.workers
@@ -275,7 +275,7 @@ duration  at least 25 h 0 min, with workers limited to 10
             ([State::Done; 2], "g5.xlarge", "unknown; see EC2's price list for g5.xlarge"),
             ([State::Failed; 2], "c6i.large", "CPU time  unknown\nprice     unknown\n"),
             (half_failed, "c6i.large", "about 500.0 h ± 200 % (a larger --sample"),
-            (half_failed, "c6i.large", "left out  500 of the files"),
+            (half_failed, "c6i.large", "unpriced  500 of the files"),
             (half_failed, "c6i.large", "a .mp4, which stands for 500 files"),
         ] {
             let text = render(states, instance_type);
