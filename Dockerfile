@@ -28,7 +28,11 @@ RUN --mount=type=bind,target=/context \
     --exclude=/build --exclude=/target --exclude=node_modules /context/ ./ && \
     make release && mkdir /release /binaries && cd build/release && \
     cp --recursive apply-version disk.img ingest.zip publish.zip sample.mp4 recipes /release/ && \
-    cp bin/vpctl root/usr/local/bin/kubectl /binaries/
+    cp bin/vpctl root/usr/local/bin/kubectl /binaries/ && cp --recursive archive /
+
+# `docker build --target archive --output DIR .` exports the binaries that a release offers.
+FROM scratch AS archive
+COPY --from=build /archive /
 
 FROM debian:bookworm-slim
 RUN apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qq \

@@ -41,7 +41,7 @@ define set-up
 	'Installing toolchains' 'ami/toolchains $(1)' $(2)
 @[ -e build/conda-forge ] || [ "$(1)" = transcode ] || \
 	echo "Left out, because conda-forge cannot be reached: live streams," \
-	"nextest, lychee, mdBook, shellcheck and cargo-deny."
+	"nextest, lychee, mdBook, shellcheck, actionlint and cargo-deny."
 endef
 # $(call step,TITLE,TARGETS): a step that makes targets, in parallel if the memory allows it.
 step = '$(1)' '$(MAKE) --silent --jobs=$(if $(filter 1,$(JOBS)),1,4) $(2)'

@@ -58,6 +58,9 @@ build/python-lint: $(PINS)/lint/requirements.txt | build/uv
 build/python-tests: pipeline/driver/requirements-test.txt | build/uv
 	$(begin); $(venv); $(finish)
 
+build/python-bench: tests/bench/requirements.txt | build/uv
+	$(begin); $(venv); $(finish)
+
 $C/moto: localcloud/aws/requirements.txt | build/uv
 	$(begin); $(venv); $(finish)
 
@@ -113,7 +116,7 @@ $(JAVA_JARS:.jar=.classes): $C/java/%: $(PINS)/java/%.gz
 	mkdir -p $(@D); gzip --decompress <$< >$@
 
 # The archives are made again when Java is upgraded or the clone has moved.
-JAVA_STAMP := $C/java/made-for-$(firstword $(shell (pwd; java -fullversion) 2>&1 | cksum))
+JAVA_STAMP := $C/java/made-for-$(firstword $(shell (pwd; java -fullversion || :) 2>&1 | cksum))
 $(JAVA_STAMP):
 	mkdir -p $(@D); rm -f $(@D)/made-for-*; touch $@
 

@@ -3,12 +3,12 @@
 R := build/release
 RELEASE_BINARIES := $(filter-out vp-localcloud,$(BINARIES))
 
-release: ## as root: optimised binaries, their disk and the functions' zips, in build/release
+release: ## as root: optimised binaries, their disk, archive and Lambda zips, in build/release
 	@[ "$$(id -u)" = 0 ] || { echo "make release needs root."; exit 1; }
 	$(call set-up,region machines kubernetes release,$(IMAGE_STEP) \
 		$(call step,Compiling ffprobe for Lambda,build/ffmpeg $C/samples))
 	$(CARGO) build --release $(WORKSPACE) $(RELEASE_FEATURES) \
-		$(addprefix --bin ,$(RELEASE_BINARIES))
+		$(addprefix --bin ,$(RELEASE_BINARIES) vp-docs)
 	rm -rf $R && mkdir -p $R/bin
 	cd "$(CARGO_TARGET_DIR)/release" && install $(RELEASE_BINARIES) "$(CURDIR)/$R/bin/"
 	cp --archive --link build/image $R/root
@@ -20,6 +20,7 @@ release: ## as root: optimised binaries, their disk and the functions' zips, in 
 	$R/bin/vp-coordinator apply-version >$R/apply-version
 	cp $C/samples/clip-10s.mp4 $R/sample.mp4
 	cp --recursive pipeline/recipes $R/
+	ami/archive "$(CARGO_TARGET_DIR)/release" $R/archive
 
 # For the function `ingest`, which only probes. Debian's ffprobe with its libraries is too large
 # for Lambda. This is the source of the image's ffmpeg, so both see the same streams and times.

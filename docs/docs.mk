@@ -1,6 +1,6 @@
-# The book and its generated reference pages. The Makefile includes this file.
+# The book, its generated reference pages, and the man pages. The Makefile includes this file.
 
-.PHONY: docs book reference
+.PHONY: docs book man reference
 BOOK_SOURCE := build/book-source
 generate-reference = $(CARGO) build $(WORKSPACE) --bin vp-docs && \
 	"$(CARGO_TARGET_DIR)/debug/vp-docs"
@@ -11,6 +11,11 @@ docs: ## build the documentation as a book in build/book; needs conda-forge
 
 reference: ## regenerate the references of the command line, the recipes and config.yaml
 	$(generate-reference)
+
+man: ## generate the man pages in build/man, after make build
+	rm -rf build/man
+	$(generate-reference) --man build/man/man1
+	@echo "Run: man -M build/man vpctl"
 
 build/mdbook: $(PINS)/conda/mdbook.txt
 	$(begin); $(conda); $(finish)

@@ -2,6 +2,7 @@
 # docs/internals/testing.md explains the tiers.
 
 .PHONY: check test e2e test-all fixtures tools speech-model lint audit sim mutants fuzz chaos bench
+.PHONY: test-all-parts
 SEEDS ?= 20000
 SECONDS ?= 600
 PRIVILEGED := $(shell ami/host privileged && echo yes)
@@ -15,6 +16,7 @@ TEST_TOOLS := tools build/python-tests web/node_modules
 TEST_STEPS = $(call step,Downloading test tools,$(TEST_TOOLS)) \
 	$(call step,Compiling tests,compile-$@)
 test test-all: TEST_TOOLS += build/prometheus
+test e2e test-all bench: TEST_TOOLS += function-packages
 E2E_PURPOSES = region test $(if $(PRIVILEGED),machines)
 E2E_STEPS = $(BUILD_STEPS) $(if $(PRIVILEGED),$(IMAGE_STEP)) \
 	$(call step,Preparing clips and a speech model,$(LONG_CLIP) speech-model)
@@ -56,9 +58,15 @@ build/prometheus:
 	rm -r $@.new/lists; $(finish)
 
 # The image's Python has no pip, so a test cannot do this there.
+.PHONY: function-packages
+IMAGE_PYTHON = $(subst python,,$(shell readlink build/image/usr/bin/python3))
 speech-model:
-	python3 pipeline/captions/prepare.py openai/whisper-tiny \
-		$(subst python,,$(shell readlink build/image/usr/bin/python3))
+	python3 pipeline/archives/pack.py captions openai/whisper-tiny $(IMAGE_PYTHON)
+# The directory `examples` itself stands for a function without requirements.
+e2e test-all bench: export EXAMPLE_FUNCTIONS := $(wildcard examples/*/function.py)
+function-packages:
+	for function in examples $(dir $(EXAMPLE_FUNCTIONS)); do \
+		python3 pipeline/archives/pack.py packages $$function $(IMAGE_PYTHON) || exit; done
 
 # The suites of each tier that run side by side, the longest first, and those that then run alone.
 together.check := unit driver web-unit web-types set-up
@@ -69,6 +77,10 @@ alone.e2e := system machines
 together.test-all := $(together.test) $(together.e2e)
 alone.test-all := $(alone.test) $(alone.e2e) cloud upgrade strict disk container first-run demo \
 	demo-full sim mutants chaos
+
+# Prints the values of SUITES for the jobs of .github/workflows/test-all.yml, as JSON.
+test-all-parts:
+	@printf '["%s"' '$(together.test-all)'; printf ', "%s"' $(alone.test-all); echo ']'
 
 not-run.test := make e2e (slow tests, scenarios, machines), make test-all (chaos, deployment)
 not-run.check := make test, make e2e, make test-all
@@ -94,7 +106,7 @@ compile-%:
 UNMET := $(if $(PRIVILEGED),,as_root_) $(if $(MACHINES),,with_machines_) \
 	$(if $(NAMESPACES),,with_namespaces_) $(if $(CONDA),,with_mediamtx_)
 IMPOSSIBLE := $(if $(MACHINES),,machines strict disk container first-run demo-full) \
-	$(if $(CONDA),,upgrade links book shellcheck cargo-deny)
+	$(if $(CONDA),,upgrade links book shellcheck actionlint cargo-deny)
 left-out = $(strip $(filter $(IMPOSSIBLE),$(together.$*) $(alone.$*)) \
 	$(if $(filter-out lint,$*),$(UNMET:%=%*)))
 
@@ -190,14 +202,15 @@ suite.chaos = tests/chaos/run
 # ---- Lints and other targets
 
 suite.files = tests/lint/files && tests/lint/imports && tests/mutants/run --check && \
-	git apply --check tests/upgrade/next-release.patch
+	git apply --check tests/upgrade/next-release.patch && .github/release-notes >/dev/null
 check-links = xargs lychee --offline --include-fragments --no-progress
 suite.links = git ls-files '*.md' | $(check-links)
 # The links of 404.html work only on a web server.
 suite.book = $(MAKE) book && find build/book -name '*.html' ! -name 404.html | $(check-links)
-suite.reference = $(generate-reference) --check
+suite.reference = $(generate-reference) --check && $(MAKE) man
 suite.shellcheck = git grep --untracked -lIE '^\#(!| shellcheck shell).*\b(ba)?sh$$' -- ':!*.j2' | \
 	xargs shellcheck
+suite.actionlint = actionlint
 suite.cargo-deny = $(CARGO) deny --locked --all-features check bans licenses sources
 suite.ruff = build/python-lint/bin/ruff check --no-cache
 suite.ruff-format = build/python-lint/bin/ruff format --check --no-cache
@@ -212,8 +225,8 @@ clippy = $(CARGO) clippy $(WORKSPACE) $(1) --all-targets -- -D warnings
 # The two runs differ only in vpctl's own feature `dev`, so the second reuses all dependencies.
 suite.clippy = $(call clippy,--features vpctl/iam) && $(call clippy,$(RELEASE_FEATURES))
 
-alone.lint := files links shellcheck cargo-deny cfn-lint ruff ruff-format mypy prettier rustfmt \
-	book clippy reference
+alone.lint := files links shellcheck actionlint cargo-deny cfn-lint ruff ruff-format mypy \
+	prettier rustfmt book clippy reference
 LINTERS := tools build/python-lint $C/moto $C/spark web/node_modules
 lint: ## check formats, code style, documentation and licenses; SUITES=clippy: only this
 	@$(check-suites)

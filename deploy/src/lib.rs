@@ -64,6 +64,8 @@ pub enum DeployError {
     Cloud(#[from] CloudError),
     #[error(transparent)]
     Store(#[from] StoreError),
+    #[error(transparent)]
+    Recipe(#[from] vp_jobs::recipe::RecipeError),
     #[error("no cluster {0} runs in this account and region")]
     NotRunning(String),
     #[error("the removal of the cluster was interrupted; `vpctl cloud down` must finish it first")]

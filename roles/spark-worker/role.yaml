@@ -32,7 +32,7 @@ environment:
   # A job names the worker on which an attempt has failed.
   VP_INSTANCE_ID: "{{ node.instance_id }}"
   VP_TRANSCODER: "{{ image }}/bin/vp-worker"
-  # All executors share the speech-to-text runtime and the model for captions.
+  # All executors share the Python packages and the models, for captions and for functions.
   VP_CACHE: "{{ temp_dir }}/cache"
   AWS_REGION: "{{ region }}"
   AWS_EC2_METADATA_SERVICE_ENDPOINT: "{{ aws.imds_endpoint }}"

@@ -3,6 +3,7 @@
 import collections
 import os
 import re
+import shlex
 import subprocess
 import sys
 
@@ -20,8 +21,10 @@ MEASUREMENT = re.compile(r"speed: (.+): (\d+) ms of (\d+) ms")
 
 def run_tests(binary: str, filters: list[str]) -> subprocess.CompletedProcess[str]:
     note(f"running tests of {binary}")
-    command = ["cargo", "test", "--workspace", "--locked", "--quiet", "--test", binary, "--"]
-    command += ["--ignored", "--test-threads=1", "--show-output", *filters]
+    # With other features than those of `make`, Cargo would compile vp again.
+    features = shlex.split(os.environ.get("FEATURES", ""))
+    command = ["cargo", "test", "--workspace", "--locked", "--quiet", *features, "--test", binary]
+    command += ["--", "--ignored", "--test-threads=1", "--show-output", *filters]
     environment = os.environ | {"VP_SPEED_LIMITS": "1", "VP_BIN": str(HERE / "bin")}
     return subprocess.run(command, cwd=HERE, env=environment, stdout=subprocess.PIPE, text=True)
 

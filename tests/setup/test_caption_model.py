@@ -12,8 +12,8 @@ ROOT = Path(__file__).resolve().parents[2]
 
 
 def test_the_default_model_is_downloaded_at_a_fixed_commit(monkeypatch, tmp_path):
-    source = (ROOT / "pipeline/transcode/src/speech_model.rs").read_text()
-    [default_model] = re.findall(r'DEFAULT_MODEL: &str = "(.+?)"', source)
+    source = (ROOT / "pipeline/transcode/src/archives/pack.rs").read_text()
+    [default_model] = re.findall(r'DEFAULT_SPEECH_MODEL: &str = "(.+?)"', source)
 
     download = Mock(side_effect=OSError("offline"))
     monkeypatch.setitem(sys.modules, "huggingface_hub", Mock(snapshot_download=download))

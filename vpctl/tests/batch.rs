@@ -6,7 +6,7 @@ use vp_jobs::input::{BatchItem, Upload};
 use vp_jobs::keys;
 use vp_jobs::records::Submitted;
 
-use crate::{run, store::Store};
+use crate::{functions, run, store::Store};
 
 const SOURCE: &str = "s3://archive/2019";
 const DESTINATION: &str = "s3://site/video";
@@ -312,4 +312,18 @@ async fn no_batch_delivers_to_the_source_of_another() {
 
     let to_sources = ["start", "s3://archive/2019-private", "--to", SOURCE, "--yes"];
     library.batch(&to_sources, 1, &["could replace the sources", &batch.id]);
+}
+
+#[tokio::test]
+#[ignore = "needs the S3 server and NumPy: run make test"]
+async fn a_batch_runs_again_only_if_its_function_has_changed() {
+    let library = Library::create().await;
+    functions::set_function(&library.store, functions::ROWS);
+    functions::add_recipe(&library.store);
+    assert_eq!(library.transcode("own").await, NAMES);
+
+    functions::set_function(&library.store, functions::ROWS);
+    assert!(library.transcode("own").await.is_empty());
+    functions::set_function(&library.store, functions::EDITED_ROWS);
+    assert_eq!(library.transcode("own").await, NAMES);
 }

@@ -6,6 +6,7 @@ use std::process::Command;
 mod audit;
 mod batch;
 mod cluster;
+mod functions;
 mod jobs;
 mod logs;
 mod recipes;

@@ -119,7 +119,7 @@ async fn concurrent_additions_are_all_kept() {
     let sources = names.map(|name| RecipeSource {
         name: name.to_owned(),
         yaml: build_yaml(20),
-        watermark_hex: None,
+        ..RecipeSource::default()
     });
 
     let recipes = RecipeStore { store: &store.objects, bucket: "cluster" };

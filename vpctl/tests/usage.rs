@@ -93,6 +93,7 @@ fn help_is_narrow_and_begins_with_the_commands_own_options() {
         "jobs fetch",
         "batch start",
         "recipes add",
+        "functions add",
         "dev up",
         "dev logs",
     ] {

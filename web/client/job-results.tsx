@@ -17,7 +17,7 @@ import {
 } from "./job.ts";
 import type { Result } from "./job.ts";
 import { copyText, runAction, showNotices } from "./notices.ts";
-import { OutputList } from "./output-list.tsx";
+import { OutputList, RowsButtons } from "./output-list.tsx";
 import { ClosePlayer, getPlayback, selectedPlayback } from "./player.tsx";
 import { isOwn } from "./session.tsx";
 import { ShareButton, ShareNote } from "./share.tsx";
@@ -100,6 +100,7 @@ export function Results({ job }: { job: Job }) {
             Download ({formatBytes(download.bytes)})
           </a>
         )}
+        <RowsButtons result={result} />
         {isOwn(job) && job.outputs.length > 0 && <ShareButton job={job} />}
         {isOwn(job) && isFinished(job) && job.state !== "done" && !job.is_broadcast && (
           <button

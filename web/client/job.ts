@@ -11,7 +11,8 @@ type OutputKind =
   | "poster"
   | "contact_sheet"
   | "thumbnails"
-  | "captions";
+  | "captions"
+  | "rows";
 
 export function isFinished(job: Job): boolean {
   return job.state === "done" || job.state === "failed" || job.state === "cancelled";
@@ -51,5 +52,7 @@ export function findMainOutput(result: Result): Output | undefined {
   const media = findOutput(result, "transcode", "audio", "excerpt");
   if (media) return media;
   // HLS and thumbnails consist of several files, so only `OutputList` offers them.
-  return findOutput(result, "hls", "thumbnails") ? undefined : result.outputs[0];
+  if (findOutput(result, "hls", "thumbnails")) return undefined;
+  // Rows have buttons of their own.
+  return result.outputs.find((output) => output.kind !== "rows");
 }

@@ -1,4 +1,4 @@
-// All files of a result, to be saved one by one.
+// The files of a result, to be saved one by one.
 
 import { formatBytes } from "./format.ts";
 import { getOutputUrl } from "./job.ts";
@@ -17,5 +17,19 @@ export function OutputList({ result }: { result: Result }) {
         ))}
       </ul>
     </details>
+  );
+}
+
+/** Offers what functions have found, which the web app cannot show. */
+export function RowsButtons({ result }: { result: Result }) {
+  const outputs = result.outputs.filter((output) => output.kind === "rows");
+  return (
+    <>
+      {outputs.map((output) => (
+        <a key={output.name} class="button" href={`${getOutputUrl(result, output)}?download`}>
+          Download {output.name} ({output.bytes ? formatBytes(output.bytes) : "no rows"})
+        </a>
+      ))}
+    </>
   );
 }

@@ -9,6 +9,7 @@ import { findMainOutput, findOutput, findPlayableOutput, getOutputUrl } from "./
 import type { Result } from "./job.ts";
 import { loadMedia } from "./media.ts";
 import type { Tracks } from "./media.ts";
+import { RowsButtons } from "./output-list.tsx";
 import { Thumbnails } from "./thumbnails.tsx";
 import { TrackMenus } from "./tracks.tsx";
 import { Warning } from "./warning.tsx";
@@ -67,11 +68,14 @@ export function Watch({ path }: { path: string }) {
         {formatDate(video.expires_unix_ms)}.
       </p>
       <Warning title="Note:" text={video.reason} />
-      {download && (
-        <a class="button" href={`${getOutputUrl(result, download)}?download`}>
-          Download ({formatBytes(download.bytes)})
-        </a>
-      )}
+      <div class="actions">
+        {download && (
+          <a class="button" href={`${getOutputUrl(result, download)}?download`}>
+            Download ({formatBytes(download.bytes)})
+          </a>
+        )}
+        <RowsButtons result={result} />
+      </div>
     </main>
   );
 }

@@ -34,6 +34,7 @@ const CONTENT_TYPES = new Map([
   [".jpeg", "image/jpeg"],
   [".m3u8", "application/vnd.apple.mpegurl"],
   [".vtt", "text/vtt"],
+  [".jsonl", "application/x-ndjson"],
 ]);
 
 /** A file that the service sends itself, because it refers to others by relative URLs. */

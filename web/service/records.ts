@@ -476,8 +476,11 @@ export const keys = {
   watermark: (owner: string, sha256: string) =>
     `watermarks/${owner}/${sha256}`,
   // Holds the tar archive with this SHA-256: the speech-to-text runtime or a model.
-  archive: (sha256: string) =>
+  speech_archive: (sha256: string) =>
     `captions/${sha256}`,
+  // Holds the tar archive with this SHA-256: the packages or the directory of a function.
+  function_archive: (sha256: string) =>
+    `functions/${sha256}`,
   // Holds the `RecipeSource` with this version, in the cluster's bucket.
   recipe: (version: string) =>
     `recipes/versions/${version}`,

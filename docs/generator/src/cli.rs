@@ -3,7 +3,8 @@
 use clap::{Arg, Command};
 
 /// The commands of `vpctl` that share a page with `vp-transcode`.
-const VIDEO_COMMANDS: &[&str] = &["submit", "jobs", "batch", "recipes", "streams", "captions"];
+const VIDEO_COMMANDS: &[&str] =
+    &["submit", "jobs", "batch", "recipes", "functions", "streams", "captions"];
 
 /// Returns the sections for `vp-transcode`, and for the commands of `vpctl` that process videos.
 pub fn render_video_commands() -> String {

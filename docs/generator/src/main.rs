@@ -1,11 +1,13 @@
 //! Generates the book's references from the types that parse command lines, recipes and
-//! `config.yaml`. Each page has a handwritten introduction, which ends at [`MARKER`].
+//! `config.yaml`. Each page has a handwritten introduction, which ends at [`MARKER`]. It also
+//! generates the man pages.
 
 mod cli;
+mod man;
 mod schema;
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
@@ -18,10 +20,18 @@ struct Arguments {
     /// Change nothing, and fail if a page is stale
     #[arg(long)]
     check: bool,
+    /// Write the man pages to this directory instead
+    #[arg(long, value_name = "DIR", conflicts_with = "check")]
+    man: Option<PathBuf>,
 }
 
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
+    if let Some(directory) = &arguments.man {
+        return man::write_all(directory)
+            .with_context(|| format!("cannot write to {}", directory.display()));
+    }
+
     let recipes =
         render_shipped_recipes()? + &schema::render(vp_media::model::recipe::schema().as_value());
     let config = schema::render(vp_deploy::config::schema().as_value());

@@ -15,13 +15,16 @@ def allows(statements: Iterable[dict], action: str, resource: str, context: dict
     """`resource` is an ARN, or `*` for an action without resources. `context` has the request's
     condition keys.
     """
-    return any(_matches(statement, action, resource, context) for statement in statements)
+    matching = (
+        statement for statement in statements if _matches(statement, action, resource, context)
+    )
+    return {statement["Effect"] for statement in matching} == {"Allow"}
 
 
 def _matches(statement: dict, action: str, resource: str, context: dict[str, str]) -> bool:
     condition = statement.get("Condition", {})
     is_known = statement.keys() <= ELEMENTS and condition.keys() <= OPERATORS.keys()
-    if not is_known or statement["Effect"] != "Allow":
+    if not is_known or statement["Effect"] not in ("Allow", "Deny"):
         raise NotImplementedError(f"A local region cannot evaluate {statement}")
     return (
         any(fnmatchcase(action.lower(), one.lower()) for one in _list(statement["Action"]))

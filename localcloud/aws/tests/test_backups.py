@@ -203,3 +203,13 @@ def test_buckets_are_deleted_with_all_versions_and_delete_markers(operator):
     operator.run("vpctl cloud down --delete-buckets", answer="removed")
     with pytest.raises(ClientError, match="404"):
         s3.head_bucket(Bucket=bucket)
+
+
+def test_a_core_node_cannot_change_the_code_that_workers_run(operator, intruder):
+    for place in ["results/functions/1", "results/captions/1", "cluster/recipes/catalog.json"]:
+        operator.write(place, "original")
+        with pytest.raises(ClientError, match="AccessDenied"):
+            intruder.write(place, "planted")
+        with pytest.raises(ClientError, match="AccessDenied"):
+            intruder.wipe(place)
+        operator.wipe(place)

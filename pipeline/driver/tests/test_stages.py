@@ -103,6 +103,7 @@ def test_chunks_that_do_not_fit_are_replaced_by_the_unchunked_task_once() -> Non
         (0, "unchunked", "crashed", 2, "why"),
         (0, "unchunked", "broken", 3, "please report it: why."),
         (3, "chunk-1", "exhausted", 6, "too little memory or disk space for this video: why."),
+        (3, "chunk-1", "fatal", 1, "why"),
         (3, "assemble", "crashed", 2, "why"),
     ],
 )
@@ -116,6 +117,15 @@ def test_a_job_fails_after_its_last_try_with_a_sentence(
     assert sim.read_result()["reason"].endswith(reason)
     assert sim.started_tasks.count(task) == tries
     assert keys.fallback(JOB) not in sim.store.objects
+
+
+def test_a_traceback_goes_to_the_log_but_not_to_the_owner() -> None:
+    sim = Simulation()
+    sim.add_upload(chunks=3)
+    sim.outcomes["chunk-1"] = {**build_failure("fatal", "why"), "traceback": "File\n  source code"}
+    assert "source code" not in json.dumps(sim.run_to_end())
+    lines = sim.log.getvalue().splitlines()
+    assert any(JOB in line and "source code" in line for line in lines)
 
 
 def test_a_job_that_was_cancelled_before_runs_no_task() -> None:

@@ -21,6 +21,8 @@ from .tracing import MAX_REASON_LENGTH
 MAX_FAILED_ATTEMPTS = 10
 # Workers are not trusted, and an absurd sum would make result.json invalid.
 MAX_ATTEMPT_CPU_S = 30 * 24 * 3600
+# The log archive takes only 1 MiB a minute, and many jobs of a batch can fail in that time.
+MAX_TRACEBACK_LENGTH = 3000
 
 
 class Workers(Protocol):
@@ -173,3 +175,8 @@ def _log_completion(completion: Completion) -> None:
         )
     elif outcome["state"] != "cancelled":
         log("task failed", **identity, state=outcome["state"], cause=outcome.get("reason"))
+
+    # Each line names the job, so that `vpctl logs --job` finds it.
+    traceback = outcome.get("traceback") or ""
+    for line in traceback[-MAX_TRACEBACK_LENGTH:].splitlines():
+        log("traceback", job=attempt.job_id, line=line)

@@ -19,7 +19,13 @@ from .scheduler import NEAR_END_TASKS
 from .stalls import Stall
 
 # A task is given up when it has ended this often in one state. Other states are retried for ever.
-MAX_FAILURES: dict[TaskState, int] = {"failed": 1, "crashed": 2, "broken": 3, "exhausted": 6}
+MAX_FAILURES: dict[TaskState, int] = {
+    "fatal": 1,
+    "failed": 1,
+    "crashed": 2,
+    "broken": 3,
+    "exhausted": 6,
+}
 # In these states the worker's reason is technical, so it is wrapped in a sentence for the user.
 FAILURE_MESSAGES: dict[TaskState, str] = {
     "exhausted": "The workers have too little memory or disk space for this video: {}.",

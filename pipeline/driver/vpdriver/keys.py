@@ -179,8 +179,13 @@ def watermark(owner: str, sha256: str) -> str:
 
 
 # Holds the tar archive with this SHA-256: the speech-to-text runtime or a model.
-def archive(sha256: str) -> str:
+def speech_archive(sha256: str) -> str:
     return f"captions/{sha256}"
+
+
+# Holds the tar archive with this SHA-256: the packages or the directory of a function.
+def function_archive(sha256: str) -> str:
+    return f"functions/{sha256}"
 
 
 # Holds the `RecipeSource` with this version, in the cluster's bucket.

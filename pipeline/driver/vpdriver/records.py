@@ -182,13 +182,15 @@ class Outcome(TypedDict):
     # The last task of the job sets this. If there are also `stages`, these outputs are ready,
     # and the stages only add captions.
     finished: NotRequired[Finished | None]
-    # Why the task is not done. For `failed` and `crashed` this is a sentence for the user.
+    # Why the task is not done. For `failed`, `fatal` and `crashed` it is a sentence for the user.
     reason: NotRequired[str | None]
     # The wall-clock time that the task took.
     spent_s: float
     # Further tasks that the job needs. Each stage begins when the one before is done.
     stages: list[list[Task]]
     state: TaskState
+    # The traceback of a function's exception, for the log.
+    traceback: NotRequired[str | None]
     # How many bytes the task has read directly from the upload instead of from blocks.
     upload_bytes: int
     # The driver adds the instance on which the task ran.
@@ -423,7 +425,7 @@ State = Literal[
 
 # How an attempt has ended. The driver decides by this whether to try again.
 TaskState = Literal[
-    "done", "failed", "cancelled", "crashed", "exhausted", "interrupted", "broken"
+    "done", "failed", "fatal", "cancelled", "crashed", "exhausted", "interrupted", "broken"
 ]
 
 ITEMS_PER_PAGE = 1000

@@ -76,8 +76,9 @@ class UploadJob(Job):
 
     def _may_succeed_unchunked(self, failure: TaskState) -> bool:
         if self.stage in (Stage.LOUDNESS, Stage.CHUNKS):
-            # The entire video needs no less memory or disk space than one chunk.
-            return failure != "exhausted"
+            # The entire video needs no less memory or disk space than one chunk, and a function
+            # would fail at the same frame.
+            return failure not in ("exhausted", "fatal")
         if self.stage is Stage.ASSEMBLE and self.chunks and not self.early_result:
             # Assembly fails if the chunks do not fit together, and is broken if an artifact of
             # theirs is damaged or missing.

@@ -1,10 +1,15 @@
 //! The list of a cluster's recipes. It maps each name to a version, and versions never change or
 //! disappear, so a job needs to remember only its version.
+//!
+//! A recipe's version includes those of its functions. So a job or batch also keeps its functions,
+//! and replacing a function makes a new version of each recipe that names it.
+
+use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::recipe::{InvalidRecipe, Kind, RecipeError, RecipeSource};
+use crate::recipe::{Function, InvalidRecipe, Kind, RecipeError, RecipeSource};
 
 /// The record `recipes/catalog.json`, which lists the recipes that new jobs can use.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -13,6 +18,10 @@ pub struct Catalog {
     pub shipped: Vec<CatalogEntry>,
     /// Operators have added these. Each overrides a shipped recipe of the same name.
     pub added: Vec<CatalogEntry>,
+    /// The current version of each function.
+    #[serde(default)]
+    #[schemars(skip)]
+    pub functions: BTreeMap<String, Function>,
 }
 
 /// The current version of a recipe, and what a menu needs to know about it.
@@ -23,6 +32,10 @@ pub struct CatalogEntry {
     pub has_captions: bool,
     /// The SHA-256 under which the recipe's source is stored.
     pub version: String,
+    /// The names of the recipe's functions.
+    #[serde(default)]
+    #[schemars(skip)]
+    pub functions: Vec<String>,
 }
 
 impl CatalogEntry {
@@ -33,7 +46,8 @@ impl CatalogEntry {
         let has_captions =
             recipe.outputs.iter().any(|output| matches!(output.kind, Kind::Captions { .. }));
         let version = source.version();
-        Ok(Self { name: recipe.name, summary: recipe.summary, has_captions, version })
+        let functions = source.functions.keys().cloned().collect();
+        Ok(Self { name: recipe.name, summary: recipe.summary, has_captions, version, functions })
     }
 }
 
@@ -75,5 +89,38 @@ impl Catalog {
     /// Removes an added recipe. A shipped one with this name then applies again.
     pub fn remove(&mut self, name: &str) {
         self.added.retain(|entry| entry.name != name);
+    }
+
+    /// Gives a recipe the current versions of the functions that it names.
+    ///
+    /// # Errors
+    /// The recipe is invalid, or a function is missing or does not define what the recipe uses.
+    pub fn pin_functions(&self, source: &RecipeSource) -> Result<RecipeSource, RecipeError> {
+        let mut recipe = source.parse()?;
+        for name in recipe.function_names() {
+            let Some(function) = self.functions.get(&name) else {
+                return Err(RecipeError::UnknownFunction(name));
+            };
+            recipe.bind(&name, function.clone()).map_err(RecipeError::UnfitFunction)?;
+        }
+        Ok(RecipeSource { functions: recipe.functions, ..source.clone() })
+    }
+
+    /// Lists the names of the recipes that name a function.
+    pub fn list_recipes_with(&self, function: &str) -> Vec<&str> {
+        let mut entries = self.list();
+        entries.retain(|entry| entry.functions.iter().any(|name| name == function));
+        entries.into_iter().map(|entry| entry.name.as_str()).collect()
+    }
+
+    /// # Errors
+    /// A recipe still names the function.
+    pub fn remove_function(&mut self, name: &str) -> Result<(), RecipeError> {
+        let recipes = self.list_recipes_with(name).join(", ");
+        if !recipes.is_empty() {
+            return Err(RecipeError::FunctionInUse { name: name.to_owned(), recipes });
+        }
+        self.functions.remove(name);
+        Ok(())
     }
 }

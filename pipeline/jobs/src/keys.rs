@@ -89,7 +89,9 @@ keys! {
     /// Holds the PNG with this SHA-256. It expires 90 days after it was last written.
     watermark(owner: &str, sha256: &str) = "watermarks/{owner}/{sha256}";
     /// Holds the tar archive with this SHA-256: the speech-to-text runtime or a model.
-    archive(sha256: &str) = "captions/{sha256}";
+    speech_archive(sha256: &str) = "captions/{sha256}";
+    /// Holds the tar archive with this SHA-256: the packages or the directory of a function.
+    function_archive(sha256: &str) = "functions/{sha256}";
     /// Holds the `RecipeSource` with this version, in the cluster's bucket.
     recipe(version: &str) = "recipes/versions/{version}";
     /// Holds a `Stream`, in the cluster's bucket.
@@ -116,7 +118,7 @@ pub const STREAMS: &str = "web/streams/";
 pub const BATCH_ACCESS: &str = "batch-access.json";
 /// Holds the `LiveIngest` record, in the cluster's bucket.
 pub const LIVE_INGEST: &str = "web/live-ingest.json";
-/// Holds the `Catalog` of recipes, in the cluster's bucket.
+/// Holds the `Catalog` of recipes and functions, in the cluster's bucket.
 pub const RECIPE_CATALOG: &str = "recipes/catalog.json";
 
 /// The entry in an upload's S3 metadata that names its recipe.

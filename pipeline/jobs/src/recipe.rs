@@ -1,9 +1,12 @@
 //! Loads recipes from files. Their syntax and types are defined in `vp-media`, which opens no file.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+pub use vp_media::model::function::Function;
 pub use vp_media::model::recipe::*;
 
 use crate::hash;
@@ -16,6 +19,13 @@ pub enum RecipeError {
     Unknown { name: String, known: String },
     #[error("the recipe {name:?} has no version {version:?}")]
     UnknownVersion { name: String, version: String },
+    #[error("there is no function {0:?}; `vpctl functions add DIR` adds it")]
+    UnknownFunction(String),
+    /// A function does not define what a recipe uses it for.
+    #[error("{0}")]
+    UnfitFunction(String),
+    #[error("first remove or replace the recipes that name the function {name}: {recipes}")]
+    FunctionInUse { name: String, recipes: String },
     #[error(transparent)]
     Invalid(#[from] InvalidRecipe),
     /// The recipe's file or directory cannot be read.
@@ -25,12 +35,15 @@ pub enum RecipeError {
 
 /// A recipe as its author wrote it, which is how a cluster stores it. A release that does not know
 /// one of its settings therefore refuses the recipe, instead of ignoring the setting.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecipeSource {
     pub name: String,
     pub yaml: String,
     /// The PNG that the recipe names as its watermark.
     pub watermark_hex: Option<String>,
+    /// The versions of the functions that the recipe names, which a cluster's catalog fills in.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub functions: BTreeMap<String, Function>,
 }
 
 impl RecipeSource {
@@ -47,23 +60,33 @@ impl RecipeSource {
             let image_path = path.with_file_name(&watermark.image);
             fs::read(&image_path).map_err(|error| format!("{}: {error}", image_path.display()))
         })?;
-        Ok(Self { name: recipe.name, yaml, watermark_hex: recipe.watermark_png.map(hex::encode) })
+        let watermark_hex = recipe.watermark_png.map(hex::encode);
+        Ok(Self { name: recipe.name, yaml, watermark_hex, functions: BTreeMap::new() })
     }
 
     /// # Errors
     /// Fails if the recipe or its watermark is invalid.
     pub fn parse(&self) -> Result<Recipe, InvalidRecipe> {
-        Recipe::parse_with(&self.name, &format!("{}.yaml", self.name), &self.yaml, |_| {
+        let file = format!("{}.yaml", self.name);
+        let recipe = Recipe::parse_with(&self.name, &file, &self.yaml, |_| {
             let digits = self.watermark_hex.as_deref().unwrap_or_default();
             hex::decode(digits).map_err(|error| format!("the watermark is damaged: {error}"))
-        })
+        })?;
+        Ok(Recipe { functions: self.functions.clone(), ..recipe })
     }
 
     /// Returns a SHA-256 over all fields.
     pub fn version(&self) -> String {
         let watermark = self.watermark_hex.as_deref().unwrap_or_default();
-        hash::digest([&self.name, watermark, &self.yaml].join("\0").as_bytes())
+        let mut fields = vec![self.name.clone(), watermark.to_owned(), self.yaml.clone()];
+        fields.extend(self.functions.values().map(compute_function_version));
+        hash::digest(fields.join("\0").as_bytes())
     }
+}
+
+/// Returns a SHA-256 over a function's files, packages and settings.
+pub fn compute_function_version(function: &Function) -> String {
+    digest_json(json!(function))
 }
 
 /// Hashes what determines a recipe's outputs. Unlike a version, this ignores the name, the summary
@@ -74,10 +97,13 @@ pub fn fingerprint(recipe: &Recipe) -> String {
         watermark.image = hash::digest(recipe.watermark_png.as_deref().unwrap_or_default());
     }
 
-    let mut settings = serde_json::json!([recipe.outputs, edits]);
+    digest_json(json!([recipe.outputs, edits, recipe.transform, recipe.functions]))
+}
+
+fn digest_json(mut value: Value) -> String {
     // The order of keys would otherwise depend on the features of serde_json.
-    settings.sort_all_objects();
-    hash::digest(settings.to_string().as_bytes())
+    value.sort_all_objects();
+    hash::digest(value.to_string().as_bytes())
 }
 
 /// Returns whether a recipe can have this name: up to 40 lowercase letters, digits and dashes.
@@ -173,7 +199,12 @@ mod tests {
             let start = b"\x89PNG\r\n\x1a\n\0\0\0\x0dIHDR\0\0\0\x01\0\0\0\x01".as_slice();
             let png = [start, pixels.as_bytes(), b"\0\0\0\0IEND\xaeB`\x82"].concat();
             let watermark_hex = Some(hex::encode(png));
-            RecipeSource { name: name.to_owned(), yaml: yaml.to_owned(), watermark_hex }
+            RecipeSource {
+                name: name.to_owned(),
+                yaml: yaml.to_owned(),
+                watermark_hex,
+                ..RecipeSource::default()
+            }
         };
         let original = build_source("a", YAML, "red");
         let original_fingerprint = fingerprint(&original.parse().unwrap());

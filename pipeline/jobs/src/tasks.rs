@@ -92,6 +92,8 @@ pub enum TaskState {
     Done,
     /// The video cannot be transcoded this way.
     Failed,
+    /// The job's function has failed, so neither a retry nor the unchunked task would help.
+    Fatal,
     /// The job is cancelled or over.
     Cancelled,
     /// ffmpeg has crashed, most likely because of the video.
@@ -108,8 +110,11 @@ pub enum TaskState {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Outcome {
     pub state: TaskState,
-    /// Why the task is not done. For `failed` and `crashed` this is a sentence for the user.
+    /// Why the task is not done. For `failed`, `fatal` and `crashed` it is a sentence for the user.
     pub reason: Option<String>,
+    /// The traceback of a function's exception, for the log.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub traceback: Option<String>,
     /// The driver adds the instance on which the task ran.
     pub worker: Option<String>,
     /// The wall-clock time that the task took.

@@ -1,4 +1,4 @@
-//! Confines ffmpeg, ffprobe and speech-to-text, because a video may exploit them.
+//! Confines ffmpeg, ffprobe, speech-to-text and functions, because a video may exploit them.
 //!
 //! ```text
 //! user          root becomes `nobody`
@@ -34,7 +34,7 @@ use vp_config::files::change_owner;
 use vp_config::process::{NOBODY, find_binary};
 
 /// The dynamic linker and the shared libraries read these paths.
-const SYSTEM_PATHS: [&str; 4] = ["/usr", "/lib", "/lib64", "/etc/ld.so.cache"];
+const SYSTEM_PATHS: [&str; 5] = ["/usr", "/lib", "/lib64", "/etc/ld.so.cache", "/dev/urandom"];
 
 /// Builds a command that runs `binary` from `PATH` in the sandbox. The process works in
 /// `directory` and must get paths relative to it, because `nobody` may be unable to search the
@@ -76,6 +76,19 @@ pub fn command_reading(
     shared: &ReadOnly,
 ) -> anyhow::Result<Command> {
     build_command(binary, directory, Some(Arc::clone(&shared.0)))
+}
+
+/// Creates a pipe for raw frames. A confined process can neither create nor enlarge one.
+///
+/// # Errors
+/// The caller has too many open files.
+pub fn create_pipe() -> io::Result<(io::PipeReader, io::PipeWriter)> {
+    const CAPACITY_BYTES: i32 = 1 << 20;
+
+    let (reader, writer) = io::pipe()?;
+    // This fails beyond the user's quota, and a small pipe only costs more context switches.
+    let _ = fcntl(&writer, FcntlArg::F_SETPIPE_SZ(CAPACITY_BYTES));
+    Ok((reader, writer))
 }
 
 fn build_command(
@@ -147,6 +160,7 @@ fn build_ruleset(
         .handle_access(AccessFs::from_all(ABI::V3))?
         .create()?
         .add_rules(path_beneath_rules(readable, AccessFs::from_read(ABI::V1)))?
+        .add_rules(path_beneath_rules(["/dev/null"], AccessFs::ReadFile | AccessFs::WriteFile))?
         .add_rules(shared.map(Ok::<_, landlock::RulesetError>))?
         .add_rule(PathBeneath::new(directory, writable))
 }

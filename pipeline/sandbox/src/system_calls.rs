@@ -35,7 +35,7 @@ const ALLOWED: &[c_long] = &[
 #[rustfmt::skip]
 const ALLOWED_ON_ARCHITECTURE: &[c_long] = &[
     libc::SYS_arch_prctl, libc::SYS_access, libc::SYS_readlink, libc::SYS_rename,
-    libc::SYS_unlink, libc::SYS_poll,
+    libc::SYS_unlink, libc::SYS_poll, libc::SYS_stat, libc::SYS_lstat,
 ];
 #[cfg(not(target_arch = "x86_64"))]
 const ALLOWED_ON_ARCHITECTURE: &[c_long] = &[];
@@ -63,6 +63,9 @@ pub fn build_filter() -> Result<BpfProgram, BackendError> {
         match_argument(1, SeccompCmpOp::Eq, libc::F_DUPFD_CLOEXEC as u64)?,
     ];
     rules.insert(libc::SYS_fcntl, fcntl_commands);
+
+    // Python marks a temporary file as close-on-exec in this way.
+    rules.insert(libc::SYS_ioctl, vec![match_argument(1, SeccompCmpOp::Eq, libc::FIOCLEX as _)?]);
 
     let on_mismatch = SeccompAction::Errno(libc::ENOSYS as u32);
     let architecture = std::env::consts::ARCH.try_into()?;

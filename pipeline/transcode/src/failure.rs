@@ -12,6 +12,9 @@ pub enum Failure {
     /// The video cannot be transcoded this way.
     #[error(transparent)]
     Bad(#[from] BadVideo),
+    /// The job's function has raised an exception, crashed or exceeded a limit.
+    #[error("{reason}")]
+    Function { reason: String, traceback: Option<String> },
     #[error("The job was cancelled.")]
     Cancelled,
     /// ffmpeg has crashed, most likely because of the video.
@@ -63,6 +66,7 @@ impl Failure {
     pub fn task_state(&self) -> TaskState {
         match self {
             Self::Bad(_) => TaskState::Failed,
+            Self::Function { .. } => TaskState::Fatal,
             Self::Cancelled => TaskState::Cancelled,
             Self::Crashed(_) => TaskState::Crashed,
             Self::Exhausted(_) => TaskState::Exhausted,

@@ -11,16 +11,17 @@
 //!
 //! This crate does not link the AWS SDK, so that it builds quickly. `vp-worker` has the S3 store.
 
+pub mod archives;
 pub mod cli;
 mod edits;
 mod failure;
 pub mod ffprobe;
+pub mod function;
 pub mod live;
 pub mod local;
 pub mod planning;
 mod probe;
 mod scratch;
-pub mod speech_model;
 pub mod store;
 mod task_list;
 mod tasks;

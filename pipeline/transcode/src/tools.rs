@@ -23,6 +23,8 @@ const FFMPEG_OPTIONS: &[&str] =
     &["-nostdin", "-hide_banner", "-nostats", "-v", "level+info", "-y", "-progress", "pipe:1"];
 const FFPROBE_OPTIONS: &[&str] = &["-v", "level+error"];
 const SPEECH_TO_TEXT: &str = "Speech-to-text";
+/// Another Python in `PATH` may be a script, or be where the sandbox cannot read.
+pub const PYTHON: &str = "/usr/bin/python3";
 
 /// Decoding one frame can take long, but not this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
@@ -32,7 +34,7 @@ const MAX_ERROR_CHARS: usize = 300;
 /// Speech-to-text prints a line for each word, and a chunk of speech has far fewer.
 const MAX_TRANSCRIPT_LINES: usize = 10_000;
 
-const CRASH_SIGNALS: [Signal; 5] =
+pub const CRASH_SIGNALS: [Signal; 5] =
     [Signal::SEGV, Signal::ABORT, Signal::BUS, Signal::FPE, Signal::ILL];
 const EXIT_DYNAMIC_LINKER_FAILED: i32 = 127;
 /// ffmpeg exits with this code after SIGTERM or SIGINT.
@@ -134,7 +136,7 @@ impl Tools {
         on_line: impl FnMut(&str),
     ) -> Result<Exit, Failure> {
         let limit = Duration::from_secs(self.limits.probe_s);
-        let ffprobe = self.run("ffprobe", FFPROBE_OPTIONS, arguments, on_line);
+        let ffprobe = self.run("ffprobe", FFPROBE_OPTIONS, arguments, Stdio::null(), on_line);
         tokio::time::timeout(limit, ffprobe).await.map_err(|_| {
             Failure::bad_video(format!(
                 "The file cannot be probed within the limit of {}: it is damaged or too large.",
@@ -157,11 +159,22 @@ impl Tools {
         position: &Cell<Position>,
     ) -> Result<Exit, Failure> {
         let input_bytes = self.scratch.count_bytes()?;
-        let on_line = |line: &str| position.set(position.get().advance(line));
+        let progress = || position.get();
         tokio::select! {
-            exit = self.run("ffmpeg", FFMPEG_OPTIONS, arguments, on_line) => exit,
-            Err(failure) = self.run_watchdog("ffmpeg", input_bytes, position) => Err(failure),
+            exit = self.run_ffmpeg_with(arguments, Stdio::null(), position) => exit,
+            Err(failure) = self.run_watchdog("ffmpeg", input_bytes, progress) => Err(failure),
         }
+    }
+
+    /// Runs ffmpeg with `stdin` as its descriptor 0. The caller must run the watchdog.
+    pub async fn run_ffmpeg_with(
+        &self,
+        arguments: Vec<String>,
+        stdin: Stdio,
+        position: &Cell<Position>,
+    ) -> Result<Exit, Failure> {
+        let on_line = |line: &str| position.set(position.get().advance(line));
+        self.run("ffmpeg", FFMPEG_OPTIONS, arguments, stdin, on_line).await
     }
 
     /// Runs the command that `build` returns. Returns the lines of its output that are not empty.
@@ -179,8 +192,8 @@ impl Tools {
             }
         };
 
-        let child = self.spawn(SPEECH_TO_TEXT, build)?;
-        let watchdog = self.run_watchdog(SPEECH_TO_TEXT, input_bytes, &line_count);
+        let child = self.spawn(SPEECH_TO_TEXT, Stdio::null(), Stdio::piped(), build)?;
+        let watchdog = self.run_watchdog(SPEECH_TO_TEXT, input_bytes, || line_count.get());
         let exit = tokio::select! {
             exit = wait_for_exit(SPEECH_TO_TEXT, child, on_line) => exit?,
             Err(failure) = watchdog => return Err(failure),
@@ -194,19 +207,20 @@ impl Tools {
     }
 
     /// Fails when the process writes too much or `progress` stops changing. It never succeeds.
-    async fn run_watchdog(
+    pub async fn run_watchdog<T: PartialEq>(
         &self,
         name: &str,
         input_bytes: u64,
-        progress: &Cell<impl Copy + PartialEq>,
+        progress: impl Fn() -> T,
     ) -> Result<(), Failure> {
-        let mut last_progress = progress.get();
+        let mut last_progress = progress();
         let mut changed_at = Instant::now();
         while changed_at.elapsed() < STALL_TIMEOUT {
             tokio::time::sleep(WATCHDOG_INTERVAL).await;
             self.limits.check_output(self.scratch.count_bytes()?.saturating_sub(input_bytes))?;
-            if progress.get() != last_progress {
-                last_progress = progress.get();
+            let current_progress = progress();
+            if current_progress != last_progress {
+                last_progress = current_progress;
                 changed_at = Instant::now();
             }
         }
@@ -220,9 +234,10 @@ impl Tools {
         binary: &str,
         options: &[&str],
         arguments: Vec<String>,
+        stdin: Stdio,
         on_line: impl FnMut(&str),
     ) -> Result<Exit, Failure> {
-        let child = self.spawn(binary, || {
+        let child = self.spawn(binary, stdin, Stdio::piped(), || {
             let mut command = self.scratch.build_command(binary)?;
             command.args(options).args(arguments);
             Ok(command)
@@ -239,13 +254,16 @@ impl Tools {
         Ok(exit)
     }
 
-    fn spawn(
+    /// Starts the command that `build` returns, with a pipe as its standard error.
+    pub fn spawn(
         &self,
         name: &str,
+        stdin: Stdio,
+        stdout: Stdio,
         build: impl FnOnce() -> anyhow::Result<Command>,
     ) -> Result<Child, Failure> {
         let spawned = build().and_then(|mut command| {
-            command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+            command.stdin(stdin).stdout(stdout).stderr(Stdio::piped());
             Ok(tokio::process::Command::from(command).kill_on_drop(true).spawn()?)
         });
         let child = spawned
@@ -292,7 +310,7 @@ fn is_machine_failure(name: &str, status: ExitStatus, errors: &str) -> bool {
     }
 }
 
-async fn read_lines(
+pub async fn read_lines(
     pipe: Option<impl AsyncRead + Unpin>,
     mut on_line: impl FnMut(&str),
 ) -> std::io::Result<()> {
@@ -316,7 +334,7 @@ mod tests {
 
     /// Runs a shell in the place of ffmpeg.
     async fn run_shell(tools: &Tools, script: &str) -> Result<Exit, Failure> {
-        tools.run("sh", &["-c", script], Vec::new(), |_| ()).await
+        tools.run("sh", &["-c", script], Vec::new(), Stdio::null(), |_| ()).await
     }
 
     #[tokio::test]
@@ -369,7 +387,7 @@ mod tests {
             assert!(matches!(result, Err(Failure::Exhausted(_))), "{script}");
         }
 
-        let result = tools.run("no-such-binary", &[], Vec::new(), |_| ()).await;
+        let result = tools.run("no-such-binary", &[], Vec::new(), Stdio::null(), |_| ()).await;
         assert!(matches!(result, Err(Failure::Exhausted(_))));
     }
 }

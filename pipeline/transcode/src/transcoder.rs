@@ -25,7 +25,7 @@ pub struct Transcoder {
     pub part_bytes: u64,
     /// How often an unchunked task stores its progress.
     pub progress_interval: Duration,
-    /// The directory in which a machine keeps the speech-to-text runtime and its model.
+    /// The directory in which a machine unpacks the archives of speech-to-text and of functions.
     pub cache: PathBuf,
 }
 

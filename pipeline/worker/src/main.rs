@@ -14,7 +14,8 @@ use vp_cloud::Session;
 use vp_cloud::s3::ObjectStore;
 use vp_jobs::recipe;
 use vp_jobs::records::Submitted;
-use vp_jobs::tasks::{Outcome, TaskState};
+use vp_jobs::tasks::{Outcome, Request, TaskState};
+use vp_transcode::Transcoder;
 use vp_transcode::ffprobe::LocalFfprobe;
 use vp_transcode::planning::Settings;
 use vp_worker::{create_transcoder, identify};
@@ -46,7 +47,7 @@ async fn serve() -> anyhow::Result<()> {
     while let Some(line) = lines.next_line().await? {
         let outcome = match serde_json::from_str(&line) {
             Ok(request) => tokio::select! {
-                outcome = cpu_time::measure(transcoder.run(&request)) => outcome?,
+                outcome = run_task(&transcoder, &request) => outcome?,
                 _ = lines.next_line() => break,
             },
             Err(error) => Outcome {
@@ -58,6 +59,17 @@ async fn serve() -> anyhow::Result<()> {
         println!("{}", serde_json::to_string(&outcome)?);
     }
     Ok(())
+}
+
+async fn run_task(transcoder: &Transcoder, request: &Request) -> nix::Result<Outcome> {
+    // A batch's estimate multiplies the CPU time of a sample, but a worker unpacks only once.
+    if request.plan.sample_factor.is_some() {
+        for function in request.plan.spec.recipe.functions.values() {
+            // If this fails, the task tries again and reports why.
+            let _ = transcoder.unpack_function(function).await;
+        }
+    }
+    cpu_time::measure(transcoder.run(request)).await
 }
 
 /// Does the work of the Lambdas, for the tests and benchmarks of the driver.

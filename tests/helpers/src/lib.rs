@@ -96,14 +96,20 @@ pub const MODEL: &str = "openai/whisper-tiny";
 /// # Panics
 /// They cannot be made.
 pub fn prepare_captions() -> [PathBuf; 2] {
+    pack_archives(&["captions", MODEL]).try_into().expect("there are two archives")
+}
+
+/// Fetches the packages of a function without requirements, as [`prepare_captions`] does its own.
+pub fn prepare_numpy() {
+    pack_archives(&["packages", env!("CARGO_MANIFEST_DIR")]);
+}
+
+fn pack_archives(arguments: &[&str]) -> Vec<PathBuf> {
     let mut python = Command::new("python3");
-    python.arg(repository().join("pipeline/captions/prepare.py")).arg(MODEL);
+    python.arg(repository().join("pipeline/archives/pack.py")).args(arguments);
     let output = python.output().expect("Python is installed");
-    let text = String::from_utf8_lossy(&output.stdout);
-    let Some((runtime, model)) = text.trim_end().split_once('\n') else {
-        panic!("prepare.py: {}", String::from_utf8_lossy(&output.stderr));
-    };
-    [runtime.into(), model.into()]
+    assert!(output.status.success(), "pack.py: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8_lossy(&output.stdout).lines().map(PathBuf::from).collect()
 }
 
 /// Waits until `condition` returns a value.

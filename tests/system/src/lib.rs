@@ -27,6 +27,7 @@ pub mod example;
 pub mod faulty_s3;
 pub mod features;
 pub mod fixture;
+pub mod functions;
 pub mod groups;
 pub mod hostile;
 pub mod jobs;

@@ -10,7 +10,7 @@ use vp_system_tests::{
     broadcasts::{self, Stream},
     features,
     fixture::{Fixture, run_shared},
-    get, reach,
+    functions, get, reach,
     strict::Holders,
     wait_until,
 };
@@ -52,6 +52,12 @@ fn with_machines_a_browser_uploads_to_s3_by_its_name_and_plays_the_result() -> a
 #[ignore = "needs root and the image: run make test-all"]
 fn with_machines_captions_are_turned_on_made_and_turned_off() -> anyhow::Result<()> {
     run_scenario(features::check_captions)
+}
+
+#[test]
+#[ignore = "needs root and the image: run make test-all"]
+fn with_machines_a_function_runs_and_its_exception_is_reported() -> anyhow::Result<()> {
+    run_scenario(|region| functions::check_function(region, || Ok(())))
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The options of `captions`.
 
 use clap::{Args, Subcommand};
-use vp_transcode::speech_model::DEFAULT_MODEL;
+use vp_transcode::archives::DEFAULT_SPEECH_MODEL;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -20,7 +20,7 @@ pub enum CaptionsCommand {
     /// Install the speech-to-text runtime and a model for the workers; needs Python
     On {
         /// A Whisper model: its name on Hugging Face, or a directory
-        #[arg(long, default_value = DEFAULT_MODEL, value_name = "NAME|DIR")]
+        #[arg(long, default_value = DEFAULT_SPEECH_MODEL, value_name = "NAME|DIR")]
         model: String,
     },
     /// Stop making captions, and delete the speech-to-text runtime and the models from S3

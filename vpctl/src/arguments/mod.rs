@@ -7,6 +7,7 @@ mod captions;
 mod cloud;
 mod cluster;
 pub mod dev;
+mod functions;
 mod groups;
 mod jobs;
 mod logs;
@@ -29,6 +30,7 @@ pub use self::cluster::{
     MoveArguments, SnapshotCommand, VolumesCommand,
 };
 pub use self::dev::DevCommand;
+pub use self::functions::{FunctionsArguments, FunctionsCommand};
 pub use self::groups::{GROUPS, NODE_GROUPS, ResizeArguments, ScaleArguments};
 pub use self::jobs::{JobsCommand, SubmitArguments};
 pub use self::logs::{AuditArguments, BundleArguments, LogsArguments};
@@ -258,6 +260,8 @@ pub enum Command {
     },
     /// Manage the recipes, which say what to make from a video
     Recipes(RecipesArguments),
+    /// Manage your own Python functions, which recipes run over the frames
+    Functions(FunctionsArguments),
     /// Manage live streams: addresses and keys for RTMP and SRT
     Streams(StreamsArguments),
     /// Turn automatic captions on or off

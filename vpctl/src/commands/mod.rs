@@ -1,6 +1,7 @@
 //! The commands, one module each, and their dispatch.
 
 mod alarms;
+mod archives;
 mod audit;
 mod backup;
 mod batch;
@@ -13,6 +14,7 @@ mod drain;
 mod drill;
 mod events;
 mod explain;
+mod functions;
 mod jobs;
 pub mod kubeconfig;
 mod log_archive;
@@ -141,6 +143,7 @@ async fn dispatch(arguments: Arguments, context: &Context, screen: &Screen) -> E
         Command::Jobs { command } => jobs::run(&context.pipeline().await?, screen, command).await,
         Command::Batch { command } => batch::run(&context.pipeline().await?, screen, command).await,
         Command::Recipes(arguments) => recipes::run(context, screen, arguments).await,
+        Command::Functions(arguments) => functions::run(context, screen, arguments).await,
         Command::Streams(arguments) => streams::run(context, screen, arguments).await,
         Command::Captions(arguments) => captions::run(context, screen, arguments).await,
         Command::WebSettings { file } => web_settings::run(context, screen, file.as_deref()).await,

@@ -134,8 +134,10 @@ async fn add(
     may_replace: bool,
 ) -> Exit {
     let name = &source.name;
-    let version = source.version();
     let catalog = read_catalog(pipeline).await?;
+    let pinned =
+        catalog.pin_functions(source).map_err(|error| Failure::Setting(error.to_string()))?;
+    let version = pinned.version();
     let outcome = match catalog.find(name) {
         Err(_) => "added",
         // Even an exact copy of a shipped recipe is a change, because upgrades no longer renew it.
@@ -178,7 +180,7 @@ fn check_name(name: &str) -> Result<(), String> {
     Err(format!("recipe {name:?}: lower-case letters, digits and - are allowed; 40 at most"))
 }
 
-async fn read_catalog(pipeline: &Pipeline) -> Result<Catalog, Failure> {
+pub async fn read_catalog(pipeline: &Pipeline) -> Result<Catalog, Failure> {
     let RecipeStore { store, bucket } = open_store(pipeline)?;
     store.read(bucket, keys::RECIPE_CATALOG).await?.ok_or_else(|| {
         let advice = "`vpctl cloud up` or `vpctl dev up` stores the shipped ones";
@@ -186,7 +188,7 @@ async fn read_catalog(pipeline: &Pipeline) -> Result<Catalog, Failure> {
     })
 }
 
-fn open_store(pipeline: &Pipeline) -> Result<RecipeStore<'_>, Failure> {
+pub fn open_store(pipeline: &Pipeline) -> Result<RecipeStore<'_>, Failure> {
     let Some(bucket) = &pipeline.cluster else {
         return Err(Failure::NoCluster { reason: "VP_CLUSTER_BUCKET is not set".to_owned() });
     };

@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
+import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import type { Page } from "playwright-core";
 import {
@@ -88,6 +89,31 @@ test("HLS plays on a card and behind a share link, and hls.js is loaded only the
   assert.deepEqual(await findAccessibilityViolations(guest), []);
   await guest.evaluate(() => document.querySelector("video")?.play());
   await waitForPlayback(guest);
+});
+
+test("rows can be downloaded, and without a video output no frame is shown", async () => {
+  const rows = Buffer.from('{"time_s":1.5}\n');
+  const page = await openApp();
+  for (const [name, { outputs, files }] of [
+    ["street.mp4", mp4Fixture()],
+    ["trailer.mp4", { outputs: [], files: {} }],
+  ] as const) {
+    const clip = await submitVideo(harness, name, Date.now(), "anna", {
+      outputs: [...outputs, { kind: "rows", name: "cuts.jsonl" }],
+      files: { ...files, "cuts.jsonl": rows },
+    });
+    await clip.plan();
+    await clip.finish();
+
+    const download = page.waitForEvent("download");
+    await findCard(page, name).getByRole("link", { name: "Download cuts.jsonl" }).click();
+    assert.deepEqual(readFileSync(await (await download).path()), rows);
+  }
+
+  const card = findCard(page, "trailer.mp4");
+  assert.equal(await card.getByRole("link", { name: "Download" }).count(), 1);
+  assert.equal(await card.locator("video, img, .poster").count(), 0);
+  assert.deepEqual(await findAccessibilityViolations(page), []);
 });
 
 test("audio plays, and thumbnails show their frames", async () => {

@@ -413,7 +413,7 @@ async fn check_outage_of_s3(uploads: &Uploads, clip: &Path) {
 
 /// Stores a recipe under the default name, and returns its version.
 async fn set_only_recipe(store: &ObjectStore, yaml: &str) -> String {
-    let source = RecipeSource { name: "web".into(), yaml: yaml.into(), watermark_hex: None };
+    let source = RecipeSource { name: "web".into(), yaml: yaml.into(), ..RecipeSource::default() };
     store.write_once("cluster", &keys::recipe(&source.version()), &source).await.unwrap();
 
     let mut catalog = Catalog::default();

@@ -3,7 +3,7 @@
 use crate::encode::args::{Args, args};
 use crate::encode::audio_outputs::AudioOutputs;
 use crate::encode::files::{self, FIRST_FRAME, INPUT, NEXT_FRAME, PCM, PCM_RATE};
-use crate::encode::filters::{audio, timing};
+use crate::encode::filters::{audio, scaling, timing};
 use crate::encode::live::LiveCommand;
 use crate::encode::loudness::Gain;
 use crate::encode::video_outputs::VideoOutputs;
@@ -31,12 +31,23 @@ pub struct Commands<'a> {
 impl Commands<'_> {
     /// Encodes the video renditions and stills of a chunk. It also writes the checksums of the
     /// frames at both boundaries, which are compared with those of the neighbouring chunks.
+    /// If the job has a transform, the frames go to that instead of to encoders.
     pub fn encode_video_chunk(&self, track: &VideoTrack, chunk: &VideoChunk) -> Args {
+        self.decode_chunk(track, chunk, self.renditions.transform())
+    }
+
+    /// Decodes a chunk for the function with this index, or else for the renditions.
+    pub(super) fn decode_chunk(
+        &self,
+        track: &VideoTrack,
+        chunk: &VideoChunk,
+        function: Option<usize>,
+    ) -> Args {
         let Some(stream) = chunk.input.stream(&track.stream) else { return Args::new() };
         let ticks = chunk.input_ticks(stream.shift);
 
         let mut outputs = VideoOutputs::new(self.source, self.renditions, track, stream.shift);
-        outputs.add_renditions(Some(chunk));
+        outputs.add_function_or_renditions(function, Some(chunk));
         outputs.add_checksum(ticks.clone(), FIRST_FRAME);
         if !chunk.is_last {
             outputs.add_checksum(ticks.end..i64::MAX / 2, NEXT_FRAME);
@@ -47,6 +58,29 @@ impl Commands<'_> {
         args.extend(inputs::open_chunk(self.source, self.limits));
         args.extend(inputs::open_watermark(self.renditions));
         args.extend(outputs.into_args(&stream.specifier, Some(timing::trim_ticks(ticks))));
+        args
+    }
+
+    /// Encodes the video renditions and stills from the frames that a function returns.
+    pub(super) fn encode_transformed(
+        &self,
+        track: &VideoTrack,
+        size: Size,
+        chunk: Option<&VideoChunk>,
+    ) -> Args {
+        let mut track = track.clone();
+        track.colours = scaling::describe_transformed(&track.colours, size);
+        // The frame after a chunk or a trim does not arrive, so the last one must serve any still.
+        track.timing.last_frame_s = track.timing.duration_s;
+
+        let mut outputs =
+            VideoOutputs::from_transformed(self.source, self.renditions, &track, size);
+        outputs.add_renditions(chunk);
+
+        let mut args = inputs::set_threads(1);
+        args.extend(inputs::open_transformed());
+        args.extend(inputs::open_watermark(self.renditions));
+        args.extend(outputs.into_args("0", None));
         args
     }
 
@@ -106,13 +140,20 @@ impl Commands<'_> {
         args.extend(inputs::open_unchunked(self.source, self.limits, file));
         args.extend(inputs::open_watermark(self.renditions));
 
-        if let Some(track) = &self.source.video_track {
-            args.extend(self.build_unchunked_video_outputs(track));
-        }
+        args.extend(self.build_unchunked_video_outputs(self.renditions.transform()));
         let audio_outputs = self.audio_outputs(None);
         args.extend(audio_outputs.encode_renditions(gains));
         args.extend(audio_outputs.extract_subtitles());
         args.extend(self.pin_start_time());
+        args
+    }
+
+    /// Decodes the entire file for the function with this index.
+    pub(super) fn decode_unchunked_for_rows(&self, file: &str, function: usize) -> Args {
+        let mut args = inputs::set_threads(2);
+        args.extend(inputs::open_unchunked(self.source, self.limits, file));
+        args.extend(self.build_unchunked_video_outputs(Some(function)));
+        args.extend(self.map_first_stream());
         args
     }
 
@@ -132,11 +173,12 @@ impl Commands<'_> {
         args
     }
 
-    fn build_unchunked_video_outputs(&self, track: &VideoTrack) -> Args {
+    fn build_unchunked_video_outputs(&self, function: Option<usize>) -> Args {
+        let Some(track) = &self.source.video_track else { return Args::new() };
         let clock = track.timing.clock();
         let shift = clock.at(-clock.ticks(self.source.skipped_s()));
         let mut outputs = VideoOutputs::new(self.source, self.renditions, track, shift);
-        outputs.add_renditions(None);
+        outputs.add_function_or_renditions(function, None);
 
         // The progress output must end with the trim, or ffmpeg would decode the rest of the file.
         let end_s = self.source.trim.and_then(|trim| Some(trim.start_s + trim.duration_s?));
@@ -144,15 +186,15 @@ impl Commands<'_> {
         outputs.into_args(&track.stream.index.to_string(), progress_trim)
     }
 
-    /// Adds a dummy output for the stream that starts first. In a transport stream, ffmpeg counts
-    /// time from the first stream that is mapped, but a trim counts from the first of all streams.
     fn pin_start_time(&self) -> Args {
-        match self.source.first_stream {
-            Some(index) if self.source.trim.is_some() => {
-                args!["-map", format!("0:{index}"), "-c", "copy", "-frames", 1, "-f", "null", "-"]
-            }
-            _ => Args::new(),
-        }
+        if self.source.trim.is_some() { self.map_first_stream() } else { Args::new() }
+    }
+
+    /// Adds a dummy output for the stream that starts first. In a transport stream, ffmpeg counts
+    /// time from the first stream that is mapped, but trims and rows count from the first of all.
+    fn map_first_stream(&self) -> Args {
+        let Some(index) = self.source.first_stream else { return Args::new() };
+        args!["-map", format!("0:{index}"), "-c", "copy", "-frames", 1, "-f", "null", "-"]
     }
 
     fn audio_outputs<'a>(&'a self, chunk: Option<&'a AudioChunk>) -> AudioOutputs<'a> {

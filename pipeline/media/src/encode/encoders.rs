@@ -5,7 +5,7 @@ use crate::encode::files::{audio_file, video_file};
 use crate::model::recipe::Codec;
 use crate::model::renditions::{AudioRendition, VideoRendition};
 use crate::model::source::Timing;
-use crate::model::time::{SEGMENT_OFFSET_S, to_f64};
+use crate::model::time::{SEGMENT_OFFSET_S, TimeBase, to_f64};
 
 /// The keyframe interval of HLS variants and of AV1 in an unchunked transcode.
 const KEYFRAME_INTERVAL_S: f64 = 5.99;
@@ -96,6 +96,15 @@ pub(super) fn encode_audio(audio: &AudioRendition, index: usize) -> Args {
     // fast one stays within 0.3 dB, and ffmpeg's manual recommends it from 64 kbit/s up.
     let mut args = args!["-c:a", "aac", "-aac_coder", "fast", "-b:a", bitrate, "-threads:a", 1];
     args.extend(write_fragmented_mp4(&audio_file(index)));
+    args
+}
+
+/// Writes raw frames to descriptor 0, each after a line with its timestamp. Unlike a container,
+/// that needs no demuxer in Python.
+pub(super) fn write_to_function(time_base: TimeBase) -> Args {
+    let muxers = ["framecrc", "rawvideo"].map(|name| format!("[f={name}:flush_packets=1]pipe:0"));
+    let mut args = args!["-c:v", "rawvideo", "-threads:v", 1, "-fps_mode", "passthrough"];
+    args.extend(args!["-enc_time_base", time_base.0, "-f", "tee", muxers.join("|")]);
     args
 }
 

@@ -31,6 +31,10 @@ pub fn subtitles_file(track: usize) -> String {
     format!("subtitles-{track}.vtt")
 }
 
+pub fn rows_file(function: usize) -> String {
+    format!("rows-{function}.jsonl")
+}
+
 /// Names one raw image of a series of stills. `number` can also be ffmpeg's pattern `%d`.
 pub fn still_file(series: usize, number: impl Display) -> String {
     format!("still-{series}-{number}.raw")

@@ -71,6 +71,14 @@ pub(super) fn open_mp4(file: &str, containers: &str) -> Args {
     [args!["-copyts"], allow_containers(containers), args!["-f", "mov", "-i", file]].concat()
 }
 
+/// Opens the frames that a function writes to the standard input, and keeps their timestamps.
+pub(super) fn open_transformed() -> Args {
+    // The header says everything, so ffmpeg need not buffer frames to analyse them.
+    let mut args = args!["-copyts", "-probesize", 32, "-protocol_whitelist", "pipe"];
+    args.extend(args!["-f", "matroska", "-i", "pipe:0"]);
+    args
+}
+
 /// Opens the job's watermark, if it has one, as an endless video. It must be the last input.
 pub(super) fn open_watermark(renditions: &Renditions) -> Args {
     if renditions.watermark.is_none() {

@@ -4,6 +4,7 @@
 //! and write. [`loudness`] derives gains from ffmpeg's measurements. A command is put together from
 //! `inputs`, followed by `video_outputs` and `audio_outputs`, which combine `filters` with the
 //! options in `encoders`. The command of a live chunk has its own shape, and is in `live`.
+//! [`passes`] says which commands a task runs, and connects them with the job's functions.
 //!
 //! One decode feeds all renditions. Thread counts are fixed and bit-exact algorithms are chosen, so
 //! that other machines write the same bytes. `docs/internals/pipeline.md` says how far that goes.
@@ -18,4 +19,5 @@ pub(crate) mod filters;
 mod inputs;
 mod live;
 pub mod loudness;
+pub mod passes;
 mod video_outputs;

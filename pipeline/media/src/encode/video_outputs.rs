@@ -54,6 +54,12 @@ pub(super) struct VideoOutputs<'a> {
     track: &'a VideoTrack,
     /// Adding this to a timestamp of the input gives the time on the timeline.
     shift: Timestamp,
+    /// The filters with which each graph begins.
+    preparation: Vec<String>,
+    /// The filters that give frames the colours of `track`. They are slow, so dense branches share
+    /// them, and a sparse branch first selects its frames.
+    conversion: Vec<String>,
+    watermark_input: usize,
     /// The branches that use every frame share one graph.
     dense: Vec<Branch>,
     /// Each branch that skips frames gets its own graph. While one output of a graph waits for a
@@ -68,7 +74,51 @@ impl<'a> VideoOutputs<'a> {
         track: &'a VideoTrack,
         shift: Timestamp,
     ) -> Self {
-        Self { source, renditions, track, shift, dense: Vec::new(), sparse: Vec::new() }
+        Self {
+            source,
+            renditions,
+            track,
+            shift,
+            preparation: timing::deinterlace(track),
+            conversion: Vec::new(),
+            watermark_input: inputs::locate_watermark(source),
+            dense: Vec::new(),
+            sparse: Vec::new(),
+        }
+    }
+
+    /// Works like [`Self::new`], for an input of RGB frames of this size from a function.
+    pub fn from_transformed(
+        source: &'a Source,
+        renditions: &'a Renditions,
+        track: &'a VideoTrack,
+        size: Size,
+    ) -> Self {
+        let time_base = track.stream.time_base;
+        Self {
+            preparation: vec![format!("settb={}", time_base.0)],
+            conversion: scaling::convert_transformed(track, size),
+            watermark_input: 1,
+            ..Self::new(source, renditions, track, time_base.at(0))
+        }
+    }
+
+    /// Adds the frames for the function with this index, or else the renditions.
+    pub fn add_function_or_renditions(
+        &mut self,
+        function: Option<usize>,
+        chunk: Option<&VideoChunk>,
+    ) {
+        let Some(index) = function else { return self.add_renditions(chunk) };
+        let Self { track, shift, .. } = *self;
+        let function = &self.renditions.functions[index];
+        let window = timing::find_window(track, self.source.trim, chunk, index);
+
+        let mut filters =
+            timing::sample(track, shift, window.decoded, function.interval_ticks(track));
+        filters.extend(scaling::scale_for_function(track, function.size(track)));
+        let output = encoders::write_to_function(track.stream.time_base);
+        self.sparse.push(self.create_branch(filters, output));
     }
 
     /// Adds the video renditions and stills of a chunk, or of the entire source.
@@ -90,6 +140,9 @@ impl<'a> VideoOutputs<'a> {
     fn add_video(&mut self, index: usize, video: &VideoRendition, chunk: Option<&VideoChunk>) {
         let target = Target::Video(video.settings.effect);
         let mut filters = self.select_frames(video, chunk);
+        if video.excerpt.is_some() {
+            filters.extend_from_slice(&self.conversion);
+        }
         filters.extend(self.scale_and_watermark(video.size, target));
 
         let scope = if chunk.is_some() { Scope::Chunk } else { Scope::Unchunked };
@@ -126,6 +179,7 @@ impl<'a> VideoOutputs<'a> {
 
     fn add_stills(&mut self, index: usize, stills: &Stills, numbers: &Range<u64>) {
         let mut filters = timing::select_stills(self.track, self.shift, stills, numbers);
+        filters.extend_from_slice(&self.conversion);
         filters.extend(self.scale_and_watermark(stills.size, Target::Still));
 
         let mut output = args!["-frames:v", numbers.end - numbers.start];
@@ -137,7 +191,7 @@ impl<'a> VideoOutputs<'a> {
     fn scale_and_watermark(&self, size: Size, target: Target) -> Vec<String> {
         let mut filters = scaling::scale(self.track, size, target);
         if let Some(settings) = &self.renditions.watermark {
-            let input = inputs::locate_watermark(self.source);
+            let input = self.watermark_input;
             let label = self.branch_count();
             filters.push(watermark::overlay(self.track, size, target, settings, input, label));
         }
@@ -161,12 +215,17 @@ impl<'a> VideoOutputs<'a> {
         if self.branch_count() == 0 {
             return Args::new();
         }
+        let mut dense_filters = self.preparation.clone();
+        if !self.dense.is_empty() {
+            dense_filters.extend_from_slice(&self.conversion);
+        }
         self.dense.insert(0, self.create_progress_branch(progress_trim));
 
         let input = format!("[0:{specifier}]");
-        let mut args = Args::new();
-        for branches in std::iter::once(self.dense.as_slice()).chain(self.sparse.chunks(1)) {
-            args.extend(split_into(&input, timing::deinterlace(self.track), branches));
+        let mut args = split_into(&input, dense_filters, &self.dense);
+        args.extend(map_outputs(&self.dense));
+        for branches in self.sparse.chunks(1) {
+            args.extend(split_into(&input, self.preparation.clone(), branches));
             args.extend(map_outputs(branches));
         }
         args

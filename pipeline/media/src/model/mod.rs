@@ -9,6 +9,7 @@
 pub mod aac;
 pub mod cue;
 pub mod edits;
+pub mod function;
 pub mod language;
 pub mod limits;
 pub mod live_chunk;

@@ -8,6 +8,7 @@ use num_rational::Rational64;
 
 use crate::error::{BadVideo, bad};
 use crate::model::edits::Watermark;
+use crate::model::function::{AppliedFunction, EntryPoint};
 use crate::model::recipe::{AudioSettings, Codec, Excerpt, Kind, Recipe, VideoSettings};
 use crate::model::source::{AudioTrack, Size, Source, Timing, VideoTrack};
 use crate::model::stills::Stills;
@@ -73,6 +74,8 @@ pub enum Package {
     Sheets { stills: usize },
     /// Captions, which are transcribed last, from the segments of an audio rendition.
     Captions { audio: usize, language: Option<String> },
+    /// The rows of a function, as JSON Lines.
+    Rows { function: usize },
 }
 
 /// Everything that a job encodes, and how it is packaged into outputs.
@@ -81,6 +84,8 @@ pub struct Renditions {
     pub videos: Vec<VideoRendition>,
     pub audios: Vec<AudioRendition>,
     pub stills: Vec<Stills>,
+    /// At most one of these is a transform, which precedes all video renditions and stills.
+    pub functions: Vec<AppliedFunction>,
     /// The outputs with their file names. One for which the source has no track is left out.
     pub packages: Vec<(String, Package)>,
     /// The watermark is drawn on all video renditions and stills.
@@ -93,13 +98,25 @@ pub struct Renditions {
 
 impl Renditions {
     /// # Errors
-    /// Fails if none of the recipe's outputs can be made from the tracks of the source.
+    /// Fails if none of the recipe's outputs can be made from the tracks of the source, or if one
+    /// of its functions is not bound.
     pub fn new(recipe: &Recipe, source: &Source) -> Result<Self, BadVideo> {
+        for name in recipe.function_names() {
+            if !recipe.functions.contains_key(&name) {
+                return bad(format!("The function {name} is missing. Ask the operator to add it."));
+            }
+        }
+
         let mut renditions = Self { watermark: recipe.edits.watermark.clone(), ..Self::default() };
         for output in &recipe.outputs {
-            if let Some(package) = renditions.add_output(&output.kind, source) {
+            if let Some(package) = renditions.add_output(recipe, &output.kind, source) {
                 renditions.packages.push((output.name.clone(), package));
             }
+        }
+        if let Some(name) = &recipe.transform
+            && renditions.has_images()
+        {
+            renditions.add_function(recipe, name, EntryPoint::Transform);
         }
         if !renditions.audios.is_empty() {
             renditions.loudness_lufs = recipe.edits.loudness_lufs;
@@ -117,7 +134,7 @@ impl Renditions {
     }
 
     /// Adds the renditions that an output needs. Returns `None` if the source has no track for it.
-    fn add_output(&mut self, kind: &Kind, source: &Source) -> Option<Package> {
+    fn add_output(&mut self, recipe: &Recipe, kind: &Kind, source: &Source) -> Option<Package> {
         let track = source.video_track.as_ref();
         match kind {
             Kind::Transcode { height, excerpt, video: settings, audio } => {
@@ -160,7 +177,18 @@ impl Renditions {
                 Some(self.add_stills(Stills::plan_thumbnails(track?, *every_s, *grid)))
             }
             Kind::Captions { language } => self.add_captions(source, language.clone()),
+            Kind::Rows { function } => track.map(|_| Package::Rows {
+                function: self.add_function(recipe, function, EntryPoint::Rows),
+            }),
         }
+    }
+
+    fn add_function(&mut self, recipe: &Recipe, name: &str, entry_point: EntryPoint) -> usize {
+        let function = recipe.functions[name].clone();
+        intern(
+            &mut self.functions,
+            AppliedFunction { name: name.to_owned(), function, entry_point },
+        )
     }
 
     /// Adds a rendition of each audio track. A muted output has no `settings`, and gets none.
@@ -196,6 +224,28 @@ impl Renditions {
     ) -> impl Iterator<Item = (usize, &'a AudioTrack)> {
         let is_used = |index: usize| self.audios.iter().any(|audio| audio.track_index == index);
         source.audio_tracks.iter().enumerate().filter(move |(index, _)| is_used(*index))
+    }
+
+    /// Iterates over the indexes of the functions with this entry point.
+    pub(crate) fn find_functions(&self, entry_point: EntryPoint) -> impl Iterator<Item = usize> {
+        (0..self.functions.len())
+            .filter(move |index| self.functions[*index].entry_point == entry_point)
+    }
+
+    /// Returns the index of the function that transforms the frames.
+    pub(crate) fn transform(&self) -> Option<usize> {
+        self.find_functions(EntryPoint::Transform).next()
+    }
+
+    /// Returns whether there are video renditions or stills.
+    pub(crate) fn has_images(&self) -> bool {
+        !self.videos.is_empty() || !self.stills.is_empty()
+    }
+
+    /// Returns whether a video rendition or a still shows any of this interval of the timeline.
+    pub(crate) fn has_images_in(&self, span_s: &Range<f64>) -> bool {
+        self.videos.iter().any(|video| video.overlaps(span_s))
+            || self.stills.iter().any(|stills| !stills.find_between(span_s).is_empty())
     }
 
     /// Returns whether any output would carry the source's subtitles.
@@ -253,7 +303,12 @@ pub fn enlarge(recipe: &Recipe, source: &Source, frame_size: Size) -> Option<Sou
 
 fn count_output_pixels(recipe: &Recipe, source: &Source) -> Option<u64> {
     let renditions = Renditions::new(recipe, source).ok()?;
-    Some(renditions.videos.iter().map(|video| video.size.pixels()).sum())
+    let track = source.video_track.as_ref()?;
+    let video_sizes = renditions.videos.iter().map(|video| video.size);
+    let row_sizes = renditions
+        .find_functions(EntryPoint::Rows)
+        .map(|index| renditions.functions[index].size(track));
+    Some(video_sizes.chain(row_sizes).map(Size::pixels).sum())
 }
 
 /// Returns the index of `item` in the list, after appending it if it is new.

@@ -5,6 +5,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use crate::model::aac;
+use crate::model::function::Window;
 use crate::model::limits::Limits;
 use crate::model::live_chunk::LiveChunk;
 use crate::model::recipe::Recipe;
@@ -104,6 +105,9 @@ pub struct VideoChunk {
     pub end: Timestamp,
     pub is_last: bool,
     pub input: Input,
+    /// There is one for each of [`crate::model::renditions::Renditions::functions`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub windows: Vec<Window>,
 }
 
 impl VideoChunk {

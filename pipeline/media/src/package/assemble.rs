@@ -135,6 +135,10 @@ impl<'a> Assembler<'a> {
             }
             Package::Hls { videos, audios } => self.add_hls(name, videos, audios),
             Package::Sheets { stills } => self.add_sheets(name, *stills),
+            Package::Rows { function } => {
+                self.add_rows(name, *function);
+                Ok(())
+            }
             Package::Captions { audio, language } => {
                 self.assembly.speech = self.join(RenditionId::Audio(*audio))?.map(|track| Speech {
                     audio: track.to_fragmented_mp4(name),
@@ -277,6 +281,18 @@ impl<'a> Assembler<'a> {
         let artifacts = (0..stills.count).map(find_image).collect();
         self.assembly.sheets.push(Sheets { name: name.to_owned(), stills, artifacts });
         Ok(())
+    }
+
+    fn add_rows(&mut self, name: &str, function: usize) {
+        let rows = self.reports.iter().filter_map(|report| report.rows.get(&function));
+        let extents = rows.cloned().collect();
+        self.assembly.files.push(File { name: name.to_owned(), header: Vec::new(), extents });
+
+        if let Some(track) = &self.source.video_track
+            && self.renditions.videos.is_empty()
+        {
+            self.assembly.frames = track.timing.frames;
+        }
     }
 
     fn add_webvtt(&mut self, name: String, header: &str, cues: &[Cue]) {

@@ -11,11 +11,12 @@ use crate::encode::files;
 use crate::encode::filters::audio_clock::choose_input_scale;
 use crate::encode::loudness::{Blocks, Gain, list_trials, parse_peak};
 use crate::error::{BadVideo, MediaError};
+use crate::model::function::EntryPoint;
 use crate::model::live_chunk::{CLOCK, LiveChunk};
 use crate::model::losses::Loss;
 use crate::model::renditions::Renditions;
 use crate::model::source::{Source, Timing, VideoTrack};
-use crate::model::task::{AudioChunk, RenditionId, UNCHUNKED_TASK, VideoChunk};
+use crate::model::task::{AudioChunk, Extent, RenditionId, UNCHUNKED_TASK, VideoChunk};
 use crate::model::time::{SEGMENT_OFFSET_S, TimeBase, parse_ratio, to_f64};
 use crate::package::report::{
     BoundaryFrames, EncodedRendition, FrameChecksum, Report, Segment, Still,
@@ -26,6 +27,8 @@ use crate::package::tracks::create_track;
 
 /// This is far more than any subtitles need, and enough for the loudness values of two days.
 const MAX_TEXT_BYTES: u64 = 128 << 20;
+/// Artifacts are read into memory, so the rows of one task must not be larger.
+const MAX_ROWS_BYTES: u64 = 256_000_000;
 /// A packet this soon after the probed start of its track counts as the track's first.
 const TRACK_START_TOLERANCE_S: f64 = 0.1;
 
@@ -93,6 +96,7 @@ impl<'a> Collector<'a> {
         if let Some(track) = &self.source.video_track {
             self.add_videos(&track.timing, None, None)?;
             self.add_stills(&(f64::MIN..f64::MAX))?;
+            self.add_rows()?;
         }
         for (index, audio) in self.renditions.audios.iter().enumerate() {
             let track = &self.source.audio_tracks[audio.track_index];
@@ -113,6 +117,7 @@ impl<'a> Collector<'a> {
         let next_pts = boundaries.next.as_ref().map(|frame| frame.pts);
         self.add_videos(&track.timing, Some(chunk), next_pts)?;
         self.add_stills(&chunk.span())?;
+        self.add_rows()?;
 
         self.report.boundaries = Some(boundaries);
         Ok((self.report, self.artifacts))
@@ -293,6 +298,28 @@ impl<'a> Collector<'a> {
         Ok(())
     }
 
+    fn add_rows(&mut self) -> Result<(), MediaError> {
+        for function in self.renditions.find_functions(EntryPoint::Rows) {
+            let file = files::rows_file(function);
+            let size = self.directory.open(&file)?.map(|rows| rows.size());
+            let Some(size @ ..=MAX_ROWS_BYTES) = size else {
+                return Err(
+                    BadVideo("The function has damaged the file with its rows.".into()).into()
+                );
+            };
+            if size == 0 {
+                continue;
+            }
+
+            let name = format!("{}-{file}", self.task);
+            let extent = Extent::from_artifact(&name, size);
+            let ranges = vec![extent.bytes.clone()];
+            self.artifacts.push(Artifact { name, header: Vec::new(), file, ranges });
+            self.report.rows.insert(function, extent);
+        }
+        Ok(())
+    }
+
     /// Reads the MP4 of a rendition. If the file is missing or empty, there are no samples.
     fn read_output(&self, rendition: RenditionId) -> Result<EncoderOutput, MediaError> {
         let file = match rendition {
@@ -363,6 +390,47 @@ impl<'a> Collector<'a> {
         let bytes = file.read(0..file.size().min(MAX_TEXT_BYTES))?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
+}
+
+/// Puts `attempt_id` into the names of the artifacts that a report lists, so that no other attempt
+/// can replace them. The preview's playlists exist already, so its segment also keeps its name.
+pub fn rename_for_attempt(
+    renditions: &Renditions,
+    report: &mut Report,
+    artifacts: &mut Vec<Artifact>,
+    attempt_id: &str,
+) {
+    let preview_segment = find_preview_segment(renditions, report, artifacts).cloned();
+    let rename = |name: &mut String| *name = format!("{attempt_id}-{name}");
+
+    let segments = report.encoded.iter_mut().flat_map(|encoded| &mut encoded.segments);
+    let references = segments
+        .map(|segment| &mut segment.artifact)
+        .chain(report.stills.iter_mut().map(|still| &mut still.artifact))
+        .chain(report.rows.values_mut().map(|extent| &mut extent.artifact));
+    let mut old_names = BTreeSet::new();
+    for name in references {
+        old_names.insert(name.clone());
+        rename(name);
+    }
+
+    for artifact in artifacts.iter_mut().filter(|artifact| old_names.contains(&artifact.name)) {
+        rename(&mut artifact.name);
+    }
+    artifacts.extend(preview_segment);
+}
+
+fn find_preview_segment<'a>(
+    renditions: &Renditions,
+    report: &Report,
+    artifacts: &'a [Artifact],
+) -> Option<&'a Artifact> {
+    let is_chunk = report.boundaries.is_some();
+    let (video, _) = renditions.preview().filter(|_| is_chunk)?;
+    let encoded =
+        report.encoded.iter().find(|encoded| encoded.rendition == RenditionId::Video(video))?;
+    let segment = encoded.segments.first()?;
+    artifacts.iter().find(|artifact| artifact.name == segment.artifact)
 }
 
 /// Returns one byte range for each run of samples that are adjacent in their file.

@@ -34,6 +34,7 @@ impl File {
             Some("jpg" | "jpeg") => "image/jpeg",
             Some("m3u8") => "application/vnd.apple.mpegurl",
             Some("vtt") => "text/vtt",
+            Some("jsonl") => "application/x-ndjson",
             _ => "application/octet-stream",
         }
     }

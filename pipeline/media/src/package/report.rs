@@ -11,7 +11,7 @@ use crate::error::{BadVideo, bad};
 use crate::model::cue::Cue;
 use crate::model::losses::Losses;
 use crate::model::source::Source;
-use crate::model::task::RenditionId;
+use crate::model::task::{Extent, RenditionId};
 
 /// The results of one encoding task.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -28,6 +28,9 @@ pub struct Report {
     pub losses: Losses,
     /// The loudness of each encoded audio rendition, if the job normalizes loudness.
     pub loudness: Vec<Blocks>,
+    /// The rows of each function that has yielded any, by its index.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub rows: BTreeMap<usize, Extent>,
 }
 
 /// The first frame of a video chunk, and the first frame after it.

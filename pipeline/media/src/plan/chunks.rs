@@ -3,11 +3,13 @@
 use std::ops::Range;
 
 use crate::model::aac::{self, PREROLL_S};
+use crate::model::function::{EntryPoint, Window};
 use crate::model::renditions::Renditions;
 use crate::model::source::{AudioTrack, Source, Stream, VideoTrack};
 use crate::model::task::{AudioChunk, Input, InputStream, LOUDNESS_PASSES, VideoChunk, Work};
 use crate::plan::boundaries::{Opening, choose_video_starts, group_audio_segments};
 use crate::plan::cost::{Cost, LOUDNESS_PASS_SHARE};
+use crate::plan::neighbours::Sampling;
 use crate::probe::index::{END, Index};
 
 /// Up to this duration, one task is faster than several.
@@ -109,13 +111,18 @@ impl Planner<'_> {
         for (number, &start) in starts.iter().enumerate() {
             let next_start = starts.get(number + 1).copied();
             let end = next_start.unwrap_or(table.end);
-            let packets = self.select_video_packets(track, start..end);
+            let windows = self.plan_windows(track, starts[0]..table.end, start..end);
+            let decoded = windows.iter().fold(start..end, |ticks, Window { decoded, .. }| {
+                ticks.start.min(decoded.start)..ticks.end.max(decoded.end)
+            });
+            let packets = self.select_video_packets(track, decoded);
             let chunk = VideoChunk {
                 number: number as u32,
                 start: track.stream.time_base.at(start),
                 end: track.stream.time_base.at(end),
                 is_last: next_start.is_none(),
                 input: self.add_input(&[(track.stream, packets)])?,
+                windows,
             };
 
             let span = chunk.span();
@@ -134,8 +141,36 @@ impl Planner<'_> {
     }
 
     fn needs_frames_in(&self, span: &Range<f64>) -> bool {
-        self.renditions.videos.iter().any(|video| video.overlaps(span))
-            || self.renditions.stills.iter().any(|stills| !stills.find_between(span).is_empty())
+        self.renditions.has_images_in(span)
+            || self.renditions.find_functions(EntryPoint::Rows).next().is_some()
+    }
+
+    /// Chooses what each function sees of the `visible` ticks in the task for `chunk`.
+    fn plan_windows(
+        &self,
+        track: &VideoTrack,
+        visible: Range<i64>,
+        chunk: Range<i64>,
+    ) -> Vec<Window> {
+        let mut windows = Vec::new();
+        for applied in &self.renditions.functions {
+            let sampling = Sampling {
+                known_frames: &self.index.packet_table(&track.stream).presentation_times,
+                visible: visible.clone(),
+                interval_ticks: applied.interval_ticks(track),
+            };
+
+            let mut called = chunk.clone();
+            if applied.entry_point == EntryPoint::Transform && !self.renditions.stills.is_empty() {
+                // If the chunk starts between two frames, a still can show the earlier one.
+                called.start = sampling.find_last_before(chunk.start + 1).unwrap_or(visible.start);
+            }
+            let interface = applied.function.interface;
+            let decoded =
+                sampling.add_neighbours(&called, interface.frames_before, interface.frames_after);
+            windows.push(Window { called, decoded });
+        }
+        windows
     }
 
     /// Selects the packets from the keyframe before `ticks` to the second frame of the next chunk.

@@ -14,6 +14,8 @@ const DECODED_PIXELS_PER_S: f64 = 200e6;
 const H264_PIXELS_PER_S: f64 = 50e6;
 const AV1_PIXELS_PER_S: f64 = 8e6;
 const AUDIO_SECONDS_PER_S: f64 = 35.0;
+/// This is a guess for a simple function. A model can take a hundred times as long.
+const FUNCTION_PIXELS_PER_S: f64 = 50e6;
 
 /// The CPU seconds that transcoding a source takes, without [`TASK_OVERHEAD_S`].
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -37,7 +39,7 @@ impl Cost {
 
 fn estimate_video_s(source: &Source, renditions: &Renditions) -> f64 {
     let Some(track) = &source.video_track else { return 0.0 };
-    if renditions.videos.is_empty() && renditions.stills.is_empty() {
+    if !renditions.has_images() && renditions.functions.is_empty() {
         return 0.0;
     }
 
@@ -50,5 +52,8 @@ fn estimate_video_s(source: &Source, renditions: &Renditions) -> f64 {
             Codec::Av1 => video.size.pixels() as f64 / AV1_PIXELS_PER_S,
         })
         .sum();
-    track.timing.frames as f64 * (decode_frame_s + encode_frame_s)
+    let function_pixels: u64 =
+        renditions.functions.iter().map(|function| function.size(track).pixels()).sum();
+    let function_frame_s = function_pixels as f64 / FUNCTION_PIXELS_PER_S;
+    track.timing.frames as f64 * (decode_frame_s + encode_frame_s + function_frame_s)
 }

@@ -9,4 +9,5 @@ mod boundaries;
 pub mod chunks;
 pub mod cost;
 pub mod job;
+mod neighbours;
 pub mod sample;

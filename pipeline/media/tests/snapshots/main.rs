@@ -17,6 +17,7 @@ use vp_media::encode::ffprobe::{show_header, show_packets};
 use vp_media::encode::loudness::Gain;
 use vp_media::live;
 use vp_media::model::edits::Edits;
+use vp_media::model::function::{Function, Interface};
 use vp_media::model::limits::Limits;
 use vp_media::model::recipe::Recipe;
 use vp_media::model::renditions::Renditions;
@@ -51,11 +52,14 @@ impl Job {
         let path = format!("{RECIPES}/{recipe_name}.yaml");
         let yaml = fs::read_to_string(&path).unwrap();
         let recipe = Recipe { edits, ..Recipe::parse(recipe_name, &path, &yaml).unwrap() };
+        Self::from_recipe(input, &recipe)
+    }
 
+    fn from_recipe(input: &str, recipe: &Recipe) -> Self {
         let (source, index) = recorded::probe(input);
         let limits = Limits::default();
         let JobPlan { source, renditions, chunks, .. } =
-            JobPlan::new(&recipe, &limits, Probe { source, index: Ok(index) }).unwrap();
+            JobPlan::new(recipe, &limits, Probe { source, index: Ok(index) }).unwrap();
         Self { source: source.unwrap(), chunks, renditions, limits }
     }
 
@@ -188,6 +192,47 @@ fn trim_loudness_and_watermark() {
     let tasks = [&plan.measurements[0][0].name, "video-00000", "audio-00001"];
     assert_snapshot!("edits-chunks", job.render_tasks(&tasks, &gains));
     assert_snapshot!("edits-unchunked", job.render_unchunked(&gains));
+}
+
+#[test]
+fn functions() {
+    let yaml = "summary: s\ntransform: own\noutputs:
+      - {name: video.mp4, kind: transcode}
+      - {name: poster.jpg, kind: poster}
+      - {name: rows.jsonl, kind: rows, function: own}";
+    let mut recipe = Recipe::parse("test", "test.yaml", yaml).unwrap();
+    let unbound = Renditions::new(&recipe, &recorded::probe(HD).0).unwrap_err();
+    assert!(unbound.0.contains("own is missing"), "{unbound}");
+
+    let interface = Interface {
+        has_rows: true,
+        has_transform: false,
+        height: Some(90),
+        every_ms: Some(500),
+        frames_before: 1,
+        frames_after: 2,
+        timeout_s: 60,
+        memory_mb: 1024,
+    };
+    let mut function =
+        Function { code_sha256: String::new(), packages_sha256: String::new(), interface };
+    assert!(recipe.bind("own", function.clone()).unwrap_err().contains("def transform"));
+    function.interface.has_transform = true;
+    recipe.bind("own", function).unwrap();
+
+    let job = Job::from_recipe(HD, &recipe);
+    let plan = job.plan();
+    let task = plan.tasks.iter().find(|task| task.name == "video-00002").unwrap();
+    let Work::Video(chunk) = &task.work else { panic!("{task:?}") };
+
+    let mut text = render_plan(&plan) + "\n";
+    for pass in job.commands().list_chunk_passes(job.source.video_track.as_ref().unwrap(), chunk) {
+        let step = pass.function.unwrap();
+        text += &render_command("decoder", &pass.ffmpeg);
+        text += &format!("# Python\n{}\n\n", serde_json::to_string(&step.settings).unwrap());
+        text.extend(step.encoder.map(|arguments| render_command("encoder", &arguments)));
+    }
+    assert_snapshot!(text);
 }
 
 #[test]

@@ -7,7 +7,6 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
-use vp_jobs::records::DEFAULT_RECIPE;
 
 pub use self::edits::{EditArguments, EditError, LoadedEdits};
 
@@ -17,13 +16,15 @@ Examples:
   vp-transcode run talk.mov --recipe hls --output site   An HLS ladder, in site/
   vp-transcode run talk.mov --start 1:30 --loudness -16  Trim it, and normalize its loudness
   vp-transcode run talk.mov --recipe my.yaml --dry-run   See what your own recipe would run
+  vp-transcode run talk.mov --function blur --end 5      Try blur/function.py on five seconds
 
 Exit codes: 0 done, 1 failed, 64 wrong arguments or recipe, 130 interrupted.";
 
 /// Transcode a video on this computer, without a cluster
 ///
 /// It runs the same plan, tasks and sandbox as a cluster, so with the same ffmpeg it writes the
-/// same bytes. It needs ffmpeg and ffprobe, a kernel with Landlock, and for captions Python.
+/// same bytes. It needs ffmpeg, ffprobe and a kernel with Landlock. Captions and functions also
+/// need Python.
 #[derive(Debug, Parser)]
 #[command(name = "vp-transcode", version, after_help = AFTER_HELP)]
 pub struct Arguments {
@@ -38,7 +39,7 @@ pub struct Arguments {
 pub enum Command {
     /// Split a video into chunks, transcode them on all cores, and write a recipe's outputs
     #[command(after_help = AFTER_HELP)]
-    Run(RunArguments),
+    Run(Box<RunArguments>),
     /// List the recipes in pipeline/recipes, or in the directory $VP_RECIPES
     Recipes,
 }
@@ -47,9 +48,12 @@ pub enum Command {
 pub struct RunArguments {
     /// A video or audio file that ffmpeg can read
     pub video: PathBuf,
-    /// A name from `vp-transcode recipes`, or a YAML file
-    #[arg(short, long, value_name = "NAME|FILE", default_value = DEFAULT_RECIPE)]
-    pub recipe: String,
+    /// A name from `vp-transcode recipes`, or a YAML file [default: web, or only a function's rows]
+    #[arg(short, long, value_name = "NAME|FILE")]
+    pub recipe: Option<String>,
+    /// A directory with a function.py, which is added to the recipe unless that names it already
+    #[arg(long = "function", value_name = "DIR")]
+    pub functions: Vec<PathBuf>,
     /// A new or empty directory for the outputs [default: VIDEO-RECIPE]
     #[arg(long, value_name = "DIR")]
     pub output: Option<PathBuf>,
@@ -60,7 +64,7 @@ pub struct RunArguments {
     #[arg(long, value_name = "N")]
     pub cores: Option<NonZeroUsize>,
     /// The Whisper model for captions: its name on Hugging Face, or a directory
-    #[arg(long, value_name = "NAME|DIR", default_value = crate::speech_model::DEFAULT_MODEL)]
+    #[arg(long, value_name = "NAME|DIR", default_value = crate::archives::DEFAULT_SPEECH_MODEL)]
     pub model: String,
     #[command(flatten)]
     pub edits: EditArguments,

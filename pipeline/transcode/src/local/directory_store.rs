@@ -57,6 +57,10 @@ impl DirectoryStore {
     pub(super) fn link(&self, key: &str, file: &Path) -> io::Result<()> {
         let path = self.path(key);
         create_parent(&path)?;
+        // Two functions can have the same packages.
+        if path.is_symlink() {
+            fs::remove_file(&path)?;
+        }
         symlink(fs::canonicalize(file)?, path)
     }
 

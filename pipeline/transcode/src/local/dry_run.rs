@@ -3,6 +3,7 @@
 use serde::Serialize;
 use vp_jobs::tasks::Task;
 use vp_media::encode::command::{Commands, tile_sheets};
+use vp_media::encode::passes::Pass;
 use vp_media::model::renditions::Renditions;
 use vp_media::model::task::{JobSpec, Work};
 
@@ -63,8 +64,9 @@ fn list_ffmpeg_runs(commands: &Commands<'_>, work: &Work, file: &str) -> Vec<Vec
     let mut runs = Vec::new();
     match work {
         Work::Video(chunk) => {
-            let track = commands.source.video_track.as_ref();
-            runs.extend(track.map(|track| commands.encode_video_chunk(track, chunk)));
+            if let Some(track) = &commands.source.video_track {
+                add_passes(&mut runs, commands.list_chunk_passes(track, chunk));
+            }
         }
         Work::Audio(chunk) => runs.push(commands.encode_audio_chunk(chunk, &[])),
         Work::Measure { chunk, .. } => runs.push(commands.measure_chunk(chunk, &[])),
@@ -73,7 +75,7 @@ fn list_ffmpeg_runs(commands: &Commands<'_>, work: &Work, file: &str) -> Vec<Vec
             if commands.renditions.loudness_lufs.is_some() {
                 runs.push(commands.measure_unchunked(file, &[]));
             }
-            runs.push(commands.encode_unchunked(file, &[]));
+            add_passes(&mut runs, commands.list_unchunked_passes(file, &[]));
         }
         Work::Assemble => runs.extend(commands.renditions.stills.iter().map(tile_sheets)),
         // These start no ffmpeg, or are not planned in advance.
@@ -85,4 +87,11 @@ fn list_ffmpeg_runs(commands: &Commands<'_>, work: &Work, file: &str) -> Vec<Vec
         | Work::Live { .. } => {}
     }
     runs
+}
+
+fn add_passes(runs: &mut Vec<Vec<String>>, passes: Vec<Pass>) {
+    for pass in passes {
+        runs.push(pass.ffmpeg);
+        runs.extend(pass.function.and_then(|step| step.encoder));
+    }
 }

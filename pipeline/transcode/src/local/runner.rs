@@ -20,10 +20,10 @@ use vp_jobs::tasks::{Finished, Outcome, Progress, Request, Task, TaskState};
 use vp_jobs::{Plan, Recipe, hash, keys};
 
 use super::directory_store::DirectoryStore;
+use crate::archives::{PackedFunction, SpeechArchives};
 use crate::failure::Failure;
 use crate::ffprobe::LocalFfprobe;
 use crate::planning::{Job, Settings};
-use crate::speech_model::Archives;
 use crate::transcoder::Transcoder;
 
 const OWNER: &str = keys::SHARED;
@@ -37,6 +37,8 @@ pub struct TaskFailure {
     pub task: String,
     pub state: TaskState,
     pub reason: String,
+    /// The traceback of a function's exception.
+    pub traceback: Option<String>,
 }
 
 /// What a runner tells its observer.
@@ -92,20 +94,34 @@ impl Runner {
     ///
     /// # Errors
     /// An archive cannot be read, or the directory cannot be written.
-    pub async fn enable_captions(&self, model: &str, archives: &Archives) -> Result<(), Failure> {
+    pub async fn enable_captions(
+        &self,
+        model: &str,
+        archives: &SpeechArchives,
+    ) -> Result<(), Failure> {
         let settings = Captions {
             model: model.to_owned(),
             model_bytes: archives.model.metadata()?.len(),
-            model_sha256: self.link_archive(&archives.model)?,
-            runtime_sha256: self.link_archive(&archives.runtime)?,
+            model_sha256: self.link_speech_archive(&archives.model)?,
+            runtime_sha256: self.link_speech_archive(&archives.runtime)?,
         };
         self.transcoder.store.write(keys::CAPTIONS, serde_json::to_vec(&settings)?).await
     }
 
+    /// Gives the tasks a function's archives, so `packed` must outlive them.
+    ///
+    /// # Errors
+    /// An archive is gone, or the directory cannot be written.
+    pub fn add_function(&self, packed: &PackedFunction) -> Result<(), Failure> {
+        let PackedFunction { function, packages, code } = packed;
+        self.store.link(&keys::function_archive(&function.packages_sha256), packages)?;
+        Ok(self.store.link(&keys::function_archive(&function.code_sha256), code)?)
+    }
+
     /// Makes an archive available under its hash, and returns that hash.
-    fn link_archive(&self, archive: &Path) -> Result<String, Failure> {
+    fn link_speech_archive(&self, archive: &Path) -> Result<String, Failure> {
         let sha256 = hash::digest_file(archive, None)?;
-        self.store.link(&keys::archive(&sha256), archive)?;
+        self.store.link(&keys::speech_archive(&sha256), archive)?;
         Ok(sha256)
     }
 
@@ -217,7 +233,8 @@ impl Runner {
 
     /// Runs a task until it is done, or has failed too often in the same way.
     pub async fn run_task(&self, plan: &Plan, task: &Task) -> Result<Outcome, TaskFailure> {
-        let fail = |state, reason| TaskFailure { task: task.name.clone(), state, reason };
+        let fail =
+            |state, reason| TaskFailure { task: task.name.clone(), state, reason, traceback: None };
         let request = build_request(plan, task)
             .map_err(|error| fail(TaskState::Broken, error.to_string()))?;
 
@@ -228,7 +245,9 @@ impl Runner {
                 return Ok(outcome);
             }
 
-            let failure = fail(outcome.state, outcome.reason.unwrap_or_default());
+            let reason = outcome.reason.unwrap_or_default();
+            let failure =
+                TaskFailure { traceback: outcome.traceback, ..fail(outcome.state, reason) };
             failed_states.push(failure.state);
             let attempts = failed_states.iter().filter(|state| **state == failure.state).count();
             if attempts >= max_attempts(failure.state) {
@@ -253,7 +272,11 @@ fn max_attempts(state: TaskState) -> usize {
         TaskState::Crashed => 2,
         TaskState::Broken => 3,
         TaskState::Exhausted => 6,
-        TaskState::Done | TaskState::Failed | TaskState::Cancelled | TaskState::Interrupted => 1,
+        TaskState::Done
+        | TaskState::Failed
+        | TaskState::Fatal
+        | TaskState::Cancelled
+        | TaskState::Interrupted => 1,
     }
 }
 

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use uuid::Uuid;
 use vp_jobs::tasks::Request;
 use vp_jobs::{JobId, Plan, keys};
 use vp_media::container::Slice;
@@ -17,7 +18,7 @@ use vp_media::encode::files::{INPUT, WATERMARK};
 use vp_media::model::renditions::Renditions;
 use vp_media::model::source::Source;
 use vp_media::model::task::{Extent, Input};
-use vp_media::package::collect::{Artifact, Collector};
+use vp_media::package::collect::{Artifact, Collector, rename_for_attempt};
 use vp_media::package::report::Report;
 
 use crate::failure::Failure;
@@ -185,12 +186,36 @@ impl<'a> Attempt<'a> {
         report: &Report,
         artifacts: &[Artifact],
     ) -> Result<(), Failure> {
+        self.store_artifacts(artifacts).await?;
+        self.store_report(report).await
+    }
+
+    /// Works like [`Self::store_results`], for results that a function may have shaped. Those can
+    /// differ between attempts, so each attempt has its own artifacts, and the first report counts.
+    pub async fn store_video_results(
+        &self,
+        renditions: &Renditions,
+        mut report: Report,
+        mut artifacts: Vec<Artifact>,
+    ) -> Result<(), Failure> {
+        if renditions.functions.is_empty() {
+            return self.store_results(&report, &artifacts).await;
+        }
+
+        rename_for_attempt(renditions, &mut report, &mut artifacts, &Uuid::new_v4().to_string());
+        self.store_artifacts(&artifacts).await?;
+        let stored = self.store.get_or_insert(&keys::report(self.job, self.name), report).await;
+        // If the job has ended meanwhile, that explains any error.
+        self.ensure_open().await?;
+        stored.map(drop)
+    }
+
+    async fn store_artifacts(&self, artifacts: &[Artifact]) -> Result<(), Failure> {
         let writes = stream::iter(artifacts).map(async |artifact| {
             let bytes = self.tools.scratch.read_artifact(artifact)?;
             self.store.write(&keys::artifact(self.job, &artifact.name), bytes).await
         });
-        writes.buffer_unordered(CONCURRENT_REQUESTS).try_collect::<()>().await?;
-        self.store_report(report).await
+        writes.buffer_unordered(CONCURRENT_REQUESTS).try_collect().await
     }
 
     /// Stores the report, which marks this task as done.

@@ -8,6 +8,7 @@ use vp_jobs::keys;
 use vp_jobs::tasks::Progress;
 use vp_media::encode::command::Commands;
 use vp_media::encode::loudness::Gain;
+use vp_media::encode::passes::Pass;
 use vp_media::model::renditions::{Renditions, enlarge};
 use vp_media::model::source::Source;
 use vp_media::model::task::{AudioChunk, LOUDNESS_PASSES, VideoChunk};
@@ -18,6 +19,7 @@ use vp_media::package::report::{BoundaryFrames, Report};
 use vp_media::probe::list_frame_times;
 
 use super::attempt::Attempt;
+use super::function;
 use super::loudness::{self, Normalization};
 use crate::failure::Failure;
 use crate::probe::{self, Scan};
@@ -33,21 +35,22 @@ pub async fn encode_video_chunk(attempt: &Attempt<'_>, chunk: &VideoChunk) -> Re
     attempt.fetch_watermark().await?;
     attempt.fetch_chunk(&chunk.input).await?;
 
-    let encode = async |commands: &Commands<'_>| {
-        attempt.tools.run_ffmpeg(commands.encode_video_chunk(track, chunk)).await
-    };
-    let exit = encode(&commands).await?;
+    let list_passes = |commands: &Commands<'_>| commands.list_chunk_passes(track, chunk);
+    let run = async |passes| run_passes(attempt, passes, &PassProgress::default()).await;
+    let exit = run(list_passes(&commands)).await?;
+    exit.check()?;
     // All chunks must have one resolution, so only the unchunked task can choose a higher one.
     if find_larger_source(attempt, source, &exit).is_some() {
         return Err(Failure::bad_video("The picture grows midway."));
     }
 
     let collect = || attempt.collector(&commands).collect_video_chunk(track, chunk);
-    let (report, artifacts) = enforce_bitrates(&commands, encode, collect).await?;
-    attempt.store_results(&report, &artifacts).await?;
+    let (report, artifacts) = enforce_bitrates(&commands, list_passes, run, collect).await?;
+    let boundaries = report.boundaries.clone();
+    attempt.store_video_results(&renditions, report, artifacts).await?;
 
     // The report is stored first, so that the later one of two neighbours always sees the other.
-    check_boundaries(attempt, chunk, report.boundaries).await
+    check_boundaries(attempt, chunk, boundaries).await
 }
 
 /// Checks that a chunk and its finished neighbours have decoded the same frames where they meet.
@@ -112,11 +115,10 @@ pub async fn encode_unchunked(attempt: &Attempt<'_>) -> Result<(Report, Vec<Arti
             Err(failure) => return Err(failure),
         };
 
-        let encode = async |commands: &Commands<'_>| {
-            let arguments = commands.encode_unchunked(&file, &normalization.gains);
-            run_with_progress(attempt, commands.source, arguments).await
-        };
-        let exit = encode(&commands).await?;
+        let list_passes =
+            |commands: &Commands<'_>| commands.list_unchunked_passes(&file, &normalization.gains);
+        let run = async |passes| run_with_progress(attempt, &source, passes).await;
+        let exit = run(list_passes(&commands)).await?;
         match exit.check() {
             Ok(()) => {}
             Err(_) if source.drop_extra_tracks() => continue,
@@ -128,7 +130,7 @@ pub async fn encode_unchunked(attempt: &Attempt<'_>) -> Result<(Report, Vec<Arti
         }
 
         let collect = || attempt.collector(&commands).collect_unchunked();
-        let (report, artifacts) = enforce_bitrates(&commands, encode, collect).await?;
+        let (report, artifacts) = enforce_bitrates(&commands, list_passes, run, collect).await?;
         let report = Report { loudness: normalization.loudness, ..report };
         return Ok((report, artifacts));
     }
@@ -149,11 +151,12 @@ fn find_larger_source(attempt: &Attempt<'_>, source: &Source, exit: &Exit) -> Op
     enlarge(&attempt.plan.spec.recipe, source, exit.largest_frame?)
 }
 
-/// Collects what ffmpeg has written. While a rendition exceeds its bitrate limit, `encode` runs
+/// Collects what ffmpeg has written. While a rendition exceeds its bitrate limit, its pass runs
 /// again with a lower cap.
 async fn enforce_bitrates(
     planned: &Commands<'_>,
-    encode: impl AsyncFn(&Commands<'_>) -> Result<Exit, Failure>,
+    list_passes: impl Fn(&Commands<'_>) -> Vec<Pass>,
+    run: impl AsyncFn(Vec<Pass>) -> Result<Exit, Failure>,
     collect: impl Fn() -> Collected,
 ) -> Result<(Report, Vec<Artifact>), Failure> {
     let mut capped = planned.renditions.clone();
@@ -163,32 +166,67 @@ async fn enforce_bitrates(
             Some(lowered) => capped = lowered,
             None => return Ok((report, artifacts)),
         }
-        encode(&Commands { renditions: &capped, ..*planned }).await?.check()?;
+        let mut passes = list_passes(&Commands { renditions: &capped, ..*planned });
+        passes.retain(Pass::encodes);
+        run(passes).await?.check()?;
     }
     Ok(collect()?)
 }
 
-/// Runs ffmpeg, and keeps the job's progress record up to date. The caller must check the exit.
+#[derive(Default)]
+struct PassProgress {
+    finished_passes: Cell<u32>,
+    /// How far the current pass is.
+    position: Cell<Position>,
+}
+
+/// Runs passes until an ffmpeg fails. The caller must check the exit, which is that of the last.
+async fn run_passes(
+    attempt: &Attempt<'_>,
+    passes: Vec<Pass>,
+    progress: &PassProgress,
+) -> Result<Exit, Failure> {
+    let PassProgress { finished_passes, position } = progress;
+    let mut exit = Exit::default();
+    for Pass { ffmpeg, function } in passes {
+        exit = match &function {
+            Some(step) => Box::pin(function::run_pass(attempt, ffmpeg, step, position)).await?,
+            None => attempt.tools.run_ffmpeg_unchecked(ffmpeg, position).await?,
+        };
+        if exit.check().is_err() {
+            break;
+        }
+        finished_passes.update(|count| count + 1);
+        position.take();
+    }
+    Ok(exit)
+}
+
+/// Works like [`run_passes`], and keeps the job's progress record up to date.
 async fn run_with_progress(
     attempt: &Attempt<'_>,
     source: &Source,
-    arguments: Vec<String>,
+    passes: Vec<Pass>,
 ) -> Result<Exit, Failure> {
-    let position = Cell::default();
+    let progress = PassProgress::default();
+    let pass_count = passes.len();
     tokio::select! {
-        exit = attempt.tools.run_ffmpeg_unchecked(arguments, &position) => exit,
-        never = report_progress(attempt, source, &position) => match never {},
+        exit = run_passes(attempt, passes, &progress) => exit,
+        never = report_progress(attempt, source, &progress, pass_count) => match never {},
     }
 }
 
 async fn report_progress(
     attempt: &Attempt<'_>,
     source: &Source,
-    position: &Cell<Position>,
+    progress: &PassProgress,
+    pass_count: usize,
 ) -> Infallible {
     loop {
         tokio::time::sleep(attempt.transcoder.progress_interval).await;
-        let record = Progress { progress: estimate_progress(source, position.get()).min(1.0) };
+        let share_of_pass = estimate_progress(source, progress.position.get()).min(1.0);
+        let passes_done = f64::from(progress.finished_passes.get()) + share_of_pass;
+        let record = Progress { progress: passes_done / pass_count as f64 };
         // A failed write is ignored, because the next one may succeed.
         let _ = attempt.store.write_json(&keys::progress(attempt.job), &record).await;
     }

@@ -4,6 +4,7 @@ mod attempt;
 mod captions;
 mod delivery;
 mod encode;
+mod function;
 mod live;
 mod loudness;
 mod outputs;
@@ -34,6 +35,10 @@ impl Transcoder {
         let outcome = result.unwrap_or_else(|failure| Outcome {
             state: failure.task_state(),
             reason: Some(failure.to_string()),
+            traceback: match failure {
+                Failure::Function { traceback, .. } => traceback,
+                _ => None,
+            },
             ..Outcome::default()
         });
         Outcome { spent_s: started_at.elapsed().as_secs_f64(), ..outcome }
@@ -76,7 +81,7 @@ impl Transcoder {
             // These tasks can finish the job or add stages to it, so they have their own outcomes.
             Work::Unchunked => {
                 let (report, artifacts) = encode::encode_unchunked(attempt).await?;
-                let outcome = outputs::finish_unchunked(attempt, &report, artifacts).await?;
+                let outcome = outputs::finish_unchunked(attempt, report, artifacts).await?;
                 return Ok(Outcome { upload_bytes: attempt.upload_bytes(), ..outcome });
             }
             Work::Assemble => return outputs::assemble(attempt).await,

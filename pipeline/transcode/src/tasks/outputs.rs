@@ -78,17 +78,18 @@ fn name_part_task(part: &Part) -> String {
 /// which saves a task and three requests for each artifact.
 pub async fn finish_unchunked(
     attempt: &Attempt<'_>,
-    report: &Report,
+    report: Report,
     artifacts: Vec<Artifact>,
 ) -> Result<Outcome, Failure> {
     let source = report.source.as_ref().ok_or_else(|| Failure::missing("the probed source"))?;
     let renditions = Renditions::new(&attempt.plan.spec.recipe, source)?;
-    let reports = slice::from_ref(report);
+    let reports = slice::from_ref(&report);
 
     let assembly = assemble::assemble(source, &renditions, reports)?;
     let has_parts = assembly.files.iter().any(|file| file.bytes() > attempt.transcoder.part_bytes);
-    if has_parts || assembly.speech.is_some() {
-        attempt.store_results(report, &artifacts).await?;
+    // With a function, two attempts could overwrite each other's outputs with different bytes.
+    if has_parts || assembly.speech.is_some() || !renditions.functions.is_empty() {
+        attempt.store_video_results(&renditions, report, artifacts).await?;
         return Ok(Outcome::default());
     }
 
@@ -107,7 +108,7 @@ pub async fn finish_unchunked(
 
     // This report comes last. A new driver that sees it runs `assemble`, which must then find its
     // own report, because the store has no artifacts.
-    attempt.store_report(report).await?;
+    attempt.store_report(&report).await?;
 
     // A huge JPEG can still need parts, and the driver expects such stages from `assemble`.
     Ok(if assembled.parts.is_empty() { assembled.into_outcome() } else { Outcome::default() })

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use vp_jobs::keys;
 use vp_media::encode::{command, files};
-use vp_transcode::speech_model::Archives;
+use vp_transcode::archives::SpeechArchives;
 
 use crate::fixture::{Fixture, Outputs, VIDEO};
 use crate::player::{assert_near, call, find_peak, parse_pcm, run_tool};
@@ -29,7 +29,7 @@ const SENTENCES: [Sentence; 3] = [
 
 async fn enable_captions(fixture: &Fixture) {
     let [runtime, model] = vp_testkit::prepare_captions();
-    let archives = Archives { runtime, model };
+    let archives = SpeechArchives { runtime, model };
     fixture.runner.enable_captions(vp_testkit::MODEL, &archives).await.unwrap();
 }
 

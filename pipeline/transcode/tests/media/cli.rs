@@ -12,6 +12,7 @@ use vp_testkit::processes::{self, Signal, alive, command_line, signal};
 use vp_testkit::wait_until;
 
 use crate::fixture::{Fixture, patch_box};
+use crate::functions::write_function;
 use crate::player::probe_packets;
 
 const CHUNKED: &str = "LONG_VIDEO LONG_AUDIO X264 -g 50";
@@ -28,7 +29,7 @@ fn run(fixture: &Fixture, arguments: &[&str]) -> Output {
     build_command(fixture, arguments).output().unwrap()
 }
 
-fn run_for_json(fixture: &Fixture, arguments: &[&str]) -> Value {
+pub fn run_for_json(fixture: &Fixture, arguments: &[&str]) -> Value {
     let output = build_command(fixture, arguments).arg("--json").output().unwrap();
     assert!(output.status.success(), "{output:?}");
     serde_json::from_slice(&output.stdout).unwrap()
@@ -191,4 +192,46 @@ fn a_closed_standard_error_does_not_change_the_exit_code() {
 fn the_shipped_recipes_are_found_from_any_directory() {
     let recipes = run_for_json(&Fixture::new(), &["recipes"]);
     assert!(recipes.as_array().unwrap().iter().any(|recipe| recipe["name"] == "hls"), "{recipes}");
+}
+
+#[test]
+#[ignore = "needs ffmpeg: run make test"]
+fn a_function_needs_no_recipe_and_its_author_sees_prints_and_the_traceback() {
+    let fixture = Fixture::new();
+    fixture.make("clip.mp4", "SHORT_VIDEO X264");
+    let arguments = ["run", "clip.mp4", "--function", "own/"];
+
+    write_function(&fixture, "def rows(frame): print('hello')");
+    assert_exit(&run(&fixture, &arguments), 0, "own: hello");
+    assert_eq!(list_files(&fixture.path("clip-own")), ["own.jsonl"]);
+    assert_eq!(fs::read(fixture.path("clip-own/own.jsonl")).unwrap(), b"");
+
+    write_function(&fixture, "def transform(frame): 1 / 0");
+    let traceback = "(most recent call last):\n  File \"function.py\", line 1, in transform";
+    assert_exit(&run(&fixture, &arguments), 1, traceback);
+    assert!(!fixture.path("clip-own-2").exists());
+
+    fs::write(fixture.path("own/model.py"), "import cv2").unwrap();
+    write_function(&fixture, "import model\ndef rows(frame): pass");
+    let cause = "while it was loaded: ModuleNotFoundError: No module named 'cv2'; pin";
+    assert_exit(&run(&fixture, &arguments), 1, cause);
+
+    for (code, message) in [
+        ("\ndef rows(frame)", "own/function.py:2: expected ':'"),
+        ("def process(frame): pass", "it needs `def rows(frame):`"),
+        ("HEIGHT = 2 * 45\ndef rows(frame): pass", ":1: HEIGHT is 2 * 45; allowed: a plain"),
+        ("FRAMES_AFTER: int = 11\ndef rows(frame): pass", "from 0 to 10"),
+        ("FRAMES_AFTER = 2\nEVERY_S = 31\ndef rows(frame): pass", "span more than 60 s"),
+        ("from model import transform\ndef rows(frame): pass", "would not call this transform"),
+        ("if True: HEIGHT = 90\ndef rows(frame): pass", "at the top level"),
+        ("EVERY_S = 1\ndef transform(frame): pass", "EVERY_S is only for rows()"),
+    ] {
+        write_function(&fixture, code);
+        assert_exit(&run(&fixture, &arguments), 64, message);
+    }
+
+    let recipe = "{summary: s, transform: blur, outputs: [{name: a.jpg, kind: poster}]}";
+    fs::write(fixture.path("a.yaml"), recipe).unwrap();
+    let output = run(&fixture, &["run", "clip.mp4", "--recipe=a.yaml"]);
+    assert_exit(&output, 64, "needs the function blur; add --function");
 }

@@ -112,6 +112,7 @@ impl Fixture {
             task: "plan".to_owned(),
             state: failure.task_state(),
             reason: failure.to_string(),
+            traceback: None,
         })
     }
 

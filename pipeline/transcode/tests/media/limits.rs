@@ -63,7 +63,7 @@ async fn each_limit_holds_at_the_plan_and_for_an_upload_that_only_a_worker_probe
         for probes in [true, false] {
             fixture.settings.limits = limits;
             fixture.settings.probes = probes;
-            let TaskFailure { task, state, reason } =
+            let TaskFailure { task, state, reason, .. } =
                 fixture.try_unchunked(&clip, VIDEO).await.err().unwrap();
 
             assert_eq!(state, TaskState::Failed, "{reason}");

@@ -13,7 +13,7 @@ use crate::player::{
 const SHEET: &str = "{name: sheet.jpg, kind: contact_sheet}";
 const BARS: &str = "-f lavfi -i smptehdbars=size=1280x720:rate=25:duration=0.2 -vf";
 
-const SOURCES: &[(&str, &str)] = &[
+pub const SOURCES: &[(&str, &str)] = &[
     ("plain.mp4", "SHORT_VIDEO TONE X264"),
     ("rotated.mp4", "SHORT_VIDEO X264"),
     ("upside-down.mov", "SHORT_VIDEO X264"),

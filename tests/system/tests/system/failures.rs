@@ -12,7 +12,7 @@ use anyhow::{Context, ensure};
 use vp_system_tests::{
     Region,
     barrier::Barrier,
-    batches,
+    batches, functions,
     jobs::{CLIP, RECIPE},
     slots::Slot,
     speed::check_limit,
@@ -92,6 +92,22 @@ fn wait_for_event(region: &Region, text: &str) -> anyhow::Result<()> {
 #[ignore = "needs a region: run make e2e"]
 fn instances_are_killed_during_jobs() -> anyhow::Result<()> {
     run_scenario(|region| kill_instances(region, &[]))
+}
+
+#[test]
+#[ignore = "needs a region: run make e2e"]
+fn a_function_gives_the_same_rows_and_bytes_after_a_killed_worker() -> anyhow::Result<()> {
+    // NumPy cannot be downloaded from within the region's network.
+    vp_testkit::prepare_numpy();
+    run_scenario(|region| {
+        functions::check_function(region, || {
+            let worker = wait_for_busy_worker(region)?;
+            region.kill_instance(&worker)?;
+            region.wait_dead(&worker)
+        })?;
+        region.wait_size("workers", WORKERS, HEALED)?;
+        region.wait_healthy(HEALED)
+    })
 }
 
 #[test]

@@ -171,6 +171,7 @@ impl Clip {
             Kind::ContactSheet { grid } => self.check_contact_sheet(file, *grid)?,
             Kind::Thumbnails { every_s, .. } => self.check_thumbnails(file, *every_s)?,
             Kind::Captions { .. } => ensure!(!file.exists(), "a tone has captions"),
+            Kind::Rows { .. } => ensure!(file.exists(), "there are no rows"),
         }
         Ok(())
     }

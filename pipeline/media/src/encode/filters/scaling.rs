@@ -10,6 +10,9 @@ pub const SCALER_FLAGS: &str = "bicubic+accurate_rnd+full_chroma_int+bitexact";
 const HDR_WHITE_NITS: u32 = 203;
 /// A frame whose aspect ratio is off by less than this share is stretched instead of padded.
 const ASPECT_TOLERANCE: f64 = 0.02;
+/// A function gets each chroma sample repeated for its four pixels, and one of these is taken back.
+/// Interpolation would blur the colours of the pixels that it leaves alone.
+const REPEAT_CHROMA: &str = "f=point:cin=center:c=left";
 
 /// The kind of output that frames are prepared for.
 #[derive(Clone, Copy)]
@@ -48,7 +51,7 @@ pub fn scale(track: &VideoTrack, size: Size, target: Target) -> Vec<String> {
     let mut filters = vec![
         scale_to_fit(track, size) + &conversion.scale_options,
         // Padding must come before `zscale`, which would stretch a frame to the size of the first.
-        format!("pad={}:{}:-1:-1:eval=frame", size.width, size.height),
+        pad(size),
     ];
     filters.extend(conversion.filters);
     filters.push(format!("format={pixel_format}"));
@@ -59,6 +62,51 @@ pub fn scale(track: &VideoTrack, size: Size, target: Target) -> Vec<String> {
         filters.push(tag_colours(&track.colours, matrix));
     }
     filters
+}
+
+/// Scales frames to `size`, and converts them to the 8-bit SDR in RGB that a function gets.
+pub fn scale_for_function(track: &VideoTrack, size: Size) -> Vec<String> {
+    let colours = &track.colours;
+    let is_small = size.pixels() * 4 <= track.size.pixels();
+    if !needs_linear_light(colours) && (colours.is_rgb || is_small) {
+        // Here a detour through 4:2:0 would lose detail.
+        let matrix = colours.matrix.scale_name();
+        let range = name_scale_range(colours.is_full_range);
+        let scale =
+            format!("{}:in_color_matrix={matrix}:in_range={range}", scale_to_fit(track, size));
+        return vec![scale, "format=rgb24".to_owned(), pad(size)];
+    }
+
+    // `zscale` is four times as fast as `scale`, which only has to interleave the planes.
+    let matrix = Matrix::guess(size).zscale_name();
+    let mut filters = scale(track, size, Target::Video(Effect::None));
+    filters.push(format!("zscale=min={matrix}:rin=limited:m=gbr:r=full:{REPEAT_CHROMA}"));
+    filters.push(format!("format=gbrp,scale=flags={SCALER_FLAGS},format=rgb24"));
+    filters
+}
+
+/// Converts the frames of a function back to YUV, with the colours of [`describe_transformed`].
+pub fn convert_transformed(track: &VideoTrack, size: Size) -> Vec<String> {
+    let matrix = Matrix::guess(size).zscale_name();
+    let pixel_aspect = track.display_aspect() * f64::from(size.height) / f64::from(size.width);
+    vec![
+        format!("zscale=rin=full:m={matrix}:r=limited:{REPEAT_CHROMA},format=yuv420p"),
+        format!("setsar={pixel_aspect:.12}:max=4096"),
+    ]
+}
+
+pub fn describe_transformed(source: &Colours, size: Size) -> Colours {
+    Colours {
+        is_rgb: false,
+        is_full_range: false,
+        matrix: Matrix::guess(size),
+        primaries: source.primaries.replace("bt2020", "bt709"),
+        transfer: Transfer::Sdr,
+    }
+}
+
+fn pad(Size { width, height }: Size) -> String {
+    format!("pad={width}:{height}:-1:-1:eval=frame")
 }
 
 /// Scales to `size`. If the aspect ratio changes midway, one side gets shorter and needs padding.
@@ -97,7 +145,7 @@ fn convert_colours(source: &Colours, matrix: Matrix, to_full_range: bool) -> Col
     let is_unchanged = source.matrix == matrix && source.is_full_range == to_full_range;
 
     let mut conversion = ColourConversion::default();
-    if source.transfer != Transfer::Sdr || source.primaries == "bt2020" {
+    if needs_linear_light(source) {
         conversion.filters = convert_from_bt2020(source, matrix, to_full_range);
     } else if source.is_rgb {
         conversion.scale_options = format!(":{}", convert_from_rgb(matrix, to_full_range));
@@ -121,6 +169,10 @@ fn convert_colours(source: &Colours, matrix: Matrix, to_full_range: bool) -> Col
         conversion.filters = vec!["format=yuv420p|yuvj420p".to_owned(), zscale];
     }
     conversion
+}
+
+fn needs_linear_light(source: &Colours) -> bool {
+    source.transfer != Transfer::Sdr || source.primaries == "bt2020"
 }
 
 /// Converts BT.2020 to BT.709 through linear light, and tone-maps HDR on the way.

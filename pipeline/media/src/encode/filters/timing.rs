@@ -2,9 +2,14 @@
 
 use std::ops::Range;
 
+use num_rational::Rational64;
+
+use crate::model::function::Window;
 use crate::model::source::{Trim, VideoTrack};
 use crate::model::stills::Stills;
-use crate::model::time::{ROUNDING_S, Timestamp};
+use crate::model::task::VideoChunk;
+use crate::model::time::{ROUNDING_S, Timestamp, to_f64};
+use crate::probe::index::END;
 
 /// The frame rate that [`retime_and_repeat`] yields.
 const REPEAT_FPS: u32 = 30;
@@ -82,6 +87,43 @@ pub fn select_stills(
     filters.push(format!("fps=fps=1000/{}:round=up", stills.step_ms));
     filters.push(trim_ticks(numbers.start.cast_signed()..numbers.end.cast_signed()));
     filters
+}
+
+/// Returns what the function with this index sees of a chunk, or of the entire source.
+pub fn find_window(
+    track: &VideoTrack,
+    trim: Option<Trim>,
+    chunk: Option<&VideoChunk>,
+    function: usize,
+) -> Window {
+    if let Some(chunk) = chunk {
+        return chunk.windows[function].clone();
+    }
+    let to_ticks = |time_s: f64| (time_s / to_f64(track.stream.time_base.0)).ceil() as i64;
+    let decoded = match trim.map(|trim| trim.frames_s()) {
+        Some(kept_s) => to_ticks(kept_s.start)..to_ticks(kept_s.end).min(END),
+        None => -END..END,
+    };
+    Window { called: 0..END, decoded }
+}
+
+/// Moves frames onto the timeline, and keeps the first of each interval within `ticks`. They stay
+/// in the source's time base, so that no rounding can make ffmpeg and the plan disagree.
+pub fn sample(
+    track: &VideoTrack,
+    shift: Timestamp,
+    ticks: Range<i64>,
+    interval_ticks: Rational64,
+) -> Vec<String> {
+    let divide = format!("*{}/{}", interval_ticks.denom(), interval_ticks.numer());
+    let is_first = format!("gt(floor(pts{divide}),floor(prev_selected_pts{divide}))");
+    vec![
+        format!("setpts=PTS+round({}/TB)", shift.seconds()),
+        format!("settb={}", track.stream.time_base.0),
+        trim_ticks(ticks),
+        "setpts='max(PTS,0)'".to_owned(),
+        format!("select='isnan(prev_selected_pts)+{is_first}'"),
+    ]
 }
 
 /// Repeats the last frame for its duration. It must precede [`retime`], because it needs the frame

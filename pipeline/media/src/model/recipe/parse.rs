@@ -4,7 +4,7 @@
 //! then read again, into the struct that `syntax` declares for its kind.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema, schema_for};
@@ -24,7 +24,7 @@ const MAX_FILE_NAME_BYTES: usize = 100;
 /// Every output has these keys, whatever its kind.
 const COMMON_KEYS: [&str; 2] = ["name", "kind"];
 
-const PARSERS: [OutputParser; 7] = [
+const PARSERS: [OutputParser; 8] = [
     OutputParser::new::<syntax::Transcode>("transcode", &[".mp4"]),
     OutputParser::new::<syntax::Hls>("hls", &[".m3u8"]),
     OutputParser::new::<syntax::Audio>("audio", &[".m4a"]),
@@ -32,6 +32,7 @@ const PARSERS: [OutputParser; 7] = [
     OutputParser::new::<syntax::ContactSheet>("contact_sheet", &[".jpg", ".jpeg"]),
     OutputParser::new::<syntax::Thumbnails>("thumbnails", &[".vtt"]),
     OutputParser::new::<syntax::Captions>("captions", &[".vtt"]),
+    OutputParser::new::<syntax::Rows>("rows", &[".jsonl"]),
 ];
 
 /// A recipe lists the outputs that a job makes from its video.
@@ -47,6 +48,10 @@ struct RecipeFile {
     /// Edits for all outputs. A job's own trim, loudness or watermark replaces the recipe's.
     #[serde(default)]
     edits: Setting<Edits>,
+    /// The name of a function whose `transform` changes each frame before it reaches any video,
+    /// poster, contact sheet or thumbnail.
+    #[serde(default)]
+    transform: Setting<String>,
 }
 
 #[derive(Deserialize)]
@@ -76,6 +81,18 @@ impl Recipe {
     ) -> Result<Self, InvalidRecipe> {
         parse_recipe(name, text, load_watermark)
             .map_err(|Problem { line, message }| InvalidRecipe { file: file.into(), line, message })
+    }
+
+    /// Adds the output `FUNCTION.jsonl`.
+    ///
+    /// # Errors
+    /// Another output has that name.
+    pub fn add_rows_output(&mut self, function: &str) -> Result<(), String> {
+        let kind = Kind::Rows { function: function.to_owned() };
+        let output = Output { name: format!("{function}.jsonl"), kind };
+        check_conflicts(&output, &self.outputs)?;
+        self.outputs.push(output);
+        Ok(())
     }
 }
 
@@ -109,7 +126,17 @@ fn parse_recipe(
             watermark_png = Some(png);
         }
     }
-    Ok(Recipe { name: name.to_owned(), summary: file.summary, outputs, edits, watermark_png })
+
+    let transform = file.transform.get().map(|name| syntax::resolve_function("transform", name));
+    Ok(Recipe {
+        name: name.to_owned(),
+        summary: file.summary,
+        outputs,
+        edits,
+        watermark_png,
+        transform: transform.transpose()?,
+        functions: BTreeMap::new(),
+    })
 }
 
 fn parse_output(text: &str, index: usize, header: &OutputHeader) -> Result<Output, Problem> {
@@ -218,7 +245,9 @@ impl OutputParser {
             "pattern": format!("({})$", self.extensions.join("|").replace('.', r"\.")),
             "maxLength": MAX_FILE_NAME_BYTES,
         });
-        schema["required"] = json!(COMMON_KEYS);
+        let mut required = COMMON_KEYS.map(Value::from).to_vec();
+        required.extend(schema["required"].as_array().cloned().unwrap_or_default());
+        schema["required"] = required.into();
         schema["additionalProperties"] = json!(false);
         schema
     }

@@ -1,13 +1,16 @@
 //! A recipe after validation. Ingest stores it in the job's plan, and all later steps read it from
 //! there, so a change to the recipe's file cannot affect a running job.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::model::edits::Edits;
+use crate::model::function::Function;
 
 /// A valid recipe with all defaults filled in.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Recipe {
     /// The file name without `.yaml`.
     pub name: String,
@@ -20,6 +23,48 @@ pub struct Recipe {
     /// The image of the recipe's own watermark. A plan stores it as an artifact instead.
     #[serde(skip)]
     pub watermark_png: Option<Vec<u8>>,
+    /// The name of the function through which the frames of all videos and stills pass.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub transform: Option<String>,
+    /// The version of each function that the recipe names. [`Self::bind`] adds them after parsing.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub functions: BTreeMap<String, Function>,
+}
+
+impl Recipe {
+    /// Returns the names of the functions that must be bound before a job is planned.
+    pub fn function_names(&self) -> BTreeSet<String> {
+        self.list_row_functions().chain(&self.transform).cloned().collect()
+    }
+
+    /// Chooses the version of a function that the recipe names.
+    ///
+    /// # Errors
+    /// The function does not define what the recipe needs from it.
+    pub fn bind(&mut self, name: &str, function: Function) -> Result<(), String> {
+        let needs_transform = self.transform.as_deref() == Some(name);
+        let needs_rows = self.list_row_functions().any(|other| other == name);
+        for (entry_point, is_missing) in [
+            ("transform", needs_transform && !function.interface.has_transform),
+            ("rows", needs_rows && !function.interface.has_rows),
+        ] {
+            if is_missing {
+                return Err(format!(
+                    "the recipe {} needs `def {entry_point}(frame):` in the function {name}",
+                    self.name
+                ));
+            }
+        }
+        self.functions.insert(name.to_owned(), function);
+        Ok(())
+    }
+
+    fn list_row_functions(&self) -> impl Iterator<Item = &String> {
+        self.outputs.iter().filter_map(|output| match &output.kind {
+            Kind::Rows { function } => Some(function),
+            _ => None,
+        })
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,6 +110,9 @@ pub enum Kind {
         /// The language is detected if this is `None`.
         language: Option<String>,
     },
+    Rows {
+        function: String,
+    },
 }
 
 impl Kind {
@@ -78,6 +126,7 @@ impl Kind {
             Self::ContactSheet { .. } => "contact_sheet",
             Self::Thumbnails { .. } => "thumbnails",
             Self::Captions { .. } => "captions",
+            Self::Rows { .. } => "rows",
         }
     }
 

@@ -15,6 +15,7 @@ use super::error::Problem;
 use super::resolved::{AudioSettings, Codec, Effect, Excerpt, Grid, Kind, VideoSettings};
 use super::setting::{Choice, Number, OptionalNumber, Setting, check_range};
 use super::yaml::OneOrMany;
+use crate::model::function::{FUNCTION_NAME_RULE, is_function_name};
 use crate::model::language::is_language_code;
 
 const MIN_HEIGHT: u32 = 90;
@@ -216,6 +217,27 @@ impl OutputSettings for Captions {
         }
         Ok(Kind::Captions { language: language.map(|code| code.value.clone()) })
     }
+}
+
+/// A JSON Lines file with the rows that a function yields for the source's frames, in time order.
+#[derive(Deserialize, JsonSchema)]
+pub struct Rows {
+    /// The name of a function that defines `rows`. It sees the frames without any `transform`.
+    #[schemars(with = "String")]
+    function: Spanned<String>,
+}
+
+impl OutputSettings for Rows {
+    fn resolve(&self) -> Result<Kind, Problem> {
+        Ok(Kind::Rows { function: resolve_function("function", &self.function)? })
+    }
+}
+
+pub fn resolve_function(key: &str, name: &Spanned<String>) -> Result<String, Problem> {
+    if !is_function_name(&name.value) {
+        return Err(Problem::not_allowed(key, name, &format!("a name of {FUNCTION_NAME_RULE}")));
+    }
+    Ok(name.value.clone())
 }
 
 /// The settings of the video encoder. All AV1 outputs of a recipe need the same preset.

@@ -74,6 +74,8 @@ fn an_invalid_output_is_refused_with_file_line_and_what_is_allowed() {
         ("name: a.jpg\n    kind: poster\n    height: tall", 5, ""),
         ("name: a.mp4\n    kind: transcode\n    video:\n      crf: 20\n      gop: 5", 7, "gop"),
         ("{name: a.m4a, kind: audio, audio: {codec: mp3}}", 3, "allowed: aac"),
+        ("{name: a.jsonl, kind: rows}", 3, "function"),
+        ("{name: a.jsonl, kind: rows, function: ../cuts}", 3, "allowed: a name of up to 40"),
     ];
     for (output, line, message) in cases {
         assert_refused(&format!("summary: s\noutputs:\n  - {output}\n"), line, message);
@@ -89,6 +91,7 @@ fn an_invalid_top_level_is_refused_with_its_line() {
     let valid = "summary: s\noutputs: [{name: a.jpg, kind: poster}]";
     assert_refused(&format!("{valid}\nedits: {{end_s: 0}}"), 3, "the end must");
     assert_refused(&format!("{valid}\nedits: {{gain: 1}}"), 3, "gain");
+    assert_refused(&format!("{valid}\ntransform: ./blur"), 3, "allowed: a name");
 }
 
 #[test]

@@ -57,7 +57,10 @@ impl From<TaskFailure> for Error {
                  put --output and TMPDIR on a larger disk."
             ),
             TaskState::Broken => format!("{failure}\nThis is a bug in vp. Please report it."),
-            _ => failure.reason,
+            _ => match failure.traceback {
+                Some(traceback) => format!("{}\n\n{}", failure.reason, traceback.trim_end()),
+                None => failure.reason,
+            },
         })
     }
 }

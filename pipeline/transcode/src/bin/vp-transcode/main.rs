@@ -2,6 +2,7 @@
 
 mod destination;
 mod error;
+mod functions;
 mod print;
 mod progress;
 mod recipes;

@@ -123,6 +123,10 @@ fn describe_source(source: &Source) -> String {
 /// Returns a line for each rendition.
 fn describe_renditions(renditions: &Renditions) -> Vec<String> {
     let mut lines = Vec::new();
+    for function in &renditions.functions {
+        let entry_point = format!("{:?}", function.entry_point).to_lowercase();
+        lines.push(format!("Function {entry_point}() of {}", function.name));
+    }
     for video in &renditions.videos {
         let size = format_size(video.size);
         let codec = format!("{:?}", video.settings.codec).to_uppercase();

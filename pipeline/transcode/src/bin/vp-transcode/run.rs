@@ -8,22 +8,24 @@ use std::time::Instant;
 use vp_config::process::find_binary;
 use vp_jobs::Recipe;
 use vp_media::model::recipe::Kind;
+use vp_transcode::archives::find_user_cache;
+use vp_transcode::archives::{SpeechArchives, pack_speech};
 use vp_transcode::cli::{LoadedEdits, RunArguments};
 use vp_transcode::local::Runner;
 use vp_transcode::planning::{Job, Settings};
-use vp_transcode::speech_model::{self, Archives};
 
 use crate::destination::{Destination, choose_default_path, create_work_directory};
 use crate::error::Error;
 use crate::progress::Progress;
-use crate::{print, recipes};
+use crate::{functions, print};
 
 /// Returns the text for the standard output.
 pub async fn run(arguments: &RunArguments, as_json: bool) -> Result<String, Error> {
     let started_at = Instant::now();
     let video = &arguments.video;
     check_readable(video)?;
-    let recipe = recipes::load(&arguments.recipe)?;
+    let functions = functions::pack(&arguments.functions).await?;
+    let recipe = functions::build_recipe(arguments.recipe.as_deref(), &functions)?;
     let edits = arguments.edits.load().map_err(Error::usage)?;
     check_ffmpeg_is_installed()?;
 
@@ -44,6 +46,9 @@ pub async fn run(arguments: &RunArguments, as_json: bool) -> Result<String, Erro
     if let Some(archives) = &speech_archives {
         runner.enable_captions(&arguments.model, archives).await?;
     }
+    for function in functions.values() {
+        runner.add_function(function)?;
+    }
 
     let job = plan(&runner, video, recipe, edits).await?;
     let finished = runner.run(&job).await?;
@@ -56,6 +61,9 @@ pub async fn run(arguments: &RunArguments, as_json: bool) -> Result<String, Erro
 fn create_runner(directory: &Path, arguments: &RunArguments) -> Runner {
     let progress = Progress::start();
     let mut runner = Runner::new(directory, move |event| progress.show(event));
+    if let Some(cache) = find_user_cache() {
+        runner.transcoder.cache = cache;
+    }
     if let Some(cores) = arguments.cores {
         runner.cores = cores;
     }
@@ -86,11 +94,11 @@ fn check_readable(video: &Path) -> Result<(), Error> {
 }
 
 /// Fetches the speech-to-text model, but only if the recipe has captions.
-async fn prepare_captions(recipe: &Recipe, model: &str) -> Result<Option<Archives>, Error> {
+async fn prepare_captions(recipe: &Recipe, model: &str) -> Result<Option<SpeechArchives>, Error> {
     if !recipe.outputs.iter().any(|output| matches!(output.kind, Kind::Captions { .. })) {
         return Ok(None);
     }
-    match speech_model::prepare(model, None).await {
+    match pack_speech(model, None).await {
         Ok(archives) => Ok(Some(archives)),
         Err(error) => Err(Error::Failed(error.to_string())),
     }

@@ -1,0 +1,94 @@
+//! A *function* is an operator's Python code that a task calls for each frame. Its `rows` describes
+//! the frame, and its `transform` replaces the frame's pixels.
+
+use std::ops::Range;
+
+use num_rational::Rational64;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::model::source::{Size, VideoTrack, round_to_even};
+use crate::model::time::to_f64;
+
+/// No output is higher, so `transform` never needs larger frames.
+const MAX_HEIGHT: u32 = 4320;
+/// This describes [`is_function_name`] in error messages.
+pub const FUNCTION_NAME_RULE: &str = "up to 40 lowercase letters, digits and dashes";
+
+pub fn is_function_name(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    (1..=40).contains(&name.len()) && !name.starts_with('-') && name.bytes().all(is_allowed)
+}
+
+/// One version of a function.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Function {
+    /// The hash of the archive with the function's directory.
+    pub code_sha256: String,
+    /// The hash of the archive with its Python packages.
+    pub packages_sha256: String,
+    pub interface: Interface,
+}
+
+/// What a `function.py` defines, and what its constants ask for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Interface {
+    pub has_rows: bool,
+    pub has_transform: bool,
+    /// `rows` gets frames that fit a 16:9 box of this height.
+    pub height: Option<u32>,
+    /// `rows` gets only the first frame of each such interval of the timeline.
+    pub every_ms: Option<u32>,
+    pub frames_before: u32,
+    pub frames_after: u32,
+    /// The CPU time that one call may take.
+    pub timeout_s: u32,
+    pub memory_mb: u32,
+}
+
+/// Which of its two Python functions is called.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EntryPoint {
+    Rows,
+    Transform,
+}
+
+/// A function, as a job applies it to its video.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AppliedFunction {
+    pub name: String,
+    pub function: Function,
+    pub entry_point: EntryPoint,
+}
+
+impl AppliedFunction {
+    /// Returns the size of the frames that the function gets. Only `rows` gets square pixels,
+    /// because scaling back and forth would blur the outputs of `transform`.
+    pub(crate) fn size(&self, track: &VideoTrack) -> Size {
+        if self.entry_point == EntryPoint::Transform {
+            return track.fit(Some(MAX_HEIGHT));
+        }
+        let width = round_to_even(f64::from(track.size.width) * to_f64(track.pixel_aspect));
+        let displayed = VideoTrack { size: Size { width, ..track.size }, ..track.clone() };
+        displayed.fit(self.function.interface.height)
+    }
+
+    /// The timeline is divided into intervals of this many ticks of the source, and the function
+    /// gets the first frame of each. With one tick, it gets all frames.
+    pub(crate) fn interval_ticks(&self, track: &VideoTrack) -> Rational64 {
+        let every_ms = match self.entry_point {
+            EntryPoint::Rows => self.function.interface.every_ms.unwrap_or(0),
+            EntryPoint::Transform => 0,
+        };
+        (Rational64::new(every_ms.into(), 1000) / track.stream.time_base.0).max(Rational64::ONE)
+    }
+}
+
+/// The part of the timeline that a function sees in one task, in ticks of the source.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Window {
+    /// The function is called for these frames.
+    pub called: Range<i64>,
+    /// These frames include the neighbours.
+    pub decoded: Range<i64>,
+}
