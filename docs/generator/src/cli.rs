@@ -88,7 +88,7 @@ fn render_argument(argument: &Arg) -> String {
 /// Returns an argument as it is typed, such as `-r, --recipe NAME` or `[NODE]`.
 fn format_syntax(argument: &Arg) -> String {
     let mut value = argument.get_value_names().unwrap_or_default().join(" ");
-    if matches!(argument.get_action(), clap::ArgAction::Append) {
+    if argument.is_positional() && matches!(argument.get_action(), clap::ArgAction::Append) {
         value += "...";
     }
     let Some(long) = argument.get_long() else {

@@ -51,7 +51,7 @@ pub struct RunArguments {
     /// A name from `vp-transcode recipes`, or a YAML file [default: web, or only a function's rows]
     #[arg(short, long, value_name = "NAME|FILE")]
     pub recipe: Option<String>,
-    /// A directory with a function.py, which is added to the recipe unless that names it already
+    /// A directory with a function.py, added to the recipe unless that names it; may be repeated
     #[arg(long = "function", value_name = "DIR")]
     pub functions: Vec<PathBuf>,
     /// A new or empty directory for the outputs [default: VIDEO-RECIPE]
