@@ -37,8 +37,10 @@ fn with_machines_the_journals_and_the_logs_of_pods_are_archived() -> anyhow::Res
 #[ignore = "needs root and the image: run make e2e"]
 fn with_machines_the_log_of_a_slot_is_followed_in_the_journal() -> anyhow::Result<()> {
     run_scenario(|region| {
-        for command in [&["logs"][..], &["dev", "logs"]] {
-            let logs = region.ctl(&[command, &["kafka-1", "-n", "5"]].concat())?;
+        // Another scenario may have moved the slot, and `dev logs` also finds its former holders.
+        let current_log = format!("{}/kafka-1", region.holder("kafka-1")?);
+        for command in [&["logs", "kafka-1"][..], &["dev", "logs", &current_log]] {
+            let logs = region.ctl(&[command, &["-n", "5"]].concat())?;
             ensure!(logs.code == 0 && logs.stdout.lines().count() == 5, "{logs:?}");
         }
 
