@@ -49,6 +49,10 @@ command:
   - "-Dspark.worker.cleanup.enabled=true"
   - "-Dspark.worker.cleanup.interval=300"
   - "-Dspark.worker.cleanup.appDataTtl=3600"
+  # An executor lives as long as the driver, and its log gets whatever functions print.
+  - "-Dspark.executor.logs.rolling.strategy=size"
+  - "-Dspark.executor.logs.rolling.maxSize=10000000"
+  - "-Dspark.executor.logs.rolling.maxRetainedFiles=2"
   # CheckedWorker.java compares these pages. The name of a role resolves to all its slots.
   - "-Dvp.check.worker=http://{{ node.address }}:{{ ports.web }}/json/"
   - "-Dvp.check.masters=http://spark-master:8080/json/"
