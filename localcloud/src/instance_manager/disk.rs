@@ -90,6 +90,16 @@ impl Disk {
         self.mark_booted(RecordedProcess { pid: 0, start_time: 0 }).map(|_| ())
     }
 
+    /// Frees what the slots of a terminated instance have stored outside volumes, which is mostly
+    /// container images. Logs and configuration stay, because they explain failures.
+    pub fn discard_slot_data(&self) {
+        let slots = std::fs::read_dir(self.root().join("slots")).into_iter().flatten().flatten();
+        for slot in slots {
+            // Not every slot has this directory, and `dev down` removes whatever is left.
+            let _ = std::fs::remove_dir_all(slot.path().join("data"));
+        }
+    }
+
     /// Updates the links to match the attached volumes; a volume's directory is created on first
     /// use.
     pub fn link_volumes(&self, state: &Path, attached: &[String]) -> anyhow::Result<()> {

@@ -231,6 +231,10 @@ impl Mode for Machines<'_> {
         cgroup.remove();
         // The kernel may keep the link for minutes, while a connection still has data to send.
         let _ = ip(&["link", "delete", &link_name(&instance.address)]).await;
+
+        // In the background, because the cluster is waiting for the proof of termination.
+        let disk = disk.clone();
+        tokio::task::spawn_blocking(move || disk.discard_slot_data());
         Ok(())
     }
 }

@@ -43,6 +43,7 @@ fn with_machines_the_pods_of_a_terminated_instance_run_elsewhere() -> anyhow::Re
             servers.iter().find(|node| **node != victim).context("there are two servers")?;
         let other = Machine::of(region, other)?;
         let visitor = Visitor::begin(region)?;
+        ensure!(has_slot_data(region, &victim)?, "{victim} has no container images");
         region.kill_instance(&victim)?;
         region.wait_dead(&victim)?;
         barrier.open();
@@ -72,8 +73,16 @@ fn with_machines_the_pods_of_a_terminated_instance_run_elsewhere() -> anyhow::Re
         ensure!(visit.failed == 0, "requests failed: {visit:?}");
         region.wait_healthy(seconds(120))?;
         map.ensure_there(region)?;
+        wait_until("the region has freed the instance's disk", MOVED, || {
+            Ok((!has_slot_data(region, &victim)?).then_some(()))
+        })?;
         region.wait_job(&job, seconds(180)).map(drop)
     })
+}
+
+fn has_slot_data(region: &Region, instance: &str) -> anyhow::Result<bool> {
+    let slots = region.state().join("instances").join(instance).join("root/slots");
+    Ok(slots.read_dir()?.flatten().any(|slot| slot.path().join("data").exists()))
 }
 
 #[test]
