@@ -51,7 +51,7 @@ impl Region {
     /// Compares the archive with the slots' log files on the disk of an instance that has left.
     pub fn ensure_all_is_archived(&self, instance: &str) -> anyhow::Result<()> {
         let archived = BTreeSet::from_iter(self.read_archive(&[instance, "--since", "1d"])?);
-        for slot in fs::read_dir(self.state().join(format!("instances/{instance}/root/slots")))? {
+        for slot in fs::read_dir(self.instance_root(instance).join("slots"))? {
             let slot = slot?;
             let path = slot.path().join(format!("log/{}.log", slot.file_name().display()));
             for line in fs::read_to_string(path)?.lines() {
@@ -66,8 +66,8 @@ impl Region {
     pub fn ensure_bundle_has_no_secret(&self, share_link: &str) -> anyhow::Result<()> {
         let mut secrets = self.list_secrets()?;
         secrets.push(share_link.to_owned());
-        let instance = self.state().join("instances").join(self.holder("kafka-1")?);
-        let log = instance.join("root/slots/kafka-1/log/kafka-1.log");
+        let root = self.instance_root(&self.holder("kafka-1")?);
+        let log = root.join("slots/kafka-1/log/kafka-1.log");
         let leak = format!("a leak follows\n{}\n", secrets.join("\n"));
         fs::File::options().append(true).open(log)?.write_all(leak.as_bytes())?;
 

@@ -98,6 +98,11 @@ impl Region {
         self.directory.join("state")
     }
 
+    /// Where an instance keeps its data and logs.
+    pub fn instance_root(&self, instance: &str) -> PathBuf {
+        self.state().join("instances").join(instance).join("root")
+    }
+
     /// A directory for the test's own files, which is removed with the region.
     pub fn scratch(&self) -> &Path {
         &self.directory

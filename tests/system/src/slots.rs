@@ -86,8 +86,7 @@ impl Region {
 
     /// The processes of a slot on an instance, the first one first.
     pub fn slot_processes(&self, instance: &str, slot: &str) -> Vec<Process> {
-        let mut found =
-            of_slots(&self.state().join("instances").join(instance).join("root/slots").join(slot));
+        let mut found = of_slots(&self.instance_root(instance).join("slots").join(slot));
         found.sort_by_key(|process| process.start);
         found
     }

@@ -81,7 +81,7 @@ fn with_machines_the_pods_of_a_terminated_instance_run_elsewhere() -> anyhow::Re
 }
 
 fn has_slot_data(region: &Region, instance: &str) -> anyhow::Result<bool> {
-    let slots = region.state().join("instances").join(instance).join("root/slots");
+    let slots = region.instance_root(instance).join("slots");
     Ok(slots.read_dir()?.flatten().any(|slot| slot.path().join("data").exists()))
 }
 

@@ -232,7 +232,7 @@ fn no_slot_moves_when_the_leader_crashes() -> anyhow::Result<()> {
         let term = region.status()?["term"].as_u64();
         let leader = region.coordinator(true)?;
         let instance = leader["instance"].as_str().context("no instance")?;
-        let root = region.state().join("instances").join(instance).join("root");
+        let root = region.instance_root(instance);
         let is_coordinator = |pid: &i32| {
             command_line(*pid).ends_with("/vp-coordinator\0")
                 && variable(*pid, "VP_INSTANCE_ROOT").is_some_and(|value| Path::new(&value) == root)

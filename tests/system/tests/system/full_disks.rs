@@ -16,7 +16,7 @@ fn fill_disk(region: &Region, instance: &str) -> anyhow::Result<()> {
         cat /dev/zero >small/filler 2>/dev/null || true
         mount --bind small agent"#;
     let pid = region.instance(instance)?.pid.context("the instance does not run")?;
-    let root = region.state().join("instances").join(instance).join("root");
+    let root = region.instance_root(instance);
 
     let mut shell = Command::new("nsenter");
     shell.args(["--mount", "--pid", "--target", &pid.to_string(), "sh", "-ec", script, "fill"]);

@@ -32,8 +32,8 @@ pub struct DriverLog {
 
 impl DriverLog {
     pub fn follow(region: &Region) -> anyhow::Result<Self> {
-        let instance = region.state().join("instances").join(region.holder("driver-1")?);
-        let path = instance.join("root/slots/driver-1/log/driver-1.log");
+        let root = region.instance_root(&region.holder("driver-1")?);
+        let path = root.join("slots/driver-1/log/driver-1.log");
         Ok(Self { from: fs::read(&path)?.len(), path })
     }
 
