@@ -275,6 +275,23 @@ async fn hdr_becomes_sdr_with_the_colours_of_the_scene() {
     }
 }
 
+#[tokio::test]
+#[ignore = "needs ffmpeg: run make test"]
+async fn a_colour_outside_bt709_is_clipped_and_not_darkened() {
+    let fixture = Fixture::new();
+    let red = "-f lavfi -i color=red:size=320x180:duration=0.2 X264";
+    let to_hlg = "-vf format=rgb24,scale=out_color_matrix=bt2020,format=yuv420p,\
+        setparams=color_primaries=bt2020:color_trc=arib-std-b67:colorspace=bt2020nc";
+    let expected = decode_rgb(&fixture.make("sdr.mp4", &format!("{red} -colorspace smpte170m")));
+    let clip = fixture.make("hdr.mp4", &format!("{red} {to_hlg}"));
+
+    let outputs = format!("{VIDEO}, {{name: poster.jpg, kind: poster}}");
+    let result = fixture.transcode_unchunked(&clip, &outputs).await;
+    for name in result.names() {
+        assert_near(measure_difference(&expected, &decode_rgb(&result.file(name))), 0.0, 3.0, name);
+    }
+}
+
 /// A bar moves 8 pixels from field to field, so adjacent lines differ unless it is deinterlaced.
 #[tokio::test]
 #[ignore = "needs ffmpeg: run make test"]

@@ -193,8 +193,13 @@ fn convert_from_bt2020(source: &Colours, matrix: Matrix, to_full_range: bool) ->
     if source.transfer != Transfer::Sdr {
         filters.push("tonemap=mobius:desat=0".to_owned());
     }
+
+    // Integers clip the colours outside BT.709. With AVX-512, `zscale` would leave their components
+    // negative, which darkens them. Its exact mode clips too, but doubles the CPU time.
+    filters.push("zscale=t=709:p=709:r=full,format=gbrp16le".to_owned());
+
     let out_range = name_zscale_range(to_full_range);
-    filters.push(format!("zscale=t=709:p=709:m={}:r={out_range}", matrix.zscale_name()));
+    filters.push(format!("zscale=m={}:r={out_range}", matrix.zscale_name()));
     filters
 }
 
