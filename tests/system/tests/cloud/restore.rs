@@ -10,6 +10,7 @@ use vp_config::snapshot::{self, Header};
 use vp_deploy::{DeployError, Deployment, Recovery, Restore};
 use vp_system_tests::{Region, barrier::Barrier, topics::Topic, wait_until};
 use vp_testkit::processes::{Process, Signal};
+use vp_trust::SealingKey;
 
 use crate::{CHANGE_LIMIT, JOB_LIMIT, Operator};
 
@@ -83,6 +84,14 @@ fn edit_snapshot(region: &Region, edit: fn(&mut Header, &mut String)) -> anyhow:
     Ok(())
 }
 
+/// Lets a [`Topic`] log in. Only `dev up` puts the password into the region's record.
+fn share_kafka_password(operator: &Operator) -> anyhow::Result<()> {
+    let sealing_key = SealingKey::from_base64(&operator.fetch_sealing_key()).unwrap();
+    let mut record = operator.region.record();
+    record.kafka_password = Some(sealing_key.derive_password("kafka_admin"));
+    record.save(&operator.region.state())
+}
+
 fn deploy() -> Operator {
     let operator = Operator::new(false);
     operator.configure("workers: {min: 1}");
@@ -100,6 +109,7 @@ fn a_stopped_cluster_is_restored_twice_with_its_volumes_users_and_open_job() -> 
     let volumes = region.volumes()?;
     let users = region.json(&["user", "list"])?;
     let hashes = region.transcode_once("clip-10s.mp4", "web")?;
+    share_kafka_password(&operator)?;
     let topic = Topic { region, name: "before-the-stop" };
     topic.create(&[1, 2, 3])?;
     topic.fill(10, 100)?;

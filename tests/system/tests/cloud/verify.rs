@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use serde_json::{Value, json};
-use vp_cloud::{autoscaling::Groups, secrets::Secrets};
+use vp_cloud::autoscaling::Groups;
 use vp_jobs::keys::LIVE_INGEST;
 use vp_system_tests::{barrier::Barrier, wait_until};
 use vp_testkit::processes::{self, Signal};
@@ -72,8 +72,7 @@ fn verify(operator: &Operator, options: &str, exit_code: i32) -> Value {
 fn list_secrets(operator: &Operator) -> Vec<String> {
     let region = &operator.region;
     let names = region.record().names();
-    let name = vp_config::keys::sealing_key(&names.cluster);
-    let encoded_key = region.block_on(Secrets::new(region.session().shared()).get(&name)).unwrap();
+    let encoded_key = operator.fetch_sealing_key();
     let sealing_key = SealingKey::from_base64(&encoded_key).unwrap();
 
     let mut secrets = vec![encoded_key, names.account];
