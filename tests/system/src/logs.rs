@@ -94,10 +94,14 @@ impl Region {
         Ok(self.block_on(Secrets::new(self.session().shared()).get(name))?)
     }
 
+    /// Returns the cluster's sealing key as it is stored, in Base64.
+    pub fn read_sealing_key(&self) -> anyhow::Result<String> {
+        self.read_secret(&keys::sealing_key(&self.record().name))
+    }
+
     fn list_secrets(&self) -> anyhow::Result<Vec<String>> {
         let record = self.record();
-        let sealing_key = self.read_secret(&keys::sealing_key(&record.name))?;
-        let sealing_key = SealingKey::from_base64(&sealing_key)?;
+        let sealing_key = SealingKey::from_base64(&self.read_sealing_key()?)?;
         let token = self.json(&["user", "token", &record.first_user])?;
 
         let mut secrets = vec![

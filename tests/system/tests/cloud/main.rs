@@ -20,7 +20,6 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use vp_cloud::secrets::Secrets;
 use vp_config::clock::{rfc3339, unix_ms};
 use vp_system_tests::Region;
 use vp_system_tests::region::{Answer, binaries, sample};
@@ -83,13 +82,6 @@ impl Operator {
         fs::create_dir_all(&operators).unwrap();
         std::os::unix::fs::symlink(self.directory.join(".vp").join(name), operators.join("admin"))
             .unwrap();
-    }
-
-    /// Returns the cluster's sealing key in Base64.
-    fn fetch_sealing_key(&self) -> String {
-        let name = vp_config::keys::sealing_key(&self.region.record().names().cluster);
-        let secrets = Secrets::new(self.region.session().shared());
-        self.region.block_on(secrets.get(&name)).unwrap()
     }
 
     /// `groups` is the content of this key.

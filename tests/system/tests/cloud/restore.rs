@@ -85,11 +85,11 @@ fn edit_snapshot(region: &Region, edit: fn(&mut Header, &mut String)) -> anyhow:
 }
 
 /// Lets a [`Topic`] log in. Only `dev up` puts the password into the region's record.
-fn share_kafka_password(operator: &Operator) -> anyhow::Result<()> {
-    let sealing_key = SealingKey::from_base64(&operator.fetch_sealing_key()).unwrap();
-    let mut record = operator.region.record();
+fn share_kafka_password(region: &Region) -> anyhow::Result<()> {
+    let sealing_key = SealingKey::from_base64(&region.read_sealing_key()?)?;
+    let mut record = region.record();
     record.kafka_password = Some(sealing_key.derive_password("kafka_admin"));
-    record.save(&operator.region.state())
+    record.save(&region.state())
 }
 
 fn deploy() -> Operator {
@@ -109,7 +109,7 @@ fn a_stopped_cluster_is_restored_twice_with_its_volumes_users_and_open_job() -> 
     let volumes = region.volumes()?;
     let users = region.json(&["user", "list"])?;
     let hashes = region.transcode_once("clip-10s.mp4", "web")?;
-    share_kafka_password(&operator)?;
+    share_kafka_password(region)?;
     let topic = Topic { region, name: "before-the-stop" };
     topic.create(&[1, 2, 3])?;
     topic.fill(10, 100)?;

@@ -72,7 +72,7 @@ fn verify(operator: &Operator, options: &str, exit_code: i32) -> Value {
 fn list_secrets(operator: &Operator) -> Vec<String> {
     let region = &operator.region;
     let names = region.record().names();
-    let encoded_key = operator.fetch_sealing_key();
+    let encoded_key = region.read_sealing_key().unwrap();
     let sealing_key = SealingKey::from_base64(&encoded_key).unwrap();
 
     let mut secrets = vec![encoded_key, names.account];

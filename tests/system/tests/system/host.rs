@@ -3,7 +3,6 @@
 use std::process::Command;
 
 use anyhow::{Context, ensure};
-use vp_cloud::secrets::Secrets;
 use vp_system_tests::{
     Region, busy_host,
     fixture::run_shared,
@@ -46,8 +45,7 @@ const FIND_SECRETS: &str = r#"
     grep -rlF --exclude-dir=volumes -f "$1" ."#;
 
 pub fn ensure_no_secret_leaked(region: &Region) -> anyhow::Result<()> {
-    let name = vp_config::keys::sealing_key(&region.record().name);
-    let key = region.block_on(Secrets::new(region.session().shared()).get(&name))?;
+    let key = region.read_sealing_key()?;
     let mut find = Command::new("sh");
     find.args(["-c", FIND_SECRETS, "secrets"]).arg(region.scratch().join("secrets")).arg(key);
     let found = String::from_utf8(find.current_dir(region.state()).output()?.stdout)?;
