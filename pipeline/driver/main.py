@@ -152,9 +152,9 @@ def take_over(settings: Settings) -> SparkContext:
     def kill_predecessors() -> None:
         # If this driver was superseded meanwhile, it would kill its successor's application.
         fence.check(settings.store, settings.generation)
-        masters.kill_older_applications(SparkContext._jvm, settings.master_uis)
+        masters.kill_older_applications(SparkContext._jvm, settings.hosts_file)
 
-    masters.wait_for_active(settings.master_uis)
+    masters.wait_for_active(settings.hosts_file)
     retry("older application to end", kill_predecessors)
     return create_context(configuration)
 
@@ -185,7 +185,7 @@ def main() -> int:
     background = [
         pool.submit(run_intake, settings, processor),
         pool.submit(feeder.run, has_batches, lambda: processor.batch_jobs_at_once),
-        pool.submit(masters.watch_registration, settings.master_uis, app),
+        pool.submit(masters.watch_registration, settings.hosts_file, app),
     ]
     return run_control_loop(settings, executors, processor, background)
 

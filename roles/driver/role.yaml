@@ -16,11 +16,9 @@ environment:
   AWS_METADATA_SERVICE_NUM_ATTEMPTS: "3"
   VP_INSTANCE_ID: "{{ node.instance_id }}"
   VP_NODE_ADDRESS: "{{ node.address }}"
-  # JVMs look up the names in the hosts file. Python does not, so it gets addresses.
+  VP_HOSTS_FILE: "{{ hosts_file }}"
   VP_SPARK_MASTER: "spark://{{ members['spark-master'] | map(attribute='name')
     | join(':7077,') }}:7077"
-  VP_SPARK_MASTER_UIS: "{{ members['spark-master'] | map(attribute='address')
-    | join(':8080,') }}:8080"
   # The brokers are given by name, so that an executor finds them even after all have moved.
   VP_KAFKA_BROKER_NAMES: "{{ members.kafka | map(attribute='name') | join(':9092,') }}:9092"
   # These two are `timeout_s` and `target_s` of the group `workers`.

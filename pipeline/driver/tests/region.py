@@ -206,6 +206,10 @@ class Region:
     def start_driver(self, generation: int) -> Process:
         """Starts a driver on 127.N.0.(10 + generation)."""
         address = f"{self.net}.{10 + generation}"
+        hosts_file = f"{self.directory}/hosts-{generation}"
+        with open(hosts_file, "w") as file:
+            file.write(f"{self.net}.5 spark-master\n")
+
         return self.spawn(
             f"driver-{generation}",
             self.python,
@@ -213,7 +217,7 @@ class Region:
             VP_GENERATION=str(generation),
             VP_INSTANCE_ID=f"i-{generation}",
             VP_SPARK_MASTER=f"spark://{self.net}.5:7077",
-            VP_SPARK_MASTER_UIS=f"{self.net}.5:8080",
+            VP_HOSTS_FILE=hosts_file,
             VP_NODE_ADDRESS=address,
             VP_KAFKA_REPLICATION="1",
             VP_SPARK_CLASS_PATH=f"{self.components}/java/spark.jar",

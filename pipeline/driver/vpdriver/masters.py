@@ -1,6 +1,7 @@
 """Watches the drivers' applications through the web UIs of the Spark masters, and kills old ones.
 
-The UIs are called by IP address, because only the JVMs read the hosts file with the names.
+The masters are looked up in the agent's hosts file each time, because they move while a driver
+runs. Python's own resolver would not read that file in a region of processes.
 """
 
 import contextlib
@@ -14,6 +15,9 @@ from .errors import Interrupted
 from .log import log
 
 APP_NAME = "vp-driver"
+# These two are those of roles/spark-master/.
+ROLE = "spark-master"
+UI_PORT = 8080
 CHECK_EVERY_S = 4.0
 # One miss proves nothing, because a deposed master may still say that it is active.
 MISSES_IN_A_ROW = 3
@@ -25,10 +29,16 @@ CONNECT_TIMEOUT_S = 0.5
 RESPONSE_TIMEOUT_S = 5.0
 
 
-def _request(ui: str, path: str) -> bytes:
+def _find_addresses(hosts_file: str) -> list[str]:
+    with open(hosts_file, encoding="utf-8") as file:
+        entries = [line.split() for line in file]
+    return [entry[0] for entry in entries if ROLE in entry[1:]]
+
+
+def _request(address: str, path: str) -> bytes:
     """Returns the body of the response, which is empty if the master is unreachable."""
     try:
-        connection = http.client.HTTPConnection(ui, timeout=CONNECT_TIMEOUT_S)
+        connection = http.client.HTTPConnection(address, UI_PORT, timeout=CONNECT_TIMEOUT_S)
         with contextlib.closing(connection):
             connection.connect()
             connection.sock.settimeout(RESPONSE_TIMEOUT_S)
@@ -38,11 +48,11 @@ def _request(ui: str, path: str) -> bytes:
         return b""
 
 
-def _list_applications(uis: list[str]) -> Iterator[tuple[str, list[str]]]:
+def _list_applications(hosts_file: str) -> Iterator[tuple[str, list[str]]]:
     """Yields the spark:// URL of each active master, with the ids of our applications there."""
-    for ui in uis:
+    for address in _find_addresses(hosts_file):
         try:
-            state = json.loads(_request(ui, "/json/"))
+            state = json.loads(_request(address, "/json/"))
         except ValueError:
             continue
         if state.get("status") == "ALIVE":
@@ -50,17 +60,17 @@ def _list_applications(uis: list[str]) -> Iterator[tuple[str, list[str]]]:
             yield state["url"], [app["id"] for app in apps if app.get("name") == APP_NAME]
 
 
-def wait_for_active(uis: list[str]) -> None:
+def wait_for_active(hosts_file: str) -> None:
     """Waits until a master is active, because Spark repeats a registration only every 20 s.
 
-    It gives up after the time of a failover, because the active master may have a new address.
+    After the time of a failover, it leaves the waiting to Spark.
     """
     deadline = time.monotonic() + FAILOVER_S
-    while uis and not any(_list_applications(uis)) and time.monotonic() < deadline:
+    while not any(_list_applications(hosts_file)) and time.monotonic() < deadline:
         time.sleep(POLL_FAILOVER_EVERY_S)
 
 
-def watch_registration(uis: list[str], app: str) -> None:
+def watch_registration(hosts_file: str, app: str) -> None:
     """Runs until the active master no longer lists the application, then raises.
 
     A new master removes an application that responds too late, and does not tell it. The
@@ -69,17 +79,17 @@ def watch_registration(uis: list[str], app: str) -> None:
     misses = 0
     while misses < MISSES_IN_A_ROW:
         time.sleep(CHECK_EVERY_S)
-        listed = [app in apps for _, apps in _list_applications(uis)]
+        listed = [app in apps for _, apps in _list_applications(hosts_file)]
         misses = misses + 1 if listed and not any(listed) else 0
     raise RuntimeError("the Spark master does not list this application")
 
 
-def kill_older_applications(jvm: Any, uis: list[str]) -> None:
+def kill_older_applications(jvm: Any, hosts_file: str) -> None:
     """Kills the applications of older drivers, to free their cores and end their tasks.
 
     Raises Interrupted until none is left.
     """
-    older = [(master, app) for master, apps in _list_applications(uis) for app in apps]
+    older = [(master, app) for master, apps in _list_applications(hosts_file) for app in apps]
     for master, app in older:
         log("killing an older application", app=app)
         try:

@@ -14,7 +14,8 @@ class Settings:
     generation: int
     holder: str
     master: str
-    master_uis: list[str]
+    # The agent keeps the addresses of all slots in this file.
+    hosts_file: str
     address: str
     # If no addresses of brokers are given, the driver reads them from the cluster's bucket.
     brokers: str
@@ -60,7 +61,7 @@ def parse_settings(arguments: list[str]) -> Settings:
     add("--generation", "VP_GENERATION", convert=_parse_positive)
     add("--holder", "VP_INSTANCE_ID", "unknown")
     add("--master", "VP_SPARK_MASTER")
-    add("--master-uis", "VP_SPARK_MASTER_UIS", "", lambda text: text.replace(",", " ").split())
+    add("--hosts-file", "VP_HOSTS_FILE")
     add("--address", "VP_NODE_ADDRESS")
     add("--brokers", "VP_KAFKA_BROKERS", "")
     add("--broker-names", "VP_KAFKA_BROKER_NAMES", "")
