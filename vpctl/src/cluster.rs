@@ -256,6 +256,8 @@ struct LeaderSearch {
     /// A request that was sent but got no response may have taken effect.
     may_have_applied: bool,
     certificate_error: Option<String>,
+    /// Why the leader aborted the call, which it does after a transient error of AWS.
+    abort_reason: Option<String>,
     /// Why each coordinator failed in the latest pass.
     reasons: Vec<String>,
 }
@@ -273,6 +275,9 @@ impl LeaderSearch {
         self.has_reached_follower |= is_from_follower(error);
         self.may_have_applied |= is_broken_connection(error)
             || matches!(error.code(), Code::DeadlineExceeded | Code::Unknown);
+        if error.code() == Code::Aborted {
+            self.abort_reason = Some(error.message().to_owned());
+        }
         if let Some(leader) = leader_hint(error) {
             self.hint = Some(leader.to_string());
         }
@@ -282,6 +287,8 @@ impl LeaderSearch {
         if self.may_have_applied && MUTATIONS.contains(&name) {
             let advice = "check before trying again: `vpctl status`, `vpctl events`";
             Failure::with_advice(format!("{name} ({tried}): outcome unknown"), advice)
+        } else if let Some(reason) = &self.abort_reason {
+            Failure::with_advice(format!("{name}: {reason}"), "run the command again in a minute")
         } else if self.has_reached_follower {
             let advice = "`vpctl status` shows which coordinators are missing; a majority must run";
             Failure::with_advice(format!("no coordinator leads ({tried})"), advice)
@@ -294,7 +301,11 @@ impl LeaderSearch {
 fn is_retryable(error: &Status) -> bool {
     let is_transient = matches!(
         error.code(),
-        Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown
+        Code::Unavailable
+            | Code::Aborted
+            | Code::DeadlineExceeded
+            | Code::Cancelled
+            | Code::Unknown
     );
     is_transient || is_from_follower(error) || is_broken_connection(error)
 }

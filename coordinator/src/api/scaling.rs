@@ -123,8 +123,13 @@ pub async fn resize(
     Ok(v1::ResizeAccepted { revision, to: Some(wire_launch(&to)) })
 }
 
+/// `vpctl` retries an aborted request, so that brief throttling does not stop an upgrade halfway.
 fn unanswered(error: CloudError) -> Status {
-    Status::failed_precondition(format!("nothing has changed, because a call failed: {error}"))
+    let message = format!("it has not started, because a call to AWS failed: {error}");
+    match error {
+        CloudError::Unreachable { .. } => Status::aborted(message),
+        _ => Status::failed_precondition(message),
+    }
 }
 
 /// What the request does not name stays as in an unfinished resize, or else as in the template.
@@ -267,6 +272,16 @@ mod tests {
 
     fn offer(description: Option<InstanceType>) -> Vec<Offer> {
         vec![Offer { name: "b".to_owned(), description, ..Offer::default() }]
+    }
+
+    #[test]
+    fn only_a_transient_aws_error_asks_for_a_retry() {
+        let operation = "DescribeAutoScalingGroups";
+        let throttled = CloudError::Unreachable { operation, reason: "Throttling".to_owned() };
+        let denied = CloudError::Denied { operation, reason: "not authorized".to_owned() };
+
+        assert_eq!(unanswered(throttled).code(), tonic::Code::Aborted);
+        assert_eq!(unanswered(denied).code(), tonic::Code::FailedPrecondition);
     }
 
     #[test]

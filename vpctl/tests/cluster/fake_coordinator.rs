@@ -130,7 +130,14 @@ impl Operators for FakeCoordinator {
         if instance_type == "t3.nano" {
             return Err(Status::failed_precondition("t3.nano is too small"));
         }
+        if image == "ami-always-throttled" {
+            return Err(Status::aborted("Rate exceeded"));
+        }
+
         self.record(format!("resize {group} {instance_type:?} {image:?} {undo}"))?;
+        if image == "ami-throttled-once" && self.calls.lock().unwrap().len() == 1 {
+            return Err(Status::aborted("Rate exceeded"));
+        }
         Ok(Response::new(ResizeAccepted { revision: 12, to: launch("t3.large") }))
     }
 

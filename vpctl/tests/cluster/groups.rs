@@ -174,6 +174,17 @@ async fn a_resize_without_credentials_or_with_a_refused_type_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_resize_is_retried_while_aws_throttles_the_leader() {
+    let (mut brief, calls) = prepare_resize("--image ami-throttled-once --no-wait", "", Vec::new());
+    run(&mut brief, 0, &[]);
+    let attempts = calls.lock().unwrap().iter().filter(|call| call.starts_with("resize")).count();
+    assert_eq!(attempts, 2);
+
+    let (mut lasting, _) = prepare_resize("--image ami-always-throttled", "", Vec::new());
+    run(&mut lasting, 1, &["resize: Rate exceeded", "again in a minute"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_resize_continues_without_the_command() {
     let (mut command, calls) = prepare_resize("--undo --no-wait", "", Vec::new());
     let text = run(&mut command, 0, &[]);
