@@ -19,6 +19,7 @@ mod volumes;
 mod wire;
 
 use tonic::{Code, Request, Response, Status, metadata::MetadataValue};
+use vp_cloud::error::CloudError;
 use vp_cluster::{JoinRefusal, MemberId, NodeId, Rejection};
 use vp_config::ports::COORDINATOR_PORT;
 use vp_proto::LEADER_KEY;
@@ -77,6 +78,16 @@ pub fn not_done(leader: &Leader, error: impl Into<CommandError>) -> Status {
     }
 }
 
+/// A transient error gives `ABORTED`, which `vpctl` retries, so that brief throttling does not stop
+/// a command halfway. The retry repeats the whole request, including its checks.
+fn translate_cloud_error(error: CloudError) -> Status {
+    let message = format!("a call to AWS failed: {error}");
+    match error {
+        CloudError::Unreachable { .. } => Status::aborted(message),
+        _ => Status::failed_precondition(message),
+    }
+}
+
 /// The caller's instance certificate; `admission` has checked that there is one.
 fn instance<T>(request: &Request<T>) -> Result<(NodeId, Certificate, Serial), Status> {
     let certificate =
@@ -105,5 +116,15 @@ mod tests {
     fn a_rejection_is_sent_with_its_code() {
         let status = rejected(&Rejection::NoSuchNode("i-1".into()));
         assert_eq!(status.details(), br#"{"no_such_node":"i-1"}"#);
+    }
+
+    #[test]
+    fn only_a_transient_aws_error_asks_for_a_retry() {
+        let operation = "DescribeAutoScalingGroups";
+        let throttled = CloudError::Unreachable { operation, reason: "Throttling".to_owned() };
+        let denied = CloudError::Denied { operation, reason: "not authorized".to_owned() };
+
+        assert_eq!(translate_cloud_error(throttled).code(), Code::Aborted);
+        assert_eq!(translate_cloud_error(denied).code(), Code::FailedPrecondition);
     }
 }

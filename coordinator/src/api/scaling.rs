@@ -4,7 +4,6 @@ use tonic::Status;
 use vp_cloud::{
     autoscaling::Groups,
     ec2::{Compute, Image, InstanceType},
-    error::CloudError,
 };
 use vp_cluster::{
     ClusterState, Command, Group, Launch, Observations, Rejection, Resize, ResizeStatus,
@@ -17,7 +16,7 @@ use vp_proto::v1;
 
 use super::{
     mutations::{MAX_NAME_BYTES, Mutation},
-    not_done, rejected,
+    not_done, rejected, translate_cloud_error,
     wire::{wire_event, wire_gate},
 };
 use crate::{
@@ -105,13 +104,13 @@ pub async fn resize(
         let to = latest.map(|latest| wire_launch(&latest.to));
         return Ok(v1::ResizeAccepted { revision: answer.revision.0, to });
     }
-    let from = read_launch(compute, groups, &template).await.map_err(unanswered)?;
+    let from = read_launch(compute, groups, &template).await.map_err(translate_cloud_error)?;
     let to = target(&request, &from, latest)?;
     let old_name = from.instance_types().next().unwrap_or_default();
     let answers = Answers {
-        old_type: compute.instance_type(old_name).await.map_err(unanswered)?,
-        new_types: compute.describe_offers(&to).await.map_err(unanswered)?,
-        new_image: compute.describe_image(&to.image).await.map_err(unanswered)?,
+        old_type: compute.instance_type(old_name).await.map_err(translate_cloud_error)?,
+        new_types: compute.describe_offers(&to).await.map_err(translate_cloud_error)?,
+        new_image: compute.describe_image(&to.image).await.map_err(translate_cloud_error)?,
     };
     // The state is read again, because an upgrade may have been finalized during these calls.
     check(&leader.state(), group, &to, answers)?;
@@ -121,15 +120,6 @@ pub async fn resize(
     leader.wake.notify_one();
     let revision = outcome.map_err(|error| not_done(leader, error))?;
     Ok(v1::ResizeAccepted { revision, to: Some(wire_launch(&to)) })
-}
-
-/// `vpctl` retries an aborted request, so that brief throttling does not stop an upgrade halfway.
-fn unanswered(error: CloudError) -> Status {
-    let message = format!("it has not started, because a call to AWS failed: {error}");
-    match error {
-        CloudError::Unreachable { .. } => Status::aborted(message),
-        _ => Status::failed_precondition(message),
-    }
 }
 
 /// What the request does not name stays as in an unfinished resize, or else as in the template.
@@ -272,16 +262,6 @@ mod tests {
 
     fn offer(description: Option<InstanceType>) -> Vec<Offer> {
         vec![Offer { name: "b".to_owned(), description, ..Offer::default() }]
-    }
-
-    #[test]
-    fn only_a_transient_aws_error_asks_for_a_retry() {
-        let operation = "DescribeAutoScalingGroups";
-        let throttled = CloudError::Unreachable { operation, reason: "Throttling".to_owned() };
-        let denied = CloudError::Denied { operation, reason: "not authorized".to_owned() };
-
-        assert_eq!(unanswered(throttled).code(), tonic::Code::Aborted);
-        assert_eq!(unanswered(denied).code(), tonic::Code::FailedPrecondition);
     }
 
     #[test]

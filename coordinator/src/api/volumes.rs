@@ -3,17 +3,14 @@
 
 use tonic::Status;
 use tracing::info;
-use vp_cloud::{
-    ec2::{Compute, SlotVolume},
-    error::CloudError,
-};
+use vp_cloud::ec2::{Compute, SlotVolume};
 use vp_cluster::{
     NodeId, VolumeId,
     planner::{VolumeUse, classify_volume},
 };
 use vp_proto::v1;
 
-use super::not_done;
+use super::{not_done, translate_cloud_error};
 use crate::leader::Leader;
 
 /// Returns the volumes that no slot owns, oldest first.
@@ -54,12 +51,12 @@ pub async fn delete(
 
     if let Some(node) = &listed.volume.attached_to {
         if listed.volume.settled {
-            compute.detach_volume(id, node).await.map_err(to_status)?;
+            compute.detach_volume(id, node).await.map_err(translate_cloud_error)?;
         }
         return Ok(v1::VolumeDeletion { done: false });
     }
 
-    compute.delete_volume(id).await.map_err(to_status)?;
+    compute.delete_volume(id).await.map_err(translate_cloud_error)?;
     info!(volume = id, slot = listed.slot, by, "kept volume deleted");
     Ok(v1::VolumeDeletion { done: true })
 }
@@ -69,7 +66,7 @@ async fn read_volumes(
     compute: &Compute,
 ) -> Result<Vec<(SlotVolume, VolumeUse)>, Status> {
     let cluster = &leader.settings.user_data.cluster;
-    let volumes = compute.list_slot_volumes(cluster).await.map_err(to_status)?;
+    let volumes = compute.list_slot_volumes(cluster).await.map_err(translate_cloud_error)?;
     // With an older state, a volume that was created meanwhile would seem unused.
     let state = leader.current().await.map_err(|error| not_done(leader, error))?;
 
@@ -89,8 +86,4 @@ fn describe_use(slot: &str, usage: VolumeUse) -> Option<String> {
         VolumeUse::AttachedElsewhere => Some("it is attached outside the cluster".to_owned()),
         VolumeUse::Unused => None,
     }
-}
-
-fn to_status(error: CloudError) -> Status {
-    Status::failed_precondition(format!("a call to EC2 has failed: {error}"))
 }
