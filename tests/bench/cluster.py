@@ -48,7 +48,7 @@ def at_rest(binaries: list[str]) -> None:
         """Whether the process is this daemon, and not one of the agent's watchdogs."""
         with contextlib.suppress(OSError):
             words = (process / "cmdline").read_bytes().split(b"\0")
-            return words[0].endswith(f"/{program}".encode()) and words[1] not in (
+            return os.path.basename(words[0]) == program.encode() and words[1] not in (
                 b"watchdog",
                 b"role-watchdog",
                 b"reaper",
