@@ -19,7 +19,10 @@ OPTIONS = ("--instances", "processes", "--workers", "2", "--instance-type", "t3.
 
 def make_clip(directory: Path) -> None:
     encoder = f"-r {RATE} -c:v libx264 -preset veryfast -g {RATE * KEYFRAME_S} -sc_threshold 0"
-    words = f"-t {DURATION_S} -vf scale=640:360 {encoder} -c:a aac -ac 2".split()
+    # Each loop leaves a gap in the audio's timestamps. Live video follows the clock of its audio,
+    # so gaps would add repeated frames to the recording, which could hide lost ones.
+    audio = "-af asetpts=N/SR/TB -c:a aac -ac 2"
+    words = f"-t {DURATION_S} -vf scale=640:360 {encoder} {audio}".split()
     source = ["-stream_loop", "-1", "-i", SAMPLES / "clip-10s.mp4"]
     subprocess.run(["ffmpeg", "-v", "error", *source, *words, directory / "clip.mp4"], check=True)
 
@@ -28,7 +31,7 @@ def follow(
     region: Region, name: str, duration_s: int, fail_at_s: int | None
 ) -> tuple[list[float], str]:
     """Sends a stream. Returns the delay of each frame, and the job."""
-    clip = cached("live", f"{DURATION_S}", make_clip) / "clip.mp4"
+    clip = cached("live", f"{DURATION_S}-gapless", make_clip) / "clip.mp4"
     token = region.json("user", "token", region.environment["VP_WEB_USER"])["token"]
     url = region.json("streams", "create", name)["rtmp"]
     words = ["-v", "error", "-nostdin", "-re", "-t", str(duration_s), "-i", clip, "-c", "copy"]
