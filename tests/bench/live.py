@@ -9,7 +9,8 @@ import urllib.error
 import urllib.request
 from pathlib import Path
 
-from common import SAMPLES, cached, row, table, until
+import inputs
+from common import SAMPLES, cached, digest, row, table, until
 from region import Region
 
 DURATION_S = 300
@@ -22,16 +23,15 @@ def make_clip(directory: Path) -> None:
     # Each loop leaves a gap in the audio's timestamps. Live video follows the clock of its audio,
     # so gaps would add repeated frames to the recording, which could hide lost ones.
     audio = "-af asetpts=N/SR/TB -c:a aac -ac 2"
-    words = f"-t {DURATION_S} -vf scale=640:360 {encoder} {audio}".split()
-    source = ["-stream_loop", "-1", "-i", SAMPLES / "clip-10s.mp4"]
-    subprocess.run(["ffmpeg", "-v", "error", *source, *words, directory / "clip.mp4"], check=True)
+    options = f"-t {DURATION_S} -vf scale=640:360 {encoder} {audio}"
+    inputs.ffmpeg("-stream_loop -1 -i", SAMPLES / "clip-10s.mp4", options, directory / "clip.mp4")
 
 
 def follow(
     region: Region, name: str, duration_s: int, fail_at_s: int | None
 ) -> tuple[list[float], str]:
     """Sends a stream. Returns the delay of each frame, and the job."""
-    clip = cached("live", f"{DURATION_S}-gapless", make_clip) / "clip.mp4"
+    clip = cached("live", digest(Path(__file__), inputs.key()), make_clip) / "clip.mp4"
     token = region.json("user", "token", region.environment["VP_WEB_USER"])["token"]
     url = region.json("streams", "create", name)["rtmp"]
     words = ["-v", "error", "-nostdin", "-re", "-t", str(duration_s), "-i", clip, "-c", "copy"]
