@@ -9,8 +9,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+import inputs
 import live
-from common import cached, minutes, note, row, table, until
+from common import cached, digest, minutes, note, row, table, until
 from region import Region, start
 
 CLIP_EVERY_S = 20
@@ -60,11 +61,10 @@ def take_sample(region: Region, driver: dict[str, Path]) -> Sample:
 
 def make_clip(directory: Path) -> None:
     """The video is tiny, because the driver's work depends only on the number of tasks."""
-    video = ["-f", "lavfi", "-i", "testsrc2=size=160x90:rate=25"]
-    audio = ["-f", "lavfi", "-i", "sine=sample_rate=48000"]
-    encoder = ["-t", "16", "-c:v", "libx264", "-g", "50", "-bf", "0", "-c:a", "aac"]
-    command = ["ffmpeg", "-v", "error", *video, *audio, *encoder, directory / "clip.mp4"]
-    subprocess.run(command, check=True)
+    video = "-f lavfi -i testsrc2=size=160x90:rate=25"
+    audio = "-f lavfi -i sine=sample_rate=48000"
+    encoder = "-t 16 -c:v libx264 -g 50 -bf 0 -c:a aac"
+    inputs.ffmpeg(video, audio, encoder, directory / "clip.mp4")
 
 
 @contextlib.contextmanager
@@ -100,7 +100,7 @@ def report(periods: list[list[Sample]]) -> bool:
 
 def measure(duration_s: int) -> bool:
     """Returns whether nothing keeps growing. Exits if a job fails or the driver ends."""
-    clip = cached("soak", "90p", make_clip) / "clip.mp4"
+    clip = cached("soak", digest(Path(__file__), inputs.key()), make_clip) / "clip.mp4"
     clips_per_period = max(1, duration_s // CLIP_EVERY_S // PERIODS)
     periods: list[list[Sample]] = [[] for _ in range(PERIODS)]
 
