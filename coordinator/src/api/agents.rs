@@ -25,7 +25,7 @@ use tonic::{Request, Response, Status, Streaming};
 use tracing::{info, warn};
 use vp_cloud::ec2::Instance;
 use vp_cluster::{
-    ClusterState, Command, Generation, InstanceLifecycle, NodeId, Session, SlotId, Zone,
+    ClusterState, Command, Generation, InstanceLifecycle, NodeId, Session, SlotId, Zone, groups,
 };
 use vp_config::role;
 use vp_proto::v1::{self, agent_message::Body, agents_server::Agents, coordinator_message};
@@ -167,8 +167,13 @@ fn known(state: &ClusterState, id: &NodeId, hello: &v1::Hello) -> Option<Session
 }
 
 fn is_terminating(leader: &Leader, group: &str, id: &NodeId) -> bool {
-    let external = leader.external.lock();
-    let group = external.observed.auto_scaling.get(group);
+    let obs = leader.observations();
+    // The call that terminates such an instance may be on its way to AWS.
+    if groups::is_obsolete(&leader.state(), &obs, id) {
+        return true;
+    }
+
+    let group = obs.auto_scaling.get(group);
     let instance = group.and_then(|group| group.instances.get(id));
     instance.is_some_and(|instance| {
         matches!(

@@ -76,6 +76,11 @@ pub fn decide(state: &ClusterState, obs: &Observations) -> Decision {
     decision
 }
 
+/// Whether a resize has overtaken an instance. If it has not joined yet, the leader terminates it.
+pub fn is_obsolete(state: &ClusterState, obs: &Observations, id: &NodeId) -> bool {
+    list_managed(state, obs).any(|managed| managed.is_obsolete(id))
+}
+
 /// Updates the timers on which scaling depends. The leader calls this in each pass.
 pub fn update_timers(state: &ClusterState, obs: &Observations, history: &mut ScalingHistory) {
     demand::record(state, obs, history);
