@@ -350,6 +350,29 @@ fn core_does_not_shrink_if_a_volume_would_have_no_node_in_its_zone() {
 }
 
 #[test]
+fn a_member_stops_for_another_zone_only_if_a_healthy_peer_needs_the_node_of_its_own() {
+    for (why, shares_zone, peer, stops) in [
+        (Leave::Maintenance, true, Phase::Healthy, true),
+        (Leave::Resize, true, Phase::Healthy, true),
+        (Leave::Maintenance, true, Phase::Starting, false),
+        (Leave::Maintenance, false, Phase::Healthy, false),
+        (Leave::ScaleIn, true, Phase::Healthy, false),
+    ] {
+        let mut s = World::new(spec_with_groups(1)).s;
+        s.join("i-spare", &s.zone_of("kafka-2").0);
+        s.set_phase("kafka-2", peer);
+        if shares_zone {
+            s.slot_mut("kafka-2").volume.as_mut().expect("a volume").zone = s.zone_of("kafka-1");
+        }
+
+        let holder = s.holder("kafka-1");
+        s.drain(&holder.0);
+        s.node_mut(&holder.0).leaving = Some(why);
+        assert_eq!(s.releases("kafka-1"), stops, "{why:?}, {shares_zone}, {peer:?}");
+    }
+}
+
+#[test]
 fn a_worker_is_replaced_only_if_it_has_none_of_several_types() {
     for (wanted, kept, terminated) in [("a,small,b", "small", 0), ("smaller,b", "b", 2)] {
         let mut w = with_workers(2);

@@ -24,8 +24,8 @@ use super::{
 use crate::{
     health::is_healthy,
     model::{
-        Action, AfterHang, ClusterState, Fencing, Gate, GateReason, Lifecycle, Membership, NodeId,
-        Observations, Phase, RoleName, Slot, SlotId,
+        Action, AfterHang, ClusterState, Fencing, Gate, GateReason, Leave, Lifecycle, Membership,
+        NodeId, Observations, Phase, RoleName, Slot, SlotId,
     },
 };
 
@@ -169,9 +169,8 @@ impl<'a> ReleasePlanner<'a, '_> {
             self.releases.push(id);
             return;
         }
-        let Some(target) =
-            target.or_else(|| if draining { self.capacity.best_node(&request) } else { None })
-        else {
+        let fallback = || if draining { self.find_drain_target(slot, &request) } else { None };
+        let Some(target) = target.or_else(fallback) else {
             let reason =
                 match slot.requested_move.as_ref().and_then(|requested| requested.to.as_ref()) {
                     Some(to) => GateReason::TargetFull { target: to.clone() },
@@ -182,6 +181,36 @@ impl<'a> ReleasePlanner<'a, '_> {
         };
         self.capacity.take(request.role, request.spec, target);
         self.releases.push(id);
+    }
+
+    /// A stranded member may stop for a node in another zone. Like the member of a dead node, it
+    /// then keeps its volume for `volume_wait_ms`, and for as long as its quorum needs the data.
+    fn find_drain_target(&self, slot: &Slot, request: &PlacementRequest<'a>) -> Option<&'a NodeId> {
+        let target = self.capacity.best_node(request);
+        if target.is_none() && self.is_stranded(slot, request) {
+            return self.capacity.best_node(&PlacementRequest { zone: None, ..*request });
+        }
+        target
+    }
+
+    /// Whether a member's node is being replaced while other members need all nodes of its zone.
+    /// This happens if one of them has failed over from another zone onto the replacement.
+    fn is_stranded(&self, slot: &Slot, request: &PlacementRequest<'a>) -> bool {
+        let state = self.state;
+        let Some((_, node)) = state.holder(slot) else { return false };
+        let is_replaced =
+            matches!(node.leaving, Some(Leave::Maintenance | Leave::Resize | Leave::DiskFull));
+        if !is_replaced || request.spec.fencing != Fencing::Quorum {
+            return false;
+        }
+
+        let members = state.slots_of(request.role).filter(|(id, _)| !state.is_surplus(id));
+        let volumes = members.filter_map(|(_, member)| member.volume.as_ref());
+        let volumes_in_zone = volumes.filter(|volume| volume.zone == node.zone).count();
+
+        let mut shares = state.shares(node.group).into_iter();
+        let share = shares.find(|(zone, _)| *zone == Some(&node.zone));
+        share.is_some_and(|(_, nodes)| nodes > 0 && volumes_in_zone > nodes as usize)
     }
 
     /// Releases a surplus slot when its own quorum does not need it any more.
