@@ -1,7 +1,7 @@
 //! The brake by zone and cluster, and its release by an operator.
 use crate::fixture::{Fixture, LEASE_MS, UNIX_MS, node_in, spec};
 use vp_cluster::{
-    BrakeHistory, Command, Ec2State, EventKind, GateReason, Group, NodeId, Observations,
+    BrakeHistory, CLUSTER, Command, Ec2State, EventKind, GateReason, Group, NodeId, Observations,
     ObservedCoordinator, Session,
     failure_detector::{
         Brake, detect_failures, expired_after_ms, record_brake, silent_nodes, suspected_after_ms,
@@ -101,6 +101,28 @@ fn a_new_leader_gives_the_last_node_to_connect_a_detection_time_of_its_own() {
     assert_eq!(pass_after(&mut s, 1, &alive), (vec![], true));
     let last = vec!["i-5".to_owned()];
     assert_eq!(pass_after(&mut s, expired_after_ms(LEASE_MS), &alive), (last, false));
+}
+
+#[test]
+fn a_new_leader_continues_the_brake_even_if_most_nodes_return_at_once() {
+    let on = EventKind::BrakeOn { group: Group::Core, silent: 5, of: 5, zones: Vec::new() };
+    let alive = ["i-1", "i-2", "i-3", "i-4"];
+    let evicted = (vec!["i-5".to_owned()], false);
+
+    for (events, expected) in
+        [(vec![on.clone()], (vec![], true)), (vec![on, EventKind::BrakeOff], evicted.clone())]
+    {
+        let mut s = Fixture::of(spec(), "abcab");
+        for event in events {
+            s.ok(Command::RecordEvent { subject: CLUSTER.to_owned(), event });
+        }
+        s.obs.nodes.clear();
+        s.obs.leading_since_ms = s.obs.now_ms;
+
+        pass_after(&mut s, suspected_after_ms(LEASE_MS), &[]);
+        assert_eq!(pass_after(&mut s, expired_after_ms(LEASE_MS), &alive), expected);
+        assert_eq!(pass_after(&mut s, 1, &alive), evicted);
+    }
 }
 
 #[test]

@@ -192,7 +192,7 @@ impl Control {
             alarms: crate::alarms::update(&self.leader, state, obs, result),
         };
         let was = self.report.send_replace(found.clone());
-        self.note_brake(&was.brake, &found.brake).await;
+        self.note_brake(&was.brake, &found.brake, obs).await;
         let exits = exits::new_exits(state, obs, &mut self.leader.external.lock().exit_limits);
         for command in exits {
             self.propose(command).await;
@@ -233,7 +233,7 @@ impl Control {
         }
     }
 
-    async fn note_brake(&self, was: &Brake, brake: &Brake) {
+    async fn note_brake(&self, was: &Brake, brake: &Brake, obs: &Observations) {
         match (was, brake) {
             (Brake::On { group: before, .. }, Brake::On { group, .. }) if before == group => {}
             (_, Brake::On { group, silent, of, zones }) => {
@@ -246,7 +246,13 @@ impl Control {
             (Brake::On { .. }, Brake::Off) => {
                 self.leader.record_event(CLUSTER, EventKind::BrakeOff).await
             }
-            (Brake::Off, Brake::Off) => {}
+            // A previous leader may have engaged the brake.
+            (Brake::Off, Brake::Off) => {
+                let recorded = failure_detector::find_recorded_brake(&self.leader.state());
+                if recorded.is_some() && failure_detector::knows_silent_nodes(obs) {
+                    self.leader.record_event(CLUSTER, EventKind::BrakeOff).await;
+                }
+            }
         }
     }
 

@@ -21,8 +21,8 @@ pub use brake::{BRAKE_NODES, BRAKE_PERCENT, Brake};
 pub use lease_timing::{DRIFT_PERMILLE, MARGIN_MS, expired_after_ms, suspected_after_ms};
 
 use crate::model::{
-    BrakeHistory, ClusterState, Command, Ec2State, Gate, GateReason, Group, Lifecycle, Node,
-    NodeId, Observations, ObservedNode, RoleSpec, Session,
+    BrakeHistory, CLUSTER, ClusterState, Command, Ec2State, EventKind, Gate, GateReason, Group,
+    Lifecycle, Node, NodeId, Observations, ObservedNode, RoleSpec, Session,
 };
 use brake::{BlockedZones, ZoneCounts};
 
@@ -123,8 +123,7 @@ fn to_terminate_in<'a>(
 ) -> Vec<&'a NodeId> {
     let summary = classify_nodes(state, obs, group, NeverSeenPolicy::Alive);
     let (blocked, _) = summary.zone_counts.brake(obs);
-    let watched_ms = obs.now_ms.saturating_sub(obs.leading_since_ms.max(obs.running_since_ms));
-    let knows = watched_ms > expired_after_ms(obs.lease_ms);
+    let knows = knows_silent_nodes(obs);
     let ending = |id: &NodeId| {
         obs.nodes.get(id).is_some_and(|seen| {
             matches!(seen.instance, Ec2State::ShuttingDown | Ec2State::Terminated)
@@ -171,10 +170,34 @@ pub fn record_brake(
     obs: &Observations,
     history: &mut BTreeMap<Group, BrakeHistory>,
 ) {
+    let braked_group = find_recorded_brake(state);
     for group in Group::OF_NODES {
-        let summary = classify_nodes(state, obs, group, NeverSeenPolicy::Suspect);
+        // If the brake is on for both groups, its event names only `core`.
+        let was_on = braked_group == Some(group) || braked_group == Some(Group::Core);
+        let never_seen =
+            if was_on { NeverSeenPolicy::StillSuspect } else { NeverSeenPolicy::Suspect };
+
+        let summary = classify_nodes(state, obs, group, never_seen);
         summary.zone_counts.record(obs, history.entry(group).or_default());
     }
+}
+
+/// Finds the group whose brake is on according to the events, which outlast a leader.
+pub fn find_recorded_brake(state: &ClusterState) -> Option<Group> {
+    for event in state.events.iter().rev().filter(|event| event.subject == CLUSTER) {
+        match event.kind {
+            EventKind::BrakeOn { group, .. } => return Some(group),
+            EventKind::BrakeOff => return None,
+            _ => {}
+        }
+    }
+    None
+}
+
+/// Whether the leader has run for a full detection time, and so knows which nodes are silent.
+pub fn knows_silent_nodes(obs: &Observations) -> bool {
+    let watched_ms = obs.now_ms.saturating_sub(obs.leading_since_ms.max(obs.running_since_ms));
+    watched_ms > expired_after_ms(obs.lease_ms)
 }
 
 /// Only this state is proof. `ShuttingDown`, an unknown instance and an error are not.
@@ -204,7 +227,10 @@ enum Liveness {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum NeverSeenPolicy {
     Alive,
+    /// After half a lease, like any other node.
     Suspect,
+    /// From the election on, because the previous leader had engaged the brake.
+    StillSuspect,
 }
 
 fn liveness_of(
@@ -217,8 +243,13 @@ fn liveness_of(
     if node.lifecycle == Lifecycle::Lost || silent_ms > expired_after_ms(obs.lease_ms) {
         return Liveness::Expired;
     }
-    let counts = never_seen == NeverSeenPolicy::Suspect
-        || seen.is_some_and(|seen| seen.last_heartbeat_ms.is_some());
+
+    let was_seen = seen.is_some_and(|seen| seen.last_heartbeat_ms.is_some());
+    if !was_seen && never_seen == NeverSeenPolicy::StillSuspect {
+        return Liveness::Suspect;
+    }
+
+    let counts = was_seen || never_seen == NeverSeenPolicy::Suspect;
     if counts && silent_ms > suspected_after_ms(obs.lease_ms) {
         Liveness::Suspect
     } else {
