@@ -4,7 +4,8 @@ use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use vp_cloud::autoscaling::{AutoScalingGroup, GroupInstance, GroupLifecycle};
 use vp_cluster::{
-    ClusterState, Group, GroupSpec, GroupState, Leave, Lifecycle, NodeId, ObservedAutoScalingGroup,
+    ClusterState, Group, GroupSpec, GroupState, Launch, Leave, Lifecycle, NodeId,
+    ObservedAutoScalingGroup, Resize, ResizeStatus,
 };
 use vp_coordinator::{
     api::agents::open_session,
@@ -73,6 +74,24 @@ impl Test {
         std::mem::take(&mut *self.region.calls.lock().unwrap()).join(", ")
     }
 
+    /// Adds `i-2` to the Auto Scaling group, and returns whether its agent gets a session.
+    async fn try_join(&mut self, lifecycle: GroupLifecycle) -> bool {
+        let listed = GroupInstance { id: "i-2".to_owned(), lifecycle, protected: true };
+        self.region.groups.lock().unwrap()[0].instances.push(listed);
+        self.round(1000).await;
+
+        let mut instance = running("i-2");
+        instance.group = Some("workers".to_owned());
+        let hello = Hello {
+            instance_id: instance.id.clone(),
+            address: "10.0.1.21".to_owned(),
+            memory_mib: 2048,
+            cpu_millis: 2000,
+            ..Hello::default()
+        };
+        open_session(&self.coordinator.leader, &hello, async { Ok(instance) }).await.is_ok()
+    }
+
     fn seen(&self) -> ObservedAutoScalingGroup {
         self.coordinator.leader.observations().auto_scaling["workers"].clone()
     }
@@ -123,21 +142,28 @@ async fn an_instance_whose_termination_has_begun_does_not_become_a_node() {
         [(GroupLifecycle::InService, true), (GroupLifecycle::TerminatingWait, false)]
     {
         let mut test = Test::start(workers(false)).await;
-        let listed = GroupInstance { id: "i-2".to_owned(), lifecycle, protected: true };
-        test.region.groups.lock().unwrap()[0].instances.push(listed);
-        test.round(1000).await;
+        assert_eq!(test.try_join(lifecycle).await, joins);
+        test.coordinator.stop().await;
+    }
+}
 
-        let mut instance = running("i-2");
-        instance.group = Some("workers".to_owned());
-        let hello = Hello {
-            instance_id: instance.id.clone(),
-            address: "10.0.1.21".to_owned(),
-            memory_mib: 2048,
-            cpu_millis: 2000,
-            ..Hello::default()
-        };
-        let opened = open_session(&test.coordinator.leader, &hello, async { Ok(instance) }).await;
-        assert_eq!(opened.is_ok(), joins);
+#[tokio::test]
+async fn an_instance_that_a_resize_has_overtaken_does_not_become_a_node() {
+    let launch = |image: &str| Launch { instance_type: "t3.small".into(), image: image.into() };
+
+    // The instance has booted from `ami-1`.
+    for (image, joins) in [("ami-1", true), ("ami-2", false)] {
+        let resize =
+            Resize { from: launch("ami-0"), to: launch(image), status: ResizeStatus::Running };
+        let mut state = workers(false);
+        state.groups.get_mut(&Group::Workers).unwrap().resize = Some(resize);
+
+        let mut test = Test::start(state).await;
+        *test.region.template_image.lock().unwrap() = image;
+        // Without a confirmed termination, the leader still sees the instance as in service.
+        *test.region.denied.lock().unwrap() = Some("terminate");
+
+        assert_eq!(test.try_join(GroupLifecycle::InService).await, joins, "{image}");
         test.coordinator.stop().await;
     }
 }

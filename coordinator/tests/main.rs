@@ -4,6 +4,7 @@
 
 mod autoscaling;
 mod bootstrap;
+mod brake_events;
 mod check_spec;
 mod damage;
 mod drained_pods;

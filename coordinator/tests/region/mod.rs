@@ -52,6 +52,7 @@ pub struct Ec2 {
     /// The volume is deleted.
     pub is_deleted: AtomicBool,
     pub groups: Mutex<Vec<AutoScalingGroup>>,
+    pub template_image: Mutex<&'static str>,
     /// The calls to Auto Scaling, and the beginning of those that fail.
     pub calls: Mutex<Vec<String>>,
     pub denied: Mutex<Option<&'static str>>,
@@ -107,7 +108,8 @@ impl Region for Ec2 {
     }
 
     async fn launch_template(&self, _: &str) -> Result<Launch, CloudError> {
-        Ok(Launch { instance_type: "t3.small".to_owned(), image: "ami-1".to_owned() })
+        let image = self.template_image.lock().unwrap().to_owned();
+        Ok(Launch { instance_type: "t3.small".to_owned(), image })
     }
 
     async fn instance_type(&self, _: &str) -> Result<Option<InstanceType>, CloudError> {
@@ -249,6 +251,7 @@ impl Coordinator {
             has_forgotten: AtomicBool::new(false),
             is_deleted: AtomicBool::new(false),
             groups: Mutex::default(),
+            template_image: Mutex::new("ami-1"),
             calls: Mutex::default(),
             denied: Mutex::default(),
         });

@@ -26,14 +26,6 @@ fn slow_no_seed_breaks_a_rule() {
     assert!(total.leaves > 10 && total.resizes > 0 && total.successors > 10);
 }
 
-/// In these runs, an instance joins while a resize terminates it.
-#[test]
-fn an_obsolete_instance_gets_no_slot() {
-    for seed in [8574, 12449] {
-        assert_eq!(run(seed, false).violation, None, "seed {seed}");
-    }
-}
-
 /// `make sim` does the same with 200.
 #[test]
 fn many_workers_join_and_leave() {
