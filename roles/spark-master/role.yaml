@@ -65,6 +65,10 @@ command:
   - "--webui-port"
   - "{{ ports.web }}"
 stop: {signal: TERM, timeout_ms: 5000}
+# The master keeps normal priority, because the timeouts above also run while it waits for the CPU.
+# It often takes over while other roles start on its node, and a niceness of 10 would leave it a
+# ninth of the CPU time of each.
+nice: 0
 start_timeout_ms: 60000
 probe:
   every_ms: 2000

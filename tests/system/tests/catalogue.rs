@@ -237,6 +237,15 @@ fn only_small_instances_start_jvms_without_the_optimising_compiler() {
     }
 }
 
+/// These roles lose a session or a leadership if they wait too long for the CPU.
+#[test]
+fn roles_with_heartbeats_have_normal_priority() {
+    let catalogue = shipped();
+    for role in ["driver", "etcd", "kafka", "kubelet", "spark-master", "zookeeper"] {
+        assert_eq!(catalogue[role].nice, 0, "{role}");
+    }
+}
+
 #[test]
 fn agents_and_coordinators_accept_the_role_of_the_tutorial() {
     let directory = tempfile::tempdir().unwrap();
