@@ -1,4 +1,4 @@
-"""Judges what a run has observed, without I/O. Each check yields a sentence for each violation."""
+"""Checks what a run has observed, without I/O. Each check yields a sentence for each violation."""
 
 import itertools
 import re

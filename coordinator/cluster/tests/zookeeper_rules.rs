@@ -413,3 +413,25 @@ fn an_ensemble_is_bootstrapped_when_all_wanted_slots_have_a_node_and_no_others_e
     s.scale("zookeeper", 3);
     assert_eq!(zookeeper::bootstrap(&s.state, &zookeeper()), None, "two are surplus");
 }
+
+#[test]
+fn without_a_quorum_a_member_that_does_not_vote_leaves_its_node_to_a_voter_of_its_zone() {
+    for (has_quorum, is_same_zone) in [(false, true), (false, false), (true, true)] {
+        let mut s = replaced();
+        // A new leader assumes that there is a quorum.
+        s.obs.now_ms += 60_000;
+        for node in s.obs.nodes.values_mut() {
+            node.last_heartbeat_ms = Some(s.obs.now_ms);
+        }
+        if !has_quorum {
+            s.set_phase("zookeeper-3", Phase::Unhealthy);
+        }
+
+        let zone = s.zone_of(if is_same_zone { "zookeeper-1" } else { "zookeeper-2" });
+        s.ok(s.plan_of(Action::Release { slot: slot("zookeeper-2") }));
+        s.stop("zookeeper-2");
+        s.slot_mut("zookeeper-2").volume.as_mut().expect("a volume").zone = zone;
+
+        assert_eq!(s.releases("zookeeper-1"), is_same_zone && !has_quorum);
+    }
+}

@@ -154,6 +154,18 @@ def test_a_bug_is_logged_and_holds_up_its_job_without_failing_it(
     assert not sim.alarm
 
 
+def test_a_bug_in_giving_up_a_task_holds_up_only_its_job(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr(Job, "_fail")
+    sim = Simulation()
+    sim.add_upload(chunks=0)
+    sim.outcomes["unchunked"] = build_failure("fatal", "why")
+    sim.run_until(lambda: sim.alarm)
+    assert "AttributeError" in events.offer(0)
+
+    sim.add_upload(OTHER_JOB)
+    assert sim.run_to_end(OTHER_JOB)["state"] == "done"
+
+
 def test_a_job_lists_its_newest_failed_attempts_also_under_a_new_driver() -> None:
     sim = Simulation()
     sim.add_upload()

@@ -5,8 +5,9 @@ import sys
 import threading
 import time
 from collections import Counter, deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 
 from . import retries
@@ -49,11 +50,21 @@ class Dispatcher:
     queue here, so the intake always gets the next core that becomes free.
     """
 
-    def __init__(self, workers: Workers, registry: Registry, wake: threading.Event) -> None:
-        """`wake` is set whenever an attempt's thread has added to `completions`."""
+    def __init__(
+        self,
+        workers: Workers,
+        registry: Registry,
+        wake: threading.Event,
+        contain_bugs: Callable[[str], AbstractContextManager[None]],
+    ) -> None:
+        """`wake` is set whenever an attempt's thread has added to `completions`.
+
+        `contain_bugs` suspends the job with the given id if its block raises.
+        """
         self.workers = workers
         self.registry = registry
         self.wake = wake
+        self.contain_bugs = contain_bugs
         self.completions: deque[Completion] = deque()
         self.fleet = Fleet(workers, wake)
         self.allocator = Allocator()
@@ -64,21 +75,28 @@ class Dispatcher:
     def fill_free_cores(self, now: float) -> None:
         jobs = self.registry.active_jobs.values()
         for attempt in self._list_running():
-            self._watch(attempt, now)
+            if job := self.registry.active_jobs.get(attempt.job_id):
+                with self.contain_bugs(job.id):
+                    self._watch(job, attempt, now)
         if preempted := self.allocator.choose_preempted(jobs, self.fleet.count_cores(), now):
             self._preempt(preempted.job, preempted.task, now)
 
         # This starts the canaries, so that they get a free core before any task.
         self.fleet.update(Counter(attempt.worker.address for attempt in self._list_running()), now)
 
+        usable = self.fleet.list_usable()
+        free = self.fleet.list_free()
         failing_jobs = [job for job in jobs if job.failures]
-        self._decide_retries(failing_jobs, now)
+        for job in failing_jobs:
+            with self.contain_bugs(job.id):
+                _decide_retries(job, usable, free, now)
+
         choices = self.allocator.choose(jobs, self.fleet.count_cores(), now)
         while self.fleet.list_free() and (choice := next(choices, None)):
             job, task = choice
             # An earlier choice may have taken the only core that suited this retry.
             if task["name"] in job.failures:
-                self._decide_retries([job], now)
+                _decide_retries(job, usable, self.fleet.list_free(), now)
             if task["name"] not in job.held:
                 self._start(job, task, now)
 
@@ -91,9 +109,8 @@ class Dispatcher:
         jobs = self.registry.active_jobs.values()
         return [attempt for job in jobs for twins in job.running.values() for attempt in twins]
 
-    def _watch(self, attempt: Attempt, now: float) -> None:
+    def _watch(self, job: Job, attempt: Attempt, now: float) -> None:
         """The worker itself ends an attempt that hangs, so this handles only what it cannot."""
-        job = self.registry.active_jobs[attempt.job_id]
         if job.runs_function:
             attempt.worker.function_ran_at = now
 
@@ -108,20 +125,6 @@ class Dispatcher:
         elif now - attempt.started_at > overdue_s and not job.was_evicted:
             # A task that leaves no memory for the canary would otherwise be evicted for ever.
             attempt.worker.note_slow_task(now)
-
-    def _decide_retries(self, jobs: list[Job], now: float) -> None:
-        usable = self.fleet.list_usable()
-        free = self.fleet.list_free()
-        for job in jobs:
-            job.held.clear()
-            for name, failures in list(job.failures.items()):
-                if job.is_halted or name in job.running:
-                    continue
-                decision = retries.decide(failures, usable, free, job.retry_patience_s, now)
-                if decision is Decision.WAIT:
-                    job.held.add(name)
-                elif decision is Decision.GIVE_UP:
-                    job.give_up_task(name, failures[-1].state, failures[-1].reason)
 
     def _preempt(self, job: Job, task: Task, now: float) -> None:
         """The task stays pending, and this does not count as a failure."""
@@ -240,6 +243,18 @@ class Dispatcher:
         )
         entry = self.registry.entries[attempt.job_id]
         entry.failed_attempts = [*entry.failed_attempts, failure][-MAX_FAILED_ATTEMPTS:]
+
+
+def _decide_retries(job: Job, usable: set[str], free: set[str], now: float) -> None:
+    job.held.clear()
+    for name, failures in list(job.failures.items()):
+        if job.is_halted or name in job.running:
+            continue
+        decision = retries.decide(failures, usable, free, job.retry_patience_s, now)
+        if decision is Decision.WAIT:
+            job.held.add(name)
+        elif decision is Decision.GIVE_UP:
+            job.give_up_task(name, failures[-1].state, failures[-1].reason)
 
 
 def _compare_workers(job: Job, success: Attempt, outcome: Outcome, now: float) -> None:

@@ -82,6 +82,9 @@ class Executors:
         """Says why the first run of a task has ended without a response."""
         first_error, *_ = self._read_errors(group) or [None]
         without_stack, _, _ = (first_error or default_reason).partition("\n\tat ")
+        if "Python worker exited unexpectedly" in without_stack:
+            # Spark goes on to recommend a setting, which a user cannot change.
+            return transcoder.build_failure("interrupted", "its Python worker has hung or died")
         return transcoder.build_failure("interrupted", without_stack[:300])
 
     def _read_errors(self, group: str) -> list[str | None] | None:

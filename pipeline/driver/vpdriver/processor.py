@@ -58,7 +58,7 @@ class Processor:
         self.loop = EventLoop(self.wake)
         self.registry = Registry(store, self.loop, generation)
         self.discovery = Discovery(store, self.loop, self.registry)
-        self.dispatcher = Dispatcher(workers, self.registry, self.wake)
+        self.dispatcher = Dispatcher(workers, self.registry, self.wake, self._contain_bugs)
         self.supervisor = Supervisor(store, self.loop, self.registry, self.dispatcher, timeout_s)
 
         self.delivered_blocks: deque[Block] = deque()

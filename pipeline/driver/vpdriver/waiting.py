@@ -1,4 +1,4 @@
-"""Waits for a service that the driver cannot do without, unless the driver is told to stop."""
+"""Waits for a service that the driver cannot do without, unless the driver is stopping."""
 
 import math
 import threading

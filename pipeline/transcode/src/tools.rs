@@ -315,7 +315,7 @@ async fn wait_for_exit(
     if let Some(signal) = status.signal()
         && CRASH_SIGNALS.map(Signal::as_raw).contains(&signal)
     {
-        return Err(Failure::Crashed(format!("{name} crashes on this file (signal {signal}).")));
+        return Err(Failure::Crashed(format!("{name} has crashed (signal {signal}).")));
     }
     if is_machine_failure(name, status, &exit.errors()) {
         let last_error = exit.last_errors.last().map_or("", String::as_str);
