@@ -78,7 +78,10 @@ impl Broadcast {
             let Ok(plan) = serde_json::from_slice::<Plan>(&json) else { continue };
             let Some(stream) = StreamPath::from_plan(&plan) else { continue };
 
-            let broadcast = Self::open(services, &stream, plan).await?;
+            let mut broadcast = Self::open(services, &stream, plan).await?;
+            if let Some(timeline) = &mut broadcast.timeline {
+                timeline.note_takeover();
+            }
             if !broadcast.has_ended() && !broadcast.is_aborted().await? {
                 broadcasts.push((stream, broadcast));
             }

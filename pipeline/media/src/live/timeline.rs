@@ -119,6 +119,14 @@ impl Timeline {
         }
     }
 
+    /// Notes that another process has begun the broadcast, which [`Self::new`] cannot tell if that
+    /// process has died before its first chunk.
+    pub fn note_takeover(&mut self) {
+        if self.next_number == 0 {
+            self.totals.losses.add(Loss::IngestFailures, 1);
+        }
+    }
+
     /// Returns the duration of all chunks so far.
     pub fn duration_s(&self) -> f64 {
         CLOCK.seconds(self.end_tick)

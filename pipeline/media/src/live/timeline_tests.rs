@@ -109,6 +109,20 @@ fn a_reconnect_gains_no_lead_and_a_restart_keeps_the_counts() {
 }
 
 #[test]
+fn each_takeover_is_reported_once_even_before_the_first_chunk() {
+    let mut last = None;
+    for takeovers in 1..=2 {
+        let mut timeline = new_timeline(last.as_ref());
+        timeline.note_takeover();
+        timeline.append(make_gop(0.0, 2.0), 2.0);
+
+        let chunk = take_last_chunk(timeline);
+        assert_eq!(chunk.totals.losses, make_losses(&[(Loss::IngestFailures, takeovers)]));
+        last = Some(chunk);
+    }
+}
+
+#[test]
 fn what_a_recording_cannot_contribute_is_counted() {
     type Change = fn(&mut Recording);
     let cases: [(Change, _); 7] = [
