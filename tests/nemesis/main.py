@@ -19,7 +19,7 @@ from faults import BRIEF_FAULTS, FAULTS, LONG_FAULTS, PARTITIONS
 from nemesis import Nemesis
 from pauses import summarize
 from region import Region, start
-from schedule import plan_steps
+from schedule import OVERLAP_SHARE, plan_steps
 from target import Target
 
 # A deck has each long fault once, and each of the others this often.
@@ -41,6 +41,13 @@ def parse() -> argparse.Namespace:
     add("--seed", type=int, default=random.randrange(1_000_000), help="default: a random one")
     add("--faults", type=int, default=120, help="inject so many (default: %(default)s)")
     add("--only", type=parse_kinds, metavar="KIND,...", help="inject only these kinds")
+    add(
+        "--overlap",
+        type=float,
+        default=OVERLAP_SHARE,
+        metavar="SHARE",
+        help="of the faults that hit a cluster which has not healed yet (default: %(default)s)",
+    )
     add("--instances", choices=["processes", "machines"], default="processes")
     add("--workers", default="1..2", metavar="MIN[..MAX]", help="default: %(default)s")
     add("--state", type=Path, help="damage the running region with this state directory instead")
@@ -119,7 +126,8 @@ def main() -> int:
         if options.bench:
             violations = figures.measure(target, random.Random(options.seed))
         else:
-            steps = plan_steps(options.seed, build_deck(options.only, target.has_machines))
+            deck = build_deck(options.only, target.has_machines)
+            steps = plan_steps(options.seed, deck, options.overlap)
             nemesis = Nemesis(target, steps, options.faults)
             violations = nemesis.run()
             report(nemesis, violations, output / "report.json")

@@ -20,11 +20,11 @@ class Step:
     overlaps: bool
 
 
-def plan_steps(seed: int, deck: list[str]) -> Iterator[Step]:
+def plan_steps(seed: int, deck: list[str], overlap_share: float = OVERLAP_SHARE) -> Iterator[Step]:
     """Deals the entire deck before it shuffles again, so that no kind is left out by chance."""
     dice = Random(seed)
     while True:
         for kind in dice.sample(deck, len(deck)):
             boot_delay_s = SLOW_BOOT_S if dice.random() < SLOW_BOOT_SHARE else 0
-            overlaps = dice.random() < OVERLAP_SHARE
+            overlaps = dice.random() < overlap_share
             yield Step(kind, dice.getrandbits(32), boot_delay_s, overlaps)
