@@ -131,7 +131,10 @@ impl World {
             let leader = self.leader_machine().filter(|_| self.random.chance(300));
             self.expendable = Some(leader.unwrap_or_else(|| self.random.range(1, 4) as Machine));
         }
-        self.expendable
+
+        // The leader terminates the coordinator of a lost zone, and two disks are a majority.
+        let (lost_zone, lost_until) = self.ec2.lost_zone;
+        self.expendable.filter(|id| *id == lost_zone || self.now >= lost_until)
     }
 
     /// Spares a restore that no coordinator has seen yet, because its operator would repeat it.
