@@ -130,11 +130,16 @@ async fn forward_connections(
                 continue;
             }
         };
-        let nodes = nodes.borrow().clone();
+        let mut nodes = nodes.clone();
         tokio::spawn(async move {
-            let Some(node) = find_server(&nodes, port).await else { return };
-            if let Ok(mut server) = TcpStream::connect((node, port)).await {
-                let _ = copy_bidirectional(&mut client, &mut server).await;
+            let candidates = nodes.borrow().clone();
+            let Some(node) = find_server(&candidates, port).await else { return };
+            let Ok(mut server) = TcpStream::connect((node, port)).await else { return };
+
+            // A node that dies sends no reset, so the template lets its deregistration do that.
+            tokio::select! {
+                _ = copy_bidirectional(&mut client, &mut server) => {}
+                _ = nodes.wait_for(|running| running.iter().all(|other| other != node)) => {}
             }
         });
     }
@@ -300,6 +305,25 @@ mod tests {
                 let _ = connection.read_u8().await;
             });
         }
+    }
+
+    #[tokio::test]
+    async fn a_connection_ends_when_its_silent_node_is_terminated() {
+        let node = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let balancer = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = TcpStream::connect(balancer.local_addr().unwrap()).await.unwrap();
+        let (running, nodes) = watch::channel(vec!["127.0.0.1".to_owned()]);
+        tokio::spawn(forward_connections(balancer, node.local_addr().unwrap().port(), nodes));
+
+        let health_check = node.accept().await.unwrap();
+        drop(health_check);
+        let (mut server, _) = node.accept().await.unwrap();
+        client.write_u8(7).await.unwrap();
+        assert_eq!(server.read_u8().await.unwrap(), 7);
+
+        running.send_replace(Vec::new());
+        let read = tokio::time::timeout(Duration::from_secs(60), client.read_u8()).await;
+        assert!(read.expect("the connection ends").is_err());
     }
 
     #[tokio::test]
