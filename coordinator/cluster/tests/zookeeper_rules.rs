@@ -418,11 +418,6 @@ fn an_ensemble_is_bootstrapped_when_all_wanted_slots_have_a_node_and_no_others_e
 fn without_a_quorum_a_member_that_does_not_vote_leaves_its_node_to_a_voter_of_its_zone() {
     for (has_quorum, is_same_zone) in [(false, true), (false, false), (true, true)] {
         let mut s = replaced();
-        // A new leader assumes that there is a quorum.
-        s.obs.now_ms += 60_000;
-        for node in s.obs.nodes.values_mut() {
-            node.last_heartbeat_ms = Some(s.obs.now_ms);
-        }
         if !has_quorum {
             s.set_phase("zookeeper-3", Phase::Unhealthy);
         }

@@ -166,6 +166,16 @@ def test_a_bug_in_giving_up_a_task_holds_up_only_its_job(monkeypatch: pytest.Mon
     assert sim.run_to_end(OTHER_JOB)["state"] == "done"
 
 
+def test_a_bug_in_starting_a_task_only_holds_up_its_job(monkeypatch: pytest.MonkeyPatch) -> None:
+    sim = Simulation()
+    sim.add_upload()
+    with monkeypatch.context() as patch:
+        patch.delattr("vpdriver.retries.may_degrade")
+        sim.run_until(lambda: sim.alarm)
+
+    assert sim.run_to_end()["state"] == "done"
+
+
 def test_a_job_lists_its_newest_failed_attempts_also_under_a_new_driver() -> None:
     sim = Simulation()
     sim.add_upload()

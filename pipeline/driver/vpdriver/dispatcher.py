@@ -94,11 +94,15 @@ class Dispatcher:
         choices = self.allocator.choose(jobs, self.fleet.count_cores(), now)
         while self.fleet.list_free() and (choice := next(choices, None)):
             job, task = choice
-            # An earlier choice may have taken the only core that suited this retry.
-            if task["name"] in job.failures:
-                _decide_retries(job, usable, self.fleet.list_free(), now)
-            if task["name"] not in job.held:
-                self._start(job, task, now)
+            with self.contain_bugs(job.id):
+                # An earlier choice may have taken the only core that suited this retry.
+                if task["name"] in job.failures:
+                    _decide_retries(job, usable, self.fleet.list_free(), now)
+                if task["name"] not in job.held:
+                    self._start(job, task, now)
+            if not self.registry.is_active(job):
+                # The remaining choices may name the suspended job.
+                break
 
     def find_oldest_jobs(self) -> dict[str, str]:
         """Returns the job of the oldest attempt on each worker, by the worker's address."""

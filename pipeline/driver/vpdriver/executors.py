@@ -83,7 +83,7 @@ class Executors:
         first_error, *_ = self._read_errors(group) or [None]
         without_stack, _, _ = (first_error or default_reason).partition("\n\tat ")
         if "Python worker exited unexpectedly" in without_stack:
-            # Spark goes on to recommend a setting, which a user cannot change.
+            # Spark has no code for this, and its text recommends a setting that users lack.
             return transcoder.build_failure("interrupted", "its Python worker has hung or died")
         return transcoder.build_failure("interrupted", without_stack[:300])
 
