@@ -114,7 +114,6 @@ fn each_takeover_is_reported_once_even_before_the_first_chunk() {
     for takeovers in 1..=2 {
         let mut timeline = new_timeline(last.as_ref());
         timeline.note_takeover();
-        timeline.append(make_gop(0.0, 2.0), 2.0);
 
         let chunk = take_last_chunk(timeline);
         assert_eq!(chunk.totals.losses, make_losses(&[(Loss::IngestFailures, takeovers)]));
