@@ -267,6 +267,42 @@ table! { check_core:
 }
 
 #[test]
+fn a_faulty_node_goes_first_if_a_drain_waits_for_its_broker() {
+    let mut world = pin_workers(1);
+    let leaving = world.s.holder("kafka-1");
+    let faulty = world.s.holder("kafka-2");
+    let list_volumes = |world: &World| -> Vec<_> {
+        world.s.state.slots.values().filter_map(|slot| slot.volume.clone()).collect()
+    };
+    let volumes = list_volumes(&world);
+
+    world.s.ok(Command::NodeLeaves { node: leaving.clone(), why: Leave::Maintenance });
+    world.faults.insert(faulty.clone(), Fault::Crashes("kafka"));
+    world.pass(CORE_GRACE_S);
+    assert_eq!(world.terminated, []);
+
+    world.pass_checking(3 * REPLACE_S, |world| assert!(world.instances(Group::Core) <= 4));
+    assert_eq!(world.terminated, [faulty, leaving]);
+    assert_eq!(list_volumes(&world), volumes);
+    assert_eq!(list_reasons(&world), [""; 0]);
+}
+
+#[test]
+fn a_faulty_replacement_goes_before_the_node_that_waits_for_it() {
+    let mut world = pin_workers(1);
+    let leaving = world.s.holder("kafka-1");
+    world.s.ok(Command::NodeLeaves { node: leaving.clone(), why: Leave::Maintenance });
+    world.image_fault = Some(Fault::Crashes("kubelet"));
+    world.pass(REPLACE_S);
+    let replacement = world.nodes(Group::Core).pop().expect("a node");
+
+    world.image_fault = None;
+    world.pass(CORE_GRACE_S + 3 * REPLACE_S);
+    assert_eq!(world.terminated, [replacement, leaving]);
+    assert_eq!(list_reasons(&world), [""; 0]);
+}
+
+#[test]
 fn a_broker_that_crashes_on_its_new_node_too_gets_no_third() {
     let mut world = pin_workers(1);
     world.image_fault = Some(Fault::Crashes("kafka"));

@@ -374,7 +374,9 @@ fn a_member_stops_for_another_zone_only_if_a_healthy_peer_needs_the_node_of_its_
         (Leave::Resize, true, Phase::Healthy, true),
         (Leave::Maintenance, true, Phase::Starting, false),
         (Leave::Maintenance, false, Phase::Healthy, false),
-        (Leave::ScaleIn, true, Phase::Healthy, false),
+        (Leave::ScaleIn, true, Phase::Healthy, true),
+        (Leave::ScaleIn, false, Phase::Healthy, false),
+        (Leave::Spot, true, Phase::Healthy, false),
     ] {
         let mut s = World::new(spec_with_groups(1)).s;
         s.join("i-spare", &s.zone_of("kafka-2").0);

@@ -73,20 +73,22 @@ pub fn leave(
         Leave::Resize => {
             state.is_resizing(node.group) && state.is_outdated(node) && is_none_leaving()
         }
-        Leave::Faulty(_) if node.group == Group::Workers => node.stays(),
-        Leave::Maintenance | Leave::Faulty(_) => is_none_leaving(),
+        Leave::Faulty(_) => node.stays(),
+        Leave::Maintenance => is_none_leaving(),
         Leave::Spot | Leave::Terminating => why.overrides(node.leaving),
     };
     if !is_allowed {
         return Err(Rejection::NodeStays { node: id.clone() });
     }
 
+    // The node that already leaves uses the surge, so a second one gets no replacement in advance.
+    let lacks_surge = node.group == Group::Core && !is_none_leaving();
     if matches!(why, Leave::Faulty(_)) {
         record_node_failure(state, id, events)?;
     }
     let node = node_mut(state, id)?;
     node.leaving = Some(why);
-    if !why.awaits_replacement() {
+    if lacks_surge || !why.awaits_replacement() {
         node.lifecycle = Lifecycle::Draining;
     }
     events.record(id, EventKind::NodeLeaving { why });

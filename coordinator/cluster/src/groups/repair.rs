@@ -145,15 +145,43 @@ impl<'a> ManagedGroup<'a> {
             return Ok(());
         }
         if self.is_any_leaving() {
-            return Err(GateReason::OtherNodeLeaving);
-        }
-        if !self.is_complete() {
+            if !self.blocks_all_leavers(id) {
+                return Err(GateReason::OtherNodeLeaving);
+            }
+        } else if !self.is_complete() {
             return Err(GateReason::GroupIncomplete);
         }
         match self.find_unhealthy_peer(id) {
             Some(peer) => Err(GateReason::ServiceUnhealthy { name: peer.to_string() }),
             None => Ok(()),
         }
+    }
+
+    /// Whether the leaving nodes can only go on after this faulty one, so that it must go first.
+    fn blocks_all_leavers(self, faulty: &NodeId) -> bool {
+        let state = self.state;
+        let unready = find_unready_nodes(state, self.obs);
+        let staying = state.staying(self.group, None);
+        let has_settled = staying.len() == self.status.size as usize
+            && staying.iter().all(|(id, node)| {
+                let is_starting = unready.contains(id) && diagnose(self.obs, id, node).is_none();
+                self.has_recent_heartbeat(id) && !is_starting
+            });
+        if self.group != Group::Core || !has_settled {
+            return false;
+        }
+
+        let mut leavers = state.nodes_of(self.group).filter(|(_, node)| node.leaving.is_some());
+        leavers.all(|(id, node)| match node.lifecycle {
+            // It waits until the other nodes of its zone are ready.
+            Lifecycle::Ready => unready.contains(faulty) && node.zone == state.nodes[faulty].zone,
+            // Its members move only while their peers are healthy.
+            Lifecycle::Draining if !node.leaving.is_some_and(Leave::has_deadline) => {
+                let peer = self.find_unhealthy_peer(id);
+                peer.is_some_and(|peer| state.slots[peer].holder.as_ref() == Some(faulty))
+            }
+            _ => false,
+        })
     }
 
     /// Whether only a termination can end the drain of a leaving node, and is safe now.

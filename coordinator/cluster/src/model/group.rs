@@ -163,9 +163,14 @@ impl Leave {
     pub fn overrides(self, current: Option<Self>) -> bool {
         match self {
             Self::Terminating => current != Some(Self::Terminating),
-            Self::Spot => !matches!(current, Some(Self::Spot | Self::Terminating)),
+            Self::Spot => !current.is_some_and(Self::has_deadline),
             _ => current.is_none(),
         }
+    }
+
+    /// Whether AWS ends the instance soon, even if its drain has not finished.
+    pub fn has_deadline(self) -> bool {
+        matches!(self, Self::Spot | Self::Terminating)
     }
 
     /// Whether the drain starts only when another node is ready to take its place.

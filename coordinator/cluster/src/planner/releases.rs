@@ -180,7 +180,9 @@ impl<'a> ReleasePlanner<'a, '_> {
         let draining =
             self.state.nodes.get(holder).is_some_and(|node| node.lifecycle == Lifecycle::Draining);
         let target = self.target(slot, &request);
-        if target.is_none() && self.may_stay(id, slot, holder) {
+        let needs_no_target =
+            || self.may_stay(id, slot, holder) || self.makes_way_for_replacement(slot, &request);
+        if target.is_none() && needs_no_target() {
             self.releases.push(id);
             return;
         }
@@ -198,6 +200,28 @@ impl<'a> ReleasePlanner<'a, '_> {
         self.releases.push(id);
     }
 
+    /// Whether the slot's faulty node must end before its replacement can launch, because another
+    /// leaving node uses the surge. The only copy of some data never stops for that, because its
+    /// volume would be abandoned if the replacement came late.
+    fn makes_way_for_replacement(&self, slot: &Slot, request: &PlacementRequest<'a>) -> bool {
+        let state = self.state;
+        let Some((holder, node)) = state.holder(slot) else { return false };
+        let is_repaired =
+            matches!(node.leaving, Some(Leave::Faulty(_))) && node.lifecycle == Lifecycle::Draining;
+        let is_only_copy = request.spec.volume && request.spec.fencing != Fencing::Quorum;
+        if !is_repaired || is_only_copy {
+            return false;
+        }
+
+        let is_surge_used = state.nodes_of(node.group).any(|(id, other)| {
+            id != holder && other.leaving.is_some_and(|why| !why.has_deadline())
+        });
+        let lacks_replacement = state.shares(node.group).into_iter().any(|(zone, share)| {
+            node.is_in(zone) && state.staying(node.group, zone).len() < share as usize
+        });
+        is_surge_used && lacks_replacement
+    }
+
     /// A stranded member may stop for a node in another zone. Like the member of a dead node, it
     /// then keeps its volume for `volume_wait_ms`, and for as long as its quorum needs the data.
     fn find_drain_target(&self, slot: &Slot, request: &PlacementRequest<'a>) -> Option<&'a NodeId> {
@@ -208,13 +232,13 @@ impl<'a> ReleasePlanner<'a, '_> {
         target
     }
 
-    /// Whether a member's node is being replaced while other members need all nodes of its zone.
-    /// This happens if one of them has failed over from another zone onto the replacement.
+    /// Whether a member's node leaves while other members need all nodes of its zone.
+    /// This happens if one of them has failed over from another zone onto a surplus node.
     fn is_stranded(&self, slot: &Slot, request: &PlacementRequest<'a>) -> bool {
         let state = self.state;
         let Some((_, node)) = state.holder(slot) else { return false };
-        let is_replaced = node.leaving.is_some_and(Leave::awaits_replacement);
-        if !is_replaced || request.spec.fencing != Fencing::Quorum {
+        let awaits_drain = node.leaving.is_some_and(|why| !why.has_deadline());
+        if !awaits_drain || request.spec.fencing != Fencing::Quorum {
             return false;
         }
 
