@@ -30,10 +30,15 @@ pub async fn forward(
         let flow = flows.entry(client).or_insert_with(|| {
             let (flow, datagrams) = mpsc::channel(QUEUE);
             let socket = socket.clone();
-            let nodes = nodes.borrow().clone();
+            let mut nodes = nodes.clone();
             tokio::spawn(async move {
-                let node = super::find_server(&nodes, tcp_port).await?;
-                relay(&socket, client, (node, udp_port), datagrams).await.ok()
+                let candidates = nodes.borrow().clone();
+                let Some(node) = super::find_server(&candidates, tcp_port).await else { return };
+
+                tokio::select! {
+                    _ = relay(&socket, client, (node, udp_port), datagrams) => {}
+                    _ = nodes.wait_for(|running| running.iter().all(|other| other != node)) => {}
+                }
             });
             flow
         });
