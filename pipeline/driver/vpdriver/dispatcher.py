@@ -79,7 +79,8 @@ class Dispatcher:
                 with self.contain_bugs(job.id):
                     self._watch(job, attempt, now)
         if preempted := self.allocator.choose_preempted(jobs, self.fleet.count_cores(), now):
-            self._preempt(preempted.job, preempted.task, now)
+            with self.contain_bugs(preempted.job.id):
+                self._preempt(preempted.job, preempted.task, now)
 
         # This starts the canaries, so that they get a free core before any task.
         self.fleet.update(Counter(attempt.worker.address for attempt in self._list_running()), now)
