@@ -287,6 +287,26 @@ fn a_faulty_node_goes_first_if_a_drain_waits_for_its_broker() {
     assert_eq!(list_reasons(&world), [""; 0]);
 }
 
+fn check_stop_without_target((max, other_broker, stops): (u32, Phase, bool)) {
+    let mut fixture = pin_workers(1).s;
+    fixture.state.spec.groups.get_mut(&Group::Core).expect("the group").max = max;
+    fixture.ok(Command::NodeLeaves { node: fixture.holder("kafka-1"), why: Leave::Maintenance });
+    fixture.join("i-spare", &fixture.zone_of("kafka-1").0);
+
+    let faulty = fixture.holder("kafka-2");
+    let servers = ["zookeeper-1", "zookeeper-2", "zookeeper-3"];
+    let server = servers.into_iter().find(|id| fixture.holder(id) == faulty).expect("a server");
+    fixture.ok(Command::NodeLeaves { node: faulty, why: Leave::Faulty(Symptom::CrashLoop) });
+    fixture.set_phase("kafka-3", other_broker);
+    assert_eq!(fixture.releases(server), stops);
+}
+
+table! { check_stop_without_target:
+    a_member_stops_so_that_its_next_node_can_launch => (3, Phase::Healthy, true),
+    a_member_waits_if_its_next_node_can_launch_anyway => (6, Phase::Healthy, false),
+    a_member_waits_if_another_slot_keeps_its_node => (3, Phase::Unhealthy, false),
+}
+
 #[test]
 fn a_faulty_replacement_goes_before_the_node_that_waits_for_it() {
     let mut world = pin_workers(1);

@@ -81,14 +81,14 @@ pub fn leave(
         return Err(Rejection::NodeStays { node: id.clone() });
     }
 
-    // The node that already leaves uses the surge, so a second one gets no replacement in advance.
-    let lacks_surge = node.group == Group::Core && !is_none_leaving();
+    // The node that already leaves may use the surge, so a second one awaits no replacement.
+    let is_second = node.group == Group::Core && !is_none_leaving();
     if matches!(why, Leave::Faulty(_)) {
         record_node_failure(state, id, events)?;
     }
     let node = node_mut(state, id)?;
     node.leaving = Some(why);
-    if lacks_surge || !why.awaits_replacement() {
+    if is_second || !why.awaits_replacement() {
         node.lifecycle = Lifecycle::Draining;
     }
     events.record(id, EventKind::NodeLeaving { why });

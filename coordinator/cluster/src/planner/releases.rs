@@ -28,7 +28,7 @@ use crate::{
     health::is_healthy,
     model::{
         Action, AfterHang, ClusterState, Fencing, Gate, GateReason, Leave, Lifecycle, Membership,
-        NodeId, Observations, Phase, RoleName, Slot, SlotId,
+        Node, NodeId, Observations, Phase, RoleName, Slot, SlotId,
     },
 };
 
@@ -181,7 +181,7 @@ impl<'a> ReleasePlanner<'a, '_> {
             self.state.nodes.get(holder).is_some_and(|node| node.lifecycle == Lifecycle::Draining);
         let target = self.target(slot, &request);
         let needs_no_target =
-            || self.may_stay(id, slot, holder) || self.makes_way_for_replacement(slot, &request);
+            || self.may_stay(id, slot, holder) || self.makes_way_for_replacement(holder);
         if target.is_none() && needs_no_target() {
             self.releases.push(id);
             return;
@@ -200,26 +200,13 @@ impl<'a> ReleasePlanner<'a, '_> {
         self.releases.push(id);
     }
 
-    /// Whether the slot's faulty node must end before its replacement can launch, because another
-    /// leaving node uses the surge. The only copy of some data never stops for that, because its
-    /// volume would be abandoned if the replacement came late.
-    fn makes_way_for_replacement(&self, slot: &Slot, request: &PlacementRequest<'a>) -> bool {
-        let state = self.state;
-        let Some((holder, node)) = state.holder(slot) else { return false };
-        let is_repaired =
-            matches!(node.leaving, Some(Leave::Faulty(_))) && node.lifecycle == Lifecycle::Draining;
-        let is_only_copy = request.spec.volume && request.spec.fencing != Fencing::Quorum;
-        if !is_repaired || is_only_copy {
-            return false;
-        }
-
-        let is_surge_used = state.nodes_of(node.group).any(|(id, other)| {
-            id != holder && other.leaving.is_some_and(|why| !why.has_deadline())
-        });
-        let lacks_replacement = state.shares(node.group).into_iter().any(|(zone, share)| {
-            node.is_in(zone) && state.staying(node.group, zone).len() < share as usize
-        });
-        is_surge_used && lacks_replacement
+    /// Whether a node's slots stop without a target, so that its replacement can launch. That helps
+    /// only if all of them may stop.
+    fn makes_way_for_replacement(&self, holder: &'a NodeId) -> bool {
+        let may_stop = |(id, slot): (&'a SlotId, &Slot)| {
+            slot.releasing || self.releases.contains(&id) || self.blocked_by(id, slot).is_none()
+        };
+        lacks_surge(self.state, holder) && self.state.held_by(holder).all(may_stop)
     }
 
     /// A stranded member may stop for a node in another zone. Like the member of a dead node, it
@@ -363,6 +350,29 @@ impl<'a> ReleasePlanner<'a, '_> {
             }
         }
     }
+}
+
+/// Whether a faulty node is draining, and gets no replacement because another node uses the surge.
+fn lacks_surge(state: &ClusterState, id: &NodeId) -> bool {
+    let node = &state.nodes[id];
+    let Some(spec) = state.spec.groups.get(&node.group) else { return false };
+    if !matches!(node.leaving, Some(Leave::Faulty(_))) || node.lifecycle != Lifecycle::Draining {
+        return false;
+    }
+
+    let lacks_replacement = state.shares(node.group).into_iter().any(|(zone, share)| {
+        node.is_in(zone) && state.staying(node.group, zone).len() < share as usize
+    });
+
+    // A node that AWS is about to end makes room by itself.
+    let lasts = |other: &Node| other.is_live() && !other.leaving.is_some_and(Leave::has_deadline);
+    let mut limits = spec.shares(spec.max).into_iter().chain([(None, spec.max)]);
+    let is_full = limits.any(|(zone, max)| {
+        let nodes =
+            state.nodes_of(node.group).filter(|(_, other)| other.is_in(zone) && lasts(other));
+        node.is_in(zone) && nodes.count() > max as usize
+    });
+    lacks_replacement && is_full
 }
 
 /// Why a surplus slot cannot be removed yet: its role's own quorum still needs it.
