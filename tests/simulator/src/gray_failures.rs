@@ -1,7 +1,7 @@
 //! Faults of instances that still send heartbeats. They do not end by themselves, so a run recovers
 //! only if the leader moves the role, or replaces the instance or the volume.
 
-use vp_cluster::{GateReason, Group, NodeId, Symptom, ensembles::start_gates, groups};
+use vp_cluster::{GateReason, Group, NodeId, Symptom, ensembles::start_gates, groups, planner};
 
 use crate::{
     clock::{SECOND, Time},
@@ -116,21 +116,27 @@ impl World {
         }
     }
 
-    /// A ZooKeeper server that has moved waits for the two others, and vp stops none without a
-    /// quorum. If one of those is in a crash loop, the operator must terminate its instance.
-    pub fn terminate_blocking_voter(&mut self) {
+    /// A member that has lost its node waits for a majority of the others, and vp stops none of
+    /// them meanwhile. If one is in a crash loop, the operator must terminate its instance.
+    pub fn terminate_blocking_member(&mut self) {
         let Some(leader) = self.leader() else { return };
         let state = leader.state();
         let observations = leader.observations();
-        let is_blocked = state.slots.keys().any(|id| {
-            let gate = start_gates::check(&state, &observations, id);
-            gate.is_some_and(|gate| gate.reason == GateReason::EnsembleUnreadable)
-        });
+        let awaits_majority = |role: &str| {
+            let slots = state.slots.keys().filter(|id| id.role.0 == role);
+            let gates = slots.filter_map(|id| start_gates::check(&state, &observations, id));
+            let mut reasons = gates.map(|gate| gate.reason);
+            let is_start_blocked = reasons.any(|reason| reason == GateReason::EnsembleUnreadable);
 
-        let crashing = self.hosts.values().find(
-            |host| matches!(&host.defect, Some(Defect::CrashLoop(role)) if role == "zookeeper"),
+            let (_, gates) = planner::plan(&state, &observations);
+            let no_majority = GateReason::RoleWithoutMajority { role: role.into() };
+            is_start_blocked || gates.iter().any(|gate| gate.reason == no_majority)
+        };
+
+        let blocking = self.hosts.values().filter(|host| host.is_active()).find(
+            |host| matches!(&host.defect, Some(Defect::CrashLoop(role)) if awaits_majority(role)),
         );
-        if is_blocked && let Some(host) = crashing.filter(|host| host.is_active()) {
+        if let Some(host) = blocking {
             self.terminate(&format!("i-{}", host.number));
         }
     }

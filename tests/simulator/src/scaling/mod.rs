@@ -112,7 +112,7 @@ impl World {
         if self.scaling.is_over {
             self.undo_drains();
             self.terminate_abandoned_nodes();
-            self.terminate_blocking_voter();
+            self.terminate_blocking_member();
         }
         for (group, found) in &self.state().groups {
             let Some(resize) = &found.resize else { continue };
