@@ -51,6 +51,8 @@ pub struct Records {
 /// A command that was applied for the first time.
 struct Transition {
     command: Command,
+    /// The wall clock of its proposer.
+    proposed_ms: u64,
     is_rejected: bool,
     before: BTreeMap<SlotId, Slot>,
     after: BTreeMap<SlotId, Slot>,
@@ -116,6 +118,7 @@ impl StateMachine for Recorder {
             let answer = serde_json::from_slice::<Answer>(&reply);
             history.transitions.push(Transition {
                 command: entry.command,
+                proposed_ms: entry.unix_ms,
                 is_rejected: answer.is_ok_and(|answer| answer.rejection.is_some()),
                 size: before.groups.get(&Group::Workers).map_or(0, |workers| workers.size),
                 fenced_voters: list_fenced_voters(&before, state),
@@ -207,7 +210,7 @@ impl World {
     }
 
     fn check_transition(&mut self, transition: &Transition) {
-        self.check_scaling(&transition.command, transition.size);
+        self.check_scaling(&transition.command, transition.proposed_ms, transition.size);
         transition.fenced_voters.iter().for_each(|instance| self.check_fenced_voter(instance));
         match &transition.command {
             Command::NodeFenced { node } if !self.is_terminated(node) => {

@@ -356,7 +356,9 @@ impl World {
         };
         let clock = &self.clocks[&id];
         process.clocks[0].store(clock.boot_ns(self.now) / 1_000_000, Ordering::Relaxed);
-        process.clocks[1].store(clock.wall_ns(self.now) / 1_000_000, Ordering::Relaxed);
+        let wall_ms = clock.wall_ns(self.now) / 1_000_000;
+        process.clocks[1].store(wall_ms, Ordering::Relaxed);
+        self.scaling.signal_ages.insert(wall_ms, self.now - self.scaling.signal_received);
         process.leader.sessions.record_tick(self.plan.lease_ms);
         let mut outcome = Ok(true);
         // The limit is for tasks that wake each other again and again.

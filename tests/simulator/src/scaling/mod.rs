@@ -45,6 +45,8 @@ pub struct Scaling {
     pub bad_image_until: Time,
     /// When a coordinator last received the driver's work.
     pub signal_received: Time,
+    /// The age of that report whenever a coordinator ran, by its wall clock in milliseconds.
+    pub signal_ages: BTreeMap<u64, Time>,
     /// Faults and load have ended.
     pub is_over: bool,
 }

@@ -8,8 +8,8 @@ use crate::{
     world::World,
 };
 
-/// How long a decision may take until it is committed: the longest partition, and an election.
-const COMMIT: Time = 18 * SECOND;
+/// How long a decision may take until it is proposed, for example by a leader that is paused.
+const PROPOSAL: Time = 18 * SECOND;
 
 impl World {
     /// Its pending instances and those in service.
@@ -51,11 +51,12 @@ impl World {
     }
 
     /// A command was applied. Before it, the size of `workers` was `size_before`.
-    pub fn check_scaling(&mut self, command: &Command, size_before: u32) {
+    pub fn check_scaling(&mut self, command: &Command, proposed_ms: u64, size_before: u32) {
         match command {
             Command::SetGroupSize { size, .. } if *size < size_before => {
-                let age = self.now - self.scaling.signal_received;
-                if age > self.plan.lease_ms * MS + COMMIT {
+                // Without a quorum, a sound decision may be committed at any later time.
+                let age = self.scaling.signal_ages[&proposed_ms];
+                if age > self.plan.lease_ms * MS + PROPOSAL {
                     let how = format!("to {size}, {} s after the last report", age / SECOND);
                     self.violation("the size falls while the signal is unknown", how);
                 }
