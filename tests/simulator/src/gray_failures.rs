@@ -34,6 +34,11 @@ impl World {
     }
 
     fn set_defect(&mut self, machine: Machine, defect: Defect) {
+        // A further fault must not cure a crash loop, or a bad image would have a worker that runs.
+        if matches!(self.hosts[&machine].defect, Some(Defect::CrashLoop(_))) {
+            return;
+        }
+
         self.trace(|| format!("instance {machine} has the defect {defect:?}"));
         self.hosts.entry(machine).and_modify(|host| host.defect = Some(defect));
     }
