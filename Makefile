@@ -13,7 +13,8 @@ ifeq ($(MAKELEVEL),0)
 endif
 
 # What the set-up has installed comes before the binaries of this computer.
-INSTALLED := components/node tools uv $(addprefix toolchains/,debian go micromamba rust)
+INSTALLED := components/node tools nextest uv \
+	$(addprefix toolchains/,debian go micromamba rust)
 export PATH := $(shell printf '%s:' $(INSTALLED:%='$(CURDIR)/build/%/bin'))$(PATH)
 
 JOBS := $(shell ami/host jobs)
@@ -41,7 +42,7 @@ define set-up
 	'Installing toolchains' 'ami/toolchains $(1)' $(2)
 @[ -e build/conda-forge ] || [ "$(1)" = transcode ] || \
 	echo "Left out, because conda-forge cannot be reached: live streams," \
-	"nextest, lychee, mdBook, shellcheck, actionlint and cargo-deny."
+	"lychee, mdBook, shellcheck, actionlint and cargo-deny."
 endef
 # $(call step,TITLE,TARGETS): a step that makes targets, in parallel if the memory allows it.
 step = '$(1)' '$(MAKE) --silent --jobs=$(if $(filter 1,$(JOBS)),1,4) $(2)'

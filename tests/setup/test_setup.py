@@ -1,6 +1,5 @@
 """The scripts that set a computer up, with the answers that other computers would give them."""
 
-import json
 import os
 import re
 import shlex
@@ -201,16 +200,6 @@ def test_ctrl_c_ends_the_steps_and_says_how_to_continue(tmp_path: Path):
 def read_output(command: str) -> str:
     environment = os.environ | {"MAKEFLAGS": ""}
     return subprocess.check_output(command.split(), cwd=CLONE, env=environment, text=True)
-
-
-def test_every_rust_test_binary_is_in_a_tier():
-    metadata = json.loads(read_output("cargo metadata --format-version 1 --no-deps --offline"))
-    targets = [target for package in metadata["packages"] for target in package["targets"]]
-    tested = {(target["kind"][0], target["name"]) for target in targets if target["test"]}
-
-    selected = re.findall(r"--(test|bin) (\S+)", read_output("make --dry-run compile-test-all"))
-
-    assert set(selected) == {(kind, name) for kind, name in tested if kind != "lib"}
 
 
 def test_a_release_does_not_contain_the_emulator():

@@ -2,7 +2,4 @@
 // into one file, so that all of these start only once.
 
 import "./browser/uploads.ts";
-import "./browser/account.ts";
 import "./browser/jobs.ts";
-import "./browser/cluster.ts";
-import "./browser/timeline.ts";

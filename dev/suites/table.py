@@ -1,0 +1,187 @@
+"""The suites of each tier. docs/internals/testing.md explains the tiers.
+
+Bash runs each command in the root of the repository. $SKIP leaves out the Rust tests whose needs
+are unmet, $REPORT is the path for a JUnit report, and the Makefile sets Cargo's $WORKSPACE.
+"""
+
+from dataclasses import replace
+from pathlib import Path
+
+from suite import LOGS, Suite, Tests
+
+# A need is met if its command succeeds. A Rust test has its needs in its name.
+NEEDS = {
+    "as_root_": "ami/host privileged",
+    "with_machines_": "ami/host privileged && test -e build/conda-forge",
+    "with_namespaces_": "ami/host namespaces",
+    "with_mediamtx_": "test -e build/conda-forge",
+}
+MACHINES = "with_machines_"
+# Whatever else comes from conda-forge is there exactly if MediaMTX is.
+CONDA = "with_mediamtx_"
+
+
+def nextest(profile: str, options: str = "--run-ignored all") -> Tests:
+    command = f"cargo nextest run $WORKSPACE --profile {profile} {options} -- $SKIP"
+    return Tests(command, report=LOGS / "nextest" / profile / "junit.xml")
+
+
+def media(profile: str) -> Tests:
+    """Once there is an image, media are tested with its ffmpeg, because that one ships."""
+    runner = """--config 'target."cfg(unix)".runner="tests/helpers/in-image"'"""
+    return nextest(profile, f"--run-ignored all ${{HAS_IMAGE:+{runner}}}")
+
+
+def scenarios(binary: str, filters: str = "") -> Tests:
+    """The scenarios of one process share a region, so they do not run under nextest."""
+    options = f"--ignored --test-threads=1 --nocapture --skip bench_ $SKIP {filters}"
+    return Tests(f"cargo test $WORKSPACE --test {binary} -- {options}", "libtest")
+
+
+def pytest(arguments: str, environment: str = "build/python-tests") -> Tests:
+    options = '--quiet -p no:cacheprovider --junit-xml="$REPORT"'
+    return Tests(f"{environment}/bin/python -m pytest {options} {arguments}")
+
+
+def node(*names: str, suffix: str = "test") -> Tests:
+    log = "--test-reporter=spec --test-reporter-destination=stdout"
+    report = '--test-reporter=junit --test-reporter-destination="$REPORT"'
+    files = " ".join(f"tests/{name}.{suffix}.ts" for name in names)
+    return Tests(f"cd web && node --test --test-concurrency=1 {log} {report} {files}")
+
+
+def after(preparation: str, tests: Tests) -> Tests:
+    return replace(tests, command=f"{preparation}\n{tests.command}")
+
+
+def alone(*suites: Suite) -> list[Suite]:
+    return [replace(suite, alone=True) for suite in suites]
+
+
+# ---- Tests
+
+WEB_FILES = {path.name.removesuffix(".test.ts") for path in Path("web/tests").glob("*.test.ts")}
+WEB_SLOW = ["cost", "pages", "playback"]
+WEB_OF_SCENARIOS = ["live", "region", "rolling-update", "upload"]
+WEB_OTHERS = sorted(WEB_FILES - {"browser", "units", *WEB_SLOW, *WEB_OF_SCENARIOS})
+DRIVER_REGION = "pipeline/driver/tests/test_end_to_end.py"
+AWS_BACKUPS = "localcloud/aws/tests/test_backups.py"
+MOTO = "build/components/moto"
+BUILD_RELEASE = "ami/prerequisites test-release; tests/container/build"
+DEMO = "DEMO_REGION=test-all DEMO_KEEP=0 tests/demo/run"
+FIVE_FAULTS = "ffmpeg_crashes,vp_worker_hangs,driver_crash_loop,broker_stays_down,core_terminated"
+# The run must fail, and because of the bug.
+NEMESIS_BUG = """{ ! tests/nemesis/run --seed 1 --faults 1 --only ffmpeg_crashes --workers 1 \
+    --patch tests/nemesis/no-retry.patch; } | grep '^VIOLATION: .* is failed'"""
+FIRST_RUN = "tests/container/first-run root; tests/container/first-run user"
+
+# Suites start in this order, so the longest come first.
+QUICK = [
+    Suite("driver", pytest(f"pipeline/driver/tests --ignore={DRIVER_REGION}")),
+    Suite("set-up", pytest("tests/setup")),
+    Suite("runner", pytest("dev/suites")),
+    Suite("web-types", "web/node_modules/.bin/tsc --project web"),
+    Suite("web-unit", node("units")),
+    Suite("nemesis-unit", pytest("tests/nemesis")),
+]
+# The unit tests that need ffmpeg or root are marked as ignored.
+CHECK = [Suite("unit", nextest("check", "--run-ignored default")), *QUICK]
+TEST = [
+    Suite("rust", nextest("test")),
+    Suite("web", node(*WEB_OTHERS)),
+    Suite("media", media("media")),
+    Suite("browser", node("browser")),
+    Suite("aws", pytest(f"localcloud/aws/tests --ignore={AWS_BACKUPS}", MOTO)),
+    *QUICK,
+    Suite("smoke", scenarios("smoke"), alone=True),
+]
+SLOW = [
+    Suite("media-slow", media("media-slow")),
+    Suite("driver-region", pytest(f"{DRIVER_REGION} -k 'not test_bench_'")),
+    Suite("rust-slow", nextest("e2e")),
+    Suite("web-slow", node(*WEB_SLOW)),
+    Suite("backups", pytest(AWS_BACKUPS, MOTO)),
+    Suite("nemesis", f"tests/nemesis/run --seed 1 --faults 5 --only {FIVE_FAULTS}", alone=True),
+]
+SHORT_SCENARIOS = alone(
+    Suite("system", scenarios("system", "--skip long_")),
+    Suite("machines", scenarios("machines", "--skip long_"), needs=MACHINES),
+)
+LONG = alone(
+    Suite("system", scenarios("system")),
+    Suite("machines", scenarios("machines"), needs=MACHINES),
+    Suite("cloud", scenarios("cloud", "--skip the_container_ --skip upgrade::")),
+    Suite("upgrade", after("tests/upgrade/build", scenarios("cloud", "upgrade::")), needs=CONDA),
+    Suite("strict", scenarios("strict"), needs=MACHINES),
+    Suite("disk", after(BUILD_RELEASE, pytest("tests/disk")), needs=MACHINES),
+    Suite("container", after(BUILD_RELEASE, scenarios("cloud", "the_container_")), needs=MACHINES),
+    Suite("first-run", FIRST_RUN, needs=MACHINES),
+    Suite("demo", f"{DEMO} processes"),
+    Suite("demo-full", f"{DEMO} machines", needs=MACHINES),
+    Suite("sim", "tests/simulator/run --seeds 20000 --seconds 1200"),
+    Suite("mutants", "tests/mutants/run"),
+    Suite("chaos", "tests/chaos/run"),
+    Suite("nemesis-long", "tests/nemesis/run"),
+    Suite("nemesis-machines", "tests/nemesis/run --instances machines --faults 50", needs=MACHINES),
+    Suite("nemesis-bug", NEMESIS_BUG),
+)
+
+RUST_LIMITS = """cargo test $WORKSPACE --no-fail-fast --tests --quiet -- \
+    --ignored --test-threads=1 bench_ $SKIP"""
+SPEED_LIMITS = alone(
+    Suite("rust-speed", Tests(RUST_LIMITS, "libtest")),
+    Suite("driver-speed", pytest(f"{DRIVER_REGION} -k test_bench_")),
+    Suite("web-speed", node("speed", suffix="bench")),
+)
+
+# ---- Lints
+
+FILES = """tests/lint/files
+    tests/lint/imports
+    tests/mutants/run --check
+    git apply --check tests/upgrade/next-release.patch tests/nemesis/no-retry.patch
+    .github/release-notes >/dev/null"""
+CHECK_LINKS = "xargs lychee --offline --include-fragments --no-progress"
+# The links of 404.html work only on a web server.
+BOOK = f"make book; find build/book -name '*.html' ! -name 404.html | {CHECK_LINKS}"
+LIST_SCRIPTS = r"git grep --untracked -lIE '^#(!| shellcheck shell).*\b(ba)?sh$' -- ':!*.j2'"
+CARGO_DENY = "cargo deny --locked --all-features check bans licenses sources"
+CFN_LINT = f"""cargo build $WORKSPACE --bin vpctl
+    "${{CARGO_TARGET_DIR:-target}}/debug/vpctl" cloud template >build/cluster.yaml
+    {MOTO}/bin/cfn-lint --regions us-east-1 eu-west-1 -- build/cluster.yaml deploy/bootstrap.yaml"""
+MYPY = "git ls-files '*/mypy.ini' | xargs --max-args=1 build/python-lint/bin/mypy --config-file"
+# The two runs differ only in vpctl's own feature `dev`, so the second reuses all dependencies.
+CLIPPY = """cargo clippy $WORKSPACE --features vpctl/iam --all-targets -- -D warnings
+    cargo clippy $WORKSPACE $RELEASE_FEATURES --all-targets -- -D warnings"""
+REFERENCE = """make man; "${CARGO_TARGET_DIR:-target}/debug/vp-docs" --check"""
+
+LINT = alone(
+    Suite("files", FILES),
+    Suite("links", f"git ls-files '*.md' | {CHECK_LINKS}", needs=CONDA),
+    Suite("shellcheck", f"{LIST_SCRIPTS} | xargs shellcheck", needs=CONDA),
+    Suite("actionlint", "actionlint", needs=CONDA),
+    Suite("cargo-deny", CARGO_DENY, needs=CONDA),
+    Suite("cfn-lint", CFN_LINT),
+    Suite("ruff", "build/python-lint/bin/ruff check --no-cache"),
+    Suite("ruff-format", "build/python-lint/bin/ruff format --check --no-cache"),
+    Suite("mypy", MYPY),
+    Suite("prettier", "web/node_modules/.bin/prettier --check 'web/**/*.{ts,tsx}'"),
+    Suite("rustfmt", "cargo fmt --all --check"),
+    Suite("book", BOOK, needs=CONDA),
+    Suite("clippy", CLIPPY),
+    Suite("reference", REFERENCE),
+)
+
+TIERS = {
+    "check": CHECK,
+    "test": TEST,
+    "e2e": SLOW + SHORT_SCENARIOS,
+    "test-all": TEST + SLOW + LONG,
+    "bench": SPEED_LIMITS,
+    "lint": LINT,
+}
+NOT_RUN = {
+    "check": "make test, make e2e, make test-all",
+    "test": "make e2e (slow tests, scenarios, machines), make test-all (chaos, deployment)",
+    "e2e": "make test, make test-all",
+}
