@@ -39,7 +39,7 @@ fn three_coordinators_become_five_whenever_the_leader_dies() {
 }
 
 #[test]
-fn five_coordinators_become_three_whenever_the_leader_dies() {
+fn slow_five_coordinators_become_three_whenever_the_leader_dies() {
     for with_leader in [false, true] {
         check_change(5, 90, |cluster, fuse| {
             let (_, rest) = cluster.split(with_leader);

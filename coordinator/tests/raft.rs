@@ -82,7 +82,7 @@ async fn a_disk_that_lost_its_log_is_refused_whatever_evidence_is_left() {
 }
 
 #[tokio::test]
-async fn a_write_that_was_cut_short_is_dropped_and_everything_before_it_stays() {
+async fn slow_a_write_that_was_cut_short_is_dropped_and_everything_before_it_stays() {
     let mut frame = frame::FrameBuilder::default();
     frame.record(frame::Kind::Entry, &[9; 600]);
     let frame = frame.finish(1);

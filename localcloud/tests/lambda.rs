@@ -261,8 +261,8 @@ fn check_that_an_abandoned_upload_is_aborted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the S3 server and moto: run make test"]
-async fn every_event_is_delivered_until_it_succeeds_also_after_the_service_was_killed() {
+#[ignore = "needs the S3 server and moto: run make e2e"]
+async fn slow_every_event_is_delivered_until_it_succeeds_also_after_the_service_was_killed() {
     let mut lambda = Fixture::start().await;
     for key in ["fine ä+1", "crash", "error", "timeout"] {
         lambda.put(key).await;

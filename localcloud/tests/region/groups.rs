@@ -13,8 +13,8 @@ async fn client(fixture: &Fixture) -> Groups {
 }
 
 #[tokio::test]
-#[ignore = "needs a region: run make test"]
-async fn a_node_leaves_through_the_hook_and_a_second_up_keeps_the_size() {
+#[ignore = "needs a region: run make e2e"]
+async fn slow_a_node_leaves_through_the_hook_and_a_second_up_keeps_the_size() {
     let fixture = Fixture::up(2).await;
     let groups = client(&fixture).await;
     let names = &fixture.region.record().names().core_groups();
@@ -44,8 +44,8 @@ async fn a_node_leaves_through_the_hook_and_a_second_up_keeps_the_size() {
 }
 
 #[tokio::test]
-#[ignore = "needs a region: run make test"]
-async fn another_type_and_image_boot_after_a_change_of_the_stack() {
+#[ignore = "needs a region: run make e2e"]
+async fn slow_another_type_and_image_boot_after_a_change_of_the_stack() {
     let fixture = Fixture::up(0).await;
     let compute = &fixture.compute;
     let name = &fixture.region.record().names().workers_group();

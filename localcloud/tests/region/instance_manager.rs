@@ -25,8 +25,8 @@ fn all_ended(processes: &[RecordedProcess]) -> bool {
 }
 
 #[tokio::test]
-#[ignore = "needs a region: run make test"]
-async fn an_instance_boots_once_in_its_zone_with_the_agreed_environment() {
+#[ignore = "needs a region: run make e2e"]
+async fn slow_an_instance_boots_once_in_its_zone_with_the_agreed_environment() {
     let fixture = Fixture::up(3).await;
     let booted = fixture.booted(3).await;
     let zones: BTreeSet<_> = booted.iter().map(|one| &one.zone).collect();
@@ -57,8 +57,8 @@ async fn an_instance_boots_once_in_its_zone_with_the_agreed_environment() {
 }
 
 #[tokio::test]
-#[ignore = "needs a region: run make test"]
-async fn an_instance_whose_pid_1_is_killed_has_no_process_left_and_ec2_shows_it_as_running() {
+#[ignore = "needs a region: run make e2e"]
+async fn slow_an_instance_whose_pid_1_is_killed_has_no_process_left_and_ec2_shows_it_as_running() {
     let fixture = Fixture::up(1).await;
     let one = fixture.booted(1).await.remove(0);
     let root = fixture.root(&one.id);
@@ -104,8 +104,8 @@ async fn an_instance_is_terminated_only_when_no_process_is_left_and_then_replace
 }
 
 #[tokio::test]
-#[ignore = "needs a region: run make test"]
-async fn a_instance_manager_that_was_killed_and_restarted_adopts_its_instances() {
+#[ignore = "needs a region: run make e2e"]
+async fn slow_a_instance_manager_that_was_killed_and_restarted_adopts_its_instances() {
     let fixture = Fixture::up(2).await;
     let pids = |instances: &[InstanceStatus]| {
         instances.iter().map(|one| (one.id.clone(), one.pid)).collect::<BTreeSet<_>>()
@@ -125,8 +125,8 @@ async fn a_instance_manager_that_was_killed_and_restarted_adopts_its_instances()
 }
 
 #[tokio::test]
-#[ignore = "needs a region: run make test"]
-async fn a_volume_of_a_terminated_instance_is_attached_to_another_with_its_data() {
+#[ignore = "needs a region: run make e2e"]
+async fn slow_a_volume_of_a_terminated_instance_is_attached_to_another_with_its_data() {
     let fixture = Fixture::up(4).await;
     let mut booted = fixture.booted(4).await;
     // Four instances in three zones: two are in the same zone.

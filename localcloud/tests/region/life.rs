@@ -34,8 +34,8 @@ async fn up(options: &UpOptions) -> (Region, Vec<&'static str>) {
 }
 
 #[tokio::test]
-#[ignore = "needs a region: run make test"]
-async fn a_removed_region_does_not_disturb_another() {
+#[ignore = "needs a region: run make e2e"]
+async fn slow_a_removed_region_does_not_disturb_another() {
     let one = Fixture::up(1).await;
     let two = Fixture::up(1).await;
     one.booted(1).await;
@@ -73,8 +73,8 @@ async fn a_second_up_changes_nothing_and_repairs_a_lost_service() {
 }
 
 #[tokio::test]
-#[ignore = "needs a region: run make test"]
-async fn two_ups_at_once_make_one_region() {
+#[ignore = "needs a region: run make e2e"]
+async fn slow_two_ups_at_once_make_one_region() {
     let directory = tempfile::tempdir().unwrap();
     let network = Network::take().unwrap();
     let options = options(directory.path(), &network, 0);
@@ -92,8 +92,8 @@ async fn two_ups_at_once_make_one_region() {
 }
 
 #[tokio::test]
-#[ignore = "needs a region: run make test"]
-async fn down_leaves_nothing_also_without_the_record_and_a_second_time() {
+#[ignore = "needs a region: run make e2e"]
+async fn slow_down_leaves_nothing_also_without_the_record_and_a_second_time() {
     let fixture = Fixture::up(2).await;
     fixture.booted(2).await;
     let state = fixture.state();
@@ -129,8 +129,8 @@ async fn a_directory_that_is_not_a_regions_is_not_changed() {
 }
 
 #[tokio::test]
-#[ignore = "needs a region: run make test"]
-async fn down_with_the_name_of_another_region_changes_nothing() {
+#[ignore = "needs a region: run make e2e"]
+async fn slow_down_with_the_name_of_another_region_changes_nothing() {
     let fixture = Fixture::up(0).await;
     let other = DownOptions { name: Some("demo".to_owned()), ..DownOptions::default() };
     let refused = vp_localcloud::region::down(fixture.state(), &other, &mut |_| ()).await;
@@ -140,8 +140,8 @@ async fn down_with_the_name_of_another_region_changes_nothing() {
 }
 
 #[tokio::test]
-#[ignore = "needs a region: run make test"]
-async fn up_after_an_interrupted_up_replaces_a_service_that_was_not_recorded() {
+#[ignore = "needs a region: run make e2e"]
+async fn slow_up_after_an_interrupted_up_replaces_a_service_that_was_not_recorded() {
     let fixture = Fixture::up(0).await;
     let mut record = fixture.region.record().clone();
     let lost = record.services.remove("s3").unwrap();

@@ -28,14 +28,14 @@ fn slow_no_seed_breaks_a_rule() {
 
 /// `make sim` does the same with 200.
 #[test]
-fn many_workers_join_and_leave() {
+fn slow_many_workers_join_and_leave() {
     let (outcome, _) = run_large(1, 12, false);
     assert_eq!(outcome.violation, None);
     assert!(outcome.leaves >= 11);
 }
 
 #[test]
-fn the_same_seed_gives_the_same_run() {
+fn slow_the_same_seed_gives_the_same_run() {
     for seed in [1, 4, 8] {
         assert_eq!(run(seed, false), run(seed, false), "seed {seed}");
     }

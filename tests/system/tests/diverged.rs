@@ -26,8 +26,8 @@ fn change_state(disk: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the binaries in bin/: run make test"]
-async fn process_a_diverged_leader_hands_over_stops_and_does_not_serve_again() {
+#[ignore = "needs the binaries in bin/: run make e2e"]
+async fn slow_process_a_diverged_leader_hands_over_stops_and_does_not_serve_again() {
     let mut cluster = Cluster::start().await;
     let Cluster { coordinators, admin, .. } = &mut cluster;
     // The second leader has a longer log than the first one, so it wins the election against it.

@@ -98,8 +98,8 @@ async fn create_cluster(number: usize, library: &Path) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the binaries in bin/: run make test"]
-async fn process_three_founders_that_lose_power_at_any_write_make_one_cluster() {
+#[ignore = "needs the binaries in bin/: run make e2e"]
+async fn slow_process_three_founders_that_lose_power_at_any_write_make_one_cluster() {
     let directory = tempfile::tempdir().unwrap();
     let library = vp_testkit::lossy(directory.path()).unwrap();
     let mut died = 0;

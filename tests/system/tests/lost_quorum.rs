@@ -23,8 +23,8 @@ fn wait_led(admin: &Operator) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the binaries in bin/: run make test"]
-async fn process_the_runbook_for_the_lost_quorum_brings_the_cluster_back() {
+#[ignore = "needs the binaries in bin/: run make e2e"]
+async fn slow_process_the_runbook_for_the_lost_quorum_brings_the_cluster_back() {
     let mut cluster = Cluster::start().await;
     let Cluster { coordinators, admin, region, directory, .. } = &mut cluster;
     let before = wait_led(admin);

@@ -111,8 +111,8 @@ impl Worker {
 }
 
 #[test]
-#[ignore = "needs Java and Spark: run make test"]
-fn a_worker_exits_only_if_a_serving_master_does_not_list_it_as_alive_for_a_while() {
+#[ignore = "needs Java and Spark: run make e2e"]
+fn slow_a_worker_exits_only_if_a_serving_master_does_not_list_it_as_alive_for_a_while() {
     let mut worker = Worker::start("");
     let dead = worker.page("DEAD", 0);
     for (page, checks) in [
@@ -130,8 +130,8 @@ fn a_worker_exits_only_if_a_serving_master_does_not_list_it_as_alive_for_a_while
 }
 
 #[test]
-#[ignore = "needs Java and Spark: run make test"]
-fn a_worker_that_leaves_ignores_the_master_and_kills_an_executor_that_hangs() {
+#[ignore = "needs Java and Spark: run make e2e"]
+fn slow_a_worker_that_leaves_ignores_the_master_and_kills_an_executor_that_hangs() {
     let mut worker = Worker::start("(trap '' PWR; exec sleep 120) &");
     signal(worker.program.pid().as_raw(), Signal::SIGPWR);
     let status = worker.answer(&worker.page("DEAD", 0).to_string(), usize::MAX);

@@ -489,8 +489,8 @@ async fn check_refusals(uploads: &mut Uploads, clip: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs ffmpeg, Kafka and the S3 server: run make test"]
-async fn uploads_become_plans_and_records_or_are_refused_with_a_reason() {
+#[ignore = "needs ffmpeg, Kafka and the S3 server: run make e2e"]
+async fn slow_uploads_become_plans_and_records_or_are_refused_with_a_reason() {
     let directory = tempfile::tempdir().unwrap();
     let _servers = start_servers(directory.path()).await;
 

@@ -12,8 +12,8 @@ use crate::player::{
 const AUDIO: &str = "{name: audio.m4a, kind: audio}";
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn dialogue_of_surround_audio_stays_audible() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_dialogue_of_surround_audio_stays_audible() {
     let fixture = Fixture::new();
     let centre_only = "-f lavfi -i aevalsrc=0|0|0.5*sin(3000*t)|0|0|0:c=5.1:d=2";
     let clip = fixture.make("clip.mp4", &format!("SHORT_VIDEO {centre_only} X264"));
@@ -27,8 +27,8 @@ async fn dialogue_of_surround_audio_stays_audible() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn a_track_for_one_loudspeaker_and_a_very_late_one_are_transcoded() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_a_track_for_one_loudspeaker_and_a_very_late_one_are_transcoded() {
     let fixture = Fixture::new();
     let left = fixture.make("left.mov", "SHORT_VIDEO TONE -af channelmap=0:FL X264 -c:a pcm_s16le");
     let result = fixture.transcode_unchunked(&left, VIDEO).await;
@@ -39,8 +39,8 @@ async fn a_track_for_one_loudspeaker_and_a_very_late_one_are_transcoded() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn no_chapter_is_added_before_the_first() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_no_chapter_is_added_before_the_first() {
     let fixture = Fixture::new();
     // Opus is a special case, because its first timestamp is negative.
     for (start_s, codec) in [(0, "libopus"), (1, "flac")] {
@@ -60,8 +60,8 @@ async fn no_chapter_is_added_before_the_first() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn audio_that_is_lost_to_overlapping_timestamps_is_reported() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_audio_that_is_lost_to_overlapping_timestamps_is_reported() {
     let fixture = Fixture::new();
     let clip = fixture.make("clip.nut", "SHORT_VIDEO TONE X264 -c:a mp2 -bsf:a setts=ts=N");
     let result = fixture.transcode_unchunked(&clip, VIDEO).await;
@@ -72,8 +72,8 @@ async fn audio_that_is_lost_to_overlapping_timestamps_is_reported() {
 
 /// Old phones put many AMR frames into one packet.
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn all_frames_of_an_old_phones_audio_are_heard() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_all_frames_of_an_old_phones_audio_are_heard() {
     let fixture = Fixture::new();
     let frame: Vec<u8> = [4].into_iter().chain((7..247).step_by(20)).collect();
     fs::write(fixture.path("audio.amr"), [b"#!AMR\n", &frame.repeat(200)[..]].concat()).unwrap();
@@ -119,8 +119,8 @@ async fn audio_stays_in_sync_with_the_video() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn an_output_needs_only_its_own_streams() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_an_output_needs_only_its_own_streams() {
     let fixture = Fixture::new();
     let song = fixture.make("song.mp3", "TONE");
     let mute = fixture.make("mute.mp4", "SHORT_VIDEO X264");
@@ -270,8 +270,8 @@ fn grow_box(bytes: &mut [u8], box_type: &[u8], extra_bytes: u32) -> usize {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn a_360_degree_video_keeps_its_projection() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_a_360_degree_video_keeps_its_projection() {
     let fixture = Fixture::new();
     let clip = fixture.make("clip.mp4", "LONG_VIDEO X264");
     add_spherical_metadata(&clip);

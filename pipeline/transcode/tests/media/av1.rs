@@ -99,8 +99,8 @@ async fn slow_by_default_av1_has_the_quality_of_h264_and_is_a_quarter_smaller() 
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn av1_keeps_its_limit_where_frames_come_faster_than_on_average() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_av1_keeps_its_limit_where_frames_come_faster_than_on_average() {
     const LIMIT_KBPS: f64 = 200.0;
     let fixture = Fixture::new();
     let grain = "-f lavfi -i color=gray:s=128x72:r=25:d=16,noise=c0s=50:c0f=t";

@@ -45,8 +45,8 @@ fn measure_click(samples: &[f64]) -> f64 {
 /// The boundaries are at 8 s and at 24 s. Only the chunk after the second one begins to decode in
 /// the middle of the file.
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn inexact_audio_timestamps_cause_no_click_and_keep_the_sync() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_inexact_audio_timestamps_cause_no_click_and_keep_the_sync() {
     let fixture = Fixture::new();
     fixture.make("tone.mp4", "LONG_AUDIO -c:a aac -aac_coder fast");
     fixture.make("tone.mkv", "-i tone.mp4 -c copy");
@@ -183,8 +183,8 @@ async fn slow_mp4_of_every_kind_is_chunked() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn matroska_is_chunked_by_its_packets_and_by_its_cues_alone() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_matroska_is_chunked_by_its_packets_and_by_its_cues_alone() {
     let mut fixture = Fixture::new();
     let video = "-f lavfi -i testsrc2=size=128x72:rate=24000/1001:duration=26";
     let arguments = format!("{video} LONG_AUDIO X264 -g 48 -c:a aac -ar 44100");
@@ -208,8 +208,8 @@ async fn slow_matroska_of_every_kind_is_chunked() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn a_transport_stream_is_chunked() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_a_transport_stream_is_chunked() {
     let arguments = format!("{PLAIN} -c:a aac -output_ts_offset 10");
     compare_all(&Fixture::new(), &[("late.ts", &arguments)]).await;
 }
@@ -229,8 +229,8 @@ async fn slow_streams_of_every_kind_are_chunked() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn a_file_that_cannot_be_read_from_the_middle_gets_one_task() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_a_file_that_cannot_be_read_from_the_middle_gets_one_task() {
     let fixture = Fixture::new();
     let sources = [
         ("short.mp4", "SHORT_VIDEO X264"),
@@ -245,8 +245,8 @@ async fn a_file_that_cannot_be_read_from_the_middle_gets_one_task() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn adjacent_chunks_notice_a_frame_that_only_claims_to_be_a_keyframe() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_adjacent_chunks_notice_a_frame_that_only_claims_to_be_a_keyframe() {
     let fixture = Fixture::new();
     let clip = fixture.make(
         "clip.mov",
@@ -273,8 +273,8 @@ async fn adjacent_chunks_notice_a_frame_that_only_claims_to_be_a_keyframe() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn badly_interleaved_audio_is_not_replaced_by_silence() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_badly_interleaved_audio_is_not_replaced_by_silence() {
     let mut fixture = Fixture::new();
     fixture.settings.kafka_bytes = 0;
     let long = "-f lavfi -i testsrc2=size=64x36:rate=5:duration=60 -f lavfi -i sine=d=60 \

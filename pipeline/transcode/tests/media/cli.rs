@@ -51,8 +51,8 @@ fn list_files(directory: &Path) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "needs ffmpeg: run make test"]
-fn edits_give_the_same_bytes_on_any_number_of_cores_and_leave_only_the_outputs() {
+#[ignore = "needs ffmpeg: run make e2e"]
+fn slow_edits_give_the_same_bytes_on_any_number_of_cores_and_leave_only_the_outputs() {
     let fixture = Fixture::new();
     fs::rename(fixture.make("clip.mp4", CHUNKED), fixture.path("my talk.mp4")).unwrap();
     fixture.make("logo.png", "SHORT_VIDEO -frames:v 1");
@@ -75,8 +75,8 @@ fn edits_give_the_same_bytes_on_any_number_of_cores_and_leave_only_the_outputs()
 }
 
 #[test]
-#[ignore = "needs ffmpeg: run make test"]
-fn a_private_file_whose_chunks_do_not_fit_together_is_transcoded_unchunked() {
+#[ignore = "needs ffmpeg: run make e2e"]
+fn slow_a_private_file_whose_chunks_do_not_fit_together_is_transcoded_unchunked() {
     let fixture = Fixture::new();
     let h263 = "-s 128x96 -c:v h263 -g 100 -sc_threshold 1000000000 -movflags +faststart";
     let clip = fixture.make("clip.mov", &format!("LONG_VIDEO {h263}"));
@@ -91,8 +91,8 @@ fn a_private_file_whose_chunks_do_not_fit_together_is_transcoded_unchunked() {
 }
 
 #[test]
-#[ignore = "needs ffmpeg: run make test"]
-fn a_dry_run_writes_nothing_and_prints_commands_that_a_shell_can_run() {
+#[ignore = "needs ffmpeg: run make e2e"]
+fn slow_a_dry_run_writes_nothing_and_prints_commands_that_a_shell_can_run() {
     let fixture = Fixture::new();
     fixture.make("long.mp4", CHUNKED);
     let plan = run_for_json(&fixture, &["run", "long.mp4", "--dry-run", "--output=out"]);
@@ -195,8 +195,8 @@ fn the_shipped_recipes_are_found_from_any_directory() {
 }
 
 #[test]
-#[ignore = "needs ffmpeg: run make test"]
-fn a_function_needs_no_recipe_and_its_author_sees_prints_and_the_traceback() {
+#[ignore = "needs ffmpeg: run make e2e"]
+fn slow_a_function_needs_no_recipe_and_its_author_sees_prints_and_the_traceback() {
     let fixture = Fixture::new();
     fixture.make("clip.mp4", "SHORT_VIDEO X264");
     let arguments = ["run", "clip.mp4", "--function", "own/"];

@@ -102,8 +102,8 @@ async fn slow_a_trim_is_exact_to_the_frame_and_keeps_the_audio_in_its_place() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn a_trim_shortens_slides_and_moves_subtitles_chapters_and_stills() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_a_trim_shortens_slides_and_moves_subtitles_chapters_and_stills() {
     let mut fixture = Fixture::new();
     let cues = "1\n00:00:01,000 --> 00:00:02,000\ngone\n\n2\n00:00:06,000 --> 00:00:09,000\nkept\n";
     fs::write(fixture.path("text.srt"), cues).unwrap();
@@ -140,8 +140,8 @@ async fn a_trim_shortens_slides_and_moves_subtitles_chapters_and_stills() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn a_trim_of_a_transport_stream_counts_from_a_stream_that_is_not_used() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_a_trim_of_a_transport_stream_counts_from_a_stream_that_is_not_used() {
     let mut fixture = Fixture::new();
     let source = NUMBERED.replace("RATE", "25");
     let clip = fixture.make("clip.ts", &format!("-itsoffset 1 {source} X264 -c:a mp2"));
@@ -156,8 +156,8 @@ async fn a_trim_of_a_transport_stream_counts_from_a_stream_that_is_not_used() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn a_trim_keeps_a_subtitle_that_began_long_before_it() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_a_trim_keeps_a_subtitle_that_began_long_before_it() {
     let mut fixture = Fixture::new();
     let cue = |(start, end, text)| format!("1\n0:00:{start},000 --> 0:00:{end},000\n{text}\n\n");
     let cues = [(10, 42, "sign"), (20, 21, "gone"), (30, 31, "gone")].map(cue);
@@ -204,8 +204,8 @@ async fn store_watermark(fixture: &Fixture, image: Vec<u8>) -> String {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn a_watermark_is_on_every_frame_and_changes_nothing_else() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_a_watermark_is_on_every_frame_and_changes_nothing_else() {
     let mut fixture = Fixture::new();
     let image = make_logo(&fixture);
     let with_trailer = [&image[..], b"trailing bytes are ignored"].concat();
@@ -258,8 +258,8 @@ async fn a_watermark_is_on_every_frame_and_changes_nothing_else() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn a_scaled_watermark_is_invisible_on_its_own_colour() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_a_scaled_watermark_is_invisible_on_its_own_colour() {
     let mut fixture = Fixture::new();
     let stripes =
         "format=gbrap,geq=r=240*ON:g=128*ON:b=16*ON:a=255*ON".replace("ON", "'lt(mod(X+Y,40),13)'");
@@ -328,8 +328,8 @@ fn measure_loudness_lufs(file: &Path, track: usize) -> f64 {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn true_peaks_stay_below_the_limit_after_the_encoder() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_true_peaks_stay_below_the_limit_after_the_encoder() {
     let mut fixture = Fixture::new();
     let bursts = "-f lavfi -i aevalsrc='(random(0)-0.5)*exp(-20*mod(t,0.2))/9':d=2";
     let clip = fixture.make("bursts.wav", bursts);
@@ -342,8 +342,8 @@ async fn true_peaks_stay_below_the_limit_after_the_encoder() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn a_track_that_is_hard_to_measure_gets_its_loudness_or_a_warning() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_a_track_that_is_hard_to_measure_gets_its_loudness_or_a_warning() {
     let mut fixture = Fixture::new();
     let short = "sin(3000*t)/50:d=0.3";
     let spike = "'sin(3000*t)/50+900*eq(n,40000)':d=2";

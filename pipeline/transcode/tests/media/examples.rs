@@ -52,8 +52,8 @@ fn measure_face_detail(path: &Path) -> Vec<u8> {
 }
 
 #[test]
-#[ignore = "needs ffmpeg and NumPy: run make test"]
-fn the_first_function_of_the_guide_gives_the_rows_shown_there() {
+#[ignore = "needs ffmpeg and NumPy: run make e2e"]
+fn slow_the_first_function_of_the_guide_gives_the_rows_shown_there() {
     let fixture = Fixture::new();
     copy_sample(&fixture, "bikes.mp4", "talk.mp4");
     let code = &read_guide_blocks("python")[0];

@@ -126,8 +126,8 @@ fn assert_same_images(expected: &Outputs, actual: &Outputs, case: &str) {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn rows_at_a_lower_rate_have_their_neighbours_across_chunks() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_rows_at_a_lower_rate_have_their_neighbours_across_chunks() {
     let code = format!("EVERY_S = 0.3\nFRAMES_BEFORE = 2\nFRAMES_AFTER = 1{CHECKSUMS}");
     let mut harness = Harness::new(&code).await;
     harness.fixture.edits = Some(TRIM.to_owned());
@@ -180,8 +180,8 @@ def rows(frame):
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn unchanged_frames_keep_their_times_colours_and_audio() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_unchanged_frames_keep_their_times_colours_and_audio() {
     let code = format!("import os\nos.write(1, b'this is no frame')\n{UNCHANGED}");
     let mut harness = Harness::new(&code).await;
     harness.fixture.edits = Some(TRIM.to_owned());
@@ -195,8 +195,8 @@ async fn unchanged_frames_keep_their_times_colours_and_audio() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn a_transform_reaches_every_output_and_only_the_first_attempt_counts() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_a_transform_reaches_every_output_and_only_the_first_attempt_counts() {
     let code = "
 import numpy as np
 def rows(frame): return {'noise': np.random.random(), 'mean': frame.pixels.mean()}
@@ -253,8 +253,8 @@ async fn assert_fatal(entry_point: &str, statement: &str, cause: &str) {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn an_exception_fails_the_job_with_the_time_of_its_frame() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_an_exception_fails_the_job_with_the_time_of_its_frame() {
     assert_fatal("transform", "raise OSError('no face')", "OSError: no face.").await;
 }
 

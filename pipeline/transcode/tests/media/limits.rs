@@ -50,8 +50,8 @@ async fn a_file_that_is_no_usable_video_is_refused_with_a_reason() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn each_limit_holds_at_the_plan_and_for_an_upload_that_only_a_worker_probes() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_each_limit_holds_at_the_plan_and_for_an_upload_that_only_a_worker_probes() {
     let mut fixture = Fixture::new();
     let clip = fixture.make("clip.mp4", "SHORT_VIDEO X264");
     let default = Limits::default();
@@ -76,8 +76,8 @@ async fn each_limit_holds_at_the_plan_and_for_an_upload_that_only_a_worker_probe
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn a_task_enforces_what_only_transcoding_shows() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_a_task_enforces_what_only_transcoding_shows() {
     let mut fixture = Fixture::new();
     let small = fixture.make("a.h264", "-f lavfi -i testsrc2=size=64x36:duration=8 X264");
     let large = fixture.make("b.h264", "-f lavfi -i color=size=1920x1080:duration=0.2 X264");
@@ -99,8 +99,8 @@ async fn a_task_enforces_what_only_transcoding_shows() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn the_readable_part_of_a_truncated_file_is_transcoded_with_a_warning() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_the_readable_part_of_a_truncated_file_is_transcoded_with_a_warning() {
     let fixture = Fixture::new();
     fixture.make(
         "source.mp4",
@@ -193,8 +193,8 @@ async fn slow_a_hung_ffmpeg_is_killed_and_the_video_is_not_blamed() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn the_canary_passes_unless_its_ffmpeg_crashes_or_hangs() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_the_canary_passes_unless_its_ffmpeg_crashes_or_hangs() {
     let fixture = Fixture::new();
     let cases = [
         (Signal::SIGCONT, TaskState::Done),
@@ -222,8 +222,8 @@ async fn the_canary_passes_unless_its_ffmpeg_crashes_or_hangs() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn a_task_that_outlives_its_job_leaves_nothing() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_a_task_that_outlives_its_job_leaves_nothing() {
     let fixture = Fixture::new();
     let store = fixture.store();
     let job = fixture.plan(&fixture.make("clip.mp4", "SHORT_VIDEO X264"), VIDEO).await.unwrap();
@@ -238,8 +238,8 @@ async fn a_task_that_outlives_its_job_leaves_nothing() {
 
 /// The index is read outside the sandbox, so its reader must survive extreme values in any byte.
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn no_damaged_index_makes_its_reader_panic() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_no_damaged_index_makes_its_reader_panic() {
     let fixture = Fixture::new();
     let tiny = "-f lavfi -i color=size=16x16:rate=5:duration=1 \
         -f lavfi -i anullsrc=r=8000:cl=mono:d=0.1 X264";
@@ -264,8 +264,8 @@ async fn no_damaged_index_makes_its_reader_panic() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn ffmpeg_does_not_keep_frames_while_it_waits_for_a_still_or_the_end_of_a_chunk() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_ffmpeg_does_not_keep_frames_while_it_waits_for_a_still_or_the_end_of_a_chunk() {
     let fixture = Fixture::new();
     let source = "-f lavfi -i color=size=1280x720:rate=30:duration=18";
     let clip = fixture.make("large.mp4", &format!("{source} -c:v libx264 -preset ultrafast -g 30"));

@@ -138,8 +138,8 @@ async fn a_recording_has_every_frame_once_also_with_open_gops() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn a_rising_frame_rate_loses_no_frame_and_leaves_mp3_without_clicks() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_a_rising_frame_rate_loses_no_frame_and_leaves_mp3_without_clicks() {
     let codecs = "X264 -g 25 -sc_threshold 0 -c:a libmp3lame -b:a 192k";
     let result = check_complete(Protocol::Rtmp, "gte(n,50)+not(mod(n,2))", codecs).await;
 
@@ -149,8 +149,8 @@ async fn a_rising_frame_rate_loses_no_frame_and_leaves_mp3_without_clicks() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn frames_that_cannot_be_decoded_are_counted() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_frames_that_cannot_be_decoded_are_counted() {
     let fixture = Fixture::new();
     fixture.make("good.mp4", &format!("-f lavfi -i {COUNTER},scale=64:36 -t 1 X264 -bf 0"));
     let damaged = "-i good.mp4 -c copy -bsf:v noise=amount=gte(n\\,22)";
@@ -161,8 +161,8 @@ async fn frames_that_cannot_be_decoded_are_counted() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn a_publisher_returns_with_another_resolution_rare_keyframes_and_no_audio() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_a_publisher_returns_with_another_resolution_rare_keyframes_and_no_audio() {
     let fixture = Fixture::new();
     let connections = [
         format!("-f lavfi -i {COUNTER},scale=320:180,setsar=1 -f lavfi -i sine -t 4 X264"),
@@ -198,8 +198,8 @@ async fn a_publisher_returns_with_another_resolution_rare_keyframes_and_no_audio
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn dropped_renditions_are_encoded_at_the_end_and_a_lost_segment_is_black() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_dropped_renditions_are_encoded_at_the_end_and_a_lost_segment_is_black() {
     let fixture = Fixture::new();
     let arguments = format!("-f lavfi -i {COUNTER},scale=854:480 -t 5 X264 -g 50 -sc_threshold 0");
     let (plan, segments) = ingest(&fixture, &[record(&fixture, Protocol::Rtmp, &arguments)]).await;
@@ -238,8 +238,8 @@ async fn dropped_renditions_are_encoded_at_the_end_and_a_lost_segment_is_black()
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn unreadable_audio_is_left_out_only_if_the_driver_allows_it() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_unreadable_audio_is_left_out_only_if_the_driver_allows_it() {
     let fixture = Fixture::new();
     let arguments = format!("-f lavfi -i {COUNTER},scale=64:36 -f lavfi -i sine -t 1 X264");
     let (plan, segments) = ingest(&fixture, &[record(&fixture, Protocol::Rtmp, &arguments)]).await;

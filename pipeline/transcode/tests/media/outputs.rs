@@ -118,8 +118,8 @@ async fn every_kind_of_output_is_the_same_chunked_and_unchunked() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn a_variant_of_hls_has_a_limit_on_its_bitrate_and_the_same_bytes_each_time() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_a_variant_of_hls_has_a_limit_on_its_bitrate_and_the_same_bytes_each_time() {
     let fixture = Fixture::new();
     let clip = fixture.make(
         "clip.mp4",
@@ -137,8 +137,8 @@ async fn a_variant_of_hls_has_a_limit_on_its_bitrate_and_the_same_bytes_each_tim
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn an_excerpt_of_a_slide_show_has_the_slide_of_its_time() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_an_excerpt_of_a_slide_show_has_the_slide_of_its_time() {
     let fixture = Fixture::new();
     let clip = fixture.make("clip.mp4", "-f lavfi -i testsrc=size=128x72:rate=1/20:d=100 X264");
 
@@ -158,8 +158,8 @@ async fn an_excerpt_of_a_slide_show_has_the_slide_of_its_time() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn the_unchunked_task_finishes_its_job_unless_later_tasks_need_its_artifacts() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_the_unchunked_task_finishes_its_job_unless_later_tasks_need_its_artifacts() {
     let mut fixture = Fixture::new();
     let clip = fixture.make("clip.mp4", "SHORT_VIDEO TONE X264");
     let outputs = format!("{VIDEO}, {{name: poster.jpg, kind: poster}}");
@@ -188,8 +188,8 @@ async fn the_unchunked_task_finishes_its_job_unless_later_tasks_need_its_artifac
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn a_poster_is_not_black() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_a_poster_is_not_black() {
     let fixture = Fixture::new();
     let clip = fixture.make("clip.mp4", "LONG_VIDEO -vf fade=in:st=12:d=0.1 X264 -g 50");
     let job = fixture.plan(&clip, "{name: poster.jpg, kind: poster}").await.unwrap();
@@ -206,8 +206,8 @@ async fn a_poster_is_not_black() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn the_preview_lists_what_the_tasks_write_and_the_first_two_make_it_playable() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_the_preview_lists_what_the_tasks_write_and_the_first_two_make_it_playable() {
     let fixture = Fixture::new();
     let clip = fixture.make("clip.mp4", "LONG_VIDEO LONG_AUDIO X264");
     let store = fixture.store();

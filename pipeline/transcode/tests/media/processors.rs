@@ -36,8 +36,8 @@ fn assert_equal_bytes(directory: &Path, arguments: &[String], outputs: &[String]
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn videos_and_stills_do_not_depend_on_the_processor() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_videos_and_stills_do_not_depend_on_the_processor() {
     let fixture = Fixture::new();
     // The H.263 decoder has inexact shortcuts, and this colour matrix is converted by zscale.
     let frames = "-f lavfi -i testsrc2=s=352x288:d=0.6 -c:v h263p -colorspace bt709";

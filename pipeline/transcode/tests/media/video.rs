@@ -36,8 +36,8 @@ pub const SOURCES: &[(&str, &str)] = &[
 ];
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn the_result_has_the_frames_of_its_source_at_their_times() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_the_result_has_the_frames_of_its_source_at_their_times() {
     let fixture = Fixture::new();
     for &(name, arguments) in SOURCES {
         let clip = fixture.make(name, arguments);
@@ -93,8 +93,8 @@ async fn hidden_frames_are_not_shown() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn recordings_joined_end_to_end_play_through() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_recordings_joined_end_to_end_play_through() {
     let fixture = Fixture::new();
     for (extension, codec) in [("ts", "X264"), ("mpg", "-c:v mpeg2video -b:v 2M")] {
         let make_recording = |start_s: u32| {
@@ -115,8 +115,8 @@ async fn recordings_joined_end_to_end_play_through() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn frames_that_cannot_be_decoded_do_not_change_the_duration() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_frames_that_cannot_be_decoded_do_not_change_the_duration() {
     let fixture = Fixture::new();
     let arguments = "-f lavfi -i testsrc2=rate=25:duration=5 -f lavfi -i sine=d=5 X264 -g 50";
     let intact = fixture.make("intact.ts", arguments);
@@ -150,8 +150,8 @@ async fn frames_that_cannot_be_decoded_do_not_change_the_duration() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn a_video_that_changes_its_resolution_is_neither_stretched_nor_kept_small() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_a_video_that_changes_its_resolution_is_neither_stretched_nor_kept_small() {
     let fixture = Fixture::new();
     let part = |name, size, start| {
         let source = format!("-f lavfi -i testsrc2=size={size}:rate=25:duration=2");
@@ -177,8 +177,8 @@ async fn a_video_that_changes_its_resolution_is_neither_stretched_nor_kept_small
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn a_song_with_one_frame_or_a_cover_shows_it_to_the_end() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_a_song_with_one_frame_or_a_cover_shows_it_to_the_end() {
     let fixture = Fixture::new();
     fixture.make("still.mp4", "SHORT_VIDEO -frames:v 1 X264");
     let song = "-i still.mp4 -f lavfi -i sine=duration=5 -map 0 -map 1";
@@ -191,8 +191,8 @@ async fn a_song_with_one_frame_or_a_cover_shows_it_to_the_end() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn a_raw_stream_plays_at_the_rate_that_it_declares() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_a_raw_stream_plays_at_the_rate_that_it_declares() {
     let fixture = Fixture::new();
     for rate in ["25/2", "30000/1001", "240", "1000"] {
         let arguments = format!("-f lavfi -i testsrc2=size=64x48:rate={rate}:duration=2 X264");
@@ -213,8 +213,8 @@ fn decode_rgb(path: &Path) -> Vec<u8> {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn colours_stay_whatever_the_resolution_the_range_and_the_matrix() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_colours_stay_whatever_the_resolution_the_range_and_the_matrix() {
     let fixture = Fixture::new();
     let outputs = format!(
         "{VIDEO}, {{name: small.mp4, kind: transcode, height: 360}}, \
@@ -250,8 +250,8 @@ async fn colours_stay_whatever_the_resolution_the_range_and_the_matrix() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn hdr_becomes_sdr_with_the_colours_of_the_scene() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_hdr_becomes_sdr_with_the_colours_of_the_scene() {
     let fixture = Fixture::new();
     let scene = format!(
         "{BARS} scale=640:360:out_color_matrix=bt709,format=yuv420p X264 -crf 5 -colorspace bt709"
@@ -276,8 +276,8 @@ async fn hdr_becomes_sdr_with_the_colours_of_the_scene() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn a_colour_outside_bt709_is_clipped_and_not_darkened() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_a_colour_outside_bt709_is_clipped_and_not_darkened() {
     let fixture = Fixture::new();
     let red = "-f lavfi -i color=red:size=320x180:duration=0.2 X264";
     let to_hlg = "-vf format=rgb24,scale=out_color_matrix=bt2020,format=yuv420p,\
@@ -294,8 +294,8 @@ async fn a_colour_outside_bt709_is_clipped_and_not_darkened() {
 
 /// A bar moves 8 pixels from field to field, so adjacent lines differ unless it is deinterlaced.
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make test"]
-async fn interlaced_video_has_no_combs() {
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_interlaced_video_has_no_combs() {
     let fixture = Fixture::new();
     let count_combs = |path: &Path| {
         let raw = decode(path, "-vf format=gray -f rawvideo");
