@@ -352,7 +352,7 @@ fn command(program: &Path, state: &Path) -> Command {
 
 fn control_api(record: &Record, options: &UpOptions) -> Service {
     let mut command = command(&options.components.join("moto/bin/python"), &options.state);
-    command.env("PYTHONDONTWRITEBYTECODE", "1").arg(options.launcher.join("launcher.py"));
+    command.arg(options.launcher.join("launcher.py"));
     command.args(["--address", &record.addresses().services()]);
     command.args(["--port", &CONTROL_API_PORT.to_string()]);
     command.args(["--network", &record.network.to_string()]);
