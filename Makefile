@@ -17,7 +17,17 @@ INSTALLED := components/node tools nextest uv \
 	$(addprefix toolchains/,debian go micromamba rust)
 export PATH := $(shell printf '%s:' $(INSTALLED:%='$(CURDIR)/build/%/bin'))$(PATH)
 
-JOBS := $(shell ami/host jobs)
+# `trimmed` compiles only the AWS operations that vp calls, and `complete` the published crates.
+ifneq ($(filter release test-all,$(MAKECMDGOALS)),)
+VP_AWS_SDK := complete
+endif
+VP_AWS_SDK ?= trimmed
+export VP_AWS_SDK
+ifeq ($(filter trimmed complete,$(VP_AWS_SDK)),)
+$(error Set VP_AWS_SDK to trimmed or complete)
+endif
+
+JOBS := $(shell ami/host jobs $(VP_AWS_SDK))
 export CARGO_BUILD_JOBS ?= $(JOBS)
 # Without make's flags, Cargo does not share make's jobs.
 CARGO := MAKEFLAGS= cargo
@@ -33,13 +43,15 @@ BINARIES := vpctl vp-agent vp-coordinator vp-localcloud vp-ingest vp-publish vp-
 # after the set-up.
 CONDA := $(wildcard build/conda-forge)
 
-# $(call set-up,PURPOSES,STEPS): installs the packages and toolchains for these purposes, and then
-# runs further steps. Roles, pods and Lambdas have other users, and must be able to read it all.
+# $(call set-up,PURPOSES,STEPS): installs the packages, toolchains and crates for these purposes,
+# and runs further steps. Roles, pods and Lambdas have other users, and must be able to read it all.
 define set-up
 @ami/prerequisites --ask $(1)
 @umask 022; exec ami/steps build/logs/set-up.log \
 	'Installing Debian packages' 'ami/prerequisites $(1)' \
-	'Installing toolchains' 'ami/toolchains $(1)' $(2)
+	'Installing toolchains' 'ami/toolchains $(1)' \
+	$(call step,Downloading Rust crates,crates) $(2)
+@sed -n '/^Notice: dev/p' build/logs/set-up.log | fold --spaces --width=100
 @[ -e build/conda-forge ] || [ "$(1)" = transcode ] || \
 	echo "Left out, because conda-forge cannot be reached: live streams," \
 	"lychee, mdBook, shellcheck, actionlint and cargo-deny."
@@ -47,8 +59,7 @@ endef
 # $(call step,TITLE,TARGETS): a step that makes targets, in parallel if the memory allows it.
 step = '$(1)' '$(MAKE) --silent --jobs=$(if $(filter 1,$(JOBS)),1,4) $(2)'
 # The downloads are in the same step as the compilers, so that no core waits for the network.
-BUILD_STEPS = $(call step,Downloading Rust crates,crates) \
-	$(call step,Building vp and its components,binaries components)
+BUILD_STEPS = $(call step,Building vp and its components,binaries components)
 IMAGE_STEP = $(call step,Building the machine image,machine-image)
 
 include ami/components.mk ami/image.mk ami/release.mk docs/docs.mk tests/tests.mk
@@ -86,6 +97,7 @@ image: ## as root: the same, and the file system that machines boot
 
 crates:
 	$(CARGO) fetch --locked --target host-tuple
+	dev/setup/trim-sdk $(VP_AWS_SDK)
 
 # $(call install-binaries,NAMES): replaces only those that changed, and by rename, because a running
 # region uses the old files.

@@ -11,6 +11,7 @@ release: ## as root: optimised binaries, their disk, archive and Lambda zips, in
 		$(addprefix --bin ,$(RELEASE_BINARIES) vp-docs)
 	rm -rf $R && mkdir -p $R/bin
 	cd "$(CARGO_TARGET_DIR)/release" && install $(RELEASE_BINARIES) "$(CURDIR)/$R/bin/"
+	dev/setup/trim-sdk refuse $R/bin/*
 	cp --archive --link build/image $R/root
 	ami/install $R/root $R/bin
 	ami/verify $R/root

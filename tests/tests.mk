@@ -108,6 +108,7 @@ audit: $(if $(PRIVILEGED),image,build) ## look for security advisories; needs th
 	@PATH="$(CURDIR)/build/grype/bin:$$PATH" tests/lint/audit
 
 sim: ## simulate clusters with random failures; SEEDS=20000 SECONDS=600
+	$(call set-up,)
 	@tests/simulator/run --seeds $(SEEDS) --seconds $(SECONDS)
 	@tests/simulator/run --seed 1 --workers 200
 
@@ -126,6 +127,7 @@ fuzz: ## fuzz the parsers with libFuzzer; TARGETS='mp4 matroska' SECONDS=60 (for
 # With the options of only one of the two tests, the other is left out.
 chaos: ## inject faults for two hours; only daemons: CHAOS='--seed 7'; only jobs: NEMESIS='--seed 7'
 ifneq ($(if $(NEMESIS),$(CHAOS),both),)
+	$(call set-up,)
 	@tests/chaos/run $(CHAOS)
 endif
 ifneq ($(if $(CHAOS),$(NEMESIS),both),)

@@ -115,12 +115,21 @@ def test_the_first_step_of_the_dockerfile_stops_with_advice(
 
 
 @pytest.mark.parametrize(
-    ("gib", "limit", "jobs"),
-    [(4, "max", 1), (8, "max", 1), (16, "max", 4), (64, "max", 16), (64, 8 * GIB, 1)],
+    ("gib", "limit", "complete", "trimmed"),
+    [
+        (4, "max", 1, 1),
+        (8, "max", 1, 3),
+        (16, "max", 4, 6),
+        (64, "max", 16, 16),
+        (64, 8 * GIB, 1, 3),
+    ],
 )
-def test_compilers_fit_into_the_memory(computer: Computer, gib: int, limit: int | str, jobs: int):
+def test_compilers_fit_into_the_memory(
+    computer: Computer, gib: int, limit: int | str, complete: int, trimmed: int
+):
     computer.set_memory(gib, limit)
-    assert int(computer.run("ami/host", "jobs").stdout) == jobs
+    assert int(computer.run("ami/host", "jobs", "complete").stdout) == complete
+    assert int(computer.run("ami/host", "jobs", "trimmed").stdout) == trimmed
 
 
 @pytest.mark.parametrize(
