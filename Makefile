@@ -6,6 +6,7 @@ SHELL := bash
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
 .PHONY: help demo demo-full transcode build image crates binaries transcoder release pins clean
+.PHONY: check-video first-video mention-demo
 MAKEFLAGS += --no-print-directory
 # The goals that a person names run in turn, even with -j. They start parallel makes themselves.
 ifeq ($(MAKELEVEL),0)
@@ -61,6 +62,7 @@ step = '$(1)' '$(MAKE) --silent --jobs=$(if $(filter 1,$(JOBS)),1,4) $(2)'
 # The downloads are in the same step as the compilers, so that no core waits for the network.
 BUILD_STEPS = $(call step,Building vp and its components,binaries components)
 IMAGE_STEP = $(call step,Building the machine image,machine-image)
+has-running-region = pgrep --full '^$(CURDIR)/bin/vp-localcloud' &>/dev/null
 
 include ami/components.mk ami/image.mk ami/release.mk docs/docs.mk tests/tests.mk
 
@@ -69,23 +71,47 @@ help: ## list the targets
 	@echo
 	@echo "After make build: bin/vpctl dev up && bin/vpctl submit VIDEO --wait"
 
-demo: build ## start a region, transcode videos, add workers and terminate an instance
-	@tests/demo/run processes
-
-demo-full: image ## as root: the same with machines that boot the image, systemd and Kubernetes
-	@tests/demo/run machines
-
 # The shell gets the paths as variables, so that spaces, quotes and dollar signs stay as they are.
-transcode: override export VIDEO := $(value VIDEO)
+demo demo-full transcode: override export VIDEO := $(value VIDEO)
 transcode: override export RECIPE := $(value RECIPE)
 transcode: override export OUTPUT := $(value OUTPUT)
-transcode: ## transcode one file without a cluster; VIDEO=talk.mov RECIPE=hls OUTPUT=site
-	@[ -f "$$VIDEO" ] || { echo "$${VIDEO:-VIDEO} is not a file." \
-		"Run: make transcode VIDEO=FILE [RECIPE=NAME] [OUTPUT=DIR]" >&2; exit 1; }
+demo demo-full: export DEMO_RESULTS := demo-results/$(shell date +%F-%H%M%S)
+
+TRANSCODER_STEP = $(call step,Building vp-transcode,transcoder $(if $(VIDEO),,$C/footage))
+VIDEO_OR_SAMPLE = "$${VIDEO:-$C/footage/bigbuckbunny.mp4}"
+
+demo: first-video build ## transcode on a cluster that grows and loses an instance; VIDEO=mine.mp4
+	@tests/demo/run processes
+
+demo-full: check-video image ## as root: the same on machines with the image, systemd and Kubernetes
+	@tests/demo/run machines
+
+# It first checks and asks for all that the demo needs, because people then leave it alone.
+first-video: check-video
+	@ami/host check >/dev/null
+	@ami/prerequisites --ask region
+	$(call set-up,transcode,$(TRANSCODER_STEP))
+	@printf '\n== Transcoding a first video, without a cluster\n'
+	@bin/vp-transcode run --output="$$DEMO_RESULTS/without-cluster" -- $(VIDEO_OR_SAMPLE)
+	@printf '\n== Building the cluster. Meanwhile you can watch the video in\n%s\n\n' \
+		"$$PWD/$$DEMO_RESULTS/without-cluster"
+
+transcode: check-video ## transcode a sample without a cluster; VIDEO=mine.mp4 RECIPE=hls OUTPUT=out
 	@ami/host check-platform
-	$(call set-up,transcode,$(call step,Building vp-transcode,transcoder))
+	$(call set-up,transcode,$(TRANSCODER_STEP))
 	@bin/vp-transcode run $${RECIPE:+"--recipe=$$RECIPE"} $${OUTPUT:+"--output=$$OUTPUT"} \
-		-- "$$VIDEO"
+		-- $(VIDEO_OR_SAMPLE)
+
+check-video:
+	@[ -z "$$VIDEO" ] || [ -f "$$VIDEO" ] || { echo "$$VIDEO is not a file." \
+		"Correct VIDEO, or leave it out to use a sample." >&2; exit 1; }
+
+# Even an idle region takes a quarter of a core. It is not stopped, because it may be in use.
+test e2e: mention-demo
+mention-demo:
+	@! $(has-running-region) || printf '%s\n' \
+		"A running region slows the tests. This stops that of the demo, and keeps its videos:" \
+		"bin/vpctl --region-name demo dev stop"
 
 build: ## compile the binaries into bin/, and get Kafka, Spark and the other components
 	@ami/host check
@@ -106,21 +132,17 @@ install-binaries = mkdir -p bin; for name in $(1); do \
 		install "$(CARGO_TARGET_DIR)/debug/$$name" bin/.new; mv bin/.new "bin/$$name"; \
 	done
 
-binaries:
+transcoder: BINARIES := vp-transcode
+binaries transcoder:
 	$(CARGO) build $(WORKSPACE) $(addprefix --bin ,$(BINARIES))
 	$(call install-binaries,$(BINARIES))
-
-# Only the AWS SDK needs so much memory that the number of compilers must be limited.
-transcoder:
-	$(CARGO) build --locked --package vp-transcode --jobs default
-	$(call install-binaries,vp-transcode)
 
 pins: ## update the committed hashes after a change of a *.in file or a pom.xml
 	$(call set-up,region,$(call step,Downloading uv,build/uv))
 	ami/pins
 
 clean: ## remove everything that was downloaded into the clone or built
-	@! pgrep --full '^$(CURDIR)/bin/vp-localcloud' >/dev/null || \
+	@! $(has-running-region) || \
 		{ echo "A region uses these files. Remove it first, for example that of the demo:" \
 		"bin/vpctl --region-name demo dev down"; exit 1; }
 	rm -rf bin build target web/node_modules
