@@ -14,7 +14,9 @@ begin = echo "set-up: $@"; rm -rf $@.new; mkdir -p $(@D)
 # The old result stays until the next one replaces it, because a running region may use it.
 finish = rm -rf $@.old; [ ! -e $@ ] || mv $@ $@.old; touch $@.new; mv $@.new $@
 # $(call jars,NAME,DIRECTORY): downloads the jars in NAME's pom.xml, and checks their hashes.
-jars = mvn --quiet --batch-mode --strict-checksums \
+# Without Java's optimising compiler, such a short run takes half the CPU time.
+jars = MAVEN_OPTS="-XX:TieredStopAtLevel=1 $${MAVEN_OPTS:-}" \
+	mvn --quiet --batch-mode --strict-checksums \
 	--file $(PINS)/$(1)/pom.xml dependency:copy-dependencies -DoutputDirectory="$(CURDIR)/$(2)"; \
 	(cd $(2) && sha256sum --quiet --check "$(CURDIR)/$(PINS)/$(1)/jars.sha256")
 # These install the packages that the rule's first prerequisite lists with their hashes.
@@ -61,8 +63,12 @@ build/python-tests: pipeline/driver/requirements-test.txt | build/uv
 build/python-bench: tests/bench/requirements.txt | build/uv
 	$(begin); $(venv); $(finish)
 
+# Regions write no bytecode, so an import caches it here. Compiling all of moto would take longer.
 $C/moto: localcloud/aws/requirements.txt | build/uv
-	$(begin); $(venv); $(finish)
+	$(begin); $(venv)
+	$@.new/bin/python -I -c \
+		'import moto.autoscaling.urls, moto.ec2.urls, moto.iam.urls, moto.server'
+	$(finish)
 
 $C/zookeeper $C/kafka: $C/%: $(PINS)/%/pom.xml $(PINS)/%/jars.sha256
 	$(begin); $(call jars,$*,$@.new/lib); $(finish)
@@ -71,7 +77,9 @@ $C/zookeeper $C/kafka: $C/%: $(PINS)/%/pom.xml $(PINS)/%/jars.sha256
 $C/spark: pipeline/driver/requirements.txt $(wildcard $(PINS)/spark/*) | build/uv
 	$(begin)
 	uv venv --quiet --relocatable --python python3 $@.new
-	$(pip) --python $@.new --target $@.new/packages
+	: "PySpark has no wheel, and most of the time to build one would go into compressing jars."
+	$(pip) --python $@.new --target $@.new/packages \
+		--config-settings=--build-option=--compression=stored
 	$(call python,$@.new)
 	ln -s packages/pyspark $@.new/home
 	: "Executors import PySpark from this path, and Python caches no bytecode for a real archive."
