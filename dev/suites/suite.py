@@ -99,7 +99,10 @@ def count_junit_case(case: ElementTree.Element) -> Counts:
     tags = {child.tag for child in case}
     if tags & {"failure", "error"}:
         return Counts(failed=1)
-    return Counts(skipped=1) if "skipped" in tags else Counts(passed=1)
+
+    # Node reports a file without tests as a test that has passed.
+    is_empty_file = case.get("name", "").endswith(".test.ts")
+    return Counts(skipped=1) if "skipped" in tags or is_empty_file else Counts(passed=1)
 
 
 def count_libtest(output: str) -> Counts:

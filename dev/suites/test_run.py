@@ -80,6 +80,12 @@ def test_a_suite_without_tests_fails_even_after_a_run_with_tests(command: str) -
     assert "no tests" in run(f"Suite('a', Tests({command!r}))", exit_code=1)
 
 
+def test_a_file_without_tests_fails_under_node() -> None:
+    Path("web/tests/a.test.ts").touch()
+
+    assert "Tests: 1 skipped" in run(NODE, exit_code=1)
+
+
 @pytest.mark.parametrize(
     ("output", "counts"),
     [
