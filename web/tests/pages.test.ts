@@ -1,5 +1,8 @@
-// The rest of the web app in a real browser, for `make e2e`. It works like browser.test.ts.
+// The whole web app in a real browser, for `make e2e`. It repeats the tests of browser.test.ts, so
+// that the later checks of layout and accessibility also see the cards that those leave.
 
+import "./browser/uploads.ts";
 import "./browser/account.ts";
+import "./browser/jobs.ts";
 import "./browser/cluster.ts";
 import "./browser/timeline.ts";
