@@ -28,7 +28,7 @@ use crate::terminal::Screen;
 
 /// Returns the definition of the command line, with all help texts.
 pub fn command() -> clap::Command {
-    Arguments::command()
+    arguments::group_commands(Arguments::command())
 }
 
 /// Runs the command that the arguments of this process name.

@@ -106,6 +106,17 @@ fn help_is_narrow_and_begins_with_the_commands_own_options() {
 }
 
 #[test]
+fn help_lists_every_command_in_one_group() {
+    let help = run(&mut vpctl("--help"), 0, &[]);
+    assert!(help.contains("\nProcess videos:\n  submit "), "{help}");
+
+    for command in vpctl::command().get_subcommands() {
+        let entries = help.matches(&format!("\n  {command} ")).count();
+        assert_eq!(entries, 1, "{command} needs one group in vpctl/src/arguments/help.rs");
+    }
+}
+
+#[test]
 fn completion_knows_the_commands() {
     for shell in ["bash", "zsh", "fish"] {
         assert!(run(&mut vpctl(&format!("completion {shell}")), 0, &[]).contains("drill"));

@@ -9,6 +9,7 @@ mod cluster;
 pub mod dev;
 mod functions;
 mod groups;
+mod help;
 mod jobs;
 mod logs;
 mod recipes;
@@ -32,6 +33,7 @@ pub use self::cluster::{
 pub use self::dev::DevCommand;
 pub use self::functions::{FunctionsArguments, FunctionsCommand};
 pub use self::groups::{GROUPS, NODE_GROUPS, ResizeArguments, ScaleArguments};
+pub use self::help::group_commands;
 pub use self::jobs::{JobsCommand, SubmitArguments};
 pub use self::logs::{AuditArguments, BundleArguments, LogsArguments};
 pub use self::recipes::{RecipesArguments, RecipesCommand};
@@ -44,7 +46,7 @@ vpctl takes the first cluster that it finds:
   1. options: --coordinators, or --region-name or --state for a local region
   2. VP_STATE, unless VP_COORDINATORS names another cluster
   3. VP_COORDINATORS, VP_UPLOADS_BUCKET, VP_RESULTS_BUCKET and AWS_*
-  4. the local region `dev`
+  4. the only local region, or else the one named `dev`
 Exit codes: 0 success or healthy, 1 failed or no response, 2 degraded,
 3 no tolerance left, 4 quorum lost, 64 wrong usage.";
 
@@ -87,7 +89,7 @@ pub struct ContextArguments {
     /// Accept a follower's copy of the state, and show its age
     #[arg(long, global = true)]
     pub stale: bool,
-    /// Name of a local region [default: dev]
+    /// Name of a local region [default: the only one, else dev]
     #[arg(long, global = true, value_name = "NAME")]
     pub region_name: Option<String>,
     /// Directory of your certificate [default: the region's admin]

@@ -68,12 +68,13 @@ pub fn has_started(status: &ClusterStatus) -> bool {
         && list_incomplete_groups(status).is_empty()
 }
 
-fn list_incomplete_groups(status: &ClusterStatus) -> Vec<&str> {
+/// Describes each group that still waits for nodes, as in `1 of 3 in core`.
+fn list_incomplete_groups(status: &ClusterStatus) -> Vec<String> {
     status
         .groups
         .iter()
         .filter(|group| group.ready < group.min)
-        .map(|group| group.name.as_str())
+        .map(|group| format!("{} of {} in {}", group.ready, group.min, group.name))
         .collect()
 }
 
@@ -85,7 +86,7 @@ pub fn describe_progress(status: &ClusterStatus) -> String {
 
     let incomplete_groups = list_incomplete_groups(status);
     if !incomplete_groups.is_empty() {
-        text += &format!(" (too few in {})", incomplete_groups.join(" and "));
+        text += &format!(" ({})", incomplete_groups.join(", "));
     }
 
     let unhealthy: Vec<String> = status
@@ -106,4 +107,16 @@ pub fn describe_progress(status: &ClusterStatus) -> String {
         text += &format!(" and {} more", others.len());
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_that_are_starting_are_counted_without_a_complaint() {
+        let core = vp_proto::v1::GroupStatus { name: "core".into(), min: 3, ..Default::default() };
+        let status = ClusterStatus { leader_id: 1, groups: vec![core], ..Default::default() };
+        assert_eq!(describe_progress(&status), "nodes: 0 (0 of 3 in core), healthy: 0 of 0");
+    }
 }
