@@ -1,5 +1,6 @@
 //! Removes a cluster, and lets a later one continue with the same buckets.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use vp_cloud::ec2::Instance;
@@ -161,6 +162,35 @@ impl Deployment {
                     .send(&upload_queue, &event::body(&upload.bucket, &upload.key), None)
                     .await?;
             }
+        }
+        Ok(())
+    }
+
+    /// Repeats the event of each upload that has no job. This reads a record of every job, so it
+    /// suits only a local region.
+    pub async fn register_missed_uploads(&self) -> Result<(), DeployError> {
+        let Buckets { uploads, results, .. } = self.names.buckets();
+        let objects = self.store.list(&uploads, "").await?;
+        let mut missed: BTreeSet<_> =
+            objects.into_iter().map(|object| (object.key, object.etag)).collect();
+
+        // A job that is neither open nor closed was interrupted during its registration.
+        let mut jobs = self.list_open_jobs().await?;
+        for record in self.store.list(&results, keys::JOBS).await? {
+            let job = keys::parse_record(&record.key).map(|(job, _)| job);
+            jobs.extend(job.filter(|job| record.key == keys::closed(job)));
+        }
+        for job in &jobs {
+            if let Some(Submitted { input: JobInput::Upload(upload), .. }) =
+                self.store.read(&results, &keys::submitted(job)).await?
+            {
+                missed.remove(&(upload.key, upload.etag));
+            }
+        }
+
+        let [queue] = self.stack.outputs(["UploadEvents"]).await?;
+        for (key, _) in missed {
+            self.queues.send(&queue, &event::body(&uploads, &key), None).await?;
         }
         Ok(())
     }

@@ -101,7 +101,8 @@ def main() -> None:
             super().log_request(code, size)
 
     own = f"http://{options.address}:{options.port}"
-    aws = Aws(os.environ["AWS_DEFAULT_REGION"], own, options.s3 or own, options.balancer)
+    buckets = frozenset(path.name for path in options.state.glob("s3/*"))
+    aws = Aws(os.environ["AWS_DEFAULT_REGION"], own, options.s3 or own, options.balancer, buckets)
     formation, strict = CloudFormation(aws, options.state), None
     if options.strict:
         strict = Strict(options.address, lambda: list(formation.stacks.values()))

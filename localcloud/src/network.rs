@@ -45,7 +45,7 @@ impl Network {
     }
 
     /// Creates the bridge with the services' address, if instances are machines. True if it is new.
-    pub(crate) async fn make_bridge(self) -> anyhow::Result<bool> {
+    pub(crate) async fn make_bridge(self, region: &str) -> anyhow::Result<bool> {
         let bridge = self.bridge();
         if !self.machines || ip(&["link", "show", &bridge]).await.is_ok() {
             return Ok(false);
@@ -53,16 +53,21 @@ impl Network {
         let address = format!("{}/16", self.services());
         ip(&["link", "add", &bridge, "type", "bridge"]).await?;
         ip(&["address", "add", &address, "dev", &bridge]).await?;
-        ip(&["link", "set", &bridge, "up"]).await?;
+        ip(&["link", "set", &bridge, "up", "alias", region]).await?;
         Ok(true)
     }
 
-    /// Removes the bridge if there is one.
-    pub(crate) async fn remove_bridge(self) -> anyhow::Result<()> {
+    /// Removes the bridge, unless another region has taken the network while this one was stopped.
+    pub(crate) async fn remove_bridge(self, region: &str) -> anyhow::Result<()> {
         let bridge = self.bridge();
         if !self.machines || ip(&["link", "show", &bridge]).await.is_err() {
             return Ok(());
         }
+        let alias = std::fs::read_to_string(format!("/sys/class/net/{bridge}/ifalias"));
+        if alias.is_ok_and(|owner| !["", region].contains(&owner.trim())) {
+            return Ok(());
+        }
+
         // The kernel may keep a machine's link for minutes, while a connection still has data to
         // send.
         let links = std::fs::read_dir(format!("/sys/class/net/{bridge}/brif"));

@@ -5,6 +5,7 @@ use std::ffi::OsStr;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use rustix::io::Errno;
@@ -20,7 +21,15 @@ pub struct RecordedProcess {
     pub pid: i32,
     /// Field 22 of its `/proc/PID/stat`, in clock ticks since the machine started.
     pub start_time: u64,
+    /// The start of the kernel's boot id, because pids and start times repeat after a reboot.
+    pub boot_id: u32,
 }
+
+/// This is 0 on a kernel that has no boot id.
+static BOOT_ID: LazyLock<u32> = LazyLock::new(|| {
+    let uuid = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+    uuid.get(..8).and_then(|digits| u32::from_str_radix(digits, 16).ok()).unwrap_or(0)
+});
 
 /// Fields of `/proc/PID/stat`.
 struct Stat {
@@ -54,14 +63,15 @@ pub fn children(parent: i32) -> impl Iterator<Item = i32> {
 
 /// The process with this pid; `None` if there is none (pids start at 1).
 pub fn record(pid: i32) -> Option<RecordedProcess> {
-    stat(pid).map(|stat| RecordedProcess { pid, start_time: stat.start_time })
+    stat(pid).map(|stat| RecordedProcess { pid, start_time: stat.start_time, boot_id: *BOOT_ID })
 }
 
-/// Whether it is alive: same pid, same start time, and not a zombie.
+/// Whether it is alive: same boot, same pid, same start time, and not a zombie.
 pub fn alive(process: &RecordedProcess) -> bool {
-    stat(process.pid).is_some_and(|stat| {
-        stat.start_time == process.start_time && !matches!(stat.state, 'Z' | 'X')
-    })
+    process.boot_id == *BOOT_ID
+        && stat(process.pid).is_some_and(|stat| {
+            stat.start_time == process.start_time && !matches!(stat.state, 'Z' | 'X')
+        })
 }
 
 /// A living process held by its pidfd.
@@ -159,9 +169,11 @@ mod tests {
     #[tokio::test]
     async fn another_process_under_the_same_pid_is_left_alone() {
         let mut child = std::process::Command::new("sleep").arg("600").spawn().unwrap();
-        let mut recorded = record(child.id() as i32).unwrap();
-        recorded.start_time -= 1;
-        assert!(!kill(&recorded).await.unwrap());
+        let current = record(child.id() as i32).unwrap();
+        let earlier = RecordedProcess { start_time: current.start_time - 1, ..current };
+        let before_reboot = RecordedProcess { boot_id: !current.boot_id, ..current };
+        assert!(!kill(&earlier).await.unwrap());
+        assert!(!kill(&before_reboot).await.unwrap());
         assert!(child.try_wait().unwrap().is_none(), "it must still run");
         child.kill().unwrap();
         child.wait().unwrap();
@@ -170,7 +182,11 @@ mod tests {
     #[test]
     fn a_process_whose_pid_a_thread_has_got_has_ended() {
         let thread = std::thread::spawn(|| {
-            Held::adopt(&RecordedProcess { pid: nix::unistd::gettid().as_raw(), start_time: 1 })
+            Held::adopt(&RecordedProcess {
+                pid: nix::unistd::gettid().as_raw(),
+                start_time: 1,
+                boot_id: 0,
+            })
         });
         assert!(thread.join().unwrap().unwrap().is_none());
     }

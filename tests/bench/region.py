@@ -147,7 +147,7 @@ def start(
         finally:
             with contextlib.suppress(OSError):
                 save_logs(region, logs)
-            region.run("dev", "down")
+            region.run("dev", "down", "--yes")
 
 
 def can_boot_machines() -> bool:

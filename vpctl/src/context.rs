@@ -50,6 +50,27 @@ pub struct LocalInstance {
 pub enum NoRegion {
     Absent(String),
     Unreadable(String),
+    /// The region with this name exists, but does not run.
+    Stopped(String),
+    /// These regions exist, and nothing says which one is meant.
+    Ambiguous(Vec<String>),
+}
+
+impl From<&NoRegion> for Failure {
+    fn from(error: &NoRegion) -> Self {
+        match error {
+            NoRegion::Absent(reason) => Self::NoCluster { reason: reason.clone() },
+            NoRegion::Unreadable(reason) => Self::malformed("the region's record", reason),
+            NoRegion::Stopped(name) => Self::with_advice(
+                format!("the region {name} is stopped"),
+                "`vpctl dev up` brings it back with its videos",
+            ),
+            NoRegion::Ambiguous(names) => Self::with_advice(
+                format!("there are several local regions: {}", names.join(", ")),
+                "choose one with --region-name NAME",
+            ),
+        }
+    }
 }
 
 /// The pipeline's store and buckets.
@@ -84,10 +105,7 @@ impl Context {
 
     /// Returns the local region, if there is one.
     pub fn region(&self) -> Result<&LocalRegion, Failure> {
-        self.region.as_ref().map_err(|error| match error {
-            NoRegion::Absent(reason) => Failure::NoCluster { reason: reason.clone() },
-            NoRegion::Unreadable(reason) => Failure::malformed("the region's record", reason),
-        })
+        self.region.as_ref().map_err(Failure::from)
     }
 
     /// Whether an option names a local region. Then environment variables are ignored.
@@ -149,7 +167,7 @@ impl Context {
         }
 
         let no_certificate = |_| Failure::NoCertificate {
-            reason: "none is given, and there is no local region".to_owned(),
+            reason: "none is given, and no local region runs".to_owned(),
         };
         let region = self.region.as_ref().map_err(no_certificate)?;
         let directory = &region.admin_certificate;
@@ -232,11 +250,11 @@ impl Context {
         if let Some(bucket) = self.read_cluster_variable(name) {
             return Ok(bucket);
         }
-        let missing = || Failure::NoCluster {
-            reason: format!("there is no local region, and no {name} of another cluster"),
-        };
-        let region = self.region.as_ref().map_err(|_| missing())?;
-        Ok(select(&region.buckets).to_owned())
+        if let Err(NoRegion::Absent(_)) = self.region {
+            let reason = format!("there is no local region, and no {name} of another cluster");
+            return Err(Failure::NoCluster { reason });
+        }
+        Ok(select(&self.region()?.buckets).to_owned())
     }
 }
 

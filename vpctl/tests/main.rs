@@ -10,6 +10,7 @@ mod functions;
 mod jobs;
 mod logs;
 mod recipes;
+mod regions;
 mod store;
 mod uploads;
 mod usage;

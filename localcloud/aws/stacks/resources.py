@@ -30,6 +30,8 @@ class Aws:
     s3_endpoint: str
     # Where the load balancer listens, `address:port`.
     balancer: str
+    # The buckets of an earlier run of the region. Their stack is gone, so a new one adopts them.
+    kept_buckets: frozenset[str]
 
     @functools.cache  # noqa: B019  one for the life of the process
     def __getitem__(self, service: str):
@@ -215,7 +217,11 @@ class Bucket(Resource):
     def create(self):
         name, region = self.properties["BucketName"], self.aws.region
         place = {"CreateBucketConfiguration": {"LocationConstraint": region}}
-        self.aws["s3"].create_bucket(Bucket=name, **({} if region == "us-east-1" else place))
+        try:
+            self.aws["s3"].create_bucket(Bucket=name, **({} if region == "us-east-1" else place))
+        except self.aws["s3"].exceptions.BucketAlreadyOwnedByYou:
+            if name not in self.aws.kept_buckets:
+                raise
         self.update()
         return {"Ref": name, "Arn": f"arn:aws:s3:::{name}"}
 
@@ -239,7 +245,8 @@ class Bucket(Resource):
                     raise
 
     def delete(self):
-        self.aws["s3"].delete_bucket(Bucket=self.id)
+        if self.id not in self.aws.kept_buckets:
+            self.aws["s3"].delete_bucket(Bucket=self.id)
 
     def notifications(self) -> list[dict[str, str]]:
         """Each with `queue`, an ARN, and the `prefix` and `suffix` of its keys."""

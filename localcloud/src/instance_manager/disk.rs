@@ -87,7 +87,7 @@ impl Disk {
 
     /// Records that the instance must never be booted.
     pub fn mark_never_boot(&self) -> anyhow::Result<()> {
-        self.mark_booted(RecordedProcess { pid: 0, start_time: 0 }).map(|_| ())
+        self.mark_booted(RecordedProcess { pid: 0, start_time: 0, boot_id: 0 }).map(|_| ())
     }
 
     /// Frees what the slots of a terminated instance have stored outside volumes, which is mostly
@@ -135,9 +135,9 @@ mod tests {
         let state = tempfile::tempdir().unwrap();
         let disk = Disk::of(state.path(), "i-1");
         disk.prepare().unwrap();
-        let first = RecordedProcess { pid: 10, start_time: 1 };
+        let first = RecordedProcess { pid: 10, start_time: 1, boot_id: 0 };
         assert!(disk.mark_booted(first).unwrap());
-        assert!(!disk.mark_booted(RecordedProcess { pid: 11, start_time: 2 }).unwrap());
+        assert!(!disk.mark_booted(RecordedProcess { pid: 11, start_time: 2, boot_id: 0 }).unwrap());
         disk.mark_never_boot().unwrap();
         assert_eq!(disk.init().unwrap(), Some(first));
     }

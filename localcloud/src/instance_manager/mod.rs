@@ -189,7 +189,7 @@ mod tests {
 
         async fn boot(&self, disk: &Disk, instance: &Listed) -> anyhow::Result<()> {
             self.calls.lock().unwrap().push(format!("boot {}", instance.id));
-            disk.mark_booted(RecordedProcess { pid: 1, start_time: 0 }).map(|_| ())
+            disk.mark_booted(RecordedProcess { pid: 1, start_time: 0, boot_id: 0 }).map(|_| ())
         }
 
         async fn terminate(&self, disk: &Disk, instance: &Listed) -> anyhow::Result<()> {

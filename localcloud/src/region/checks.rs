@@ -14,7 +14,8 @@ use vp_config::user_data::SpecFile;
 use super::roles;
 use super::spec::check_type;
 use super::{RegionError, UpOptions};
-use crate::instance_manager::{imds, processes};
+use crate::instance_manager::{disk::Disk, imds, processes};
+use crate::process;
 
 const FIRST_NETWORK: u8 = 20;
 const LAST_NETWORK: u8 = 254;
@@ -88,7 +89,12 @@ pub(super) fn machine(options: &UpOptions) -> Result<(), RegionError> {
         missing.extend(missing_tool("ffprobe", "ffmpeg", "make build"));
     }
     missing.extend(options.machines.iter().flat_map(|image| missing_for_machines(image)));
-    missing.extend(too_little(options, free_disk_mib(&options.state), available_memory_mib()));
+
+    // Instances that still run already have the memory that the region needs.
+    let is_running = |disk: &Disk| disk.init().ok().flatten().as_ref().is_some_and(process::alive);
+    let has_instances = Disk::all(&options.state).iter().any(is_running);
+    let memory_mib = if has_instances { None } else { available_memory_mib() };
+    missing.extend(too_little(options, free_disk_mib(&options.state), memory_mib));
     if missing.is_empty() { Ok(()) } else { Err(RegionError::Unready(missing)) }
 }
 

@@ -1,8 +1,8 @@
-//! Removes a region: first the instance manager (so that no instance is booted any more), then
-//! instances, services, control groups, and the state directory. Also works on incomplete regions,
-//! and can be repeated.
+//! Stops a region by ending its processes, and removes it by also deleting its state directory.
+//! Both work on incomplete regions, and can be repeated.
 
 use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use anyhow::Context;
 
 use super::record::MARK;
 use super::services::{CONTROL_API, INSTANCE_MANAGER, LAMBDA, LOAD_BALANCER, RESOLVER, S3};
-use super::{DownOptions, Progress, Record, RecordedProcess, RegionError, Report, lock};
+use super::{Progress, Record, RecordedProcess, RegionError, Report, lock};
 use crate::instance_manager::disk::Disk;
 use crate::instance_manager::{cgroup, config::Config, devices, processes};
 use crate::lambda::process::RUNTIME_API;
@@ -28,10 +28,10 @@ const PATIENCE: Duration = Duration::from_secs(60);
 ///
 /// # Errors
 /// `Foreign` if the directory is not a region's, `Invalid` if it is a link or belongs to a region
-/// with another name. Nothing was changed then.
+/// that is not called `name`. Nothing was changed then.
 pub async fn down(
     state: &Path,
-    options: &DownOptions,
+    name: Option<&str>,
     progress: Report<'_>,
 ) -> Result<(), RegionError> {
     if !state.exists() {
@@ -39,6 +39,34 @@ pub async fn down(
     }
     // Continues without the lock after the timeout: `up` may hang.
     let _lock = lock::take(state, PATIENCE, progress).await?;
+    let record = load_record(state, name)?;
+    end_processes(state, record.as_ref(), progress).await?;
+
+    let step = Step::begin(progress, "state directory");
+    remove(state).with_context(|| format!("removing {}", state.display()))?;
+    step.done(progress, true);
+    Ok(())
+}
+
+/// Ends the processes of the region in `state`, and keeps all its files.
+///
+/// # Errors
+/// Those of [`down`], and `Absent` if the directory is missing.
+pub async fn stop(
+    state: &Path,
+    name: Option<&str>,
+    progress: Report<'_>,
+) -> Result<(), RegionError> {
+    if !state.exists() {
+        return Err(RegionError::Absent(state.to_path_buf()));
+    }
+    let _lock = lock::take(state, PATIENCE, progress).await?;
+    let record = load_record(state, name)?;
+    end_processes(state, record.as_ref(), progress).await
+}
+
+/// Checks that the directory is the expected region's, and reads its record if that is intact.
+fn load_record(state: &Path, name: Option<&str>) -> Result<Option<Record>, RegionError> {
     let record = match Record::load(state) {
         Ok(record) => Some(record),
         Err(RegionError::Absent(_) | RegionError::Malformed { .. }) => None,
@@ -47,19 +75,34 @@ pub async fn down(
     if !Record::is_ours(state) {
         return Err(RegionError::Foreign(state.to_path_buf()));
     }
-    if let (Some(wanted), Some(record)) = (&options.name, &record)
-        && *wanted != record.name
+    if let (Some(wanted), Some(record)) = (name, &record)
+        && wanted != record.name
     {
         return Err(RegionError::Invalid(format!(
-            "the region in {} is {}, not {wanted}: nothing was removed",
+            "the region in {} is {}, not {wanted}: nothing was changed",
             state.display(),
             record.name
         )));
     }
+    Ok(record)
+}
+
+/// Ends services and instances, and frees their control groups, devices and bridge.
+pub(super) async fn end_processes(
+    state: &Path,
+    record: Option<&Record>,
+    progress: Report<'_>,
+) -> Result<(), RegionError> {
     let doing = "ending a process of the region";
 
-    let mut step = Step::begin(progress, "instance-manager");
-    let mut changed = end(state, record.as_ref(), INSTANCE_MANAGER).await.context(doing)?;
+    // The control API goes first, so that after an interruption `up` builds a new cluster instead
+    // of waiting for dead instances.
+    let mut step = Step::begin(progress, CONTROL_API);
+    let mut changed = end(state, record, CONTROL_API).await.context(doing)?;
+    step.done(progress, changed);
+
+    step = Step::begin(progress, INSTANCE_MANAGER);
+    changed = end(state, record, INSTANCE_MANAGER).await.context(doing)?;
     // Also ends machines that are being started. No others start without the instance manager.
     for starting in orphans(state, "machine-init") {
         changed |= process::kill(&starting).await.context(doing)?;
@@ -85,37 +128,40 @@ pub async fn down(
 
     step = Step::begin(progress, "services");
     changed = false;
-    for service in [LOAD_BALANCER, RESOLVER, LAMBDA, S3, CONTROL_API] {
-        changed |= end(state, record.as_ref(), service).await.context(doing)?;
+    for service in [LOAD_BALANCER, RESOLVER, LAMBDA, S3] {
+        changed |= end(state, record, service).await.context(doing)?;
     }
-    if let Some(record) = &record {
-        let function = format!("{RUNTIME_API}={}/", record.lambda_endpoint_url).into_bytes();
-        for left in process::find(|_, environment| {
-            environment.split(|byte| *byte == 0).any(|one| one.starts_with(&function))
-        }) {
-            changed |= process::kill(&left).await.context(doing)?;
-        }
+    for function in process::find(|_, environment| is_function_of(state, environment)) {
+        changed |= process::kill(&function).await.context(doing)?;
     }
     step.done(progress, changed);
 
     step = Step::begin(progress, "control groups");
-    if let Some(record) = &record {
+    if let Some(record) = record {
         cgroup::remove_region(&record.name);
-        record.addresses().remove_bridge().await.context("the bridge cannot be removed")?;
+        record
+            .addresses()
+            .remove_bridge(&record.name)
+            .await
+            .context("the bridge cannot be removed")?;
     } else if let Ok(instance_manager) =
         crate::read_json::<Config>(&state.join("instance-manager.json"))
     {
         cgroup::remove_region(&instance_manager.name);
     }
     step.done(progress, true);
-
-    step = Step::begin(progress, "state directory");
-    changed = !options.keep && state.exists();
-    if changed {
-        remove(state).with_context(|| format!("removing {}", state.display()))?;
-    }
-    step.done(progress, changed);
     Ok(())
+}
+
+/// Recognises a Lambda function by its home, because another region may have taken the addresses of
+/// a stopped one.
+fn is_function_of(state: &Path, environment: &[u8]) -> bool {
+    let read = |name: &str| {
+        let mut variables = environment.split(|byte| *byte == 0);
+        variables.find_map(|variable| variable.strip_prefix(name.as_bytes())?.strip_prefix(b"="))
+    };
+    read(RUNTIME_API).is_some()
+        && read("HOME").is_some_and(|home| Path::new(OsStr::from_bytes(home)) == state)
 }
 
 /// Removes record and marker file last, so that an interrupted removal can be repeated.
@@ -175,5 +221,22 @@ impl Step {
 
     pub(super) fn done(self, progress: Report<'_>, changed: bool) {
         progress(Progress::Done { step: self.name, took: self.began.elapsed(), changed });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_regions_own_functions_are_ended() {
+        for (environment, expected) in [
+            (format!("HOME=/vp/dev\0{RUNTIME_API}=127.20.0.2"), true),
+            (format!("HOME=/vp/dev2\0{RUNTIME_API}=127.20.0.2"), false),
+            ("HOME=/vp/dev".to_owned(), false),
+        ] {
+            let is_function = is_function_of(Path::new("/vp/dev"), environment.as_bytes());
+            assert_eq!(is_function, expected, "{environment:?}");
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! A local region: started step by step, inspected, and removed completely. Instances are in
+//! A local region: started step by step, inspected, stopped, and removed. Instances are in
 //! `instance-manager`; what runs on them is in the image.
 //!
 //! ```text
@@ -13,6 +13,7 @@ mod env;
 mod lock;
 mod options;
 mod record;
+mod restart;
 mod roles;
 mod services;
 mod spec;
@@ -21,8 +22,8 @@ mod up;
 
 pub use crate::network::Network;
 pub use crate::process::RecordedProcess;
-pub use down::down;
-pub use options::{DownOptions, UpOptions, state_of};
+pub use down::{down, stop};
+pub use options::{UpOptions, list_regions, state_of};
 pub use record::Record;
 pub use status::{InstanceStatus, RegionStatus, ServiceStatus};
 
@@ -75,9 +76,6 @@ pub enum RegionError {
     /// An invalid spec, in one line without the file's name.
     #[error("{0}")]
     Spec(String),
-    /// The control API ended and lost all instances, because it keeps them only in memory.
-    #[error("the control API ended and lost all instances; see {}", log.display())]
-    ControlApiStateLost { log: PathBuf },
     /// A file of the region is invalid.
     #[error("{}: {reason}", path.display())]
     Malformed { path: PathBuf, reason: String },
@@ -96,7 +94,8 @@ pub struct Region {
 }
 
 impl Region {
-    /// Starts a region, or repairs it: steps that are already done change nothing.
+    /// Starts a region, or repairs it: steps that are already done change nothing. A region whose
+    /// control API has ended gets a new cluster, and then needs [`Self::resume_jobs`].
     ///
     /// # Errors
     /// `Unready`, `Invalid` and `Spec` before anything is started; otherwise the failed step.

@@ -87,6 +87,30 @@ impl UpOptions {
         }
     }
 
+    /// The name and the options that the region in `state` last had, or else the defaults.
+    pub fn recall(default_name: &str, state: PathBuf) -> Self {
+        // `up` reports a record that cannot be read.
+        let Ok(record) = Record::load(&state) else { return Self::new(default_name, state) };
+        Self {
+            nodes: record.nodes,
+            workers: record.workers,
+            instance_type: record.instance_type,
+            spec_yaml: record.spec_yaml,
+            listen: record.listen,
+            lease_ms: record.lease_ms,
+            ..Self::new(&record.name, state)
+        }
+    }
+
+    /// Notes the options for [`Self::recall`].
+    pub(super) fn remember_in(&self, record: &mut Record) {
+        record.nodes = self.nodes;
+        record.workers = self.workers;
+        record.instance_type.clone_from(&self.instance_type);
+        record.spec_yaml.clone_from(&self.spec_yaml);
+        record.listen.clone_from(&self.listen);
+    }
+
     /// Selects machines or processes as instances. `None`: as recorded, or in a new region machines
     /// if possible.
     pub fn set_instances(&mut self, machines: Option<bool>) {
@@ -99,18 +123,25 @@ impl UpOptions {
     }
 }
 
-#[derive(Debug, Clone, Default)]
-pub struct DownOptions {
-    /// Keep the state directory (logs, objects, disks).
-    pub keep: bool,
-    /// The expected region; `None`: any.
-    pub name: Option<String>,
-}
-
 /// `$XDG_STATE_HOME/vp/NAME`, else `~/.local/state/vp/NAME`.
 pub fn state_of(name: &str) -> PathBuf {
+    regions_directory().join(name)
+}
+
+/// The sorted names of the regions, running or not, whose state is in the default place.
+pub fn list_regions() -> Vec<String> {
+    let entries = std::fs::read_dir(regions_directory()).into_iter().flatten().flatten();
+    let mut names: Vec<String> = entries
+        .filter(|entry| Record::path(&entry.path()).is_file())
+        .filter_map(|entry| entry.file_name().into_string().ok())
+        .collect();
+    names.sort();
+    names
+}
+
+fn regions_directory() -> PathBuf {
     let base = variable("XDG_STATE_HOME").or_else(|| Some(variable("HOME")?.join(".local/state")));
-    base.unwrap_or_else(|| PathBuf::from(".vp-state")).join("vp").join(name)
+    base.unwrap_or_else(|| PathBuf::from(".vp-state")).join("vp")
 }
 
 fn variable(name: &str) -> Option<PathBuf> {

@@ -10,8 +10,9 @@ use vp_cloud::Endpoints;
 use vp_deploy::Names;
 
 use super::checks::S3_PORT;
+use super::services::CONTROL_API;
 use super::{Network, RegionError};
-use crate::process::RecordedProcess;
+use crate::process::{self, RecordedProcess};
 
 /// Marker file of a state directory: created first, removed last.
 pub(super) const MARK: &str = "vp-region";
@@ -36,6 +37,12 @@ pub struct Record {
     /// E.g. `us-east-1`.
     pub aws_region: String,
     pub lease_ms: u64,
+    /// This and the next four are the options of the latest `up`, and the defaults of the next.
+    pub nodes: Option<u32>,
+    pub workers: Option<(u32, u32)>,
+    pub instance_type: Option<String>,
+    pub spec_yaml: Option<String>,
+    pub listen: Option<String>,
     /// Control API (CloudFormation, EC2, Auto Scaling, SQS, Secrets Manager, STS).
     pub endpoint_url: String,
     /// S3.
@@ -58,6 +65,16 @@ pub struct Record {
 }
 
 impl Record {
+    /// Whether none of its services runs. Its addresses may then belong to another region.
+    pub fn is_stopped(&self) -> bool {
+        !self.services.values().any(process::alive)
+    }
+
+    /// Whether the control API runs, which alone knows the stack, the instances and the queues.
+    pub(super) fn has_control_api(&self) -> bool {
+        self.services.get(CONTROL_API).is_some_and(process::alive)
+    }
+
     /// The names of its buckets and groups.
     pub fn names(&self) -> Names {
         let cluster = self.name.clone();

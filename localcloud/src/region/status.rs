@@ -69,7 +69,11 @@ impl Region {
             let alive = process.is_some_and(process::alive);
             ServiceStatus { name: name.to_owned(), alive, pid: process.map(|process| process.pid) }
         });
-        let listed = Launcher::new(&record.endpoint_url).instances().await.unwrap_or_default();
+        let listed = if record.has_control_api() {
+            Launcher::new(&record.endpoint_url).instances().await.unwrap_or_default()
+        } else {
+            Vec::new()
+        };
         let instances =
             listed.into_iter().filter(|one| one.state != "terminated").map(|instance| {
                 let init = Disk::of(state, &instance.id).init().ok().flatten();

@@ -19,7 +19,7 @@ use super::record::MARK;
 use super::services::{
     self, CONTROL_API, INSTANCE_MANAGER, LAMBDA, LOAD_BALANCER, RESOLVER, Ready, S3, Service,
 };
-use super::{Network, Record, Region, RegionError, Report, UpOptions, deploy, env, lock};
+use super::{Network, Record, Region, RegionError, Report, UpOptions, deploy, env, lock, restart};
 use crate::instance_manager::config::Config as InstanceManagerConfig;
 use crate::instance_manager::launcher::DEFAULT_IMAGE;
 use crate::instance_manager::machines;
@@ -66,10 +66,18 @@ pub(super) async fn up(options: &UpOptions, progress: Report<'_>) -> Result<Regi
     })?;
     step.done(progress, false);
 
+    if Record::path(&state).exists() && !record.has_control_api() {
+        record = restart::prepare(record, options, progress).await?;
+    }
+    options.remember_in(&mut record);
+
     if record.machines {
         let step = Step::begin(progress, "bridge");
-        let changed =
-            record.addresses().make_bridge().await.context("the bridge cannot be made")?;
+        let changed = record
+            .addresses()
+            .make_bridge(&record.name)
+            .await
+            .context("the bridge cannot be made")?;
         step.done(progress, changed);
     }
 
@@ -117,11 +125,6 @@ pub(super) async fn up(options: &UpOptions, progress: Report<'_>) -> Result<Regi
         let step = Step::begin(progress, service.name);
         let lives = record.services.get(service.name).is_some_and(process::alive);
         if !lives {
-            if service.name == CONTROL_API && record.redis_password.is_some() {
-                return Err(RegionError::ControlApiStateLost {
-                    log: services::log(&state, CONTROL_API),
-                });
-            }
             // An interrupted run may have started the service without recording it. It would still
             // use the port.
             for orphan in orphans(&state, service.name) {
@@ -191,7 +194,7 @@ fn still_fits(record: &Record, options: &UpOptions) -> Result<(), RegionError> {
         return differs("the AWS region", &record.aws_region, wanted);
     }
     match options.network {
-        Some(number) if number != record.network => {
+        Some(number) if number != record.network && record.has_control_api() => {
             differs("network", &record.network.to_string(), &number.to_string())
         }
         _ => Ok(()),
@@ -212,6 +215,11 @@ pub(super) fn new_record(options: &UpOptions, network: u8) -> Record {
         is_strict: options.is_strict,
         aws_region: options.aws_region.clone().unwrap_or_else(|| "us-east-1".to_owned()),
         lease_ms: options.lease_ms,
+        nodes: None,
+        workers: None,
+        instance_type: None,
+        spec_yaml: None,
+        listen: None,
         endpoint_url: format!("http://{own}:{CONTROL_API_PORT}"),
         s3_endpoint_url: format!("http://{own}:{S3_PORT}"),
         lambda_endpoint_url: format!("http://{own}:{LAMBDA_PORT}"),

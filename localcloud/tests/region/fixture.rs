@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use vp_cloud::{Session, ec2::Compute};
 use vp_localcloud::{
     process,
-    region::{DownOptions, InstanceStatus, RecordedProcess, Region, RegionError, UpOptions},
+    region::{InstanceStatus, RecordedProcess, Region, RegionError, UpOptions},
 };
 use vp_testkit::{Network, wait_until};
 
@@ -57,7 +57,7 @@ pub fn options(directory: &Path, network: &Network, nodes: u32) -> UpOptions {
 }
 
 pub async fn down(state: &Path) -> Result<(), RegionError> {
-    vp_localcloud::region::down(state, &DownOptions::default(), &mut |_| ()).await
+    vp_localcloud::region::down(state, None, &mut |_| ()).await
 }
 
 impl Fixture {

@@ -5,14 +5,14 @@ use std::{fs, path::Path};
 use vp_cloud::{Session, s3::ObjectStore};
 use vp_localcloud::{
     process,
-    region::{DownOptions, Progress, Region, RegionError, UpOptions},
+    region::{Progress, Region, RegionError, UpOptions},
 };
 use vp_testkit::Network;
 
 use crate::fixture::{Fixture, down, options, sleepers};
 
 /// Processes that name the directory in their command line or environment.
-fn processes_of(directory: &Path) -> Vec<i32> {
+pub fn processes_of(directory: &Path) -> Vec<i32> {
     let name = directory.as_os_str().as_encoded_bytes();
     let holds = |bytes: &[u8]| bytes.windows(name.len()).any(|window| window == name);
     let found = process::find(|arguments, environment| {
@@ -132,8 +132,7 @@ async fn a_directory_that_is_not_a_regions_is_not_changed() {
 #[ignore = "needs a region: run make e2e"]
 async fn slow_down_with_the_name_of_another_region_changes_nothing() {
     let fixture = Fixture::up(0).await;
-    let other = DownOptions { name: Some("demo".to_owned()), ..DownOptions::default() };
-    let refused = vp_localcloud::region::down(fixture.state(), &other, &mut |_| ()).await;
+    let refused = vp_localcloud::region::down(fixture.state(), Some("demo"), &mut |_| ()).await;
     let refused = refused.unwrap_err().to_string();
     assert!(refused.contains(&format!("{}, not demo", fixture.options.name)), "{refused}");
     assert!(fixture.region.status().await.healthy());

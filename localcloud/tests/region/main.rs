@@ -6,3 +6,4 @@ mod groups;
 mod instance_manager;
 mod life;
 mod metadata;
+mod restart;

@@ -202,6 +202,18 @@ impl Region {
         })
     }
 
+    /// Sends SIGKILL to every service and every process of an instance, as a reboot would.
+    pub fn kill_all_processes(&self) -> anyhow::Result<()> {
+        let state = self.state();
+        wait_until("no process of the region is left", Duration::from_secs(60), || {
+            let processes = processes_of(&state);
+            for process in &processes {
+                process::Held::adopt(process)?.map_or(Ok(()), |held| held.kill())?;
+            }
+            Ok(processes.is_empty().then_some(()))
+        })
+    }
+
     /// Copies the region's logs to the directory with the logs of all tests.
     pub(crate) fn save_logs(&self) {
         // The next region may get the same name, but not the same temporary directory.
@@ -230,7 +242,10 @@ impl Drop for Region {
         }
         let removed = ended.is_ok_and(|status| status.success());
         assert!(removed, "`vpctl dev down` failed; see {}", self.directory.display());
-        let mut left = processes_of(&self.directory);
+        let mut left: Vec<String> = processes_of(&self.directory)
+            .iter()
+            .map(|process| format!("{}: {}", process.pid, command_line(process.pid)))
+            .collect();
         let groups = ["cpu", "memory", "pids", "."]
             .map(|hierarchy| format!("/sys/fs/cgroup/{hierarchy}/vp-{}", self.name));
         left.extend(groups.into_iter().filter(|group| Path::new(group).exists()));
@@ -243,13 +258,12 @@ impl Drop for Region {
 }
 
 /// Processes that name the directory in their command line or environment.
-fn processes_of(directory: &Path) -> Vec<String> {
+fn processes_of(directory: &Path) -> Vec<process::RecordedProcess> {
     let name = directory.as_os_str().as_encoded_bytes();
     let holds = |bytes: &[u8]| bytes.windows(name.len()).any(|window| window == name);
-    let found = process::find(|arguments, environment| {
+    process::find(|arguments, environment| {
         holds(environment) || arguments.iter().any(|one| holds(one.as_encoded_bytes()))
-    });
-    found.iter().map(|one| format!("{}: {}", one.pid, command_line(one.pid))).collect()
+    })
 }
 
 /// Starts a shell that removes the region when its input is closed. The kernel closes the input if

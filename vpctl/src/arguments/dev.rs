@@ -14,13 +14,15 @@ pub enum InstanceKind {
 
 #[derive(Debug, Subcommand)]
 pub enum DevCommand {
-    /// Start the region, or repair it
+    /// Start the region, bring it back with its videos and its options, or repair it
     Up(UpArguments),
-    /// Remove the region: processes, mounts, directory
+    /// End the region's processes, and keep its videos, accounts, recipes and functions
+    Stop,
+    /// Remove the region with all its videos; any region but `dev` must be named
     Down {
-        /// Keep the state directory (logs, objects, disks)
-        #[arg(long)]
-        keep: bool,
+        /// Do not ask, even in a terminal
+        #[arg(short, long)]
+        yes: bool,
     },
     /// Show the region's services and instances
     Status,
@@ -56,15 +58,18 @@ pub struct UpArguments {
     /// Type where the spec names none [default: t3.small; machines: t3.large, workers t3.medium]
     #[arg(long, value_name = "TYPE")]
     pub instance_type: Option<String>,
-    /// Milliseconds without a heartbeat after which a node is lost
-    #[arg(long, value_name = "MS", default_value_t = 4000)]
-    pub lease_ms: u64,
+    /// Milliseconds without a heartbeat after which a node is lost [default: 4000]
+    #[arg(long, value_name = "MS")]
+    pub lease_ms: Option<u64>,
     /// File with the cluster spec (YAML) instead of the default one
     #[arg(long, value_name = "FILE")]
     pub spec: Option<PathBuf>,
     /// Also serve the web app here, e.g. 0.0.0.0:8080 for other machines
     #[arg(long, value_name = "ADDRESS:PORT")]
     pub listen: Option<std::net::SocketAddr>,
+    /// Stop serving the web app on the address of an earlier --listen
+    #[arg(long, conflicts_with = "listen")]
+    pub no_listen: bool,
     /// The AWS region to emulate [default: us-east-1]
     #[arg(long, value_name = "NAME")]
     pub aws_region: Option<String>,

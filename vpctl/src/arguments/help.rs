@@ -8,7 +8,8 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Process videos", &["submit", "jobs", "batch", "recipes", "functions", "streams", "captions"]),
     ("Manage the web app", &["user", "web-settings"]),
     ("Observe the cluster", &[
-        "status", "nodes", "roles", "events", "plan", "explain", "logs", "audit", "alarms", "bundle",
+        "status", "nodes", "roles", "events", "plan", "explain", "logs", "audit", "alarms",
+        "bundle",
     ]),
     ("Change the cluster", &[
         "scale", "resize", "apply", "drain", "cordon", "move", "coordinators", "volumes",

@@ -8,7 +8,7 @@ mod batch;
 mod brake;
 mod bundle;
 mod captions;
-mod cloud;
+pub mod cloud;
 mod coordinators;
 mod drain;
 mod drill;

@@ -68,13 +68,12 @@ pub fn has_started(status: &ClusterStatus) -> bool {
         && list_incomplete_groups(status).is_empty()
 }
 
-/// Describes each group that still waits for nodes, as in `1 of 3 in core`.
-fn list_incomplete_groups(status: &ClusterStatus) -> Vec<String> {
+fn list_incomplete_groups(status: &ClusterStatus) -> Vec<&str> {
     status
         .groups
         .iter()
         .filter(|group| group.ready < group.min)
-        .map(|group| format!("{} of {} in {}", group.ready, group.min, group.name))
+        .map(|group| group.name.as_str())
         .collect()
 }
 
@@ -86,7 +85,7 @@ pub fn describe_progress(status: &ClusterStatus) -> String {
 
     let incomplete_groups = list_incomplete_groups(status);
     if !incomplete_groups.is_empty() {
-        text += &format!(" ({})", incomplete_groups.join(", "));
+        text += &format!(" (starting in {})", incomplete_groups.join(" and "));
     }
 
     let unhealthy: Vec<String> = status
@@ -114,9 +113,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_that_are_starting_are_counted_without_a_complaint() {
+    fn nodes_that_are_starting_are_no_cause_for_complaint() {
         let core = vp_proto::v1::GroupStatus { name: "core".into(), min: 3, ..Default::default() };
         let status = ClusterStatus { leader_id: 1, groups: vec![core], ..Default::default() };
-        assert_eq!(describe_progress(&status), "nodes: 0 (0 of 3 in core), healthy: 0 of 0");
+        assert_eq!(describe_progress(&status), "nodes: 0 (starting in core), healthy: 0 of 0");
     }
 }

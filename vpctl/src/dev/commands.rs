@@ -1,6 +1,7 @@
 //! `dev` manages the region on this machine. `up` shows its steps until the cluster is healthy.
 
 use std::collections::BTreeMap;
+use std::io::IsTerminal;
 use std::path::Path;
 use std::time::Duration;
 
@@ -8,15 +9,15 @@ use serde_json::json;
 use tokio::time::Instant;
 use vp_cloud::Session;
 use vp_cloud::s3::ObjectStore;
-use vp_localcloud::region::{
-    self, DownOptions, Progress, Region, RegionError, RegionStatus, UpOptions,
-};
+use vp_localcloud::region::{self, Progress, Region, RegionError, RegionStatus, UpOptions};
 use vp_trust::Rank;
 
-use super::{find_state_directory, logs, region_name};
+use super::logs;
+use super::selection::{DEFAULT_REGION, find_implied_region, find_state_directory};
 use crate::arguments::dev::{DevCommand, InstanceKind, UpArguments};
 use crate::arguments::{ContextArguments, quote_for_shell};
 use crate::cluster::Cluster;
+use crate::commands::cloud::confirm;
 use crate::commands::startup::{Startup, print_step, wait_for_health};
 use crate::commands::{kubeconfig, user};
 use crate::context::load_certificate;
@@ -27,15 +28,20 @@ use crate::view::table::{Cell, Table};
 use crate::view::units::{format_duration, to_millis};
 
 pub async fn run(flags: &ContextArguments, screen: &Screen, command: DevCommand) -> Exit {
-    let state = find_state_directory(flags);
+    let state = find_state_directory(flags).map_err(|error| Failure::from(&error))?;
     match command {
         DevCommand::Up(arguments) => {
             let advice = "interrupted; the region stays as it is: \
-                          `vpctl dev up` continues, `vpctl dev down` removes it";
-            screen.run_interruptibly(up(flags, screen, &arguments), advice).await
+                          `vpctl dev up` continues, `vpctl dev stop` ends its processes";
+            screen.run_interruptibly(up(flags, &state, screen, &arguments), advice).await
         }
-        DevCommand::Down { keep } => {
-            let work = down(&state, DownOptions { keep, name: flags.region_name.clone() }, screen);
+        DevCommand::Stop => {
+            let advice = "interrupted; `vpctl dev stop` ends what still runs";
+            screen.run_interruptibly(stop(flags, &state, screen), advice).await
+        }
+        DevCommand::Down { yes } => {
+            confirm_removal(flags, &state, screen, yes).await?;
+            let work = down(flags, &state, screen);
             screen
                 .run_interruptibly(work, "interrupted; `vpctl dev down` removes what is left")
                 .await
@@ -71,30 +77,44 @@ async fn show_environment(region: &Region, screen: &Screen) -> Exit {
     view::show(screen, &variables, &view::render_lines("export ", assignments))
 }
 
+/// An option that is not given stays as it was when the region last started.
 fn build_up_options(
     flags: &ContextArguments,
+    state: &Path,
     arguments: &UpArguments,
 ) -> Result<UpOptions, Failure> {
-    let mut options = UpOptions::new(region_name(flags), find_state_directory(flags));
+    let mut options = UpOptions::recall(DEFAULT_REGION, state.to_path_buf());
+    options.name = flags.region_name.clone().unwrap_or(options.name);
     options.network = arguments.network;
     options.set_instances(arguments.instances.map(|kind| kind == InstanceKind::Machines));
     options.aws_region.clone_from(&arguments.aws_region);
     options.is_empty = arguments.empty;
     options.is_strict = arguments.strict;
-    options.nodes = arguments.nodes;
-    options.workers = arguments.workers;
-    options.instance_type.clone_from(&arguments.instance_type);
-    options.lease_ms = arguments.lease_ms;
-    options.listen = arguments.listen.map(|address| address.to_string());
+
     if let Some(path) = &arguments.spec {
         options.spec_yaml = Some(std::fs::read_to_string(path).map_err(Failure::file(path))?);
+        // Earlier sizes would override those of the new spec.
+        options.nodes = None;
+        options.workers = None;
+    }
+    options.nodes = arguments.nodes.or(options.nodes);
+    options.workers = arguments.workers.or(options.workers);
+    options.instance_type = arguments.instance_type.clone().or(options.instance_type);
+    options.lease_ms = arguments.lease_ms.unwrap_or(options.lease_ms);
+    if arguments.listen.is_some() || arguments.no_listen {
+        options.listen = arguments.listen.map(|address| address.to_string());
     }
     Ok(options)
 }
 
-async fn up(flags: &ContextArguments, screen: &Screen, arguments: &UpArguments) -> Exit {
+async fn up(
+    flags: &ContextArguments,
+    state: &Path,
+    screen: &Screen,
+    arguments: &UpArguments,
+) -> Exit {
     let started = Instant::now();
-    let options = build_up_options(flags, arguments)?;
+    let options = build_up_options(flags, state, arguments)?;
     let region = Region::up(&options, &mut show_steps(screen, "unchanged"))
         .await
         .map_err(|error| name_spec_file(error, arguments.spec.as_deref()))?;
@@ -109,6 +129,7 @@ async fn up(flags: &ContextArguments, screen: &Screen, arguments: &UpArguments) 
         exit_code =
             wait_until_healthy(&region, screen, Duration::from_secs(arguments.timeout)).await?;
     }
+    region.resume_jobs().await?;
 
     let web_url = create_sign_in_url(&region).await?;
     let took_ms = to_millis(started.elapsed());
@@ -138,7 +159,7 @@ fn name_spec_file(error: RegionError, file: Option<&Path>) -> RegionError {
 fn render_summary(region: &Region, options: &UpOptions, web_url: &str, took_ms: u64) -> String {
     let mut text = format!(
         "region {} is up on {} in {}\
-         \n  next: `vpctl submit FILE --wait`, `vpctl status`, `vpctl drill`\
+         \n  next: `vpctl submit FILE --wait`, `vpctl status`, `vpctl drill`, `vpctl dev stop`\
          \n  web:  {web_url}\
          \n        (the first visitor is signed in; \
          `vpctl dev env` prints user and password for others)\n",
@@ -175,12 +196,12 @@ async fn create_sign_in_url(region: &Region) -> Result<String, Failure> {
 async fn wait_until_healthy(region: &Region, screen: &Screen, timeout: Duration) -> Exit {
     let certificate = load_certificate(&region.operator(Rank::Admin))?;
     let cluster = Cluster::new(region.record().coordinators.clone(), certificate);
-    let still_exists = || {
-        let reason = format!("the region in {} was removed meanwhile", region.state().display());
-        if is_gone(region) { Err(Failure::NoCluster { reason }) } else { Ok(()) }
+    let still_runs = || {
+        let reason = format!("the region in {} has ended meanwhile", region.state().display());
+        if region.record().is_stopped() { Err(Failure::NoCluster { reason }) } else { Ok(()) }
     };
 
-    let startup = wait_for_health(&cluster, screen, timeout, still_exists).await?;
+    let startup = wait_for_health(&cluster, screen, timeout, still_runs).await?;
     let Startup::TimedOut { progress } = startup else {
         return Ok(0);
     };
@@ -192,22 +213,50 @@ async fn wait_until_healthy(region: &Region, screen: &Screen, timeout: Duration)
     Ok(EXIT_DEGRADED)
 }
 
-/// Whether the region was removed or replaced by another one.
-fn is_gone(region: &Region) -> bool {
-    match Region::open(region.state()) {
-        Ok(current) => current.record().access_key_id != region.record().access_key_id,
-        Err(error) => matches!(error, RegionError::Absent(_)),
-    }
+async fn stop(flags: &ContextArguments, state: &Path, screen: &Screen) -> Exit {
+    let name = flags.region_name.as_deref();
+    region::stop(state, name, &mut show_steps(screen, "nothing to stop")).await?;
+    screen.report(&format!(
+        "the region is stopped; its videos stay in {}, and `vpctl dev up` brings it back",
+        state.display()
+    ));
+    Ok(0)
 }
 
-async fn down(state: &Path, options: DownOptions, screen: &Screen) -> Exit {
+/// Fails unless the user has meant this region and, in a terminal, agrees to lose its videos.
+async fn confirm_removal(
+    flags: &ContextArguments,
+    state: &Path,
+    screen: &Screen,
+    yes: bool,
+) -> Result<(), Failure> {
+    if let Some(name) = find_implied_region(flags) {
+        return Err(Failure::with_advice(
+            format!("the region {name} is removed only if you name it"),
+            format!("`vpctl --region-name {name} dev down` deletes it with its videos"),
+        ));
+    }
+
+    let has_buckets = state.join("s3").exists();
+    if yes || !has_buckets || !std::io::stdin().is_terminal() {
+        return Ok(());
+    }
+    let question = format!(
+        "This deletes the region in {} with all its videos and accounts.\n\
+         `vpctl dev stop` would keep them.",
+        state.display()
+    );
+    confirm(screen, &question, "yes").await
+}
+
+async fn down(flags: &ContextArguments, state: &Path, screen: &Screen) -> Exit {
     if !state.exists() {
         screen.report(&format!("no region in {}: nothing to remove", state.display()));
         return Ok(0);
     }
-    region::down(state, &options, &mut show_steps(screen, "nothing to remove")).await?;
-    let except = if options.keep { ", except its directory" } else { "" };
-    screen.report(&format!("the region is removed{except}"));
+    let name = flags.region_name.as_deref();
+    region::down(state, name, &mut show_steps(screen, "nothing to remove")).await?;
+    screen.report("the region is removed");
     Ok(0)
 }
 
@@ -254,7 +303,9 @@ fn render_status(status: &RegionStatus, screen: &Screen) -> String {
     let name = screen.paint(Style::Bold, &status.name);
     let is_incomplete =
         status.services.iter().any(|service| service.pid.is_none()) || status.instances.is_empty();
-    let advice = if is_incomplete {
+    let advice = if status.services.iter().all(|service| !service.alive) {
+        "\n  the region is stopped: `vpctl dev up` brings it back\n"
+    } else if is_incomplete {
         "\n  the start is not complete: `vpctl dev up` continues it\n"
     } else {
         ""

@@ -3,36 +3,20 @@
 
 mod commands;
 mod logs;
-
-use std::path::PathBuf;
+mod selection;
 
 use vp_localcloud::process::{self, Held};
-use vp_localcloud::region::{Region, RegionError, state_of};
+use vp_localcloud::region::{Region, RegionError};
 use vp_trust::Rank;
 
 pub use self::commands::run;
 use crate::arguments::ContextArguments;
-use crate::context::{LocalInstance, LocalRegion, NoRegion, read_variable};
+use crate::context::{LocalInstance, LocalRegion, NoRegion};
 use crate::failure::{EXIT_FAILED, EXIT_USAGE, Failure};
-
-fn region_name(flags: &ContextArguments) -> &str {
-    flags.region_name.as_deref().unwrap_or("dev")
-}
-
-/// `--region-name` takes precedence over `VP_STATE`, which may belong to another region.
-fn find_state_directory(flags: &ContextArguments) -> PathBuf {
-    if let Some(directory) = &flags.state {
-        return directory.clone();
-    }
-    match read_variable("VP_STATE") {
-        Some(directory) if flags.region_name.is_none() => directory.into(),
-        _ => state_of(region_name(flags)),
-    }
-}
 
 /// Reads the record of the region that the flags or the environment select.
 pub fn find_region(flags: &ContextArguments) -> Result<LocalRegion, NoRegion> {
-    let state = find_state_directory(flags);
+    let state = selection::find_state_directory(flags)?;
     let region = Region::open(&state).map_err(|error| match error {
         RegionError::Absent(path) => {
             NoRegion::Absent(format!("no local region in {}", path.display()))
@@ -41,6 +25,9 @@ pub fn find_region(flags: &ContextArguments) -> Result<LocalRegion, NoRegion> {
     })?;
 
     let record = region.record();
+    if record.is_stopped() {
+        return Err(NoRegion::Stopped(record.name.clone()));
+    }
     Ok(LocalRegion {
         state,
         coordinators: record.coordinators.clone(),
@@ -104,9 +91,6 @@ fn advise(error: &RegionError) -> Option<&'static str> {
     let advice = match error {
         RegionError::Malformed { .. } => {
             "`vpctl dev down` removes what is left of the region, also without its record"
-        }
-        RegionError::ControlApiStateLost { .. } => {
-            "the region cannot be repaired: `vpctl dev down`, then `vpctl dev up`"
         }
         RegionError::Spec(_) => "docs/reference/spec.md shows a spec with its keys",
         RegionError::Other(_) | RegionError::Deploy(_) => {

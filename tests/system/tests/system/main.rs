@@ -13,6 +13,7 @@ mod operations;
 mod pipeline;
 mod rebuilds;
 mod recipes;
+mod restart;
 mod scaling;
 mod spark;
 

@@ -275,7 +275,7 @@ async fn run_step<T>(
 }
 
 /// Fails unless the user types `word`.
-pub(super) async fn confirm(screen: &Screen, question: &str, word: &str) -> Result<(), Failure> {
+pub async fn confirm(screen: &Screen, question: &str, word: &str) -> Result<(), Failure> {
     screen.note(&format!("{question} Type {word} to continue."));
     // Unlike a blocking task of Tokio, a plain thread does not keep the process alive after Ctrl-C.
     let (sender, reply) = tokio::sync::oneshot::channel();
