@@ -143,6 +143,6 @@ pins: ## update the committed hashes after a change of a *.in file or a pom.xml
 
 clean: ## remove everything that was downloaded into the clone or built
 	@! $(has-running-region) || \
-		{ echo "A region uses these files. Remove it first, for example that of the demo:" \
-		"bin/vpctl --region-name demo dev down"; exit 1; }
+		{ echo "A region uses these files. Stop it first, for example that of the demo:" \
+		"bin/vpctl --region-name demo dev stop"; exit 1; }
 	rm -rf bin build target web/node_modules
