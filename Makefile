@@ -6,7 +6,7 @@ SHELL := bash
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
 .PHONY: help demo demo-full transcode build image crates binaries transcoder release pins clean
-.PHONY: check-video first-video mention-demo
+.PHONY: check-video first-video
 MAKEFLAGS += --no-print-directory
 # The goals that a person names run in turn, even with -j. They start parallel makes themselves.
 ifeq ($(MAKELEVEL),0)
@@ -105,13 +105,6 @@ transcode: check-video ## transcode a sample without a cluster; VIDEO=mine.mp4 R
 check-video:
 	@[ -z "$$VIDEO" ] || [ -f "$$VIDEO" ] || { echo "$$VIDEO is not a file." \
 		"Correct VIDEO, or leave it out to use a sample." >&2; exit 1; }
-
-# Even an idle region takes a quarter of a core. It is not stopped, because it may be in use.
-test e2e: mention-demo
-mention-demo:
-	@! $(has-running-region) || printf '%s\n' \
-		"A running region slows the tests. This stops that of the demo, and keeps its videos:" \
-		"bin/vpctl --region-name demo dev stop"
 
 build: ## compile the binaries into bin/, and get Kafka, Spark and the other components
 	@ami/host check

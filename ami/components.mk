@@ -63,12 +63,8 @@ build/python-tests: pipeline/driver/requirements-test.txt | build/uv
 build/python-bench: tests/bench/requirements.txt | build/uv
 	$(begin); $(venv); $(finish)
 
-# Regions write no bytecode, so an import caches it here. Compiling all of moto would take longer.
 $C/moto: localcloud/aws/requirements.txt | build/uv
-	$(begin); $(venv)
-	$@.new/bin/python -I -c \
-		'import moto.autoscaling.urls, moto.ec2.urls, moto.iam.urls, moto.server'
-	$(finish)
+	$(begin); $(venv); $(finish)
 
 $C/zookeeper $C/kafka: $C/%: $(PINS)/%/pom.xml $(PINS)/%/jars.sha256
 	$(begin); $(call jars,$*,$@.new/lib); $(finish)

@@ -29,7 +29,7 @@ check: ## run unit and table tests, and a short simulation; needs no components
 
 test: ## also test real daemons, ffmpeg, the browser and one region; SUITES='web aws': only these
 	@ami/host check
-	@! pgrep --full '^$(CURDIR)/bin/vp-localcloud' &>/dev/null || \
+	@! $(has-running-region) || \
 		echo "A running region slows the tests down. To stop it and keep its videos, run:" \
 		"bin/vpctl dev stop"
 	$(call set-up,region test,$(CHECK_SUITES) $(BUILD_STEPS) $(TEST_STEPS))

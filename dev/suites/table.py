@@ -116,7 +116,7 @@ LONG = alone(
     Suite("disk", after(BUILD_RELEASE, pytest("tests/disk")), needs=MACHINES),
     Suite("container", after(BUILD_RELEASE, scenarios("cloud", "the_container_")), needs=MACHINES),
     Suite("first-run", FIRST_RUN, needs=MACHINES),
-    Suite("demo", f"{DEMO} processes"),
+    Suite("demo", f"VIDEO=build/components/samples/bikes.mp4 {DEMO} processes"),
     Suite("demo-full", f"{DEMO} machines", needs=MACHINES),
     Suite("sim", "tests/simulator/run --seeds 20000 --seconds 1200"),
     Suite("mutants", "tests/mutants/run"),
