@@ -1,8 +1,9 @@
-// Debian's Chromium, which connects only to this machine, and common steps in the web app.
+// Chromium, which connects only to this machine, and common steps in the web app.
 
 import assert from "node:assert/strict";
 import { existsSync, readFileSync } from "node:fs";
 import { createRequire } from "node:module";
+import { delimiter, resolve } from "node:path";
 import type Axe from "axe-core";
 import { chromium } from "playwright-core";
 import type { Browser, BrowserContextOptions, Locator, Page } from "playwright-core";
@@ -13,8 +14,18 @@ export const PHONE = { width: 390, height: 844 };
 export const DESKTOP = { width: 1280, height: 860 };
 
 /** The headless shell is cheaper, because the full browser renders a toolbar for each window. */
-const HEADLESS_SHELL = "/usr/bin/chromium-headless-shell";
-const CHROMIUM = existsSync(HEADLESS_SHELL) ? HEADLESS_SHELL : "/usr/bin/chromium";
+const BROWSERS = ["chromium-headless-shell", "chromium", "google-chrome", "chromium-browser"];
+
+/** Finds the browser that `CHROMIUM` names, or else the best one on the `PATH`. */
+export function findChromium(environment: NodeJS.ProcessEnv): string {
+  const names = environment["CHROMIUM"] ? [environment["CHROMIUM"]] : BROWSERS;
+  const directories = (environment["PATH"] ?? "").split(delimiter);
+  const paths = names.flatMap((name) => directories.map((directory) => resolve(directory, name)));
+
+  const binary = paths.find((path) => existsSync(path));
+  assert.ok(binary, `Cannot find ${names.join(" or ")}. Run make test, or set CHROMIUM to a path.`);
+  return binary;
+}
 
 export function openBrowser(): Promise<Browser> {
   // A strict region has S3 under a name, at the web app's IP address.
@@ -31,7 +42,7 @@ export function openBrowser(): Promise<Browser> {
   ];
 
   return chromium.launch({
-    executablePath: process.env["CHROMIUM"] ?? CHROMIUM,
+    executablePath: findChromium(process.env),
     args: flags,
     // Without a locale, as in a bare container, Chromium takes only ASCII in the names of files.
     env: { ...process.env, LC_ALL: "C.UTF-8" },
