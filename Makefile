@@ -79,6 +79,8 @@ demo demo-full: export DEMO_RESULTS := demo-results/$(shell date +%F-%H%M%S)
 
 TRANSCODER_STEP = $(call step,Building vp-transcode,transcoder $(if $(VIDEO),,$C/footage))
 VIDEO_OR_SAMPLE = "$${VIDEO:-$C/footage/bigbuckbunny.mp4}"
+# vp's own sample is harmless, so only a user's file needs the user's opt-in.
+TRANSCODE = $(if $(VIDEO),,VP_ALLOW_NO_LANDLOCK=1) bin/vp-transcode run
 
 demo: first-video build ## transcode on a cluster that grows and loses an instance; VIDEO=mine.mp4
 	@tests/demo/run processes
@@ -89,17 +91,19 @@ demo-full: check-video image ## as root: the same on machines with the image, sy
 # It first checks and asks for all that the demo needs, because people then leave it alone.
 first-video: check-video
 	@ami/host check >/dev/null
+	@ami/host check-inputs
 	@ami/prerequisites --ask region
 	$(call set-up,transcode,$(TRANSCODER_STEP))
 	@printf '\n== Transcoding a first video, without a cluster\n'
-	@bin/vp-transcode run --output="$$DEMO_RESULTS/without-cluster" -- $(VIDEO_OR_SAMPLE)
+	@$(TRANSCODE) --output="$$DEMO_RESULTS/without-cluster" -- $(VIDEO_OR_SAMPLE)
 	@printf '\n== Building the cluster. Meanwhile you can watch the video in\n%s\n\n' \
 		"$$PWD/$$DEMO_RESULTS/without-cluster"
 
 transcode: check-video ## transcode a sample without a cluster; VIDEO=mine.mp4 RECIPE=hls OUTPUT=out
 	@ami/host check-platform
+	@ami/host check-inputs
 	$(call set-up,transcode,$(TRANSCODER_STEP))
-	@bin/vp-transcode run $${RECIPE:+"--recipe=$$RECIPE"} $${OUTPUT:+"--output=$$OUTPUT"} \
+	@$(TRANSCODE) $${RECIPE:+"--recipe=$$RECIPE"} $${OUTPUT:+"--output=$$OUTPUT"} \
 		-- $(VIDEO_OR_SAMPLE)
 
 check-video:

@@ -1,8 +1,15 @@
 # shellcheck shell=bash
-# The oldest toolchains that build vp. Each function takes the binary that it should try.
+# The oldest tools that build and run vp. Each function takes the binary that it should try.
 
+# The tests give another directory, with the files of other computers.
+ROOT=${VP_SYSTEM_ROOT:-}
 # The PATH of an instance in a local region, without the directories of administrators.
-export SYSTEM_PATH=/usr/local/bin:/usr/bin:/bin
+export SYSTEM_PATH=$ROOT/usr/local/bin:$ROOT/usr/bin:/bin
+
+MIN_PYTHON=3.11
+MIN_JDK=17
+# This version added the option -fps_mode.
+MIN_FFMPEG=5.1
 
 # is_at_least VERSION COMMAND...: compares the first version number that the command prints.
 is_at_least() {
@@ -14,6 +21,7 @@ is_at_least() {
 
 has_rust() { is_at_least 1.95 "$1" --version; }
 has_go() { is_at_least 1.26 "$1" version; }
-has_jdk() { is_at_least 17 "$1" -version; }
+has_jdk() { is_at_least $MIN_JDK "$1" -version; }
+has_ffmpeg() { is_at_least $MIN_FFMPEG "$1" -version; }
 has_micromamba() { is_at_least 2.0 "$1" --version; }
-has_python() { is_at_least 3.11 "$1" --version && "$1" -c 'import ensurepip' 2>/dev/null; }
+has_python() { is_at_least $MIN_PYTHON "$1" --version && "$1" -c 'import ensurepip' 2>/dev/null; }

@@ -84,6 +84,8 @@ test-binaries:
 	$(CARGO) test $(WORKSPACE) --no-run
 
 # This runs in a make of its own, which sees the image that the set-up has just built.
+# Tests process only vp's own files, so they may do without Landlock.
+run-%: export VP_ALLOW_NO_LANDLOCK := 1
 run-%:
 	@MAKEFLAGS= VP_BIN="$(CURDIR)/bin" HAS_IMAGE=$(HAS_IMAGE) WORKSPACE='$(WORKSPACE)' \
 		RELEASE_FEATURES='$(RELEASE_FEATURES)' exec $(RUNNER) $* $(SUITES)

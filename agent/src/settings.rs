@@ -113,7 +113,7 @@ pub struct Settings {
     pub environment: BTreeMap<String, String>,
 }
 
-const INHERITED: [&str; 8] = [
+const INHERITED: [&str; 9] = [
     "PATH",
     "HOME",
     "LANG",
@@ -122,6 +122,8 @@ const INHERITED: [&str; 8] = [
     "VP_INSTANCE_ROOT",
     "VP_IMAGE",
     "VP_COMPONENTS",
+    // Only a local region of processes sets this. The image and the user data do not.
+    "VP_ALLOW_NO_LANDLOCK",
 ];
 
 impl Settings {

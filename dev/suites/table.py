@@ -12,11 +12,13 @@ from suite import LOGS, Suite, Tests
 # A need is met if its command succeeds. A Rust test has its needs in its name.
 NEEDS = {
     "as_root_": "ami/host privileged",
-    "with_machines_": "ami/host privileged && test -e build/conda-forge",
+    "with_machines_": "ami/host privileged && ami/host landlock && test -e build/conda-forge",
     "with_namespaces_": "ami/host namespaces",
+    "with_landlock_": "ami/host landlock",
     "with_mediamtx_": "test -e build/conda-forge",
 }
 MACHINES = "with_machines_"
+LANDLOCK = "with_landlock_"
 # Whatever else comes from conda-forge is there exactly if MediaMTX is.
 CONDA = "with_mediamtx_"
 
@@ -110,13 +112,14 @@ SHORT_SCENARIOS = alone(
 LONG = alone(
     Suite("system", scenarios("system")),
     Suite("machines", scenarios("machines"), needs=MACHINES),
-    Suite("cloud", scenarios("cloud", "--skip the_container_ --skip upgrade::")),
+    Suite("cloud", scenarios("cloud", "--skip the_container_ --skip upgrade::"), needs=LANDLOCK),
     Suite("upgrade", after("tests/upgrade/build", scenarios("cloud", "upgrade::")), needs=CONDA),
     Suite("strict", scenarios("strict"), needs=MACHINES),
     Suite("disk", after(BUILD_RELEASE, pytest("tests/disk")), needs=MACHINES),
     Suite("container", after(BUILD_RELEASE, scenarios("cloud", "the_container_")), needs=MACHINES),
     Suite("first-run", FIRST_RUN, needs=MACHINES),
     Suite("demo", f"VIDEO=build/components/samples/bikes.mp4 {DEMO} processes"),
+    Suite("demo-no-landlock", pytest("tests/landlock")),
     Suite("demo-full", f"{DEMO} machines", needs=MACHINES),
     Suite("sim", "tests/simulator/run --seeds 20000 --seconds 1200"),
     Suite("mutants", "tests/mutants/run"),

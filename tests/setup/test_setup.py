@@ -47,12 +47,12 @@ class Computer:
 
     def set_binaries(self, **scripts: str) -> None:
         for name, script in scripts.items():
-            self.write(f"path/{name}", f"#!/bin/sh\n{script}\n")
+            self.write(f"usr/bin/{name}", f"#!/bin/sh\n{script}\n")
 
     def run(self, script: str, *arguments: str) -> subprocess.CompletedProcess[str]:
         environment = os.environ | {
-            "PATH": f"{self.directory}/path:{os.environ['PATH']}",
-            "VP_KERNEL_FILES": str(self.directory),
+            "PATH": f"{self.directory}/usr/bin:{os.environ['PATH']}",
+            "VP_SYSTEM_ROOT": str(self.directory),
         }
         command = [CLONE / script, *arguments]
         return subprocess.run(
@@ -69,7 +69,10 @@ def computer(tmp_path: Path) -> Computer:
     ("binaries", "advice"),
     [
         ({"uname": "echo Linux aarch64"}, "x86-64"),
-        ({"perl": "false"}, "Landlock"),
+        ({"uname": "echo Darwin x86_64"}, ".devcontainer"),
+        ({"perl": "! echo $2 | grep -q 436"}, "Linux 5.11"),
+        ({"perl": "! echo $2 | grep -q 434"}, "pidfd_open"),
+        ({"perl": "! echo $2 | grep -q 444"}, "Machines need Landlock"),
         ({"df": "echo Avail 9"}, "9 GiB are free"),
         ({"unshare": "false"}, "Only root outside a container"),
         ({"id": "echo 1000"}, "Only root outside a container"),
@@ -150,6 +153,141 @@ def test_only_missing_and_old_toolchains_are_installed(
 
     assert result.returncode == 0
     assert re.findall(r"build/toolchains/(\w+)", result.stdout) == installed
+
+
+def offer_packages(computer: Computer, version: str) -> None:
+    """apt offers this version of every package, but only once it has fetched its lists."""
+    scripts = {
+        "apt-get": 'case "$*" in *update) touch lists ;; *install*) echo "$*" >>installed ;; esac',
+        "apt-cache": f"[ ! -e lists ] || echo '  Candidate: {version}'",
+    }
+    computer.set_binaries(**scripts, dpkg="true", mkdir="true")
+
+
+def hide_real_binaries(computer: Computer, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ["bash", "dirname", "env", "fold", "grep", "sort", "touch", "true"]:
+        (computer.directory / "usr/bin" / name).symlink_to(f"/usr/bin/{name}")
+    monkeypatch.setenv("PATH", "/nonexistent")
+
+
+@pytest.mark.parametrize(
+    ("purpose", "binaries", "too_old", "sufficient", "needed"),
+    [
+        ("region", {"python3": "echo Python 3.10.12"}, "3.10.6-1~22.04", "3.11.2-1", "Python 3.11"),
+        ("region", {"javac": "echo javac 11.0.24"}, "2:1.11-72build2", "2:1.17-74", "JDK 17"),
+        ("transcode", {}, "7:4.4.2-0ubuntu0.22.04.1", "7:5.1.6-0+deb12u1", "ffmpeg 5.1"),
+    ],
+)
+def test_nothing_is_installed_if_a_package_would_be_too_old(
+    computer: Computer,
+    monkeypatch: pytest.MonkeyPatch,
+    purpose: str,
+    binaries: dict[str, str],
+    too_old: str,
+    sufficient: str,
+    needed: str,
+):
+    hide_real_binaries(computer, monkeypatch)
+    computer.set_binaries(python3="echo Python 3.13.5")
+    if purpose == "region":
+        computer.set_binaries(ffmpeg="echo ffmpeg version 7.1")
+    computer.set_binaries(**binaries)
+    offer_packages(computer, too_old)
+
+    # The second run has apt's lists, so it can already stop before it asks for a password.
+    for options in [[], ["--ask"]]:
+        result = computer.run("ami/prerequisites", *options, purpose)
+        assert result.returncode == 1
+        assert needed in result.stderr and ".devcontainer" in result.stderr
+        assert not (computer.directory / "installed").exists()
+
+    offer_packages(computer, sufficient)
+    assert computer.run("ami/prerequisites", purpose).returncode == 0
+    assert (computer.directory / "installed").exists()
+
+
+@pytest.mark.parametrize("purpose", ["transcode", "region"])
+@pytest.mark.parametrize(
+    ("version", "is_refused"), [("4.4.2-0ubuntu0", True), ("n5.1", False), ("N-113000-g1a", False)]
+)
+def test_an_old_ffmpeg_is_refused(computer: Computer, purpose: str, version: str, is_refused: bool):
+    computer.set_binaries(ffmpeg=f"echo ffmpeg version {version}")
+
+    result = computer.run("ami/prerequisites", "--ask", purpose)
+
+    assert bool(result.returncode) == is_refused
+    assert ("ffmpeg 5.1" in result.stderr) == is_refused
+
+
+def test_a_system_without_apt_is_sent_to_the_container(
+    computer: Computer, monkeypatch: pytest.MonkeyPatch
+):
+    hide_real_binaries(computer, monkeypatch)
+
+    result = computer.run("ami/prerequisites", "--ask", "transcode")
+
+    assert result.returncode == 1
+    assert "no apt" in result.stderr and ".devcontainer" in result.stderr
+
+
+def test_a_browser_on_the_path_is_enough(computer: Computer, monkeypatch: pytest.MonkeyPatch):
+    hide_real_binaries(computer, monkeypatch)
+    monkeypatch.delenv("CHROMIUM", raising=False)
+    offer_packages(computer, "100")
+    assert "chromium" in computer.run("ami/prerequisites", "--ask", "test").stdout
+
+    computer.write("usr/bin/google-chrome", "")
+    result = computer.run("ami/prerequisites", "--ask", "test")
+
+    assert result.returncode == 0
+    assert "chromium" not in result.stdout
+
+
+def test_without_landlock_the_check_passes_with_a_notice(computer: Computer):
+    assert "Landlock" not in computer.run("ami/host", "check").stdout
+    (computer.directory / "usr/bin/perl").unlink()
+
+    result = computer.run("tests/helpers/without-landlock", str(CLONE / "ami/host"), "check")
+
+    assert result.returncode == 0
+    assert "no Landlock" in result.stdout
+
+
+@pytest.mark.parametrize(
+    ("arguments", "outcome"),
+    [
+        (["transcode"], "opt-in: 1."),
+        (["demo", "--old-file=build"], "opt-in: 1."),
+        (["transcode", "VIDEO=Makefile"], "If you trust yours"),
+        (["demo", "VIDEO=Makefile"], "If you trust yours"),
+        (["transcode", "VIDEO=Makefile", "VP_ALLOW_NO_LANDLOCK=1"], "opt-in: 1."),
+        (["transcode", "VIDEO=Makefile", "--ignore-errors"], "opt-in: 0."),
+        (["demo", "DEMO_LISTEN=0.0.0.0:8000", "VP_ALLOW_NO_LANDLOCK=1"], "Leave out DEMO_LISTEN"),
+    ],
+)
+def test_without_landlock_make_opts_in_only_for_the_sample(
+    computer: Computer, monkeypatch: pytest.MonkeyPatch, arguments: list[str], outcome: str
+):
+    monkeypatch.setenv("VP_ALLOW_NO_LANDLOCK", "0")
+    for name in ["perl", "make"]:
+        (computer.directory / "usr/bin" / name).unlink()
+    for name in ["Makefile", "ami/host"]:
+        (computer.directory / name).symlink_to(CLONE / name)
+    computer.write("bin/vp-transcode", '#!/bin/sh\necho "opt-in: $VP_ALLOW_NO_LANDLOCK."')
+    computer.write("tests/demo/run", "")
+
+    # With an empty `set-up`, nothing is installed or built.
+    make = ["make", f"--include-dir={CLONE}", "set-up=", *arguments]
+    result = computer.run("tests/helpers/without-landlock", *make)
+
+    assert outcome in " ".join((result.stdout + result.stderr).split())
+    assert ("opt-in:" in result.stdout) == outcome.startswith("opt-in:")
+
+
+def test_nothing_that_is_deployed_sets_the_opt_in():
+    deployed = ["Dockerfile", "ami/boot", "ami/disk", "deploy", "roles", "systemd"]
+    search = subprocess.run(["grep", "--recursive", "VP_ALLOW_NO_LANDLOCK", *deployed], cwd=CLONE)
+    assert search.returncode == 1
 
 
 def test_without_conda_forge_the_installed_toolchains_are_enough(computer: Computer):

@@ -50,6 +50,8 @@ pub struct LocalInstance {
 pub enum NoRegion {
     Absent(String),
     Unreadable(String),
+    /// The kernel has no Landlock, and the user has not accepted that.
+    Refused(String),
     /// The region with this name exists, but does not run.
     Stopped(String),
     /// These regions exist, and nothing says which one is meant.
@@ -61,6 +63,7 @@ impl From<&NoRegion> for Failure {
         match error {
             NoRegion::Absent(reason) => Self::NoCluster { reason: reason.clone() },
             NoRegion::Unreadable(reason) => Self::malformed("the region's record", reason),
+            NoRegion::Refused(reason) => Self::Refused(reason.clone()),
             NoRegion::Stopped(name) => Self::with_advice(
                 format!("the region {name} is stopped"),
                 "`vpctl dev up` brings it back with its videos",

@@ -43,7 +43,7 @@ pub enum Failure {
     /// No coordinator responded.
     #[error("no coordinator answers ({tried})")]
     Unreachable { tried: String },
-    /// The leader, or the user at a prompt, has refused the command.
+    /// The leader, the sandbox or the user at a prompt, has refused the command.
     #[error("{0}")]
     Refused(String),
     /// A check of `cloud verify` has found this problem.

@@ -181,3 +181,22 @@ fn dev_down_removes_only_the_region_that_is_named() {
         assert_eq!(fs::read_dir(home.path()).unwrap().count(), 3, "{options}");
     }
 }
+
+#[test]
+#[ignore = "needs Python: run make test"]
+fn without_landlock_a_region_needs_the_opt_in_and_never_serves_other_computers() {
+    let home = tempfile::tempdir().unwrap();
+    let state = home.path().join("state");
+
+    for (options, opt_in, error) in [
+        (&["--instances=processes"][..], "", "export VP_ALLOW_NO_LANDLOCK=1"),
+        (&["--listen=127.0.0.1:8000"], "1", "--listen always needs it"),
+        (&["--empty"], "1", "a deployed cluster always needs it"),
+        (&["--instances=machines"], "1", "machines always need it"),
+    ] {
+        let mut up = vp_testkit::deny_landlock(env!("CARGO_BIN_EXE_vpctl"));
+        up.arg("--state").arg(&state).args(["dev", "up"]).args(options);
+        run(up.env("VP_ALLOW_NO_LANDLOCK", opt_in), 1, &[error]);
+        assert!(!state.exists(), "the region was started");
+    }
+}

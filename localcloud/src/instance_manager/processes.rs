@@ -27,6 +27,7 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{ForkResult, Pid, fork, getegid, geteuid, getpid, getppid, pipe, setsid};
 use serde::{Deserialize, Serialize};
+use vp_sandbox::OPT_IN_VARIABLE;
 
 use super::cgroup::Cgroup;
 use super::config::Config;
@@ -90,9 +91,12 @@ impl Mode for Processes<'_> {
             ("AWS_REGION", self.config.aws_region.clone()),
             ("AWS_EC2_METADATA_SERVICE_ENDPOINT", format!("http://{}", self.metadata(instance))),
         ];
+        let opt_in = std::env::var(OPT_IN_VARIABLE).map(|value| (OPT_IN_VARIABLE, value));
+        let environment = environment.into_iter().chain(opt_in.ok());
+
         let spec = InitSpec {
             boot,
-            environment: environment.map(|(name, value)| (name.to_owned(), value)).into(),
+            environment: environment.map(|(name, value)| (name.to_owned(), value)).collect(),
             cgroup_procs_paths: Cgroup::create(&self.config.name, instance).cgroup_procs_paths(),
             has_namespaces: has_namespaces(),
         };

@@ -44,6 +44,7 @@ pub(super) async fn up(options: &UpOptions, progress: Report<'_>) -> Result<Regi
     let step = Step::begin(progress, "checks");
     checks::options(options)?;
     let spec = super::spec::spec(options)?;
+    super::landlock::check_options(options)?;
     checks::machine(options)?;
     checks::spec(options, &spec).await?;
     let recipes = vp_jobs::recipe::read_directory(&options.sources.join("pipeline/recipes"))
@@ -346,7 +347,7 @@ fn base_environment(state: &Path) -> Vec<(&'static str, String)> {
         ("TMPDIR", state.join("tmp").display().to_string()),
         ("AWS_EC2_METADATA_DISABLED", "true".to_owned()),
     ];
-    for name in ["RUST_LOG", "RUST_BACKTRACE", "LANG"] {
+    for name in ["RUST_LOG", "RUST_BACKTRACE", "LANG", vp_sandbox::OPT_IN_VARIABLE] {
         environment.extend(std::env::var(name).ok().map(|value| (name, value)));
     }
     environment

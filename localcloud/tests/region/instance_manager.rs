@@ -38,7 +38,7 @@ async fn slow_an_instance_boots_once_in_its_zone_with_the_agreed_environment() {
         let names = environment.lines().filter_map(|line| Some(line.split_once('=')?.0));
         // The shell adds these.
         let names: Vec<_> = names.filter(|name| !matches!(*name, "PWD" | "SHLVL" | "_")).collect();
-        let agreed = [
+        let mut agreed = vec![
             "AWS_EC2_METADATA_SERVICE_ENDPOINT",
             "AWS_REGION",
             "HOME",
@@ -48,6 +48,10 @@ async fn slow_an_instance_boots_once_in_its_zone_with_the_agreed_environment() {
             "VP_INSTANCE_ROOT",
             "VP_VOLUMES",
         ];
+        if std::env::var_os(vp_sandbox::OPT_IN_VARIABLE).is_some() {
+            agreed.push(vp_sandbox::OPT_IN_VARIABLE);
+            agreed.sort_unstable();
+        }
         assert_eq!(names, agreed);
         let endpoint = format!("AWS_EC2_METADATA_SERVICE_ENDPOINT=http://{}:1338\n", one.address);
         assert!(environment.contains(&endpoint), "{environment}");

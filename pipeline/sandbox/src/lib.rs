@@ -10,6 +10,7 @@
 //! There is no wrapper process, so the caller sees the signal that ended the confined process, and
 //! can tell a crash from a bad video. None of this needs privileges or user namespaces.
 
+mod confinement;
 mod system_calls;
 
 use std::fs::File;
@@ -33,6 +34,8 @@ use nix::unistd::{fchdir, geteuid};
 use vp_config::files::change_owner;
 use vp_config::process::{NOBODY, find_binary};
 
+pub use crate::confinement::{Confinement, OPT_IN_VARIABLE, has_landlock};
+
 /// The dynamic linker and the shared libraries read these paths.
 const SYSTEM_PATHS: [&str; 5] = ["/usr", "/lib", "/lib64", "/etc/ld.so.cache", "/dev/urandom"];
 
@@ -43,7 +46,7 @@ const SYSTEM_PATHS: [&str; 5] = ["/usr", "/lib", "/lib64", "/etc/ld.so.cache", "
 /// If the caller is root, `directory` and its content are given to `nobody`.
 ///
 /// # Errors
-/// The binary or the directory is missing, or the kernel has no Landlock.
+/// The binary or the directory is missing, or [`Confinement::check`] fails.
 pub fn command(binary: &str, directory: &Path) -> anyhow::Result<Command> {
     build_command(binary, directory, None)
 }
@@ -99,9 +102,13 @@ fn build_command(
     let path = find_binary(binary).with_context(|| format!("{binary} is not installed"))?;
     let working_directory =
         File::open(directory).with_context(|| format!("opening {}", directory.display()))?;
-    let ruleset = build_ruleset(&path, &working_directory, shared.as_deref()).context(
-        "the sandbox needs Landlock: Linux 5.13 or newer, with `landlock` in the boot option `lsm`",
-    )?;
+    let ruleset = match Confinement::check()? {
+        Confinement::Complete => {
+            let ruleset = build_ruleset(&path, &working_directory, shared.as_deref());
+            Some(ruleset.context("building the Landlock rules")?)
+        }
+        Confinement::WithoutLandlock => None,
+    };
     let filter = system_calls::build_filter().context("building the seccomp filter")?;
 
     let mut command = Command::new(path);
@@ -112,8 +119,6 @@ fn build_command(
         command.uid(NOBODY).gid(NOBODY);
     }
 
-    // Applying the ruleset consumes it, but the closure must be an `FnMut`.
-    let mut ruleset = Some(ruleset);
     let confine = move || {
         fchdir(&working_directory)?;
         // SAFETY: this only marks descriptors, so that the process inherits no file or socket.
@@ -124,8 +129,9 @@ fn build_command(
         // This must come after the change of the user, which clears the setting.
         prctl::set_pdeathsig(Signal::SIGKILL)?;
 
-        let ruleset = ruleset.take().ok_or(io::ErrorKind::InvalidInput)?;
-        ruleset.restrict_self().map_err(|_| io::Error::last_os_error())?;
+        if let Some(ruleset) = &ruleset {
+            ruleset.try_clone()?.restrict_self().map_err(|_| io::Error::last_os_error())?;
+        }
         seccompiler::apply_filter(&filter).map_err(|_| io::Error::last_os_error())
     };
     // SAFETY: rules and filter are built before the fork. The closure only makes system calls.

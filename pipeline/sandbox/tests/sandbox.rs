@@ -1,13 +1,15 @@
 //! Runs a hostile binary in the place of ffmpeg.
 
+use std::env;
 use std::fs::{self, Permissions};
 use std::net::TcpListener;
 use std::os::unix::{fs::PermissionsExt, process::ExitStatusExt};
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Output};
 
 use nix::fcntl::{FcntlArg, fcntl};
 use tempfile::TempDir;
+use vp_sandbox::{OPT_IN_VARIABLE, has_landlock};
 
 /// Creates a directory with `bin/ffmpeg`, a task's directory and another job's file. Everybody may
 /// use all of them, so that only the sandbox can refuse an access.
@@ -53,13 +55,13 @@ fn run_attacks(mut command: Command, root: &Path) -> String {
 }
 
 #[test]
-fn a_hostile_binary_can_only_write_its_output() {
+fn with_landlock_a_hostile_binary_can_only_write_its_output() {
     let root = create_root();
     assert_eq!(run_attacks(confine(root.path(), "ffmpeg").unwrap(), root.path()), "output");
 }
 
 #[test]
-fn a_shared_directory_can_be_read_but_not_changed_or_left() {
+fn with_landlock_a_shared_directory_can_be_read_but_not_changed_or_left() {
     let root = create_root();
     let shared = root.path().join("shared");
     fs::create_dir(&shared).unwrap();
@@ -76,6 +78,39 @@ fn a_shared_directory_can_be_read_but_not_changed_or_left() {
     };
     let scripts = ["exec <$0/model", "exec >>$0/model", "exec >$0/new", "exec <$0/../secret"];
     assert_eq!(scripts.map(succeeds), [true, false, false, false]);
+}
+
+/// Two other tests run this one in processes of their own, with other kernels and variables.
+#[test]
+fn only_the_protection_of_files_depends_on_landlock() {
+    let root = create_root();
+    let expected = if has_landlock() { "output" } else { "output read write list proc delete" };
+    assert_eq!(run_attacks(confine(root.path(), "ffmpeg").unwrap(), root.path()), expected);
+}
+
+fn run_attacks_in(mut this_binary: Command, opt_in: Option<&str>) -> Output {
+    this_binary.args(["--exact", "only_the_protection_of_files_depends_on_landlock"]);
+    this_binary.envs(opt_in.map(|value| (OPT_IN_VARIABLE, value)));
+    this_binary.env_remove("RUST_TEST_NOCAPTURE").output().expect("it starts")
+}
+
+#[test]
+#[ignore = "needs Python: run make test"]
+fn without_landlock_nothing_runs_unless_the_user_opts_in() {
+    let refusal = "Landlock is not available";
+    for (opt_in, expected) in
+        [(None, refusal), (Some(""), refusal), (Some("0"), refusal), (Some("1"), "1 passed")]
+    {
+        let this_binary = vp_testkit::deny_landlock(env::current_exe().unwrap());
+        let output = run_attacks_in(this_binary, opt_in);
+        assert!(String::from_utf8_lossy(&output.stdout).contains(expected), "{output:?}");
+    }
+}
+
+#[test]
+fn with_landlock_the_opt_in_changes_nothing() {
+    let output = run_attacks_in(Command::new(env::current_exe().unwrap()), Some("1"));
+    assert!(String::from_utf8_lossy(&output.stdout).contains("1 passed"), "{output:?}");
 }
 
 #[test]

@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_linked_input_is_read_in_place_and_never_changed() {
+    fn with_landlock_a_linked_input_is_read_in_place_and_never_changed() {
         let home = tempfile::tempdir().unwrap();
         let video = home.path().join("video");
         fs::write(&video, "frames").unwrap();

@@ -87,6 +87,13 @@ pub fn binaries() -> PathBuf {
     env::var_os("VP_BIN").map_or(built, PathBuf::from)
 }
 
+/// Builds a command that runs `binary` as on a kernel without Landlock, and without the opt-in.
+pub fn deny_landlock(binary: impl AsRef<Path>) -> Command {
+    let mut command = Command::new(repository().join("tests/helpers/without-landlock"));
+    command.arg(binary.as_ref()).env_remove("VP_ALLOW_NO_LANDLOCK");
+    command
+}
+
 /// The smallest model for captions.
 pub const MODEL: &str = "openai/whisper-tiny";
 

@@ -25,7 +25,7 @@ const ALLOWED: &str = "
     vp-trace: vp-cloud vp-cluster vp-config vp-jobs
     vp-publish: vp-cloud vp-config vp-jobs vp-trace
     vp-deploy: vp-cloud vp-cluster vp-config vp-jobs vp-trust
-    vp-localcloud: vp-cloud vp-config vp-deploy vp-jobs vp-trust
+    vp-localcloud: vp-cloud vp-config vp-deploy vp-jobs vp-sandbox vp-trust
     vp-docs: vp-deploy vp-jobs vp-media vp-transcode vpctl
     vpctl: vp-cloud vp-cluster vp-config vp-deploy vp-jobs vp-localcloud vp-logs vp-media vp-proto \
         vp-trace vp-transcode vp-trust vp-worker

@@ -65,6 +65,9 @@ async fn show_status(region: &Region, screen: &Screen) -> Exit {
 }
 
 async fn show_environment(region: &Region, screen: &Screen) -> Exit {
+    // With these keys, other tools can upload videos.
+    region::check_confinement()?;
+
     let mut variables: BTreeMap<_, _> = region.env().await.into_iter().collect();
     if let Some(address) = region.kubernetes_address() {
         let path = region.state().join("kubeconfig");
@@ -121,6 +124,10 @@ async fn up(
     if options.is_empty {
         let text = "the region has no cluster; `vpctl dev env` prints its endpoints and keys\n";
         return view::show(screen, &json!({"region": options.name}), text);
+    }
+
+    if let Some(notice) = region::check_confinement()?.notice() {
+        screen.note(notice);
     }
 
     let should_wait = !arguments.no_wait;

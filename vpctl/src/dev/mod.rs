@@ -6,7 +6,7 @@ mod logs;
 mod selection;
 
 use vp_localcloud::process::{self, Held};
-use vp_localcloud::region::{Region, RegionError};
+use vp_localcloud::region::{Region, RegionError, check_confinement};
 use vp_trust::Rank;
 
 pub use self::commands::run;
@@ -28,6 +28,8 @@ pub fn find_region(flags: &ContextArguments) -> Result<LocalRegion, NoRegion> {
     if record.is_stopped() {
         return Err(NoRegion::Stopped(record.name.clone()));
     }
+    check_confinement().map_err(|refusal| NoRegion::Refused(refusal.to_string()))?;
+
     Ok(LocalRegion {
         state,
         coordinators: record.coordinators.clone(),

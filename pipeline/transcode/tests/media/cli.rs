@@ -235,3 +235,19 @@ fn slow_a_function_needs_no_recipe_and_its_author_sees_prints_and_the_traceback(
     let output = run(&fixture, &["run", "clip.mp4", "--recipe=a.yaml"]);
     assert_exit(&output, 64, "needs the function blur; add --function");
 }
+
+#[test]
+#[ignore = "needs ffmpeg: run make test"]
+fn without_landlock_a_file_needs_the_opt_in_and_gets_a_notice() {
+    let fixture = Fixture::new();
+    let clip = fixture.make("clip.mp4", "SHORT_VIDEO X264");
+    let mut command = vp_testkit::deny_landlock(env!("CARGO_BIN_EXE_vp-transcode"));
+    command.arg("run").arg(clip).arg("--output").arg(fixture.path("out"));
+
+    assert_exit(&command.output().unwrap(), 1, "export VP_ALLOW_NO_LANDLOCK=1");
+    assert!(!fixture.path("out").exists());
+
+    command.env("VP_ALLOW_NO_LANDLOCK", "1");
+    assert_exit(&command.output().unwrap(), 0, "note: without Landlock");
+    assert!(fixture.path("out/video.mp4").exists());
+}

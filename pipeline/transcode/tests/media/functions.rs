@@ -148,7 +148,7 @@ async fn slow_rows_at_a_lower_rate_have_their_neighbours_across_chunks() {
 
 #[tokio::test]
 #[ignore = "needs ffmpeg: run make test"]
-async fn a_function_sees_upright_rgb_in_the_sandbox_and_may_yield_numpy_values() {
+async fn with_landlock_a_function_sees_upright_rgb_in_the_sandbox_and_may_yield_numpy_values() {
     let code = "
 import numpy as np, os, pathlib, socket, tempfile
 HEIGHT = 36

@@ -8,6 +8,7 @@ use std::time::Instant;
 use vp_config::process::find_binary;
 use vp_jobs::Recipe;
 use vp_media::model::recipe::Kind;
+use vp_sandbox::Confinement;
 use vp_transcode::archives::find_user_cache;
 use vp_transcode::archives::{SpeechArchives, pack_speech};
 use vp_transcode::cli::{LoadedEdits, RunArguments};
@@ -24,6 +25,7 @@ pub async fn run(arguments: &RunArguments, as_json: bool) -> Result<String, Erro
     let started_at = Instant::now();
     let video = &arguments.video;
     check_readable(video)?;
+    check_sandbox()?;
     let functions = functions::pack(&arguments.functions).await?;
     let recipe = functions::build_recipe(arguments.recipe.as_deref(), &functions)?;
     let edits = arguments.edits.load().map_err(Error::usage)?;
@@ -102,6 +104,14 @@ async fn prepare_captions(recipe: &Recipe, model: &str) -> Result<Option<SpeechA
         Ok(archives) => Ok(Some(archives)),
         Err(error) => Err(Error::Failed(error.to_string())),
     }
+}
+
+fn check_sandbox() -> Result<(), Error> {
+    let confinement = Confinement::check().map_err(|error| Error::Failed(error.to_string()))?;
+    if let Some(notice) = confinement.notice() {
+        print::write_stderr(notice);
+    }
+    Ok(())
 }
 
 fn check_ffmpeg_is_installed() -> Result<(), Error> {
