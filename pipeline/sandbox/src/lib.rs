@@ -121,8 +121,9 @@ fn build_command(
 
     let confine = move || {
         fchdir(&working_directory)?;
+        // gVisor reads the end of the range as a signed number.
         // SAFETY: this only marks descriptors, so that the process inherits no file or socket.
-        Errno::result(unsafe { libc::syscall(SYS_close_range, 3, u32::MAX, CLOSE_RANGE_CLOEXEC) })?;
+        Errno::result(unsafe { libc::syscall(SYS_close_range, 3, i32::MAX, CLOSE_RANGE_CLOEXEC) })?;
         if let Some(shared) = &shared {
             fcntl(shared, FcntlArg::F_SETFD(FdFlag::empty()))?;
         }
