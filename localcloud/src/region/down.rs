@@ -19,6 +19,9 @@ use crate::process;
 /// How long a service may take to stop.
 const GRACE: Duration = Duration::from_secs(3);
 
+/// This exceeds the depth of an instance's process tree.
+const KILL_ROUNDS: usize = 10;
+
 const NSPAWN: &str = "systemd-nspawn";
 
 /// How long to wait for a concurrent `up`, whose steps take seconds.
@@ -123,6 +126,16 @@ pub(super) async fn end_processes(
     for left in [NSPAWN, "instance-init"].map(|name| orphans(state, name)).concat() {
         changed |= process::kill(&left).await.context(doing)?;
     }
+    // Without namespaces, an instance's processes outlive a killed init, and restart each other.
+    for _ in 0..KILL_ROUNDS {
+        let survivors = process::find(|_, environment| is_on_instance_of(state, environment));
+        if survivors.is_empty() {
+            break;
+        }
+        for survivor in survivors {
+            changed |= process::kill(&survivor).await.context(doing)?;
+        }
+    }
     devices::release_all(state).await?;
     step.done(progress, changed);
 
@@ -156,12 +169,22 @@ pub(super) async fn end_processes(
 /// Recognises a Lambda function by its home, because another region may have taken the addresses of
 /// a stopped one.
 fn is_function_of(state: &Path, environment: &[u8]) -> bool {
-    let read = |name: &str| {
-        let mut variables = environment.split(|byte| *byte == 0);
-        variables.find_map(|variable| variable.strip_prefix(name.as_bytes())?.strip_prefix(b"="))
-    };
-    read(RUNTIME_API).is_some()
-        && read("HOME").is_some_and(|home| Path::new(OsStr::from_bytes(home)) == state)
+    read_variable(environment, RUNTIME_API).is_some()
+        && read_variable(environment, "HOME").is_some_and(|home| Path::new(home) == state)
+}
+
+/// Recognises a daemon by the root of its instance, and a role by the directory of its slot.
+fn is_on_instance_of(state: &Path, environment: &[u8]) -> bool {
+    ["VP_INSTANCE_ROOT", "VP_SLOT_DIR"].into_iter().any(|name| {
+        read_variable(environment, name).is_some_and(|path| Path::new(path).starts_with(state))
+    })
+}
+
+fn read_variable<'a>(environment: &'a [u8], name: &str) -> Option<&'a OsStr> {
+    let mut variables = environment.split(|byte| *byte == 0);
+    let value =
+        variables.find_map(|variable| variable.strip_prefix(name.as_bytes())?.strip_prefix(b"="));
+    value.map(OsStr::from_bytes)
 }
 
 /// Removes record and marker file last, so that an interrupted removal can be repeated.
@@ -227,6 +250,21 @@ impl Step {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_role_that_has_outlived_its_instance_is_ended_only_with_its_own_region() {
+        let regions = tempfile::tempdir().unwrap();
+        let state = regions.path().join("dev2");
+        let mut command = tokio::process::Command::new("sleep");
+        command.arg("600").env("VP_SLOT_DIR", state.join("slot")).kill_on_drop(true);
+        let mut role = command.spawn().unwrap();
+
+        end_processes(&regions.path().join("dev"), None, &mut |_| ()).await.unwrap();
+        assert_eq!(role.try_wait().unwrap(), None);
+
+        end_processes(&state, None, &mut |_| ()).await.unwrap();
+        assert!(role.try_wait().unwrap().is_some());
+    }
 
     #[test]
     fn only_the_regions_own_functions_are_ended() {

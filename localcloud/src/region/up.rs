@@ -177,8 +177,8 @@ fn still_fits(record: &Record, options: &UpOptions) -> Result<(), RegionError> {
     let differs = |what: &str, is: &str, wanted: &str| {
         let state = options.state.display();
         Err(RegionError::Invalid(format!(
-            "the region in {state} has {what} {is}, not {wanted}: remove it first, \
-             or choose another state directory"
+            "the region in {state} has {what} {is}, not {wanted}: \
+             start another one with --region-name or --state"
         )))
     };
     if record.name != options.name {
@@ -187,6 +187,9 @@ fn still_fits(record: &Record, options: &UpOptions) -> Result<(), RegionError> {
     if record.machines != options.machines.is_some() {
         let kind = |machines| if machines { "machines" } else { "processes" };
         return differs("instances that are", kind(record.machines), kind(!record.machines));
+    }
+    if options.is_empty && record.redis_password.is_some() {
+        return differs("an account that is", "in use", "empty");
     }
     if options.is_strict && !record.is_strict {
         return differs("rules that are", "lenient", "strict");

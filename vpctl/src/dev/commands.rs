@@ -68,6 +68,12 @@ async fn show_environment(region: &Region, screen: &Screen) -> Exit {
     // With these keys, other tools can upload videos.
     region::check_confinement()?;
 
+    // Another region may have taken its addresses.
+    if region.record().is_stopped() {
+        let reason = format!("the region {} is stopped", region.record().name);
+        return Err(Failure::NoCluster { reason });
+    }
+
     let mut variables: BTreeMap<_, _> = region.env().await.into_iter().collect();
     if let Some(address) = region.kubernetes_address() {
         let path = region.state().join("kubeconfig");
