@@ -49,7 +49,8 @@ def node(*names: str, suffix: str = "test") -> Tests:
     log = "--test-reporter=spec --test-reporter-destination=stdout"
     report = '--test-reporter=junit --test-reporter-destination="$REPORT"'
     files = " ".join(f"tests/{name}.{suffix}.ts" for name in names)
-    return Tests(f"cd web && node --test --test-concurrency=1 {log} {report} {files}")
+    # Node ignores a missing file, but ls fails.
+    return Tests(f"cd web; ls {files}; node --test --test-concurrency=1 {log} {report} {files}")
 
 
 def after(preparation: str, tests: Tests) -> Tests:

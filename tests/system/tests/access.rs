@@ -45,8 +45,8 @@ async fn a_server_joins_zookeeper_only_with_the_password_even_if_its_id_is_the_l
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs ZooKeeper, Kafka and Spark: run make e2e"]
-async fn slow_strangers_may_do_nothing_and_users_only_their_own_work() {
+#[ignore = "needs ZooKeeper, Kafka and Spark: run make test"]
+async fn strangers_may_do_nothing_and_users_only_their_own_work() {
     let servers = Servers::new();
     let _zookeeper = servers.start("zookeeper", VOTER);
     servers.wait_healthy("zookeeper", VOTER).await;
