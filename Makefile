@@ -52,7 +52,6 @@ define set-up
 	'Installing Debian packages' 'ami/prerequisites $(1)' \
 	'Installing toolchains' 'ami/toolchains $(1)' \
 	$(call step,Downloading Rust crates,crates) $(2)
-@sed -n '/^Notice: dev/p' build/logs/set-up.log | fold --spaces --width=100
 @[ -e build/conda-forge ] || [ "$(1)" = transcode ] || \
 	echo "Left out, because conda-forge cannot be reached: live streams," \
 	"lychee, mdBook, shellcheck, actionlint and cargo-deny."

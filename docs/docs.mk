@@ -9,10 +9,10 @@ docs: ## build the documentation as a book in build/book; needs conda-forge
 	$(call set-up,,$(call step,Building the book,book))
 	@echo "Open build/book/index.html"
 
-reference: ## regenerate the references of the command line, the recipes and config.yaml
+reference: crates ## regenerate the references of the command line, the recipes and config.yaml
 	$(generate-reference)
 
-man: ## generate the man pages in build/man, after make build
+man: crates ## generate the man pages in build/man, after make build
 	rm -rf build/man
 	$(generate-reference) --man build/man/man1
 	@echo "Run: man -M build/man vpctl"
