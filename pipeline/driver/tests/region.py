@@ -54,6 +54,7 @@ class Region:
         self.env = {
             "PATH": os.environ["PATH"],
             "HOME": self.directory,
+            "VP_ALLOW_NO_LANDLOCK": os.environ.get("VP_ALLOW_NO_LANDLOCK", ""),
             "AWS_ACCESS_KEY_ID": "local",
             "AWS_SECRET_ACCESS_KEY": "local-secret",
             "AWS_REGION": "us-east-1",
