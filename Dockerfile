@@ -9,15 +9,15 @@ FROM mambaorg/micromamba:2.9.0 AS micromamba
 FROM rust:1.95.0-slim-bookworm AS build
 WORKDIR /source
 ARG BUILDARCH
-COPY ami/host ami/
-RUN ami/host check-builder "$BUILDARCH"
+COPY dev/setup/host dev/setup/
+RUN dev/setup/host check-builder "$BUILDARCH"
 COPY --from=go /usr/local/go /usr/local/go
 COPY --from=micromamba /bin/micromamba /usr/local/bin/
 ENV PATH=$PATH:/usr/local/go/bin
 RUN apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qq \
     --no-install-recommends make rsync >/dev/null
-COPY ami/prerequisites ami/versions.sh ami/
-RUN ami/prerequisites region machines release
+COPY dev/setup/prerequisites dev/setup/versions.sh dev/setup/
+RUN dev/setup/prerequisites region machines release
 # With these caches, the build of another version makes only what has changed. rsync gives a new
 # time to each file with another content, so this also holds for an older version.
 RUN --mount=type=bind,target=/context \

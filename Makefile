@@ -28,7 +28,7 @@ ifeq ($(filter trimmed complete,$(VP_AWS_SDK)),)
 $(error Set VP_AWS_SDK to trimmed or complete)
 endif
 
-JOBS := $(shell ami/host jobs $(VP_AWS_SDK))
+JOBS := $(shell dev/setup/host jobs $(VP_AWS_SDK))
 export CARGO_BUILD_JOBS ?= $(JOBS)
 # Without make's flags, Cargo does not share make's jobs.
 CARGO := MAKEFLAGS= cargo
@@ -40,17 +40,17 @@ RELEASE_FEATURES := --no-default-features --features vpctl/iam
 BINARIES := vpctl vp-agent vp-coordinator vp-localcloud vp-ingest vp-publish vp-worker vp-live \
 	vp-transcode
 
-# Set once ami/toolchains has reached conda-forge. So it is reliable only in a make that starts
-# after the set-up.
+# Set once dev/setup/toolchains has reached conda-forge. So it is reliable only in a make that
+# starts after the set-up.
 CONDA := $(wildcard build/conda-forge)
 
 # $(call set-up,PURPOSES,STEPS): installs the packages, toolchains and crates for these purposes,
 # and runs further steps. Roles, pods and Lambdas have other users, and must be able to read it all.
 define set-up
-@ami/prerequisites --ask $(1)
-@umask 022; exec ami/steps build/logs/set-up.log \
-	'Installing Debian packages' 'ami/prerequisites $(1)' \
-	'Installing toolchains' 'ami/toolchains $(1)' \
+@dev/setup/prerequisites --ask $(1)
+@umask 022; exec dev/setup/steps build/logs/set-up.log \
+	'Installing Debian packages' 'dev/setup/prerequisites $(1)' \
+	'Installing toolchains' 'dev/setup/toolchains $(1)' \
 	$(call step,Downloading Rust crates,crates) $(2)
 @[ -e build/conda-forge ] || [ "$(1)" = transcode ] || \
 	echo "Left out, because conda-forge cannot be reached: live streams," \
@@ -63,7 +63,8 @@ BUILD_STEPS = $(call step,Building vp and its components,binaries components)
 IMAGE_STEP = $(call step,Building the machine image,machine-image)
 has-running-region = pgrep --full '^$(CURDIR)/bin/vp-localcloud' &>/dev/null
 
-include ami/components.mk ami/image.mk ami/release.mk docs/docs.mk tests/tests.mk
+include ami/components.mk dev/setup/tools.mk ami/image.mk deploy/release/release.mk
+include docs/docs.mk tests/tests.mk
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -89,9 +90,9 @@ demo-full: check-video image ## as root: the same on machines with the image, sy
 
 # It first checks and asks for all that the demo needs, because people then leave it alone.
 first-video: check-video
-	@ami/host check >/dev/null
-	@ami/host check-inputs
-	@ami/prerequisites --ask region
+	@dev/setup/host check >/dev/null
+	@dev/setup/host check-inputs
+	@dev/setup/prerequisites --ask region
 	$(call set-up,transcode,$(TRANSCODER_STEP))
 	@printf '\n== Transcoding a first video, without a cluster\n'
 	@$(TRANSCODE) --output="$$DEMO_RESULTS/without-cluster" -- $(VIDEO_OR_SAMPLE)
@@ -99,8 +100,8 @@ first-video: check-video
 		"$$PWD/$$DEMO_RESULTS/without-cluster"
 
 transcode: check-video ## transcode a sample without a cluster; VIDEO=mine.mp4 RECIPE=hls OUTPUT=out
-	@ami/host check-platform
-	@ami/host check-inputs
+	@dev/setup/host check-platform
+	@dev/setup/host check-inputs
 	$(call set-up,transcode,$(TRANSCODER_STEP))
 	@$(TRANSCODE) $${RECIPE:+"--recipe=$$RECIPE"} $${OUTPUT:+"--output=$$OUTPUT"} \
 		-- $(VIDEO_OR_SAMPLE)
@@ -110,11 +111,11 @@ check-video:
 		"Correct VIDEO, or leave it out to use a sample." >&2; exit 1; }
 
 build: ## compile the binaries into bin/, and get Kafka, Spark and the other components
-	@ami/host check
+	@dev/setup/host check
 	$(call set-up,region,$(BUILD_STEPS))
 
 image: ## as root: the same, and the file system that machines boot
-	@ami/host check machines
+	@dev/setup/host check machines
 	$(call set-up,region machines kubernetes,$(BUILD_STEPS) $(IMAGE_STEP))
 
 crates:
@@ -135,7 +136,7 @@ binaries transcoder:
 
 pins: ## update the committed hashes after a change of a *.in file or a pom.xml
 	$(call set-up,region,$(call step,Downloading uv,build/uv))
-	ami/pins
+	dev/setup/pins
 
 clean: ## remove everything that was downloaded into the clone or built
 	@! $(has-running-region) || \

@@ -17,7 +17,7 @@ man: crates ## generate the man pages in build/man, after make build
 	$(generate-reference) --man build/man/man1
 	@echo "Run: man -M build/man vpctl"
 
-build/mdbook: $(PINS)/conda/mdbook.txt
+build/mdbook: $(TOOL_PINS)/conda/mdbook.txt
 	$(begin); $(conda); $(finish)
 
 # The book includes the top-level pages, but mdBook would publish every file below its source

@@ -5,7 +5,7 @@
 .PHONY: nextest test-binaries test-all-parts
 SEEDS ?= 20000
 SECONDS ?= 600
-PRIVILEGED := $(shell ami/host privileged && echo yes)
+PRIVILEGED := $(shell dev/setup/host privileged && echo yes)
 HAS_IMAGE := $(and $(PRIVILEGED),$(CONDA),$(wildcard build/image))
 
 # ---- Tiers
@@ -23,12 +23,12 @@ E2E_STEPS = $(BUILD_STEPS) $(if $(PRIVILEGED),$(IMAGE_STEP)) \
 	$(call step,Preparing clips and a speech model,$(LONG_CLIP) speech-model)
 
 check: ## run unit and table tests, and a short simulation; needs no components
-	@ami/host check
+	@dev/setup/host check
 	$(call set-up,,$(CHECK_SUITES) $(TEST_STEPS))
 	@$(MAKE) run-$@
 
 test: ## also test real daemons, ffmpeg, the browser and one region; SUITES='web aws': only these
-	@ami/host check
+	@dev/setup/host check
 	@! $(has-running-region) || \
 		echo "A running region slows the tests down. To stop it and keep its videos, run:" \
 		"bin/vpctl dev stop"
@@ -40,7 +40,7 @@ test-all: ## run all tiers, and for hours: chaos, mutants, the deployment, conta
 test-all: export VP_TEST_FULL := 1
 test-all: export FEATURES := --features vpctl/iam
 e2e test-all:
-	@ami/host check
+	@dev/setup/host check
 	$(call set-up,$(E2E_PURPOSES),$(CHECK_SUITES) $(E2E_STEPS) $(TEST_STEPS))
 	@$(MAKE) run-$@
 
@@ -52,7 +52,7 @@ tools: $(if $(CONDA),build/tools)
 nextest: $(if $(CONDA),build/tools,build/nextest)
 
 # Without conda-forge, the same version is compiled from its crate.
-build/nextest: $(PINS)/conda/tools.txt
+build/nextest: $(TOOL_PINS)/conda/tools.txt
 	$(begin); $(CARGO) install --locked --debug --root $@.new --no-default-features \
 		--features default-no-update "cargo-nextest@$$(grep ^cargo-nextest= $< | cut -d = -f 2)"
 	$(finish)
@@ -102,7 +102,7 @@ lint: ## check formats, code style, documentation and licenses; SUITES=clippy: o
 	@$(MAKE) run-$@
 
 # Not in build/tools, because it is large and only this target uses it.
-build/grype: $(PINS)/conda/grype.txt
+build/grype: $(TOOL_PINS)/conda/grype.txt
 	$(begin); $(conda); $(finish)
 
 audit: $(if $(PRIVILEGED),image,build) ## look for security advisories; needs the internet

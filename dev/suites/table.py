@@ -11,10 +11,12 @@ from suite import LOGS, Suite, Tests
 
 # A need is met if its command succeeds. A Rust test has its needs in its name.
 NEEDS = {
-    "as_root_": "ami/host privileged",
-    "with_machines_": "ami/host privileged && ami/host landlock && test -e build/conda-forge",
-    "with_namespaces_": "ami/host namespaces",
-    "with_landlock_": "ami/host landlock",
+    "as_root_": "dev/setup/host privileged",
+    "with_machines_": (
+        "dev/setup/host privileged && dev/setup/host landlock && test -e build/conda-forge"
+    ),
+    "with_namespaces_": "dev/setup/host namespaces",
+    "with_landlock_": "dev/setup/host landlock",
     "with_mediamtx_": "test -e build/conda-forge",
 }
 MACHINES = "with_machines_"
@@ -70,7 +72,7 @@ WEB_OTHERS = sorted(WEB_FILES - {"browser", "units", *WEB_SLOW, *WEB_OF_SCENARIO
 DRIVER_REGION = "pipeline/driver/tests/test_end_to_end.py"
 AWS_BACKUPS = "localcloud/aws/tests/test_backups.py"
 MOTO = "build/components/moto"
-BUILD_RELEASE = "ami/prerequisites test-release; tests/container/build"
+BUILD_RELEASE = "dev/setup/prerequisites test-release; tests/container/build"
 DEMO = "DEMO_REGION=test-all DEMO_KEEP=0 tests/demo/run"
 FIVE_FAULTS = "ffmpeg_crashes,vp_worker_hangs,driver_crash_loop,broker_stays_down,core_terminated"
 # The run must fail, and because of the bug.

@@ -11,9 +11,9 @@ CLONE = Path(__file__).resolve().parents[2]
 SAMPLE = "build/components/footage/bigbuckbunny.mp4"
 AWKWARD_NAME = "-my $HOME's video.mp4"
 STAND_INS = {
-    "ami/host": "",
-    "ami/prerequisites": "",
-    "ami/steps": 'echo "$@"',
+    "dev/setup/host": "",
+    "dev/setup/prerequisites": "",
+    "dev/setup/steps": 'echo "$@"',
     "bin/vp-transcode": 'printf "<%s>" "$@"',
     "tests/demo/run": 'echo "cluster <$VIDEO> <$DEMO_RESULTS>"',
 }

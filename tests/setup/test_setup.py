@@ -32,7 +32,7 @@ class Computer:
             micromamba="echo 2.9.0",
             make='echo "$1"; mkdir -p "$1"',
         )
-        self.write("ami/prerequisites", '#!/bin/sh\necho "apt:$1"')
+        self.write("dev/setup/prerequisites", '#!/bin/sh\necho "apt:$1"')
 
     def write(self, name: str, text: str) -> None:
         path = self.directory / name
@@ -79,10 +79,10 @@ def computer(tmp_path: Path) -> Computer:
     ],
 )
 def test_the_check_stops_with_advice(computer: Computer, binaries: dict[str, str], advice: str):
-    assert computer.run("ami/host", "check", "machines").returncode == 0
+    assert computer.run("dev/setup/host", "check", "machines").returncode == 0
     computer.set_binaries(**binaries)
 
-    result = computer.run("ami/host", "check", "machines")
+    result = computer.run("dev/setup/host", "check", "machines")
 
     assert result.returncode == 1
     assert advice in result.stderr
@@ -90,12 +90,12 @@ def test_the_check_stops_with_advice(computer: Computer, binaries: dict[str, str
 
 def test_a_container_needs_memory_but_no_namespaces(computer: Computer):
     computer.set_binaries(unshare="false")
-    result = computer.run("ami/host", "check")
+    result = computer.run("dev/setup/host", "check")
     assert result.returncode == 0
     assert "no namespaces" in result.stdout
 
     computer.set_memory(64, container_limit=4 * GIB)
-    result = computer.run("ami/host", "check")
+    result = computer.run("dev/setup/host", "check")
     assert result.returncode == 1
     assert "4096 MiB" in result.stderr
 
@@ -131,8 +131,8 @@ def test_compilers_fit_into_the_memory(
     computer: Computer, gib: int, limit: int | str, complete: int, trimmed: int
 ):
     computer.set_memory(gib, limit)
-    assert int(computer.run("ami/host", "jobs", "complete").stdout) == complete
-    assert int(computer.run("ami/host", "jobs", "trimmed").stdout) == trimmed
+    assert int(computer.run("dev/setup/host", "jobs", "complete").stdout) == complete
+    assert int(computer.run("dev/setup/host", "jobs", "trimmed").stdout) == trimmed
 
 
 @pytest.mark.parametrize(
@@ -149,7 +149,7 @@ def test_only_missing_and_old_toolchains_are_installed(
 ):
     computer.set_binaries(**binaries)
 
-    result = computer.run("ami/toolchains", "region")
+    result = computer.run("dev/setup/toolchains", "region")
 
     assert result.returncode == 0
     assert re.findall(r"build/toolchains/(\w+)", result.stdout) == installed
@@ -196,13 +196,13 @@ def test_nothing_is_installed_if_a_package_would_be_too_old(
 
     # The second run has apt's lists, so it can already stop before it asks for a password.
     for options in [[], ["--ask"]]:
-        result = computer.run("ami/prerequisites", *options, purpose)
+        result = computer.run("dev/setup/prerequisites", *options, purpose)
         assert result.returncode == 1
         assert needed in result.stderr and ".devcontainer" in result.stderr
         assert not (computer.directory / "installed").exists()
 
     offer_packages(computer, sufficient)
-    assert computer.run("ami/prerequisites", purpose).returncode == 0
+    assert computer.run("dev/setup/prerequisites", purpose).returncode == 0
     assert (computer.directory / "installed").exists()
 
 
@@ -213,7 +213,7 @@ def test_nothing_is_installed_if_a_package_would_be_too_old(
 def test_an_old_ffmpeg_is_refused(computer: Computer, purpose: str, version: str, is_refused: bool):
     computer.set_binaries(ffmpeg=f"echo ffmpeg version {version}")
 
-    result = computer.run("ami/prerequisites", "--ask", purpose)
+    result = computer.run("dev/setup/prerequisites", "--ask", purpose)
 
     assert bool(result.returncode) == is_refused
     assert ("ffmpeg 5.1" in result.stderr) == is_refused
@@ -224,7 +224,7 @@ def test_a_system_without_apt_is_sent_to_the_container(
 ):
     hide_real_binaries(computer, monkeypatch)
 
-    result = computer.run("ami/prerequisites", "--ask", "transcode")
+    result = computer.run("dev/setup/prerequisites", "--ask", "transcode")
 
     assert result.returncode == 1
     assert "no apt" in result.stderr and ".devcontainer" in result.stderr
@@ -234,20 +234,20 @@ def test_a_browser_on_the_path_is_enough(computer: Computer, monkeypatch: pytest
     hide_real_binaries(computer, monkeypatch)
     monkeypatch.delenv("CHROMIUM", raising=False)
     offer_packages(computer, "100")
-    assert "chromium" in computer.run("ami/prerequisites", "--ask", "test").stdout
+    assert "chromium" in computer.run("dev/setup/prerequisites", "--ask", "test").stdout
 
     computer.write("usr/bin/google-chrome", "")
-    result = computer.run("ami/prerequisites", "--ask", "test")
+    result = computer.run("dev/setup/prerequisites", "--ask", "test")
 
     assert result.returncode == 0
     assert "chromium" not in result.stdout
 
 
 def test_without_landlock_the_check_passes_with_a_notice(computer: Computer):
-    assert "Landlock" not in computer.run("ami/host", "check").stdout
+    assert "Landlock" not in computer.run("dev/setup/host", "check").stdout
     (computer.directory / "usr/bin/perl").unlink()
 
-    result = computer.run("tests/helpers/without-landlock", str(CLONE / "ami/host"), "check")
+    result = computer.run("tests/helpers/without-landlock", str(CLONE / "dev/setup/host"), "check")
 
     assert result.returncode == 0
     assert "no Landlock" in result.stdout
@@ -271,7 +271,7 @@ def test_without_landlock_make_opts_in_only_for_the_sample(
     monkeypatch.setenv("VP_ALLOW_NO_LANDLOCK", "0")
     for name in ["perl", "make"]:
         (computer.directory / "usr/bin" / name).unlink()
-    for name in ["Makefile", "ami/host"]:
+    for name in ["Makefile", "dev/setup/host"]:
         (computer.directory / name).symlink_to(CLONE / name)
     computer.write("bin/vp-transcode", '#!/bin/sh\necho "opt-in: $VP_ALLOW_NO_LANDLOCK."')
     computer.write("tests/demo/run", "")
@@ -292,12 +292,12 @@ def test_nothing_that_is_deployed_sets_the_opt_in():
 
 def test_without_conda_forge_the_installed_toolchains_are_enough(computer: Computer):
     computer.set_binaries(make="false")
-    result = computer.run("ami/toolchains", "region")
+    result = computer.run("dev/setup/toolchains", "region")
     assert result.returncode == 0
     assert result.stdout == "apt:npm\n"
 
     computer.set_binaries(cargo="exit 127")
-    result = computer.run("ami/toolchains", "region")
+    result = computer.run("dev/setup/toolchains", "region")
     assert result.returncode == 1
     assert "Rust 1.95" in result.stderr
 
@@ -305,21 +305,21 @@ def test_without_conda_forge_the_installed_toolchains_are_enough(computer: Compu
 def test_transcoding_needs_little_memory_and_no_toolchain_but_rust(computer: Computer):
     computer.set_memory(2)
     computer.set_binaries(go="exit 127", javac="exit 127", micromamba="exit 127")
-    assert computer.run("ami/host", "check-platform").returncode == 0
+    assert computer.run("dev/setup/host", "check-platform").returncode == 0
 
-    result = computer.run("ami/toolchains", "transcode")
+    result = computer.run("dev/setup/toolchains", "transcode")
     assert result.returncode == 0
     assert result.stdout == ""
 
     computer.set_binaries(cargo="exit 127")
-    result = computer.run("ami/toolchains", "transcode")
+    result = computer.run("dev/setup/toolchains", "transcode")
     assert re.findall(r"build/toolchains/(\w+)", result.stdout) == ["micromamba", "rust"]
 
 
 def test_steps_show_only_the_end_of_the_output_of_a_failure(computer: Computer):
     steps = ["First", "echo noise", "Second", "seq 1000; false", "Third", "true"]
 
-    result = computer.run("ami/steps", "log", *steps)
+    result = computer.run("dev/setup/steps", "log", *steps)
 
     assert result.returncode == 1
     shown = re.findall(r"\[(\d/\d)\] (\w+) +\d+:\d\d  (\w+)", result.stdout)
@@ -331,7 +331,7 @@ def test_steps_show_only_the_end_of_the_output_of_a_failure(computer: Computer):
 
 def test_ctrl_c_ends_the_steps_and_says_how_to_continue(tmp_path: Path):
     result = subprocess.run(
-        [CLONE / "ami/steps", tmp_path / "log", "First", "kill -INT 0", "Second", "true"],
+        [CLONE / "dev/setup/steps", tmp_path / "log", "First", "kill -INT 0", "Second", "true"],
         capture_output=True,
         text=True,
         start_new_session=True,

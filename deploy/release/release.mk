@@ -16,12 +16,12 @@ release: ## as root: optimised binaries, their disk, archive and Lambda zips, in
 	ami/install $R/root $R/bin
 	ami/verify $R/root
 	ami/disk/build $R/root $R/disk.img
-	ami/function $R/ingest.zip $R/bin/vp-ingest build/ffmpeg/bin
-	ami/function $R/publish.zip $R/bin/vp-publish
+	deploy/release/function $R/ingest.zip $R/bin/vp-ingest build/ffmpeg/bin
+	deploy/release/function $R/publish.zip $R/bin/vp-publish
 	$R/bin/vp-coordinator apply-version >$R/apply-version
 	cp $C/samples/clip-10s.mp4 $R/sample.mp4
 	cp --recursive pipeline/recipes $R/
-	ami/archive "$(CARGO_TARGET_DIR)/release" $R/archive
+	deploy/release/archive "$(CARGO_TARGET_DIR)/release" $R/archive
 
 # For the function `ingest`, which only probes. Debian's ffprobe with its libraries is too large
 # for Lambda. This is the source of the image's ffmpeg, so both see the same streams and times.
@@ -30,7 +30,7 @@ FFMPEG_OPTIONS := --disable-{autodetect,debug,devices,doc,hwaccels,network,x86as
 	--disable-ffmpeg --optflags=-O1 --extra-ldflags=-static
 apt-here = apt-get -qq -o Dir::Etc::SourceList="$$PWD/sources.list" -o Dir::Etc::SourceParts=- \
 	-o Dir::State::Lists="$$PWD/lists" -o Dir::Cache="$$PWD" -o APT::Sandbox::User=root
-build/ffmpeg: build/debian ami/release.mk
+build/ffmpeg: build/debian deploy/release/release.mk
 	$(begin); mkdir -p $@.new/{bin,source/lists/partial}
 	sed 's/^deb /deb-src /' $</etc/apt/sources.list >$@.new/source/sources.list
 	cd $@.new/source && $(apt-here) update && $(apt-here) source ffmpeg >/dev/null
