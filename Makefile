@@ -64,7 +64,7 @@ IMAGE_STEP = $(call step,Building the machine image,machine-image)
 has-running-region = pgrep --full '^$(CURDIR)/bin/vp-localcloud' &>/dev/null
 
 include ami/components.mk dev/setup/tools.mk ami/image.mk deploy/release/release.mk
-include docs/docs.mk tests/tests.mk
+include docs/docs.mk dev/suites/tests.mk
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -83,10 +83,10 @@ VIDEO_OR_SAMPLE = "$${VIDEO:-$C/footage/bigbuckbunny.mp4}"
 TRANSCODE = $(if $(VIDEO),,VP_ALLOW_NO_LANDLOCK=1) bin/vp-transcode run
 
 demo: first-video build ## transcode on a cluster that grows and loses an instance; VIDEO=mine.mp4
-	@tests/demo/run processes
+	@dev/demo/run processes
 
 demo-full: check-video image ## as root: the same on machines with the image, systemd and Kubernetes
-	@tests/demo/run machines
+	@dev/demo/run machines
 
 # It first checks and asks for all that the demo needs, because people then leave it alone.
 first-video: check-video

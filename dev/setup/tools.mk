@@ -34,10 +34,10 @@ build/python-lint: $(TOOL_PINS)/lint/requirements.txt | build/uv
 build/python-tests: pipeline/driver/requirements-test.txt | build/uv
 	$(begin); $(venv); $(finish)
 
-build/python-bench: tests/bench/requirements.txt | build/uv
+build/python-bench: dev/bench/requirements.txt | build/uv
 	$(begin); $(venv); $(finish)
 
-$C/moto: localcloud/aws/requirements.txt | build/uv
+$C/moto: dev/localcloud/aws/requirements.txt | build/uv
 	$(begin); $(venv); $(finish)
 
 # These are apart from the clips that are made of them, so that the first video need not wait.

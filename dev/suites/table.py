@@ -70,10 +70,10 @@ WEB_SLOW = ["cost", "pages", "playback"]
 WEB_OF_SCENARIOS = ["live", "region", "rolling-update", "upload"]
 WEB_OTHERS = sorted(WEB_FILES - {"browser", "units", *WEB_SLOW, *WEB_OF_SCENARIOS})
 DRIVER_REGION = "pipeline/driver/tests/test_end_to_end.py"
-AWS_BACKUPS = "localcloud/aws/tests/test_backups.py"
+AWS_BACKUPS = "dev/localcloud/aws/tests/test_backups.py"
 MOTO = "build/components/moto"
 BUILD_RELEASE = "dev/setup/prerequisites test-release; tests/container/build"
-DEMO = "DEMO_REGION=test-all DEMO_KEEP=0 tests/demo/run"
+DEMO = "DEMO_REGION=test-all DEMO_KEEP=0 dev/demo/run"
 FIVE_FAULTS = "ffmpeg_crashes,vp_worker_hangs,driver_crash_loop,broker_stays_down,core_terminated"
 # The run must fail, and because of the bug.
 NEMESIS_BUG = """{ ! tests/nemesis/run --seed 1 --faults 1 --only ffmpeg_crashes --workers 1 \
@@ -96,7 +96,7 @@ TEST = [
     Suite("web", node(*WEB_OTHERS)),
     Suite("media", media("media")),
     Suite("browser", node("browser")),
-    Suite("aws", pytest(f"localcloud/aws/tests --ignore={AWS_BACKUPS}", MOTO)),
+    Suite("aws", pytest(f"dev/localcloud/aws/tests --ignore={AWS_BACKUPS}", MOTO)),
     *QUICK,
     Suite("smoke", scenarios("smoke"), alone=True),
 ]
@@ -142,8 +142,8 @@ SPEED_LIMITS = alone(
 
 # ---- Lints
 
-FILES = """tests/lint/files
-    tests/lint/imports
+FILES = """dev/lint/files
+    dev/lint/imports
     tests/mutants/run --check
     git apply --check tests/upgrade/next-release.patch tests/nemesis/no-retry.patch
     .github/release-notes >/dev/null"""

@@ -31,7 +31,7 @@ def region(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 
 
 def test_the_demo_passes_and_its_region_never_takes_another_file():
-    command = [WITHOUT_LANDLOCK, CLONE / "tests/demo/run", "processes"]
+    command = [WITHOUT_LANDLOCK, CLONE / "dev/demo/run", "processes"]
     output = ""
     refusals = []
 

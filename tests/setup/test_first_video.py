@@ -15,7 +15,7 @@ STAND_INS = {
     "dev/setup/prerequisites": "",
     "dev/setup/steps": 'echo "$@"',
     "bin/vp-transcode": 'printf "<%s>" "$@"',
-    "tests/demo/run": 'echo "cluster <$VIDEO> <$DEMO_RESULTS>"',
+    "dev/demo/run": 'echo "cluster <$VIDEO> <$DEMO_RESULTS>"',
 }
 
 

@@ -274,7 +274,7 @@ def test_without_landlock_make_opts_in_only_for_the_sample(
     for name in ["Makefile", "dev/setup/host"]:
         (computer.directory / name).symlink_to(CLONE / name)
     computer.write("bin/vp-transcode", '#!/bin/sh\necho "opt-in: $VP_ALLOW_NO_LANDLOCK."')
-    computer.write("tests/demo/run", "")
+    computer.write("dev/demo/run", "")
 
     # With an empty `set-up`, nothing is installed or built.
     make = ["make", f"--include-dir={CLONE}", "set-up=", *arguments]

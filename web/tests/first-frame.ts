@@ -1,4 +1,4 @@
-// tests/bench runs this script to upload the given file through a running region's web app.
+// dev/bench runs this script to upload the given file through a running region's web app.
 // Prints a line when the upload is complete, and one when the video plays.
 
 import { chooseFiles, DESKTOP, openBrowser, signIn } from "./support/browser.ts";

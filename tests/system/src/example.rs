@@ -42,7 +42,7 @@ pub fn binaries_with_role(directory: &Path) -> anyhow::Result<PathBuf> {
             fs::copy(&from, &to)?;
         }
     }
-    for part in ["ami", "build", "pipeline", "localcloud", "web"] {
+    for part in ["ami", "build", "dev", "pipeline", "web"] {
         symlink(shipped.with_file_name(part), directory.join(part))?;
     }
     write_roles(&directory.join("roles"), &shipped.with_file_name("roles"))?;

@@ -1,5 +1,5 @@
 //! Limits on speed hold only on a quiet host. So tests have generous deadlines, and
-//! `tests/bench/limits.py` runs some of them again with the limits in force.
+//! `dev/bench/limits.py` runs some of them again with the limits in force.
 
 use std::{env, time::Duration};
 

@@ -20,7 +20,7 @@ use crate::{
     transcode_clip, visitor::Visitor, wait_pods_ready,
 };
 
-/// This is enough for pods to start elsewhere on a busy host. `tests/bench/run` measures the time.
+/// This is enough for pods to start elsewhere on a busy host. `dev/bench/run` measures the time.
 const MOVED: Duration = Duration::from_secs(60);
 
 /// During a job, an instance with a pod of the web app, an API server and a member of etcd dies.

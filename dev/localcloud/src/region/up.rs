@@ -387,7 +387,7 @@ fn s3(record: &Record, options: &UpOptions) -> Service {
         command.args(["--event-webhook-url", &format!("{}/events", record.lambda_endpoint_url)]);
     }
     if record.is_strict {
-        // The control API serves it (localcloud/aws/strict/s3.py). versitygw works in `s3/`.
+        // The control API serves it (dev/localcloud/aws/strict/s3.py). versitygw works in `s3/`.
         command.args(["--iam-standalone-endpoint", "../iam.sock"]);
     }
     command.arg("posix");

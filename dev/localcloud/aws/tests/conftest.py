@@ -18,7 +18,7 @@ import botocore.config
 import pytest
 
 LAUNCHER = pathlib.Path(__file__).resolve().parent.parent / "launcher.py"
-sys.path.insert(0, str(LAUNCHER.parents[2] / "tests" / "helpers"))
+sys.path.insert(0, str(LAUNCHER.parents[3] / "tests" / "helpers"))
 
 from network import Network  # noqa: E402
 

@@ -78,7 +78,7 @@ impl UpOptions {
             roles: clone.join("roles"),
             listen: None,
             image: clone.join("ami"),
-            launcher: clone.join("localcloud/aws"),
+            launcher: clone.join("dev/localcloud/aws"),
             sources: clone,
             binaries,
             coordinators: true,

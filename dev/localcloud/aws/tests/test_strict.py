@@ -14,7 +14,7 @@ from botocore.exceptions import ClientError
 from conftest import LAUNCHER, Network, Region, launched, serving
 from test_stacks import OPERATORS, Stack
 
-COMPONENTS = os.environ.get("VP_COMPONENTS") or LAUNCHER.parents[2] / "build/components"
+COMPONENTS = os.environ.get("VP_COMPONENTS") or LAUNCHER.parents[3] / "build/components"
 # Enough for an outage.
 ATTEMPTS = 10
 # A new volume is unlisted for this time, and an attachment takes as long (strict/delays.py).

@@ -53,7 +53,7 @@ fn find(deliveries: &Deliveries, handler: &str) -> Result<Arc<Delivery>, StatusC
     found.ok_or(StatusCode::NOT_FOUND)
 }
 
-/// The control API forwards Lambda's `Invoke` to this (localcloud/aws/functions.py).
+/// The control API forwards Lambda's `Invoke` to this (dev/localcloud/aws/functions.py).
 async fn invoke(
     State(deliveries): State<Deliveries>,
     Path(handler): Path<String>,

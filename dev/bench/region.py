@@ -127,7 +127,7 @@ def start(
     with tempfile.TemporaryDirectory(prefix=f"vp-{name}-") as temporary:
         directory = Path(temporary)
         own = ("roles", "pipeline") if change else ()
-        for part in "bin build roles ami deploy pipeline localcloud systemd web".split():
+        for part in "bin build roles ami deploy dev pipeline systemd web".split():
             if part in ("bin", *own):
                 shutil.copytree(HERE / part, directory / part)
             else:

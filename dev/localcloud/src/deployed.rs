@@ -1,5 +1,5 @@
 //! What the region's stacks ask of its services. CloudFormation writes it to `deployed.json`
-//! (localcloud/aws/stacks/deployed.py).
+//! (dev/localcloud/aws/stacks/deployed.py).
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};

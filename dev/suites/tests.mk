@@ -107,7 +107,7 @@ build/grype: $(TOOL_PINS)/conda/grype.txt
 
 audit: $(if $(PRIVILEGED),image,build) ## look for security advisories; needs the internet
 	@[ ! -e build/conda-forge ] || $(MAKE) --silent tools build/grype
-	@PATH="$(CURDIR)/build/grype/bin:$$PATH" tests/lint/audit
+	@PATH="$(CURDIR)/build/grype/bin:$$PATH" dev/lint/audit
 
 sim: ## simulate clusters with random failures; SEEDS=20000 SECONDS=600
 	$(call set-up,)
@@ -142,6 +142,6 @@ bench: ## check the limits on speed, and measure recovery, the agent, transcodin
 	$(call set-up,$(E2E_PURPOSES),$(E2E_STEPS) $(call step,Downloading test tools,$(TEST_TOOLS)))
 	@$(MAKE) run-$@
 	@$(CARGO) build --locked --quiet --release -p vp-agent
-	@tests/bench/run
+	@dev/bench/run
 	@tests/nemesis/run --bench
 	@tests/simulator/run --seed 1 --workers 200

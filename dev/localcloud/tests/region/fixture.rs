@@ -49,7 +49,7 @@ pub fn options(directory: &Path, network: &Network, nodes: u32) -> UpOptions {
         launcher: sources.join("aws"),
         image,
         roles: sources.to_path_buf(),
-        sources: sources.join(".."),
+        sources: sources.join("../.."),
         coordinators: false,
         lambda: false,
         ..UpOptions::new(&format!("test-{}", network.number()), directory.join("state"))

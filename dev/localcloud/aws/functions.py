@@ -1,4 +1,4 @@
-"""Lambda's `Invoke`. The functions run in another service (localcloud/src/lambda), but the call
+"""Lambda's `Invoke`. The functions run in another service (dev/localcloud/src/lambda), but the call
 passes through here, so that a strict region checks the caller's rights.
 """
 

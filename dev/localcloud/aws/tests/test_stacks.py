@@ -11,7 +11,7 @@ from botocore.exceptions import ClientError
 
 from conftest import SERIAL
 
-REPOSITORY = pathlib.Path(__file__).resolve().parents[3]
+REPOSITORY = pathlib.Path(__file__).resolve().parents[4]
 BINARIES = os.environ.get("VP_BIN") or REPOSITORY / "bin"
 BOOTSTRAP = (REPOSITORY / "deploy/bootstrap.yaml").read_text()
 TEMPLATE = subprocess.check_output([f"{BINARIES}/vpctl", "cloud", "template"], text=True)

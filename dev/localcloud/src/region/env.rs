@@ -157,19 +157,19 @@ mod tests {
         let names = names();
         for script in ["demo/run", "bench/run"] {
             let text = std::fs::read_to_string(
-                Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests").join(script),
+                Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(script),
             )
             .unwrap();
             let begin = text
                 .find("AWS_ENDPOINT_URL ")
-                .unwrap_or_else(|| panic!("tests/{script} does not list the exports"));
+                .unwrap_or_else(|| panic!("dev/{script} does not list the exports"));
             let listed: Vec<&str> = text[begin..]
                 .split_whitespace()
                 .filter(|word| *word != "\\")
                 .take(names.len())
                 .collect();
             let missing: Vec<&&str> = names.iter().filter(|name| !listed.contains(name)).collect();
-            assert!(missing.is_empty(), "tests/{script} does not unset {missing:?}");
+            assert!(missing.is_empty(), "dev/{script} does not unset {missing:?}");
         }
     }
 }

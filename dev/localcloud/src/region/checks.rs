@@ -358,7 +358,7 @@ mod tests {
     }
 
     fn shipped_roles() -> PathBuf {
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../roles")
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../roles")
     }
 
     #[test]

@@ -1,4 +1,4 @@
-"""Draws the results of `tests/bench/run --only scaling` and `--only speed-up` as SVG."""
+"""Draws the results of `dev/bench/run --only scaling` and `--only speed-up` as SVG."""
 
 import math
 from typing import NamedTuple

@@ -1,5 +1,5 @@
 """What the stacks ask of the Lambda service and the load balancer, which read it from a file
-(localcloud/src/deployed.rs).
+(dev/localcloud/src/deployed.rs).
 """
 
 import json
