@@ -49,9 +49,9 @@ $C/spark: pipeline/driver/requirements.txt $(wildcard $(PINS)/spark/*) | build/u
 	$(finish)
 
 $C/spark-roles: CLASS_PATH = $C/spark/home/jars/*
-$C/spark-roles: $(wildcard roles/spark-*/*.java roles/driver/*.java) $C/spark
+$C/spark-roles: $(wildcard roles/java/spark/*.java) $C/spark
 $C/zookeeper-roles: CLASS_PATH = $C/zookeeper/lib/*
-$C/zookeeper-roles: $(wildcard roles/zookeeper/*.java) $C/zookeeper
+$C/zookeeper-roles: $(wildcard roles/java/zookeeper/*.java) $C/zookeeper
 $C/spark-roles $C/zookeeper-roles:
 	$(begin)
 	javac --release 17 -proc:none -Xlint:all,-path,-classfile -Werror \

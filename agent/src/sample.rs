@@ -10,7 +10,7 @@ use vp_proto::v1::{NodeMeasures, RootDisk, VolumeSpace};
 use crate::layout::Layout;
 
 const EVERY: Duration = Duration::from_secs(2);
-/// With less free space, a Spark worker takes no tasks (`roles/spark-worker/DiskCheck.java`).
+/// With less free space, a Spark worker takes no tasks (`roles/java/spark/DiskCheck.java`).
 const MIN_FREE_BYTES: u64 = 512 << 20;
 
 /// Keeps the previous sample: the CPU load is computed from two.

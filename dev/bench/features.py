@@ -65,8 +65,8 @@ def count_errors(wanted: list[str], found: list[str]) -> int:
 
 def recognize_at_once(pcm: Path) -> list[tuple[str, float]]:
     """Each word with its start, from one run of the workers' script."""
-    scripts = HERE / "pipeline/captions"
-    prepare = [sys.executable, HERE / "pipeline/archives/pack.py", "captions", MODEL]
+    scripts = HERE / "pipeline/python/captions"
+    prepare = [sys.executable, HERE / "pipeline/python/archives/pack.py", "captions", MODEL]
     with tempfile.TemporaryDirectory() as directory:
         for archive in subprocess.check_output(prepare, text=True).splitlines():
             subprocess.run(["tar", "--extract", "--file", archive], cwd=directory, check=True)

@@ -72,12 +72,12 @@ build/prometheus:
 .PHONY: function-packages
 IMAGE_PYTHON = $(subst python,,$(shell readlink build/image/usr/bin/python3))
 speech-model:
-	python3 pipeline/archives/pack.py captions openai/whisper-tiny $(IMAGE_PYTHON)
+	python3 pipeline/python/archives/pack.py captions openai/whisper-tiny $(IMAGE_PYTHON)
 # The directory `examples` itself stands for a function without requirements.
 e2e test-all bench: export EXAMPLE_FUNCTIONS := $(wildcard examples/*/function.py)
 function-packages:
 	for function in examples $(dir $(EXAMPLE_FUNCTIONS)); do \
-		python3 pipeline/archives/pack.py packages $$function $(IMAGE_PYTHON) || exit; done
+		python3 pipeline/python/archives/pack.py packages $$function $(IMAGE_PYTHON) || exit; done
 
 # No suite runs beside the compiler, which would make it miss its deadlines.
 test-binaries:

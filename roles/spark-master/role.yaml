@@ -26,7 +26,7 @@ command:
   - "-Xmx{{ [[192, node.memory_mib // 10] | max, 1024] | min }}m"
   - "-XX:+ExitOnOutOfMemoryError"
   - "-Djava.net.preferIPv4Stack=true"
-  # Recovery.java says why the mode is not ZOOKEEPER.
+  # roles/java/spark/Recovery.java says why the mode is not ZOOKEEPER.
   - "-Dspark.deploy.recoveryMode=CUSTOM"
   - "-Dspark.deploy.recoveryMode.factory=vp.Recovery"
   # A new master serves when all workers and applications have answered, or after this time. The

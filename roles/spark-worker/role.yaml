@@ -53,7 +53,8 @@ command:
   - "-Dspark.executor.logs.rolling.strategy=size"
   - "-Dspark.executor.logs.rolling.maxSize=10000000"
   - "-Dspark.executor.logs.rolling.maxRetainedFiles=2"
-  # CheckedWorker.java compares these pages. The name of a role resolves to all its slots.
+  # roles/java/spark/CheckedWorker.java compares these pages. The name of a role resolves to all its
+  # slots.
   - "-Dvp.check.worker=http://{{ node.address }}:{{ ports.web }}/json/"
   - "-Dvp.check.masters=http://spark-master:8080/json/"
   - "vp.CheckedWorker"
@@ -73,7 +74,8 @@ command:
   - "--work-dir"
   - "{{ run_dir }}/work"
   - "spark://{{ members['spark-master'] | map(attribute='name') | join(':7077,') }}:7077"
-# SIGPWR decommissions the worker. It exits when its tasks have ended (CheckedWorker.java).
+# SIGPWR decommissions the worker. It exits when its tasks have ended
+# (roles/java/spark/CheckedWorker.java).
 stop: {signal: PWR, timeout_ms: null}
 start_timeout_ms: 60000
 probe:

@@ -20,7 +20,7 @@ def test_the_default_model_is_downloaded_at_a_fixed_commit(monkeypatch, tmp_path
     for module in ["numpy", "ctranslate2.specs", "safetensors.numpy", "tokenizers"]:
         monkeypatch.setitem(sys.modules, module, Mock())
 
-    script = runpy.run_path(str(ROOT / "pipeline/captions/convert_model.py"))
+    script = runpy.run_path(str(ROOT / "pipeline/python/captions/convert_model.py"))
     with pytest.raises(SystemExit, match="offline"):
         script["main"](default_model, tmp_path / "model")
     assert re.fullmatch("[0-9a-f]{40}", download.call_args.kwargs["revision"])

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-SCRIPT = Path(__file__).resolve().parents[2] / "pipeline/archives/pack.py"
+SCRIPT = Path(__file__).resolve().parents[2] / "pipeline/python/archives/pack.py"
 # No machine that runs this test has this version.
 WORKERS_PYTHON = "3.40"
 WHEEL_TAG = "cp340-cp340-manylinux_2_28_x86_64"

@@ -28,7 +28,7 @@ class Executors:
         # All tasks share this RDD and get their request as a local property, because a new one
         # costs a temporary file and many round trips to the JVM.
         self.rdd = context.parallelize([environment], 1).map(spark_task.run)._jrdd
-        # This is roles/driver/Tasks.java.
+        # This is roles/java/spark/Tasks.java.
         jvm: Any = context._jvm
         self.run_job = jvm.vp.Tasks.run
         self.list_executors = jvm.vp.Tasks.listExecutors

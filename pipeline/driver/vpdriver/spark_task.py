@@ -34,7 +34,7 @@ def run(environment: dict[str, str]) -> Response | None:
     if task.attemptNumber() > 0:
         return None
 
-    # roles/driver/Tasks.java and PythonWatchdog.java set the properties.
+    # roles/java/spark/Tasks.java and PythonWatchdog.java set the properties.
     address = os.environ["SPARK_LOCAL_IP"]
     instance = os.environ.get("VP_INSTANCE_ID", address)
     if task.getLocalProperty("vp.address") != address:

@@ -7,7 +7,7 @@ use vp_media::model::function::Interface;
 
 use crate::tools::PYTHON;
 
-const SCRIPT: &str = include_str!("../../functions/describe.py");
+const SCRIPT: &str = include_str!("../../python/functions/describe.py");
 
 /// The message names the file, and if possible the line.
 #[derive(Debug, thiserror::Error)]

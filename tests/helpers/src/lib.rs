@@ -113,7 +113,7 @@ pub fn prepare_numpy() {
 
 fn pack_archives(arguments: &[&str]) -> Vec<PathBuf> {
     let mut python = Command::new("python3");
-    python.arg(repository().join("pipeline/archives/pack.py")).args(arguments);
+    python.arg(repository().join("pipeline/python/archives/pack.py")).args(arguments);
     let output = python.output().expect("Python is installed");
     assert!(output.status.success(), "pack.py: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).lines().map(PathBuf::from).collect()

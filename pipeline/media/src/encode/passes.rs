@@ -46,7 +46,7 @@ pub struct FunctionStep {
     pub encoder: Option<Args>,
 }
 
-/// The argument of `pipeline/functions/runner.py`.
+/// The argument of `pipeline/python/functions/runner.py`.
 #[derive(Serialize)]
 pub struct RunnerSettings {
     /// The runner calls `rows` if this is set, and otherwise `transform`.

@@ -1,4 +1,5 @@
-//! Runs `pipeline/archives/pack.py`, which prints its progress and errors on the standard error.
+//! Runs `pipeline/python/archives/pack.py`, which prints its progress and errors on the standard
+//! error.
 //!
 //! A `python_version`, such as `3.13`, is that of the machines that will use the archives, and
 //! defaults to that of this one.
@@ -21,9 +22,9 @@ pub const DEFAULT_SPEECH_MODEL: &str = "openai/whisper-small";
 
 const SCRIPT: &str = "archives/pack.py";
 const SCRIPT_FILES: [(&str, &str); 3] = [
-    (SCRIPT, include_str!("../../../archives/pack.py")),
-    ("captions/convert_model.py", include_str!("../../../captions/convert_model.py")),
-    ("captions/requirements.txt", include_str!("../../../captions/requirements.txt")),
+    (SCRIPT, include_str!("../../../python/archives/pack.py")),
+    ("captions/convert_model.py", include_str!("../../../python/captions/convert_model.py")),
+    ("captions/requirements.txt", include_str!("../../../python/captions/requirements.txt")),
 ];
 
 /// Two archives in the user's cache directory.

@@ -20,7 +20,7 @@ use crate::failure::Failure;
 use crate::scratch::Scratch;
 use crate::tools::{CRASH_SIGNALS, Exit, Position, read_lines};
 
-const SCRIPT: &str = include_str!("../../../functions/runner.py");
+const SCRIPT: &str = include_str!("../../../python/functions/runner.py");
 const STATUS_FILE: &str = "function-status.json";
 const ERROR_FILE: &str = "function-error.json";
 const MAX_FILE_BYTES: u64 = 64_000;

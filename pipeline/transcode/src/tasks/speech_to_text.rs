@@ -7,7 +7,7 @@ use vp_media::package::captions::Word;
 use super::attempt::Attempt;
 use crate::failure::Failure;
 
-const SCRIPT: &str = include_str!("../../../captions/recognize.py");
+const SCRIPT: &str = include_str!("../../../python/captions/recognize.py");
 
 /// Returns the code of the language in these PCM files, or `None` if nobody speaks.
 pub async fn detect_language(
