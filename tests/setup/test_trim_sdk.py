@@ -75,7 +75,7 @@ def publish_and_lock(version: str) -> None:
 
 
 def write_caller(expression: str) -> None:
-    write("cloud/src/main.rs", f"fn main() {{ let _ = aws_sdk_zoo::{expression}; }}\n")
+    write("lib/aws/src/main.rs", f"fn main() {{ let _ = aws_sdk_zoo::{expression}; }}\n")
 
 
 def build() -> str:
@@ -108,10 +108,10 @@ def work_in_tiny_clone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     # The binary is stripped, like those of a release.
     write(
         "Cargo.toml",
-        '[workspace]\nresolver = "2"\nmembers = ["cloud"]\n[profile.dev]\nstrip = true\n',
+        '[workspace]\nresolver = "2"\nmembers = ["lib/aws"]\n[profile.dev]\nstrip = true\n',
     )
     dependencies = '[dependencies]\naws-sdk-zoo = "1"\n'
-    write("cloud/Cargo.toml", format_manifest("caller", "1.0.0") + dependencies)
+    write("lib/aws/Cargo.toml", format_manifest("caller", "1.0.0") + dependencies)
     write_caller("client::Client.get_cat()")
     publish_and_lock("1.0.0")
 
@@ -154,7 +154,7 @@ def test_an_equal_copy_is_not_compiled_again():
     run(SCRIPT, "trimmed")
     build()
 
-    write("cloud/src/other.rs", "fn unrelated() {}\n")
+    write("lib/aws/src/other.rs", "fn unrelated() {}\n")
     run(SCRIPT, "trimmed")
     assert "Compiling" not in build()
 

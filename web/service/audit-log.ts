@@ -1,4 +1,5 @@
-// Prints audit entries, which the node's agent recognises and archives (logs/src/audit.rs).
+// Prints audit entries, which the node's agent recognises and archives
+// (lib/log-shipper/src/audit.rs).
 
 import { RateLimiter } from "./limiter.ts";
 

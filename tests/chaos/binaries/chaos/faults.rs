@@ -154,7 +154,7 @@ impl Cluster {
                 self.on_node(&id, |node| node.signal(Signal::SIGCONT));
             }
             Fault::AgentFailPoint => {
-                let setting = fail_point(&["agent/src", "config/src"], &mut self.random)?;
+                let setting = fail_point(&["agent/src", "lib/common/src"], &mut self.random)?;
                 self.instances.start_agent(&id, Some(&setting))?;
                 let has_ended = self.wait_for_end(3).await?;
                 self.instances.start_agent(&id, None)?;

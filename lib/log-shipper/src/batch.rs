@@ -145,6 +145,6 @@ mod tests {
     #[test]
     fn the_template_has_the_same_retention() {
         let rule = format!("Prefix: {PREFIX}, ExpirationInDays: {RETENTION_DAYS}}}");
-        assert!(include_str!("../../deploy/cluster.yaml.j2").contains(&rule));
+        assert!(include_str!("../../../deploy/cluster.yaml.j2").contains(&rule));
     }
 }
