@@ -18,7 +18,7 @@ pub enum CallError {
     Certificate(String),
     /// Try the next coordinator.
     #[error(transparent)]
-    Dial(#[from] vp_trust::DialError),
+    Dial(#[from] vp_pki::DialError),
     /// Try the next coordinator.
     #[error("{0}")]
     Failed(String),

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use nix::sys::signal::Signal;
-use vp_config::role::{self, Liveness, Probe, Role};
+use vp_common::role::{self, Liveness, Probe, Role};
 
 use crate::durable::FileError;
 use crate::render;
@@ -51,7 +51,7 @@ pub fn load(directory: &Path) -> Result<Catalogue, CatalogueError> {
 
 /// Parses and validates one role; `directory` contains its templates.
 pub fn parse(text: &str, directory: &Path) -> Result<Role, String> {
-    let mut role: Role = vp_config::parse_yaml(text)?;
+    let mut role: Role = vp_common::parse_yaml(text)?;
     let at = |key: &str, reason: String| match text
         .lines()
         .position(|line| line.trim_start().starts_with(key))

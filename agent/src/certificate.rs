@@ -7,7 +7,7 @@
 //! new key ──> request ──> Enroll at the leader ──> call back ──> certificate ──> disk, sessions
 //! ```
 //!
-//! In the call back the agent proves that it has the key (`vp_trust::proof`).
+//! In the call back the agent proves that it has the key (`vp_pki::proof`).
 //!
 //! An open session keeps the certificate it started with.
 
@@ -22,13 +22,13 @@ use rustls::ClientConfig;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 use tonic::transport::Endpoint;
-use vp_config::ports::ENROLMENT_PORT;
-use vp_config::with_causes;
+use vp_common::ports::ENROLMENT_PORT;
+use vp_common::with_causes;
+use vp_pki::proof::ChallengeResponder;
+use vp_pki::request::KeyAndCsr;
+use vp_pki::{Credentials, DialOptions, Name, tls};
 use vp_proto::v1::EnrollRequest;
 use vp_proto::v1::enrolment_client::EnrolmentClient;
-use vp_trust::proof::ChallengeResponder;
-use vp_trust::request::KeyAndCsr;
-use vp_trust::{Credentials, DialOptions, Name, tls};
 
 use crate::call_error::CallError;
 use crate::settings::Settings;
@@ -167,7 +167,7 @@ impl Certificates {
         let to = SocketAddr::new(coordinator, ENROLMENT_PORT);
         let tls = tls::client(&self.settings.roots, None).map_err(failed("cannot set up TLS"))?;
         let way = DialOptions { to, from: Some(node.address), tls, within: REACH };
-        let channel = vp_trust::dial(Endpoint::from_static("http://coordinator"), &way).await?;
+        let channel = vp_pki::dial(Endpoint::from_static("http://coordinator"), &way).await?;
         let request = EnrollRequest {
             cluster: self.settings.cluster.clone(),
             instance_id: node.instance_id.clone(),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use fail::fail_point;
 use prost::Message;
 use sd_notify::NotifyState;
-use vp_logs::Shipper;
+use vp_log_shipper::Shipper;
 use vp_proto::v1;
 
 use crate::catalogue;
@@ -281,7 +281,7 @@ mod tests {
             roots: Vec::new(),
             lease: Duration::from_secs(4),
             aws: Aws::default(),
-            buckets: vp_config::user_data::Buckets::default(),
+            buckets: vp_common::user_data::Buckets::default(),
             node: Node {
                 instance_id: "i-1".into(),
                 address: std::net::IpAddr::from([127, 35, 1, 20]),

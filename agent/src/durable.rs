@@ -22,9 +22,9 @@ impl FileError {
     }
 }
 
-/// As [`vp_config::files::replace`].
+/// As [`vp_common::files::replace`].
 pub fn replace(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
-    vp_config::files::replace(path, bytes).map_err(FileError::of("write", path))
+    vp_common::files::replace(path, bytes).map_err(FileError::of("write", path))
 }
 
 /// Replaces the content of `path` atomically for readers, without a sync: for files that are

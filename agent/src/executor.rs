@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use fail::fail_point;
 use nix::sys::signal::Signal;
-use vp_config::role::{Fencing, Role};
-use vp_config::with_causes;
+use vp_common::role::{Fencing, Role};
+use vp_common::with_causes;
 use vp_proto::v1;
 
 use crate::catalogue::{Catalogue, parse_signal};

@@ -5,8 +5,8 @@ use std::sync::LazyLock;
 
 use nix::sys::signal::Signal;
 use regex::Regex;
-use vp_config::clock::unix_ms;
-use vp_config::role::Role;
+use vp_common::clock::unix_ms;
+use vp_common::role::Role;
 use vp_proto::v1::{self, exit};
 
 use crate::logs::{LINE_CHARACTERS, last_lines, read_last_run};

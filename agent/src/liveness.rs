@@ -16,7 +16,7 @@
 
 use std::time::Duration;
 
-use vp_config::role::Liveness;
+use vp_common::role::Liveness;
 
 use crate::clock::Instant;
 use crate::probes::Health;
@@ -97,7 +97,7 @@ mod tests {
     fn a_process_is_killed_after_its_deadline_and_while_it_starts_after_the_longer_one() {
         let role =
             "{startup_deadline_ms: 600000, deadline_ms: 30000, probe: {tcp: {port: 1, expect: x}}}";
-        let liveness: Liveness = vp_config::parse_yaml(role).unwrap();
+        let liveness: Liveness = vp_common::parse_yaml(role).unwrap();
         // (has it answered, not answered for seconds, seconds since its start) -> killed
         for (answered, unanswered_s, ran_s, killed) in [
             (true, 29, 9000, false),

@@ -9,11 +9,11 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tonic::transport::Endpoint;
-use vp_config::with_causes;
-use vp_logs::{Batch, Shipper, Sources};
+use vp_common::with_causes;
+use vp_log_shipper::{Batch, Shipper, Sources};
+use vp_pki::DialOptions;
 use vp_proto::v1::LogBatch;
 use vp_proto::v1::log_archive_client::LogArchiveClient;
-use vp_trust::DialOptions;
 
 use crate::call_error::CallError;
 use crate::certificate::Certificates;
@@ -58,7 +58,7 @@ impl Client {
         let tls = self.certificates.ready().await;
         let from = Some(self.settings.node.address);
         let options = DialOptions { to, from, tls, within: DIAL_TIMEOUT };
-        let channel = vp_trust::dial(Endpoint::from_static("http://coordinator"), &options).await?;
+        let channel = vp_pki::dial(Endpoint::from_static("http://coordinator"), &options).await?;
 
         let request =
             LogBatch { unix_ms: batch.unix_ms, gzip: batch.gzip, is_audit: batch.is_audit };

@@ -3,7 +3,7 @@
 use std::env;
 use std::path::PathBuf;
 
-use vp_config::instance_type::{self, Size};
+use vp_common::instance_type::{self, Size};
 
 /// The size of the instance type. If the type is unknown, the machine is measured.
 pub fn size(instance_type: &str) -> Size {

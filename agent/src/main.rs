@@ -13,7 +13,7 @@ use vp_agent::slot::Slot;
 use vp_agent::supervisor::systemd::binaries;
 use vp_agent::watchdog::{self, Options};
 use vp_agent::{control, log_shipping, metrics, notices, session};
-use vp_config::{imds, process, user_data::UserData};
+use vp_common::{imds, process, user_data::UserData};
 
 /// The daemon on every instance of a vp cluster. Settings come from the environment, the instance
 /// metadata and the user data.
@@ -86,7 +86,7 @@ fn main() -> Result<()> {
 
 fn print_ssh_key() -> Result<()> {
     let metadata = imds::read(&Places::from_environment()?.imds_endpoint)?;
-    let data: UserData = vp_config::parse_yaml(&metadata.user_data).map_err(anyhow::Error::msg)?;
+    let data: UserData = vp_common::parse_yaml(&metadata.user_data).map_err(anyhow::Error::msg)?;
     let key = data.ssh_key.context("ssh is off, because config.yaml has no ssh_path")?;
     Ok(writeln!(std::io::stdout(), "{key}")?)
 }

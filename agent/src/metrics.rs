@@ -8,7 +8,7 @@ use std::sync::Arc;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
-use vp_config::ports::METRICS_PORT;
+use vp_common::ports::METRICS_PORT;
 use vp_proto::metrics::Exporter;
 use vp_proto::v1::{NodeMeasures, SlotObservation};
 

@@ -5,8 +5,8 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use serde::Deserialize;
-use vp_config::imds::{self, ImdsError};
-use vp_config::with_causes;
+use vp_common::imds::{self, ImdsError};
+use vp_common::with_causes;
 use vp_proto::v1::Notice;
 
 use crate::shared::Shared;

@@ -15,8 +15,8 @@ use regex::Regex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
-use vp_config::role::{self, Role};
-use vp_trust::dial::connect;
+use vp_common::role::{self, Role};
+use vp_pki::dial::connect;
 
 use crate::catalogue;
 use crate::clock::Instant;
@@ -119,7 +119,7 @@ impl Probe {
                 .timeout(timeout)
                 .pool_max_idle_per_host(0)
                 .build()
-                .map_err(|error| wrong(vp_config::with_causes(&error)))?;
+                .map_err(|error| wrong(vp_common::with_causes(&error)))?;
             let path = renderer.text("probe", &http.path)?;
             let server = SocketAddr::new(address, http.port);
             let url = format!("http://{server}/{}", path.trim_start_matches('/'));
@@ -303,7 +303,7 @@ mod tests {
     const ME: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(127, 35, 9, 1));
 
     fn probe(yaml: &str) -> Probe {
-        let probe: role::Probe = vp_config::parse_yaml(yaml).unwrap();
+        let probe: role::Probe = vp_common::parse_yaml(yaml).unwrap();
         let renderer = Renderer::new(&crate::render::tests::context(), &BTreeMap::new());
         Probe::new(&probe, &renderer, ME).unwrap()
     }

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use vp_config::role::Fencing;
+use vp_common::role::Fencing;
 
 use crate::clock::Instant;
 use crate::slot::Slot;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use minijinja::value::Value;
 use minijinja::{Environment, ErrorKind, UndefinedBehavior, context};
 use serde::Serialize;
-use vp_config::role::Role;
-use vp_config::user_data::Buckets;
+use vp_common::role::Role;
+use vp_common::user_data::Buckets;
 
 use crate::settings::{Aws, Node};
 
@@ -299,7 +299,7 @@ pub(crate) mod tests {
     #[test]
     fn a_variable_that_renders_to_nothing_is_not_set() {
         let mut role: Role =
-            vp_config::parse_yaml(include_str!("../../roles/web/role.yaml")).unwrap();
+            vp_common::parse_yaml(include_str!("../../roles/web/role.yaml")).unwrap();
         role.environment.retain(|name, _| name.starts_with("AWS_"));
         let environment = renderer().role(&role).unwrap().environment;
         assert_eq!(Vec::from_iter(environment.keys()), ["AWS_REGION"]);

@@ -15,13 +15,13 @@ use tokio::time::{MissedTickBehavior, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tonic::transport::Endpoint;
-use vp_config::with_causes;
+use vp_common::with_causes;
+use vp_pki::{DialError, DialOptions};
 use vp_proto::MAX_MESSAGE_BYTES;
 use vp_proto::v1::agents_client::AgentsClient;
 use vp_proto::v1::{
     AgentMessage, CoordinatorMessage, Hello, ReadLog, Welcome, agent_message, coordinator_message,
 };
-use vp_trust::{DialError, DialOptions};
 
 use crate::call_error::CallError;
 use crate::certificate::Certificates;
@@ -136,7 +136,7 @@ impl Session {
         let within = (lease / 4).max(SHORTEST_REACH);
         let from = Some(self.settings.node.address);
         let way = DialOptions { to: target, from, tls: tls.clone(), within };
-        let channel = vp_trust::dial(endpoint, &way).await?;
+        let channel = vp_pki::dial(endpoint, &way).await?;
         let mut client = AgentsClient::new(channel)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);

@@ -7,11 +7,11 @@ use std::net::{AddrParseError, IpAddr, SocketAddr};
 use std::time::Duration;
 
 use serde::Serialize;
-use vp_config::imds::Metadata;
-use vp_config::instance_type::Size;
-use vp_config::ports::COORDINATOR_PORT;
-use vp_config::user_data::{Buckets, UserData};
-use vp_trust::RootHash;
+use vp_common::imds::Metadata;
+use vp_common::instance_type::Size;
+use vp_common::ports::COORDINATOR_PORT;
+use vp_common::user_data::{Buckets, UserData};
+use vp_pki::RootHash;
 
 use crate::layout::Layout;
 use crate::machine::size;
@@ -129,7 +129,7 @@ const INHERITED: [&str; 9] = [
 impl Settings {
     pub fn new(places: Places, metadata: Metadata) -> Result<Self, SettingsError> {
         let data: UserData =
-            vp_config::parse_yaml(&metadata.user_data).map_err(SettingsError::UserData)?;
+            vp_common::parse_yaml(&metadata.user_data).map_err(SettingsError::UserData)?;
         for key in UserData::find_unknown_keys(&metadata.user_data) {
             tracing::warn!(key, "unknown key in the user data ignored");
         }

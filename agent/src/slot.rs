@@ -22,7 +22,7 @@ impl Slot {
     /// Checks that the role's name, which comes over the wire, is safe as a directory and host
     /// name.
     pub fn new(role: &str, index: u32) -> Result<Self, BadSlot> {
-        if !vp_config::role::is_name(role) {
+        if !vp_common::role::is_name(role) {
             return Err(BadSlot(format!("{role}-{index}")));
         }
         Ok(Self { role: role.to_owned(), index })

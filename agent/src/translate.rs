@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use vp_config::role::Fencing;
+use vp_common::role::Fencing;
 use vp_proto::v1;
 
 use crate::reconcile::Assignment;

@@ -92,7 +92,7 @@ fn system<E: Into<io::Error>>(what: &'static str) -> impl FnOnce(E) -> WatchdogE
 
 /// Runs the role until it ends or its lease expires.
 pub fn run(options: &Options) -> Result<End, WatchdogError> {
-    vp_config::process::protect();
+    vp_common::process::protect();
     let signals = block_endings()?;
     let signals = SignalFd::with_flags(&signals, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)
         .map_err(system("watch signals"))?;
@@ -140,7 +140,7 @@ pub fn exit_as(end: &End) -> ! {
 /// Waits until the lease expires, then kills all processes of the systemd unit `role`. The working
 /// directory must be the slot's run directory. If this process dies first, systemd kills them.
 pub fn run_beside(role: &str, generation: u64, deadline: Instant) -> Result<i32, WatchdogError> {
-    vp_config::process::protect();
+    vp_common::process::protect();
     let mut lease = LeaseTimer::start(generation, deadline)?;
     sd_notify::notify(&[NotifyState::Ready]).map_err(system("notify systemd"))?;
     while !lease.has_expired()? {

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use vp_trust::{Credentials, Name};
+use vp_pki::{Credentials, Name};
 
 use crate::cluster::{CLUSTER, INSTANCE, Node};
 

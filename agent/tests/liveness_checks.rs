@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use vp_config::ports::METRICS_PORT;
+use vp_common::ports::METRICS_PORT;
 use vp_proto::v1::{Assignment, Phase};
 use vp_testkit::processes::{Signal, alive, signal};
 

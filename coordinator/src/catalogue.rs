@@ -10,7 +10,7 @@ use vp_cluster::{
     ClusterState, Command, Fencing, Group, GroupSpec, Membership, Policy, Rejection, RoleName,
     RoleSpec, Spec, Zone,
 };
-use vp_config::{
+use vp_common::{
     role::{self, Role, Spread},
     user_data::{AutoScalingGroup, Count, SpecFile},
 };
@@ -207,7 +207,7 @@ pub fn read(directory: &Path) -> Result<BTreeMap<String, Role>, CatalogueError> 
             .map_err(|source| CatalogueError::Read { path: path.clone(), source })?;
         roles.insert(
             name,
-            vp_config::parse_yaml(&text).map_err(|reason| CatalogueError::Bad { path, reason })?,
+            vp_common::parse_yaml(&text).map_err(|reason| CatalogueError::Bad { path, reason })?,
         );
     }
     Ok(roles)
@@ -282,7 +282,7 @@ mod tests {
     #[test]
     fn a_group_has_the_zones_of_the_user_data_and_keeps_what_a_file_omits() {
         let directory = catalogue(&[("zookeeper", ZOOKEEPER)]);
-        let auto_scaling: Vec<AutoScalingGroup> = vp_config::parse_yaml(
+        let auto_scaling: Vec<AutoScalingGroup> = vp_common::parse_yaml(
             "[{name: a, group: core, zone: a}, {name: b, group: core, zone: b}, \
               {name: w, group: workers}]",
         )
@@ -291,7 +291,7 @@ mod tests {
             let text = format!("{{zookeeper_pref_nodes: 3, groups: {{{groups}}}}}");
             changed_spec(
                 directory.path(),
-                &vp_config::parse_yaml(&text).unwrap(),
+                &vp_common::parse_yaml(&text).unwrap(),
                 auto_scaling,
                 now,
             )

@@ -13,17 +13,17 @@ use tokio::{
     time::sleep,
 };
 use tracing::{error, info};
-use vp_cloud::{
+use vp_aws::{
     Endpoints, Session, autoscaling::Groups, ec2::Compute, s3::ObjectStore, secrets::Secrets,
 };
 use vp_cluster::MemberId;
-use vp_config::ports::{COORDINATOR_PORT, ENROLMENT_PORT};
+use vp_common::ports::{COORDINATOR_PORT, ENROLMENT_PORT};
+use vp_pki::SealingKey;
 use vp_proto::v1::{
     agents_server::AgentsServer, coordinators_server::CoordinatorsServer,
     enrolment_server::EnrolmentServer, log_archive_server::LogArchiveServer,
     operators_server::OperatorsServer,
 };
-use vp_trust::SealingKey;
 
 use crate::{
     alarms,
@@ -336,7 +336,7 @@ fn servers(
         .layer(tower::layer::layer_fn(move |service| Audited { service, log: audit_log.clone() }))
         .layer(tower::layer::layer_fn(Admission))
         .add_service(agents.max_decoding_message_size(limits::AGENT_MESSAGE_BYTES))
-        .add_service(logs.max_decoding_message_size(vp_logs::batch::MAX_BYTES))
+        .add_service(logs.max_decoding_message_size(vp_log_shipper::batch::MAX_BYTES))
         .add_service(coordinators.max_decoding_message_size(limits::ENROLL_MESSAGE_BYTES))
         .add_service(operators.max_decoding_message_size(limits::OPERATOR_MESSAGE_BYTES))
         .add_service(network.service(
@@ -375,7 +375,7 @@ async fn run_on_own_thread(name: &str, task: impl Future<Output = ()> + Send + '
     let (lives, ended) = oneshot::channel::<()>();
     let thread = move || {
         let _lives = lives;
-        vp_trust::lower_thread_priority();
+        vp_pki::lower_thread_priority();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         match runtime {
             Ok(runtime) => runtime.block_on(async {

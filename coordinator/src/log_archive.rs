@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use vp_cloud::s3::ObjectStore;
+use vp_aws::s3::ObjectStore;
 use vp_cluster::{Event, Revision};
-use vp_logs::{Batch, Line, Origin, Shipper};
+use vp_log_shipper::{Batch, Line, Origin, Shipper};
 
 use crate::{leader::Leader, settings::Settings};
 
@@ -59,5 +59,5 @@ fn to_line(event: &Event) -> Line {
     let fields = serde_json::json!(kind);
     let code = fields["kind"].as_str().unwrap_or_default();
     let text = format!("{} {code} {subject} {kind}", revision.0).trim_end().to_owned();
-    Line { unix_ms: *unix_ms, source: vp_logs::EVENTS.to_owned(), text }
+    Line { unix_ms: *unix_ms, source: vp_log_shipper::EVENTS.to_owned(), text }
 }

@@ -85,7 +85,7 @@ async fn run() -> anyhow::Result<()> {
     if rustls::crypto::ring::default_provider().install_default().is_err() {
         bail!("a crypto provider is installed already");
     }
-    vp_config::process::protect();
+    vp_common::process::protect();
     limits::raise_descriptors();
     daemon::run(Settings::load()?).await
 }

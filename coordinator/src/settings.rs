@@ -3,11 +3,11 @@
 
 use std::path::{Path, PathBuf};
 
-use vp_config::{
+use vp_common::{
     imds::{self, ImdsError, Metadata},
     user_data::{Coordinator, SpecFile, UserData},
 };
-use vp_trust::RootHash;
+use vp_pki::RootHash;
 
 /// Shortest supported lease, ms: a quarter until the next heartbeat, at most half for the longest
 /// election (`raft::Config::for_lease`), and a quarter, but at least 500 ms, to connect to the new
@@ -43,7 +43,7 @@ pub struct Settings {
     pub data: PathBuf,
     /// The role catalogue of the image.
     pub roles: PathBuf,
-    pub logs: vp_logs::Sources,
+    pub logs: vp_log_shipper::Sources,
 }
 
 impl Settings {
@@ -61,7 +61,7 @@ impl Settings {
     /// image.
     pub fn new(metadata: Metadata, disk: &Path, image: &Path) -> Result<Self, SettingsError> {
         let user_data: UserData =
-            vp_config::parse_yaml(&metadata.user_data).map_err(SettingsError::UserData)?;
+            vp_common::parse_yaml(&metadata.user_data).map_err(SettingsError::UserData)?;
         for key in UserData::find_unknown_keys(&metadata.user_data) {
             tracing::warn!(key, "unknown key in the user data ignored");
         }
@@ -112,7 +112,7 @@ impl Settings {
             instance_address: metadata.address,
             data: disk.join("coordinator"),
             roles: image.join("roles"),
-            logs: vp_logs::Sources {
+            logs: vp_log_shipper::Sources {
                 root: disk.to_owned(),
                 is_machine: variable("VP_ROLE_UNITS").is_ok(),
             },
@@ -127,7 +127,7 @@ pub fn check_lease(lease_ms: u64) -> Option<String> {
 }
 
 pub fn spec(text: &str) -> Result<SpecFile, SettingsError> {
-    vp_config::parse_yaml(text).map_err(SettingsError::Spec)
+    vp_common::parse_yaml(text).map_err(SettingsError::Spec)
 }
 
 fn variable(name: &'static str) -> Result<String, SettingsError> {

@@ -11,9 +11,9 @@ use std::{
 use anyhow::Context;
 use tonic::{Request, Status};
 use tracing::{info, warn};
-use vp_cloud::s3::{ObjectStore, StoreError};
-use vp_cloud::secrets::Secrets;
-use vp_trust::{
+use vp_aws::s3::{ObjectStore, StoreError};
+use vp_aws::secrets::Secrets;
+use vp_pki::{
     Authority, AuthorityError, Bounds, Caller, Credentials, DialOptions, Listener, SealingKey, Who,
     tls,
 };
@@ -33,7 +33,7 @@ pub enum TrustError {
 
 /// Waits for the key that decrypts the root key. The rights of a new role take seconds to apply.
 pub async fn sealing_key(secrets: &Secrets, cluster: &str) -> anyhow::Result<SealingKey> {
-    let name = vp_config::keys::sealing_key(cluster);
+    let name = vp_common::keys::sealing_key(cluster);
     loop {
         match secrets.get(&name).await {
             Ok(text) => return SealingKey::from_base64(&text).context(name),
@@ -65,7 +65,7 @@ impl Trust {
     ) -> Result<Self, TrustError> {
         let data = &settings.user_data;
         let sealed = loop {
-            match store.get(&data.buckets.cluster, vp_config::keys::ROOT).await {
+            match store.get(&data.buckets.cluster, vp_common::keys::ROOT).await {
                 Ok((sealed, _)) => break sealed,
                 Err(error @ StoreError::NotFound { .. }) => {
                     warn!(%error, "waiting for the encrypted root key in S3")

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
-use vp_cloud::autoscaling::{AutoScalingGroup, GroupInstance, GroupLifecycle};
+use vp_aws::autoscaling::{AutoScalingGroup, GroupInstance, GroupLifecycle};
 use vp_cluster::{
     ClusterState, Group, GroupSpec, GroupState, Launch, Leave, Lifecycle, NodeId,
     ObservedAutoScalingGroup, Resize, ResizeStatus,

@@ -43,7 +43,7 @@ struct Site {
 /// Only one coordinator runs at a time, so each condition holds.
 impl RecordStore for Site {
     async fn get(&self, key: &str) -> Result<Option<(Vec<u8>, String)>, RecordError> {
-        if key == vp_config::keys::STATUS {
+        if key == vp_common::keys::STATUS {
             return Ok(self.has_status.then(Default::default));
         }
         Ok(self.record().map(|record| (serde_json::to_vec(&record).unwrap(), "tag".to_owned())))

@@ -11,7 +11,7 @@ use kube::{
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use vp_cluster::{ClusterState, Group, Lifecycle, NodeId};
-use vp_config::clock::unix_ms;
+use vp_common::clock::unix_ms;
 use vp_coordinator::controllers::{evictions, kubernetes, workloads};
 use vp_testkit::{build, components, network, program::Program, wait_until};
 

@@ -8,13 +8,13 @@ use vp_cluster::{
     MemberId, MemberState,
     apply::{coordinators::founded, version::LATEST},
 };
-use vp_config::ports::COORDINATOR_PORT;
+use vp_common::ports::COORDINATOR_PORT;
 use vp_coordinator::{
     controllers::membership::follow,
     raft::{Config, Task, peers::Network},
     trust::Trust,
 };
-use vp_trust::Authority;
+use vp_pki::Authority;
 
 use crate::nodes::{Cluster, Running, Wire, slots, write};
 

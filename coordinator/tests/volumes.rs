@@ -4,7 +4,7 @@
 use std::{cell::Cell, collections::BTreeMap, sync::atomic::Ordering::Relaxed};
 
 use tonic::Code;
-use vp_cloud::ec2::VolumeState;
+use vp_aws::ec2::VolumeState;
 use vp_cluster::{
     ClusterState, Lifecycle, NodeId, ObservedVolume, Rejection, Session, SlotId, VolumeId,
 };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use vp_config::user_data::GroupFile;
+use vp_common::user_data::GroupFile;
 use vp_jobs::location::Location;
 
 use crate::StackSettings;

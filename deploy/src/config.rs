@@ -8,9 +8,9 @@ use schemars::{JsonSchema, Schema};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_saphyr::Spanned;
-use vp_cloud::ec2::Launch;
+use vp_aws::ec2::Launch;
 use vp_cluster::GroupSpec;
-use vp_config::user_data::{Count, GroupFile, SpecFile};
+use vp_common::user_data::{Count, GroupFile, SpecFile};
 use vp_jobs::location::BatchAccess;
 
 use crate::template::MAX_OPERATOR_NETWORKS;
@@ -210,7 +210,7 @@ impl Config {
     /// # Errors
     /// Returns a sentence about the first wrong value, which begins with its line number.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let config = vp_config::parse_yaml::<Option<Self>>(text)?.unwrap_or_default();
+        let config = vp_common::parse_yaml::<Option<Self>>(text)?.unwrap_or_default();
         config
             .validate()
             .map_err(|InvalidValue { key, advice }| Self::describe_problem(text, key, &advice))?;
@@ -379,7 +379,7 @@ impl Config {
     /// Builds the cluster spec, which tells the coordinators which roles and groups to run.
     pub fn spec(&self) -> SpecFile {
         let mut spec: SpecFile =
-            vp_config::parse_yaml(&default_roles(self.kubernetes, self.live)).unwrap_or_default();
+            vp_common::parse_yaml(&default_roles(self.kubernetes, self.live)).unwrap_or_default();
         let groups = [("core", self.core()), ("workers", self.workers())];
         spec.groups = groups.map(|(name, group)| (name.to_owned(), group)).into();
 
@@ -397,10 +397,10 @@ impl Config {
 fn find_line(text: &str, key: &str) -> Option<u64> {
     let position = match key.split('.').collect::<Vec<_>>()[..] {
         ["groups", group, field] => {
-            let mut positions: GroupPositions = vp_config::parse_yaml(text).ok()?;
+            let mut positions: GroupPositions = vp_common::parse_yaml(text).ok()?;
             positions.groups.remove(group)?.remove(field)?
         }
-        _ => vp_config::parse_yaml::<Positions>(text).ok()?.remove(key)?,
+        _ => vp_common::parse_yaml::<Positions>(text).ok()?.remove(key)?,
     };
     Some(position.referenced.line())
 }

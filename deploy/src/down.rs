@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use vp_cloud::ec2::Instance;
-use vp_cloud::s3::StoreError;
-use vp_config::keys::{STATUS, alarm_webhook, sealing_key};
-use vp_config::user_data::Buckets;
+use vp_aws::ec2::Instance;
+use vp_aws::s3::StoreError;
+use vp_common::keys::{STATUS, alarm_webhook, sealing_key};
+use vp_common::user_data::Buckets;
 use vp_jobs::input::JobInput;
 use vp_jobs::records::{JobResult, Submitted};
 use vp_jobs::{JobId, event, keys};

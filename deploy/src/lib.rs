@@ -46,12 +46,12 @@ pub use trust::{Trust, is_renewal_due};
 
 use std::collections::BTreeMap;
 
-use vp_cloud::autoscaling::Groups;
-use vp_cloud::ec2::Compute;
-use vp_cloud::error::CloudError;
-use vp_cloud::s3::{ObjectStore, StoreError};
-use vp_cloud::{Session, queues::Queues, secrets::Secrets, snapshots::Snapshots};
-use vp_config::ports::{RTMP_PORT, RTMPS_PORT, SRT_PORT};
+use vp_aws::autoscaling::Groups;
+use vp_aws::ec2::Compute;
+use vp_aws::error::CloudError;
+use vp_aws::s3::{ObjectStore, StoreError};
+use vp_aws::{Session, queues::Queues, secrets::Secrets, snapshots::Snapshots};
+use vp_common::ports::{RTMP_PORT, RTMPS_PORT, SRT_PORT};
 use vp_jobs::keys::{BATCH_ACCESS, LIVE_INGEST};
 use vp_jobs::live::LiveIngest;
 
@@ -91,7 +91,7 @@ pub enum DeployError {
 
 impl DeployError {
     fn unusable(what: impl Into<String>, error: &dyn std::error::Error) -> Self {
-        Self::Unusable { what: what.into(), reason: vp_config::with_causes(error) }
+        Self::Unusable { what: what.into(), reason: vp_common::with_causes(error) }
     }
 }
 

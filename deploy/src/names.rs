@@ -1,6 +1,6 @@
 //! The names that `cluster.yaml.j2` gives to buckets and groups.
 
-use vp_config::user_data::Buckets;
+use vp_common::user_data::Buckets;
 
 /// The number of zones. Each has one coordinator.
 pub const ZONES: u8 = 3;

@@ -2,7 +2,7 @@
 
 use futures::future::try_join_all;
 use serde_json::json;
-use vp_cloud::s3::ObjectStore;
+use vp_aws::s3::ObjectStore;
 use vp_jobs::catalog::{Catalog, CatalogEntry};
 use vp_jobs::keys;
 use vp_jobs::recipe::{Function, RecipeError, RecipeSource};

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use sha2::{Digest, Sha256};
-use vp_cloud::snapshots::BLOCK_BYTES;
+use vp_aws::snapshots::BLOCK_BYTES;
 use vp_cluster::apply::version;
 use vp_jobs::recipe::{self, RecipeSource};
 

@@ -1,8 +1,8 @@
 //! The memory that the shipped roles reserve. Their files are compiled in, because a deployment is
 //! planned before any coordinator can be asked.
 
-use vp_config::role::Role;
-use vp_config::user_data::SpecFile;
+use vp_common::role::Role;
+use vp_common::user_data::SpecFile;
 
 macro_rules! include_roles {
     ($($name:literal)*) => {
@@ -19,7 +19,7 @@ const ROLES: &[(&str, &str)] = include_roles! {
 
 fn find_role(name: &str) -> Option<Role> {
     let (_, text) = ROLES.iter().find(|(shipped, _)| *shipped == name)?;
-    vp_config::parse_yaml(text).ok()
+    vp_common::parse_yaml(text).ok()
 }
 
 /// Returns the memory for one slot of each role that the spec runs on one of [`crate::GROUPS`].

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use vp_cloud::ec2::Launch;
+use vp_aws::ec2::Launch;
 use vp_cluster::instance_types::MAX_WORKER_TYPES;
-use vp_config::role::Group;
-use vp_config::user_data::{self, AutoScalingGroup, Coordinator, GroupFile, SpecFile, UserData};
+use vp_common::role::Group;
+use vp_common::user_data::{self, AutoScalingGroup, Coordinator, GroupFile, SpecFile, UserData};
 use vp_jobs::location::BatchAccess;
 
 use crate::template::MAX_OPERATOR_NETWORKS;
@@ -142,7 +142,7 @@ impl StackSettings {
     ) -> Result<Self, DeployError> {
         let value = |key: &str| parameters.get(key).cloned().unwrap_or_default();
         let user_data: UserData =
-            vp_config::parse_yaml(&format!("run: agent\n{}", value("UserData"))).map_err(
+            vp_common::parse_yaml(&format!("run: agent\n{}", value("UserData"))).map_err(
                 |reason| DeployError::Unusable { what: "the stack's UserData".into(), reason },
             )?;
         let [first, second, ..] = user_data
@@ -305,7 +305,7 @@ fn spread_over_zones(size: u32) -> impl Iterator<Item = u32> {
 
 #[cfg(test)]
 mod tests {
-    use vp_trust::{Authority, SealingKey};
+    use vp_pki::{Authority, SealingKey};
 
     use super::*;
 
@@ -329,14 +329,14 @@ mod tests {
             ssh_key: Some(format!("ssh-rsa {}", "A".repeat(716))),
             launches: config.launches("ami-1"),
             functions: "functions/1".into(),
-            spec: vp_config::parse_yaml(&default_roles(true, true)).unwrap(),
+            spec: vp_common::parse_yaml(&default_roles(true, true)).unwrap(),
             lease_ms: 15_000,
             kafka_max_mb: 256,
             batch_access: BatchAccess {
                 sources: vec!["s3://archive".parse().unwrap(), "s3://site/in".parse().unwrap()],
                 destinations: vec!["s3://site/video".parse().unwrap()],
             },
-            aws: vp_config::parse_yaml("region: eu-west-1").unwrap(),
+            aws: vp_common::parse_yaml("region: eu-west-1").unwrap(),
         }
     }
 
@@ -345,9 +345,9 @@ mod tests {
         for (wants_live, runs_mediamtx, live_slots) in
             [(false, false, None), (false, true, Some(0)), (true, true, Some(1))]
         {
-            let spec = vp_config::parse_yaml(&default_roles(true, wants_live)).unwrap();
+            let spec = vp_common::parse_yaml(&default_roles(true, wants_live)).unwrap();
             let yaml = StackSettings { spec, ..build_settings() }.spec_yaml(runs_mediamtx).unwrap();
-            let roles = vp_config::parse_yaml::<SpecFile>(&yaml).unwrap().roles;
+            let roles = vp_common::parse_yaml::<SpecFile>(&yaml).unwrap().roles;
             assert_eq!(roles.get("live").and_then(|count| count.pref), live_slots);
             assert_eq!(roles.contains_key("mediamtx"), runs_mediamtx);
         }
@@ -363,7 +363,7 @@ mod tests {
         let parameters = settings.to_parameters(&names, &trust).unwrap();
 
         let template: serde_json::Value =
-            vp_config::parse_yaml(&crate::template::render().unwrap()).unwrap();
+            vp_common::parse_yaml(&crate::template::render().unwrap()).unwrap();
         let declared: BTreeMap<String, serde_json::Value> =
             serde_json::from_value(template["Parameters"].clone()).unwrap();
         assert_eq!(parameters.keys().collect::<Vec<_>>(), declared.keys().collect::<Vec<_>>());
@@ -381,7 +381,7 @@ mod tests {
         assert_eq!(interim, with_workers("spot: true"));
 
         let text = format!("run: coordinator\ncoordinator: 2\n{}", parameters["UserData"]);
-        let parsed: UserData = vp_config::parse_yaml(&text).unwrap();
+        let parsed: UserData = vp_common::parse_yaml(&text).unwrap();
         assert_eq!(parsed.coordinators[1].address.to_string(), "10.20.2.10");
         assert_eq!(parsed.trust.roots().count(), 2);
     }

@@ -1,11 +1,11 @@
 //! Restores the coordinators from a snapshot of their state. See docs/operating/lost-quorum.md.
 
 use serde_json::{Value, json};
-use vp_cloud::s3::{ObjectStore, StoreError};
+use vp_aws::s3::{ObjectStore, StoreError};
 use vp_cluster::coordinators::restore::INDEX_STEP;
-use vp_config::clock::unix_ms;
-use vp_config::keys::RECORD;
-use vp_config::snapshot::{self, Header, sha256};
+use vp_common::clock::unix_ms;
+use vp_common::keys::RECORD;
+use vp_common::snapshot::{self, Header, sha256};
 
 /// A snapshot file after its verification.
 #[derive(Debug)]

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use vp_cloud::Session;
-use vp_cloud::ec2::Launch;
-use vp_cloud::stacks::{Stack, StackEvent, Stacks};
+use vp_aws::Session;
+use vp_aws::ec2::Launch;
+use vp_aws::stacks::{Stack, StackEvent, Stacks};
 
 use crate::settings::{Launches, parse_launches, to_launch_parameters};
 use crate::{DeployError, template};

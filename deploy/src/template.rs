@@ -50,7 +50,7 @@ mod tests {
     /// Returns the properties of each resource of a type, by name. The parser drops tags, so
     /// `!Ref Vpc` becomes `Vpc`.
     fn find_resources(resource_type: &str) -> Map<String, Value> {
-        let template: Value = vp_config::parse_yaml(&render().unwrap()).unwrap();
+        let template: Value = vp_common::parse_yaml(&render().unwrap()).unwrap();
         let resources = template["Resources"].as_object().unwrap().iter();
         resources
             .filter(|(_, resource)| resource["Type"] == resource_type)
@@ -61,7 +61,7 @@ mod tests {
     /// With another name, CloudFormation would replace the bucket.
     #[test]
     fn the_template_keeps_the_bucket_of_the_bootstrap_template() {
-        let bootstrap: Value = vp_config::parse_yaml(BOOTSTRAP).unwrap();
+        let bootstrap: Value = vp_common::parse_yaml(BOOTSTRAP).unwrap();
         let name = &bootstrap["Resources"]["ClusterBucket"]["Properties"]["BucketName"];
         assert!(name.is_string());
         assert_eq!(&find_resources("AWS::S3::Bucket")["ClusterBucket"]["BucketName"], name);
@@ -153,7 +153,7 @@ mod tests {
     #[test]
     fn with_a_certificate_rtmps_replaces_rtmp() {
         use serde_json::json;
-        use vp_config::ports::{RTMP_PORT, RTMPS_PORT};
+        use vp_common::ports::{RTMP_PORT, RTMPS_PORT};
 
         let listener = &find_resources("AWS::ElasticLoadBalancingV2::Listener")["RtmpListener"];
         assert_eq!(listener["Protocol"], json!(["HasCertificate", "TLS", "TCP"]));

@@ -3,9 +3,9 @@
 
 use std::path::Path;
 
-use vp_config::keys::{ROOT, sealing_key};
-use vp_trust::authority::{OPERATOR_LIFETIME, SealedAuthority};
-use vp_trust::{Authority, Certificate, Credentials, Name, Rank, Rotation, SealingKey};
+use vp_common::keys::{ROOT, sealing_key};
+use vp_pki::authority::{OPERATOR_LIFETIME, SealedAuthority};
+use vp_pki::{Authority, Certificate, Credentials, Name, Rank, Rotation, SealingKey};
 
 use crate::{DeployError, Deployment};
 
@@ -35,7 +35,7 @@ impl Trust {
         name: &str,
         directory: &Path,
     ) -> Result<bool, DeployError> {
-        let now_s = vp_config::clock::unix_ms() / 1000;
+        let now_s = vp_common::clock::unix_ms() / 1000;
         let owner = Name::operator(self.authority.cluster(), rank, name);
         let is_valid = |existing: Credentials| {
             let Ok(certificate) = existing.certificate() else { return false };
@@ -139,7 +139,7 @@ mod tests {
         let renew = |trust: &Trust| trust.renew_operator(Rank::Admin, "ada", path).unwrap();
 
         for (name, age_h, is_replaced) in [("ada", 5, false), ("ada", 7, true), ("bob", 0, true)] {
-            let issued_s = vp_config::clock::unix_ms() / 1000 - age_h * 3600;
+            let issued_s = vp_common::clock::unix_ms() / 1000 - age_h * 3600;
             trust.authority.operator(Rank::Admin, name, issued_s).unwrap().save(path).unwrap();
             assert_eq!(renew(&trust), is_replaced, "{name}, {age_h} h");
         }

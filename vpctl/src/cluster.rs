@@ -13,11 +13,11 @@ use rustls::ClientConfig;
 use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status, Streaming};
-use vp_config::ports::COORDINATOR_PORT;
+use vp_common::ports::COORDINATOR_PORT;
+use vp_pki::{Credentials, DialError, DialOptions, tls};
 use vp_proto::v1::operators_client::OperatorsClient;
 use vp_proto::v1::{ClusterStatus, Event, EventsRequest, PlanReport, PlanRequest, StatusRequest};
 use vp_proto::{LEADER_KEY, MAX_MESSAGE_BYTES, leader_hint};
-use vp_trust::{Credentials, DialError, DialOptions, tls};
 
 use crate::failure::Failure;
 use crate::renewal::Renewal;
@@ -184,8 +184,8 @@ impl Cluster {
             .keep_alive_timeout(Duration::from_secs(2))
             .keep_alive_while_idle(true);
         let options = DialOptions { to, from: None, tls: tls.clone(), within: CALL_TIMEOUT };
-        let channel = vp_trust::dial(endpoint, &options).await.map_err(|error| {
-            let reason = vp_config::with_causes(&error);
+        let channel = vp_pki::dial(endpoint, &options).await.map_err(|error| {
+            let reason = vp_common::with_causes(&error);
             match error {
                 DialError::Refused { .. } | DialError::Untrusted { .. } => {
                     Status::unauthenticated(reason)

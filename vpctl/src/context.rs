@@ -4,12 +4,12 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use vp_cloud::ec2::Compute;
-use vp_cloud::s3::ObjectStore;
-use vp_cloud::{Endpoints, Session};
-use vp_config::ports::COORDINATOR_PORT;
-use vp_config::user_data::Buckets;
-use vp_trust::Credentials;
+use vp_aws::ec2::Compute;
+use vp_aws::s3::ObjectStore;
+use vp_aws::{Endpoints, Session};
+use vp_common::ports::COORDINATOR_PORT;
+use vp_common::user_data::Buckets;
+use vp_pki::Credentials;
 
 use crate::arguments::ContextArguments;
 use crate::dev;
@@ -263,7 +263,7 @@ impl Context {
 
 pub fn load_certificate(directory: &std::path::Path) -> Result<Credentials, Failure> {
     Credentials::load(directory)
-        .map_err(|error| Failure::NoCertificate { reason: vp_config::with_causes(&error) })
+        .map_err(|error| Failure::NoCertificate { reason: vp_common::with_causes(&error) })
 }
 
 /// Reads an environment variable. An empty one counts as missing.

@@ -3,8 +3,8 @@
 use std::fmt::Display;
 use std::path::Path;
 
-use vp_cloud::error::CloudError;
-use vp_cloud::s3::StoreError;
+use vp_aws::error::CloudError;
+use vp_aws::s3::StoreError;
 use vp_deploy::DeployError;
 
 /// The command failed, no coordinator answers, or a job failed.
@@ -146,7 +146,7 @@ impl Failure {
 
 #[cfg(test)]
 mod tests {
-    use vp_config::with_causes;
+    use vp_common::with_causes;
 
     use super::*;
 

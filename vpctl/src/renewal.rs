@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
-use vp_cloud::{Session, account};
-use vp_config::clock::{moment, unix_ms};
-use vp_config::with_causes;
+use vp_aws::{Session, account};
+use vp_common::clock::{moment, unix_ms};
+use vp_common::with_causes;
 use vp_deploy::{Deployment, Names, is_renewal_due};
-use vp_trust::{Credentials, Name, Who};
+use vp_pki::{Credentials, Name, Who};
 
 use crate::arguments::ContextArguments;
 use crate::context::{Context, load_certificate};

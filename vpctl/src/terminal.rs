@@ -4,7 +4,7 @@ use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
-use vp_config::with_causes;
+use vp_common::with_causes;
 
 use crate::arguments::{Arguments, Format};
 use crate::failure::{EXIT_FAILED, EXIT_INTERRUPTED, Exit, Failure};

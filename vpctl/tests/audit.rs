@@ -4,7 +4,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use vp_logs::{Batch, Origin};
+use vp_log_shipper::{Batch, Origin};
 
 use crate::{run, store::Store};
 
@@ -58,7 +58,7 @@ async fn commands_are_recorded_even_if_they_fail_or_are_killed() {
 #[ignore = "needs the S3 server: run make test"]
 async fn a_node_cannot_pose_as_a_coordinator_nor_a_name_as_an_entry() {
     let store = Store::start().await;
-    let unix_ms = vp_config::clock::unix_ms();
+    let unix_ms = vp_common::clock::unix_ms();
     let details = json!({"name": "a\n\u{1b}[2J\u{202e} job=1"});
     let entry = json!({"user": "ada", "action": "Drain", "outcome": "ok", "details": details});
     let lines = [entry.to_string(), "too much".to_owned()]

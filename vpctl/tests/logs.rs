@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use serde_json::{Value, json};
-use vp_logs::{Batch, Origin};
+use vp_log_shipper::{Batch, Origin};
 
 use crate::{run, store::Store};
 
@@ -28,7 +28,7 @@ async fn archive(store: &Store, now_unix_ms: u64, instance: &str, lines: &[(u64,
 #[ignore = "needs the S3 server: run make test"]
 async fn archived_logs_are_selected_and_merged_by_time() {
     let store = Store::start().await;
-    let now = vp_config::clock::unix_ms();
+    let now = vp_common::clock::unix_ms();
     let event = (12, "events", "lost");
     archive(&store, now, "i-a1", &[(200, "kafka-1", "old")]).await;
     archive(&store, now, "i-a1", &[(14, "kafka-1", JOB), (10, "vp-agent", "last")]).await;
@@ -63,7 +63,7 @@ async fn archived_logs_are_selected_and_merged_by_time() {
 #[ignore = "needs the S3 server: run make test"]
 async fn a_bundle_has_redacted_logs_under_safe_names_and_says_what_is_missing() {
     let store = Store::start().await;
-    archive(&store, vp_config::clock::unix_ms(), "i-1", &[(1, "../x", "password=hunter2")]).await;
+    archive(&store, vp_common::clock::unix_ms(), "i-1", &[(1, "../x", "password=hunter2")]).await;
 
     let file = store.directory.path().join("bundle.tar.gz");
     run(store.vpctl().args(["--coordinators", "127.0.0.1:1", "bundle"]).arg(&file), 0, &[]);

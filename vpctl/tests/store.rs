@@ -3,7 +3,7 @@
 use std::{net::SocketAddr, process::Command};
 
 use tempfile::TempDir;
-use vp_cloud::{Endpoints, Session, s3::ObjectStore};
+use vp_aws::{Endpoints, Session, s3::ObjectStore};
 use vp_deploy::recipes::RecipeStore;
 use vp_testkit::{
     program::Program,

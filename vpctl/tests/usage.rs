@@ -7,7 +7,7 @@ use std::{
 };
 
 use tempfile::TempDir;
-use vp_trust::{Authority, Rank};
+use vp_pki::{Authority, Rank};
 
 use crate::run;
 
@@ -18,7 +18,7 @@ const CLOSED_ADDRESS: &str = "127.38.0.9:1";
 static CERTIFICATE: LazyLock<TempDir> = LazyLock::new(|| {
     let directory = tempfile::tempdir().unwrap();
     let authority = Authority::create("dev").unwrap();
-    let ada = authority.operator(Rank::Admin, "ada", vp_config::clock::unix_ms() / 1000).unwrap();
+    let ada = authority.operator(Rank::Admin, "ada", vp_common::clock::unix_ms() / 1000).unwrap();
     ada.save(directory.path()).unwrap();
     directory
 });

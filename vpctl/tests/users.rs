@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
-use vp_config::clock::unix_ms;
+use vp_common::clock::unix_ms;
 
 use crate::{run, store::Store};
 

@@ -13,7 +13,7 @@ use std::process::Command;
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 use tokio::io::unix::AsyncFd;
-use vp_config::with_causes;
+use vp_common::with_causes;
 
 use self::process_tree::{SLOT_ENV, pidfd};
 use crate::clock::Instant;

@@ -27,7 +27,7 @@ pub(super) fn start(slot: &str, watchdog: &ProcessTree) -> Result<Child, Watchdo
 /// of the slot except the caller. The watchdog's pid and start time (`since`, ticks since boot)
 /// identify its session.
 pub fn run(watchdog: i32, since: u64) -> Result<(), WatchdogError> {
-    vp_config::process::protect();
+    vp_common::process::protect();
     // Signals to the whole session are meant for the role; the watchdog forwards them.
     let _signals = block_endings()?;
     wait(&mut [PollFd::new(std::io::stdin().as_fd(), PollFlags::POLLIN)])?;

@@ -23,7 +23,7 @@ impl LogArchive for Coordinator {
 
         // After a release, a real leader could have terminated the instance already.
         if self.reports().released.is_empty() {
-            let lines = vp_logs::batch::decode(&request.get_ref().gzip).unwrap();
+            let lines = vp_log_shipper::batch::decode(&request.get_ref().gzip).unwrap();
             self.archive.texts.lock().unwrap().extend(lines.into_iter().map(|line| line.text));
         }
         Ok(Response::new(LogBatchStored {}))

@@ -32,7 +32,8 @@ use tonic::{
     Request, Response, Status, Streaming,
     transport::{Server, server::Router},
 };
-use vp_config::ports::{COORDINATOR_PORT, ENROLMENT_PORT};
+use vp_common::ports::{COORDINATOR_PORT, ENROLMENT_PORT};
+use vp_pki::{Authority, Bounds, Listener, tls};
 use vp_proto::{
     LEADER_KEY,
     v1::{
@@ -48,7 +49,6 @@ use vp_testkit::{
     program::Program,
     proxy::Proxy,
 };
-use vp_trust::{Authority, Bounds, Listener, tls};
 
 use enrolment::Enroller;
 

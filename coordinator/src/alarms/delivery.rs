@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
-use vp_cloud::topics::Topics;
+use vp_aws::topics::Topics;
 use vp_cluster::{CLUSTER, Command, EventKind, ExternalText, Receiver};
 
 use super::{messages::Message, webhook::Webhook};

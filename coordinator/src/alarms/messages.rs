@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 use vp_cluster::{Alarm, NotifiedAlarm, alarms::Notification};
-use vp_config::{clock::rfc3339, snapshot::sha256};
+use vp_common::{clock::rfc3339, snapshot::sha256};
 
 /// Alertmanager writes Go's zero time as the end of an alert that lasts.
 const NO_END: &str = "0001-01-01T00:00:00Z";

@@ -8,7 +8,7 @@ mod webhook;
 
 use std::sync::Arc;
 
-use vp_cloud::{Session, queues::Queues, s3::ObjectStore, secrets::Secrets, topics::Topics};
+use vp_aws::{Session, queues::Queues, s3::ObjectStore, secrets::Secrets, topics::Topics};
 use vp_cluster::{
     Alarm, AlarmKind, CLUSTER, ClusterState, ExternalText, Observations,
     alarms::{self, AlarmTracker, S3Probes},

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::{sleep, timeout};
-use vp_cloud::{
+use vp_aws::{
     queues::{QueueLength, Queues},
     s3::{ObjectStore, StoreError},
 };
@@ -37,7 +37,7 @@ pub async fn watch_s3(leader: &Leader, store: ObjectStore) {
 
 /// Returns the error of one request. It is a GET, because the answer to a HEAD has no error text.
 async fn probe_s3(store: &ObjectStore, bucket: &str) -> Option<String> {
-    match timeout(S3_TIMEOUT, store.get(bucket, vp_config::keys::ROOT)).await {
+    match timeout(S3_TIMEOUT, store.get(bucket, vp_common::keys::ROOT)).await {
         Ok(Ok(_)) => None,
         Ok(Err(StoreError::Unreachable { reason, .. })) => Some(reason),
         Ok(Err(error)) => Some(error.to_string()),

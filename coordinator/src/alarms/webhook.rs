@@ -10,7 +10,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 use tracing::debug;
-use vp_cloud::secrets::Secrets;
+use vp_aws::secrets::Secrets;
 
 use super::messages::Message;
 use crate::leader::Leader;
@@ -29,7 +29,7 @@ pub struct Webhook {
 
 impl Webhook {
     pub fn new(secrets: Secrets, cluster: &str) -> Self {
-        let secret_name = vp_config::keys::alarm_webhook(cluster);
+        let secret_name = vp_common::keys::alarm_webhook(cluster);
         Self {
             secrets,
             secret_name,

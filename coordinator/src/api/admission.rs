@@ -9,7 +9,7 @@ use std::{
 use futures::future::Either;
 use tonic::{Status, body::Body, codegen::http};
 use tower::Service;
-use vp_trust::{Caller, Certificate, Rank, Who};
+use vp_pki::{Caller, Certificate, Rank, Who};
 
 /// The operators' calls and the lowest rank that may make each: viewers read, operators move work,
 /// admins change the cluster itself or export its whole state. A call that is not listed needs an
@@ -138,7 +138,7 @@ mod tests {
     use std::net::{IpAddr, Ipv4Addr};
 
     use tonic::Code;
-    use vp_trust::Name;
+    use vp_pki::Name;
 
     use super::*;
 

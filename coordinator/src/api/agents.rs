@@ -23,13 +23,13 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::{info, warn};
-use vp_cloud::ec2::Instance;
+use vp_aws::ec2::Instance;
 use vp_cluster::{
     ClusterState, Command, Generation, InstanceLifecycle, NodeId, Session, SlotId, Zone, groups,
 };
-use vp_config::role;
+use vp_common::role;
+use vp_pki::Certificate;
 use vp_proto::v1::{self, agent_message::Body, agents_server::Agents, coordinator_message};
-use vp_trust::Certificate;
 
 use super::{
     Reply,

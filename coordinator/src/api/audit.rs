@@ -14,13 +14,13 @@ use serde_json::{Value, json};
 use tonic::{Code, Request, Status, body::Body, codegen::http};
 use tower::Service;
 use vp_cluster::Spec;
-use vp_config::clock::unix_ms;
-use vp_logs::{
+use vp_common::clock::unix_ms;
+use vp_log_shipper::{
     Line,
     audit::{self, Entry},
 };
+use vp_pki::{Caller, Rank, Who};
 use vp_proto::LEADER_KEY;
-use vp_trust::{Caller, Rank, Who};
 
 use super::{
     admission,
@@ -202,7 +202,7 @@ where
 mod tests {
     use std::{convert::Infallible, future::ready, sync::mpsc};
 
-    use vp_trust::{Certificate, Name};
+    use vp_pki::{Certificate, Name};
 
     use super::{admission::Admission, *};
 

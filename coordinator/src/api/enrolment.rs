@@ -19,8 +19,8 @@ use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 use tracing::{debug, info, warn};
 use vp_cluster::{EventKind, ExternalText, JoinRefusal, NodeId};
+use vp_pki::{Caller, Name, Request as CertificateRequest, proof};
 use vp_proto::v1::{self, enrolment_server::Enrolment};
-use vp_trust::{Caller, Name, Request as CertificateRequest, proof};
 
 use super::{Reply, identity::Verifier, limits, not_leader, refused};
 use crate::{leader::Leader, trust::Trust};
@@ -132,7 +132,7 @@ impl EnrolmentApi {
         }
         let serial = self.leader.certificates.issue(&NodeId(instance_id.to_owned()), term);
         let lifetime_s = self.leader.settings.user_data.trust.certificate_lifetime_s;
-        let now_s = vp_config::clock::unix_ms() / 1000;
+        let now_s = vp_common::clock::unix_ms() / 1000;
         let chain =
             self.trust.authority.node(csr, address, serial, now_s, Duration::from_secs(lifetime_s));
         let chain = chain.map_err(|error| Status::internal(error.to_string()))?;

@@ -10,7 +10,7 @@ use tonic::Status;
 use vp_cluster::{
     ClusterState, Command, CoordinatorChange, CoordinatorSlot, Member, MemberId, MemberState, Zone,
 };
-use vp_config::snapshot::{FORMAT, Header, sha256};
+use vp_common::snapshot::{FORMAT, Header, sha256};
 use vp_proto::v1;
 
 use super::{limits::ASKED_EVERY, mutations::Mutation, not_done};

@@ -3,7 +3,7 @@
 //! Instance identity documents are not used. They never change, so a copy is as good as the
 //! original, and AWS signs them with another key in each region.
 
-use vp_cloud::ec2::{Compute, Instance, InstanceState};
+use vp_aws::ec2::{Compute, Instance, InstanceState};
 use vp_cluster::{ExternalText, JoinRefusal};
 
 #[derive(Clone)]

@@ -2,8 +2,8 @@
 //!
 //! | what | where it is enforced |
 //! |---|---|
-//! | connections, handshakes | `vp_trust::listener` |
-//! | time to the first request | `vp_trust::listener`; `admission` reports the request |
+//! | connections, handshakes | `vp_pki::listener` |
+//! | time to the first request | `vp_pki::listener`; `admission` reports the request |
 //! | streams, resets, headers, keep-alive | HTTP/2, by [`bounded`] |
 //! | message sizes | each service, by these constants |
 //! | heartbeats and hellos, slots, lengths of texts | `agents` |
@@ -16,7 +16,7 @@ use std::{
 };
 
 use tonic::transport::Server;
-use vp_trust::Bounds;
+use vp_pki::Bounds;
 
 /// Port 7400. A handshake takes about 3 ms here and 100 ms on an overloaded machine; after half an
 /// election timeout no client waits for it any more. 12,288 connections: 10,000 agents (target A2),

@@ -3,7 +3,7 @@
 
 use tonic::{Request, Response, Status};
 use vp_cluster::NodeId;
-use vp_logs::Origin;
+use vp_log_shipper::Origin;
 use vp_proto::v1::{LogBatch, LogBatchStored, log_archive_server::LogArchive};
 
 use super::{

@@ -19,7 +19,7 @@ use vp_cluster::{
     Lifecycle, Observations, ObservedKafka, Zone, groups, health,
     job_counts::{self, JobCounts},
 };
-use vp_config::ports::METRICS_PORT;
+use vp_common::ports::METRICS_PORT;
 use vp_proto::metrics::Exporter;
 
 use crate::leader::{Leader, control::ClusterReport, counters::Counters};

@@ -19,11 +19,11 @@ mod volumes;
 mod wire;
 
 use tonic::{Code, Request, Response, Status, metadata::MetadataValue};
-use vp_cloud::error::CloudError;
+use vp_aws::error::CloudError;
 use vp_cluster::{JoinRefusal, MemberId, NodeId, Rejection};
-use vp_config::ports::COORDINATOR_PORT;
+use vp_common::ports::COORDINATOR_PORT;
+use vp_pki::{Caller, Certificate, Serial, Who};
 use vp_proto::LEADER_KEY;
-use vp_trust::{Caller, Certificate, Serial, Who};
 
 use crate::{
     leader::{CommandError, Leader},

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
-use vp_cloud::{autoscaling::Groups, ec2::Compute};
+use vp_aws::{autoscaling::Groups, ec2::Compute};
 use vp_cluster::{
     Answer, ClusterState, Command, Fencing, NodeId, Observations, Slot, SlotId,
     failure_detector::{self, Brake},
@@ -13,8 +13,8 @@ use vp_cluster::{
     health::{self, Coordinators, Health},
     reconcile::{self, ReconcileResult},
 };
+use vp_pki::{Caller, Who};
 use vp_proto::v1::{self, operators_server::Operators};
-use vp_trust::{Caller, Who};
 
 use super::{
     Reply, audit, explain, group,

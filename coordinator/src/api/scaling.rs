@@ -1,7 +1,7 @@
 //! The operators' view and changes of the groups: their size, instance type and image.
 
 use tonic::Status;
-use vp_cloud::{
+use vp_aws::{
     autoscaling::Groups,
     ec2::{Compute, Image, InstanceType},
 };
@@ -269,7 +269,7 @@ mod tests {
         let roles = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../roles");
         let file = "{groups: {core: {type: a, min: 3, max: 3}}, \
                     roles: {zookeeper: {pref: 3}, redis: {pref: 2}, spark-worker: {}}}";
-        let spec = crate::catalogue::spec(&roles, &vp_config::parse_yaml(file).unwrap()).unwrap();
+        let spec = crate::catalogue::spec(&roles, &vp_common::parse_yaml(file).unwrap()).unwrap();
         let mut state = ClusterState { spec, ..ClusterState::default() };
         let group = Group::Core;
         let resize = Command::StartResize { group, from: launch("a", "1"), to: launch("b", "1") };

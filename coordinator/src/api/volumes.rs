@@ -3,7 +3,7 @@
 
 use tonic::Status;
 use tracing::info;
-use vp_cloud::ec2::{Compute, SlotVolume};
+use vp_aws::ec2::{Compute, SlotVolume};
 use vp_cluster::{
     NodeId, VolumeId,
     planner::{VolumeUse, classify_volume},

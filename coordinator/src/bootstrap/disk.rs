@@ -73,7 +73,7 @@ impl DataDirectory {
     /// Keeps the log from being opened again, because a majority has another state at `index`.
     pub fn mark_diverged(&self, index: u64) -> Result<(), BootstrapError> {
         let path = self.0.join(DIVERGED);
-        vp_config::files::replace(&path, index.to_string().as_bytes())
+        vp_common::files::replace(&path, index.to_string().as_bytes())
             .map_err(|source| StorageError::io("write", path, source).into())
     }
 
@@ -112,7 +112,7 @@ impl Disk for DataDirectory {
     fn save(&self, file: &IdentityFile) -> Result<(), BootstrapError> {
         let path = self.identity_path();
         fs::create_dir_all(&self.0)
-            .and_then(|()| vp_config::files::replace(&path, &encode(file)))
+            .and_then(|()| vp_common::files::replace(&path, &encode(file)))
             .map_err(|source| StorageError::io("write", path, source).into())
     }
 

@@ -11,12 +11,12 @@ use std::{
 
 use tonic::{Code, Status, transport::Endpoint};
 use vp_cluster::apply::version;
-use vp_config::ports::COORDINATOR_PORT;
+use vp_common::ports::COORDINATOR_PORT;
+use vp_pki::DialError;
 use vp_proto::{
     leader_hint,
     v1::{JoinRequest, coordinators_client::CoordinatorsClient},
 };
-use vp_trust::DialError;
 
 use crate::{settings::Settings, trust::Trust};
 
@@ -85,7 +85,7 @@ impl LeaderJoinClient<'_> {
     async fn ask(&self, address: SocketAddr, cluster_id: &str) -> Result<Joined, Status> {
         let settings = self.settings;
         let way = self.trust.dial_options(address, REACH);
-        let channel = vp_trust::dial(Endpoint::from_static("http://coordinator"), &way)
+        let channel = vp_pki::dial(Endpoint::from_static("http://coordinator"), &way)
             .await
             .map_err(|error| unreached(&error))?;
         let request = JoinRequest {

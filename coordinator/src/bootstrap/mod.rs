@@ -21,7 +21,7 @@ use raft::eraftpb::Snapshot;
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 use vp_cluster::{CoordinatorSlot, Zone, apply::version};
-use vp_config::{ports::COORDINATOR_PORT, user_data::Coordinator, with_causes};
+use vp_common::{ports::COORDINATOR_PORT, user_data::Coordinator, with_causes};
 
 use self::{
     disk::{Disk, IdentityFile, Stage},
@@ -232,7 +232,7 @@ impl<'a, S: RecordStore, J: Join, D: Disk> Bootstrap<'a, S, J, D> {
             return Ok(Progress::Wait("the founders have not started yet".to_owned()));
         }
         // Only a leader writes the status, and an empty cluster must not take its cluster's place.
-        if draft.restored.is_none() && self.store.get(vp_config::keys::STATUS).await?.is_some() {
+        if draft.restored.is_none() && self.store.get(vp_common::keys::STATUS).await?.is_some() {
             let reason = "the cluster record is gone; unless a member writes it again, restore a \
                           snapshot";
             return Ok(Progress::Wait(reason.to_owned()));

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use tracing::warn;
-use vp_cloud::s3::{ObjectStore, StoreError};
+use vp_aws::s3::{ObjectStore, StoreError};
 use vp_cluster::CoordinatorSlot;
-pub use vp_config::keys::RECORD;
-use vp_config::snapshot::sha256;
+pub use vp_common::keys::RECORD;
+use vp_common::snapshot::sha256;
 
 use crate::state_machine::encode;
 

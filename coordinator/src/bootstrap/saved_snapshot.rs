@@ -8,7 +8,7 @@ use vp_cluster::{
     apply::coordinators,
     coordinators::restore::{self, INDEX_STEP, TERM_STEP},
 };
-use vp_config::snapshot::{parse, sha256};
+use vp_common::snapshot::{parse, sha256};
 
 use super::record::{ClusterRecord, RecordError, RecordStore, Restored};
 use crate::{raft::storage::Applied, state_machine::encode};

@@ -4,7 +4,7 @@
 use std::{cmp::Ordering, collections::BTreeMap, sync::Arc, time::Duration};
 
 use tracing::{info, warn};
-use vp_cloud::{
+use vp_aws::{
     autoscaling::{AutoScalingGroup, GroupLifecycle},
     error::CloudError,
 };

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use vp_cloud::{
+use vp_aws::{
     autoscaling::Groups,
     ec2::{Compute, Instance},
     error::CloudError,

@@ -12,7 +12,7 @@ use std::{
 
 use serde_json::json;
 use tracing::{info, warn};
-use vp_cloud::{
+use vp_aws::{
     ec2::{InstanceState, VolumeState},
     error::CloudError,
 };
@@ -20,7 +20,7 @@ use vp_cluster::{
     ClusterState, Command, Ec2State, Membership, NodeId, ObservedNode, ObservedVolume, SlotId,
     VolumeId, Zone, failure_detector, planner,
 };
-use vp_config::ports::KAFKA_PORT;
+use vp_common::ports::KAFKA_PORT;
 
 use vp_proto::v1::{self, Phase};
 
@@ -371,11 +371,11 @@ impl Ec2Controller {
         let cluster = &self.leader.settings.user_data.cluster;
         // Generations begin again in a new incarnation. EC2 allows 64 characters.
         let token = format!("{}/{id}/{}", self.leader.cluster_id, slot.generation);
-        let token = vp_config::snapshot::sha256(token.as_bytes());
+        let token = vp_common::snapshot::sha256(token.as_bytes());
         let tags: BTreeMap<String, String> = [
             ("Name", format!("{cluster} {id}")),
-            (vp_cloud::CLUSTER_TAG, cluster.clone()),
-            (vp_cloud::ec2::SLOT_TAG, id.to_string()),
+            (vp_aws::CLUSTER_TAG, cluster.clone()),
+            (vp_aws::ec2::SLOT_TAG, id.to_string()),
         ]
         .map(|(key, value)| (key.to_owned(), value))
         .into();

@@ -4,9 +4,9 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
-use vp_cloud::s3::{ObjectStore, StoreError};
+use vp_aws::s3::{ObjectStore, StoreError};
 use vp_cluster::history::{History, Recorder};
-use vp_config::keys::HISTORY;
+use vp_common::keys::HISTORY;
 
 use crate::leader::Leader;
 

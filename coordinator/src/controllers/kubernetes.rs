@@ -24,8 +24,8 @@ use serde_json::json;
 use tokio::time::timeout;
 use tracing::{info, warn};
 use vp_cluster::{ClusterState, Lifecycle, NodeId, Observations, Revision, health::is_healthy};
-use vp_config::ports::KUBE_APISERVER_PORT;
-use vp_config::{
+use vp_common::ports::KUBE_APISERVER_PORT;
+use vp_common::{
     clock::unix_ms,
     kubernetes::{API_SERVER, kubeconfig},
 };

@@ -24,7 +24,7 @@ use vp_cluster::{
         resize,
     },
 };
-use vp_config::ports::COORDINATOR_PORT;
+use vp_common::ports::COORDINATOR_PORT;
 
 use super::{coordinator_instances::CoordinatorInstances, ec2::translate};
 use crate::{

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use vp_cloud::{
+use vp_aws::{
     autoscaling::{AutoScalingGroup, Groups},
     ec2::{Compute, Instance, InstanceType, Launch, Volume},
     error::CloudError,
     s3::{ObjectStore, StoreError},
 };
-use vp_config::keys::BROKERS;
+use vp_common::keys::BROKERS;
 
 /// Size of a new volume.
 pub const VOLUME_GIB: i32 = 20;

@@ -6,10 +6,10 @@ use std::{sync::Arc, time::Duration};
 use anyhow::ensure;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
-use vp_cloud::s3::ObjectStore;
+use vp_aws::s3::ObjectStore;
 use vp_cluster::{ExternalText, Revision};
-use vp_config::clock::moment;
-use vp_config::keys::{LATEST_SNAPSHOT, SNAPSHOTS};
+use vp_common::clock::moment;
+use vp_common::keys::{LATEST_SNAPSHOT, SNAPSHOTS};
 
 use crate::{api::group, leader::Leader};
 

@@ -9,7 +9,7 @@ use std::{
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tracing::warn;
-use vp_cloud::s3::ObjectStore;
+use vp_aws::s3::ObjectStore;
 use vp_cluster::{
     Alarm, ExternalText, NodeId, Phase,
     alarms::S3Probes,
@@ -87,7 +87,7 @@ impl StatusRecord {
         record["written_unix_ms"] = (self.leader.unix_ms)().into();
         let body = record.to_string().into();
         let put =
-            self.store.put(&self.bucket, vp_config::keys::STATUS, body, "application/json").await;
+            self.store.put(&self.bucket, vp_common::keys::STATUS, body, "application/json").await;
         put.map(drop).map_err(|error| error.to_string())
     }
 
@@ -154,7 +154,7 @@ impl StatusRecord {
             "coordinators": coordinators.collect::<Vec<_>>(),
             "groups": groups.collect::<BTreeMap<_, _>>(),
             "nodes": nodes.collect::<Vec<_>>(),
-            "kubernetes_parts": vp_config::kubernetes::PARTS,
+            "kubernetes_parts": vp_common::kubernetes::PARTS,
             // `write` adds the older events, which are too many to compare every second.
             "events": [state.events.back().map(|event| json!(**event))],
         })

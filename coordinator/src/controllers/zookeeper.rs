@@ -14,7 +14,7 @@ use vp_cluster::{
         zookeeper::{self, Reconfig},
     },
 };
-use vp_config::ports::ZOOKEEPER_PORT;
+use vp_common::ports::ZOOKEEPER_PORT;
 use zookeeper_client::{Acls, Client, CreateMode, EnsembleUpdate, SaslOptions};
 
 use super::{acls, kafka_records};

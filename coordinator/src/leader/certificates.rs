@@ -1,7 +1,7 @@
 //! The newest certificate serial of each instance, in the leader's memory: older certificates are
 //! refused.
 //!
-//! Not replicated: serials are ordered across terms (`vp_trust::Serial`), a rotation writes nothing
+//! Not replicated: serials are ordered across terms (`vp_pki::Serial`), a rotation writes nothing
 //! to the log, and a new leader learns serials from the first hellos. Until then a stolen older
 //! certificate would be accepted, but only from the instance's own address (`api::admission`),
 //! where the thief could read the newest one as well.
@@ -12,7 +12,7 @@ use std::{
 };
 
 use vp_cluster::NodeId;
-use vp_trust::Serial;
+use vp_pki::Serial;
 
 #[derive(Default)]
 pub struct Certificates {

@@ -16,8 +16,8 @@ use vp_cluster::{
     reconcile::{self, ReconcileResult},
     recovery_events,
 };
-use vp_config::clock::unix_ms;
-use vp_config::kubernetes::API_SERVER;
+use vp_common::clock::unix_ms;
+use vp_common::kubernetes::API_SERVER;
 
 use super::{CommandError, Leader, desired_state::compute, role_files::RoleFiles};
 use crate::catalogue;

@@ -9,7 +9,7 @@ use vp_cluster::{
         zookeeper::{self, JoinMode},
     },
 };
-use vp_config::ports::ZOOKEEPER_PORT;
+use vp_common::ports::ZOOKEEPER_PORT;
 use vp_proto::v1;
 
 pub fn slot_ref(id: &SlotId) -> v1::SlotRef {

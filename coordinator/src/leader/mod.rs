@@ -81,7 +81,7 @@ impl Leader {
             state,
             sessions: SessionTable::default(),
             external: ExternalState::default(),
-            unix_ms: Box::new(vp_config::clock::unix_ms),
+            unix_ms: Box::new(vp_common::clock::unix_ms),
             wake: Notify::new(),
             counters: Counters::default(),
         }

@@ -11,9 +11,9 @@ use std::{
 };
 
 use tracing::warn;
-use vp_config::role::Role;
+use vp_common::role::Role;
+use vp_pki::{AuthorityError, SealingKey};
 use vp_proto::{FILE, v1};
-use vp_trust::{AuthorityError, SealingKey};
 
 use super::desired_state::DesiredState;
 use crate::trust::Trust;
@@ -121,7 +121,7 @@ fn make(
 #[cfg(test)]
 mod tests {
     use vp_cluster::NodeId;
-    use vp_trust::Authority;
+    use vp_pki::Authority;
 
     use super::*;
 
@@ -155,7 +155,7 @@ mod tests {
         let trust = Arc::new(Trust::new(authority, 1, [127, 0, 0, 1].into()).unwrap());
         let role = "{fencing: disposable, certificates: {client: {user: 'system:node:{instance}'}},
             shared_keys: [tokens], passwords: [redis]}";
-        let roles = BTreeMap::from([("kubelet".to_owned(), vp_config::parse_yaml(role).unwrap())]);
+        let roles = BTreeMap::from([("kubelet".to_owned(), vp_common::parse_yaml(role).unwrap())]);
         let with = RoleFiles::new(roles, trust, SealingKey::generate().unwrap());
         let first = files(&with, 4, 0);
         let names: Vec<&String> =

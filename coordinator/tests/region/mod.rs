@@ -11,7 +11,7 @@ use std::{
 
 use tempfile::TempDir;
 use tokio::{sync::watch, task::JoinHandle};
-use vp_cloud::{
+use vp_aws::{
     autoscaling::AutoScalingGroup,
     ec2::{Instance, InstanceState, InstanceType, Launch, Volume, VolumeState},
     error::CloudError,
@@ -21,7 +21,7 @@ use vp_cluster::{
     ClusterState, Group, Lifecycle, MemberId, Node, NodeId, ObservedVolume, Session, Slot, SlotId,
     VolumeId,
 };
-use vp_config::imds::Metadata;
+use vp_common::imds::Metadata;
 use vp_coordinator::{
     catalogue,
     controllers::{ec2::Ec2Controller, region::Region},

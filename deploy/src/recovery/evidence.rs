@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
-use vp_cloud::ec2::InstanceState;
+use vp_aws::ec2::InstanceState;
 
 use super::Restore;
 use crate::{DeployError, SnapshotFile};
@@ -137,7 +137,7 @@ impl Evidence {
 mod tests {
     use InstanceState::{Pending, Running, ShuttingDown, Stopped, Stopping, Unknown};
     use serde_json::json;
-    use vp_config::snapshot::{FORMAT, Header};
+    use vp_common::snapshot::{FORMAT, Header};
 
     use super::*;
 

@@ -6,7 +6,7 @@ mod evidence;
 use std::time::{Duration, Instant};
 
 use serde::{Serialize, de::DeserializeOwned};
-use vp_config::keys::{LATEST_SNAPSHOT, RECORD, STATUS};
+use vp_common::keys::{LATEST_SNAPSHOT, RECORD, STATUS};
 
 use self::evidence::{Evidence, Record, Status};
 use crate::{DeployError, Deployment, SnapshotFile};

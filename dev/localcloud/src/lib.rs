@@ -44,7 +44,7 @@ fn open_log(path: &Path) -> anyhow::Result<File> {
 /// Writes a JSON file durably. It may contain secrets: only its owner can read it.
 fn write_json(path: &Path, value: &impl Serialize) -> anyhow::Result<()> {
     let text = serde_json::to_vec_pretty(value)?;
-    vp_config::files::replace(path, &text)
+    vp_common::files::replace(path, &text)
         .with_context(|| format!("{} cannot be written", path.display()))
 }
 

@@ -14,7 +14,7 @@ use std::{
 use serde::Deserialize;
 use serde_json::json;
 use tempfile::TempDir;
-use vp_cloud::{Endpoints, Session, s3::ObjectStore};
+use vp_aws::{Endpoints, Session, s3::ObjectStore};
 use vp_localcloud::lambda::config::Config;
 use vp_testkit::{
     components,

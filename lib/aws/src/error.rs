@@ -5,7 +5,7 @@ use std::error::Error;
 
 use aws_smithy_runtime_api::client::{orchestrator::HttpResponse, result::SdkError};
 use aws_smithy_types::error::metadata::ProvideErrorMetadata;
-use vp_config::with_causes;
+use vp_common::with_causes;
 
 /// Why a cloud call failed.
 #[derive(Debug, Clone, thiserror::Error)]

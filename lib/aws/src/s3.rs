@@ -20,7 +20,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::io::AsyncWriteExt;
-use vp_config::with_causes;
+use vp_common::with_causes;
 
 pub use self::replace::Replacement;
 pub use self::versions::{History, Version};

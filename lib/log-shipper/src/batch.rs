@@ -6,7 +6,7 @@ use std::time::UNIX_EPOCH;
 
 use flate2::{Compression, read::GzDecoder, write::GzEncoder};
 use serde::{Deserialize, Serialize};
-use vp_config::clock::moment;
+use vp_common::clock::moment;
 
 /// No batch is larger than this, whether it is compressed or not.
 pub const MAX_BYTES: usize = 1024 * 1024;

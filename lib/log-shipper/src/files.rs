@@ -161,7 +161,7 @@ impl Tail {
         {
             return Line { unix_ms, source, text: text.to_owned() };
         }
-        Line { unix_ms: vp_config::clock::unix_ms(), source, text: text.to_owned() }
+        Line { unix_ms: vp_common::clock::unix_ms(), source, text: text.to_owned() }
     }
 }
 

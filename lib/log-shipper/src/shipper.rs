@@ -8,7 +8,7 @@ use std::{fs, io};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tracing::{debug, info, warn};
-use vp_config::clock::unix_ms;
+use vp_common::clock::unix_ms;
 
 use crate::files::{self, Follower, Offsets};
 use crate::outbox::Outbox;

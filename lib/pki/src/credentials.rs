@@ -107,7 +107,7 @@ impl Credentials {
         let chain: String = self.chain.iter().map(|one| pem("CERTIFICATE", one)).collect();
         for (name, text) in [(KEY, pem("PRIVATE KEY", &self.key)), (CERTIFICATE, chain)] {
             let path = directory.join(name);
-            vp_config::files::replace(&path, text.as_bytes()).map_err(at(&path))?;
+            vp_common::files::replace(&path, text.as_bytes()).map_err(at(&path))?;
         }
         Ok(())
     }

@@ -14,7 +14,7 @@ use rustls::pki_types::ServerName;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
-use vp_config::ports::ADDRESS_PROOF_PORT;
+use vp_common::ports::ADDRESS_PROOF_PORT;
 
 use crate::dial::connect;
 use crate::request::KeyAndCsr;

@@ -58,7 +58,7 @@ mod tests {
     }
 
     fn issue(authority: &Authority) -> Credentials {
-        authority.operator(Rank::Admin, "ada", vp_config::clock::unix_ms() / 1000).unwrap()
+        authority.operator(Rank::Admin, "ada", vp_common::clock::unix_ms() / 1000).unwrap()
     }
 
     async fn can_connect(client: &Credentials, trusted: &[RootHash], server: &Authority) -> bool {

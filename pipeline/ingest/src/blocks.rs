@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::time::{Instant, timeout_at};
-use vp_cloud::s3::backoff;
+use vp_aws::s3::backoff;
 use vp_jobs::Plan;
 use vp_kafka::{Block, Kafka, MAX_IN_FLIGHT};
 use vp_transcode::{Failure, Transcoder};

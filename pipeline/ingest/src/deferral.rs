@@ -4,7 +4,7 @@
 //! occupy only one invocation, and none of their owners' groups.
 
 use serde::{Deserialize, Serialize};
-use vp_cloud::queues::{Ordering, Queues};
+use vp_aws::queues::{Ordering, Queues};
 use vp_jobs::JobId;
 
 use crate::settings::require_variable;

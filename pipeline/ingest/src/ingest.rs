@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use bytes::Bytes;
-use vp_cloud::error::CloudError;
-use vp_cloud::functions::Response;
-use vp_cloud::s3::{ObjectStore, StoreError};
+use vp_aws::error::CloudError;
+use vp_aws::functions::Response;
+use vp_aws::s3::{ObjectStore, StoreError};
 use vp_jobs::recipe::RecipeError;
 use vp_jobs::records::{JobResult, State, Submitted};
 use vp_jobs::{JobId, Plan, keys};

@@ -1,8 +1,8 @@
 //! How `ingest` calls the other functions.
 
 use async_trait::async_trait;
-use vp_cloud::error::CloudError;
-use vp_cloud::functions::{Functions, Response};
+use vp_aws::error::CloudError;
+use vp_aws::functions::{Functions, Response};
 
 /// Lambda, or a test that calls the handlers itself.
 #[async_trait(?Send)]

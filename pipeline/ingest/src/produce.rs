@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use vp_cloud::s3::ObjectStore;
+use vp_aws::s3::ObjectStore;
 use vp_jobs::Plan;
 use vp_kafka::Kafka;
 use vp_transcode::Transcoder;

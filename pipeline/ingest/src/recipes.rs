@@ -1,7 +1,7 @@
 //! Fetches a job's recipe from the cluster bucket.
 
 use anyhow::Context;
-use vp_cloud::s3::{ObjectStore, StoreError};
+use vp_aws::s3::{ObjectStore, StoreError};
 use vp_jobs::catalog::Catalog;
 use vp_jobs::recipe::{RecipeError, RecipeSource};
 use vp_jobs::records::Submitted;

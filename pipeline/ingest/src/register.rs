@@ -2,8 +2,8 @@
 
 use anyhow::Context;
 use sha2::{Digest, Sha256};
-use vp_cloud::queues::{Ordering, Queues};
-use vp_cloud::s3::ObjectStore;
+use vp_aws::queues::{Ordering, Queues};
+use vp_aws::s3::ObjectStore;
 use vp_jobs::event::{self, Created, Message};
 use vp_transcode::Transcoder;
 use vp_worker::create_transcoder;

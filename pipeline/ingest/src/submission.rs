@@ -1,6 +1,6 @@
 //! Finds out which job a new object asks for.
 
-use vp_cloud::s3::{ObjectStore, StoreError};
+use vp_aws::s3::{ObjectStore, StoreError};
 use vp_jobs::records::Submitted;
 use vp_worker::identify;
 

@@ -11,8 +11,8 @@ use anyhow::Context;
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::Deserialize;
 use tokio::sync::Mutex;
-use vp_cloud::s3::{ObjectStore, backoff};
-use vp_config::keys::BROKERS;
+use vp_aws::s3::{ObjectStore, backoff};
+use vp_common::keys::BROKERS;
 use vp_jobs::JobId;
 
 pub use producer::{Block, Producer};

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
-use vp_cloud::s3::StoreError;
+use vp_aws::s3::StoreError;
 use vp_jobs::live::Stream;
 use vp_live::srt::Keys;
 
@@ -237,8 +237,8 @@ pub mod tests {
 
     use serde_json::{Value, json};
     use tempfile::TempDir;
-    use vp_cloud::{Endpoints, Session, s3::ObjectStore};
-    use vp_config::keys::PAGE_SETTINGS;
+    use vp_aws::{Endpoints, Session, s3::ObjectStore};
+    use vp_common::keys::PAGE_SETTINGS;
     use vp_jobs::input::{Broadcast, Upload};
     use vp_jobs::records::Submitted;
     use vp_jobs::{JobId, keys};

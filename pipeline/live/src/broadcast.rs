@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::de::IgnoredAny;
-use vp_config::clock::{moment, unix_ms};
+use vp_common::clock::{moment, unix_ms};
 use vp_jobs::records::Submitted;
 use vp_jobs::tasks::Segment;
 use vp_jobs::{Plan, input, keys};

@@ -15,7 +15,7 @@ use tokio::sync::mpsc::{self, UnboundedReceiver};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::{ServerConfig, pki_types::PrivateKeyDer};
-use vp_config::role::Role;
+use vp_common::role::Role;
 use vp_jobs::{hash, keys};
 use vp_live::rtmp;
 use vp_testkit::program::Program;
@@ -45,8 +45,8 @@ impl Ingest {
         fixture.set_key(&hash::digest(KEY.as_bytes()), json!({"epoch": 0})).await;
 
         let read = |path| fs::read_to_string(vp_testkit::repository().join(path)).unwrap();
-        let live: Role = vp_config::parse_yaml(&read("roles/live/role.yaml")).unwrap();
-        let mediamtx: Role = vp_config::parse_yaml(&read("roles/mediamtx/role.yaml")).unwrap();
+        let live: Role = vp_common::parse_yaml(&read("roles/live/role.yaml")).unwrap();
+        let mediamtx: Role = vp_common::parse_yaml(&read("roles/mediamtx/role.yaml")).unwrap();
         let render = |role: &Role, template: &str| {
             let variables = json!({"node": {"address": fixture.ip}, "ports": role.ports});
             minijinja::Environment::new().render_str(template, variables).unwrap()

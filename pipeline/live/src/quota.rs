@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use tokio::task::JoinSet;
-use vp_cloud::s3::{Listed, ObjectStore, StoreError};
-use vp_config::clock::unix_ms;
+use vp_aws::s3::{Listed, ObjectStore, StoreError};
+use vp_common::clock::unix_ms;
 use vp_jobs::input::JobInput;
 use vp_jobs::records::Submitted;
 use vp_jobs::{JobId, keys};

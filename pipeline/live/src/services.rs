@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context;
-use vp_cloud::{Session, s3::ObjectStore};
+use vp_aws::{Session, s3::ObjectStore};
 use vp_kafka::Kafka;
 use vp_transcode::Transcoder;
 

@@ -5,8 +5,8 @@ use std::fmt;
 
 use serde::Deserialize;
 use serde_json::Value;
-use vp_cloud::s3::{ObjectStore, StoreError};
-use vp_config::clock::unix_ms;
+use vp_aws::s3::{ObjectStore, StoreError};
+use vp_common::clock::unix_ms;
 use vp_jobs::live::{self, Stream, is_stream_id};
 use vp_jobs::{Plan, keys};
 
@@ -104,7 +104,7 @@ impl Streams {
 
     /// Invalid settings give the defaults. The web app logs what is wrong with them.
     pub async fn read_limits(&self) -> Result<Limits, StoreError> {
-        let object = self.store.find(&self.bucket, vp_config::keys::PAGE_SETTINGS).await?;
+        let object = self.store.find(&self.bucket, vp_common::keys::PAGE_SETTINGS).await?;
         let settings = object.and_then(|(bytes, _)| serde_json::from_slice::<Value>(&bytes).ok());
         let limits = settings.and_then(|settings| Limits::deserialize(&settings["limits"]).ok());
         Ok(limits.unwrap_or_default())

@@ -9,9 +9,9 @@ use anyhow::Context as _;
 use redis::{AsyncConnectionConfig, aio::MultiplexedConnection};
 use serde::Deserialize;
 use tokio::sync::Mutex;
-use vp_cloud::s3::ObjectStore;
-use vp_config::keys::STATUS;
-use vp_config::ports::{REDIS_NODE_PORT, REDIS_PORT};
+use vp_aws::s3::ObjectStore;
+use vp_common::keys::STATUS;
+use vp_common::ports::{REDIS_NODE_PORT, REDIS_PORT};
 
 /// `web/service/feed.ts` reads this Redis stream.
 const STREAM: &str = "objects";

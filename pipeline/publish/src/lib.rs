@@ -7,8 +7,8 @@
 use anyhow::{Context, ensure};
 use serde::Deserialize;
 use serde_json::{Map, Value};
-use vp_cloud::s3::ObjectStore;
-use vp_config::clock::unix_ms;
+use vp_aws::s3::ObjectStore;
+use vp_common::clock::unix_ms;
 use vp_jobs::keys;
 use vp_jobs::records::{JobResult, Manifest, Output, State, Submitted};
 use vp_trace::TraceStore;

@@ -5,7 +5,7 @@ mod feed;
 
 use anyhow::Context as _;
 use lambda_runtime::{LambdaEvent, service_fn};
-use vp_cloud::{Session, s3::ObjectStore};
+use vp_aws::{Session, s3::ObjectStore};
 use vp_jobs::event::{self, Batch};
 use vp_publish::JobCloser;
 

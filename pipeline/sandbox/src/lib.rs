@@ -31,8 +31,8 @@ use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::libc::{self, CLOSE_RANGE_CLOEXEC, SYS_close_range};
 use nix::sys::{prctl, signal::Signal};
 use nix::unistd::{fchdir, geteuid};
-use vp_config::files::change_owner;
-use vp_config::process::{NOBODY, find_binary};
+use vp_common::files::change_owner;
+use vp_common::process::{NOBODY, find_binary};
 
 pub use crate::confinement::{Confinement, OPT_IN_VARIABLE, has_landlock};
 

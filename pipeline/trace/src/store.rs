@@ -3,8 +3,8 @@
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use vp_cloud::s3::{Listed, ObjectStore, StoreError};
-use vp_config::keys::STATUS;
+use vp_aws::s3::{Listed, ObjectStore, StoreError};
+use vp_common::keys::STATUS;
 use vp_jobs::records::{Closed, JobResult, State, Submitted};
 use vp_jobs::trace::{Period, Trace, TracePage};
 use vp_jobs::{JobId, keys};

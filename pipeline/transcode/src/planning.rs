@@ -4,7 +4,7 @@ use std::fs::File;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
-use vp_config::clock::unix_ms;
+use vp_common::clock::unix_ms;
 use vp_jobs::input::BatchItem;
 use vp_jobs::plan::{PlannedInput, PlannedUpload};
 use vp_jobs::records::Submitted;

@@ -10,7 +10,7 @@ use std::sync::OnceLock;
 use anyhow::Context;
 use rustix::process::geteuid;
 use tempfile::TempDir;
-use vp_config::process::find_binary;
+use vp_common::process::find_binary;
 use vp_media::container::ReadAt;
 use vp_media::package::collect::{Artifact, Directory};
 use vp_sandbox::ReadOnly;

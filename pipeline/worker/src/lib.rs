@@ -5,7 +5,7 @@ mod s3_store;
 
 use std::sync::Arc;
 
-use vp_cloud::s3::{ObjectStore, StoreError};
+use vp_aws::s3::{ObjectStore, StoreError};
 use vp_jobs::input::Upload;
 use vp_jobs::keys;
 use vp_jobs::records::{DEFAULT_RECIPE, Submitted};

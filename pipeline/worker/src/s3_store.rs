@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use vp_cloud::s3::{ObjectStore, StoreError};
-use vp_config::with_causes;
+use vp_aws::s3::{ObjectStore, StoreError};
+use vp_common::with_causes;
 use vp_jobs::input::Upload;
 use vp_transcode::Failure;
 use vp_transcode::store::Store;

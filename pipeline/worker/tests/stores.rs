@@ -3,8 +3,8 @@
 
 use std::fs;
 
-use vp_cloud::s3::ObjectStore;
-use vp_cloud::{Endpoints, Session};
+use vp_aws::s3::ObjectStore;
+use vp_aws::{Endpoints, Session};
 use vp_testkit::s3::{self, KEY};
 use vp_transcode::Failure;
 use vp_transcode::local::DirectoryStore;

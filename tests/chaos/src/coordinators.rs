@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use rustls::ClientConfig;
 use tokio::time::{sleep, timeout};
-use vp_config::ports::COORDINATOR_PORT;
+use vp_common::ports::COORDINATOR_PORT;
 use vp_coordinator::bootstrap::{
     cluster_id,
     record::{ClusterRecord, RECORD},
@@ -116,7 +116,7 @@ impl Coordinators {
             fs::write(role.join("role.yaml"), yaml)?;
         }
         let root = Arc::new(Root::create(CLUSTER)?);
-        region.put_object(BUCKET, vp_config::keys::ROOT, root.authority.seal(&root.key)?);
+        region.put_object(BUCKET, vp_common::keys::ROOT, root.authority.seal(&root.key)?);
         region.put_secret(root.key.to_base64());
         let mut new = Self {
             program: program.to_owned(),

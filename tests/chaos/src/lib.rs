@@ -23,7 +23,7 @@ use std::{
 use anyhow::bail;
 use rustls::ClientConfig;
 use tonic::transport::{Channel, Endpoint};
-use vp_trust::{DialError, DialOptions};
+use vp_pki::{DialError, DialOptions};
 
 /// The number of coordinators of a new cluster.
 pub const MEMBERS: usize = 3;
@@ -34,7 +34,7 @@ const INTERVAL: Duration = Duration::from_millis(150);
 /// Connects to a coordinator with a certificate of its cluster, within a second.
 pub async fn connect(to: SocketAddr, tls: &Arc<ClientConfig>) -> Result<Channel, DialError> {
     let way = DialOptions { to, from: None, tls: tls.clone(), within: Duration::from_secs(1) };
-    Box::pin(vp_trust::dial(Endpoint::from_static("http://coordinator"), &way)).await
+    Box::pin(vp_pki::dial(Endpoint::from_static("http://coordinator"), &way)).await
 }
 
 /// Waits until the condition returns a value. Blocks the thread: for plain `#[test]`s.

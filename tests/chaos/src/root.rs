@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustls::ClientConfig;
-use vp_trust::{
+use vp_pki::{
     Authority, Credentials, Name, Rank, Request, RootHash, SealingKey, Serial, request::KeyAndCsr,
     tls,
 };

@@ -13,16 +13,16 @@ use vp_agent::settings::{Places, Settings};
 use vp_agent::slot::Slot;
 use vp_agent::supervisor::process::Record;
 use vp_cluster::{ClusterState, coordinators::restore};
-use vp_config::imds::Metadata;
-use vp_config::snapshot::{Header, sha256};
+use vp_common::imds::Metadata;
+use vp_common::snapshot::{Header, sha256};
 use vp_coordinator::bootstrap::{disk::IdentityFile, record::ClusterRecord};
 use vp_coordinator::controllers::{kafka_records, zookeeper};
 use vp_coordinator::raft::Machine as _;
 use vp_coordinator::raft::storage::frame::{self, Found};
 use vp_coordinator::raft::storage::{applied, snapshot};
 use vp_coordinator::state_machine::{ClusterMachine, Entry};
+use vp_pki::{Authority, Certificate, Name, Request, SealingKey};
 use vp_proto::v1;
-use vp_trust::{Authority, Certificate, Name, Request, SealingKey};
 
 use crate::Parser;
 
@@ -230,7 +230,7 @@ fn saved_snapshot(bytes: &[u8]) -> bool {
     let state = bytes[end + 1..].strip_suffix(b"\n").unwrap_or(&bytes[end + 1..]);
     let header = serde_json::to_vec(&Header { sha256: sha256(state), ..header }).unwrap();
     let bytes = [&header[..], b"\n", state].concat();
-    let Ok((header, state)) = vp_config::snapshot::parse(&bytes) else { return false };
+    let Ok((header, state)) = vp_common::snapshot::parse(&bytes) else { return false };
     let Ok(state) = serde_json::from_slice::<ClusterState>(state) else { return false };
     let slots = state.coordinators.slots.clone();
     let index = header.index.saturating_add(restore::INDEX_STEP);

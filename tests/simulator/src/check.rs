@@ -9,11 +9,11 @@ use std::{
 
 use raft::eraftpb::ConfState;
 use tokio::sync::watch;
-use vp_cloud::ec2::InstanceState;
+use vp_aws::ec2::InstanceState;
 use vp_cluster::{
     Answer, ClusterState, Command, Group, MemberState, NodeId, Proof, Slot, SlotId, apply, planner,
 };
-use vp_config::role::Fencing;
+use vp_common::role::Fencing;
 use vp_coordinator::{
     raft::Machine as StateMachine,
     state_machine::{BadState, ClusterMachine, Entry},

@@ -8,7 +8,7 @@ use vp_agent::{
     watchdog,
 };
 use vp_cluster::{Command, NodeId, ObservedEnsemble, ObservedKafka, SlotId, ensembles::zookeeper};
-use vp_config::role::Fencing;
+use vp_common::role::Fencing;
 use vp_coordinator::controllers::zookeeper::parse_config;
 
 use crate::{

@@ -8,7 +8,7 @@ use std::{
 };
 
 use tokio::sync::oneshot;
-use vp_cloud::{
+use vp_aws::{
     autoscaling::AutoScalingGroup,
     ec2::{self, Instance, InstanceState, InstanceType, Launch, VolumeState},
     error::CloudError,

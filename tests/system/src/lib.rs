@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! test ── Region ── vpctl ───────────> the region
-//!             ├──── vp-cloud ────────> EC2, S3
+//!             ├──── vp-aws ──────────> EC2, S3
 //!             └──── writers, topics ─> ZooKeeper, Kafka
 //! ```
 //!

@@ -4,9 +4,9 @@ use std::{collections::BTreeSet, fs, io::Write, process::Command, time::Duration
 
 use anyhow::{Context, ensure};
 use serde_json::Value;
-use vp_cloud::secrets::Secrets;
-use vp_config::keys;
-use vp_trust::SealingKey;
+use vp_aws::secrets::Secrets;
+use vp_common::keys;
+use vp_pki::SealingKey;
 
 use crate::{Region, wait_until};
 

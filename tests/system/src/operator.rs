@@ -12,7 +12,7 @@ use vp_chaos::{
     region::Region,
     root::now_s,
 };
-use vp_trust::Rank;
+use vp_pki::Rank;
 
 use crate::region::binaries;
 

@@ -11,7 +11,7 @@ use std::{
 };
 
 use anyhow::{Context, anyhow, bail, ensure};
-use vp_config::ports::{
+use vp_common::ports::{
     ADDRESS_PROOF_PORT, COORDINATOR_PORT, ENROLMENT_PORT, KAFKA_PORT, KUBE_APISERVER_PORT,
     REDIS_NODE_PORT, REDIS_PORT, SPARK_MASTER_PORT, WEB_PORT,
 };

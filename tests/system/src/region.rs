@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::{Context, bail, ensure};
 use serde_json::Value;
-use vp_cloud::{Session, ec2::Compute, s3::ObjectStore};
+use vp_aws::{Session, ec2::Compute, s3::ObjectStore};
 use vp_localcloud::{process, region::Record};
 pub use vp_testkit::binaries;
 use vp_testkit::{Network, build, components, processes::command_line, repository};

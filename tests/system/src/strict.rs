@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::{Context, anyhow, ensure};
 use serde_json::Value;
-use vp_config::keys::BROKERS;
+use vp_common::keys::BROKERS;
 use vp_testkit::processes::{all, variable};
 
 use crate::{Region, request};

@@ -10,14 +10,14 @@ use vp_agent::{
     settings::{Aws, Node},
 };
 use vp_cluster::{Fencing, RoleName, health::LOW_DISK_BYTES};
-use vp_config::ports::{
+use vp_common::ports::{
     KAFKA_PORT, KUBE_APISERVER_PORT, REDIS_NODE_PORT, REDIS_PORT, RTMP_PORT, SPARK_MASTER_PORT,
     SRT_PORT, WEB_PORT, ZOOKEEPER_PORT,
 };
-use vp_config::user_data::Buckets;
+use vp_common::user_data::Buckets;
 use vp_coordinator::controllers::region::VOLUME_GIB;
+use vp_pki::SealingKey;
 use vp_system_tests::example::{self, ROLE};
-use vp_trust::SealingKey;
 
 const ROLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../roles");
 
@@ -280,7 +280,7 @@ fn the_roles_that_need_a_machine_are_the_parts_of_kubernetes() {
     let roles = catalogue.iter().filter(|(_, role)| role.machine).map(|(name, _)| name.as_str());
     let mut parts: Vec<&str> = roles.chain(["coredns"]).collect();
     parts.sort_unstable();
-    assert_eq!(parts, vp_config::kubernetes::PARTS);
+    assert_eq!(parts, vp_common::kubernetes::PARTS);
 }
 
 #[test]

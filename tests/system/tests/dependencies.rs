@@ -8,27 +8,27 @@ use serde_json::Value;
 const ALLOWED: &str = "
     vp-cluster:
     vp-proto:
-    vp-config:
-    vp-trust: vp-config
-    vp-cloud: vp-cluster vp-config
-    vp-logs: vp-config
-    vp-agent: vp-config vp-logs vp-proto vp-trust
-    vp-coordinator: vp-cloud vp-cluster vp-config vp-logs vp-proto vp-trust
+    vp-common:
+    vp-pki: vp-common
+    vp-aws: vp-cluster vp-common
+    vp-log-shipper: vp-common
+    vp-agent: vp-common vp-log-shipper vp-pki vp-proto
+    vp-coordinator: vp-aws vp-cluster vp-common vp-log-shipper vp-pki vp-proto
     vp-media:
     vp-jobs: vp-media
-    vp-sandbox: vp-config
-    vp-transcode: vp-config vp-jobs vp-media vp-sandbox
-    vp-worker: vp-cloud vp-config vp-jobs vp-transcode
-    vp-kafka: vp-cloud vp-config vp-jobs
-    vp-ingest: vp-cloud vp-config vp-transcode vp-jobs vp-kafka vp-media vp-worker
-    vp-live: vp-cloud vp-config vp-transcode vp-jobs vp-kafka vp-media vp-sandbox vp-worker
-    vp-trace: vp-cloud vp-cluster vp-config vp-jobs
-    vp-publish: vp-cloud vp-config vp-jobs vp-trace
-    vp-deploy: vp-cloud vp-cluster vp-config vp-jobs vp-trust
-    vp-localcloud: vp-cloud vp-config vp-deploy vp-jobs vp-sandbox vp-trust
+    vp-sandbox: vp-common
+    vp-transcode: vp-common vp-jobs vp-media vp-sandbox
+    vp-worker: vp-aws vp-common vp-jobs vp-transcode
+    vp-kafka: vp-aws vp-common vp-jobs
+    vp-ingest: vp-aws vp-common vp-jobs vp-kafka vp-media vp-transcode vp-worker
+    vp-live: vp-aws vp-common vp-jobs vp-kafka vp-media vp-sandbox vp-transcode vp-worker
+    vp-trace: vp-aws vp-cluster vp-common vp-jobs
+    vp-publish: vp-aws vp-common vp-jobs vp-trace
+    vp-deploy: vp-aws vp-cluster vp-common vp-jobs vp-pki
+    vp-localcloud: vp-aws vp-common vp-deploy vp-jobs vp-pki vp-sandbox
     vp-docs: vp-deploy vp-jobs vp-media vp-transcode vpctl
-    vpctl: vp-cloud vp-cluster vp-config vp-deploy vp-jobs vp-localcloud vp-logs vp-media vp-proto \
-        vp-trace vp-transcode vp-trust vp-worker
+    vpctl: vp-aws vp-cluster vp-common vp-deploy vp-jobs vp-localcloud vp-log-shipper vp-media \
+        vp-pki vp-proto vp-trace vp-transcode vp-worker
 ";
 
 /// Why `name` may not use `used`.
@@ -36,8 +36,8 @@ fn refusal(name: &str, allowed: &str, used: &str, is_ours: bool) -> Option<&'sta
     if is_ours && !allowed.split_whitespace().any(|one| one == used) {
         return Some("not in ALLOWED");
     }
-    if used.starts_with("aws-sdk-") && name != "vp-cloud" {
-        return Some("only vp-cloud uses the AWS SDKs");
+    if used.starts_with("aws-sdk-") && name != "vp-aws" {
+        return Some("only vp-aws uses the AWS SDKs");
     }
     let is_pure = ["serde", "thiserror"].contains(&used);
     (name == "vp-cluster" && !is_pure).then_some("the decisions do no I/O")

@@ -4,7 +4,7 @@
 use std::{net::SocketAddr, time::Duration};
 
 use serde_json::{Value, json};
-use vp_config::ports::METRICS_PORT;
+use vp_common::ports::METRICS_PORT;
 use vp_system_tests::{
     cluster::{Cluster, Session},
     operator::refused,

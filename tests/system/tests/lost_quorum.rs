@@ -50,7 +50,7 @@ async fn slow_process_the_runbook_for_the_lost_quorum_brings_the_cluster_back() 
     let mode = std::fs::metadata(&file).unwrap().mode() & 0o777;
     assert_eq!(mode, 0o600, "only the owner may read what a cluster can be restored from");
     // The restore uses the one that the leader has saved by itself.
-    let hourly = || Ok(region.last_object(BUCKET, vp_config::keys::SNAPSHOTS));
+    let hourly = || Ok(region.last_object(BUCKET, vp_common::keys::SNAPSHOTS));
     std::fs::write(&file, wait_until("a snapshot is on S3", PATIENCE, hourly).unwrap()).unwrap();
     let inspected = admin.json(&["snapshot", "inspect", snapshot]).unwrap();
     assert_eq!(inspected["cluster"], CLUSTER);

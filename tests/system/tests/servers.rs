@@ -8,7 +8,7 @@ use vp_agent::{
     probes::Probe,
     render::{Context, Renderer},
 };
-use vp_config::ports::{KAFKA_PORT, ZOOKEEPER_PORT};
+use vp_common::ports::{KAFKA_PORT, ZOOKEEPER_PORT};
 use vp_coordinator::leader::desired_state::server_line;
 use vp_system_tests::topics::configure_client;
 use vp_testkit::{Network, components, program::Program, wait_until};

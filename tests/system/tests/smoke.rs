@@ -208,7 +208,7 @@ fn ensure_monitoring_works(region: &Region, prometheus: &Prometheus) -> anyhow::
 fn ensure_expired_certificate_is_renewed(region: &Region) -> anyhow::Result<()> {
     let deployment = vp_deploy::Deployment::new(region.record().names(), region.session());
     let authority = region.block_on(deployment.load_trust())?.authority;
-    let expired = authority.operator(vp_trust::Rank::Admin, "dev", 0)?;
+    let expired = authority.operator(vp_pki::Rank::Admin, "dev", 0)?;
     expired.save(region.env("VP_CERTIFICATE")?.as_ref())?;
     region.must_succeed(&["nodes"])
 }
@@ -216,7 +216,7 @@ fn ensure_expired_certificate_is_renewed(region: &Region) -> anyhow::Result<()> 
 fn ensure_history_is_saved(region: &Region) -> anyhow::Result<()> {
     let bucket = region.bucket("cluster");
     let history: Option<History> =
-        region.block_on(region.store().read(&bucket, vp_config::keys::HISTORY))?;
+        region.block_on(region.store().read(&bucket, vp_common::keys::HISTORY))?;
     ensure!(history.is_some_and(|history| !history.samples.is_empty()), "no history is saved");
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use reqwest::Url;
 use serde_json::json;
-use vp_cloud::secrets::Secrets;
+use vp_aws::secrets::Secrets;
 use vp_proto::v1::TestAlarmRequest;
 
 use super::mutations::print_accepted;
@@ -25,7 +25,7 @@ pub async fn run(
     match command {
         AlarmsCommand::Webhook { url, remove } => {
             let url = url.as_deref().map(parse_url).transpose()?;
-            let name = vp_config::keys::alarm_webhook(&connect()?.status().await?.cluster);
+            let name = vp_common::keys::alarm_webhook(&connect()?.status().await?.cluster);
             let secrets = Secrets::new(context.session().await?.shared());
             let current = update_webhook(&secrets, &name, url, remove).await?;
             print_webhook(screen, current)

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use indicatif::MultiProgress;
-use vp_cloud::s3::StoreError;
+use vp_aws::s3::StoreError;
 
 use crate::context::{Context, Pipeline};
 use crate::failure::Failure;

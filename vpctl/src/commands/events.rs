@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use vp_config::clock::moment;
+use vp_common::clock::moment;
 
 use crate::arguments::Format;
 use crate::cluster::Cluster;

@@ -1,7 +1,7 @@
 //! `plan` and `explain` show the leader's planned actions, what it waits for, and why.
 
 use serde_json::json;
-use vp_config::clock::moment;
+use vp_common::clock::moment;
 use vp_proto::v1::{ExplainGroupRequest, ExplainRequest, SlotRef};
 
 use super::events;

@@ -3,11 +3,11 @@
 
 use std::path::Path;
 
-use vp_cloud::ec2::{Compute, Instance};
-use vp_config::kubernetes::{self, API_SERVER};
-use vp_config::ports::KUBE_APISERVER_PORT;
+use vp_aws::ec2::{Compute, Instance};
+use vp_common::kubernetes::{self, API_SERVER};
+use vp_common::ports::KUBE_APISERVER_PORT;
+use vp_pki::credentials::{CERTIFICATE, KEY};
 use vp_proto::v1::{ClusterStatus, Phase};
-use vp_trust::credentials::{CERTIFICATE, KEY};
 
 use crate::cluster::Cluster;
 use crate::context::Context;
@@ -33,7 +33,7 @@ pub fn write(path: &Path, address: &str, directory: &Path) -> Result<(), Failure
     let chain = directory.join(CERTIFICATE);
     let settings =
         kubernetes::kubeconfig_with_files(address, &chain, &directory.join(KEY)).to_string();
-    vp_config::files::replace(path, settings.as_bytes()).map_err(Failure::file(path))
+    vp_common::files::replace(path, settings.as_bytes()).map_err(Failure::file(path))
 }
 
 /// Returns `address:port` of a healthy API server, as a computer outside the VPC reaches it.

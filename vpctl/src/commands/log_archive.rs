@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use serde::Serialize;
-use vp_cloud::s3::ObjectStore;
-use vp_config::clock::{moment, unix_ms};
-use vp_logs::batch::{self, Origin, RETENTION_DAYS};
-use vp_logs::{EVENTS, Line, audit};
+use vp_aws::s3::ObjectStore;
+use vp_common::clock::{moment, unix_ms};
+use vp_log_shipper::batch::{self, Origin, RETENTION_DAYS};
+use vp_log_shipper::{EVENTS, Line, audit};
 
 use super::jobs::records;
 use crate::arguments::{Format, LogsArguments};

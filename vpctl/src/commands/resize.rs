@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use serde_json::json;
 use tokio::time::Instant;
-use vp_cloud::ec2::Compute;
+use vp_aws::ec2::Compute;
 use vp_cluster::Launch;
-use vp_config::with_causes;
+use vp_common::with_causes;
 use vp_deploy::ClusterStack;
 use vp_proto::v1::ResizeRequest;
 

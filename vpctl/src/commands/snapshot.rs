@@ -4,8 +4,8 @@
 use std::path::Path;
 
 use serde_json::{Value, json};
-use vp_config::clock::moment;
-use vp_config::snapshot;
+use vp_common::clock::moment;
+use vp_common::snapshot;
 use vp_deploy::SnapshotFile;
 use vp_proto::v1::{ClusterStatus, CoordinatorStatus, SaveSnapshotRequest, SavedSnapshot};
 
@@ -63,7 +63,7 @@ pub fn replace(file: &Path, bytes: &[u8]) -> Result<(), Failure> {
             "exists and is not a regular file: use another name",
         )));
     }
-    vp_config::files::replace(file, bytes).map_err(Failure::file(file))
+    vp_common::files::replace(file, bytes).map_err(Failure::file(file))
 }
 
 fn inspect(screen: &Screen, file: &Path) -> Exit {

@@ -3,8 +3,8 @@
 
 use serde::Serialize;
 use serde_json::{Value, json};
-use vp_cloud::s3::ObjectStore;
-use vp_config::clock::unix_ms;
+use vp_aws::s3::ObjectStore;
+use vp_common::clock::unix_ms;
 use vp_jobs::live::{Grant, LiveIngest, Notice, Stream};
 use vp_jobs::{hash, keys};
 

@@ -6,8 +6,8 @@ use argon2::password_hash::{PasswordHasher, PasswordVerifier};
 use icu_normalizer::ComposingNormalizerBorrowed;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
-use vp_cloud::s3::ObjectStore;
-use vp_config::clock::unix_ms;
+use vp_aws::s3::ObjectStore;
+use vp_common::clock::unix_ms;
 use vp_jobs::keys::{self, SHARED, is_owner};
 use vp_jobs::live::Grant;
 

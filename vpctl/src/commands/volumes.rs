@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
-use vp_config::clock::moment;
+use vp_common::clock::moment;
 use vp_proto::v1::{self, DeleteVolumeRequest, ListVolumesRequest};
 
 use super::cloud::confirm;

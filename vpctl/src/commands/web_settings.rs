@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 use std::path::Path;
 
 use serde::Deserialize;
-use vp_config::keys::PAGE_SETTINGS;
+use vp_common::keys::PAGE_SETTINGS;
 
 use crate::context::Context;
 use crate::failure::{Exit, Failure};

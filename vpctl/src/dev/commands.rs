@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use serde_json::json;
 use tokio::time::Instant;
-use vp_cloud::Session;
-use vp_cloud::s3::ObjectStore;
+use vp_aws::Session;
+use vp_aws::s3::ObjectStore;
 use vp_localcloud::region::{self, Progress, Region, RegionError, RegionStatus, UpOptions};
-use vp_trust::Rank;
+use vp_pki::Rank;
 
 use super::logs;
 use super::selection::{DEFAULT_REGION, find_implied_region, find_state_directory};
@@ -337,7 +337,7 @@ mod tests {
             (RegionError::Invalid("lease_ms is 5".into()), "lease_ms is 5"),
         ] {
             let failure = Failure::from(name_spec_file(error, Some(Path::new("spec.yaml"))));
-            assert_eq!(vp_config::with_causes(&failure), expected);
+            assert_eq!(vp_common::with_causes(&failure), expected);
             assert_eq!(failure.exit_code(), 64);
         }
     }

@@ -7,7 +7,7 @@ mod selection;
 
 use vp_localcloud::process::{self, Held};
 use vp_localcloud::region::{Region, RegionError, check_confinement};
-use vp_trust::Rank;
+use vp_pki::Rank;
 
 pub use self::commands::run;
 use crate::arguments::ContextArguments;
@@ -85,7 +85,7 @@ impl From<RegionError> for Failure {
             RegionError::Invalid(_) | RegionError::Spec(_) => EXIT_USAGE,
             _ => EXIT_FAILED,
         };
-        Self::Region { problem: vp_config::with_causes(&error), advice: advise(&error), exit_code }
+        Self::Region { problem: vp_common::with_causes(&error), advice: advise(&error), exit_code }
     }
 }
 

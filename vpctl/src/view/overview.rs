@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use vp_config::kubernetes;
+use vp_common::kubernetes;
 
 use super::groups;
 use super::layout::{self, COLUMNS, Entry, Section};

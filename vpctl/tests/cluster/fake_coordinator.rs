@@ -8,9 +8,9 @@ use futures::Stream;
 use serde_json::json;
 use tempfile::TempDir;
 use tonic::{Request, Response, Status};
+use vp_pki::{Authority, Bounds, Listener, Rank, tls};
 use vp_proto::v1::operators_server::{Operators, OperatorsServer};
 use vp_proto::v1::*;
-use vp_trust::{Authority, Bounds, Listener, Rank, tls};
 
 /// One line for each call, in the order of their arrival.
 pub type Calls = Arc<Mutex<Vec<String>>>;

@@ -15,7 +15,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 use nix::unistd::User;
-use vp_config::files::change_owner;
+use vp_common::files::change_owner;
 
 use crate::durable::FileError;
 use crate::layout::Layout;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use tracing::{info, warn};
-use vp_cloud::ec2::{InstanceState, Volume};
+use vp_aws::ec2::{InstanceState, Volume};
 use vp_cluster::{NodeId, Slot};
 use vp_proto::v1::Phase;
 

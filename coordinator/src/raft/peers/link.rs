@@ -9,10 +9,10 @@ use fail::fail_point;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Endpoint;
+use vp_pki::DialError;
 use vp_proto::MAX_MESSAGE_BYTES;
 use vp_proto::v1::Envelope;
 use vp_proto::v1::peers_client::PeersClient;
-use vp_trust::DialError;
 
 use crate::raft::RaftHandle;
 use crate::trust::Trust;
@@ -49,7 +49,7 @@ impl Link {
         let mut backoff = BACKOFF_MIN;
         loop {
             fail_point!("peers::connect");
-            match vp_trust::dial(endpoint.clone(), &way).await {
+            match vp_pki::dial(endpoint.clone(), &way).await {
                 Ok(channel) => {
                     tracing::info!(peer = self.peer, "peer connected");
                     let connected = Instant::now();

@@ -14,11 +14,11 @@ use prost_raft::Message as _;
 use raft::eraftpb::{EntryType, Message, MessageType};
 use tokio::{sync::mpsc, time::timeout};
 use tonic::{Request, Response, Status, Streaming, transport::Endpoint};
-use vp_config::ports::COORDINATOR_PORT;
+use vp_common::ports::COORDINATOR_PORT;
+use vp_pki::Caller;
 use vp_proto::MAX_MESSAGE_BYTES;
 use vp_proto::v1::{Envelope, IdentifyRequest, IdentifyResponse, SendSummary, StateCheckpoint};
 use vp_proto::v1::{peers_client::PeersClient, peers_server::PeersServer};
-use vp_trust::Caller;
 
 mod link;
 
@@ -350,8 +350,7 @@ pub async fn identify(trust: &Trust, address: &str, cluster_id: &str) -> Option<
     let way = trust
         .dial_options(SocketAddr::new(address.parse().ok()?, COORDINATOR_PORT), IDENTIFY_WITHIN);
     let asked = async {
-        let channel =
-            vp_trust::dial(Endpoint::from_static("http://coordinator"), &way).await.ok()?;
+        let channel = vp_pki::dial(Endpoint::from_static("http://coordinator"), &way).await.ok()?;
         PeersClient::new(channel)
             .identify(IdentifyRequest { cluster: cluster_id.to_owned() })
             .await

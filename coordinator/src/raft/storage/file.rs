@@ -19,7 +19,7 @@ pub(super) fn sync_directory(path: &Path) -> Result<(), StorageError> {
 /// Replaces `name` in `directory`; durable when this returns.
 pub(super) fn replace(directory: &Path, name: &str, bytes: &[u8]) -> Result<(), StorageError> {
     let path = directory.join(name);
-    vp_config::files::replace(&path, bytes)
+    vp_common::files::replace(&path, bytes)
         .map_err(|source| StorageError::io("write", path, source))
 }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use tracing::debug;
-use vp_config::instance_type;
+use vp_common::instance_type;
 
 use super::launcher::Listed;
 

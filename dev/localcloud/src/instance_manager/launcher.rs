@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use serde::Deserialize;
-use vp_cloud::ec2::GROUP_TAG;
+use vp_aws::ec2::GROUP_TAG;
 
 /// Directory in the state directory with the files of every image that has no directory of its own.
 pub const DEFAULT_IMAGE: &str = "images/default";

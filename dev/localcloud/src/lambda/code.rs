@@ -8,7 +8,7 @@ use std::path::Path;
 use anyhow::{Context, ensure};
 use tempfile::TempDir;
 use tokio::process::Command;
-use vp_cloud::s3::ObjectStore;
+use vp_aws::s3::ObjectStore;
 
 use crate::deployed::Function;
 

@@ -12,8 +12,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tracing::warn;
-use vp_cloud::queues::{Message, Queues};
-use vp_config::clock::unix_ms;
+use vp_aws::queues::{Message, Queues};
+use vp_common::clock::unix_ms;
 
 use crate::deployed::{EventSource, Function};
 

@@ -4,7 +4,7 @@
 //! Queues get the format of AWS: form-encoded keys, tags without quotes, a growing sequencer.
 
 use serde_json::{Value, json};
-use vp_config::clock::moment;
+use vp_common::clock::moment;
 
 /// One version of an object.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -21,7 +21,7 @@ use std::{path::Path, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
 use tokio::{signal::unix, sync::watch, task::JoinSet};
-use vp_cloud::{Session, queues::Queues, s3::ObjectStore};
+use vp_aws::{Session, queues::Queues, s3::ObjectStore};
 
 use crate::deployed::{self, Deployed};
 use code::Code;

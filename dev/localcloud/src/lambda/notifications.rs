@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tracing::{debug, info, warn};
-use vp_cloud::{queues::Queues, s3::ObjectStore};
-use vp_config::clock::unix_ms;
+use vp_aws::{queues::Queues, s3::ObjectStore};
+use vp_common::clock::unix_ms;
 
 use super::event::{Created, Object};
 use crate::deployed::{Bucket, Deployed, Notification};

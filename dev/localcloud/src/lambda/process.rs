@@ -21,7 +21,7 @@ use nix::sys::signal::{Signal, killpg};
 use nix::unistd::{Pid, geteuid, getppid, setsid};
 use tokio::process::{Child, Command};
 use tracing::{info, warn};
-use vp_config::process::NOBODY;
+use vp_common::process::NOBODY;
 
 use super::{code::Code, config::Config, delivery::Delivery};
 use crate::deployed::Function;

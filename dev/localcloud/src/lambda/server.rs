@@ -13,7 +13,7 @@ use axum::{
 };
 use serde_json::Value;
 use tokio::sync::watch;
-use vp_config::clock::unix_ms;
+use vp_common::clock::unix_ms;
 
 use super::{delivery::Delivery, event::Created, notifications::Notifications};
 

@@ -8,8 +8,8 @@ use std::process::Stdio;
 
 use anyhow::Context;
 use tokio::io::AsyncWriteExt;
-use vp_config::ports::{ADDRESS_PROOF_PORT, COORDINATOR_PORT, ENROLMENT_PORT};
-use vp_config::user_data::SpecFile;
+use vp_common::ports::{ADDRESS_PROOF_PORT, COORDINATOR_PORT, ENROLMENT_PORT};
+use vp_common::user_data::SpecFile;
 
 use super::roles;
 use super::spec::check_type;
@@ -309,7 +309,7 @@ pub(super) fn network(options: &UpOptions) -> Result<u8, RegionError> {
 }
 
 fn missing_tool(tool: &str, package: &str, setup: &str) -> Option<String> {
-    if vp_config::process::find_binary(tool).is_some() {
+    if vp_common::process::find_binary(tool).is_some() {
         return None;
     }
     Some(format!("tool {tool} is not on the path: apt-get install {package} (or run {setup})"))

@@ -10,12 +10,12 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use vp_cloud::ec2::Launch;
-use vp_config::role::Group;
-use vp_config::user_data::{self, SpecFile};
+use vp_aws::ec2::Launch;
+use vp_common::role::Group;
+use vp_common::user_data::{self, SpecFile};
 use vp_deploy::{Deployment, StackSettings, Trust};
 use vp_jobs::location::{BatchAccess, Location};
-use vp_trust::Rank;
+use vp_pki::Rank;
 
 use super::{Record, RegionError, UpOptions, spec};
 
@@ -43,7 +43,7 @@ pub(super) fn save_trust(trust: &Trust, state: &Path) -> Result<bool, RegionErro
     let directory = state.join(SPARK_DIRECTORY);
     std::fs::create_dir_all(&directory)
         .and_then(|()| {
-            vp_config::files::replace(&directory.join("spark-defaults.conf"), settings.as_bytes())
+            vp_common::files::replace(&directory.join("spark-defaults.conf"), settings.as_bytes())
         })
         .context("storing Spark's secret")?;
     save_logins(trust, state).context("storing the logins to Kafka and ZooKeeper")?;
@@ -58,7 +58,7 @@ fn save_logins(trust: &Trust, state: &Path) -> std::io::Result<()> {
         "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n\
          sasl.username=admin\nsasl.password={kafka}\n"
     );
-    vp_config::files::replace(&state.join(KCAT_CONFIG), kcat.as_bytes())?;
+    vp_common::files::replace(&state.join(KCAT_CONFIG), kcat.as_bytes())?;
 
     let jaas = format!(
         "KafkaClient {{ org.apache.kafka.common.security.plain.PlainLoginModule required \
@@ -66,7 +66,7 @@ fn save_logins(trust: &Trust, state: &Path) -> std::io::Result<()> {
          Client {{ org.apache.zookeeper.server.auth.DigestLoginModule required \
          username=admin password=\"{zookeeper}\"; }};\n"
     );
-    vp_config::files::replace(&state.join(JAAS_CONFIG), jaas.as_bytes())
+    vp_common::files::replace(&state.join(JAAS_CONFIG), jaas.as_bytes())
 }
 
 /// Creates the buckets for batches. A region that enforces no policies also lets them use others.

@@ -3,13 +3,13 @@
 //! one after another. The coordinators publish Kafka's brokers in an object in S3.
 
 use serde_json::Value;
-use vp_cloud::Session;
-use vp_cloud::s3::ObjectStore;
-use vp_config::ports::{
+use vp_aws::Session;
+use vp_aws::s3::ObjectStore;
+use vp_common::ports::{
     KAFKA_PORT, KUBE_APISERVER_PORT, REDIS_NODE_PORT, REDIS_PORT, RTMP_PORT, SPARK_MASTER_PORT,
     SRT_PORT, ZOOKEEPER_PORT,
 };
-use vp_trust::Rank;
+use vp_pki::Rank;
 
 use super::{Record, Region, deploy};
 use crate::balancer::Forward;
@@ -113,7 +113,7 @@ fn fixed(region: &Region) -> Vec<(&'static str, String)> {
 async fn brokers(record: &Record) -> Option<String> {
     let store = ObjectStore::new(&Session::load(record.endpoints()).await);
     let object: Value =
-        store.read(&record.names().buckets().cluster, vp_config::keys::BROKERS).await.ok()??;
+        store.read(&record.names().buckets().cluster, vp_common::keys::BROKERS).await.ok()??;
     let names: Vec<&str> = object["brokers"].as_array()?.iter().filter_map(Value::as_str).collect();
     (!names.is_empty()).then(|| names.join(","))
 }

@@ -32,8 +32,8 @@ pub use status::{InstanceStatus, RegionStatus, ServiceStatus};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use vp_config::ports::KUBE_APISERVER_PORT;
-use vp_trust::Rank;
+use vp_common::ports::KUBE_APISERVER_PORT;
+use vp_pki::Rank;
 
 use crate::instance_manager::launcher::Launcher;
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use serde::{Deserialize, Serialize};
-use vp_cloud::Endpoints;
+use vp_aws::Endpoints;
 use vp_deploy::Names;
 
 use super::checks::S3_PORT;

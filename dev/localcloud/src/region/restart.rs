@@ -7,7 +7,7 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use anyhow::Context;
-use vp_cloud::Session;
+use vp_aws::Session;
 use vp_deploy::{Deployment, Names};
 
 use super::down::{Step, end_processes};
@@ -58,7 +58,7 @@ fn discard_files(state: &Path, record: &Record) -> io::Result<()> {
     for bucket in fs::read_dir(state.join("s3"))? {
         let bucket = bucket?;
         if bucket.file_name().to_string_lossy().ends_with(&suffix) {
-            allow_missing(fs::remove_file(bucket.path().join(vp_config::keys::ROOT)))?;
+            allow_missing(fs::remove_file(bucket.path().join(vp_common::keys::ROOT)))?;
         }
     }
 

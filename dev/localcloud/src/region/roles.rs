@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use vp_config::role::{self, Role};
+use vp_common::role::{self, Role};
 
 /// Begin of a path in the components' directory, in the files of a role.
 const COMPONENTS: &str = "{{ components }}/";
@@ -26,7 +26,7 @@ pub(super) struct Needs {
 pub(super) fn needs(directory: &Path) -> std::io::Result<Needs> {
     let mut needs = Needs::default();
     for (name, path) in role::files(directory)? {
-        if let Ok(role) = vp_config::parse_yaml::<Role>(&std::fs::read_to_string(path)?) {
+        if let Ok(role) = vp_common::parse_yaml::<Role>(&std::fs::read_to_string(path)?) {
             if role.machine {
                 continue;
             }

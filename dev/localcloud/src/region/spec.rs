@@ -1,8 +1,8 @@
 //! The spec with which a region starts (docs/reference/spec.md).
 
-use vp_config::instance_type::{self, FAMILIES};
-use vp_config::role::Group;
-use vp_config::user_data::{GroupFile, SpecFile};
+use vp_common::instance_type::{self, FAMILIES};
+use vp_common::role::Group;
+use vp_common::user_data::{GroupFile, SpecFile};
 
 use super::roles::MEDIAMTX;
 use super::{RegionError, UpOptions};
@@ -14,7 +14,7 @@ pub(super) fn spec(options: &UpOptions) -> Result<SpecFile, RegionError> {
     let has_live = options.components.join(MEDIAMTX).exists();
     let default = || vp_deploy::default_roles(options.machines.is_some(), has_live);
     let text = options.spec_yaml.clone().unwrap_or_else(default);
-    let mut spec: SpecFile = vp_config::parse_yaml(&text).map_err(RegionError::Spec)?;
+    let mut spec: SpecFile = vp_common::parse_yaml(&text).map_err(RegionError::Spec)?;
     let core = options.nodes.map(|nodes| (nodes, nodes));
     for (group, bounds) in [(Group::Core, core), (Group::Workers, options.workers)] {
         let name = group.as_str();

@@ -2,7 +2,7 @@
 //! process.
 
 use serde::Serialize;
-use vp_cloud::ec2::GROUP_TAG;
+use vp_aws::ec2::GROUP_TAG;
 
 use super::{Region, services};
 use crate::instance_manager::{disk::Disk, launcher::Launcher};

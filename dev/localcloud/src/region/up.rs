@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use tokio::process::Command;
-use vp_cloud::Session;
-use vp_config::ports::COORDINATOR_PORT;
+use vp_aws::Session;
+use vp_common::ports::COORDINATOR_PORT;
 use vp_deploy::{Deployment, StackSettings, ZONES};
 use vp_jobs::keys;
 

@@ -8,7 +8,7 @@ use std::{
 };
 
 use tempfile::TempDir;
-use vp_cloud::{Session, ec2::Compute};
+use vp_aws::{Session, ec2::Compute};
 use vp_localcloud::{
     process,
     region::{InstanceStatus, RecordedProcess, Region, RegionError, UpOptions},

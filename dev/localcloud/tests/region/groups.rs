@@ -1,8 +1,8 @@
 //! The node groups of a region, through the clients that the leader and vpctl use.
 
-use vp_cloud::Session;
-use vp_cloud::autoscaling::{GroupLifecycle, Groups};
-use vp_cloud::ec2::Launch;
+use vp_aws::Session;
+use vp_aws::autoscaling::{GroupLifecycle, Groups};
+use vp_aws::ec2::Launch;
 use vp_deploy::ClusterStack;
 use vp_localcloud::region::Region;
 

@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use vp_cloud::{Session, s3::ObjectStore};
+use vp_aws::{Session, s3::ObjectStore};
 use vp_localcloud::{
     process,
     region::{Progress, Region, RegionError, UpOptions},

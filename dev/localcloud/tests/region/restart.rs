@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use vp_cloud::{Session, s3::ObjectStore};
+use vp_aws::{Session, s3::ObjectStore};
 use vp_localcloud::process;
 use vp_localcloud::region::{Region, UpOptions, stop};
 

@@ -13,7 +13,7 @@ use aws_smithy_types::byte_stream::ByteStream;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
-use vp_config::with_causes;
+use vp_common::with_causes;
 
 use super::{ObjectStore, StoreError, backoff, classify, quoted};
 use crate::session::{ANSWER_TIMEOUT, ATTEMPTS};

@@ -89,7 +89,7 @@ impl Connection {
 /// Only operators are limited, because a node's session must outlive its certificate.
 fn find_remaining_validity(certificate: &Certificate) -> Option<Duration> {
     let Who::Operator { .. } = certificate.name.who else { return None };
-    let now_s = vp_config::clock::unix_ms() / 1000;
+    let now_s = vp_common::clock::unix_ms() / 1000;
     Some(Duration::from_secs(certificate.not_after.saturating_sub(now_s)))
 }
 
@@ -171,7 +171,7 @@ mod tests {
         let to = listener.address().unwrap();
         let mut incoming = std::pin::pin!(listener.incoming().unwrap());
         let issued_s =
-            vp_config::clock::unix_ms() / 1000 - (OPERATOR_LIFETIME - validity).as_secs();
+            vp_common::clock::unix_ms() / 1000 - (OPERATOR_LIFETIME - validity).as_secs();
         let ada = authority.operator(Rank::Admin, "ada", issued_s).unwrap();
         let client = TlsConnector::from(tls::client(&ada.roots(), Some(&ada)).unwrap());
         let other = async {

@@ -25,7 +25,7 @@ use rdkafka::{
     message::Headers,
 };
 use tokio::net::TcpListener;
-use vp_cloud::{
+use vp_aws::{
     Endpoints, Session,
     error::CloudError,
     functions::Response,

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use vp_chaos::MEMBERS;
 use vp_chaos::coordinators::address_of;
 use vp_chaos::region::Region;
-use vp_config::ports::COORDINATOR_PORT;
+use vp_common::ports::COORDINATOR_PORT;
 use vp_testkit::proxy::{Flow, Proxy};
 
 /// Libraries for `LD_PRELOAD`.

@@ -22,9 +22,9 @@ use vp_agent::{
     supervisor::Status,
     translate::{Wanted, wanted},
 };
-use vp_cloud::ec2::{Instance, InstanceState};
+use vp_aws::ec2::{Instance, InstanceState};
 use vp_cluster::Launch;
-use vp_config::role::Fencing;
+use vp_common::role::Fencing;
 use vp_proto::v1;
 
 use crate::{

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use tokio::sync::oneshot;
 use vp_cluster::apply::version;
-use vp_config::{snapshot::sha256, with_causes};
+use vp_common::{snapshot::sha256, with_causes};
 use vp_coordinator::{
     api::coordinators::admit,
     bootstrap::{

@@ -4,12 +4,12 @@
 use std::rc::Rc;
 
 use tokio::sync::oneshot;
-use vp_cloud::{
+use vp_aws::{
     ec2::{Instance, InstanceState},
     error::CloudError,
 };
 use vp_cluster::apply::version;
-use vp_config::snapshot::{FORMAT, Header, sha256};
+use vp_common::snapshot::{FORMAT, Header, sha256};
 use vp_coordinator::{
     bootstrap::record::{ClusterRecord, RECORD, Restored},
     controllers::coordinator_instances::CoordinatorInstances,

@@ -24,7 +24,7 @@ use raft::eraftpb::{Message, MessageType};
 use serde_json::json;
 use tokio::sync::{Notify, mpsc, watch};
 use vp_cluster::{Command, MemberId};
-use vp_config::{imds::Metadata, with_causes};
+use vp_common::{imds::Metadata, with_causes};
 use vp_coordinator::{
     bootstrap::{MemberIdentity, watch_for_restore},
     controllers::{

@@ -2,7 +2,7 @@
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
 
-use vp_cloud::ec2::InstanceState;
+use vp_aws::ec2::InstanceState;
 use vp_cluster::{MemberState, NodeId};
 use vp_coordinator::bootstrap::{MemberIdentity, RECORD_INTERVAL};
 

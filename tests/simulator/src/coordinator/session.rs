@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc;
 use tonic::{Code, Status};
-use vp_cloud::ec2::{Instance, InstanceState};
+use vp_aws::ec2::{Instance, InstanceState};
 use vp_cluster::{MemberId, NodeId};
 use vp_coordinator::{api::agents::open_session, leader::Leader};
 use vp_proto::v1::{AgentMessage, Hello, agent_message::Body, coordinator_message};

@@ -1,7 +1,7 @@
 //! Auto Scaling groups. Each launches instances up to its desired capacity, and terminates
 //! unprotected ones beyond it. A termination waits for the lifecycle hook.
 
-use vp_cloud::{
+use vp_aws::{
     autoscaling::{AutoScalingGroup, GroupInstance, GroupLifecycle},
     ec2::InstanceState,
     error::CloudError,

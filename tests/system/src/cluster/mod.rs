@@ -23,17 +23,17 @@ use vp_chaos::{
     coordinators::{CLUSTER, Coordinators, NODES_GROUP, Wanted, zone},
     region::{Instance, Region},
 };
-use vp_config::ports::ENROLMENT_PORT;
+use vp_common::ports::ENROLMENT_PORT;
+use vp_pki::{
+    Credentials, DialError, DialOptions, Name, Rank, proof::ChallengeResponder, request::KeyAndCsr,
+    tls,
+};
 use vp_proto::v1::{
     Ack, AgentMessage, Assignment, CoordinatorMessage, EnrollRequest, EnrollResponse, Heartbeat,
     Hello, SlotObservation, agent_message::Body, agents_client::AgentsClient, coordinator_message,
     enrolment_client::EnrolmentClient,
 };
 use vp_testkit::Network;
-use vp_trust::{
-    Credentials, DialError, DialOptions, Name, Rank, proof::ChallengeResponder, request::KeyAndCsr,
-    tls,
-};
 
 use crate::{operator::Operator, region::binaries, speed::check_limit, wait_until};
 
@@ -89,7 +89,7 @@ impl Cluster {
     ) -> Result<Channel, DialError> {
         let tls = tls::client(&[self.coordinators.root().hash()], own).unwrap();
         let way = DialOptions { to, from: Some(from), tls, within: PATIENCE };
-        Box::pin(vp_trust::dial(Endpoint::from_static("http://coordinator"), &way)).await
+        Box::pin(vp_pki::dial(Endpoint::from_static("http://coordinator"), &way)).await
     }
 
     /// Asks the leader for a certificate, from any address.

@@ -4,13 +4,13 @@
 use tokio::task::spawn_blocking;
 use tonic::{Code, Status};
 use vp_chaos::root::now_s;
+use vp_pki::Rank;
 use vp_proto::v1::{
     AgentMessage, Heartbeat, Hello, IdentifyRequest, LogPart, Phase, Released, SlotGeneration,
     SlotObservation, SlotRef, StatusRequest, agent_message::Body, agents_client::AgentsClient,
     operators_client::OperatorsClient, peers_client::PeersClient,
 };
 use vp_system_tests::cluster::{Agent, Session};
-use vp_trust::Rank;
 
 use super::{assert_refused, attack, until_ended};
 

@@ -8,7 +8,7 @@ use rustls::pki_types::ServerName;
 use tokio::{io::AsyncWriteExt, net::TcpListener, task::JoinSet};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use vp_chaos::{coordinators::CLUSTER, root::now_s};
-use vp_trust::{
+use vp_pki::{
     Authority, Credentials, DialError, Name, Rank, Request, Serial, request::KeyAndCsr, tls,
 };
 
@@ -93,7 +93,7 @@ fn endless_connections_without_a_complete_request_are_closed() {
         let name = ServerName::IpAddress(cluster.leader.ip().into());
         let mut callers = JoinSet::new();
         for frames in floods {
-            let tcp = vp_trust::dial::connect(cluster.leader, None).await.unwrap();
+            let tcp = vp_pki::dial::connect(cluster.leader, None).await.unwrap();
             let mut stream = connector.connect(name.clone(), tcp).await.unwrap();
             callers.spawn(async move {
                 stream.write_all(&[PREFACE, &frame(4, 0, 0, &[])].concat()).await.unwrap();

@@ -6,9 +6,9 @@ use vp_chaos::{
     region::Instance,
 };
 use vp_coordinator::api::limits::{ENROLMENTS, UNAUTHENTICATED_REFUSALS};
+use vp_pki::{Name, Rank, request::KeyAndCsr};
 use vp_proto::v1::EnrollRequest;
 use vp_system_tests::cluster::Agent;
-use vp_trust::{Name, Rank, request::KeyAndCsr};
 
 use super::{assert_refused, attack};
 

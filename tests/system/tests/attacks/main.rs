@@ -1,6 +1,6 @@
 //! Attacks on three real coordinators. Each is refused, and an honest agent is served meanwhile.
 //! Not covered: what the key of a coordinator allows (it decrypts the root key, see
-//! `vp_trust::authority`).
+//! `vp_pki::authority`).
 #![allow(clippy::unwrap_used, reason = "a test's unwrap is its assertion, in its helpers too")]
 
 mod calls;

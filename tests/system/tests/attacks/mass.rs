@@ -9,9 +9,9 @@ use std::{
 use futures::future::select_all;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
-use vp_config::ports::{COORDINATOR_PORT, ENROLMENT_PORT};
+use vp_common::ports::{COORDINATOR_PORT, ENROLMENT_PORT};
+use vp_pki::DialError;
 use vp_system_tests::{cluster::Agent, speed::check_limit};
-use vp_trust::DialError;
 
 use super::{DEADLINE, attack};
 
@@ -59,7 +59,7 @@ fn instances_enroll_while_others_hold_connections_and_send_forged_requests() {
                 for port in [COORDINATOR_PORT, ENROLMENT_PORT].repeat(4) {
                     let to = SocketAddr::new(cluster.leader.ip(), port);
                     let from = Some(cluster.unused_address(host));
-                    held.push(vp_trust::dial::connect(to, from).await.unwrap());
+                    held.push(vp_pki::dial::connect(to, from).await.unwrap());
                 }
             }
             for number in 0..5 {

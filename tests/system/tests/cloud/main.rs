@@ -20,7 +20,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use vp_config::clock::{rfc3339, unix_ms};
+use vp_common::clock::{rfc3339, unix_ms};
 use vp_system_tests::Region;
 use vp_system_tests::region::{Answer, binaries, sample};
 use vp_system_tests::{barrier::Barrier, wait_until};

@@ -3,14 +3,14 @@
 use std::fs;
 
 use serde_json::{Value, json};
-use vp_cloud::autoscaling::Groups;
+use vp_aws::autoscaling::Groups;
 use vp_cluster::coordinators::restore::INDEX_STEP;
-use vp_config::keys::LATEST_SNAPSHOT;
-use vp_config::snapshot::{self, Header};
+use vp_common::keys::LATEST_SNAPSHOT;
+use vp_common::snapshot::{self, Header};
 use vp_deploy::{DeployError, Deployment, Recovery, Restore};
+use vp_pki::SealingKey;
 use vp_system_tests::{Region, barrier::Barrier, topics::Topic, wait_until};
 use vp_testkit::processes::{Process, Signal};
-use vp_trust::SealingKey;
 
 use crate::{CHANGE_LIMIT, JOB_LIMIT, Operator};
 

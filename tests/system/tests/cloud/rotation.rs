@@ -5,10 +5,10 @@ use std::fs;
 use serde_json::{Value, json};
 use vp_chaos::root::now_s;
 use vp_deploy::{Deployment, Trust};
+use vp_pki::{Credentials, Rank};
 use vp_system_tests::jobs::{CLIP, RECIPE};
 use vp_system_tests::region::Answer;
 use vp_testkit::{components, repository};
-use vp_trust::{Credentials, Rank};
 
 use crate::stack::BackgroundCommand;
 use crate::{CHANGE_LIMIT, JOB_LIMIT, Operator};

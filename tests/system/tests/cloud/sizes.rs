@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use vp_cloud::autoscaling::Groups;
+use vp_aws::autoscaling::Groups;
 use vp_deploy::{Config, GROUPS};
 use vp_localcloud::instance_manager::cgroup::Cgroup;
 use vp_system_tests::jobs::{CLIP, RECIPE};

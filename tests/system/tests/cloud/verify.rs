@@ -4,11 +4,11 @@ use std::fs;
 use std::process::Command;
 
 use serde_json::{Value, json};
-use vp_cloud::autoscaling::Groups;
+use vp_aws::autoscaling::Groups;
 use vp_jobs::keys::LIVE_INGEST;
+use vp_pki::SealingKey;
 use vp_system_tests::{barrier::Barrier, wait_until};
 use vp_testkit::processes::{self, Signal};
-use vp_trust::SealingKey;
 
 use crate::{CHANGE_LIMIT, JOB_LIMIT, Operator, succeed};
 

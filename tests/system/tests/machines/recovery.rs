@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use vp_cloud::ec2::VolumeState;
+use vp_aws::ec2::VolumeState;
 use vp_system_tests::{
     Region,
     barrier::Barrier,

@@ -3,9 +3,9 @@
 pub mod record;
 
 use serde::Serialize;
-use vp_cloud::s3::ObjectStore;
-use vp_config::clock::moment;
-use vp_logs::audit::{self, Entry};
+use vp_aws::s3::ObjectStore;
+use vp_common::clock::moment;
+use vp_log_shipper::audit::{self, Entry};
 
 use super::log_archive::{self, Query};
 use crate::arguments::{AuditArguments, Format};

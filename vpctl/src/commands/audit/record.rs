@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use clap::{ArgMatches, parser::ValueSource};
 use tokio::time::timeout;
-use vp_cloud::s3::ObjectStore;
-use vp_config::clock::unix_ms;
-use vp_config::with_causes;
-use vp_logs::audit::{self, Entry};
-use vp_logs::{Batch, Origin};
-use vp_trust::Who;
+use vp_aws::s3::ObjectStore;
+use vp_common::clock::unix_ms;
+use vp_common::with_causes;
+use vp_log_shipper::audit::{self, Entry};
+use vp_log_shipper::{Batch, Origin};
+use vp_pki::Who;
 
 use crate::context::{Context, read_variable};
 use crate::failure::{EXIT_INTERRUPTED, Exit, Failure};

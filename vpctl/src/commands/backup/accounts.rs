@@ -6,8 +6,8 @@
 
 use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::{Value, json};
-use vp_cloud::s3::{History, ObjectStore, StoreError, Version};
-use vp_config::clock::unix_ms;
+use vp_aws::s3::{History, ObjectStore, StoreError, Version};
+use vp_common::clock::unix_ms;
 use vp_jobs::keys::{SHARED, STREAMS, is_owner};
 
 use super::{Action, CONCURRENT_REQUESTS, Change, Request, already_damaged, format_time};

@@ -13,8 +13,8 @@ use std::path::Path;
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 use serde_json::json;
-use vp_cloud::s3::{History, ObjectStore, Version};
-use vp_config::clock::moment;
+use vp_aws::s3::{History, ObjectStore, Version};
+use vp_common::clock::moment;
 
 use super::cloud::confirm;
 use crate::arguments::{BackupCommand, RestoreArguments};

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use vp_cloud::s3::{History, Version};
+use vp_aws::s3::{History, Version};
 use vp_jobs::{JobId, keys};
 
 use super::{Action, Change, Request};

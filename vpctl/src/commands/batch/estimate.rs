@@ -5,7 +5,7 @@
 
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
-use vp_config::keys::STATUS;
+use vp_common::keys::STATUS;
 use vp_deploy::WorkerPrice;
 use vp_jobs::batch::{Batch, ListedItem};
 use vp_jobs::records::{JobResult, State};

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
-use vp_cloud::s3::StoreError;
-use vp_config::clock::unix_ms;
+use vp_aws::s3::StoreError;
+use vp_common::clock::unix_ms;
 use vp_jobs::batch::Batch;
 use vp_jobs::keys;
 

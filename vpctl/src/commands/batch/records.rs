@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::de::DeserializeOwned;
-use vp_cloud::s3::StoreError;
-use vp_config::clock::unix_ms;
+use vp_aws::s3::StoreError;
+use vp_common::clock::unix_ms;
 use vp_jobs::batch::{Batch, BatchProgress, ITEMS_PER_PAGE, ItemFailure, ItemPage, ListedItem};
 use vp_jobs::keys;
 

@@ -1,6 +1,6 @@
 //! Renders batches as text.
 
-use vp_config::clock::moment;
+use vp_common::clock::moment;
 use vp_jobs::batch::ItemFailure;
 
 use super::status::{BatchState, Status};

@@ -6,8 +6,8 @@
 use std::collections::HashMap;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use vp_cloud::s3::StoreError;
-use vp_config::with_causes;
+use vp_aws::s3::StoreError;
+use vp_common::with_causes;
 use vp_jobs::batch::{Batch, ListedItem};
 use vp_jobs::keys;
 use vp_jobs::location::Location;

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use serde::Serialize;
-use vp_config::clock::unix_ms;
+use vp_common::clock::unix_ms;
 use vp_jobs::batch::{Batch, BatchProgress, ItemFailure, MAX_CONSECUTIVE_FAILURES};
 use vp_jobs::{JobId, keys};
 

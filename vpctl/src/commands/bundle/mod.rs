@@ -12,8 +12,8 @@ use std::time::Duration;
 use flate2::{Compression, write::GzEncoder};
 use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::{Value, json};
-use vp_config::clock::{moment, unix_ms};
-use vp_config::{keys, with_causes};
+use vp_common::clock::{moment, unix_ms};
+use vp_common::{keys, with_causes};
 use vp_proto::v1::{ClusterStatus, LogsRequest, SlotRef};
 use vp_trace::TraceStore;
 
@@ -189,7 +189,7 @@ impl Bundle {
         }
 
         for Entry { instance, line } in newest.entries {
-            let path = if line.source == vp_logs::EVENTS {
+            let path = if line.source == vp_log_shipper::EVENTS {
                 "events.log".to_owned()
             } else {
                 format!("logs/{}/{}.log", to_file_name(&instance), to_file_name(&line.source))
@@ -248,7 +248,7 @@ fn parse_json(bytes: &[u8]) -> Result<Value, Failure> {
 }
 
 fn parse_state(snapshot: &[u8]) -> Result<Value, Failure> {
-    let (_, state) = vp_config::snapshot::parse(snapshot)
+    let (_, state) = vp_common::snapshot::parse(snapshot)
         .map_err(|reason| Failure::malformed("the snapshot", reason))?;
     parse_json(state)
 }

@@ -58,7 +58,7 @@ impl Redactor {
 
 #[cfg(test)]
 mod tests {
-    use vp_trust::SealingKey;
+    use vp_pki::SealingKey;
 
     use super::*;
 

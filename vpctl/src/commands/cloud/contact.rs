@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use vp_config::ports::COORDINATOR_PORT;
+use vp_common::ports::COORDINATOR_PORT;
 use vp_deploy::{DeployError, Deployment};
 use vp_proto::v1::{
     BrakeStatus, ClusterStatus, ConfirmTerminatedRequest, Lifecycle, ReleaseBrakeRequest,
@@ -145,8 +145,8 @@ fn should_release(brake: &BrakeStatus, forgotten: &[String]) -> bool {
 #[cfg(test)]
 mod tests {
     use tokio::net::{TcpSocket, TcpStream};
-    use vp_config::clock::unix_ms;
-    use vp_trust::{Authority, Rank};
+    use vp_common::clock::unix_ms;
+    use vp_pki::{Authority, Rank};
 
     use super::*;
 

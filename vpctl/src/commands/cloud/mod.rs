@@ -17,11 +17,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tokio::time::Instant;
-use vp_cloud::{Endpoints, Session, account, error::CloudError, s3::StoreError};
-use vp_config::ports::COORDINATOR_PORT;
-use vp_config::with_causes;
+use vp_aws::{Endpoints, Session, account, error::CloudError, s3::StoreError};
+use vp_common::ports::COORDINATOR_PORT;
+use vp_common::with_causes;
 use vp_deploy::{Config, DeployError, Deployment, Keys, Names, Progress, Release};
-use vp_trust::Rank;
+use vp_pki::Rank;
 
 use super::audit::record::Recorder;
 use super::startup::print_step;

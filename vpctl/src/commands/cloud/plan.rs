@@ -4,10 +4,10 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use serde::Serialize;
-use vp_cloud::account::{VCPU_QUOTA, vcpu_quota};
+use vp_aws::account::{VCPU_QUOTA, vcpu_quota};
 use vp_cluster::{Launch, apply::version};
-use vp_config::clock::moment;
-use vp_config::user_data::Aws;
+use vp_common::clock::moment;
+use vp_common::user_data::Aws;
 use vp_deploy::{
     Change, Names, Recovery, Release, Restore, StackSettings, Usage, find_hourly_price,
 };
@@ -249,7 +249,7 @@ fn warn_about_shared_role(role: &str) -> String {
 #[cfg(feature = "iam")]
 async fn check_permissions(cloud: &Cloud) -> Option<String> {
     let needed = vp_deploy::list_required_actions(cloud.config.iam_role.is_some());
-    let missing = match vp_cloud::iam::missing_rights(cloud.session.shared(), &needed).await {
+    let missing = match vp_aws::iam::missing_rights(cloud.session.shared(), &needed).await {
         Ok(missing) if missing.is_empty() => return None,
         Ok(missing) => missing.join(", "),
         Err(error) => return Some(format!("The keys' permissions cannot be checked ({error}).")),

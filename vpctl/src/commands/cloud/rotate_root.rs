@@ -7,9 +7,9 @@
 use std::time::Duration;
 
 use serde_json::json;
-use vp_cloud::ec2::InstanceState;
+use vp_aws::ec2::InstanceState;
 use vp_deploy::{DeployError, Deployment, Release};
-use vp_trust::{Rotation, Stage};
+use vp_pki::{Rotation, Stage};
 
 use super::{Cloud, confirm, plan::Plan, rollback, up};
 use crate::arguments::{RotateRootArguments, RotationStep};

@@ -3,7 +3,7 @@
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 
-use vp_config::with_causes;
+use vp_common::with_causes;
 use vp_deploy::{DeployError, Keys};
 
 use super::Cloud;

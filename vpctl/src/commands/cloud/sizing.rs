@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use vp_cluster::Group;
 use vp_cluster::instance_types::{self, Needs};
-use vp_config::user_data::SpecFile;
+use vp_common::user_data::SpecFile;
 use vp_deploy::{Config, StackSettings, sum_role_memory_mib};
 
 use super::Cloud;

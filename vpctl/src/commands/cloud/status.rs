@@ -1,8 +1,8 @@
 //! `cloud status` shows the stack, its instances and the cluster's health.
 
 use serde_json::{Value, json};
-use vp_cloud::ec2::Instance;
-use vp_config::with_causes;
+use vp_aws::ec2::Instance;
+use vp_common::with_causes;
 use vp_deploy::{Deployment, Names};
 
 use super::Cloud;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
-use vp_cloud::ec2::{Compute, InstanceState};
+use vp_aws::ec2::{Compute, InstanceState};
 use vp_proto::v1::{ClusterStatus, Health, Lifecycle, NodeStatus};
 
 use self::recovery::Recovery;

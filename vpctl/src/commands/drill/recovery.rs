@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use vp_cluster::EventKind;
-use vp_config::role::Group;
+use vp_common::role::Group;
 use vp_proto::v1::{
     ClusterStatus, CoordinatorStatus, Event, Lifecycle, NodeStatus, Phase, PlanReport, SlotStatus,
 };

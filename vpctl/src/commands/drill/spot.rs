@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use tokio::time::Instant;
-use vp_config::role::Group;
+use vp_common::role::Group;
 use vp_proto::v1::{ClusterStatus, Lifecycle, NodeStatus};
 
 use super::report::{Stage, render_stages};

@@ -4,8 +4,8 @@ use std::fmt;
 
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
-use vp_cloud::s3::StoreError;
-use vp_config::keys::STATUS;
+use vp_aws::s3::StoreError;
+use vp_common::keys::STATUS;
 use vp_jobs::input::JobInput;
 use vp_jobs::records::{Closed, FailedAttempt, JobResult, Output, ReasonCode, State, Submitted};
 use vp_jobs::{JobId, keys};

@@ -1,6 +1,6 @@
 //! Renders jobs as text, for `jobs list` and `jobs show`.
 
-use vp_config::clock::moment;
+use vp_common::clock::moment;
 use vp_jobs::records::{FailedAttempt, Output};
 
 use super::records::{Job, JobState};

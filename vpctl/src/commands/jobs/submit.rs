@@ -9,7 +9,7 @@ use indicatif::MultiProgress;
 use serde::Serialize;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
-use vp_cloud::s3::{StoreError, percent_encoded};
+use vp_aws::s3::{StoreError, percent_encoded};
 use vp_jobs::input::Upload;
 use vp_jobs::records::{Output, Submitted};
 use vp_jobs::{JobId, keys};

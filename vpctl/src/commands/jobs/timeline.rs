@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use vp_config::clock::moment;
+use vp_common::clock::moment;
 use vp_jobs::trace::{Span, SpanKind, SpanStatus, Trace};
 
 use crate::arguments::Format;

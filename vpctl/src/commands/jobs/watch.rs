@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use indicatif::{MultiProgress, ProgressBar};
-use vp_cloud::s3::StoreError;
+use vp_aws::s3::StoreError;
 use vp_jobs::{JobId, keys};
 
 use super::records::{self, Job, JobState};

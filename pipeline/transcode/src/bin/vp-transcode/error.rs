@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use vp_config::with_causes;
+use vp_common::with_causes;
 use vp_jobs::tasks::TaskState;
 use vp_transcode::Failure;
 use vp_transcode::local::TaskFailure;

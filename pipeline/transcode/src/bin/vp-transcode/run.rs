@@ -5,7 +5,7 @@ use std::fs::File;
 use std::path::Path;
 use std::time::Instant;
 
-use vp_config::process::find_binary;
+use vp_common::process::find_binary;
 use vp_jobs::Recipe;
 use vp_media::model::recipe::Kind;
 use vp_sandbox::Confinement;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use reqwest::StatusCode;
-use vp_logs::audit::Entry;
+use vp_log_shipper::audit::Entry;
 
 use super::web::{Clients, load_roots, to_failure};
 use super::{CheckResult, Verification, fail};

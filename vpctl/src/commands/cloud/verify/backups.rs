@@ -1,8 +1,8 @@
 //! Checks what `vpctl backup` and the bill rely on in S3's versioning.
 
-use vp_cloud::s3::ObjectStore;
-use vp_config::clock::unix_ms;
-use vp_config::keys::HISTORY;
+use vp_aws::s3::ObjectStore;
+use vp_common::clock::unix_ms;
+use vp_common::keys::HISTORY;
 
 use super::{CheckResult, Verification, fail};
 use crate::commands::backup::require_versions;

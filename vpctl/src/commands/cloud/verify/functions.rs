@@ -1,6 +1,6 @@
 //! The check of the Lambda function `probe`. That it can probe a video is shown by `video`.
 
-use vp_cloud::functions::Functions;
+use vp_aws::functions::Functions;
 
 use super::{CheckResult, Verification, fail};
 

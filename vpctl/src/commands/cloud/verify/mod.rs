@@ -19,7 +19,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
-use vp_config::with_causes;
+use vp_common::with_causes;
 use vp_deploy::{Release, find_hourly_price};
 use vp_jobs::JobId;
 

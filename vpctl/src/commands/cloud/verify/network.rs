@@ -9,7 +9,7 @@ use rustls::{ClientConfig, RootCertStore, pki_types::ServerName};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio_rustls::TlsConnector;
-use vp_config::ports::{
+use vp_common::ports::{
     ENROLMENT_PORT, KAFKA_PORT, METRICS_PORT, REDIS_NODE_PORT, REDIS_PORT, RTMP_PORT,
     SPARK_MASTER_PORT, WEB_PORT, ZOOKEEPER_PORT,
 };

@@ -7,7 +7,7 @@ use std::time::Duration;
 use regex::{Captures, Regex};
 use serde::Serialize;
 use serde_json::{Value, json};
-use vp_config::clock::unix_ms;
+use vp_common::clock::unix_ms;
 
 use super::Cloud;
 use crate::arguments::Check;

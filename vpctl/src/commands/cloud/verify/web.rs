@@ -7,7 +7,7 @@ use reqwest::{Certificate, Client, Method, RequestBuilder, Response, StatusCode,
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use vp_config::with_causes;
+use vp_common::with_causes;
 use vp_jobs::{JobId, hash};
 
 use super::{CheckResult, Verification, fail};
