@@ -46,8 +46,10 @@ fn a_region_that_was_killed_during_a_job_finishes_it_with_the_same_bytes() -> an
             Ok(Some(()))
         })?;
 
+        let url = format!("{}api/jobs/{finished}/files/360p.mp4", region.env("VP_WEB_URL")?);
         region.must_succeed(&["dev", "stop"])?;
-        let video = download_while_starting(region, token, &finished)?;
+        ensure!(region.env("VP_WEB_URL").is_err(), "a stopped region still prints its addresses");
+        let video = download_while_starting(region, token, &url)?;
         ensure!(vp_jobs::hash::digest(&video) == undisturbed["360p.mp4"], "the video has changed");
 
         let kept = list_possessions(region)?;
@@ -91,11 +93,11 @@ fn upload_without_event(region: &Region) -> anyhow::Result<()> {
 }
 
 /// Measures the time until a kept video plays, which it does long before Spark runs.
-fn download_while_starting(region: &Region, token: &str, job: &str) -> anyhow::Result<Vec<u8>> {
+fn download_while_starting(region: &Region, token: &str, url: &str) -> anyhow::Result<Vec<u8>> {
     let started = Instant::now();
     thread::scope(|scope| {
         let up = scope.spawn(|| region.must_succeed(&["dev", "up"]));
-        let video = download(region, token, job);
+        let video = download(token, url);
         println!("a kept video is served after {:.1} s", started.elapsed().as_secs_f32());
 
         up.join().ok().context("starting the region has panicked")??;
@@ -105,9 +107,8 @@ fn download_while_starting(region: &Region, token: &str, job: &str) -> anyhow::R
 }
 
 /// Gets a job's video through the web app, as its player does.
-fn download(region: &Region, token: &str, job: &str) -> anyhow::Result<Vec<u8>> {
-    let url = format!("{}api/jobs/{job}/files/360p.mp4", region.env("VP_WEB_URL")?);
-    let arguments = ["--fail", "--location", "--noproxy", "*", "--oauth2-bearer", token, &url];
+fn download(token: &str, url: &str) -> anyhow::Result<Vec<u8>> {
+    let arguments = ["--fail", "--location", "--noproxy", "*", "--oauth2-bearer", token, url];
     wait_until("the web app serves the video", JOB_LIMIT, || {
         let output = Command::new("curl").args(arguments).output()?;
         ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
