@@ -23,7 +23,7 @@ class Tests:
 @dataclass(frozen=True)
 class Suite:
     name: str
-    # A plain command is judged by its exit code alone.
+    # A plain command passes if it exits with 0.
     action: Tests | str
     # The suite waits for those that run side by side, and then has the computer to itself.
     alone: bool = False

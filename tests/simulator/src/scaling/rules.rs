@@ -54,7 +54,7 @@ impl World {
     pub fn check_scaling(&mut self, command: &Command, proposed_ms: u64, size_before: u32) {
         match command {
             Command::SetGroupSize { size, .. } if *size < size_before => {
-                // Without a quorum, a sound decision may be committed at any later time.
+                // Without a quorum, a valid decision may be committed at any later time.
                 let age = self.scaling.signal_ages[&proposed_ms];
                 if age > self.plan.lease_ms * MS + PROPOSAL {
                     let how = format!("to {size}, {} s after the last report", age / SECOND);
