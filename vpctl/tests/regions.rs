@@ -47,7 +47,7 @@ fn the_only_region_is_used_unless_something_names_a_cluster() {
     let home = Home::with_regions(&["mine"]);
     fs::create_dir(home.state("no-region")).unwrap();
 
-    for command in ["status", "jobs list", "user list"] {
+    for command in ["status", "jobs list", "user list", "dev env"] {
         run(&mut home.vpctl(command), 1, &["the region mine is stopped", "`vpctl dev up`"]);
     }
     assert!(run(&mut home.vpctl("dev status"), 2, &[]).contains("is stopped"));

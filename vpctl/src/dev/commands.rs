@@ -20,7 +20,7 @@ use crate::cluster::Cluster;
 use crate::commands::cloud::confirm;
 use crate::commands::startup::{Startup, print_step, wait_for_health};
 use crate::commands::{kubeconfig, user};
-use crate::context::load_certificate;
+use crate::context::{NoRegion, load_certificate};
 use crate::failure::{EXIT_DEGRADED, Exit, Failure};
 use crate::terminal::{Screen, Style, start_spinner};
 use crate::view;
@@ -70,8 +70,7 @@ async fn show_environment(region: &Region, screen: &Screen) -> Exit {
 
     // Another region may have taken its addresses.
     if region.record().is_stopped() {
-        let reason = format!("the region {} is stopped", region.record().name);
-        return Err(Failure::NoCluster { reason });
+        return Err(Failure::from(&NoRegion::Stopped(region.record().name.clone())));
     }
 
     let mut variables: BTreeMap<_, _> = region.env().await.into_iter().collect();

@@ -24,7 +24,7 @@ pub(super) async fn prepare(
     options: &UpOptions,
     progress: Report<'_>,
 ) -> Result<Record, RegionError> {
-    let step = Step::begin(progress, "earlier cluster");
+    let step = Step::begin(progress, "cleanup");
     let state = &options.state;
     end_processes(state, Some(&old), &mut |_| ()).await?;
 
