@@ -10,6 +10,7 @@ use vp_aws::{Endpoints, Session};
 use vp_common::ports::COORDINATOR_PORT;
 use vp_common::user_data::Buckets;
 use vp_pki::Credentials;
+use vp_store::Store;
 
 use crate::arguments::ContextArguments;
 use crate::dev;
@@ -74,16 +75,6 @@ impl From<&NoRegion> for Failure {
             ),
         }
     }
-}
-
-/// The pipeline's store and buckets.
-#[derive(Debug, Clone)]
-pub struct Pipeline {
-    pub store: ObjectStore,
-    pub uploads: String,
-    pub results: String,
-    /// The coordinators' bucket, if it is known. It has the cluster's status and recipes.
-    pub cluster: Option<String>,
 }
 
 impl Context {
@@ -234,13 +225,13 @@ impl Context {
     }
 
     /// Creates an S3 client, and finds the pipeline's buckets.
-    pub async fn pipeline(&self) -> Result<Pipeline, Failure> {
+    pub async fn store(&self) -> Result<Store, Failure> {
         let uploads = self.find_bucket("VP_UPLOADS_BUCKET", |local| &local.uploads)?;
         let results = self.find_bucket("VP_RESULTS_BUCKET", |local| &local.results)?;
         let cluster = self.find_bucket("VP_CLUSTER_BUCKET", |local| &local.cluster).ok();
 
-        let store = ObjectStore::new(&self.session().await?);
-        Ok(Pipeline { store, uploads, results, cluster })
+        let objects = ObjectStore::new(&self.session().await?);
+        Ok(Store { objects, uploads, results, cluster })
     }
 
     /// Creates an S3 client, and finds the name of the cluster bucket.

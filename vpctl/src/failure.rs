@@ -68,6 +68,16 @@ pub enum Failure {
     Malformed { what: String, reason: String },
 }
 
+impl From<vp_store::Error> for Failure {
+    fn from(error: vp_store::Error) -> Self {
+        match error {
+            vp_store::Error::Invalid(reason) => Self::Usage(reason),
+            vp_store::Error::Refused { problem, advice } => Self::WithAdvice { problem, advice },
+            vp_store::Error::S3(error) => Self::Store(error),
+        }
+    }
+}
+
 impl Failure {
     /// Creates an error that says what prevents the command, and what the user can do about it.
     pub fn with_advice(problem: impl Into<String>, advice: impl Into<String>) -> Self {

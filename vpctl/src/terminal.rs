@@ -178,6 +178,13 @@ impl Screen {
         colourize(self.colours_stderr, style, text)
     }
 
+    /// Names the records that a command has left out.
+    pub fn report_damaged(&self, damaged: &[vp_store::Damaged]) {
+        for record in damaged {
+            self.note(&format!("warning: {record}"));
+        }
+    }
+
     pub fn print_error(&self, failure: &Failure) {
         self.note(&format!("{} {}", self.paint_stderr(Style::Bad, "vpctl:"), with_causes(failure)));
         if let Some(advice) = failure.next_step() {

@@ -12,8 +12,8 @@ use vp_aws::s3::{ObjectStore, StoreError};
 use vp_jobs::recipe::RecipeError;
 use vp_jobs::records::{JobResult, State, Submitted};
 use vp_jobs::{JobId, Plan, keys};
+use vp_store::transcoder::create_transcoder;
 use vp_transcode::{Failure, Transcoder, planning};
-use vp_worker::create_transcoder;
 
 use crate::invoke::Invoke;
 use crate::probe::RemoteFfprobe;

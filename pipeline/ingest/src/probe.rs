@@ -17,9 +17,9 @@ use vp_aws::s3::{ObjectStore, StoreError, backoff};
 use vp_jobs::input::Upload;
 use vp_jobs::{hash, keys};
 use vp_media::BadVideo;
+use vp_store::transcoder::classify;
 use vp_transcode::Failure;
 use vp_transcode::ffprobe::{Ffprobe, Report, Request, download_and_run};
-use vp_worker::classify;
 
 use crate::invoke::Invoke;
 

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use vp_aws::s3::ObjectStore;
 use vp_jobs::Plan;
 use vp_kafka::Kafka;
+use vp_store::transcoder::create_transcoder;
 use vp_transcode::Transcoder;
-use vp_worker::create_transcoder;
 
 use crate::blocks;
 use crate::settings::{read_number, require_variable};

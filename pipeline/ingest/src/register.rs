@@ -5,8 +5,8 @@ use sha2::{Digest, Sha256};
 use vp_aws::queues::{Ordering, Queues};
 use vp_aws::s3::ObjectStore;
 use vp_jobs::event::{self, Created, Message};
+use vp_store::transcoder::create_transcoder;
 use vp_transcode::Transcoder;
-use vp_worker::create_transcoder;
 
 use crate::settings::require_variable;
 use crate::submission;

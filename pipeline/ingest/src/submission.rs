@@ -2,7 +2,7 @@
 
 use vp_aws::s3::{ObjectStore, StoreError};
 use vp_jobs::records::Submitted;
-use vp_worker::identify;
+use vp_store::transcoder::identify;
 
 /// Builds the job record for an upload or for a batch's reference. Returns `None` if it is gone.
 ///

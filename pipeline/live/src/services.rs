@@ -44,7 +44,10 @@ impl Services {
         };
 
         Ok(Self {
-            transcoder: vp_worker::create_transcoder(store.clone(), results_bucket.clone()),
+            transcoder: vp_store::transcoder::create_transcoder(
+                store.clone(),
+                results_bucket.clone(),
+            ),
             kafka: Kafka::new(store.clone(), cluster_bucket, KAFKA_REPLICATION_FACTOR, password),
             recordings_directory: require_variable("VP_RECORDINGS")?.into(),
             store,

@@ -18,10 +18,10 @@ use vp_aws::s3::ObjectStore;
 use vp_jobs::recipe;
 use vp_jobs::records::Submitted;
 use vp_jobs::tasks::{Outcome, Request, TaskState};
+use vp_store::transcoder::{create_transcoder, identify};
 use vp_transcode::Transcoder;
 use vp_transcode::ffprobe::LocalFfprobe;
 use vp_transcode::planning::Settings;
-use vp_worker::{create_transcoder, identify};
 
 const USAGE: &str = "usage:
   vp-worker                               runs each request on its input, and prints the outcome

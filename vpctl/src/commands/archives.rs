@@ -5,8 +5,9 @@ use std::path::Path;
 
 use indicatif::MultiProgress;
 use vp_aws::s3::StoreError;
+use vp_store::Store;
 
-use crate::context::{Context, Pipeline};
+use crate::context::Context;
 use crate::failure::Failure;
 use crate::terminal::add_bytes_bar;
 
@@ -20,15 +21,10 @@ pub fn find_python_version(context: &Context) -> Option<&'static str> {
 }
 
 /// Uploads an archive unless S3 has it, and returns its size. `key` must contain its hash.
-pub async fn upload(
-    pipeline: &Pipeline,
-    path: &Path,
-    key: &str,
-    label: &str,
-) -> Result<u64, Failure> {
-    let Pipeline { store, results, .. } = pipeline;
+pub async fn upload(store: &Store, path: &Path, key: &str, label: &str) -> Result<u64, Failure> {
+    let Store { objects, results, .. } = store;
     let bytes = path.metadata().map_err(Failure::file(path))?.len();
-    match store.head(results, key).await {
+    match objects.head(results, key).await {
         Ok(_) => return Ok(bytes),
         Err(StoreError::NotFound { .. }) => {}
         Err(error) => return Err(error.into()),
@@ -38,7 +34,7 @@ pub async fn upload(
     bar.set_message("uploading");
     let content_type = "application/octet-stream";
     let mut progress = |sent| bar.set_position(sent);
-    store.upload_file(results, key, path, content_type, &BTreeMap::new(), &mut progress).await?;
+    objects.upload_file(results, key, path, content_type, &BTreeMap::new(), &mut progress).await?;
     bar.finish_and_clear();
     Ok(bytes)
 }

@@ -7,13 +7,14 @@ use serde_json::json;
 use vp_jobs::keys;
 use vp_jobs::recipe::compute_function_version;
 use vp_media::model::function::{FUNCTION_NAME_RULE, is_function_name};
+use vp_store::Store;
 use vp_transcode::archives::{PackError, PackedFunction, pack_function};
 use vp_transcode::function::derive_name;
 
 use super::archives::{find_python_version, upload};
 use super::recipes::{abbreviate, open_store, read_catalog};
 use crate::arguments::{FunctionsArguments, FunctionsCommand};
-use crate::context::{Context, Pipeline};
+use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::terminal::Screen;
 use crate::view::units::format_size;
@@ -30,25 +31,25 @@ struct ListedFunction<'a> {
 }
 
 pub async fn run(context: &Context, screen: &Screen, arguments: FunctionsArguments) -> Exit {
-    let pipeline = &context.pipeline().await?;
+    let store = &context.store().await?;
     match arguments.command {
-        FunctionsCommand::List => list(pipeline, screen).await,
+        FunctionsCommand::List => list(store, screen).await,
         FunctionsCommand::Add { directory, name, replace } => {
             let name = choose_name(&directory, name)?;
             // This reveals a wrong cluster before anything is downloaded.
-            read_catalog(pipeline).await?;
+            read_catalog(store).await?;
             let work = async {
                 let packed = pack(context, &directory).await?;
-                add(pipeline, screen, &name, &packed, replace).await
+                add(store, screen, &name, &packed, replace).await
             };
             screen.run_interruptibly(Box::pin(work), "the same command finishes the work").await
         }
-        FunctionsCommand::Remove { name } => remove(pipeline, screen, &name).await,
+        FunctionsCommand::Remove { name } => remove(store, screen, &name).await,
     }
 }
 
-async fn list(pipeline: &Pipeline, screen: &Screen) -> Exit {
-    let catalog = read_catalog(pipeline).await?;
+async fn list(store: &Store, screen: &Screen) -> Exit {
+    let catalog = read_catalog(store).await?;
     let mut rows = Vec::new();
     for (name, function) in &catalog.functions {
         rows.push(ListedFunction {
@@ -92,14 +93,14 @@ async fn pack(context: &Context, directory: &Path) -> Result<PackedFunction, Fai
 }
 
 async fn add(
-    pipeline: &Pipeline,
+    store: &Store,
     screen: &Screen,
     name: &str,
     packed: &PackedFunction,
     may_replace: bool,
 ) -> Exit {
     let function = &packed.function;
-    let catalog = read_catalog(pipeline).await?;
+    let catalog = read_catalog(store).await?;
     let outcome = match catalog.functions.get(name) {
         None => "added",
         Some(current) if current == function => "unchanged",
@@ -112,10 +113,10 @@ async fn add(
 
     // The archives come first, so that no job can get a version whose files are missing.
     let packages_key = keys::function_archive(&function.packages_sha256);
-    let packages_bytes = upload(pipeline, &packed.packages, &packages_key, "packages").await?;
+    let packages_bytes = upload(store, &packed.packages, &packages_key, "packages").await?;
     let files_key = keys::function_archive(&function.code_sha256);
-    let files_bytes = upload(pipeline, &packed.code, &files_key, "files").await?;
-    open_store(pipeline)?.add_function(name, function).await?;
+    let files_bytes = upload(store, &packed.code, &files_key, "files").await?;
+    open_store(store)?.add_function(name, function).await?;
 
     let recipes = catalog.list_recipes_with(name);
     let usage = if recipes.is_empty() {
@@ -139,11 +140,11 @@ async fn add(
     view::show(screen, &output, &text)
 }
 
-async fn remove(pipeline: &Pipeline, screen: &Screen, name: &str) -> Exit {
-    if !read_catalog(pipeline).await?.functions.contains_key(name) {
+async fn remove(store: &Store, screen: &Screen, name: &str) -> Exit {
+    if !read_catalog(store).await?.functions.contains_key(name) {
         return Err(Failure::missing("function", name, "vpctl functions list"));
     }
-    open_store(pipeline)?.remove_function(name).await?;
+    open_store(store)?.remove_function(name).await?;
 
     let text = format!("function {name} is removed; jobs and batches that have begun keep it\n");
     view::show(screen, &json!({"name": name}), &text)

@@ -63,7 +63,7 @@ impl Query {
         if let Some(prefix) = &job
             && (since.is_none() || prefix.len() < JOB_ID_CHARS)
         {
-            let (id, record) = records::find_by_prefix(&context.pipeline().await?, prefix).await?;
+            let (id, record) = records::find_by_prefix(&context.store().await?, prefix).await?;
             start = start.max(record.submitted_unix_ms.unwrap_or(0).saturating_sub(JOB_MARGIN_MS));
             end = end.min(record.closed_unix_ms.unwrap_or(end).saturating_add(JOB_MARGIN_MS));
             job = Some(id.to_string());
@@ -105,7 +105,7 @@ fn is_named(source: &str, name: &str) -> bool {
 
 pub async fn run(context: &Context, screen: &Screen, arguments: LogsArguments) -> Exit {
     let query = Query::from_arguments(context, arguments).await?;
-    let (store, bucket) = context.cluster_bucket().await?;
+    let (objects, bucket) = context.cluster_bucket().await?;
 
     let mut is_empty = true;
     let print = |entry: Entry| {
@@ -114,7 +114,7 @@ pub async fn run(context: &Context, screen: &Screen, arguments: LogsArguments) -
         screen.print_data(&if is_json { to_json_line(&entry)? } else { render(&entry, screen) });
         Ok(())
     };
-    let sources = read(&store, &bucket, &query, screen, print).await?;
+    let sources = read(&objects, &bucket, &query, screen, print).await?;
 
     if is_empty {
         screen.note("no archived line matches");
@@ -142,15 +142,15 @@ fn render(Entry { instance, line }: &Entry, screen: &Screen) -> String {
 /// # Errors
 /// Fails if a download has failed, but only after it has passed on the lines of all others.
 pub async fn read(
-    store: &ObjectStore,
+    objects: &ObjectStore,
     bucket: &str,
     query: &Query,
     screen: &Screen,
     mut emit: impl FnMut(Entry) -> Result<(), Failure>,
 ) -> Result<BTreeSet<String>, Failure> {
-    let batches = list_batches(store, bucket, query).await?;
+    let batches = list_batches(objects, bucket, query).await?;
     let mut downloads = stream::iter(&batches)
-        .map(async |(key, origin)| (key, origin, store.find(bucket, key).await))
+        .map(async |(key, origin)| (key, origin, objects.find(bucket, key).await))
         .buffered(CONCURRENT_REQUESTS);
 
     let mut errors = Vec::new();
@@ -198,13 +198,13 @@ pub async fn read(
 
 /// Lists the batches that may have matching lines, by their keys.
 async fn list_batches(
-    store: &ObjectStore,
+    objects: &ObjectStore,
     bucket: &str,
     query: &Query,
 ) -> Result<BTreeMap<String, Origin>, Failure> {
     let period = *query.period_unix_ms.start()..=query.period_unix_ms.end() + BATCH_DELAY_MS;
     let mut listings = stream::iter(batch::list_prefixes(&period))
-        .map(async |prefix| store.list(bucket, &prefix).await)
+        .map(async |prefix| objects.list(bucket, &prefix).await)
         .buffered(CONCURRENT_REQUESTS);
 
     let mut batches = BTreeMap::new();

@@ -137,11 +137,10 @@ async fn dispatch(arguments: Arguments, context: &Context, screen: &Screen) -> E
         Command::Snapshot { command } => snapshot::run(context, cluster, screen, command).await,
         Command::Backup { command } => backup::run(context, screen, command).await,
         Command::Submit(options) => {
-            jobs::submit::run(&context.pipeline().await?, screen, options, context.first_user())
-                .await
+            jobs::submit::run(&context.store().await?, screen, options, context.first_user()).await
         }
-        Command::Jobs { command } => jobs::run(&context.pipeline().await?, screen, command).await,
-        Command::Batch { command } => batch::run(&context.pipeline().await?, screen, command).await,
+        Command::Jobs { command } => jobs::run(&context.store().await?, screen, command).await,
+        Command::Batch { command } => batch::run(&context.store().await?, screen, command).await,
         Command::Recipes(arguments) => recipes::run(context, screen, arguments).await,
         Command::Functions(arguments) => functions::run(context, screen, arguments).await,
         Command::Streams(arguments) => streams::run(context, screen, arguments).await,

@@ -8,9 +8,10 @@ use vp_deploy::recipes::RecipeStore;
 use vp_jobs::catalog::{Catalog, CatalogEntry};
 use vp_jobs::recipe::{self, RecipeSource, is_recipe_name};
 use vp_jobs::{Recipe, keys};
+use vp_store::Store;
 
 use crate::arguments::{Format, RecipesArguments, RecipesCommand};
-use crate::context::{Context, Pipeline};
+use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::terminal::Screen;
 use crate::view::{self, table::Table};
@@ -31,13 +32,13 @@ struct ListedRecipe<'a> {
 
 pub async fn run(context: &Context, screen: &Screen, arguments: RecipesArguments) -> Exit {
     match arguments.command {
-        RecipesCommand::List => list(&context.pipeline().await?, screen).await,
-        RecipesCommand::Show { name } => show(&context.pipeline().await?, screen, &name).await,
+        RecipesCommand::List => list(&context.store().await?, screen).await,
+        RecipesCommand::Show { name } => show(&context.store().await?, screen, &name).await,
         RecipesCommand::Add { file, replace } => {
             let source = read_file(&file)?;
-            add(&context.pipeline().await?, screen, &source, replace).await
+            add(&context.store().await?, screen, &source, replace).await
         }
-        RecipesCommand::Remove { name } => remove(&context.pipeline().await?, screen, &name).await,
+        RecipesCommand::Remove { name } => remove(&context.store().await?, screen, &name).await,
         RecipesCommand::Schema => {
             screen.print_data(&format!("{:#}", recipe::schema().as_value()));
             Ok(0)
@@ -46,29 +47,29 @@ pub async fn run(context: &Context, screen: &Screen, arguments: RecipesArguments
 }
 
 /// Returns the current version of a recipe. A wrong name is a [`Failure::Usage`].
-pub async fn find_version(pipeline: &Pipeline, name: &str) -> Result<String, Failure> {
-    Ok(find_entry(pipeline, name).await?.version)
+pub async fn find_version(store: &Store, name: &str) -> Result<String, Failure> {
+    Ok(find_entry(store, name).await?.version)
 }
 
 /// Fetches and parses the current version of a recipe.
-pub async fn load(pipeline: &Pipeline, name: &str) -> Result<CurrentRecipe, Failure> {
-    let entry = find_entry(pipeline, name).await?;
-    let recipe = fetch_source(pipeline, &entry).await?.parse().map_err(|error| {
+pub async fn load(store: &Store, name: &str) -> Result<CurrentRecipe, Failure> {
+    let entry = find_entry(store, name).await?;
+    let recipe = fetch_source(store, &entry).await?.parse().map_err(|error| {
         let advice = "use the `vpctl` of the cluster's release, or replace the recipe";
         Failure::with_advice(error.to_string(), advice)
     })?;
     Ok(CurrentRecipe { version: entry.version, recipe })
 }
 
-async fn find_entry(pipeline: &Pipeline, name: &str) -> Result<CatalogEntry, Failure> {
+async fn find_entry(store: &Store, name: &str) -> Result<CatalogEntry, Failure> {
     check_name(name).map_err(Failure::Usage)?;
-    let catalog = read_catalog(pipeline).await?;
+    let catalog = read_catalog(store).await?;
     catalog.find(name).cloned().map_err(|error| Failure::Usage(error.to_string()))
 }
 
-async fn fetch_source(pipeline: &Pipeline, entry: &CatalogEntry) -> Result<RecipeSource, Failure> {
-    let RecipeStore { store, bucket } = open_store(pipeline)?;
-    store.read(bucket, &keys::recipe(&entry.version)).await?.ok_or_else(|| {
+async fn fetch_source(store: &Store, entry: &CatalogEntry) -> Result<RecipeSource, Failure> {
+    let RecipeStore { store: objects, bucket } = open_store(store)?;
+    objects.read(bucket, &keys::recipe(&entry.version)).await?.ok_or_else(|| {
         let problem = format!("recipe {} was deleted from the bucket {bucket}", entry.name);
         Failure::with_advice(problem, "store it again with `vpctl recipes add FILE`")
     })
@@ -79,8 +80,8 @@ pub fn abbreviate(version: &str) -> &str {
     version.get(..8).unwrap_or(version)
 }
 
-async fn list(pipeline: &Pipeline, screen: &Screen) -> Exit {
-    let catalog = read_catalog(pipeline).await?;
+async fn list(store: &Store, screen: &Screen) -> Exit {
+    let catalog = read_catalog(store).await?;
     let rows: Vec<_> = catalog
         .list()
         .into_iter()
@@ -106,9 +107,9 @@ fn describe_origin(catalog: &Catalog, name: &str) -> &'static str {
 }
 
 /// Does not parse the recipe, so that one which a rollback has made invalid can still be corrected.
-async fn show(pipeline: &Pipeline, screen: &Screen, name: &str) -> Exit {
-    let entry = find_entry(pipeline, name).await?;
-    let yaml = fetch_source(pipeline, &entry).await?.yaml;
+async fn show(store: &Store, screen: &Screen, name: &str) -> Exit {
+    let entry = find_entry(store, name).await?;
+    let yaml = fetch_source(store, &entry).await?.yaml;
     if screen.format == Format::Json {
         let CatalogEntry { summary, version, .. } = entry;
         let output = json!({"name": name, "summary": summary, "version": version, "yaml": yaml});
@@ -127,14 +128,9 @@ fn read_file(file: &Path) -> Result<RecipeSource, Failure> {
     Ok(source)
 }
 
-async fn add(
-    pipeline: &Pipeline,
-    screen: &Screen,
-    source: &RecipeSource,
-    may_replace: bool,
-) -> Exit {
+async fn add(store: &Store, screen: &Screen, source: &RecipeSource, may_replace: bool) -> Exit {
     let name = &source.name;
-    let catalog = read_catalog(pipeline).await?;
+    let catalog = read_catalog(store).await?;
     let pinned =
         catalog.pin_functions(source).map_err(|error| Failure::Setting(error.to_string()))?;
     let version = pinned.version();
@@ -148,14 +144,14 @@ async fn add(
             return Err(Failure::with_advice(problem, "rename the file, or add --replace"));
         }
     };
-    open_store(pipeline)?.add(source).await?;
+    open_store(store)?.add(source).await?;
 
     let text = format!("recipe {name} is {outcome}; `vpctl submit FILE --recipe {name}` uses it\n");
     view::show(screen, &json!({"name": name, "version": version, "outcome": outcome}), &text)
 }
 
-async fn remove(pipeline: &Pipeline, screen: &Screen, name: &str) -> Exit {
-    let catalog = read_catalog(pipeline).await?;
+async fn remove(store: &Store, screen: &Screen, name: &str) -> Exit {
+    let catalog = read_catalog(store).await?;
     if catalog.find(name).is_err() {
         return Err(Failure::missing("recipe", name, "vpctl recipes list"));
     }
@@ -165,7 +161,7 @@ async fn remove(pipeline: &Pipeline, screen: &Screen, name: &str) -> Exit {
             format!("`vpctl recipes add {name}.yaml --replace` overrides it"),
         ));
     }
-    open_store(pipeline)?.remove(name).await?;
+    open_store(store)?.remove(name).await?;
 
     let is_shipped = catalog.is_shipped(name);
     let state = if is_shipped { "the shipped one again" } else { "removed" };
@@ -180,17 +176,17 @@ fn check_name(name: &str) -> Result<(), String> {
     Err(format!("recipe {name:?}: lower-case letters, digits and - are allowed; 40 at most"))
 }
 
-pub async fn read_catalog(pipeline: &Pipeline) -> Result<Catalog, Failure> {
-    let RecipeStore { store, bucket } = open_store(pipeline)?;
-    store.read(bucket, keys::RECIPE_CATALOG).await?.ok_or_else(|| {
+pub async fn read_catalog(store: &Store) -> Result<Catalog, Failure> {
+    let RecipeStore { store: objects, bucket } = open_store(store)?;
+    objects.read(bucket, keys::RECIPE_CATALOG).await?.ok_or_else(|| {
         let advice = "`vpctl cloud up` or `vpctl dev up` stores the shipped ones";
         Failure::with_advice(format!("the bucket {bucket} has no recipes"), advice)
     })
 }
 
-pub fn open_store(pipeline: &Pipeline) -> Result<RecipeStore<'_>, Failure> {
-    let Some(bucket) = &pipeline.cluster else {
+pub fn open_store(store: &Store) -> Result<RecipeStore<'_>, Failure> {
+    let Some(bucket) = &store.cluster else {
         return Err(Failure::NoCluster { reason: "VP_CLUSTER_BUCKET is not set".to_owned() });
     };
-    Ok(RecipeStore { store: &pipeline.store, bucket })
+    Ok(RecipeStore { store: &store.objects, bucket })
 }

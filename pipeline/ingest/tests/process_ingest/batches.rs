@@ -8,7 +8,7 @@ use vp_jobs::batch::Reference;
 use vp_jobs::input::{BatchItem, Upload};
 use vp_jobs::records::{JobResult, State, Submitted};
 use vp_jobs::{JobId, Plan, keys};
-use vp_worker::create_transcoder;
+use vp_store::transcoder::create_transcoder;
 
 use crate::{Uploads, WEB_RECIPE, set_only_recipe};
 

@@ -48,6 +48,7 @@ use vp_jobs::{
     tasks::Tasks,
 };
 use vp_media::model::limits::Limits;
+use vp_store::transcoder::{create_transcoder, identify};
 use vp_testkit::{
     components,
     program::Program,
@@ -56,7 +57,6 @@ use vp_testkit::{
     wait_until,
 };
 use vp_transcode::planning;
-use vp_worker::{create_transcoder, identify};
 
 const WEB_RECIPE: &str = include_str!("../../../recipes/web.yaml");
 const PARTITIONS: i32 = 6;

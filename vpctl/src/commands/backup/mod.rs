@@ -65,34 +65,34 @@ enum Request {
 }
 
 pub async fn run(context: &Context, screen: &Screen, command: BackupCommand) -> Exit {
-    let (store, bucket) = context.cluster_bucket().await?;
+    let (objects, bucket) = context.cluster_bucket().await?;
     match command {
         BackupCommand::RestoreAccounts(options) => {
-            require_versions(&store, &bucket).await?;
-            let changes = accounts::plan(&store, &bucket, options.to_unix_s).await?;
-            restore(&store, screen, &options, &changes, accounts::WARNING).await
+            require_versions(&objects, &bucket).await?;
+            let changes = accounts::plan(&objects, &bucket, options.to_unix_s).await?;
+            restore(&objects, screen, &options, &changes, accounts::WARNING).await
         }
         BackupCommand::RestoreVideos { options, discard_overwrites } => {
-            let pipeline = context.pipeline().await?;
-            require_versions(&store, &pipeline.uploads).await?;
-            require_versions(&store, &pipeline.results).await?;
-            let changes = videos::plan(&pipeline, options.to_unix_s, discard_overwrites).await?;
-            restore(&store, screen, &options, &changes, videos::WARNING).await
+            let store = context.store().await?;
+            require_versions(&objects, &store.uploads).await?;
+            require_versions(&objects, &store.results).await?;
+            let changes = videos::plan(&store, options.to_unix_s, discard_overwrites).await?;
+            restore(&objects, screen, &options, &changes, videos::WARNING).await
         }
         BackupCommand::Fetch { key, file, at_unix_s } => {
-            require_versions(&store, &bucket).await?;
-            let history = store.read_history(&bucket, &key).await?;
+            require_versions(&objects, &bucket).await?;
+            let history = objects.read_history(&bucket, &key).await?;
             let version = history.at(at_unix_s).ok_or_else(|| {
                 let problem = format!("{key} did not exist at {} UTC", format_time(at_unix_s));
                 Failure::with_advice(problem, "docs/reference/storage.md lists the keys")
             })?;
-            fetch(&store, screen, &bucket, version, &file).await
+            fetch(&objects, screen, &bucket, version, &file).await
         }
     }
 }
 
-pub async fn require_versions(store: &ObjectStore, bucket: &str) -> Result<(), Failure> {
-    if store.is_versioned(bucket).await? {
+pub async fn require_versions(objects: &ObjectStore, bucket: &str) -> Result<(), Failure> {
+    if objects.is_versioned(bucket).await? {
         return Ok(());
     }
     Err(Failure::with_advice(
@@ -103,7 +103,7 @@ pub async fn require_versions(store: &ObjectStore, bucket: &str) -> Result<(), F
 }
 
 async fn restore(
-    store: &ObjectStore,
+    objects: &ObjectStore,
     screen: &Screen,
     options: &RestoreArguments,
     changes: &[Change],
@@ -123,7 +123,7 @@ async fn restore(
     if !options.yes {
         confirm(screen, &format!("Restore to {time} UTC?"), "yes").await?;
     }
-    let requests = stream::iter(changes).map(|change| change.apply(store));
+    let requests = stream::iter(changes).map(|change| change.apply(objects));
     let work = requests.buffered(CONCURRENT_REQUESTS).try_collect::<()>();
     work.await.inspect_err(|_| screen.note("the restore is incomplete, and safe to repeat"))?;
 
@@ -154,17 +154,17 @@ impl Change {
         }
     }
 
-    async fn apply(&self, store: &ObjectStore) -> Result<(), Failure> {
+    async fn apply(&self, objects: &ObjectStore) -> Result<(), Failure> {
         let Self { bucket, key, .. } = self;
         match &self.request {
             None => {}
-            Some(Request::Delete) => store.delete(bucket, key).await?,
+            Some(Request::Delete) => objects.delete(bucket, key).await?,
             Some(Request::DeleteVersions(versions)) => {
-                store.delete_versions(bucket, versions).await?;
+                objects.delete_versions(bucket, versions).await?;
             }
             Some(Request::Put { body, etag }) => {
                 let body = body.clone().into();
-                let is_written = store.put_if(bucket, key, etag.as_deref(), body).await?;
+                let is_written = objects.put_if(bucket, key, etag.as_deref(), body).await?;
                 if !is_written {
                     return Err(Failure::with_advice(
                         format!("{key:?} has changed during the restore"),
@@ -207,7 +207,7 @@ fn format_time(unix_s: u64) -> String {
 }
 
 async fn fetch(
-    store: &ObjectStore,
+    objects: &ObjectStore,
     screen: &Screen,
     bucket: &str,
     version: &Version,
@@ -216,7 +216,7 @@ async fn fetch(
     if version.size_bytes > MAX_FETCH_BYTES {
         return Err(already_damaged(version));
     }
-    let body = store.get_version(bucket, version).await?;
+    let body = objects.get_version(bucket, version).await?;
     let file = File::options().write(true).create_new(true).mode(0o600).open(path);
     file.and_then(|mut file| file.write_all(&body)).map_err(Failure::file(path))?;
 

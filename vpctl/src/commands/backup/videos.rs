@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use vp_aws::s3::{History, Version};
 use vp_jobs::{JobId, keys};
+use vp_store::Store;
 
 use super::{Action, Change, Request};
-use crate::context::Pipeline;
 use crate::failure::Failure;
 
 pub const WARNING: &str = "This also brings back the videos that their owners have deleted since.";
@@ -22,11 +22,11 @@ const PREFIXES: [&str; 6] =
 type ClosingTimes = BTreeMap<JobId, u64>;
 
 pub async fn plan(
-    pipeline: &Pipeline,
+    store: &Store,
     to_unix_s: u64,
     discard_overwrites: bool,
 ) -> Result<Vec<Change>, Failure> {
-    let Pipeline { store, uploads, results, .. } = pipeline;
+    let Store { objects, uploads, results, .. } = store;
     let has_changed = |history: &History| !history.since(to_unix_s).is_empty();
     let plan_change = |bucket: &str, history: &History, final_unix_s: u64| {
         let (action, versions) = find_hiding_versions(history, to_unix_s, final_unix_s)?;
@@ -38,20 +38,20 @@ pub async fn plan(
     };
 
     let mut changes = Vec::new();
-    for history in store.list_histories(uploads, "", has_changed).await? {
+    for history in objects.list_histories(uploads, "", has_changed).await? {
         changes.extend(plan_change(uploads, &history, to_unix_s));
     }
 
-    let closing_times = list_jobs_with(pipeline, "closed.json", to_unix_s).await?;
+    let closing_times = list_jobs_with(store, "closed.json", to_unix_s).await?;
     for prefix in PREFIXES {
-        for history in store.list_histories(results, prefix, has_changed).await? {
+        for history in objects.list_histories(results, prefix, has_changed).await? {
             if let Some(final_unix_s) = find_final_time(&history.key, &closing_times, to_unix_s) {
                 changes.extend(plan_change(results, &history, final_unix_s));
             }
         }
     }
 
-    changes.extend(reopen_jobs(pipeline, &closing_times, to_unix_s).await?);
+    changes.extend(reopen_jobs(store, &closing_times, to_unix_s).await?);
     Ok(changes)
 }
 
@@ -113,7 +113,7 @@ fn find_final_time(key: &str, closing_times: &ClosingTimes, to_unix_s: u64) -> O
 
 /// Lists the jobs that had this record at that time or later, with the time of its first write.
 async fn list_jobs_with(
-    pipeline: &Pipeline,
+    store: &Store,
     record: &str,
     to_unix_s: u64,
 ) -> Result<BTreeMap<JobId, u64>, Failure> {
@@ -122,19 +122,19 @@ async fn list_jobs_with(
         Some((job, list_writes(history, to_unix_s).next()?.written_unix_s))
     };
     let is_wanted = |history: &History| parse(history).is_some();
-    let histories = pipeline.store.list_histories(&pipeline.results, keys::JOBS, is_wanted).await?;
+    let histories = store.objects.list_histories(&store.results, keys::JOBS, is_wanted).await?;
     Ok(histories.iter().filter_map(parse).collect())
 }
 
 /// Writes the missing markers of unfinished jobs anew, because their versions last only a day.
 async fn reopen_jobs(
-    pipeline: &Pipeline,
+    store: &Store,
     closing_times: &ClosingTimes,
     to_unix_s: u64,
 ) -> Result<Vec<Change>, Failure> {
-    let Pipeline { store, results, .. } = pipeline;
-    let jobs = list_jobs_with(pipeline, "submitted.json", to_unix_s).await?;
-    let markers = store.list(results, keys::OPEN).await?;
+    let Store { objects, results, .. } = store;
+    let jobs = list_jobs_with(store, "submitted.json", to_unix_s).await?;
+    let markers = objects.list(results, keys::OPEN).await?;
     let markers: BTreeSet<_> = markers.into_iter().map(|marker| marker.key).collect();
 
     let unfinished = jobs.keys().filter(|job| !closing_times.contains_key(job));

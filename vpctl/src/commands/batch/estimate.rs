@@ -10,11 +10,11 @@ use vp_deploy::WorkerPrice;
 use vp_jobs::batch::{Batch, ListedItem};
 use vp_jobs::records::{JobResult, State};
 use vp_jobs::{JobId, Plan, keys};
+use vp_store::Store;
 
 use super::sampling::{Stratum, Total, extrapolate, stratify};
 use super::{CONCURRENT_REQUESTS, records, request_cancel, wait_until_ended};
 use crate::commands::jobs::records::fetch;
-use crate::context::Pipeline;
 use crate::failure::Failure;
 use crate::terminal::{Screen, until_ctrl_c};
 use crate::view::table::render_fields;
@@ -65,7 +65,7 @@ struct Measurement {
 
 /// Has the workers transcode a sample of `items`. Returns `None` after Ctrl-C.
 pub async fn measure(
-    pipeline: &Pipeline,
+    store: &Store,
     screen: &Screen,
     draft: &Batch,
     items: &[ListedItem],
@@ -74,17 +74,17 @@ pub async fn measure(
     let strata = stratify(items, sample_size);
     let chosen: Vec<_> = strata.iter().map(|stratum| stratum.representative.clone()).collect();
     let sample = Batch { is_sample: true, ..draft.clone() };
-    let sample = records::create(pipeline, sample, &chosen).await?;
+    let sample = records::create(store, sample, &chosen).await?;
 
     screen.note("transcoding excerpts of a sample, to estimate the price; --yes skips this");
-    let Some(ended) = until_ctrl_c(wait_until_ended(pipeline, screen, &sample)).await else {
-        request_cancel(pipeline, &sample).await?;
+    let Some(ended) = until_ctrl_c(wait_until_ended(store, screen, &sample)).await else {
+        request_cancel(store, &sample).await?;
         return Ok(None);
     };
     ended?;
 
-    let reads = stream::iter(0..sample.item_count)
-        .map(|number| read_measurement(pipeline, &sample, number));
+    let reads =
+        stream::iter(0..sample.item_count).map(|number| read_measurement(store, &sample, number));
     let measurements: Vec<_> = reads.buffered(CONCURRENT_REQUESTS).try_collect().await?;
     let mut estimate = Estimate {
         total: items.len(),
@@ -92,21 +92,21 @@ pub async fn measure(
         bytes: items.iter().map(|item| item.size).sum(),
         ..Estimate::from_measurements(&strata, &measurements)
     };
-    if let Some(workers) = read_workers(pipeline).await {
+    if let Some(workers) = read_workers(store).await {
         estimate.add_price(workers);
     }
     Ok(Some(estimate))
 }
 
 async fn read_measurement(
-    pipeline: &Pipeline,
+    store: &Store,
     sample: &Batch,
     number: u64,
 ) -> Result<Measurement, Failure> {
     let job = JobId::from_batch(&sample.id, number);
     let (result, plan) = tokio::try_join!(
-        fetch::<JobResult>(pipeline, keys::result(&job)),
-        fetch::<Plan>(pipeline, keys::plan(&job))
+        fetch::<JobResult>(store, keys::result(&job)),
+        fetch::<Plan>(store, keys::plan(&job))
     )?;
 
     match (result, plan.and_then(|plan| plan.sample_factor)) {
@@ -124,9 +124,9 @@ async fn read_measurement(
 }
 
 /// Errors are ignored, because the CPU time is useful even without a price.
-async fn read_workers(pipeline: &Pipeline) -> Option<Workers> {
-    let bucket = pipeline.cluster.as_ref()?;
-    let status: serde_json::Value = pipeline.store.read(bucket, STATUS).await.ok()??;
+async fn read_workers(store: &Store) -> Option<Workers> {
+    let bucket = store.cluster.as_ref()?;
+    let status: serde_json::Value = store.objects.read(bucket, STATUS).await.ok()??;
     Workers::deserialize(&status["groups"]["workers"]).ok()
 }
 

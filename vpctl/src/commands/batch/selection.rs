@@ -12,9 +12,9 @@ use vp_jobs::batch::{Batch, ListedItem};
 use vp_jobs::keys;
 use vp_jobs::location::Location;
 use vp_jobs::records::State;
+use vp_store::Store;
 
 use super::{CONCURRENT_REQUESTS, records};
-use crate::context::Pipeline;
 use crate::failure::Failure;
 
 pub struct Selection {
@@ -53,26 +53,22 @@ impl LastJob<'_> {
 type History<'a> = HashMap<String, LastJob<'a>>;
 
 /// `earlier` must include the batches whose destinations overlap that of `draft`, oldest first.
-pub async fn select(
-    pipeline: &Pipeline,
-    draft: &Batch,
-    earlier: &[Batch],
-) -> Result<Selection, Failure> {
+pub async fn select(store: &Store, draft: &Batch, earlier: &[Batch]) -> Result<Selection, Failure> {
     let mut history = History::new();
     for batch in earlier.iter().filter(|batch| batch.destination.overlaps(&draft.destination)) {
-        let jobs = read_jobs(pipeline, batch).await;
-        history.extend(jobs.map_err(|failure| advise_on_damage(pipeline, batch, failure))?);
+        let jobs = read_jobs(store, batch).await;
+        history.extend(jobs.map_err(|failure| advise_on_damage(store, batch, failure))?);
     }
 
     let mut items = Vec::new();
     let mut delivered = Vec::new();
     let mut failed = Vec::new();
-    for item in list_source(pipeline, &draft.source).await? {
+    for item in list_source(store, &draft.source).await? {
         let directory = draft.destination.join(&item.name);
         match history.get(&directory.prefix) {
             Some(job) if job.has_delivered(draft, &item) => delivered.push(item),
             Some(job) if job.has_other_video(draft, &item) => {
-                require_empty(pipeline, &directory, job).await?;
+                require_empty(store, &directory, job).await?;
                 items.push(item);
             }
             Some(job) if job.state == State::Failed => {
@@ -82,7 +78,7 @@ pub async fn select(
         }
     }
 
-    let deleted = find_deleted_results(pipeline, &draft.destination, &delivered).await?;
+    let deleted = find_deleted_results(store, &draft.destination, &delivered).await?;
     let skipped = (delivered.len() - deleted.len()) as u64;
     items.extend(deleted);
     // These come last, because a long run of failures stops a batch. They take turns, so that those
@@ -94,12 +90,12 @@ pub async fn select(
 
 /// Keeps `2020/intro.mp4` from replacing the results of `2019/intro.mp4`.
 async fn require_empty(
-    pipeline: &Pipeline,
+    store: &Store,
     directory: &Location,
     job: &LastJob<'_>,
 ) -> Result<(), Failure> {
     // Nothing is delivered to an invalid directory, and S3 may refuse to list it.
-    if directory.validate().is_err() || is_empty(pipeline, directory).await? {
+    if directory.validate().is_err() || is_empty(store, directory).await? {
         return Ok(());
     }
     Err(Failure::with_advice(
@@ -108,13 +104,13 @@ async fn require_empty(
     ))
 }
 
-async fn is_empty(pipeline: &Pipeline, directory: &Location) -> Result<bool, StoreError> {
-    Ok(pipeline.store.list_first(&directory.bucket, &directory.prefix, 1).await?.is_empty())
+async fn is_empty(store: &Store, directory: &Location) -> Result<bool, StoreError> {
+    Ok(store.objects.list_first(&directory.bucket, &directory.prefix, 1).await?.is_empty())
 }
 
-async fn list_source(pipeline: &Pipeline, source: &Location) -> Result<Vec<ListedItem>, Failure> {
+async fn list_source(store: &Store, source: &Location) -> Result<Vec<ListedItem>, Failure> {
     let mut items = Vec::new();
-    for object in pipeline.store.list(&source.bucket, &source.prefix).await? {
+    for object in store.objects.list(&source.bucket, &source.prefix).await? {
         // S3's console stores a directory as an empty object.
         let is_directory = object.key.ends_with('/') && object.size == 0;
         if !is_directory && let Some(name) = object.key.strip_prefix(&source.prefix) {
@@ -129,10 +125,10 @@ async fn list_source(pipeline: &Pipeline, source: &Location) -> Result<Vec<Liste
     Ok(items)
 }
 
-async fn read_jobs<'a>(pipeline: &Pipeline, batch: &'a Batch) -> Result<History<'a>, Failure> {
-    let progress = records::read_progress(pipeline, batch).await?;
-    let items = records::read_items(pipeline, batch, progress.next_item).await?;
-    let failed = records::list_failed(pipeline, batch).await?;
+async fn read_jobs<'a>(store: &Store, batch: &'a Batch) -> Result<History<'a>, Failure> {
+    let progress = records::read_progress(store, batch).await?;
+    let items = records::read_items(store, batch, progress.next_item).await?;
+    let failed = records::list_failed(store, batch).await?;
     if (failed.len() as u64) < progress.failed {
         // Those items would pass for delivered.
         return Err(Failure::malformed(keys::batch_failure(&batch.id, ""), "records are missing"));
@@ -153,10 +149,10 @@ async fn read_jobs<'a>(pipeline: &Pipeline, batch: &'a Batch) -> Result<History<
     Ok(history)
 }
 
-pub fn advise_on_damage(pipeline: &Pipeline, batch: &Batch, failure: Failure) -> Failure {
+pub fn advise_on_damage(store: &Store, batch: &Batch, failure: Failure) -> Failure {
     match failure {
         Failure::Malformed { .. } | Failure::Store(StoreError::Malformed { .. }) => {
-            let record = format!("s3://{}/{}", pipeline.results, keys::batch(&batch.id));
+            let record = format!("s3://{}/{}", store.results, keys::batch(&batch.id));
             let advice = format!("delete {record}, so that vp forgets what that batch has done");
             Failure::with_advice(with_causes(&failure), advice)
         }
@@ -166,12 +162,12 @@ pub fn advise_on_damage(pipeline: &Pipeline, batch: &Batch, failure: Failure) ->
 
 /// Asks for each directory separately, because the destination may hold far more than the results.
 async fn find_deleted_results(
-    pipeline: &Pipeline,
+    store: &Store,
     destination: &Location,
     delivered: &[ListedItem],
 ) -> Result<Vec<ListedItem>, StoreError> {
     let checks = stream::iter(delivered).map(|item| async move {
-        let is_deleted = is_empty(pipeline, &destination.join(&item.name)).await?;
+        let is_deleted = is_empty(store, &destination.join(&item.name)).await?;
         Ok::<_, StoreError>(is_deleted.then(|| item.clone()))
     });
     let deleted: Vec<_> = checks.buffered(CONCURRENT_REQUESTS).try_collect().await?;

@@ -6,10 +6,10 @@ use serde::Serialize;
 use vp_common::clock::unix_ms;
 use vp_jobs::batch::{Batch, BatchProgress, ItemFailure, MAX_CONSECUTIVE_FAILURES};
 use vp_jobs::{JobId, keys};
+use vp_store::Store;
 
 use super::records;
 use crate::commands::jobs;
-use crate::context::Pipeline;
 use crate::failure::Failure;
 
 /// A batch that has not changed for this long is shown with what it waits for.
@@ -114,16 +114,12 @@ impl Status {
 }
 
 /// Reads the status of a batch, with up to `max_failures` of its failures.
-pub async fn read(
-    pipeline: &Pipeline,
-    batch: &Batch,
-    max_failures: usize,
-) -> Result<Status, Failure> {
-    let Pipeline { store, results, .. } = pipeline;
+pub async fn read(store: &Store, batch: &Batch, max_failures: usize) -> Result<Status, Failure> {
+    let Store { objects, results, .. } = store;
     // The marker is read first, because the progress is final once the marker is gone.
-    let is_open = store.find(results, &keys::open_batch(&batch.id)).await?.is_some();
-    let is_cancelled = store.find(results, &keys::batch_cancel(&batch.id)).await?.is_some();
-    let progress = records::read_progress(pipeline, batch).await?;
+    let is_open = objects.find(results, &keys::open_batch(&batch.id)).await?.is_some();
+    let is_cancelled = objects.find(results, &keys::batch_cancel(&batch.id)).await?.is_some();
+    let progress = records::read_progress(store, batch).await?;
 
     let has_tried_all = progress.next_item == batch.item_count && progress.open_items.is_empty();
     let state = match (is_open, is_cancelled) {
@@ -134,25 +130,25 @@ pub async fn read(
         (false, false) => BatchState::Stopped,
     };
     let mut status = Status::new(batch, &progress, state, unix_ms());
-    status.failures = records::read_failures(pipeline, batch, max_failures).await?;
+    status.failures = records::read_failures(store, batch, max_failures).await?;
 
     let changed_unix_ms = progress.updated_unix_ms.max(batch.started_unix_ms);
     if is_open && unix_ms().saturating_sub(changed_unix_ms) > WAITING_AFTER_MS {
-        status.reason = Box::pin(explain_wait(pipeline, batch, &progress)).await?;
+        status.reason = Box::pin(explain_wait(store, batch, &progress)).await?;
     }
     Ok(status)
 }
 
 /// Reads what holds up the oldest open job, which is the first one to get a core.
 async fn explain_wait(
-    pipeline: &Pipeline,
+    store: &Store,
     batch: &Batch,
     progress: &BatchProgress,
 ) -> Result<Option<String>, Failure> {
     let Some(oldest) = progress.open_items.first() else {
         return Ok(Some("Waiting for the driver; see `vpctl status`.".to_owned()));
     };
-    let job = jobs::records::read(pipeline, &JobId::from_batch(&batch.id, *oldest)).await?;
+    let job = jobs::records::read(store, &JobId::from_batch(&batch.id, *oldest)).await?;
     Ok(if job.is_finished() { None } else { job.reason })
 }
 

@@ -140,8 +140,8 @@ impl Bundle {
         since: Duration,
         screen: &Screen,
     ) -> Result<(), Failure> {
-        let (store, bucket) = context.cluster_bucket().await?;
-        let download = async |key| Ok::<_, Failure>(store.get(&bucket, key).await?.0);
+        let (objects, bucket) = context.cluster_bucket().await?;
+        let download = async |key| Ok::<_, Failure>(objects.get(&bucket, key).await?.0);
 
         let snapshot = tokio::time::timeout(S3_TIMEOUT, download(keys::LATEST_SNAPSHOT)).await;
         let snapshot = snapshot.map_err(|_| Failure::Refused("S3 does not answer".to_owned()))?;
@@ -157,23 +157,23 @@ impl Bundle {
             newest.push(entry);
             Ok(())
         };
-        let read = log_archive::read(&store, &bucket, &Query::since(since), screen, keep).await;
+        let read = log_archive::read(&objects, &bucket, &Query::since(since), screen, keep).await;
         self.note_failure("logs", read);
         self.add_archived_logs(newest);
         Ok(())
     }
 
     async fn add_jobs(&mut self, context: &Context) -> Result<(), Failure> {
-        let pipeline = context.pipeline().await?;
-        let ids = records::list_newest_and_open(&pipeline, JOBS).await?;
-        let reads = stream::iter(&ids).map(|id| records::read(&pipeline, id));
+        let store = context.store().await?;
+        let ids = records::list_newest_and_open(&store, JOBS).await?;
+        let reads = stream::iter(&ids).map(|id| records::read(&store, id));
         let jobs: Vec<_> = reads.buffered(CONCURRENT_REQUESTS).try_collect().await?;
         self.add_json("jobs.json", Ok(json!(jobs)));
 
         let traces = TraceStore {
-            store: &pipeline.store,
-            results_bucket: &pipeline.results,
-            cluster_bucket: pipeline.cluster.as_deref(),
+            store: &store.objects,
+            results_bucket: &store.results,
+            cluster_bucket: store.cluster.as_deref(),
         };
         for (id, _) in ids.iter().zip(jobs).filter(|(_, job)| job.state != JobState::Done) {
             let trace = traces.read(id, unix_ms()).await.map_err(Failure::from);

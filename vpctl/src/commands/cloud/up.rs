@@ -13,13 +13,13 @@ use serde_json::json;
 use vp_deploy::{Deployment, GROUPS, Recovery, Release, StackSettings, Trust};
 use vp_jobs::keys;
 use vp_proto::v1::{ApplyRequest, ResizePhase};
+use vp_store::Store;
 
 use super::{Cloud, confirm, contact, plan::Plan, run_step};
 use crate::arguments::{EditArguments, ResizeArguments, SubmitArguments};
 use crate::cluster::{Client, Cluster, new_request_id};
 use crate::commands::startup::{Startup, wait_for_health};
 use crate::commands::{jobs::submit, resize, user};
-use crate::context::Pipeline;
 use crate::failure::{Exit, Failure};
 use crate::terminal::Screen;
 use crate::view;
@@ -255,8 +255,8 @@ async fn check_startup(
 
 async fn transcode_sample(deployment: &Deployment, release: &Release, screen: &Screen) -> Exit {
     let buckets = deployment.names.buckets();
-    let pipeline = Pipeline {
-        store: deployment.store.clone(),
+    let store = Store {
+        objects: deployment.store.clone(),
         uploads: buckets.uploads,
         results: buckets.results,
         cluster: Some(buckets.cluster),
@@ -270,7 +270,7 @@ async fn transcode_sample(deployment: &Deployment, release: &Release, screen: &S
         timeout: Some(SAMPLE_TIMEOUT_S),
         edits: EditArguments::default(),
     };
-    submit::run(&pipeline, screen, options, FIRST_USER).await
+    submit::run(&store, screen, options, FIRST_USER).await
 }
 
 async fn show_summary(cloud: &Cloud, screen: &Screen, password: Option<&str>) -> Exit {

@@ -4,9 +4,9 @@ use std::path::Path;
 
 use vp_jobs::records::{Manifest, Output};
 use vp_jobs::{JobId, hash, keys};
+use vp_store::Store;
 
 use super::records::{fetch, read};
-use crate::context::Pipeline;
 use crate::failure::Failure;
 
 /// Downloads the outputs of a job into `directory`, and returns their paths.
@@ -15,13 +15,13 @@ use crate::failure::Failure;
 /// Fails if a SHA-256 differs, or if a file of the same name has other content, because that file
 /// may be the source video.
 pub async fn download(
-    pipeline: &Pipeline,
+    store: &Store,
     job: &JobId,
     directory: &Path,
 ) -> Result<Vec<String>, Failure> {
-    let outputs = match fetch::<Manifest>(pipeline, keys::manifest(job)).await? {
+    let outputs = match fetch::<Manifest>(store, keys::manifest(job)).await? {
         Some(manifest) => manifest.outputs,
-        None => read(pipeline, job).await?.outputs,
+        None => read(store, job).await?.outputs,
     };
 
     for output in &outputs {
@@ -38,13 +38,13 @@ pub async fn download(
         let path = directory.join(check_file_name(&output.name)?);
         // The file gets its name after the verification, so an existing file is complete.
         let partial = directory.join(format!(".{}.partial", output.name));
-        pipeline.store.get_to_file(&pipeline.results, &output.key, None, &partial).await?;
+        store.objects.get_to_file(&store.results, &output.key, None, &partial).await?;
 
         let sha256 = hash_like(output, &partial).await?;
         if sha256 != output.sha256 {
             tokio::fs::remove_file(&partial).await.map_err(Failure::file(&partial))?;
             let reason = format!("its SHA-256 is {sha256}, the manifest has {}", output.sha256);
-            let object = format!("s3://{}/{}", pipeline.results, output.key);
+            let object = format!("s3://{}/{}", store.results, output.key);
             return Err(Failure::malformed(object, reason));
         }
         tokio::fs::rename(&partial, &path).await.map_err(Failure::file(&path))?;

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use vp_jobs::{hash, keys};
 use vp_media::container::mp4::Movie;
 use vp_media::model::trim::check_start;
+use vp_store::Store;
 use vp_transcode::cli::{EditArguments, EditError, LoadedEdits};
 
-use crate::context::Pipeline;
 use crate::failure::Failure;
 
 /// Edits that are valid for all videos, as far as `vpctl` can tell.
@@ -33,11 +33,11 @@ impl CheckedEdits {
     }
 
     /// Stores the watermark. Returns the edits for the metadata of an upload, if there are any.
-    pub async fn store(self, pipeline: &Pipeline, owner: &str) -> Result<Option<String>, Failure> {
+    pub async fn store(self, store: &Store, owner: &str) -> Result<Option<String>, Failure> {
         let json = self.0.to_json();
         if let Some(png) = self.0.watermark {
             let key = keys::watermark(owner, &hash::digest(&png));
-            pipeline.store.put(&pipeline.results, &key, png.into(), "image/png").await?;
+            store.objects.put(&store.results, &key, png.into(), "image/png").await?;
         }
         Ok(json)
     }

@@ -18,6 +18,7 @@ use vp_common::clock::unix_ms;
 use vp_jobs::input::{JobInput, Upload};
 use vp_jobs::records::Submitted;
 use vp_jobs::{JobId, keys};
+use vp_store::Store;
 use vp_trace::{TraceStore, otlp};
 
 use self::download::download;
@@ -25,35 +26,34 @@ use self::records::{Job, JobState};
 use self::render::{advise_retry, describe_deleted_outputs, render_details, render_list};
 use self::watch::wait_until_finished;
 use crate::arguments::JobsCommand;
-use crate::context::Pipeline;
 use crate::failure::{EXIT_FAILED, Exit, Failure};
 use crate::terminal::Screen;
 use crate::view;
 
 const CONCURRENT_REQUESTS: usize = 8;
 
-pub async fn run(pipeline: &Pipeline, screen: &Screen, command: JobsCommand) -> Exit {
+pub async fn run(store: &Store, screen: &Screen, command: JobsCommand) -> Exit {
     match command {
-        JobsCommand::List { limit } => list(pipeline, screen, limit).await,
+        JobsCommand::List { limit } => list(store, screen, limit).await,
         JobsCommand::Show { job } => {
-            let (_, job) = records::find_by_prefix(pipeline, &job).await?;
+            let (_, job) = records::find_by_prefix(store, &job).await?;
             view::show(screen, &job, &render_details(&job, screen))?;
             Ok(if job.state == JobState::Failed { EXIT_FAILED } else { 0 })
         }
-        JobsCommand::Trace { job, otlp } => trace(pipeline, screen, &job, otlp).await,
-        JobsCommand::Fetch { job, output } => fetch(pipeline, screen, &job, &output).await,
-        JobsCommand::Cancel { job } => cancel(pipeline, screen, &job).await,
-        JobsCommand::Delete { job } => delete(pipeline, screen, &job).await,
-        JobsCommand::Retry { job, wait } => retry(pipeline, screen, &job, wait).await,
+        JobsCommand::Trace { job, otlp } => trace(store, screen, &job, otlp).await,
+        JobsCommand::Fetch { job, output } => fetch(store, screen, &job, &output).await,
+        JobsCommand::Cancel { job } => cancel(store, screen, &job).await,
+        JobsCommand::Delete { job } => delete(store, screen, &job).await,
+        JobsCommand::Retry { job, wait } => retry(store, screen, &job, wait).await,
     }
 }
 
-async fn trace(pipeline: &Pipeline, screen: &Screen, name: &str, as_otlp: bool) -> Exit {
-    let (id, _) = records::find_by_prefix(pipeline, name).await?;
+async fn trace(store: &Store, screen: &Screen, name: &str, as_otlp: bool) -> Exit {
+    let (id, _) = records::find_by_prefix(store, name).await?;
     let traces = TraceStore {
-        store: &pipeline.store,
-        results_bucket: &pipeline.results,
-        cluster_bucket: pipeline.cluster.as_deref(),
+        store: &store.objects,
+        results_bucket: &store.results,
+        cluster_bucket: store.cluster.as_deref(),
     };
     let trace = traces.read(&id, unix_ms()).await?;
     let trace = trace.ok_or_else(|| Failure::missing("job", name, "vpctl jobs list"))?;
@@ -65,8 +65,8 @@ async fn trace(pipeline: &Pipeline, screen: &Screen, name: &str, as_otlp: bool) 
     view::show(screen, &trace, &timeline::render(&trace, screen))
 }
 
-async fn fetch(pipeline: &Pipeline, screen: &Screen, name: &str, directory: &Path) -> Exit {
-    let (id, job) = records::find_by_prefix(pipeline, name).await?;
+async fn fetch(store: &Store, screen: &Screen, name: &str, directory: &Path) -> Exit {
+    let (id, job) = records::find_by_prefix(store, name).await?;
     if job.lacks_only_captions() {
         screen.note("the captions are not done yet; the same command fetches them later");
     } else if job.state != JobState::Done {
@@ -80,7 +80,7 @@ async fn fetch(pipeline: &Pipeline, screen: &Screen, name: &str, directory: &Pat
         return Err(Failure::with_advice(format!("job {id}: {problem}"), advise_retry(&job)));
     }
 
-    let paths = download(pipeline, &id, directory).await?;
+    let paths = download(store, &id, directory).await?;
     view::show(screen, &paths, &view::render_lines("verified  ", &paths))
 }
 
@@ -96,18 +96,17 @@ fn explain_missing_result(job: &Job) -> Failure {
     Failure::with_advice(format!("job {} is {}{reason}", job.job, job.state), advice)
 }
 
-async fn list(pipeline: &Pipeline, screen: &Screen, limit: usize) -> Exit {
-    let ids = records::list_newest_and_open(pipeline, limit).await?;
-    let reads =
-        futures::stream::iter(ids).map(|id| async move { records::read(pipeline, &id).await });
+async fn list(store: &Store, screen: &Screen, limit: usize) -> Exit {
+    let ids = records::list_newest_and_open(store, limit).await?;
+    let reads = futures::stream::iter(ids).map(|id| async move { records::read(store, &id).await });
     let mut jobs: Vec<Job> = reads.buffered(CONCURRENT_REQUESTS).try_collect().await?;
     // A late event can write the marker of a deleted job again.
     jobs.retain(|job| job.key.is_some());
     view::show(screen, &jobs, &render_list(&jobs, screen, unix_ms()))
 }
 
-async fn cancel(pipeline: &Pipeline, screen: &Screen, name: &str) -> Exit {
-    let (id, job) = records::find_by_prefix(pipeline, name).await?;
+async fn cancel(store: &Store, screen: &Screen, name: &str) -> Exit {
+    let (id, job) = records::find_by_prefix(store, name).await?;
 
     let output =
         json!({"job": id.to_string(), "state": job.state, "cancel_requested": !job.is_finished()});
@@ -116,7 +115,7 @@ async fn cancel(pipeline: &Pipeline, screen: &Screen, name: &str) -> Exit {
         return view::show(screen, &output, &text);
     }
 
-    request_cancel(&pipeline.store, &pipeline.results, &id).await?;
+    request_cancel(&store.objects, &store.results, &id).await?;
     let text = format!(
         "job {id}: cancellation requested; `vpctl jobs show {id}` shows when it takes effect\n"
     );
@@ -124,18 +123,22 @@ async fn cancel(pipeline: &Pipeline, screen: &Screen, name: &str) -> Exit {
 }
 
 /// Asks the driver to cancel a job, through a record in the bucket `results`.
-pub async fn request_cancel(store: &ObjectStore, results: &str, id: &JobId) -> Result<(), Failure> {
+pub async fn request_cancel(
+    objects: &ObjectStore,
+    results: &str,
+    id: &JobId,
+) -> Result<(), Failure> {
     let record = json!({"job": id, "requested_unix_ms": unix_ms()});
-    store.write_once(results, &keys::cancel(id), &record).await?;
+    objects.write_once(results, &keys::cancel(id), &record).await?;
     Ok(())
 }
 
 /// Reads a job's first record, unless its upload is gone or an S3 client has overwritten it.
-async fn find_original(pipeline: &Pipeline, id: &JobId) -> Result<Option<Submitted>, Failure> {
-    let record = pipeline.store.read::<Submitted>(&pipeline.results, &keys::submitted(id)).await?;
+async fn find_original(store: &Store, id: &JobId) -> Result<Option<Submitted>, Failure> {
+    let record = store.objects.read::<Submitted>(&store.results, &keys::submitted(id)).await?;
     let Some(submitted) = record else { return Ok(None) };
     let Some(upload) = submitted.input.upload() else { return Ok(None) };
-    let head = match pipeline.store.head(&upload.bucket, &upload.key).await {
+    let head = match store.objects.head(&upload.bucket, &upload.key).await {
         Ok(head) => head,
         Err(StoreError::NotFound { .. }) => return Ok(None),
         Err(error) => return Err(error.into()),
@@ -151,19 +154,19 @@ async fn find_original(pipeline: &Pipeline, id: &JobId) -> Result<Option<Submitt
 
 /// Deletes the uploaded video, the results and the records, like the web app
 /// (web/service/actions.ts).
-async fn delete(pipeline: &Pipeline, screen: &Screen, name: &str) -> Exit {
-    let (id, job) = records::find_by_prefix(pipeline, name).await?;
+async fn delete(store: &Store, screen: &Screen, name: &str) -> Exit {
+    let (id, job) = records::find_by_prefix(store, name).await?;
     job.require_finished(format!("cancel it first: `vpctl jobs cancel {id}`"))?;
     if let Some(Submitted { input: JobInput::Upload(upload), .. }) =
-        find_original(pipeline, &id).await?
+        find_original(store, &id).await?
     {
-        pipeline.store.delete(&upload.bucket, &upload.key).await?;
+        store.objects.delete(&upload.bucket, &upload.key).await?;
     }
 
-    let record = pipeline.store.read::<Submitted>(&pipeline.results, &keys::submitted(&id)).await?;
+    let record = store.objects.read::<Submitted>(&store.results, &keys::submitted(&id)).await?;
     let mut job_keys = Vec::new();
     for prefix in [keys::output(&id, ""), keys::work(&id), keys::records(&id)] {
-        let objects = pipeline.store.list(&pipeline.results, &prefix).await?;
+        let objects = store.objects.list(&store.results, &prefix).await?;
         job_keys.extend(objects.into_iter().map(|object| object.key));
     }
     job_keys.extend(record.as_ref().and_then(|record| record.outputs_marker(&job.outputs)));
@@ -173,10 +176,10 @@ async fn delete(pipeline: &Pipeline, screen: &Screen, name: &str) -> Exit {
     let last_keys = [keys::submitted(&id), keys::closed(&id)];
     job_keys.retain(|key| !last_keys.contains(key));
     let deletions = futures::stream::iter(job_keys)
-        .map(|key| async move { pipeline.store.delete(&pipeline.results, &key).await });
+        .map(|key| async move { store.objects.delete(&store.results, &key).await });
     deletions.buffer_unordered(CONCURRENT_REQUESTS).try_collect::<Vec<()>>().await?;
     for key in record.iter().flat_map(Submitted::markers).chain(last_keys) {
-        pipeline.store.delete(&pipeline.results, &key).await?;
+        store.objects.delete(&store.results, &key).await?;
     }
 
     let output = json!({"job": id.to_string(), "deleted": true});
@@ -188,8 +191,8 @@ async fn delete(pipeline: &Pipeline, screen: &Screen, name: &str) -> Exit {
     view::show(screen, &output, &text)
 }
 
-async fn retry(pipeline: &Pipeline, screen: &Screen, name: &str, wait: bool) -> Exit {
-    let (id, old_job) = records::find_by_prefix(pipeline, name).await?;
+async fn retry(store: &Store, screen: &Screen, name: &str, wait: bool) -> Exit {
+    let (id, old_job) = records::find_by_prefix(store, name).await?;
     if old_job.is_broadcast {
         let problem = format!("job {id} is a broadcast, and vp has no original of it");
         let advice = format!("`vpctl jobs fetch {id}`, then `vpctl submit`");
@@ -201,7 +204,7 @@ async fn retry(pipeline: &Pipeline, screen: &Screen, name: &str, wait: bool) -> 
     }
     old_job.require_finished(format!("wait for it, or `vpctl jobs cancel {id}` first"))?;
     let Some(Submitted { input: JobInput::Upload(upload), recipe, recipe_version, edits, .. }) =
-        find_original(pipeline, &id).await?
+        find_original(store, &id).await?
     else {
         return Err(Failure::with_advice(
             format!("the video of job {id} was deleted or replaced"),
@@ -212,10 +215,10 @@ async fn retry(pipeline: &Pipeline, screen: &Screen, name: &str, wait: bool) -> 
     let Upload { bucket, key, size, .. } = upload;
     let file = key.rsplit('/').next().unwrap_or(&key);
     let new_key = format!("{}/{}/{file}", keys::owner(&key), uuid::Uuid::new_v4());
-    let etag = pipeline.store.copy(&bucket, &key, &pipeline.uploads, &new_key).await?;
-    let copy = Upload { bucket: pipeline.uploads.clone(), key: new_key.clone(), etag, size };
+    let etag = store.objects.copy(&bucket, &key, &store.uploads, &new_key).await?;
+    let copy = Upload { bucket: store.uploads.clone(), key: new_key.clone(), etag, size };
     let submitted = Submitted { recipe_version, ..Submitted::from_upload(copy, &recipe, edits) };
-    let new_id = records::register(pipeline, &submitted).await;
+    let new_id = records::register(store, &submitted).await;
 
     if !wait {
         let output = json!({"job": new_id, "retry_of": id, "key": new_key});
@@ -225,8 +228,7 @@ async fn retry(pipeline: &Pipeline, screen: &Screen, name: &str, wait: bool) -> 
     }
 
     let work = async {
-        let job =
-            wait_until_finished(pipeline, &new_id, file, &MultiProgress::new(), screen).await?;
+        let job = wait_until_finished(store, &new_id, file, &MultiProgress::new(), screen).await?;
         view::show(screen, &job, &render_details(&job, screen))?;
         Ok(if job.state == JobState::Done { 0 } else { EXIT_FAILED })
     };

@@ -9,8 +9,8 @@ use vp_common::keys::STATUS;
 use vp_jobs::input::JobInput;
 use vp_jobs::records::{Closed, FailedAttempt, JobResult, Output, ReasonCode, State, Submitted};
 use vp_jobs::{JobId, keys};
+use vp_store::Store;
 
-use crate::context::Pipeline;
 use crate::failure::Failure;
 
 /// How far a job is, judging by the records that exist.
@@ -112,18 +112,19 @@ impl Job {
 
 /// Registers a job, so that it is listed at once. Errors are ignored, because the Lambda `register`
 /// does the same when the upload's event arrives.
-pub async fn register(pipeline: &Pipeline, submitted: &Submitted) -> JobId {
-    let transcoder = vp_worker::create_transcoder(pipeline.store.clone(), pipeline.results.clone());
+pub async fn register(store: &Store, submitted: &Submitted) -> JobId {
+    let transcoder =
+        vp_store::transcoder::create_transcoder(store.objects.clone(), store.results.clone());
     let _ = transcoder.register(submitted.clone()).await;
     submitted.job.clone()
 }
 
 /// Reads all records of a job.
-pub async fn read(pipeline: &Pipeline, id: &JobId) -> Result<Job, Failure> {
+pub async fn read(store: &Store, id: &JobId) -> Result<Job, Failure> {
     let (submitted, plan, closed) = tokio::try_join!(
-        fetch::<Submitted>(pipeline, keys::submitted(id)),
-        fetch_intact::<IgnoredAny>(pipeline, keys::plan(id)),
-        fetch::<Closed>(pipeline, keys::closed(id))
+        fetch::<Submitted>(store, keys::submitted(id)),
+        fetch_intact::<IgnoredAny>(store, keys::plan(id)),
+        fetch::<Closed>(store, keys::closed(id))
     )?;
 
     let mut job = describe_submission(id, submitted);
@@ -131,15 +132,15 @@ pub async fn read(pipeline: &Pipeline, id: &JobId) -> Result<Job, Failure> {
         job.state = JobState::Queued;
     }
     match closed {
-        Some(closed) => add_outcome(pipeline, id, closed, &mut job).await?,
-        None => add_progress(pipeline, id, &mut job).await?,
+        Some(closed) => add_outcome(store, id, closed, &mut job).await?,
+        None => add_progress(store, id, &mut job).await?,
     }
     Ok(job)
 }
 
 /// Fills in how a closed job has ended, and which of its outputs no longer exist.
 async fn add_outcome(
-    pipeline: &Pipeline,
+    store: &Store,
     id: &JobId,
     closed: Closed,
     job: &mut Job,
@@ -152,7 +153,7 @@ async fn add_outcome(
     job.closed_unix_ms = Some(closed.closed_unix_ms);
 
     if !job.outputs.is_empty() {
-        let stored = pipeline.store.list(&pipeline.results, &keys::output(id, "")).await?;
+        let stored = store.objects.list(&store.results, &keys::output(id, "")).await?;
         job.outputs_deleted = job
             .outputs
             .iter()
@@ -164,10 +165,10 @@ async fn add_outcome(
 }
 
 /// Fills in how far an open job is, and what it waits for.
-async fn add_progress(pipeline: &Pipeline, id: &JobId, job: &mut Job) -> Result<(), Failure> {
+async fn add_progress(store: &Store, id: &JobId, job: &mut Job) -> Result<(), Failure> {
     let (result, cancel) = tokio::try_join!(
-        fetch_intact::<JobResult>(pipeline, keys::result(id)),
-        fetch::<IgnoredAny>(pipeline, keys::cancel(id))
+        fetch_intact::<JobResult>(store, keys::result(id)),
+        fetch::<IgnoredAny>(store, keys::cancel(id))
     )?;
     job.cancel_requested = cancel.is_some();
 
@@ -186,7 +187,7 @@ async fn add_progress(pipeline: &Pipeline, id: &JobId, job: &mut Job) -> Result<
 
     if matches!(job.state, JobState::Queued | JobState::Processing)
         && !job.lacks_only_captions()
-        && let Some(reason) = read_blocking_reason(pipeline).await
+        && let Some(reason) = read_blocking_reason(store).await
     {
         job.reason = Some(reason);
     }
@@ -195,9 +196,9 @@ async fn add_progress(pipeline: &Pipeline, id: &JobId, job: &mut Job) -> Result<
 
 /// Reads why the coordinators consider all jobs blocked. Errors are ignored, because a user may
 /// lack the permission to read the cluster bucket.
-async fn read_blocking_reason(pipeline: &Pipeline) -> Option<String> {
-    let bucket = pipeline.cluster.as_ref()?;
-    let status: serde_json::Value = pipeline.store.read(bucket, STATUS).await.ok()??;
+async fn read_blocking_reason(store: &Store) -> Option<String> {
+    let bucket = store.cluster.as_ref()?;
+    let status: serde_json::Value = store.objects.read(bucket, STATUS).await.ok()??;
     status["jobs_blocked"].as_str().map(str::to_owned)
 }
 
@@ -238,26 +239,23 @@ fn describe_submission(id: &JobId, submitted: Option<Submitted>) -> Job {
     }
 }
 
-pub async fn fetch<T: DeserializeOwned>(
-    pipeline: &Pipeline,
-    key: String,
-) -> Result<Option<T>, Failure> {
-    Ok(pipeline.store.read(&pipeline.results, &key).await?)
+pub async fn fetch<T: DeserializeOwned>(store: &Store, key: String) -> Result<Option<T>, Failure> {
+    Ok(store.objects.read(&store.results, &key).await?)
 }
 
 /// Treats a damaged record as missing, because the driver replaces it or says why the job fails.
 async fn fetch_intact<T: DeserializeOwned>(
-    pipeline: &Pipeline,
+    store: &Store,
     key: String,
 ) -> Result<Option<T>, Failure> {
-    match pipeline.store.read(&pipeline.results, &key).await {
+    match store.objects.read(&store.results, &key).await {
         Err(StoreError::Malformed { .. }) => Ok(None),
         read => Ok(read?),
     }
 }
 
 /// Reads the job whose id begins with `name`.
-pub async fn find_by_prefix(pipeline: &Pipeline, name: &str) -> Result<(JobId, Job), Failure> {
+pub async fn find_by_prefix(store: &Store, name: &str) -> Result<(JobId, Job), Failure> {
     if name.is_empty() || !name.bytes().all(|b| b.is_ascii_hexdigit()) {
         return Err(Failure::Usage(format!(
             "{name:?} is not a job id: 20 hex digits, or a prefix of them"
@@ -265,12 +263,12 @@ pub async fn find_by_prefix(pipeline: &Pipeline, name: &str) -> Result<(JobId, J
     }
 
     let prefix = format!("{}{}", keys::JOBS, name.to_lowercase());
-    let objects = pipeline.store.list(&pipeline.results, &prefix).await?;
+    let objects = store.objects.list(&store.results, &prefix).await?;
     let mut ids: Vec<JobId> =
         objects.iter().filter_map(|object| Some(keys::parse_record(&object.key)?.0)).collect();
     ids.dedup();
     match ids.as_slice() {
-        [id] => Ok((id.clone(), read(pipeline, id).await?)),
+        [id] => Ok((id.clone(), read(store, id).await?)),
         [] => Err(Failure::missing("job", name, "vpctl jobs list")),
         _ => Err(Failure::Usage(format!(
             "{} jobs begin with {name}: use a longer prefix",
@@ -280,12 +278,9 @@ pub async fn find_by_prefix(pipeline: &Pipeline, name: &str) -> Result<(JobId, J
 }
 
 /// Lists up to `limit` of the newest jobs, newest first, and then up to `limit` older open ones.
-pub async fn list_newest_and_open(
-    pipeline: &Pipeline,
-    limit: usize,
-) -> Result<Vec<JobId>, Failure> {
+pub async fn list_newest_and_open(store: &Store, limit: usize) -> Result<Vec<JobId>, Failure> {
     let list = async |prefix| {
-        let objects = pipeline.store.list_first(&pipeline.results, prefix, limit).await?;
+        let objects = store.objects.list_first(&store.results, prefix, limit).await?;
         let ids = objects.iter().filter_map(|marker| keys::parse_marker(&marker.key));
         Ok::<Vec<_>, Failure>(ids.collect())
     };

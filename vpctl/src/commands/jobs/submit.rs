@@ -13,6 +13,7 @@ use vp_aws::s3::{StoreError, percent_encoded};
 use vp_jobs::input::Upload;
 use vp_jobs::records::{Output, Submitted};
 use vp_jobs::{JobId, keys};
+use vp_store::Store;
 
 use super::download::download;
 use super::edits::CheckedEdits;
@@ -20,7 +21,6 @@ use super::records::{self, Job, JobState};
 use super::watch::wait_until_finished;
 use crate::arguments::{Format, SubmitArguments};
 use crate::commands::recipes;
-use crate::context::Pipeline;
 use crate::failure::{EXIT_FAILED, EXIT_INTERRUPTED, Exit, Failure};
 use crate::terminal::{Screen, Style, add_bytes_bar, until_ctrl_c};
 use crate::view;
@@ -51,7 +51,7 @@ struct Submission {
 
 /// All files of one call.
 struct Batch<'a> {
-    pipeline: &'a Pipeline,
+    store: &'a Store,
     screen: &'a Screen,
     options: &'a SubmitArguments,
     owner: &'a str,
@@ -69,12 +69,12 @@ struct Batch<'a> {
 /// Submits all files; returns 0 if all succeeded. `first_user` owns them unless another owner is
 /// given.
 pub async fn run(
-    pipeline: &Pipeline,
+    store: &Store,
     screen: &Screen,
     options: SubmitArguments,
     first_user: &str,
 ) -> Exit {
-    let recipe_version = pin_recipe(pipeline, &options.recipe).await?;
+    let recipe_version = pin_recipe(store, &options.recipe).await?;
     let owner = options.owner.as_deref().unwrap_or(first_user);
     if !keys::is_owner(owner) {
         return Err(Failure::Usage(format!(
@@ -82,10 +82,10 @@ pub async fn run(
         )));
     }
     check_paths(&options).await?;
-    let edits = CheckedEdits::new(&options.edits, &options.files)?.store(pipeline, owner).await?;
+    let edits = CheckedEdits::new(&options.edits, &options.files)?.store(store, owner).await?;
 
     let batch = Batch {
-        pipeline,
+        store,
         screen,
         options: &options,
         owner,
@@ -157,8 +157,8 @@ fn report_results(
 }
 
 /// Returns the current version of a recipe, and refuses one that the cluster does not have.
-async fn pin_recipe(pipeline: &Pipeline, name: &str) -> Result<Option<String>, Failure> {
-    match recipes::find_version(pipeline, name).await {
+async fn pin_recipe(store: &Store, name: &str) -> Result<Option<String>, Failure> {
+    match recipes::find_version(store, name).await {
         Ok(version) => Ok(Some(version)),
         Err(wrong_name @ Failure::Usage(_)) => Err(wrong_name),
         // Uploaders may have no access to the cluster bucket, so `ingest` then finds the version.
@@ -184,13 +184,12 @@ impl Batch<'_> {
         }
 
         let job =
-            wait_until_finished(self.pipeline, &submission.job, name, &self.bars, self.screen)
-                .await?;
+            wait_until_finished(self.store, &submission.job, name, &self.bars, self.screen).await?;
         submission.total_ms = to_millis(started.elapsed());
         if job.state == JobState::Done
             && let Some(directory) = directory
         {
-            submission.downloaded = download(self.pipeline, &submission.job, &directory).await?;
+            submission.downloaded = download(self.store, &submission.job, &directory).await?;
         }
         self.print_result(name, &job, &submission);
         Ok(Submission { state: job.state, reason: job.reason, outputs: job.outputs, ..submission })
@@ -208,9 +207,9 @@ impl Batch<'_> {
         let key = format!("{}/{}/{}", self.owner, uuid::Uuid::new_v4(), to_key_name(name));
         let metadata = self.build_metadata(name);
         let mut progress = |sent: u64| bar.set_position(sent);
-        let Pipeline { store, uploads, .. } = self.pipeline;
+        let Store { objects, uploads, .. } = self.store;
         self.uploading.borrow_mut().insert(key.clone());
-        let uploaded = store
+        let uploaded = objects
             .upload_file(uploads, &key, file, guess_content_type(name), &metadata, &mut progress)
             .await;
         self.uploading.borrow_mut().remove(&key);
@@ -222,7 +221,7 @@ impl Batch<'_> {
         let submitted = Submitted::from_upload(upload, &self.options.recipe, self.edits.clone());
         let recipe_version = self.recipe_version.clone();
         let submitted = Submitted { recipe_version, upload_ms: Some(upload_ms), ..submitted };
-        let job = records::register(self.pipeline, &submitted).await;
+        let job = records::register(self.store, &submitted).await;
         self.jobs.borrow_mut().insert(file.display().to_string(), job.clone());
 
         if self.options.wait && !self.screen.can_draw_bars() {
@@ -293,12 +292,12 @@ impl Batch<'_> {
     /// Tells S3 to discard incomplete uploads. Otherwise it keeps their parts for days, and no
     /// listing of objects shows them.
     async fn abort_uploads(&self) {
-        let Pipeline { store, uploads, .. } = self.pipeline;
+        let Store { objects, uploads, .. } = self.store;
         let keys = self.uploading.take();
         // S3 may still store parts that were being uploaded. Then the upload must be aborted again:
         // https://docs.aws.amazon.com/AmazonS3/latest/API/API_AbortMultipartUpload.html
         let abort = async |key: &String| -> Result<(), StoreError> {
-            while !store.abort_uploads(uploads, key, u64::MAX).await?.is_empty() {}
+            while !objects.abort_uploads(uploads, key, u64::MAX).await?.is_empty() {}
             Ok(())
         };
 

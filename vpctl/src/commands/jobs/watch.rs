@@ -5,9 +5,9 @@ use std::time::Duration;
 use indicatif::{MultiProgress, ProgressBar};
 use vp_aws::s3::StoreError;
 use vp_jobs::{JobId, keys};
+use vp_store::Store;
 
 use super::records::{self, Job, JobState};
-use crate::context::Pipeline;
 use crate::failure::Failure;
 use crate::terminal::{Screen, add_chunks_bar, set_chunk_progress};
 
@@ -17,7 +17,7 @@ const END_CHECKS_PER_POLL: u32 = 6;
 
 /// Polls a job until it has finished. It keeps trying while S3 does not respond.
 pub async fn wait_until_finished(
-    pipeline: &Pipeline,
+    store: &Store,
     id: &JobId,
     name: &str,
     bars: &MultiProgress,
@@ -26,7 +26,7 @@ pub async fn wait_until_finished(
     let bar = add_chunks_bar(bars, name);
     let mut printed_step = None;
     loop {
-        let job = read_when_reachable(pipeline, id, &bar).await?;
+        let job = read_when_reachable(store, id, &bar).await?;
         let state = describe_state(&job);
         bar.set_message(state.clone());
         if let Some(total) = job.chunks_total {
@@ -46,28 +46,24 @@ pub async fn wait_until_finished(
             bar.finish_and_clear();
             return Ok(job);
         }
-        wait_for_next_poll(pipeline, id).await;
+        wait_for_next_poll(store, id).await;
     }
 }
 
 /// Waits for [`POLL_INTERVAL`], unless the job is closed sooner or S3 fails.
-async fn wait_for_next_poll(pipeline: &Pipeline, id: &JobId) {
+async fn wait_for_next_poll(store: &Store, id: &JobId) {
     for _ in 0..END_CHECKS_PER_POLL {
         tokio::time::sleep(POLL_INTERVAL / END_CHECKS_PER_POLL).await;
-        let closed = pipeline.store.head(&pipeline.results, &keys::closed(id)).await;
+        let closed = store.objects.head(&store.results, &keys::closed(id)).await;
         if !matches!(closed, Err(StoreError::NotFound { .. })) {
             return;
         }
     }
 }
 
-async fn read_when_reachable(
-    pipeline: &Pipeline,
-    id: &JobId,
-    bar: &ProgressBar,
-) -> Result<Job, Failure> {
+async fn read_when_reachable(store: &Store, id: &JobId, bar: &ProgressBar) -> Result<Job, Failure> {
     loop {
-        match records::read(pipeline, id).await {
+        match records::read(store, id).await {
             Err(Failure::Store(StoreError::Unreachable { .. })) => bar.set_message("no response"),
             result => return result,
         }

@@ -75,7 +75,7 @@ impl Library {
             client.create_bucket(bucket).await.unwrap();
         }
 
-        let transcoder = vp_worker::create_transcoder(client.clone(), "results".into());
+        let transcoder = vp_store::transcoder::create_transcoder(client.clone(), "results".into());
         Self { _server: server, _directory: directory, client, transcoder }
     }
 
@@ -276,7 +276,7 @@ async fn a_lasting_refusal_of_the_source_fails_the_job_of_a_batch_while_an_uploa
         (503, "SlowDown", false),
     ] {
         let client = connect(serve_error(status, code).await).await.without_retries();
-        let transcoder = vp_worker::create_transcoder(client, "results".into());
+        let transcoder = vp_store::transcoder::create_transcoder(client, "results".into());
 
         let (_, outcome) = run_job(&transcoder, &batch_plan).await;
         if is_lasting {

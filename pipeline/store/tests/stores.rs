@@ -69,12 +69,13 @@ async fn s3_keeps_the_contract() {
     let client = ObjectStore::new(&Session::load(endpoints).await);
     client.create_bucket("bucket").await.unwrap();
 
-    let store = vp_worker::create_transcoder(client.clone(), "bucket".into()).store;
+    let store = vp_store::transcoder::create_transcoder(client.clone(), "bucket".into()).store;
     check_objects(&*store).await;
     check_multipart(&*store).await;
 
     store.put("clip", "frames".into(), TEXT).await.unwrap();
-    let submitted = vp_worker::identify(&client, "bucket", "clip").await.unwrap().unwrap();
+    let submitted =
+        vp_store::transcoder::identify(&client, "bucket", "clip").await.unwrap().unwrap();
     let upload = submitted.input.upload().unwrap();
     assert_eq!(store.read_upload(upload, 1..4).await.unwrap().unwrap(), "ram");
     store.put("clip", "replaced".into(), TEXT).await.unwrap();

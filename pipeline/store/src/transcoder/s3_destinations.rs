@@ -10,7 +10,7 @@ use vp_jobs::records::Output;
 use vp_transcode::Failure;
 use vp_transcode::store::Destinations;
 
-use crate::s3_store::{S3Store, classify_external};
+use super::s3_store::{S3Store, classify_external};
 
 /// The entry in a delivered file's metadata that holds [`Output::sha256`].
 const SHA256_METADATA: &str = "vp-sha256";

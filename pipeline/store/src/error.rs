@@ -1,0 +1,24 @@
+//! The errors of all operations on records.
+
+use vp_aws::s3::StoreError;
+
+/// Why an operation on records failed.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// A value breaks a rule of its record, and nothing was written.
+    #[error("{0}")]
+    Invalid(String),
+    /// The stored records do not allow the operation.
+    #[error("{problem}")]
+    Refused { problem: String, advice: String },
+    /// S3 has failed, or a record is damaged ([`StoreError::Malformed`]).
+    #[error(transparent)]
+    S3(#[from] StoreError),
+}
+
+impl Error {
+    /// Creates an error that says what prevents the operation, and what the operator can do.
+    pub fn refused(problem: impl Into<String>, advice: impl Into<String>) -> Self {
+        Self::Refused { problem: problem.into(), advice: advice.into() }
+    }
+}

@@ -1,0 +1,14 @@
+//! Owns what vp stores in S3 (`docs/reference/storage.md`). Each module has one kind of record,
+//! with its keys, its validation and its operations.
+//!
+//! The records that a transcode needs are defined in `vp-jobs`, because `vp-transcode` builds
+//! without the AWS SDK. `tests/schema.rs` generates the types of Python and TypeScript from both.
+
+mod error;
+mod listing;
+mod store;
+pub mod transcoder;
+
+pub use error::Error;
+pub use listing::{Damaged, Listing};
+pub use store::Store;
