@@ -53,7 +53,7 @@ zookeeper_max_nodes: 5
 # batch_sources: [s3://archive/2019/]
 # batch_destinations: [s3://site/video/]
 
-# An existing role for instances and functions, for accounts that may not create roles.
+# An existing role for instances and Lambdas, for accounts that may not create roles.
 # iam_role: LabRole
 
 # The first two bytes of the private addresses.

@@ -16,14 +16,14 @@ release: ## as root: optimised binaries, their disk, archive and Lambda zips, in
 	ami/install $R/root $R/bin
 	ami/verify $R/root
 	ami/disk/build $R/root $R/disk.img
-	deploy/release/function $R/ingest.zip $R/bin/vp-ingest build/ffmpeg/bin
-	deploy/release/function $R/publish.zip $R/bin/vp-publish
+	deploy/release/lambda $R/ingest.zip $R/bin/vp-ingest build/ffmpeg/bin
+	deploy/release/lambda $R/publish.zip $R/bin/vp-publish
 	$R/bin/vp-coordinator apply-version >$R/apply-version
 	cp $C/samples/clip-10s.mp4 $R/sample.mp4
 	cp --recursive pipeline/recipes $R/
 	deploy/release/archive "$(CARGO_TARGET_DIR)/release" $R/archive
 
-# For the function `ingest`, which only probes. Debian's ffprobe with its libraries is too large
+# For the Lambda `ingest`, which only probes. Debian's ffprobe with its libraries is too large
 # for Lambda. This is the source of the image's ffmpeg, so both see the same streams and times.
 FFMPEG_OPTIONS := --disable-{autodetect,debug,devices,doc,hwaccels,network,x86asm} \
 	--disable-{encoders,filters,muxers,protocols} --enable-zlib --enable-protocol=file,pipe \

@@ -95,7 +95,7 @@ impl StackSettings {
             ("zookeeper", format!("min {min}, pref {pref}, max {max}")),
             ("kubernetes", self.spec.roles.contains_key("kubelet").to_string()),
             ("live", self.has_live().to_string()),
-            ("functions", self.functions.clone()),
+            ("lambdas", self.lambdas.clone()),
             ("operators", self.operators.join(", ")),
             ("certificate", or_none(&self.certificate)),
             ("live_domain", or_none(&self.live_domain)),

@@ -58,7 +58,7 @@ pub struct Config {
     pub certificate: Option<String>,
     /// The e-mail address that receives alarms. AWS first sends it a link, which you must follow.
     pub alarm_email: Option<String>,
-    /// The name of an existing IAM role for all instances and functions, for accounts that may not
+    /// The name of an existing IAM role for all instances and Lambdas, for accounts that may not
     /// create roles. By default, the stack creates its own.
     pub iam_role: Option<String>,
     /// A public or private key for `ssh root@INSTANCE`, relative to `config.yaml`. Only the public

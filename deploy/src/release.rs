@@ -55,9 +55,9 @@ impl Release {
         })
     }
 
-    /// Returns the prefix of the functions' zips in the cluster bucket.
-    pub fn functions(&self) -> String {
-        format!("functions/{}", self.zips_hash)
+    /// Returns the prefix of the Lambdas' zips in the cluster bucket.
+    pub fn lambdas(&self) -> String {
+        format!("lambdas/{}", self.zips_hash)
     }
 
     /// Returns the path of a short video with which a new cluster is tested.
@@ -130,14 +130,14 @@ impl Deployment {
         progress: Progress<'_>,
     ) -> Result<String, DeployError> {
         let bucket = self.names.buckets().cluster;
-        let functions = release.functions();
-        let stored = self.store.list(&bucket, &functions).await?;
+        let lambdas = release.lambdas();
+        let stored = self.store.list(&bucket, &lambdas).await?;
         for name in ZIPS {
             if stored.iter().any(|object| object.key.ends_with(name)) {
                 continue;
             }
             progress(name);
-            let key = format!("{functions}/{name}");
+            let key = format!("{lambdas}/{name}");
             let path = release.directory.join(name);
             self.store
                 .upload_file(&bucket, &key, &path, "application/zip", &[].into(), &mut |_| ())

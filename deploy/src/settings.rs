@@ -80,8 +80,8 @@ pub struct StackSettings {
     /// The public key that may log in. Only new instances get a changed one.
     pub ssh_key: Option<String>,
     pub launches: Launches,
-    /// The prefix of the functions' zips in the cluster bucket.
-    pub functions: String,
+    /// The prefix of the Lambdas' zips in the cluster bucket.
+    pub lambdas: String,
     /// The spec at the first start.
     pub spec: SpecFile,
     pub lease_ms: u64,
@@ -163,7 +163,7 @@ impl StackSettings {
             role: Some(value("ExistingRole")).filter(|name| name != NO_ROLE),
             ssh_key: user_data.ssh_key,
             launches: parse_launches(parameters).unwrap_or_default(),
-            functions: value("Functions"),
+            lambdas: value("Lambdas"),
             spec: user_data.spec,
             lease_ms: user_data.lease_ms,
             kafka_max_mb: value("KafkaMaxMb").parse().unwrap_or_default(),
@@ -181,11 +181,11 @@ impl StackSettings {
     /// back, so that the workers that a rollout launches are already of the right kind.
     #[must_use]
     pub fn hold_back(&self, current: Self) -> Self {
-        let Self { launches, functions, mut spec, .. } = current;
+        let Self { launches, lambdas, mut spec, .. } = current;
         if let Some(workers) = spec.groups.get_mut(Group::Workers.as_str()) {
             workers.spot = self.group(Group::Workers).spot;
         }
-        Self { launches, functions, spec, ..self.clone() }
+        Self { launches, lambdas, spec, ..self.clone() }
     }
 
     /// Returns the spec as `vpctl apply` takes it. A role cannot leave the spec while it has slots,
@@ -221,7 +221,7 @@ impl StackSettings {
             ("LiveDomain", self.live_domain.clone().unwrap_or_default()),
             ("WorkersSpot", workers.spot.to_string()),
             ("UserData", self.render_user_data(names, trust)?),
-            ("Functions", self.functions.clone()),
+            ("Lambdas", self.lambdas.clone()),
             ("KafkaMaxMb", self.kafka_max_mb.to_string()),
             ("KafkaPassword", trust.sealing_key.derive_password("kafka_producer")),
             ("RedisPassword", trust.redis_password()),
@@ -328,7 +328,7 @@ mod tests {
             // This is as long as an RSA key of 4096 bits.
             ssh_key: Some(format!("ssh-rsa {}", "A".repeat(716))),
             launches: config.launches("ami-1"),
-            functions: "functions/1".into(),
+            lambdas: "lambdas/1".into(),
             spec: vp_common::parse_yaml(&default_roles(true, true)).unwrap(),
             lease_ms: 15_000,
             kafka_max_mb: 256,

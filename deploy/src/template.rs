@@ -18,7 +18,7 @@ pub(crate) const MAX_OPERATOR_NETWORKS: usize = 5;
 /// The buckets keep what was deleted or overwritten for this many days.
 pub const BACKUP_DAYS: u64 = 30;
 
-/// How many seconds a job is delayed if each function fails once. This is the sum of the queues'
+/// How many seconds a job is delayed if each Lambda fails once. This is the sum of the queues'
 /// visibility timeouts, for which SQS hides the message of a failed invocation.
 pub const REDELIVERY_S: u64 = 1140;
 
@@ -68,12 +68,12 @@ mod tests {
     }
 
     #[test]
-    fn the_only_function_without_a_sandbox_has_no_permissions_and_is_outside_the_vpc() {
-        let mut functions = find_resources("AWS::Lambda::Function");
-        functions.retain(|_, function| function.to_string().contains("VP_SANDBOX"));
-        assert!(functions.keys().eq(["ProbeFunction"]));
+    fn the_only_lambda_without_a_sandbox_has_no_permissions_and_is_outside_the_vpc() {
+        let mut lambdas = find_resources("AWS::Lambda::Function");
+        lambdas.retain(|_, lambda| lambda.to_string().contains("VP_SANDBOX"));
+        assert!(lambdas.keys().eq(["ProbeLambda"]));
 
-        let probe = &functions["ProbeFunction"];
+        let probe = &lambdas["ProbeLambda"];
         assert!(probe["VpcConfig"].is_null());
         assert_eq!(probe["TenancyConfig"]["TenantIsolationMode"], "PER_TENANT");
         assert!(probe["Environment"]["Variables"].as_object().unwrap().len() == 2);
@@ -82,7 +82,7 @@ mod tests {
         let role = &find_resources("AWS::IAM::Role")["ProbeRole"];
         assert!(role.as_object().unwrap().keys().eq(["AssumeRolePolicyDocument"]));
         let mentions = render().unwrap().matches("ProbeRole").count();
-        assert_eq!(mentions, 2, "only its definition and its function may name the role");
+        assert_eq!(mentions, 2, "only its definition and its Lambda may name the role");
     }
 
     /// CloudFormation replaces other characters than ASCII, and adds a missing line feed at the
@@ -172,18 +172,18 @@ mod tests {
     }
 
     #[test]
-    fn each_function_in_the_vpc_gets_an_empty_batch_every_day() {
+    fn each_lambda_in_the_vpc_gets_an_empty_batch_every_day() {
         let rule = &find_resources("AWS::Events::Rule")["KeepActive"];
         assert_eq!(rule["ScheduleExpression"], "rate(1 day)");
         let targets = rule["Targets"].as_array().unwrap();
 
         let mut permissions = find_resources("AWS::Lambda::Permission");
         permissions.retain(|_, permission| permission["SourceArn"] == "KeepActive.Arn");
-        let mut functions = find_resources("AWS::Lambda::Function");
-        functions.retain(|_, function| function["VpcConfig"].is_object());
-        assert_eq!(functions.len(), targets.len());
+        let mut lambdas = find_resources("AWS::Lambda::Function");
+        lambdas.retain(|_, lambda| lambda["VpcConfig"].is_object());
+        assert_eq!(lambdas.len(), targets.len());
 
-        for name in functions.keys() {
+        for name in lambdas.keys() {
             let arn = format!("{name}.Arn");
             let target = targets.iter().find(|target| target["Arn"] == arn).expect(name);
             let batch: Batch = serde_json::from_str(target["Input"].as_str().unwrap()).unwrap();

@@ -169,7 +169,7 @@ def of_service(name: str) -> Finder:
     return lambda target, _: target.find_service(name).list_tree()
 
 
-def of_functions(target: Target, _: Random) -> list[Process]:
+def of_lambdas(target: Target, _: Random) -> list[Process]:
     service = target.find_service("lambda")
     return [process for process in service.list_tree() if process != service]
 
@@ -359,7 +359,7 @@ BRIEF_FAULTS: dict[str, Fault] = {
     "zookeeper_leader_killed": partial(kill, of_role("zookeeper", "leader")),
     "agent_killed": partial(kill, only(is_agent, of_node)),
     "vp_workers_killed": partial(kill, only(is_vp_worker, of_role("spark-worker"))),
-    "lambdas_killed": partial(kill, of_functions),
+    "lambdas_killed": partial(kill, of_lambdas),
     "worker_terminated": partial(terminate_nodes, "-workers", 1),
     "node_paused": partial(freeze, of_node, 6),
     "leader_paused": partial(freeze, of_leader, 8),

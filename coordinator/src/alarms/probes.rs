@@ -1,4 +1,4 @@
-//! Asks S3 whether it works, and SQS whether the Lambda functions do.
+//! Asks S3 whether it works, and SQS whether the Lambdas do.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -46,7 +46,7 @@ async fn probe_s3(store: &ObjectStore, bucket: &str) -> Option<String> {
 }
 
 /// Finds the queues that nobody reads. Only CloudWatch knows the age of a message, so the template
-/// has the alarms for that. `urls` has the queue of each function.
+/// has the alarms for that. `urls` has the queue of each Lambda.
 pub async fn watch_queues(leader: &Leader, queues: Queues, urls: &BTreeMap<String, String>) {
     loop {
         sleep(QUEUE_INTERVAL).await;
@@ -55,15 +55,15 @@ pub async fn watch_queues(leader: &Leader, queues: Queues, urls: &BTreeMap<Strin
         }
 
         let mut stalled = Vec::new();
-        for (function, url) in urls {
+        for (lambda, url) in urls {
             let reason = match queues.measure(url).await {
                 Ok(QueueLength { waiting: waiting @ 1.., in_flight: 0 }) => {
-                    ExternalText::new(format!("the function takes no messages ({waiting} waiting)"))
+                    ExternalText::new(format!("the Lambda takes no messages ({waiting} waiting)"))
                 }
                 Ok(_) => continue,
                 Err(error) => ExternalText::new(error),
             };
-            stalled.push(Alarm::new(function, AlarmKind::QueueStalled { reason }));
+            stalled.push(Alarm::new(lambda, AlarmKind::QueueStalled { reason }));
         }
         leader.external.lock().alarms.stalled_queues = stalled;
     }

@@ -24,7 +24,7 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
 import corrections  # noqa: E402
 import instance_manager_api  # noqa: E402
 import sns  # noqa: E402
-from functions import Invoker  # noqa: E402
+from lambdas import Invoker  # noqa: E402
 from sqs import Sqs  # noqa: E402
 from stacks.api import CloudFormation  # noqa: E402
 from stacks.resources import Aws  # noqa: E402
@@ -71,7 +71,7 @@ def main() -> None:
     )
     parser.add_argument("--s3", help="URL of S3; default: that of moto")
     parser.add_argument("--balancer", default="", help="where the load balancer listens")
-    parser.add_argument("--functions", default="", help="where the Lambda service listens")
+    parser.add_argument("--lambdas", default="", help="where the Lambda service listens")
     parser.add_argument("--strict", action="store_true", help="enforce rights, and be slow")
     options = parser.parse_args()
     if not options.address.startswith((f"127.{options.network}.", f"10.{options.network}.")):
@@ -106,10 +106,10 @@ def main() -> None:
     formation, strict = CloudFormation(aws, options.state), None
     if options.strict:
         strict = Strict(options.address, lambda: list(formation.stacks.values()))
-        formation.keys_of = strict.keys.of_function
+        formation.keys_of = strict.keys.of_lambda
     moto = DomainDispatcherApplication(create_backend_app)
     own_services = {"cloudformation": formation, "sns": sns.publish, "sqs": Sqs(own)}
-    own_services["lambda"] = Invoker(formation, options.functions)
+    own_services["lambda"] = Invoker(formation, options.lambdas)
     application = Application(moto, own_services, strict)
     server = make_server(
         options.address, options.port, application, threaded=True, request_handler=Handler

@@ -15,21 +15,21 @@ const READ_EVERY: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Deployed {
-    pub functions: Vec<Function>,
+    pub lambdas: Vec<Lambda>,
     pub notifications: Vec<Notification>,
     pub buckets: Vec<Bucket>,
     pub targets: Vec<Targets>,
 }
 
-/// A Lambda function.
+/// A Lambda.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Function {
+pub struct Lambda {
     /// `_HANDLER`. Also names its log.
     pub handler: String,
     /// The bucket of its zip.
     pub bucket: String,
-    /// The key of its zip. For `functions/local/NAME.zip` the binary `vp-NAME` runs instead.
+    /// The key of its zip. For `lambdas/local/NAME.zip` the binary `vp-NAME` runs instead.
     pub code: String,
     pub environment: BTreeMap<String, String>,
     /// Variables with the keys of its role. Empty: it has the operator's.
@@ -37,13 +37,13 @@ pub struct Function {
     pub timeout_s: u64,
     /// The size of its `/tmp`. Only a strict region has a limit, and only root can enforce it.
     pub disk_mib: Option<u64>,
-    /// A function without one is invoked directly.
+    /// A Lambda without one is invoked directly.
     pub source: Option<EventSource>,
     /// Number of processes, each with one invocation at a time.
     pub concurrency: usize,
 }
 
-/// The queue whose messages invoke a function.
+/// The queue whose messages invoke a Lambda.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct EventSource {

@@ -20,7 +20,7 @@ struct Arguments {
 enum Program {
     /// Start and terminate instances for the control API
     InstanceManager,
-    /// Invoke functions on S3 events
+    /// Invoke Lambdas on S3 events
     Lambda,
     /// Serve the web app and S3 at one address
     LoadBalancer,

@@ -29,11 +29,11 @@ fn host() -> Ipv4Addr {
     vp_testkit::address(0, 2)
 }
 
-/// A Lambda function that does what the object's key says at the first attempt: crash, error, hang,
+/// A Lambda that does what the object's key says at the first attempt: crash, error, hang,
 /// or succeed. It adds a [`Step`] to the file `seen` for each attempt and each accepted response.
-const FUNCTION: &str = r#"#!/usr/bin/env python3
+const LAMBDA: &str = r#"#!/usr/bin/env python3
 import json, os, sys, time, urllib.request
-assert os.geteuid() != 0, "a function is never root"
+assert os.geteuid() != 0, "a Lambda is never root"
 api = os.environ["AWS_LAMBDA_RUNTIME_API"] + "/2018-06-01/runtime/invocation"
 def call(path, body=None):
     return urllib.request.urlopen(urllib.request.Request(api + path, data=body))
@@ -142,16 +142,16 @@ impl Fixture {
         let host = host();
         let directory = tempfile::tempdir().unwrap();
         let program = directory.path().join("vp-act");
-        fs::write(&program, FUNCTION).unwrap();
+        fs::write(&program, LAMBDA).unwrap();
         fs::set_permissions(&program, PermissionsExt::from_mode(0o755)).unwrap();
         let seen = directory.path().join("seen").display().to_string();
         fs::write(&seen, "").unwrap();
         fs::set_permissions(&seen, PermissionsExt::from_mode(0o666)).unwrap();
         let path = std::env::var("PATH").unwrap();
         let (control_api, queues) = start_queues(directory.path()).await;
-        let function = |handler: &str, queue: Option<&str>, timeout_s: u64| {
+        let lambda = |handler: &str, queue: Option<&str>, timeout_s: u64| {
             json!({
-                "handler": handler, "bucket": "shell", "code": "functions/local/act.zip",
+                "handler": handler, "bucket": "shell", "code": "lambdas/local/act.zip",
                 "environment": {"SEEN": seen}, "keys": {},
                 "timeout_s": timeout_s, "concurrency": 1,
                 "source": queue.map(|queue| json!({"queue": queue, "batch_size": 1})),
@@ -159,10 +159,10 @@ impl Fixture {
         };
         // Only the key `timeout` gets a short timeout, so that no other invocation races one.
         let deployed = json!({
-            "functions": [
-                function("patient", Some(&queues[0]), 900),
-                function("impatient", Some(&queues[1]), 2),
-                function("direct", None, 900),
+            "lambdas": [
+                lambda("patient", Some(&queues[0]), 900),
+                lambda("impatient", Some(&queues[1]), 2),
+                lambda("direct", None, 900),
             ],
             "notifications": [
                 {"bucket": "shell", "prefix": "timeout", "suffix": "", "queue": queues[1]},
@@ -233,7 +233,7 @@ impl Drop for Fixture {
     }
 }
 
-/// The function crashes on an event that names no outcome.
+/// The Lambda crashes on an event that names no outcome.
 async fn check_direct_invocations() {
     let client = reqwest::Client::builder().no_proxy().build().unwrap();
     let url = format!("http://{}:9001/direct/invocations", host());
@@ -283,10 +283,10 @@ async fn slow_every_event_is_delivered_until_it_succeeds_also_after_the_service_
     let messages = BTreeSet::from_iter(lambda.steps(fine).into_iter().map(|step| step.message));
     assert_eq!(messages.len(), 1, "the sweep repeated an event");
 
-    let function = lambda.steps("hang")[0].pid;
-    assert!(alive(function));
+    let pid = lambda.steps("hang")[0].pid;
+    assert!(alive(pid));
     drop(lambda.service.take()); // SIGKILL
-    until("the function has ended with the service", || !alive(function)).await;
+    until("the Lambda has ended with the service", || !alive(pid)).await;
     // The event of this object is lost, because nobody listens. The sweep must find it.
     lambda.put("lost ä").await;
     lambda.service = Some(start_service(&lambda.directory));

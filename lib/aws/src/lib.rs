@@ -10,10 +10,10 @@ pub mod autoscaling;
 #[cfg(feature = "ec2")]
 pub mod ec2;
 pub mod error;
-#[cfg(feature = "lambda")]
-pub mod functions;
 #[cfg(feature = "iam")]
 pub mod iam;
+#[cfg(feature = "lambda")]
+pub mod lambdas;
 #[cfg(feature = "sqs")]
 pub mod queues;
 #[cfg(feature = "s3")]

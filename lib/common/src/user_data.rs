@@ -76,7 +76,7 @@ pub struct AlarmResources {
     pub topic: String,
     /// The ARN of the SNS topic whose silence raises an alarm in CloudWatch.
     pub heartbeat_topic: String,
-    /// The URL of each Lambda function's queue, by the function's name.
+    /// The URL of each Lambda's queue, by the Lambda's name.
     pub queues: BTreeMap<String, String>,
 }
 

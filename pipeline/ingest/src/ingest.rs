@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use bytes::Bytes;
 use vp_aws::error::CloudError;
-use vp_aws::functions::Response;
+use vp_aws::lambdas::Response;
 use vp_aws::s3::{ObjectStore, StoreError};
 use vp_jobs::recipe::RecipeError;
 use vp_jobs::records::{JobResult, State, Submitted};
@@ -48,7 +48,7 @@ pub enum Outcome {
     Gone,
 }
 
-/// The handler of the Lambda function `ingest`.
+/// The handler of the Lambda `ingest`.
 pub struct Ingester {
     store: ObjectStore,
     transcoder: Transcoder,
@@ -166,9 +166,8 @@ impl Ingester {
             Err(error) => return Err(error).context("recipe"),
         };
 
-        let function = &self.settings.probe_function;
-        let ffprobe =
-            RemoteFfprobe { store: &self.store, lambda: &*self.lambda, function, deadline };
+        let name = &self.settings.probe_lambda;
+        let ffprobe = RemoteFfprobe { store: &self.store, lambda: &*self.lambda, name, deadline };
         match self.transcoder.plan(submitted, recipe, settings, &ffprobe).await {
             Ok(plan) => {
                 tracing::info!(%job, ms = started.elapsed().as_millis(), "video is planned");
@@ -221,13 +220,13 @@ impl Ingester {
         let job = plan.job.clone();
         let payload = serde_json::to_vec(&produce::Event { plan: Some(plan), retry_for })?;
 
-        match self.lambda.invoke(&self.settings.produce_function, None, payload).await? {
+        match self.lambda.invoke(&self.settings.produce_lambda, None, payload).await? {
             Response::Returned(_) => {
                 self.kafka_failed_at.set(None);
                 Ok(true)
             }
             Response::Failed(error) => {
-                tracing::info!(%job, %error, "the function `produce` has failed");
+                tracing::info!(%job, %error, "the Lambda `produce` has failed");
                 self.kafka_failed_at.set(Some(Instant::now()));
                 Ok(false)
             }
@@ -242,7 +241,7 @@ impl Ingester {
 
         let reason = format!(
             "The cluster could not take in the video, in {MAX_ATTEMPTS} attempts. Try the job \
-             again; if it fails again, ask the operator to read the log of the function `ingest`."
+             again; if it fails again, ask the operator to read the log of the Lambda `ingest`."
         );
         self.refuse(job, State::Failed, reason).await
     }

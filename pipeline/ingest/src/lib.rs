@@ -7,8 +7,8 @@
 //!
 //! The event is that of an upload, or that of a reference to an item of a batch.
 //!
-//! Each of the four is a Lambda function with its own role. `probe` has no rights, because a video
-//! may exploit it. Only `produce` runs in the VPC, from where no function could invoke another.
+//! Each of the four is a Lambda with its own role. `probe` has no rights, because a video
+//! may exploit it. Only `produce` runs in the VPC, from where no Lambda could invoke another.
 //!
 //! If an event is delivered twice, the second run changes nothing. If the file is not a usable
 //! video, the job fails with a reason. If the infrastructure fails, the invocation fails and SQS

@@ -1,4 +1,4 @@
-//! The Lambda functions `register`, `ingest`, `probe` and `produce`. The configured handler selects
+//! The Lambdas `register`, `ingest`, `probe` and `produce`. The configured handler selects
 //! one of them.
 
 use std::time::{Duration, Instant};
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use lambda_runtime::{LambdaEvent, service_fn};
 use serde::{Serialize, de::DeserializeOwned};
-use vp_aws::{Session, functions::Functions, queues::Queues, s3::ObjectStore};
+use vp_aws::{Session, lambdas::Lambdas, queues::Queues, s3::ObjectStore};
 use vp_common::clock::unix_ms;
 use vp_ingest::deferral::{Deferral, DeferralQueue};
 use vp_ingest::ingest::{Ingester, Outcome};
@@ -44,7 +44,7 @@ async fn serve_register(session: &Session) -> anyhow::Result<()> {
 }
 
 async fn serve_ingest(session: &Session) -> anyhow::Result<()> {
-    let lambda = Box::new(Functions::new(session.shared()));
+    let lambda = Box::new(Lambdas::new(session.shared()));
     let ingester = Ingester::new(ObjectStore::new(session), lambda, Settings::from_environment()?);
     let deferrals = DeferralQueue::from_environment(Queues::new(session.shared()))?;
 

@@ -1,6 +1,6 @@
-//! The Lambda function `probe`, and the client with which `ingest` calls it.
+//! The Lambda `probe`, and the client with which `ingest` calls it.
 //!
-//! The function runs ffprobe without a sandbox, so a video may take it over. It therefore gets
+//! The Lambda runs ffprobe without a sandbox, so a video may take it over. It therefore gets
 //! nothing but a presigned URL for that video, and the client believes nothing that it returns.
 
 use std::io::{Read, Write};
@@ -11,7 +11,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use flate2::{Compression, read::GzDecoder, write::GzEncoder};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use vp_aws::error::CloudError;
-use vp_aws::functions::{MAX_PAYLOAD_BYTES, Response};
+use vp_aws::lambdas::{MAX_PAYLOAD_BYTES, Response};
 use vp_aws::s3::presigned::{PresignedGet, PresignedReader};
 use vp_aws::s3::{ObjectStore, StoreError, backoff};
 use vp_jobs::input::Upload;
@@ -23,7 +23,7 @@ use vp_transcode::ffprobe::{Ffprobe, Report, Request, download_and_run};
 
 use crate::invoke::Invoke;
 
-/// This is the function's timeout in `deploy/cluster.yaml.j2`.
+/// This is the Lambda's timeout in `deploy/cluster.yaml.j2`.
 const URL_LIFETIME: Duration = Duration::from_secs(600);
 /// This holds about three million packets, and stops a gzip bomb.
 const MAX_UNPACKED_BYTES: usize = 64_000_000;
@@ -31,7 +31,7 @@ const MAX_UNPACKED_BYTES: usize = 64_000_000;
 const MAX_HEADER_BYTES: usize = 2_000_000;
 const MAX_MESSAGE_CHARS: usize = 500;
 
-/// The payload with which `ingest` invokes the function.
+/// The payload with which `ingest` invokes the Lambda.
 #[derive(Serialize, Deserialize)]
 pub struct Event {
     pub upload: PresignedGet,
@@ -39,7 +39,7 @@ pub struct Event {
     request: String,
 }
 
-/// What the function returns, unless it fails.
+/// What the Lambda returns, unless it fails.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Reply {
     /// A packed [`Report`].
@@ -52,7 +52,7 @@ pub enum Reply {
     Interrupted(String),
 }
 
-/// The handler of the function.
+/// The handler of the Lambda.
 ///
 /// # Errors
 /// The event is malformed, or ffprobe has crashed or lacks memory or disk space.
@@ -76,11 +76,11 @@ pub async fn handle(event: Event) -> anyhow::Result<Reply> {
     }
 }
 
-/// Runs ffprobe in the function.
+/// Runs ffprobe in the Lambda.
 pub(crate) struct RemoteFfprobe<'a> {
     pub store: &'a ObjectStore,
     pub lambda: &'a dyn Invoke,
-    pub function: &'a str,
+    pub name: &'a str,
     /// Until then, an invocation is repeated while Lambda throttles it or is unavailable.
     pub deadline: Instant,
 }
@@ -101,7 +101,7 @@ impl Ffprobe for RemoteFfprobe<'_> {
             let event = Event { upload: presigned.map_err(classify)?, request: request.clone() };
             let payload = serde_json::to_vec(&event)?;
 
-            match self.lambda.invoke(self.function, Some(&tenant), payload).await {
+            match self.lambda.invoke(self.name, Some(&tenant), payload).await {
                 Ok(response) => return parse_response(response),
                 Err(error @ CloudError::Unreachable { .. }) if Instant::now() < self.deadline => {
                     tracing::info!(attempt, %error, "invoking probe failed, retrying");
@@ -116,7 +116,7 @@ impl Ffprobe for RemoteFfprobe<'_> {
 
 fn parse_response(response: Response) -> Result<Option<Report>, Failure> {
     let blame = |problem: String| {
-        Failure::Crashed(format!("the function `probe` has failed: {}", sanitize(&problem)))
+        Failure::Crashed(format!("the Lambda `probe` has failed: {}", sanitize(&problem)))
     };
     let json = match response {
         Response::Returned(json) => json,

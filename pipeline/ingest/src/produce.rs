@@ -1,4 +1,4 @@
-//! The Lambda function `produce`, which copies an upload to Kafka without parsing it.
+//! The Lambda `produce`, which copies an upload to Kafka without parsing it.
 
 use std::time::Duration;
 
@@ -35,17 +35,17 @@ impl Settings {
     }
 }
 
-/// The payload with which `ingest` invokes the function.
+/// The payload with which `ingest` invokes the Lambda.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Event {
-    /// The daily invocation that keeps the function active has no plan.
+    /// The daily invocation that keeps the Lambda active has no plan.
     pub plan: Option<Plan>,
     /// How long failures of Kafka and S3 are retried after the last acknowledged block.
     pub retry_for: Duration,
 }
 
-/// The handler of the function.
+/// The handler of the Lambda.
 pub struct BlockSender {
     transcoder: Transcoder,
     pub kafka: Kafka,

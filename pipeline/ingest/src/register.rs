@@ -11,11 +11,11 @@ use vp_transcode::Transcoder;
 use crate::settings::require_variable;
 use crate::submission;
 
-/// How many uploads of one owner are ingested at a time. This is below the function's concurrency
+/// How many uploads of one owner are ingested at a time. This is below the Lambda's concurrency
 /// in `deploy/cluster.yaml.j2`, so that another owner's upload never waits for them.
 const GROUPS_PER_OWNER: u8 = 2;
 
-/// The handler of the Lambda function `register`.
+/// The handler of the Lambda `register`.
 pub struct Registrar {
     store: ObjectStore,
     results_bucket: String,

@@ -13,8 +13,8 @@ const KAFKA_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub results_bucket: String,
-    pub probe_function: String,
-    pub produce_function: String,
+    pub probe_lambda: String,
+    pub produce_lambda: String,
     /// The recipes are in this bucket.
     pub cluster_bucket: String,
     /// How long an upload may hold up others while Kafka acknowledges none of its blocks.
@@ -36,7 +36,7 @@ pub(crate) fn read_number<T: std::str::FromStr>(name: &str, default: T) -> anyho
 }
 
 impl Settings {
-    /// Reads `VP_RESULTS_BUCKET`, `VP_PROBE_FUNCTION`, `VP_PRODUCE_FUNCTION`, `VP_CLUSTER_BUCKET`,
+    /// Reads `VP_RESULTS_BUCKET`, `VP_PROBE_LAMBDA`, `VP_PRODUCE_LAMBDA`, `VP_CLUSTER_BUCKET`,
     /// and if set the limits `VP_MAX_…` (`docs/using/videos.md`).
     ///
     /// # Errors
@@ -55,8 +55,8 @@ impl Settings {
 
         Ok(Self {
             results_bucket: require_variable("VP_RESULTS_BUCKET")?,
-            probe_function: require_variable("VP_PROBE_FUNCTION")?,
-            produce_function: require_variable("VP_PRODUCE_FUNCTION")?,
+            probe_lambda: require_variable("VP_PROBE_LAMBDA")?,
+            produce_lambda: require_variable("VP_PRODUCE_LAMBDA")?,
             cluster_bucket: require_variable("VP_CLUSTER_BUCKET")?,
             kafka_timeout: KAFKA_TIMEOUT,
             planning: planning::Settings { limits, kafka_bytes, scan_bytes, ..default },

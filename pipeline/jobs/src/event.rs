@@ -1,11 +1,11 @@
-//! S3's events, which reach the functions as bodies of SQS messages.
+//! S3's events, which reach the Lambdas as bodies of SQS messages.
 
 use aws_lambda_events::event::s3::{S3Event, S3EventRecord};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::Value;
 
-/// The SQS messages of one invocation of a Lambda function. `aws_lambda_events` has such a type
+/// The SQS messages of one invocation of a Lambda. `aws_lambda_events` has such a type
 /// too, but it needs 21 more crates.
 #[derive(Debug, Deserialize)]
 pub struct Batch {

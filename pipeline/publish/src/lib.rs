@@ -96,7 +96,7 @@ impl JobCloser {
 }
 
 /// Builds a [`vp_jobs::records::Closed`] without that type, which would drop the fields of a newer
-/// driver. An upgrade replaces the driver before this function.
+/// driver. An upgrade replaces the driver before this Lambda.
 fn build_closed(mut result: Record, closed_unix_ms: u64) -> Record {
     result.insert("closed_unix_ms".to_owned(), closed_unix_ms.into());
     result

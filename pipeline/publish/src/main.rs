@@ -1,4 +1,4 @@
-//! The Lambda function `publish`, which gets the S3 events of `jobs/` in the results bucket. It
+//! The Lambda `publish`, which gets the S3 events of `jobs/` in the results bucket. It
 //! closes finished jobs, and tells the web app about each new object.
 
 mod feed;

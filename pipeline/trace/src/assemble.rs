@@ -1,6 +1,6 @@
 //! Assembles a trace from its sources, without I/O.
 //!
-//! Nobody can record that no driver ran, or that the function `ingest` had not started yet. Those
+//! Nobody can record that no driver ran, or that the Lambda `ingest` had not started yet. Those
 //! waits are therefore derived from the gaps between the recorded spans.
 
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! Puts a job's trace together from its records, the driver's spans and the cluster's events.
 //!
-//! The function `publish` does so once and keeps the result with the job. Until then, `vpctl` does
+//! The Lambda `publish` does so once and keeps the result with the job. Until then, `vpctl` does
 //! it on demand. Only [`TraceStore`] does I/O.
 
 mod assemble;

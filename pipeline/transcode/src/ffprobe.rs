@@ -1,6 +1,6 @@
 //! Runs ffprobe without interpreting its output, so that this can happen on another machine.
 //!
-//! Lambda has no sandbox, so there planning sends each [`Request`] to a function without rights. A
+//! Lambda has no sandbox, so there planning sends each [`Request`] to a Lambda without rights. A
 //! [`Report`] holds only observations, and the caller makes all decisions.
 
 use std::ops::Range;

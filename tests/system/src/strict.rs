@@ -39,7 +39,7 @@ impl Region {
             ensure!(report["calls"][format!("{role}Role")].is_object(), "{role}: {report:#}");
         }
         let mut denied = report["denied"].as_array().context("no list of refusals")?.iter();
-        // Functions ask for the list of brokers before it exists, and ask again after a 403.
+        // Lambdas ask for the list of brokers before it exists, and ask again after a 403.
         let counts = |text: &str| text.contains("Role ") && !text.ends_with(BROKERS);
         let is_of_role = |one: &Value| one.as_str().is_some_and(counts);
         ensure!(!denied.any(is_of_role), "{:#}", report["denied"]);

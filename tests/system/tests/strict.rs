@@ -119,7 +119,7 @@ fn with_machines_security_groups_close_what_the_template_does_not_open() -> anyh
             let place = format!("{address}:{port}").parse()?;
             anyhow::Ok(std::net::TcpStream::connect_timeout(&place, Duration::from_secs(3)).is_ok())
         };
-        ensure!(is_open(9092)?, "functions cannot reach Kafka");
+        ensure!(is_open(9092)?, "Lambdas cannot reach Kafka");
         ensure!(!is_open(2181)?, "ZooKeeper is open to the operator");
         ensure!(get(&format!("{address}:7403"), "/metrics").is_err(), "the metrics are open");
         Ok(())

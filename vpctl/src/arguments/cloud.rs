@@ -124,7 +124,7 @@ pub struct VerifyArguments {
     #[arg(long, value_name = "CHECK", value_delimiter = ',')]
     pub only: Vec<Check>,
     /// Fail a check after waiting this many seconds for one of its steps
-    // The default lets a job survive one failed invocation of a function.
+    // The default lets a job survive one failed invocation of a Lambda.
     #[arg(long, value_name = "SECONDS", default_value_t = 900 + REDELIVERY_S)]
     pub timeout: u64,
 }

@@ -138,7 +138,7 @@ pub enum AlarmKind {
     SnapshotOld {
         error: ExternalText,
     },
-    /// A Lambda function does not read its queue, or SQS does not answer.
+    /// A Lambda does not read its queue, or SQS does not answer.
     QueueStalled {
         reason: ExternalText,
     },

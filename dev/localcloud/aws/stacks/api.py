@@ -26,7 +26,7 @@ class CloudFormation:
     def __init__(self, aws: Aws, state: pathlib.Path):
         self.aws, self.file = aws, state / "deployed.json"
         self.stacks: dict[str, Stack] = {}
-        # None: functions have the operator's keys.
+        # None: Lambdas have the operator's keys.
         self.keys_of: deployed.KeysOf | None = None
         self.lock = threading.RLock()
         self._publish()

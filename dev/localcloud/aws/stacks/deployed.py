@@ -13,16 +13,16 @@ from .stack import Stack
 # The variables with the keys of a role.
 KeysOf = Callable[[Resource], dict[str, str]]
 DEFAULT_DISK = {"Size": 512}
-# A function without a queue has as many processes as `ingest`, which invokes it.
+# A Lambda without a queue has as many processes as `ingest`, which invokes it.
 INVOKED_CONCURRENCY = 3
 
 
 def write(path: pathlib.Path, stacks: Iterable[Stack], keys_of: KeysOf | None) -> None:
     """Only a strict region has `keys_of`."""
-    content = {"functions": [], "notifications": [], "buckets": [], "targets": []}
+    content = {"lambdas": [], "notifications": [], "buckets": [], "targets": []}
     for stack in stacks:
         queues = {one.attributes["Arn"]: one for one in stack.find("AWS::SQS::Queue")}
-        content["functions"] += _functions(stack, queues, keys_of)
+        content["lambdas"] += _lambdas(stack, queues, keys_of)
         content["targets"] += _targets(stack)
         for bucket in stack.find("AWS::S3::Bucket"):
             content["buckets"].append({"name": bucket.id, "abort_after_s": _abort_after_s(bucket)})
@@ -30,16 +30,16 @@ def write(path: pathlib.Path, stacks: Iterable[Stack], keys_of: KeysOf | None) -
                 found = one | {"bucket": bucket.id, "queue": queues[one["queue"]].id}
                 content["notifications"].append(found)
     fresh = path.with_suffix(".new")
-    # The functions' environment has passwords.
+    # The Lambdas' environment has passwords.
     with open(os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w") as file:
         json.dump(content, file, indent=2)
     fresh.replace(path)
 
 
-def _functions(stack, queues, keys_of):
+def _lambdas(stack, queues, keys_of):
     roles = {role.attributes["Arn"]: role for role in stack.find("AWS::IAM::Role")}
-    for function in stack.find("AWS::Lambda::Function"):
-        wanted = function.properties
+    for resource in stack.find("AWS::Lambda::Function"):
+        wanted = resource.properties
         role, disk = roles.get(wanted["Role"]), wanted.get("EphemeralStorage", DEFAULT_DISK)
         deployed = {
             "handler": wanted["Handler"],
@@ -51,7 +51,7 @@ def _functions(stack, queues, keys_of):
             "disk_mib": disk["Size"] if keys_of else None,
             "concurrency": INVOKED_CONCURRENCY,
         }
-        for mapping in stack.find("AWS::Lambda::EventSourceMapping", FunctionName=function.id):
+        for mapping in stack.find("AWS::Lambda::EventSourceMapping", FunctionName=resource.id):
             source = mapping.properties
             queue = queues[source["EventSourceArn"]].id
             deployed["source"] = {"queue": queue, "batch_size": source["BatchSize"]}

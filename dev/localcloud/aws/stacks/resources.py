@@ -201,7 +201,7 @@ class Queue(Immutable):
         self.aws["sqs"].delete_queue(QueueUrl=self.id)
 
 
-class Function(Resource):
+class Lambda(Resource):
     def create(self):
         name = super().create()["Ref"]
         return {"Ref": name, "Arn": f"arn:aws:lambda:{self.aws.region}:{ACCOUNT}:function:{name}"}
@@ -286,7 +286,7 @@ TYPES = {
     "AWS::IAM::Role": Resource,
     "AWS::IAM::RolePolicy": Resource,
     "AWS::Lambda::EventSourceMapping": Resource,
-    "AWS::Lambda::Function": Function,
+    "AWS::Lambda::Function": Lambda,
     "AWS::Lambda::Permission": Resource,
     "AWS::Logs::LogGroup": Resource,
     "AWS::S3::Bucket": Bucket,

@@ -9,7 +9,7 @@ import urllib.parse
 from xml.sax.saxutils import escape
 
 import backends
-import functions
+import lambdas
 from stacks.resources import ACCOUNT, USER_AGENT
 
 from .keys import Keys
@@ -78,8 +78,8 @@ def _needed(call: Call) -> list[tuple[str, str, dict[str, str]]]:
         tagging = ("ec2:CreateTags", volume, {"ec2:CreateAction": call.name})
         return [(action, volume, tags), *([tagging] if tags else [])]
     if call.service == "lambda":
-        function = call.arn(f"function:{functions.parse_name(call.environ)}")
-        return [("lambda:InvokeFunction", function, {})]
+        arn = call.arn(f"function:{lambdas.parse_name(call.environ)}")
+        return [("lambda:InvokeFunction", arn, {})]
     if call.service == "sns":
         return [(action, fields.get("TopicArn", ""), {})]
     if call.service == "sqs":

@@ -34,13 +34,13 @@ def configure(stack: Stack, listed: list[dict], keys: Keys, services: str) -> No
         if (group := one["tags"].get(backends.GROUP_TAG)) in launches
         and one["state"] != "terminated"
     ]
-    # Security group → addresses. Functions and the load balancer share one.
+    # Security group → addresses. Lambdas and the load balancer share one.
     addresses = defaultdict(set)
     for instance, launch in members:
         for group in _security_groups(stack, launch):
             addresses[group].add(instance["address"])
-    for function in stack.find("AWS::Lambda::Function"):
-        for group in function.properties.get("VpcConfig", {}).get("SecurityGroupIds", []):
+    for resource in stack.find("AWS::Lambda::Function"):
+        for group in resource.properties.get("VpcConfig", {}).get("SecurityGroupIds", []):
             addresses[group].add(services)
     for balancer in stack.find("AWS::ElasticLoadBalancingV2::LoadBalancer"):
         for group in balancer.properties["SecurityGroups"]:

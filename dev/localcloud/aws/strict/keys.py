@@ -15,8 +15,8 @@ from . import policies
 
 # STS's shortest session. On EC2 it is six hours.
 INSTANCE_KEYS_S = 900
-# A function never sees its keys expire: Lambda starts a new process before.
-FUNCTION_KEYS_S = 30 * 24 * 3600
+# A Lambda never sees its keys expire, because AWS starts a new process before.
+LAMBDA_KEYS_S = 30 * 24 * 3600
 # The part of their time after which keys get successors. boto3 needs ten minutes of the rest.
 RENEW_AFTER = 1 / 3
 
@@ -63,16 +63,16 @@ class Keys:
         return session
 
     def current(self, holder: str, role: Resource, seconds: float = INSTANCE_KEYS_S) -> Session:
-        """The keys of an instance or a function. Earlier ones stay valid until they expire."""
+        """The keys of an instance or a Lambda. Earlier ones stay valid until they expire."""
         with self._lock:
             session = self._by_holder.get(holder)
             if not session or session.expires_unix_s - time.time() < seconds * (1 - RENEW_AFTER):
                 session = self._by_holder[holder] = self.issue(role, seconds)
             return session
 
-    def of_function(self, role: Resource) -> dict[str, str]:
+    def of_lambda(self, role: Resource) -> dict[str, str]:
         """Variables for its environment."""
-        return self.current(role.id, role, FUNCTION_KEYS_S).environment()
+        return self.current(role.id, role, LAMBDA_KEYS_S).environment()
 
     def find(self, access_key: str, token: str) -> Session | None:
         """None if they are unknown, have expired, or the token is wrong."""

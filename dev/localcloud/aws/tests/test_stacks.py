@@ -148,7 +148,7 @@ def test_a_stack_that_does_not_run_has_only_its_buckets(stack, region):
     [
         ("Logs::LogGroup", "Logs::Unknown", "Unrecognized resource types"),
         ("!Ref Logs}", "!Ref Nothing}", "Unresolved resource dependencies"),
-        ("RetentionInDays: 14", "LogGroupName: !Ref IngestFunction", "Circular dependency"),
+        ("RetentionInDays: 14", "LogGroupName: !Ref IngestLambda", "Circular dependency"),
         ("\nResources:", "\nTransform: AWS::LanguageExtensions\nResources:", "refuses transforms"),
         ("!Ref Logs}", '!Ref {"Fn::Sub": Logs}}', "literal name"),
         ("!GetAtt IngestQueue.Arn", "!GetAtt [!Sub IngestQueue, Arn]", "literal name"),
@@ -159,13 +159,13 @@ def test_a_wrong_template_is_refused(stack, right, wrong, reason):
         stack.update(TEMPLATE.replace(right, wrong))
 
 
-@pytest.mark.parametrize("function", ["ProduceFunction", "PublishFunction"])
-def test_a_function_in_the_vpc_is_created_after_the_load_balancers(stack, function):
+@pytest.mark.parametrize("resource", ["ProduceLambda", "PublishLambda"])
+def test_a_lambda_in_the_vpc_is_created_after_the_load_balancers(stack, resource):
     # AWS creates resources in parallel, so only a dependency orders them. If there is one, the
     # opposite dependency makes a cycle.
     for listener in ("WebListener", "RtmpListener", "SrtListener"):
         heading = f"\n  {listener}:\n"
-        template = TEMPLATE.replace(heading, f"{heading}    DependsOn: {function}\n")
+        template = TEMPLATE.replace(heading, f"{heading}    DependsOn: {resource}\n")
         with pytest.raises(ClientError, match="Circular dependency"):
             stack.update(template, Live="true")
 

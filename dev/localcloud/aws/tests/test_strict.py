@@ -61,10 +61,10 @@ class Cluster:
         url = self.s3_url if service == "s3" else self.region.url
         return self.region.client(service, self.member(group)["keys"], url=url)
 
-    def function_client(self, handler: str, service: str):
+    def lambda_client(self, handler: str, service: str):
         deployed = json.loads((self.region.state / "deployed.json").read_text())
-        functions = {function["handler"]: function for function in deployed["functions"]}
-        variables = functions[handler]["keys"]
+        lambdas = {entry["handler"]: entry for entry in deployed["lambdas"]}
+        variables = lambdas[handler]["keys"]
         keys = {
             "AccessKeyId": variables["AWS_ACCESS_KEY_ID"],
             "SecretAccessKey": variables["AWS_SECRET_ACCESS_KEY"],
@@ -146,14 +146,14 @@ def test_a_coordinator_changes_only_what_has_the_tag_of_its_cluster(cluster):
 def test_probe_has_no_rights_and_only_ingest_may_invoke_it_and_only_for_a_tenant(cluster):
     video = {"Bucket": cluster.bucket("uploads"), "Key": "ada/private.mp4"}
     cluster.stack.s3.put_object(**video, Body=b"frames")
-    assert cluster.function_client("ingest", "s3").get_object(**video)["Body"].read() == b"frames"
+    assert cluster.lambda_client("ingest", "s3").get_object(**video)["Body"].read() == b"frames"
     with pytest.raises(ClientError, match="AccessDenied"):
-        cluster.function_client("probe", "s3").get_object(**video)
+        cluster.lambda_client("probe", "s3").get_object(**video)
 
-    probe = cluster.stack.outputs()["ProbeFunctionName"]
+    probe = cluster.stack.outputs()["ProbeLambdaName"]
     for caller, error in [("probe", "AccessDenied"), ("ingest", "InvalidParameterValueException")]:
         with pytest.raises(ClientError, match=error):
-            cluster.function_client(caller, "lambda").invoke(FunctionName=probe)
+            cluster.lambda_client(caller, "lambda").invoke(FunctionName=probe)
 
 
 def test_batches_read_only_their_sources_and_write_only_their_destinations(cluster):
@@ -171,7 +171,7 @@ def test_batches_read_only_their_sources_and_write_only_their_destinations(clust
 
     for s3, readable, writable in [
         (cluster.client("workers", "s3"), ["in/a", "out/a"], ["out/a"]),
-        (cluster.function_client("ingest", "s3"), ["in/a"], []),
+        (cluster.lambda_client("ingest", "s3"), ["in/a"], []),
         (cluster.client("core-1", "s3"), [], []),
     ]:
         assert find_allowed(s3.head_object) == readable
@@ -199,7 +199,7 @@ def test_a_worker_copies_parts_to_a_destination_and_is_denied_a_deleted_source(c
 
 
 def test_a_missing_object_is_403_for_a_role_that_may_not_list(cluster):
-    s3 = cluster.function_client("produce", "s3")
+    s3 = cluster.lambda_client("produce", "s3")
     with pytest.raises(ClientError, match="NoSuchKey"):
         s3.get_object(Bucket=cluster.bucket("uploads"), Key="missing.mp4")
     with pytest.raises(ClientError, match="AccessDenied"):
@@ -238,8 +238,8 @@ def succeeds(call) -> bool:
 def test_instances_have_the_hop_limit_and_the_security_groups_of_the_template(cluster):
     core, worker = cluster.member("core-1"), cluster.member("workers")
     assert (core["hop_limit"], worker["hop_limit"]) == (2, 1)
-    functions = f"ip saddr {{ 127.{cluster.region.network}.0.2 }} tcp dport 9092-9092 accept"
-    assert functions in core["firewall"] and functions not in worker["firewall"]
+    lambdas = f"ip saddr {{ 127.{cluster.region.network}.0.2 }} tcp dport 9092-9092 accept"
+    assert lambdas in core["firewall"] and lambdas not in worker["firewall"]
     assert core["address"] in worker["firewall"]
 
 

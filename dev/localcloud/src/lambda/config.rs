@@ -4,16 +4,16 @@ use std::{collections::BTreeMap, path::PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-/// Content of `STATE/lambda.json`. The functions come from the stack (`deployed`).
+/// Content of `STATE/lambda.json`. The Lambdas come from the stack (`deployed`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
     /// Where it listens, `address:port`.
     pub address: String,
     pub region: String,
-    /// Directory of the functions' binaries. Each is a custom runtime: it asks for its events.
+    /// Directory of the Lambdas' binaries. Each is a custom runtime: it asks for its events.
     pub binaries: PathBuf,
-    /// Variables that every function gets. Without a zip, they replace those of the template.
+    /// Variables that every Lambda gets. Without a zip, they replace those of the template.
     pub environment: BTreeMap<String, String>,
     /// The output of the S3 server, in the region's directory.
     pub s3_log: PathBuf,

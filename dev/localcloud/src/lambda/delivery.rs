@@ -1,5 +1,5 @@
-//! Delivers the messages of a queue to one function, as an event source mapping of Lambda does.
-//! A function without a queue gets direct invocations instead, which are not retried.
+//! Delivers the messages of a queue to one Lambda, as an event source mapping of Lambda does.
+//! A Lambda without a queue gets direct invocations instead, which are not retried.
 //!
 //! Messages are deleted when their invocation has succeeded. After an error, a crash or a timeout
 //! they are delivered again. On AWS that takes the queue's visibility timeout, up to 15 minutes.
@@ -15,7 +15,7 @@ use tracing::warn;
 use vp_aws::queues::{Message, Queues};
 use vp_common::clock::unix_ms;
 
-use crate::deployed::{EventSource, Function};
+use crate::deployed::{EventSource, Lambda};
 
 /// How long a message stays hidden if this service is killed. It is renewed during an invocation.
 const HIDDEN: Duration = Duration::from_secs(20);
@@ -23,7 +23,7 @@ const RENEW_EVERY: Duration = Duration::from_secs(2);
 /// After the first, the second, and each later failure.
 const RETRY_S: [u64; 3] = [1, 15, 30];
 
-/// The body of a function's response, or that of its error.
+/// The body of a Lambda's response, or that of its error.
 pub type Outcome = Result<String, String>;
 
 #[derive(Clone, Debug)]
@@ -40,7 +40,7 @@ pub struct Invocation {
 }
 
 impl Invocation {
-    /// The function's input.
+    /// The Lambda's input.
     pub fn event(&self) -> Value {
         let messages = match &self.trigger {
             Trigger::Batch { messages, .. } => messages,
@@ -61,7 +61,7 @@ impl Invocation {
 }
 
 pub struct Delivery {
-    pub function: Function,
+    pub lambda: Lambda,
     queues: Queues,
     new_calls: UnboundedSender<Trigger>,
     waiting_calls: tokio::sync::Mutex<UnboundedReceiver<Trigger>>,
@@ -70,17 +70,17 @@ pub struct Delivery {
 }
 
 impl Delivery {
-    pub fn new(function: Function, queues: Queues) -> Self {
+    pub fn new(lambda: Lambda, queues: Queues) -> Self {
         let (new_calls, receiver) = unbounded_channel();
         let waiting_calls = receiver.into();
-        Self { function, queues, new_calls, waiting_calls, running: Mutex::default() }
+        Self { lambda, queues, new_calls, waiting_calls, running: Mutex::default() }
     }
 
-    /// Begins a direct invocation. The channel closes without an outcome if the function is
+    /// Begins a direct invocation. The channel closes without an outcome if the Lambda is
     /// replaced, or if it has a queue.
     pub fn call(&self, event: Value) -> UnboundedReceiver<Outcome> {
         let (caller, outcome) = unbounded_channel();
-        if self.function.source.is_none() {
+        if self.lambda.source.is_none() {
             let _ = self.new_calls.send(Trigger::Call { event, caller });
         }
         outcome
@@ -92,16 +92,16 @@ impl Delivery {
 
     /// Waits for an event. If the worker asks again without an answer, its invocation has failed.
     pub async fn next(&self, worker: usize) -> Invocation {
-        self.fail(worker, "the function asked for an event without answering the last one").await;
+        self.fail(worker, "the Lambda asked for an event without answering the last one").await;
         loop {
-            let trigger = match &self.function.source {
+            let trigger = match &self.lambda.source {
                 Some(source) => self.receive_batch(source).await,
                 None => self.waiting_calls.lock().await.recv().await,
             };
             let Some(trigger) = trigger else { continue };
 
             let id = uuid::Uuid::new_v4().to_string();
-            let deadline_unix_ms = unix_ms() + self.function.timeout_s * 1000;
+            let deadline_unix_ms = unix_ms() + self.lambda.timeout_s * 1000;
             let invocation = Invocation { id, deadline_unix_ms, trigger };
             self.running().insert(worker, invocation.clone());
             return invocation;
@@ -113,7 +113,7 @@ impl Delivery {
             Ok(messages) if messages.is_empty() => None,
             Ok(messages) => Some(Trigger::Batch { queue: source.queue.clone(), messages }),
             Err(error) => {
-                warn!(function = self.function.handler, %error, "queue cannot be read");
+                warn!(lambda = self.lambda.handler, %error, "queue cannot be read");
                 tokio::time::sleep(RENEW_EVERY).await;
                 None
             }
@@ -151,7 +151,7 @@ impl Delivery {
         };
         for message in &messages {
             if let Err(error) = self.queues.delete(&queue, message).await {
-                warn!(function = self.function.handler, %error, "message will be delivered again");
+                warn!(lambda = self.lambda.handler, %error, "message will be delivered again");
             }
         }
     }
@@ -159,7 +159,7 @@ impl Delivery {
     /// Fails the worker's invocation, if it has one.
     pub async fn fail(&self, worker: usize, reason: &str) {
         let Some(invocation) = self.running().remove(&worker) else { return };
-        warn!(function = self.function.handler, id = invocation.id, reason, "invocation failed");
+        warn!(lambda = self.lambda.handler, id = invocation.id, reason, "invocation failed");
         let (queue, messages) = match invocation.trigger {
             Trigger::Batch { queue, messages } => (queue, messages),
             Trigger::Call { caller, .. } => {

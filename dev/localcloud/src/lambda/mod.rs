@@ -1,8 +1,8 @@
-//! Lambda for the local region: runs the functions of the stack, which are real `lambda_runtime`
+//! Lambda for the local region: runs the Lambdas of the stack, which are real `lambda_runtime`
 //! binaries.
 //!
 //! ```text
-//! S3 webhook ─> notifications ─> SQS ─> delivery ─> Runtime API ─> function
+//! S3 webhook ─> notifications ─> SQS ─> delivery ─> Runtime API ─> Lambda
 //!              control API (Invoke) ──────┘
 //! ```
 //!
@@ -56,12 +56,12 @@ pub async fn run(state: &Path) -> anyhow::Result<()> {
         () = notifications.sweep(&store, &s3_log, sweep_every) => Ok(()),
         served = axum::serve(listener, router) => served.context("lambda server"),
         read = deployed::follow(state, latest) => read,
-        ran = run_functions(&config, &directory, (&store, &queues), deployed, publish) => ran,
+        ran = run_lambdas(&config, &directory, (&store, &queues), deployed, publish) => ran,
     }
 }
 
-/// Starts all functions again when one of them changes.
-async fn run_functions(
+/// Starts all Lambdas again when one of them changes.
+async fn run_lambdas(
     config: &Config,
     directory: &Path,
     (store, queues): (&ObjectStore, &Queues),
@@ -69,22 +69,22 @@ async fn run_functions(
     publish: watch::Sender<Vec<Arc<Delivery>>>,
 ) -> anyhow::Result<()> {
     loop {
-        let functions = deployed.borrow().functions.clone();
-        let deliveries = functions.iter().map(|one| Delivery::new(one.clone(), queues.clone()));
+        let lambdas = deployed.borrow().lambdas.clone();
+        let deliveries = lambdas.iter().map(|one| Delivery::new(one.clone(), queues.clone()));
         let deliveries: Vec<_> = deliveries.map(Arc::new).collect();
         publish.send_replace(deliveries.clone());
         let mut workers = JoinSet::new();
         for delivery in deliveries {
-            let code = match Code::fetch(store, &delivery.function).await {
+            let code = match Code::fetch(store, &delivery.lambda).await {
                 Ok(code) => code.map(Arc::new),
                 Err(error) => {
-                    let function = &delivery.function.handler;
+                    let lambda = &delivery.lambda.handler;
                     let error = format!("{error:#}");
-                    tracing::warn!(function, error, "function has no code");
+                    tracing::warn!(lambda, error, "Lambda has no code");
                     continue;
                 }
             };
-            for worker in 0..delivery.function.concurrency {
+            for worker in 0..delivery.lambda.concurrency {
                 let config = config.clone();
                 let directory = directory.to_owned();
                 workers.spawn(process::keep(
@@ -96,8 +96,8 @@ async fn run_functions(
                 ));
             }
         }
-        deployed.wait_for(|now| now.functions != functions).await?;
-        // Kills the functions' processes.
+        deployed.wait_for(|now| now.lambdas != lambdas).await?;
+        // Kills the Lambdas' processes.
         workers.shutdown().await;
     }
 }

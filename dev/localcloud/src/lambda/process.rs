@@ -1,11 +1,11 @@
-//! Function processes: each worker of a function has one running process, restarted when it ends.
+//! Lambda processes: each worker of a Lambda has one running process, restarted when it ends.
 //!
 //! Each process has its own session and ends with this service. If an invocation exceeds its
-//! deadline, the service kills the process and its children. Functions have the same priority as
+//! deadline, the service kills the process and its children. Lambdas have the same priority as
 //! instances: with nice 10 they got almost no CPU time on kernels without autogrouping.
 //!
-//! If the service is root, functions run as `nobody`. That user may not search root's home, where
-//! clone and region often are. So a function gets its directories as open descriptors.
+//! If the service is root, Lambdas run as `nobody`. That user may not search root's home, where
+//! clone and region often are. So a Lambda gets its directories as open descriptors.
 
 use std::fs::File;
 use std::os::fd::AsRawFd;
@@ -24,7 +24,7 @@ use tracing::{info, warn};
 use vp_common::process::NOBODY;
 
 use super::{code::Code, config::Config, delivery::Delivery};
-use crate::deployed::Function;
+use crate::deployed::Lambda;
 
 /// Delay before a process that ended at once is restarted, doubled each time up to 5 s.
 const FIRST_WAIT: Duration = Duration::from_millis(100);
@@ -33,7 +33,7 @@ const LONGEST_WAIT: Duration = Duration::from_secs(5);
 /// Environment variable with the service's address.
 pub(crate) const RUNTIME_API: &str = "AWS_LAMBDA_RUNTIME_API";
 
-/// The session of a running function; killed when dropped.
+/// The session of a running Lambda; killed when dropped.
 struct Session(Option<Pid>);
 
 impl Drop for Session {
@@ -45,7 +45,7 @@ impl Drop for Session {
     }
 }
 
-/// Keeps one worker of a function running; `config` and `directory` are the service's. If the
+/// Keeps one worker of a Lambda running; `config` and `directory` are the service's. If the
 /// binary cannot be started, it is retried, because a build may still be running.
 pub async fn keep(
     delivery: Arc<Delivery>,
@@ -54,17 +54,14 @@ pub async fn keep(
     config: Config,
     directory: PathBuf,
 ) {
-    let function = &delivery.function;
+    let lambda = &delivery.lambda;
     let mut wait = FIRST_WAIT;
     loop {
         let begun = std::time::Instant::now();
-        match start(function, code.as_deref(), worker, &config, &directory) {
+        match start(lambda, code.as_deref(), worker, &config, &directory) {
             Err(error) => {
                 let error = format!("{error:#}");
-                warn!(
-                    function = function.handler,
-                    worker, error, "function program cannot be started"
-                );
+                warn!(lambda = lambda.handler, worker, error, "Lambda program cannot be started");
             }
             Ok(mut child) => {
                 let session = Session(child.id().map(|pid| Pid::from_raw(pid.cast_signed())));
@@ -72,16 +69,16 @@ pub async fn keep(
                     ended = child.wait() => {
                         let status = ended
                             .map_or_else(|error| error.to_string(), |status| status.to_string());
-                        format!("the function's process ended: {status}")
+                        format!("the Lambda's process ended: {status}")
                     }
                     () = delivery.overdue(worker) => {
-                        format!("timed out after {} s", function.timeout_s)
+                        format!("timed out after {} s", lambda.timeout_s)
                     }
                 };
                 drop(session);
                 // Reaps the process, which ends at once after SIGKILL.
                 let _ = child.wait().await;
-                warn!(function = function.handler, worker, message, "function process ended");
+                warn!(lambda = lambda.handler, worker, message, "Lambda process ended");
                 delivery.fail(worker, &message).await;
             }
         }
@@ -115,7 +112,7 @@ fn open_with_limit(path: &Path, mib: u64) -> anyhow::Result<File> {
     let options = format!("size={mib}m,mode=755");
     match mount(Some("tmpfs"), path, Some("tmpfs"), MsFlags::empty(), Some(options.as_str())) {
         Err(error @ (Errno::EPERM | Errno::EACCES | Errno::ENOSYS)) => {
-            info!(%error, "function runs without a disk limit, because mounting is not allowed");
+            info!(%error, "Lambda runs without a disk limit, because mounting is not allowed");
             return Ok(File::open(path)?);
         }
         mounted => mounted?,
@@ -127,31 +124,31 @@ fn open_with_limit(path: &Path, mib: u64) -> anyhow::Result<File> {
 }
 
 fn start(
-    function: &Function,
+    lambda: &Lambda,
     code: Option<&Code>,
     worker: usize,
     config: &Config,
     directory: &Path,
 ) -> anyhow::Result<Child> {
-    let log = crate::open_log(&directory.join(format!("logs/{}.log", function.handler)))?;
-    let temporary = directory.join("tmp").join(format!("{}-{worker}", function.handler));
-    let temporary = temporary_directory(&temporary, function.disk_mib)
+    let log = crate::open_log(&directory.join(format!("logs/{}.log", lambda.handler)))?;
+    let temporary = directory.join("tmp").join(format!("{}-{worker}", lambda.handler));
+    let temporary = temporary_directory(&temporary, lambda.disk_mib)
         .with_context(|| format!("make {}", temporary.display()))?;
     let mut inherited = Vec::new();
     let mut command = if let Some(code) = code {
-        code.command(function, &config.environment)
+        code.command(lambda, &config.environment)
     } else {
-        let zip = Path::new(&function.code).file_stem().unwrap_or_default();
+        let zip = Path::new(&lambda.code).file_stem().unwrap_or_default();
         let program = config.binaries.join(format!("vp-{}", zip.display()));
         let program = program.canonicalize().with_context(|| program.display().to_string())?;
         let (parent, name) = program.parent().zip(program.file_name()).context("not a program")?;
         let binaries = File::open(parent).with_context(|| format!("open {}", parent.display()))?;
         let mut command = Command::new(path_of(&binaries).join(name));
         inherited.push(binaries);
-        command.env_clear().envs(&function.environment).envs(&config.environment);
+        command.env_clear().envs(&lambda.environment).envs(&config.environment);
         command
     };
-    command.envs(&function.keys).env("TMPDIR", path_of(&temporary));
+    command.envs(&lambda.keys).env("TMPDIR", path_of(&temporary));
     inherited.push(temporary);
     if geteuid().is_root() {
         command.uid(NOBODY).gid(NOBODY);
@@ -159,12 +156,12 @@ fn start(
     command
         .current_dir("/")
         // Lambda sets only HOST:PORT. Because of the path, the Rust runtime also needs the scheme.
-        .env(RUNTIME_API, format!("http://{}/{}/{worker}", config.address, function.handler))
-        .env("_HANDLER", &function.handler)
-        .env("AWS_LAMBDA_FUNCTION_NAME", &function.handler)
+        .env(RUNTIME_API, format!("http://{}/{}/{worker}", config.address, lambda.handler))
+        .env("_HANDLER", &lambda.handler)
+        .env("AWS_LAMBDA_FUNCTION_NAME", &lambda.handler)
         .env("AWS_LAMBDA_FUNCTION_VERSION", "$LATEST")
         .env("AWS_LAMBDA_FUNCTION_MEMORY_SIZE", "1024")
-        .env("AWS_LAMBDA_LOG_GROUP_NAME", format!("/aws/lambda/{}", function.handler))
+        .env("AWS_LAMBDA_LOG_GROUP_NAME", format!("/aws/lambda/{}", lambda.handler))
         .env("AWS_LAMBDA_LOG_STREAM_NAME", format!("local/{worker}"))
         .stdin(Stdio::null())
         .stdout(log.try_clone()?)
@@ -186,8 +183,8 @@ fn start(
             Ok(())
         });
     }
-    let child = command.spawn().with_context(|| format!("start {}", function.code))?;
-    info!(function = function.handler, worker, pid = child.id(), "function process started");
+    let child = command.spawn().with_context(|| format!("start {}", lambda.code))?;
+    info!(lambda = lambda.handler, worker, pid = child.id(), "Lambda process started");
     Ok(child)
 }
 
@@ -197,7 +194,7 @@ mod tests {
 
     #[test]
     #[ignore = "needs root: run make test"]
-    fn as_root_a_function_cannot_write_more_than_its_limit() {
+    fn as_root_a_lambda_cannot_write_more_than_its_limit() {
         let parent = tempfile::tempdir().unwrap();
         let directory = temporary_directory(&parent.path().join("tmp"), Some(1)).unwrap();
         let write = |name| std::fs::write(path_of(&directory).join(name), vec![0; 600_000]);

@@ -1,4 +1,4 @@
-//! HTTP: the webhook of the S3 server, direct invocations, and the Runtime API of the functions
+//! HTTP: the webhook of the S3 server, direct invocations, and the Runtime API of the Lambdas
 //! (`/HANDLER/WORKER/2018-06-01/runtime/…`).
 
 use std::sync::Arc;
@@ -49,11 +49,11 @@ async fn events(
 }
 
 fn find(deliveries: &Deliveries, handler: &str) -> Result<Arc<Delivery>, StatusCode> {
-    let found = deliveries.borrow().iter().find(|one| one.function.handler == handler).cloned();
+    let found = deliveries.borrow().iter().find(|one| one.lambda.handler == handler).cloned();
     found.ok_or(StatusCode::NOT_FOUND)
 }
 
-/// The control API forwards Lambda's `Invoke` to this (dev/localcloud/aws/functions.py).
+/// The control API forwards Lambda's `Invoke` to this (dev/localcloud/aws/lambdas.py).
 async fn invoke(
     State(deliveries): State<Deliveries>,
     Path(handler): Path<String>,

@@ -114,7 +114,7 @@ pub(super) async fn build_settings(
         role: None,
         ssh_key: None,
         launches: deployment.stack.launches().await?.unwrap_or_else(first),
-        functions: crate::lambda::code::LOCAL.to_owned(),
+        lambdas: crate::lambda::code::LOCAL.to_owned(),
         spec,
         lease_ms: record.lease_ms,
         kafka_max_mb: vp_deploy::Config::default().kafka_max_mb,

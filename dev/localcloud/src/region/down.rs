@@ -144,8 +144,8 @@ pub(super) async fn end_processes(
     for service in [LOAD_BALANCER, RESOLVER, LAMBDA, S3] {
         changed |= end(state, record, service).await.context(doing)?;
     }
-    for function in process::find(|_, environment| is_function_of(state, environment)) {
-        changed |= process::kill(&function).await.context(doing)?;
+    for lambda in process::find(|_, environment| is_lambda_of(state, environment)) {
+        changed |= process::kill(&lambda).await.context(doing)?;
     }
     step.done(progress, changed);
 
@@ -166,9 +166,9 @@ pub(super) async fn end_processes(
     Ok(())
 }
 
-/// Recognises a Lambda function by its home, because another region may have taken the addresses of
+/// Recognises a Lambda by its home, because another region may have taken the addresses of
 /// a stopped one.
-fn is_function_of(state: &Path, environment: &[u8]) -> bool {
+fn is_lambda_of(state: &Path, environment: &[u8]) -> bool {
     read_variable(environment, RUNTIME_API).is_some()
         && read_variable(environment, "HOME").is_some_and(|home| Path::new(home) == state)
 }
@@ -267,14 +267,14 @@ mod tests {
     }
 
     #[test]
-    fn only_the_regions_own_functions_are_ended() {
+    fn only_the_regions_own_lambdas_are_ended() {
         for (environment, expected) in [
             (format!("HOME=/vp/dev\0{RUNTIME_API}=127.20.0.2"), true),
             (format!("HOME=/vp/dev2\0{RUNTIME_API}=127.20.0.2"), false),
             ("HOME=/vp/dev".to_owned(), false),
         ] {
-            let is_function = is_function_of(Path::new("/vp/dev"), environment.as_bytes());
-            assert_eq!(is_function, expected, "{environment:?}");
+            let is_lambda = is_lambda_of(Path::new("/vp/dev"), environment.as_bytes());
+            assert_eq!(is_lambda, expected, "{environment:?}");
         }
     }
 }

@@ -46,7 +46,7 @@ pub struct UpOptions {
     pub launcher: PathBuf,
     /// The image runs coordinators and agents (false: it is a test's own).
     pub coordinators: bool,
-    /// Lambda service and functions are started.
+    /// Whether the Lambdas are started.
     pub lambda: bool,
     /// Instances are systemd-nspawn machines that boot this root file system (`make image`), not
     /// processes.

@@ -322,10 +322,10 @@ fn instance_manager_config(record: &Record, options: &UpOptions) -> InstanceMana
 fn lambda_config(record: &Record, options: &UpOptions) -> lambda::Config {
     let mut variables = base_environment(&options.state);
     variables.extend(env::for_aws(record));
-    // Otherwise the SDK looks for these files in a home that a function may not read.
+    // Otherwise the SDK looks for these files in a home that a Lambda may not read.
     let no_file = |name| (name, "/dev/null".to_owned());
     variables.extend(["AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE"].map(no_file));
-    // Here no virtual machine is between a function and the operator's files.
+    // Here no virtual machine is between a Lambda and the operator's files.
     variables.push(("VP_SANDBOX", "on".to_owned()));
     let mut environment: BTreeMap<_, _> =
         variables.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
@@ -369,7 +369,7 @@ fn control_api(record: &Record, options: &UpOptions) -> Service {
     command.args(["--port", &CONTROL_API_PORT.to_string()]);
     command.args(["--network", &record.network.to_string()]);
     command.args(["--s3", &record.s3_endpoint_url]);
-    command.args(["--functions", &record.service_address(LAMBDA_PORT)]);
+    command.args(["--lambdas", &record.service_address(LAMBDA_PORT)]);
     command.args(["--balancer", &record.service_address(LOAD_BALANCER_PORT)]);
     command.env("AWS_DEFAULT_REGION", &record.aws_region).envs(env::for_aws(record));
     command.arg("--state").arg(&options.state).args(record.is_strict.then_some("--strict"));

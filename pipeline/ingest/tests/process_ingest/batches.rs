@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use vp_aws::functions::Response;
+use vp_aws::lambdas::Response;
 use vp_ingest::ingest::Outcome;
 use vp_jobs::batch::Reference;
 use vp_jobs::input::{BatchItem, Upload};

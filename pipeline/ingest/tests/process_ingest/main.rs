@@ -28,7 +28,7 @@ use tokio::net::TcpListener;
 use vp_aws::{
     Endpoints, Session,
     error::CloudError,
-    functions::Response,
+    lambdas::Response,
     s3::presigned::{PresignedGet, PresignedReader},
     s3::{ObjectStore, StoreError},
 };
@@ -207,7 +207,7 @@ struct Handlers {
 impl Invoke for Handlers {
     async fn invoke(
         &self,
-        function: &str,
+        lambda: &str,
         tenant: Option<&str>,
         payload: Vec<u8>,
     ) -> Result<Response, CloudError> {
@@ -216,7 +216,7 @@ impl Invoke for Handlers {
             let reason = "TooManyRequestsException".to_owned();
             return Err(CloudError::Unreachable { operation: "Invoke", reason });
         }
-        if function == "produce" {
+        if lambda == "produce" {
             self.produced.update(|count| count + 1);
             return Ok(match self.sender.handle(serde_json::from_slice(&payload).unwrap()).await {
                 Ok(()) => Response::Returned(Vec::new()),
@@ -518,8 +518,8 @@ async fn slow_uploads_become_plans_and_records_or_are_refused_with_a_reason() {
 
     let settings = Settings {
         results_bucket: "results".into(),
-        probe_function: "probe".into(),
-        produce_function: "produce".into(),
+        probe_lambda: "probe".into(),
+        produce_lambda: "produce".into(),
         cluster_bucket: "cluster".into(),
         kafka_timeout: Duration::from_secs(60),
         planning: planning::Settings::default(),

@@ -1,5 +1,5 @@
 //! Serializes [`Packets`] so that they compress well, because those of several hours must fit into
-//! the response of a Lambda function. That response is as untrusted as ffprobe's own output.
+//! the response of a Lambda. That response is as untrusted as ffprobe's own output.
 
 use std::collections::BTreeMap;
 

@@ -216,7 +216,7 @@ fn pack_release(directory: &Path, version: &str, binaries: &Path) {
     fs::create_dir_all(directory.join(version)).unwrap();
     fs::write(directory.join(version).join("version"), version).unwrap();
     for name in ["ingest", "publish"] {
-        let mut pack = Command::new(repository().join("deploy/release/function"));
+        let mut pack = Command::new(repository().join("deploy/release/lambda"));
         pack.arg(format!("{name}.zip")).arg(binaries.join(format!("vp-{name}")));
         pack.arg(version);
         succeed(pack.current_dir(directory));

@@ -113,11 +113,11 @@ fn any_s3_client_makes_a_job_and_only_one() -> anyhow::Result<()> {
             let now = objects()?;
             Ok(now.iter().all(|one| !one.key.starts_with("work/")).then_some(now))
         })?;
-        // How often each function has handled an event of this job.
+        // How often each Lambda has handled an event of this job.
         let handled = || {
-            ["register", "ingest", "publish"].map(|function| {
+            ["register", "ingest", "publish"].map(|lambda| {
                 let log =
-                    fs::read_to_string(region.state().join(format!("lambda/logs/{function}.log")));
+                    fs::read_to_string(region.state().join(format!("lambda/logs/{lambda}.log")));
                 log.unwrap_or_default().lines().filter(|line| line.contains(job.as_str())).count()
             })
         };

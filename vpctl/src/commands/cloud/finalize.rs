@@ -35,14 +35,14 @@ pub async fn run(cloud: &Cloud, release: &Release, screen: &Screen, yes: bool) -
     view::show(screen, &json!({"apply_version": apply_version}), &format!("{}\n", accepted.note))
 }
 
-/// Checks the stack's images and functions. The leader checks that the instances have followed.
+/// Checks the stack's images and Lambdas. The leader checks that the instances have followed.
 async fn check_rolled_out(deployment: &Deployment, release: &Release) -> Result<(), Failure> {
     let not_running = || DeployError::NotRunning(deployment.names.cluster.clone());
     let current = deployment.read_settings().await?.ok_or_else(not_running)?;
     let image = deployment.find_image(release).await?;
 
     let has_image = current.launches.values().all(|launch| Some(&launch.image) == image.as_ref());
-    if has_image && current.functions == release.functions() {
+    if has_image && current.lambdas == release.lambdas() {
         return Ok(());
     }
     Err(Failure::with_advice(

@@ -196,7 +196,7 @@ async fn build_settings(
         role: config.iam_role.clone(),
         ssh_key,
         launches: config.launches(&image),
-        functions: release.functions(),
+        lambdas: release.lambdas(),
         spec: config.spec(),
         lease_ms: config.lease_ms,
         alarm_email: config.alarm_email.clone(),

@@ -1,7 +1,7 @@
 //! `cloud up` changes a running cluster in this order, and each step can be repeated:
 //!
 //! ```text
-//! recovery → template and permissions → coordinators → core → workers → spec → functions
+//! recovery → template and permissions → coordinators → core → workers → spec → Lambdas
 //! ```
 //!
 //! That way new instances have the permissions they need, and old coordinators never get a new
@@ -25,7 +25,7 @@ use crate::terminal::Screen;
 use crate::view;
 
 const FIRST_USER: &str = "admin";
-/// This leaves enough time for the first worker to boot, and for each function to fail once.
+/// This leaves enough time for the first worker to boot, and for each Lambda to fail once.
 const SAMPLE_TIMEOUT_S: u64 = 900 + vp_deploy::template::REDELIVERY_S;
 const CONSOLE_LINES: usize = 25;
 
@@ -169,7 +169,7 @@ async fn roll_out(
         cluster.call_leader("apply", Client::apply, request).await?;
     }
     if has_pending_changes {
-        apply("functions", &target).await?;
+        apply("lambdas", &target).await?;
         wait_until_healthy(deployment, &cluster, screen, timeout).await?;
     }
     Ok(0)

@@ -6,8 +6,8 @@
 
 mod audit;
 mod backups;
-mod functions;
 mod instances;
+mod lambdas;
 mod network;
 mod report;
 mod web;
@@ -163,7 +163,7 @@ impl<'a> Verification<'a> {
             Check::Health => instances::check_health(self).await,
             Check::Ports => network::check_ports(self).await,
             Check::Live => network::check_live(self).await,
-            Check::Probe => functions::check_probe(self).await,
+            Check::Probe => lambdas::check_probe(self).await,
             Check::Backups => backups::check_backups(self).await,
             Check::Video | Check::VideoAgain => web::check_video(self).await,
             Check::Audit => audit::check_audit(self).await,

@@ -40,7 +40,7 @@ const MEMBER_PORTS: [u16; 9] = [
     ETCD_PORT,
     KUBELET_PORT,
 ];
-/// The load balancers or the functions may reach these too.
+/// The load balancers or the Lambdas may reach these too.
 const BACKEND_PORTS: [u16; 5] = [WEB_PORT, RTMP_PORT, KAFKA_PORT, REDIS_PORT, REDIS_NODE_PORT];
 
 pub async fn check_ports(run: &Verification<'_>) -> CheckResult {
@@ -75,7 +75,7 @@ pub async fn check_ports(run: &Verification<'_>) -> CheckResult {
 fn list_closed_ports(is_public: bool, has_ssh: bool) -> Vec<u16> {
     let mut ports = MEMBER_PORTS.to_vec();
     // A local region has no public addresses, and there the operator shares the address of the
-    // load balancers and the functions.
+    // load balancers and the Lambdas.
     if is_public {
         ports.extend(BACKEND_PORTS);
     }

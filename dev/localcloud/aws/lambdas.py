@@ -1,4 +1,4 @@
-"""Lambda's `Invoke`. The functions run in another service (dev/localcloud/src/lambda), but the call
+"""Lambda's `Invoke`. The Lambdas run in another service (dev/localcloud/src/lambda), but the call
 passes through here, so that a strict region checks the caller's rights.
 """
 
@@ -28,17 +28,17 @@ class Invoker:
         return [body]
 
     def _invoke(self, environ):
-        functions = {}
+        lambdas = {}
         for stack in list(self.formation.stacks.values()):
-            functions |= stack.find_by_id("AWS::Lambda::Function")
-        function = functions.get(parse_name(environ))
-        if not function:
-            return _refuse(404, "ResourceNotFoundException", "No stack has this function")
-        if ("TenancyConfig" in function.properties) != ("HTTP_X_AMZ_TENANT_ID" in environ):
+            lambdas |= stack.find_by_id("AWS::Lambda::Function")
+        resource = lambdas.get(parse_name(environ))
+        if not resource:
+            return _refuse(404, "ResourceNotFoundException", "No stack has this Lambda")
+        if ("TenancyConfig" in resource.properties) != ("HTTP_X_AMZ_TENANT_ID" in environ):
             reason = "A tenant id is needed with tenant isolation, and not allowed without it"
             return _refuse(400, "InvalidParameterValueException", reason)
 
-        path = f"/{function.properties['Handler']}/invocations"
+        path = f"/{resource.properties['Handler']}/invocations"
         try:
             with contextlib.closing(http.client.HTTPConnection(self.lambda_address)) as connection:
                 connection.request("POST", path, environ["wsgi.input"].read())

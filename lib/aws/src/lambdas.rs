@@ -11,23 +11,23 @@ use crate::error::{CloudError, translate};
 
 /// Lambda's limit for the request of an invocation, and for its response, is a little above this.
 pub const MAX_PAYLOAD_BYTES: usize = 6_000_000;
-/// Lambda responds when the function returns, and no function may run longer than this.
+/// AWS responds when the Lambda returns, and no Lambda may run longer than this.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(900);
 
-/// How an invocation has ended. The function chooses the content of both variants.
+/// How an invocation has ended. The Lambda chooses the content of both variants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Response {
     Returned(Vec<u8>),
-    /// The function has reported this error, or has crashed or timed out.
+    /// The Lambda has reported this error, or has crashed or timed out.
     Failed(String),
 }
 
 #[derive(Debug, Clone)]
-pub struct Functions {
+pub struct Lambdas {
     client: Client,
 }
 
-impl Functions {
+impl Lambdas {
     /// `config` is [`crate::Session::shared`].
     pub fn new(config: &SdkConfig) -> Self {
         let timeouts = config.timeout_config().map(TimeoutConfig::to_builder).unwrap_or_default();
@@ -36,15 +36,15 @@ impl Functions {
         Self { client: Client::from_conf(config.build()) }
     }
 
-    /// Runs a function with a JSON payload, and waits for it. It may run more than once. A function
+    /// Runs a Lambda with a JSON payload, and waits for it. It may run more than once. A Lambda
     /// with tenant isolation needs a `tenant`, and any other refuses one.
     pub async fn invoke(
         &self,
-        function: &str,
+        lambda: &str,
         tenant: Option<&str>,
         payload: Vec<u8>,
     ) -> Result<Response, CloudError> {
-        let call = self.client.invoke().function_name(function).payload(Blob::new(payload));
+        let call = self.client.invoke().function_name(lambda).payload(Blob::new(payload));
         let output = call.set_tenant_id(tenant.map(str::to_owned)).send().await;
         let output = output.map_err(|error| translate("Invoke", error))?;
 
