@@ -222,7 +222,7 @@ export function ClusterPanel({ cluster }: { cluster: Cluster }) {
       <article>
         <ul class="changes">
           {changes.map(({ unix_ms, subject, text }) => (
-            <li key={`${unix_ms} ${subject}`}>
+            <li key={`${unix_ms} ${subject} ${text}`}>
               <b>{keepNamesTogether(subject)}</b> {keepNamesTogether(text)}{" "}
               <time dateTime={new Date(unix_ms).toISOString()}>{formatTime(unix_ms)}</time>
             </li>

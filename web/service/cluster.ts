@@ -1,69 +1,57 @@
 // The cluster's status for the web app. The leading coordinator writes it to the cluster bucket.
 
-import { describeChanges, getRole, KUBERNETES, shortenInstanceId } from "./cluster-changes.ts";
-import type { ClusterEvent } from "./cluster-changes.ts";
 import { log } from "./log.ts";
+import { keys } from "./records.ts";
+import type { ClusterStatus, History, NodeStatus, StatusEvent } from "./records.ts";
 import type { Store } from "./s3.ts";
 import { ClusterHistory } from "./schema.ts";
-import type { Alarm, Change, Cluster, Health, Instance, Workers } from "./schema.ts";
+import type { Change, Cluster, Health, Instance, Workers } from "./schema.ts";
 
 /** The status is only polled while a browser is connected. */
 const POLL_INTERVAL_MS = 1000;
 /** An older status is outdated. The leader writes one every 10 s. */
 const MAX_STATUS_AGE_MS = 30_000;
-const MAX_CHANGES = 6;
+const MAX_CHANGES = 10;
 /** The web app only counts the instances of a zone beyond this number. */
 const MAX_INSTANCES_PER_ZONE = 40;
 
-/** The content of `status.json` (docs/reference/storage.md). */
-export interface Status {
-  written_unix_ms: number;
-  health: Cluster["health"];
-  reasons: string[];
-  alarms: Alarm[];
-  jobs_blocked: string | null;
-  tolerates: number;
-  leader: { number: number; since_unix_ms: number };
-  coordinators: { number: number; instance: string | null; zone: string; answers: boolean }[];
-  groups: { workers?: Workers & { size: number } };
-  nodes: {
-    instance: string;
-    zone: string;
-    lifecycle: "ready" | "draining" | "lost" | "fenced";
-    group: "core" | "workers";
-    /** Why the node is leaving, or null if it stays. */
-    leaving: string | null;
-    slots: { name: string; healthy: boolean }[];
-  }[];
-  /** Roles and pods that are shown as one service. */
-  kubernetes_parts: string[];
-  events: ClusterEvent[];
+const KUBERNETES = "kubernetes";
+const WORKER_ROLE = "spark-worker";
+
+/** Instance ids have 17 hex digits, but people only compare the first few. */
+function shortenInstanceIds(text: string): string {
+  return text.replace(/\bi-[0-9a-f]+/g, (id) => id.slice(0, 7));
+}
+
+/** Returns `kafka` for the slot `kafka-2`. */
+function getRole(slot: string): string {
+  return slot.replace(/-\d+$/, "");
 }
 
 /** Returns undefined for an instance that has left as planned. */
 function getInstanceState({
   lifecycle,
-  leaving,
+  is_leaving,
   slots,
-}: Status["nodes"][0]): Instance["state"] | undefined {
+}: NodeStatus): Instance["state"] | undefined {
   if (lifecycle === "lost" || lifecycle === "fenced") {
-    return leaving && !slots.length ? undefined : "failed";
+    return is_leaving && !slots.length ? undefined : "failed";
   }
-  if (leaving) return "leaving";
+  if (is_leaving) return "leaving";
   return lifecycle === "ready" ? "running" : "draining";
 }
 
-function countWorkers({ groups: { workers } }: Status): Workers | null {
+function countWorkers({ workers }: ClusterStatus): Workers | null {
   if (!workers) return null;
   const { ready, unhealthy, booting, leaving, min, max } = workers;
   return { ready, unhealthy, booting, leaving, min, max };
 }
 
-function groupInstancesByZone(status: Status): Map<string, Instance[]> {
+function groupInstancesByZone(status: ClusterStatus): Map<string, Instance[]> {
   const zones = new Map<string, Instance[]>();
   const addInstance = (zone: string, instance: Omit<Instance, "name">) => {
     const instances = zones.get(zone) ?? [];
-    instances.push({ name: shortenInstanceId(instance.instance), ...instance });
+    instances.push({ name: shortenInstanceIds(instance.instance), ...instance });
     zones.set(zone, instances);
   };
 
@@ -71,7 +59,7 @@ function groupInstancesByZone(status: Status): Map<string, Instance[]> {
     addInstance(zone, {
       instance: instance ?? `coordinator-${number}`,
       state: healthy ? "running" : "failed",
-      is_leader: number === status.leader.number,
+      is_leader: number === status.leader,
       slots: [
         { name: `coordinator ${number}`, service: "coordinator", is_kubernetes: false, healthy },
       ],
@@ -79,7 +67,7 @@ function groupInstancesByZone(status: Status): Map<string, Instance[]> {
   }
 
   // The list of a large zone is cut off, so ready nodes that run few services come last.
-  const isReady = ({ lifecycle }: Status["nodes"][0]) => Number(lifecycle === "ready");
+  const isReady = ({ lifecycle }: NodeStatus) => Number(lifecycle === "ready");
   const nodes = status.nodes.toSorted(
     (a, b) => isReady(a) - isReady(b) || b.slots.length - a.slots.length,
   );
@@ -97,33 +85,36 @@ function groupInstancesByZone(status: Status): Map<string, Instance[]> {
   return zones;
 }
 
-function listRecentChanges({ nodes, events, leader, kubernetes_parts }: Status): Change[] {
-  const holders = new Map<string, string>();
-  const coreInstances = new Set<string>();
-  for (const { instance, group, slots } of nodes) {
-    if (group === "core") coreInstances.add(instance);
-    for (const slot of slots) {
-      if (slot.healthy) holders.set(slot.name, instance);
-    }
+/** Many slots start and stop with each instance, and they would crowd out all other changes. */
+function isRoutine({ code, subject }: StatusEvent, kubernetesParts: string[]): boolean {
+  const isStartOrStop = code === "slot_healthy" || code === "slot_released";
+  return isStartOrStop && [WORKER_ROLE, ...kubernetesParts].includes(getRole(subject));
+}
+
+function listRecentChanges(status: ClusterStatus): Change[] {
+  const changes: Change[] = [];
+  for (const event of status.events.toReversed()) {
+    if (!event.summary || isRoutine(event, status.kubernetes_parts)) continue;
+    const text = `${shortenInstanceIds(event.summary)}.`;
+    changes.push({ unix_ms: event.unix_ms, subject: shortenInstanceIds(event.subject), text });
   }
 
-  const changes = describeChanges(events, holders, new Set(kubernetes_parts), coreInstances);
   changes.push({
-    unix_ms: leader.since_unix_ms,
-    subject: `coordinator ${leader.number}`,
+    unix_ms: status.leader_since_unix_ms,
+    subject: `coordinator ${status.leader}`,
     text: "became the leader.",
   });
   return changes.sort((a, b) => b.unix_ms - a.unix_ms).slice(0, MAX_CHANGES);
 }
 
 /** Reduces the coordinators' status to what the web app shows. */
-export function summarizeCluster(status: Status, nowUnixMs: number): Cluster {
+export function summarizeCluster(status: ClusterStatus, nowUnixMs: number): Cluster {
   const zones = groupInstancesByZone(status);
   const allInstances = [...zones.values()].flat();
 
   return {
     written_unix_ms: status.written_unix_ms,
-    jobs_blocked: status.jobs_blocked,
+    jobs_blocked: status.jobs_blocked ?? null,
     is_current: nowUnixMs - status.written_unix_ms < MAX_STATUS_AGE_MS,
     health: status.health,
     reasons: status.reasons,
@@ -161,7 +152,7 @@ export class ClusterWatcher {
   readonly #store: Store;
   readonly #bucket: string;
   readonly #listeners = new Set<Listener>();
-  #status: Status | undefined;
+  #status: ClusterStatus | undefined;
   #lastSummary: Cluster | null = null;
   #timer: NodeJS.Timeout | undefined;
   #isFailing = false;
@@ -174,7 +165,7 @@ export class ClusterWatcher {
   /** Returns null if no coordinator has written yet, or if the service runs without a cluster. */
   async read(): Promise<Cluster | null> {
     try {
-      const text = await this.#store.read(this.#bucket, "status.json");
+      const text = await this.#store.read(this.#bucket, keys.STATUS);
       this.#status = text === undefined ? undefined : JSON.parse(text);
       this.#isFailing = false;
     } catch (error) {
@@ -185,8 +176,8 @@ export class ClusterWatcher {
     return this.#status ? summarizeCluster(this.#status, Date.now()) : null;
   }
 
-  async readHistory(): Promise<ClusterHistory> {
-    const text = await this.#store.read(this.#bucket, "history.json");
+  async readHistory(): Promise<History> {
+    const text = await this.#store.read(this.#bucket, keys.HISTORY);
     return text === undefined ? { samples: {} } : ClusterHistory.parse(JSON.parse(text));
   }
 

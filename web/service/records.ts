@@ -25,6 +25,84 @@ export interface Broadcast {
   title: string;
 }
 
+export type Health =
+  "healthy" | "degraded" | "no_tolerance" | "quorum_lost";
+
+export type Lifecycle =
+  "ready" | "draining" | "lost" | "fenced";
+
+export interface ClusterStatus {
+  alarms: AlarmStatus[];
+  coordinators: CoordinatorStatus[];
+  events: StatusEvent[];
+  health: Health;
+  jobs_blocked?: string | null;
+  kubernetes_parts: string[];
+  leader: number;
+  leader_since_unix_ms: number;
+  nodes: NodeStatus[];
+  reasons: string[];
+  tolerates: number;
+  workers?: WorkersStatus | null;
+  written_unix_ms: number;
+}
+
+export interface AlarmStatus {
+  code: string;
+  subject: string;
+  text: string;
+}
+
+export interface CoordinatorStatus {
+  answers: boolean;
+  instance?: string | null;
+  number: number;
+  zone: string;
+}
+
+export interface WorkersStatus {
+  booting: number;
+  instance_type: string;
+  leaving: number;
+  max: number;
+  min: number;
+  ready: number;
+  unhealthy: number;
+}
+
+export interface NodeStatus {
+  address: string;
+  instance: string;
+  is_leaving: boolean;
+  lifecycle: Lifecycle;
+  slots: SlotStatus[];
+  zone: string;
+}
+
+export interface SlotStatus {
+  healthy: boolean;
+  name: string;
+}
+
+export interface StatusEvent {
+  code: string;
+  revision: number;
+  subject: string;
+  summary?: string | null;
+  unix_ms: number;
+}
+
+export interface Sample {
+  failed_jobs: number;
+  failures: number;
+  work_s?: number | null;
+  workers?: number | null;
+}
+
+export interface History {
+  samples: Record<string, Sample>;
+}
+
 // The record `recipes/catalog.json`, which lists the recipes that new jobs can use.
 export interface Catalog {
   // Operators have added these. Each overrides a shipped recipe of the same name.
@@ -367,6 +445,8 @@ export interface VideoSummary {
 }
 
 export const keys = {
+  STATUS: "status.json",
+  HISTORY: "history.json",
   JOBS: "jobs/",
   OPEN: "open/",
   NEWEST: "newest/",

@@ -62,7 +62,7 @@ test("a person uploads a video and plays the result, while the web service moves
   await page.getByText(/\d+ instances, 1 can fail without downtime/).waitFor();
   await page.getByText(/i-\w+ · leader/).waitFor();
   await page
-    .getByText(/moved from i-\w+ to i-\w+ in \d/)
+    .getByText(/web-\d became healthy on i-\w+/)
     .first()
     .waitFor();
   await page.close();

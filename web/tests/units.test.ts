@@ -7,7 +7,6 @@ import { crc32 as nodeCrc32 } from "node:zlib";
 import { formatBytes, formatDayHeading, formatDuration, formatPosition } from "../client/format.ts";
 import { toColumns } from "../client/history-columns.ts";
 import { summarizeCluster } from "../service/cluster.ts";
-import { describeChanges } from "../service/cluster-changes.ts";
 import {
   computeUploadJobId,
   decodeFileName,
@@ -224,52 +223,18 @@ test("OpenID admits a group or a verified domain, and nobody without such a sett
   }
 });
 
-test("events of the cluster become sentences with durations, newest first", () => {
+test("the recent changes are the coordinators' major events, newest first", () => {
   const { changes } = summarizeCluster(buildStatus(1e12), 1e12);
   assert.deepEqual(
     changes.map(({ subject, text }) => `${subject} ${text}`),
     [
-      "kubernetes moved away from i-07c41 in 33\u00a0s.",
-      "kafka-2 moved from i-07c41 to i-0f1a7 with its disk in 24\u00a0s.",
-      "i-07c41 failed. Detected in 4.1\u00a0s. Replaced by i-0f1a7 after 14\u00a0s.",
-      "redis-1 is moving away from i-07c41.",
+      "kafka-2 got a larger disk.",
+      "etcd-2 hung, and was killed.",
+      "kafka-2 became healthy on i-0f1a7.",
+      "i-0f1a7 joined the cluster.",
+      "i-07c41 was terminated.",
+      "i-07c41 stopped responding.",
       "coordinator 2 became the leader.",
-    ],
-  );
-});
-
-test("Kubernetes is still moving while one of its parts is", () => {
-  const { events, nodes, ...rest } = buildStatus(1e12);
-  const emptyNodes = nodes.map((node) => ({ ...node, slots: [] }));
-  const { changes } = summarizeCluster(
-    { ...rest, nodes: emptyNodes, events: events.slice(0, -1) },
-    1e12,
-  );
-  const texts = changes.filter(({ subject }) => subject === "kubernetes").map(({ text }) => text);
-  assert.deepEqual(texts, ["is moving away from i-07c41."]);
-});
-
-test("a slot that moves on demand, hangs or is removed", () => {
-  const events = [
-    { unix_ms: 1000, subject: "web-1", event: { kind: "slot_releasing" } },
-    { unix_ms: 1500, subject: "web-1", event: { kind: "slot_released", node: "i-aaaaaaaa" } },
-    {
-      unix_ms: 3000,
-      subject: "web-1",
-      event: { kind: "slot_healthy", node: "i-bbbbbbbb", new_disk: true },
-    },
-    { unix_ms: 4000, subject: "kafka-4", event: { kind: "slot_released", node: "i-aaaaaaaa" } },
-    { unix_ms: 4001, subject: "kafka-4", event: { kind: "slot_removed" } },
-    { unix_ms: 5000, subject: "driver-1", event: { kind: "slot_hung", node: "i-aaaaaaaa" } },
-    { unix_ms: 6000, subject: "redis-1", event: { kind: "slot_unassigned", node: "i-aaaaaaaa" } },
-  ];
-  const changes = describeChanges(events, new Map([["redis-1", "i-cccccccc"]]));
-  assert.deepEqual(
-    changes.map(({ subject, text }) => `${subject} ${text}`),
-    [
-      "redis-1 moved from i-aaaaa to i-ccccc.",
-      "driver-1 did not respond and was restarted.",
-      "web-1 moved from i-aaaaa to i-bbbbb in 2.0\u00a0s.",
     ],
   );
 });
@@ -287,46 +252,10 @@ test("a worker that leaves is no failure, and its slot does not move", () => {
   assert.deepEqual(
     changes.map(({ subject, text }) => `${subject} ${text}`),
     [
-      "workers scaled out from 2 to 5 instances.",
-      "workers scaled in from 4 to 2 instances.",
-      "workers scaled out from 1 to 4 instances.",
+      "workers scaled from 2 to 5.",
+      "i-0e103 was terminated.",
+      "workers scaled from 4 to 2.",
       "coordinator 2 became the leader.",
-    ],
-  );
-});
-
-test("the replacement of a faulty worker is a change that names the symptom", () => {
-  const event = { kind: "node_leaving", why: "tasks_fail" };
-  const [change] = describeChanges([{ unix_ms: 0, subject: "i-aaaaaaaa", event }], new Map());
-  assert.equal(change?.text, "is replaced, because its tasks fail.");
-});
-
-test("a resize and a spot notice are changes, and an added worker replaces nobody", () => {
-  const launch = (instance_type: string) => ({ instance_type, image: "ami-1" });
-  const history = [
-    ["i-aaaaaaaa", { kind: "node_fenced" }],
-    ["workers", { kind: "group_scaled", from: 0, to: 2 }],
-    ["i-bbbbbbbb", { kind: "node_joined" }],
-    ["i-cccccccc", { kind: "node_joined" }],
-    ["i-bbbbbbbb", { kind: "node_leaving", why: "spot" }],
-    ["i-bbbbbbbb", { kind: "node_lost", silent_ms: 4000 }],
-    ["core", { kind: "resize_started", from: launch("t3.small"), to: launch("t3.large") }],
-    ["core", { kind: "resize_finished" }],
-  ] as const;
-  const events = history.map(([subject, event], index) => ({
-    unix_ms: 1000 * index,
-    subject,
-    event,
-  }));
-  const changes = describeChanges(events, new Map(), new Set(), new Set(["i-cccccccc"]));
-  assert.deepEqual(
-    changes.map(({ subject, text }) => `${subject} ${text}`),
-    [
-      "core finished changing: all instances are replaced.",
-      "core began to change to t3.large, one instance at a time.",
-      "i-bbbbb leaves, because AWS takes the spot instance back.",
-      "workers scaled out from 0 to 2 instances.",
-      "i-aaaaa was terminated. Replaced by i-ccccc after 3.0\u00a0s.",
     ],
   );
 });

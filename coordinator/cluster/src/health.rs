@@ -2,6 +2,9 @@
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
 use crate::{
     failure_detector::{Brake, has_recent_heartbeat},
     faults::find_faulty_nodes,
@@ -13,24 +16,16 @@ use crate::{
 };
 
 /// The worst is last. `vpctl status` exits with 0, 2, 3 or 4.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
 pub enum Health {
+    #[default]
     Healthy,
     Degraded,
     NoTolerance,
     QuorumLost,
-}
-
-impl Health {
-    /// As programs read it.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Healthy => "healthy",
-            Self::Degraded => "degraded",
-            Self::NoTolerance => "no_tolerance",
-            Self::QuorumLost => "quorum_lost",
-        }
-    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::model::{ClusterState, Event, EventKind, Group, Lifecycle, Observations, Revision};
@@ -14,7 +15,7 @@ pub const MINUTE_MS: u64 = 60_000;
 pub const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
 
 /// What happened in one minute.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Sample {
     /// The peak CPU time that unfinished tasks needed, if the driver has reported it.
     pub work_s: Option<u64>,
@@ -26,9 +27,10 @@ pub struct Sample {
 }
 
 /// The content of `history.json`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct History {
     /// The key is the start of the minute, in Unix milliseconds.
+    #[schemars(with = "BTreeMap<String, Sample>")]
     pub samples: BTreeMap<u64, Sample>,
 }
 

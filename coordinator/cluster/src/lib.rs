@@ -61,6 +61,7 @@ mod model;
 pub mod planner;
 pub mod reconcile;
 pub mod recovery_events;
+pub mod status;
 
 pub use apply::apply;
 pub use model::*;

@@ -29,5 +29,6 @@ mod recovery_events;
 mod requests;
 mod scaling;
 mod silent_workers;
+mod status;
 mod versions;
 mod zookeeper_rules;

@@ -18,7 +18,7 @@ use vp_aws::{
 };
 use vp_cluster::{
     ClusterState, Command, Ec2State, Membership, NodeId, ObservedNode, ObservedVolume, SlotId,
-    VolumeId, Zone, failure_detector, planner,
+    VolumeId, Zone, failure_detector, planner, status::BrokerList,
 };
 use vp_common::ports::KAFKA_PORT;
 
@@ -411,8 +411,8 @@ impl Ec2Controller {
         if self.leader.raft.read_index().await.is_err() {
             return;
         }
-        let body = json!({"brokers": brokers, "revision": state.revision.0}).to_string();
-        match self.region.publish_brokers(state.revision.0, body).await {
+        let record = BrokerList { brokers: Vec::from_iter(brokers), revision: state.revision.0 };
+        match self.region.publish_brokers(record.revision, json!(record).to_string()).await {
             Ok(()) => {
                 info!(brokers = %list, "broker addresses published");
                 loop_state.published = Some(list);

@@ -8,16 +8,11 @@ use vp_aws::{
     error::CloudError,
     s3::{ObjectStore, StoreError},
 };
+use vp_cluster::status::BrokerList;
 use vp_common::keys::BROKERS;
 
 /// Size of a new volume.
 pub const VOLUME_GIB: i32 = 20;
-
-/// The only field of the published list that is read here.
-#[derive(serde::Deserialize)]
-struct Published {
-    revision: u64,
-}
 
 /// One region. A failed call proves nothing about the state of the region.
 #[tonic::async_trait]
@@ -169,7 +164,7 @@ impl Region for Aws {
     async fn publish_brokers(&self, revision: u64, body: String) -> Result<(), StoreError> {
         let there = self.store.find(&self.bucket, BROKERS).await?;
         let is_newer = there.as_ref().is_some_and(|(there, _)| {
-            serde_json::from_slice::<Published>(there).is_ok_and(|there| there.revision > revision)
+            serde_json::from_slice::<BrokerList>(there).is_ok_and(|there| there.revision > revision)
         });
         let etag = there.as_ref().map(|(_, etag)| etag.as_str());
         if is_newer || self.store.put_if(&self.bucket, BROKERS, etag, body.into()).await? {

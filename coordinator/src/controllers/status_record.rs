@@ -6,15 +6,19 @@ use std::{
     time::{Duration, Instant},
 };
 
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::sync::watch;
 use tracing::warn;
 use vp_aws::s3::ObjectStore;
 use vp_cluster::{
-    Alarm, ExternalText, NodeId, Phase,
+    Alarm, ClusterState, Event, ExternalText, Group, NodeId, Observations, Phase,
     alarms::S3Probes,
-    groups,
+    groups::{self, GroupReport},
     health::{self, Coordinators},
+    status::{
+        AlarmStatus, ClusterStatus, CoordinatorStatus, NodeStatus, SlotStatus, StatusEvent,
+        WorkersStatus, summarize,
+    },
 };
 
 use crate::leader::{Leader, control::ClusterReport};
@@ -38,7 +42,7 @@ pub struct StatusRecord {
 
 /// What was written last in this term.
 struct Written {
-    status: Value,
+    status: ClusterStatus,
     at: Instant,
 }
 
@@ -76,91 +80,114 @@ impl StatusRecord {
         }
     }
 
-    async fn write(&self, status: &Value) -> Result<(), String> {
+    async fn write(&self, status: &ClusterStatus) -> Result<(), String> {
         let state = self.leader.state();
         let first = state.events.len().saturating_sub(EVENTS);
 
-        let mut record = status.clone();
-        record["events"] = state.events.range(first..).map(|event| json!(**event)).collect();
-        // An alarm's text can change every second, which is no reason for another write.
-        record["alarms"] = self.report.borrow().alarms.iter().map(describe_alarm).collect();
-        record["written_unix_ms"] = (self.leader.unix_ms)().into();
-        let body = record.to_string().into();
+        let record = ClusterStatus {
+            written_unix_ms: (self.leader.unix_ms)(),
+            alarms: self.report.borrow().alarms.iter().map(describe_alarm).collect(),
+            events: state.events.range(first..).map(|event| describe_event(event)).collect(),
+            ..status.clone()
+        };
+        let body = serde_json::to_vec(&record).map_err(|error| error.to_string())?.into();
         let put =
             self.store.put(&self.bucket, vp_common::keys::STATUS, body, "application/json").await;
         put.map(drop).map_err(|error| error.to_string())
     }
 
-    fn status(&self, led_since_unix_ms: u64) -> Value {
+    fn status(&self, led_since_unix_ms: u64) -> ClusterStatus {
         let state = self.leader.state();
         let obs = self.leader.observations();
         let reachable = obs.coordinators.iter().filter(|coordinator| coordinator.answers).count();
         let counted = Coordinators { wanted: obs.coordinators.len(), reachable };
         let (health, reasons) = self.report.borrow().evaluate_health(&state, &obs, counted);
-        let group = &state.coordinators;
-        let coordinators = group.slots.iter().zip(&obs.coordinators).map(|((number, slot), seen)| {
-            let is_own = *number == self.leader.settings.me.id;
-            let member = group.of_slot(*number).map(|(_, member)| member);
-            let known = member.and_then(|member| member.instance.as_ref()).map(|id| id.0.clone());
-            let own = is_own.then(|| self.leader.settings.instance_id.clone());
-            let instance = own.or(known);
-            let zone = &slot.zone.0;
-            json!({"number": number, "instance": instance, "zone": zone, "answers": seen.answers})
-        });
-        let mut held: BTreeMap<&NodeId, Vec<Value>> = BTreeMap::new();
-        for (id, slot) in &state.slots {
-            let Some(holder) = &slot.holder else { continue };
-            let healthy = obs.phase(id, slot.generation) == Phase::Healthy;
-            let slots = held.entry(holder).or_default();
-            slots.push(json!({"name": id.to_string(), "healthy": healthy}));
-        }
-        for pod in obs.workloads.values().flat_map(|workload| &workload.pods) {
-            let Some(node) = &pod.node else { continue };
-            let healthy = health::is_pod_healthy(&state, pod);
-            held.entry(node).or_default().push(json!({"name": pod.app, "healthy": healthy}));
-        }
-        let nodes = state.nodes.iter().map(|(id, node)| {
-            json!({
-                "instance": id.0,
-                "address": node.address,
-                "zone": node.zone.0,
-                "lifecycle": node.lifecycle.to_string(),
-                "group": node.group,
-                "leaving": node.leaving,
-                "slots": held.remove(id).unwrap_or_default(),
-            })
-        });
-        let groups = groups::report(&state, &obs).into_iter().map(|report| {
-            let numbers = json!({
-                "instance_type": report.instance_type,
-                "size": report.size,
-                "ready": report.ready,
-                "booting": report.booting,
-                "unhealthy": report.unhealthy,
-                "leaving": report.leaving,
-                "min": report.min,
-                "max": report.max,
-            });
-            (report.group.to_string(), numbers)
-        });
         let driver = health::service(&state, &obs, &DRIVER.into());
-        let jobs_blocked = driver.is_none_or(|driver| driver.healthy == 0).then_some(NO_DRIVER);
-        json!({
-            "health": health.name(),
-            "reasons": reasons,
-            "jobs_blocked": jobs_blocked,
-            "tolerates": health::tolerates(&state, &obs, counted),
-            "leader": {"number": self.leader.settings.me.id, "since_unix_ms": led_since_unix_ms},
-            "coordinators": coordinators.collect::<Vec<_>>(),
-            "groups": groups.collect::<BTreeMap<_, _>>(),
-            "nodes": nodes.collect::<Vec<_>>(),
-            "kubernetes_parts": vp_common::kubernetes::PARTS,
+        let lacks_driver = driver.is_none_or(|driver| driver.healthy == 0);
+
+        ClusterStatus {
+            health,
+            reasons,
+            jobs_blocked: lacks_driver.then(|| NO_DRIVER.to_owned()),
+            tolerates: health::tolerates(&state, &obs, counted),
+            leader: self.leader.settings.me.id,
+            leader_since_unix_ms: led_since_unix_ms,
+            coordinators: self.describe_coordinators(&state, &obs),
+            workers: describe_workers(&state, &obs),
+            nodes: describe_nodes(&state, &obs),
+            kubernetes_parts: vp_common::kubernetes::PARTS.map(str::to_owned).to_vec(),
             // `write` adds the older events, which are too many to compare every second.
-            "events": [state.events.back().map(|event| json!(**event))],
-        })
+            events: state.events.back().map(|event| describe_event(event)).into_iter().collect(),
+            // It also adds these two, whose constant changes are no reason for another write.
+            alarms: Vec::new(),
+            written_unix_ms: 0,
+        }
+    }
+
+    fn describe_coordinators(
+        &self,
+        state: &ClusterState,
+        obs: &Observations,
+    ) -> Vec<CoordinatorStatus> {
+        let settings = &self.leader.settings;
+        let mut coordinators = Vec::new();
+        for ((&number, slot), observed) in state.coordinators.slots.iter().zip(&obs.coordinators) {
+            let instance = if number == settings.me.id {
+                Some(settings.instance_id.clone())
+            } else {
+                let member = state.coordinators.of_slot(number);
+                member.and_then(|(_, member)| member.instance.as_ref()).map(NodeId::to_string)
+            };
+            let zone = slot.zone.to_string();
+            let answers = observed.answers;
+            coordinators.push(CoordinatorStatus { number, instance, zone, answers });
+        }
+        coordinators
     }
 }
 
-fn describe_alarm(Alarm { subject, kind }: &Alarm) -> Value {
-    json!({"code": kind.code(), "subject": subject, "text": kind.to_string()})
+fn describe_nodes(state: &ClusterState, obs: &Observations) -> Vec<NodeStatus> {
+    let mut slots: BTreeMap<&NodeId, Vec<SlotStatus>> = BTreeMap::new();
+    for (id, slot) in &state.slots {
+        let Some(holder) = &slot.holder else { continue };
+        let healthy = obs.phase(id, slot.generation) == Phase::Healthy;
+        slots.entry(holder).or_default().push(SlotStatus { name: id.to_string(), healthy });
+    }
+    for pod in obs.workloads.values().flat_map(|workload| &workload.pods) {
+        let Some(node) = &pod.node else { continue };
+        let healthy = health::is_pod_healthy(state, pod);
+        slots.entry(node).or_default().push(SlotStatus { name: pod.app.clone(), healthy });
+    }
+
+    let nodes = state.nodes.iter().map(|(id, node)| NodeStatus {
+        instance: id.to_string(),
+        address: node.address.clone(),
+        zone: node.zone.to_string(),
+        lifecycle: node.lifecycle,
+        is_leaving: node.leaving.is_some(),
+        slots: slots.remove(id).unwrap_or_default(),
+    });
+    nodes.collect()
+}
+
+fn describe_workers(state: &ClusterState, obs: &Observations) -> Option<WorkersStatus> {
+    let reports = groups::report(state, obs);
+    let report = reports.into_iter().find(|report| report.group == Group::Workers)?;
+    let GroupReport { instance_type, ready, booting, unhealthy, leaving, min, max, .. } = report;
+    Some(WorkersStatus { instance_type, ready, booting, unhealthy, leaving, min, max })
+}
+
+fn describe_alarm(Alarm { subject, kind }: &Alarm) -> AlarmStatus {
+    AlarmStatus { code: kind.code().to_owned(), subject: subject.clone(), text: kind.to_string() }
+}
+
+fn describe_event(event: &Event) -> StatusEvent {
+    StatusEvent {
+        revision: event.revision.0,
+        unix_ms: event.unix_ms,
+        subject: event.subject.clone(),
+        code: json!(event.kind)["kind"].as_str().unwrap_or_default().to_owned(),
+        summary: summarize(&event.kind),
+        kind: Some(event.kind.clone()),
+    }
 }

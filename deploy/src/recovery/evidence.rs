@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use vp_aws::ec2::InstanceState;
+use vp_store::status::{ClusterStatus, StatusEvent};
 
 use super::Restore;
 use crate::{DeployError, SnapshotFile};
@@ -16,7 +17,7 @@ pub struct Evidence {
     pub record: Record,
     /// The latest snapshot of the record's incarnation, or else the one that it was restored from.
     pub snapshot: Option<SnapshotFile>,
-    pub status: Status,
+    pub status: ClusterStatus,
     /// The cluster's instances that are not terminated. One that is missing here is gone, because
     /// the answer comes from the account and region that have the cluster's stack.
     pub instances: BTreeMap<String, InstanceState>,
@@ -41,19 +42,6 @@ struct FounderDisk {
 #[derive(Deserialize)]
 pub struct Restored {
     pub key: String,
-    unix_ms: u64,
-}
-
-/// The relevant part of the status that a leader wrote last.
-#[derive(Default, Deserialize)]
-pub struct Status {
-    written_unix_ms: u64,
-    events: Vec<Event>,
-}
-
-#[derive(Deserialize)]
-struct Event {
-    revision: u64,
     unix_ms: u64,
 }
 
@@ -100,7 +88,7 @@ impl Evidence {
 
         // Whoever asked for the last restore has already given up the changes before it.
         let restored_ms = self.record.restored.as_ref().map_or(0, |restored| restored.unix_ms);
-        let is_overdue = |event: &Event| {
+        let is_overdue = |event: &StatusEvent| {
             let is_unsaved = event.revision > header.index && event.unix_ms > restored_ms;
             is_unsaved && self.status.written_unix_ms.saturating_sub(event.unix_ms) > MAX_UNSAVED_MS
         };
@@ -163,7 +151,7 @@ mod tests {
         Evidence {
             record: Record::deserialize(json!({"incarnation": "first", "disks": disks})).unwrap(),
             snapshot: Some(SnapshotFile { header, state, bytes: Vec::new() }),
-            status: Status::default(),
+            status: ClusterStatus::default(),
             kept: Vec::new(),
             instances: instances.iter().map(|(id, state)| ((*id).to_owned(), *state)).collect(),
         }
@@ -225,8 +213,13 @@ mod tests {
             [(100, 500_000, true), (101, 2_000, true), (101, 500_000, false)]
         {
             let mut evidence = build_evidence(&[]);
-            let events = vec![Event { revision, unix_ms: written_unix_ms - age_ms }];
-            evidence.status = Status { written_unix_ms, events };
+            let unix_ms = written_unix_ms - age_ms;
+            evidence.status.written_unix_ms = written_unix_ms;
+            evidence.status.events.push(StatusEvent {
+                revision,
+                unix_ms,
+                ..StatusEvent::default()
+            });
             assert_eq!(evidence.plan_restore().is_ok(), is_usable, "{revision}, {age_ms} ms");
         }
     }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use serde::{Serialize, de::DeserializeOwned};
 use vp_common::keys::{LATEST_SNAPSHOT, RECORD, STATUS};
 
-use self::evidence::{Evidence, Record, Status};
+use self::evidence::{Evidence, Record};
 use crate::{DeployError, Deployment, SnapshotFile};
 
 /// A leader writes its status at least every 10 s.
@@ -100,7 +100,7 @@ impl Deployment {
 
     /// A damaged object counts as missing, so that it cannot block the update of a working cluster.
     async fn gather_evidence(&self) -> Result<Evidence, DeployError> {
-        let status: Status = self.read_or_default(STATUS).await?;
+        let status = self.read_or_default(STATUS).await?;
         let record: Record = self.read_or_default(RECORD).await?;
 
         let latest = self.read_snapshot(LATEST_SNAPSHOT).await?;

@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use futures::{StreamExt, TryStreamExt, stream};
-use serde::Deserialize;
 use tokio::sync::Mutex;
 use vp_aws::s3::{ObjectStore, backoff};
+use vp_cluster::status::BrokerList;
 use vp_common::keys::BROKERS;
 use vp_jobs::JobId;
 
@@ -19,11 +19,6 @@ pub use producer::{Block, Producer};
 
 /// How many blocks of one job may be unacknowledged at a time. This bounds the memory.
 pub const MAX_IN_FLIGHT: usize = 8;
-
-#[derive(Deserialize)]
-struct BrokerList {
-    brokers: Vec<String>,
-}
 
 struct Connection {
     brokers: Vec<String>,
@@ -70,7 +65,7 @@ impl Kafka {
     /// S3 or Kafka is unavailable, or the list is invalid, which gives a `serde_json::Error`.
     pub async fn connect(&self) -> anyhow::Result<Producer> {
         let (json, _) = self.store.get(&self.cluster_bucket, BROKERS).await?;
-        let BrokerList { brokers } = serde_json::from_slice(&json).context(BROKERS)?;
+        let BrokerList { brokers, .. } = serde_json::from_slice(&json).context(BROKERS)?;
 
         let mut connection = self.connection.lock().await;
         if let Some(existing) = connection.as_ref()

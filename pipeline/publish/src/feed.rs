@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use redis::{AsyncConnectionConfig, aio::MultiplexedConnection};
-use serde::Deserialize;
 use tokio::sync::Mutex;
 use vp_aws::s3::ObjectStore;
-use vp_common::keys::STATUS;
 use vp_common::ports::{REDIS_NODE_PORT, REDIS_PORT};
+use vp_store::status::{self, ClusterStatus};
 
 /// `web/service/feed.ts` reads this Redis stream.
 const STREAM: &str = "objects";
@@ -23,39 +22,19 @@ const PROXY_SLOT_PREFIX: &str = "kube-proxy-";
 /// This is short, because later events wait. Redis normally responds within a millisecond.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The cluster's status, which the leader writes (docs/reference/storage.md).
-#[derive(Deserialize)]
-struct Status {
-    nodes: Vec<Node>,
-}
-
-#[derive(Deserialize)]
-struct Node {
-    address: String,
-    slots: Vec<Slot>,
-}
-
-#[derive(Deserialize)]
-struct Slot {
-    name: String,
-    healthy: bool,
-}
-
-impl Status {
-    /// Finds the `ADDRESS:PORT` at which Redis accepts writes.
-    fn find_primary(&self) -> Option<String> {
-        for node in &self.nodes {
-            for slot in node.slots.iter().filter(|slot| slot.healthy) {
-                if slot.name.starts_with(PROXY_SLOT_PREFIX) {
-                    return Some(format!("{}:{REDIS_NODE_PORT}", node.address));
-                }
-                if slot.name == PRIMARY_SLOT {
-                    return Some(format!("{}:{REDIS_PORT}", node.address));
-                }
+/// Finds the `ADDRESS:PORT` at which Redis accepts writes.
+fn find_primary(status: &ClusterStatus) -> Option<String> {
+    for node in &status.nodes {
+        for slot in node.slots.iter().filter(|slot| slot.healthy) {
+            if slot.name.starts_with(PROXY_SLOT_PREFIX) {
+                return Some(format!("{}:{REDIS_NODE_PORT}", node.address));
+            }
+            if slot.name == PRIMARY_SLOT {
+                return Some(format!("{}:{REDIS_PORT}", node.address));
             }
         }
-        None
     }
+    None
 }
 
 pub struct Feed {
@@ -92,9 +71,8 @@ impl Feed {
     }
 
     async fn connect(&self) -> anyhow::Result<MultiplexedConnection> {
-        let status: Option<Status> = self.store.read(&self.cluster_bucket, STATUS).await?;
-        let primary =
-            status.and_then(|status| status.find_primary()).context("no node has Redis")?;
+        let status = status::read(&self.store, &self.cluster_bucket).await?;
+        let primary = status.as_ref().and_then(find_primary).context("no node has Redis")?;
 
         let client = redis::Client::open(format!("redis://default:{}@{primary}", self.password))?;
         let config = AsyncConnectionConfig::new()

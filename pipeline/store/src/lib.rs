@@ -6,6 +6,7 @@
 
 mod error;
 mod listing;
+pub mod status;
 mod store;
 pub mod transcoder;
 

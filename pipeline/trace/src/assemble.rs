@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 
 use vp_jobs::records::{State, Submitted};
 use vp_jobs::trace::{Period, Span, SpanKind, SpanStatus, Trace};
+use vp_store::status::ClusterStatus;
 
-use crate::cluster::ClusterStatus;
+use crate::cluster::{find_driver_stop, find_instance, select_events};
 
 /// A shorter gap is just the driver's way from one task to the next.
 const MIN_GAP_MS: u64 = 100;
@@ -61,7 +62,7 @@ pub fn assemble(sources: Sources) -> Trace {
         end_unix_ms: end_unix_ms.max(covered_until_ms),
         is_partial: sources.is_partial,
         spans,
-        events: sources.cluster.select_events(submitted_unix_ms, end_unix_ms),
+        events: select_events(&sources.cluster, submitted_unix_ms, end_unix_ms),
     }
 }
 
@@ -122,7 +123,7 @@ fn complete_driver_spans(sources: &Sources, start_unix_ms: u64, end_unix_ms: u64
         span.start_unix_ms = span.start_unix_ms.clamp(start_unix_ms, end_unix_ms);
         span.end_unix_ms = span.end_unix_ms.clamp(span.start_unix_ms, end_unix_ms);
         if let Some(worker) = &span.worker
-            && let Some(instance) = sources.cluster.find_instance(worker, span.start_unix_ms)
+            && let Some(instance) = find_instance(&sources.cluster, worker, span.start_unix_ms)
         {
             span.worker = Some(instance.to_owned());
         }
@@ -142,7 +143,7 @@ fn end_running_spans(spans: &mut [Span], sources: &Sources) {
         let successor_index = starts.partition_point(|start| *start <= written_unix_ms);
         let signs_of_stop = [
             starts.get(successor_index).copied(),
-            sources.cluster.find_driver_stop(written_unix_ms),
+            find_driver_stop(&sources.cluster, written_unix_ms),
             sources.state.is_final().then_some(sources.end_unix_ms),
         ];
         let stopped_unix_ms = signs_of_stop.into_iter().flatten().min();

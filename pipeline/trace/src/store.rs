@@ -4,13 +4,12 @@ use futures::{StreamExt, TryStreamExt, stream};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use vp_aws::s3::{Listed, ObjectStore, StoreError};
-use vp_common::keys::STATUS;
 use vp_jobs::records::{Closed, JobResult, State, Submitted};
 use vp_jobs::trace::{Period, Trace, TracePage};
 use vp_jobs::{JobId, keys};
+use vp_store::status::{self, ClusterStatus};
 
 use crate::assemble::{Sources, assemble};
-use crate::cluster::ClusterStatus;
 
 /// This is enough for about 12,000 spans. There must be limits, because a broadcast adds spans for
 /// as long as it lasts, and because a compromised worker could write pages too.
@@ -94,7 +93,7 @@ impl TraceStore<'_> {
 
     async fn read_cluster(&self) -> Result<ClusterStatus, StoreError> {
         let Some(bucket) = self.cluster_bucket else { return Ok(ClusterStatus::default()) };
-        match self.store.read(bucket, STATUS).await {
+        match status::read(self.store, bucket).await {
             // Somebody who may read jobs need not have the right to read the cluster's bucket.
             Err(StoreError::Denied { .. } | StoreError::Malformed { .. }) => {
                 Ok(ClusterStatus::default())

@@ -1,10 +1,12 @@
 //! The job in these tests is submitted at 10 s, planned from 11 to 12 s, and closed at 60 s.
 
 use serde_json::{Value, json};
+use vp_cluster::Lifecycle;
 use vp_jobs::input::Upload;
 use vp_jobs::records::{State, Submitted};
 use vp_jobs::trace::SpanStatus::{Done, Failed, Lost, Running};
 use vp_jobs::trace::{Period, Span, SpanKind, SpanStatus, Trace};
+use vp_store::status::{ClusterStatus, NodeStatus};
 
 use crate::assemble::{Sources, assemble};
 use crate::otlp;
@@ -21,13 +23,23 @@ fn build_task(name: &str, status: SpanStatus, start_s: u64, end_s: u64) -> Span 
 }
 
 fn build_event(time_s: u64, subject: &str, event: Value) -> Value {
-    json!({"revision": 1, "unix_ms": time_s * 1000, "subject": subject, "event": event})
+    let unix_ms = time_s * 1000;
+    let code = &event["kind"];
+    json!({"revision": 1, "unix_ms": unix_ms, "subject": subject, "code": code, "event": event})
 }
 
 fn build_sources(driver_spans: &[Span], events: &[Value]) -> Sources {
     let upload = Upload { bucket: "b".into(), key: "k".into(), etag: "e".into(), size: 1 };
     let submitted = Submitted::from_upload(upload, "web", None);
-    let status = json!({"nodes": [{"instance": "i-1", "address": "10.0.0.1"}], "events": events});
+    let node = NodeStatus {
+        instance: "i-1".into(),
+        address: "10.0.0.1".into(),
+        zone: "a".into(),
+        lifecycle: Lifecycle::Ready,
+        is_leaving: false,
+        slots: Vec::new(),
+    };
+    let events = serde_json::from_value(json!(events)).unwrap();
     Sources {
         submitted: Submitted { submitted_unix_ms: 10_000, upload_ms: Some(3000), ..submitted },
         is_planned: true,
@@ -37,7 +49,7 @@ fn build_sources(driver_spans: &[Span], events: &[Value]) -> Sources {
         state: State::Done,
         is_closed: true,
         end_unix_ms: 60_000,
-        cluster: serde_json::from_value(status).unwrap(),
+        cluster: ClusterStatus { nodes: vec![node], events, ..ClusterStatus::default() },
     }
 }
 

@@ -39,7 +39,7 @@ fn refusal(name: &str, allowed: &str, used: &str, is_ours: bool) -> Option<&'sta
     if used.starts_with("aws-sdk-") && name != "vp-aws" {
         return Some("only vp-aws uses the AWS SDKs");
     }
-    let is_pure = ["serde", "thiserror"].contains(&used);
+    let is_pure = ["schemars", "serde", "thiserror"].contains(&used);
     (name == "vp-cluster" && !is_pure).then_some("the decisions do no I/O")
 }
 

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { Status } from "../../service/cluster.ts";
+import type { ClusterStatus } from "../../service/records.ts";
 import {
   DESKTOP,
   findAccessibilityViolations,
@@ -69,7 +69,7 @@ function findBrokenNames(root: Element): string[] {
 }
 
 test("phone and desktop show the cluster, its changes, and that a report is old", async () => {
-  const write = (changes: Partial<Status>) => writeStatus(buildStatus(Date.now()), changes);
+  const write = (changes: Partial<ClusterStatus>) => writeStatus(buildStatus(Date.now()), changes);
   const clip = await submitVideo(harness, "finished.mov", Date.now());
   await clip.plan();
   await clip.finish();

@@ -5,7 +5,7 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { after, afterEach } from "node:test";
 import type { Page } from "playwright-core";
-import type { Status } from "../../service/cluster.ts";
+import type { ClusterStatus } from "../../service/records.ts";
 import { newPage, openBrowser, openSignedIn } from "../support/browser.ts";
 import { buckets, startHarness } from "../support/harness.ts";
 
@@ -41,7 +41,7 @@ export const dropFile = (page: Page, name: string) =>
   }, name);
 
 /** The time of writing is ahead, so that the status does not become outdated during a test. */
-export function writeStatus(base: Status, changes: Partial<Status> = {}) {
+export function writeStatus(base: ClusterStatus, changes: Partial<ClusterStatus> = {}) {
   const record = { ...base, written_unix_ms: Date.now() + 3600_000, ...changes };
   return harness.put(buckets.cluster, "status.json", JSON.stringify(record));
 }

@@ -1,6 +1,6 @@
 // The status of a region of machines as the coordinators write it, after an instance has failed.
 
-import type { Status } from "../../service/cluster.ts";
+import type { ClusterStatus, NodeStatus } from "../../service/records.ts";
 
 const LOST = "i-07c41d2e9a8b36f50";
 const NEW = "i-0f1a7730cc5e2b914";
@@ -19,17 +19,21 @@ const coreSlots = (number: number, extraSlots: string[], pods: string[]) => {
   return slots(...[...workerSlots(number), ...members, ...extraSlots].sort(), ...pods);
 };
 
-/** `workers` is the number of further nodes, which run only a Spark worker and Kubernetes. */
-export function buildStatus(nowUnixMs: number, workers = 0): Status {
-  const ago = (secondsAgo: number) => nowUnixMs - 1000 * secondsAgo;
-  const event = (secondsAgo: number, subject: string, kind: string, fields = {}) => {
-    return { unix_ms: ago(secondsAgo), subject, event: { kind, ...fields } };
+/** Returns a function that builds an event. */
+function eventsBefore(nowUnixMs: number) {
+  return (secondsAgo: number, subject: string, code: string, summary: string | null = null) => {
+    return { revision: 1, unix_ms: nowUnixMs - 1000 * secondsAgo, subject, code, summary };
   };
+}
 
-  const node = (instance: string, zone: string, slots: Status["nodes"][0]["slots"]) => {
-    const group = instance.startsWith("i-0e") ? ("workers" as const) : ("core" as const);
-    const lifecycle = "ready" as const;
-    return { instance, zone: `us-east-1${zone}`, lifecycle, group, leaving: null, slots };
+/** `workers` is the number of further nodes, which run only a Spark worker and Kubernetes. */
+export function buildStatus(nowUnixMs: number, workers = 0): ClusterStatus {
+  const ago = (secondsAgo: number) => nowUnixMs - 1000 * secondsAgo;
+  const event = eventsBefore(nowUnixMs);
+
+  const node = (instance: string, letter: string, slots: NodeStatus["slots"]): NodeStatus => {
+    const zone = `us-east-1${letter}`;
+    return { instance, address: "10.0.0.1", zone, lifecycle: "ready", is_leaving: false, slots };
   };
 
   const controlSlots = (number: number, singleton: string) => {
@@ -43,23 +47,22 @@ export function buildStatus(nowUnixMs: number, workers = 0): Status {
     reasons: [],
     alarms: [],
     tolerates: 1,
-    leader: { number: 2, since_unix_ms: ago(3000) },
+    leader: 2,
+    leader_since_unix_ms: ago(3000),
     coordinators: ["a", "b", "c"].map((zone, index) => ({
       number: index + 1,
       instance: `i-01${index}9f2d4a6c8e0b1`,
       zone: `us-east-1${zone}`,
       answers: true,
     })),
-    groups: {
-      workers: {
-        size: workers,
-        ready: workers,
-        unhealthy: 0,
-        booting: 0,
-        leaving: 0,
-        min: 0,
-        max: 64,
-      },
+    workers: {
+      instance_type: "c6i.large",
+      ready: workers,
+      unhealthy: 0,
+      booting: 0,
+      leaving: 0,
+      min: 0,
+      max: 64,
     },
     nodes: [
       node(
@@ -85,47 +88,44 @@ export function buildStatus(nowUnixMs: number, workers = 0): Status {
     jobs_blocked: null,
     kubernetes_parts: [...ON_EVERY_NODE, ...CONTROL_PLANE, "coredns", "etcd", "kube-addons"],
     events: [
-      event(90, "i-0a46b1f8d23c5e790", "node_joined"),
-      event(60, LOST, "node_lost", { silent_ms: 4100 }),
-      event(59, LOST, "node_fenced"),
-      event(58, "kafka-2", "slot_unassigned", { node: LOST }),
-      event(58, "redis-1", "slot_unassigned", { node: LOST }),
-      ...kubernetesSlots.map((part) => event(58, part, "slot_unassigned", { node: LOST })),
-      event(46, NEW, "node_joined"),
-      event(45, "kafka-2", "slot_assigned", { node: NEW }),
-      event(40, "kafka-2", "slot_healthy", { node: NEW, new_disk: false }),
-      ...kubernetesSlots.map((part, index) =>
-        event(35 - index, part, "slot_healthy", { node: NEW }),
-      ),
+      event(60, LOST, "node_lost", "stopped responding"),
+      event(60, LOST, "node_fenced", "was terminated"),
+      event(58, "kafka-2", "slot_unassigned"),
+      event(46, NEW, "node_joined", "joined the cluster"),
+      event(40, "kafka-2", "slot_healthy", `became healthy on ${NEW}`),
+      ...kubernetesSlots.map((part) => event(35, part, "slot_healthy", `became healthy on ${NEW}`)),
+      event(30, "etcd-2", "slot_hung", "hung, and was killed"),
+      event(20, "kafka-2", "of_a_newer_release", "got a larger disk"),
     ],
   };
 }
 
 /** The same region later: it has scaled out and in again, and now out once more. */
-export function buildScalingStatus(nowUnixMs: number): Status {
+export function buildScalingStatus(nowUnixMs: number): ClusterStatus {
   const region = buildStatus(nowUnixMs, 4);
-  const [, , leaving, left] = region.nodes.filter(({ group }) => group === "workers");
+  const [, , leaving, left] = region.nodes.filter(({ instance }) => instance.startsWith("i-0e"));
   if (!leaving || !left) throw new Error("the region has no workers");
   const stopping = [{ name: "spark-worker-6", healthy: false }];
-  Object.assign(leaving, { lifecycle: "draining", leaving: "scale_in", slots: stopping });
-  Object.assign(left, { lifecycle: "fenced", leaving: "scale_in", slots: [] });
-  const events: [string, Status["events"][0]["event"]][] = [
-    ["workers", { kind: "group_scaled", from: 1, to: 4 }],
-    ["workers", { kind: "group_scaled", from: 4, to: 2 }],
-    [leaving.instance, { kind: "node_leaving", why: "scale_in" }],
-    [left.instance, { kind: "node_leaving", why: "scale_in" }],
-    ["spark-worker-7", { kind: "slot_released", node: left.instance }],
-    [left.instance, { kind: "node_fenced" }],
-    ["workers", { kind: "group_scaled", from: 2, to: 5 }],
-  ];
+  Object.assign(leaving, { lifecycle: "draining", is_leaving: true, slots: stopping });
+  Object.assign(left, { lifecycle: "fenced", is_leaving: true, slots: [] });
+  const event = eventsBefore(nowUnixMs);
 
   return {
     ...region,
-    groups: {
-      workers: { size: 5, ready: 2, unhealthy: 1, booting: 2, leaving: 1, min: 1, max: 8 },
+    workers: {
+      instance_type: "c6i.large",
+      ready: 2,
+      unhealthy: 1,
+      booting: 2,
+      leaving: 1,
+      min: 1,
+      max: 8,
     },
-    events: events.map(([subject, event], index) => {
-      return { unix_ms: nowUnixMs - 1000 * (events.length - index), subject, event };
-    }),
+    events: [
+      event(4, "workers", "group_scaled", "scaled from 4 to 2"),
+      event(3, "spark-worker-7", "slot_released", `was stopped on ${left.instance}`),
+      event(2, left.instance, "node_fenced", "was terminated"),
+      event(1, "workers", "group_scaled", "scaled from 2 to 5"),
+    ],
   };
 }

@@ -2,7 +2,6 @@
 //! where ZooKeeper and the Spark masters run. So the variables list all core nodes, and clients try
 //! one after another. The coordinators publish Kafka's brokers in an object in S3.
 
-use serde_json::Value;
 use vp_aws::Session;
 use vp_aws::s3::ObjectStore;
 use vp_common::ports::{
@@ -10,6 +9,7 @@ use vp_common::ports::{
     SRT_PORT, ZOOKEEPER_PORT,
 };
 use vp_pki::Rank;
+use vp_store::status::BrokerList;
 
 use super::{Record, Region, deploy};
 use crate::balancer::Forward;
@@ -112,10 +112,9 @@ fn fixed(region: &Region) -> Vec<(&'static str, String)> {
 /// From the object that the leading coordinator publishes (docs/reference/storage.md).
 async fn brokers(record: &Record) -> Option<String> {
     let store = ObjectStore::new(&Session::load(record.endpoints()).await);
-    let object: Value =
+    let BrokerList { brokers, .. } =
         store.read(&record.names().buckets().cluster, vp_common::keys::BROKERS).await.ok()??;
-    let names: Vec<&str> = object["brokers"].as_array()?.iter().filter_map(Value::as_str).collect();
-    (!names.is_empty()).then(|| names.join(","))
+    (!brokers.is_empty()).then(|| brokers.join(","))
 }
 
 #[cfg(test)]

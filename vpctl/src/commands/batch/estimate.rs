@@ -5,7 +5,6 @@
 
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
-use vp_common::keys::STATUS;
 use vp_deploy::WorkerPrice;
 use vp_jobs::batch::{Batch, ListedItem};
 use vp_jobs::records::{JobResult, State};
@@ -125,9 +124,8 @@ async fn read_measurement(
 
 /// Errors are ignored, because the CPU time is useful even without a price.
 async fn read_workers(store: &Store) -> Option<Workers> {
-    let bucket = store.cluster.as_ref()?;
-    let status: serde_json::Value = store.objects.read(bucket, STATUS).await.ok()??;
-    Workers::deserialize(&status["groups"]["workers"]).ok()
+    let workers = vp_store::status::read_if_possible(store).await?.workers?;
+    Some(Workers { instance_type: workers.instance_type, max: workers.max })
 }
 
 impl Estimate {
