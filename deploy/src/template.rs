@@ -4,6 +4,7 @@
 //! expansion here does not depend on `config.yaml`, so every cluster gets the text that was tested.
 
 use minijinja::{Environment, UndefinedBehavior, context};
+use vp_store::backup::BACKUP_DAYS;
 
 use crate::DeployError;
 use crate::batch_access::MAX_BATCH_PREFIXES;
@@ -14,9 +15,6 @@ pub(crate) const BOOTSTRAP: &str = include_str!("../bootstrap.yaml");
 
 /// The template has one parameter for each network of `operators`.
 pub(crate) const MAX_OPERATOR_NETWORKS: usize = 5;
-
-/// The buckets keep what was deleted or overwritten for this many days.
-pub const BACKUP_DAYS: u64 = 30;
 
 /// How many seconds a job is delayed if each Lambda fails once. This is the sum of the queues'
 /// visibility timeouts, for which SQS hides the message of a failed invocation.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
-use vp_deploy::template::BACKUP_DAYS;
+use vp_store::backup::BACKUP_DAYS;
 
 use super::logs::parse_age;
 

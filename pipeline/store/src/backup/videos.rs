@@ -7,12 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use vp_aws::s3::{History, Version};
 use vp_jobs::{JobId, keys};
-use vp_store::Store;
 
-use super::{Action, Change, Request};
-use crate::failure::Failure;
-
-pub const WARNING: &str = "This also brings back the videos that their owners have deleted since.";
+use super::change::{Action, Change, Request};
+use crate::{Error, Store};
 
 /// The indexes come last, so that a job is listed only when its files are back.
 const PREFIXES: [&str; 6] =
@@ -25,7 +22,7 @@ pub async fn plan(
     store: &Store,
     to_unix_s: u64,
     discard_overwrites: bool,
-) -> Result<Vec<Change>, Failure> {
+) -> Result<Vec<Change>, Error> {
     let Store { objects, uploads, results, .. } = store;
     let has_changed = |history: &History| !history.since(to_unix_s).is_empty();
     let plan_change = |bucket: &str, history: &History, final_unix_s: u64| {
@@ -116,7 +113,7 @@ async fn list_jobs_with(
     store: &Store,
     record: &str,
     to_unix_s: u64,
-) -> Result<BTreeMap<JobId, u64>, Failure> {
+) -> Result<BTreeMap<JobId, u64>, Error> {
     let parse = |history: &History| {
         let (job, _) = keys::parse_record(&history.key).filter(|(_, name)| *name == record)?;
         Some((job, list_writes(history, to_unix_s).next()?.written_unix_s))
@@ -131,7 +128,7 @@ async fn reopen_jobs(
     store: &Store,
     closing_times: &ClosingTimes,
     to_unix_s: u64,
-) -> Result<Vec<Change>, Failure> {
+) -> Result<Vec<Change>, Error> {
     let Store { objects, results, .. } = store;
     let jobs = list_jobs_with(store, "submitted.json", to_unix_s).await?;
     let markers = objects.list(results, keys::OPEN).await?;
@@ -152,7 +149,7 @@ async fn reopen_jobs(
 
 #[cfg(test)]
 mod tests {
-    use super::super::build_history;
+    use super::super::change::build_history;
     use super::Action::{DiscardOverwrite, Restore};
     use super::*;
 

@@ -10,13 +10,10 @@ use vp_aws::s3::{History, ObjectStore, StoreError, Version};
 use vp_common::clock::unix_ms;
 use vp_jobs::keys::{SHARED, STREAMS, is_owner};
 
-use super::{Action, CONCURRENT_REQUESTS, Change, Request, already_damaged, format_time};
-use crate::commands::user::USERS;
-use crate::failure::Failure;
+use super::change::{Action, CONCURRENT_REQUESTS, Change, Request, already_damaged, format_time};
+use crate::Error;
 
-pub const WARNING: &str = "All sessions, API tokens, share links and stream keys end.\n\
-    Where a line says UNDOES, an old password or a removed user may work again.";
-
+const USERS: &str = "web/users/";
 const PREFIX: &str = "web/";
 /// The web app creates a new session key when it finds none.
 const CREDENTIALS: [&str; 4] = ["web/api-tokens/", "web/tokens/", "web/shares/", "web/session-key"];
@@ -27,16 +24,12 @@ const REPORTED_FIELDS: [&str; 6] =
 const MAX_RECORD_BYTES: u64 = 4 << 20;
 const MAX_COMPARED_VERSIONS: usize = 100;
 
-pub async fn plan(
-    store: &ObjectStore,
-    bucket: &str,
-    to_unix_s: u64,
-) -> Result<Vec<Change>, Failure> {
+pub async fn plan(store: &ObjectStore, bucket: &str, to_unix_s: u64) -> Result<Vec<Change>, Error> {
     let histories = store.list_histories(bucket, PREFIX, |_| true).await?;
     let mut users = histories.iter().filter(|history| parse_user(&history.key).is_some());
     if users.all(|user| user.at(to_unix_s).is_none()) {
         let problem = format!("there was no user yet at {} UTC", format_time(to_unix_s));
-        return Err(Failure::with_advice(problem, "choose a later time"));
+        return Err(Error::refused(problem, "choose a later time"));
     }
 
     let planner = Planner { store, bucket, to_unix_s, epoch: unix_ms() };
@@ -88,7 +81,7 @@ struct Planner<'a> {
 }
 
 impl Planner<'_> {
-    async fn prepare_change(&self, history: &History, action: Action) -> Result<Change, Failure> {
+    async fn prepare_change(&self, history: &History, action: Action) -> Result<Change, Error> {
         let key = &history.key;
         let mut change =
             Change::new(self.bucket, history, self.to_unix_s, action, Some(Request::Delete));
@@ -120,7 +113,7 @@ impl Planner<'_> {
         &self,
         history: &History,
         restored: &Value,
-    ) -> Result<Vec<&'static str>, Failure> {
+    ) -> Result<Vec<&'static str>, Error> {
         let later_versions = history.since(self.to_unix_s);
         let mut undone = REPORTED_FIELDS.to_vec();
         if later_versions.len() > MAX_COMPARED_VERSIONS {
@@ -152,7 +145,7 @@ impl Planner<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::build_history;
+    use super::super::change::build_history;
     use super::Action::{Delete, RemoveUser, Restore, Revoke};
     use super::*;
 
