@@ -69,6 +69,28 @@ def test_the_driver_loads_none_of_the_pickles_that_plain_pyspark_loads(tmp_path:
     assert loaded == {"pyspark": ["accumulator", "result"], "vp": []}
 
 
+def test_the_private_api_of_spark_behaves_as_the_driver_expects(tmp_path: Path) -> None:
+    region = Region(tmp_path)
+    # In place of `vp-worker`, this kills the Python worker once the script has seen its task.
+    transcoder = tmp_path / "vp-worker"
+    transcoder.write_text(f"#!/bin/sh\ncat '{tmp_path}/release'\nkill -KILL $PPID\n")
+    transcoder.chmod(0o755)
+    os.mkfifo(tmp_path / "release")
+    region.env |= {"VP_TRANSCODER": str(transcoder), "PYTHONPATH": DRIVER}
+
+    try:
+        region.start_master()
+        worker = region.start_worker(6)
+        command = [region.python, f"{DRIVER}/tests/spark_calls.py", region.net, region.components]
+        script = region.spawn("script", *command, SPARK_LOCAL_IP=f"{region.net}.11")
+        assert script.wait(600) == 0, (tmp_path / "script.log").read_text()
+
+        worker.send_signal(signal.SIGPWR)
+        assert worker.wait(180) == 0
+    finally:
+        region.stop()
+
+
 def test_the_intake_survives_a_hung_python_worker_and_a_frozen_broker(region: Region) -> None:
     def wait_for_log(message: str, count: int) -> None:
         wait_until(message, lambda: len(region.read_log(1, message)) >= count, 400)
@@ -99,7 +121,9 @@ def test_the_intake_survives_a_hung_python_worker_and_a_frozen_broker(region: Re
     region.produce([make_record(JOB, 2, b"third")])
     wait_for_log("batch stored", 3)
     assert not region.read_log(1, "checkpoint discarded")
-    assert all("TimeoutException" in line["cause"] for line in region.read_log(1, "query ended"))
+    for line in region.read_log(1, "query ended"):
+        assert "TimeoutException" in line["cause"]
+        assert "runId" not in line["cause"]
 
 
 def run_scenario(

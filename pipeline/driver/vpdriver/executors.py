@@ -2,7 +2,7 @@
 
 import json
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any
+from typing import Any, TypedDict
 
 from pyspark import RDD, SparkContext
 
@@ -13,10 +13,23 @@ from .objects import Store
 from .records import Outcome, Request
 from .validation import find_fault
 
-# Spark runs a task at most this often if its executor is lost or its code raises.
-MAX_RUNS = 8
 # S3 counts as available if it answers the driver within this time.
 S3_RESPONSE_S = 3.0
+
+
+class SparkTask(TypedDict):
+    """One run of a task, as roles/java/spark/SparkInternals.java describes it."""
+
+    id: int
+    address: str
+    status: str
+    records_read: int
+    error: str
+
+
+class SparkJob(TypedDict):
+    status: str
+    tasks: list[SparkTask]
 
 
 class Executors:
@@ -24,14 +37,15 @@ class Executors:
         """`environment` has the variables for `vp-worker`."""
         self.store = store
         self.s3_pool = ThreadPoolExecutor(thread_name_prefix="s3-check")
+        self.context = context
         self.scala = context._jsc.sc()
         # All tasks share this RDD and get their request as a local property, because a new one
         # costs a temporary file and many round trips to the JVM.
         self.rdd = context.parallelize([environment], 1).map(spark_task.run)._jrdd
-        # This is roles/java/spark/Tasks.java.
+        # These classes are in roles/java/spark/.
         jvm: Any = context._jvm
         self.run_job = jvm.vp.Tasks.run
-        self.list_executors = jvm.vp.Tasks.listExecutors
+        self.read_loads = jvm.vp.SparkInternals.readLoads
 
         # `refresh` replaces this. It has the address of each worker with an executor.
         self.loads: dict[str, Load] = {}
@@ -66,10 +80,11 @@ class Executors:
             # PySpark serialises results in lists.
             [response] = json.loads(self.run_job(self.rdd, group, address, request))
         except Exception as error:  # It was cancelled, or Spark's own retries are used up.
-            has_only_queued = address not in self.loads and self._read_errors(group) == []
-            return None if has_only_queued else self._describe_loss(group, str(error))
+            job = read_newest_job(self.context, group)
+            has_only_queued = address not in self.loads and job is not None and not job["tasks"]
+            return None if has_only_queued else _describe_loss(job, str(error))
         if response is None:
-            return self._describe_loss(group, "Spark has lost the task")
+            return _describe_loss(read_newest_job(self.context, group), "Spark has lost the task")
         if fault := find_fault(response, spark_task.Response, "response"):
             return transcoder.build_failure("broken", fault)
 
@@ -77,26 +92,6 @@ class Executors:
         if outcome:
             self.instances[address] = response["instance"]
         return outcome
-
-    def _describe_loss(self, group: str, default_reason: str) -> Outcome:
-        """Says why the first run of a task has ended without a response."""
-        first_error, *_ = self._read_errors(group) or [None]
-        without_stack, _, _ = (first_error or default_reason).partition("\n\tat ")
-        if "Python worker exited unexpectedly" in without_stack:
-            # Spark has no code for this, and its text recommends a setting that users lack.
-            return transcoder.build_failure("interrupted", "its Python worker has hung or died")
-        return transcoder.build_failure("interrupted", without_stack[:300])
-
-    def _read_errors(self, group: str) -> list[str | None] | None:
-        """Returns the error of each run of a task, or None if Spark's history lacks the task."""
-        try:
-            history = self.scala.statusStore()
-            job = history.job(self.scala.statusTracker().getJobIdsForGroup(group)[0])
-            runs = history.taskList(job.stageIds().head(), 0, MAX_RUNS)
-            errors = [runs.apply(index).errorMessage() for index in range(runs.size())]
-            return [error.get() if error.isDefined() else None for error in errors]
-        except Exception:  # py4j wraps all errors of the JVM.
-            return None
 
     def name_worker(self, address: str) -> str:
         """Returns the worker's instance, or its address while that is unknown."""
@@ -111,12 +106,25 @@ class Executors:
 
     def refresh(self) -> None:
         """Asks Spark which workers there are, and how busy they are."""
-        loads: dict[str, Load] = {}
-        for line in self.list_executors(self.scala).splitlines():
-            address, cores, tasks = line.rsplit(" ", 2)
-            others = loads.get(address, Load(cores=0, tasks=0))
-            loads[address] = Load(others.cores + int(cores), others.tasks + int(tasks))
-        self.loads = loads
+        loads = json.loads(self.read_loads(self.scala))
+        self.loads = {address: Load(**load) for address, load in loads.items()}
+
+
+def read_newest_job(context: SparkContext, group: str) -> SparkJob | None:
+    """Returns None if Spark's history has no job of this group yet, or not any more."""
+    jvm: Any = context._jvm
+    try:
+        job: SparkJob = json.loads(jvm.vp.SparkInternals.readNewestJob(context._jsc.sc(), group))
+    except Exception:  # py4j wraps all errors of the JVM.
+        return None
+    return job
+
+
+def _describe_loss(job: SparkJob | None, default_reason: str) -> Outcome:
+    """Says why the first run of a task has ended without a response."""
+    first_error = job["tasks"][0]["error"] if job and job["tasks"] else ""
+    without_stack, _, _ = (first_error or default_reason).partition("\n\tat ")
+    return transcoder.build_failure("interrupted", without_stack[:300])
 
 
 def collect_on(rdd: RDD[Any], addresses: list[str]) -> list[Any]:

@@ -4,22 +4,18 @@ Spark commits a batch's offsets only after its blocks are on S3. If a batch is r
 the same objects again. The query itself has no state.
 """
 
-from typing import Any
-
+from pyspark.errors import StreamingQueryException
 from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql.streaming.query import StreamingQuery
 
 from . import events, topic
 from .blocks import TOPIC, parse_stored, store_records
 from .checkpoint import Checkpoint
-from .executors import collect_on
+from .executors import collect_on, read_newest_job
 from .log import log
 from .processor import Processor
 from .query_supervisor import Activity, QueryFailed, RunningTask
 from .settings import Settings
-
-# A micro-batch has one task for each partition, and Spark repeats each only a few times.
-MAX_LISTED_TASKS = 1000
 
 
 class Intake:
@@ -34,7 +30,6 @@ class Intake:
         self.settings = settings
         self.checkpoint = checkpoint
         self.processor = processor
-        self.scala = spark.sparkContext._jsc.sc()
 
     def start(self) -> None:
         """Raises Interrupted while Kafka is unavailable, or else QueryFailed."""
@@ -52,7 +47,7 @@ class Intake:
         try:
             has_ended = self.query._jsq.awaitTermination(round(after_s * 1000))
         except Exception as error:
-            workers = {task.host() for task in self._list_tasks("FAILED") or []}
+            workers = {task.address for task in self._list_tasks("FAILED") or []}
             raise _describe_failure(error, workers) from error
         if has_ended:
             raise QueryFailed("Spark has stopped the query", trace="", workers=set())
@@ -61,7 +56,7 @@ class Intake:
         tasks = self._list_tasks("RUNNING")
         return Activity(
             reported_at=progress.timestamp() if progress else None,
-            tasks=frozenset(map(_describe_task, tasks or [])),
+            tasks=frozenset(tasks or []),
             waits_for_core=tasks == [],
         )
 
@@ -69,32 +64,22 @@ class Intake:
         """Also cancels the tasks. Raises an error after `spark.sql.streaming.stopTimeout`."""
         self.query.stop()
 
-    def _list_tasks(self, status: str) -> list[Any] | None:
+    def _list_tasks(self, status: str) -> list[RunningTask] | None:
         """Lists the newest Spark job's tasks with this status, provided that the job has it too."""
-        history = self.scala.statusStore()
-        try:
-            job = history.job(self.scala.statusTracker().getJobIdsForGroup(self.query.runId)[0])
-            if job.status().name() != status:
-                return None
-            listing = history.taskList(job.stageIds().head(), 0, MAX_LISTED_TASKS)
-        except Exception:  # Spark's history has no job of this query yet, or not any more.
+        job = read_newest_job(self.spark.sparkContext, self.query.runId)
+        if not job or job["status"] != status:
             return None
-        tasks = map(listing.apply, range(listing.size()))
-        return [task for task in tasks if task.status() == status]
 
-
-def _describe_task(task: Any) -> RunningTask:
-    # The metrics arrive with the executor's heartbeats.
-    metrics = task.taskMetrics()
-    records_read = metrics.get().inputMetrics().recordsRead() if metrics.isDefined() else 0
-    return RunningTask(task.taskId(), task.host(), records_read)
+        tasks = [task for task in job["tasks"] if task["status"] == status]
+        return [RunningTask(task["id"], task["address"], task["records_read"]) for task in tasks]
 
 
 def _describe_failure(error: Exception, workers: set[str]) -> QueryFailed:
+    cause = str(error)
     # Spark puts the ids of the query around the cause. They would fill an event.
-    message = str(error).split("terminated with exception: ", 1)[-1]
-    cause = message.partition(" SQLSTATE")[0][:500]
-    return QueryFailed(cause, str(error), workers)
+    if isinstance(error, StreamingQueryException):
+        cause = (error.getMessageParameters() or {}).get("message") or cause
+    return QueryFailed(cause[:500], str(error), workers)
 
 
 def _start_query(

@@ -110,7 +110,7 @@ def kill_older_applications(jvm: Any, hosts_file: str) -> None:
     for master, app in older:
         log("killing an older application", app=app)
         try:
-            jvm.vp.MasterClient.endApplication(master, app)
+            jvm.vp.SparkInternals.endApplication(master, app)
         except Exception as error:
             # py4j wraps all errors, such as that of a master that has just died.
             raise Interrupted(str(error)[:300]) from error

@@ -7,7 +7,6 @@ from pathlib import Path
 
 from pyspark import SparkConf, SparkContext
 
-from .executors import MAX_RUNS
 from .masters import APP_NAME
 from .settings import Settings
 
@@ -56,7 +55,8 @@ def _build_spark_options(settings: Settings) -> dict[str, str]:
         # The driver chooses each task's worker, so Spark must wait for a core there.
         "spark.locality.wait": "0",
         "spark.locality.wait.node": "365d",
-        "spark.task.maxFailures": str(MAX_RUNS),
+        # Spark runs a task at most this often if its executor is lost or its code raises.
+        "spark.task.maxFailures": "8",
         "spark.python.worker.reuse": "true",
         # A cancelled task never ends by itself, and an upload may be waiting for its core.
         "spark.python.task.killTimeout": "100ms",

@@ -51,9 +51,9 @@ def prepare(spark: SparkSession, settings: Settings) -> str:
     try:
         _create_topic(spark._jvm, brokers, settings.replication)
     except Exception as error:
-        # py4j wraps all errors, such as too few brokers, no controller, and timeouts.
-        if "TopicExistsException" not in str(error):
-            raise Interrupted(str(error).strip().splitlines()[0][:300]) from error
+        # py4j wraps all errors, such as too few brokers, no controller, and timeouts. If somebody
+        # else has just created the topic, the next attempt finds it.
+        raise Interrupted(str(error).strip().splitlines()[0][:300]) from error
     return brokers
 
 

@@ -10,7 +10,6 @@ import java.net.URL;
 import java.net.URLConnection;
 import java.nio.file.Path;
 import java.util.Optional;
-import org.apache.spark.deploy.worker.Worker;
 
 /**
  * Spark's worker, which exits when the serving master disagrees with it. The agent restarts it.
@@ -39,7 +38,7 @@ public final class CheckedWorker {
         Thread check = new Thread(() -> exitOnDisagreement(worker, masters), "master-check");
         check.setDaemon(true);
         check.start();
-        Worker.main(arguments);
+        SparkInternals.runWorker(arguments);
     }
 
     private static void exitOnDisagreement(URL worker, URL masters) {

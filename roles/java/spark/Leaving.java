@@ -6,7 +6,6 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.atomic.AtomicBoolean;
-import org.apache.spark.util.SignalUtils;
 
 /**
  * Ends the worker after SIGPWR, as soon as its executors have ended.
@@ -33,7 +32,7 @@ final class Leaving {
     private Leaving() {}
 
     static void install() {
-        SignalUtils.register("PWR", () -> {
+        SparkInternals.addSignalHandler("PWR", () -> {
             if (!BEGUN.getAndSet(true)) {
                 new Thread(Leaving::exitWhenEmpty, "leaving").start();
             }

@@ -25,7 +25,7 @@ final class PythonWatchdog {
     static void start(TaskContext task) {
         String name = "heartbeat-" + UUID.randomUUID();
         File heartbeat = new File(System.getProperty("java.io.tmpdir"), name);
-        task.getLocalProperties().setProperty("vp.heartbeat", heartbeat.getPath());
+        SparkInternals.setLocalProperty(task, "vp.heartbeat", heartbeat.getPath());
 
         Thread thread = new Thread(() -> watch(task, heartbeat), "python-watchdog");
         thread.setDaemon(true);

@@ -6,7 +6,6 @@ import java.util.List;
 import java.util.concurrent.Callable;
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.spark.deploy.master.PersistenceEngine;
-import org.apache.spark.network.util.JavaUtils;
 import org.apache.spark.serializer.Serializer;
 import org.apache.zookeeper.KeeperException.NodeExistsException;
 import scala.collection.immutable.Seq;
@@ -35,8 +34,10 @@ final class StateStore extends PersistenceEngine {
 
     @Override
     public void persist(String name, Object value) {
-        ByteBuffer bytes = serializer.newInstance().serialize(value, ClassTag.Any());
-        createIfMissing(directory + "/" + name, JavaUtils.bufferToArray(bytes));
+        ByteBuffer buffer = serializer.newInstance().serialize(value, ClassTag.Any());
+        byte[] bytes = new byte[buffer.remaining()];
+        buffer.get(bytes);
+        createIfMissing(directory + "/" + name, bytes);
     }
 
     @Override

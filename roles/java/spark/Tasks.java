@@ -1,22 +1,19 @@
 package vp;
 
 import java.io.Serializable;
-import java.util.ArrayList;
 import java.util.List;
 import org.apache.spark.Partition;
 import org.apache.spark.SparkContext;
 import org.apache.spark.TaskContext;
 import org.apache.spark.api.java.JavaRDD;
 import org.apache.spark.rdd.RDD;
-import org.apache.spark.scheduler.TaskSchedulerImpl;
-import org.apache.spark.scheduler.cluster.CoarseGrainedSchedulerBackend;
-import org.apache.spark.scheduler.cluster.ExecutorData;
 import scala.collection.Iterator;
 import scala.collection.immutable.Seq;
 import scala.jdk.javaapi.CollectionConverters;
+import scala.reflect.ClassTag;
 import scala.runtime.AbstractFunction2;
 
-/** What the driver needs from Spark's scheduler. Each method takes one call from Python. */
+/** Runs tasks on the workers that the driver chooses. Each method takes one call from Python. */
 public final class Tasks {
     private Tasks() {}
 
@@ -47,31 +44,6 @@ public final class Tasks {
         return new Placed(rdd.rdd(), addresses).toJavaRDD();
     }
 
-    /**
-     * Returns the line `ADDRESS CORES TASKS` for each executor. A decommissioned one has 0 cores.
-     *
-     * <p>Spark's public status API lags by seconds, and does not show decommissioning.
-     */
-    public static String listExecutors(SparkContext context) {
-        var scheduler = (TaskSchedulerImpl) context.taskScheduler();
-        var tasks = CollectionConverters.asJava(scheduler.runningTasksByExecutors());
-        var backend = (CoarseGrainedSchedulerBackend) context.schedulerBackend();
-        var executors = CollectionConverters.asJava(backend
-            .org$apache$spark$scheduler$cluster$CoarseGrainedSchedulerBackend$$executorDataMap());
-
-        List<String> lines = new ArrayList<>();
-        synchronized (backend) {
-            for (String id : tasks.keySet()) {
-                ExecutorData executor = executors.get(id);
-                if (executor != null) {
-                    int cores = backend.isExecutorActive(id) ? executor.totalCores() : 0;
-                    lines.add(executor.executorHost() + " " + cores + " " + tasks.get(id));
-                }
-            }
-        }
-        return String.join("\n", lines);
-    }
-
     /** Spark treats a preferred location as binding, because of `spark.locality.wait.node`. */
     private static class Placed extends RDD<byte[]> {
         private static final long serialVersionUID = 1;
@@ -80,7 +52,7 @@ public final class Tasks {
         private final String addresses;
 
         Placed(RDD<byte[]> source, String addresses) {
-            super(source, source.elementClassTag());
+            super(source, ClassTag.apply(byte[].class));
             this.source = source;
             this.addresses = addresses;
         }

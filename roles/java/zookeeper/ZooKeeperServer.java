@@ -13,7 +13,7 @@ import org.apache.zookeeper.server.quorum.QuorumPeerMain;
  * <p>Of two servers, the one with the higher id opens the election connection. ZooKeeper 3.9.5
  * skips the login if it cannot look up the other's host name in the list, although only Kerberos
  * needs that name (QuorumCnxManager.startConnection). So a new server with a low id could never
- * join. Return to QuorumPeerMain once tests/system/tests/access.rs passes with it.
+ * join.
  */
 public final class ZooKeeperServer extends QuorumPeerMain {
     private ZooKeeperServer() {}

@@ -1,0 +1,59 @@
+"""Calls roles/java/spark/SparkInternals.java as the driver does. test_end_to_end.py runs this with
+Spark's Python, beside a master and a worker, and limits its time.
+"""
+
+import sys
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from unittest.mock import Mock
+
+from pyspark import SparkConf
+
+from vpdriver import masters
+from vpdriver.executors import Executors, collect_on, read_newest_job
+from vpdriver.fleet import Load
+from vpdriver.serialization import create_context
+from vpdriver.waiting import retry
+
+network, components = sys.argv[1:]
+worker = f"{network}.6"
+options = {
+    "spark.app.name": masters.APP_NAME,
+    "spark.master": f"spark://{network}.5:7077",
+    "spark.driver.extraClassPath": f"{components}/java/spark.jar",
+    "spark.executor.extraClassPath": f"{components}/java/spark.jar",
+    "spark.cores.max": "2",
+    "spark.ui.enabled": "false",
+}
+context = create_context(SparkConf().setAll(list(options.items())))
+executors = Executors(context, Mock(), environment={})
+
+
+def wait_until(condition: Callable[[], bool]) -> None:
+    while not condition():
+        time.sleep(0.2)
+        executors.refresh()
+
+
+def list_runs() -> list[tuple[str, str]]:
+    job = read_newest_job(context, "group")
+    return [(task["address"], task["status"]) for task in job["tasks"]] if job else []
+
+
+wait_until(lambda: executors.loads == {worker: Load(cores=2, tasks=0)})
+assert read_newest_job(context, "group") is None
+assert collect_on(context.parallelize([-1], 1).map(abs), [worker]) == [1]
+
+attempt = ThreadPoolExecutor().submit(executors.run_canary, "group", worker)
+wait_until(lambda: executors.loads == {worker: Load(cores=2, tasks=1)})
+wait_until(lambda: list_runs() == [(worker, "RUNNING")])
+
+Path("release").write_text("")
+assert "its Python worker has hung or died" in str(attempt.result()), attempt.result()
+wait_until(lambda: list_runs() == [(worker, "FAILED"), (worker, "SUCCESS")])
+
+Path("hosts").write_text(f"{network}.5 {masters.ROLE}\n")
+retry("the application to end", lambda: masters.kill_older_applications(context._jvm, "hosts"))
+assert masters.read_page(f"{network}.5", masters.UI_PORT)["completedapps"]
