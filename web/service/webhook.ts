@@ -23,6 +23,11 @@ export const RETRY_WINDOW_MS = 24 * 3600 * 1000;
 const FIRST_RETRY_DELAY_MS = 60_000;
 const TIMEOUT_MS = 15_000;
 
+/** Jobs wait for these reasons whenever the workers start from zero, or many uploads arrive. */
+const ORDINARY_WAITS: Job["reason_code"][] = ["no_worker", "queued", "unplanned"];
+/** This is three times as long as a worker may take to start by default. */
+const ORDINARY_WAIT_MS = 15 * 60_000;
+
 /** The content of `webhook.json`. */
 interface DeliveryRecord {
   attempts: number;
@@ -100,7 +105,10 @@ const MESSAGE_FIELDS = [
 ] as const satisfies (keyof Job)[];
 
 export function isStalled(job: Job): boolean {
-  return job.state === "processing" && job.reason !== null && !job.outputs.length;
+  if (job.state !== "processing" || job.reason_code === null || job.outputs.length) return false;
+
+  const isOverdue = Date.now() - job.submitted_unix_ms > ORDINARY_WAIT_MS;
+  return isOverdue || !ORDINARY_WAITS.includes(job.reason_code);
 }
 
 function getMessageId(job: Job): string {

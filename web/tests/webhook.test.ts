@@ -7,7 +7,7 @@ import type { IncomingHttpHeaders } from "node:http";
 import { text } from "node:stream/consumers";
 import { after, test } from "node:test";
 import type { Job } from "../service/schema.ts";
-import { Webhook } from "../service/webhook.ts";
+import { isStalled, Webhook } from "../service/webhook.ts";
 import { createApiClient } from "./support/api-client.ts";
 import { submitVideo } from "./support/fake-pipeline.ts";
 import { buckets, findFreePort, followEvents, startHarness, waitUntil } from "./support/harness.ts";
@@ -105,6 +105,9 @@ test("API, live events and webhook have the reason of a stall, and a warning", a
   };
 
   try {
+    // A cold start must not use up the only message about a stall.
+    await clip.report({ reason: "Waiting for a worker to start.", reason_code: "no_worker" });
+    await assertReported("processing", "Waiting for a worker to start.");
     // It has no plan yet.
     await clip.stall("No worker runs.");
     await assertReported("processing", "No worker runs.");
@@ -123,6 +126,24 @@ test("API, live events and webhook have the reason of a stall, and a warning", a
     `${clip.id}-stalled job.stalled No worker runs.`,
     `${clip.id} job.done The file is cut off.`,
   ]);
+});
+
+test("a fault is a stall at once, and an ordinary wait only in an old job", () => {
+  const cases = [
+    ["no_worker", 1, false],
+    ["queued", 1, false],
+    ["unplanned", 1, false],
+    ["no_worker", 16, true],
+    ["failing", 0, true],
+    ["bug", 0, true],
+    [null, 16, false],
+  ] as const;
+  for (const [reason_code, ageMinutes, expected] of cases) {
+    const submitted_unix_ms = Date.now() - ageMinutes * 60_000;
+    const job: Partial<Job> = { state: "processing", reason: "Why.", outputs: [] };
+    const actual = isStalled({ ...job, reason_code, submitted_unix_ms } as Job);
+    assert.equal(actual, expected, `${reason_code} after ${ageMinutes} min`);
+  }
 });
 
 test("a service that starts reports the jobs that ended while none was running", async (t) => {

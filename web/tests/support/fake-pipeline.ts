@@ -93,8 +93,7 @@ export async function submitVideo(
       await report({ chunks, playable_s: (count * DURATION_S) / CHUNKS });
     },
     report,
-    /** A null reason reports that the job makes progress again. */
-    stall: (reason: string | null) => report({ reason }),
+    stall: (reason: string) => report({ reason, reason_code: "failing" }),
     /** Publishes all outputs except the captions. */
     startCaptioning: async () => {
       const outputs = (await publish()).filter(({ name }) => name !== CAPTIONS);
