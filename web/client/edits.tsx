@@ -7,9 +7,9 @@ import {
   DEFAULT_WATERMARK_PERCENT,
   MAX_IMAGE_BYTES,
   parseTime,
-  POSITIONS,
   toSentence,
 } from "../service/edits.ts";
+import { POSITIONS } from "../service/watermark-positions.ts";
 import type { Edits, Watermark } from "../service/schema.ts";
 import { callApi } from "./api.ts";
 import { formatPosition } from "./format.ts";

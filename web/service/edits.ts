@@ -3,13 +3,6 @@
 
 import type { Edits } from "./schema.ts";
 
-export const POSITIONS = [
-  "bottom-right",
-  "bottom-left",
-  "top-right",
-  "top-left",
-  "center",
-] as const;
 export const DEFAULT_WATERMARK_PERCENT = 20;
 export const MAX_IMAGE_BYTES = 1_000_000;
 const MAX_IMAGE_SIDE = 2048;

@@ -7,8 +7,6 @@ import { createClient } from "@redis/client";
 /** A connection without a response for this long is closed. Clients send pings more often. */
 const SOCKET_TIMEOUT_MS = 3000;
 
-export type Client = ReturnType<typeof createRedisClient>;
-
 export interface RedisAccess {
   password: string;
   /** The agent's file with the current address of each slot's name. Without one, DNS is used. */

@@ -1,7 +1,7 @@
 // The schemas of the API's requests and responses. The browser code imports only their types.
 
 import { z } from "zod";
-import { POSITIONS } from "./edits.ts";
+import { POSITIONS } from "./watermark-positions.ts";
 
 const unixMs = z.number().int().describe("Unix time in milliseconds");
 
