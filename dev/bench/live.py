@@ -56,7 +56,7 @@ def follow(
             if time.monotonic() - begun > duration_s + 120:
                 raise SystemExit(f"bench: the playlist ends after {shown} segments")
             with contextlib.suppress(urllib.error.HTTPError):
-                text = urllib.request.urlopen(playlist).read().decode()
+                text = urllib.request.urlopen(playlist, timeout=30).read().decode()
                 shown = 1 + int(re.findall(r"-(\d+)\.m4s", text)[-1])
             new = range(len(delays_s), shown * KEYFRAME_S * RATE)
             delays_s += [time.monotonic() - begun - frame / RATE for frame in new]

@@ -1,4 +1,4 @@
-# Applies vp's own manifests to Kubernetes every 30 s: access rules, DNS, Redis, the web app.
+# Applies vp's own manifests to Kubernetes every 2 min: access rules, DNS, Redis, the web app.
 summary: "applies the cluster's own manifests to Kubernetes"
 machine: true
 fencing: disposable

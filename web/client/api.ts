@@ -3,6 +3,8 @@
 import { signal } from "@preact/signals";
 import type { ErrorBody } from "../service/schema.ts";
 
+export const REQUEST_TIMEOUT_MS = 30_000;
+
 /** Why the user has to sign in, which can be empty. It is undefined while they are signed in. */
 export const signedOutReason = signal<string | undefined>(undefined);
 
@@ -34,23 +36,28 @@ export async function callApi<Result>(
   path: string,
   body?: object,
   signal?: AbortSignal,
-  timeoutMs = 30_000,
+  timeoutMs = REQUEST_TIMEOUT_MS,
 ): Promise<Result> {
   const wasSignedIn = signedOutReason.value === undefined;
   const timeout = AbortSignal.timeout(timeoutMs);
+  const rethrow = (error: unknown): never => {
+    throw timeout.aborted && !signal?.aborted
+      ? new TypeError("The server does not answer.", { cause: error })
+      : error;
+  };
+
   const response = await fetch(path, {
     method,
     ...(body
       ? { body: JSON.stringify(body), headers: { "content-type": "application/json" } }
       : {}),
     signal: signal ? AbortSignal.any([signal, timeout]) : timeout,
-  }).catch((error: unknown) => {
-    throw timeout.aborted && !signal?.aborted
-      ? new TypeError("The server does not answer.", { cause: error })
-      : error;
-  });
+  }).catch(rethrow);
 
-  const result: unknown = await response.json().catch(() => ({}));
+  // A load balancer's error page is not JSON. Any other failure means that the body is incomplete.
+  const result: unknown = await response
+    .json()
+    .catch((error: Error) => (error.name === "SyntaxError" ? {} : rethrow(error)));
   // The late response to a call from before a sign-in must not open the form again.
   if (response.status === 401 && wasSignedIn) signedOutReason.value ??= (result as ErrorBody).error;
   if (!response.ok) throw new ApiError(response.status, result as Partial<ErrorBody>);

@@ -2,6 +2,7 @@
 // button.
 
 import { useEffect, useState } from "preact/hooks";
+import { REQUEST_TIMEOUT_MS } from "./api.ts";
 import { formatPosition } from "./format.ts";
 import { findOutput, findPlayableOutput, getOutputUrl } from "./job.ts";
 import type { Result } from "./job.ts";
@@ -137,7 +138,7 @@ async function loadContactSheetTiles(
 }
 
 async function loadWebVttTiles(result: Result, url: string): Promise<Tile[]> {
-  const response = await fetch(url);
+  const response = await fetch(url, { signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) });
   const text = await response.text();
   const sheetSizes = new Map<string, Promise<Size>>();
 

@@ -59,6 +59,11 @@ const MAX_COPY_BYTES = 5 * 1024 ** 3;
 const COPY_PART_BYTES = 1024 ** 3;
 const UPDATE_ATTEMPTS = 20;
 
+/** A request fails after this long without a byte, so a transfer that advances is never cut off. */
+const SILENCE_TIMEOUT_MS = 20_000;
+/** A server may stay silent while it copies or joins gigabytes. */
+const COPY_SILENCE_TIMEOUT_MS = 600_000;
+
 export interface StoreOptions {
   region: string;
   /** If undefined, the SDK uses AWS in this region. */
@@ -71,17 +76,20 @@ export type Origin = string | undefined;
 export class Store {
   readonly #options: StoreOptions;
   readonly #client: S3Client;
+  readonly #copyClient: S3Client;
   /** The client that signs URLs for each origin. */
   readonly #signers = new Map<string, S3Client>();
 
   constructor(options: StoreOptions) {
     this.#options = options;
     this.#client = this.#createClient(options.endpoint);
+    this.#copyClient = this.#createClient(options.endpoint, COPY_SILENCE_TIMEOUT_MS);
   }
 
-  #createClient(endpoint: string | undefined): S3Client {
+  #createClient(endpoint: string | undefined, silenceMs = SILENCE_TIMEOUT_MS): S3Client {
     const client = new S3Client({
       region: this.#options.region,
+      requestHandler: { connectionTimeout: SILENCE_TIMEOUT_MS, socketTimeout: silenceMs },
       // The metadata service is slow on a busy machine, so the default of one attempt within a
       // second is not enough.
       credentials: defaultProvider({ timeout: 5000, maxRetries: 3 }),
@@ -363,7 +371,7 @@ export class Store {
       UploadId: uploadId,
       MultipartUpload: { Parts },
     });
-    return (await ignoreNotFound(() => this.#client.send(command))) !== undefined;
+    return (await ignoreNotFound(() => this.#copyClient.send(command))) !== undefined;
   }
 
   async abortUpload(bucket: string, key: string, uploadId: string): Promise<void> {
@@ -383,7 +391,7 @@ export class Store {
     if (!source) return undefined;
     const CopySource = `${bucket}/${from.split("/").map(encodeURIComponent).join("/")}`;
     if (source.bytes <= MAX_COPY_BYTES) {
-      const response = await this.#client.send(
+      const response = await this.#copyClient.send(
         new CopyObjectCommand({ Bucket: bucket, Key: to, CopySource }),
       );
       return unquoteEtag(response.CopyObjectResult?.ETag);
@@ -407,13 +415,13 @@ export class Store {
       const end = Math.min(start + COPY_PART_BYTES, source.bytes);
       const CopySourceRange = `bytes=${start}-${end - 1}`;
       const PartNumber = Parts.length + 1;
-      const part = await this.#client.send(
+      const part = await this.#copyClient.send(
         new UploadPartCopyCommand({ ...upload, PartNumber, CopySource, CopySourceRange }),
       );
       Parts.push({ PartNumber, ETag: part.CopyPartResult?.ETag });
     }
 
-    const completed = await this.#client.send(
+    const completed = await this.#copyClient.send(
       new CompleteMultipartUploadCommand({ ...upload, MultipartUpload: { Parts } }),
     );
     return unquoteEtag(completed.ETag);

@@ -39,8 +39,10 @@ class Invoker:
             return _refuse(400, "InvalidParameterValueException", reason)
 
         path = f"/{resource.properties['Handler']}/invocations"
+        # No Lambda may run longer than this.
+        connection = http.client.HTTPConnection(self.lambda_address, timeout=900)
         try:
-            with contextlib.closing(http.client.HTTPConnection(self.lambda_address)) as connection:
+            with contextlib.closing(connection):
                 connection.request("POST", path, environ["wsgi.input"].read())
                 response = connection.getresponse()
                 error = response.getheader("X-Amz-Function-Error")

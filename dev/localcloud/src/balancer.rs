@@ -134,7 +134,8 @@ async fn forward_connections(
         tokio::spawn(async move {
             let candidates = nodes.borrow().clone();
             let Some(node) = find_server(&candidates, port).await else { return };
-            let Ok(mut server) = TcpStream::connect((node, port)).await else { return };
+            let connecting = tokio::time::timeout(RETRY, TcpStream::connect((node, port)));
+            let Ok(Ok(mut server)) = connecting.await else { return };
 
             // A node that dies sends no reset, so the template lets its deregistration do that.
             tokio::select! {

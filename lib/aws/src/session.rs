@@ -16,6 +16,9 @@ use aws_smithy_types::{retry::RetryConfig, timeout::TimeoutConfig};
 
 /// Until the first byte of the answer. A large object may then stream for minutes.
 pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
+/// The SDK notices a response that stalls halfway, except that of `CopyObject` or `Invoke`. This
+/// limit covers those, and exceeds a Lambda's longest run. It does not apply to a download's body.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1200);
 /// Of each call. The daemons repeat a failed one in their next round.
 pub(crate) const ATTEMPTS: u32 = 4;
 /// A deployment makes thousands of calls, and ends at the first that fails.
@@ -75,6 +78,7 @@ impl Session {
         let timeouts = TimeoutConfig::builder()
             .connect_timeout(Duration::from_secs(2))
             .read_timeout(ANSWER_TIMEOUT)
+            .operation_attempt_timeout(ATTEMPT_TIMEOUT)
             .build();
         let mut loader = aws_config::defaults(BehaviorVersion::latest())
             .region(Region::new(region))
@@ -104,5 +108,39 @@ impl Session {
     /// Endpoint URL of S3; `None`: AWS.
     pub fn s3_endpoint_url(&self) -> Option<&str> {
         self.s3_endpoint_url.as_deref()
+    }
+}
+
+#[cfg(all(test, feature = "s3"))]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+    use crate::s3::{ObjectStore, StoreError};
+
+    #[tokio::test]
+    async fn a_response_that_stalls_halfway_has_a_deadline() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoints = Endpoints {
+            s3_endpoint_url: Some(format!("http://{}", listener.local_addr().unwrap())),
+            credentials: Some(("key".into(), "secret".into())),
+            ..Endpoints::default()
+        };
+        tokio::spawn(async move {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            stream.read_u8().await.unwrap();
+            stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 8\r\n\r\nhalf").await.unwrap();
+            let _ = stream.read_to_end(&mut Vec::new()).await;
+        });
+
+        let session = Session::load(endpoints).await;
+        let store = ObjectStore::new(&session);
+        let download = Box::pin(store.get("bucket", "key"));
+        let result = tokio::time::timeout(Duration::from_secs(120), download).await.unwrap();
+        assert!(matches!(result, Err(StoreError::Unreachable { .. })), "{result:?}");
+
+        // The limit for a copy or an invocation is too long to wait for.
+        let timeouts = session.shared().timeout_config().unwrap();
+        assert!(timeouts.operation_attempt_timeout().is_some());
     }
 }

@@ -39,7 +39,7 @@ impl Relay {
         let (publisher, address) = listener.accept().await?;
         let socket = TcpSocket::new_v4()?;
         socket.bind((server.ip(), 0).into())?;
-        let server = socket.connect(server).await?;
+        let server = timeout(IDLE_TIMEOUT, socket.connect(server)).await??;
         let source = server.local_addr()?;
         publisher.set_nodelay(true)?;
         server.set_nodelay(true)?;
