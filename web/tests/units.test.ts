@@ -119,6 +119,7 @@ test("a playlist is cut to the segments that exist, and names only its own direc
   const playlist =
     '#EXTM3U\n#EXT-X-MAP:URI="v.mp4"\n#EXTINF:1.99,\na\n#EXTINF:4,\nb\n#EXT-X-ENDLIST\n';
   assert.match(truncatePlaylist(playlist, 2)!, /\na\n$/);
+  assert.match(truncatePlaylist(playlist, 2)!, /\n#EXT-X-START:TIME-OFFSET=0\n/);
   assert.match(truncatePlaylist(playlist, 2.1)!, /\nb\n#EXT-X-ENDLIST\n$/);
   for (const name of ["../x", "..", "//host/x", "http:x"]) {
     assert.equal(truncatePlaylist(playlist.replace("v.mp4", name), 9), undefined, name);
