@@ -3,7 +3,6 @@
 import { useEffect, useState } from "preact/hooks";
 import type { Job } from "../service/schema.ts";
 import { callApi } from "./api.ts";
-import { ChunkBar } from "./chunk-bar.tsx";
 import { cluster, countDoneChunks, estimateSecondsLeft, serverNow } from "./events.ts";
 import { formatCount, formatDuration } from "./format.ts";
 import { isCaptioning, isFinished } from "./job.ts";
@@ -12,6 +11,7 @@ import { runAction } from "./notices.ts";
 import { ClosePlayer, getPlayback, openPreview, Player } from "./player.tsx";
 import { isOwn } from "./session.tsx";
 import { ShareButton, ShareNote } from "./share.tsx";
+import { ChunkBar, PercentBar } from "./progress-bars.tsx";
 import { Timeline } from "./timeline.tsx";
 import { Warning } from "./warning.tsx";
 
@@ -89,20 +89,7 @@ function Progress({ job }: { job: Job }) {
   if (job.chunks) return <ChunkBar job={job} chunks={job.chunks} />;
   const isStalled = job.reason && !waitsForWorker(job);
   if (job.progress === null) return <div class={isStalled ? "bar" : "bar busy"} />;
-  const percent = Math.floor(100 * job.progress);
-
-  return (
-    <div
-      class="bar"
-      role="progressbar"
-      aria-label={`Processing of ${job.file}`}
-      aria-valuemin={0}
-      aria-valuemax={100}
-      aria-valuenow={percent}
-    >
-      <i style={{ width: `${percent}%` }} />
-    </div>
-  );
+  return <PercentBar label={`Processing of ${job.file}`} percent={100 * job.progress} />;
 }
 
 function Status({ job }: { job: Job }) {

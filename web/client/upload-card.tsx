@@ -2,12 +2,14 @@
 
 import { formatBytes, formatDuration } from "./format.ts";
 import { runAction } from "./notices.ts";
+import { PercentBar } from "./progress-bars.tsx";
 import { cancelUpload, pauseUpload, resumeUpload } from "./uploads.ts";
 import type { UploadView } from "./uploads.ts";
 
 export function UploadCard({ upload }: { upload: UploadView }) {
   const { id, name, bytes, uploadedBytes, state } = upload;
-  const percent = Math.floor((100 * uploadedBytes) / bytes);
+  const percent = (100 * uploadedBytes) / bytes;
+  const isPaused = state !== "sending" && state !== "finishing";
   const isFailed = state === "failed";
 
   return (
@@ -15,7 +17,7 @@ export function UploadCard({ upload }: { upload: UploadView }) {
       <div class="top">
         <div>
           <h3>{name}</h3>
-          <Progress upload={upload} percent={percent} />
+          <Progress upload={upload} percent={Math.floor(percent)} />
         </div>
         <div class="actions">
           <Action upload={upload} />
@@ -31,16 +33,7 @@ export function UploadCard({ upload }: { upload: UploadView }) {
         </div>
       </div>
       {!isFailed && (
-        <div
-          class={`bar ${state === "sending" || state === "finishing" ? "" : "paused"}`}
-          role="progressbar"
-          aria-label={`Upload of ${name}`}
-          aria-valuemin={0}
-          aria-valuemax={100}
-          aria-valuenow={percent}
-        >
-          <i style={{ width: `${(100 * uploadedBytes) / bytes}%` }} />
-        </div>
+        <PercentBar label={`Upload of ${name}`} percent={percent} isPaused={isPaused} />
       )}
     </article>
   );

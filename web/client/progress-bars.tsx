@@ -1,10 +1,25 @@
-// A progress bar with one cell for each chunk of a job.
+// The progress bars: a plain one, and one with a cell for each chunk of a job.
 
 import type { Job } from "../service/schema.ts";
 import { countDoneChunks } from "./events.ts";
 
 /** More cells would be too narrow to see, so beyond this number a cell shows several chunks. */
 const MAX_CELLS = 60;
+
+export function PercentBar(props: { label: string; percent: number; isPaused?: boolean }) {
+  return (
+    <div
+      class={props.isPaused ? "bar paused" : "bar"}
+      role="progressbar"
+      aria-label={props.label}
+      aria-valuemin={0}
+      aria-valuemax={100}
+      aria-valuenow={Math.floor(props.percent)}
+    >
+      <i style={{ width: `${props.percent}%` }} />
+    </div>
+  );
+}
 
 /** `chunks` has one digit for each chunk, which is 1 if the chunk is done. */
 export function ChunkBar({ job, chunks }: { job: Job; chunks: string }) {
