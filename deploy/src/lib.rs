@@ -52,8 +52,8 @@ use vp_aws::error::CloudError;
 use vp_aws::s3::{ObjectStore, StoreError};
 use vp_aws::{Session, queues::Queues, secrets::Secrets, snapshots::Snapshots};
 use vp_common::ports::{RTMP_PORT, RTMPS_PORT, SRT_PORT};
-use vp_jobs::keys::{BATCH_ACCESS, LIVE_INGEST};
-use vp_jobs::live::LiveIngest;
+use vp_jobs::keys::BATCH_ACCESS;
+use vp_store::web::{WebStore, keys::LIVE_INGEST, streams::LiveIngest};
 
 use crate::settings::Capacity;
 
@@ -202,6 +202,10 @@ impl Deployment {
 
         let url = format!("https://{bucket}.s3.{}.amazonaws.com/{key}", self.names.region);
         self.stack.update(&url, parameters, progress).await
+    }
+
+    pub fn web_store(&self) -> WebStore {
+        WebStore { objects: self.store.clone(), bucket: self.names.buckets().cluster }
     }
 
     /// Tells the web app and `vpctl` where the publishers of live streams connect, if anywhere.

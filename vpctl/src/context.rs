@@ -11,6 +11,7 @@ use vp_common::ports::COORDINATOR_PORT;
 use vp_common::user_data::Buckets;
 use vp_pki::Credentials;
 use vp_store::Store;
+use vp_store::web::WebStore;
 
 use crate::arguments::ContextArguments;
 use crate::dev;
@@ -238,6 +239,11 @@ impl Context {
     pub async fn cluster_bucket(&self) -> Result<(ObjectStore, String), Failure> {
         let bucket = self.find_bucket("VP_CLUSTER_BUCKET", |local| &local.cluster)?;
         Ok((ObjectStore::new(&self.session().await?), bucket))
+    }
+
+    pub async fn web_store(&self) -> Result<WebStore, Failure> {
+        let (objects, bucket) = self.cluster_bucket().await?;
+        Ok(WebStore { objects, bucket })
     }
 
     fn find_bucket(&self, name: &str, select: fn(&Buckets) -> &str) -> Result<String, Failure> {

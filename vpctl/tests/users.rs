@@ -1,4 +1,4 @@
-//! Tests `vpctl user` with a real S3 server. web/tests/accounts.test.ts checks what the web app
+//! Tests `vpctl user` with a real S3 server. web/tests/records.test.ts checks what the web app
 //! does with these records.
 
 use serde_json::{Value, json};

@@ -19,7 +19,6 @@ pub mod keys {
     pub const HISTORY: &str = "history.json";
     /// The coordinators' state after its latest change. Unlike [`SNAPSHOTS`], it never expires.
     pub const LATEST_SNAPSHOT: &str = "coordinators/latest.snapshot";
-    pub const PAGE_SETTINGS: &str = "web/settings.json";
     /// The cluster's incarnation: its founders, or the snapshot from which it was restored.
     pub const RECORD: &str = "coordinators/cluster.json";
     /// The root certificate, with its encrypted key.

@@ -19,8 +19,9 @@ pub const WEB: &str = "web";
 /// Without a limit, a caller could make its entry so long that it is cut off and unreadable.
 const DETAIL_BYTES: usize = 200;
 
-/// One action. `web/service/audit-log.ts` writes the same fields.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// One action in the audit log.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[schemars(rename = "AuditEntry")]
 pub struct Entry {
     /// It is missing if the caller has not been authenticated.
     pub user: Option<String>,

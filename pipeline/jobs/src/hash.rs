@@ -49,6 +49,6 @@ pub fn is_hash(text: &str) -> bool {
     is_lower_hex(text, 64)
 }
 
-pub(crate) fn is_lower_hex(text: &str, digits: usize) -> bool {
+pub fn is_lower_hex(text: &str, digits: usize) -> bool {
     text.len() == digits && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }

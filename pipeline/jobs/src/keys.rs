@@ -4,7 +4,8 @@
 use crate::ids::JobId;
 
 /// Defines a function for each key, and the table from which other languages get theirs.
-macro_rules! keys {
+#[macro_export]
+macro_rules! define_keys {
     ($(
         #[doc = $doc:literal] $name:ident($($argument:ident: $kind:ty),*) = $template:literal;
     )*) => {
@@ -18,7 +19,7 @@ macro_rules! keys {
     };
 }
 
-keys! {
+define_keys! {
     /// The prefix of all records of a job.
     records(job: &JobId) = "jobs/{job}/";
     /// Holds the job's `Submitted` record.
@@ -94,16 +95,6 @@ keys! {
     function_archive(sha256: &str) = "functions/{sha256}";
     /// Holds the `RecipeSource` with this version, in the cluster's bucket.
     recipe(version: &str) = "recipes/versions/{version}";
-    /// Holds a `Stream`, in the cluster's bucket.
-    stream(owner: &str, stream: &str) = "web/streams/{owner}/{stream}";
-    /// Holds a stream's latest `Notice`, in the cluster's bucket.
-    notice(owner: &str, stream: &str) = "web/notices/{owner}/{stream}";
-    /// Holds a user's record, in the cluster's bucket.
-    user(name: &str) = "web/users/{name}.json";
-    /// Holds the API token whose secret has this SHA-256, in the cluster's bucket.
-    api_token(user: &str, sha256: &str) = "web/api-tokens/{user}/{sha256}";
-    /// Lists an owner's unfinished uploads, in the cluster's bucket.
-    reservations(owner: &str) = "web/reservations/{owner}.json";
 }
 
 pub const JOBS: &str = "jobs/";
@@ -112,12 +103,8 @@ pub const NEWEST: &str = "newest/";
 pub const BATCHES: &str = "batches/";
 /// Holds the `Captions` record, and exists only while captions are on.
 pub const CAPTIONS: &str = "captions/settings.json";
-/// The prefix of all [`stream`] keys.
-pub const STREAMS: &str = "web/streams/";
 /// Holds the `BatchAccess` record, in the cluster's bucket. It is absent where nothing enforces it.
 pub const BATCH_ACCESS: &str = "batch-access.json";
-/// Holds the `LiveIngest` record, in the cluster's bucket.
-pub const LIVE_INGEST: &str = "web/live-ingest.json";
 /// Holds the `Catalog` of recipes and functions, in the cluster's bucket.
 pub const RECIPE_CATALOG: &str = "recipes/catalog.json";
 

@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use vp_aws::s3::StoreError;
-use vp_jobs::live::Stream;
 use vp_live::srt::Keys;
+use vp_store::web::streams::{Stream, StreamPath};
 
 use crate::notice::Notice;
 use crate::quota::Quota;
-use crate::streams::{StreamPath, Streams};
+use crate::streams::Streams;
 
 const WRONG_KEY_NOTICE_INTERVAL: Duration = Duration::from_secs(60);
 /// This is half of the time for which MediaMTX waits for our response by default.
@@ -115,7 +115,7 @@ impl Access {
     /// notice says why.
     ///
     /// # Errors
-    /// S3 is unavailable, or a record is damaged.
+    /// S3 is unavailable, or a damaged record leaves the limits unknown.
     pub async fn authorize(
         &mut self,
         stream: &StreamPath,
@@ -181,7 +181,7 @@ impl Access {
     }
 
     async fn refresh_cache(&mut self) -> Result<(), StoreError> {
-        let etags = self.streams.list().await?;
+        let etags = self.streams.web.list_stream_etags(None).await?;
         self.cache.retain(|stream, _| etags.contains_key(stream));
         for (stream, etag) in etags {
             let cached = self.entry(&stream);
@@ -238,14 +238,14 @@ pub mod tests {
     use serde_json::{Value, json};
     use tempfile::TempDir;
     use vp_aws::{Endpoints, Session, s3::ObjectStore};
-    use vp_common::keys::PAGE_SETTINGS;
     use vp_jobs::input::{Broadcast, Upload};
     use vp_jobs::records::Submitted;
     use vp_jobs::{JobId, keys};
+    use vp_store::Store;
+    use vp_store::web::{keys as web_keys, quota::Limit};
     use vp_testkit::{program::Program, s3};
 
     use super::*;
-    use crate::notice::Limit;
 
     pub const BUCKET: &str = "everything";
     pub const PASSPHRASE: &str = "the-passphrase";
@@ -278,11 +278,13 @@ pub mod tests {
             store.create_bucket(BUCKET).await.unwrap();
 
             let quota = Quota {
-                store: store.clone(),
+                store: Store {
+                    objects: store.clone(),
+                    uploads: BUCKET.to_owned(),
+                    results: BUCKET.to_owned(),
+                    cluster: None,
+                },
                 streams: Streams::new(store.clone(), BUCKET.to_owned()),
-                cluster_bucket: BUCKET.to_owned(),
-                uploads_bucket: BUCKET.to_owned(),
-                results_bucket: BUCKET.to_owned(),
             };
             let fixture = Self {
                 server: Some(server),
@@ -308,10 +310,10 @@ pub mod tests {
 
         pub async fn set_key(&self, key_sha256: &str, grant: Value) {
             let stream = json!({
-                "id": ID, "owner": "ada", "name": "talk", "created_unix_ms": 1,
+                "name": "talk", "created_unix_ms": 1,
                 "key_sha256": key_sha256, "srt_passphrase": PASSPHRASE, "grant": grant,
             });
-            self.put(&keys::stream("ada", ID), stream).await;
+            self.put(&web_keys::stream("ada", ID), stream).await;
         }
 
         async fn open_job(&self, key: &str, size: u64) -> JobId {
@@ -350,10 +352,10 @@ pub mod tests {
     async fn a_key_ends_with_the_password_the_token_or_the_user() {
         let mut fixture = Fixture::start().await;
         assert!(fixture.connect_later("right").await);
-        fixture.put(&keys::user("ada"), json!({"epoch": 1})).await;
+        fixture.put(&web_keys::user("ada"), json!({"epoch": 1})).await;
         assert!(!fixture.connect_later("right").await);
 
-        let token = keys::api_token("ada", "script");
+        let token = web_keys::api_token("ada", "script");
         fixture.put(&token, json!({})).await;
         fixture.set_key("second", json!({"epoch": 1, "token": "script"})).await;
         assert!(fixture.connect_later("second").await);
@@ -362,8 +364,41 @@ pub mod tests {
 
         fixture.set_key("third", json!({"epoch": 1})).await;
         assert!(fixture.connect_later("third").await);
-        fixture.put(&keys::user("ada"), json!({"epoch": 1, "removed": {}})).await;
+        fixture.put(&web_keys::user("ada"), json!({"epoch": 1, "removed": {}})).await;
         assert!(!fixture.connect_later("third").await);
+    }
+
+    #[tokio::test]
+    #[ignore = "needs the S3 server: run make test"]
+    async fn a_damaged_record_refuses_only_the_publishers_that_depend_on_it() {
+        let mut fixture = Fixture::start().await;
+        let job = fixture.open_job("ada/1/empty.mp4", 0).await;
+        for (key, is_admitted) in [
+            (web_keys::reservations("ada"), true),
+            (keys::submitted(&job), true),
+            (web_keys::stream("ada", "ba9876543210"), true),
+            (web_keys::user("ada"), false),
+            (web_keys::stream("ada", ID), false),
+        ] {
+            fixture.set_key(&key, json!({"epoch": 0})).await;
+            fixture.put(&key, json!("damaged")).await;
+            assert_eq!(fixture.connect_later(&key).await, is_admitted, "{key}");
+            fixture.store.delete(BUCKET, &key).await.unwrap();
+        }
+    }
+
+    #[tokio::test]
+    #[ignore = "needs the S3 server: run make test"]
+    async fn damaged_settings_do_not_bring_back_the_default_limits() {
+        let fixture = Fixture::start().await;
+        let streams = &fixture.access.streams;
+        fixture.put(web_keys::SETTINGS, json!("damaged")).await;
+        assert!(streams.read_limits().await.unwrap_err().to_string().contains(web_keys::SETTINGS));
+
+        for settings in [json!({"limits": {"quota_gb": 1}}), json!("damaged")] {
+            fixture.put(web_keys::SETTINGS, settings).await;
+            assert_eq!(streams.read_limits().await.unwrap().quota_gb, 1);
+        }
     }
 
     #[tokio::test]
@@ -393,7 +428,7 @@ pub mod tests {
         }
         assert!(fixture.connect("right").await);
 
-        let notice = keys::notice("ada", ID);
+        let notice = web_keys::notice("ada", ID);
         fixture.store.head(BUCKET, &notice).await.unwrap();
         fixture.store.delete(BUCKET, &notice).await.unwrap();
         assert!(!fixture.connect("wrong").await);
@@ -434,7 +469,7 @@ pub mod tests {
             {"key": "ada/3/unfinished.mp4", "bytes": 30, "expires_unix_ms": u64::MAX},
             {"key": "ada/4/expired.mp4", "bytes": 5000, "expires_unix_ms": 1},
         ]);
-        fixture.put(&keys::reservations("ada"), json!({"reservations": reservations})).await;
+        fixture.put(&web_keys::reservations("ada"), json!({"reservations": reservations})).await;
 
         for (user, limits, expected) in [
             (json!({}), json!({"quota_gb": 0}), None),
@@ -443,8 +478,8 @@ pub mod tests {
             (json!({"quota_bytes": 1335}), json!({}), None),
             (json!({"quota_bytes": 1334}), json!({}), Some(Limit::Storage)),
         ] {
-            fixture.put(&keys::user("ada"), user.clone()).await;
-            fixture.put(PAGE_SETTINGS, json!({"limits": limits})).await;
+            fixture.put(&web_keys::user("ada"), user.clone()).await;
+            fixture.put(web_keys::SETTINGS, json!({"limits": limits})).await;
             assert_eq!(fixture.check_quota().await, expected, "{user} {limits}");
         }
 

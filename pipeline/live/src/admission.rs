@@ -16,15 +16,15 @@ use tokio::net::TcpListener;
 use tokio::sync::Mutex;
 use tokio::sync::mpsc::{self, UnboundedSender};
 use uuid::Uuid;
-use vp_jobs::{hash, live::Stream};
+use vp_jobs::hash;
 use vp_live::{rtmp, srt::Keys};
 use vp_media::live::Protocol;
+use vp_store::web::streams::{Stream, StreamPath};
 
 use crate::access::{Access, Credential};
 use crate::mediamtx::{MAX_BODY_BYTES, MediaMtx};
 use crate::relay::{Connection, Publisher, Relay, SrtRequest};
 use crate::services::Addresses;
-use crate::streams::StreamPath;
 
 /// The handshake and the commands of RTMP fit into this many bytes.
 const COMMAND_BYTES: u64 = 16 << 10;

@@ -13,12 +13,12 @@ use vp_jobs::{Plan, input, keys};
 use vp_kafka::Block;
 use vp_media::live::{ChunkBatch, Timeline};
 use vp_media::model::losses::Losses;
+use vp_store::web::streams::StreamPath;
 use vp_transcode::Failure;
 use vp_transcode::planning::BLOCK_BYTES;
 
 use crate::quota::QuotaWatch;
 use crate::services::Services;
-use crate::streams::StreamPath;
 
 /// Block numbers follow the clock, so that a new process does not reuse a number that its
 /// predecessor has sent but not committed.

@@ -28,13 +28,13 @@ use anyhow::{Context, ensure};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::task::{LocalSet, spawn_local};
+use vp_store::web::streams::StreamPath;
 
 use access::Access;
 use admission::Admitted;
 use broadcast::Broadcast;
 use channel::Channel;
 use services::{Addresses, RETRY_DELAY, Services, require_variable};
-use streams::StreamPath;
 
 const USAGE: &str = "usage: vp-live; roles/live/role.yaml has its variables";
 

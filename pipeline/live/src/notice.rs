@@ -4,20 +4,12 @@
 use std::fmt;
 
 use vp_media::model::time::format_duration;
+use vp_store::web::quota::Limit;
 
-/// A limit that the owner of a stream has reached.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Limit {
-    Storage,
-    OpenJobs,
-}
-
-impl Limit {
-    fn explain(self) -> &'static str {
-        match self {
-            Self::Storage => "your quota is full. Delete videos, or discard unfinished uploads",
-            Self::OpenJobs => "you have too many videos in progress. Wait until one is done",
-        }
+fn explain(limit: Limit) -> &'static str {
+    match limit {
+        Limit::Storage => "your quota is full. Delete videos, or discard unfinished uploads",
+        Limit::OpenJobs => "you have too many videos in progress. Wait until one is done",
     }
 }
 
@@ -99,10 +91,10 @@ impl fmt::Display for Notice {
                 return write!(f, "The publisher was disconnected. {reason}");
             }
             Self::RefusedAtLimit(limit) => {
-                return write!(f, "The broadcast was refused, because {}.", limit.explain());
+                return write!(f, "The broadcast was refused, because {}.", explain(*limit));
             }
             Self::EndedAtLimit(limit) => {
-                return write!(f, "The broadcast has ended, because {}.", limit.explain());
+                return write!(f, "The broadcast has ended, because {}.", explain(*limit));
             }
             Self::EndedAtMaxDuration { max_duration_s } => {
                 let limit = format_duration(*max_duration_s);

@@ -16,8 +16,9 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::{ServerConfig, pki_types::PrivateKeyDer};
 use vp_common::role::Role;
-use vp_jobs::{hash, keys};
+use vp_jobs::hash;
 use vp_live::rtmp;
+use vp_store::web::keys;
 use vp_testkit::program::Program;
 
 use crate::access::Access;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::Context;
 use vp_aws::{Session, s3::ObjectStore};
 use vp_kafka::Kafka;
+use vp_store::Store;
 use vp_transcode::Transcoder;
 
 use crate::quota::Quota;
@@ -35,13 +36,13 @@ impl Services {
         let results_bucket = require_variable("VP_RESULTS_BUCKET")?;
         let password = require_variable("VP_KAFKA_PASSWORD")?;
         let streams = Streams::new(store.clone(), cluster_bucket.clone());
-        let quota = Quota {
-            store: store.clone(),
-            streams: streams.clone(),
-            cluster_bucket: cluster_bucket.clone(),
-            uploads_bucket: require_variable("VP_UPLOADS_BUCKET")?,
-            results_bucket: results_bucket.clone(),
+        let buckets = Store {
+            objects: store.clone(),
+            uploads: require_variable("VP_UPLOADS_BUCKET")?,
+            results: results_bucket.clone(),
+            cluster: Some(cluster_bucket.clone()),
         };
+        let quota = Quota { store: buckets, streams: streams.clone() };
 
         Ok(Self {
             transcoder: vp_store::transcoder::create_transcoder(

@@ -21,4 +21,10 @@ impl Error {
     pub fn refused(problem: impl Into<String>, advice: impl Into<String>) -> Self {
         Self::Refused { problem: problem.into(), advice: advice.into() }
     }
+
+    /// Creates an error for an unknown name. `list_command` lists the existing ones.
+    pub fn missing(what: &str, name: impl std::fmt::Display, list_command: &str) -> Self {
+        let advice = format!("`{list_command}` lists the existing ones");
+        Self::refused(format!("{what} {name} does not exist"), advice)
+    }
 }

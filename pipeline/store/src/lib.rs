@@ -4,12 +4,14 @@
 //! The records that a transcode needs are defined in `vp-jobs`, because `vp-transcode` builds
 //! without the AWS SDK. `tests/schema.rs` generates the types of Python and TypeScript from both.
 
+pub mod audit;
 pub mod backup;
 mod error;
 mod listing;
 pub mod status;
 mod store;
 pub mod transcoder;
+pub mod web;
 
 pub use error::Error;
 pub use listing::{Damaged, Listing};

@@ -19,6 +19,12 @@ pub struct Listing<T> {
     pub damaged: Vec<Damaged>,
 }
 
+impl<T> Default for Listing<T> {
+    fn default() -> Self {
+        Self { records: Vec::new(), damaged: Vec::new() }
+    }
+}
+
 impl<T> Listing<T> {
     /// Sorts the results of reads. `None` is a record that was deleted after it had been listed.
     ///
@@ -27,15 +33,21 @@ impl<T> Listing<T> {
     pub fn from_reads(
         reads: impl IntoIterator<Item = Result<Option<T>, StoreError>>,
     ) -> Result<Self, StoreError> {
-        let mut listing = Self { records: Vec::new(), damaged: Vec::new() };
+        let mut listing = Self::default();
         for read in reads {
-            match read {
-                Err(StoreError::Malformed { place, reason }) => {
-                    listing.damaged.push(Damaged { place, reason });
-                }
-                other => listing.records.extend(other?),
-            }
+            let record = listing.skip_damaged(read)?;
+            listing.records.extend(record);
         }
         Ok(listing)
+    }
+
+    /// Passes on the result of a read, but notes a damaged record and treats it as missing.
+    pub fn skip_damaged<R>(
+        &mut self,
+        read: Result<Option<R>, StoreError>,
+    ) -> Result<Option<R>, StoreError> {
+        let Err(StoreError::Malformed { place, reason }) = read else { return read };
+        self.damaged.push(Damaged { place, reason });
+        Ok(None)
     }
 }

@@ -1,6 +1,7 @@
 //! The options of `streams`.
 
 use clap::{Args, Subcommand};
+use vp_store::web::streams::StreamOptions;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -21,10 +22,7 @@ pub struct StreamsArguments {
 #[derive(Debug, Subcommand)]
 pub enum StreamsCommand {
     /// Create a stream; prints its address with the secret key
-    Create {
-        /// Name of the stream, which its recordings also get
-        name: String,
-    },
+    Create(StreamOptions),
     /// List the streams, and what last happened to their publishers
     List,
     /// Replace the key; a running broadcast ends, and its recording stays

@@ -10,6 +10,7 @@ use std::path::Path;
 use serde_json::json;
 use vp_aws::s3::ObjectStore;
 use vp_store::backup::{self, Action, Change, accounts, format_time, require_versions, videos};
+use vp_store::web::WebStore;
 
 use super::cloud::confirm;
 use crate::arguments::{BackupCommand, RestoreArguments};
@@ -28,8 +29,10 @@ pub async fn run(context: &Context, screen: &Screen, command: BackupCommand) -> 
     match command {
         BackupCommand::RestoreAccounts(options) => {
             require_versions(&objects, &bucket).await?;
-            let changes = accounts::plan(&objects, &bucket, options.to_unix_s).await?;
-            restore(&objects, screen, &options, &changes, ACCOUNTS_WARNING).await
+            let web = WebStore { objects, bucket };
+            let changes = accounts::plan(&web, options.to_unix_s).await?;
+            screen.report_damaged(&changes.damaged);
+            restore(&web.objects, screen, &options, &changes.records, ACCOUNTS_WARNING).await
         }
         BackupCommand::RestoreVideos { options, discard_overwrites } => {
             let store = context.store().await?;

@@ -11,6 +11,7 @@ use vp_aws::Session;
 use vp_aws::s3::ObjectStore;
 use vp_localcloud::region::{self, Progress, Region, RegionError, RegionStatus, UpOptions};
 use vp_pki::Rank;
+use vp_store::web::WebStore;
 
 use super::logs;
 use super::selection::{DEFAULT_REGION, find_implied_region, find_state_directory};
@@ -18,8 +19,8 @@ use crate::arguments::dev::{DevCommand, InstanceKind, UpArguments};
 use crate::arguments::{ContextArguments, quote_for_shell};
 use crate::cluster::Cluster;
 use crate::commands::cloud::confirm;
+use crate::commands::kubeconfig;
 use crate::commands::startup::{Startup, print_step, wait_for_health};
-use crate::commands::{kubeconfig, user};
 use crate::context::{NoRegion, load_certificate};
 use crate::failure::{EXIT_DEGRADED, Exit, Failure};
 use crate::terminal::{Screen, Style, start_spinner};
@@ -198,9 +199,10 @@ fn render_summary(region: &Region, options: &UpOptions, web_url: &str, took_ms: 
 /// Returns the web app's URL with a token that signs in one visitor as the region's first user.
 async fn create_sign_in_url(region: &Region) -> Result<String, Failure> {
     let record = region.record();
-    let store = ObjectStore::new(&Session::load(record.endpoints()).await);
-    let bucket = &record.names().buckets().cluster;
-    let token = user::invite(&store, bucket, &record.first_user, &record.web_password).await?;
+    let objects = ObjectStore::new(&Session::load(record.endpoints()).await);
+    let web = WebStore { objects, bucket: record.names().buckets().cluster };
+    web.ensure_user(&record.first_user, &record.web_password, true).await?;
+    let token = web.invite(&record.first_user).await?;
     Ok(format!("{}#token={token}", region.page_url()))
 }
 

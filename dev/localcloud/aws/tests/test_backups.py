@@ -97,7 +97,8 @@ def intruder(operator):
 def test_wiped_accounts_return_without_revoked_or_planted_credentials(operator, intruder):
     operator.run("vpctl user add bob\nvpctl user add carl\nvpctl user token ada")
     operator.write("cluster/web/settings.json", {"limits": {"streams": 1}})
-    operator.write("cluster/web/streams/shared/1", {"name": "talk", "grant": {"epoch": 0}})
+    stream = {"name": "talk", "key_sha256": "", "srt_passphrase": "", "created_unix_ms": 1}
+    operator.write("cluster/web/streams/shared/1", stream | {"grant": {"epoch": 0}})
     users = {place: operator.read(place) for place in operator.list_etags("cluster/web/users/")}
     operator.note_time()
     operator.run("vpctl user add bob\nvpctl user remove carl")
@@ -127,6 +128,17 @@ def test_wiped_accounts_return_without_revoked_or_planted_credentials(operator, 
     assert not operator.list_etags(*(f"cluster/web/{key}" for key in [*planted, "api-tokens/"]))
     # This is how the web app creates its next session key.
     operator.s3.put_object(**operator.locate("cluster/web/session-key"), IfNoneMatch="*")
+
+
+def test_a_restore_keeps_the_address_of_live_ingest_and_reports_damaged_records(operator):
+    operator.write("cluster/web/users/bob.json", {"epoch": "damaged"})
+    operator.note_time()
+    ingest = {"rtmp": "rtmp://host:1935", "srt": "srt://host:8890"}
+    operator.write("cluster/web/live-ingest.json", ingest)
+
+    assert "web/users/bob.json is damaged" in operator.run(RESTORE)
+    assert operator.read("cluster/web/live-ingest.json") == ingest
+    assert operator.read("cluster/web/users/bob.json").keys() == {"removed", "epoch"}
 
 
 def test_wiped_videos_return_and_overwritten_ones_only_on_request(operator, intruder):

@@ -4,7 +4,9 @@
 //! publisher always belongs to the newest recorder, and "the recording" is always the oldest file
 //! of the oldest recorder.
 
-use crate::notice::{Limit, Notice};
+use vp_store::web::quota::Limit;
+
+use crate::notice::Notice;
 use crate::relay::{Closed, Publisher};
 
 #[derive(Clone, Debug)]

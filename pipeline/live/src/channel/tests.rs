@@ -2,11 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use vp_store::web::quota::Limit;
+
 use super::messages::Action::{self, *};
 use super::messages::Event::{self, *};
 use super::messages::{Backlog, Candidate, StreamCheck};
 use super::state::State;
-use crate::notice::{Limit, Notice};
+use crate::notice::Notice;
 use crate::relay::{Closed, Publisher};
 
 const STILL_CONNECTED: Event = RecorderPolled { closed: None, has_ended: false };

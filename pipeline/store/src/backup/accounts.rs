@@ -4,47 +4,59 @@
 //! No token, link or key is restored. Whoever could damage the records could also read some of
 //! these secrets, and a token that its owner has revoked looks like one that an intruder deleted.
 
+use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use serde_json::{Value, json};
-use vp_aws::s3::{History, ObjectStore, StoreError, Version};
+use vp_aws::s3::{History, StoreError, Version};
 use vp_common::clock::unix_ms;
-use vp_jobs::keys::{SHARED, STREAMS, is_owner};
+use vp_jobs::keys::SHARED;
 
 use super::change::{Action, CONCURRENT_REQUESTS, Change, Request, already_damaged, format_time};
-use crate::Error;
+use crate::web::keys::{LIVE_INGEST, PREFIX, SETTINGS, STREAMS, is_credential, parse_user};
+use crate::web::{WebStore, settings::WebSettings, streams::Stream, tokens::Grant, users::User};
+use crate::{Damaged, Error, Listing};
 
-const USERS: &str = "web/users/";
-const PREFIX: &str = "web/";
-/// The web app creates a new session key when it finds none.
-const CREDENTIALS: [&str; 4] = ["web/api-tokens/", "web/tokens/", "web/shares/", "web/session-key"];
-const REPORTED_FIELDS: [&str; 6] =
-    ["password", "oidc", "removed", "admin", "quota_bytes", "keep_days"];
+type Differs = fn(&User, &User) -> bool;
+const REPORTED_FIELDS: [(&str, Differs); 6] = [
+    ("password", |old, new| old.password != new.password),
+    ("oidc", |old, new| old.oidc != new.oidc),
+    ("removed", |old, new| old.removed != new.removed),
+    ("admin", |old, new| old.admin != new.admin),
+    ("quota_bytes", |old, new| old.quota_bytes != new.quota_bytes),
+    ("keep_days", |old, new| old.keep_days != new.keep_days),
+];
 
 // An intruder chooses the size and the number of the versions.
 const MAX_RECORD_BYTES: u64 = 4 << 20;
 const MAX_COMPARED_VERSIONS: usize = 100;
 
-pub async fn plan(store: &ObjectStore, bucket: &str, to_unix_s: u64) -> Result<Vec<Change>, Error> {
-    let histories = store.list_histories(bucket, PREFIX, |_| true).await?;
+/// Lists the changes, and the records that were already damaged at that time.
+pub async fn plan(web: &WebStore, to_unix_s: u64) -> Result<Listing<Change>, Error> {
+    let histories = web.objects.list_histories(&web.bucket, PREFIX, |_| true).await?;
     let mut users = histories.iter().filter(|history| parse_user(&history.key).is_some());
     if users.all(|user| user.at(to_unix_s).is_none()) {
         let problem = format!("there was no user yet at {} UTC", format_time(to_unix_s));
         return Err(Error::refused(problem, "choose a later time"));
     }
 
-    let planner = Planner { store, bucket, to_unix_s, epoch: unix_ms() };
+    let planner = Planner { web, to_unix_s, epoch: unix_ms() };
     let decisions = histories
         .iter()
         .filter_map(|history| choose_action(history, to_unix_s).map(|action| (history, action)));
-    stream::iter(decisions)
+    let (records, damaged): (Vec<_>, Vec<_>) = stream::iter(decisions)
         .map(|(history, action)| planner.prepare_change(history, action))
         .buffered(CONCURRENT_REQUESTS)
         .try_collect()
-        .await
+        .await?;
+    Ok(Listing { records, damaged: damaged.into_iter().flatten().collect() })
 }
 
 fn choose_action(history: &History, to_unix_s: u64) -> Option<Action> {
     let key = &history.key;
+    // The deployment writes this record, and is not rewound with the accounts.
+    if key == LIVE_INGEST {
+        return None;
+    }
+
     let exists = history.current().is_some();
     if is_credential(key) {
         return exists.then_some(Action::Revoke);
@@ -64,82 +76,113 @@ fn choose_action(history: &History, to_unix_s: u64) -> Option<Action> {
     (user.is_some() || key.starts_with(STREAMS)).then_some(Action::Revoke)
 }
 
-fn is_credential(key: &str) -> bool {
-    CREDENTIALS.iter().any(|prefix| key.starts_with(prefix))
-}
-
-fn parse_user(key: &str) -> Option<&str> {
-    key.strip_prefix(USERS)?.strip_suffix(".json").filter(|name| is_owner(name))
-}
-
 struct Planner<'a> {
-    store: &'a ObjectStore,
-    bucket: &'a str,
+    web: &'a WebStore,
     to_unix_s: u64,
     /// The users' new epoch. It is the time, because the old epoch plus one may have been in use.
     epoch: u64,
 }
 
 impl Planner<'_> {
-    async fn prepare_change(&self, history: &History, action: Action) -> Result<Change, Error> {
+    async fn prepare_change(
+        &self,
+        history: &History,
+        action: Action,
+    ) -> Result<(Change, Option<Damaged>), Error> {
         let key = &history.key;
+        let bucket = &self.web.bucket;
         let mut change =
-            Change::new(self.bucket, history, self.to_unix_s, action, Some(Request::Delete));
+            Change::new(bucket, history, self.to_unix_s, action, Some(Request::Delete));
         if action == Action::Delete || is_credential(key) {
-            return Ok(change);
+            return Ok((change, None));
         }
 
-        let mut record = json!({"removed": {"delete_videos": false}, "epoch": self.epoch});
-        if let Some(version) = history.at(self.to_unix_s) {
-            record = self.read(version).await?.ok_or_else(|| already_damaged(version))?;
-            if parse_user(key).is_some() {
-                change.undoes = self.find_undone_fields(history, &record).await?;
-                let user = record.as_object_mut().ok_or_else(|| already_damaged(version))?;
-                user.insert("epoch".to_owned(), json!(self.epoch));
-            } else if key.starts_with(STREAMS) {
-                // An owner without a record gets no new epoch, so the key gets one that nobody has.
-                let stream = record.as_object_mut().ok_or_else(|| already_damaged(version))?;
-                stream.insert("grant".to_owned(), json!({"epoch": self.epoch - 1}));
-            }
-        }
-
+        let tombstone = self.web.encode(key, &User::tombstone())?;
         let etag = history.current().and_then(|version| version.etag.clone());
-        change.request = Some(Request::Put { body: record.to_string().into_bytes(), etag });
-        Ok(change)
+        let put = |body| Some(Request::Put { body, etag });
+        let Some(version) = history.at(self.to_unix_s) else {
+            return Ok((Change { request: put(tombstone), ..change }, None));
+        };
+
+        let json = self.read(version).await?.ok_or_else(|| already_damaged(version))?;
+        let reason = match self.renew(history, &json, &mut change).await {
+            Err(StoreError::Malformed { reason, .. }) => reason,
+            body => return Ok((Change { request: put(body?), ..change }, None)),
+        };
+
+        if key == SETTINGS {
+            // Without the file, the defaults would apply.
+            change.request = put(json.into());
+        } else if parse_user(key).is_some_and(|name| name != SHARED) {
+            change.action = Action::RemoveUser;
+            change.request = put(tombstone);
+        } else {
+            change.action = Action::Delete;
+        }
+        // A planted key could otherwise forge lines of the report.
+        let place = format!("{bucket}/{}", key.escape_debug());
+        Ok((change, Some(Damaged { place, reason })))
+    }
+
+    /// Returns the old record with its credentials revoked, and notes what that undoes.
+    async fn renew(
+        &self,
+        history: &History,
+        json: &[u8],
+        change: &mut Change,
+    ) -> Result<Vec<u8>, StoreError> {
+        let key = &history.key;
+        let malformed = |error| self.web.malformed(key, error);
+        if parse_user(key).is_some() {
+            let mut user: User = serde_json::from_slice(json).map_err(malformed)?;
+            change.undoes = self.find_undone_fields(history, &user).await?;
+            user.epoch = self.epoch;
+            return self.web.encode(key, &user);
+        }
+        if key.starts_with(STREAMS) {
+            let mut stream: Stream = serde_json::from_slice(json).map_err(malformed)?;
+            // An owner without a record gets no new epoch, so the key gets one that nobody has.
+            stream.grant = Grant { epoch: self.epoch - 1, token: None };
+            return self.web.encode(key, &stream);
+        }
+        if key == SETTINGS {
+            WebSettings::parse(json).map_err(|reason| self.web.malformed(key, reason))?;
+        }
+        Ok(json.to_vec())
     }
 
     /// Compares all later versions, because an intruder's write may hide a genuine one.
     async fn find_undone_fields(
         &self,
         history: &History,
-        restored: &Value,
-    ) -> Result<Vec<&'static str>, Error> {
+        restored: &User,
+    ) -> Result<Vec<&'static str>, StoreError> {
         let later_versions = history.since(self.to_unix_s);
-        let mut undone = REPORTED_FIELDS.to_vec();
+        let mut undone = REPORTED_FIELDS.map(|(name, _)| name).to_vec();
         if later_versions.len() > MAX_COMPARED_VERSIONS {
             return Ok(undone);
         }
 
         let mut unchanged = REPORTED_FIELDS.to_vec();
         for version in later_versions {
-            match self.read(version).await {
-                Ok(Some(later)) => unchanged.retain(|field| later[field] == restored[field]),
-                Ok(None) => {}
+            let json = match self.read(version).await {
                 // An intruder can write a version that nobody can read, for example into Glacier.
-                Err(StoreError::Denied { .. } | StoreError::Refused { .. }) => unchanged.clear(),
-                Err(error) => return Err(error.into()),
-            }
+                Err(StoreError::Denied { .. } | StoreError::Refused { .. }) => return Ok(undone),
+                json => json?.unwrap_or_default(),
+            };
+            let Ok(later) = serde_json::from_slice(&json) else { continue };
+            unchanged.retain(|(_, differs)| !differs(restored, &later));
         }
-        undone.retain(|field| !unchanged.contains(field));
+        undone.retain(|field| unchanged.iter().all(|(name, _)| name != field));
         Ok(undone)
     }
 
-    /// Returns `None` for a delete marker, and for anything else that is not a record.
-    async fn read(&self, version: &Version) -> Result<Option<Value>, StoreError> {
+    /// Returns `None` for a delete marker, and for an object that is too large for a record.
+    async fn read(&self, version: &Version) -> Result<Option<Bytes>, StoreError> {
         if version.is_delete_marker() || version.size_bytes > MAX_RECORD_BYTES {
             return Ok(None);
         }
-        Ok(serde_json::from_slice(&self.store.get_version(self.bucket, version).await?).ok())
+        self.web.objects.get_version(&self.web.bucket, version).await.map(Some)
     }
 }
 
@@ -164,6 +207,8 @@ mod tests {
             ("web/streams/ada/1", &[(9, "a")], Some(Revoke)),
             ("web/streams/ada/1", &[(8, "a"), (9, "-")], None),
             ("web/api-tokens/ada/1", &[(9, "a"), (11, "-")], None),
+            ("web/live-ingest.json", &[(11, "a")], None),
+            ("web/live-ingest.json", &[(9, "a"), (11, "-")], None),
             ("web/shares/1", &[(9, "a")], Some(Revoke)),
             ("web/session-key", &[(9, "a"), (11, "b")], Some(Revoke)),
         ] {

@@ -5,8 +5,8 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 use vp_aws::autoscaling::Groups;
-use vp_jobs::keys::LIVE_INGEST;
 use vp_pki::SealingKey;
+use vp_store::web::keys::LIVE_INGEST;
 use vp_system_tests::{barrier::Barrier, wait_until};
 use vp_testkit::processes::{self, Signal};
 

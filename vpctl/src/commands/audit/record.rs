@@ -8,8 +8,8 @@ use tokio::time::timeout;
 use vp_aws::s3::ObjectStore;
 use vp_common::clock::unix_ms;
 use vp_common::with_causes;
+use vp_log_shipper::Origin;
 use vp_log_shipper::audit::{self, Entry};
-use vp_log_shipper::{Batch, Origin};
 use vp_pki::Who;
 
 use crate::context::{Context, read_variable};
@@ -122,14 +122,9 @@ impl Recorder {
     }
 
     async fn write(&self, origin: &Origin, entry: &Entry) -> Result<(), String> {
-        let line = serde_json::json!(entry.to_line(origin.unix_ms, audit::VPCTL));
-        let batch = Batch::compress(origin.unix_ms, format!("{line}\n").as_bytes());
-        let gzip = batch.map_err(|error| error.to_string())?.gzip;
-
-        let key = origin.key();
-        let put = self.store.put(&self.bucket, &key, gzip.into(), "application/gzip");
+        let put = vp_store::audit::write(&self.store, &self.bucket, origin, entry);
         let response = timeout(TIMEOUT, put).await.or(Err("S3 did not respond in time"))?;
-        response.map(drop).map_err(|error| with_causes(&error))
+        response.map_err(|error| with_causes(&error))
     }
 }
 

@@ -70,7 +70,7 @@ pub async fn list(store: &Store) -> Result<Listing, Failure> {
 
     let mut batches = Vec::new();
     let mut damaged_keys = Vec::new();
-    for (object, record) in objects.into_iter().zip(records) {
+    for (object, record) in listed.into_iter().zip(records) {
         match record {
             Err(StoreError::Malformed { .. }) => damaged_keys.push(object.key),
             record => batches.extend(record?),

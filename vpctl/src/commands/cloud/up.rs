@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use serde_json::json;
 use vp_deploy::{Deployment, GROUPS, Recovery, Release, StackSettings, Trust};
-use vp_jobs::keys;
 use vp_proto::v1::{ApplyRequest, ResizePhase};
 use vp_store::Store;
 
@@ -19,7 +18,7 @@ use super::{Cloud, confirm, contact, plan::Plan, run_step};
 use crate::arguments::{EditArguments, ResizeArguments, SubmitArguments};
 use crate::cluster::{Client, Cluster, new_request_id};
 use crate::commands::startup::{Startup, wait_for_health};
-use crate::commands::{jobs::submit, resize, user};
+use crate::commands::{jobs::submit, resize};
 use crate::failure::{Exit, Failure};
 use crate::terminal::Screen;
 use crate::view;
@@ -85,8 +84,7 @@ pub async fn deploy(
     run_step(steps, "open jobs", async |_| deployment.resume_jobs().await).await?;
 
     let password = &derive_first_password(&trust);
-    let bucket = deployment.names.buckets().cluster;
-    user::create_first_user(&deployment.store, &bucket, FIRST_USER, password).await?;
+    deployment.web_store().ensure_user(FIRST_USER, password, true).await?;
 
     let exit_code = transcode_sample(deployment, release, steps).await?;
     if exit_code != 0 {
@@ -106,9 +104,7 @@ fn derive_first_password(trust: &Trust) -> String {
 /// Returns `None` if the user has another password, because it was changed or the keys were reset.
 async fn find_first_password(deployment: &Deployment) -> Result<Option<String>, Failure> {
     let password = derive_first_password(&deployment.load_trust().await?);
-    let bucket = deployment.names.buckets().cluster;
-    let record = deployment.store.read(&bucket, &keys::user(FIRST_USER)).await?;
-    let is_valid = record.is_some_and(|record| user::has_password(&record, &password));
+    let is_valid = deployment.web_store().has_password(FIRST_USER, &password).await?;
     Ok(is_valid.then_some(password))
 }
 

@@ -28,7 +28,7 @@ use self::report::{Outcome, Report};
 use super::{Cloud, confirm};
 use crate::arguments::{Check, VerifyArguments};
 use crate::cluster::Cluster;
-use crate::commands::{jobs, user};
+use crate::commands::jobs;
 use crate::failure::{EXIT_FAILED, EXIT_INTERRUPTED, Exit, Failure};
 use crate::terminal::{Screen, start_spinner};
 use crate::view;
@@ -191,15 +191,12 @@ impl<'a> Verification<'a> {
         {
             commands.push(format!("vpctl jobs cancel {job}"));
         }
-        if self.undo.has_user.take() && self.users().remove(web::USER, true).await.is_err() {
+        if self.undo.has_user.take()
+            && self.cloud.deployment.web_store().remove_user(web::USER, true).await.is_err()
+        {
             commands.push(format!("vpctl user remove --delete-videos {}", web::USER));
         }
         commands
-    }
-
-    fn users(&self) -> user::Users {
-        let deployment = &self.cloud.deployment;
-        user::Users { store: deployment.store.clone(), bucket: deployment.names.buckets().cluster }
     }
 
     fn grace_period(&self) -> Duration {

@@ -13,7 +13,7 @@ use vp_common::ports::{
     ENROLMENT_PORT, KAFKA_PORT, METRICS_PORT, REDIS_NODE_PORT, REDIS_PORT, RTMP_PORT,
     SPARK_MASTER_PORT, WEB_PORT, ZOOKEEPER_PORT,
 };
-use vp_jobs::{keys::LIVE_INGEST, live::LiveIngest};
+use vp_store::web::{keys::LIVE_INGEST, streams::LiveIngest};
 
 use super::{CheckResult, Verification, fail};
 use crate::failure::Failure;
