@@ -1,14 +1,14 @@
 // Sign-in and sessions. Users and one-time tokens are objects in the cluster's bucket
 // (docs/reference/storage.md), so that all instances of the service share them.
 
-import { createHash } from "node:crypto";
 import { ApiError } from "./api-error.ts";
-import { isValidOwner } from "./ids.ts";
+import { isValidOwner, sha256 } from "./ids.ts";
 import { RateLimiter } from "./limiter.ts";
 import { log } from "./log.ts";
 import { DUMMY_HASH, hashPassword, verifyPassword } from "./passwords.ts";
+import { RecordStore, refuseDamaged } from "./record-store.ts";
 import { keys, SHARED } from "./records.ts";
-import type { Grant } from "./records.ts";
+import type { Grant, User } from "./records.ts";
 import type { Store } from "./s3.ts";
 import type { Signer } from "./signer.ts";
 
@@ -20,26 +20,8 @@ const CACHE_MS = 30_000;
 /** A user can enter this many wrong passwords from one address at once, and then per minute. */
 const MAX_FAILURES = 10;
 const MAX_CACHED_USERS = 10_000;
-const USERS_PREFIX = "web/users/";
-
-interface User {
-  /** The password's hash, as a PHC string. */
-  password?: string;
-  /** The OpenID provider's issuer URL and its id for the person, if they sign in there. */
-  oidc?: string;
-  /** An administrator sees the cluster's instances, alarms and history. */
-  admin?: boolean;
-  /** How much the user may store. Null means no limit, and undefined the default quota. */
-  quota_bytes?: number | null;
-  /** A video is deleted this many days after its job ended. */
-  keep_days?: number | null;
-  /** Sessions end when this number changes. */
-  sign_outs?: number;
-  /** Sessions, tokens, stream keys and links end when this number changes. It starts at 0. */
-  epoch?: number;
-  /** The record of a removed user stays, so that nobody else gets the name and the videos. */
-  removed?: { delete_videos: boolean };
-}
+/** A damaged user counts as removed, so nobody has access and no video is deleted. */
+const DAMAGED_USER: User = { epoch: 0, removed: { delete_videos: false } };
 
 /** The user behind a request, and the access that they have presented. */
 export interface Caller {
@@ -62,6 +44,7 @@ export interface Limits {
 
 export class Accounts {
   readonly #store: Store;
+  readonly #records: RecordStore;
   readonly #buckets: { cluster: string; uploads: string };
   readonly #signer: Signer;
   readonly #userCache = new Map<string, { user: User | undefined; expiresUnixMs: number }>();
@@ -72,6 +55,7 @@ export class Accounts {
 
   constructor(store: Store, buckets: { cluster: string; uploads: string }, signer: Signer) {
     this.#store = store;
+    this.#records = new RecordStore(store, buckets.cluster);
     this.#buckets = buckets;
     this.#signer = signer;
   }
@@ -97,7 +81,7 @@ export class Accounts {
     const user = await this.#updateUser(name, (user) => {
       // An administrator may have set another password meanwhile.
       if (user.password !== verifiedUser.password) throw wrongPassword;
-      return { ...user, password, epoch: (user.epoch ?? 0) + 1 };
+      return { ...user, password, epoch: user.epoch + 1 };
     });
     return this.#createSession(name, user, PASSWORD_SESSION_SECONDS);
   }
@@ -129,12 +113,9 @@ export class Accounts {
    * The person keeps it, so a new name at the provider gives no new quota and undoes no removal.
    */
   async signInWithOidc(preferredName: string, identity: string): Promise<Session> {
-    const { cluster } = this.#buckets;
-    const key = `web/identities/${sha256(identity)}.json`;
-    const identityRecord = await this.#store.read(cluster, key);
-    const name = identityRecord
-      ? (JSON.parse(identityRecord) as { user: string }).user
-      : preferredName;
+    const key = keys.identity(sha256(identity));
+    const identityRecord = await this.#records.read("Identity", key, refuseDamaged);
+    const name = identityRecord?.user ?? preferredName;
     if (!identityRecord) await this.#createOidcUser(name, identity);
 
     const user = await this.#readUser(name, true);
@@ -144,10 +125,7 @@ export class Accounts {
       log.info("sign-in refused, the name is taken", { user: name, identity });
       throw new ApiError(403, "name-taken", "Another user has your name. Ask your administrator.");
     }
-    if (
-      !identityRecord &&
-      !(await this.#store.putIfAbsent(cluster, key, JSON.stringify({ user: name })))
-    ) {
+    if (!identityRecord && !(await this.#records.create("Identity", key, { user: name }))) {
       throw new ApiError(409, "provider-refused", "Another sign-in was faster. Try again.");
     }
     if (user.removed) {
@@ -164,25 +142,24 @@ export class Accounts {
     }
     // An S3 client can upload videos for an owner who has no record.
     if ((await this.#store.list(this.#buckets.uploads, `${name}/`, { limit: 1 })).length) return;
-    await this.#store.putIfAbsent(this.#buckets.cluster, keys.user(name), JSON.stringify({ oidc }));
+    await this.#records.create("User", keys.user(name), { oidc, epoch: 0 });
   }
 
   /** Signs in with the one-time token in the URL that `vpctl dev up` prints. */
   async signInWithToken(token: string): Promise<Session> {
-    const { cluster } = this.#buckets;
-    const key = `web/tokens/${sha256(token)}`;
-    const text = (await this.#store.read(cluster, `${key}.json`)) ?? "{}";
-    const { user: name = "", expires_unix_ms = 0, epoch = 0 } = JSON.parse(text);
-    const user = expires_unix_ms > Date.now() ? await this.#readActiveUser(name, true) : undefined;
-    const isValid = user && (user.epoch ?? 0) === epoch;
+    const invitation = await this.#records.read("Invitation", keys.invitation(sha256(token)));
+    const user = invitation && (await this.#readActiveUser(invitation.user, true));
+    const isValid =
+      invitation && user?.epoch === invitation.epoch && invitation.expires_unix_ms > Date.now();
 
-    // If several visitors use the token, only one can create this object.
-    if (!isValid || !(await this.#store.putIfAbsent(cluster, `${key}.used`, "{}"))) {
+    // If several visitors use the token, only one can create this marker.
+    const marker = keys.used_invitation(sha256(token));
+    if (!isValid || !(await this.#store.putIfAbsent(this.#buckets.cluster, marker, "{}"))) {
       const advice = "Sign in with a password, or get a new address with `vpctl dev up`.";
       const problem = "This address was used already, or has expired.";
       throw new ApiError(403, "token-used", `${problem} ${advice}`);
     }
-    return this.#createSession(name, user, PASSWORD_SESSION_SECONDS);
+    return this.#createSession(invitation.user, user, PASSWORD_SESSION_SECONDS);
   }
 
   /** Returns the user of a valid session cookie. `skipsCache` forces a fresh read from S3. */
@@ -194,7 +171,7 @@ export class Accounts {
       const user = await this.#readActiveUser(name, readsFresh);
       if (!user) continue;
       if (await this.#signer.verify(listSignedFields(name, expires, user), signature)) {
-        return { owner: name, grant: { epoch: user.epoch ?? 0 } };
+        return { owner: name, grant: { epoch: user.epoch } };
       }
     }
     return undefined;
@@ -215,8 +192,8 @@ export class Accounts {
   /** Returns the retention in days of each owner who has one. Only changed users are read again. */
   async listRetentions(): Promise<Map<string, number>> {
     const retentions = new Map<string, number>();
-    for (const { key, etag } of await this.#store.list(this.#buckets.cluster, USERS_PREFIX)) {
-      const name = key.slice(USERS_PREFIX.length).replace(/\.json$/, "");
+    for (const { key, etag } of await this.#store.list(this.#buckets.cluster, keys.USERS)) {
+      const name = key.slice(keys.USERS.length).replace(/\.json$/, "");
       let cached = this.#retentionCache.get(name);
       if (cached?.etag !== etag) {
         cached = { etag, days: getKeepDays(await this.#readUser(name, true)) };
@@ -236,17 +213,17 @@ export class Accounts {
   }
 
   async hasPassword(name: string): Promise<boolean> {
-    return (await this.#readActiveUser(name))?.password !== undefined;
+    return Boolean((await this.#readActiveUser(name))?.password);
   }
 
   /** Whether the access with which a token, a stream key or a link was made has ended. */
-  async isRevoked(name: string, { epoch, token }: Grant = { epoch: 0 }): Promise<boolean> {
+  async isRevoked(name: string, { epoch, token }: Grant): Promise<boolean> {
     let user = await this.#readUser(name);
     // The credential may be newer than the cache.
     if (epoch > (user?.epoch ?? 0)) user = await this.#readUser(name, true);
     if (user?.removed || epoch !== (user?.epoch ?? 0)) return true;
     if (!token) return false;
-    return !(await this.#store.head(this.#buckets.cluster, keys.api_token(name, token)));
+    return !(await this.#records.has(keys.api_token(name, token)));
   }
 
   /** Returns the user's record only if they are able to sign in. */
@@ -260,8 +237,7 @@ export class Accounts {
     if (!isValidOwner(name)) return undefined;
     const cached = this.#userCache.get(name);
     if (cached && cached.expiresUnixMs > Date.now() && !skipsCache) return cached.user;
-    const text = await this.#store.read(this.#buckets.cluster, keys.user(name));
-    const user = text ? (JSON.parse(text) as User) : undefined;
+    const user = await this.#records.read("User", keys.user(name), () => DAMAGED_USER);
     if (this.#userCache.size > MAX_CACHED_USERS) this.#userCache.clear();
     // Without the copy, V8 would keep the whole header from which the name was cut.
     this.#userCache.set(structuredClone(name), { user, expiresUnixMs: Date.now() + CACHE_MS });
@@ -269,7 +245,7 @@ export class Accounts {
   }
 
   async #updateUser(name: string, change: (user: User) => User): Promise<User> {
-    const user = await this.#store.update<User>(this.#buckets.cluster, keys.user(name), (user) => {
+    const user = await this.#records.update("User", keys.user(name), async (user) => {
       if (!user) throw new ApiError(401, "signed-out", "Your account no longer exists.");
       return change(user);
     });
@@ -282,10 +258,8 @@ function getKeepDays(user: User | undefined): number | null {
   return user?.removed?.delete_videos ? 0 : (user?.keep_days ?? null);
 }
 
-const sha256 = (text: string) => createHash("sha256").update(text).digest("hex");
-
 /** Lists what a cookie's signature covers, so a change of any of these ends the session. */
 function listSignedFields(name: string, expires: string, user: User): string[] {
-  const { password = "", oidc = "", sign_outs = 0, epoch = 0 } = user;
-  return ["session", name, expires, password, oidc, String(sign_outs), String(epoch)];
+  const counters = [user.sign_outs ?? 0, user.epoch].map(String);
+  return ["session", name, expires, user.password ?? "", user.oidc ?? "", ...counters];
 }

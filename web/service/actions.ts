@@ -4,16 +4,16 @@ import { randomBytes, randomUUID } from "node:crypto";
 import path from "node:path";
 import type { Accounts, Caller } from "./accounts.ts";
 import { ApiError } from "./api-error.ts";
-import { isJobId, isVisible, sanitizeFileName, shareKey } from "./ids.ts";
+import { isJobId, isVisible, sanitizeFileName } from "./ids.ts";
 import { isUpload } from "./input.ts";
 import { isFinished, isShareValid } from "./job.ts";
-import type { Share } from "./job.ts";
 import { OPEN_MAX_AGE_MS } from "./job-index.ts";
 import type { JobIndex } from "./job-index.ts";
 import { listMarkerKeys, outputSizePrefix } from "./markers.ts";
 import type { Quota } from "./quota.ts";
+import { RecordStore } from "./record-store.ts";
 import { EDITS_METADATA, keys, RECIPE_METADATA } from "./records.ts";
-import type { Submitted, Upload } from "./records.ts";
+import type { Share, Submitted, Upload } from "./records.ts";
 import type { Store } from "./s3.ts";
 import type { Job } from "./schema.ts";
 
@@ -34,6 +34,7 @@ interface Dependencies {
 
 export class JobActions {
   readonly #store: Store;
+  readonly #shares: RecordStore;
   readonly #index: JobIndex;
   readonly #accounts: Accounts;
   readonly #quota: Quota;
@@ -41,6 +42,7 @@ export class JobActions {
 
   constructor({ store, index, accounts, quota, buckets }: Dependencies) {
     this.#store = store;
+    this.#shares = new RecordStore(store, buckets.cluster);
     this.#index = index;
     this.#accounts = accounts;
     this.#quota = quota;
@@ -153,7 +155,7 @@ export class JobActions {
     const submitted = this.#index.cachedSubmission(id);
     const original = await this.#findOriginal(id);
     if (original) await this.#store.delete(uploads, [original.key]);
-    await this.#store.delete(cluster, [shareKey(id)]);
+    await this.#store.delete(cluster, [keys.share(id)]);
 
     const finalKeys = [keys.closed(id), keys.submitted(id)];
     const prefixes = [keys.output(id, ""), keys.work(id), keys.records(id)];
@@ -192,13 +194,13 @@ export class JobActions {
       submitted_unix_ms: job.submitted_unix_ms,
       grant,
     };
-    await this.#store.put(this.#buckets.cluster, shareKey(id), JSON.stringify(record));
+    await this.#shares.write("Share", keys.share(id), record);
     return this.get(owner, id);
   }
 
   async stopSharing(owner: string, id: string): Promise<Job> {
     await this.#getOwned(owner, id);
-    await this.#store.delete(this.#buckets.cluster, [shareKey(id)]);
+    await this.#store.delete(this.#buckets.cluster, [keys.share(id)]);
     return this.get(owner, id);
   }
 
@@ -208,8 +210,7 @@ export class JobActions {
     const notShared = new ApiError(404, "not-shared", message);
 
     // The record is never cached, because the owner can stop sharing at any moment.
-    const text = isJobId(id) && (await this.#store.read(this.#buckets.cluster, shareKey(id)));
-    const share = text ? (JSON.parse(text) as Share) : undefined;
+    const share = isJobId(id) && (await this.#shares.read("Share", keys.share(id)));
     if (!share || share.secret !== secret) throw notShared;
 
     let job = await this.#index.get(id, IMMUTABLE_MAX_AGE_MS);

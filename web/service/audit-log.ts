@@ -2,16 +2,7 @@
 // (lib/log-shipper/src/audit.rs).
 
 import { RateLimiter } from "./limiter.ts";
-
-export interface AuditEntry {
-  user?: string | undefined;
-  address?: string;
-  proxy?: string | undefined;
-  action: string;
-  /** This is "ok" or the code of an error. */
-  outcome: string;
-  details: Record<string, string>;
-}
+import type { AuditEntry } from "./records.ts";
 
 const MAX_VALUE_LENGTH = 100;
 const SUMMARY_DELAY_MS = 60_000;

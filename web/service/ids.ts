@@ -25,14 +25,14 @@ export function computeBroadcastJobId({ owner, stream, started_unix_ms }: Broadc
 }
 
 function hashFields(fields: string[]): string {
-  return createHash("sha256").update(fields.join("\0")).digest("hex").slice(0, 20);
+  return sha256(fields.join("\0")).slice(0, 20);
 }
 
 export function isJobId(text: string): boolean {
   return JOB_ID.test(text);
 }
 
-export const shareKey = (job: string) => `web/shares/${job}.json`;
+export const sha256 = (text: string) => createHash("sha256").update(text).digest("hex");
 
 /** An upload's key is OWNER/UUID/FILE. */
 export function getOwner(key: string): string {

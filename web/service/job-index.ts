@@ -2,17 +2,18 @@
 // read unless somebody asks.
 
 import type { Accounts } from "./accounts.ts";
-import { isJobId, isVisible, shareKey } from "./ids.ts";
+import { isJobId, isVisible } from "./ids.ts";
 import type { JobSettings } from "./ids.ts";
 import { computeJobId, getInputOwner, isBatchItem, isUpload } from "./input.ts";
 import { buildJob, createSubmission, isFinished, isShareValid } from "./job.ts";
-import type { Records, Share } from "./job.ts";
+import type { Records } from "./job.ts";
 import { log } from "./log.ts";
 import { listMarkerKeys, parseMarker } from "./markers.ts";
 import type { Marker } from "./markers.ts";
 import { ReadCache } from "./read-cache.ts";
+import { RecordStore } from "./record-store.ts";
 import { keys, SHARED } from "./records.ts";
-import type { Closed, JobResult, Live, Plan, Submitted } from "./records.ts";
+import type { Closed, JobResult, Live, Plan, Share, Submitted } from "./records.ts";
 import type { Store } from "./s3.ts";
 import type { Job, JobPage } from "./schema.ts";
 
@@ -37,6 +38,7 @@ interface Entry extends Records {
 
 export class JobIndex {
   readonly #store: Store;
+  readonly #shares: RecordStore;
   readonly #buckets: Buckets;
   readonly #accounts: Accounts;
   readonly #entries = new ReadCache<Entry | undefined>(5000);
@@ -51,6 +53,7 @@ export class JobIndex {
 
   constructor(store: Store, buckets: Buckets, accounts: Accounts) {
     this.#store = store;
+    this.#shares = new RecordStore(store, buckets.cluster);
     this.#buckets = buckets;
     this.#accounts = accounts;
   }
@@ -259,8 +262,7 @@ export class JobIndex {
   }
 
   async #readShare(submitted: Submitted): Promise<Share | undefined> {
-    const text = await this.#store.read(this.#buckets.cluster, shareKey(submitted.job));
-    const share = text ? (JSON.parse(text) as Share) : undefined;
+    const share = await this.#shares.read("Share", keys.share(submitted.job));
     if (!share || !isShareValid(share, submitted)) return undefined;
     const isRevoked = await this.#accounts.isRevoked(getInputOwner(submitted), share.grant);
     return isRevoked ? undefined : share;

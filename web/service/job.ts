@@ -10,21 +10,9 @@ import {
   RECIPE_METADATA,
   RECIPE_VERSION_METADATA,
 } from "./records.ts";
-import type { CatalogEntry, Closed, Grant, JobResult, Plan, Submitted } from "./records.ts";
+import type { CatalogEntry, Closed, JobResult, Plan, Share, Submitted } from "./records.ts";
 import { Edits } from "./schema.ts";
 import type { Job, JobState } from "./schema.ts";
-
-/** A share link. It is kept in the cluster's bucket, because workers can write to the results. */
-export interface Share {
-  /** Anybody who has this part of the link can watch the video. */
-  secret: string;
-  expires_unix_ms: number;
-  /**
-   * Ties the link to one submission, because a video that is uploaded again can get the same id.
-   */
-  submitted_unix_ms: number;
-  grant?: Grant;
-}
 
 export function isShareValid(share: Share, job: { submitted_unix_ms: number }): boolean {
   return share.expires_unix_ms > Date.now() && share.submitted_unix_ms === job.submitted_unix_ms;

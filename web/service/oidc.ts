@@ -3,7 +3,7 @@
 import * as client from "openid-client";
 import { ApiError } from "./api-error.ts";
 import { log } from "./log.ts";
-import type { OidcSettings } from "./shared-settings.ts";
+import type { OidcSettings } from "./records.ts";
 
 /** The provider redirects the browser to this path, which the administrator registers there. */
 export const CALLBACK_PATH = "/api/session/oidc/callback";

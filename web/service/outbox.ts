@@ -6,22 +6,17 @@
 
 import { isFinished } from "./job.ts";
 import type { JobIndex } from "./job-index.ts";
+import { RecordStore } from "./record-store.ts";
 import { keys } from "./records.ts";
+import type { WebhookSettings } from "./records.ts";
 import type { Store } from "./s3.ts";
 import type { Job } from "./schema.ts";
-import type { WebhookSettings } from "./shared-settings.ts";
 import { isStalled, RETRY_WINDOW_MS, Webhook } from "./webhook.ts";
 
-const CHECKPOINT_KEY = "web/outbox.json";
 /** A marker can be written this long after its time. Later ones are found while they are open. */
 const MARKER_DELAY_MS = 5 * 60_000;
 /** Limits the search after the webhook was turned off for a long time. */
 const LOOK_BACK_MS = 7 * RETRY_WINDOW_MS;
-
-interface Checkpoint {
-  since_unix_ms: number;
-  jobs: string[];
-}
 
 interface Dependencies {
   store: Store;
@@ -30,7 +25,8 @@ interface Dependencies {
 }
 
 export class Outbox {
-  readonly #dependencies: Dependencies;
+  readonly #index: JobIndex;
+  readonly #records: RecordStore;
   readonly #webhook: Webhook;
   #sinceUnixMs: number | undefined;
   /** For each job that still needs a message, the Unix time in ms at which to read it again. */
@@ -42,7 +38,8 @@ export class Outbox {
   #savedCheckpoint = "";
 
   constructor(dependencies: Dependencies) {
-    this.#dependencies = dependencies;
+    this.#index = dependencies.index;
+    this.#records = new RecordStore(dependencies.store, dependencies.buckets.cluster);
     this.#webhook = new Webhook(dependencies.store, dependencies.buckets.results);
   }
 
@@ -53,7 +50,7 @@ export class Outbox {
     let hasOpenJobs = false;
     for (const [id, dueUnixMs] of this.#waiting) {
       if (dueUnixMs > Date.now()) continue;
-      const job = await this.#dependencies.index.getRecent(id);
+      const job = await this.#index.getRecent(id);
       if (job && !isFinished(job)) {
         hasOpenJobs = true;
         if (isStalled(job)) await this.#reportStall(job, settings);
@@ -78,20 +75,18 @@ export class Outbox {
   }
 
   async #saveCheckpoint(): Promise<void> {
-    const { store, buckets } = this.#dependencies;
-    const checkpoint = { since_unix_ms: this.#sinceUnixMs, jobs: [...this.#waiting.keys()] };
+    const checkpoint = { since_unix_ms: this.#sinceUnixMs!, jobs: [...this.#waiting.keys()] };
     const text = JSON.stringify(checkpoint);
-    if (text !== this.#savedCheckpoint) await store.put(buckets.cluster, CHECKPOINT_KEY, text);
+    if (text === this.#savedCheckpoint) return;
+    await this.#records.write("OutboxCheckpoint", keys.OUTBOX, checkpoint);
     this.#savedCheckpoint = text;
   }
 
   /** Adds the jobs that are new since the last pass. */
   async #findNewJobs(): Promise<void> {
-    const { store, index, buckets } = this.#dependencies;
     const enqueue = (id: string) => this.#waiting.set(id, this.#waiting.get(id) ?? 0);
     if (this.#sinceUnixMs === undefined) {
-      const text = await store.read(buckets.cluster, CHECKPOINT_KEY);
-      const checkpoint = text ? (JSON.parse(text) as Checkpoint) : undefined;
+      const checkpoint = await this.#records.read("OutboxCheckpoint", keys.OUTBOX);
       checkpoint?.jobs.forEach(enqueue);
       this.#sinceUnixMs = checkpoint?.since_unix_ms ?? Date.now() - RETRY_WINDOW_MS;
     }
@@ -99,7 +94,7 @@ export class Outbox {
     const since = Math.max(this.#sinceUnixMs, Date.now() - LOOK_BACK_MS);
     const seen = new Set<string>();
     let newestUnixMs = 0;
-    for await (const { key, job, submittedUnixMs } of index.scanMarkers(keys.NEWEST)) {
+    for await (const { key, job, submittedUnixMs } of this.#index.scanMarkers(keys.NEWEST)) {
       if (submittedUnixMs < since) break;
       if (!this.#seen.has(key)) enqueue(job);
       seen.add(key);
@@ -107,7 +102,7 @@ export class Outbox {
       if (submittedUnixMs <= Date.now()) newestUnixMs = Math.max(newestUnixMs, submittedUnixMs);
     }
 
-    for (const { job } of await index.listOpen()) enqueue(job);
+    for (const { job } of await this.#index.listOpen()) enqueue(job);
     this.#seen = seen;
     this.#sinceUnixMs = Math.max(this.#sinceUnixMs, newestUnixMs - MARKER_DELAY_MS);
   }

@@ -2,7 +2,7 @@
 //
 // All reservations of a user are one object, which is replaced with a conditional write. So calls
 // at the same time cannot exceed a limit together, not even in different instances of the service.
-// pipeline/live/src/quota.rs applies the same limits to broadcasts.
+// pipeline/store/src/web/quota.rs applies the same limits to broadcasts.
 
 import type { Accounts } from "./accounts.ts";
 import { ApiError } from "./api-error.ts";
@@ -10,7 +10,9 @@ import { computeUploadJobId } from "./ids.ts";
 import { parseJobSettings } from "./job.ts";
 import type { JobIndex } from "./job-index.ts";
 import type { Marker } from "./markers.ts";
+import { RecordStore } from "./record-store.ts";
 import { keys } from "./records.ts";
+import type { CachedSum, Reservation, Reservations } from "./records.ts";
 import type { Store } from "./s3.ts";
 import type { SharedSettings } from "./shared-settings.ts";
 
@@ -24,33 +26,10 @@ const SUM_REFRESH_JOBS = 250;
 /** All jobs are counted again after this time, and before an upload is refused. */
 const SUM_TTL_MS = 24 * 3600 * 1000;
 
-export interface Reservation {
-  /** The object's key in the uploads bucket. */
-  key: string;
-  bytes: number;
-  /** S3's id of the multipart upload, or null for the copy that a retry makes. */
-  upload_id: string | null;
-  expires_unix_ms: number;
-}
-
 export function measureAgeMs(reservation: Reservation): number {
   const createdUnixMs = reservation.expires_unix_ms - RESERVATION_TTL_MS;
   // Another replica of the service may have created it, with a clock that is ahead.
   return Math.max(0, Date.now() - createdUnixMs);
-}
-
-interface ReservationsRecord {
-  /** Gives each version its own ETag, even if it has the same reservations as an earlier one. */
-  version: number;
-  reservations: Reservation[];
-}
-
-/** The sum of the older markers with one prefix. A deletion makes it too high. */
-interface CachedSum {
-  /** The sum covers the marker with this key and all older ones. */
-  from: string;
-  bytes: number;
-  counted_unix_ms: number;
 }
 
 interface Usage {
@@ -71,16 +50,21 @@ interface Dependencies {
 
 export class Quota {
   readonly #dependencies: Dependencies;
+  readonly #records: RecordStore;
 
   constructor(dependencies: Dependencies) {
     this.#dependencies = dependencies;
+    this.#records = new RecordStore(dependencies.store, dependencies.buckets.cluster);
   }
 
   /** Returns null if the owner has no quota. */
   async readQuotaBytes(owner: string): Promise<number | null> {
     const { quotaBytes } = await this.#dependencies.accounts.readLimits(owner);
     if (quotaBytes !== undefined) return quotaBytes;
-    return (await this.#dependencies.settings.read()).limits.quota_gb * 1e9 || null;
+    const settings = await this.#dependencies.settings.find();
+    // Nothing can be uploaded while the settings are unknown.
+    if (!settings) return 0;
+    return settings.limits.quota_gb * 1e9 || null;
   }
 
   async readUsage(owner: string): Promise<Usage> {
@@ -88,9 +72,7 @@ export class Quota {
   }
 
   async listReservations(owner: string): Promise<Reservation[]> {
-    const { store, buckets } = this.#dependencies;
-    const text = await store.read(buckets.cluster, keys.reservations(owner));
-    return dropExpired(text ? JSON.parse(text) : undefined);
+    return dropExpired(await this.#records.read("Reservations", keys.reservations(owner)));
   }
 
   /** Throws an `ApiError` if the owner would exceed a limit. */
@@ -101,8 +83,8 @@ export class Quota {
       let usage = await this.#computeUsage(owner, reservations);
       if (quota !== null && usage.bytes + request.bytes > quota && !usage.isExact) {
         // The cached sums can include deleted videos, so count exactly before refusing.
-        const sums = [keys.owned_by(owner), keys.output_sizes(owner)].map(sumKey);
-        await this.#dependencies.store.delete(this.#dependencies.buckets.cluster, sums);
+        const sums = [keys.owned_by(owner), keys.output_sizes(owner)].map(keys.cached_sum);
+        await this.#records.delete(sums);
         usage = await this.#computeUsage(owner, reservations);
       }
 
@@ -168,12 +150,10 @@ export class Quota {
   async #countMarkers(
     prefix: string,
   ): Promise<{ markers: Marker[]; older: CachedSum | undefined }> {
-    const { store, index, buckets } = this.#dependencies;
-    const text = await store.read(buckets.cluster, sumKey(prefix));
-    const sum = text ? (JSON.parse(text) as CachedSum) : undefined;
+    const sum = await this.#records.read("CachedSum", keys.cached_sum(prefix));
     const markers: Marker[] = [];
     let older: CachedSum | undefined;
-    for await (const marker of index.scanMarkers(prefix)) {
+    for await (const marker of this.#dependencies.index.scanMarkers(prefix)) {
       if (sum && marker.key >= sum.from && sum.counted_unix_ms > Date.now() - SUM_TTL_MS) {
         older = sum;
         break;
@@ -187,7 +167,7 @@ export class Quota {
         bytes: (older?.bytes ?? 0) + sumBytes(markers.slice(ALWAYS_COUNTED_JOBS)),
         counted_unix_ms: older?.counted_unix_ms ?? Date.now(),
       };
-      await store.put(buckets.cluster, sumKey(prefix), JSON.stringify(newSum));
+      await this.#records.write("CachedSum", keys.cached_sum(prefix), newSum);
     }
     return { markers, older };
   }
@@ -196,22 +176,16 @@ export class Quota {
     owner: string,
     change: (reservations: Reservation[]) => Promise<Reservation[]>,
   ) {
-    const { store, buckets } = this.#dependencies;
-    return store.update<ReservationsRecord>(
-      buckets.cluster,
-      keys.reservations(owner),
-      async (old) => ({
-        version: (old?.version ?? 0) + 1,
-        reservations: await change(dropExpired(old)),
-      }),
-    );
+    return this.#records.update("Reservations", keys.reservations(owner), async (old) => ({
+      version: (old?.version ?? 0) + 1,
+      reservations: await change(dropExpired(old)),
+    }));
   }
 }
 
-const sumKey = (prefix: string) => `web/usage/${prefix}sum.json`;
 const sumBytes = (items: { bytes: number }[]) => items.reduce((sum, item) => sum + item.bytes, 0);
 
-function dropExpired(stored: ReservationsRecord | undefined): Reservation[] {
+function dropExpired(stored: Reservations | undefined): Reservation[] {
   return (stored?.reservations ?? []).filter(
     (reservation) => reservation.expires_unix_ms > Date.now(),
   );

@@ -207,7 +207,7 @@ function defineStreamRoutes({ streams, actions, files }: Services): Route[] {
       "/api/streams",
       "Creates a live stream. Each broadcast that is sent to it becomes a job.",
       { body: NewStream, response: StreamWithKey },
-      (request) => streams.create(request, request.body.name),
+      (request) => streams.create(request, request.body),
     ),
     defineRoute(
       "POST",

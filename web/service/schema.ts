@@ -1,6 +1,8 @@
 // The schemas of the API's requests and responses. The browser code imports only their types.
 
 import { z } from "zod";
+import { schemas } from "./record-store.ts";
+import { MAX_STREAM_NAME_CHARACTERS } from "./records.ts";
 import { POSITIONS } from "./watermark-positions.ts";
 
 const unixMs = z.number().int().describe("Unix time in milliseconds");
@@ -169,23 +171,23 @@ export const TokenWithSecret = Token.extend({
 });
 
 export const NewStream = z.object({
+  ...schemas.StreamOptions.shape,
   name: z
     .string()
     .trim()
     .min(1)
-    .max(100)
+    .max(MAX_STREAM_NAME_CHARACTERS)
     .regex(/^\P{Cc}*$/u, "expected one line")
+    // Rust cannot read half a surrogate pair, and would take the record for damaged.
+    .overwrite((name) => name.toWellFormed())
     .describe("its recordings get this name"),
 });
 
 export const Stream = z.object({
   id: z.string(),
-  name: z.string(),
+  ...schemas.StreamOptions.shape,
   created_unix_ms: unixMs,
-  notice: z
-    .object({ text: z.string(), is_problem: z.boolean(), unix_ms: unixMs })
-    .nullable()
-    .describe("the last thing that happened to a publisher"),
+  notice: schemas.Notice.nullable().describe("the last thing that happened to a publisher"),
 });
 
 export const StreamList = z.object({

@@ -8,11 +8,14 @@ import { ApiError } from "./api-error.ts";
 import { RateLimiter } from "./limiter.ts";
 import * as oidc from "./oidc.ts";
 import { getClientAddress, getOrigin, isSecure } from "./proxies.ts";
+import { MIN_PASSWORD_CHARACTERS } from "./records.ts";
+import type { OidcSettings } from "./records.ts";
 import { readBody } from "./request-body.ts";
-import type { OidcSettings, SharedSettings } from "./shared-settings.ts";
+import type { SharedSettings } from "./shared-settings.ts";
 import type { Tokens } from "./tokens.ts";
 
 const SIGNED_OUT = "You are signed out. Sign in again: running uploads continue.";
+const SHORT_PASSWORD = `A password has at least ${MIN_PASSWORD_CHARACTERS} characters.`;
 const INVALID_TOKEN =
   "This token is not valid, or has expired. Create a new one in the web app's menu.";
 
@@ -26,7 +29,7 @@ const SignIn = z.union([
 
 const NewPassword = z.object({
   current: z.string().max(1000),
-  password: z.string().min(8, "A password has at least 8 characters.").max(1000),
+  password: z.string().min(MIN_PASSWORD_CHARACTERS, SHORT_PASSWORD).max(1000),
 });
 
 export interface AuthServices {
@@ -122,7 +125,7 @@ export function addSessionRoutes(app: Hono, services: AuthServices): void {
   app.get("/api/session", async (context) => {
     const caller = await accounts.authenticate(getCookie(context, getCookieName(context)));
     const user = caller?.owner ?? null;
-    return context.json({ user, provider: (await settings.read()).oidc?.name ?? null });
+    return context.json({ user, provider: (await settings.find())?.oidc?.name ?? null });
   });
 
   app.post("/api/session", async (context) => {

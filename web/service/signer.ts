@@ -2,9 +2,10 @@
 
 import { createHmac, randomBytes, timingSafeEqual } from "node:crypto";
 import { ReadCache } from "./read-cache.ts";
+import { keys } from "./records.ts";
 import type { Store } from "./s3.ts";
 
-const KEY = "web/session-key";
+const KEY = keys.SESSION_KEY;
 /** The key is read again, because a restore of the accounts deletes it as possibly stolen. */
 const CACHE_MS = 30_000;
 

@@ -1,68 +1,74 @@
 // Live streams: ingest URLs with a secret key (docs/internals/live.md). S3 stores only the key's
 // hash. SRT sends its stream id unencrypted, so it has a passphrase instead of the key.
 
-import { createHash, randomBytes } from "node:crypto";
+import { randomBytes } from "node:crypto";
 import type { Accounts, Caller } from "./accounts.ts";
 import { ApiError } from "./api-error.ts";
-import { keys } from "./records.ts";
-import type { LiveIngest, Notice, Stream as StreamRecord } from "./records.ts";
+import { sha256 } from "./ids.ts";
+import { RecordStore, refuseDamaged } from "./record-store.ts";
+import { keys, STREAM_ID_DIGITS, STREAM_REVOKED } from "./records.ts";
+import type { LiveIngest, Stream as StreamRecord, StreamOptions } from "./records.ts";
 import type { Store } from "./s3.ts";
+import { Stream } from "./schema.ts";
 import type { StreamList, StreamWithKey } from "./schema.ts";
 import type { SharedSettings } from "./shared-settings.ts";
 
-/** Without `linger`, ffmpeg closes the connection before its last frames have left. */
-const SRT_OPTIONS = "pkt_size=1316&linger=2";
-const ID_BYTES = 6;
 const KEY_BYTES = 16;
-const REVOKED = "The key has ended with the password or token that made it. Replace the key.";
+
+export const isStreamId = (id: string) => id.length === STREAM_ID_DIGITS && /^[0-9a-f]+$/.test(id);
+
+/** Without `linger`, ffmpeg closes an SRT connection before its last frames have left. */
+export function formatUrls(ingest: LiveIngest, path: string, key: string, passphrase: string) {
+  return {
+    rtmp: `${ingest.rtmp}/${path}?key=${key}`,
+    srt: `${ingest.srt}?streamid=${path}&passphrase=${passphrase}&pkt_size=1316&linger=2`,
+  };
+}
 
 export class Streams {
-  readonly #store: Store;
-  readonly #bucket: string;
+  readonly #records: RecordStore;
   readonly #settings: SharedSettings;
   readonly #accounts: Accounts;
 
   constructor(store: Store, clusterBucket: string, settings: SharedSettings, accounts: Accounts) {
-    this.#store = store;
-    this.#bucket = clusterBucket;
+    this.#records = new RecordStore(store, clusterBucket);
     this.#settings = settings;
     this.#accounts = accounts;
   }
 
   /** Lists the owner's streams, oldest first. */
   async list(owner: string): Promise<StreamList> {
-    const [ingest, ids] = await Promise.all([
-      this.#readJson(keys.LIVE_INGEST),
-      this.#listIds(owner),
-    ]);
-    const entries = await Promise.all(
-      ids.map(async (id) => {
-        const stream = await this.#readJson<StreamRecord>(keys.stream(owner, id));
-        if (!stream) return [];
-        const notice = (await this.#accounts.isRevoked(owner, stream.grant))
-          ? { text: REVOKED, is_problem: true, unix_ms: Date.now() }
-          : ((await this.#readJson<Notice>(keys.notice(owner, id))) ?? null);
-        return [{ id, name: stream.name, created_unix_ms: stream.created_unix_ms, notice }];
-      }),
-    );
+    const ids = await this.#listIds(owner);
+    const entries = await Promise.all(ids.map((id) => this.#describe(owner, id)));
     const streams = entries.flat().sort((a, b) => a.created_unix_ms - b.created_unix_ms);
-    return { is_on: ingest !== undefined, streams };
+    return { is_on: await this.#records.has(keys.LIVE_INGEST), streams };
   }
 
-  async create({ owner, grant }: Caller, name: string): Promise<StreamWithKey> {
+  async #describe(owner: string, id: string): Promise<Stream[]> {
+    const key = keys.stream(owner, id);
+    const stream = await this.#records.read("Stream", key, () => "damaged" as const);
+    if (!stream) return [];
+    if (stream === "damaged") {
+      const notice = createProblem(`${key} is damaged. Delete this stream.`);
+      return [Stream.parse({ id, name: id, created_unix_ms: 0, notice })];
+    }
+
+    const notice = (await this.#accounts.isRevoked(owner, stream.grant))
+      ? createProblem(STREAM_REVOKED)
+      : await this.#records.read("Notice", keys.notice(owner, id));
+    // Parsing drops the fields that the API does not have, among them the secrets.
+    return [Stream.parse({ ...stream, id, notice: notice ?? null })];
+  }
+
+  async create({ owner, grant }: Caller, options: StreamOptions): Promise<StreamWithKey> {
     const { streams: limit } = (await this.#settings.read()).limits;
-    const id = randomBytes(ID_BYTES).toString("hex");
-    const stream = await this.#saveWithNewKey({
-      id,
-      owner,
-      name,
-      grant,
-      created_unix_ms: Date.now(),
-    });
+    const id = randomBytes(STREAM_ID_DIGITS / 2).toString("hex");
+    const record = { ...options, grant, created_unix_ms: Date.now() };
+    const stream = await this.#saveWithNewKey(owner, id, record);
 
     // Counting after the write keeps concurrent requests from exceeding the limit together.
     if ((await this.#listIds(owner)).length <= limit) return stream;
-    await this.#store.delete(this.#bucket, [keys.stream(owner, id)]);
+    await this.#records.delete([keys.stream(owner, id)]);
     const advice = limit ? "Delete one that you no longer need." : "Ask your administrator.";
     throw new ApiError(
       409,
@@ -72,60 +78,41 @@ export class Streams {
   }
 
   async replaceKey({ owner, grant }: Caller, id: string): Promise<StreamWithKey> {
-    return this.#saveWithNewKey({ ...(await this.#find(owner, id)), grant });
+    const key = keys.stream(owner, id);
+    const stream = isStreamId(id) && (await this.#records.read("Stream", key, refuseDamaged));
+    if (!stream) refuseUnknown();
+    return this.#saveWithNewKey(owner, id, { ...stream, grant });
   }
 
   async delete(owner: string, id: string): Promise<void> {
-    await this.#find(owner, id);
-    await this.#store.delete(this.#bucket, [keys.stream(owner, id), keys.notice(owner, id)]);
+    if (!(await this.#listIds(owner)).includes(id)) refuseUnknown();
+    await this.#records.delete([keys.stream(owner, id), keys.notice(owner, id)]);
   }
 
   async #saveWithNewKey(
+    owner: string,
+    id: string,
     stream: Omit<StreamRecord, "key_sha256" | "srt_passphrase">,
   ): Promise<StreamWithKey> {
-    const ingest = await this.#readJson<LiveIngest>(keys.LIVE_INGEST);
+    const ingest = await this.#records.read("LiveIngest", keys.LIVE_INGEST, refuseDamaged);
     if (!ingest) {
       throw new ApiError(409, "live-off", "Live streams are turned off. Ask your administrator.");
     }
 
-    const { id, owner, name } = stream;
     const key = randomBytes(KEY_BYTES).toString("hex");
     const passphrase = randomBytes(KEY_BYTES).toString("hex");
-    const record: StreamRecord = {
-      ...stream,
-      key_sha256: createHash("sha256").update(key).digest("hex"),
-      srt_passphrase: passphrase,
-    };
-    await this.#store.put(this.#bucket, keys.stream(owner, id), JSON.stringify(record));
-
-    return {
-      id,
-      name,
-      rtmp: `${ingest.rtmp}/${owner}/${id}?key=${key}`,
-      srt: `${ingest.srt}?streamid=${owner}/${id}&passphrase=${passphrase}&${SRT_OPTIONS}`,
-    };
-  }
-
-  async #find(owner: string, id: string): Promise<StreamRecord> {
-    const stream =
-      /^[0-9a-f]{12}$/.test(id) && (await this.#readJson<StreamRecord>(keys.stream(owner, id)));
-    if (stream) return stream;
-    throw new ApiError(
-      404,
-      "stream-unknown",
-      "This stream does not exist. Perhaps it was deleted.",
-    );
+    const record = { ...stream, key_sha256: sha256(key), srt_passphrase: passphrase };
+    await this.#records.write("Stream", keys.stream(owner, id), record);
+    return { id, name: stream.name, ...formatUrls(ingest, `${owner}/${id}`, key, passphrase) };
   }
 
   async #listIds(owner: string): Promise<string[]> {
-    const prefix = keys.stream(owner, "");
-    return (await this.#store.list(this.#bucket, prefix)).map(({ key }) =>
-      key.slice(prefix.length),
-    );
+    return (await this.#records.listIds(keys.stream(owner, ""))).filter(isStreamId);
   }
+}
 
-  async #readJson<T>(key: string): Promise<T | undefined> {
-    const text = await this.#store.read(this.#bucket, key);
-    return text ? (JSON.parse(text) as T) : undefined;
-  }
+const createProblem = (text: string) => ({ text, is_problem: true, unix_ms: Date.now() });
+
+function refuseUnknown(): never {
+  throw new ApiError(404, "stream-unknown", "This stream does not exist. Perhaps it was deleted.");
 }

@@ -8,7 +8,8 @@ import { sanitizeFileName } from "./ids.ts";
 import { buildUploadMetadata, parseJobSettings } from "./job.ts";
 import type { JobIndex } from "./job-index.ts";
 import { measureAgeMs } from "./quota.ts";
-import type { Quota, Reservation } from "./quota.ts";
+import type { Quota } from "./quota.ts";
+import type { Reservation } from "./records.ts";
 import type { CatalogEntry } from "./records.ts";
 import type { Origin, Part, Store } from "./s3.ts";
 import type { NewUpload, PartUrl, Upload, UploadedParts } from "./schema.ts";
@@ -128,7 +129,7 @@ export class Uploads {
   ): Promise<void> {
     for (const reservation of (await this.#quota.listReservations(owner)).filter(matches)) {
       // A copy cannot be stopped, so it keeps its reservation.
-      if (reservation.upload_id === null) continue;
+      if (!reservation.upload_id) continue;
       await this.#store.abortUpload(this.#bucket, reservation.key, reservation.upload_id);
       await this.#quota.release(owner, reservation.key);
     }

@@ -14,9 +14,9 @@ import type { LookupFunction } from "node:net";
 import { log } from "./log.ts";
 import { getIpFamily, parseNetworks } from "./proxies.ts";
 import { keys } from "./records.ts";
+import type { WebhookSettings } from "./records.ts";
 import type { Store } from "./s3.ts";
 import type { Job } from "./schema.ts";
-import type { WebhookSettings } from "./shared-settings.ts";
 
 /** Retries end after a day. */
 export const RETRY_WINDOW_MS = 24 * 3600 * 1000;

@@ -12,7 +12,6 @@ import {
   decodeFileName,
   encodeFileName,
   getOwner,
-  isValidOwner,
   sanitizeFileName,
 } from "../service/ids.ts";
 import { buildJob, maskInstances } from "../service/job.ts";
@@ -48,10 +47,6 @@ test("the owner is the first part of the key, and keys without one are shared", 
     "": "shared",
   };
   for (const [key, owner] of Object.entries(cases)) assert.equal(getOwner(key), owner, key);
-  for (const name of ["ada", "ada.l-1_x"]) assert.ok(isValidOwner(name), name);
-  for (const name of ["", "..", "a/b", "a b", "ä", "a.", "x".repeat(65)]) {
-    assert.ok(!isValidOwner(name), name);
-  }
 });
 
 test("any file name becomes a key without surprises, and comes back as it was", () => {

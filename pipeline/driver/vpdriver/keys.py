@@ -4,7 +4,6 @@ JOBS = "jobs/"
 OPEN = "open/"
 NEWEST = "newest/"
 CAPTIONS = "captions/settings.json"
-LIVE_INGEST = "web/live-ingest.json"
 RECIPE_CATALOG = "recipes/catalog.json"
 
 
@@ -191,28 +190,3 @@ def function_archive(sha256: str) -> str:
 # Holds the `RecipeSource` with this version, in the cluster's bucket.
 def recipe(version: str) -> str:
     return f"recipes/versions/{version}"
-
-
-# Holds a `Stream`, in the cluster's bucket.
-def stream(owner: str, stream: str) -> str:
-    return f"web/streams/{owner}/{stream}"
-
-
-# Holds a stream's latest `Notice`, in the cluster's bucket.
-def notice(owner: str, stream: str) -> str:
-    return f"web/notices/{owner}/{stream}"
-
-
-# Holds a user's record, in the cluster's bucket.
-def user(name: str) -> str:
-    return f"web/users/{name}.json"
-
-
-# Holds the API token whose secret has this SHA-256, in the cluster's bucket.
-def api_token(user: str, sha256: str) -> str:
-    return f"web/api-tokens/{user}/{sha256}"
-
-
-# Lists an owner's unfinished uploads, in the cluster's bucket.
-def reservations(owner: str) -> str:
-    return f"web/reservations/{owner}.json"

@@ -81,6 +81,7 @@ function createServices(store: Store) {
   return {
     index,
     accounts,
+    quota,
     outbox: new Outbox({ store, index, buckets }),
     deleteExpired: () => new Retention({ index, accounts, actions }).deleteExpired(),
   };
