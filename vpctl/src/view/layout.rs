@@ -1,5 +1,7 @@
 //! Shortens text so that it fits on one screen.
 
+use unicode_width::UnicodeWidthStr;
+
 use crate::terminal::{Screen, Style};
 
 pub const COLUMNS: usize = 100;
@@ -71,11 +73,10 @@ pub fn render_to_fit(mut sections: Vec<Section>, screen: &Screen) -> String {
 
 /// Breaks a text at blanks into at most `max_lines` lines. `…` marks where text is missing.
 pub fn wrap(text: &str, width: usize, max_lines: usize) -> Vec<String> {
-    let length = |text: &str| text.chars().count();
     let mut lines: Vec<String> = Vec::new();
     for word in text.split_whitespace() {
         match lines.last_mut() {
-            Some(line) if length(line) + 1 + length(word) <= width => *line += &format!(" {word}"),
+            Some(line) if line.width() + 1 + word.width() <= width => *line += &format!(" {word}"),
             _ => lines.push(super::units::shorten(word, width)),
         }
     }
@@ -83,7 +84,7 @@ pub fn wrap(text: &str, width: usize, max_lines: usize) -> Vec<String> {
     let is_cut = lines.len() > max_lines;
     lines.truncate(max_lines);
     if is_cut && let Some(last) = lines.last_mut() {
-        while length(last) + 2 > width {
+        while last.width() + 2 > width {
             last.truncate(last.rfind(' ').unwrap_or(0));
         }
         *last = format!("{last} …").trim_start().to_owned();

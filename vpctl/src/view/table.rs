@@ -1,5 +1,7 @@
 //! Renders tables whose columns are padded to their widest cell.
 
+use unicode_width::UnicodeWidthStr;
+
 use super::layout::{self, COLUMNS};
 use crate::terminal::{Screen, Style};
 
@@ -55,7 +57,7 @@ impl<'a, T> Table<'a, T> {
         let mut cells: Vec<Cell> = self.rows.iter().map(cell).map(Into::into).collect();
         if cells.iter().any(|cell| !cell.text.is_empty()) {
             cells.insert(0, Cell::new(Style::Dim, heading));
-            let width = cells.iter().map(|cell| cell.text.chars().count()).max();
+            let width = cells.iter().map(|cell| cell.text.width()).max();
             self.columns.push(Column { width: width.unwrap_or(0), cells });
         }
         self
@@ -99,7 +101,7 @@ impl<'a, T> Table<'a, T> {
         for Column { width, cells } in columns {
             for (line, cell) in lines.iter_mut().zip(cells) {
                 line.push_str(&screen.paint(cell.style, &cell.text));
-                line.push_str(&" ".repeat(width - cell.text.chars().count() + GAP));
+                line.push_str(&" ".repeat(width - cell.text.width() + GAP));
             }
         }
         lines
@@ -118,6 +120,17 @@ pub fn render_fields(fields: &[(&str, String)], screen: &Screen) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_wide_character_takes_two_columns_and_an_accent_none() {
+        let names = ["会議.mp4", "e\u{301}.mp4"];
+        let table = Table::new(&names).column("FILE", |name| name).column("N", |_| 1);
+        assert_eq!(
+            table.render(&Screen::plain()),
+            "FILE      N\n会議.mp4  1\ne\u{301}.mp4     1\n"
+        );
+        assert_eq!(crate::view::units::shorten("会議の録画です.mp4", 12), "会議の….mp4");
+    }
 
     #[test]
     fn columns_are_aligned_and_empty_ones_are_omitted() {

@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
+use unicode_width::UnicodeWidthStr;
+
 pub fn to_millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
@@ -47,18 +49,20 @@ pub fn file_name(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
-/// Shortens a text to `max_chars` characters by removing its middle, so that a file name keeps its
+/// Shortens a text to `max_columns` by removing its middle, so that a file name keeps its
 /// extension.
-pub fn shorten(text: &str, max_chars: usize) -> String {
-    let chars: Vec<char> = text.chars().collect();
-    if chars.len() <= max_chars {
+pub fn shorten(text: &str, max_columns: usize) -> String {
+    if text.width() <= max_columns {
         return text.to_owned();
     }
 
-    let tail_chars = max_chars / 3;
-    let head = &chars[..max_chars - tail_chars - 1];
-    let tail = &chars[chars.len() - tail_chars..];
-    head.iter().chain(&['…']).chain(tail).collect()
+    let tail_columns = max_columns / 3;
+    let splits = || text.char_indices().map(|(index, _)| text.split_at(index));
+    let heads = splits().map(|(head, _)| head);
+    let tails = splits().rev().map(|(_, tail)| tail);
+    let head = heads.take_while(|head| head.width() < max_columns - tail_columns).last();
+    let tail = tails.take_while(|tail| tail.width() <= tail_columns).last();
+    format!("{}…{}", head.unwrap_or_default(), tail.unwrap_or_default())
 }
 
 #[cfg(test)]
