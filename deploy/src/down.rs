@@ -1,15 +1,14 @@
 //! Removes a cluster, and lets a later one continue with the same buckets.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use vp_aws::ec2::Instance;
 use vp_aws::s3::StoreError;
 use vp_common::keys::{STATUS, alarm_webhook, sealing_key};
 use vp_common::user_data::Buckets;
-use vp_jobs::input::JobInput;
-use vp_jobs::records::{JobResult, Submitted};
-use vp_jobs::{JobId, event, keys};
+use vp_jobs::{event, keys};
+use vp_store::jobs::{self, restart};
+use vp_store::{Damaged, Store};
 
 use crate::{DeployError, Deployment, Progress};
 
@@ -127,7 +126,10 @@ impl Deployment {
 
     /// Deletes what an earlier cluster has written about itself. With it, new coordinators would
     /// wait for the old ones, and the old driver's generation would fence the new driver.
-    pub(crate) async fn forget_earlier_cluster(&self) -> Result<(), DeployError> {
+    pub(crate) async fn forget_earlier_cluster(
+        &self,
+        progress: Progress<'_>,
+    ) -> Result<(), DeployError> {
         let Buckets { results, cluster, .. } = self.names.buckets();
         for prefix in ["coordinators/", "kafka/", STATUS] {
             self.store.delete_all(&cluster, prefix).await?;
@@ -135,68 +137,49 @@ impl Deployment {
         // A local S3 would still list a generation of which only delete markers are left.
         self.store.purge(&results, "driver/").await?;
 
-        for job in self.list_open_jobs().await? {
-            let result = self.store.read::<JobResult>(&results, &keys::result(&job)).await?;
-            if result.is_some_and(|result| !result.state.is_final()) {
-                self.store.delete(&results, &keys::result(&job)).await?;
-            }
+        for damaged in restart::release_claims(&self.records()).await? {
+            progress(&format!("{damaged}; the driver writes it again"));
         }
         Ok(())
     }
 
     /// Repeats the events of open jobs, because `down` deletes the queues and Kafka's records.
-    pub async fn resume_jobs(&self) -> Result<(), DeployError> {
-        let bucket = self.names.buckets().results;
-        let jobs = self.list_open_jobs().await?;
-        let [upload_queue, result_queue] =
-            self.stack.outputs(["UploadEvents", "ResultEvents"]).await?;
+    pub async fn resume_jobs(&self) -> Result<Vec<Damaged>, DeployError> {
+        let store = self.records();
+        let open_jobs = jobs::list_open(&store.objects, &store.results).await?;
+        let uploads = restart::list_uploads(&store, &open_jobs).await?;
 
-        for job in &jobs {
-            self.queues
-                .send(&result_queue, &event::body(&bucket, &keys::result(job)), None)
-                .await?;
-            if let Some(Submitted { input: JobInput::Upload(upload), .. }) =
-                self.store.read::<Submitted>(&bucket, &keys::submitted(job)).await?
-            {
-                self.queues
-                    .send(&upload_queue, &event::body(&upload.bucket, &upload.key), None)
-                    .await?;
-            }
-        }
-        Ok(())
+        let upload_keys = uploads.records.into_iter().map(|upload| upload.key).collect();
+        let result_keys = open_jobs.iter().map(keys::result).collect();
+        self.repeat_events("ResultEvents", &store.results, result_keys).await?;
+        self.repeat_events("UploadEvents", &store.uploads, upload_keys).await?;
+        Ok(uploads.damaged)
     }
 
     /// Repeats the event of each upload that has no job. This reads a record of every job, so it
     /// suits only a local region.
-    pub async fn register_missed_uploads(&self) -> Result<(), DeployError> {
-        let Buckets { uploads, results, .. } = self.names.buckets();
-        let objects = self.store.list(&uploads, "").await?;
-        let mut missed: BTreeSet<_> =
-            objects.into_iter().map(|object| (object.key, object.etag)).collect();
+    pub async fn register_missed_uploads(&self) -> Result<Vec<Damaged>, DeployError> {
+        let store = self.records();
+        let missed = restart::list_missed_uploads(&store).await?;
+        self.repeat_events("UploadEvents", &store.uploads, missed.records).await?;
+        Ok(missed.damaged)
+    }
 
-        // A job that is neither open nor closed was interrupted during its registration.
-        let mut jobs = self.list_open_jobs().await?;
-        for record in self.store.list(&results, keys::JOBS).await? {
-            let job = keys::parse_record(&record.key).map(|(job, _)| job);
-            jobs.extend(job.filter(|job| record.key == keys::closed(job)));
-        }
-        for job in &jobs {
-            if let Some(Submitted { input: JobInput::Upload(upload), .. }) =
-                self.store.read(&results, &keys::submitted(job)).await?
-            {
-                missed.remove(&(upload.key, upload.etag));
-            }
-        }
-
-        let [queue] = self.stack.outputs(["UploadEvents"]).await?;
-        for (key, _) in missed {
-            self.queues.send(&queue, &event::body(&uploads, &key), None).await?;
+    async fn repeat_events(
+        &self,
+        queue_output: &str,
+        bucket: &str,
+        keys: Vec<String>,
+    ) -> Result<(), DeployError> {
+        let [queue] = self.stack.outputs([queue_output]).await?;
+        for key in keys {
+            self.queues.send(&queue, &event::body(bucket, &key), None).await?;
         }
         Ok(())
     }
 
-    async fn list_open_jobs(&self) -> Result<Vec<JobId>, StoreError> {
-        let markers = self.store.list(&self.names.buckets().results, keys::OPEN).await?;
-        Ok(markers.iter().filter_map(|marker| keys::parse_marker(&marker.key)).collect())
+    fn records(&self) -> Store {
+        let Buckets { uploads, results, cluster } = self.names.buckets();
+        Store { objects: self.store.clone(), uploads, results, cluster: Some(cluster) }
     }
 }

@@ -171,7 +171,7 @@ impl Deployment {
     ) -> Result<bool, DeployError> {
         let was_running = self.stack.launches().await?.is_some();
         if !was_running {
-            self.forget_earlier_cluster().await?;
+            self.forget_earlier_cluster(progress).await?;
         }
 
         let changed =

@@ -1,8 +1,12 @@
 //! Tests `vpctl jobs` with a real S3 server.
 
+use std::{fs::File, future::ready};
+
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
+use vp_cluster::status::ClusterStatus;
 use vp_jobs::{JobId, input::Upload, keys, records::Submitted};
+use vp_store::jobs::{self, restart};
 
 use crate::{run, store::Store};
 
@@ -21,10 +25,10 @@ async fn a_result_is_downloaded_only_if_it_has_the_announced_bytes() {
         "sha256": hex::encode(Sha256::digest("mp4 data")),
         "content_type": "video/mp4",
     }]);
-    let source = json!({"bucket": "uploads", "key": "clip.mp4", "etag": "e", "size": 8});
-    let manifest = json!({"job": job, "source": source, "recipe": "default", "outputs": outputs});
-    let result = json!({"job": job, "state": "done", "generation": 1, "closed_unix_ms": 2});
-    store.objects.write_once("results", &keys::manifest(job), &manifest).await.unwrap();
+    let result = json!({
+        "job": job, "state": "done", "generation": 1, "outputs": outputs, "closed_unix_ms": 2
+    });
+    store.objects.write_once("results", &keys::manifest(job), &"damaged").await.unwrap();
     store.objects.write_once("results", &keys::closed(job), &result).await.unwrap();
 
     let directory = store.directory.path().join("out");
@@ -60,7 +64,7 @@ async fn a_job_can_be_repeated_only_after_its_end() {
     let key = "ada/1/clip.mp4";
     let etag = objects.put("uploads", key, "mp4 data".into(), "video/mp4").await.unwrap();
     let upload = Upload { bucket: "uploads".into(), key: key.into(), etag, size: 8 };
-    let submitted = Submitted::from_upload(upload, "default", None);
+    let submitted = Submitted::from_upload(upload, "web", None);
     let job = &submitted.job;
     objects.write_once("results", &keys::submitted(job), &submitted).await.unwrap();
     for marker in submitted.markers() {
@@ -103,6 +107,7 @@ async fn a_job_can_be_repeated_only_after_its_end() {
     objects.write_once("results", &keys::closed(&copy), &result).await.unwrap();
     jobs(&["delete", copy.as_str()], 0, &[]);
     assert!(objects.find("uploads", repeated["key"].as_str().unwrap()).await.unwrap().is_none());
+    objects.delete_all("results", &keys::deleted_retries("ada")).await.unwrap();
     assert_eq!(objects.list("results", "").await.unwrap(), [], "a marker or a record is left");
 }
 
@@ -116,7 +121,7 @@ async fn a_job_says_that_no_driver_runs() {
     let show = || run(store.vpctl().args(["jobs", "show", job.as_str()]), 0, &[]);
     assert!(!show().contains("waiting"));
 
-    let status = json!({"jobs_blocked": "No driver."});
+    let status = ClusterStatus { jobs_blocked: Some("No driver.".into()), ..Default::default() };
     store.objects.write_once("cluster", "status.json", &status).await.unwrap();
     assert!(show().contains("waiting  No driver."), "{}", show());
 }
@@ -147,7 +152,7 @@ async fn an_open_job_is_traced_without_pages_that_are_damaged_or_too_large() {
     let store = Store::start().await;
     let objects = &store.objects;
     let upload = Upload { bucket: "uploads".into(), key: "a".into(), etag: "e".into(), size: 8 };
-    let submitted = Submitted::from_upload(upload, "default", None);
+    let submitted = Submitted::from_upload(upload, "web", None);
     let job = &submitted.job;
     objects.write_once("results", &keys::submitted(job), &submitted).await.unwrap();
     let span = json!({
@@ -166,4 +171,69 @@ async fn an_open_job_is_traced_without_pages_that_are_damaged_or_too_large() {
         assert_eq!(trace["is_partial"], is_partial);
         assert_eq!(trace["spans"].as_array().unwrap().len(), 1, "{trace}");
     }
+}
+
+/// Submits a file of zeros, and returns its job.
+fn submit(store: &Store, bytes: u64) -> JobId {
+    let path = store.directory.path().join("会議.mp4");
+    File::create(&path).unwrap().set_len(bytes).unwrap();
+    let output = run(store.vpctl().args(["-o", "json", "submit", "--owner=ada"]).arg(path), 0, &[]);
+    serde_json::from_str::<Value>(&output).unwrap()[0]["job"].as_str().unwrap().parse().unwrap()
+}
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn a_video_that_is_too_large_for_a_single_copy_is_retried() {
+    // The server's default is the 5 GB of S3, which would take long to copy.
+    let limit_bytes: u64 = 64 << 20;
+    let store = Store::start_with(&["--copy-object-threshold", &limit_bytes.to_string()]).await;
+    store.ship_recipes().await;
+    let job = submit(&store, limit_bytes + 1);
+    let result = json!({"job": job, "state": "failed", "generation": 1, "closed_unix_ms": 2});
+    store.objects.write_once("results", &keys::closed(&job), &result).await.unwrap();
+
+    let output = run(store.vpctl().args(["-o", "json", "jobs", "retry", job.as_str()]), 0, &[]);
+    let retry: Value = serde_json::from_str(&output).unwrap();
+    let copy = jobs::identify(&store.objects, "uploads", retry["key"].as_str().unwrap()).await;
+    let copy = copy.unwrap().unwrap();
+    assert_eq!(retry["job"], copy.job.as_str());
+    assert_eq!(copy.input.upload().unwrap().size, limit_bytes + 1);
+    assert_eq!(copy.file_name.unwrap(), "会議.mp4");
+}
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn damaged_records_hold_up_neither_a_restart_nor_the_closing_of_their_job() {
+    let store = Store::start().await;
+    store.ship_recipes().await;
+    let objects = &store.objects;
+    let records = vp_store::Store {
+        objects: objects.clone(),
+        uploads: "uploads".into(),
+        results: "results".into(),
+        cluster: None,
+    };
+    let [damaged, running, done] = [1, 1, 1].map(|bytes| submit(&store, bytes));
+    let write_result = async |job: &JobId, state: &str| {
+        let result = json!({"job": job, "state": state, "generation": 9});
+        objects.write_once("results", &keys::result(job), &result).await.unwrap()
+    };
+    write_result(&damaged, "nonsense").await;
+    write_result(&running, "processing").await;
+    write_result(&done, "done").await;
+    objects.put("results", &keys::submitted(&damaged), "{".into(), "text/plain").await.unwrap();
+    objects.put("uploads", "missed.mp4", "x".into(), "video/mp4").await.unwrap();
+
+    let reported = restart::release_claims(&records).await.unwrap();
+    assert!(reported[0].place.ends_with(&keys::result(&damaged)));
+    for (job, is_released) in [(&damaged, true), (&running, true), (&done, false)] {
+        assert_eq!(write_result(job, "done").await, is_released);
+    }
+
+    let missed = restart::list_missed_uploads(&records).await.unwrap();
+    assert_eq!(missed.records, ["missed.mp4"]);
+    assert!(missed.damaged[0].place.ends_with(&keys::submitted(&damaged)));
+
+    assert!(jobs::close_if_final(objects, "results", &damaged, ready(Ok(()))).await.unwrap());
+    assert!(jobs::read(&records, &damaged).await.unwrap().is_finished());
 }

@@ -91,7 +91,7 @@ async fn an_upload_keeps_a_recipe_that_is_replaced_and_removed() {
     let uploads = store.objects.list("uploads", "").await.unwrap();
     assert_eq!(uploads.len(), 1);
     let submitted =
-        vp_store::transcoder::identify(&store.objects, "uploads", &uploads[0].key).await.unwrap();
+        vp_store::jobs::identify(&store.objects, "uploads", &uploads[0].key).await.unwrap();
     let key = keys::recipe(&submitted.unwrap().recipe_version.unwrap());
     let source: RecipeSource = store.objects.read("cluster", &key).await.unwrap().unwrap();
     assert_eq!(source.yaml, build_yaml(20));

@@ -21,9 +21,14 @@ pub struct Store {
 
 impl Store {
     pub async fn start() -> Self {
+        Self::start_with(&[]).await
+    }
+
+    /// Passes these options to the S3 server.
+    pub async fn start_with(options: &[&str]) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let address = SocketAddr::from((vp_testkit::address(vp_testkit::next_subnet(), 2), 7070));
-        let server = s3::start(address, directory.path(), &[]).unwrap();
+        let server = s3::start(address, directory.path(), options).unwrap();
         let endpoint = format!("http://{address}");
         let endpoints = Endpoints {
             region: Some("us-east-1".to_owned()),

@@ -250,6 +250,21 @@ impl ObjectStore {
         serde_json::from_slice(&body).map(Some).map_err(|error| malformed(bucket, key, &error))
     }
 
+    /// Like [`Self::read`], but logs a damaged object and treats it as missing.
+    pub async fn read_intact<T: DeserializeOwned>(
+        &self,
+        bucket: &str,
+        key: &str,
+    ) -> Result<Option<T>, StoreError> {
+        match self.read(bucket, key).await {
+            Err(StoreError::Malformed { place, reason }) => {
+                tracing::warn!(place, reason, "a damaged record is ignored");
+                Ok(None)
+            }
+            record => record,
+        }
+    }
+
     /// Writes a JSON object unless it exists. Returns whether it was written.
     pub async fn write_once(
         &self,
@@ -375,20 +390,6 @@ impl ObjectStore {
         let listed = stream::iter(self.list(bucket, prefix).await?);
         let deletes = listed.map(|one| async move { self.delete(bucket, &one.key).await });
         deletes.buffer_unordered(DELETES_AT_ONCE).try_collect().await
-    }
-
-    /// Copies an object with its metadata. Returns the ETag of the copy without quotes.
-    pub async fn copy(
-        &self,
-        bucket: &str,
-        key: &str,
-        to_bucket: &str,
-        to_key: &str,
-    ) -> Result<String, StoreError> {
-        let source = format!("{bucket}/{}", percent_encoded(key));
-        let call = self.client.copy_object().bucket(to_bucket).key(to_key).copy_source(source);
-        let answer = call.send().await.map_err(|error| classify(bucket, key, error))?;
-        Ok(unquoted(answer.copy_object_result().and_then(|result| result.e_tag())))
     }
 }
 

@@ -5,6 +5,7 @@ import json
 import random
 import threading
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -72,7 +73,9 @@ class Pipeline:
 
 
 def test_a_job_has_the_same_id_as_in_rust() -> None:
-    assert compute_job_id("0123abcd", 7) == "a64b9766491982e6bda1"
+    cases = json.loads((Path(__file__).parents[3] / "tests/cases/jobs.json").read_bytes())
+    for batch_id, number, job_id in cases["batch_ids"]:
+        assert compute_job_id(batch_id, number) == job_id
 
 
 def test_each_item_runs_and_counts_once_while_s3_fails_and_drivers_change(

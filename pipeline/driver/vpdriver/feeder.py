@@ -27,6 +27,7 @@ from .records import (
     Batch,
     BatchItem,
     BatchProgress,
+    CancelRequest,
     ItemFailure,
     ItemPage,
     JobResult,
@@ -172,7 +173,7 @@ class RunningBatch:
 
     def _cancel_job(self, number: int) -> None:
         job_id = compute_job_id(self.id, number)
-        self.store.put_if_absent(keys.cancel(job_id), to_json({"job": job_id}))
+        self.store.put_if_absent(keys.cancel(job_id), to_json(CancelRequest(job=job_id)))
 
     def _read_progress(self) -> tuple[BatchProgress, str | None]:
         """Without the record the items are counted again, but a closed job does not run again."""

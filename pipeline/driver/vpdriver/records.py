@@ -78,6 +78,12 @@ class Durations(TypedDict):
     video_s: float
 
 
+# The record `cancel.json`. Readers ask only whether it exists.
+@final
+class CancelRequest(TypedDict):
+    job: JobId
+
+
 # A run of a task that has ended without a result.
 @final
 class FailedAttempt(TypedDict):

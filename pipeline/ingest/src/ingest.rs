@@ -5,13 +5,13 @@ use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use bytes::Bytes;
 use vp_aws::error::CloudError;
 use vp_aws::lambdas::Response;
 use vp_aws::s3::{ObjectStore, StoreError};
 use vp_jobs::recipe::RecipeError;
 use vp_jobs::records::{JobResult, State, Submitted};
 use vp_jobs::{JobId, Plan, keys};
+use vp_store::jobs;
 use vp_store::transcoder::create_transcoder;
 use vp_transcode::{Failure, Transcoder, planning};
 
@@ -20,7 +20,6 @@ use crate::probe::RemoteFfprobe;
 use crate::produce;
 use crate::recipes;
 use crate::settings::Settings;
-use crate::submission;
 
 const MAX_ATTEMPTS: u32 = 3;
 /// Planning also counts a lasting refusal of S3 as an interruption, so those retries are limited.
@@ -101,7 +100,7 @@ impl Ingester {
         deadline: Instant,
     ) -> anyhow::Result<Outcome> {
         let results = &self.settings.results_bucket;
-        let Some(submitted) = submission::read(&self.store, results, bucket, key).await? else {
+        let Some(submitted) = jobs::identify_event(&self.store, results, bucket, key).await? else {
             return Ok(Outcome::Gone);
         };
         if self.has_ended(&submitted.job).await? {
@@ -148,7 +147,11 @@ impl Ingester {
         let job = submitted.job.clone();
         let started = Instant::now();
         let bucket = &self.settings.results_bucket;
-        if let Some(plan) = self.store.read(bucket, &keys::plan(&job)).await? {
+        if let Some((json, _)) = self.store.find(bucket, &keys::plan(&job)).await? {
+            let Ok(plan) = serde_json::from_slice(&json) else {
+                // The driver fails the job. An error would hold up the owner's other uploads.
+                return Ok(Outcome::Planned { job });
+            };
             return self.send(plan).await;
         }
         if self.exists(&keys::cancel(&job)).await? {
@@ -249,27 +252,13 @@ impl Ingester {
     /// Ends a job that has no plan, unless it has already ended.
     async fn refuse(&self, job: JobId, state: State, reason: String) -> anyhow::Result<Outcome> {
         let result = JobResult::before_plan(job.clone(), state, reason.clone());
-        let body = Bytes::from(serde_json::to_vec(&result)?);
-        let bucket = &self.settings.results_bucket;
-        let key = keys::result(&job);
-
-        // The write is conditional, because the driver also writes the result of a job that has
-        // been without a plan for long, to say what it waits for.
-        loop {
-            let existing = self.store.find(bucket, &key).await?;
-            let is_final = existing.as_ref().is_some_and(|(json, _)| {
-                serde_json::from_slice::<JobResult>(json).is_ok_and(|old| old.state.is_final())
-            });
-            let etag = existing.as_ref().map(|(_, etag)| etag.as_str());
-            if is_final || self.store.put_if(bucket, &key, etag, body.clone()).await? {
-                return Ok(Outcome::Refused { job, reason });
-            }
-        }
+        jobs::refuse(&self.store, &self.settings.results_bucket, &result).await?;
+        Ok(Outcome::Refused { job, reason })
     }
 
     async fn has_ended(&self, job: &JobId) -> anyhow::Result<bool> {
         let bucket = &self.settings.results_bucket;
-        let result = self.store.read::<JobResult>(bucket, &keys::result(job)).await?;
+        let result = self.store.read_intact::<JobResult>(bucket, &keys::result(job)).await?;
         Ok(result.is_some_and(|result| result.state.is_final()))
     }
 

@@ -23,4 +23,3 @@ pub mod produce;
 mod recipes;
 pub mod register;
 pub mod settings;
-mod submission;

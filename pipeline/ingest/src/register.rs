@@ -3,13 +3,15 @@
 use anyhow::Context;
 use sha2::{Digest, Sha256};
 use vp_aws::queues::{Ordering, Queues};
-use vp_aws::s3::ObjectStore;
+use vp_aws::s3::{ObjectStore, StoreError};
 use vp_jobs::event::{self, Created, Message};
+use vp_jobs::keys;
+use vp_jobs::records::Submitted;
+use vp_store::jobs;
 use vp_store::transcoder::create_transcoder;
 use vp_transcode::Transcoder;
 
 use crate::settings::require_variable;
-use crate::submission;
 
 /// How many uploads of one owner are ingested at a time. This is below the Lambda's concurrency
 /// in `deploy/cluster.yaml.j2`, so that another owner's upload never waits for them.
@@ -40,13 +42,22 @@ impl Registrar {
     pub async fn register(&self, message: &Message) -> anyhow::Result<()> {
         let mut group = None;
         for Created { bucket, key } in event::objects(&message.body) {
-            let submitted = submission::read(&self.store, &self.results_bucket, &bucket, &key)
+            let submitted = jobs::identify_event(&self.store, &self.results_bucket, &bucket, &key)
                 .await
                 .with_context(|| format!("s3://{bucket}/{key}"))?;
             let Some(submitted) = submitted else { continue };
 
             group = Some(choose_message_group(submitted.input.owner(), &key));
-            let job = self.transcoder.register(submitted).await?.job;
+            let job = submitted.job.clone();
+            if let Err(failure) = self.transcoder.register(submitted).await {
+                // `ingest` can plan a job whose record is damaged, and repeating would not help.
+                let record = keys::submitted(&job);
+                let stored = self.store.read::<Submitted>(&self.results_bucket, &record).await;
+                if !matches!(stored, Err(StoreError::Malformed { .. })) {
+                    return Err(failure.into());
+                }
+                tracing::warn!(record, "a damaged record is ignored");
+            }
             tracing::info!(bucket, key, %job, "upload is registered");
         }
 

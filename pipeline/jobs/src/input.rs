@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::ids::JobId;
 use crate::keys;
 use crate::location::Location;
 
@@ -65,6 +66,20 @@ impl BatchItem {
 }
 
 impl JobInput {
+    /// Derives the id of the job that has this input. The id therefore covers the owner.
+    pub fn derive_job_id(&self, recipe: &str, edits: Option<&str>) -> JobId {
+        match self {
+            Self::Upload(Upload { bucket, key, etag, .. }) => {
+                let edits = edits.map(|json| format!("\0{json}")).unwrap_or_default();
+                JobId::from_upload(bucket, key, etag, &format!("{recipe}{edits}"))
+            }
+            Self::Broadcast(Broadcast { owner, stream, started_unix_ms, .. }) => {
+                JobId::from_broadcast(owner, stream, *started_unix_ms)
+            }
+            Self::BatchItem(item) => JobId::from_batch(&item.batch, item.number),
+        }
+    }
+
     /// Returns the user who sees the job, and whose quota it counts against.
     pub fn owner(&self) -> &str {
         match self {

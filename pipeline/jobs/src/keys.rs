@@ -47,6 +47,11 @@ define_keys! {
     owned_by(owner: &str) = "owners/{owner}/";
     /// The prefix of an owner's `output_size` markers.
     output_sizes(owner: &str) = "output-sizes/{owner}/";
+    /// A marker for a deleted retry, ranked by its deletion. S3 still bills its `size` bytes.
+    deleted_retry(owner: &str, rank: u64, job: &JobId, size: u64) =
+        "deleted-retries/{owner}/{rank}-{job}-{size}";
+    /// The prefix of an owner's `deleted_retry` markers.
+    deleted_retries(owner: &str) = "deleted-retries/{owner}/";
     /// Holds the job's `Manifest`.
     manifest(job: &JobId) = "results/{job}/manifest.json";
     /// Holds one output file.
@@ -100,6 +105,7 @@ define_keys! {
 pub const JOBS: &str = "jobs/";
 pub const OPEN: &str = "open/";
 pub const NEWEST: &str = "newest/";
+pub const OWNERS: &str = "owners/";
 pub const BATCHES: &str = "batches/";
 /// Holds the `Captions` record, and exists only while captions are on.
 pub const CAPTIONS: &str = "captions/settings.json";
@@ -114,6 +120,10 @@ pub const RECIPE_METADATA: &str = "vp-recipe";
 pub const RECIPE_VERSION_METADATA: &str = "vp-recipe-version";
 /// The entry in an upload's S3 metadata that holds its `Edits`, as JSON.
 pub const EDITS_METADATA: &str = "vp-edits";
+/// The entry in an upload's S3 metadata that holds its file name, percent-encoded.
+pub const NAME_METADATA: &str = "vp-name";
+/// The copy that a retry makes has the key `OWNER/retry-UUID/FILE`.
+pub const RETRY_PREFIX: &str = "retry-";
 
 /// The owner of uploads whose key names no owner. All users can see their jobs.
 pub const SHARED: &str = "shared";
@@ -157,36 +167,6 @@ pub fn parse_sized_marker(key: &str) -> Option<(JobId, u64)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn an_owner_is_the_first_part_of_a_key() {
-        for (key, expected) in [
-            ("ada/1/clip.mp4", "ada"),
-            ("ada/clip.mp4", "ada"),
-            ("clip.mp4", SHARED),
-            ("/clip.mp4", SHARED),
-            ("", SHARED),
-        ] {
-            assert_eq!(owner(key), expected, "{key}");
-        }
-    }
-
-    #[test]
-    fn an_owners_name_is_one_part_of_a_key_and_no_path() {
-        for (name, is_valid) in [
-            ("ada", true),
-            ("ada.l-1_x", true),
-            ("", false),
-            ("..", false),
-            ("a/b", false),
-            ("a b", false),
-            (BATCH_OWNER, false),
-            ("ä", false),
-        ] {
-            assert_eq!(is_owner(name), is_valid, "{name}");
-        }
-        assert!(!is_owner(&"x".repeat(65)));
-    }
 
     #[test]
     fn a_record_key_gives_back_its_job_and_name() {

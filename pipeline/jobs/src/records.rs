@@ -25,6 +25,9 @@ pub struct Submitted {
     pub job: JobId,
     #[serde(flatten)]
     pub input: JobInput,
+    /// The name that the uploader gave the file, of which the key keeps only safe characters.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub file_name: Option<String>,
     pub recipe: String,
     /// Without a version, the job gets the one that is current when it is planned.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -41,35 +44,28 @@ pub struct Submitted {
 impl Submitted {
     /// Creates the record of an upload that is submitted now.
     pub fn from_upload(upload: Upload, recipe: &str, edits: Option<String>) -> Self {
-        let settings = match &edits {
-            Some(edits) => format!("{recipe}\0{edits}"),
-            None => recipe.to_owned(),
-        };
-        let job = JobId::from_upload(&upload.bucket, &upload.key, &upload.etag, &settings);
-        Self::new(job, JobInput::Upload(upload), recipe, edits)
+        Self::new(JobInput::Upload(upload), recipe, edits)
     }
 
     /// Creates the record of a broadcast that is submitted now.
     pub fn from_broadcast(broadcast: Broadcast) -> Self {
-        let Broadcast { owner, stream, started_unix_ms, .. } = &broadcast;
-        let job = JobId::from_broadcast(owner, stream, *started_unix_ms);
-        Self::new(job, JobInput::Broadcast(broadcast), live::RECIPE, None)
+        Self::new(JobInput::Broadcast(broadcast), live::RECIPE, None)
     }
 
     /// Creates the record of a batch's item that is submitted now.
     pub fn from_reference(reference: Reference) -> Self {
         let Reference { item, recipe, recipe_version } = reference;
-        let job = JobId::from_batch(&item.batch, item.number);
-        let submitted = Self::new(job, JobInput::BatchItem(item), &recipe, None);
+        let submitted = Self::new(JobInput::BatchItem(item), &recipe, None);
         Self { recipe_version: Some(recipe_version), ..submitted }
     }
 
-    fn new(job: JobId, input: JobInput, recipe: &str, edits: Option<String>) -> Self {
+    fn new(input: JobInput, recipe: &str, edits: Option<String>) -> Self {
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let submitted_unix_ms = u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX);
         Self {
-            job,
+            job: input.derive_job_id(recipe, edits.as_deref()),
             input,
+            file_name: None,
             recipe: recipe.to_owned(),
             recipe_version: None,
             edits,
@@ -105,9 +101,20 @@ impl Submitted {
         Some(keys::output_size(owner, self.rank(), &self.job, bytes))
     }
 
+    /// Returns the beginning of [`Self::outputs_marker`], which does not depend on the outputs.
+    pub fn outputs_prefix(&self) -> String {
+        format!("{}{}-{}-", keys::output_sizes(self.input.owner()), self.rank(), self.job)
+    }
+
     fn rank(&self) -> u64 {
         LAST_UNIX_MS.saturating_sub(self.submitted_unix_ms)
     }
+}
+
+/// The record `cancel.json`. Readers ask only whether it exists.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct CancelRequest {
+    pub job: JobId,
 }
 
 /// A job is `processing` from when a driver has claimed it. It has outputs when it is `done`, and
@@ -299,7 +306,6 @@ mod tests {
             started_unix_ms: 5,
         });
 
-        // web/tests/streams.test.ts expects the same id.
         let expected = json!({
             "job": "f7a718d11dde28b60ab0",
             "owner": "ada",
@@ -357,7 +363,6 @@ mod tests {
     fn other_edits_make_another_job() {
         let job = |edits| submit("a.mp4", edits).job;
         assert_eq!(job(None), JobId::from_upload("up", "a.mp4", "abc", "web"));
-        // web/tests/edits.test.ts expects the same id.
         assert_eq!(job(Some(r#"{"end_s":5}"#)).as_str(), "da893c5334788cf23a57");
         assert_ne!(job(Some(r#"{"end_s":5}"#)), job(Some(r#"{"end_s":6}"#)));
     }

@@ -5,7 +5,6 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use serde::de::IgnoredAny;
 use vp_common::clock::{moment, unix_ms};
 use vp_jobs::records::Submitted;
 use vp_jobs::tasks::Segment;
@@ -67,15 +66,13 @@ impl Broadcast {
         let store = &services.store;
         let bucket = &services.results_bucket;
 
-        let markers = store.list(bucket, keys::OPEN).await?;
-        let jobs = markers.iter().filter_map(|marker| keys::parse_marker(&marker.key));
-        let reads = jobs.map(async |job| store.find(bucket, &keys::plan(&job)).await);
+        let jobs = vp_store::jobs::list_open(store, bucket).await?.into_iter();
+        // One damaged plan must not keep live ingest from starting.
+        let reads = jobs.map(async |job| store.read_intact(bucket, &keys::plan(&job)).await);
         let plans: Vec<_> = stream::iter(reads).buffered(CONCURRENT_READS).try_collect().await?;
 
         let mut broadcasts = Vec::new();
-        for (json, _) in plans.into_iter().flatten() {
-            // One damaged plan must not keep live ingest from starting.
-            let Ok(plan) = serde_json::from_slice::<Plan>(&json) else { continue };
+        for plan in plans.into_iter().flatten() {
             let Some(stream) = StreamPath::from_plan(&plan) else { continue };
 
             let mut broadcast = Self::open(services, &stream, plan).await?;
@@ -119,7 +116,7 @@ impl Broadcast {
         let job = &self.plan.job;
 
         let is_closed = store.list(bucket, &keys::open(job)).await?.is_empty();
-        Ok(is_closed || store.read::<IgnoredAny>(bucket, &keys::cancel(job)).await?.is_some())
+        Ok(is_closed || store.find(bucket, &keys::cancel(job)).await?.is_some())
     }
 
     /// Adds to the losses that the next segment reports.

@@ -5,9 +5,13 @@ mod feed;
 
 use anyhow::Context as _;
 use lambda_runtime::{LambdaEvent, service_fn};
-use vp_aws::{Session, s3::ObjectStore};
+use vp_aws::Session;
+use vp_aws::s3::{ObjectStore, StoreError};
+use vp_common::clock::unix_ms;
 use vp_jobs::event::{self, Batch};
-use vp_publish::JobCloser;
+use vp_jobs::keys;
+use vp_store::{Error, jobs};
+use vp_trace::TraceStore;
 
 use feed::Feed;
 
@@ -25,17 +29,21 @@ async fn main() -> anyhow::Result<()> {
     let results_bucket = require_variable("VP_RESULTS_BUCKET")?;
     let redis_password = require_variable("VP_REDIS_PASSWORD")?;
     let feed = Feed::new(store.clone(), cluster_bucket.clone(), redis_password);
-    let closer = JobCloser { store, results_bucket, cluster_bucket };
+    let traces = TraceStore {
+        store: &store,
+        results_bucket: &results_bucket,
+        cluster_bucket: Some(&cluster_bucket),
+    };
 
     let run = lambda_runtime::run(service_fn(|event: LambdaEvent<Batch>| {
-        Box::pin(handle_batch(&closer, &feed, event.payload))
+        Box::pin(handle_batch(&traces, &feed, event.payload))
     }));
     run.await.map_err(|error| anyhow::anyhow!("runtime: {error}"))
 }
 
 /// After an error, SQS repeats the whole batch.
 async fn handle_batch(
-    closer: &JobCloser,
+    traces: &TraceStore<'_>,
     feed: &Feed,
     batch: Batch,
 ) -> Result<(), lambda_runtime::Error> {
@@ -43,11 +51,11 @@ async fn handle_batch(
         .messages
         .iter()
         .flat_map(|message| event::objects(&message.body))
-        .filter(|object| object.bucket == closer.results_bucket)
+        .filter(|object| object.bucket == traces.results_bucket)
         .map(|object| object.key)
         .collect();
 
-    let (feed_result, close_result) = tokio::join!(feed.append(&keys), close_jobs(closer, &keys));
+    let (feed_result, close_result) = tokio::join!(feed.append(&keys), close_jobs(traces, &keys));
     if let Err(error) = feed_result {
         tracing::info!(error = format!("{error:#}"), "the web app will find the objects in S3");
     }
@@ -55,12 +63,22 @@ async fn handle_batch(
 }
 
 /// Goes on after an error, so that one broken job does not hold up the rest of its batch.
-async fn close_jobs(closer: &JobCloser, keys: &[String]) -> Result<(), lambda_runtime::Error> {
+async fn close_jobs(traces: &TraceStore<'_>, keys: &[String]) -> Result<(), lambda_runtime::Error> {
     let mut result = Ok(());
     for key in keys {
-        if let Err(error) = closer.close_if_final(key).await {
-            tracing::error!(key, error = format!("{error:#}"), "closing the job will be repeated");
-            result = Err(format!("publish {key}: {error:#}").into());
+        let Some((job, "result.json")) = keys::parse_record(key) else { continue };
+        let save_trace = Box::pin(async { traces.save(&job, unix_ms()).await });
+        match jobs::close_if_final(traces.store, traces.results_bucket, &job, save_trace).await {
+            Ok(false) => {}
+            Ok(true) => tracing::info!(key, "result is final"),
+            // Repeating would not help. The driver writes the result again, or raises an alarm.
+            Err(Error::S3(StoreError::Malformed { reason, .. })) => {
+                tracing::warn!(key, reason, "a damaged record is ignored");
+            }
+            Err(error) => {
+                tracing::error!(key, %error, "closing the job will be repeated");
+                result = Err(format!("publish {key}: {error}").into());
+            }
         }
     }
     result

@@ -7,6 +7,7 @@
 pub mod audit;
 pub mod backup;
 mod error;
+pub mod jobs;
 mod listing;
 pub mod status;
 mod store;

@@ -9,7 +9,7 @@ use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 use vp_jobs::batch::{self, Batch, BatchProgress, ItemFailure, ItemPage, Reference};
 use vp_jobs::catalog::Catalog;
-use vp_jobs::records::{self, Closed, JobResult, Manifest, Submitted};
+use vp_jobs::records::{self, CancelRequest, Closed, JobResult, Manifest, Submitted};
 use vp_jobs::tasks::{Outcome, Progress, Request, Segment, Task, Tasks};
 use vp_jobs::trace::{Trace, TracePage};
 use vp_jobs::{Plan, keys};
@@ -19,15 +19,17 @@ use vp_store::web::{self, outbox, quota, settings, streams, tokens, users};
 /// The records that the driver uses. The types of their fields are generated with them.
 type DriverRecords = (JobResult, Tasks, Request, Outcome, Progress, Segment, TracePage);
 /// The records with which the driver feeds batches.
-type BatchRecords = (Batch, ItemPage, BatchProgress, ItemFailure, Reference);
+type BatchRecords = (Batch, ItemPage, BatchProgress, ItemFailure, Reference, CancelRequest);
+/// The web app validates these too, but also builds them, so a field with a default stays optional.
+type JobRecords = (Submitted, Plan, JobResult, Closed);
 /// The records that the web app uses.
-type WebRecords = (Submitted, Plan, JobResult, Closed, Manifest, Trace, Catalog);
+type WebRecords = (JobRecords, CancelRequest, Manifest, Trace, Catalog);
 /// The web app gets a schema for each of these, with which it validates them and fills in defaults.
 type ValidatedRecords = (
     (users::User, users::Identity, tokens::ApiToken, tokens::Invitation, tokens::Share),
     (streams::Stream, streams::StreamOptions, streams::Notice, streams::LiveIngest),
     (settings::WebSettings, quota::Reservations, quota::CachedSum, outbox::OutboxCheckpoint),
-    vp_store::audit::Entry,
+    (vp_store::audit::Entry, outbox::WebhookDelivery),
 );
 
 const MAX_COLUMNS: usize = 100;
@@ -42,6 +44,7 @@ const CONSTANT_KEYS: &[(&str, &str)] = &[
 ];
 /// The driver does not get these.
 const WEB_CONSTANT_KEYS: &[(&str, &str)] = &[
+    ("OWNERS", keys::OWNERS),
     ("USERS", web::keys::USERS),
     ("SETTINGS", web::keys::SETTINGS),
     ("LIVE_INGEST", web::keys::LIVE_INGEST),
@@ -61,6 +64,9 @@ fn list_web_constants() -> Vec<(&'static str, Value)> {
         ("RECIPE_METADATA", json!(keys::RECIPE_METADATA)),
         ("RECIPE_VERSION_METADATA", json!(keys::RECIPE_VERSION_METADATA)),
         ("EDITS_METADATA", json!(keys::EDITS_METADATA)),
+        ("NAME_METADATA", json!(keys::NAME_METADATA)),
+        ("RETRY_PREFIX", json!(keys::RETRY_PREFIX)),
+        ("BACKUP_DAYS", json!(vp_store::backup::BACKUP_DAYS)),
         ("LIVE_MASTER_PLAYLIST", json!(hls::LIVE)),
         ("LIVE_PREFIX", json!(hls::LIVE_PREFIX)),
         ("LIVE_TARGET_DURATION_S", json!(vp_media::live::TARGET_DURATION_S)),
@@ -277,7 +283,7 @@ fn generate_validated_types() -> String {
 }
 
 fn generate_typescript_schemas() -> String {
-    let definitions = Value::Object(collect_definitions::<ValidatedRecords>());
+    let definitions = Value::Object(collect_definitions::<(ValidatedRecords, JobRecords)>());
     let declaration = "export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = ";
     let definitions = format_schema(declaration, &definitions, "");
     format!("// {BANNER}\n\nimport type {{ z }} from \"zod\";\n\n{definitions};\n")

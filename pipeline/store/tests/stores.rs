@@ -74,8 +74,7 @@ async fn s3_keeps_the_contract() {
     check_multipart(&*store).await;
 
     store.put("clip", "frames".into(), TEXT).await.unwrap();
-    let submitted =
-        vp_store::transcoder::identify(&client, "bucket", "clip").await.unwrap().unwrap();
+    let submitted = vp_store::jobs::identify(&client, "bucket", "clip").await.unwrap().unwrap();
     let upload = submitted.input.upload().unwrap();
     assert_eq!(store.read_upload(upload, 1..4).await.unwrap().unwrap(), "ram");
     store.put("clip", "replaced".into(), TEXT).await.unwrap();

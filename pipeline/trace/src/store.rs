@@ -104,10 +104,7 @@ impl TraceStore<'_> {
 
     /// Treats a damaged record as missing, because the trace of such a job is of most interest.
     async fn read_intact<T: DeserializeOwned>(&self, key: String) -> Result<Option<T>, StoreError> {
-        match self.store.read(self.results_bucket, &key).await {
-            Err(StoreError::Malformed { .. }) => Ok(None),
-            record => record,
-        }
+        self.store.read_intact(self.results_bucket, &key).await
     }
 }
 

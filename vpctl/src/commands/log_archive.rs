@@ -11,7 +11,6 @@ use vp_common::clock::{moment, unix_ms};
 use vp_log_shipper::batch::{self, Origin, RETENTION_DAYS};
 use vp_log_shipper::{EVENTS, Line, audit};
 
-use super::jobs::records;
 use crate::arguments::{Format, LogsArguments};
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
@@ -63,10 +62,10 @@ impl Query {
         if let Some(prefix) = &job
             && (since.is_none() || prefix.len() < JOB_ID_CHARS)
         {
-            let (id, record) = records::find_by_prefix(&context.store().await?, prefix).await?;
+            let record = vp_store::jobs::find_by_prefix(&context.store().await?, prefix).await?;
             start = start.max(record.submitted_unix_ms.unwrap_or(0).saturating_sub(JOB_MARGIN_MS));
             end = end.min(record.closed_unix_ms.unwrap_or(end).saturating_add(JOB_MARGIN_MS));
-            job = Some(id.to_string());
+            job = Some(record.job.to_string());
         }
         Ok(Self { period_unix_ms: start..=end, name, job, is_audit: false })
     }

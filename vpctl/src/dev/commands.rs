@@ -142,7 +142,7 @@ async fn up(
         exit_code =
             wait_until_healthy(&region, screen, Duration::from_secs(arguments.timeout)).await?;
     }
-    region.resume_jobs().await?;
+    screen.report_damaged(&region.resume_jobs().await?);
 
     let web_url = create_sign_in_url(&region).await?;
     let took_ms = to_millis(started.elapsed());

@@ -9,6 +9,7 @@ use std::path::Path;
 use anyhow::Context;
 use vp_aws::Session;
 use vp_deploy::{Deployment, Names};
+use vp_store::Damaged;
 
 use super::down::{Step, end_processes};
 use super::services::{self, S3};
@@ -77,7 +78,7 @@ fn allow_missing(result: io::Result<()>) -> io::Result<()> {
 impl Region {
     /// Repeats the events that were lost with the queues, which does no harm if none were. Jobs
     /// continue soonest if this is called once Kafka runs.
-    pub async fn resume_jobs(&self) -> Result<(), RegionError> {
+    pub async fn resume_jobs(&self) -> Result<Vec<Damaged>, RegionError> {
         let session = Session::load(self.record.endpoints()).await;
         let deployment = Deployment::new(self.record.names(), &session);
         deployment.resume_jobs().await?;

@@ -1,6 +1,6 @@
-//! Uploads files, large ones in several parts, and aborts uploads that were not completed.
+//! Uploads and copies objects, large ones in parts, and aborts uploads that were not completed.
 
-use std::{collections::BTreeMap, path::Path, time::Duration};
+use std::{collections::BTreeMap, ops::Range, path::Path, time::Duration};
 
 use aws_sdk_s3::{
     config::{Builder, timeout::TimeoutConfig},
@@ -10,10 +10,13 @@ use aws_sdk_s3::{
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 
-use super::{ObjectStore, StoreError, classify, unix_ms, unquoted};
+use super::{ObjectStore, StoreError, classify, percent_encoded, unix_ms, unquoted};
 
 /// Part size of a multipart upload, bytes (S3 allows 10,000 parts of at least 5 MiB).
 const PART_BYTES: u64 = 8 << 20;
+/// S3 copies at most 5 GB with one request, and smaller parts are copied concurrently.
+const COPY_PART_BYTES: u64 = 64 << 20;
+const MAX_PARTS: u64 = 10_000;
 const PARTS_AT_ONCE: usize = 4;
 /// Enough for the concurrent parts at 0.5 Mbit/s.
 const BODY_TIMEOUT: Duration = Duration::from_secs(600);
@@ -58,11 +61,70 @@ impl ObjectStore {
         }
         let upload_id = &self.begin_upload(bucket, key, content_type, metadata).await?;
         let uploaded = self.upload_parts(bucket, key, path, size, upload_id, progress).await;
-        if uploaded.is_err() && self.abort_upload(bucket, key, upload_id).await.is_err() {
+        self.abort_if_failed(bucket, key, upload_id, uploaded).await
+    }
+
+    /// Copies an object of any size with its metadata. Returns the copy's ETag without quotes.
+    pub async fn copy(&self, bucket: &str, from: &str, to: &str) -> Result<String, StoreError> {
+        let head = self.head(bucket, from).await?;
+        let source = &format!("{bucket}/{from}");
+        if head.size <= COPY_PART_BYTES {
+            let call = self.client.copy_object().bucket(bucket).key(to);
+            let answer = call.copy_source(percent_encoded(source)).send().await;
+            let answer = answer.map_err(|error| classify(bucket, from, error))?;
+            return Ok(unquoted(answer.copy_object_result().and_then(|result| result.e_tag())));
+        }
+
+        let id = &self.begin_upload(bucket, to, "application/octet-stream", &head.metadata).await?;
+        let part_bytes = COPY_PART_BYTES.max(head.size.div_ceil(MAX_PARTS));
+        let parts = futures::stream::iter(0..head.size.div_ceil(part_bytes)).map(|index| {
+            let start = index * part_bytes;
+            self.copy_part(bucket, to, id, index, source, start..head.size.min(start + part_bytes))
+        });
+        let copy = async {
+            let etags: Vec<String> = parts.buffered(PARTS_AT_ONCE).try_collect().await?;
+            self.complete_upload(bucket, to, id, etags).await
+        };
+        self.abort_if_failed(bucket, to, id, copy.await).await
+    }
+
+    /// Makes S3 copy a range of `source`, which is `BUCKET/KEY`, into the part with this index,
+    /// counted from 0. Returns the part's ETag.
+    pub async fn copy_part(
+        &self,
+        bucket: &str,
+        key: &str,
+        upload_id: &str,
+        index: u64,
+        source: &str,
+        range: Range<u64>,
+    ) -> Result<String, StoreError> {
+        let request = self
+            .client
+            .upload_part_copy()
+            .bucket(bucket)
+            .key(key)
+            .upload_id(upload_id)
+            .part_number(i32::try_from(index + 1).unwrap_or(i32::MAX))
+            .copy_source(percent_encoded(source))
+            .copy_source_range(format!("bytes={}-{}", range.start, range.end - 1));
+        let response = request.customize().config_override(with_body_timeout()).send().await;
+        let response = response.map_err(|error| classify(bucket, key, error))?;
+        Ok(response.copy_part_result.and_then(|part| part.e_tag).unwrap_or_default())
+    }
+
+    async fn abort_if_failed(
+        &self,
+        bucket: &str,
+        key: &str,
+        upload_id: &str,
+        result: Result<String, StoreError>,
+    ) -> Result<String, StoreError> {
+        if result.is_err() && self.abort_upload(bucket, key, upload_id).await.is_err() {
             // The bucket's lifecycle rule deletes the parts.
             tracing::warn!(bucket, key, "multipart upload could not be aborted");
         }
-        uploaded
+        result
     }
 
     async fn upload_parts(
@@ -74,7 +136,7 @@ impl ObjectStore {
         upload_id: &str,
         progress: &mut (dyn FnMut(u64) + Send),
     ) -> Result<String, StoreError> {
-        let part_bytes = PART_BYTES.max(size.div_ceil(10_000));
+        let part_bytes = PART_BYTES.max(size.div_ceil(MAX_PARTS));
         let upload_part = |index: u64| async move {
             let offset = index * part_bytes;
             let length = part_bytes.min(size - offset);

@@ -4,6 +4,7 @@
 
 mod batches;
 mod outage;
+mod records;
 
 use std::{
     cell::{Cell, RefCell},
@@ -48,7 +49,8 @@ use vp_jobs::{
     tasks::Tasks,
 };
 use vp_media::model::limits::Limits;
-use vp_store::transcoder::{create_transcoder, identify};
+use vp_store::jobs::identify;
+use vp_store::transcoder::create_transcoder;
 use vp_testkit::{
     components,
     program::Program,
@@ -536,6 +538,8 @@ async fn slow_uploads_become_plans_and_records_or_are_refused_with_a_reason() {
     check_large_upload(&mut uploads, &clip).await;
     check_outage_of_s3(&uploads, &clip).await;
     check_recipe_versions(&uploads, &clip).await;
+    records::check_damage(&uploads, &clip).await;
+    records::check_removed_function(&uploads, &clip).await;
     check_refusals(&mut uploads, &clip).await;
     check_conditional_writes(&store).await;
 }

@@ -13,7 +13,7 @@ use crate::{Error, Store};
 
 /// The indexes come last, so that a job is listed only when its files are back.
 const PREFIXES: [&str; 6] =
-    ["watermarks/", "results/", keys::JOBS, "output-sizes/", "owners/", keys::NEWEST];
+    ["watermarks/", "results/", keys::JOBS, "output-sizes/", keys::OWNERS, keys::NEWEST];
 
 /// The time at which each closed job was first closed, in Unix seconds.
 type ClosingTimes = BTreeMap<JobId, u64>;

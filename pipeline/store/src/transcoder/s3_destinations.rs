@@ -115,7 +115,7 @@ impl S3Store {
         let copies = stream::iter(0..output.bytes.div_ceil(part_bytes)).map(|index| {
             let start = index * part_bytes;
             let end = output.bytes.min(start + part_bytes);
-            self.client.copy_part(target, upload_id, index, &source, start..end)
+            self.client.copy_part(target.bucket, target.key, upload_id, index, &source, start..end)
         });
         let etags = copies.buffered(CONCURRENT_PARTS).try_collect().await?;
         self.client.replace_with_parts(target, upload_id, etags).await

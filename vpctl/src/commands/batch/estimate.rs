@@ -11,9 +11,9 @@ use vp_jobs::records::{JobResult, State};
 use vp_jobs::{JobId, Plan, keys};
 use vp_store::Store;
 
+use super::records::fetch;
 use super::sampling::{Stratum, Total, extrapolate, stratify};
 use super::{CONCURRENT_REQUESTS, records, request_cancel, wait_until_ended};
-use crate::commands::jobs::records::fetch;
 use crate::failure::Failure;
 use crate::terminal::{Screen, until_ctrl_c};
 use crate::view::table::render_fields;

@@ -11,7 +11,6 @@ use vp_jobs::keys;
 use vp_store::Store;
 
 use super::CONCURRENT_REQUESTS;
-use crate::commands::jobs::records::fetch;
 use crate::failure::Failure;
 use crate::terminal::Screen;
 
@@ -142,4 +141,11 @@ async fn read_first<T: DeserializeOwned>(
     let reads = stream::iter(objects).map(|object| fetch::<T>(store, object.key));
     let records: Vec<Option<T>> = reads.buffered(CONCURRENT_REQUESTS).try_collect().await?;
     Ok(records.into_iter().flatten().collect())
+}
+
+pub async fn fetch<T: serde::de::DeserializeOwned>(
+    store: &Store,
+    key: String,
+) -> Result<Option<T>, Failure> {
+    Ok(store.objects.read(&store.results, &key).await?)
 }

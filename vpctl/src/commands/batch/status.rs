@@ -9,7 +9,6 @@ use vp_jobs::{JobId, keys};
 use vp_store::Store;
 
 use super::records;
-use crate::commands::jobs;
 use crate::failure::Failure;
 
 /// A batch that has not changed for this long is shown with what it waits for.
@@ -148,7 +147,7 @@ async fn explain_wait(
     let Some(oldest) = progress.open_items.first() else {
         return Ok(Some("Waiting for the driver; see `vpctl status`.".to_owned()));
     };
-    let job = jobs::records::read(store, &JobId::from_batch(&batch.id, *oldest)).await?;
+    let job = vp_store::jobs::read(store, &JobId::from_batch(&batch.id, *oldest)).await?;
     Ok(if job.is_finished() { None } else { job.reason })
 }
 

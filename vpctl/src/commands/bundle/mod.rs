@@ -10,15 +10,16 @@ use std::io;
 use std::time::Duration;
 
 use flate2::{Compression, write::GzEncoder};
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, stream};
 use serde_json::{Value, json};
 use vp_common::clock::{moment, unix_ms};
 use vp_common::{keys, with_causes};
 use vp_proto::v1::{ClusterStatus, LogsRequest, SlotRef};
+use vp_store::Listing;
+use vp_store::jobs::{self, Job, JobState};
 use vp_trace::TraceStore;
 
 use self::redact::Redactor;
-use super::jobs::records::{self, JobState};
 use super::log_archive::{self, Entry, Query};
 use super::snapshot;
 use crate::arguments::BundleArguments;
@@ -165,9 +166,8 @@ impl Bundle {
 
     async fn add_jobs(&mut self, context: &Context) -> Result<(), Failure> {
         let store = context.store().await?;
-        let ids = records::list_newest_and_open(&store, JOBS).await?;
-        let reads = stream::iter(&ids).map(|id| records::read(&store, id));
-        let jobs: Vec<_> = reads.buffered(CONCURRENT_REQUESTS).try_collect().await?;
+        let Listing { records: jobs, damaged } = jobs::list(&store, JOBS).await?;
+        self.missing.extend(damaged.into_iter().map(|record| (record.place, record.reason)));
         self.add_json("jobs.json", Ok(json!(jobs)));
 
         let traces = TraceStore {
@@ -175,7 +175,7 @@ impl Bundle {
             results_bucket: &store.results,
             cluster_bucket: store.cluster.as_deref(),
         };
-        for (id, _) in ids.iter().zip(jobs).filter(|(_, job)| job.state != JobState::Done) {
+        for Job { job: id, .. } in jobs.iter().filter(|job| job.state != JobState::Done) {
             let trace = traces.read(id, unix_ms()).await.map_err(Failure::from);
             self.add_json(&format!("traces/{id}.json"), trace.map(|trace| json!(trace)));
         }

@@ -81,7 +81,8 @@ pub async fn deploy(
     }
     // An upgrade changes the recipes last, so that a failed one leaves them as they were.
     deployment.ship_recipes(&release.recipes).await?;
-    run_step(steps, "open jobs", async |_| deployment.resume_jobs().await).await?;
+    let damaged = run_step(steps, "open jobs", async |_| deployment.resume_jobs().await).await?;
+    screen.report_damaged(&damaged);
 
     let password = &derive_first_password(&trust);
     deployment.web_store().ensure_user(FIRST_USER, password, true).await?;

@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use vp_jobs::records::{Manifest, Output};
-use vp_jobs::{JobId, hash, keys};
+use vp_jobs::hash;
+use vp_jobs::records::Output;
 use vp_store::Store;
+use vp_store::jobs::Job;
 
-use super::records::{fetch, read};
 use crate::failure::Failure;
 
 /// Downloads the outputs of a job into `directory`, and returns their paths.
@@ -14,27 +14,19 @@ use crate::failure::Failure;
 /// # Errors
 /// Fails if a SHA-256 differs, or if a file of the same name has other content, because that file
 /// may be the source video.
-pub async fn download(
-    store: &Store,
-    job: &JobId,
-    directory: &Path,
-) -> Result<Vec<String>, Failure> {
-    let outputs = match fetch::<Manifest>(store, keys::manifest(job)).await? {
-        Some(manifest) => manifest.outputs,
-        None => read(store, job).await?.outputs,
-    };
-
-    for output in &outputs {
+pub async fn download(store: &Store, job: &Job, directory: &Path) -> Result<Vec<String>, Failure> {
+    let Job { job: id, outputs, .. } = job;
+    for output in outputs {
         let path = directory.join(check_file_name(&output.name)?);
         if path.exists() && hash_like(output, &path).await? != output.sha256 {
-            let advice = format!("use another directory: `vpctl jobs fetch {job} --output DIR`");
+            let advice = format!("use another directory: `vpctl jobs fetch {id} --output DIR`");
             return Err(Failure::with_advice(format!("{} exists already", path.display()), advice));
         }
     }
 
     tokio::fs::create_dir_all(directory).await.map_err(Failure::file(directory))?;
     let mut paths = Vec::new();
-    for output in &outputs {
+    for output in outputs {
         let path = directory.join(check_file_name(&output.name)?);
         // The file gets its name after the verification, so an existing file is complete.
         let partial = directory.join(format!(".{}.partial", output.name));
@@ -43,7 +35,7 @@ pub async fn download(
         let sha256 = hash_like(output, &partial).await?;
         if sha256 != output.sha256 {
             tokio::fs::remove_file(&partial).await.map_err(Failure::file(&partial))?;
-            let reason = format!("its SHA-256 is {sha256}, the manifest has {}", output.sha256);
+            let reason = format!("its SHA-256 is {sha256}, the job has recorded {}", output.sha256);
             let object = format!("s3://{}/{}", store.results, output.key);
             return Err(Failure::malformed(object, reason));
         }
@@ -64,7 +56,10 @@ async fn hash_like(output: &Output, path: &Path) -> Result<String, Failure> {
 /// Refuses a name that would be outside the directory.
 fn check_file_name(name: &str) -> Result<&str, Failure> {
     if name.is_empty() || name == "." || name == ".." || name.contains(['/', '\\', '\0']) {
-        return Err(Failure::malformed("the manifest", format!("{name:?} is not a file name")));
+        return Err(Failure::malformed(
+            "the list of outputs",
+            format!("{name:?} is not a file name"),
+        ));
     }
     Ok(name)
 }
@@ -74,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_manifest_cannot_name_a_file_outside_the_directory() {
+    fn an_output_cannot_name_a_file_outside_the_directory() {
         for wrong in ["../x", "a/b", "..", ""] {
             assert!(check_file_name(wrong).is_err(), "{wrong}");
         }

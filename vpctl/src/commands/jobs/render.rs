@@ -2,15 +2,15 @@
 
 use vp_common::clock::moment;
 use vp_jobs::records::{FailedAttempt, Output};
+use vp_store::jobs::{Job, JobState};
 
-use super::records::{Job, JobState};
 use crate::commands::recipes;
 use crate::terminal::{Screen, Style};
 use crate::view::table::{Cell, Table, render_fields};
 use crate::view::units::{format_cpu_time, format_duration, format_size, shorten};
 
-/// A list shortens file names to this many characters.
-const MAX_NAME_CHARS: usize = 40;
+/// A list shortens file names to this many columns.
+const MAX_NAME_COLUMNS: usize = 40;
 
 /// Says which of a job's outputs were deleted, if any were.
 pub fn describe_deleted_outputs(job: &Job) -> Option<String> {
@@ -46,7 +46,7 @@ pub fn render_list(jobs: &[Job], screen: &Screen, now_unix_ms: u64) -> String {
                 .map(|unix_ms| format_duration(now_unix_ms.saturating_sub(unix_ms)))
         })
         .optional("OWNER", |job| job.owner.as_ref())
-        .optional("FILE", |job| job.file.as_ref().map(|file| shorten(file, MAX_NAME_CHARS)))
+        .optional("FILE", |job| job.file.as_ref().map(|file| shorten(file, MAX_NAME_COLUMNS)))
         .optional("SIZE", format_upload_size)
         .optional("RECIPE", |job| job.recipe.as_ref())
         .optional("REASON", describe_reason)
@@ -70,7 +70,7 @@ fn render_state(job: &Job) -> Cell {
 pub fn render_details(job: &Job, screen: &Screen) -> String {
     let mut rows = Vec::new();
     let mut add_row = |name, value: Option<String>| rows.extend(value.map(|value| (name, value)));
-    add_row("job", Some(job.job.clone()));
+    add_row("job", Some(job.job.to_string()));
     let cancelling = if job.cancel_requested { ", cancellation requested" } else { "" };
     add_row("state", Some(format!("{}{cancelling}", job.state)));
     let label = match job.state {
@@ -83,6 +83,7 @@ pub fn render_details(job: &Job, screen: &Screen) -> String {
 
     add_row("owner", job.owner.clone());
     add_row("batch", job.batch.clone());
+    add_row("file", job.file.clone().filter(|_| !job.is_broadcast));
     let source = job
         .bucket
         .as_ref()
@@ -130,7 +131,7 @@ mod tests {
 
     fn job(state: JobState) -> Job {
         Job {
-            job: "0123456789abcdef0123".to_owned(),
+            job: "0123456789abcdef0123".parse().unwrap(),
             state,
             owner: Some("ada".to_owned()),
             file: Some("clip.mp4".to_owned()),

@@ -9,15 +9,14 @@ use indicatif::MultiProgress;
 use serde::Serialize;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
-use vp_aws::s3::{StoreError, percent_encoded};
-use vp_jobs::input::Upload;
-use vp_jobs::records::{Output, Submitted};
+use vp_aws::s3::StoreError;
+use vp_jobs::records::Output;
 use vp_jobs::{JobId, keys};
 use vp_store::Store;
+use vp_store::jobs::{self, Job, JobState, NewUpload};
 
 use super::download::download;
 use super::edits::CheckedEdits;
-use super::records::{self, Job, JobState};
 use super::watch::wait_until_finished;
 use crate::arguments::{Format, SubmitArguments};
 use crate::commands::recipes;
@@ -29,9 +28,6 @@ use crate::view::units::{file_name, format_duration, format_size, to_millis};
 const CONCURRENT_UPLOADS: usize = 3;
 /// How long Ctrl-C waits for S3 to discard incomplete uploads.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(10);
-/// This metadata has the original file name, percent-encoded. The key cannot hold that name,
-/// because S3 clients encode some characters in different ways.
-const NAME_METADATA: &str = "vp-name";
 
 /// The output of `vpctl submit` for one file.
 #[derive(Debug, Clone, Serialize)]
@@ -49,8 +45,8 @@ struct Submission {
     downloaded: Vec<String>,
 }
 
-/// All files of one call.
-struct Batch<'a> {
+/// Submits all files of one call.
+struct Submitter<'a> {
     store: &'a Store,
     screen: &'a Screen,
     options: &'a SubmitArguments,
@@ -84,7 +80,7 @@ pub async fn run(
     check_paths(&options).await?;
     let edits = CheckedEdits::new(&options.edits, &options.files)?.store(store, owner).await?;
 
-    let batch = Batch {
+    let submitter = Submitter {
         store,
         screen,
         options: &options,
@@ -98,16 +94,16 @@ pub async fn run(
     };
     let files = options.files.iter().zip(choose_directories(&options));
     let work = futures::future::join_all(
-        files.map(|(file, directory)| batch.submit_file(file, directory)),
+        files.map(|(file, directory)| submitter.submit_file(file, directory)),
     );
 
     let limit = options.timeout.map_or(Duration::MAX, Duration::from_secs);
     let Some(outcomes) = until_ctrl_c(tokio::time::timeout(limit, work)).await else {
-        batch.abandon("interrupted").await;
+        submitter.abandon("interrupted").await;
         return Ok(EXIT_INTERRUPTED);
     };
     let Ok(outcomes) = outcomes else {
-        batch.abandon(&format!("not finished after {} s", limit.as_secs())).await;
+        submitter.abandon(&format!("not finished after {} s", limit.as_secs())).await;
         return Ok(EXIT_FAILED);
     };
     report_results(screen, outcomes, options.wait)
@@ -166,7 +162,7 @@ async fn pin_recipe(store: &Store, name: &str) -> Result<Option<String>, Failure
     }
 }
 
-impl Batch<'_> {
+impl Submitter<'_> {
     /// Uploads one file and, with `--wait`, waits for its job and downloads the outputs.
     async fn submit_file(
         &self,
@@ -189,7 +185,7 @@ impl Batch<'_> {
         if job.state == JobState::Done
             && let Some(directory) = directory
         {
-            submission.downloaded = download(self.store, &submission.job, &directory).await?;
+            submission.downloaded = download(self.store, &job, &directory).await?;
         }
         self.print_result(name, &job, &submission);
         Ok(Submission { state: job.state, reason: job.reason, outputs: job.outputs, ..submission })
@@ -204,24 +200,23 @@ impl Batch<'_> {
         let bar = add_bytes_bar(&self.bars, label, bytes);
         bar.set_message("uploading");
 
-        let key = format!("{}/{}/{}", self.owner, uuid::Uuid::new_v4(), to_key_name(name));
-        let metadata = self.build_metadata(name);
-        let mut progress = |sent: u64| bar.set_position(sent);
-        let Store { objects, uploads, .. } = self.store;
+        let key = jobs::create_key(self.owner, name);
+        let upload = NewUpload {
+            path: file,
+            bytes,
+            name,
+            key: &key,
+            recipe: &self.options.recipe,
+            recipe_version: self.recipe_version.as_deref(),
+            edits: self.edits.as_deref(),
+        };
         self.uploading.borrow_mut().insert(key.clone());
-        let uploaded = objects
-            .upload_file(uploads, &key, file, guess_content_type(name), &metadata, &mut progress)
-            .await;
+        let submitted = jobs::submit(self.store, upload, &mut |sent| bar.set_position(sent)).await;
         self.uploading.borrow_mut().remove(&key);
-        let etag = uploaded?;
+        let job = submitted?;
         bar.finish_and_clear();
 
         let upload_ms = to_millis(started.elapsed());
-        let upload = Upload { bucket: uploads.clone(), key: key.clone(), etag, size: bytes };
-        let submitted = Submitted::from_upload(upload, &self.options.recipe, self.edits.clone());
-        let recipe_version = self.recipe_version.clone();
-        let submitted = Submitted { recipe_version, upload_ms: Some(upload_ms), ..submitted };
-        let job = records::register(self.store, &submitted).await;
         self.jobs.borrow_mut().insert(file.display().to_string(), job.clone());
 
         if self.options.wait && !self.screen.can_draw_bars() {
@@ -241,18 +236,6 @@ impl Batch<'_> {
             outputs: vec![],
             downloaded: vec![],
         })
-    }
-
-    fn build_metadata(&self, name: &str) -> BTreeMap<String, String> {
-        let mut metadata = BTreeMap::from([
-            (keys::RECIPE_METADATA.to_owned(), self.options.recipe.clone()),
-            (NAME_METADATA.to_owned(), percent_encoded(name)),
-        ]);
-        if let Some(version) = &self.recipe_version {
-            metadata.insert(keys::RECIPE_VERSION_METADATA.to_owned(), version.clone());
-        }
-        metadata.extend(self.edits.clone().map(|json| (keys::EDITS_METADATA.to_owned(), json)));
-        metadata
     }
 
     fn print_result(&self, name: &str, job: &Job, submission: &Submission) {
@@ -362,45 +345,9 @@ fn choose_directories(options: &SubmitArguments) -> Vec<Option<PathBuf>> {
     options.files.iter().map(choose_subdirectory).collect()
 }
 
-/// Turns a file name into a part of an S3 key, in which characters that need encoding become `_`.
-fn to_key_name(name: &str) -> String {
-    let safe = name.replace(|c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c), "_");
-    // S3 allows keys of 1024 bytes. Some S3 servers store objects as files, whose names have at
-    // most 255.
-    let tail = &safe[safe.len().saturating_sub(150)..];
-    if tail.trim_matches('.').is_empty() { "video".to_owned() } else { tail.to_owned() }
-}
-
-fn guess_content_type(name: &str) -> &'static str {
-    match name.rsplit_once('.').map(|(_, extension)| extension.to_ascii_lowercase()).as_deref() {
-        Some("mp4" | "m4v") => "video/mp4",
-        Some("mov") => "video/quicktime",
-        Some("mkv") => "video/x-matroska",
-        Some("webm") => "video/webm",
-        Some("avi") => "video/x-msvideo",
-        _ => "application/octet-stream",
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_key_has_no_characters_that_need_encoding() {
-        let names = [
-            ("clip.mp4", "clip.mp4"),
-            ("my clip (1).mp4", "my_clip__1_.mp4"),
-            ("Ünïcode.mp4", "_n_code.mp4"),
-            ("..", "video"),
-            ("a%20b", "a_20b"),
-        ];
-        for (name, key) in names {
-            assert_eq!(to_key_name(name), key, "{name}");
-        }
-        let long = format!("{}.mp4", "x".repeat(300));
-        assert!(to_key_name(&long).len() == 150 && to_key_name(&long).ends_with("x.mp4"));
-    }
 
     #[test]
     fn each_of_several_files_has_its_own_directory_for_results() {

@@ -6,8 +6,8 @@ use indicatif::{MultiProgress, ProgressBar};
 use vp_aws::s3::StoreError;
 use vp_jobs::{JobId, keys};
 use vp_store::Store;
+use vp_store::jobs::{self, Job, JobState};
 
-use super::records::{self, Job, JobState};
 use crate::failure::Failure;
 use crate::terminal::{Screen, add_chunks_bar, set_chunk_progress};
 
@@ -63,9 +63,9 @@ async fn wait_for_next_poll(store: &Store, id: &JobId) {
 
 async fn read_when_reachable(store: &Store, id: &JobId, bar: &ProgressBar) -> Result<Job, Failure> {
     loop {
-        match records::read(store, id).await {
-            Err(Failure::Store(StoreError::Unreachable { .. })) => bar.set_message("no response"),
-            result => return result,
+        match jobs::read(store, id).await {
+            Err(StoreError::Unreachable { .. }) => bar.set_message("no response"),
+            result => return Ok(result?),
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -22,13 +22,13 @@ use tokio::time::Instant;
 use vp_common::with_causes;
 use vp_deploy::{Release, find_hourly_price};
 use vp_jobs::JobId;
+use vp_store::jobs;
 
 use self::instances::Bounds;
 use self::report::{Outcome, Report};
 use super::{Cloud, confirm};
 use crate::arguments::{Check, VerifyArguments};
 use crate::cluster::Cluster;
-use crate::commands::jobs;
 use crate::failure::{EXIT_FAILED, EXIT_INTERRUPTED, Exit, Failure};
 use crate::terminal::{Screen, start_spinner};
 use crate::view;
@@ -187,7 +187,7 @@ impl<'a> Verification<'a> {
         let deployment = &self.cloud.deployment;
         let buckets = deployment.names.buckets();
         if let Some(job) = self.undo.open_job.take()
-            && jobs::request_cancel(&deployment.store, &buckets.results, &job).await.is_err()
+            && jobs::cancel(&deployment.store, &buckets.results, &job).await.is_err()
         {
             commands.push(format!("vpctl jobs cancel {job}"));
         }

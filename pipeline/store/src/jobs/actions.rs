@@ -1,0 +1,102 @@
+//! Cancels, retries and deletes jobs, as `web/service/actions.ts` does for users.
+
+use futures::{StreamExt, TryStreamExt, stream};
+use uuid::Uuid;
+use vp_aws::s3::{ObjectStore, StoreError};
+use vp_common::clock::unix_ms;
+use vp_jobs::input::Upload;
+use vp_jobs::records::{CancelRequest, LAST_UNIX_MS, Submitted};
+use vp_jobs::{JobId, keys};
+
+use super::job::Job;
+use super::reading::CONCURRENT_REQUESTS;
+use super::submission::{describe_upload, identify, register};
+use crate::{Error, Store};
+
+/// Asks the driver to cancel a job.
+pub async fn cancel(objects: &ObjectStore, results: &str, id: &JobId) -> Result<(), StoreError> {
+    objects.write_once(results, &keys::cancel(id), &CancelRequest { job: id.clone() }).await?;
+    Ok(())
+}
+
+/// Submits a copy of a finished job's upload. Returns the new job's id, and the key of the copy.
+pub async fn retry(store: &Store, job: &Job) -> Result<(JobId, String), Error> {
+    let id = &job.job;
+    if job.is_broadcast {
+        let problem = format!("job {id} is a broadcast, and vp has no original of it");
+        let advice = format!("`vpctl jobs fetch {id}`, then `vpctl submit`");
+        return Err(Error::refused(problem, advice));
+    }
+    if let Some(batch) = &job.batch {
+        let advice = "start that batch again, which retries what is not done";
+        return Err(Error::refused(format!("job {id} belongs to batch {batch}"), advice));
+    }
+    require_finished(job)?;
+    let Some(Upload { key, .. }) = find_original(store, job).await? else {
+        let problem = format!("the video of job {id} was deleted or replaced");
+        return Err(Error::refused(problem, "upload it again: `vpctl submit FILE`"));
+    };
+
+    let name = key.rsplit('/').next().unwrap_or(key);
+    let new_key = format!("{}/{}{}/{name}", keys::owner(key), keys::RETRY_PREFIX, Uuid::new_v4());
+    store.objects.copy(&store.uploads, key, &new_key).await?;
+    let head = store.objects.head(&store.uploads, &new_key).await?;
+    let new_id = register(store, describe_upload(&store.uploads, &new_key, head)).await;
+    Ok((new_id, new_key))
+}
+
+/// Deletes the upload, the results and the records of a job that is finished or damaged.
+pub async fn delete(store: &Store, job: &Job) -> Result<(), Error> {
+    let Store { objects, uploads, results, .. } = store;
+    let id = &job.job;
+    if job.damaged.is_empty() {
+        require_finished(job)?;
+    }
+
+    if let Some(Upload { key, size, .. }) = find_original(store, job).await? {
+        if is_retry(key) {
+            let bytes = size + job.outputs.iter().map(|output| output.bytes).sum::<u64>();
+            let marker = keys::deleted_retry(keys::owner(key), LAST_UNIX_MS - unix_ms(), id, bytes);
+            objects.put(results, &marker, Vec::new().into(), "text/plain").await?;
+        }
+        objects.delete(uploads, key).await?;
+    }
+
+    // These two go last, so that the job stays listed and closed and an interrupted deletion can be
+    // repeated.
+    let last_keys = [keys::submitted(id), keys::closed(id)];
+    let prefixes = [keys::output(id, ""), keys::work(id), keys::records(id)];
+    let counted = job.submitted.iter().filter(|record| keys::is_owner(record.input.owner()));
+    for prefix in prefixes.into_iter().chain(counted.map(Submitted::outputs_prefix)) {
+        let listed = objects.list(results, &prefix).await?;
+        let others = listed.iter().filter(|object| !last_keys.contains(&object.key));
+        let deletions = stream::iter(others).map(|object| objects.delete(results, &object.key));
+        deletions.buffer_unordered(CONCURRENT_REQUESTS).try_collect::<()>().await?;
+    }
+    for key in job.submitted.iter().flat_map(Submitted::markers).chain(last_keys) {
+        objects.delete(results, &key).await?;
+    }
+    Ok(())
+}
+
+pub(super) fn is_retry(upload_key: &str) -> bool {
+    let parts: Vec<&str> = upload_key.split('/').collect();
+    matches!(parts[..], [_, directory, _] if directory.starts_with(keys::RETRY_PREFIX))
+}
+
+fn require_finished(job: &Job) -> Result<(), Error> {
+    if job.is_finished() {
+        return Ok(());
+    }
+    let problem = format!("job {} is {}: it is not over yet", job.job, job.state);
+    let advice = format!("wait for it, or cancel it first: `vpctl jobs cancel {}`", job.job);
+    Err(Error::refused(problem, advice))
+}
+
+/// Returns a job's upload, unless it is gone or an S3 client has reused its key for another job.
+async fn find_original<'a>(store: &Store, job: &'a Job) -> Result<Option<&'a Upload>, StoreError> {
+    let upload = job.submitted.as_ref().and_then(|submitted| submitted.input.upload());
+    let Some(upload) = upload else { return Ok(None) };
+    let current = identify(&store.objects, &store.uploads, &upload.key).await?;
+    Ok(current.is_some_and(|current| current.job == job.job).then_some(upload))
+}

@@ -1,0 +1,121 @@
+//! Ends jobs, for the Lambdas `ingest` and `publish`. A repeated call changes nothing.
+
+use bytes::Bytes;
+use serde::Deserialize;
+use serde_json::{Map, Value};
+use vp_aws::s3::{ObjectStore, StoreError};
+use vp_common::clock::unix_ms;
+use vp_jobs::records::{JobResult, Manifest, Output, State, Submitted};
+use vp_jobs::{JobId, keys};
+
+use crate::Error;
+
+/// A record with all its fields, including those that this release does not know.
+type Record = Map<String, Value>;
+
+/// Writes the final result of a job that has no plan, unless it has already ended.
+pub async fn refuse(
+    objects: &ObjectStore,
+    bucket: &str,
+    result: &JobResult,
+) -> Result<(), StoreError> {
+    let body = serde_json::to_vec(result).unwrap_or_default();
+    let key = keys::result(&result.job);
+
+    // The write is conditional, because the driver also writes the result of a job that has been
+    // without a plan for long, to say what it waits for.
+    loop {
+        let (old_json, etag) = objects.find(bucket, &key).await?.unzip();
+        let old = old_json.and_then(|json| serde_json::from_slice::<JobResult>(&json).ok());
+        let is_final = old.is_some_and(|old| old.state.is_final());
+        if is_final || objects.put_if(bucket, &key, etag.as_deref(), body.clone().into()).await? {
+            return Ok(());
+        }
+    }
+}
+
+/// Closes a job if its result is final, and returns whether it is. That includes awaiting
+/// `save_trace` and deleting the intermediate files.
+///
+/// # Errors
+/// The result is damaged ([`StoreError::Malformed`]), an output is wrong or missing, or S3 fails.
+pub async fn close_if_final(
+    objects: &ObjectStore,
+    bucket: &str,
+    job: &JobId,
+    save_trace: impl Future<Output = Result<(), StoreError>>,
+) -> Result<bool, Error> {
+    let key = keys::result(job);
+    let damaged = |reason| StoreError::Malformed { place: format!("{bucket}/{key}"), reason };
+    let Some(record) = objects.read::<Record>(bucket, &key).await? else { return Ok(false) };
+    let result = JobResult::deserialize(&record).map_err(|error| damaged(error.to_string()))?;
+    if result.job != *job {
+        return Err(damaged(format!("it has the wrong job id {}", result.job)).into());
+    }
+    if !result.state.is_final() {
+        return Ok(false);
+    }
+
+    for Output { name, key, bytes, .. } in &result.outputs {
+        if *key != keys::output(job, name) || objects.head(bucket, key).await?.size != *bytes {
+            return Err(Error::Invalid(format!("{key} is not the output {name} of {bytes} bytes")));
+        }
+    }
+    if result.state == State::Done {
+        publish_outputs(objects, bucket, result).await?;
+    }
+
+    // The trace comes first, so that whoever sees the job closed can read it.
+    let trace_result = save_trace.await;
+    objects.write_once(bucket, &keys::closed(job), &build_closed(record, unix_ms())).await?;
+
+    // A job that was already closed is cleaned up too, because that invocation may have died.
+    // The marker goes first, so that a task that ends later misses it and deletes its files.
+    objects.delete(bucket, &keys::open(job)).await?;
+    // A missing trace must not keep the job open, but a retry needs its pages in `work/`.
+    trace_result?;
+    objects.delete_all(bucket, &keys::work(job)).await?;
+    Ok(true)
+}
+
+/// Counts the outputs against the owner's quota, and writes their manifest. Both need the job's
+/// first record, but damage to that must not keep the job open.
+async fn publish_outputs(
+    objects: &ObjectStore,
+    bucket: &str,
+    JobResult { job, outputs, .. }: JobResult,
+) -> Result<(), StoreError> {
+    let submitted = objects.read_intact::<Submitted>(bucket, &keys::submitted(&job)).await?;
+    let Some(submitted) = submitted else { return Ok(()) };
+    if let Some(marker) = submitted.outputs_marker(&outputs) {
+        objects.put(bucket, &marker, Bytes::new(), "text/plain").await?;
+    }
+
+    let manifest = Manifest { job, source: submitted.input, recipe: submitted.recipe, outputs };
+    objects.write_once(bucket, &keys::manifest(&manifest.job), &manifest).await?;
+    Ok(())
+}
+
+/// Builds a [`vp_jobs::records::Closed`] without that type, which would drop the fields of a newer
+/// driver. An upgrade replaces the driver before this Lambda.
+fn build_closed(mut result: Record, closed_unix_ms: u64) -> Record {
+    result.insert("closed_unix_ms".to_owned(), closed_unix_ms.into());
+    result
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use vp_jobs::records::Closed;
+
+    use super::*;
+
+    #[test]
+    fn a_closed_record_keeps_a_field_of_a_newer_release() {
+        let result = json!({"job": "0".repeat(20), "state": "done", "generation": 1, "newer": 7});
+        let closed = build_closed(serde_json::from_value(result).unwrap(), 5);
+
+        assert_eq!(closed["newer"], 7);
+        assert_eq!(Closed::deserialize(&closed).unwrap().closed_unix_ms, 5);
+    }
+}

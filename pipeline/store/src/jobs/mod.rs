@@ -1,0 +1,18 @@
+//! The life of a job, from its submission to its deletion.
+//!
+//! The web app repeats some of these rules, so both run the cases in `tests/cases/jobs.json`.
+
+mod actions;
+#[cfg(test)]
+mod cases;
+mod closing;
+mod job;
+mod reading;
+pub mod restart;
+mod submission;
+
+pub use self::actions::{cancel, delete, retry};
+pub use self::closing::{close_if_final, refuse};
+pub use self::job::{Job, JobState};
+pub use self::reading::{find_by_prefix, list, list_open, read};
+pub use self::submission::{NewUpload, create_key, identify, identify_event, submit};

@@ -1,0 +1,187 @@
+//! Finds jobs and reads their records. A damaged record is noted in its job, and is no error.
+
+use futures::{StreamExt, TryStreamExt, stream};
+use serde::de::DeserializeOwned;
+use vp_aws::s3::{ObjectStore, StoreError};
+use vp_jobs::input::Upload;
+use vp_jobs::records::{Closed, JobResult, LAST_UNIX_MS, State, Submitted};
+use vp_jobs::{JobId, Plan, keys};
+
+use super::job::{Job, JobState, Records};
+use super::submission::identify;
+use crate::{Damaged, Error, Listing, Store, status};
+
+pub(super) const CONCURRENT_REQUESTS: usize = 16;
+
+/// Reads all records of a job.
+pub async fn read(store: &Store, id: &JobId) -> Result<Job, StoreError> {
+    let mut job = Job::from_records(id, Box::pin(read_records(store, id)).await?);
+
+    if job.is_finished() && !job.outputs.is_empty() {
+        let stored = store.objects.list(&store.results, &keys::output(id, "")).await?;
+        for output in &job.outputs {
+            if stored.iter().all(|object| object.key != output.key) {
+                job.outputs_deleted.push(output.name.clone());
+            }
+        }
+    }
+
+    if matches!(job.state, JobState::Queued | JobState::Processing)
+        && !job.lacks_only_captions()
+        && let Some(status) = status::read_if_possible(store).await
+        && let Some(reason) = status.jobs_blocked
+    {
+        job.reason = Some(reason);
+    }
+    Ok(job)
+}
+
+async fn read_records(store: &Store, id: &JobId) -> Result<Records, StoreError> {
+    let listed = store.objects.list(&store.results, &keys::records(id)).await?;
+    let find = |key: String| listed.iter().find(|object| object.key == key);
+    let is_final = |closed: &Closed| closed.result.job == *id && closed.result.state.is_final();
+    let (submitted, plan, result, mut closed) = tokio::try_join!(
+        read_submission(store, id),
+        read_record(store, keys::plan(id), |plan: &Plan| plan.job == *id),
+        read_record(store, keys::result(id), |result: &JobResult| result.job == *id),
+        read_record(store, keys::closed(id), is_final),
+    )?;
+
+    // Nothing writes this record again, so the job is over, and a retry is the way to a result.
+    if closed.damage.is_some()
+        && let Some(object) = find(keys::closed(id))
+    {
+        let reason = format!("The record {} is damaged.", object.key);
+        let result = JobResult::before_plan(id.clone(), State::Failed, reason);
+        closed.record = Some(Closed { result, closed_unix_ms: object.modified_unix_ms });
+    }
+
+    let damaged = [submitted.damage, plan.damage, result.damage, closed.damage];
+    Ok(Records {
+        submitted: submitted.record,
+        is_planned: plan.record.is_some(),
+        result: result.record,
+        closed: closed.record,
+        cancel_requested: find(keys::cancel(id)).is_some(),
+        damaged: damaged.into_iter().flatten().collect(),
+    })
+}
+
+/// What was found under one key. It has both parts if a damaged record was reconstructed.
+pub(super) struct Checked<T> {
+    pub record: Option<T>,
+    pub damage: Option<Damaged>,
+}
+
+pub(super) async fn read_record<T: DeserializeOwned>(
+    store: &Store,
+    key: String,
+    is_valid: impl Fn(&T) -> bool,
+) -> Result<Checked<T>, StoreError> {
+    let reason = match store.objects.read(&store.results, &key).await {
+        Ok(Some(record)) if !is_valid(&record) => "it does not match its key".to_owned(),
+        Err(StoreError::Malformed { reason, .. }) => reason,
+        record => return Ok(Checked { record: record?, damage: None }),
+    };
+    let place = format!("{}/{key}", store.results);
+    Ok(Checked { record: None, damage: Some(Damaged { place, reason }) })
+}
+
+pub(super) async fn read_submission(
+    store: &Store,
+    id: &JobId,
+) -> Result<Checked<Submitted>, StoreError> {
+    // Otherwise deleting this job could delete the upload or the markers of another.
+    let is_own = |Submitted { job, input, recipe, edits, .. }: &Submitted| {
+        job == id && input.derive_job_id(recipe, edits.as_deref()) == *id
+    };
+    let mut submitted = read_record(store, keys::submitted(id), is_own).await?;
+    if submitted.damage.is_some() {
+        submitted.record = Box::pin(reconstruct_submission(store, id)).await?;
+    }
+    Ok(submitted)
+}
+
+/// Takes the owner and the time from the job's marker, and the rest from its upload, if it has one.
+/// That lists the markers of all jobs, which is acceptable because damage is rare.
+async fn reconstruct_submission(
+    store: &Store,
+    id: &JobId,
+) -> Result<Option<Submitted>, StoreError> {
+    let Store { objects, uploads, results, .. } = store;
+    let markers = objects.list(results, keys::OWNERS).await?;
+    let marker = markers.iter().find_map(|marker| {
+        let (owner, name) = marker.key.strip_prefix(keys::OWNERS)?.split_once('/')?;
+        let (rank, size) = name.split_once(&format!("-{id}-"))?;
+        Some((owner, LAST_UNIX_MS.checked_sub(rank.parse().ok()?)?, size.parse::<u64>().ok()?))
+    });
+    let Some((owner, submitted_unix_ms, size)) = marker else { return Ok(None) };
+
+    let prefix = if owner == keys::SHARED { "" } else { owner };
+    for object in objects.list(uploads, prefix).await? {
+        if object.size == size
+            && let Some(submitted) = identify(objects, uploads, &object.key).await?
+            && submitted.job == *id
+        {
+            return Ok(Some(Submitted { submitted_unix_ms, ..submitted }));
+        }
+    }
+
+    let key = format!("{owner}/{id}");
+    let missing_upload = Upload { bucket: uploads.clone(), key, etag: String::new(), size };
+    let placeholder = Submitted::from_upload(missing_upload, "", None);
+    Ok(Some(Submitted { job: id.clone(), submitted_unix_ms, ..placeholder }))
+}
+
+/// Reads the job whose id begins with `name`.
+pub async fn find_by_prefix(store: &Store, name: &str) -> Result<Job, Error> {
+    if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        let problem = format!("{name:?} is not a job id: 20 hex digits, or a prefix of them");
+        return Err(Error::Invalid(problem));
+    }
+
+    let prefix = format!("{}{}", keys::JOBS, name.to_lowercase());
+    let objects = store.objects.list(&store.results, &prefix).await?;
+    let mut ids: Vec<JobId> =
+        objects.iter().filter_map(|object| Some(keys::parse_record(&object.key)?.0)).collect();
+    ids.dedup();
+    match ids.len() {
+        0 => Err(Error::refused(
+            format!("job {name} does not exist"),
+            "`vpctl jobs list` lists the existing ones",
+        )),
+        1 => Ok(read(store, &ids[0]).await?),
+        count => {
+            Err(Error::Invalid(format!("{count} jobs begin with {name}: use a longer prefix")))
+        }
+    }
+}
+
+/// Lists up to `limit` of the newest jobs, newest first, and then up to `limit` older open ones.
+pub async fn list(store: &Store, limit: usize) -> Result<Listing<Job>, StoreError> {
+    let list = |prefix| list_markers(&store.objects, &store.results, prefix, limit);
+    let (newest, mut open) = tokio::try_join!(list(keys::NEWEST), list(keys::OPEN))?;
+    open.retain(|id| !newest.contains(id));
+
+    let reads = stream::iter(newest.iter().chain(&open)).map(|id| read(store, id));
+    let mut jobs: Vec<Job> = reads.buffered(CONCURRENT_REQUESTS).try_collect().await?;
+    // A late event can write the marker of a deleted job again.
+    jobs.retain(|job| job.submitted.is_some() || !job.damaged.is_empty());
+    let damaged = jobs.iter().flat_map(|job| job.damaged.clone()).collect();
+    Ok(Listing { records: jobs, damaged })
+}
+
+/// Lists the jobs that `publish` has yet to close.
+pub async fn list_open(objects: &ObjectStore, results: &str) -> Result<Vec<JobId>, StoreError> {
+    list_markers(objects, results, keys::OPEN, usize::MAX).await
+}
+
+async fn list_markers(
+    objects: &ObjectStore,
+    results: &str,
+    prefix: &str,
+    limit: usize,
+) -> Result<Vec<JobId>, StoreError> {
+    let markers = objects.list_first(results, prefix, limit).await?;
+    Ok(markers.iter().filter_map(|marker| keys::parse_marker(&marker.key)).collect())
+}
