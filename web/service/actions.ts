@@ -4,16 +4,16 @@ import { randomBytes, randomUUID } from "node:crypto";
 import path from "node:path";
 import type { Accounts, Caller } from "./accounts.ts";
 import { ApiError } from "./api-error.ts";
-import { isJobId, isVisible, sanitizeFileName } from "./ids.ts";
+import { isJobId, isRetry, isVisible, sanitizeFileName } from "./ids.ts";
 import { isUpload } from "./input.ts";
 import { isFinished, isShareValid } from "./job.ts";
 import { OPEN_MAX_AGE_MS } from "./job-index.ts";
 import type { JobIndex } from "./job-index.ts";
-import { listMarkerKeys, outputSizePrefix } from "./markers.ts";
+import { computeRank, listMarkerKeys, outputSizePrefix } from "./markers.ts";
 import type { Quota } from "./quota.ts";
 import { RecordStore } from "./record-store.ts";
-import { EDITS_METADATA, keys, RECIPE_METADATA } from "./records.ts";
-import type { Share, Submitted, Upload } from "./records.ts";
+import { keys, RETRY_PREFIX } from "./records.ts";
+import type { CancelRequest, Share, Upload } from "./records.ts";
 import type { Store } from "./s3.ts";
 import type { Job } from "./schema.ts";
 
@@ -85,16 +85,11 @@ export class JobActions {
   }
 
   /** Returns the job's upload, unless it is gone or an S3 client has reused its key. */
-  async #findOriginal(id: string): Promise<(Submitted & Upload) | undefined> {
+  async #findOriginal(id: string): Promise<Upload | undefined> {
     const source = this.#index.cachedSubmission(id);
     if (!source || !isUpload(source)) return undefined;
-    const head = await this.#store.head(this.#buckets.uploads, source.key);
-    if (!head || head.etag !== source.etag) return undefined;
-
-    // The same bytes with another recipe or other edits are another job.
-    const hasSameRecipe = (head.metadata[RECIPE_METADATA] || source.recipe) === source.recipe;
-    const hasSameEdits = (head.metadata[EDITS_METADATA] || "") === (source.edits ?? "");
-    return hasSameRecipe && hasSameEdits ? source : undefined;
+    const current = await this.#index.identify(source.key);
+    return current?.job === id ? source : undefined;
   }
 
   async cancel(owner: string, id: string): Promise<void> {
@@ -106,7 +101,7 @@ export class JobActions {
         "This video is finished already. There is nothing to cancel.",
       );
     }
-    const record = JSON.stringify({ job: id, requested_unix_ms: Date.now() });
+    const record = JSON.stringify({ job: id } satisfies CancelRequest);
     await this.#store.putIfAbsent(this.#buckets.results, keys.cancel(id), record);
     this.#index.invalidate([keys.cancel(id)]);
   }
@@ -126,12 +121,14 @@ export class JobActions {
     const original = await this.#findOriginal(id);
     if (!original) throw new ApiError(410, "source-gone", problem);
 
-    const key = `${owner}/${randomUUID()}/${sanitizeFileName(path.posix.basename(original.key))}`;
+    const name = sanitizeFileName(path.posix.basename(original.key));
+    const key = `${owner}/${RETRY_PREFIX}${randomUUID()}/${name}`;
     await this.#quota.reserve(owner, { key, bytes: original.size, upload_id: null });
     try {
-      const etag = await this.#store.copy(this.#buckets.uploads, original.key, key);
-      if (!etag) throw new ApiError(410, "source-gone", problem);
-      return await this.#index.register(key, etag, original.size, original);
+      await this.#store.copy(this.#buckets.uploads, original.key, key);
+      const newId = await this.#index.register(key);
+      if (!newId) throw new ApiError(410, "source-gone", problem);
+      return newId;
     } finally {
       await this.#quota.release(owner, key);
     }
@@ -139,10 +136,10 @@ export class JobActions {
 
   async delete(owner: string, id: string): Promise<Job> {
     const job = await this.#getOwned(owner, id);
-    if (!isFinished(job)) {
+    if (!isFinished(job) && !this.#index.isDamaged(id)) {
       throw new ApiError(409, "job-open", "This video is still being processed. Cancel it first.");
     }
-    await this.purge(id);
+    await this.purge(job);
     return job;
   }
 
@@ -150,10 +147,16 @@ export class JobActions {
    * Deletes the original, the results, the markers and the records of a job that was just read. It
    * can be repeated after a failure, because the records that identify the job are deleted last.
    */
-  async purge(id: string): Promise<void> {
+  async purge({ job: id, owner, outputs }: Job): Promise<void> {
     const { uploads, results, cluster } = this.#buckets;
     const submitted = this.#index.cachedSubmission(id);
     const original = await this.#findOriginal(id);
+    // This marker comes first, so that the copy is counted at every moment (quota.ts).
+    if (original && isRetry(original.key)) {
+      const bytes = outputs.reduce((sum, output) => sum + output.bytes, original.size);
+      const marker = keys.deleted_retry(owner, computeRank(Date.now()), id, String(bytes));
+      await this.#store.put(results, marker, "");
+    }
     if (original) await this.#store.delete(uploads, [original.key]);
     await this.#store.delete(cluster, [keys.share(id)]);
 

@@ -1,13 +1,13 @@
-// Job ids and object keys, as docs/reference/storage.md and pipeline/jobs define them.
+// Job ids and object keys, which tests/cases/jobs.json keeps in step with Rust.
 
 import { createHash } from "node:crypto";
-import { SHARED } from "./records.ts";
+import { RETRY_PREFIX, SHARED } from "./records.ts";
 import type { Broadcast, Submitted } from "./records.ts";
 
 const JOB_ID = /^[0-9a-f]{20}$/;
 
 /** How an upload is to be transcoded. */
-export type JobSettings = Pick<Submitted, "recipe" | "recipe_version" | "edits">;
+export type JobSettings = Pick<Submitted, "recipe" | "edits">;
 
 export function computeUploadJobId(
   bucket: string,
@@ -40,6 +40,12 @@ export function getOwner(key: string): string {
   return slash > 0 ? key.slice(0, slash) : SHARED;
 }
 
+/** Whether an upload is the copy that a retry has made. */
+export function isRetry(key: string): boolean {
+  const parts = key.split("/");
+  return parts.length === 3 && parts[1]!.startsWith(RETRY_PREFIX);
+}
+
 /** Everybody sees the videos of the owner `shared`. */
 export function isVisible(job: { owner: string }, user: string): boolean {
   return job.owner === user || job.owner === SHARED;
@@ -64,18 +70,4 @@ export function encodeFileName(name: string): string {
     /[!'()*~]/g,
     (character) => `%${character.charCodeAt(0).toString(16).toUpperCase()}`,
   );
-}
-
-/** Returns the original name of an upload, or else the last part of its key. */
-export function decodeFileName(key: string, metadata: Record<string, string>): string {
-  const encoded = metadata["vp-name"];
-  if (encoded) {
-    try {
-      return decodeURIComponent(encoded);
-    } catch {
-      // Another S3 client has written the name without encoding it.
-      return encoded;
-    }
-  }
-  return key.slice(key.lastIndexOf("/") + 1) || key;
 }

@@ -1,19 +1,19 @@
 // Finds jobs by their markers and reads their records. Nothing here lists all jobs, and nothing is
 // read unless somebody asks.
 
+import type { ZodType } from "zod";
 import type { Accounts } from "./accounts.ts";
 import { isJobId, isVisible } from "./ids.ts";
-import type { JobSettings } from "./ids.ts";
 import { computeJobId, getInputOwner, isBatchItem, isUpload } from "./input.ts";
-import { buildJob, createSubmission, isFinished, isShareValid } from "./job.ts";
+import { buildJob, describeUpload, isFinished, isShareValid } from "./job.ts";
 import type { Records } from "./job.ts";
 import { log } from "./log.ts";
 import { listMarkerKeys, parseMarker } from "./markers.ts";
 import type { Marker } from "./markers.ts";
 import { ReadCache } from "./read-cache.ts";
-import { RecordStore } from "./record-store.ts";
+import { RecordStore, schemas } from "./record-store.ts";
 import { keys, SHARED } from "./records.ts";
-import type { Closed, JobResult, Live, Plan, Share, Submitted } from "./records.ts";
+import type { Live, Share, Submitted } from "./records.ts";
 import type { Store } from "./s3.ts";
 import type { Job, JobPage } from "./schema.ts";
 
@@ -44,8 +44,8 @@ export class JobIndex {
   readonly #entries = new ReadCache<Entry | undefined>(5000);
   /** The cached keys by prefix: all of `open/`, or the first page of an owner. */
   readonly #listings = new ReadCache<string[]>(1000);
-  /** The open jobs of batches. No user sees them, so each is read only once. */
-  #batchJobs = new Set<string>();
+  /** The open jobs that no user sees, such as those of batches. Each is read only once. */
+  #ownerlessJobs = new Set<string>();
   readonly #listeners = new Set<() => void>();
   #hasFeed = false;
   /** Markers can change without an event until `performance.now()` reaches this value. */
@@ -74,6 +74,11 @@ export class JobIndex {
   /** Returns `submitted.json` of a job that was just read. */
   cachedSubmission(id: string): Submitted | undefined {
     return this.#entries.last(id)?.submitted;
+  }
+
+  /** Whether a job that was just read has a damaged record. */
+  isDamaged(id: string): boolean {
+    return Boolean(this.#entries.last(id)?.damaged.length);
   }
 
   /** Returns the playable segments of a broadcast that was just read. */
@@ -125,9 +130,9 @@ export class JobIndex {
   async #listOpen(maxAgeMs: number): Promise<Job[]> {
     const markers = await this.#listings.get(keys.OPEN, maxAgeMs, () => this.#listKeys(keys.OPEN));
     const ids = markers.map((key) => key.slice(keys.OPEN.length));
-    this.#batchJobs = new Set(ids.filter((id) => this.#batchJobs.has(id)));
+    this.#ownerlessJobs = new Set(ids.filter((id) => this.#ownerlessJobs.has(id)));
     const jobs = await readJobs(ids, async (id) => {
-      if (this.#batchJobs.has(id)) return undefined;
+      if (this.#ownerlessJobs.has(id)) return undefined;
       return this.#entries.last(id)?.job ?? this.getRecent(id);
     });
     return jobs.filter((job) => !isFinished(job));
@@ -141,16 +146,18 @@ export class JobIndex {
     }
   }
 
-  /** Makes an upload visible as a job at once, and returns the job's id. It is idempotent. */
-  async register(
-    key: string,
-    etag: string,
-    bytes: number,
-    settings: JobSettings,
-    uploadMs?: number,
-  ): Promise<string> {
-    const { uploads, results } = this.#buckets;
-    const submission = createSubmission(uploads, key, etag, bytes, settings);
+  /** Builds the job record of an uploaded object, unless that is gone. */
+  async identify(key: string): Promise<Submitted | undefined> {
+    const head = await this.#store.head(this.#buckets.uploads, key);
+    return head && describeUpload(this.#buckets.uploads, key, head);
+  }
+
+  /** Makes an upload visible at once, and returns its job, unless it is gone. It is idempotent. */
+  async register(key: string, uploadMs?: number): Promise<string | undefined> {
+    const { results } = this.#buckets;
+    const submission = await this.identify(key);
+    if (!submission) return undefined;
+
     const record: Submitted = { ...submission, upload_ms: uploadMs };
     const id = record.job;
     await this.#store.putIfAbsent(results, keys.submitted(id), JSON.stringify(record));
@@ -216,49 +223,69 @@ export class JobIndex {
     // `closed.json` has everything that `result.json` has.
     if (etags.has(keys.closed(id))) etags.delete(keys.result(id));
 
+    const damaged: string[] = [];
     const readRecord = async <T>(
       key: string,
       cached: T | undefined,
-      check = (value: T) => value,
+      parse: (value: object) => T,
     ) => {
       if (!etags.has(key)) return undefined;
-      if (etags.get(key) === previous?.etags.get(key)) return cached;
+      if (etags.get(key) === previous?.etags.get(key)) {
+        if (previous?.damaged.includes(key)) damaged.push(key);
+        return cached;
+      }
       const text = await this.#store.read(results, key);
       try {
-        return text === undefined ? undefined : check(JSON.parse(text));
+        return text === undefined ? undefined : parse(JSON.parse(text));
       } catch (error) {
-        log.warn("a job record is not valid", { key, error });
-        return cached;
+        log.warn("a job record is damaged", { key, error });
+        damaged.push(key);
+        return undefined;
       }
     };
 
-    const [submitted, plan, result, closed] = await Promise.all([
-      readRecord<Submitted>(keys.submitted(id), previous?.submitted, (value) =>
-        isBatchItem(value) ? value : validateSubmission(id, value),
+    let [submitted, plan, result, closed] = await Promise.all([
+      readRecord(keys.submitted(id), previous?.submitted, (value) => parseSubmission(id, value)),
+      readRecord(keys.plan(id), previous?.plan, (value) => parseOwn(id, schemas.Plan, value)),
+      readRecord(keys.result(id), previous?.result, (value) =>
+        parseOwn(id, schemas.JobResult, value),
       ),
-      readRecord<Plan>(keys.plan(id), previous?.plan),
-      readRecord<JobResult>(keys.result(id), previous?.result),
-      readRecord<Closed>(keys.closed(id), previous?.closed),
+      readRecord(keys.closed(id), previous?.closed, (value) => parseOwn(id, FinalResult, value)),
     ]);
-    if (!submitted) return undefined;
-    if (isBatchItem(submitted)) {
-      this.#batchJobs.add(id);
+    damaged.sort();
+    if (damaged.includes(keys.submitted(id))) submitted ??= await this.#reconstructSubmission(id);
+    if (!submitted) {
+      if (etags.has(keys.submitted(id))) this.#ownerlessJobs.add(id);
       return undefined;
     }
 
+    // Nothing writes this record again, so the job is over, and a retry is the way to a result.
+    if (damaged.includes(keys.closed(id))) {
+      const closed_unix_ms = listed.find(({ key }) => key === keys.closed(id))!.modifiedUnixMs;
+      closed = { job: id, state: "failed", generation: 0, closed_unix_ms };
+    }
+
     const canBeShared = (closed ?? result)?.outputs?.length || (!closed && !isUpload(submitted));
-    const [metadata = {}, share] = await Promise.all([
-      previous?.metadata ?? this.#readMetadata(submitted),
-      canBeShared ? this.#readShare(submitted) : undefined,
-    ]);
+    const share = canBeShared ? await this.#readShare(submitted) : undefined;
     const cancelRequested = etags.has(keys.cancel(id));
-    const records = { submitted, metadata, plan, result, closed, cancelRequested, share };
+    const records = { submitted, plan, result, closed, cancelRequested, share, damaged };
     return { ...records, etags, job: buildJob(records) };
   }
 
-  async #readMetadata(submitted: Submitted): Promise<Record<string, string> | undefined> {
-    if (!isUpload(submitted)) return undefined;
-    return (await this.#store.head(this.#buckets.uploads, submitted.key))?.metadata;
+  /** Does the same as `reconstruct_submission` in pipeline/store/src/jobs/reading.rs. */
+  async #reconstructSubmission(job: string): Promise<Submitted | undefined> {
+    const bucket = this.#buckets.uploads;
+    const markers = await Array.fromAsync(this.scanMarkers(keys.OWNERS));
+    const marker = markers.find((marker) => marker.job === job);
+    if (!marker) return undefined;
+
+    const { bytes: size, submittedUnixMs: submitted_unix_ms } = marker;
+    const owner = marker.key.split("/")[1]!;
+    for (const { key, bytes } of await this.#store.list(bucket, owner === SHARED ? "" : owner)) {
+      const submitted = bytes === size ? await this.identify(key) : undefined;
+      if (submitted?.job === job) return { ...submitted, submitted_unix_ms };
+    }
+    return { job, bucket, key: `${owner}/${job}`, etag: "", size, recipe: "", submitted_unix_ms };
   }
 
   async #readShare(submitted: Submitted): Promise<Share | undefined> {
@@ -269,9 +296,19 @@ export class JobIndex {
   }
 }
 
+const FinalResult = schemas.Closed.refine(({ state }) => state !== "processing");
+
+function parseOwn<T extends { job: string }>(id: string, schema: ZodType<T>, value: object): T {
+  const record = schema.parse(value);
+  if (record.job === id) return record;
+  throw new Error("it belongs to another job");
+}
+
 /** The job id covers the owner, so a forged record cannot hand the job to another user. */
-function validateSubmission(id: string, record: Submitted): Submitted {
-  if (record.job === id && computeJobId(record) === id) return record;
+function parseSubmission(id: string, value: object): Submitted | undefined {
+  if (isBatchItem(value)) return undefined;
+  const record = parseOwn(id, schemas.Submitted, value);
+  if (computeJobId(record) === id) return record;
   throw new Error("it names the upload of another job");
 }
 

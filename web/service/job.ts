@@ -1,16 +1,20 @@
 // Builds the API's view of a job from its records, which `job-index.ts` reads from S3.
 
+import path from "node:path";
+import { unescape } from "node:querystring";
 import { hasEnded } from "./broadcast.ts";
-import { computeUploadJobId, decodeFileName, encodeFileName } from "./ids.ts";
+import { computeUploadJobId, encodeFileName } from "./ids.ts";
 import type { JobSettings } from "./ids.ts";
 import { getInputOwner, isUpload } from "./input.ts";
 import {
   DEFAULT_RECIPE,
   EDITS_METADATA,
+  NAME_METADATA,
   RECIPE_METADATA,
   RECIPE_VERSION_METADATA,
 } from "./records.ts";
 import type { CatalogEntry, Closed, JobResult, Plan, Share, Submitted } from "./records.ts";
+import type { ObjectHead } from "./s3.ts";
 import { Edits } from "./schema.ts";
 import type { Job, JobState } from "./schema.ts";
 
@@ -30,13 +34,13 @@ export function maskInstances(text: string): string {
 /** Everything that is stored about one job. */
 export interface Records {
   submitted: Submitted;
-  /** The S3 metadata of the upload, which is empty for a broadcast. */
-  metadata: Record<string, string>;
   plan: Plan | undefined;
   result: JobResult | undefined;
   closed: Closed | undefined;
   cancelRequested: boolean;
   share: Share | undefined;
+  /** The keys of the damaged records. */
+  damaged: string[];
 }
 
 export function buildJob(records: Records): Job {
@@ -47,12 +51,15 @@ export function buildJob(records: Records): Job {
   const plannedOutputs = plan?.outputs ?? [];
   const sheet = plannedOutputs.find(({ kind }) => kind === "contact_sheet");
   const duration = result?.video?.duration_s ?? plan?.duration_s ?? result?.audio?.duration_s;
+  const damage = records.damaged.map((key) => `The record ${key} is damaged.`);
 
   return {
     job: id,
     owner: getInputOwner(submitted),
     state: getState(records),
-    file: isUpload(submitted) ? decodeFileName(submitted.key, records.metadata) : submitted.title,
+    file: isUpload(submitted)
+      ? (submitted.file_name ?? path.posix.basename(submitted.key))
+      : submitted.title,
     bytes: isUpload(submitted) ? submitted.size : null,
     recipe: submitted.recipe,
     edits: parseEdits(submitted),
@@ -72,7 +79,7 @@ export function buildJob(records: Records): Job {
       reason: maskInstances(reason),
     })),
     cancel_requested: records.cancelRequested && !closed,
-    reason: result?.reason ? maskInstances(result.reason) : null,
+    reason: [maskInstances(result?.reason ?? ""), ...damage].join(" ").trim() || null,
     reason_code: running?.reason_code ?? null,
     outputs: (result?.outputs ?? []).map((output) => {
       const { name, bytes, sha256, part_bytes = null, content_type, language = null } = output;
@@ -101,19 +108,10 @@ function getLiveStatus({ submitted, result, closed }: Records): Job["live"] {
 }
 
 function getState({ plan, result, closed }: Records): JobState {
-  if (closed) return closed.state === "processing" ? "closing" : closed.state;
+  if (closed) return closed.state;
   // If the driver has finished, `publish` still has to close the job.
   if (result) return result.state === "processing" ? "processing" : "closing";
   return plan ? "queued" : "uploaded";
-}
-
-export function parseJobSettings(metadata: Record<string, string>): JobSettings {
-  const edits = metadata[EDITS_METADATA];
-  return {
-    recipe: metadata[RECIPE_METADATA] || DEFAULT_RECIPE,
-    recipe_version: metadata[RECIPE_VERSION_METADATA] ?? null,
-    ...(edits ? { edits } : {}),
-  };
 }
 
 export function buildUploadMetadata(
@@ -122,7 +120,7 @@ export function buildUploadMetadata(
   edits: Edits,
 ): Record<string, string> {
   const metadata = {
-    "vp-name": encodeFileName(name),
+    [NAME_METADATA]: encodeFileName(name),
     [RECIPE_METADATA]: recipe.name,
     [RECIPE_VERSION_METADATA]: recipe.version,
   };
@@ -144,21 +142,20 @@ function parseEdits({ edits }: JobSettings): Edits {
 }
 
 /** Creates the record that makes an upload visible as a job. */
-export function createSubmission(
-  bucket: string,
-  key: string,
-  etag: string,
-  size: number,
-  { recipe, recipe_version, edits }: JobSettings,
-): Submitted {
+export function describeUpload(bucket: string, key: string, head: ObjectHead): Submitted {
+  const { etag, bytes, metadata } = head;
+  const recipe = metadata[RECIPE_METADATA] || DEFAULT_RECIPE;
+  const edits = metadata[EDITS_METADATA] || undefined;
   return {
     job: computeUploadJobId(bucket, key, etag, { recipe, edits }),
     bucket,
     key,
     etag,
-    size,
+    size: bytes,
+    // Unlike `decodeURIComponent`, this accepts a name that another S3 client has not encoded.
+    file_name: unescape(metadata[NAME_METADATA] ?? "") || undefined,
     recipe,
-    recipe_version,
+    recipe_version: metadata[RECIPE_VERSION_METADATA] || undefined,
     edits,
     submitted_unix_ms: Date.now(),
   };

@@ -5,7 +5,7 @@ import { getInputOwner, isUpload } from "./input.ts";
 import { keys, LAST_UNIX_MS } from "./records.ts";
 import type { Submitted } from "./records.ts";
 
-/** A key in `newest/`, `owners/` or `output-sizes/`. */
+/** A key in `newest/`, `owners/`, `output-sizes/` or `deleted-retries/`. */
 export interface Marker {
   key: string;
   job: string;

@@ -6,18 +6,18 @@
 
 import type { Accounts } from "./accounts.ts";
 import { ApiError } from "./api-error.ts";
-import { computeUploadJobId } from "./ids.ts";
-import { parseJobSettings } from "./job.ts";
 import type { JobIndex } from "./job-index.ts";
 import type { Marker } from "./markers.ts";
 import { RecordStore } from "./record-store.ts";
-import { keys } from "./records.ts";
+import { BACKUP_DAYS, keys } from "./records.ts";
 import type { CachedSum, Reservation, Reservations } from "./records.ts";
 import type { Store } from "./s3.ts";
 import type { SharedSettings } from "./shared-settings.ts";
 
 /** Matches the lifecycle rule that aborts unfinished uploads (docs/reference/storage.md). */
 const RESERVATION_TTL_MS = 3 * 24 * 3600 * 1000;
+/** S3 rounds the expiry of a deleted version up to the next midnight. */
+const BILLED_DAYS = BACKUP_DAYS + 1;
 const RETRY_AFTER_S = 15;
 /** An owner's newest jobs are always counted. With `SUM_REFRESH_JOBS`, they fit in one listing. */
 const ALWAYS_COUNTED_JOBS = 500;
@@ -93,6 +93,11 @@ export class Quota {
         const freeBytes = Math.max(0, quota - bytes);
         throw createQuotaError(request.bytes, freeBytes, quota, unfinished.length > 0);
       }
+      const deletedBytes = request.upload_id ? 0 : await this.#sumDeletedRetries(owner);
+      if (quota !== null && bytes + deletedBytes + request.bytes > quota) {
+        const problem = `Retries that you have deleted use your space for ${BILLED_DAYS} days.`;
+        throw new ApiError(413, "too-many-retries", `${problem} Upload the file again instead.`);
+      }
       if (unfinished.length >= limits.open_uploads) {
         const problem = `You have ${unfinished.length} unfinished uploads.`;
         const advice = "Finish one, or discard them in the menu.";
@@ -136,14 +141,25 @@ export class Quota {
 
   /** A reservation outlives its upload for a moment, or for longer if the service dies. */
   async #hasBecomeJob({ key, bytes }: Reservation, markers: Marker[]): Promise<boolean> {
-    const { store, buckets } = this.#dependencies;
     const candidates = markers.filter((marker) => marker.bytes === bytes);
     if (!candidates.length) return false;
 
-    const head = await store.head(buckets.uploads, key);
-    if (!head) return false;
-    const id = computeUploadJobId(buckets.uploads, key, head.etag, parseJobSettings(head.metadata));
-    return candidates.some((marker) => marker.job === id);
+    const submitted = await this.#dependencies.index.identify(key);
+    return candidates.some((marker) => marker.job === submitted?.job);
+  }
+
+  /**
+   * A retry costs its user no bandwidth, so deleted ones count for as long as S3 bills them. Read
+   * the usage first, so that a retry that is deleted meanwhile is counted at least once.
+   */
+  async #sumDeletedRetries(owner: string): Promise<number> {
+    // A repeated deletion writes a second marker.
+    const markers = new Map<string, Marker>();
+    for await (const marker of this.#dependencies.index.scanMarkers(keys.deleted_retries(owner))) {
+      if (marker.submittedUnixMs < Date.now() - BILLED_DAYS * 24 * 3600 * 1000) break;
+      markers.set(marker.job, marker);
+    }
+    return sumBytes([...markers.values()]);
   }
 
   /** Returns the newest markers with this prefix, and the cached sum of the older ones. */

@@ -4,9 +4,10 @@ import { z } from "zod";
 import { ApiError } from "./api-error.ts";
 import { log } from "./log.ts";
 import { DEFINITIONS } from "./records/schemas.ts";
-import type { RecordTypes } from "./records.ts";
+import type { Closed, JobResult, Plan, RecordTypes, Submitted } from "./records.ts";
 import type { Store } from "./s3.ts";
 
+type JobRecords = { Submitted: Submitted; Plan: Plan; JobResult: JobResult; Closed: Closed };
 type Kind = keyof RecordTypes;
 type Schema<T> = z.ZodObject<{ [Field in keyof T]-?: z.ZodType<T[Field]> }>;
 
@@ -16,7 +17,9 @@ export const schemas = Object.fromEntries(
     kind,
     z.fromJSONSchema({ ...definition, $defs: DEFINITIONS }),
   ]),
-) as { [K in Kind]: Schema<RecordTypes[K]> };
+) as { [K in Kind]: Schema<RecordTypes[K]> } & {
+  [K in keyof JobRecords]: z.ZodType<JobRecords[K]>;
+};
 
 export function refuseDamaged(key: string): never {
   throw new ApiError(409, "record-damaged", `${key} is damaged. Ask your administrator.`);
@@ -42,7 +45,7 @@ export class RecordStore {
     ifDamaged?: (key: string) => Substitute,
   ) {
     const text = await this.#store.read(this.#bucket, key);
-    return text === undefined ? undefined : (parse(kind, key, text) ?? ifDamaged?.(key));
+    return text === undefined ? undefined : (parseRecord(kind, key, text) ?? ifDamaged?.(key));
   }
 
   write<K extends Kind>(kind: K, key: string, record: RecordTypes[K]): Promise<void> {
@@ -60,7 +63,7 @@ export class RecordStore {
     key: string,
     change: (old: RecordTypes[K] | undefined) => Promise<RecordTypes[K]>,
   ) {
-    return this.#store.update(this.#bucket, key, change, (text) => parse(kind, key, text));
+    return this.#store.update(this.#bucket, key, change, (text) => parseRecord(kind, key, text));
   }
 
   /** Lists what follows the prefix in each key. */
@@ -78,7 +81,11 @@ export class RecordStore {
   }
 }
 
-function parse<K extends Kind>(kind: K, key: string, text: string): RecordTypes[K] | undefined {
+export function parseRecord<K extends Kind>(
+  kind: K,
+  key: string,
+  text: string,
+): RecordTypes[K] | undefined {
   try {
     return schemas[kind].parse(JSON.parse(text)) as RecordTypes[K];
   } catch (error) {

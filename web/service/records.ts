@@ -14,6 +14,9 @@ export const SHARED = "shared";
 export const RECIPE_METADATA = "vp-recipe";
 export const RECIPE_VERSION_METADATA = "vp-recipe-version";
 export const EDITS_METADATA = "vp-edits";
+export const NAME_METADATA = "vp-name";
+export const RETRY_PREFIX = "retry-";
+export const BACKUP_DAYS = 30;
 export const LIVE_MASTER_PLAYLIST = "live.m3u8";
 export const LIVE_PREFIX = "live";
 export const LIVE_TARGET_DURATION_S = 3;
@@ -126,6 +129,11 @@ export interface CatalogEntry {
   summary: string;
   // The SHA-256 under which the recipe's source is stored.
   version: string;
+}
+
+// The record `cancel.json`. Readers ask only whether it exists.
+export interface CancelRequest {
+  job: JobId;
 }
 
 // The record `closed.json`: the final result and when the job was closed.
@@ -362,6 +370,7 @@ export type State =
 export type Submitted = (Upload | Broadcast) & {
   // The edits as JSON, byte for byte as in the upload's metadata, because the id covers them.
   edits?: string | null;
+  file_name?: string | null;
   job: JobId;
   recipe: string;
   // Without a version, the job gets the one that is current when it is planned.

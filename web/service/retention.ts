@@ -51,7 +51,7 @@ export class Retention {
         if (job?.owner !== owner) continue;
         expiresUnixMs = (job.closed_unix_ms || Date.now()) + keepMs;
         if (job.closed_unix_ms && expiresUnixMs <= Date.now()) {
-          await actions.purge(job.job);
+          await actions.purge(job);
           const details = { job: job.job, file: job.file, owner, keep_days: String(days) };
           writeEntry({ action: "jobs delete-expired", outcome: "ok", details });
           continue;

@@ -383,34 +383,34 @@ export class Store {
     );
   }
 
-  /**
-   * Copies an object of any size together with its metadata. Returns the copy's ETag, or undefined
-   * if the source is gone.
-   */
-  async copy(bucket: string, from: string, to: string): Promise<string | undefined> {
+  /** Copies an object of any size together with its metadata, unless it is gone. */
+  async copy(bucket: string, from: string, to: string): Promise<void> {
     const source = await this.head(bucket, from);
-    if (!source) return undefined;
+    if (!source) return;
     const CopySource = `${bucket}/${from.split("/").map(encodeURIComponent).join("/")}`;
+    const target = { Bucket: bucket, Key: to };
     if (source.bytes <= MAX_COPY_BYTES) {
-      const response = await this.#copyClient.send(
-        new CopyObjectCommand({ Bucket: bucket, Key: to, CopySource }),
-      );
-      return unquoteEtag(response.CopyObjectResult?.ETag);
+      await this.#copyClient.send(new CopyObjectCommand({ ...target, CopySource }));
+      return;
     }
-    return this.#copyInParts(bucket, CopySource, source, to);
+
+    const { UploadId = "" } = await this.#client.send(
+      new CreateMultipartUploadCommand({ ...target, Metadata: source.metadata }),
+    );
+    try {
+      await this.#copyParts({ ...target, UploadId }, CopySource, source);
+    } catch (error) {
+      // A user can cause this by deleting the source, and no quota would count the parts.
+      await this.abortUpload(bucket, to, UploadId);
+      throw error;
+    }
   }
 
-  async #copyInParts(
-    Bucket: string,
+  async #copyParts(
+    upload: { Bucket: string; Key: string; UploadId: string },
     CopySource: string,
     source: ObjectHead,
-    Key: string,
-  ): Promise<string> {
-    const { UploadId = "" } = await this.#client.send(
-      new CreateMultipartUploadCommand({ Bucket, Key, Metadata: source.metadata }),
-    );
-    const upload = { Bucket, Key, UploadId };
-
+  ): Promise<void> {
     const Parts: { PartNumber: number; ETag: string | undefined }[] = [];
     for (let start = 0; start < source.bytes; start += COPY_PART_BYTES) {
       const end = Math.min(start + COPY_PART_BYTES, source.bytes);
@@ -422,10 +422,9 @@ export class Store {
       Parts.push({ PartNumber, ETag: part.CopyPartResult?.ETag });
     }
 
-    const completed = await this.#copyClient.send(
+    await this.#copyClient.send(
       new CompleteMultipartUploadCommand({ ...upload, MultipartUpload: { Parts } }),
     );
-    return unquoteEtag(completed.ETag);
   }
 
   /**

@@ -49,7 +49,11 @@ export async function readTrace(store: Store, bucket: string, job: string): Prom
     const message = "This video has no timeline. One is saved when a video is finished.";
     throw new ApiError(404, "trace-unknown", message);
   }
-  return Trace.parse(JSON.parse(Buffer.concat(buffers).toString()));
+  try {
+    return Trace.parse(JSON.parse(Buffer.concat(buffers).toString()));
+  } catch {
+    throw new ApiError(404, "trace-unknown", `The record ${keys.trace(job)} is damaged.`);
+  }
 }
 
 /** Numbers the workers instead of naming them, and masks the addresses in the reasons. */

@@ -5,7 +5,7 @@
 import { randomUUID } from "node:crypto";
 import { ApiError } from "./api-error.ts";
 import { sanitizeFileName } from "./ids.ts";
-import { buildUploadMetadata, parseJobSettings } from "./job.ts";
+import { buildUploadMetadata } from "./job.ts";
 import type { JobIndex } from "./job-index.ts";
 import { measureAgeMs } from "./quota.ts";
 import type { Quota } from "./quota.ts";
@@ -155,15 +155,9 @@ export class Uploads {
       await this.#store.completeUpload(this.#bucket, multipart.key, multipart.uploadId, parts);
     }
 
-    const head = await this.#store.head(this.#bucket, multipart.key);
-    if (!head) throw new ApiError(410, "upload-gone", GONE);
-    const job = await this.#index.register(
-      multipart.key,
-      head.etag,
-      head.bytes,
-      parseJobSettings(head.metadata),
-      reservation && measureAgeMs(reservation),
-    );
+    const uploadMs = reservation && measureAgeMs(reservation);
+    const job = await this.#index.register(multipart.key, uploadMs);
+    if (!job) throw new ApiError(410, "upload-gone", GONE);
     await this.#quota.release(owner, multipart.key);
     return job;
   }

@@ -13,6 +13,7 @@ import { isIP } from "node:net";
 import type { LookupFunction } from "node:net";
 import { log } from "./log.ts";
 import { getIpFamily, parseNetworks } from "./proxies.ts";
+import { parseRecord } from "./record-store.ts";
 import { keys } from "./records.ts";
 import type { WebhookSettings } from "./records.ts";
 import type { Store } from "./s3.ts";
@@ -27,13 +28,6 @@ const TIMEOUT_MS = 15_000;
 const ORDINARY_WAITS: Job["reason_code"][] = ["no_worker", "queued", "unplanned"];
 /** This is three times as long as a worker may take to start by default. */
 const ORDINARY_WAIT_MS = 15 * 60_000;
-
-/** The content of `webhook.json`. */
-interface DeliveryRecord {
-  attempts: number;
-  /** When the next attempt is due, or null once the message has been delivered. */
-  next_unix_ms: number | null;
-}
 
 export class Webhook {
   readonly #store: Store;
@@ -59,12 +53,11 @@ export class Webhook {
   async #attempt(job: Job, settings: WebhookSettings): Promise<number | null> {
     const key = `${keys.records(job.job)}webhook${isStalled(job) ? "-stalled" : ""}.json`;
     const stored = await this.#store.readVersion(this.#results, key);
-    const previous = stored
-      ? (JSON.parse(stored.text) as DeliveryRecord)
-      : { attempts: 0, next_unix_ms: 0 };
-    if (previous.next_unix_ms === null || previous.next_unix_ms > Date.now()) {
-      return previous.next_unix_ms;
-    }
+    // After damage the message is sent again, because receivers must expect repetitions anyway.
+    const record = stored && parseRecord("WebhookDelivery", key, stored.text);
+    const previous = record ?? { attempts: 0, next_unix_ms: 0 };
+    const dueUnixMs = previous.next_unix_ms ?? null;
+    if (dueUnixMs === null || dueUnixMs > Date.now()) return dueUnixMs;
 
     const attempts = previous.attempts + 1;
     const next_unix_ms = Date.now() + FIRST_RETRY_DELAY_MS * 2 ** previous.attempts;

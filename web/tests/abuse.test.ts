@@ -9,7 +9,7 @@ import { EventQueue } from "../service/events.ts";
 import { OpenRequest } from "../service/open-requests.ts";
 import { keys } from "../service/records.ts";
 import { createApiClient } from "./support/api-client.ts";
-import { submitVideo } from "./support/fake-pipeline.ts";
+import { closeJob, submitVideo } from "./support/fake-pipeline.ts";
 import { buckets, FAKE_CLOCK, startHarness, waitUntil } from "./support/harness.ts";
 
 const harness = await startHarness(FAKE_CLOCK);
@@ -57,8 +57,7 @@ test("unsent responses count for their address until the connection is closed", 
   const cookie = await harness.createUser("bert");
   const { request } = createApiClient(harness.url, cookie);
   const { id } = await submitVideo(harness, "a.mp4", Date.now(), "bert");
-  const closed = { state: "done", outputs: [{ name: "a.vtt" }] };
-  await harness.put(buckets.results, keys.closed(id), JSON.stringify(closed));
+  await closeJob(harness, id, "done", [{ name: "a.vtt" }]);
   await harness.put(buckets.results, keys.output(id, "a.vtt"), "a".repeat(3.9e6));
   const { share } = (await request("POST", `/api/jobs/${id}/share`, { days: 1 })).body;
   const path = `${share.path.replace("/watch/", "/api/shared/")}/files/a.vtt`;

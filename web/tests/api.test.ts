@@ -7,7 +7,7 @@ import { GetObjectCommand } from "@aws-sdk/client-s3";
 import type { Health, Job, Token } from "../service/schema.ts";
 import { computeChecksum, createApiClient } from "./support/api-client.ts";
 import { buildStatus } from "./support/cluster-status.ts";
-import { submitVideo } from "./support/fake-pipeline.ts";
+import { closeJob, submitVideo } from "./support/fake-pipeline.ts";
 import { hlsFixture } from "./support/fixtures.ts";
 import { buckets, FAKE_CLOCK, followEvents, startHarness, waitUntil } from "./support/harness.ts";
 
@@ -250,7 +250,7 @@ test("a worker's records choose no content type, directory, link or owner", asyn
   const types = { "a.vtt": "text/vtt", "a.mp4": "video/mp4", "a.html": "application/octet-stream" };
   const names = [...Object.keys(types), "../b.vtt"];
   const outputs = names.map((name) => ({ name, bytes: 8, sha256: "", content_type: "text/html" }));
-  await write(clip.id, "closed", { state: "done", outputs });
+  await closeJob(harness, clip.id, "done", outputs);
   const files = `/api/jobs/${clip.id}/files/`;
   for (const [name, type] of Object.entries(types)) {
     await harness.put(buckets.results, `results/${clip.id}/${name}`, "<script>");

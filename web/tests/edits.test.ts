@@ -19,6 +19,7 @@ import {
   openSignedIn,
 } from "./support/browser.ts";
 import { DEADLINE_MS } from "./support/deadline.ts";
+import { closeJob } from "./support/fake-pipeline.ts";
 import { buckets, startHarness } from "./support/harness.ts";
 
 const directory = await mkdtemp(path.join(tmpdir(), "vp-edits-"));
@@ -66,7 +67,7 @@ test("wrong edits begin no upload, and a retry keeps the right ones", async () =
   const { upload } = (await request("POST", "/api/uploads", { ...file, edits })).body;
   await sendPart(upload, 1, new Uint8Array(1));
   const { job } = (await request("POST", `/api/uploads/${upload}/complete`)).body;
-  await harness.put(buckets.results, keys.closed(job), '{"state":"failed","closed_unix_ms":1}');
+  await closeJob(harness, job, "failed");
   const retriedId = (await request("POST", `/api/jobs/${job}/retry`)).body.job;
   assert.deepEqual((await request("GET", `/api/jobs/${retriedId}`)).body.edits, edits);
 });

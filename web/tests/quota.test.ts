@@ -3,9 +3,11 @@
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import { UploadPartCommand } from "@aws-sdk/client-s3";
+import { computeRank } from "../service/markers.ts";
+import { keys } from "../service/records.ts";
 import type { Job } from "../service/schema.ts";
 import { computeChecksum, createApiClient } from "./support/api-client.ts";
-import { submitVideo } from "./support/fake-pipeline.ts";
+import { closeJob, submitVideo } from "./support/fake-pipeline.ts";
 import { buckets, startHarness } from "./support/harness.ts";
 
 const harness = await startHarness({}, { limits: { quota_gb: 2, open_uploads: 3, open_jobs: 4 } });
@@ -80,6 +82,32 @@ test("a retry needs room for its copy", async () => {
   const responses = await Promise.all([retry(), retry()]);
   assert.deepEqual(responses.map(({ status }) => status).sort(), [200, 413]);
   assert.equal((await me()).used_bytes, 2 * bytes);
+});
+
+test("a deleted retry counts against further retries for as long as S3 bills it", async () => {
+  const clip = await submitVideo(harness, "junk.mp4", Date.now(), "mallory");
+  await clip.fail("It is not a video.");
+  const { bytes } = (await harness.store.head(buckets.uploads, clip.key))!;
+  const { request, begin } = await createUser("mallory", 5 * bytes);
+  const retry = () => request("POST", `/api/jobs/${clip.id}/retry`);
+
+  // Only one of these two is still billed.
+  for (const days of [30, 32]) {
+    const rank = computeRank(Date.now() - days * 24 * 3600 * 1000);
+    const job = String(days).repeat(10);
+    await harness.put(buckets.results, keys.deleted_retry("mallory", rank, job, `${bytes}`), "");
+  }
+
+  // The copy and its result count once each, even if they are deleted twice.
+  const { job } = (await retry()).body;
+  await closeJob(harness, job, "done", [{ bytes }]);
+  await Promise.all([1, 2].map(() => request("DELETE", `/api/jobs/${job}`)));
+  await harness.restart();
+
+  const responses = await Promise.all([retry(), retry(), retry()]);
+  const codes = responses.map(({ body }) => body.code ?? "ok");
+  assert.deepEqual(codes.sort(), ["ok", "too-many-retries", "too-many-retries"]);
+  assert.equal((await begin(3 * bytes)).status, 200);
 });
 
 test("a user has the default quota, unless an administrator has removed it", async () => {

@@ -2,11 +2,9 @@
 // that it shares with pipeline/store. job-records.test.ts does the same for jobs.
 
 import assert from "node:assert/strict";
-import { execFile } from "node:child_process";
 import { readFile, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { after, test } from "node:test";
-import { promisify } from "node:util";
 import { isValidOwner, sha256 } from "../service/ids.ts";
 import { schemas } from "../service/record-store.ts";
 import { keys } from "../service/records.ts";
@@ -35,19 +33,7 @@ const waitForReport = (key: string) =>
 
 await put(keys.LIVE_INGEST, { rtmp: "rtmp://host:1935", srt: "srt://host:8890" });
 
-function vpctl(...args: string[]) {
-  const env = {
-    ...process.env,
-    AWS_ENDPOINT_URL_S3: harness.s3Url,
-    AWS_REGION: "us-east-1",
-    VP_UPLOADS_BUCKET: buckets.uploads,
-    VP_RESULTS_BUCKET: buckets.results,
-    VP_CLUSTER_BUCKET: buckets.cluster,
-    VP_STATE: undefined,
-  };
-  return promisify(execFile)(process.env["VPCTL"] ?? path.join(ROOT, "bin/vpctl"), args, { env });
-}
-
+const { vpctl } = harness;
 const vpctlJson = async (...args: string[]) =>
   JSON.parse((await vpctl("-o", "json", ...args)).stdout);
 

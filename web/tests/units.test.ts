@@ -7,17 +7,9 @@ import { crc32 as nodeCrc32 } from "node:zlib";
 import { formatBytes, formatDayHeading, formatDuration, formatPosition } from "../client/format.ts";
 import { toColumns } from "../client/history-columns.ts";
 import { summarizeCluster } from "../service/cluster.ts";
-import {
-  computeUploadJobId,
-  decodeFileName,
-  encodeFileName,
-  getOwner,
-  sanitizeFileName,
-} from "../service/ids.ts";
 import { buildJob, maskInstances } from "../service/job.ts";
 import { buildDownloadName } from "../service/job-files.ts";
 import { RateLimiter } from "../service/limiter.ts";
-import { listMarkerKeys } from "../service/markers.ts";
 import { isAdmitted } from "../service/oidc.ts";
 import { truncatePlaylist } from "../service/preview.ts";
 import { formatAttachmentHeader } from "../service/s3.ts";
@@ -26,45 +18,6 @@ import { MAX_UPLOAD_GB } from "../service/upload-limit.ts";
 import { choosePartBytes } from "../service/uploads.ts";
 import { isPrivate } from "../service/webhook.ts";
 import { buildScalingStatus, buildStatus } from "./support/cluster-status.ts";
-
-const UUID = "0b6e5f00-1234-4abc-8def-0123456789ab";
-
-test("a job id is the one that the pipeline computes", () => {
-  // The same example as in pipeline/jobs/src/ids.rs.
-  assert.equal(
-    computeUploadJobId("up", "a.mp4", "abc", { recipe: "default" }),
-    "2656fe45f6c897d66411",
-  );
-});
-
-test("the owner is the first part of the key, and keys without one are shared", () => {
-  // The same examples as in pipeline/jobs/src/keys.rs.
-  const cases = {
-    "ada/1/clip.mp4": "ada",
-    "ada/clip.mp4": "ada",
-    "clip.mp4": "shared",
-    "/clip.mp4": "shared",
-    "": "shared",
-  };
-  for (const [key, owner] of Object.entries(cases)) assert.equal(getOwner(key), owner, key);
-});
-
-test("any file name becomes a key without surprises, and comes back as it was", () => {
-  const cases = [
-    ["clip.mp4", "clip.mp4"],
-    ["../../etc/passwd", ".._.._etc_passwd"],
-    ["🎬 Ørsted (1).mov", "___rsted__1_.mov"],
-    ["..", "video"],
-    ["x".repeat(300) + ".mp4", "x".repeat(146) + ".mp4"],
-  ] as const;
-  for (const [name, key] of cases) {
-    assert.equal(sanitizeFileName(name), key);
-    assert.equal(decodeFileName(`anna/${UUID}/${key}`, { "vp-name": encodeFileName(name) }), name);
-    assert.match(encodeFileName(name), /^[A-Za-z0-9._%-]+$/);
-  }
-  assert.equal(decodeFileName("directory/a_b.mp4", {}), "a_b.mp4");
-  assert.equal(decodeFileName("x", { "vp-name": "100%.mp4" }), "100%.mp4");
-});
 
 test("a file of any size has at most 10,000 parts of at least 5 MiB", () => {
   for (const bytes of [1, 8 * 1024 ** 2, 5e9, 84e9, 200e9]) {
@@ -84,15 +37,6 @@ const job = "2656fe45f6c897d66411";
 const upload = { bucket: "b", key: "ada/clip.mp4", etag: "e", size: 3, recipe: "web" };
 const submitted = { ...upload, job, submitted_unix_ms: 5 };
 
-test("the markers of a job are the ones that the pipeline writes", () => {
-  assert.deepEqual(listMarkerKeys(submitted), [
-    `open/${job}`,
-    `newest/9999999999994-${job}`,
-    `owners/ada/9999999999994-${job}-3`,
-  ]);
-  assert.equal(listMarkerKeys({ ...submitted, key: "../clip.mp4" }).length, 2);
-});
-
 test("an output keeps a kind that this version does not know, and the size of its parts", () => {
   const output = { name: "a.gif", bytes: 9, sha256: "00", part_bytes: 5, content_type: "t" };
   const input = { object: upload, block_bytes: 1, block_sha256: [] };
@@ -101,7 +45,7 @@ test("an output keeps a kind that this version does not know, and the size of it
     submitted,
     plan: { ...plan, outputs: [{ kind: "animation", name: "a.gif" }] },
     result: { job, generation: 1, state: "done", outputs: [{ ...output, key: "k" }] },
-    metadata: {},
+    damaged: [],
     closed: undefined,
     cancelRequested: false,
     share: undefined,

@@ -8,6 +8,7 @@ export const keys = {
   NEWEST: "newest/",
   CAPTIONS: "captions/settings.json",
   RECIPE_CATALOG: "recipes/catalog.json",
+  OWNERS: "owners/",
   USERS: "web/users/",
   SETTINGS: "web/settings.json",
   LIVE_INGEST: "web/live-ingest.json",
@@ -52,6 +53,10 @@ export const keys = {
   // The prefix of an owner's `output_size` markers.
   output_sizes: (owner: string) =>
     `output-sizes/${owner}/`,
+  deleted_retry: (owner: string, rank: string, job: string, size: string) =>
+    `deleted-retries/${owner}/${rank}-${job}-${size}`,
+  deleted_retries: (owner: string) =>
+    `deleted-retries/${owner}/`,
   // Holds the job's `Manifest`.
   manifest: (job: string) =>
     `results/${job}/manifest.json`,

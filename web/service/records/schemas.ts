@@ -34,6 +34,22 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
     "required": ["from", "bytes", "counted_unix_ms"],
     "type": "object",
   },
+  "Closed": {
+    "properties": {"job": {"type": "string"}, "closed_unix_ms": {"type": "integer"}},
+    "required": ["job", "closed_unix_ms"],
+    "type": "object",
+  },
+  "JobResult": {"properties": {"job": {"type": "string"}}, "required": ["job"], "type": "object"},
+  "Plan": {"properties": {"job": {"type": "string"}, "spec": true}, "type": "object"},
+  "Submitted": {
+    "anyOf": [{"$ref": "#/$defs/Upload"}, {"$ref": "#/$defs/Broadcast"}],
+    "properties": {"job": {"type": "string"}},
+    "required": ["job"],
+    "type": "object",
+  },
+  "Upload": {"properties": {"key": {"type": "string"}}, "required": ["key"], "type": "object"},
+  "Broadcast": {"properties": {"owner": {"type": "string"}}, "type": "object"},
+  "WebhookDelivery": {"properties": {"attempts": {"type": "integer"}}, "type": "object"},
   "Grant": {
     "properties": {
       "epoch": {"format": "uint64", "minimum": 0, "type": "integer"},

@@ -189,7 +189,13 @@ export interface WebhookSettings {
   url: string;
 }
 
+export interface WebhookDelivery {
+  attempts: number;
+  next_unix_ms?: number | null;
+}
+
 export interface RecordTypes {
+  WebhookDelivery: WebhookDelivery;
   ApiToken: ApiToken;
   AuditEntry: AuditEntry;
   CachedSum: CachedSum;

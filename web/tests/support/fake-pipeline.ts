@@ -4,7 +4,7 @@ import path from "node:path";
 import { computeUploadJobId, encodeFileName, sanitizeFileName } from "../../service/ids.ts";
 import { listMarkerKeys, outputSizePrefix } from "../../service/markers.ts";
 import { keys } from "../../service/records.ts";
-import type { JobResult, Output } from "../../service/records.ts";
+import type { JobResult, Output, State } from "../../service/records.ts";
 import { CAPTIONS, defaultFixture, DURATION_S, FRAME_RATE, previewFiles } from "./fixtures.ts";
 import type { Fixture } from "./fixtures.ts";
 import { buckets } from "./harness.ts";
@@ -58,7 +58,7 @@ export async function submitVideo(
     await harness.store.delete(buckets.results, [keys.open(id), ...work.map(({ key }) => key)]);
   };
 
-  const submission = { ...upload, job: id, submitted_unix_ms: submittedUnixMs };
+  const submission = { ...upload, job: id, file_name: name, submitted_unix_ms: submittedUnixMs };
   await writeRecord(keys.submitted(id), submission);
   for (const marker of listMarkerKeys(submission)) await harness.put(buckets.results, marker, "");
 
@@ -79,7 +79,8 @@ export async function submitVideo(
     id,
     key,
     plan: async () => {
-      await writeRecord(keys.plan(id), { outputs, duration_s: DURATION_S });
+      const input = { object: upload, block_bytes: 1, block_sha256: [] };
+      await writeRecord(keys.plan(id), { owner, input, spec: {}, outputs, duration_s: DURATION_S });
       await report({ chunks: "0".repeat(CHUNKS) });
     },
     /** Finishes the first `count` chunks, and adds their segments to the preview. */
@@ -108,4 +109,23 @@ export async function submitVideo(
       return close({ state: "failed", reason, outputs: [], failed_attempts });
     },
   };
+}
+
+/** Closes any job, as `publish` does. */
+export async function closeJob(
+  harness: Harness,
+  job: string,
+  state: State,
+  outputs: Partial<Output>[] = [],
+) {
+  const blank = { name: "", key: "", bytes: 0, sha256: "", content_type: "" };
+  const closed = {
+    job,
+    state,
+    generation: 1,
+    closed_unix_ms: Date.now(),
+    outputs: outputs.map((output) => ({ ...blank, ...output })),
+  };
+  await harness.put(buckets.results, keys.closed(job), JSON.stringify(closed));
+  await harness.store.delete(buckets.results, [keys.open(job)]);
 }

@@ -1,6 +1,6 @@
 // Starts a real S3 server and the service for one test file.
 
-import { spawn } from "node:child_process";
+import { execFile, spawn } from "node:child_process";
 import type { ChildProcess } from "node:child_process";
 import { once } from "node:events";
 import { mkdir, mkdtemp, rm } from "node:fs/promises";
@@ -10,6 +10,7 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
+import { promisify } from "node:util";
 import {
   CreateBucketCommand,
   PutBucketCorsCommand,
@@ -33,6 +34,7 @@ import { DEADLINE_MS } from "./deadline.ts";
 
 export const components =
   process.env["VP_COMPONENTS"] ?? path.join(import.meta.dirname, "../../../build/components");
+const VPCTL = process.env["VPCTL"] ?? path.join(import.meta.dirname, "../../../bin/vpctl");
 export const buckets = {
   uploads: "test-uploads",
   results: "test-results",
@@ -186,17 +188,21 @@ export async function startHarness(variables: Record<string, string> = {}, setti
   const url = `http://${listen}`;
   const log: string[] = [];
 
+  const s3Variables = {
+    VP_UPLOADS_BUCKET: buckets.uploads,
+    VP_RESULTS_BUCKET: buckets.results,
+    VP_CLUSTER_BUCKET: buckets.cluster,
+    AWS_ENDPOINT_URL_S3: s3Url,
+    AWS_REGION: "us-east-1",
+  };
+
   const startService = async (overrides: Record<string, string> = {}) => {
     const service = spawn(process.execPath, [path.join(components, "web/service.mjs")], {
       env: {
         PATH: process.env["PATH"],
         ...credentials,
         VP_WEB_LISTEN: listen,
-        VP_UPLOADS_BUCKET: buckets.uploads,
-        VP_RESULTS_BUCKET: buckets.results,
-        VP_CLUSTER_BUCKET: buckets.cluster,
-        AWS_ENDPOINT_URL_S3: s3Url,
-        AWS_REGION: "us-east-1",
+        ...s3Variables,
         ...variables,
         ...overrides,
       },
@@ -251,6 +257,11 @@ export async function startHarness(variables: Record<string, string> = {}, setti
     /** It has a directory for each bucket, and a file for each object. */
     s3Directory,
     put,
+    /** Runs the real vpctl on the same buckets. */
+    vpctl: (...args: string[]) =>
+      promisify(execFile)(VPCTL, args, {
+        env: { ...process.env, ...s3Variables, VP_STATE: undefined },
+      }),
     createUser: (name: string, quota_bytes?: number | null) => createAccount(name, { quota_bytes }),
     createAdmin: (name: string) => createAccount(name, { admin: true }),
     /** Ends the service and starts it again at the same address, with these variables too. */
