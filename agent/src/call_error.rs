@@ -4,22 +4,20 @@ use std::net::SocketAddr;
 
 use tonic::{Code, Status};
 
-/// The comment of each variant tells what the agent does next.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
-    /// Connect to the leader.
+    /// The agent connects to the leader next.
     #[error("another coordinator leads")]
     Redirect(Option<SocketAddr>),
-    /// An operator has to act; retry rarely.
+    /// An operator has to act, so the agent retries rarely.
     #[error("refused: {0}")]
     Refused(String),
-    /// Get a new certificate.
+    /// The agent requests a new certificate.
     #[error("the certificate was refused: {0}")]
     Certificate(String),
-    /// Try the next coordinator.
+    /// After this error and the next one, the agent tries another coordinator.
     #[error(transparent)]
     Dial(#[from] vp_pki::DialError),
-    /// Try the next coordinator.
     #[error("{0}")]
     Failed(String),
 }

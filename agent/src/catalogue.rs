@@ -19,12 +19,12 @@ pub enum CatalogueError {
     #[error("{path}: {reason}")]
     Wrong {
         path: PathBuf,
-        /// Line, what is wrong, what is allowed.
+        /// This names the line, what is wrong and what is allowed.
         reason: String,
     },
 }
 
-/// Parses a signal's name without `SIG`. `None`: `role.yaml` does not allow this signal.
+/// Parses a signal's name without `SIG`, if `role.yaml` allows that signal.
 pub fn parse_signal(name: &str) -> Option<Signal> {
     matches!(name, "TERM" | "INT" | "QUIT" | "HUP" | "PWR")
         .then(|| format!("SIG{name}").parse().ok())
@@ -49,10 +49,10 @@ pub fn load(directory: &Path) -> Result<Catalogue, CatalogueError> {
     Ok(catalogue)
 }
 
-/// Parses and validates one role; `directory` contains its templates.
+/// Parses and validates one role. `directory` contains its templates.
 pub fn parse(text: &str, directory: &Path) -> Result<Role, String> {
     let mut role: Role = vp_common::parse_yaml(text)?;
-    let at = |key: &str, reason: String| match text
+    let locate = |key: &str, reason: String| match text
         .lines()
         .position(|line| line.trim_start().starts_with(key))
     {
@@ -60,49 +60,49 @@ pub fn parse(text: &str, directory: &Path) -> Result<Role, String> {
         None => format!("{key}: {reason}"),
     };
     if role.summary.trim().is_empty() {
-        return Err(at("summary", "is empty; it needs one sentence".into()));
+        return Err(locate("summary", "is empty; it needs one sentence".into()));
     }
     if role.command.is_empty() {
-        return Err(at("command", "is empty; it needs a program and its arguments".into()));
+        return Err(locate("command", "is empty; it needs a program and its arguments".into()));
     }
     if parse_signal(&role.stop.signal).is_none() {
-        return Err(at(
+        return Err(locate(
             "stop",
             format!("signal {:?} is not one of TERM, INT, QUIT, HUP, PWR", role.stop.signal),
         ));
     }
     if role.stop.timeout_ms.is_none() && role.liveness.is_none() {
-        return Err(at("stop", "has no timeout_ms; set one, or add a liveness check".into()));
+        return Err(locate("stop", "has no timeout_ms; set one, or add a liveness check".into()));
     }
     if !(0..=19).contains(&role.nice) {
-        return Err(at("nice", format!("{} is not between 0 and 19", role.nice)));
+        return Err(locate("nice", format!("{} is not between 0 and 19", role.nice)));
     }
     for template in &role.command {
-        render::check(template).map_err(|reason| at("command", reason))?;
+        render::check(template).map_err(|reason| locate("command", reason))?;
     }
     for template in role.environment.values() {
-        render::check(template).map_err(|reason| at("environment", reason))?;
+        render::check(template).map_err(|reason| locate("environment", reason))?;
     }
     for (target, template) in &role.files {
         if Path::new(target).components().count() != 1 || target.starts_with('.') {
-            return Err(at("files", format!("{target:?} is not a plain file name")));
+            return Err(locate("files", format!("{target:?} is not a plain file name")));
         }
         let path = directory.join(template);
         let body = fs::read_to_string(&path)
-            .map_err(|error| at("files", format!("cannot read {}: {error}", path.display())))?;
+            .map_err(|error| locate("files", format!("cannot read {}: {error}", path.display())))?;
         render::check(&body).map_err(|reason| format!("{}: {reason}", path.display()))?;
         role.templates.insert(template.clone(), body);
     }
     for pattern in &role.damaged_data {
-        let regex =
-            regex::Regex::new(pattern).map_err(|error| at("damaged_data", error.to_string()))?;
+        let regex = regex::Regex::new(pattern)
+            .map_err(|error| locate("damaged_data", error.to_string()))?;
         if regex.is_match("") {
-            return Err(at("damaged_data", format!("{pattern:?} matches even an empty log")));
+            return Err(locate("damaged_data", format!("{pattern:?} matches even an empty log")));
         }
     }
-    check_probe(&role.probe).map_err(|reason| at("probe", reason))?;
+    check_probe(&role.probe).map_err(|reason| locate("probe", reason))?;
     if let Some(liveness) = &role.liveness {
-        check_liveness(liveness).map_err(|reason| at("liveness", reason))?;
+        check_liveness(liveness).map_err(|reason| locate("liveness", reason))?;
     }
     Ok(role)
 }
@@ -110,11 +110,11 @@ pub fn parse(text: &str, directory: &Path) -> Result<Role, String> {
 fn check_liveness(liveness: &Liveness) -> Result<(), String> {
     let Liveness { startup_deadline_ms, deadline_ms, probe } = liveness;
     check_probe(probe)?;
-    let one_question_ms = probe.every_ms.saturating_add(probe.timeout_ms);
-    if *deadline_ms <= one_question_ms {
+    let one_probe_ms = probe.every_ms.saturating_add(probe.timeout_ms);
+    if *deadline_ms <= one_probe_ms {
         return Err(format!(
             "deadline_ms is {deadline_ms}; it must be more than every_ms + timeout_ms \
-             ({one_question_ms}), or one lost answer kills the role"
+             ({one_probe_ms}), or one lost answer kills the role"
         ));
     }
     if startup_deadline_ms < deadline_ms {

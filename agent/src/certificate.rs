@@ -33,19 +33,17 @@ use vp_proto::v1::enrolment_client::EnrolmentClient;
 use crate::call_error::CallError;
 use crate::settings::Settings;
 
-/// Timeout of the connection to a coordinator.
-const REACH: Duration = Duration::from_secs(1);
-/// Timeout of the coordinator's answer, which includes a call to EC2 and the call back.
-const ANSWER: Duration = Duration::from_secs(8);
+const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
+/// The coordinator needs time for a call to EC2 and for the call back.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
 const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
-/// Shortest time between two enrolments, so that an agent does not enrol in a loop while one
-/// coordinator refuses its certificates.
-const BETWEEN: Duration = Duration::from_secs(5);
+/// This keeps an agent from enrolling in a loop while one coordinator refuses its certificates.
+const MIN_ENROLMENT_INTERVAL: Duration = Duration::from_secs(5);
 /// The age of a certificate from disk is unknown, so the agent renews it this soon after its start.
-const AFTER_START: Duration = Duration::from_secs(30);
+const FIRST_RENEWAL_DELAY: Duration = Duration::from_secs(30);
 
-/// For `map_err`: says what failed.
+/// Returns a closure for `map_err` that says what has failed.
 fn failed<E: std::error::Error>(what: &str) -> impl FnOnce(E) -> CallError {
     move |error| CallError::Failed(format!("{what}: {}", with_causes(&error)))
 }
@@ -76,7 +74,7 @@ impl Certificates {
             if let Some(tls) = current.borrow_and_update().clone() {
                 return tls;
             }
-            // Cannot fail, because `self` has the sender.
+            // This cannot fail, because `self` has the sender.
             let _ = current.changed().await;
         }
     }
@@ -94,19 +92,19 @@ impl Certificates {
     pub async fn run(&self) {
         let start = Instant::now();
         let stored = self.current.borrow().is_some();
-        let mut due = start + if stored { AFTER_START } else { Duration::ZERO };
-        let mut calm = start;
+        let mut due = start + if stored { FIRST_RENEWAL_DELAY } else { Duration::ZERO };
+        let mut earliest_retry = start;
         let mut pause = SHORTEST_PAUSE;
         loop {
             tokio::select! {
                 () = tokio::time::sleep_until(due) => {}
-                () = self.refused.notified() => tokio::time::sleep_until(calm).await,
+                () = self.refused.notified() => tokio::time::sleep_until(earliest_retry).await,
             }
             match self.enrol().await {
                 Ok(lifetime) => {
                     pause = SHORTEST_PAUSE;
                     due = Instant::now() + lifetime / 2;
-                    calm = Instant::now() + BETWEEN;
+                    earliest_retry = Instant::now() + MIN_ENROLMENT_INTERVAL;
                 }
                 Err(error) => {
                     tracing::warn!(error = with_causes(&error), "no certificate yet");
@@ -117,79 +115,82 @@ impl Certificates {
         }
     }
 
-    /// One enrolment: generates a key and asks every coordinator until one answers. Returns the
-    /// lifetime of the certificate.
+    /// Asks the coordinators in turn to certify a new key, and returns the certificate's lifetime.
     async fn enrol(&self) -> Result<Duration, CallError> {
         let node = &self.settings.node;
-        let fresh = KeyAndCsr::new(&Name::node(&self.settings.cluster, &node.instance_id))
+        let new_key = KeyAndCsr::new(&Name::node(&self.settings.cluster, &node.instance_id))
             .map_err(failed("cannot generate a key"))?;
-        // Addresses that may call back: the coordinators of the user data, and the leaders that
-        // they name.
+        // Only the coordinators of the user data, and the leaders that they name, may call back.
         let known: BTreeSet<_> = self.settings.coordinators.iter().map(SocketAddr::ip).collect();
         let callers = RefCell::new(known.clone());
-        let answering = ChallengeResponder::bind(node.address, &fresh)
+        let responder = ChallengeResponder::bind(node.address, &new_key)
             .await
             .map_err(failed("the port of the call back is in use: does another agent run here?"))?;
         let mut targets = VecDeque::from_iter(known);
         let mut asked = BTreeSet::new();
         let asking = async {
-            let mut last = CallError::Failed("no coordinator is known".to_owned());
+            let mut last_error = CallError::Failed("no coordinator is known".to_owned());
             while let Some(target) = targets.pop_front() {
                 asked.insert(target);
-                match self.ask(target, &fresh).await {
-                    // Asks the named leader next, unless it was asked already: outdated hints must
-                    // not cause a loop.
+                match self.request_certificate(target, &new_key).await {
+                    // No leader is asked twice, because outdated hints must not cause a loop.
                     Err(error @ CallError::Redirect(Some(leader))) => {
                         callers.borrow_mut().insert(leader.ip());
                         if !asked.contains(&leader.ip()) {
                             targets.retain(|target| *target != leader.ip());
                             targets.push_front(leader.ip());
                         }
-                        last = error;
+                        last_error = error;
                     }
                     Err(error @ CallError::Refused(_)) => return Err(error),
-                    Err(error) => last = error,
+                    Err(error) => last_error = error,
                     granted => return granted,
                 }
             }
-            Err(last)
+            Err(last_error)
         };
         tokio::select! {
-            () = answering.run(|caller| callers.borrow().contains(&caller)) => {
+            () = responder.run(|caller| callers.borrow().contains(&caller)) => {
                 Err(CallError::Failed("the agent cannot answer call backs any more".to_owned()))
             }
             asked = asking => asked,
         }
     }
 
-    async fn ask(&self, coordinator: IpAddr, fresh: &KeyAndCsr) -> Result<Duration, CallError> {
+    async fn request_certificate(
+        &self,
+        coordinator: IpAddr,
+        new_key: &KeyAndCsr,
+    ) -> Result<Duration, CallError> {
         let node = &self.settings.node;
         let to = SocketAddr::new(coordinator, ENROLMENT_PORT);
         let tls = tls::client(&self.settings.roots, None).map_err(failed("cannot set up TLS"))?;
-        let way = DialOptions { to, from: Some(node.address), tls, within: REACH };
-        let channel = vp_pki::dial(Endpoint::from_static("http://coordinator"), &way).await?;
+        let options = DialOptions { to, from: Some(node.address), tls, within: DIAL_TIMEOUT };
+        let channel = vp_pki::dial(Endpoint::from_static("http://coordinator"), &options).await?;
         let request = EnrollRequest {
             cluster: self.settings.cluster.clone(),
             instance_id: node.instance_id.clone(),
             address: node.address.to_string(),
-            certificate_request: fresh.der().to_vec(),
+            certificate_request: new_key.der().to_vec(),
         };
-        let answer = timeout(ANSWER, EnrolmentClient::new(channel).enroll(request)).await;
-        let silent = |_| CallError::Failed(format!("no answer within {} s", ANSWER.as_secs()));
-        let granted = answer.map_err(silent)??.into_inner();
-        let credentials = fresh.granted(granted.certificates.into_iter().map(Into::into).collect());
-        self.take(credentials).await?;
+        let answer = timeout(RESPONSE_TIMEOUT, EnrolmentClient::new(channel).enroll(request)).await;
+        let timed_out =
+            |_| CallError::Failed(format!("no answer within {} s", RESPONSE_TIMEOUT.as_secs()));
+        let granted = answer.map_err(timed_out)??.into_inner();
+        let credentials =
+            new_key.granted(granted.certificates.into_iter().map(Into::into).collect());
+        self.install(credentials).await?;
         tracing::info!(coordinator = %to, lifetime_s = granted.lifetime_s, "certificate received");
         Ok(Duration::from_secs(granted.lifetime_s.max(2)))
     }
 
-    async fn take(&self, credentials: Credentials) -> Result<(), CallError> {
+    async fn install(&self, credentials: Credentials) -> Result<(), CallError> {
         let current = tls::client(&self.settings.roots, Some(&credentials))
             .map_err(failed("the certificate does not match the request"))?;
         self.current.send_replace(Some(current));
         let directory = self.directory.clone();
-        // Saved on another thread, because this one sends the heartbeats. If saving fails, the next
-        // start enrols again.
+        // It is saved on another thread, because this one sends the heartbeats. If saving fails,
+        // the next start enrols again.
         let saved = tokio::task::spawn_blocking(move || credentials.save(&directory)).await;
         if let Ok(Err(error)) = saved {
             tracing::warn!(%error, "certificate not saved for the next start");

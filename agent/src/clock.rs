@@ -10,24 +10,24 @@ pub fn lease_clock() -> ClockId {
     ClockId::CLOCK_BOOTTIME
 }
 
-/// An instant on CLOCK_BOOTTIME, nanoseconds since boot.
+/// An instant on CLOCK_BOOTTIME, in nanoseconds since boot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub struct Instant(pub u64);
 
 impl Instant {
-    /// The current time. The clock exists on every supported Linux; if reading it failed, all
-    /// leases would count as expired.
+    /// Returns the current time. The clock exists on every supported Linux; if reading it failed,
+    /// all leases would count as expired.
     pub fn now() -> Self {
         clock_gettime(lease_clock()).map_or(Self(u64::MAX), |time| Self(0).after(time.into()))
     }
 
-    /// This instant plus `duration`, saturating.
+    /// Adds `duration`, and saturates on overflow.
     #[must_use]
     pub fn after(self, duration: Duration) -> Self {
         Self(self.0.saturating_add(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)))
     }
 
-    /// Time from `earlier` to this; zero when `earlier` is later.
+    /// Returns the time since `earlier`, or zero if that is later.
     #[must_use]
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))

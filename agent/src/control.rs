@@ -33,16 +33,15 @@ pub enum ControlError {
     Catalogue(#[from] catalogue::CatalogueError),
     #[error("the accepted generations cannot be stored")]
     Generations(#[from] GenerationsError),
-    /// Other state on disk.
     #[error("the agent's own state cannot be stored")]
     File(#[from] FileError),
     #[error("running processes cannot be adopted")]
     Adoption(#[source] FileError),
 }
 
-const IDLE: Duration = Duration::from_secs(1);
+const IDLE_POLL: Duration = Duration::from_secs(1);
 const FAST_POLL: Duration = Duration::from_millis(100);
-const TIDY: Duration = Duration::from_secs(10);
+const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(10);
 
 pub async fn run(
     settings: Arc<Settings>,
@@ -69,8 +68,8 @@ async fn run_with(
     let mut control =
         Control::new(Executor::new(settings.clone(), catalogue, supervisor, shared.clone())?);
     control.final_flush = Some(FinalFlush::new(shipper, shared.wake.clone()));
-    // Continues with the last desired set, so that it restarts crashed quorum roles even while no
-    // coordinator is reachable. Ignores a damaged file.
+    // With the last desired set, the agent can restart crashed quorum roles even while no
+    // coordinator is reachable. A damaged file is ignored.
     let last = read_if_there(&settings.layout.desired_set())?
         .and_then(|bytes| v1::Desired::decode(&bytes[..]).ok())
         .map(Arc::new);
@@ -78,15 +77,15 @@ async fn run_with(
         control.resume(last, Instant::now());
     }
     let mut desired = shared.desired.subscribe();
-    let mut tidied = Instant::now();
+    let mut last_housekeeping = Instant::now();
     notify_systemd(NotifyState::Ready);
     loop {
         notify_systemd(NotifyState::Watchdog);
         let newest = desired.borrow_and_update().clone().or_else(|| last.clone());
-        let pause = control.round(newest.as_deref(), Instant::now());
-        if Instant::now().since(tidied) > TIDY {
+        let pause = control.run_round(newest.as_deref(), Instant::now());
+        if Instant::now().since(last_housekeeping) > HOUSEKEEPING_INTERVAL {
             control.executor.supervisor.housekeeping();
-            tidied = Instant::now();
+            last_housekeeping = Instant::now();
         }
         tokio::select! {
             () = shared.wake.notified() => {}
@@ -123,40 +122,43 @@ impl<S: Supervisor> Control<S> {
         }
     }
 
-    /// Term and revision of the last accepted desired set.
-    fn taken(&self) -> (u64, u64) {
+    /// Returns the term and revision of the last accepted desired set.
+    fn accepted_version(&self) -> (u64, u64) {
         self.last.as_ref().map_or((0, 0), |last| (last.term, last.revision))
     }
 
     /// Continues with the desired set that was stored before the agent started.
     fn resume(&mut self, last: &v1::Desired, now: Instant) {
-        let unkept = self.take(last).err().map(|error| PersistError::new(&error, Some(last)));
-        self.disk.tried(unkept, now);
+        let write_error =
+            self.accept(last).err().map(|error| PersistError::new(&error, Some(last)));
+        self.disk.tried(write_error, now);
     }
 
-    /// One round: accept the newest set, act, report. Returns the time until the next round, unless
-    /// an event wakes the loop earlier. If a write fails, a later round repeats it; roles, leases
-    /// and heartbeats are not affected.
-    fn round(&mut self, newest: Option<&v1::Desired>, now: Instant) -> Duration {
+    /// Accepts the newest set, acts on it and reports. Returns the time until the next round,
+    /// unless an event wakes the loop earlier. If a write fails, a later round repeats it; roles,
+    /// leases and heartbeats are not affected.
+    fn run_round(&mut self, newest: Option<&v1::Desired>, now: Instant) -> Duration {
         let may_write = self.disk.is_due(now);
-        let mut unkept = None;
+        let mut write_error = None;
         if let Some(newest) = newest.filter(|_| may_write) {
-            unkept =
-                self.consider(newest).err().map(|error| PersistError::new(&error, Some(newest)));
+            write_error = self
+                .accept_if_newer(newest)
+                .err()
+                .map(|error| PersistError::new(&error, Some(newest)));
         }
-        let needs_fast_poll = self.turn(may_write, &mut unkept);
+        let needs_fast_poll = self.run_pass(may_write, &mut write_error);
         if may_write {
-            self.disk.tried(unkept, now);
+            self.disk.tried(write_error, now);
         }
         self.report();
-        if needs_fast_poll { FAST_POLL } else { IDLE }
+        if needs_fast_poll { FAST_POLL } else { IDLE_POLL }
     }
 
     /// Accepts a desired set from the leader, unless it is the last one or older.
-    fn consider(&mut self, newest: &v1::Desired) -> Result<(), FileError> {
+    fn accept_if_newer(&mut self, newest: &v1::Desired) -> Result<(), FileError> {
         fail_point!("agent_control::consider");
         let v1::Desired { term, revision, .. } = *newest;
-        if (term, revision) < self.taken() {
+        if (term, revision) < self.accepted_version() {
             tracing::debug!(term, revision, "older desired set ignored");
             return Ok(());
         }
@@ -170,19 +172,19 @@ impl<S: Supervisor> Control<S> {
         fail_point!("agent_control::keep_desired");
         replace(&self.executor.settings.layout.desired_set(), &newest.encode_to_vec())?;
         fail_point!("agent_control::desired_kept");
-        self.take(newest)
+        self.accept(newest)
     }
 
-    fn take(&mut self, desired: &v1::Desired) -> Result<(), FileError> {
+    fn accept(&mut self, desired: &v1::Desired) -> Result<(), FileError> {
         if self.executor.accept(desired)? {
             self.last = Some(desired.clone());
         }
         Ok(())
     }
 
-    /// One pass. Returns whether another one should follow soon. Claims and releases are stored
-    /// before they are reported.
-    fn turn(&mut self, may_write: bool, unkept: &mut Option<PersistError>) -> bool {
+    /// Returns whether another pass should follow soon. Claims and releases are stored before they
+    /// are reported.
+    fn run_pass(&mut self, may_write: bool, write_error: &mut Option<PersistError>) -> bool {
         fail_point!("agent_control::turn");
         let now = Instant::now();
         let observed = self.executor.observe();
@@ -193,7 +195,7 @@ impl<S: Supervisor> Control<S> {
         steps.retain(|step| may_write || !matches!(step.action, Action::Release { .. }));
         for step in &steps {
             if let Err(error) = self.executor.perform(step, now) {
-                unkept.get_or_insert_with(|| PersistError::new(&error, None));
+                write_error.get_or_insert_with(|| PersistError::new(&error, None));
             }
         }
         self.executor.needs_fast_poll(&observed)
@@ -221,11 +223,12 @@ impl<S: Supervisor> Control<S> {
 }
 
 /// Whether a change is sent at once, in an early heartbeat. That of a message is not.
-fn has_news(before: &[v1::SlotObservation], now: &[v1::SlotObservation]) -> bool {
-    let differ = |(a, b): (&v1::SlotObservation, &v1::SlotObservation)| {
-        (&a.slot, a.generation, a.phase, &a.facts) != (&b.slot, b.generation, b.phase, &b.facts)
+fn has_news(before: &[v1::SlotObservation], after: &[v1::SlotObservation]) -> bool {
+    let differ = |(old, new): (&v1::SlotObservation, &v1::SlotObservation)| {
+        (&old.slot, old.generation, old.phase, &old.facts)
+            != (&new.slot, new.generation, new.phase, &new.facts)
     };
-    before.len() != now.len() || before.iter().zip(now).any(differ)
+    before.len() != after.len() || before.iter().zip(after).any(differ)
 }
 
 #[cfg(test)]
@@ -250,10 +253,9 @@ mod tests {
         assert!(!has_news(&report("0", "a"), &report("0", "b")));
     }
 
-    /// A supervisor without any process.
-    struct Nowhere;
+    struct EmptySupervisor;
 
-    impl Supervisor for Nowhere {
+    impl Supervisor for EmptySupervisor {
         fn start(&mut self, _: &Unit) -> Result<(), FileError> {
             Ok(())
         }
@@ -303,7 +305,7 @@ mod tests {
 
     struct Bench {
         dir: tempfile::TempDir,
-        control: Control<Nowhere>,
+        control: Control<EmptySupervisor>,
         now: Instant,
     }
 
@@ -322,10 +324,10 @@ mod tests {
             directory
         }
 
-        /// One round, a second after the previous one.
-        fn round(&mut self, newest: &v1::Desired) {
+        /// Runs one round, a second after the previous one.
+        fn run_round(&mut self, newest: &v1::Desired) {
             self.now = self.now.after(Duration::from_secs(1));
-            self.control.round(Some(newest), self.now);
+            self.control.run_round(Some(newest), self.now);
         }
 
         fn message(&self) -> String {
@@ -344,10 +346,12 @@ mod tests {
         }
     }
 
-    fn begin(root: &std::path::Path) -> Control<Nowhere> {
+    fn begin(root: &std::path::Path) -> Control<EmptySupervisor> {
         let settings = Arc::new(settings(root.to_owned()));
         let shared = Arc::new(Shared::default());
-        Control::new(Executor::new(settings, catalogue::Catalogue::new(), Nowhere, shared).unwrap())
+        Control::new(
+            Executor::new(settings, catalogue::Catalogue::new(), EmptySupervisor, shared).unwrap(),
+        )
     }
 
     fn set(revision: u64, stop: bool) -> v1::Desired {
@@ -367,7 +371,7 @@ mod tests {
         for file in ["desired.pb", "generations.json"] {
             let mut bench = Bench::new();
             let obstacle = bench.refuse(file);
-            bench.round(&set(1, false));
+            bench.run_round(&set(1, false));
             assert!(bench.control.last.is_none(), "{file}");
             assert!(
                 bench.message().starts_with("the agent's state cannot be stored"),
@@ -379,8 +383,8 @@ mod tests {
                 "{file}: it claims nothing that it has not stored"
             );
             fs::remove_dir(obstacle).unwrap();
-            bench.round(&set(1, false));
-            assert_eq!(bench.control.taken(), (1, 1), "{file}");
+            bench.run_round(&set(1, false));
+            assert_eq!(bench.control.accepted_version(), (1, 1), "{file}");
             assert_eq!(bench.message(), "this image has no such role", "{file}");
         }
     }
@@ -388,11 +392,11 @@ mod tests {
     #[test]
     fn what_was_taken_before_holds_while_a_later_set_cannot_be_kept() {
         let mut bench = Bench::new();
-        bench.round(&set(1, false));
+        bench.run_round(&set(1, false));
         bench.refuse("desired.pb");
-        bench.round(&set(2, true));
+        bench.run_round(&set(2, true));
         let pairs = bench.control.executor.shared.report().pairs.len();
-        assert_eq!((bench.control.taken(), pairs, bench.released()), ((1, 1), 1, 0));
+        assert_eq!((bench.control.accepted_version(), pairs, bench.released()), ((1, 1), 1, 0));
     }
 
     #[test]
@@ -403,7 +407,7 @@ mod tests {
         for text in ["first", "renewed"] {
             let mut set = set(1, false);
             set.assignments[0].params.insert("file:client.crt".into(), text.into());
-            bench.round(&set);
+            bench.run_round(&set);
             assert_eq!(fs::read_to_string(config.join("client.crt")).unwrap(), text);
         }
     }
@@ -411,9 +415,9 @@ mod tests {
     #[test]
     fn a_slot_is_not_given_back_while_that_cannot_be_kept() {
         let mut bench = Bench::new();
-        bench.control.consider(&set(1, true)).unwrap();
+        bench.control.accept_if_newer(&set(1, true)).unwrap();
         let obstacle = bench.refuse("generations.json");
-        bench.round(&set(1, true));
+        bench.run_round(&set(1, true));
         assert_eq!(bench.released(), 0);
         assert!(
             bench.message().starts_with("the agent's state cannot be stored"),
@@ -421,18 +425,18 @@ mod tests {
             bench.message()
         );
         fs::remove_dir(obstacle).unwrap();
-        bench.round(&set(1, true));
+        bench.run_round(&set(1, true));
         assert_eq!((bench.released(), bench.message()), (1, String::new()));
     }
 
     #[test]
     fn an_agent_that_starts_on_a_full_disk_takes_what_it_has_kept() {
         let mut bench = Bench::new();
-        bench.round(&set(1, false));
+        bench.run_round(&set(1, false));
         bench.refuse("desired.pb");
         bench.refuse("generations.json");
         let mut again = begin(bench.dir.path());
         again.resume(&set(1, false), bench.now);
-        assert_eq!(again.taken(), (1, 1));
+        assert_eq!(again.accepted_version(), (1, 1));
     }
 }

@@ -1,6 +1,6 @@
-//! Handling of a disk that refuses the agent's state, for example because it is full: when to
-//! retry, when to warn, and what the heartbeat reports. Until a write succeeds, the agent accepts
-//! no new assignments and releases no slots. `control` does the writing.
+//! Handles a disk that refuses the agent's state, for example because it is full: when to retry,
+//! when to warn, and what the heartbeat reports. Until a write succeeds, the agent accepts no new
+//! assignments and releases no slots. `control` does the writing.
 
 use std::time::Duration;
 
@@ -10,25 +10,25 @@ use crate::clock::Instant;
 use crate::durable::FileError;
 use crate::slot::Slot;
 
-const AGAIN: Duration = Duration::from_secs(1);
-const WARN_EVERY: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub struct PersistError {
-    sentence: String,
-    /// Slots of the desired set that the agent could not accept because of the error.
+    message: String,
+    /// The slots of the desired set that the agent could not accept because of the error.
     slots: Vec<v1::SlotGeneration>,
 }
 
 impl PersistError {
-    /// From the disk's error and the desired set that was to be stored, if any.
+    /// `set` is the desired set that could not be stored, if there was one.
     pub fn new(error: &FileError, set: Option<&v1::Desired>) -> Self {
         let named = |wanted: &v1::Assignment| {
             Some(Slot::try_from(wanted.slot.as_ref()?).ok()?.at(wanted.generation))
         };
         let slots = set.iter().flat_map(|set| &set.assignments).filter_map(named).collect();
         Self {
-            sentence: format!("the agent's state cannot be stored: {} ({error})", error.source),
+            message: format!("the agent's state cannot be stored: {} ({error})", error.source),
             slots,
         }
     }
@@ -36,12 +36,12 @@ impl PersistError {
 
 #[derive(Debug)]
 struct Refusal {
-    unkept: PersistError,
+    error: PersistError,
     tried: Instant,
     warned: Instant,
 }
 
-/// Result of the last write.
+/// The result of the last write.
 #[derive(Debug, Default)]
 pub struct Disk {
     refusal: Option<Refusal>,
@@ -50,7 +50,7 @@ pub struct Disk {
 impl Disk {
     /// Whether the agent may write at `now`. While writes fail, it tries only once a second.
     pub fn is_due(&self, now: Instant) -> bool {
-        self.refusal.as_ref().is_none_or(|refusal| now.since(refusal.tried) >= AGAIN)
+        self.refusal.as_ref().is_none_or(|refusal| now.since(refusal.tried) >= RETRY_INTERVAL)
     }
 
     /// Whether the last write has failed.
@@ -59,30 +59,31 @@ impl Disk {
     }
 
     /// Records the result of a write at `now`.
-    pub fn tried(&mut self, unkept: Option<PersistError>, now: Instant) {
+    pub fn tried(&mut self, error: Option<PersistError>, now: Instant) {
         let before = self.refusal.take();
-        let Some(unkept) = unkept else {
+        let Some(error) = error else {
             if before.is_some() {
                 tracing::info!("the agent's state can be stored again");
             }
             return;
         };
-        let warned =
-            before.map(|before| before.warned).filter(|warned| now.since(*warned) < WARN_EVERY);
+        let warned = before
+            .map(|before| before.warned)
+            .filter(|warned| now.since(*warned) < WARNING_INTERVAL);
         if warned.is_none() {
             tracing::warn!(
-                reason = unkept.sentence,
+                reason = error.message,
                 "the agent continues with the state it has stored before"
             );
         }
-        self.refusal = Some(Refusal { unkept, tried: now, warned: warned.unwrap_or(now) });
+        self.refusal = Some(Refusal { error, tried: now, warned: warned.unwrap_or(now) });
     }
 
     /// Adds the failure to the report of every slot, including slots that the agent could not
     /// accept.
     pub fn annotate(&self, slots: &mut Vec<v1::SlotObservation>) {
-        let Some(Refusal { unkept, .. }) = &self.refusal else { return };
-        for wanted in &unkept.slots {
+        let Some(Refusal { error, .. }) = &self.refusal else { return };
+        for wanted in &error.slots {
             if !slots.iter().any(|slot| slot.slot == wanted.slot) {
                 let slot = wanted.slot.clone();
                 let generation = wanted.generation;
@@ -97,7 +98,7 @@ impl Disk {
         for slot in slots {
             let rest =
                 if slot.message.is_empty() { String::new() } else { format!("; {}", slot.message) };
-            slot.message = format!("{}{rest}", unkept.sentence);
+            slot.message = format!("{}{rest}", error.message);
         }
     }
 }

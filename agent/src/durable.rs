@@ -7,7 +7,7 @@ use std::{fs, io};
 #[derive(Debug, thiserror::Error)]
 #[error("cannot {what} {path}")]
 pub struct FileError {
-    /// The action that failed, a verb.
+    /// The verb for the action that has failed.
     pub what: &'static str,
     pub path: PathBuf,
     #[source]
@@ -15,19 +15,19 @@ pub struct FileError {
 }
 
 impl FileError {
-    /// For `map_err`: adds the action and the path.
+    /// Returns a closure for `map_err` that adds the action and the path.
     pub fn of(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_owned();
         move |source| Self { what, path, source }
     }
 }
 
-/// As [`vp_common::files::replace`].
+/// Works like [`vp_common::files::replace`].
 pub fn replace(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
     vp_common::files::replace(path, bytes).map_err(FileError::of("write", path))
 }
 
-/// Replaces the content of `path` atomically for readers, without a sync: for files that are
+/// Replaces the content of `path` atomically for readers, without a sync. This suits files that are
 /// written again after a boot.
 pub fn replace_volatile(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
     let new = path.with_added_extension("new");
@@ -36,7 +36,7 @@ pub fn replace_volatile(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
         .map_err(FileError::of("write", path))
 }
 
-/// As [`replace_volatile`], unless the file has this content already.
+/// Works like [`replace_volatile`], unless the file has this content already.
 pub fn update_volatile(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
     if fs::read(path).is_ok_and(|old| old == bytes) {
         return Ok(());
@@ -44,8 +44,7 @@ pub fn update_volatile(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
     replace_volatile(path, bytes)
 }
 
-/// `None` instead of the error that a path does not exist.
-fn if_there<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+fn ignore_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         result => result.map(Some),
@@ -53,17 +52,17 @@ fn if_there<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 }
 
 pub fn read_if_there(path: &Path) -> Result<Option<Vec<u8>>, FileError> {
-    if_there(fs::read(path)).map_err(FileError::of("read", path))
+    ignore_not_found(fs::read(path)).map_err(FileError::of("read", path))
 }
 
 /// Removes a file, if there is one.
 pub fn remove_file(path: &Path) -> Result<(), FileError> {
-    if_there(fs::remove_file(path)).map(drop).map_err(FileError::of("remove", path))
+    ignore_not_found(fs::remove_file(path)).map(drop).map_err(FileError::of("remove", path))
 }
 
 /// Removes a directory with everything in it, if there is one.
 pub fn remove_directory(path: &Path) -> Result<(), FileError> {
-    if_there(fs::remove_dir_all(path)).map(drop).map_err(FileError::of("remove", path))
+    ignore_not_found(fs::remove_dir_all(path)).map(drop).map_err(FileError::of("remove", path))
 }
 
 pub fn make_directory(path: &Path) -> Result<(), FileError> {

@@ -34,7 +34,7 @@ use crate::translate::{Wanted, wanted};
 use crate::{exits, hosts, machine, volume};
 
 #[derive(Default)]
-struct Local {
+struct SlotMemory {
     crashed: Option<(Instant, u32)>,
     failure: String,
     starts: u32,
@@ -46,8 +46,8 @@ struct Local {
     generation: u64,
 }
 
-impl Local {
-    /// Crashes in a row.
+impl SlotMemory {
+    /// Counts the crashes in a row.
     fn crashes(&self) -> u32 {
         self.crashed.map_or(0, |(_, crashes)| crashes)
     }
@@ -66,14 +66,14 @@ pub struct Executor<S> {
     pub settings: Arc<Settings>,
     pub shared: Arc<Shared>,
     pub supervisor: S,
-    /// From the last accepted desired set.
+    /// This comes from the last accepted desired set.
     pub wanted: Wanted,
     catalogue: Arc<Catalogue>,
     generations: Generations,
-    locals: BTreeMap<Slot, Local>,
+    memories: BTreeMap<Slot, SlotMemory>,
 }
 
-/// How long the slot's role may take to become ready; zero if this image does not have the role.
+/// Returns how long the slot's role may take to become ready, or zero for an unknown role.
 fn start_timeout(catalogue: &Catalogue, slot: &Slot) -> Duration {
     catalogue
         .get(slot.role())
@@ -81,7 +81,7 @@ fn start_timeout(catalogue: &Catalogue, slot: &Slot) -> Duration {
 }
 
 impl<S: Supervisor> Executor<S> {
-    /// An executor over a supervisor that has adopted running processes.
+    /// The supervisor must have adopted the running processes.
     pub fn new(
         settings: Arc<Settings>,
         catalogue: Catalogue,
@@ -91,8 +91,8 @@ impl<S: Supervisor> Executor<S> {
         let generations = Generations::open(settings.layout.agent())?;
         let catalogue = Arc::new(catalogue);
         let wanted = Wanted::default();
-        let locals = BTreeMap::new();
-        Ok(Self { settings, shared, supervisor, wanted, catalogue, generations, locals })
+        let memories = BTreeMap::new();
+        Ok(Self { settings, shared, supervisor, wanted, catalogue, generations, memories })
     }
 
     /// Stores the generations of a desired set, and follows it from now on. Returns false if it is
@@ -100,9 +100,12 @@ impl<S: Supervisor> Executor<S> {
     pub fn accept(&mut self, desired: &v1::Desired) -> Result<bool, FileError> {
         let v1::Desired { term, revision, .. } = *desired;
         let wanted = wanted(desired, self.catalogue.keys());
-        let named: Vec<_> =
-            wanted.assignments.iter().map(|(slot, a)| (slot.clone(), a.generation)).collect();
-        if !self.generations.take(term, revision, &named)? {
+        let generations: Vec<_> = wanted
+            .assignments
+            .iter()
+            .map(|(slot, assignment)| (slot.clone(), assignment.generation))
+            .collect();
+        if !self.generations.take(term, revision, &generations)? {
             tracing::debug!(term, revision, "older desired set ignored");
             return Ok(false);
         }
@@ -114,12 +117,12 @@ impl<S: Supervisor> Executor<S> {
         for slot in self.supervisor.slots() {
             self.write_issued_files(&slot, &wanted)?;
         }
-        tracing::info!(term, revision, slots = named.len(), "assignments accepted");
+        tracing::info!(term, revision, slots = generations.len(), "assignments accepted");
         self.wanted = wanted;
         Ok(true)
     }
 
-    /// The current state of every slot that is assigned or runs.
+    /// Returns the current state of every slot that is assigned or runs.
     pub fn observe(&mut self) -> BTreeMap<Slot, Observed> {
         let wanted = &self.wanted;
         let slots: BTreeSet<Slot> =
@@ -128,19 +131,22 @@ impl<S: Supervisor> Executor<S> {
         for slot in slots {
             let status = self.supervisor.status(&slot);
             let assignment = wanted.assignments.get(&slot);
-            let local = self.locals.entry(slot.clone()).or_default();
-            if let Some(assignment) = assignment.filter(|a| a.generation != local.generation) {
+            let memory = self.memories.entry(slot.clone()).or_default();
+            if let Some(assignment) =
+                assignment.filter(|assignment| assignment.generation != memory.generation)
+            {
                 // A new generation starts without the memory of the earlier one.
-                *local = Local {
+                *memory = SlotMemory {
                     generation: assignment.generation,
-                    watches: local.watches.take(),
-                    ..Local::default()
+                    watches: memory.watches.take(),
+                    ..SlotMemory::default()
                 };
             }
             let role = self.catalogue.get(slot.role());
             let known = self.generations.known(&slot);
-            let volume = assignment.and_then(|a| a.volume.as_deref());
-            let lease = assignment.and_then(|a| self.shared.leases().deadline(&slot, a.generation));
+            let volume = assignment.and_then(|assignment| assignment.volume.as_deref());
+            let lease = assignment
+                .and_then(|assignment| self.shared.leases().deadline(&slot, assignment.generation));
             let running = matches!(status.process, Process::Running { .. });
             let stop = role.map(|role| role.stop.clone()).unwrap_or_default();
             let stop_timeout = stop.timeout_ms.map(Duration::from_millis);
@@ -148,22 +154,22 @@ impl<S: Supervisor> Executor<S> {
             let finishing =
                 stop_timeout.is_none() && matches!(status.process, Process::Stopping { .. });
             if !running && !finishing {
-                local.watches = None;
-            } else if let (None, Some(role)) = (&local.watches, role)
+                memory.watches = None;
+            } else if let (None, Some(role)) = (&memory.watches, role)
                 && (finishing || assignment.is_some())
             {
-                // An adopted process without probes yet.
+                // An adopted process has no probes yet.
                 let renderer = self::renderer(&self.settings, &self.catalogue, wanted, &slot, role);
                 match Probes::new(role, &renderer, self.settings.node.address) {
-                    Ok(probes) => local.watches = Some(probes.begin(&self.shared)),
-                    Err(error) => local.failure = error.to_string(),
+                    Ok(probes) => memory.watches = Some(probes.begin(&self.shared)),
+                    Err(error) => memory.failure = error.to_string(),
                 }
             }
             let liveness = role.and_then(|role| role.liveness.as_ref());
-            let watch = local.watches.as_ref().and_then(|watches| watches.liveness.as_ref());
+            let watch = memory.watches.as_ref().and_then(|watches| watches.liveness.as_ref());
             let ran = Instant::now().since(status.started);
             let wants_processor = || self.supervisor.wants_processor(&slot);
-            let seen = Observed {
+            let state = Observed {
                 process: status.process,
                 accepted: known.accepted,
                 released: known.released,
@@ -172,14 +178,14 @@ impl<S: Supervisor> Executor<S> {
                     self.settings.layout.volume(id).is_dir() || volume::device(id).is_some()
                 }),
                 known_role: role.is_some(),
-                crashed: local.crashed,
+                crashed: memory.crashed,
                 hung: liveness.zip(watch).is_some_and(|(liveness, watch)| {
                     is_hung(liveness, &watch.health(), ran, wants_processor)
                 }),
-                hang_pause_ends: local.hang.as_ref().map(Hang::pause_ends),
+                hang_pause_ends: memory.hang.as_ref().map(Hang::pause_ends),
                 stop_timeout,
             };
-            observed.insert(slot, seen);
+            observed.insert(slot, state);
         }
         self.note_exits(&mut observed);
         observed
@@ -187,16 +193,16 @@ impl<S: Supervisor> Executor<S> {
 
     fn note_exits(&mut self, observed: &mut BTreeMap<Slot, Observed>) {
         for exit in self.supervisor.exits() {
-            let local = self.locals.entry(exit.slot.clone()).or_default();
-            local.note_end(&self.settings, &self.catalogue, &exit.slot, &exit.end);
+            let memory = self.memories.entry(exit.slot.clone()).or_default();
+            memory.note_end(&self.settings, &self.catalogue, &exit.slot, &exit.end);
             if exit.end != End::LeaseExpired {
                 let was_steady =
                     exit.ran >= steady_after(start_timeout(&self.catalogue, &exit.slot));
-                let before = if was_steady { 0 } else { local.crashes() };
-                local.crashed = Some((exit.at, before.saturating_add(1)));
+                let before = if was_steady { 0 } else { memory.crashes() };
+                memory.crashed = Some((exit.at, before.saturating_add(1)));
             }
-            if let Some(seen) = observed.get_mut(&exit.slot) {
-                seen.crashed = local.crashed;
+            if let Some(state) = observed.get_mut(&exit.slot) {
+                state.crashed = memory.crashed;
             }
         }
     }
@@ -211,32 +217,32 @@ impl<S: Supervisor> Executor<S> {
             Action::Wait(waiting) => Some(waiting.clone()),
             _ => None,
         };
-        let local = self.locals.entry(slot.clone()).or_default();
-        if waiting.is_some() && waiting != local.waiting {
+        let memory = self.memories.entry(slot.clone()).or_default();
+        if waiting.is_some() && waiting != memory.waiting {
             tracing::info!(%slot, reason = waiting.as_ref().map(|w| w.sentence(now)), "slot waits");
         }
-        local.waiting = waiting;
+        memory.waiting = waiting;
         match &step.action {
             Action::Wait(_) => {}
             Action::Start { generation, deadline } => {
                 fail_point!("executor::start");
                 // The first start adds 0, so that Prometheus sees the counter before it grows.
                 let labels = [("role", slot.role().to_owned())];
-                self.shared.restarts.get_or_create(&labels).inc_by(u64::from(local.starts > 0));
-                local.starts += 1;
+                self.shared.restarts.get_or_create(&labels).inc_by(u64::from(memory.starts > 0));
+                memory.starts += 1;
                 match self.start(slot, *generation, *deadline) {
                     Ok(()) => tracing::info!(%slot, generation, "role started"),
                     Err(error) => {
                         let failure = with_causes(&*error);
                         tracing::warn!(%slot, generation, error = failure, "role not started");
-                        let local = self.locals.entry(slot.clone()).or_default();
-                        local.note_end(
+                        let memory = self.memories.entry(slot.clone()).or_default();
+                        memory.note_end(
                             &self.settings,
                             &self.catalogue,
                             slot,
                             &End::NotStarted(failure),
                         );
-                        local.crashed = Some((now, local.crashes().saturating_add(1)));
+                        memory.crashed = Some((now, memory.crashes().saturating_add(1)));
                     }
                 }
             }
@@ -257,15 +263,15 @@ impl<S: Supervisor> Executor<S> {
                 let process = self.supervisor.status(slot).process;
                 self.supervisor.kill(slot, now);
                 if matches!(process, Process::Running { .. }) {
-                    local.note_end(&self.settings, &self.catalogue, slot, &End::LeaseExpired);
+                    memory.note_end(&self.settings, &self.catalogue, slot, &End::LeaseExpired);
                 }
             }
             Action::KillHung => {
                 let log = last_lines(&read_last_run(&self.settings, slot), liveness::LOG_LINES);
-                let hang = Hang::after(local.hang.as_ref(), now, log);
+                let hang = Hang::after(memory.hang.as_ref(), now, log);
                 tracing::warn!(%slot, hangs = hang.count, "role does not respond: killed");
-                local.failure = "killed because it did not respond".into();
-                local.hang = Some(hang);
+                memory.failure = "killed because it did not respond".into();
+                memory.hang = Some(hang);
                 self.supervisor.kill(slot, now);
             }
             Action::Release { generation } => {
@@ -291,7 +297,8 @@ impl<S: Supervisor> Executor<S> {
         let renderer = renderer(&self.settings, &self.catalogue, wanted, slot, role);
         let rendered = renderer.role(role)?;
         let probes = Probes::new(role, &renderer, self.settings.node.address)?;
-        let volume = wanted.assignments.get(slot).and_then(|a| a.volume.as_deref());
+        let volume =
+            wanted.assignments.get(slot).and_then(|assignment| assignment.volume.as_deref());
         let config = layout.config_dir(slot);
         let temporary = layout.temp_dir(slot);
         for directory in [&config, &layout.run_dir(slot), &layout.log_dir(slot)] {
@@ -325,8 +332,8 @@ impl<S: Supervisor> Executor<S> {
             },
             deadline,
         })?;
-        let local = self.locals.entry(slot.clone()).or_default();
-        local.watches = Some(probes.begin(&self.shared));
+        let memory = self.memories.entry(slot.clone()).or_default();
+        memory.watches = Some(probes.begin(&self.shared));
         Ok(())
     }
 
@@ -342,32 +349,32 @@ impl<S: Supervisor> Executor<S> {
         Ok(())
     }
 
-    /// The report for the next heartbeat. Also forgets slots without process and assignment.
+    /// Builds the next heartbeat's report, and forgets the slots without process and assignment.
     pub fn report(&mut self, now: Instant) -> Report {
         let wanted = &self.wanted;
         let mut report = Report::default();
         let running: BTreeSet<Slot> = self.supervisor.slots().into_iter().collect();
-        self.locals
+        self.memories
             .retain(|slot, _| wanted.assignments.contains_key(slot) || running.contains(slot));
-        for (slot, local) in &self.locals {
+        for (slot, memory) in &self.memories {
             let assignment = wanted.assignments.get(slot);
             let known = self.generations.known(slot);
-            let generation = assignment.map_or(known.accepted, |a| a.generation);
-            let claim = assignment.and_then(|a| claim(a, known));
+            let generation = assignment.map_or(known.accepted, |assignment| assignment.generation);
+            let claim = assignment.and_then(|assignment| claim(assignment, known));
             let status = self.supervisor.status(slot);
             let facts = Facts {
                 slot,
                 generation,
                 released: matches!(claim, Some(SlotState::Released { .. })),
                 status,
-                health: local.watches.as_ref().map(|watches| watches.readiness.health()),
-                waiting: local.waiting.as_ref(),
-                failure: &local.failure,
-                restarts: local.starts.saturating_sub(1),
-                ends: local.crashes(),
+                health: memory.watches.as_ref().map(|watches| watches.readiness.health()),
+                waiting: memory.waiting.as_ref(),
+                failure: &memory.failure,
+                restarts: memory.starts.saturating_sub(1),
+                ends: memory.crashes(),
                 start_timeout: start_timeout(&self.catalogue, slot),
-                hang: local.hang.as_ref(),
-                last_exit: local.last_exit.as_ref(),
+                hang: memory.hang.as_ref(),
+                last_exit: memory.last_exit.as_ref(),
             };
             let mut slot_report = observation(&facts, now);
             if let Some(volume) = assignment.and_then(|assignment| assignment.volume.as_ref()) {
@@ -379,7 +386,7 @@ impl<S: Supervisor> Executor<S> {
                 }
                 Some(SlotState::Holds) => {
                     report.pairs.insert((slot.clone(), slot_report.generation));
-                    if assignment.is_some_and(|a| a.fencing == Fencing::Exclusive)
+                    if assignment.is_some_and(|assignment| assignment.fencing == Fencing::Exclusive)
                         && !matches!(status.process, Process::None | Process::Orphans)
                     {
                         report.watchdogs.insert(slot.clone(), slot_report.generation);
@@ -394,14 +401,15 @@ impl<S: Supervisor> Executor<S> {
 
     /// Whether to observe again soon, because no event will announce the next change.
     pub fn needs_fast_poll(&self, observed: &BTreeMap<Slot, Observed>) -> bool {
-        let ending = observed.values().any(|seen| match seen.process {
-            Process::Stopping { .. } => seen.stop_timeout.is_some(),
+        let ending = observed.values().any(|state| match state.process {
+            Process::Stopping { .. } => state.stop_timeout.is_some(),
             Process::Orphans => true,
             Process::None | Process::Running { .. } => false,
         });
-        let soon =
-            |local: &Local| matches!(local.waiting, Some(Waiting::Volume(_) | Waiting::Backoff(_)));
-        ending || self.locals.values().any(soon)
+        let waits_briefly = |memory: &SlotMemory| {
+            matches!(memory.waiting, Some(Waiting::Volume(_) | Waiting::Backoff(_)))
+        };
+        ending || self.memories.values().any(waits_briefly)
     }
 }
 
@@ -420,7 +428,7 @@ fn renderer(
             role: slot.role().to_owned(),
             index: slot.index(),
             name: slot.to_string(),
-            generation: assignment.map_or(0, |a| a.generation),
+            generation: assignment.map_or(0, |assignment| assignment.generation),
             member_id,
         },
         node: settings.node.clone(),
@@ -429,7 +437,8 @@ fn renderer(
         aws: settings.aws.clone(),
         buckets: settings.buckets.clone(),
         config_dir: layout.config_dir(slot),
-        data_dir: layout.data_dir(slot, assignment.and_then(|a| a.volume.as_deref())),
+        data_dir: layout
+            .data_dir(slot, assignment.and_then(|assignment| assignment.volume.as_deref())),
         run_dir: layout.run_dir(slot),
         log_dir: layout.log_dir(slot),
         temp_dir: layout.temp_dir(slot),

@@ -45,7 +45,7 @@ fn compile(pattern: &str) -> Regex {
     Regex::new(pattern).expect("a valid pattern")
 }
 
-/// The report of an exit that happened just now. `before` is the report of the previous one.
+/// Describes an exit that happened just now. `before` is the report of the previous one.
 pub fn report(
     settings: &Settings,
     slot: &Slot,
@@ -133,13 +133,13 @@ fn find_errors(lines: &[&str]) -> Vec<usize> {
         message_follows = is_error && line.ends_with(':');
     }
 
-    let mut seen = BTreeSet::new();
+    let mut distinct_errors = BTreeSet::new();
     errors.reverse();
     errors.retain(|&index| {
         let words = lines[index].split([' ', '"']);
         let constant_words: Vec<_> =
             words.filter(|word| !word.contains(char::is_numeric)).collect();
-        seen.insert(constant_words)
+        distinct_errors.insert(constant_words)
     });
     errors.reverse();
     errors

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::durable::{FileError, make_directory, read_if_there, replace};
 use crate::slot::Slot;
 
-/// The file cannot be read; the agent must not act without it.
+/// The file cannot be read, and the agent must not act without it.
 #[derive(Debug, thiserror::Error)]
 pub enum GenerationsError {
     #[error(transparent)]
@@ -24,12 +24,12 @@ pub enum GenerationsError {
 pub struct Known {
     #[serde(default)]
     pub accepted: u64,
-    /// Highest released generation.
+    /// The highest released generation.
     #[serde(default)]
     pub released: u64,
 }
 
-/// The content of the file: decides what is accepted and refused.
+/// The content of the file, which decides what is accepted and refused.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredGenerations {
     term: u64,
@@ -38,7 +38,6 @@ pub struct StoredGenerations {
 }
 
 impl StoredGenerations {
-    /// Parses the result of [`StoredGenerations::encode`].
     pub fn decode(bytes: &[u8]) -> Result<Self, serde_json::Error> {
         serde_json::from_slice(bytes)
     }
@@ -51,22 +50,22 @@ impl StoredGenerations {
         self.slots.get(slot).copied().unwrap_or_default()
     }
 
-    /// The memory after accepting a desired set of this term and revision with these generations;
-    /// `None` if the set is older than the last accepted one.
+    /// Returns the memory after accepting a desired set of this term and revision with these
+    /// generations, or `None` if the set is older than the last accepted one.
     #[must_use]
-    pub fn taking(&self, term: u64, revision: u64, named: &[(Slot, u64)]) -> Option<Self> {
+    pub fn taking(&self, term: u64, revision: u64, generations: &[(Slot, u64)]) -> Option<Self> {
         if (term, revision) < (self.term, self.revision) {
             return None;
         }
         let mut next = Self { term, revision, slots: self.slots.clone() };
-        for (slot, generation) in named {
+        for (slot, generation) in generations {
             let known = next.slots.entry(slot.clone()).or_default();
             known.accepted = known.accepted.max(*generation);
         }
         Some(next)
     }
 
-    /// The memory after releasing a slot up to `generation`.
+    /// Returns the memory after releasing a slot up to `generation`.
     #[must_use]
     pub fn releasing(&self, slot: &Slot, generation: u64) -> Self {
         let mut next = self.clone();
@@ -108,10 +107,10 @@ impl Generations {
         &mut self,
         term: u64,
         revision: u64,
-        named: &[(Slot, u64)],
+        generations: &[(Slot, u64)],
     ) -> Result<bool, FileError> {
-        let Some(next) = self.memory.taking(term, revision, named) else { return Ok(false) };
-        self.keep(next)?;
+        let Some(next) = self.memory.taking(term, revision, generations) else { return Ok(false) };
+        self.store(next)?;
         Ok(true)
     }
 
@@ -120,10 +119,10 @@ impl Generations {
     /// # Errors
     /// The write failed; then the agent must not report the release.
     pub fn release(&mut self, slot: &Slot, generation: u64) -> Result<(), FileError> {
-        self.keep(self.memory.releasing(slot, generation))
+        self.store(self.memory.releasing(slot, generation))
     }
 
-    fn keep(&mut self, next: StoredGenerations) -> Result<(), FileError> {
+    fn store(&mut self, next: StoredGenerations) -> Result<(), FileError> {
         if next != self.memory {
             let bytes =
                 next.encode().map_err(|error| FileError::of("write", &self.path)(error.into()))?;

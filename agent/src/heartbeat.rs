@@ -1,5 +1,5 @@
-//! State of one session with the leader, without its stream: content of heartbeats, effect of
-//! acknowledgements, and when to give up. `session` finds the leader and handles the stream.
+//! The state of one session with the leader. It builds heartbeats, applies acknowledgements and
+//! decides when to give up, while `session` finds the leader and handles the stream.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::lease::Renewal;
 use crate::shared::Shared;
 use crate::slot::Slot;
 
-/// Intervals from the welcome, and the times of the last messages.
+/// The intervals from the welcome, and the times of the last messages.
 pub struct HeartbeatState {
     lease: Duration,
     every: Duration,
@@ -19,7 +19,7 @@ pub struct HeartbeatState {
 }
 
 impl HeartbeatState {
-    /// The state after a welcome at `now`, whose values are clamped here.
+    /// Creates the state after a welcome at `now`, whose values are clamped here.
     pub fn new(welcome: &Welcome, now: Instant) -> Self {
         let lease = Duration::from_millis(welcome.lease_ms.clamp(500, 60_000));
         let every =
@@ -31,7 +31,7 @@ impl HeartbeatState {
         self.every
     }
 
-    /// How long heartbeats may stay unacknowledged.
+    /// Returns how long heartbeats may stay unacknowledged.
     pub fn patience(&self) -> Duration {
         self.lease / 2
     }
@@ -47,7 +47,7 @@ impl HeartbeatState {
         now.since(self.sent) >= self.every / 4
     }
 
-    /// The heartbeat to send at `now`, and the released slots.
+    /// Builds the heartbeat to send at `now`, and the released slots.
     pub fn build_heartbeat(
         &mut self,
         sequence: u64,
@@ -56,7 +56,7 @@ impl HeartbeatState {
     ) -> Vec<agent_message::Body> {
         let report = shared.report().clone();
         self.sent = now;
-        // Recorded before the heartbeat is sent: a deadline may be too early, never too late.
+        // This precedes the sending, because a deadline may be too early but never too late.
         shared.leases().sent(sequence, now, report.pairs);
         let notice = (*shared.notice.borrow()).into();
         let heartbeat =
@@ -71,11 +71,11 @@ impl HeartbeatState {
     /// Renews leases from an acknowledgement received at `now`.
     pub fn handle_ack(&mut self, ack: &Ack, shared: &Shared, now: Instant) -> Vec<Renewal> {
         self.last_ack = now;
-        let named: Vec<(Slot, u64)> = ack
+        let renewed: Vec<(Slot, u64)> = ack
             .renewed
             .iter()
             .filter_map(|pair| Some((Slot::try_from(pair.slot.as_ref()?).ok()?, pair.generation)))
             .collect();
-        shared.leases().acknowledged(ack.sequence, &named, self.lease)
+        shared.leases().acknowledged(ack.sequence, &renewed, self.lease)
     }
 }

@@ -7,15 +7,15 @@ use std::fmt::Write as _;
 
 use crate::render::Member;
 
-/// The file's content. `hostname` is the machine's own name, which Java resolves to `address`.
+/// Renders the file. `hostname` is the machine's own name, which Java resolves to `address`.
 pub fn content(hostname: &str, address: &str, members: &BTreeMap<String, Vec<Member>>) -> String {
     let mut text = format!("127.0.0.1 localhost\n{address} {hostname}\n");
     for (role, members) in members {
         let mut members: Vec<&Member> = members.iter().collect();
-        // The newest slot comes last: while it starts, it accepts connections but does not answer.
+        // The newest slot comes last, because while it starts it accepts calls but does not answer.
         members.sort_by_key(|member| member.generation);
         for member in members {
-            // One name in each line, for simple parsers. Writing into a String cannot fail.
+            // Simple parsers expect one name in each line. Writing into a String cannot fail.
             let _ = writeln!(text, "{0} {1}\n{0} {role}", member.address, member.name);
         }
     }

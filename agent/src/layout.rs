@@ -10,9 +10,9 @@ pub struct Layout {
     pub root: PathBuf,
     /// The directory in which attached volumes appear.
     pub volumes: PathBuf,
-    /// The image this instance booted; `roles/` is in it.
+    /// The image that this instance has booted, which contains `roles/`.
     pub image: PathBuf,
-    /// Kafka, Spark and the others.
+    /// The directory of Kafka, Spark and the others.
     pub components: PathBuf,
 }
 
@@ -21,7 +21,7 @@ impl Layout {
         self.root.join("agent")
     }
 
-    /// The last accepted desired set.
+    /// Holds the last accepted desired set.
     pub fn desired_set(&self) -> PathBuf {
         self.agent().join("desired.pb")
     }
@@ -30,27 +30,27 @@ impl Layout {
         self.agent().join("processes").join(format!("{slot}.json"))
     }
 
-    /// Names of all placed slots, for the JVMs' resolver.
+    /// Holds the names of all placed slots, for the JVMs' resolver.
     pub fn hosts_file(&self) -> PathBuf {
         self.agent().join("hosts")
     }
 
-    /// Everything of one slot that is deleted with the instance.
+    /// Holds everything of one slot that is deleted with the instance.
     pub fn slot(&self, slot: &Slot) -> PathBuf {
         self.root.join("slots").join(slot.to_string())
     }
 
-    /// The slot's rendered files.
+    /// Holds the slot's rendered files.
     pub fn config_dir(&self, slot: &Slot) -> PathBuf {
         self.slot(slot).join("config")
     }
 
-    /// The slot's sockets and progress files.
+    /// Holds the slot's sockets and progress files.
     pub fn run_dir(&self, slot: &Slot) -> PathBuf {
         self.slot(slot).join("run")
     }
 
-    /// The slot's temporary files: `TMPDIR` of its processes, emptied before each start.
+    /// This is the `TMPDIR` of the slot's processes, and is emptied before each start.
     pub fn temp_dir(&self, slot: &Slot) -> PathBuf {
         self.slot(slot).join("tmp")
     }
@@ -59,12 +59,12 @@ impl Layout {
         self.slot(slot).join("log")
     }
 
-    /// Output of the role's process.
+    /// Holds the output of the role's process.
     pub fn log_file(&self, slot: &Slot) -> PathBuf {
         self.log_dir(slot).join(format!("{slot}.log"))
     }
 
-    /// The slot's data: on its volume if it has one.
+    /// Holds the slot's data, and is on its volume if it has one.
     pub fn data_dir(&self, slot: &Slot, volume: Option<&str>) -> PathBuf {
         match volume {
             Some(volume) => self.volume(volume).join("data"),

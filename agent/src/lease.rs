@@ -1,7 +1,7 @@
-//! Lease arithmetic, pure. A heartbeat lists (slot, generation) pairs, and its acknowledgement
-//! renews the pairs it names until the **send** time of the heartbeat plus the lease. Because of
-//! the send time, the agent's deadline is always earlier than the coordinator's, however long the
-//! messages took.
+//! Computes the deadlines of leases. A heartbeat lists (slot, generation) pairs, and its
+//! acknowledgement renews the pairs it names until the **send** time of the heartbeat plus the
+//! lease. Because of the send time, the agent's deadline is always earlier than the coordinator's,
+//! however long the messages took.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -27,11 +27,11 @@ struct Sent {
 pub struct Leases {
     sent: BTreeMap<u64, Sent>,
     held: BTreeMap<Slot, (u64, Instant)>,
-    /// When the last acknowledged heartbeat was sent; for the metrics only.
+    /// When the last acknowledged heartbeat was sent. Only the metrics use it.
     pub last_acknowledged: Option<Instant>,
 }
 
-/// Limit of remembered unacknowledged heartbeats. Any earlier ones are older than a lease.
+/// Only so many unacknowledged heartbeats are kept, because earlier ones are older than a lease.
 const MAX_IN_FLIGHT: usize = 64;
 
 impl Leases {
@@ -69,13 +69,13 @@ impl Leases {
         renewals
     }
 
-    /// Starts a new session: acknowledgements of the old one no longer count. Leases continue.
+    /// Forgets the old session's heartbeats, so that they renew nothing. The leases continue.
     pub fn new_session(&mut self) {
         self.sent.clear();
     }
 
-    /// The lease's deadline for exactly this generation; `None` if it was never acknowledged since
-    /// the agent started.
+    /// Returns the lease's deadline for exactly this generation, or `None` if it was never
+    /// acknowledged since the agent started.
     pub fn deadline(&self, slot: &Slot, generation: u64) -> Option<Instant> {
         self.held.get(slot).filter(|(held, _)| *held == generation).map(|(_, deadline)| *deadline)
     }

@@ -30,7 +30,7 @@ pub const BUSY_FACTOR: u32 = 10;
 const FIRST_PAUSE: Duration = Duration::from_secs(10);
 const LONGEST_PAUSE: Duration = Duration::from_secs(300);
 
-/// Lines of the role's log that are reported with a hang.
+/// The number of lines of the role's log that are reported with a hang.
 pub const LOG_LINES: usize = 3;
 
 /// A process that was killed because it did not respond.
@@ -45,7 +45,7 @@ pub struct Hang {
 }
 
 impl Hang {
-    /// The hang that follows `before`.
+    /// Returns the hang that follows `before`.
     pub fn after(before: Option<&Self>, at: Instant, log: String) -> Self {
         let recent = before.filter(|before| before.is_recent(at));
         Self { at, count: recent.map_or(0, |before| before.count).saturating_add(1), log }
@@ -98,7 +98,6 @@ mod tests {
         let role =
             "{startup_deadline_ms: 600000, deadline_ms: 30000, probe: {tcp: {port: 1, expect: x}}}";
         let liveness: Liveness = vp_common::parse_yaml(role).unwrap();
-        // (has it answered, not answered for seconds, seconds since its start) -> killed
         for (answered, unanswered_s, ran_s, killed) in [
             (true, 29, 9000, false),
             (true, 30, 40, true),
@@ -116,7 +115,7 @@ mod tests {
             );
             assert_eq!(hung, killed, "{answered} {unanswered_s} {ran_s}");
         }
-        // A process that waits for a processor, or computes without end.
+        // A process gets longer if it waits for a processor, or computes without end.
         for (unanswered_s, killed) in [(30, false), (299, false), (300, true)] {
             let hung =
                 is_hung(&liveness, &health(true, unanswered_s), Duration::from_secs(9000), || true);

@@ -13,7 +13,7 @@ use crate::settings::Settings;
 use crate::slot::Slot;
 use crate::supervisor::systemd::{role_unit, volume_unit, watchdog_unit};
 
-/// Size limit of a part, so that messages stay small.
+/// The size limit of a part, so that messages stay small.
 const PART_BYTES: u64 = 64 * 1024;
 /// The coordinators keep this many characters of a reported line (`ExternalText::MAX_CHARS`).
 pub const LINE_CHARACTERS: usize = 200;
@@ -22,11 +22,11 @@ const START_LINE: &str = "vp-agent: starting the role\n";
 /// systemd's `SD_MESSAGE_UNIT_OUT_OF_MEMORY`: the kernel has killed a process of the unit.
 const OUT_OF_MEMORY_ID: &str = "fe6faa94e7774663a0da52717891d8ef";
 
-/// Reads what an operator asked for; an error is part of the answer.
+/// Reads what an operator asked for. An error is part of the answer.
 pub fn read(settings: &Settings, request: &ReadLog) -> LogPart {
     let slot = request.slot.as_ref().and_then(|slot| Slot::try_from(slot).ok());
     let part = match slot {
-        Some(slot) => part(settings, &slot, request.after.as_deref(), |_| true)
+        Some(slot) => read_part(settings, &slot, request.after.as_deref(), |_| true)
             .map_err(|error| format!("the log of {slot} cannot be read: {error}")),
         None => Err("this is not a slot".to_owned()),
     };
@@ -39,17 +39,17 @@ pub fn read(settings: &Settings, request: &ReadLog) -> LogPart {
 
 /// Reads about [`PART_BYTES`] after a cursor (see [`ReadLog::after`]), and returns the cursor of
 /// their end. `is_wanted` selects the entries of the journal.
-fn part(
+fn read_part(
     settings: &Settings,
     slot: &Slot,
     after: Option<&str>,
     is_wanted: fn(&Entry) -> bool,
 ) -> io::Result<(Vec<u8>, String)> {
     if settings.has_role_units {
-        return journal_part(slot, after, PART_BYTES as usize, is_wanted);
+        return read_journal(slot, after, PART_BYTES as usize, is_wanted);
     }
     let offset = after.map(|cursor| cursor.parse().unwrap_or(0));
-    let (data, next) = file_part(&settings.layout.log_file(slot), offset, PART_BYTES)?;
+    let (data, next) = read_file(&settings.layout.log_file(slot), offset, PART_BYTES)?;
     Ok((data, next.to_string()))
 }
 
@@ -63,12 +63,12 @@ pub fn mark_start(mut log: impl Write) {
 /// The text is empty if the log cannot be read.
 pub fn read_last_run(settings: &Settings, slot: &Slot) -> String {
     let (bytes, _) =
-        part(settings, slot, None, |entry| !entry.is_bookkeeping()).unwrap_or_default();
+        read_part(settings, slot, None, |entry| !entry.is_bookkeeping()).unwrap_or_default();
     let text = String::from_utf8_lossy(&bytes);
     text.rsplit(START_LINE).next().unwrap_or_default().to_owned()
 }
 
-/// The last `count` lines of a log, shortened.
+/// Returns the last `count` lines of a log, shortened.
 pub fn last_lines(text: &str, count: usize) -> String {
     let lines = text.lines().rev().map(str::trim).filter(|line| !line.is_empty()).take(count);
     let mut lines: Vec<String> =
@@ -106,7 +106,7 @@ enum Message {
     Bytes(Vec<u8>),
 }
 
-fn journal_part(
+fn read_journal(
     slot: &Slot,
     after: Option<&str>,
     bytes: usize,
@@ -155,7 +155,7 @@ fn journal_part(
     Ok((lines.into_iter().flat_map(|(line, _)| line).collect(), cursor))
 }
 
-fn file_part(path: &Path, from: Option<u64>, bytes: u64) -> io::Result<(Vec<u8>, u64)> {
+fn read_file(path: &Path, from: Option<u64>, bytes: u64) -> io::Result<(Vec<u8>, u64)> {
     let mut file = File::open(path)?;
     let length = file.metadata()?.len();
     let from = match from {
@@ -195,7 +195,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("a.log");
         std::fs::write(&path, "x".repeat(PART_BYTES as usize) + "the end").unwrap();
-        let part = |from| file_part(&path, from, PART_BYTES).unwrap();
+        let part = |from| read_file(&path, from, PART_BYTES).unwrap();
         let (data, next) = part(None);
         assert!(data.ends_with(b"the end") && data.len() as u64 == PART_BYTES);
         assert_eq!(part(Some(next)), (Vec::new(), next));

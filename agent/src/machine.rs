@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use vp_common::instance_type::{self, Size};
 
-/// The size of the instance type. If the type is unknown, the machine is measured.
+/// Returns the size of the instance type. If the type is unknown, the machine is measured.
 pub fn size(instance_type: &str) -> Size {
     instance_type::size(instance_type).unwrap_or_else(|| Size {
         vcpus: std::thread::available_parallelism().map_or(1, |n| n.get() as u32),
@@ -16,7 +16,6 @@ pub fn size(instance_type: &str) -> Size {
     })
 }
 
-/// The host name, `localhost` if there is none.
 pub fn hostname() -> String {
     nix::unistd::gethostname()
         .ok()
@@ -24,7 +23,7 @@ pub fn hostname() -> String {
         .unwrap_or_else(|| "localhost".into())
 }
 
-/// The JVM: `$JAVA_HOME/bin/java` or the first on the path.
+/// Finds the JVM in `$JAVA_HOME`, or else on the path.
 pub fn java() -> Option<PathBuf> {
     let home = env::var_os("JAVA_HOME").map(|home| PathBuf::from(home).join("bin"));
     let path = env::var_os("PATH").unwrap_or_default();

@@ -81,7 +81,7 @@ fn main() -> Result<()> {
         .with_writer(std::io::stderr)
         .with_ansi(false)
         .init();
-    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(agent())
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(run_agent())
 }
 
 fn print_ssh_key() -> Result<()> {
@@ -91,7 +91,7 @@ fn print_ssh_key() -> Result<()> {
     Ok(writeln!(std::io::stdout(), "{key}")?)
 }
 
-async fn agent() -> Result<()> {
+async fn run_agent() -> Result<()> {
     process::protect();
     let places = Places::from_environment()?;
     let metadata = imds::read(&places.imds_endpoint)?;
@@ -112,13 +112,13 @@ async fn agent() -> Result<()> {
     std::thread::Builder::new().name("notices".into()).spawn(notices)?;
     let certificates = Arc::new(Certificates::open(settings.clone()));
     let shipper = log_shipping::start(settings.clone(), certificates.clone())?;
-    let (over, session_over) = tokio::sync::oneshot::channel::<()>();
+    let (session_guard, session_over) = tokio::sync::oneshot::channel::<()>();
     let for_session = settings.clone();
     let session_shared = shared.clone();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     std::thread::Builder::new().name("session".into()).spawn(move || {
-        // Dropped when the thread ends, even by a panic.
-        let _over = over;
+        // This is dropped when the thread ends, even by a panic.
+        let _guard = session_guard;
         runtime.block_on(session::run(for_session, session_shared, certificates));
     })?;
     tokio::select! {
@@ -126,21 +126,21 @@ async fn agent() -> Result<()> {
             ended.context("the control loop ended")
         }
         _ = session_over => Err(anyhow!("the session thread ended")),
-        asked = asked_to_end() => {
+        result = wait_for_stop_signal() => {
             // The instance may be shutting down.
             shipper.flush().await;
-            asked
+            result
         }
     }
 }
 
-/// SIGTERM and SIGINT stop the agent; its roles keep running and the next agent adopts them.
-async fn asked_to_end() -> Result<()> {
+/// SIGTERM and SIGINT stop the agent. Its roles keep running and the next agent adopts them.
+async fn wait_for_stop_signal() -> Result<()> {
     use tokio::signal::unix::{SignalKind, signal};
     let mut terminate = signal(SignalKind::terminate())?;
     tokio::select! {
         _ = terminate.recv() => {}
-        asked = tokio::signal::ctrl_c() => asked?,
+        result = tokio::signal::ctrl_c() => result?,
     }
     tracing::info!("agent stopping, roles keep running");
     Ok(())

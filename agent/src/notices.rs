@@ -12,7 +12,7 @@ use vp_proto::v1::Notice;
 use crate::shared::Shared;
 
 /// A spot interruption is announced only two minutes ahead.
-const EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 const LIFECYCLE: &str = "/latest/meta-data/autoscaling/target-lifecycle-state";
 const SPOT: &str = "/latest/meta-data/spot/instance-action";
@@ -23,7 +23,7 @@ const REBALANCE: &str = "/latest/meta-data/events/recommendations/rebalance";
 pub fn run(endpoint: &str, shared: &Shared) {
     let client = imds::Client::new(endpoint);
     loop {
-        match client.token().and_then(|token| most_urgent(|path| client.find(&token, path))) {
+        match client.token().and_then(|token| find_most_urgent(|path| client.find(&token, path))) {
             Ok(notice) => {
                 if shared.notice.send_replace(notice) != notice {
                     tracing::info!(?notice, "the instance's notice changed");
@@ -32,11 +32,11 @@ pub fn run(endpoint: &str, shared: &Shared) {
             }
             Err(error) => tracing::debug!(error = with_causes(&error), "notices not read"),
         }
-        sleep(EVERY);
+        sleep(POLL_INTERVAL);
     }
 }
 
-fn most_urgent(
+fn find_most_urgent(
     find: impl Fn(&'static str) -> Result<Option<String>, ImdsError>,
 ) -> Result<Notice, ImdsError> {
     Ok(if find(LIFECYCLE)?.is_some_and(|state| state.trim() == "Terminated") {
@@ -68,8 +68,9 @@ mod tests {
     use super::*;
 
     fn notice(served: &[(&str, &str)]) -> Notice {
-        let find = |path| served.iter().find(|one| one.0 == path).map(|one| one.1.to_owned());
-        most_urgent(|path| Ok(find(path))).unwrap()
+        let find =
+            |path| served.iter().find(|entry| entry.0 == path).map(|entry| entry.1.to_owned());
+        find_most_urgent(|path| Ok(find(path))).unwrap()
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Builds the heartbeat's report of a slot from its process and probe. Pure.
+//! Builds the heartbeat's report of a slot from its process and probe, without any I/O.
 
 use std::time::Duration;
 
@@ -15,16 +15,15 @@ use crate::supervisor::Status;
 /// A single failed probe is ignored as noise of a busy machine.
 const FAILURES_THAT_COUNT: u32 = 2;
 
-/// Shortest run that counts as steady.
-const STEADY: Duration = Duration::from_secs(30);
+const MIN_STEADY_RUN: Duration = Duration::from_secs(30);
 
-/// Run time after which a process is steady, which resets its crash count. It is longer than the
-/// start timeout, so that a process that always ends while starting is never steady.
+/// Returns the run time after which a process is steady, which resets its crash count. It is longer
+/// than the start timeout, so that a process that always ends while starting is never steady.
 pub fn steady_after(start_timeout: Duration) -> Duration {
-    STEADY.max(start_timeout)
+    MIN_STEADY_RUN.max(start_timeout)
 }
 
-/// Input of a slot's report.
+/// The input of a slot's report.
 pub struct Facts<'a> {
     pub slot: &'a Slot,
     /// The assigned generation, or the running one if nothing is assigned.
@@ -35,9 +34,9 @@ pub struct Facts<'a> {
     pub health: Option<Health>,
     pub waiting: Option<&'a Waiting>,
     pub failure: &'a str,
-    /// Starts after the first.
+    /// The number of starts after the first.
     pub restarts: u32,
-    /// Crashes in a row, without a steady run in between.
+    /// The number of crashes in a row, without a steady run in between.
     pub ends: u32,
     /// Until the process has run for this long, a failing probe means "starting".
     pub start_timeout: Duration,
@@ -71,7 +70,7 @@ pub enum SlotState {
     },
 }
 
-/// `None`: the assignment is older than what was accepted or released here.
+/// Returns `None` if the assignment is older than what was accepted or released here.
 pub fn claim(wanted: &Assignment, known: Known) -> Option<SlotState> {
     if wanted.stop && known.released >= wanted.generation {
         return Some(SlotState::Released { generation: wanted.generation });
@@ -82,7 +81,7 @@ pub fn claim(wanted: &Assignment, known: Known) -> Option<SlotState> {
 
 pub fn observation(facts: &Facts<'_>, now: Instant) -> SlotObservation {
     let (phase, generation) = match facts.status.process {
-        Process::Running { generation } => (running(facts, now), generation),
+        Process::Running { generation } => (classify_running(facts, now), generation),
         Process::Stopping { generation, .. } => (Phase::Stopping, generation),
         Process::Orphans => (Phase::Stopping, facts.generation),
         Process::None if facts.released => (Phase::Stopped, facts.generation),
@@ -124,7 +123,7 @@ fn runs_steadily(facts: &Facts<'_>, now: Instant) -> bool {
         && now.since(facts.status.started) >= steady_after(facts.start_timeout)
 }
 
-fn running(facts: &Facts<'_>, now: Instant) -> Phase {
+fn classify_running(facts: &Facts<'_>, now: Instant) -> Phase {
     let Some(health) = &facts.health else { return Phase::Starting };
     let overdue = now.since(facts.status.started) > facts.start_timeout;
     match (health.ever_good, health.failures) {
@@ -139,9 +138,8 @@ fn running(facts: &Facts<'_>, now: Instant) -> Phase {
 mod tests {
     use super::*;
 
-    /// The report of a slot that has crashed seven times in a row and whose role may take a minute
-    /// to start.
-    fn seen(
+    /// Reports a slot that has crashed seven times in a row, and may take a minute to start.
+    fn report(
         process: Process,
         health: Option<Health>,
         waiting: Option<Waiting>,
@@ -172,7 +170,7 @@ mod tests {
         waiting: Option<Waiting>,
         ran_s: u64,
     ) -> Phase {
-        seen(process, health, waiting, ran_s).phase()
+        report(process, health, waiting, ran_s).phase()
     }
 
     const RUNNING: Process = Process::Running { generation: 3 };
@@ -197,7 +195,7 @@ mod tests {
 
     #[test]
     fn crashes_in_a_row_are_reported_until_a_process_runs_steadily() {
-        let ends = |process, ran_s| seen(process, None, None, ran_s).consecutive_exits;
+        let ends = |process, ran_s| report(process, None, None, ran_s).consecutive_exits;
         assert_eq!((ends(RUNNING, 59), ends(RUNNING, 60)), (7, 0));
         assert_eq!(ends(Process::None, 61), 7, "a process that does not run is not steady");
     }

@@ -24,11 +24,9 @@ use crate::durable::{self, FileError};
 use crate::render::{RenderError, Renderer};
 use crate::shared::Shared;
 
-/// Size limit of an answer.
-const MOST_BYTES: usize = 1024 * 1024;
+const MAX_ANSWER_BYTES: usize = 1024 * 1024;
 
-/// The rendered probe cannot be used.
-fn wrong(reason: impl ToString) -> RenderError {
+fn invalid_probe(reason: impl ToString) -> RenderError {
     RenderError { what: "probe".to_owned(), reason: reason.to_string() }
 }
 
@@ -38,7 +36,7 @@ enum Question {
     File { path: PathBuf, max_age: Duration },
 }
 
-/// Pattern of a good answer.
+/// The pattern of a good answer.
 pub struct Expect(Regex);
 
 impl Expect {
@@ -46,7 +44,7 @@ impl Expect {
         Regex::new(pattern).map(Self).map_err(wrong)
     }
 
-    /// Values of the named groups; `None` if the answer does not match.
+    /// Returns the values of the named groups, or `None` if the answer does not match.
     pub fn facts(&self, answer: &str) -> Option<BTreeMap<String, String>> {
         let captures = self.0.captures(answer)?;
         let fact = |name: &str| Some((name.to_owned(), captures.name(name)?.as_str().to_owned()));
@@ -54,7 +52,7 @@ impl Expect {
     }
 }
 
-/// Bytes as Latin-1: every byte is a character, so that patterns can match binary protocols.
+/// Decodes each byte as one character, so that patterns can match binary protocols.
 pub fn latin1(bytes: &[u8]) -> impl Iterator<Item = char> {
     bytes.iter().map(|byte| char::from(*byte))
 }
@@ -67,24 +65,24 @@ pub struct Probe {
     expect: Expect,
 }
 
-/// Summary of the answers so far.
+/// A summary of the answers so far.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Health {
     /// At least one answer was good.
     pub ever_good: bool,
-    /// Failures in a row.
+    /// The number of failures in a row.
     pub failures: u32,
-    /// Time without a good answer while the probe was running. Time in which the agent was paused
-    /// does not count.
+    /// The time without a good answer while the probe was running. Time in which the agent was
+    /// paused does not count.
     pub unanswered: Duration,
     /// The last failure, for people.
     pub message: String,
-    /// Facts of the last good answer.
+    /// The facts of the last good answer.
     pub facts: BTreeMap<String, String>,
 }
 
 impl Health {
-    /// `waited`: time since the previous answer, or since the first request.
+    /// `waited` is the time since the previous answer, or since the first request.
     fn take(&mut self, answer: Result<BTreeMap<String, String>, String>, waited: Duration) {
         match answer {
             Ok(facts) => *self = Self { ever_good: true, facts, ..Self::default() },
@@ -119,7 +117,7 @@ impl Probe {
                 .timeout(timeout)
                 .pool_max_idle_per_host(0)
                 .build()
-                .map_err(|error| wrong(vp_common::with_causes(&error)))?;
+                .map_err(|error| invalid_probe(vp_common::with_causes(&error)))?;
             let path = renderer.text("probe", &http.path)?;
             let server = SocketAddr::new(address, http.port);
             let url = format!("http://{server}/{}", path.trim_start_matches('/'));
@@ -128,7 +126,7 @@ impl Probe {
             let path = PathBuf::from(renderer.text("probe", &file.path)?);
             (Question::File { path, max_age: Duration::from_millis(file.max_age_ms) }, &file.expect)
         } else {
-            return Err(wrong("no question"));
+            return Err(invalid_probe("no question"));
         };
         let expect = Expect::new(&renderer.text("probe", expect)?)?;
         let every = Duration::from_millis(probe.every_ms);
@@ -139,24 +137,31 @@ impl Probe {
     pub async fn ask(&self) -> Result<BTreeMap<String, String>, String> {
         let answer = tokio::time::timeout(self.timeout, async {
             match &self.question {
-                Question::Tcp { port, send, hang_up } => self.tcp(*port, send, *hang_up).await,
-                Question::Http { client, url } => http(client, url).await,
-                Question::File { path, max_age } => file(path, *max_age),
+                Question::Tcp { port, send, hang_up } => {
+                    self.exchange_bytes(*port, send, *hang_up).await
+                }
+                Question::Http { client, url } => fetch_page(client, url).await,
+                Question::File { path, max_age } => read_file(path, *max_age),
             }
         });
         let text = answer
             .await
             .map_err(|_| format!("no answer within {} ms", self.timeout.as_millis()))??;
         self.expect.facts(&text).ok_or_else(|| {
-            let begin: String = text.chars().take(80).collect();
-            format!("the answer {begin:?} does not match {:?}", self.expect.0.as_str())
+            let excerpt: String = text.chars().take(80).collect();
+            format!("the answer {excerpt:?} does not match {:?}", self.expect.0.as_str())
         })
     }
 
-    async fn tcp(&self, port: u16, send: &[u8], hang_up: bool) -> Result<String, String> {
-        let at = SocketAddr::new(self.address, port);
-        let failed = |error: std::io::Error| format!("{at}: {error}");
-        let mut stream = connect(at, Some(self.address)).await.map_err(failed)?;
+    async fn exchange_bytes(
+        &self,
+        port: u16,
+        send: &[u8],
+        hang_up: bool,
+    ) -> Result<String, String> {
+        let server = SocketAddr::new(self.address, port);
+        let failed = |error: std::io::Error| format!("{server}: {error}");
+        let mut stream = connect(server, Some(self.address)).await.map_err(failed)?;
         stream.write_all(send).await.map_err(failed)?;
         if hang_up {
             stream.shutdown().await.map_err(failed)?;
@@ -166,14 +171,14 @@ impl Probe {
         loop {
             let length = stream.read(&mut buffer).await.map_err(failed)?;
             text.extend(latin1(&buffer[..length]));
-            if length == 0 || text.len() > MOST_BYTES || self.expect.0.is_match(&text) {
+            if length == 0 || text.len() > MAX_ANSWER_BYTES || self.expect.0.is_match(&text) {
                 return Ok(text);
             }
         }
     }
 }
 
-async fn http(client: &reqwest::Client, url: &str) -> Result<String, String> {
+async fn fetch_page(client: &reqwest::Client, url: &str) -> Result<String, String> {
     let failed = |error: reqwest::Error| format!("{url}: {}", error.source().unwrap_or(&error));
     let mut response = client.get(url).send().await.map_err(failed)?;
     if response.status() != reqwest::StatusCode::OK {
@@ -182,14 +187,14 @@ async fn http(client: &reqwest::Client, url: &str) -> Result<String, String> {
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(failed)? {
         body.extend_from_slice(&chunk);
-        if body.len() > MOST_BYTES {
-            return Err(format!("{url} answers more than {MOST_BYTES} bytes"));
+        if body.len() > MAX_ANSWER_BYTES {
+            return Err(format!("{url} answers more than {MAX_ANSWER_BYTES} bytes"));
         }
     }
     Ok(String::from_utf8_lossy(&body).into_owned())
 }
 
-fn file(path: &PathBuf, max_age: Duration) -> Result<String, String> {
+fn read_file(path: &PathBuf, max_age: Duration) -> Result<String, String> {
     let failed = |error: std::io::Error| format!("{}: {error}", path.display());
     // The role could put a link here to a file of the agent, or a pipe that blocks it.
     let flags = nix::libc::O_NOFOLLOW | nix::libc::O_NONBLOCK;
@@ -206,11 +211,11 @@ fn file(path: &PathBuf, max_age: Duration) -> Result<String, String> {
         let name = path.file_name().unwrap_or_default();
         return Err(format!("{} was last written {:.1} s ago", name.display(), age.as_secs_f64()));
     }
-    if metadata.len() > MOST_BYTES as u64 {
-        return Err(format!("{} is larger than {MOST_BYTES} bytes", path.display()));
+    if metadata.len() > MAX_ANSWER_BYTES as u64 {
+        return Err(format!("{} is larger than {MAX_ANSWER_BYTES} bytes", path.display()));
     }
     let mut content = Vec::new();
-    file.take(MOST_BYTES as u64).read_to_end(&mut content).map_err(failed)?;
+    file.take(MAX_ANSWER_BYTES as u64).read_to_end(&mut content).map_err(failed)?;
     Ok(String::from_utf8_lossy(&content).into_owned())
 }
 
@@ -221,7 +226,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Starts at once; `wake` is notified when the result changes.
+    /// Starts at once, and notifies `wake` whenever the result changes.
     pub fn begin(probe: Probe, wake: Arc<Notify>, failures: Counter) -> Self {
         let (results, health) = watch::channel(Health::default());
         let task = tokio::spawn(async move {
@@ -291,7 +296,7 @@ impl Probes {
 /// The running probes of a role.
 pub struct Watches {
     pub readiness: Watch,
-    /// Whether its process responds; `None`: the role has no liveness check.
+    /// This tells whether the process responds, if the role has a liveness check.
     pub liveness: Option<Watch>,
 }
 
@@ -395,7 +400,7 @@ mod tests {
         std::fs::write(&key, "secret").unwrap();
         std::os::unix::fs::symlink(&key, &link).unwrap();
         nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
-        let is_read = [key, link, pipe].map(|path| file(&path, Duration::MAX).is_ok());
+        let is_read = [key, link, pipe].map(|path| read_file(&path, Duration::MAX).is_ok());
         assert_eq!(is_read, [true, false, false]);
     }
 

@@ -1,5 +1,5 @@
-//! The agent's only decisions: computes the steps from the assignments and the current state. Pure:
-//! no clock, no disk, no processes.
+//! Makes the agent's only decisions, by computing steps from the assignments and the current state.
+//! It uses no clock, disk or process.
 //!
 //! The control loop calls it again after each step, with the newly observed state. It remembers
 //! nothing. If everything is as assigned, there are no steps.
@@ -22,13 +22,13 @@ pub struct Assignment {
     pub generation: u64,
     /// What happens if two copies run.
     pub fencing: Fencing,
-    /// Id of its volume.
+    /// The id of its volume.
     pub volume: Option<String>,
     /// Whether the start gate is open. It is checked only before a start, never to stop a role.
     pub start: bool,
-    /// Which gate is closed, for people.
+    /// This tells people which gate is closed.
     pub waiting_on: String,
-    /// Stop the role and release the slot.
+    /// Whether the agent must stop the role and release the slot.
     pub stop: bool,
 }
 
@@ -43,7 +43,6 @@ pub enum Process {
     /// It was asked to stop.
     Stopping {
         generation: u64,
-        /// When it was asked.
         since: Instant,
     },
     /// Its first process has ended, but others of its session may still run.
@@ -54,21 +53,21 @@ pub enum Process {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Observed {
     pub process: Process,
-    /// Highest accepted generation, stored on disk.
+    /// The highest accepted generation, stored on disk.
     pub accepted: u64,
-    /// Highest released generation, stored on disk.
+    /// The highest released generation, stored on disk.
     pub released: u64,
-    /// Deadline of its lease, if it was acknowledged since the agent started.
+    /// The deadline of its lease, if it was acknowledged since the agent started.
     pub lease: Option<Instant>,
     pub volume_there: bool,
     pub known_role: bool,
-    /// Its last crash, and how many there were in a row.
+    /// The time of its last crash, and the number of crashes in a row.
     pub crashed: Option<(Instant, u32)>,
     /// It runs and does not respond (`liveness`).
     pub hung: bool,
-    /// End of the backoff after it was killed for not responding.
+    /// The end of the backoff after it was killed for not responding.
     pub hang_pause_ends: Option<Instant>,
-    /// How long it may take to stop before the agent kills it. `None`: until it is `hung`.
+    /// How long it may take to stop. Without a limit, it is killed only once it is `hung`.
     pub stop_timeout: Option<Duration>,
 }
 
@@ -76,19 +75,17 @@ pub struct Observed {
 pub enum Action {
     Start {
         generation: u64,
-        /// Killed at this time unless its lease is renewed; exclusive slots only.
+        /// An exclusive slot is killed at this time unless its lease is renewed.
         deadline: Option<Instant>,
     },
     Stop,
     Kill,
-    /// It does not respond: kill all its processes. It restarts as after a crash.
+    /// Kills all processes of a role that does not respond. It then restarts as after a crash.
     KillHung,
-    /// Record on disk that it is released, then report it.
+    /// Records on disk that the slot is released up to this generation, and then reports that.
     Release {
-        /// Up to this generation.
         generation: u64,
     },
-    /// Nothing can be done yet.
     Wait(Waiting),
 }
 
@@ -117,105 +114,110 @@ pub struct Step {
     pub action: Action,
 }
 
-const FIRST_PAUSE: Duration = Duration::from_millis(500);
-const LONGEST_PAUSE: Duration = Duration::from_secs(15);
+const FIRST_BACKOFF: Duration = Duration::from_millis(500);
+const MAX_BACKOFF: Duration = Duration::from_secs(15);
 
-/// The backoff before start number `crashes + 1`: 0.5 s, doubled up to 15 s.
-pub fn pause(crashes: u32) -> Duration {
-    let doubled = FIRST_PAUSE.saturating_mul(1 << crashes.saturating_sub(1).min(10));
-    doubled.min(LONGEST_PAUSE)
+/// Returns the pause after so many crashes in a row. It doubles with each of them.
+pub fn compute_backoff(crashes: u32) -> Duration {
+    let doubled = FIRST_BACKOFF.saturating_mul(1 << crashes.saturating_sub(1).min(10));
+    doubled.min(MAX_BACKOFF)
 }
 
-/// The steps from the current state to the assignments, in the order of slot names. `observed`
-/// must contain every slot that is assigned or known here.
+/// Returns the steps from the current state to the assignments, in the order of slot names.
+/// `slots` must contain every slot that is assigned or known here.
 pub fn reconcile(
     desired: &BTreeMap<Slot, Assignment>,
-    observed: &BTreeMap<Slot, Observed>,
+    slots: &BTreeMap<Slot, Observed>,
     now: Instant,
 ) -> Vec<Step> {
     let mut steps = Vec::new();
-    for (slot, seen) in observed {
+    for (slot, observed) in slots {
         let action = match desired.get(slot) {
-            Some(wanted) => one(wanted, seen, now),
-            // The slot was fenced or removed: stop it, without a release.
-            None => end(seen, now),
+            Some(assignment) => reconcile_slot(assignment, observed, now),
+            // The slot was fenced or removed, so it stops without a release.
+            None => plan_stop(observed, now),
         };
         steps.extend(action.map(|action| Step { slot: slot.clone(), action }));
     }
     steps
 }
 
-fn one(wanted: &Assignment, seen: &Observed, now: Instant) -> Option<Action> {
-    if wanted.generation < seen.accepted {
-        // The running process, if any, has a newer generation: this assignment is outdated.
-        return Some(refused(wanted, seen.accepted));
+fn reconcile_slot(assignment: &Assignment, observed: &Observed, now: Instant) -> Option<Action> {
+    if assignment.generation < observed.accepted {
+        // A newer generation has been accepted, so this assignment is outdated.
+        return Some(refuse(assignment, observed.accepted));
     }
-    if wanted.stop {
-        return match seen.process {
-            Process::None if seen.released >= wanted.generation => None,
-            Process::None => Some(Action::Release { generation: wanted.generation }),
-            _ => end(seen, now),
+    if assignment.stop {
+        return match observed.process {
+            Process::None if observed.released >= assignment.generation => None,
+            Process::None => Some(Action::Release { generation: assignment.generation }),
+            _ => plan_stop(observed, now),
         };
     }
-    if wanted.generation <= seen.released {
-        return match seen.process {
-            Process::None => Some(refused(wanted, seen.released)),
-            _ => end(seen, now),
+    if assignment.generation <= observed.released {
+        return match observed.process {
+            Process::None => Some(refuse(assignment, observed.released)),
+            _ => plan_stop(observed, now),
         };
     }
-    match seen.process {
-        Process::Running { generation } if generation == wanted.generation => {
-            keep(wanted, seen, now)
+    match observed.process {
+        Process::Running { generation } if generation == assignment.generation => {
+            check_running(assignment, observed, now)
         }
-        Process::None => Some(start(wanted, seen, now)),
-        _ => end(seen, now),
+        Process::None => Some(plan_start(assignment, observed, now)),
+        _ => plan_stop(observed, now),
     }
 }
 
 /// Keeps a running slot even if its gates are closed. Kills an exclusive one when its lease has
 /// expired, in addition to its watchdog. After a restart of the agent the lease is unknown, and
 /// only the watchdog decides.
-fn keep(wanted: &Assignment, seen: &Observed, now: Instant) -> Option<Action> {
-    if wanted.fencing == Fencing::Exclusive && seen.lease.is_some_and(|deadline| deadline <= now) {
+fn check_running(assignment: &Assignment, observed: &Observed, now: Instant) -> Option<Action> {
+    if assignment.fencing == Fencing::Exclusive
+        && observed.lease.is_some_and(|deadline| deadline <= now)
+    {
         return Some(Action::Kill);
     }
-    seen.hung.then_some(Action::KillHung)
+    observed.hung.then_some(Action::KillHung)
 }
 
-fn end(seen: &Observed, now: Instant) -> Option<Action> {
-    match seen.process {
+fn plan_stop(observed: &Observed, now: Instant) -> Option<Action> {
+    match observed.process {
         Process::None => None,
         Process::Running { .. } => Some(Action::Stop),
         Process::Stopping { since, .. } => {
-            let is_over = seen.stop_timeout.map_or(seen.hung, |limit| now.since(since) >= limit);
+            let is_over =
+                observed.stop_timeout.map_or(observed.hung, |limit| now.since(since) >= limit);
             is_over.then_some(Action::Kill)
         }
         Process::Orphans => Some(Action::Kill),
     }
 }
 
-fn start(wanted: &Assignment, seen: &Observed, now: Instant) -> Action {
-    if !seen.known_role {
+fn plan_start(assignment: &Assignment, observed: &Observed, now: Instant) -> Action {
+    if !observed.known_role {
         return Action::Wait(Waiting::Role);
     }
-    if !wanted.start {
-        return Action::Wait(Waiting::Gate(wanted.waiting_on.clone()));
+    if !assignment.start {
+        return Action::Wait(Waiting::Gate(assignment.waiting_on.clone()));
     }
-    if let Some(volume) = wanted.volume.as_ref().filter(|_| !seen.volume_there) {
+    if let Some(volume) = assignment.volume.as_ref().filter(|_| !observed.volume_there) {
         return Action::Wait(Waiting::Volume(volume.clone()));
     }
-    let crash_pause_ends = seen.crashed.map(|(at, crashes)| at.after(pause(crashes)));
-    if let Some(until) = crash_pause_ends.max(seen.hang_pause_ends).filter(|until| now < *until) {
+    let crash_pause_ends =
+        observed.crashed.map(|(crashed_at, crashes)| crashed_at.after(compute_backoff(crashes)));
+    if let Some(until) = crash_pause_ends.max(observed.hang_pause_ends).filter(|until| now < *until)
+    {
         return Action::Wait(Waiting::Backoff(until));
     }
-    let exclusive = wanted.fencing == Fencing::Exclusive;
-    let deadline = seen.lease.filter(|deadline| exclusive && *deadline > now);
-    if exclusive && deadline.is_none() {
+    let is_exclusive = assignment.fencing == Fencing::Exclusive;
+    let deadline = observed.lease.filter(|deadline| is_exclusive && *deadline > now);
+    if is_exclusive && deadline.is_none() {
         return Action::Wait(Waiting::Lease);
     }
-    Action::Start { generation: wanted.generation, deadline }
+    Action::Start { generation: assignment.generation, deadline }
 }
 
-fn refused(wanted: &Assignment, known: u64) -> Action {
-    Action::Wait(Waiting::Refused { generation: wanted.generation, known })
+fn refuse(assignment: &Assignment, known: u64) -> Action {
+    Action::Wait(Waiting::Refused { generation: assignment.generation, known })
 }

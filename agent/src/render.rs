@@ -1,5 +1,5 @@
-//! Templates and their context. Pure: equal contexts give equal bytes. An undefined name is an
-//! error, never an empty string in a configuration file.
+//! Renders templates. Equal contexts give equal bytes. An undefined name is an error, never an
+//! empty string in a configuration file.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -16,9 +16,9 @@ use crate::settings::{Aws, Node};
 #[derive(Debug, thiserror::Error)]
 #[error("cannot render {what}: {reason}")]
 pub struct RenderError {
-    /// `command`, an environment variable's or a file's name.
+    /// This is `command`, or the name of an environment variable or a file.
     pub what: String,
-    /// Line and cause.
+    /// This names the line and the cause.
     pub reason: String,
 }
 
@@ -37,9 +37,8 @@ pub struct Member {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct SlotContext {
     pub role: String,
-    /// Number within the role.
     pub index: u32,
-    /// `role-index`.
+    /// This has the form `role-index`.
     pub name: String,
     /// The fencing token.
     pub generation: u64,
@@ -56,28 +55,28 @@ pub struct Context {
     pub region: String,
     pub aws: Aws,
     pub buckets: Buckets,
-    /// Directory of the rendered files.
+    /// The directory of the rendered files.
     pub config_dir: PathBuf,
-    /// Data, on the volume when the role has one.
+    /// This is on the volume if the role has one.
     pub data_dir: PathBuf,
-    /// Sockets, progress.
+    /// The directory for sockets and progress files.
     pub run_dir: PathBuf,
     pub log_dir: PathBuf,
     pub temp_dir: PathBuf,
-    /// Names of every placed slot.
+    /// The file with the names of every placed slot.
     pub hosts_file: PathBuf,
     /// Whether `/etc/hosts` is that file, as on a machine.
     #[serde(skip)]
     pub is_system_hosts_file: bool,
-    /// Kafka, Spark and the others.
+    /// The directory of Kafka, Spark and the others.
     pub components: PathBuf,
     pub image: PathBuf,
     /// The JVM. If the machine has none, a template that uses it is an error.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub java: Option<PathBuf>,
-    /// Role → its placed slots; contains every role of the catalogue.
+    /// The placed slots of each role of the catalogue.
     pub members: BTreeMap<String, Vec<Member>>,
-    /// From the coordinator.
+    /// These come from the coordinator.
     pub params: BTreeMap<String, String>,
     /// The roles of the image, for [`pod`].
     #[serde(skip)]
@@ -89,7 +88,7 @@ pub struct Rendered {
     pub command: Vec<String>,
     /// The role's own variables.
     pub environment: BTreeMap<String, String>,
-    /// File name in the config directory → content.
+    /// The content of each file in the config directory, by name.
     pub files: BTreeMap<String, String>,
 }
 
@@ -100,7 +99,7 @@ fn environment() -> Environment<'static> {
     environment.set_keep_trailing_newline(true);
     environment.set_trim_blocks(true);
     environment.set_lstrip_blocks(true);
-    // Stops endless recursion; configurations need less.
+    // This stops endless recursion, and is more than any configuration needs.
     environment.set_recursion_limit(50);
     environment
 }
@@ -126,10 +125,10 @@ pub struct Renderer {
 }
 
 impl Renderer {
-    /// From a context; `ports` are the role's.
     pub fn new(context: &Context, ports: &BTreeMap<String, u16>) -> Self {
         // A JVM ignores TMPDIR. The second flag stops it from writing data for `jps` to /tmp, which
-        // it would leave there when it is killed. Quotes: a path can contain blanks.
+        // it would leave there when it is killed. The path is quoted, because it can contain
+        // blanks.
         let mut java_flags = format!(
             "\"-Djava.io.tmpdir={}\" -XX:-UsePerfData \
              -Dsun.net.inetaddr.ttl=1 -Dsun.net.inetaddr.negative.ttl=0",
@@ -157,7 +156,7 @@ impl Renderer {
         Self { environment: environment(), values }
     }
 
-    /// Renders one text; `what` names it in errors.
+    /// Renders one text. `what` names it in errors.
     pub fn text(&self, what: &str, template: &str) -> Result<String, RenderError> {
         self.environment
             .render_str(template, &self.values)
@@ -181,7 +180,7 @@ impl Renderer {
         let mut environment = BTreeMap::new();
         for (name, template) in &role.environment {
             let value = self.text(name, template)?;
-            // As in a command. Java's SDK would take an empty endpoint for one that is set.
+            // An empty result is left out, because Java's SDK would use an empty endpoint.
             if !value.is_empty() || template.is_empty() {
                 environment.insert(name.clone(), value);
             }
@@ -198,26 +197,27 @@ impl Renderer {
 /// Where a pod has the files of its role.
 const POD_CONFIG: &str = "/etc/vp-role";
 
-/// The template function `pod(role, index)`: command, environment, files, ports and probes of a
-/// role as a container of Kubernetes needs them. So a role has one definition, wherever it runs.
+/// The template function `pod(role, index)` returns the command, environment, files, ports and
+/// probes of a role as a container of Kubernetes needs them. So a role has one definition, wherever
+/// it runs.
 fn pod(context: &Context, role: &str, index: u32) -> Result<Value, minijinja::Error> {
-    let wrong = |reason: String| minijinja::Error::new(ErrorKind::InvalidOperation, reason);
+    let invalid = |reason: String| minijinja::Error::new(ErrorKind::InvalidOperation, reason);
     let definition =
-        context.catalogue.get(role).ok_or_else(|| wrong(format!("there is no role {role}")))?;
+        context.catalogue.get(role).ok_or_else(|| invalid(format!("there is no role {role}")))?;
     let name = format!("{role}-{index}");
-    let mut inside = Context {
+    let mut pod_context = Context {
         slot: SlotContext { role: role.to_owned(), index, name, generation: 0, member_id: index },
         config_dir: POD_CONFIG.into(),
         // Pods find each other through DNS.
         hosts_file: PathBuf::new(),
         ..context.clone()
     };
-    inside.node.address = std::net::Ipv4Addr::UNSPECIFIED.into();
+    pod_context.node.address = std::net::Ipv4Addr::UNSPECIFIED.into();
     // This endpoint differs between nodes. A pod reads it from `/etc/vp/environment` of its node.
-    inside.aws.imds_endpoint.clear();
-    let rendered = Renderer::new(&inside, &definition.ports)
+    pod_context.aws.imds_endpoint.clear();
+    let rendered = Renderer::new(&pod_context, &definition.ports)
         .role(definition)
-        .map_err(|error| wrong(error.to_string()))?;
+        .map_err(|error| invalid(error.to_string()))?;
     Ok(context! {
         config_dir => POD_CONFIG,
         command => rendered.command,

@@ -9,11 +9,11 @@ use vp_proto::v1::{NodeMeasures, RootDisk, VolumeSpace};
 
 use crate::layout::Layout;
 
-const EVERY: Duration = Duration::from_secs(2);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 /// With less free space, a Spark worker takes no tasks (`roles/java/spark/DiskCheck.java`).
 const MIN_FREE_BYTES: u64 = 512 << 20;
 
-/// Keeps the previous sample: the CPU load is computed from two.
+/// Keeps the previous sample, because the CPU load is computed from two.
 pub struct Sampler {
     system: Option<System>,
     last: Option<(Instant, NodeMeasures)>,
@@ -27,10 +27,10 @@ impl Default for Sampler {
 }
 
 impl Sampler {
-    /// The measures, at most two seconds old.
+    /// Returns measures that are at most two seconds old.
     pub(crate) fn measures(&mut self, layout: &Layout) -> NodeMeasures {
         if let Some((at, measures)) = &self.last
-            && at.elapsed() < EVERY
+            && at.elapsed() < SAMPLE_INTERVAL
         {
             return *measures;
         }
@@ -79,7 +79,7 @@ fn check_root_disk(path: &Path) -> RootDisk {
     if lacks_space || lacks_inodes || is_read_only { RootDisk::Full } else { RootDisk::HasRoom }
 }
 
-/// Free and total bytes of the disk with the least free space; zeros when none can be measured.
+/// Returns the free and total bytes of the disk with the least free space, or else zeros.
 fn fullest_disk(layout: &Layout) -> (u64, u64) {
     let volumes = std::fs::read_dir(&layout.volumes).into_iter().flatten().flatten();
     let disks = volumes.map(|volume| volume.path()).chain([layout.root.clone()]);

@@ -33,9 +33,8 @@ use crate::settings::Settings;
 use crate::shared::Shared;
 use crate::watchdog;
 
-/// Lower limit of the connection timeout, however short the lease is: a handshake can take this
-/// long on an overloaded machine.
-const SHORTEST_REACH: Duration = Duration::from_millis(500);
+/// A handshake can take this long on an overloaded machine, however short the lease is.
+const MIN_DIAL_TIMEOUT: Duration = Duration::from_millis(500);
 const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_AFTER_REFUSAL: Duration = Duration::from_secs(5);
@@ -48,7 +47,7 @@ pub async fn run(settings: Arc<Settings>, shared: Arc<Shared>, certificates: Arc
     }
 }
 
-/// A random duration between half of `pause` and all of it, so that agents do not synchronize.
+/// Shortens `pause` randomly by up to a half, so that agents do not synchronize.
 fn jitter(pause: Duration) -> Duration {
     let random =
         Instant::now().0 ^ u64::from(std::process::id()).wrapping_mul(0x9E37_79B9_7F4A_7C15);
@@ -76,12 +75,12 @@ impl Session {
             };
             let before = self.sequence;
             let tls = certificates.ready().await;
-            let Err(ended) = self.converse(&tls, target).await;
+            let Err(ended) = self.run_session(&tls, target).await;
             if let CallError::Certificate(_) | CallError::Dial(DialError::Refused { .. }) = ended {
                 certificates.refused(&tls);
             }
             if self.sequence > before {
-                // The session was accepted: reset the backoff.
+                // The session was accepted, so the backoff starts again.
                 pause = SHORTEST_PAUSE;
                 failures = 0;
             }
@@ -117,7 +116,7 @@ impl Session {
         }
     }
 
-    async fn converse(
+    async fn run_session(
         &mut self,
         tls: &Arc<ClientConfig>,
         target: SocketAddr,
@@ -125,18 +124,18 @@ impl Session {
         fail_point!("session::connect");
         let lease = self.settings.lease;
         let patience = (lease / 2).max(Duration::from_millis(500));
-        // Together half a lease, so that the agent notices a partition in time to connect
-        // elsewhere. `quiet` is longer than the heartbeat interval: normally no pings are sent.
-        let quiet = lease * 3 / 10;
-        let sign_of_life = lease / 5;
+        // These add up to half a lease, so that the agent notices a partition in time to connect
+        // elsewhere. Heartbeats are more frequent, so normally no pings are sent.
+        let ping_interval = lease * 3 / 10;
+        let ping_timeout = lease / 5;
         let endpoint = Endpoint::from_static("http://coordinator")
-            .http2_keep_alive_interval(quiet)
-            .keep_alive_timeout(sign_of_life)
+            .http2_keep_alive_interval(ping_interval)
+            .keep_alive_timeout(ping_timeout)
             .keep_alive_while_idle(true);
-        let within = (lease / 4).max(SHORTEST_REACH);
+        let within = (lease / 4).max(MIN_DIAL_TIMEOUT);
         let from = Some(self.settings.node.address);
-        let way = DialOptions { to: target, from, tls: tls.clone(), within };
-        let channel = vp_pki::dial(endpoint, &way).await?;
+        let options = DialOptions { to: target, from, tls: tls.clone(), within };
+        let channel = vp_pki::dial(endpoint, &options).await?;
         let mut client = AgentsClient::new(channel)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
@@ -145,9 +144,10 @@ impl Session {
         to_leader.try_send(hello).map_err(|_| CallError::Failed("stream closed".into()))?;
         fail_point!("session::hello");
         let opened = timeout(patience, client.session(ReceiverStream::new(messages))).await;
-        let mut answers = opened.map_err(|_| silent("answer", patience))??.into_inner();
+        let mut answers = opened.map_err(|_| timed_out("answer", patience))??.into_inner();
         let first = timeout(patience, answers.message()).await;
-        let first = first.map_err(|_| silent("welcome", patience))??.and_then(|first| first.body);
+        let first =
+            first.map_err(|_| timed_out("welcome", patience))??.and_then(|first| first.body);
         let Some(coordinator_message::Body::Welcome(welcome)) = first else {
             return Err(CallError::Failed("the session did not begin with a welcome".into()));
         };
@@ -157,56 +157,59 @@ impl Session {
         );
         fail_point!("session::welcomed");
         self.shared.leases().new_session();
-        let outcome = self.beat(&welcome, &to_leader, &mut answers).await;
+        let outcome = self.exchange_heartbeats(&welcome, &to_leader, &mut answers).await;
         tracing::info!(coordinator = %target, session = welcome.session, "session ended");
         outcome
     }
 
-    async fn beat(
+    async fn exchange_heartbeats(
         &mut self,
         welcome: &Welcome,
         to_leader: &mpsc::Sender<AgentMessage>,
         answers: &mut Streaming<CoordinatorMessage>,
     ) -> Result<Infallible, CallError> {
-        let mut talk = HeartbeatState::new(welcome, Instant::now());
+        let mut heartbeats = HeartbeatState::new(welcome, Instant::now());
         let shared = self.shared.clone();
-        let mut ticks = tokio::time::interval(talk.every());
+        let mut ticks = tokio::time::interval(heartbeats.every());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 biased;
                 answer = answers.message() => match answer? {
-                    Some(message) => self.answer(&mut talk, message, to_leader),
+                    Some(message) => self.handle_message(&mut heartbeats, message, to_leader),
                     None => return Err(CallError::Failed("closed by the coordinator".into())),
                 },
                 _ = ticks.tick() => {
-                    if talk.is_over(Instant::now()) {
-                        return Err(silent("acknowledgement", talk.patience()));
+                    if heartbeats.is_over(Instant::now()) {
+                        return Err(timed_out("acknowledgement", heartbeats.patience()));
                     }
-                    self.send(&mut talk, to_leader);
+                    self.send_heartbeat(&mut heartbeats, to_leader);
                 }
                 () = shared.reported.notified() => {
-                    if talk.may_send_early(Instant::now()) {
-                        self.send(&mut talk, to_leader);
+                    if heartbeats.may_send_early(Instant::now()) {
+                        self.send_heartbeat(&mut heartbeats, to_leader);
                     }
                 }
             }
         }
     }
 
-    /// If the network is slow and the channel full, the heartbeat is dropped: the next one repeats
-    /// its content.
-    fn send(&mut self, talk: &mut HeartbeatState, to_leader: &mpsc::Sender<AgentMessage>) {
+    /// If the channel is full, the heartbeat is dropped, because the next one repeats its content.
+    fn send_heartbeat(
+        &mut self,
+        heartbeats: &mut HeartbeatState,
+        to_leader: &mpsc::Sender<AgentMessage>,
+    ) {
         fail_point!("session::heartbeat");
         self.sequence += 1;
-        let bodies = talk.build_heartbeat(self.sequence, &self.shared, Instant::now());
+        let bodies = heartbeats.build_heartbeat(self.sequence, &self.shared, Instant::now());
         fail_point!("session::before_it_leaves");
         for body in bodies {
             let _ = to_leader.try_send(AgentMessage { body: Some(body) });
         }
     }
 
-    /// Reads on another thread: a slow disk must not delay a heartbeat.
+    /// Reads on another thread, because a slow disk must not delay a heartbeat.
     fn read_log(&self, request: ReadLog, to_leader: &mpsc::Sender<AgentMessage>) {
         let settings = self.settings.clone();
         let to_leader = to_leader.clone();
@@ -216,16 +219,16 @@ impl Session {
         });
     }
 
-    fn answer(
+    fn handle_message(
         &mut self,
-        talk: &mut HeartbeatState,
+        heartbeats: &mut HeartbeatState,
         message: CoordinatorMessage,
         to_leader: &mpsc::Sender<AgentMessage>,
     ) {
         match message.body {
             Some(coordinator_message::Body::Ack(ack)) => {
                 fail_point!("session::acknowledged");
-                let renewals = talk.handle_ack(&ack, &self.shared, Instant::now());
+                let renewals = heartbeats.handle_ack(&ack, &self.shared, Instant::now());
                 fail_point!("session::renew_guards");
                 let watchdogs = self.shared.report().watchdogs.clone();
                 for Renewal { slot, generation, deadline } in renewals {
@@ -262,6 +265,6 @@ impl Session {
     }
 }
 
-fn silent(what: &str, patience: Duration) -> CallError {
+fn timed_out(what: &str, patience: Duration) -> CallError {
     CallError::Failed(format!("no {what} within {} ms", patience.as_millis()))
 }

@@ -16,7 +16,6 @@ use vp_pki::RootHash;
 use crate::layout::Layout;
 use crate::machine::size;
 
-/// Why the settings cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum SettingsError {
     #[error(
@@ -24,12 +23,11 @@ pub enum SettingsError {
          the image's boot script sets it (docs/reference/local-region.md)"
     )]
     Environment(&'static str),
-    /// Invalid YAML: the message names line and column.
+    /// The message names the line and the column of the invalid YAML.
     #[error("the user data do not match docs/reference/spec.md: {0}")]
     UserData(String),
     #[error("the instance metadata have an invalid address")]
     Address(#[from] AddrParseError),
-    /// Valid YAML with an invalid value.
     #[error("user data: {key}: {reason}")]
     Value {
         key: &'static str,
@@ -68,28 +66,24 @@ impl Places {
     }
 }
 
-/// AWS endpoints; `aws` in templates.
+/// The endpoints of AWS, which templates see as `aws`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Aws {
-    /// Control API; empty on AWS.
+    /// This and the endpoint of S3 are set only in a local region.
     pub endpoint_url: String,
-    /// Object store; empty on AWS.
     pub s3_endpoint_url: String,
     pub imds_endpoint: String,
 }
 
-/// This node; `node` in templates.
+/// This node, which templates see as `node`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Node {
     pub instance_id: String,
-    /// Its only address: all sockets of the agent and the roles are bound to it.
+    /// All sockets of the agent and the roles are bound to this address.
     pub address: IpAddr,
     pub zone: String,
-    /// E.g. `t3.small`.
     pub instance_type: String,
-    /// Virtual processors of the type.
     pub vcpus: u32,
-    /// Memory of the type, MiB.
     pub memory_mib: u32,
 }
 
@@ -97,9 +91,9 @@ pub struct Node {
 pub struct Settings {
     pub cluster: String,
     pub region: String,
-    /// Coordinators in the order of the user data.
+    /// The coordinators in the order of the user data.
     pub coordinators: Vec<SocketAddr>,
-    /// Hashes of the trusted roots, to one of which coordinators must chain.
+    /// The hashes of the trusted roots, to one of which coordinators must chain.
     pub roots: Vec<RootHash>,
     /// The lease until the first welcome.
     pub lease: Duration,
@@ -150,7 +144,7 @@ impl Settings {
                 &format!("{} is not between 500 and 60000", data.lease_ms),
             ));
         }
-        let addresses = data.coordinators.iter().map(|c| (c.address, COORDINATOR_PORT));
+        let addresses = data.coordinators.iter().map(|peer| (peer.address, COORDINATOR_PORT));
         let roots: Result<Vec<RootHash>, _> = data.trust.roots().map(str::parse).collect();
         let Size { vcpus, memory_mib } = size(&metadata.instance_type);
         let inherited =

@@ -12,15 +12,15 @@ use vp_proto::v1;
 use crate::lease::Leases;
 use crate::slot::Slot;
 
-/// Content of the next heartbeat.
+/// The content of the next heartbeat.
 #[derive(Debug, Clone, Default)]
 pub struct Report {
     pub slots: Vec<v1::SlotObservation>,
-    /// (slot, generation) pairs held by this agent, without released ones.
+    /// The slots that this agent holds and has not released, with their generations.
     pub pairs: BTreeSet<(Slot, u64)>,
-    /// Released slots, stored on disk; repeated with each heartbeat.
+    /// These releases are stored on disk, and each heartbeat repeats them.
     pub released: Vec<v1::SlotGeneration>,
-    /// Slots with a watchdog to renew, and its generation.
+    /// The slots with a watchdog to renew, and its generation.
     pub watchdogs: BTreeMap<Slot, u64>,
     pub measures: v1::NodeMeasures,
 }
@@ -29,16 +29,16 @@ pub struct Report {
 pub struct Shared {
     report: Mutex<Report>,
     leases: Mutex<Leases>,
-    /// Starts of a slot's process after the first, by role.
+    /// Counts the starts of a slot's process after the first, by role.
     pub restarts: Family<[(&'static str, String); 1], Counter>,
-    /// Liveness probes without a good answer.
+    /// Counts the liveness probes without a good answer.
     pub failed_liveness_probes: Counter,
-    /// The newest desired set; written by the session thread, read by the control thread.
+    /// The session thread passes the newest desired set to the control thread here.
     pub desired: watch::Sender<Option<Arc<v1::Desired>>>,
     /// What the metadata service announces for this instance.
     pub notice: watch::Sender<v1::Notice>,
     pub wake: Arc<Notify>,
-    /// Wakes the session thread: the report changed.
+    /// Wakes the session thread when the report has changed.
     pub reported: Notify,
 }
 

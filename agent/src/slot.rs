@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use vp_proto::v1::{SlotGeneration, SlotRef};
 
-/// (role, index): the identity that survives moves; shown and stored as `role-index`.
+/// The identity of a slot, which survives moves. It is shown and stored as `role-index`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct Slot {
@@ -13,14 +13,12 @@ pub struct Slot {
     index: u32,
 }
 
-/// The text is not a slot name.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[error("{0:?} is not the name of a slot: lower-case letters, digits and hyphens, then -INDEX")]
 pub struct BadSlot(String);
 
 impl Slot {
-    /// Checks that the role's name, which comes over the wire, is safe as a directory and host
-    /// name.
+    /// Checks that the role's name, which comes over the wire, is a safe directory and host name.
     pub fn new(role: &str, index: u32) -> Result<Self, BadSlot> {
         if !vp_common::role::is_name(role) {
             return Err(BadSlot(format!("{role}-{index}")));
@@ -28,7 +26,7 @@ impl Slot {
         Ok(Self { role: role.to_owned(), index })
     }
 
-    /// The role's name, which is also the name of its directory in `roles/`.
+    /// Returns the role's name, which is also the name of its directory in `roles/`.
     pub fn role(&self) -> &str {
         &self.role
     }

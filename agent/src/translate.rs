@@ -14,32 +14,31 @@ use crate::slot::Slot;
 #[derive(Debug, Clone, Default)]
 pub struct Wanted {
     pub assignments: BTreeMap<Slot, Assignment>,
-    /// For templates: member id and params.
+    /// The member id and the parameters of each slot, which templates use.
     pub details: BTreeMap<Slot, (u32, BTreeMap<String, String>)>,
-    /// Role → its placed slots, ordered by number.
+    /// The placed slots of each role, ordered by number.
     pub members: BTreeMap<String, Vec<Member>>,
 }
 
-fn slot(wire: Option<&v1::SlotRef>) -> Option<Slot> {
+fn parse_slot(wire: Option<&v1::SlotRef>) -> Option<Slot> {
     let slot = Slot::try_from(wire?);
     slot.inspect_err(|error| tracing::warn!(%error, "slot skipped")).ok()
 }
 
 /// A volume's id becomes a directory's name.
-fn safe_volume(id: &str) -> bool {
+fn is_safe_volume(id: &str) -> bool {
     id.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
 }
 
-/// Converts a desired set. Each role of the catalogue, `roles`, gets a list of members, which may
-/// be empty.
+/// Converts a desired set. Each of the `roles` gets a list of members, which may be empty.
 pub fn wanted<'a>(desired: &v1::Desired, roles: impl Iterator<Item = &'a String>) -> Wanted {
     let mut wanted = Wanted {
         members: roles.map(|role| (role.clone(), Vec::new())).collect(),
         ..Wanted::default()
     };
     for assignment in &desired.assignments {
-        let Some(slot) = slot(assignment.slot.as_ref()) else { continue };
-        if !safe_volume(&assignment.volume_id) {
+        let Some(slot) = parse_slot(assignment.slot.as_ref()) else { continue };
+        if !is_safe_volume(&assignment.volume_id) {
             tracing::warn!(
                 %slot, volume = assignment.volume_id,
                 "slot skipped: unsafe volume name"
@@ -64,7 +63,7 @@ pub fn wanted<'a>(desired: &v1::Desired, roles: impl Iterator<Item = &'a String>
         wanted.assignments.insert(slot, entry);
     }
     for member in &desired.members {
-        let Some(slot) = slot(member.slot.as_ref()) else { continue };
+        let Some(slot) = parse_slot(member.slot.as_ref()) else { continue };
         if member.address.parse::<std::net::IpAddr>().is_err() {
             tracing::warn!(%slot, address = member.address, "member skipped: invalid address");
             continue;

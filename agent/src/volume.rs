@@ -19,7 +19,7 @@ const BLOCK_DEVICES: &str = "/sys/block";
 /// blkid(8) has found no signature. It says the same if it cannot read the device.
 const NOT_IDENTIFIED: i32 = 2;
 
-/// The device of an attached volume.
+/// Finds the device of an attached volume.
 pub fn device(volume: &str) -> Option<PathBuf> {
     find(Path::new(BLOCK_DEVICES), volume)
 }
@@ -28,11 +28,11 @@ pub fn device(volume: &str) -> Option<PathBuf> {
 /// volumes to NVMe device names").
 fn find(devices: &Path, volume: &str) -> Option<PathBuf> {
     let wanted = volume.replace('-', "");
-    let found = fs::read_dir(devices).ok()?.flatten().find(|entry| {
+    let device = fs::read_dir(devices).ok()?.flatten().find(|entry| {
         let serial = fs::read_to_string(entry.path().join("device/serial"));
         serial.is_ok_and(|serial| serial.trim() == wanted)
     })?;
-    Some(Path::new("/dev").join(found.file_name()))
+    Some(Path::new("/dev").join(device.file_name()))
 }
 
 /// Mounts the volume at `directory`, and formats it before if it is blank. Needs root.
@@ -42,8 +42,8 @@ fn find(devices: &Path, volume: &str) -> Option<PathBuf> {
 pub fn mount(volume: &str, directory: &Path) -> Result<()> {
     let device = device(volume).with_context(|| format!("{volume} is not attached"))?;
     if is_blank(&device)? {
-        let made = run("mkfs.ext4 -q -m 0 -b 4096", &device)?;
-        ensure!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+        let output = run("mkfs.ext4 -q -m 0 -b 4096", &device)?;
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     }
     fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
     let flags = MsFlags::MS_NOATIME | MsFlags::MS_NODEV | MsFlags::MS_NOSUID;
@@ -68,7 +68,8 @@ pub fn unmount(directory: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Zeros prove nothing: the unwritten blocks of an encrypted volume can read as random bytes.
+/// Zeros prove nothing, because the unwritten blocks of an encrypted volume can read as random
+/// bytes.
 fn is_blank(device: &Path) -> Result<bool> {
     let read = File::open(device).and_then(|mut file| file.read_exact(&mut vec![0; 1 << 20]));
     read.with_context(|| format!("cannot read {}", device.display()))?;

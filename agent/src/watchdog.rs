@@ -51,10 +51,10 @@ pub const EXIT_LEASE_EXPIRED: i32 = 124;
 /// lease by ending with this signal.
 pub const SIGNAL_LEASE_EXPIRED: Signal = Signal::SIGALRM;
 
-/// Longest renewal that is accepted: a damaged message must not disable the watchdog.
+/// Longer renewals are ignored, because a damaged message must not disable the watchdog.
 const MAX_RENEWAL: Duration = Duration::from_secs(120);
 
-/// Arguments of a watchdog; its working directory is the slot's run directory.
+/// The arguments of a watchdog. Its working directory is the slot's run directory.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Options {
     /// The slot, shown in the process list
@@ -74,16 +74,16 @@ pub struct Options {
     pub command: Vec<String>,
 }
 
-/// Why the watchdog failed; the role is dead or was never started.
+/// Why the watchdog failed. The role is dead or was never started.
 #[derive(Debug, thiserror::Error)]
 pub enum WatchdogError {
     #[error("watchdog: cannot {0}")]
     System(&'static str, #[source] io::Error),
     #[error("watchdog: no command")]
     NoCommand,
-    /// The reaper ended: nobody would kill the role if the watchdog died now.
+    /// The reaper ended, so nobody would kill the role if the watchdog died now.
     #[error("watchdog: the reaper has ended, so the role was killed")]
-    Alone,
+    ReaperEnded,
 }
 
 fn system<E: Into<io::Error>>(what: &'static str) -> impl FnOnce(E) -> WatchdogError {
@@ -100,18 +100,18 @@ pub fn run(options: &Options) -> Result<End, WatchdogError> {
     if Instant::now() >= options.deadline {
         return Ok(End::LeaseExpired);
     }
-    let me = getpid();
+    let own_pid = getpid();
     let tree = ProcessTree {
-        session: me.as_raw(),
-        leader_start: stat(me.as_raw()).map_or(0, |stat| stat.start),
+        session: own_pid.as_raw(),
+        leader_start: stat(own_pid.as_raw()).map_or(0, |stat| stat.start),
         mark: std::env::var(SLOT_ENV).unwrap_or_default(),
     };
     let mut reaper = reaper::start(&options.slot, &tree)?;
     let mut child = None;
-    let outcome = spawn(options, me)
+    let outcome = spawn(options, own_pid)
         .and_then(|role| watch(child.insert(role), &reaper, &signals, &mut lease));
-    // No process of the session outlives the watchdog. The reaper is killed last: it takes over if
-    // the watchdog is killed here.
+    // No process of the session outlives the watchdog. The reaper is killed last, because it takes
+    // over if the watchdog is killed here.
     tree.kill_until_empty(Some(reaper.id() as i32));
     let _ = reaper.kill();
     let _ = reaper.wait();
@@ -182,8 +182,8 @@ impl LeaseTimer {
         Ok(Self { generation, deadline, socket, timer })
     }
 
-    /// Reads renewals before it checks the deadline: one that arrived in time counts, even if this
-    /// process was scheduled late.
+    /// Reads renewals before it checks the deadline, because one that arrived in time counts, even
+    /// if this process was scheduled late.
     fn has_expired(&mut self) -> Result<bool, WatchdogError> {
         let mut buffer = [0; 64];
         while let Ok(length) = self.socket.recv(&mut buffer) {
@@ -214,7 +214,7 @@ fn block_endings() -> Result<SigSet, WatchdogError> {
     Ok(signals)
 }
 
-fn spawn(options: &Options, me: Pid) -> Result<Child, WatchdogError> {
+fn spawn(options: &Options, own_pid: Pid) -> Result<Child, WatchdogError> {
     let (program, arguments) = options.command.split_first().ok_or(WatchdogError::NoCommand)?;
     let mut command = Command::new(program);
     command.args(arguments);
@@ -227,7 +227,7 @@ fn spawn(options: &Options, me: Pid) -> Result<Child, WatchdogError> {
             // The kernel kills the role if the watchdog dies. The check below covers a watchdog
             // that died before this call.
             prctl::set_pdeathsig(Signal::SIGKILL)?;
-            if getppid() != me {
+            if getppid() != own_pid {
                 return Err(io::Error::from_raw_os_error(libc::ESRCH));
             }
             Ok(())
@@ -246,19 +246,19 @@ fn watch(
 ) -> Result<End, WatchdogError> {
     let pid = Pid::from_raw(child.id() as i32);
     let role = pidfd(pid.as_raw()).map_err(system("watch the role"))?;
-    let beside = pidfd(reaper.id() as i32).map_err(system("watch its reaper"))?;
+    let reaper_fd = pidfd(reaper.id() as i32).map_err(system("watch its reaper"))?;
     loop {
         let mut fds = [
             signals.as_fd(),
             lease.socket.as_fd(),
             lease.timer.as_fd(),
             role.as_fd(),
-            beside.as_fd(),
+            reaper_fd.as_fd(),
         ]
         .map(|fd| PollFd::new(fd, PollFlags::POLLIN));
         wait(&mut fds)?;
         // This does not reap the reaper process, so its pid cannot be reused yet.
-        let alone = fds[4].any() == Some(true);
+        let has_reaper_ended = fds[4].any() == Some(true);
         if lease.has_expired()? {
             return Ok(End::LeaseExpired);
         }
@@ -271,28 +271,26 @@ fn watch(
             let number = status.signal().unwrap_or(0);
             return Ok(match Signal::try_from(number) {
                 Ok(signal) if signal != SIGNAL_LEASE_EXPIRED => End::Killed(signal),
-                // For a signal, the code that a shell would report.
+                // A shell would report this code for the signal.
                 _ => End::Exited(status.code().unwrap_or(128 + number)),
             });
         }
-        if alone {
-            return Err(WatchdogError::Alone);
+        if has_reaper_ended {
+            return Err(WatchdogError::ReaperEnded);
         }
     }
 }
 
-/// Whether the lease has expired.
 pub fn is_over(deadline: Instant, now: Instant) -> bool {
     now >= deadline
 }
 
-/// Whether a renewal read at `now` moves the deadline: only forward, and at most by
-/// [`MAX_RENEWAL`].
+/// Whether a renewal moves the deadline forward, to at most [`MAX_RENEWAL`] after `now`.
 pub fn extends(deadline: Instant, renewed: Instant, now: Instant) -> bool {
     renewed > deadline && renewed <= now.after(MAX_RENEWAL)
 }
 
-/// Generation and deadline of a datagram; `None` if it is not valid.
+/// Parses the generation and the deadline in a datagram.
 pub fn renewal(datagram: &[u8]) -> Option<(u64, Instant)> {
     let (generation, deadline) = std::str::from_utf8(datagram).ok()?.split_once(' ')?;
     Some((generation.parse().ok()?, Instant(deadline.parse().ok()?)))

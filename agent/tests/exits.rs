@@ -34,12 +34,12 @@ fn every_exit_is_reported_with_its_code_and_log_and_counts_as_a_crash() {
     let mut node = Node::new(&files.each_ref().map(|(role, yaml)| (*role, yaml.as_str())));
     node.want(cases.iter().map(|(role, fencing, ..)| assignment(role, 7, fencing)).collect());
     for (role, _, _, end) in cases {
-        let seen = node.eventually("the backoff after a second exit", || {
-            let seen = node.observation(&format!("{role}-1"))?;
-            (seen.phase() == Phase::Backoff && seen.consecutive_exits >= 2).then_some(seen)
+        let report = node.eventually("the backoff after a second exit", || {
+            let report = node.observation(&format!("{role}-1"))?;
+            (report.phase() == Phase::Backoff && report.consecutive_exits >= 2).then_some(report)
         });
-        let exit = seen.last_exit.unwrap();
-        assert_eq!((exit.end, exit.number), (Some(end), seen.consecutive_exits), "{role}");
+        let exit = report.last_exit.unwrap();
+        assert_eq!((exit.end, exit.number), (Some(end), report.consecutive_exits), "{role}");
         assert_eq!(exit.log, "first\nlast", "{role}: only the last run counts");
     }
 }

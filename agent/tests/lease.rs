@@ -48,7 +48,7 @@ fn start_exclusive(node: &mut Node) -> SlotObservation {
 fn full_disk_reported(node: &Node, slot: &str) -> SlotObservation {
     let full = "cannot be stored: No space left on device";
     node.eventually("the full disk is reported", || {
-        node.observation(slot).filter(|seen| seen.message.contains(full))
+        node.observation(slot).filter(|report| report.message.contains(full))
     })
 }
 

@@ -66,12 +66,12 @@ fn a_stopped_process_is_killed_and_restarted() {
     let mut node = start_server("0", "60000");
     node.want(vec![assignment("server", 7, "quorum"), assignment("writer", 8, "exclusive")]);
     let stopped = ["server-1", "writer-1"].map(|slot| {
-        let seen = node.reported(slot, Phase::Healthy);
-        assert_eq!(seen.hang, None);
+        let report = node.reported(slot, Phase::Healthy);
+        assert_eq!(report.hang, None);
         // The process of an exclusive role is a child of its watchdog.
-        let role = if slot == "writer-1" { node.shell_under(slot, seen.pid) } else { seen.pid };
+        let role = if slot == "writer-1" { node.shell_under(slot, report.pid) } else { report.pid };
         signal(role, Signal::SIGSTOP);
-        (slot, seen.pid, role)
+        (slot, report.pid, role)
     });
     for (slot, before, role) in stopped {
         let again = node.restarted(slot, before);
@@ -121,8 +121,12 @@ fn a_process_without_a_stop_timeout_is_killed_only_when_it_hangs() {
 #[ignore = "needs Python: run make test"]
 fn a_process_that_starts_slowly_is_not_killed() {
     let node = start_server("4", "60000");
-    let seen = node.reported("server-1", Phase::Healthy);
-    assert_eq!((seen.restarts, seen.hang), (0, None), "it took four times its liveness deadline");
+    let report = node.reported("server-1", Phase::Healthy);
+    assert_eq!(
+        (report.restarts, report.hang),
+        (0, None),
+        "it took four times its liveness deadline"
+    );
 }
 
 #[test]

@@ -37,9 +37,9 @@ fn both() -> Vec<Assignment> {
 fn start_exclusive() -> (Node, i32) {
     let mut node = Node::new(&[("solid", SOLID)]);
     node.want(vec![assignment("solid", 7, "exclusive")]);
-    let seen = node.reported("solid-1", Phase::Healthy);
-    assert_eq!(seen.facts["beat"], "7");
-    (node, seen.pid)
+    let report = node.reported("solid-1", Phase::Healthy);
+    assert_eq!(report.facts["beat"], "7");
+    (node, report.pid)
 }
 
 /// Installs the agent's binary as a new file with the same content and an old date.
@@ -60,9 +60,9 @@ fn an_agent_adopts_the_roles_of_one_that_was_killed_or_whose_program_was_replace
     node.start_agent();
     node.want(both());
     let healthy = |node: &Node| {
-        ["solid-1", "calm-1"].map(|slot| node.reported(slot, Phase::Healthy)).map(|seen| {
-            assert!(alive(seen.pid) && seen.restarts == 0);
-            seen.pid
+        ["solid-1", "calm-1"].map(|slot| node.reported(slot, Phase::Healthy)).map(|report| {
+            assert!(alive(report.pid) && report.restarts == 0);
+            report.pid
         })
     };
     let before = healthy(&node);
@@ -105,7 +105,7 @@ fn agent_watchdog_and_reaper_have_priority_over_roles() {
         ["solid-1", "calm-1"].map(|slot| node.reported(slot, Phase::Healthy).pid);
     let solid = node.shell_under("solid-1", watchdog);
     let reaper = node.processes("solid-1", "reaper")[0];
-    let all = [node.agent_pid(), watchdog, reaper, solid, calm];
+    let pids = [node.agent_pid(), watchdog, reaper, solid, calm];
 
     let own = std::process::id() as i32;
     let capabilities = u64::from_str_radix(&status(own, "CapEff"), 16).unwrap();
@@ -117,15 +117,15 @@ fn agent_watchdog_and_reaper_have_priority_over_roles() {
     let spared = if may_raise_limits { -900 } else { oom_score(own) };
     assert!(spared < 200, "{spared}");
     node.eventually("the watchdog has set the score", || (oom_score(solid) == 200).then_some(()));
-    assert_eq!(all.map(oom_score), [spared, spared, spared, 200, 200]);
+    assert_eq!(pids.map(oom_score), [spared, spared, spared, 200, 200]);
 
     let niceness = |pid| getpriority_process(Pid::from_raw(pid)).unwrap();
     let inherited = niceness(own);
     let raised = if may_nice { 0 } else { inherited };
-    assert_eq!(all.map(niceness), [inherited, raised, raised, 10, 10]);
+    assert_eq!(pids.map(niceness), [inherited, raised, raised, 10, 10]);
 
     let (_, limit) = getrlimit(Resource::RLIMIT_MEMLOCK).unwrap();
-    let is_locked = [all[0], watchdog, reaper].map(|pid| status(pid, "VmLck") != "0 kB");
+    let is_locked = [pids[0], watchdog, reaper].map(|pid| status(pid, "VmLck") != "0 kB");
     assert_eq!(is_locked, [may_raise_limits || limit == RLIM_INFINITY; 3]);
 }
 
@@ -185,11 +185,11 @@ fn check_death_with_watchdog(limit: Duration) {
 
 fn check_death_with_reaper(limit: Duration) {
     let (node, watchdog) = start_exclusive();
-    let all = node.processes("solid-1", "");
+    let pids = node.processes("solid-1", "");
     let reapers = node.processes("solid-1", "reaper");
-    assert_eq!(reapers.len(), 1, "{reapers:?} of {all:?}");
+    assert_eq!(reapers.len(), 1, "{reapers:?} of {pids:?}");
     signal(reapers[0], Signal::SIGKILL);
-    node.within(limit, "all have died", || all.iter().all(|pid| !alive(*pid)).then_some(()));
+    node.within(limit, "all have died", || pids.iter().all(|pid| !alive(*pid)).then_some(()));
     assert_eq!(node.restarted("solid-1", watchdog).restarts, 1);
 }
 
@@ -215,8 +215,8 @@ fn an_exclusive_role_is_not_started_before_an_acknowledgement_names_it() {
     let mut node = Node::new(&[("solid", SOLID)]);
     node.coordinator.acknowledge(false);
     node.want(vec![assignment("solid", 7, "exclusive")]);
-    let seen = node.reported("solid-1", Phase::Waiting);
-    assert!(seen.message.contains("lease"), "{}", seen.message);
+    let report = node.reported("solid-1", Phase::Waiting);
+    assert!(report.message.contains("lease"), "{}", report.message);
     assert!(node.processes("solid-1", "").is_empty());
     node.coordinator.acknowledge(true);
     node.reported("solid-1", Phase::Healthy);
@@ -252,8 +252,8 @@ fn an_older_generation_and_an_older_desired_set_are_refused_after_a_restart() {
         let stored = fs::read_to_string(node.path("root/agent/generations.json")).ok()?;
         stored.contains("\"revision\": 6").then_some(())
     });
-    let seen = node.reported("calm-1", Phase::Healthy);
-    assert_eq!((seen.pid, seen.generation), (before.pid, 8));
+    let report = node.reported("calm-1", Phase::Healthy);
+    assert_eq!((report.pid, report.generation), (before.pid, 8));
 }
 
 #[test]
@@ -277,8 +277,8 @@ fn a_slot_with_a_volume_is_not_started_before_the_volume_is_attached() {
     let calm = quorum().replace("fencing: quorum", "fencing: quorum\nvolume: true");
     let mut node = Node::new(&[("calm", &calm)]);
     node.want(vec![Assignment { volume_id: "vol-1".into(), ..assignment("calm", 8, "quorum") }]);
-    let seen = node.reported("calm-1", Phase::Waiting);
-    assert!(seen.message.contains("vol-1"), "{}", seen.message);
+    let report = node.reported("calm-1", Phase::Waiting);
+    assert!(report.message.contains("vol-1"), "{}", report.message);
     assert!(node.processes("calm-1", "").is_empty());
     fs::create_dir(node.path("volumes/vol-1")).unwrap();
     node.reported("calm-1", Phase::Healthy);
@@ -313,18 +313,18 @@ fn a_role_that_ends_is_restarted_after_growing_pauses_and_without_its_old_files(
     let mut node = Node::new(&[("crashing", CRASHING)]);
     let begun = Instant::now();
     node.want(vec![assignment("crashing", 8, "quorum")]);
-    let seen = node.reported("crashing-1", Phase::Backoff);
-    assert!(seen.message.contains("code 3"), "{}", seen.message);
+    let report = node.reported("crashing-1", Phase::Backoff);
+    assert!(report.message.contains("code 3"), "{}", report.message);
     let log = node.path("root/slots/crashing-1/log/found");
-    let found = node.eventually("four runs", || {
-        fs::read_to_string(&log).ok().filter(|found| found.matches("run").count() >= 4)
+    let text = node.eventually("four runs", || {
+        fs::read_to_string(&log).ok().filter(|text| text.matches("run").count() >= 4)
     });
     // The pauses between them take 0.5, 1 and 2 s.
     assert!(begun.elapsed() >= Duration::from_millis(3400), "{:?}", begun.elapsed());
-    assert!(found.lines().all(|line| line == "run"), "{found}");
+    assert!(text.lines().all(|line| line == "run"), "{text}");
     node.eventually("the restarts are counted", || {
-        let seen = node.observation("crashing-1")?;
-        (seen.restarts >= 3 && seen.consecutive_exits >= 4).then_some(())
+        let report = node.observation("crashing-1")?;
+        (report.restarts >= 3 && report.consecutive_exits >= 4).then_some(())
     });
 }
 

@@ -53,7 +53,7 @@ pub fn group(group: role::Group) -> Group {
     }
 }
 
-/// Like [`changed_spec`], for a cluster that does not exist yet. Its groups have no zones.
+/// Works like [`changed_spec`], for a cluster that does not exist yet. Its groups have no zones.
 pub fn spec(directory: &Path, wanted: &SpecFile) -> Result<Spec, CatalogueError> {
     let auto_scaling = [role::Group::Core, role::Group::Workers].map(|group| AutoScalingGroup {
         name: String::new(),
@@ -64,12 +64,12 @@ pub fn spec(directory: &Path, wanted: &SpecFile) -> Result<Spec, CatalogueError>
 }
 
 /// Combines a spec file with the catalogue into the replicated spec. A group or a type that the
-/// file omits stays as it is `now`.
+/// file omits stays as in `current`.
 pub fn changed_spec(
     directory: &Path,
     wanted: &SpecFile,
     auto_scaling: &[AutoScalingGroup],
-    now: &Spec,
+    current: &Spec,
 ) -> Result<Spec, CatalogueError> {
     let known = read(directory)?;
     let mut counts: BTreeMap<String, Count> = wanted.roles.clone();
@@ -136,7 +136,7 @@ pub fn changed_spec(
                 role::Membership::Zookeeper => Membership::ZooKeeper,
                 role::Membership::Kafka => Membership::Kafka,
             },
-            // Ignores roles that this cluster does not run: they must not block the start.
+            // A role that this cluster does not run must not block the start.
             after: file
                 .after
                 .iter()
@@ -152,26 +152,28 @@ pub fn changed_spec(
         wanted.max_evictions_per_minute.map_or_else(Policy::default, |max_evictions_per_minute| {
             Policy { max_evictions_per_minute }
         });
-    let groups = groups(wanted, auto_scaling, now)?;
+    let groups = groups(wanted, auto_scaling, current)?;
     Ok(Spec { roles, groups, volume_wait_ms: wanted.volume_wait_ms, policy })
 }
 
 fn groups(
     wanted: &SpecFile,
     auto_scaling: &[AutoScalingGroup],
-    now: &Spec,
+    current: &Spec,
 ) -> Result<BTreeMap<Group, GroupSpec>, CatalogueError> {
-    let mut groups = now.groups.clone();
+    let mut groups = current.groups.clone();
     for (name, file) in &wanted.groups {
-        let named = Group::OF_NODES.into_iter().find(|group| group.to_string() == *name);
-        let named = named.ok_or_else(|| CatalogueError::UnknownGroup(name.clone()))?;
-        let kept = now.groups.get(&named).map(|now| &now.instance_type);
-        let instance_type = file.kind.as_ref().or(kept).ok_or(CatalogueError::NoType(named))?;
-        let own: Vec<_> = auto_scaling.iter().filter(|one| group(one.group) == named).collect();
+        let node_group = Group::OF_NODES.into_iter().find(|group| group.to_string() == *name);
+        let node_group = node_group.ok_or_else(|| CatalogueError::UnknownGroup(name.clone()))?;
+        let current_type = current.groups.get(&node_group).map(|current| &current.instance_type);
+        let instance_type =
+            file.kind.as_ref().or(current_type).ok_or(CatalogueError::NoType(node_group))?;
+        let entries: Vec<_> =
+            auto_scaling.iter().filter(|entry| group(entry.group) == node_group).collect();
         let zones: BTreeSet<Zone> =
-            own.iter().filter_map(|one| one.zone.clone().map(Zone)).collect();
-        if own.len() != zones.len().max(1) {
-            return Err(CatalogueError::AutoScalingGroups(named));
+            entries.iter().filter_map(|entry| entry.zone.clone().map(Zone)).collect();
+        if entries.len() != zones.len().max(1) {
+            return Err(CatalogueError::AutoScalingGroups(node_group));
         }
         let spec = GroupSpec {
             instance_type: instance_type.clone(),
@@ -182,7 +184,7 @@ fn groups(
             idle_s: file.idle_s.unwrap_or(GroupSpec::DEFAULT_IDLE_S),
             timeout_s: file.timeout_s.unwrap_or(GroupSpec::DEFAULT_TIMEOUT_S),
         };
-        groups.insert(named, spec);
+        groups.insert(node_group, spec);
     }
     Ok(groups)
 }
@@ -194,7 +196,7 @@ pub fn check(directory: &Path, wanted: &SpecFile) -> Result<(), CatalogueError> 
     Ok(())
 }
 
-/// Every role of the catalogue, by name.
+/// Reads every role of the catalogue, by name.
 ///
 /// # Errors
 /// A role.yaml that cannot be read or is invalid.
@@ -287,13 +289,13 @@ mod tests {
               {name: w, group: workers}]",
         )
         .unwrap();
-        let changed = |groups: &str, auto_scaling: &[AutoScalingGroup], now: &Spec| {
+        let changed = |groups: &str, auto_scaling: &[AutoScalingGroup], current: &Spec| {
             let text = format!("{{zookeeper_pref_nodes: 3, groups: {{{groups}}}}}");
             changed_spec(
                 directory.path(),
                 &vp_common::parse_yaml(&text).unwrap(),
                 auto_scaling,
-                now,
+                current,
             )
         };
         let both = "core: {type: c, min: 3, max: 3}, workers: {type: w, min: 0, max: 4}";

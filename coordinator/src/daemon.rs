@@ -86,7 +86,7 @@ pub struct Member {
     pub state_hash: StateHash,
     /// The record written when the cluster was founded.
     pub record: ClusterRecord,
-    /// Ends with the Raft task.
+    /// This ends with the Raft task.
     pub raft_ended: BoxFuture<'static, Result<(), NodeError>>,
 }
 
@@ -97,7 +97,7 @@ impl Member {
         bucket: &Bucket,
         secrets: &Secrets,
     ) -> anyhow::Result<Self> {
-        // Comes first, because the request for an identity needs a certificate of the cluster.
+        // This comes first, because the request for an identity needs a certificate of the cluster.
         let sealing_key = trust::sealing_key(secrets, &settings.user_data.cluster).await?;
         let trust = Arc::new(Trust::load(&bucket.store, &settings, &sealing_key).await?);
         let joining = LeaderJoinClient { settings: &settings, trust: &trust };
@@ -182,8 +182,8 @@ async fn serve(
     let compute = Compute::new(session.shared());
     let groups = Groups::new(session.shared());
     let (report, latest_report) = watch::channel(ClusterReport::default());
-    // Opens the ports first: if one is in use, the start ends before anything else runs.
-    let (server, enrolment) = servers(
+    // The ports are opened first, so that nothing else has started if one is in use.
+    let (server, enrolment) = open_servers(
         &member,
         archive,
         audit_log,
@@ -269,7 +269,7 @@ async fn serve(
     leader.raft.stop();
     raft_ended.await.context("the Raft task ended")?;
     if quarantined {
-        // Does not exit, because the boot script would start it again with the same result. It
+        // It does not exit, because the boot script would start it again with the same result. It
         // still answers `Identify`.
         tokio::select! {
             _ = terminate.recv() => {}
@@ -280,7 +280,7 @@ async fn serve(
     Ok(())
 }
 
-/// Takes this member out of service after a majority has contradicted its state at `index`: it
+/// Takes this member out of service after a majority has contradicted its state at `index`. It
 /// reports this to callers, and refuses to serve at its next start.
 fn quarantine(network: &Network, settings: &Settings, index: u64) -> anyhow::Result<()> {
     network.set_diverged(index);
@@ -293,7 +293,7 @@ fn quarantine(network: &Network, settings: &Settings, index: u64) -> anyhow::Res
 }
 
 /// Opens both ports. The first future serves callers with a certificate, the second one enrolment.
-fn servers(
+fn open_servers(
     member: &Member,
     archive: Archive,
     audit_log: Arc<AuditLog>,
@@ -367,21 +367,21 @@ async fn notify_watchdog() {
     }
 }
 
-/// Like [`run_as_task`], on a thread of its own with a lower priority. For requests of clients
-/// without a certificate: however many there are, they must not delay the agents' heartbeats.
+/// Works like [`run_as_task`], but on its own thread with a lower priority, so that clients without
+/// a certificate cannot delay the agents' heartbeats.
 async fn run_on_own_thread(name: &str, task: impl Future<Output = ()> + Send + 'static) {
-    // Dropped when the caller stops waiting, or when the thread ends or panics.
-    let (waits, left) = oneshot::channel::<()>();
-    let (lives, ended) = oneshot::channel::<()>();
+    // These are dropped when the caller stops waiting, or when the thread ends or panics.
+    let (caller_guard, caller_gone) = oneshot::channel::<()>();
+    let (thread_guard, ended) = oneshot::channel::<()>();
     let thread = move || {
-        let _lives = lives;
+        let _guard = thread_guard;
         vp_pki::lower_thread_priority();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         match runtime {
             Ok(runtime) => runtime.block_on(async {
                 tokio::select! {
                     () = task => {}
-                    _ = left => {}
+                    _ = caller_gone => {}
                 }
             }),
             Err(error) => error!(%error, "cannot create a runtime"),
@@ -392,7 +392,7 @@ async fn run_on_own_thread(name: &str, task: impl Future<Output = ()> + Send + '
         Ok(_) => drop(ended.await),
         Err(error) => error!(%error, "cannot start a thread"),
     }
-    drop(waits);
+    drop(caller_guard);
 }
 
 /// Runs a task and waits for its end; a panic counts as its end. If the caller is cancelled, so is

@@ -52,7 +52,7 @@ fn main() -> anyhow::Result<ExitCode> {
 }
 
 fn check_spec(roles: &Path, lease_ms: Option<u64>) -> anyhow::Result<()> {
-    // Reads everything first: the writer must not get a broken pipe.
+    // Everything is read first, so that the writer does not get a broken pipe.
     let mut text = String::new();
     std::io::stdin().read_to_string(&mut text).context("the spec cannot be read")?;
     if let Some(reason) = lease_ms.and_then(settings::check_lease) {

@@ -9,13 +9,13 @@ use vp_common::{
 };
 use vp_pki::RootHash;
 
-/// Shortest supported lease, ms: a quarter until the next heartbeat, at most half for the longest
-/// election (`raft::Config::for_lease`), and a quarter, but at least 500 ms, to connect to the new
-/// leader and to stop processes.
+/// A lease needs a quarter until the next heartbeat, at most half for the longest election
+/// (`raft::Config::for_lease`), and a quarter, but at least 500 ms, to connect to the new leader
+/// and to stop processes.
 pub const MIN_LEASE_MS: u64 = 2000;
 const MAX_LEASE_MS: u64 = 60_000;
-/// Lifetimes of node certificates. Shorter ones would be renewed all the time; longer ones give a
-/// thief more time.
+/// The allowed lifetimes of node certificates. Shorter ones would be renewed all the time; longer
+/// ones give a thief more time.
 const LIFETIMES_S: std::ops::RangeInclusive<u64> = 10..=7 * 24 * 3600;
 
 #[derive(Debug, thiserror::Error)]
@@ -34,12 +34,12 @@ pub enum SettingsError {
 pub struct Settings {
     pub user_data: UserData,
     pub me: Coordinator,
-    /// Hashes of the trusted roots.
+    /// The hashes of the trusted roots.
     pub roots: Vec<RootHash>,
     pub instance_id: String,
     /// The address of this instance. Clients use the coordinator's address, `me.address`.
     pub instance_address: String,
-    /// Directory of the log and the applied state.
+    /// The directory of the log and the applied state.
     pub data: PathBuf,
     /// The role catalogue of the image.
     pub roles: PathBuf,
@@ -48,10 +48,10 @@ pub struct Settings {
 
 impl Settings {
     pub fn load() -> Result<Self, SettingsError> {
-        let disk = variable("VP_INSTANCE_ROOT")?;
-        let image = variable("VP_IMAGE")?;
+        let disk = read_variable("VP_INSTANCE_ROOT")?;
+        let image = read_variable("VP_IMAGE")?;
         Self::new(
-            imds::read(&variable("AWS_EC2_METADATA_SERVICE_ENDPOINT")?)?,
+            imds::read(&read_variable("AWS_EC2_METADATA_SERVICE_ENDPOINT")?)?,
             disk.as_ref(),
             image.as_ref(),
         )
@@ -67,7 +67,7 @@ impl Settings {
         }
 
         let refuse = |reason: String| Err(SettingsError::UserData(reason));
-        let wrong = |key: &str, error: &dyn std::error::Error| {
+        let invalid = |key: &str, error: &dyn std::error::Error| {
             SettingsError::UserData(format!("{key}: {error}"))
         };
         if let Some(reason) = check_lease(user_data.lease_ms) {
@@ -82,8 +82,8 @@ impl Settings {
             ));
         }
         let roots: Result<Vec<RootHash>, _> = trust.roots().map(str::parse).collect();
-        let roots = roots.map_err(|error| wrong("trust", &error))?;
-        let mut ids: Vec<u32> = user_data.coordinators.iter().map(|one| one.id).collect();
+        let roots = roots.map_err(|error| invalid("trust", &error))?;
+        let mut ids: Vec<u32> = user_data.coordinators.iter().map(|peer| peer.id).collect();
         ids.sort_unstable();
         ids.dedup();
         if ids.len() != user_data.coordinators.len() || ids.first() == Some(&0) {
@@ -99,7 +99,7 @@ impl Settings {
         let Some(me) = user_data
             .coordinators
             .iter()
-            .find(|one| Some(one.id) == user_data.coordinator)
+            .find(|peer| Some(peer.id) == user_data.coordinator)
             .cloned()
         else {
             return refuse("`coordinator` is not in the list of coordinators".to_owned());
@@ -114,23 +114,24 @@ impl Settings {
             roles: image.join("roles"),
             logs: vp_log_shipper::Sources {
                 root: disk.to_owned(),
-                is_machine: variable("VP_ROLE_UNITS").is_ok(),
+                is_machine: read_variable("VP_ROLE_UNITS").is_ok(),
             },
         })
     }
 }
 
-/// Why a lease, in ms, is not supported; `None` if it is.
+/// Returns why a lease is not supported, or `None` if it is.
 pub fn check_lease(lease_ms: u64) -> Option<String> {
-    let kept = (MIN_LEASE_MS..=MAX_LEASE_MS).contains(&lease_ms);
-    (!kept).then(|| format!("lease_ms is {lease_ms}; allowed are {MIN_LEASE_MS} to {MAX_LEASE_MS}"))
+    let is_supported = (MIN_LEASE_MS..=MAX_LEASE_MS).contains(&lease_ms);
+    (!is_supported)
+        .then(|| format!("lease_ms is {lease_ms}; allowed are {MIN_LEASE_MS} to {MAX_LEASE_MS}"))
 }
 
 pub fn spec(text: &str) -> Result<SpecFile, SettingsError> {
     vp_common::parse_yaml(text).map_err(SettingsError::Spec)
 }
 
-fn variable(name: &'static str) -> Result<String, SettingsError> {
+fn read_variable(name: &'static str) -> Result<String, SettingsError> {
     std::env::var(name).map_err(|_| SettingsError::Missing(name))
 }
 

@@ -20,8 +20,8 @@ use vp_pki::{
 
 use crate::settings::Settings;
 
-/// Delay between two attempts to read the root key: the bucket may be created after this instance.
-const AGAIN: Duration = Duration::from_secs(1);
+/// Reading the root key is retried, because the bucket may be created after this instance.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, thiserror::Error)]
 pub enum TrustError {
@@ -39,14 +39,14 @@ pub async fn sealing_key(secrets: &Secrets, cluster: &str) -> anyhow::Result<Sea
             Ok(text) => return SealingKey::from_base64(&text).context(name),
             Err(error) => warn!(name, %error, "sealing key not readable yet"),
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
 /// The decrypted root key and the certificates made with it.
 pub struct Trust {
     pub authority: Authority,
-    /// In memory only, new at every start.
+    /// These exist only in memory, and are new at every start.
     own: Credentials,
     client: Arc<rustls::ClientConfig>,
     address: IpAddr,
@@ -75,7 +75,7 @@ impl Trust {
                     "encrypted root key not readable yet"
                 ),
             }
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         };
         let authority =
             Authority::open(&data.cluster, &sealed, key)?.restrict_to(&settings.roots)?;
@@ -83,8 +83,7 @@ impl Trust {
         Self::new(authority, u64::from(settings.me.id), settings.me.address.into())
     }
 
-    /// For coordinator `id` (its number in the user data, shared by all its successive instances)
-    /// at `address`.
+    /// `id` is the coordinator's number in the user data, which all its instances share.
     pub fn new(authority: Authority, id: u64, address: IpAddr) -> Result<Self, TrustError> {
         let own = authority.coordinator(id)?;
         let client = tls::client(&authority.hashes(), Some(&own))?;
@@ -112,8 +111,8 @@ impl Trust {
     }
 }
 
-/// The number of the calling coordinator, from its certificate. `api::admission` has checked it
-/// already; it is checked again here so that a service that is mistakenly served without
+/// Returns the number of the calling coordinator, from its certificate. `api::admission` has
+/// checked it already; it is checked again here so that a service that is mistakenly served without
 /// `admission` does not trust everybody.
 pub fn calling_coordinator<T>(request: &Request<T>) -> Result<u64, Status> {
     let certificate =

@@ -98,7 +98,7 @@ impl Test {
         open_session(&self.coordinator.leader, &hello, async { Ok(instance) }).await.is_ok()
     }
 
-    fn seen(&self) -> ObservedAutoScalingGroup {
+    fn observed_group(&self) -> ObservedAutoScalingGroup {
         self.coordinator.leader.observations().auto_scaling["workers"].clone()
     }
 }
@@ -114,12 +114,12 @@ async fn nothing_is_called_without_groups_in_the_spec() {
 async fn groups_are_described_every_five_seconds_and_every_second_while_an_instance_is_missing() {
     let mut test = Test::start(workers(false)).await;
     assert_eq!(test.round(1000).await, "describe");
-    assert_eq!((test.seen().vcpus, test.seen().error), (Some(2), None));
+    assert_eq!((test.observed_group().vcpus, test.observed_group().error), (Some(2), None));
     test.region.groups.lock().unwrap()[0].instances.clear();
     for (now_ms, calls) in [(5900, ""), (6000, "describe"), (6900, ""), (7000, "describe")] {
         assert_eq!(test.round(now_ms).await, calls, "at {now_ms} ms");
     }
-    assert_eq!(test.seen().error.as_deref(), Some("no capacity"));
+    assert_eq!(test.observed_group().error.as_deref(), Some("no capacity"));
     test.coordinator.stop().await;
 }
 
@@ -132,7 +132,7 @@ async fn a_failed_call_stops_the_later_ones_and_is_repeated_after_growing_pauses
         [(1000, attempt), (1200, ""), (2000, attempt), (3000, "describe"), (4000, attempt)]
     {
         assert_eq!(test.round(now_ms).await, calls, "at {now_ms} ms");
-        assert_eq!(test.seen().error.as_deref(), Some("Call: denied: no policy"));
+        assert_eq!(test.observed_group().error.as_deref(), Some("Call: denied: no policy"));
     }
     *test.region.denied.lock().unwrap() = Some("describe");
     assert_eq!(test.round(8000).await, "describe", "the failed call may have had an effect");

@@ -88,7 +88,7 @@ impl Site {
         fs::remove_dir_all(self.disk(number).0.parent().unwrap()).unwrap();
     }
 
-    /// `None`: the coordinator has to wait.
+    /// Returns `None` if the coordinator has to wait.
     fn start_as(&self, me: &InstanceInfo) -> Result<Option<MemberIdentity>, BootstrapError> {
         let disk = self.disk(me.coordinator);
         let bootstrap = Bootstrap::new(self, self, &disk, me);
@@ -100,7 +100,7 @@ impl Site {
     }
 
     /// Returns the identities of coordinators 1 to 3.
-    fn found(&self) -> [MemberIdentity; 3] {
+    fn found_cluster(&self) -> [MemberIdentity; 3] {
         assert_eq!(self.start(2), None);
         assert_eq!(self.start(3), None);
         [1, 2, 3].map(|number| self.start(number).unwrap())
@@ -134,7 +134,7 @@ fn three_founders_form_one_cluster_although_one_was_replaced_while_it_waited() {
     site.wipe(2);
 
     let mut nodes = BTreeMap::new();
-    for (number, identity) in (1..).zip(site.found()) {
+    for (number, identity) in (1..).zip(site.found_cluster()) {
         assert_eq!(Some(&identity.record), site.record().as_ref());
         let (machine, state, _) = ClusterMachine::new();
         let config = Config { id: identity.member, ..Config::default() };
@@ -147,7 +147,7 @@ fn three_founders_form_one_cluster_although_one_was_replaced_while_it_waited() {
 #[test]
 fn whichever_version_of_the_record_is_left_members_keep_their_ids_and_an_empty_disk_gets_none() {
     let site = Site::new();
-    let [lost, survivor, _] = site.found();
+    let [lost, survivor, _] = site.found_cluster();
 
     let versions = site.versions.lock().unwrap().clone();
     for version in versions {
@@ -165,7 +165,7 @@ fn whichever_version_of_the_record_is_left_members_keep_their_ids_and_an_empty_d
 #[test]
 fn one_surviving_disk_prevents_a_second_cluster_and_without_it_the_incarnation_is_new() {
     let site = Site::new();
-    let [survivor, ..] = site.found();
+    let [survivor, ..] = site.found_cluster();
     site.publish(None);
     site.wipe(2);
     site.wipe(3);
@@ -188,7 +188,7 @@ fn empty_disks_do_not_replace_a_cluster_of_which_only_the_status_is_left() {
 #[test]
 fn a_log_that_is_lost_or_has_diverged_is_refused_at_every_start() {
     let site = Site::new();
-    site.found();
+    site.found_cluster();
     fs::remove_dir_all(site.disk(1).0).unwrap();
     site.disk(2).mark_diverged(7).unwrap();
 
@@ -200,7 +200,7 @@ fn a_log_that_is_lost_or_has_diverged_is_refused_at_every_start() {
 #[test]
 fn a_disk_of_another_cluster_is_refused_and_one_of_another_instance_or_incarnation_is_archived() {
     let site = Site::new();
-    let [old, ..] = site.found();
+    let [old, ..] = site.found_cluster();
     let foreign = InstanceInfo { cluster: "other".to_owned(), ..instance(1) };
     assert_refused(site.start_as(&foreign), "OtherCluster");
 

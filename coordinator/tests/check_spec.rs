@@ -40,8 +40,8 @@ fn a_valid_spec_ends_with_0_and_no_output() {
         "---\nroles:\n  kafka: {pref: 3}\n",
         "zookeeper_pref_nodes: 5\nzookeeper_max_nodes: 5\n",
     ] {
-        let found = run(&["check-spec", "--roles", ROLES, "--lease-ms", "2000"], input);
-        assert_eq!(found, (Some(0), String::new()), "{input}");
+        let outcome = run(&["check-spec", "--roles", ROLES, "--lease-ms", "2000"], input);
+        assert_eq!(outcome, (Some(0), String::new()), "{input}");
     }
 }
 

@@ -36,10 +36,10 @@ async fn add(directory: &Path, numbers: Range<u64>, snapshot_every: u64) {
 
 fn segments(log: &Path) -> Vec<PathBuf> {
     let files = fs::read_dir(log).unwrap().map(|item| item.unwrap().path());
-    let mut found: Vec<PathBuf> =
+    let mut paths: Vec<PathBuf> =
         files.filter(|path| path.extension().is_some_and(|end| end == "seg")).collect();
-    found.sort();
-    found
+    paths.sort();
+    paths
 }
 
 #[tokio::test]

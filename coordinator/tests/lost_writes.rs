@@ -83,11 +83,11 @@ async fn process_a_power_cut_loses_nothing_acknowledged() {
         let new = cut_power_after(wanted, &disk, &library, None);
         assert!(new.len() >= wanted, "round {round}: the child ended by itself");
         acknowledged.extend(new);
-        let found = fill(&disk, 0..0).await;
-        let lost = acknowledged.iter().find(|number| !found.contains(number));
+        let recovered = fill(&disk, 0..0).await;
+        let lost = acknowledged.iter().find(|number| !recovered.contains(number));
         assert_eq!(lost, None, "round {round}");
-        let in_order: Vec<u64> = (0..found.len() as u64).collect();
-        assert_eq!(found, in_order, "round {round}");
+        let in_order: Vec<u64> = (0..recovered.len() as u64).collect();
+        assert_eq!(recovered, in_order, "round {round}");
     }
     assert!(acknowledged.len() > 33 * rounds, "only {}", acknowledged.len());
 }
@@ -103,8 +103,8 @@ async fn process_a_log_that_does_not_sync_loses_what_it_acknowledged() {
     let fault = Some(("VP_LOSSY_NO_FDATASYNC", "1"));
     let acknowledged = cut_power_after(40, &disk, &library, fault);
     if DiskStore::open(&disk, &identity(1), StoreOptions::default()).is_ok() {
-        let found = fill(&disk, 0..0).await;
-        assert!(acknowledged.iter().any(|number| !found.contains(number)), "nothing was lost");
+        let recovered = fill(&disk, 0..0).await;
+        assert!(acknowledged.iter().any(|number| !recovered.contains(number)), "nothing was lost");
     }
 }
 
@@ -120,8 +120,8 @@ async fn process_a_sync_that_fails_once_ends_the_member_and_loses_nothing_acknow
         let fault = Some(("VP_LOSSY_FAIL_AFTER", after.as_str()));
         let acknowledged = cut_power_after(1_000_000, &disk, &library, fault);
         assert!(acknowledged.len() < at + 5, "sync {at} failed: {}", acknowledged.len());
-        let found = fill(&disk, 0..0).await;
-        let lost = acknowledged.iter().find(|number| !found.contains(number));
+        let recovered = fill(&disk, 0..0).await;
+        let lost = acknowledged.iter().find(|number| !recovered.contains(number));
         assert_eq!(lost, None, "sync {at} failed");
     }
 }

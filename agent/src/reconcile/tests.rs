@@ -58,9 +58,9 @@ fn stopping(generation: u64, ms_ago: u64) -> Observed {
     }
 }
 
-fn action(wanted: Option<Assignment>, seen: Observed) -> Option<Action> {
-    let desired = wanted.map(|wanted| (slot(), wanted)).into_iter().collect();
-    let steps = reconcile(&desired, &BTreeMap::from([(slot(), seen)]), NOW);
+fn action(assignment: Option<Assignment>, observed: Observed) -> Option<Action> {
+    let desired = assignment.map(|assignment| (slot(), assignment)).into_iter().collect();
+    let steps = reconcile(&desired, &BTreeMap::from([(slot(), observed)]), NOW);
     assert!(steps.len() <= 1, "one step per slot: {steps:?}");
     steps.into_iter().next().map(|step| step.action)
 }
@@ -73,7 +73,7 @@ fn waiting(on: Waiting) -> Option<Action> {
     Some(Action::Wait(on))
 }
 
-/// Each row: the situation, the assignment, the observed state, the expected step.
+/// Each row has a situation, its assignment, the observed state and the expected step.
 #[test]
 fn each_situation_has_its_step() {
     let gated = || Assignment { start: false, waiting_on: "zookeeper".into(), ..quorum(7) };
@@ -81,13 +81,13 @@ fn each_situation_has_its_step() {
     let with_volume = || Assignment { volume: Some("vol-1".into()), ..quorum(7) };
     let to_stop = |generation| Assignment { stop: true, ..quorum(generation) };
     let refused = |generation| waiting(Waiting::Refused { generation, known: 7 });
-    let leased = |until, seen| Observed { lease: Some(until), ..seen };
+    let leased = |until, observed| Observed { lease: Some(until), ..observed };
     let crashed = |ms| Observed { crashed: Some((before(ms), 1)), ..idle(7) };
     let paused = |until| Observed { hang_pause_ends: Some(until), ..idle(7) };
     let hung = || Observed { hung: true, ..leased(later(1), running(7)) };
     let finishing = |hung| Observed { stop_timeout: None, hung, ..stopping(7, 900_000) };
     let orphans = || Observed { process: Process::Orphans, ..idle(7) };
-    let given_back = |accepted| Observed { released: 7, ..idle(accepted) };
+    let released = |accepted| Observed { released: 7, ..idle(accepted) };
     let start_leased = Some(Action::Start { generation: 7, deadline: Some(later(3000)) });
     let stop = Some(Action::Stop);
     let kill = Some(Action::Kill);
@@ -149,7 +149,7 @@ fn each_situation_has_its_step() {
         ("asked to stop", Some(to_stop(7)), running(7), stop.clone()),
         ("stopping", Some(to_stop(7)), stopping(7, 10), None),
         ("stopped", Some(to_stop(7)), idle(7), release),
-        ("released already", Some(to_stop(7)), given_back(7), None),
+        ("released already", Some(to_stop(7)), released(7), None),
         ("leftovers are no release", Some(to_stop(7)), orphans(), kill),
         (
             "a stop ends an older generation too",
@@ -160,17 +160,18 @@ fn each_situation_has_its_step() {
         ("older than accepted", Some(quorum(6)), idle(7), refused(6)),
         ("older than what runs", Some(quorum(6)), running(7), refused(6)),
         ("an old stop", Some(to_stop(6)), running(7), refused(6)),
-        ("a released slot never starts again", Some(quorum(7)), given_back(7), refused(7)),
-        ("a newer generation starts", Some(quorum(8)), given_back(8), started(8)),
+        ("a released slot never starts again", Some(quorum(7)), released(7), refused(7)),
+        ("a newer generation starts", Some(quorum(8)), released(8), started(8)),
     ];
-    for (situation, wanted, seen, step) in rows {
-        assert_eq!(action(wanted, seen), step, "{situation}");
+    for (situation, assignment, observed, step) in rows {
+        assert_eq!(action(assignment, observed), step, "{situation}");
     }
 }
 
 #[test]
 fn the_pause_doubles_from_half_a_second_to_fifteen() {
-    let pauses: Vec<u128> = [1, 2, 3, 5, 6, 7, 1000, u32::MAX].map(|n| pause(n).as_millis()).into();
+    let pauses: Vec<u128> =
+        [1, 2, 3, 5, 6, 7, 1000, u32::MAX].map(|n| compute_backoff(n).as_millis()).into();
     assert_eq!(pauses, [500, 1000, 2000, 8000, 15000, 15000, 15000, 15000]);
 }
 

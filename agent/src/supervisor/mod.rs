@@ -30,7 +30,7 @@ pub struct Unit {
     pub command: Vec<String>,
     /// The whole environment.
     pub environment: BTreeMap<String, String>,
-    /// Working directory; also contains the watchdog's socket.
+    /// The working directory, which also contains the watchdog's socket.
     pub run_dir: PathBuf,
     pub data_dir: PathBuf,
     /// The id of the volume that has `data_dir`.
@@ -38,7 +38,7 @@ pub struct Unit {
     pub nice: i32,
     /// Only systemd enforces them.
     pub limits: Limits,
-    /// Runs under a watchdog that kills it at this time unless renewed.
+    /// If this is set, a watchdog kills the process then, unless the lease is renewed.
     pub deadline: Option<Instant>,
 }
 
@@ -98,7 +98,6 @@ pub enum End {
     Killed(Signal),
     /// This does not count as a crash.
     LeaseExpired,
-    /// With the error.
     NotStarted(String),
     Unknown,
 }
@@ -118,7 +117,7 @@ impl fmt::Display for End {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Status {
     pub process: Process,
-    /// First process, 0 if there is none.
+    /// The id of the first process, or 0 if there is none.
     pub pid: i32,
     pub started: Instant,
 }
@@ -131,7 +130,7 @@ pub trait Supervisor {
     /// Asks the slot's first process to stop.
     fn stop(&mut self, slot: &Slot, signal: Signal, now: Instant);
 
-    /// Kills all processes of the slot; called again until none is left.
+    /// Kills all processes of the slot. It is called again until none is left.
     fn kill(&mut self, slot: &Slot, now: Instant);
 
     fn status(&mut self, slot: &Slot) -> Status;
@@ -139,12 +138,12 @@ pub trait Supervisor {
     /// Whether the slot's processes run or wait for a processor.
     fn wants_processor(&self, slot: &Slot) -> bool;
 
-    /// All slots with a process or a record.
+    /// Lists all slots with a process or a record.
     fn slots(&self) -> Vec<Slot>;
 
-    /// Unexpected ends of processes since the last call.
+    /// Returns the unexpected ends of processes since the last call.
     fn exits(&mut self) -> Vec<Exit>;
 
-    /// Rotates logs. Called every few seconds.
+    /// Rotates logs. It is called every few seconds.
     fn housekeeping(&mut self) {}
 }

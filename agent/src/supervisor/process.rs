@@ -28,23 +28,23 @@ use crate::reconcile::Process;
 use crate::slot::Slot;
 use crate::watchdog::{SELF_EXE, SIGNAL_LEASE_EXPIRED};
 
-/// A larger log is rotated; one old file is kept.
+/// A larger log is rotated, and one old file is kept.
 const LOG_BYTES: u64 = 16 * 1024 * 1024;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Record {
     generation: u64,
     pid: i32,
-    /// Start time in ticks since boot: together with the pid it identifies the process.
+    /// The start time in ticks since boot, which identifies the process together with the pid.
     start: u64,
-    /// The kernel's boot id: after a reboot the process does not exist any more.
+    /// The kernel's boot id shows whether a reboot has ended the process.
     boot: String,
     started: Instant,
 }
 
 impl Record {
-    /// `None` if it is damaged. The agent then finds the process by the slot's environment variable
-    /// and kills it.
+    /// Returns `None` if it is damaged. The agent then finds the process by the slot's environment
+    /// variable and kills it.
     pub fn read(bytes: &[u8]) -> Option<Self> {
         serde_json::from_slice(bytes).ok()
     }
@@ -54,7 +54,7 @@ struct Child {
     record: Record,
     tree: ProcessTree,
     stopping: Option<Instant>,
-    /// Its end was reported; the rest of its process tree is being killed.
+    /// Its end was reported, and the rest of its process tree is being killed.
     ended: bool,
     /// This agent started it, and its first process is a watchdog.
     is_watchdog: bool,
@@ -129,14 +129,13 @@ impl Processes {
     }
 }
 
-/// The kernel's id of the current boot.
 fn boot_id() -> String {
     let text = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     text.trim().to_owned()
 }
 
-/// How a child process ended. An adopted process is not a child, so this is unknown.
-/// `None`: its first thread has ended, but others have not yet.
+/// Returns how a child process ended, which is unknown for an adopted one. The result is `None`
+/// while other threads outlive its first one.
 fn reap(pid: i32) -> Option<End> {
     match waitpid(Pid::from_raw(pid), Some(WaitPidFlag::WNOHANG)) {
         Ok(WaitStatus::StillAlive) => None,
@@ -148,8 +147,8 @@ fn reap(pid: i32) -> Option<End> {
 
 fn rotate(path: &Path) -> io::Result<()> {
     if fs::metadata(path)?.len() > LOG_BYTES {
-        // Copied and truncated, not renamed, because the role keeps the file open. Lines written in
-        // between are lost.
+        // It is copied and truncated, not renamed, because the role keeps the file open. Lines
+        // written in between are lost.
         fs::copy(path, path.with_extension("log.1"))?;
         OpenOptions::new().write(true).open(path)?.set_len(0)?;
     }
@@ -170,11 +169,11 @@ fn command_line(unit: &Unit) -> Vec<String> {
     [&flags[..], &unit.command].concat()
 }
 
-/// The command with its watchdog and its log file.
-fn command(layout: &Layout, unit: &Unit) -> Result<Command, FileError> {
+/// Builds the command with its watchdog and its log file.
+fn build_command(layout: &Layout, unit: &Unit) -> Result<Command, FileError> {
     let path = layout.log_file(&unit.slot);
     let _ = rotate(&path);
-    // In append mode, so that the file can be truncated while the role writes.
+    // Append mode allows the file to be truncated while the role writes.
     let log = OpenOptions::new().create(true).append(true).open(&path);
     let log = log.map_err(FileError::of("open", &path))?;
     logs::mark_start(&log);
@@ -187,7 +186,7 @@ fn command(layout: &Layout, unit: &Unit) -> Result<Command, FileError> {
 impl Supervisor for Processes {
     fn start(&mut self, unit: &Unit) -> Result<(), FileError> {
         fail_point!("supervisor::start");
-        let mut command = command(&self.layout, unit)?;
+        let mut command = build_command(&self.layout, unit)?;
         let nice = if unit.deadline.is_some() { 0 } else { unit.nice };
         // SAFETY: between fork and exec only system calls are made, no allocation, no lock.
         unsafe {

@@ -13,32 +13,31 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rustix::process;
 
-/// Environment variable in every process of a slot; its value is the slot's directory, which is
-/// unique on the machine.
+/// Every process of a slot has this variable. Its value is the slot's unique directory.
 pub const SLOT_ENV: &str = "VP_SLOT_DIR";
 
 /// Fields of `/proc/PID/stat`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stat {
-    /// One letter; Z is a zombie.
+    /// The letter `Z` stands for a zombie.
     pub state: char,
     pub parent: i32,
     pub session: i32,
-    /// Start time in ticks since boot: together with the pid it identifies a process.
+    /// The start time in ticks since boot, which identifies a process together with the pid.
     pub start: u64,
-    /// It is executing another binary (execve): its environment looks empty for a moment.
+    /// It is executing another binary (execve), so its environment looks empty for a moment.
     pub changing: bool,
     pub resident_pages: u64,
 }
 
-/// Reads the fields for one process; `None` if it does not exist.
+/// Reads the fields for one process, or `None` if it does not exist.
 pub fn stat(pid: i32) -> Option<Stat> {
     parse(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
 }
 
 /// Reads the fields of all processes, by pid.
 pub fn stat_all() -> BTreeMap<i32, Stat> {
-    processes().filter_map(|pid| Some((pid, stat(pid)?))).collect()
+    list_pids().filter_map(|pid| Some((pid, stat(pid)?))).collect()
 }
 
 fn parse(text: &str) -> Option<Stat> {
@@ -70,7 +69,7 @@ pub fn lives(pid: i32, start: u64) -> bool {
     stat(pid).is_some_and(|stat| stat.start == start && stat.state != 'Z')
 }
 
-/// A descriptor that becomes readable when the process ends.
+/// Opens a descriptor that becomes readable when the process ends.
 ///
 /// # Errors
 /// It has already ended, or the kernel has no pidfd.
@@ -79,8 +78,8 @@ pub fn pidfd(pid: i32) -> io::Result<OwnedFd> {
     Ok(process::pidfd_open(pid, process::PidfdFlags::empty())?)
 }
 
-/// The directory and the state of each thread of a process.
-fn threads(pid: i32) -> impl Iterator<Item = (PathBuf, char)> {
+/// Lists the directory and the state of each thread of a process.
+fn list_threads(pid: i32) -> impl Iterator<Item = (PathBuf, char)> {
     let directories = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
     directories.filter_map(|directory| {
         let stat = parse(&fs::read_to_string(directory.path().join("stat")).ok()?)?;
@@ -93,37 +92,37 @@ pub fn wants_processor(pids: Vec<i32>) -> bool {
     pids.into_iter().flat_map(threads).any(|(_, state)| state == 'R')
 }
 
-/// The living processes in the control group of a systemd unit. It needs no privilege, and no
+/// Lists the living processes in the control group of a systemd unit. It needs no privilege, and no
 /// answer from systemd.
 pub fn of_unit(unit: &str) -> Vec<i32> {
     let belongs = |pid: &i32| {
         // The first thread can be a zombie while another one still writes to a disk.
-        let living = threads(*pid).filter(|(_, state)| *state != 'Z');
+        let living = list_threads(*pid).filter(|(_, state)| *state != 'Z');
         let mut groups =
             living.filter_map(|(directory, _)| fs::read_to_string(directory.join("cgroup")).ok());
         groups.next().is_some_and(|groups| groups.split(['/', '\n']).any(|name| name == unit))
     };
-    processes().filter(belongs).collect()
+    list_pids().filter(belongs).collect()
 }
 
 /// One slot's processes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProcessTree {
-    /// Session id, and the start time of its leader; zero if only the environment variable counts.
+    /// The session's id, or zero if only the environment variable counts.
     pub session: i32,
-    /// See `session`.
+    /// The start time of the session's leader.
     pub leader_start: u64,
-    /// Value of [`SLOT_ENV`].
+    /// The value of [`SLOT_ENV`].
     pub mark: String,
 }
 
 impl ProcessTree {
-    /// Every living process of the tree except the caller.
+    /// Lists every living process of the tree except the caller.
     pub fn members(&self) -> Vec<i32> {
         self.find(true, None).0
     }
 
-    /// Sends SIGKILL to every process, including ones started meanwhile; returns true when
+    /// Sends SIGKILL to every process, including ones started meanwhile. Returns true when
     /// certainly none is left.
     pub fn kill(&self) -> bool {
         self.kill_but(None)
@@ -132,26 +131,26 @@ impl ProcessTree {
     /// Kills until no process except `spared` is left.
     pub fn kill_until_empty(&self, spared: Option<i32>) {
         while !self.kill_but(spared) {
-            // A process that does not die at once waits for a disk: try again after a pause.
+            // A process that does not die at once is waiting for a disk, which takes a while.
             std::thread::sleep(Duration::from_millis(10));
         }
     }
 
     fn kill_but(&self, spared: Option<i32>) -> bool {
-        let end = |pids: Vec<i32>| {
+        let kill_all = |pids: Vec<i32>| {
             for pid in pids {
                 // An error means that it has already ended.
                 let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
             }
         };
         for _ in 0..50 {
-            // First kills the processes of the session: finding them needs no environment.
-            end(self.find(false, spared).0);
+            // The session's processes go first, because finding them needs no environment.
+            kill_all(self.find(false, spared).0);
             let (members, certain) = self.find(true, spared);
             if members.is_empty() && certain {
                 return true;
             }
-            end(members);
+            kill_all(members);
             // A killed process takes a moment to end.
             std::thread::yield_now();
         }
@@ -165,12 +164,12 @@ impl ProcessTree {
         // process has this id, the session is empty.
         let reused = stat(self.session).is_some_and(|leader| leader.start != self.leader_start);
         let session = if reused { 0 } else { self.session };
-        let me = std::process::id() as i32;
+        let own_pid = std::process::id() as i32;
         let wanted = environments.then(|| format!("{SLOT_ENV}={}", self.mark));
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + EXEC_TIMEOUT;
         let mut members = Vec::new();
         let mut certain = true;
-        for pid in processes().filter(|pid| *pid != me && Some(*pid) != spared) {
+        for pid in list_pids().filter(|pid| *pid != own_pid && Some(*pid) != spared) {
             match belongs(pid, session, wanted.as_deref(), until) {
                 Some(true) => members.push(pid),
                 Some(false) => {}
@@ -183,9 +182,9 @@ impl ProcessTree {
 
 /// How long one search waits in total for processes that are executing another binary. An execve
 /// takes a millisecond, or longer on an overloaded machine.
-const PATIENCE: Duration = Duration::from_millis(20);
+const EXEC_TIMEOUT: Duration = Duration::from_millis(20);
 
-/// `None`: it is still executing another binary after the time limit.
+/// Returns `None` if it is still executing another binary after the time limit.
 fn belongs(pid: i32, session: i32, mark: Option<&str>, until: Instant) -> Option<bool> {
     let Some(first) = stat(pid) else { return Some(false) };
     if matches!(first.state, 'Z' | 'X') {
@@ -199,11 +198,12 @@ fn belongs(pid: i32, session: i32, mark: Option<&str>, until: Instant) -> Option
     // So it counts as empty only after three reads in a row without an execve.
     let mut empty = 0;
     loop {
-        let Ok(environ) = environment(pid) else { return Some(false) };
+        let Ok(environ) = read_environment(pid) else { return Some(false) };
         if !environ.is_empty() {
             return Some(environ.split(|b| *b == 0).any(|v| v == mark.as_bytes()));
         }
-        let changing = stat(pid).is_some_and(|now| now.changing && !matches!(now.state, 'Z' | 'X'));
+        let changing = stat(pid)
+            .is_some_and(|current| current.changing && !matches!(current.state, 'Z' | 'X'));
         empty = if changing { 0 } else { empty + 1 };
         if empty == 3 {
             return Some(false);
@@ -217,19 +217,19 @@ fn belongs(pid: i32, session: i32, mark: Option<&str>, until: Instant) -> Option
 
 /// Reads the environment with a single call. If it were read in parts, an execve in between would
 /// cut it short.
-fn environment(pid: i32) -> std::io::Result<Vec<u8>> {
+fn read_environment(pid: i32) -> std::io::Result<Vec<u8>> {
     let mut file = fs::File::open(format!("/proc/{pid}/environ"))?;
     let mut bytes = vec![0; 256 * 1024];
     let read = file.read(&mut bytes)?;
-    let whole = read < bytes.len();
+    let is_complete = read < bytes.len();
     bytes.truncate(read);
-    if !whole {
+    if !is_complete {
         file.read_to_end(&mut bytes)?;
     }
     Ok(bytes)
 }
 
-fn processes() -> impl Iterator<Item = i32> {
+fn list_pids() -> impl Iterator<Item = i32> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }

@@ -11,9 +11,9 @@ use nix::poll::{PollFd, PollFlags};
 use super::{SELF_EXE, WatchdogError, block_endings, system, wait};
 use crate::supervisor::process_tree::{ProcessTree, SLOT_ENV, pidfd};
 
-/// Must be called before the role starts. The reaper's standard input is a pidfd of the watchdog,
-/// so it notices the watchdog's end however early that is. In its own process group it gets no
-/// signals that the role sends to its group.
+/// This must be called before the role starts. The reaper's standard input is a pidfd of the
+/// watchdog, so it notices the watchdog's end however early that is. In its own process group it
+/// gets no signals that the role sends to its group.
 pub(super) fn start(slot: &str, watchdog: &ProcessTree) -> Result<Child, WatchdogError> {
     let ended: OwnedFd = pidfd(watchdog.session).map_err(system("open a pidfd of itself"))?;
     let mut command = Command::new(SELF_EXE);

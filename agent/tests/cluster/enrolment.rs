@@ -36,7 +36,7 @@ impl Enrolment for Enroller {
         let now_s = vp_common::clock::unix_ms() / 1000 - self.age_s.load(Relaxed);
         let lifetime = Duration::from_secs(lifetime_s);
         let chain = self.authority.node(&node, address, serial, now_s, lifetime).unwrap();
-        let certificates = chain.iter().map(|one| one.to_vec()).collect();
+        let certificates = chain.iter().map(|certificate| certificate.to_vec()).collect();
         Ok(Response::new(EnrollResponse { certificates, lifetime_s }))
     }
 }

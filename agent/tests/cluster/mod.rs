@@ -422,21 +422,22 @@ impl Node {
     /// Waits until the agent reports the slot in a phase.
     pub fn reported(&self, slot: &str, phase: Phase) -> SlotObservation {
         self.eventually(&format!("{slot} is {phase:?}"), || {
-            self.observation(slot).filter(|seen| seen.phase() == phase)
+            self.observation(slot).filter(|report| report.phase() == phase)
         })
     }
 
     /// Waits until the slot is healthy in another process than `before`.
     pub fn restarted(&self, slot: &str, before: i32) -> SlotObservation {
         self.eventually(&format!("{slot} runs again"), || {
-            let seen = self.observation(slot)?;
-            (seen.phase() == Phase::Healthy && seen.pid != before).then_some(seen)
+            let report = self.observation(slot)?;
+            (report.phase() == Phase::Healthy && report.pid != before).then_some(report)
         })
     }
 
     /// Live processes of a slot whose command line contains `text`.
     pub fn processes(&self, slot: &str, text: &str) -> Vec<i32> {
-        let pids = of_slots(&self.path("root/slots").join(slot)).into_iter().map(|one| one.pid);
+        let pids =
+            of_slots(&self.path("root/slots").join(slot)).into_iter().map(|process| process.pid);
         pids.filter(|pid| command_line(*pid).contains(text)).collect()
     }
 

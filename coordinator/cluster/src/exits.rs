@@ -10,13 +10,12 @@ use crate::model::{ClusterState, Command, Observations, SlotId};
 
 /// So many exits of a slot are recorded at once.
 pub const BURST: u64 = 5;
-/// After that, one in this time, ms.
+/// After a burst, one exit is recorded in each such interval.
 pub const INTERVAL_MS: u64 = 300_000;
 
-/// The rate limit of each slot: from which time of the leader it has its whole burst again.
+/// For each slot, the time on the leader's clock from which it has its whole burst again.
 pub type ExitLimits = BTreeMap<SlotId, u64>;
 
-/// The commands that record new exits.
 pub fn new_exits(
     state: &ClusterState,
     obs: &Observations,
@@ -25,7 +24,7 @@ pub fn new_exits(
     limits.retain(|_, full_ms| *full_ms > obs.now_ms);
     let mut commands = Vec::new();
     for (id, slot) in &state.slots {
-        let reported = obs.slot(id, slot.generation).and_then(|seen| seen.last_exit.as_ref());
+        let reported = obs.slot(id, slot.generation).and_then(|report| report.last_exit.as_ref());
         let Some(exit) = reported.filter(|exit| slot.last_exit.as_ref() != Some(exit)) else {
             continue;
         };

@@ -39,14 +39,14 @@ pub struct Service {
     pub serving: bool,
 }
 
-/// The number of healthy members that a role needs to serve.
-fn needed(membership: Membership, fencing: Fencing, wanted: usize) -> usize {
+/// Returns the number of healthy members that a role needs to serve.
+fn count_needed(membership: Membership, fencing: Fencing, wanted: usize) -> usize {
     if wanted == 0 {
         return 0;
     }
     match membership {
         Membership::ZooKeeper => wanted / 2 + 1,
-        // min.insync.replicas
+        // This is Kafka's `min.insync.replicas`.
         Membership::Kafka => wanted.min(2),
         Membership::None if fencing == Fencing::Quorum => wanted / 2 + 1,
         Membership::None => wanted.min(1),
@@ -80,7 +80,7 @@ pub(crate) fn are_dependencies_serving(
     })
 }
 
-/// The health of one role. None: there is no such role.
+/// Returns the health of one role, or `None` if there is no such role.
 pub fn service(state: &ClusterState, obs: &Observations, role: &RoleName) -> Option<Service> {
     let spec = state.spec.roles.get(role)?;
     let healthy = state.slots_of(role).filter(|(id, slot)| is_healthy(obs, id, slot)).count();
@@ -94,14 +94,14 @@ pub fn service(state: &ClusterState, obs: &Observations, role: &RoleName) -> Opt
     };
     // The majority of an ensemble is counted over its voters: new members do not vote yet, dead
     // ones do.
-    let (counted, needed) = match voters(state, obs, role) {
+    let (counted, needed) = match find_voters(state, obs, role) {
         Some(voters) => {
             let votes = |(id, slot): &(&SlotId, &Slot)| {
                 voters.contains(&slot.member_id) && is_healthy(obs, id, slot)
             };
             (state.slots_of(role).filter(votes).count(), voters.len() / 2 + 1)
         }
-        None => (healthy, needed(spec.membership, spec.fencing, wanted)),
+        None => (healthy, count_needed(spec.membership, spec.fencing, wanted)),
     };
     Some(Service {
         role: role.clone(),
@@ -119,7 +119,7 @@ pub fn is_pod_healthy(state: &ClusterState, pod: &ObservedPod) -> bool {
     pod.ready && node.is_some_and(|node| node.is_live())
 }
 
-/// The health of the services that run as pods. One healthy pod is enough to serve.
+/// Returns the health of the services that run as pods. One healthy pod is enough to serve.
 pub fn workloads(state: &ClusterState, obs: &Observations) -> impl Iterator<Item = Service> {
     obs.workloads.iter().map(|(name, workload)| {
         let healthy = workload.pods.iter().filter(|pod| is_pod_healthy(state, pod)).count();
@@ -134,13 +134,14 @@ pub fn workloads(state: &ClusterState, obs: &Observations) -> impl Iterator<Item
     })
 }
 
-/// The voters of an ensemble, as just read or as recorded in the log.
-fn voters(state: &ClusterState, obs: &Observations, role: &RoleName) -> Option<BTreeSet<u32>> {
+/// Returns the voters of an ensemble, as just read or as recorded in the log.
+fn find_voters(state: &ClusterState, obs: &Observations, role: &RoleName) -> Option<BTreeSet<u32>> {
     if state.spec.roles.get(role)?.membership != Membership::ZooKeeper {
         return None;
     }
-    let seen = obs.zookeeper.as_ref().map(|seen| seen.voters.keys().copied().collect());
-    seen.or_else(|| Some(state.ensembles.get(role)?.voters.clone()))
+    let observed = obs.zookeeper.as_ref().map(|observed| observed.voters.keys().copied().collect());
+    observed
+        .or_else(|| Some(state.ensembles.get(role)?.voters.clone()))
         .filter(|voters: &BTreeSet<u32>| !voters.is_empty())
 }
 
@@ -148,7 +149,7 @@ fn voters(state: &ClusterState, obs: &Observations, role: &RoleName) -> Option<B
 /// write, and a broker has a segment of 128 MiB for each partition.
 pub const LOW_DISK_BYTES: u64 = 2 << 30;
 
-/// Nodes whose disk is nearly full. It is one alarm, because in a local region they share one disk.
+/// Returns one alarm for all nearly full disks, because a local region's nodes share one disk.
 pub fn low_disks(state: &ClusterState, obs: &Observations) -> Option<Alarm> {
     let free = |id: &NodeId| Some((obs.nodes.get(id)?.disk_free_bytes?, id.clone()));
     let low: BTreeSet<_> =
@@ -159,7 +160,7 @@ pub fn low_disks(state: &ClusterState, obs: &Observations) -> Option<Alarm> {
     Some(Alarm { subject: CLUSTER.to_owned(), kind })
 }
 
-/// The problem that a slot reports in the fact `alarm` of its probe.
+/// Returns the problem that a slot reports in the fact `alarm` of its probe.
 pub fn reported_alarm(obs: &Observations, id: &SlotId, slot: &Slot) -> Option<AlarmKind> {
     let text = obs.slot(id, slot.generation)?.facts.get("alarm")?;
     (!text.is_empty()).then(|| AlarmKind::Reported { text: ExternalText::new(text) })
@@ -171,8 +172,8 @@ pub struct Coordinators {
     pub reachable: usize,
 }
 
-/// How many instances, whichever they are, can fail at the same time while every quorum remains.
-/// Roles without a quorum are restarted elsewhere within seconds.
+/// Returns how many instances, whichever they are, can fail at the same time while every quorum
+/// remains. Roles without a quorum are restarted elsewhere within seconds.
 pub fn tolerates(state: &ClusterState, obs: &Observations, coordinators: Coordinators) -> usize {
     let quorums = state
         .spec
@@ -200,8 +201,8 @@ pub(crate) fn sort_roles_by_dependency(state: &ClusterState) -> Vec<(&RoleName, 
 /// How serious a problem is, and a sentence about it.
 type Reason = (Health, String);
 
-/// The health, and a sentence for each reason. A screen shows few, so causes come first: problems
-/// of instances, then those of services. Each part begins with the most serious.
+/// Returns the health, and a sentence for each reason. A screen shows few, so causes come first:
+/// problems of instances, then those of services. Each part begins with the most serious.
 pub fn evaluate_health(
     state: &ClusterState,
     obs: &Observations,
@@ -324,7 +325,7 @@ fn check_services(state: &ClusterState, obs: &Observations) -> Vec<Reason> {
         } else if !service.serving {
             report(Health::Degraded, format!("{counts}; it does not serve"));
         } else if needs_quorum && service.tolerates == 0 && service.wanted > 1 {
-            // As for the coordinators: a spec with one member asks for no redundancy.
+            // A spec with one member asks for no redundancy.
             report(Health::NoTolerance, format!("{counts}; one more failure stops it"));
         } else if service.healthy < min && min > 1 {
             report(Health::Degraded, format!("{counts}; at least {min} are needed"));

@@ -18,7 +18,7 @@ pub struct ReconcileResult {
     /// The first of these that is not empty: detected failures, [`facts`], the plan, changes of
     /// the groups.
     pub commands: Vec<Command>,
-    /// Always filled, even if it is not in `commands`.
+    /// This is always filled, even if it is not in `commands`.
     pub plan: Plan,
     pub brake: Brake,
     /// Everything that is wanted and blocked.
@@ -61,13 +61,13 @@ fn ensembles(state: &ClusterState) -> impl Iterator<Item = &RoleName> {
     roles(state, |role| role.membership == Membership::ZooKeeper)
 }
 
-/// Roles whose own quorum has the same members for ever, such as etcd.
+/// Lists the roles whose own quorum has the same members for ever, such as etcd.
 fn fixed_quorums(state: &ClusterState) -> impl Iterator<Item = &RoleName> {
     roles(state, RoleSpec::has_fixed_quorum)
 }
 
-/// Records that the quorum has served: from now on an empty disk must not create it again.
-fn served_once(state: &ClusterState, role: &RoleName) -> Option<Command> {
+/// Records that the quorum has served, so from now on an empty disk must not create it again.
+fn record_first_service(state: &ClusterState, role: &RoleName) -> Option<Command> {
     let ensemble = state.ensembles.get(role).filter(|ensemble| !ensemble.founders.is_empty())?;
     let served = state.slots_of(role).any(|(_, slot)| slot.initialized);
     (served && ensemble.config_version == 0).then(|| Command::EnsembleConfigRead {
@@ -78,7 +78,7 @@ fn served_once(state: &ClusterState, role: &RoleName) -> Option<Command> {
     })
 }
 
-/// Observed facts that the replicated state does not contain yet.
+/// Returns the commands that record observed facts which the state does not contain yet.
 pub fn facts(state: &ClusterState, obs: &Observations) -> Vec<Command> {
     let mut facts = planner::lost_volumes(state, obs);
     for (id, slot) in &state.slots {
@@ -95,7 +95,7 @@ pub fn facts(state: &ClusterState, obs: &Observations) -> Vec<Command> {
     facts.extend(ensembles(state).filter_map(|role| zookeeper::bootstrap(state, role)));
     facts.extend(ensembles(state).filter_map(|role| zookeeper::read_config(state, obs, role)));
     facts.extend(fixed_quorums(state).filter_map(|role| zookeeper::bootstrap(state, role)));
-    facts.extend(fixed_quorums(state).filter_map(|role| served_once(state, role)));
+    facts.extend(fixed_quorums(state).filter_map(|role| record_first_service(state, role)));
     facts.extend(zookeeper::removed(state, obs));
     facts.extend(zookeeper_reset::find_finished(state, obs));
     facts.extend(kafka::removed(state, obs));

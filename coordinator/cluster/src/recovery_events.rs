@@ -11,8 +11,8 @@ use crate::model::{
 /// reported.
 pub type SlotStarts = BTreeMap<SlotId, (Generation, bool)>;
 
-/// The events of slots that this leader has seen start and that are healthy now. A slot is reported
-/// once for each generation. The first start on a disk has its own command
+/// Returns the events of slots that this leader has seen start and that are healthy now. A slot is
+/// reported once for each generation. The first start on a disk has its own command
 /// (`Command::SlotInitialized`).
 pub fn recovered_slots(
     state: &ClusterState,
@@ -54,12 +54,12 @@ pub fn recovered_slots(
 /// each other out, and be recorded for ever.
 const MAX_REPORTED: usize = 10;
 
-/// The events that slots report in the fact `events`, separated by `|`, and that the history lacks.
+/// Finds the new events that slots report in the fact `events`, where `|` separates them.
 pub fn find_reported(state: &ClusterState, obs: &Observations) -> Vec<(SlotId, EventKind)> {
     let mut reported = Vec::new();
     for (id, slot) in &state.slots {
         let generation = slot.generation;
-        let fact = obs.slot(id, generation).and_then(|seen| seen.facts.get("events"));
+        let fact = obs.slot(id, generation).and_then(|report| report.facts.get("events"));
         let Some(fact) = fact else { continue };
 
         for text in fact.split_terminator('|').take(MAX_REPORTED) {

@@ -245,7 +245,7 @@ fn a_slot_has_one_volume_in_the_zone_of_its_holder_and_needs_it_before_its_first
     s.refuses(create("zookeeper-1", "v-5", &zone), "VolumeLost");
 }
 
-/// One step of a random history.
+/// Takes one step of a random history.
 fn step(s: &mut Fixture, what: u8, pick: u8) {
     let node: NodeId = format!("i-{}", pick % 8 + 1).as_str().into();
     let zone = ["a", "b", "c"][usize::from(pick % 3)];
@@ -341,7 +341,7 @@ fn a_surplus_slot_that_is_unassigned_blocks_no_release_in_the_same_plan() {
     play(&[(77, 0), (80, 215), (0, 183), (15, 0), (108, 100), (76, 157), (0, 0), (211, 23)]);
 }
 
-/// The same histories in every run; `VP_SEED=N` plays others.
+/// Every run plays the same histories, unless `VP_SEED=N` selects others.
 fn seed() -> RngSeed {
     RngSeed::Fixed(std::env::var("VP_SEED").ok().and_then(|text| text.parse().ok()).unwrap_or(1))
 }

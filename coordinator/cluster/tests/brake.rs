@@ -38,8 +38,8 @@ fn the_brake_is_on_if_most_of_the_cluster_or_most_but_not_all_of_a_zone_are_sile
         ("aaabbbccc", 6, 0, true),
         ("aaabbbcccdddeeefff", 6, 0, true),
     ] {
-        let found = detect(&Fixture::with_silent(zones, silent));
-        assert_eq!((found.0.len(), found.1), (lost, on), "{silent} of {zones}");
+        let detection = detect(&Fixture::with_silent(zones, silent));
+        assert_eq!((detection.0.len(), detection.1), (lost, on), "{silent} of {zones}");
     }
 }
 
@@ -56,8 +56,8 @@ fn suspect_nodes_turn_the_brake_on_before_the_first_lease_expires() {
         for (index, ms) in (1..).zip(silent_ms) {
             s.heartbeat(&format!("i-{index}"), s.obs.now_ms - ms);
         }
-        let found = detect(&s);
-        assert_eq!((found.0.len(), found.1), (lost, on), "{silent_ms:?}");
+        let detection = detect(&s);
+        assert_eq!((detection.0.len(), detection.1), (lost, on), "{silent_ms:?}");
     }
 }
 

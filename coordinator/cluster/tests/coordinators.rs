@@ -17,7 +17,7 @@ use vp_cluster::{
 /// The state, and what is observed of the Raft group.
 struct Group {
     state: ClusterState,
-    seen: ObservedGroup,
+    observed: ObservedGroup,
 }
 
 fn ids<const N: usize>(list: [u64; N]) -> BTreeSet<MemberId> {
@@ -40,10 +40,10 @@ impl Group {
     /// Member 1 leads, and all members answer.
     fn of(count: u32) -> Self {
         let state = coordinators::founded(slots(1..=count), LATEST);
-        let seen = ObservedGroup { leader: MemberId(1), ..ObservedGroup::default() };
-        let mut group = Self { state, seen };
+        let observed = ObservedGroup { leader: MemberId(1), ..ObservedGroup::default() };
+        let mut group = Self { state, observed };
         for member in 1..=u64::from(count) {
-            group.seen.voters.insert(MemberId(member));
+            group.observed.voters.insert(MemberId(member));
             group.observe(member, true, 0);
             group.ok(identified(member, &format!("i-{member}"), LATEST));
         }
@@ -68,7 +68,7 @@ impl Group {
 
     fn observe(&mut self, member: u64, active: bool, behind: u64) {
         let silent_ms = if active { 0 } else { GONE_AFTER_MS };
-        self.seen.peers.insert(MemberId(member), ObservedPeer { active, behind, silent_ms });
+        self.observed.peers.insert(MemberId(member), ObservedPeer { active, behind, silent_ms });
     }
 
     /// EC2 reports the member's instance as terminated.
@@ -83,9 +83,9 @@ impl Group {
 
     /// What the leader observes. It is not among its own peers.
     fn seen_by_leader(&self) -> ObservedGroup {
-        let mut seen = self.seen.clone();
-        seen.peers.remove(&seen.leader);
-        seen
+        let mut observed = self.observed.clone();
+        observed.peers.remove(&observed.leader);
+        observed
     }
 
     fn next(&self) -> Option<Step> {
@@ -104,7 +104,7 @@ impl Group {
     fn settle(&mut self) -> Vec<Step> {
         let mut steps = Vec::new();
         while let Some(step) = self.next() {
-            let ObservedGroup { leader, voters, learners, peers, .. } = &mut self.seen;
+            let ObservedGroup { leader, voters, learners, peers, .. } = &mut self.observed;
             match &step {
                 Step::AddLearner(id) => {
                     learners.insert(*id);
@@ -137,8 +137,8 @@ fn a_terminated_coordinator_is_replaced_by_a_learner_in_one_change() {
     assert_eq!(group.gates(), "coordinator 2: ReplacementMissing { member: MemberId(2) }");
     assert_eq!(group.join(2, "i-new"), Ok(4));
     assert_eq!(group.settle(), [Step::AddLearner(MemberId(4)), change(ids([4]), ids([2]))]);
-    assert_eq!(group.seen.voters, ids([1, 3, 4]));
-    assert_eq!(group.members(), group.seen.voters);
+    assert_eq!(group.observed.voters, ids([1, 3, 4]));
+    assert_eq!(group.members(), group.observed.voters);
     let mut members = group.state.coordinators.members.values();
     assert!(members.all(|member| member.state == MemberState::Voter));
 }
@@ -174,7 +174,7 @@ fn a_member_id_is_given_to_one_instance_with_one_disk() {
     assert_eq!(group.join(2, "i-new"), Ok(6));
     assert_eq!(group.next(), Some(change(ids([]), ids([5]))));
     group.settle();
-    assert_eq!(group.seen.voters, ids([1, 3, 6]));
+    assert_eq!(group.observed.voters, ids([1, 3, 6]));
     // A group that is restored from a snapshot gives no id of before.
     group.state = restore::restored(group.state, restore::INDEX_STEP, slots(1..=3), 5);
     assert_eq!(group.members(), ids([1, 2, 3]));
@@ -198,7 +198,7 @@ fn a_learner_that_never_catches_up_is_replaced_when_it_is_terminated() {
     group.terminated(5);
     assert_eq!(group.next(), None);
     // The entry of an earlier leader has added it.
-    group.seen.learners.insert(MemberId(5));
+    group.observed.learners.insert(MemberId(5));
     assert_eq!(group.next(), Some(change(ids([]), ids([5]))));
 }
 
@@ -268,7 +268,7 @@ fn a_joint_configuration_is_left_before_anything_else() {
     let mut group = Group::of(3);
     group.terminated(2);
     group.join(2, "i-new").expect("accepted");
-    group.seen.joint = true;
+    group.observed.joint = true;
     assert_eq!(group.next(), Some(Step::LeaveJoint));
 }
 
@@ -309,7 +309,7 @@ fn a_voter_or_learner_that_does_not_answer_is_terminated_if_all_others_do() {
         assert_eq!(to_terminate(&group), None);
         group.observe(member, false, 0);
         assert_eq!(to_terminate(&group), Some(member));
-        group.seen.peers.entry(MemberId(member)).or_default().silent_ms -= 1;
+        group.observed.peers.entry(MemberId(member)).or_default().silent_ms -= 1;
         assert_eq!(to_terminate(&group), None, "it may come back");
         group.observe(member, false, 0);
         group.observe(3, false, 0);
@@ -323,8 +323,8 @@ fn a_voter_or_learner_that_does_not_answer_is_terminated_if_all_others_do() {
 #[test]
 fn no_member_is_terminated_in_a_pair_in_a_joint_configuration_or_when_it_is_surplus() {
     let changes: [fn(&mut Group); 3] = [
-        |group| group.seen.voters = ids([1, 2]),
-        |group| group.seen.joint = true,
+        |group| group.observed.voters = ids([1, 2]),
+        |group| group.observed.joint = true,
         |group| drop(group.state.coordinators.slots.remove(&2)),
     ];
     for change in changes {

@@ -124,14 +124,14 @@ fn at_most_five_nodes_are_declared_lost_within_a_minute() {
 fn the_rate_limit_counts_nodes_for_a_minute_and_those_that_a_new_leader_finds_lost() {
     let mut s = Fixture::with_silent("abcab", 1);
     s.lose("i-1");
-    let found = (NodeId::from("i-1"), (Group::Core, 60_999));
+    let inherited = (NodeId::from("i-1"), (Group::Core, 60_999));
     let removed = (NodeId::from("i-9"), (Group::Core, 1_000));
     let mut lost = BTreeMap::from([removed.clone()]);
     record_lost_nodes(&s.state, &mut lost, 1_000 + EVICTION_WINDOW_MS - 1);
-    assert_eq!(lost, [found.clone(), removed].into());
+    assert_eq!(lost, [inherited.clone(), removed].into());
     for now_ms in [1_000 + EVICTION_WINDOW_MS, 5 * EVICTION_WINDOW_MS] {
         record_lost_nodes(&s.state, &mut lost, now_ms);
-        assert_eq!(lost, [found.clone()].into(), "it is still lost, and not counted again");
+        assert_eq!(lost, [inherited.clone()].into(), "it is still lost, and not counted again");
     }
     s.fence("i-1");
     record_lost_nodes(&s.state, &mut lost, 5 * EVICTION_WINDOW_MS);

@@ -13,8 +13,8 @@ fn waits((change, id, reason): (fn(&mut Fixture), &str, &str)) {
     let mut s = Fixture::healthy();
     assert!(s.state.slots.keys().all(|id| gate(&s, &id.to_string()).is_empty()));
     change(&mut s);
-    let found = gate(&s, id);
-    assert!(found.starts_with(reason) && found.is_empty() == reason.is_empty(), "{found}");
+    let actual = gate(&s, id);
+    assert!(actual.starts_with(reason) && actual.is_empty() == reason.is_empty(), "{actual}");
 }
 
 table! { waits:
@@ -55,10 +55,10 @@ fn a_volume_must_be_created_and_attached_to_the_holder() {
     assert_eq!(gate(&s, "zookeeper-1"), "VolumeNotCreated");
     s.settle();
     let volume = s.slot("zookeeper-1").volume.clone().expect("a volume").id;
-    for seen in
+    for observed in
         [ObservedVolume::Available, ObservedVolume::Gone, ObservedVolume::AttachedTo("i-99".into())]
     {
-        s.obs.volumes.insert(volume.clone(), seen);
+        s.obs.volumes.insert(volume.clone(), observed);
         assert!(gate(&s, "zookeeper-1").starts_with("VolumeNotAttached"));
     }
 }
@@ -68,12 +68,12 @@ fn a_volume_is_lost_only_if_ec2_reports_it_as_gone() {
     let mut s = Fixture::healthy();
     let volume = s.slot("kafka-1").volume.clone().expect("a volume").id;
     let lost = Command::VolumeLost { slot: slot("kafka-1"), volume: volume.clone() };
-    for (seen, is_lost) in [
+    for (observed, is_lost) in [
         (None, false),
         (Some(ObservedVolume::Available), false),
         (Some(ObservedVolume::Gone), true),
     ] {
-        s.obs.volumes = seen.map(|seen| (volume.clone(), seen)).into_iter().collect();
+        s.obs.volumes = observed.map(|observed| (volume.clone(), observed)).into_iter().collect();
         assert_eq!(reconcile::facts(&s.state, &s.obs).contains(&lost), is_lost);
     }
 }

@@ -32,8 +32,8 @@ fn unreachable_coordinators_reduce_the_health() {
         (1, 1, (Health::Healthy, 0)),
         (1, 0, (Health::QuorumLost, 0)),
     ] {
-        let found = health(&s, Coordinators { wanted, reachable });
-        assert_eq!(found, expected, "{reachable} of {wanted}");
+        let actual = health(&s, Coordinators { wanted, reachable });
+        assert_eq!(actual, expected, "{reachable} of {wanted}");
     }
 }
 

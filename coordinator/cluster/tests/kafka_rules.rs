@@ -24,10 +24,10 @@ fn lose_disk(s: &mut Fixture, id: &str) {
     s.obs.waiting_for_disk_since_ms.insert(slot(id), s.obs.now_ms);
 }
 
-/// The broker id with which the plan assigns the slot. None: it waits.
+/// The broker id with which the plan assigns the slot. Returns `None` if it waits.
 fn assigned(s: &Fixture, id: &str) -> Option<u32> {
     s.plan().into_iter().find_map(|action| match action {
-        Action::Assign { slot: found, member_id, .. } if found == slot(id) => Some(member_id),
+        Action::Assign { slot: broker, member_id, .. } if broker == slot(id) => Some(member_id),
         _ => None,
     })
 }
@@ -101,8 +101,8 @@ fn replaced() -> Fixture {
 #[test]
 fn rule_2_an_id_that_stays_in_sync_is_replaced_by_a_new_one_after_the_wait() {
     let mut s = replaced();
-    let found = s.slot("kafka-1");
-    assert_eq!((found.member_id, found.retired_member), (1001, Some(1)));
+    let broker = s.slot("kafka-1");
+    assert_eq!((broker.member_id, broker.retired_member), (1001, Some(1)));
     let step = kafka::next(&s.state, &s.obs).expect("due");
     assert_eq!(step.partitions, [(("jobs".to_owned(), 0), vec![1001, 2, 3])].into());
     assert!(step.throttle_bytes_per_s > 0);

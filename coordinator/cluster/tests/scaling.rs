@@ -424,7 +424,7 @@ fn zookeeper_has_an_odd_number_of_voters_between_min_and_pref_as_core_changes() 
     for (size, voters) in [(3, 3), (4, 3), (5, 5), (6, 5), (4, 3), (3, 3)] {
         w.s.ok(bounds(size));
         w.pass_checking(BOOT_S + 2 * LEAVE_S, |w| {
-            assert_eq!(w.s.obs.zookeeper.as_ref().map(|seen| seen.voters.len() % 2), Some(1));
+            assert_eq!(w.s.obs.zookeeper.as_ref().map(|config| config.voters.len() % 2), Some(1));
         });
         assert_eq!(
             (w.instances(Group::Core), w.s.zookeeper().voters.len()),

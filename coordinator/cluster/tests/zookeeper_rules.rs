@@ -162,8 +162,8 @@ fn rule_3_a_member_keeps_its_id_only_with_its_disk() {
     s.stop_and_plan("zookeeper-1");
     assert_eq!(s.slot("zookeeper-1").member_id, 1);
     let s = replaced();
-    let found = s.slot("zookeeper-1");
-    assert_eq!((found.member_id, found.retired_member), (4, Some(1)));
+    let server = s.slot("zookeeper-1");
+    assert_eq!((server.member_id, server.retired_member), (4, Some(1)));
     assert!(START.contains("-Dzookeeper.db.autocreate=false"));
 }
 

@@ -46,7 +46,7 @@ pub fn authorize(path: &str, caller: Option<&Caller>) -> Result<(), Status> {
     let known = caller.and_then(|caller| Some((caller, caller.certificate.as_ref()?)));
     let (caller, certificate) =
         known.ok_or_else(|| Status::unauthenticated("this connection has no certificate"))?;
-    at_its_own_address(caller, certificate)?;
+    check_address(caller, certificate)?;
     let who = &certificate.name.who;
     let mut parts = path.strip_prefix('/').unwrap_or_default().split('/');
     let service = parts.next().unwrap_or_default();
@@ -54,7 +54,7 @@ pub fn authorize(path: &str, caller: Option<&Caller>) -> Result<(), Status> {
     match (service.strip_prefix("vp.v1.").unwrap_or_default(), who) {
         ("Agents" | "LogArchive", Who::Node { .. })
         | ("Peers" | "Coordinators", Who::Coordinator { .. }) => Ok(()),
-        ("Operators", Who::Operator { rank, .. }) => has_rank(method, *rank, who),
+        ("Operators", Who::Operator { rank, .. }) => check_rank(method, *rank, who),
         ("Agents" | "LogArchive", _) => Err(refused(who, "an instance's")),
         ("Peers" | "Coordinators", _) => Err(refused(who, "a coordinator's")),
         ("Operators", _) => Err(refused(who, "an operator's")),
@@ -65,7 +65,7 @@ pub fn authorize(path: &str, caller: Option<&Caller>) -> Result<(), Status> {
 
 /// An instance's certificate is valid only from the instance's own address, so a stolen one is
 /// useless elsewhere.
-fn at_its_own_address(caller: &Caller, certificate: &Certificate) -> Result<(), Status> {
+fn check_address(caller: &Caller, certificate: &Certificate) -> Result<(), Status> {
     match (&certificate.name.who, certificate.address) {
         (Who::Node { .. }, Some(address)) if address == caller.from => Ok(()),
         (Who::Node { .. }, _) => Err(Status::permission_denied(format!(
@@ -81,7 +81,7 @@ pub fn find_least_rank(method: &str) -> Rank {
     OPERATORS.iter().find(|(name, _)| *name == method).map_or(Rank::Admin, |(_, least)| *least)
 }
 
-fn has_rank(method: &str, rank: Rank, who: &Who) -> Result<(), Status> {
+fn check_rank(method: &str, rank: Rank, who: &Who) -> Result<(), Status> {
     let least = find_least_rank(method);
     if rank >= least {
         return Ok(());

@@ -47,7 +47,7 @@ use crate::{
     },
 };
 
-/// Answers queued for one agent; an agent that does not read them is disconnected.
+/// An agent is disconnected if it leaves more answers than this unread.
 const OUTBOX: usize = 16;
 
 pub struct AgentsApi {
@@ -78,7 +78,7 @@ impl Agents for AgentsApi {
             Err(_) => return Err(Status::deadline_exceeded("no hello in time")),
         };
         fail_point!("agents::hello");
-        self.is_its_own(&hello, &node, &certificate)?;
+        self.check_hello(&hello, &node, &certificate)?;
         if !self.leader.certificates.admits(&node, serial) {
             return Err(Status::unauthenticated(format!(
                 "a newer certificate than {serial} was issued to {node}: enrol again"
@@ -103,7 +103,7 @@ impl AgentsApi {
     }
 
     /// A certificate is valid for one instance at one address in one cluster.
-    fn is_its_own(
+    fn check_hello(
         &self,
         hello: &v1::Hello,
         node: &NodeId,
@@ -115,9 +115,9 @@ impl AgentsApi {
             return Ok(());
         }
         let id = clip(&hello.instance_id, 40);
-        let at = clip(&hello.address, 40);
+        let claimed_address = clip(&hello.address, 40);
         Err(Status::permission_denied(format!(
-            "the hello is from {id} at {at}, but the certificate is for {node} at {}",
+            "the hello is from {id} at {claimed_address}, but the certificate is for {node} at {}",
             address.unwrap_or_default()
         )))
     }
@@ -131,7 +131,7 @@ pub async fn open_session(
     instance: impl Future<Output = Result<Instance, Status>>,
 ) -> Result<(AgentSession, SessionHandle, mpsc::Receiver<Answer>), Status> {
     let node = NodeId(hello.instance_id.clone());
-    let session = match known(&leader.state(), &node, hello) {
+    let session = match find_session(&leader.state(), &node, hello) {
         Some(session) => session,
         None => register(leader, &node, hello, &instance.await?).await?,
     };
@@ -142,7 +142,7 @@ pub async fn open_session(
         ));
     };
     let (outbox, answers) = mpsc::channel(OUTBOX + 1);
-    let last = Mutex::new(outbox.clone().try_reserve_owned().ok());
+    let final_permit = Mutex::new(outbox.clone().try_reserve_owned().ok());
     let lease_ms = leader.settings.user_data.lease_ms;
     let welcome = v1::Welcome {
         session: session.0,
@@ -152,15 +152,21 @@ pub async fn open_session(
     };
     let _ = outbox.try_send(Ok(answer(coordinator_message::Body::Welcome(welcome))));
     info!(node = %node, session = session.0, "agent session opened");
-    let agent =
-        AgentSession { leader: leader.clone(), node, session, stream: handle.stream, outbox, last };
+    let agent = AgentSession {
+        leader: leader.clone(),
+        node,
+        session,
+        stream: handle.stream,
+        outbox,
+        final_permit,
+    };
     leader.wake.notify_one();
     Ok((agent, handle, answers))
 }
 
 /// A known, healthy node keeps its session, so a restart of its agent or a new leader needs no log
 /// entry and no call to EC2.
-fn known(state: &ClusterState, id: &NodeId, hello: &v1::Hello) -> Option<Session> {
+fn find_session(state: &ClusterState, id: &NodeId, hello: &v1::Hello) -> Option<Session> {
     let node = state.nodes.get(id)?;
     let same = node.address == hello.address && node.agent_version == hello.agent_version;
     (same && node.is_live()).then_some(node.session)
@@ -190,11 +196,11 @@ async fn register(
     instance: &Instance,
 ) -> Result<Session, Status> {
     let mut groups = leader.settings.user_data.groups.iter();
-    let Some(own) = groups.find(|one| instance.group.as_ref() == Some(&one.name)) else {
+    let Some(own_group) = groups.find(|group| instance.group.as_ref() == Some(&group.name)) else {
         return Err(Status::permission_denied(format!("{id} is in no group of this cluster")));
     };
     // The leader may be completing its lifecycle hook already, so it must not get a slot.
-    if !leader.state().nodes.contains_key(id) && is_terminating(leader, &own.name, id) {
+    if !leader.state().nodes.contains_key(id) && is_terminating(leader, &own_group.name, id) {
         return Err(Status::permission_denied(format!("{id} is being terminated")));
     }
 
@@ -202,7 +208,7 @@ async fn register(
         node: id.clone(),
         address: hello.address.clone(),
         zone: Zone(instance.zone.clone()),
-        group: catalogue::group(own.group),
+        group: catalogue::group(own_group.group),
         instance_type: instance.kind.clone(),
         image: instance.image.clone(),
         memory_mib: hello.memory_mib,
@@ -226,8 +232,8 @@ pub struct AgentSession {
     session: Session,
     stream: u64,
     outbox: mpsc::Sender<Answer>,
-    /// Reserved capacity for the final status, even if the outbox is full.
-    last: Mutex<Option<mpsc::OwnedPermit<Answer>>>,
+    /// This reserves room for the final status, even if the outbox is full.
+    final_permit: Mutex<Option<mpsc::OwnedPermit<Answer>>>,
 }
 
 impl AgentSession {
@@ -280,8 +286,8 @@ impl AgentSession {
     /// Handles one message completely before the next one. Returns false when the session is over.
     pub async fn take(&self, message: v1::AgentMessage) -> bool {
         match message.body {
-            Some(Body::Heartbeat(heartbeat)) => self.heartbeat(heartbeat).await,
-            Some(Body::Released(released)) => self.released(released).await,
+            Some(Body::Heartbeat(heartbeat)) => self.handle_heartbeat(heartbeat).await,
+            Some(Body::Released(released)) => self.handle_release(released).await,
             Some(Body::LogPart(part)) => {
                 self.leader.sessions.log_part(&self.node, part);
                 true
@@ -290,7 +296,7 @@ impl AgentSession {
         }
     }
 
-    async fn heartbeat(&self, heartbeat: v1::Heartbeat) -> bool {
+    async fn handle_heartbeat(&self, heartbeat: v1::Heartbeat) -> bool {
         if heartbeat.slots.len() > limits::SLOTS {
             self.end(Status::invalid_argument(format!(
                 "more than {} slots in one heartbeat",
@@ -302,12 +308,13 @@ impl AgentSession {
         let mut reports = BTreeMap::new();
         let mut pairs = Vec::new();
         for report in heartbeat.slots {
-            let named = report.slot.as_ref().filter(|slot| role::is_name(&slot.role));
-            let Some(slot) = named.and_then(|slot| SlotId::from_str(&slot.to_string()).ok()) else {
+            let valid_slot = report.slot.as_ref().filter(|slot| role::is_name(&slot.role));
+            let Some(slot) = valid_slot.and_then(|slot| SlotId::from_str(&slot.to_string()).ok())
+            else {
                 continue;
             };
             pairs.push((slot.clone(), Generation(report.generation)));
-            reports.insert(slot, bounded(report));
+            reports.insert(slot, truncate_report(report));
         }
         fail_point!("agents::heartbeat");
         match self.leader.sessions.record_heartbeat(
@@ -330,11 +337,11 @@ impl AgentSession {
         }
         fail_point!("agents::confirmed");
         let state = self.leader.state();
-        let live = state
+        let is_live = state
             .nodes
             .get(&self.node)
             .is_some_and(|node| node.session == self.session && node.is_live());
-        if !live {
+        if !is_live {
             return false;
         }
         let renewed = pairs.iter().filter(|pair| is_granted(&state, &self.node, pair)).map(
@@ -350,7 +357,7 @@ impl AgentSession {
         }))
     }
 
-    async fn released(&self, released: v1::Released) -> bool {
+    async fn handle_release(&self, released: v1::Released) -> bool {
         fail_point!("agents::released", |_| true);
         let Some(pair) = released.slot else { return false };
         let Some(slot) =
@@ -360,10 +367,10 @@ impl AgentSession {
         };
         let generation = Generation(pair.generation);
         let state = self.leader.state();
-        let held = state.slots.get(&slot).is_some_and(|live| {
-            live.holder.as_ref() == Some(&self.node)
-                && live.generation == generation
-                && live.releasing
+        let held = state.slots.get(&slot).is_some_and(|current| {
+            current.holder.as_ref() == Some(&self.node)
+                && current.generation == generation
+                && current.releasing
         });
         if held {
             let command =
@@ -385,25 +392,25 @@ impl AgentSession {
         sent
     }
 
-    /// Ends the stream with `status`; only the first call has an effect.
+    /// Ends the stream with `status`. Only the first call has an effect.
     fn end(&self, status: Status) {
-        if let Some(room) = self.last.lock().unwrap_or_else(PoisonError::into_inner).take() {
-            room.send(Err(status));
+        if let Some(permit) =
+            self.final_permit.lock().unwrap_or_else(PoisonError::into_inner).take()
+        {
+            permit.send(Err(status));
         }
     }
 }
 
-/// Whether the state grants exactly this slot and generation to `node`: only then is its lease
-/// renewed.
+/// Whether the state grants exactly this slot and generation to `node`, as a renewal requires.
 fn is_granted(
     state: &ClusterState,
     node: &NodeId,
     (slot, generation): &(SlotId, Generation),
 ) -> bool {
-    state
-        .slots
-        .get(slot)
-        .is_some_and(|live| live.holder.as_ref() == Some(node) && live.generation == *generation)
+    state.slots.get(slot).is_some_and(|current| {
+        current.holder.as_ref() == Some(node) && current.generation == *generation
+    })
 }
 
 fn clip(text: &str, characters: usize) -> String {
@@ -411,7 +418,7 @@ fn clip(text: &str, characters: usize) -> String {
 }
 
 /// Truncates the texts of a report, because they are stored, shown and compared.
-fn bounded(mut report: v1::SlotObservation) -> v1::SlotObservation {
+fn truncate_report(mut report: v1::SlotObservation) -> v1::SlotObservation {
     report.message = clip(&report.message, limits::TEXT_CHARACTERS);
     if let Some(hang) = &mut report.hang {
         hang.log = clip(&hang.log, limits::TEXT_CHARACTERS);
@@ -446,7 +453,7 @@ mod tests {
     fn what_a_report_says_is_cut_to_what_is_kept_and_shown() {
         let long = "ä".repeat(100_000);
         let facts = (0..1000).map(|number| (format!("{number}{long}"), long.clone())).collect();
-        let report = bounded(v1::SlotObservation {
+        let report = truncate_report(v1::SlotObservation {
             message: long.clone(),
             facts,
             last_exit: Some(v1::Exit { log: "line\n".repeat(1000), ..v1::Exit::default() }),

@@ -18,7 +18,7 @@ use crate::{
 
 pub struct CoordinatorsApi {
     pub leader: Arc<Leader>,
-    /// As for agents, but with the coordinator's own Auto Scaling Group.
+    /// This is used with the joining coordinator's own Auto Scaling group.
     pub verifier: Verifier,
 }
 
@@ -78,10 +78,10 @@ pub async fn admit(leader: &Leader, request: &v1::JoinRequest) -> Result<v1::Joi
     };
     match leader.propose(Command::Coordinators(change)).await {
         Ok(_) => {}
-        Err(CommandError::Rejected(waits @ Rejection::MemberAlive { .. })) => {
+        Err(CommandError::Rejected(rejection @ Rejection::MemberAlive { .. })) => {
             // Makes `controllers::membership` look up the predecessor's instance in EC2 at once.
             leader.external.lock().coordinator_waits = true;
-            return Err(Status::failed_precondition(waits.to_string()));
+            return Err(Status::failed_precondition(rejection.to_string()));
         }
         Err(error) => return Err(not_done(leader, error)),
     }
@@ -94,6 +94,6 @@ pub async fn admit(leader: &Leader, request: &v1::JoinRequest) -> Result<v1::Joi
     let members = group
         .members
         .iter()
-        .map(|(id, one)| v1::CoordinatorMember { member: id.0, address: one.address.clone() });
+        .map(|(id, peer)| v1::CoordinatorMember { member: id.0, address: peer.address.clone() });
     Ok(v1::JoinResponse { member: member.0, members: members.collect() })
 }

@@ -29,7 +29,7 @@ pub struct EnrolmentApi {
     pub leader: Arc<Leader>,
     trust: Arc<Trust>,
     pub verifier: Verifier,
-    at_once: Semaphore,
+    permits: Semaphore,
     /// Limits how often each address may enrol.
     enroll_limiter: limits::RateLimiter<IpAddr>,
     /// Limits how many refusals are recorded as events.
@@ -44,17 +44,17 @@ impl Enrolment for EnrolmentApi {
             return Err(not_leader(&self.leader));
         }
         let caller = request.extensions().get::<Caller>().cloned();
-        let asked = request.into_inner();
+        let claim = request.into_inner();
         let overloaded =
             || Status::resource_exhausted("too many enrolments in progress: try again");
-        let _permit = self.at_once.try_acquire().map_err(|_| overloaded())?;
-        match self.authorize(&asked, caller.as_ref()).await {
+        let _permit = self.permits.try_acquire().map_err(|_| overloaded())?;
+        match self.authorize(&claim, caller.as_ref()).await {
             Ok((csr, address)) => {
-                self.grant(&asked.instance_id, &csr, address).await.map(Response::new)
+                self.grant(&claim.instance_id, &csr, address).await.map(Response::new)
             }
-            Err(later @ JoinRefusal::TryLater { .. }) => Err(refused(later)),
+            Err(refusal @ JoinRefusal::TryLater { .. }) => Err(refused(refusal)),
             Err(refusal) => {
-                self.record_refusal(&asked.instance_id, &refusal).await;
+                self.record_refusal(&claim.instance_id, &refusal).await;
                 Err(refused(refusal))
             }
         }
@@ -67,7 +67,7 @@ impl EnrolmentApi {
             leader,
             trust,
             verifier,
-            at_once: Semaphore::new(limits::ENROLMENTS_AT_ONCE),
+            permits: Semaphore::new(limits::ENROLMENTS_AT_ONCE),
             enroll_limiter: limits::RateLimiter::new(limits::ENROLMENTS),
             refusal_limiter: Mutex::new(limits::TokenBucket::new(
                 limits::UNAUTHENTICATED_REFUSALS,
@@ -79,25 +79,25 @@ impl EnrolmentApi {
 
     async fn authorize(
         &self,
-        asked: &v1::EnrollRequest,
+        claim: &v1::EnrollRequest,
         caller: Option<&Caller>,
     ) -> Result<(CertificateRequest, IpAddr), JoinRefusal> {
-        let csr = CertificateRequest::read(&asked.certificate_request);
+        let csr = CertificateRequest::read(&claim.certificate_request);
         let csr = csr.map_err(|error| JoinRefusal::BadCertificateRequest {
             error: ExternalText::new(error),
         })?;
-        if csr.name != Name::node(&self.leader.settings.user_data.cluster, &asked.instance_id) {
+        if csr.name != Name::node(&self.leader.settings.user_data.cluster, &claim.instance_id) {
             return Err(JoinRefusal::OtherName {
                 requested: ExternalText::new(&csr.name),
-                claim: ExternalText::new(&asked.instance_id),
+                claim: ExternalText::new(&claim.instance_id),
             });
         }
-        self.verifier.verify_cluster(&asked.cluster)?;
+        self.verifier.verify_cluster(&claim.cluster)?;
         // In a VPC an instance cannot send from the address of another.
-        let Some(caller) = caller.filter(|caller| asked.address.parse() == Ok(caller.from)) else {
+        let Some(caller) = caller.filter(|caller| claim.address.parse() == Ok(caller.from)) else {
             return Err(JoinRefusal::OtherSource {
                 from: caller.map(|caller| caller.from.to_string()).unwrap_or_default(),
-                address: ExternalText::new(&asked.address),
+                address: ExternalText::new(&claim.address),
             });
         };
         let address = caller.from;
@@ -110,7 +110,7 @@ impl EnrolmentApi {
         }
         // The connection no longer counts as unauthenticated while the slow steps run.
         caller.mark_authorized();
-        self.verifier.look_up(&asked.instance_id, &asked.address).await?;
+        self.verifier.look_up(&claim.instance_id, &claim.address).await?;
         let proved =
             proof::ask(address, self.trust.address(), csr.public_key(), limits::CALL_BACK).await;
         proved.map_err(|error| JoinRefusal::NotProved { error: ExternalText::new(error) })?;
@@ -139,7 +139,7 @@ impl EnrolmentApi {
         self.leader.certificates.record_expiry(instance_id.into(), now_s + lifetime_s);
         info!(node = instance_id, %serial, "certificate issued");
         Ok(v1::EnrollResponse {
-            certificates: chain.iter().map(|one| one.to_vec()).collect(),
+            certificates: chain.iter().map(|certificate| certificate.to_vec()).collect(),
             lifetime_s,
         })
     }
@@ -148,8 +148,8 @@ impl EnrolmentApi {
     /// instance. The rate is limited because anybody can cause refusals.
     async fn record_refusal(&self, instance_id: &str, refusal: &JoinRefusal) {
         let subject: String = instance_id.chars().take(40).collect();
-        let known = self.leader.state();
-        let repeated = known.events.iter().rev().take(20).any(|event| {
+        let state = self.leader.state();
+        let repeated = state.events.iter().rev().take(20).any(|event| {
             matches!(event.kind, EventKind::JoinRefused(_)) && event.subject == subject
         });
         let within_limit = || {

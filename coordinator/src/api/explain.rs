@@ -13,10 +13,10 @@ pub fn sentences(
     let mut lines = Vec::new();
     match state.holder(slot) {
         Some((node_id, node)) => {
-            let doing =
+            let remark =
                 if node.lifecycle == Lifecycle::Ready { "" } else { ", which is not ready" };
             lines.push(format!(
-                "{id} is held by {node_id} ({}, {}){doing}, at generation {}.",
+                "{id} is held by {node_id} ({}, {}){remark}, at generation {}.",
                 node.address, node.zone, slot.generation
             ));
             lines.push(format!(
@@ -63,9 +63,9 @@ pub fn sentences(
     lines
 }
 
-/// The holder's report comes first: in a crash loop it is newer than the recorded exit.
+/// The holder's report comes first, because in a crash loop it is newer than the recorded exit.
 pub fn last_exit(obs: &Observations, id: &SlotId, slot: &Slot) -> Option<v1::LastExit> {
-    let reported = obs.slot(id, slot.generation).and_then(|seen| seen.last_exit.as_ref());
+    let reported = obs.slot(id, slot.generation).and_then(|report| report.last_exit.as_ref());
     let exit = reported.or(slot.last_exit.as_ref())?;
     Some(v1::LastExit {
         unix_ms: exit.unix_ms,

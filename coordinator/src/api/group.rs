@@ -31,19 +31,18 @@ impl Others {
     }
 
     async fn ask(&self, cluster_id: &str, addresses: &BTreeSet<String>) -> Answers {
-        // Locked during the requests, so that concurrent callers wait and then use the same
-        // answers.
+        // The lock is held during the requests, so that concurrent callers share the answers.
         let mut last = self.last.lock().await;
-        if let Some((at, answers)) = &*last
-            && at.elapsed() < ASKED_EVERY
+        if let Some((asked_at, answers)) = &*last
+            && asked_at.elapsed() < ASKED_EVERY
             && answers.keys().eq(addresses)
         {
             return answers.clone();
         }
-        let asked = addresses.iter().map(|address| async {
+        let requests = addresses.iter().map(|address| async {
             (address.clone(), identify(&self.trust, address, cluster_id).await)
         });
-        let answers = futures::future::join_all(asked).await.into_iter().collect::<Answers>();
+        let answers = futures::future::join_all(requests).await.into_iter().collect::<Answers>();
         *last = Some((Instant::now(), answers.clone()));
         answers
     }
@@ -55,26 +54,26 @@ pub async fn coordinators(
     state: &ClusterState,
 ) -> Vec<v1::CoordinatorStatus> {
     let group = &state.coordinators;
-    let elsewhere = group
+    let other_slots = group
         .slots
         .iter()
         .filter(|(number, _)| group.of_slot(**number).is_some_and(|(id, _)| id != leader.member));
     let answers = others
-        .ask(&leader.cluster_id, &elsewhere.map(|(_, slot)| slot.address.clone()).collect())
+        .ask(&leader.cluster_id, &other_slots.map(|(_, slot)| slot.address.clone()).collect())
         .await;
     group
         .slots
         .iter()
-        .map(|(number, slot)| coordinator(leader, &answers, state, *number, slot))
+        .map(|(number, slot)| describe_coordinator(leader, &answers, state, *number, slot))
         .collect()
 }
 
-/// The number of the coordinator that a member serves as; 0: none.
+/// Returns the number of the coordinator that a member serves as, or 0 if there is none.
 pub fn number(state: &ClusterState, member: u64) -> u64 {
     state.coordinators.members.get(&MemberId(member)).map_or(0, |member| u64::from(member.slot))
 }
 
-fn coordinator(
+fn describe_coordinator(
     leader: &Leader,
     answers: &Answers,
     state: &ClusterState,
@@ -146,7 +145,7 @@ pub fn change_coordinators(
     ))
 }
 
-/// The current state, confirmed by a quorum, with its log index.
+/// Encodes the current state, confirmed by a quorum, with its log index.
 pub async fn snapshot(leader: &Leader) -> Result<v1::SavedSnapshot, Status> {
     let state = leader.current().await.map_err(|error| not_done(leader, error))?;
     let internal = |error: serde_json::Error| Status::internal(error.to_string());

@@ -26,8 +26,8 @@ impl Verifier {
 
     /// Checks with EC2 that the instance runs, belongs to one of the groups and has this address.
     pub async fn look_up(&self, instance_id: &str, address: &str) -> Result<Instance, JoinRefusal> {
-        let asked = self.compute.describe_instance(instance_id).await;
-        let instance = asked.map_err(|error| match error {
+        let described = self.compute.describe_instance(instance_id).await;
+        let instance = described.map_err(|error| match error {
             error if error.is_not_found() => {
                 JoinRefusal::UnknownInstance { instance: ExternalText::new(instance_id) }
             }

@@ -206,7 +206,7 @@ fn collect_kafka(registry: &mut Registry, kafka: &ObservedKafka) {
     registry.register("vp_kafka_replicas", "Replicas, by broker and state", replicas);
 }
 
-/// While the demand is unknown, its gauges have no sample: 0 would mean that nothing waits.
+/// An unknown demand has no sample, because 0 would mean that nothing waits.
 fn collect_groups(registry: &mut Registry, reports: &[groups::GroupReport]) {
     let [size, wanted, work, tasks] = std::array::from_fn(|_| Gauges::<1>::default());
     let nodes = Gauges::<2>::default();
@@ -234,7 +234,7 @@ fn collect_groups(registry: &mut Registry, reports: &[groups::GroupReport]) {
     registry.register("vp_waiting_tasks", "Unfinished tasks", tasks);
 }
 
-/// The code of a gate or an alarm, as `vpctl` shows it in JSON.
+/// Returns the code of a gate or an alarm, as `vpctl` shows it in JSON.
 fn code(reason: &impl Serialize, tag: &str) -> String {
     let json = serde_json::to_value(reason).unwrap_or_default();
     json[tag].as_str().unwrap_or_default().to_owned()

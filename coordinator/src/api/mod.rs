@@ -32,7 +32,7 @@ use crate::{
 
 type Reply<T> = Result<Response<T>, Status>;
 
-/// The answer of a coordinator that does not lead: names the leader's address, empty if unknown.
+/// Builds a follower's answer, which names the leader's address if that is known.
 pub fn not_leader(leader: &Leader) -> Status {
     let address = leader_address(leader);
     let text = if address.is_empty() {
@@ -53,7 +53,7 @@ fn rejected(rejection: &Rejection) -> Status {
     Status::with_details(Code::FailedPrecondition, rejection.to_string(), details.into())
 }
 
-/// Like [`rejected`], for an instance that may not join.
+/// Works like [`rejected`], for an instance that may not join.
 fn refused(refusal: JoinRefusal) -> Status {
     let temporary = matches!(refusal, JoinRefusal::TryLater { .. });
     let code = if temporary { Code::Unavailable } else { Code::PermissionDenied };
@@ -61,7 +61,7 @@ fn refused(refusal: JoinRefusal) -> Status {
     Status::with_details(code, refusal.to_string(), details.into())
 }
 
-/// The gRPC status of a failed command or read. Only an unknown outcome gives `UNKNOWN`.
+/// Returns the gRPC status of a failed command or read. Only an unknown outcome gives `UNKNOWN`.
 pub fn not_done(leader: &Leader, error: impl Into<CommandError>) -> Status {
     match error.into() {
         CommandError::Rejected(rejection) => rejected(&rejection),
@@ -69,11 +69,11 @@ pub fn not_done(leader: &Leader, error: impl Into<CommandError>) -> Status {
         CommandError::Log(refused @ (RequestError::Dropped | RequestError::Shutdown)) => {
             Status::unavailable(refused.to_string())
         }
-        CommandError::Log(large @ RequestError::TooLarge { .. }) => {
-            Status::invalid_argument(large.to_string())
+        CommandError::Log(error @ RequestError::TooLarge { .. }) => {
+            Status::invalid_argument(error.to_string())
         }
-        unknown @ (CommandError::Log(RequestError::UnknownOutcome) | CommandError::Reply(_)) => {
-            Status::unknown(unknown.to_string())
+        error @ (CommandError::Log(RequestError::UnknownOutcome) | CommandError::Reply(_)) => {
+            Status::unknown(error.to_string())
         }
     }
 }
@@ -88,18 +88,18 @@ fn translate_cloud_error(error: CloudError) -> Status {
     }
 }
 
-/// The caller's instance certificate; `admission` has checked that there is one.
+/// Returns the caller's instance certificate. `admission` has checked that there is one.
 fn instance<T>(request: &Request<T>) -> Result<(NodeId, Certificate, Serial), Status> {
     let certificate =
         request.extensions().get::<Caller>().and_then(|caller| caller.certificate.clone());
-    let found =
+    let identity =
         certificate.and_then(|certificate| match (&certificate.name.who, certificate.serial) {
             (Who::Node { instance_id }, Some(serial)) => {
                 Some((NodeId(instance_id.clone()), certificate, serial))
             }
             _ => None,
         });
-    found.ok_or_else(|| Status::unauthenticated("an instance's certificate is needed"))
+    identity.ok_or_else(|| Status::unauthenticated("an instance's certificate is needed"))
 }
 
 fn leader_address(leader: &Leader) -> String {

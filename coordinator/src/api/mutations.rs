@@ -15,9 +15,9 @@ use crate::{
     settings::{self, Settings},
 };
 
-/// Longest operator name written to the log, characters.
+/// An operator's name is cut to this length before it enters the log.
 const MAX_OPERATOR_CHARS: usize = 80;
-/// Longest other name, bytes (Auto Scaling Groups allow 255).
+/// Other names may be as long as that of an Auto Scaling group.
 pub const MAX_NAME_BYTES: usize = 255;
 
 /// A command, and the message returned when it is accepted.
@@ -84,12 +84,9 @@ pub fn cordon(request: v1::CordonRequest) -> Result<Mutation, Status> {
     Ok(Mutation::new(request_id, Command::SetCordoned { node, cordoned: !undo }, note))
 }
 
-/// The slot that an operator names.
-pub fn slot_id(named: Option<v1::SlotRef>) -> Result<SlotId, Status> {
-    let named =
-        named.ok_or_else(|| Status::invalid_argument("name a slot, for example kafka-2"))?;
-    SlotId::from_str(&named.to_string())
-        .map_err(|error| Status::invalid_argument(error.to_string()))
+pub fn slot_id(slot: Option<v1::SlotRef>) -> Result<SlotId, Status> {
+    let slot = slot.ok_or_else(|| Status::invalid_argument("name a slot, for example kafka-2"))?;
+    SlotId::from_str(&slot.to_string()).map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
 pub fn move_slot(request: v1::MoveRequest) -> Result<Mutation, Status> {
@@ -115,7 +112,7 @@ pub fn reset_slot(
         .map_err(|refusal| Status::failed_precondition(format!("{slot}: {refusal}")))?;
 
     let note = format!("{slot} sets its data aside at its next start; see 'vpctl status --watch'");
-    let command = Command::ResetSlot { slot, by: operator(by)? };
+    let command = Command::ResetSlot { slot, by: sanitize_operator(by)? };
     Ok(Mutation::new(request.request_id.clone(), command, note))
 }
 
@@ -127,13 +124,14 @@ pub fn scale(request: v1::ScaleRequest) -> Result<Mutation, Status> {
 
 pub fn apply(
     settings: &Settings,
-    now: &Spec,
+    current: &Spec,
     request: &v1::ApplyRequest,
 ) -> Result<Mutation, Status> {
     let wanted = settings::spec(&request.yaml)
         .map_err(|error| Status::invalid_argument(error.to_string()))?;
-    let spec = catalogue::changed_spec(&settings.roles, &wanted, &settings.user_data.groups, now)
-        .map_err(|error| Status::invalid_argument(error.to_string()))?;
+    let spec =
+        catalogue::changed_spec(&settings.roles, &wanted, &settings.user_data.groups, current)
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
     let counted = spec.roles.iter().filter(|(_, role)| !role.per_node);
     let wanted: Vec<String> = counted.map(|(name, role)| format!("{} {name}", role.pref)).collect();
     let note = format!("replicas set: {}; see 'vpctl plan'", wanted.join(", "));
@@ -146,7 +144,7 @@ pub fn release_brake(
     obs: &Observations,
     request: &v1::ReleaseBrakeRequest,
 ) -> Result<Mutation, Status> {
-    let by = operator(&request.by)?;
+    let by = sanitize_operator(&request.by)?;
     let nodes = failure_detector::silent_nodes(state, obs);
     if nodes.is_empty() {
         return Err(Status::failed_precondition("no node is silent: there is nothing to release"));
@@ -164,13 +162,13 @@ pub fn confirm_terminated(
     unlisted: &BTreeSet<NodeId>,
     request: &v1::ConfirmTerminatedRequest,
 ) -> Result<Mutation, Status> {
-    let by = operator(&request.by)?;
+    let by = sanitize_operator(&request.by)?;
     let id = NodeId(request.instance_id.clone());
     let node = state
         .nodes
         .get(&id)
         .ok_or_else(|| Status::not_found(format!("no node {id}: see 'vpctl nodes'")))?;
-    let refused = match node.lifecycle {
+    let refusal = match node.lifecycle {
         Lifecycle::Fenced => format!("{id} is fenced already"),
         Lifecycle::Ready | Lifecycle::Draining => format!(
             "{id} is not lost: it sent a heartbeat recently, \
@@ -182,8 +180,8 @@ pub fn confirm_terminated(
         ),
         Lifecycle::Lost => String::new(),
     };
-    if !refused.is_empty() {
-        return Err(Status::failed_precondition(refused));
+    if !refusal.is_empty() {
+        return Err(Status::failed_precondition(refusal));
     }
     let note = format!("{id} counts as terminated, confirmed by {by}: its slots move");
     Ok(Mutation::new(
@@ -193,8 +191,7 @@ pub fn confirm_terminated(
     ))
 }
 
-/// The name that is recorded with a confirmation.
-fn operator(by: &str) -> Result<String, Status> {
+fn sanitize_operator(by: &str) -> Result<String, Status> {
     let by: String = by.chars().filter(|c| !c.is_control()).take(MAX_OPERATOR_CHARS).collect();
     if by.is_empty() {
         Err(Status::invalid_argument("a name is needed: the confirmation is recorded with it"))

@@ -32,7 +32,7 @@ use crate::{
     trust::Trust,
 };
 
-/// Events queued for one reader.
+/// So many events may be queued for one reader.
 const OUTBOX: usize = 64;
 
 pub struct OperatorsApi {
@@ -95,7 +95,7 @@ impl Operators for OperatorsApi {
         let nodes = state
             .nodes
             .keys()
-            .map(|id| self.node(&state, id, raft.leads() && unhealthy.contains(id)));
+            .map(|id| self.describe_node(&state, id, raft.leads() && unhealthy.contains(id)));
         Ok(Response::new(v1::ClusterStatus {
             cluster: self.leader.settings.user_data.cluster.clone(),
             revision: state.revision.0,
@@ -105,9 +105,13 @@ impl Operators for OperatorsApi {
             reasons,
             coordinators,
             nodes: nodes.collect(),
-            services: services(&state, &obs),
-            slots: state.slots.iter().map(|(id, slot)| self.slot(&state, id, slot)).collect(),
-            pods: pods(&state, &obs),
+            services: describe_services(&state, &obs),
+            slots: state
+                .slots
+                .iter()
+                .map(|(id, slot)| self.describe_slot(&state, id, slot))
+                .collect(),
+            pods: describe_pods(&state, &obs),
             groups: scaling::statuses(&self.leader, &state, &obs),
             moves: moves.collect(),
             alarms: alarms.collect(),
@@ -131,13 +135,13 @@ impl Operators for OperatorsApi {
 
     async fn explain(&self, request: Request<v1::ExplainRequest>) -> Reply<v1::Explanation> {
         let state = self.current().await?;
-        let id = known_slot(&state, request.into_inner().slot)?;
+        let id = find_slot(&state, request.into_inner().slot)?;
         let slot = &state.slots[&id];
         let name = id.to_string();
         let mut gates = self.report.borrow().gates.clone();
         gates.retain(|gate| gate.subject == name);
         let history = state.events.iter().filter(|event| event.subject == name);
-        let view = self.slot(&state, &id, slot);
+        let view = self.describe_slot(&state, &id, slot);
         Ok(Response::new(v1::Explanation {
             sentences: explain::sentences(&state, &id, slot, &view, &gates),
             last_exit: explain::last_exit(&self.leader.observations(), &id, slot),
@@ -180,7 +184,7 @@ impl Operators for OperatorsApi {
     async fn logs(&self, request: Request<v1::LogsRequest>) -> Reply<v1::LogPart> {
         let v1::LogsRequest { slot, after } = request.into_inner();
         let state = self.current().await?;
-        let id = known_slot(&state, slot)?;
+        let id = find_slot(&state, slot)?;
         let Some(holder) = &state.slots[&id].holder else {
             return Err(Status::failed_precondition(format!("{id} runs on no node now")));
         };
@@ -339,9 +343,8 @@ impl Operators for OperatorsApi {
     }
 }
 
-/// The slot that an operator names, if it exists.
-fn known_slot(state: &ClusterState, named: Option<v1::SlotRef>) -> Result<SlotId, Status> {
-    let id = mutations::slot_id(named)?;
+fn find_slot(state: &ClusterState, slot: Option<v1::SlotRef>) -> Result<SlotId, Status> {
+    let id = mutations::slot_id(slot)?;
     if state.slots.contains_key(&id) {
         return Ok(id);
     }
@@ -350,7 +353,6 @@ fn known_slot(state: &ClusterState, named: Option<v1::SlotRef>) -> Result<SlotId
 }
 
 impl OperatorsApi {
-    /// `trust`: to ask the other coordinators.
     pub fn new(
         leader: Arc<Leader>,
         trust: Arc<Trust>,
@@ -361,13 +363,13 @@ impl OperatorsApi {
         Self { leader, others: group::Others::new(trust), compute, groups, report }
     }
 
-    /// A state that contains every acknowledged change.
+    /// Returns a state that contains every acknowledged change.
     async fn current(&self) -> Result<Arc<ClusterState>, Status> {
         self.leader.current().await.map_err(|error| not_done(&self.leader, error))
     }
 
-    /// Like [`Self::mutate`], for a change that is computed from the state. A repeated request gets
-    /// the first answer, because the state may have changed since.
+    /// Works like [`Self::mutate`], for a change that is computed from the state. A repeated
+    /// request gets the first answer, because the state may have changed since.
     async fn mutate_once(
         &self,
         request_id: &str,
@@ -384,7 +386,7 @@ impl OperatorsApi {
         }
     }
 
-    /// Proposes a change: accepted, refused with a reason, or of unknown outcome.
+    /// Proposes a change. An error means that it was refused, or that its outcome is unknown.
     async fn mutate(&self, mutation: Result<Mutation, Status>) -> Reply<v1::Accepted> {
         let Mutation { request, command, note } = mutation?;
         mutations::bounded(&command)?;
@@ -394,7 +396,7 @@ impl OperatorsApi {
         Ok(Response::new(v1::Accepted { revision, note }))
     }
 
-    fn node(&self, state: &ClusterState, id: &NodeId, unhealthy: bool) -> v1::NodeStatus {
+    fn describe_node(&self, state: &ClusterState, id: &NodeId, unhealthy: bool) -> v1::NodeStatus {
         let node = &state.nodes[id];
         let view = self.leader.sessions.view(id);
         v1::NodeStatus {
@@ -416,7 +418,7 @@ impl OperatorsApi {
         }
     }
 
-    fn slot(&self, state: &ClusterState, id: &SlotId, slot: &Slot) -> v1::SlotStatus {
+    fn describe_slot(&self, state: &ClusterState, id: &SlotId, slot: &Slot) -> v1::SlotStatus {
         let holder = state.holder(slot);
         let report = holder
             .and_then(|(node, _)| self.leader.sessions.report(node, id))
@@ -440,7 +442,7 @@ impl OperatorsApi {
     }
 }
 
-/// The name from the certificate. The name in the request is only a remark.
+/// Returns the name from the certificate. The name in the request is only a remark.
 fn requested_by<T>(request: &Request<T>, remark: &str) -> String {
     let name = request.extensions().get::<Caller>().and_then(|caller| {
         match &caller.certificate.as_ref()?.name.who {
@@ -455,7 +457,7 @@ fn requested_by<T>(request: &Request<T>, remark: &str) -> String {
     }
 }
 
-fn services(state: &ClusterState, obs: &Observations) -> Vec<v1::ServiceStatus> {
+fn describe_services(state: &ClusterState, obs: &Observations) -> Vec<v1::ServiceStatus> {
     let roles = state.spec.roles.iter();
     let roles =
         roles.filter_map(|(name, role)| Some((health::service(state, obs, name)?, role.fencing)));
@@ -474,7 +476,7 @@ fn services(state: &ClusterState, obs: &Observations) -> Vec<v1::ServiceStatus> 
     services.collect()
 }
 
-fn pods(state: &ClusterState, obs: &Observations) -> Vec<v1::PodStatus> {
+fn describe_pods(state: &ClusterState, obs: &Observations) -> Vec<v1::PodStatus> {
     let pods = obs.workloads.iter().flat_map(|(service, workload)| {
         workload.pods.iter().map(|pod| v1::PodStatus {
             name: pod.name.clone(),

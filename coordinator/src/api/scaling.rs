@@ -24,18 +24,18 @@ use crate::{
     leader::Leader,
 };
 
-fn named(name: &str) -> Result<Group, Status> {
+fn parse_group(name: &str) -> Result<Group, Status> {
     name.parse::<Group>().map_err(|error| Status::not_found(error.to_string()))
 }
 
-/// The node groups, then the coordinators. Empty if the spec has no groups.
+/// Describes the node groups and then the coordinators, unless the spec has no groups.
 pub fn statuses(leader: &Leader, state: &ClusterState, obs: &Observations) -> Vec<v1::GroupStatus> {
     let mut reports = groups::report(state, obs);
     if !reports.is_empty() {
         let gates = leader.external.lock().coordinator_gates.clone();
         let mut coordinators = resize::report(state, &obs.auto_scaling, gates);
         // That report counts every voter as ready, whether or not it answers.
-        let answering: u32 = obs.coordinators.iter().map(|one| u32::from(one.answers)).sum();
+        let answering: u32 = obs.coordinators.iter().map(|peer| u32::from(peer.answers)).sum();
         coordinators.unhealthy = coordinators.ready.saturating_sub(answering);
         coordinators.ready -= coordinators.unhealthy;
         reports.push(coordinators);
@@ -48,7 +48,7 @@ pub fn explain(
     state: &ClusterState,
     name: &str,
 ) -> Result<v1::GroupExplanation, Status> {
-    let group = named(name)?;
+    let group = parse_group(name)?;
     let obs = leader.observations();
     let status = statuses(leader, state, &obs).into_iter().find(|status| status.name == name);
     let status = status.ok_or_else(|| rejected(&Rejection::NoSuchGroup(group)))?;
@@ -65,14 +65,14 @@ pub fn explain(
 }
 
 pub fn scale(state: &ClusterState, request: &v1::ScaleGroupRequest) -> Result<Mutation, Status> {
-    let group = named(&request.group)?;
+    let group = parse_group(&request.group)?;
     if group == Group::Coordinators {
         return Err(rejected(&vp_cluster::SpecError::CoordinatorsAsGroup.into()));
     }
-    let now = state.spec.groups.get(&group);
-    let now = now.ok_or_else(|| rejected(&Rejection::NoSuchGroup(group)))?;
-    let min = request.min.unwrap_or(now.min);
-    let max = request.max.unwrap_or(now.max);
+    let current = state.spec.groups.get(&group);
+    let current = current.ok_or_else(|| rejected(&Rejection::NoSuchGroup(group)))?;
+    let min = request.min.unwrap_or(current.min);
+    let max = request.max.unwrap_or(current.max);
     let nodes = if min == max { min.to_string() } else { format!("{min} to {max}") };
     let note = format!("{group} set to {nodes} nodes; see 'vpctl explain {group}'");
     Ok(Mutation::new(request.request_id.clone(), Command::SetGroupBounds { group, min, max }, note))
@@ -85,9 +85,9 @@ pub async fn resize(
     groups: &Groups,
     request: v1::ResizeRequest,
 ) -> Result<v1::ResizeAccepted, Status> {
-    let group = named(&request.group)?;
+    let group = parse_group(&request.group)?;
     let state = leader.current().await.map_err(|error| not_done(leader, error))?;
-    let place = locate_groups(leader, &state).into_iter().find(|(_, (of, _))| *of == group);
+    let place = locate_groups(leader, &state).into_iter().find(|(_, (owner, _))| *owner == group);
     let is_managed = match group {
         Group::Coordinators => !state.spec.groups.is_empty(),
         _ => state.spec.groups.contains_key(&group),
@@ -96,7 +96,7 @@ pub async fn resize(
         return Err(rejected(&Rejection::NoSuchGroup(group)));
     };
     let latest = state.groups.get(&group).and_then(|group| group.resize.as_ref());
-    // A repeated request must not be computed again: a second undo would go forward.
+    // A repeated request must not be computed again, because a second undo would go forward.
     if let Some(answer) = state.requests.answer(&request.request_id) {
         if let Some(rejection) = &answer.rejection {
             return Err(rejected(rejection));
@@ -105,7 +105,7 @@ pub async fn resize(
         return Ok(v1::ResizeAccepted { revision: answer.revision.0, to });
     }
     let from = read_launch(compute, groups, &template).await.map_err(translate_cloud_error)?;
-    let to = target(&request, &from, latest)?;
+    let to = choose_target(&request, &from, latest)?;
     let old_name = from.instance_types().next().unwrap_or_default();
     let answers = Answers {
         old_type: compute.instance_type(old_name).await.map_err(translate_cloud_error)?,
@@ -123,7 +123,7 @@ pub async fn resize(
 }
 
 /// What the request does not name stays as in an unfinished resize, or else as in the template.
-fn target(
+fn choose_target(
     request: &v1::ResizeRequest,
     template: &Launch,
     latest: Option<&Resize>,
@@ -149,7 +149,7 @@ fn target(
     Ok(to)
 }
 
-/// EC2's answers about a resize. `None`: it does not know the name.
+/// EC2's answers about a resize, in which `None` stands for a name that it does not know.
 struct Answers {
     old_type: Option<InstanceType>,
     new_types: Vec<Offer>,
@@ -221,7 +221,7 @@ fn wire_group(report: GroupReport) -> v1::GroupStatus {
             phase: phase.into(),
             halt,
             replaced: report.replaced,
-            of: report.size,
+            owner: report.size,
         }
     });
     v1::GroupStatus {
@@ -297,7 +297,11 @@ mod tests {
             let instance_type = instance_type.to_owned();
             let image = image.to_owned();
             let request = v1::ResizeRequest { instance_type, image, undo, ..Default::default() };
-            assert_eq!(target(&request, &template, latest.as_ref()).ok(), expected, "{request:?}");
+            assert_eq!(
+                choose_target(&request, &template, latest.as_ref()).ok(),
+                expected,
+                "{request:?}"
+            );
         }
     }
 

@@ -18,10 +18,9 @@ use crate::{
     state_machine::encode,
 };
 
-/// File next to the log of a member whose state differs from the majority's.
+/// This file marks the log of a member whose state differs from the majority's.
 const DIVERGED: &str = "differs";
 
-/// The content of the identity file.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct IdentityFile {
     pub cluster: String,
@@ -43,14 +42,13 @@ pub enum Stage {
 
 /// The disk behind a trait, so that the simulator can wipe it or let it fail.
 pub trait Disk {
-    /// `None`: the disk is empty.
+    /// Returns `None` if the disk is empty.
     fn load(&self) -> Result<Option<IdentityFile>, BootstrapError>;
     /// Replaces the file atomically and durably.
     fn save(&self, file: &IdentityFile) -> Result<(), BootstrapError>;
     /// Creates the log of a member that has never voted, in place of any other. A founder's log
     /// begins with `first`.
     fn create_log(&self, owner: &Identity, first: Option<&Snapshot>) -> Result<(), BootstrapError>;
-    /// Draws a random number.
     fn draw_nonce(&self) -> Result<u64, BootstrapError>;
 }
 

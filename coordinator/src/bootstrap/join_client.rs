@@ -20,12 +20,12 @@ use vp_proto::{
 
 use crate::{settings::Settings, trust::Trust};
 
-/// Limit of coordinators asked in one round, including those that others name.
+/// At most so many coordinators are asked in one round, including those that others name.
 const MAX_ASKED: usize = 16;
-/// Timeout of a call: the leader waits for EC2 and for the log.
-const CALL: Duration = Duration::from_secs(10);
-/// Timeout of a connection, handshake included.
-const REACH: Duration = Duration::from_secs(1);
+/// The leader has to wait for EC2 and for the log.
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// This includes the handshake.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A new member id, and the other members' addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,8 +60,8 @@ impl Join for LeaderJoinClient<'_> {
         let mut refusals = Vec::new();
         let mut known = targets.clone();
         while let Some(target) = targets.pop_front() {
-            let asked = tokio::time::timeout(CALL, self.ask(target, cluster_id)).await;
-            let status = match asked
+            let result = tokio::time::timeout(CALL_TIMEOUT, self.ask(target, cluster_id)).await;
+            let status = match result
                 .unwrap_or_else(|_| Err(Status::new(Code::DeadlineExceeded, "no answer in time")))
             {
                 Ok(joined) => return Ok(joined),
@@ -84,10 +84,10 @@ impl Join for LeaderJoinClient<'_> {
 impl LeaderJoinClient<'_> {
     async fn ask(&self, address: SocketAddr, cluster_id: &str) -> Result<Joined, Status> {
         let settings = self.settings;
-        let way = self.trust.dial_options(address, REACH);
-        let channel = vp_pki::dial(Endpoint::from_static("http://coordinator"), &way)
+        let options = self.trust.dial_options(address, DIAL_TIMEOUT);
+        let channel = vp_pki::dial(Endpoint::from_static("http://coordinator"), &options)
             .await
-            .map_err(|error| unreached(&error))?;
+            .map_err(|error| translate_dial_error(&error))?;
         let request = JoinRequest {
             cluster: settings.user_data.cluster.clone(),
             cluster_id: cluster_id.to_owned(),
@@ -97,18 +97,18 @@ impl LeaderJoinClient<'_> {
             max_apply_version: version::LATEST,
         };
         let answer = CoordinatorsClient::new(channel).join(request).await?.into_inner();
-        let at = |member: vp_proto::v1::CoordinatorMember| {
+        let parse_member = |member: vp_proto::v1::CoordinatorMember| {
             Some((member.member, SocketAddr::new(member.address.parse().ok()?, COORDINATOR_PORT)))
         };
         Ok(Joined {
             member: answer.member,
-            members: answer.members.into_iter().filter_map(at).collect(),
+            members: answer.members.into_iter().filter_map(parse_member).collect(),
         })
     }
 }
 
 /// A peer that fails authentication must be distinguishable from one that does not answer.
-fn unreached(error: &DialError) -> Status {
+fn translate_dial_error(error: &DialError) -> Status {
     match error {
         DialError::Untrusted { source, .. } => Status::unavailable(format!("{error}: {source}")),
         DialError::Unreachable { .. } => Status::unavailable("not reachable"),

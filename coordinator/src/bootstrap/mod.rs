@@ -36,8 +36,8 @@ use crate::{
     settings::Settings,
 };
 
-/// Interval of reading the cluster record while serving. It is long, because an idle cluster should
-/// make few requests to S3. A restore waits for two of them.
+/// A member reads the cluster record only this often, because an idle cluster should make few
+/// requests to S3. A restore waits for two of them.
 pub const RECORD_INTERVAL: Duration = Duration::from_secs(20);
 
 #[derive(Debug, thiserror::Error)]
@@ -70,9 +70,9 @@ pub struct InstanceInfo {
     pub instance_id: String,
     /// All coordinators of the user data: the founders, if the cluster does not exist yet.
     pub slots: BTreeMap<u32, CoordinatorSlot>,
-    /// How long a restored cluster waits before it starts: all earlier leases must have expired.
+    /// A restored cluster waits this long before it starts, so that all earlier leases expire.
     pub restore_wait: Duration,
-    /// Delay between two attempts.
+    /// The delay between two attempts.
     pub again: Duration,
 }
 
@@ -89,9 +89,8 @@ impl InstanceInfo {
             coordinator: settings.me.id,
             instance_id: settings.instance_id.clone(),
             slots: data.coordinators.iter().map(|peer| (peer.id, slot(peer))).collect(),
-            // Two intervals, in which the last running member of the earlier incarnation reads the
-            // new record, then the lease with its drift and margin
-            // (docs/internals/fencing.md).
+            // The last running member of the earlier incarnation reads the new record within two
+            // intervals. Then its leases must expire (docs/internals/fencing.md).
             restore_wait: 2 * RECORD_INTERVAL
                 + Duration::from_millis(data.lease_ms + data.lease_ms / 100 + 250),
             again: Duration::from_secs(1),
@@ -102,24 +101,23 @@ impl InstanceInfo {
 /// This instance's membership.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberIdentity {
-    /// Name and incarnation.
+    /// The cluster's name and incarnation.
     pub cluster_id: String,
     /// The sealed record of that incarnation.
     pub record: ClusterRecord,
     pub member: u64,
-    /// The other members' addresses when this one joined or was founded; the replicated state
-    /// replaces them.
+    /// The other members' addresses at the start, until the replicated state replaces them.
     pub members: BTreeMap<u64, SocketAddr>,
 }
 
 impl MemberIdentity {
-    /// The identity stored in the data directory.
+    /// Returns the identity stored in the data directory.
     pub fn identity(&self) -> storage::Identity {
         storage::Identity { cluster: self.cluster_id.clone(), member: self.member }
     }
 }
 
-/// Name and incarnation, as stored on disk and sent between members.
+/// Joins name and incarnation, as stored on disk and sent between members.
 pub fn cluster_id(cluster: &str, incarnation: &str) -> String {
     format!("{cluster}#{incarnation}")
 }
@@ -210,7 +208,7 @@ impl<'a, S: RecordStore, J: Join, D: Disk> Bootstrap<'a, S, J, D> {
         let cluster_id = cluster_id(&self.me.cluster, incarnation);
         let named_disk = record.disks.get(&self.me.coordinator);
         if named_disk.is_some_and(|named| Some(named) == own_disk.as_ref()) {
-            return self.found(cluster_id, record).await;
+            return self.become_founder(cluster_id, record).await;
         }
         match self.leader.join(&cluster_id).await {
             Ok(Joined { member, members }) => {
@@ -261,7 +259,7 @@ impl<'a, S: RecordStore, J: Join, D: Disk> Bootstrap<'a, S, J, D> {
     }
 
     /// Becomes one of the first voters of a sealed record that names this disk.
-    async fn found(
+    async fn become_founder(
         &self,
         cluster_id: String,
         record: ClusterRecord,

@@ -22,7 +22,7 @@ pub struct ClusterRecord {
     pub founders: BTreeMap<u32, CoordinatorSlot>,
     /// The only disk that may vote under each of these ids.
     pub disks: BTreeMap<u32, FounderDisk>,
-    /// Version of the `apply` rules that the founders start with.
+    /// The version of the `apply` rules that the founders start with.
     pub apply_version: u32,
     pub restored: Option<Restored>,
 }
@@ -43,7 +43,7 @@ pub struct Restored {
     pub sha256: String,
     /// When the operator asked for it. A later restore supersedes an earlier one.
     pub unix_ms: u64,
-    /// How often the cluster was restored, this time included: each restore raises index and term
+    /// How often the cluster was restored, this time included. Each restore raises index and term
     /// above the earlier ones.
     pub times: u64,
 }
@@ -88,11 +88,9 @@ impl From<StoreError> for RecordError {
     }
 }
 
-/// A store with conditional writes. A lost race is not an error: the caller reads the winner's
-/// record.
+/// A store with conditional writes. A lost race is no error, because the caller reads again.
 pub trait RecordStore: Sync {
-    /// The content and its ETag; `None` only if the store answers that the object does not
-    /// exist.
+    /// Returns the content and its ETag, or `None` if the store says that there is no such object.
     fn get(
         &self,
         key: &str,
@@ -115,8 +113,8 @@ pub struct Bucket {
 
 impl RecordStore for Bucket {
     async fn get(&self, key: &str) -> Result<Option<(Vec<u8>, String)>, RecordError> {
-        let found = self.store.find(&self.name, key).await?;
-        Ok(found.map(|(bytes, etag)| (bytes.to_vec(), etag)))
+        let object = self.store.find(&self.name, key).await?;
+        Ok(object.map(|(bytes, etag)| (bytes.to_vec(), etag)))
     }
 
     async fn put(&self, key: &str, body: Vec<u8>, etag: Option<&str>) -> Result<(), RecordError> {

@@ -25,7 +25,7 @@ pub enum SavedSnapshotError {
     OtherCluster { found: String, wanted: String },
 }
 
-/// The initial state of every founder of an incarnation: equal records give equal bytes.
+/// Builds the initial state, which has the same bytes for every founder of an incarnation.
 pub async fn first(
     store: &impl RecordStore,
     cluster: &str,
@@ -48,7 +48,7 @@ pub async fn first(
     Ok(initial(voters, index, term, encode(&state)))
 }
 
-/// The snapshot with which the logs of a group's first `voters` begin.
+/// Builds the snapshot with which the logs of a group's first `voters` begin.
 pub fn initial(
     voters: impl IntoIterator<Item = u64>,
     index: u64,

@@ -15,9 +15,9 @@ use crate::{raft::peers, trust::Trust};
 /// The instances on which coordinators run. A failed call proves nothing about them.
 #[tonic::async_trait]
 pub trait CoordinatorInstances {
-    /// Asks who serves at `address`. `None`: no member of this cluster has answered in time.
+    /// Asks who serves at `address`. Returns `None` unless a member of this cluster answers.
     async fn identify(&self, address: &str, cluster_id: &str) -> Option<IdentifyResponse>;
-    /// The instances among `ids` that EC2 knows.
+    /// Describes the instances among `ids` that EC2 knows.
     async fn describe(&self, ids: &[String]) -> Result<Vec<Instance>, CloudError>;
     /// Terminates an instance, which its Auto Scaling group then replaces.
     async fn terminate(&self, id: &str) -> Result<(), CloudError>;

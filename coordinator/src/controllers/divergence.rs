@@ -18,31 +18,30 @@ use crate::{
     trust::Trust,
 };
 
-/// Interval of the comparisons.
-const EVERY: Duration = Duration::from_secs(5);
+const INTERVAL: Duration = Duration::from_secs(5);
 
-/// Compares for ever; returns the index at which this member has diverged.
+/// Compares for ever, and returns the index at which this member has diverged.
 pub async fn run(leader: Arc<Leader>, trust: Arc<Trust>, own: StateHash) -> u64 {
     let leader = &*leader;
     let trust = &*trust;
     let mut alarmed = Vec::new();
     loop {
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(INTERVAL).await;
         let own = own.clone();
-        let Ok(before) = tokio::task::spawn_blocking(move || own()).await else { continue };
+        let Ok(own_hashes) = tokio::task::spawn_blocking(move || own()).await else { continue };
         let state = leader.state();
         let members = &state.coordinators.members;
-        // Only voters count, each once and under its own id: a learner answers at its predecessor's
-        // address.
+        // Only voters count, each once and under its own id, because a learner answers at its
+        // predecessor's address.
         let voting = members
             .iter()
             .filter(|(id, member)| **id != leader.member && member.state == MemberState::Voter);
-        let asked = voting.map(|(id, member)| async move {
+        let requests = voting.map(|(id, member)| async move {
             identify(trust, &member.address, &leader.cluster_id)
                 .await
                 .filter(|answer| answer.id == id.0)
         });
-        let answers: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
+        let answers: Vec<_> = join_all(requests).await.into_iter().flatten().collect();
         leader.external.lock().answering =
             Some(answers.iter().map(|answer| MemberId(answer.id)).collect());
         let voters = members.values().filter(|member| member.state == MemberState::Voter).count();
@@ -55,11 +54,11 @@ pub async fn run(leader: Arc<Leader>, trust: Arc<Trust>, own: StateHash) -> u64 
         }
         let others: Vec<(u64, ByIndex)> =
             others.into_iter().map(|answer| (answer.id, hashes_by_index(answer))).collect();
-        let (index, result) = compare(&by_index(&before), &others, voters);
+        let (index, result) = compare(&by_index(&own_hashes), &others, voters);
         match result {
-            Agreement::Consistent(same) => {
+            Agreement::Consistent(agreeing) => {
                 alarmed.clear();
-                for id in same {
+                for id in agreeing {
                     record(leader, id, false, index).await;
                 }
             }
@@ -100,16 +99,16 @@ pub async fn run(leader: Arc<Leader>, trust: Arc<Trust>, own: StateHash) -> u64 
     }
 }
 
-/// Records in the log that a member `differs` at `index`, or agrees there. Only the leader does so,
+/// Records in the log that a member `has_diverged` at `index`, or agrees there. Only the leader does so,
 /// and only for changes. An index before the one at which it diverged proves nothing about its
 /// current state.
-async fn record(leader: &Leader, id: u64, differs: bool, index: u64) {
+async fn record(leader: &Leader, id: u64, has_diverged: bool, index: u64) {
     let member = MemberId(id);
     let state = leader.state();
     let Some(known) = state.coordinators.members.get(&member) else { return };
     let change = match known.diverged_at {
-        None if differs => CoordinatorChange::StateDiverged { member, at: Revision(index) },
-        Some(at) if !differs && at.0 < index => CoordinatorChange::StateConsistent { member },
+        None if has_diverged => CoordinatorChange::StateDiverged { member, at: Revision(index) },
+        Some(at) if !has_diverged && at.0 < index => CoordinatorChange::StateConsistent { member },
         _ => return,
     };
     if !leader.leads() {

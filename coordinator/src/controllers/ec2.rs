@@ -28,19 +28,18 @@ use self::stuck_volumes::Transitions;
 use super::region::Region;
 use crate::leader::Leader;
 
-/// Interval of the rounds; most of them find nothing to do.
+/// The time between rounds, most of which find nothing to do.
 pub const INTERVAL: Duration = Duration::from_millis(250);
-/// Interval of describing all instances and volumes, ms.
+/// All instances and volumes are described this often.
 const VERIFY_INTERVAL_MS: u64 = 10_000;
-/// The same while something is in doubt.
+/// They are described this often while something is in doubt.
 const DOUBT_INTERVAL_MS: u64 = 1000;
-/// A node that has missed its heartbeat by this much is in doubt (it does not count as lost yet),
-/// ms.
+/// A node that has missed its heartbeat by this much is in doubt, although it is not lost yet.
 const DOUBT_AFTER_MS: u64 = 500;
-/// A termination without effect is requested again after this time, ms.
-const ASK_AGAIN_MS: u64 = 5000;
-/// A volume that EC2 has not listed as usable for this time is lost, ms. EC2's answers are only
-/// eventually consistent: a new volume can be missing for seconds.
+/// A termination without effect is requested again after this time.
+const TERMINATE_AGAIN_MS: u64 = 5000;
+/// A volume that EC2 has not listed as usable for this time is lost. EC2's answers are only
+/// eventually consistent, so a new volume can be missing for seconds.
 const UNLISTED_MS: u64 = 300_000;
 /// A volume in the state `error` is lost sooner, before its node is blamed for the role's crashes.
 const FAILED_MS: u64 = 60_000;
@@ -50,10 +49,10 @@ pub struct Ec2Controller {
     pub region: Arc<dyn Region>,
 }
 
-/// Memory of one term; times are ms on the session table's clock.
+/// What the controller remembers within one Raft term. Times are on the session table's clock.
 #[derive(Default)]
 pub struct LoopState {
-    asked: BTreeMap<NodeId, u64>,
+    termination_ms: BTreeMap<NodeId, u64>,
     published: Option<String>,
     /// Since when EC2 has not listed these volumes as usable.
     unlisted: BTreeMap<String, u64>,
@@ -62,8 +61,8 @@ pub struct LoopState {
 }
 
 impl LoopState {
-    /// Takes the volumes that EC2's latest answer does not list as usable. Returns the lost.
-    fn gone(
+    /// Takes the volumes that EC2 does not list as usable now, and returns those that are lost.
+    fn find_lost(
         &mut self,
         unlisted: impl Iterator<Item = String>,
         now_ms: u64,
@@ -79,7 +78,7 @@ impl LoopState {
 }
 
 impl Ec2Controller {
-    /// Runs for ever; does nothing while another coordinator leads.
+    /// Runs for ever, but does nothing while another coordinator leads.
     pub async fn run(self) {
         let mut loop_state = LoopState::default();
         loop {
@@ -88,7 +87,7 @@ impl Ec2Controller {
         }
     }
 
-    /// One round, if this coordinator leads; takes and returns the loop state.
+    /// Runs one round if this coordinator leads, and returns the state for the next round.
     pub async fn run_once(&self, mut loop_state: LoopState) -> LoopState {
         if !self.leader.leads() {
             return LoopState::default();
@@ -113,7 +112,7 @@ impl Ec2Controller {
     }
 
     /// Counts the call if it failed.
-    fn counted<T>(&self, result: Result<T, CloudError>) -> Result<T, CloudError> {
+    fn track_error<T>(&self, result: Result<T, CloudError>) -> Result<T, CloudError> {
         result.inspect_err(|_| {
             self.leader.counters.ec2_errors.inc();
         })
@@ -130,12 +129,13 @@ impl Ec2Controller {
     }
 
     fn volumes_pending(&self, state: &ClusterState) -> bool {
-        let seen = self.leader.external.lock();
+        let external = self.leader.external.lock();
         state.slots.iter().any(|(id, slot)| {
             let owns = state.role(id).is_some_and(|role| role.volume);
             let (Some(holder), true) = (&slot.holder, owns) else { return owns };
-            let at = slot.volume.as_ref().and_then(|volume| seen.observed.volumes.get(&volume.id));
-            at != Some(&ObservedVolume::AttachedTo(holder.clone()))
+            let attached_to =
+                slot.volume.as_ref().and_then(|volume| external.observed.volumes.get(&volume.id));
+            attached_to != Some(&ObservedVolume::AttachedTo(holder.clone()))
         })
     }
 
@@ -145,22 +145,23 @@ impl Ec2Controller {
             return;
         }
         let ids: Vec<String> = state.nodes.keys().map(|node| node.0.clone()).collect();
-        match self.counted(self.region.describe_instances(&ids).await) {
-            Ok(found) => {
+        match self.track_error(self.region.describe_instances(&ids).await) {
+            Ok(described) => {
                 let mut changed = false;
-                let mut seen = self.leader.external.lock();
-                seen.ec2_failing_since = None;
-                seen.unlisted = state.nodes.keys().cloned().collect();
-                for instance in found {
+                let mut external = self.leader.external.lock();
+                external.ec2_failing_since = None;
+                external.unlisted = state.nodes.keys().cloned().collect();
+                for instance in described {
                     let node = NodeId(instance.id);
-                    seen.unlisted.remove(&node);
-                    let now = ObservedNode {
+                    external.unlisted.remove(&node);
+                    let observed = ObservedNode {
                         instance: translate(instance.state),
                         ..ObservedNode::default()
                     };
-                    changed |= seen.observed.nodes.insert(node, now.clone()) != Some(now);
+                    changed |=
+                        external.observed.nodes.insert(node, observed.clone()) != Some(observed);
                 }
-                drop(seen);
+                drop(external);
                 if changed {
                     self.leader.wake.notify_one();
                 }
@@ -169,28 +170,26 @@ impl Ec2Controller {
             Err(error) => {
                 warn!(%error, "instances not described");
                 let now_ms = self.leader.sessions.now_ms();
-                let mut seen = self.leader.external.lock();
+                let mut external = self.leader.external.lock();
                 let since_ms =
-                    seen.ec2_failing_since.as_ref().map_or(now_ms, |(since_ms, _)| *since_ms);
-                seen.ec2_failing_since = Some((since_ms, error.to_string()));
+                    external.ec2_failing_since.as_ref().map_or(now_ms, |(since_ms, _)| *since_ms);
+                external.ec2_failing_since = Some((since_ms, error.to_string()));
             }
         }
     }
 
     /// Terminates a lost node's instance through its group, which then starts a replacement.
     async fn terminate_lost(&self, state: &ClusterState, loop_state: &mut LoopState) {
-        loop_state.asked.retain(|node, _| state.nodes.contains_key(node));
+        loop_state.termination_ms.retain(|node, _| state.nodes.contains_key(node));
         for id in failure_detector::to_terminate(state, &self.leader.observations()) {
             let now_ms = self.leader.sessions.now_ms();
-            if loop_state
-                .asked
-                .get(id)
-                .is_some_and(|asked| now_ms.saturating_sub(*asked) < ASK_AGAIN_MS)
-            {
+            if loop_state.termination_ms.get(id).is_some_and(|termination_ms| {
+                now_ms.saturating_sub(*termination_ms) < TERMINATE_AGAIN_MS
+            }) {
                 continue;
             }
-            loop_state.asked.insert(id.clone(), now_ms);
-            match self.counted(self.region.terminate_in_group(&id.0).await) {
+            loop_state.termination_ms.insert(id.clone(), now_ms);
+            match self.track_error(self.region.terminate_in_group(&id.0).await) {
                 Ok(()) => info!(node = %id, "lost instance terminated"),
                 Err(error) => warn!(node = %id, %error, "lost instance not terminated yet"),
             }
@@ -206,34 +205,34 @@ impl Ec2Controller {
         if owned.is_empty() {
             return;
         }
-        match self.counted(self.region.describe_volumes(&owned).await) {
-            Ok(found) => {
+        match self.track_error(self.region.describe_volumes(&owned).await) {
+            Ok(described) => {
                 let now_ms = self.leader.sessions.now_ms();
-                let stuck = loop_state.transitions.find_stuck(&found, now_ms);
+                let stuck = loop_state.transitions.find_stuck(&described, now_ms);
                 // EBS cannot recover the data of a failed volume, and an unfinished one has none.
-                let usable = found.iter().filter(|volume| {
+                let usable = described.iter().filter(|volume| {
                     !matches!(volume.state, VolumeState::Error | VolumeState::Creating)
                 });
                 let listed: BTreeSet<String> = usable.map(|volume| volume.id.clone()).collect();
                 let mut volumes: BTreeMap<VolumeId, ObservedVolume> = BTreeMap::new();
-                for volume in found {
+                for volume in described {
                     let since_ms = loop_state.unlisted.get(&volume.id);
                     let has_lasted = since_ms.is_some_and(|since| since + FAILED_MS <= now_ms);
-                    let seen = match (volume.attached_to, volume.state) {
+                    let observed = match (volume.attached_to, volume.state) {
                         (_, VolumeState::Deleted | VolumeState::Deleting) => ObservedVolume::Gone,
                         (_, VolumeState::Error) if has_lasted => ObservedVolume::Gone,
                         (Some(instance), _) if volume.settled => {
                             ObservedVolume::AttachedTo(NodeId(instance))
                         }
-                        // It is being attached or detached: no slot starts on it meanwhile.
+                        // It is being attached or detached, so no slot starts on it meanwhile.
                         (Some(_), _) => continue,
                         (None, VolumeState::Available) => ObservedVolume::Available,
                         (None, _) => continue,
                     };
-                    volumes.insert(VolumeId(volume.id), seen);
+                    volumes.insert(VolumeId(volume.id), observed);
                 }
                 let unlisted = owned.into_iter().filter(|id| !listed.contains(id));
-                let gone = loop_state.gone(unlisted, now_ms);
+                let gone = loop_state.find_lost(unlisted, now_ms);
                 volumes.extend(gone.map(|id| (id, ObservedVolume::Gone)));
                 self.record_volumes(volumes);
                 for volume in stuck {
@@ -245,28 +244,28 @@ impl Ec2Controller {
     }
 
     fn record_volumes(&self, volumes: BTreeMap<VolumeId, ObservedVolume>) {
-        let mut seen = self.leader.external.lock();
-        if seen.observed.volumes != volumes {
-            seen.observed.volumes = volumes;
+        let mut external = self.leader.external.lock();
+        if external.observed.volumes != volumes {
+            external.observed.volumes = volumes;
             self.leader.wake.notify_one();
         }
     }
 
     async fn move_volumes(&self, state: &ClusterState, loop_state: &LoopState) {
         for (id, zone) in planner::slots_without_volume(state) {
-            self.create(state, id, zone).await;
+            self.create_volume(state, id, zone).await;
         }
-        let lives = |node: &NodeId| state.nodes.get(node).is_some_and(|node| node.is_live());
+        let is_live = |node: &NodeId| state.nodes.get(node).is_some_and(|node| node.is_live());
         for (id, slot) in &state.slots {
             if !state.role(id).is_some_and(|role| role.volume) {
                 continue;
             }
-            let seen = slot.volume.as_ref().and_then(|volume| {
+            let observed = slot.volume.as_ref().and_then(|volume| {
                 self.leader.external.lock().observed.volumes.get(&volume.id).cloned()
             });
-            match (&slot.volume, state.holder(slot), seen) {
+            match (&slot.volume, state.holder(slot), observed) {
                 (Some(volume), Some((holder, _)), Some(ObservedVolume::Available)) => {
-                    match self.counted(self.attach(&volume.id, holder, loop_state).await) {
+                    match self.track_error(self.attach(&volume.id, holder, loop_state).await) {
                         Ok(()) => {
                             info!(
                                 slot = %id, volume = %volume.id, node = %holder,
@@ -285,19 +284,21 @@ impl Ec2Controller {
                 }
                 // The slot has left a node that still runs, so the volume must be detached. EC2
                 // itself detaches the volumes of terminated instances.
-                (Some(volume), holder, Some(ObservedVolume::AttachedTo(at)))
-                    if lives(&at) && holder.is_none_or(|(holder, _)| *holder != at) =>
+                (Some(volume), holder, Some(ObservedVolume::AttachedTo(attached_to)))
+                    if is_live(&attached_to)
+                        && holder.is_none_or(|(holder, _)| *holder != attached_to) =>
                 {
                     // Removes the observation before the last check. So the start gate stays closed
                     // until EC2 is asked again, even for a slot that is assigned after the check.
                     self.leader.external.lock().observed.volumes.remove(&volume.id);
-                    if !self.is_volume_unused(id, &volume.id, &at).await {
+                    if !self.is_volume_unused(id, &volume.id, &attached_to).await {
                         continue;
                     }
-                    match self.counted(self.region.detach_volume(&volume.id.0, &at.0, false).await)
-                    {
+                    match self.track_error(
+                        self.region.detach_volume(&volume.id.0, &attached_to.0, false).await,
+                    ) {
                         Ok(()) => {
-                            info!(slot = %id, volume = %volume.id, node = %at, "detaching volume")
+                            info!(slot = %id, volume = %volume.id, node = %attached_to, "detaching volume")
                         }
                         Err(error) => {
                             warn!(
@@ -312,8 +313,8 @@ impl Ec2Controller {
         }
     }
 
-    /// Attaches a volume under the first free device name. Only EC2 knows which are taken: a node
-    /// may still have a volume that a slot left behind.
+    /// Attaches a volume under the first free device name. Only EC2 knows which are taken, because
+    /// a node may still have a volume that a slot left behind.
     async fn attach(
         &self,
         volume: &VolumeId,
@@ -325,25 +326,30 @@ impl Ec2Controller {
         let first = loop_state.transitions.timeouts % names.len();
         names.rotate_left(first);
 
-        let mut refused = Ok(());
+        let mut result = Ok(());
         for name in names {
-            refused = self.region.attach_volume(&volume.0, &holder.0, &name).await;
-            if !refused.as_ref().is_err_and(is_taken) {
+            result = self.region.attach_volume(&volume.0, &holder.0, &name).await;
+            if !result.as_ref().is_err_and(is_taken) {
                 break;
             }
         }
-        refused
+        result
     }
 
     /// Whether a quorum confirms that this coordinator leads, and the volume's slot has left the
-    /// node `at`. Checked immediately before a volume is detached: a leader that was paused has an
-    /// old state, and could detach the volume of a running process.
-    async fn is_volume_unused(&self, slot: &SlotId, volume: &VolumeId, at: &NodeId) -> bool {
+    /// node `attached_to`. This is checked immediately before a volume is detached, because a leader that
+    /// was paused has an old state, and could detach the volume of a running process.
+    async fn is_volume_unused(
+        &self,
+        slot: &SlotId,
+        volume: &VolumeId,
+        attached_to: &NodeId,
+    ) -> bool {
         if self.leader.raft.read_index().await.is_err() {
             return false;
         }
         // After a restore the state may be older than what the node runs.
-        if self.may_run(slot, at) {
+        if self.may_run(slot, attached_to) {
             return false;
         }
         let state = self.leader.state();
@@ -351,7 +357,7 @@ impl Ec2Controller {
             .slots
             .get(slot)
             .filter(|slot| slot.volume.as_ref().is_some_and(|kept| kept.id == *volume));
-        owner.is_some_and(|slot| slot.holder.as_ref() != Some(at))
+        owner.is_some_and(|slot| slot.holder.as_ref() != Some(attached_to))
     }
 
     /// Whether the agent of `node` reports a process of the slot, or has not been heard.
@@ -366,7 +372,7 @@ impl Ec2Controller {
         !sessions.view(node).seen || sessions.report(node, slot).is_some_and(runs)
     }
 
-    async fn create(&self, state: &ClusterState, id: &SlotId, zone: &Zone) {
+    async fn create_volume(&self, state: &ClusterState, id: &SlotId, zone: &Zone) {
         let Some(slot) = state.slots.get(id) else { return };
         let cluster = &self.leader.settings.user_data.cluster;
         // Generations begin again in a new incarnation. EC2 allows 64 characters.
@@ -379,7 +385,7 @@ impl Ec2Controller {
         ]
         .map(|(key, value)| (key.to_owned(), value))
         .into();
-        match self.counted(self.region.create_volume(&zone.0, &tags, &token).await) {
+        match self.track_error(self.region.create_volume(&zone.0, &tags, &token).await) {
             Ok(volume) => {
                 let created = Command::VolumeCreated {
                     slot: id.clone(),
@@ -422,15 +428,14 @@ impl Ec2Controller {
     }
 }
 
-/// Device names for volumes, as EC2 allows them: `/dev/sdf` to `/dev/sdp`, then `/dev/xvdba` to
-/// `/dev/xvdbz`.
+/// Lists the device names that EC2 allows for volumes.
 fn device_names() -> impl Iterator<Item = String> {
     ('f'..='p')
         .map(|letter| format!("/dev/sd{letter}"))
         .chain(('a'..='z').map(|letter| format!("/dev/xvdb{letter}")))
 }
 
-/// "Attachment point /dev/sdf is already in use": EC2 has no error code of its own for it.
+/// EC2 has no error code of its own for "Attachment point /dev/sdf is already in use".
 fn is_taken(error: &CloudError) -> bool {
     matches!(
         error,
@@ -460,7 +465,7 @@ mod tests {
         let mut state = LoopState::default();
         let mut gone = |unlisted: &[&str], now_ms| {
             let unlisted = unlisted.iter().map(|id| (*id).to_owned());
-            state.gone(unlisted, now_ms).map(|id| id.0).collect::<Vec<_>>()
+            state.find_lost(unlisted, now_ms).map(|id| id.0).collect::<Vec<_>>()
         };
         assert!(gone(&["vol-1", "vol-2"], 0).is_empty());
         assert!(gone(&["vol-1"], UNLISTED_MS - 1).is_empty());

@@ -59,7 +59,7 @@ async fn evict_pods(client: &Client, node: &str) -> kube::Result<()> {
             Ok(_) => info!(node, pod = name, "pod evicted"),
             // The pod is gone, or its budget allows no disruption now.
             Err(kube::Error::Api(status)) if [404, 429].contains(&status.code) => {}
-            // For example a pod with two budgets. It must not hold up the other pods.
+            // A pod may have two budgets, for example. It must not hold up the other pods.
             Err(error @ kube::Error::Api(_)) => warn!(node, pod = name, %error, "pod not evicted"),
             Err(error) => return Err(error),
         }

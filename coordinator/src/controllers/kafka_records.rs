@@ -13,7 +13,7 @@ use zookeeper_client::{AddWatchMode, Client, CreateMode, Error, EventType, Persi
 
 use super::acls::for_kafka;
 
-/// A reassignment in progress: Kafka's controller deletes it when it is done.
+/// This holds a reassignment until Kafka's controller has finished it.
 const REASSIGNMENT: &str = "/admin/reassign_partitions";
 /// The brokers' default (`roles/kafka/server.properties.j2`).
 const MIN_IN_SYNC: usize = 2;
@@ -67,7 +67,7 @@ impl Config {
 
 #[derive(Clone)]
 pub struct Records {
-    pub seen: ObservedKafka,
+    pub observed: ObservedKafka,
     /// Topics that are still throttled by an earlier reassignment.
     pub throttled_topics: Vec<String>,
 }
@@ -108,7 +108,7 @@ async fn read_all(client: &Client) -> anyhow::Result<Records> {
         reassigning: client.check_stat(REASSIGNMENT).await?.is_some(),
         ..ObservedKafka::default()
     };
-    for id in children(client, "/brokers/ids").await? {
+    for id in list_children(client, "/brokers/ids").await? {
         let Some(broker) = read::<Broker>(client, &format!("/brokers/ids/{id}")).await? else {
             continue;
         };
@@ -117,7 +117,7 @@ async fn read_all(client: &Client) -> anyhow::Result<Records> {
         }
     }
     let mut throttled_topics = Vec::new();
-    for topic in children(client, "/brokers/topics").await? {
+    for topic in list_children(client, "/brokers/topics").await? {
         let Some(wanted) = read::<Topic>(client, &format!("/brokers/topics/{topic}")).await? else {
             continue;
         };
@@ -136,7 +136,7 @@ async fn read_all(client: &Client) -> anyhow::Result<Records> {
             throttled_topics.push(topic);
         }
     }
-    Ok(Records { seen: kafka, throttled_topics })
+    Ok(Records { observed: kafka, throttled_topics })
 }
 
 fn count(kafka: &mut ObservedKafka, live: &Partition, replicas: &[u32], min_in_sync: usize) {
@@ -149,7 +149,8 @@ fn count(kafka: &mut ObservedKafka, live: &Partition, replicas: &[u32], min_in_s
 /// Asks Kafka's controller to move partitions. The throttle is set first, so that nothing moves
 /// without it.
 pub async fn reassign(client: &Client, step: &Reassignment) -> anyhow::Result<()> {
-    let brokers: BTreeSet<String> = children(client, "/brokers/ids").await?.into_iter().collect();
+    let brokers: BTreeSet<String> =
+        list_children(client, "/brokers/ids").await?.into_iter().collect();
     let rate = step.throttle_bytes_per_s.to_string();
     for broker in brokers {
         configure(client, "brokers", &broker, |config| {
@@ -164,12 +165,14 @@ pub async fn reassign(client: &Client, step: &Reassignment) -> anyhow::Result<()
         })
         .await?;
     }
-    client.create(REASSIGNMENT, &reassignment(step), &for_kafka(CreateMode::Persistent)).await?;
+    client
+        .create(REASSIGNMENT, &encode_reassignment(step), &for_kafka(CreateMode::Persistent))
+        .await?;
     Ok(())
 }
 
-/// The format of `kafka-reassign-partitions`.
-fn reassignment(step: &Reassignment) -> Vec<u8> {
+/// Uses the format of `kafka-reassign-partitions`.
+fn encode_reassignment(step: &Reassignment) -> Vec<u8> {
     let partitions: Vec<_> = step
         .partitions
         .iter()
@@ -180,8 +183,8 @@ fn reassignment(step: &Reassignment) -> Vec<u8> {
     json!({"version": 1, "partitions": partitions}).to_string().into_bytes()
 }
 
-/// Removes the throttle after a reassignment: replicas that catch up after an ordinary restart must
-/// not be throttled.
+/// Removes the throttle after a reassignment, because replicas that catch up after an ordinary
+/// restart must not be throttled.
 pub async fn lift_throttle(client: &Client, topics: &[String]) -> anyhow::Result<()> {
     for topic in topics {
         configure(client, "topics", topic, |config| {
@@ -227,7 +230,7 @@ async fn configure(
     Ok(())
 }
 
-async fn children(client: &Client, path: &str) -> anyhow::Result<Vec<String>> {
+async fn list_children(client: &Client, path: &str) -> anyhow::Result<Vec<String>> {
     match client.list_children(path).await {
         Ok(names) => Ok(names),
         Err(Error::NoNode) => Ok(Vec::new()),
@@ -263,7 +266,7 @@ mod tests {
 
     #[test]
     fn a_partition_counts_as_kafkas_own_metrics_count_it() {
-        // leader, in sync, replicas, min in sync: offline, under-replicated, at min in sync
+        // The counts are of partitions that are offline, under-replicated and at their minimum.
         for (leader, isr, replicas, min, counted) in [
             (1, vec![1, 2, 3], vec![1, 2, 3], 2, (0, 0, 0)),
             (1, vec![1, 2], vec![1, 2, 3], 2, (0, 1, 1)),
@@ -287,7 +290,7 @@ mod tests {
             partitions: [(("jobs".to_owned(), 4), vec![1, 2, 1001])].into(),
             throttle_bytes_per_s: 1,
         };
-        let text = String::from_utf8(reassignment(&step)).unwrap();
+        let text = String::from_utf8(encode_reassignment(&step)).unwrap();
         assert_eq!(
             text,
             r#"{"partitions":[{"partition":4,"replicas":[1,2,1001],"topic":"jobs"}],"version":1}"#

@@ -55,7 +55,7 @@ struct Connection {
 }
 
 impl KubernetesController {
-    /// Runs for ever; does nothing unless this coordinator leads and an API server is healthy.
+    /// Runs for ever, but does nothing unless this coordinator leads and an API server is healthy.
     pub async fn run(self) {
         let mut connection: Option<Connection> = None;
         // Dead nodes that may not be completely deleted yet.
@@ -82,7 +82,7 @@ impl KubernetesController {
                 connection = None;
                 continue;
             }
-            if connection.as_ref().is_none_or(|known| !healthy.contains(&known.server)) {
+            if connection.as_ref().is_none_or(|current| !healthy.contains(&current.server)) {
                 // Tries another server each time, because the last one may not answer.
                 attempts += 1;
                 connection = self
@@ -91,15 +91,15 @@ impl KubernetesController {
                     .inspect_err(|error| warn!(%error, "no connection to Kubernetes"))
                     .ok();
             }
-            let Some(known) = &mut connection else { continue };
+            let Some(current) = &mut connection else { continue };
             let failure =
-                match timeout(TIMEOUT, self.reconcile(known, healthy, &mut deleting)).await {
+                match timeout(TIMEOUT, self.reconcile(current, healthy, &mut deleting)).await {
                     Ok(Ok(())) => continue,
                     Ok(Err(error)) => error.to_string(),
                     Err(_) => "no answer".to_owned(),
                 };
-            warn!(server = %known.server, failure, "kubernetes not reconciled yet");
-            // A new connection, with a new certificate.
+            warn!(server = %current.server, failure, "kubernetes not reconciled yet");
+            // The next round connects again, with a new certificate.
             connection = None;
         }
     }
@@ -153,14 +153,13 @@ impl KubernetesController {
         let nodes = Api::<Node>::all(connection.client.clone());
         let listed = nodes.list(&ListParams::default()).await?.items;
         let names: Vec<String> = listed.iter().map(ResourceExt::name_any).collect();
-        if gone(&self.leader.state(), &names).next().is_some() {
-            // Checks that this coordinator still leads: a former leader does not know the newest
-            // nodes.
+        if list_dead_nodes(&self.leader.state(), &names).next().is_some() {
+            // A former leader does not know the newest nodes, so a quorum must confirm this one.
             self.leader.raft.read_index().await?;
-            deleting.extend(gone(&self.leader.state(), &names).cloned());
+            deleting.extend(list_dead_nodes(&self.leader.state(), &names).cloned());
         }
         while let Some(node) = deleting.first().cloned() {
-            delete(&connection.client, &node).await?;
+            delete_node(&connection.client, &node).await?;
             info!(%node, "node and its pods deleted from Kubernetes: the instance is gone");
             deleting.remove(&node);
         }
@@ -183,8 +182,8 @@ pub async fn client(settings: Kubeconfig) -> anyhow::Result<Client> {
     Ok(Client::try_from(config)?)
 }
 
-/// The addresses of the healthy API servers. A server that still starts accepts connections but
-/// does not answer.
+/// Lists the addresses of the healthy API servers. A server that still starts accepts connections
+/// but does not answer.
 fn healthy_servers(state: &ClusterState, obs: &Observations) -> Vec<String> {
     let role = API_SERVER.into();
     let healthy = state.slots_of(&role).filter(|(id, slot)| is_healthy(obs, id, slot));
@@ -194,8 +193,11 @@ fn healthy_servers(state: &ClusterState, obs: &Observations) -> Vec<String> {
     addresses
 }
 
-/// The nodes of Kubernetes whose instance is fenced, or was removed from the cluster after that.
-fn gone<'a>(state: &ClusterState, nodes: &'a [String]) -> impl Iterator<Item = &'a String> {
+/// Lists the nodes of Kubernetes whose instance is fenced, or was removed after that.
+fn list_dead_nodes<'a>(
+    state: &ClusterState,
+    nodes: &'a [String],
+) -> impl Iterator<Item = &'a String> {
     nodes.iter().filter(|name| {
         let node = state.nodes.get(&NodeId::from(name.as_str()));
         node.is_none_or(|node| node.lifecycle == Lifecycle::Fenced)
@@ -226,19 +228,19 @@ async fn publish(client: &Client, addresses: &[String]) -> anyhow::Result<()> {
 }
 
 /// Deletes the node before its pods. Otherwise the scheduler could place the new pods on it.
-async fn delete(client: &Client, node: &str) -> anyhow::Result<()> {
+async fn delete_node(client: &Client, node: &str) -> anyhow::Result<()> {
     let nodes = Api::<Node>::all(client.clone());
     if let Some(address) = nodes.get_opt(node).await?.and_then(internal_address) {
         delete_leases(client, &address).await?;
     }
-    unless_absent(nodes.delete(node, &DeleteParams::default()).await)?;
+    ignore_not_found(nodes.delete(node, &DeleteParams::default()).await)?;
     let on_node = ListParams::default().fields(&format!("spec.nodeName={node}"));
     for pod in Api::<Pod>::all(client.clone()).list_metadata(&on_node).await? {
         let (Some(name), Some(namespace)) = (pod.metadata.name, pod.metadata.namespace) else {
             continue;
         };
         let pods = Api::<Pod>::namespaced(client.clone(), &namespace);
-        unless_absent(pods.delete(&name, &DeleteParams::default().grace_period(0)).await)?;
+        ignore_not_found(pods.delete(&name, &DeleteParams::default().grace_period(0)).await)?;
     }
     Ok(())
 }
@@ -275,7 +277,7 @@ fn runs_on(holder: &str, address: &str) -> bool {
     holder.strip_prefix(&host).is_some_and(|rest| rest.starts_with(['_', '.']))
 }
 
-fn unless_absent<T>(answer: Result<T, kube::Error>) -> Result<(), kube::Error> {
+fn ignore_not_found<T>(answer: Result<T, kube::Error>) -> Result<(), kube::Error> {
     match answer {
         Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
         other => other.map(drop),
@@ -318,9 +320,9 @@ mod tests {
             vp_cluster::apply(&mut state, revision, 0, &command).unwrap();
         }
         let names = ["i-1", "i-2", "i-3"].map(str::to_owned);
-        assert_eq!(gone(&state, &names).collect::<Vec<_>>(), ["i-3"]);
+        assert_eq!(list_dead_nodes(&state, &names).collect::<Vec<_>>(), ["i-3"]);
         state.nodes.get_mut(&NodeId::from("i-1")).unwrap().lifecycle = Lifecycle::Lost;
         state.nodes.get_mut(&NodeId::from("i-2")).unwrap().lifecycle = Lifecycle::Fenced;
-        assert_eq!(gone(&state, &names).collect::<Vec<_>>(), ["i-2", "i-3"]);
+        assert_eq!(list_dead_nodes(&state, &names).collect::<Vec<_>>(), ["i-2", "i-3"]);
     }
 }

@@ -33,16 +33,16 @@ use crate::{
 };
 
 const INTERVAL: Duration = Duration::from_millis(300);
-/// A member that answered within this time is active: longer than two quorum checks.
+/// A member that answered within this time is active. It is longer than two quorum checks.
 const ACTIVE_WITHIN: Duration = Duration::from_secs(3);
-/// Interval of looking up silent members in EC2.
+/// Silent members are looked up in EC2 this often.
 const VERIFY_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval of asking every member for its identity.
+/// Every member is asked for its identity this often.
 const IDENTIFY_INTERVAL: Duration = Duration::from_secs(5);
 /// If the time between two rounds is this long, the process was paused, and silence in that time
 /// does not count.
 const MAX_PAUSE: Duration = Duration::from_secs(10);
-/// Delay before the termination of the same instance is requested again.
+/// The delay before the termination of the same instance is requested again.
 const TERMINATE_AGAIN: Duration = Duration::from_secs(10);
 
 pub struct MembershipController<I> {
@@ -60,13 +60,13 @@ struct LoopState {
     /// Silence is counted from here.
     since: Time,
     round: Time,
-    answered: BTreeMap<MemberId, Time>,
-    /// When each member was first seen in the group: its silence is counted from then.
-    first: BTreeMap<MemberId, Time>,
-    looked: Option<Time>,
-    asked: Option<Time>,
+    answered_at: BTreeMap<MemberId, Time>,
+    /// When each member was first seen in the group. Its silence is counted from then.
+    first_seen_at: BTreeMap<MemberId, Time>,
+    verified_at: Option<Time>,
+    identified_at: Option<Time>,
     terminated: Option<(MemberId, Time)>,
-    /// `resize::awaited`, and since when.
+    /// What `resize::awaited` last returned, and since when.
     awaited: Option<((MemberId, Launch), Time)>,
     /// The latest termination that a resize requested, when, and AWS's error.
     replaced: Option<(NodeId, Time, Option<String>)>,
@@ -87,12 +87,15 @@ impl LoopState {
     }
 
     fn silent(&self, id: MemberId) -> Duration {
-        let last_answer =
-            self.answered.get(&id).or_else(|| self.first.get(&id)).unwrap_or(&self.since);
+        let last_answer = self
+            .answered_at
+            .get(&id)
+            .or_else(|| self.first_seen_at.get(&id))
+            .unwrap_or(&self.since);
         self.elapsed(self.since.max(*last_answer))
     }
 
-    /// For how long the resize has been waiting for the same successor, ms.
+    /// Returns for how long the resize has been waiting for the same successor.
     fn waited_ms(&mut self, state: &ClusterState) -> u64 {
         let before = self.awaited.take();
         let Some((member, to)) = resize::awaited(state) else { return 0 };
@@ -107,16 +110,16 @@ impl LoopState {
     fn record_activity(&mut self, group: &Group, now: Time) {
         self.now = now;
         for id in group.peers.keys() {
-            self.first.entry(MemberId(*id)).or_insert(now);
+            self.first_seen_at.entry(MemberId(*id)).or_insert(now);
         }
         for (id, _) in group.peers.iter().filter(|(_, peer)| peer.recent_active) {
-            self.answered.insert(MemberId(*id), now);
+            self.answered_at.insert(MemberId(*id), now);
         }
     }
 }
 
 impl<I: CoordinatorInstances> MembershipController<I> {
-    /// Runs for ever; does nothing while another coordinator leads. `sleep` is the caller's timer.
+    /// Runs for ever, but acts only while this coordinator leads. `sleep` is the caller's timer.
     pub async fn run<F: Future<Output = ()>>(self, sleep: impl Fn(Duration) -> F) {
         let mut loop_state = LoopState::new(self.now());
         loop {
@@ -138,26 +141,29 @@ impl<I: CoordinatorInstances> MembershipController<I> {
     async fn reconcile(&self, loop_state: &mut LoopState) {
         let Some(group) = self.leader.raft.group().await else { return };
         loop_state.record_activity(&group, self.now());
-        if loop_state.asked.is_none_or(|asked| loop_state.elapsed(asked) >= IDENTIFY_INTERVAL) {
-            loop_state.asked = Some(self.now());
+        if loop_state
+            .identified_at
+            .is_none_or(|identified_at| loop_state.elapsed(identified_at) >= IDENTIFY_INTERVAL)
+        {
+            loop_state.identified_at = Some(self.now());
             self.ask_members().await;
         }
         self.verify_silent(loop_state).await;
-        // The calls above may have taken long: the step is decided on the current group and state.
+        // The calls above may have taken long, so the group and the state are read again.
         let Some(group) = self.leader.raft.group().await else { return };
         loop_state.record_activity(&group, self.now());
         if !self.leader.leads() {
             return;
         }
         let state = self.leader.state();
-        let seen = seen(self.leader.member, &group, loop_state);
-        let (step, mut gates) = membership::next(&state.coordinators, &seen);
-        if let Some(gone) = membership::to_terminate(&state.coordinators, &seen) {
-            self.terminate(gone, &state, loop_state).await;
+        let observed = observe_group(self.leader.member, &group, loop_state);
+        let (step, mut gates) = membership::next(&state.coordinators, &observed);
+        if let Some(silent_id) = membership::to_terminate(&state.coordinators, &observed) {
+            self.terminate(silent_id, &state, loop_state).await;
         }
-        // A step of the group comes first: it changes what the resize has seen.
+        // A step of the group comes first, because it changes what the resize has seen.
         if step.is_none() {
-            gates.extend(self.resize(&state, &seen, loop_state).await);
+            gates.extend(self.resize(&state, &observed, loop_state).await);
         }
         self.leader.external.lock().coordinator_gates = gates;
         if let Some(step) = step {
@@ -169,13 +175,13 @@ impl<I: CoordinatorInstances> MembershipController<I> {
     async fn resize(
         &self,
         state: &ClusterState,
-        seen: &ObservedGroup,
+        observed: &ObservedGroup,
         loop_state: &mut LoopState,
     ) -> Vec<Gate> {
         let waited_ms = loop_state.waited_ms(state);
         let (step, mut gates) = {
             let external = self.leader.external.lock();
-            resize::next(state, &external.observed.auto_scaling, seen, waited_ms)
+            resize::next(state, &external.observed.auto_scaling, observed, waited_ms)
         };
         match step {
             None => {}
@@ -198,9 +204,9 @@ impl<I: CoordinatorInstances> MembershipController<I> {
 
     /// Terminates an instance for a resize. Returns the error of the latest attempt.
     async fn replace(&self, instance: NodeId, loop_state: &mut LoopState) -> Option<String> {
-        if let Some((last, when, error)) = &loop_state.replaced
+        if let Some((last, requested_at, error)) = &loop_state.replaced
             && *last == instance
-            && loop_state.elapsed(*when) < TERMINATE_AGAIN
+            && loop_state.elapsed(*requested_at) < TERMINATE_AGAIN
         {
             return error.clone();
         }
@@ -251,18 +257,19 @@ impl<I: CoordinatorInstances> MembershipController<I> {
     async fn verify_silent(&self, loop_state: &mut LoopState) {
         let state = self.leader.state();
         let silent: BTreeMap<String, MemberId> =
-            silent(&state, self.leader.member, loop_state).collect();
+            list_silent_members(&state, self.leader.member, loop_state).collect();
         let waits = std::mem::take(&mut self.leader.external.lock().coordinator_waits);
-        let due =
-            loop_state.looked.is_none_or(|looked| loop_state.elapsed(looked) >= VERIFY_INTERVAL);
+        let due = loop_state
+            .verified_at
+            .is_none_or(|verified_at| loop_state.elapsed(verified_at) >= VERIFY_INTERVAL);
         if silent.is_empty() || !(due || waits) {
             return;
         }
-        loop_state.looked = Some(self.now());
+        loop_state.verified_at = Some(self.now());
         let ids: Vec<String> = silent.keys().cloned().collect();
         match self.instances.describe(&ids).await {
-            Ok(found) => {
-                for instance in found
+            Ok(instances) => {
+                for instance in instances
                     .into_iter()
                     .filter(|instance| translate(instance.state) == Ec2State::Terminated)
                 {
@@ -277,32 +284,36 @@ impl<I: CoordinatorInstances> MembershipController<I> {
         }
     }
 
-    /// Terminates a silent member's instance that EC2 still lists as running; its replacement
+    /// Terminates a silent member's instance that EC2 still lists as running. Its replacement
     /// follows as after any termination.
-    async fn terminate(&self, gone: MemberId, state: &ClusterState, loop_state: &mut LoopState) {
-        if loop_state
-            .terminated
-            .is_some_and(|(id, when)| id == gone && loop_state.elapsed(when) < TERMINATE_AGAIN)
-        {
+    async fn terminate(
+        &self,
+        silent_id: MemberId,
+        state: &ClusterState,
+        loop_state: &mut LoopState,
+    ) {
+        if loop_state.terminated.is_some_and(|(id, requested_at)| {
+            id == silent_id && loop_state.elapsed(requested_at) < TERMINATE_AGAIN
+        }) {
             return;
         }
-        let Some(member) = state.coordinators.members.get(&gone) else { return };
+        let Some(member) = state.coordinators.members.get(&silent_id) else { return };
         let Some(instance) = &member.instance else { return };
-        loop_state.terminated = Some((gone, self.now()));
-        // Checks that this member still leads: a former leader that was paused has received no
-        // answers either.
+        loop_state.terminated = Some((silent_id, self.now()));
+        // Checks that this member still leads, because a former leader that was paused has received
+        // no answers either.
         if self.leader.raft.read_index().await.is_err() {
             return;
         }
         match self.instances.terminate(&instance.0).await {
             Ok(()) => {
-                let silent_s = loop_state.silent(gone).as_secs();
+                let silent_s = loop_state.silent(silent_id).as_secs();
                 warn!(
-                    member = %gone, %instance, silent_s,
+                    member = %silent_id, %instance, silent_s,
                     "silent coordinator's instance terminated"
                 );
                 let event = EventKind::CoordinatorTerminated {
-                    member: gone,
+                    member: silent_id,
                     instance: instance.clone(),
                     silent_s,
                 };
@@ -310,7 +321,7 @@ impl<I: CoordinatorInstances> MembershipController<I> {
             }
             Err(error) => {
                 warn!(
-                    member = %gone, %instance, %error,
+                    member = %silent_id, %instance, %error,
                     "silent coordinator's instance not terminated yet"
                 )
             }
@@ -337,51 +348,56 @@ impl<I: CoordinatorInstances> MembershipController<I> {
     }
 }
 
-/// The membership entry of a step; empty for a leadership transfer, which needs none, and for
-/// leaving a joint configuration, whose entry is empty.
+/// Builds the membership entry of a step. An empty one leaves a joint configuration, and a transfer
+/// of leadership needs none.
 pub fn entry(step: &Step) -> ConfChangeV2 {
     let changes = match step {
-        Step::AddLearner(id) => vec![single(*id, ConfChangeType::AddLearnerNode)],
+        Step::AddLearner(id) => vec![build_change(*id, ConfChangeType::AddLearnerNode)],
         Step::Change { promote, remove } => {
-            let promote = promote.iter().map(|id| single(*id, ConfChangeType::AddNode));
-            promote.chain(remove.iter().map(|id| single(*id, ConfChangeType::RemoveNode))).collect()
+            let promote = promote.iter().map(|id| build_change(*id, ConfChangeType::AddNode));
+            promote
+                .chain(remove.iter().map(|id| build_change(*id, ConfChangeType::RemoveNode)))
+                .collect()
         }
         Step::TransferLeadership(_) | Step::LeaveJoint => Vec::new(),
     };
     ConfChangeV2 { changes, ..ConfChangeV2::default() }
 }
 
-fn single(id: MemberId, kind: ConfChangeType) -> ConfChangeSingle {
+fn build_change(id: MemberId, kind: ConfChangeType) -> ConfChangeSingle {
     let mut change = ConfChangeSingle { node_id: id.0, ..ConfChangeSingle::default() };
     change.set_change_type(kind);
     change
 }
 
-/// Members with a known instance that have not answered lately and are not fenced yet.
-fn silent<'a>(
+/// Lists the members with a known instance that have not answered lately and are not fenced yet.
+fn list_silent_members<'a>(
     state: &'a ClusterState,
-    me: MemberId,
+    own_id: MemberId,
     loop_state: &'a LoopState,
 ) -> impl Iterator<Item = (String, MemberId)> + 'a {
-    let quiet = move |id: &MemberId| {
-        *id != me
+    let is_silent = move |id: &MemberId| {
+        *id != own_id
             && loop_state
-                .answered
+                .answered_at
                 .get(id)
-                .is_none_or(|answered| loop_state.elapsed(*answered) >= ACTIVE_WITHIN)
+                .is_none_or(|answered_at| loop_state.elapsed(*answered_at) >= ACTIVE_WITHIN)
     };
-    let members =
-        state.coordinators.members.iter().filter(move |(id, member)| quiet(id) && !member.fenced);
+    let members = state
+        .coordinators
+        .members
+        .iter()
+        .filter(move |(id, member)| is_silent(id) && !member.fenced);
     members.filter_map(|(id, member)| Some((member.instance.as_ref()?.0.clone(), *id)))
 }
 
-fn seen(me: MemberId, group: &Group, loop_state: &LoopState) -> ObservedGroup {
+fn observe_group(own_id: MemberId, group: &Group, loop_state: &LoopState) -> ObservedGroup {
     let ids = |list: &[u64]| list.iter().copied().map(MemberId).collect::<BTreeSet<MemberId>>();
     let active = |id: &MemberId| {
         loop_state
-            .answered
+            .answered_at
             .get(id)
-            .is_some_and(|answered| loop_state.elapsed(*answered) < ACTIVE_WITHIN)
+            .is_some_and(|answered_at| loop_state.elapsed(*answered_at) < ACTIVE_WITHIN)
     };
     let silent_ms =
         |id: MemberId| u64::try_from(loop_state.silent(id).as_millis()).unwrap_or(u64::MAX);
@@ -390,7 +406,7 @@ fn seen(me: MemberId, group: &Group, loop_state: &LoopState) -> ObservedGroup {
         (id, ObservedPeer { active: active(&id), behind: peer.behind, silent_ms: silent_ms(id) })
     });
     ObservedGroup {
-        leader: me,
+        leader: own_id,
         voters: ids(&group.conf.voters),
         learners: ids(&group.conf.learners),
         joint: !group.conf.voters_outgoing.is_empty(),
@@ -398,11 +414,15 @@ fn seen(me: MemberId, group: &Group, loop_state: &LoopState) -> ObservedGroup {
     }
 }
 
-/// The address of every member in the state.
 pub fn addresses(state: &ClusterState) -> BTreeMap<u64, SocketAddr> {
-    let at =
+    let parse_address =
         |member: &Member| Some(SocketAddr::new(member.address.parse().ok()?, COORDINATOR_PORT));
-    state.coordinators.members.iter().filter_map(|(id, member)| Some((id.0, at(member)?))).collect()
+    state
+        .coordinators
+        .members
+        .iter()
+        .filter_map(|(id, member)| Some((id.0, parse_address(member)?)))
+        .collect()
 }
 
 /// Keeps the connections up to date with the state, for ever. A removed member logs its removal,
@@ -411,16 +431,16 @@ pub fn addresses(state: &ClusterState) -> BTreeMap<u64, SocketAddr> {
 /// again.
 pub async fn follow(
     network: Network,
-    me: MemberId,
+    own_id: MemberId,
     mut states: watch::Receiver<Arc<ClusterState>>,
 ) {
     loop {
         let state = states.borrow_and_update().clone();
         let group = &state.coordinators;
         // A member that has just joined has no state yet.
-        if group.last_member >= me {
+        if group.last_member >= own_id {
             network.update(&addresses(&state), group.last_member.0);
-            if !group.members.contains_key(&me) {
+            if !group.members.contains_key(&own_id) {
                 warn!(
                     "this member was removed from the coordinators' group: \
                      its instance can be terminated"
@@ -451,7 +471,7 @@ mod tests {
     fn nobody_is_silent_from_before_this_leader_looked_or_before_it_was_one_of_the_group() {
         let mut loop_state = LoopState::new(MAX_PAUSE);
         assert!(loop_state.silent(MemberId(2)) < MAX_PAUSE, "never heard: counted from now");
-        loop_state.answered.insert(MemberId(2), Time::ZERO);
+        loop_state.answered_at.insert(MemberId(2), Time::ZERO);
         assert!(loop_state.silent(MemberId(2)) < MAX_PAUSE, "not from before this leader looked");
         loop_state.since = Time::ZERO;
         loop_state.record_activity(&group(&[(2, false), (3, false)]), MAX_PAUSE);

@@ -11,19 +11,19 @@ use vp_aws::{
 use vp_cluster::status::BrokerList;
 use vp_common::keys::BROKERS;
 
-/// Size of a new volume.
+/// The size of a new volume.
 pub const VOLUME_GIB: i32 = 20;
 
 /// One region. A failed call proves nothing about the state of the region.
 #[tonic::async_trait]
 pub trait Region: Send + Sync + 'static {
-    /// The instances among `ids` that EC2 knows.
+    /// Describes the instances among `ids` that EC2 knows.
     async fn describe_instances(&self, ids: &[String]) -> Result<Vec<Instance>, CloudError>;
     /// Terminates an instance at once. The desired capacity of its group stays.
     async fn terminate_in_group(&self, instance: &str) -> Result<(), CloudError>;
-    /// The Auto Scaling groups among `names` that exist.
+    /// Describes the Auto Scaling groups among `names` that exist.
     async fn describe_groups(&self, names: &[String]) -> Result<Vec<AutoScalingGroup>, CloudError>;
-    /// AWS's error text, if the group's newest launch failed.
+    /// Returns AWS's error text, if the group's newest launch failed.
     async fn last_error(&self, group: &str) -> Result<Option<String>, CloudError>;
     /// Sets a group's desired capacity and its limit.
     async fn set_capacity(&self, group: &str, desired: u32, max: u32) -> Result<(), CloudError>;
@@ -33,11 +33,11 @@ pub trait Region: Send + Sync + 'static {
     async fn begin_termination(&self, instance: &str) -> Result<(), CloudError>;
     /// Lets a termination continue that waits for the lifecycle hook.
     async fn complete_termination(&self, group: &str, instance: &str) -> Result<(), CloudError>;
-    /// What an Auto Scaling group launches. Its launch template has the same name.
+    /// Returns what an Auto Scaling group launches. Its launch template has the same name.
     async fn launch_template(&self, name: &str) -> Result<Launch, CloudError>;
-    /// `None`: EC2 does not offer this type.
+    /// Returns `None` if EC2 does not offer this type.
     async fn instance_type(&self, name: &str) -> Result<Option<InstanceType>, CloudError>;
-    /// The volumes among `ids` that EC2 knows.
+    /// Describes the volumes among `ids` that EC2 knows.
     async fn describe_volumes(&self, ids: &[String]) -> Result<Vec<Volume>, CloudError>;
     /// Creates a volume, or returns the one that was created with the same token.
     async fn create_volume(
@@ -52,7 +52,7 @@ pub trait Region: Send + Sync + 'static {
         instance: &str,
         device: &str,
     ) -> Result<(), CloudError>;
-    /// Detaches a volume from `instance` and from no other: a late call that finds it elsewhere
+    /// Detaches a volume from `instance` and from no other, so a late call that finds it elsewhere
     /// does nothing. With `force`, EC2 does not wait for the instance to let go of it.
     async fn detach_volume(
         &self,
@@ -162,11 +162,11 @@ impl Region for Aws {
     }
 
     async fn publish_brokers(&self, revision: u64, body: String) -> Result<(), StoreError> {
-        let there = self.store.find(&self.bucket, BROKERS).await?;
-        let is_newer = there.as_ref().is_some_and(|(there, _)| {
-            serde_json::from_slice::<BrokerList>(there).is_ok_and(|there| there.revision > revision)
+        let stored = self.store.find(&self.bucket, BROKERS).await?;
+        let is_newer = stored.as_ref().is_some_and(|(stored, _)| {
+            serde_json::from_slice::<BrokerList>(stored).is_ok_and(|list| list.revision > revision)
         });
-        let etag = there.as_ref().map(|(_, etag)| etag.as_str());
+        let etag = stored.as_ref().map(|(_, etag)| etag.as_str());
         if is_newer || self.store.put_if(&self.bucket, BROKERS, etag, body.into()).await? {
             return Ok(());
         }

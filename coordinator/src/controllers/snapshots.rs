@@ -32,7 +32,7 @@ struct Saved {
 }
 
 impl Snapshots {
-    /// Runs for ever; writes only while this coordinator leads.
+    /// Runs for ever, but writes only while this coordinator leads.
     pub async fn run(self) {
         let mut saved = Saved::default();
         loop {

@@ -25,17 +25,17 @@ pub async fn read(
     }
     for pod in Api::<Pod>::all(client.clone()).list(&labelled).await? {
         if let Some(workload) = workloads.get_mut(&RoleName(label(&pod, LABEL)))
-            && counts(&pod, state, unix_ms)
+            && is_relevant(&pod, state, unix_ms)
         {
-            workload.pods.push(observed(pod));
+            workload.pods.push(observe_pod(pod));
         }
     }
     Ok(workloads)
 }
 
 /// A pod that ends still answers requests, so a draining node must wait for it. The wait ends with
-/// the pod's grace period: without a working kubelet the pod would be listed for ever.
-fn counts(pod: &Pod, state: &ClusterState, unix_ms: u64) -> bool {
+/// the pod's grace period, because without a working kubelet the pod would be listed for ever.
+fn is_relevant(pod: &Pod, state: &ClusterState, unix_ms: u64) -> bool {
     let Some(deadline) = &pod.metadata.deletion_timestamp else { return true };
     let name = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref());
     let node = name.and_then(|name| state.nodes.get(&NodeId::from(name)));
@@ -47,17 +47,20 @@ fn label(object: &impl ResourceExt, name: &str) -> String {
     object.labels().get(name).cloned().unwrap_or_default()
 }
 
-fn observed(mut pod: Pod) -> ObservedPod {
+fn observe_pod(mut pod: Pod) -> ObservedPod {
     let status = pod.status.take().unwrap_or_default();
     let conditions = status.conditions.unwrap_or_default();
-    let ends = pod.metadata.deletion_timestamp.is_some();
-    let ready = !ends && conditions.iter().any(|one| one.type_ == "Ready" && one.status == "True");
+    let is_terminating = pod.metadata.deletion_timestamp.is_some();
+    let ready = !is_terminating
+        && conditions
+            .iter()
+            .any(|condition| condition.type_ == "Ready" && condition.status == "True");
     let mut containers = status.container_statuses.into_iter().flatten();
     let waiting = containers.find_map(|container| container.state?.waiting?.reason);
-    let message = ends
+    let message = is_terminating
         .then(|| "Terminating".to_owned())
         .or(waiting)
-        .or_else(|| conditions.into_iter().find_map(|one| one.message));
+        .or_else(|| conditions.into_iter().find_map(|condition| condition.message));
     ObservedPod {
         name: pod.name_any(),
         namespace: pod.namespace().unwrap_or_default(),

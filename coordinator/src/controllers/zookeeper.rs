@@ -22,10 +22,9 @@ use crate::leader::{Leader, desired_state::server_line};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(3);
-const SESSION: Duration = Duration::from_secs(6);
-/// ZooKeeper node that is written to check that a member list is active and not only committed.
-/// Contains the version of that list.
-const WRITTEN: &str = "/vp";
+const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
+/// A member list's version is written here, to check that it is active and not only committed.
+const MARKER_PATH: &str = "/vp";
 
 pub struct ZooKeeperController {
     pub leader: Arc<Leader>,
@@ -34,7 +33,7 @@ pub struct ZooKeeperController {
 }
 
 impl ZooKeeperController {
-    /// Runs for ever; does nothing unless this coordinator leads and an ensemble exists.
+    /// Runs for ever, but does nothing unless this coordinator leads and an ensemble exists.
     pub async fn run(self) {
         let mut connected: Option<(String, Client)> = None;
         let mut cache = kafka_records::Cache::default();
@@ -78,14 +77,14 @@ impl ZooKeeperController {
     }
 
     fn clear_observations(&self) {
-        let mut seen = self.leader.external.lock();
-        seen.observed.zookeeper = None;
-        seen.observed.kafka = None;
+        let mut external = self.leader.external.lock();
+        external.observed.zookeeper = None;
+        external.observed.kafka = None;
     }
 
     async fn connect(&self, addresses: &str) -> Option<Client> {
         let connector = Client::connector()
-            .with_session_timeout(SESSION)
+            .with_session_timeout(SESSION_TIMEOUT)
             .with_connection_timeout(Duration::from_secs(1))
             .with_fail_eagerly()
             .with_sasl(SaslOptions::digest_md5("admin", self.password.clone()));
@@ -100,17 +99,18 @@ impl ZooKeeperController {
     ) -> anyhow::Result<()> {
         let (data, _) = client.get_config().await?;
         let mut ensemble = parse_config(&String::from_utf8_lossy(&data));
-        if let Some(seen) = &mut ensemble {
-            seen.active_version = self.written_under(client, seen.version).await?;
+        if let Some(observed) = &mut ensemble {
+            observed.active_version = self.confirm_active_version(client, observed.version).await?;
         }
         let kafka = cache.read(client).await?;
         let throttled = kafka.throttled_topics;
-        let reassigning = kafka.seen.reassigning;
+        let reassigning = kafka.observed.reassigning;
         let changed = {
-            let seen = &mut self.leader.external.lock().observed;
-            let changed = seen.zookeeper != ensemble || seen.kafka.as_ref() != Some(&kafka.seen);
-            seen.zookeeper = ensemble;
-            seen.kafka = Some(kafka.seen);
+            let observed = &mut self.leader.external.lock().observed;
+            let changed =
+                observed.zookeeper != ensemble || observed.kafka.as_ref() != Some(&kafka.observed);
+            observed.zookeeper = ensemble;
+            observed.kafka = Some(kafka.observed);
             changed
         };
         if changed {
@@ -126,7 +126,7 @@ impl ZooKeeperController {
             None if !reassigning => kafka_records::lift_throttle(client, &throttled).await,
             None => Ok(()),
         };
-        // The next round tries again; the records that were read stay valid.
+        // The next round tries again, and the records that were read stay valid.
         moved.unwrap_or_else(|error| warn!(%error, "kafka's partitions not moved"));
         Ok(())
     }
@@ -139,8 +139,8 @@ impl ZooKeeperController {
     ) -> anyhow::Result<()> {
         // From now on the planner stops no surplus broker. One that has become surplus meanwhile
         // may be stopping already, and a move to it would never end.
-        if let Some(seen) = &mut self.leader.external.lock().observed.kafka {
-            seen.reassigning = true;
+        if let Some(observed) = &mut self.leader.external.lock().observed.kafka {
+            observed.reassigning = true;
         }
         if kafka::next(&self.leader.state(), obs).as_ref() != Some(step) {
             return Ok(());
@@ -156,19 +156,19 @@ impl ZooKeeperController {
         Ok(())
     }
 
-    /// The newest version under which a write succeeded. One write per version: a `sync` is not
-    /// enough (docs/operating/roles/zookeeper.md, rule 4).
-    async fn written_under(&self, client: &Client, version: u64) -> anyhow::Result<u64> {
-        let seen = self.leader.external.lock().observed.zookeeper.clone();
-        if seen.is_some_and(|seen| seen.active_version >= version) {
+    /// Returns the newest version under which a write succeeded. It writes once for each version,
+    /// because a `sync` is not enough (docs/operating/roles/zookeeper.md, rule 4).
+    async fn confirm_active_version(&self, client: &Client, version: u64) -> anyhow::Result<u64> {
+        let ensemble = self.leader.external.lock().observed.zookeeper.clone();
+        if ensemble.is_some_and(|ensemble| ensemble.active_version >= version) {
             return Ok(version);
         }
         let text = version.to_string();
-        match client.set_data(WRITTEN, text.as_bytes(), None).await {
+        match client.set_data(MARKER_PATH, text.as_bytes(), None).await {
             Ok(_) => {}
             Err(zookeeper_client::Error::NoNode) => {
                 let private = CreateMode::Persistent.with_acls(Acls::creator_all());
-                client.create(WRITTEN, text.as_bytes(), &private).await?;
+                client.create(MARKER_PATH, text.as_bytes(), &private).await?;
             }
             Err(error) => return Err(error.into()),
         }
@@ -195,8 +195,7 @@ impl ZooKeeperController {
                 );
                 self.leader.record_event(&change.slot, change.event()).await;
             }
-            // NewConfigNoQuorum: the new members are not in sync yet. BadVersion: the list has
-            // changed.
+            // The new members may not be in sync yet, or the list may have changed.
             Err(error) => {
                 warn!(slot = %change.slot, %error, "reconfig refused, next round tries again")
             }
@@ -225,14 +224,13 @@ fn addresses(state: &ClusterState, role: &RoleName) -> String {
     members.join(",")
 }
 
-/// `/zookeeper/config`: `server.1=127.0.0.1:2888:3888:participant;…` lines and `version=` in
-/// hexadecimal.
+/// Parses `/zookeeper/config`, which has a line for each server and a hexadecimal version.
 pub fn parse_config(text: &str) -> Option<ObservedEnsemble> {
-    let mut seen = ObservedEnsemble::default();
+    let mut ensemble = ObservedEnsemble::default();
     let mut versioned = false;
     for line in text.lines() {
         if let Some(version) = line.strip_prefix("version=") {
-            seen.version = u64::from_str_radix(version.trim(), 16).ok()?;
+            ensemble.version = u64::from_str_radix(version.trim(), 16).ok()?;
             versioned = true;
         } else if let Some((id, rest)) =
             line.strip_prefix("server.").and_then(|line| line.split_once('='))
@@ -240,14 +238,14 @@ pub fn parse_config(text: &str) -> Option<ObservedEnsemble> {
             let address = rest.split(':').next().unwrap_or_default();
             match rest.split(';').next().and_then(|part| part.rsplit(':').next()) {
                 Some("participant") => {
-                    drop(seen.voters.insert(id.parse().ok()?, address.to_owned()))
+                    drop(ensemble.voters.insert(id.parse().ok()?, address.to_owned()))
                 }
-                Some("observer") => drop(seen.observers.insert(id.parse().ok()?)),
+                Some("observer") => drop(ensemble.observers.insert(id.parse().ok()?)),
                 _ => {}
             }
         }
     }
-    versioned.then_some(seen)
+    versioned.then_some(ensemble)
 }
 
 #[cfg(test)]
@@ -259,12 +257,12 @@ mod tests {
         let text = "server.1=127.37.1.20:2888:3888:participant;127.37.1.20:2181\n\
                     server.4=127.37.2.20:2888:3888:participant;0.0.0.0:2181\n\
                     server.5=127.37.3.20:2888:3888:observer;127.37.3.20:2181\nversion=10000000a";
-        let seen = parse_config(text).unwrap();
-        assert_eq!(seen.version, 0x1_0000_000a);
+        let ensemble = parse_config(text).unwrap();
+        assert_eq!(ensemble.version, 0x1_0000_000a);
         let voters: Vec<_> =
-            seen.voters.iter().map(|(id, address)| (*id, address.as_str())).collect();
+            ensemble.voters.iter().map(|(id, address)| (*id, address.as_str())).collect();
         assert_eq!(voters, [(1, "127.37.1.20"), (4, "127.37.2.20")], "an observer has no vote");
-        assert_eq!(seen.observers, [5].into());
+        assert_eq!(ensemble.observers, [5].into());
     }
 
     #[test]

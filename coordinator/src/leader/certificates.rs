@@ -1,5 +1,4 @@
-//! The newest certificate serial of each instance, in the leader's memory: older certificates are
-//! refused.
+//! Remembers the newest certificate serial of each instance, so that older ones are refused.
 //!
 //! Not replicated: serials are ordered across terms (`vp_pki::Serial`), a rotation writes nothing
 //! to the log, and a new leader learns serials from the first hellos. Until then a stolen older
@@ -27,8 +26,7 @@ struct Inner {
 }
 
 impl Certificates {
-    /// The serial of a new certificate for `node`, issued by the leader of `term`: it supersedes
-    /// all earlier ones.
+    /// Returns the serial for a new certificate of `node`, which supersedes all earlier ones.
     pub fn issue(&self, node: &NodeId, term: u64) -> Serial {
         let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
         inner.count += 1;
@@ -69,29 +67,29 @@ mod tests {
     #[test]
     fn a_newer_certificate_makes_the_older_worthless_and_no_other_instances() {
         let certificates = Certificates::default();
-        let one = NodeId::from("i-1");
-        let two = NodeId::from("i-2");
-        let first = certificates.issue(&one, 4);
+        let node = NodeId::from("i-1");
+        let other_node = NodeId::from("i-2");
+        let first = certificates.issue(&node, 4);
         assert!(
-            certificates.admits(&one, first) && certificates.admits(&one, first),
+            certificates.admits(&node, first) && certificates.admits(&node, first),
             "it may be shown again and again"
         );
-        let other = certificates.issue(&two, 4);
-        let second = certificates.issue(&one, 4);
-        assert!(!certificates.admits(&one, first));
-        assert!(certificates.admits(&one, second) && certificates.admits(&two, other));
+        let other = certificates.issue(&other_node, 4);
+        let second = certificates.issue(&node, 4);
+        assert!(!certificates.admits(&node, first));
+        assert!(certificates.admits(&node, second) && certificates.admits(&other_node, other));
     }
 
     #[test]
     fn a_leader_that_has_issued_nothing_learns_the_newest_from_whoever_shows_it() {
         let earlier = Certificates::default();
-        let one = NodeId::from("i-1");
-        let first = earlier.issue(&one, 4);
-        let second = earlier.issue(&one, 4);
+        let node = NodeId::from("i-1");
+        let first = earlier.issue(&node, 4);
+        let second = earlier.issue(&node, 4);
         let later = Certificates::default();
-        assert!(later.admits(&one, second));
-        assert!(!later.admits(&one, first));
-        assert!(later.admits(&one, later.issue(&one, 5)), "its own are newer");
-        assert!(!later.admits(&one, second));
+        assert!(later.admits(&node, second));
+        assert!(!later.admits(&node, first));
+        assert!(later.admits(&node, later.issue(&node, 5)), "its own are newer");
+        assert!(!later.admits(&node, second));
     }
 }

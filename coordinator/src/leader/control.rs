@@ -1,5 +1,5 @@
-//! The leader's control loop: observe, propose, publish. Events wake it, but it acts only on the
-//! current state. `vp_cluster::reconcile` decides what to propose; this module carries it out.
+//! The leader's control loop, which observes, proposes and publishes. Events wake it, but it acts
+//! only on the current state. `vp_cluster::reconcile` decides what to propose.
 
 use std::{sync::Arc, time::Duration};
 
@@ -22,13 +22,13 @@ use vp_common::kubernetes::API_SERVER;
 use super::{CommandError, Leader, desired_state::compute, role_files::RoleFiles};
 use crate::catalogue;
 
-/// Longest time between two passes; events wake the loop earlier.
+/// The loop waits this long between two rounds, unless an event wakes it earlier.
 pub const TICK: Duration = Duration::from_millis(200);
 pub const PAUSE_CHECK: Duration = Duration::from_millis(100);
-/// Most passes in one round: lost nodes, facts, plan, and what follows directly from them.
+/// So many passes let one round handle lost nodes, facts, the plan and their direct effects.
 const MAX_PASSES: usize = 6;
 
-/// Result of the last round, for operators.
+/// The result of the last round, which operators see.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterReport {
     pub brake: Brake,
@@ -41,7 +41,7 @@ pub struct ClusterReport {
 const PODS_KNOWN_MS: u64 = 10_000;
 
 impl ClusterReport {
-    /// The health of the whole cluster, and a sentence for each reason.
+    /// Returns the health of the whole cluster, and a sentence for each reason.
     pub fn evaluate_health(
         &self,
         state: &ClusterState,
@@ -58,7 +58,8 @@ impl ClusterReport {
             }
         }
         let has_kubernetes = state.slots_of(&API_SERVER.into()).next().is_some();
-        if has_kubernetes && obs.workloads_read_ms.is_none_or(|at| at + PODS_KNOWN_MS < obs.now_ms)
+        if has_kubernetes
+            && obs.workloads_read_ms.is_none_or(|read_ms| read_ms + PODS_KNOWN_MS < obs.now_ms)
         {
             reasons.push("Kubernetes has not reported its pods".to_owned());
         }
@@ -84,7 +85,7 @@ pub async fn run_pause_detector(leader: Arc<Leader>) {
 /// What one round passes to the next.
 #[derive(Default)]
 pub struct LoopState {
-    /// The term of the round; 0: this coordinator did not lead.
+    /// The Raft term of the round, or 0 if this coordinator did not lead.
     term: u64,
 }
 
@@ -100,8 +101,8 @@ impl Control {
         }
     }
 
-    /// One round, if this coordinator leads. `loop_state` is the result of the previous round. A
-    /// new term starts with an empty loop state and gives every node a full lease to report.
+    /// Runs one round if this coordinator leads, and returns the state for the next round. A new
+    /// term starts with an empty memory, and gives every node a full lease to report.
     pub async fn run_once(&self, loop_state: LoopState) -> LoopState {
         let status = self.leader.raft.status();
         if !status.leads() {
@@ -136,38 +137,38 @@ impl Control {
                 groups::update_timers(&state, &obs, &mut observed.scaling);
             }
             passes += 1;
-            // Changes first, then events about them: an event in between would change the state
-            // that the plan was computed from.
+            // Changes precede the events about them, because an event would change the revision
+            // that the plan was made for.
             fail_point!("control::plan");
             let commands = std::mem::take(&mut result.commands);
-            let over = commands.is_empty() || !self.execute(commands, &obs).await;
+            let is_done = commands.is_empty() || !self.execute(commands, &obs).await;
             self.record_changes(&state, &obs, &result).await;
-            if over || passes == MAX_PASSES {
-                // Publishes the state that the plan was computed from. A newer state does not fit
-                // these older observations: a slot assigned since could start on a volume that is
-                // being detached.
+            if is_done || passes == MAX_PASSES {
+                // The state that the plan was made for is published, because a newer one does not
+                // fit these observations. A slot that was assigned since could start on a volume
+                // that is being detached.
                 break (state, obs);
             }
         };
-        let living = state.nodes.iter().filter(|(_, node)| node.is_live()).map(|(id, _)| id);
+        let live_nodes = state.nodes.iter().filter(|(_, node)| node.is_live()).map(|(id, _)| id);
         let mut desired = compute(&state, &obs, term);
         self.role_files.add(&mut desired, unix_ms() / 1000);
-        self.leader.sessions.publish(living, desired);
+        self.leader.sessions.publish(live_nodes, desired);
     }
 
-    /// Returns false if nothing was accepted: another pass would find the same.
+    /// Returns false if nothing was accepted, in which case another pass would find the same.
     async fn execute(&self, commands: Vec<Command>, obs: &Observations) -> bool {
         let mut accepted = false;
         for command in commands {
             if let Command::NodeLost { node, .. } = &command {
                 // Fences the session before the proposal, so that it is never acknowledged again.
-                // The commands before this one took time: if the node was acknowledged meanwhile,
-                // it is not lost.
+                // The commands before this one took time, so if the node was acknowledged
+                // meanwhile, it is not lost.
                 fail_point!("control::fence_session");
                 if !self
                     .leader
                     .sessions
-                    .fence(node, obs.nodes.get(node).and_then(|seen| seen.last_ack_ms))
+                    .fence(node, obs.nodes.get(node).and_then(|observed| observed.last_ack_ms))
                 {
                     info!(%node, "heartbeat received meanwhile, node kept");
                     continue;
@@ -179,41 +180,41 @@ impl Control {
         accepted
     }
 
-    /// Publishes the result of this round for operators, and records exits, recoveries and alarms
-    /// as events.
+    /// Publishes this round's result, and records exits, recoveries and alarms as events.
     async fn record_changes(
         &self,
         state: &ClusterState,
         obs: &Observations,
         result: &ReconcileResult,
     ) {
-        let found = ClusterReport {
+        let report = ClusterReport {
             brake: result.brake.clone(),
             gates: result.gates.clone(),
             alarms: crate::alarms::update(&self.leader, state, obs, result),
         };
-        let was = self.report.send_replace(found.clone());
-        self.note_brake(&was.brake, &found.brake, obs).await;
+        let previous = self.report.send_replace(report.clone());
+        self.record_brake_change(&previous.brake, &report.brake, obs).await;
         let exits = exits::new_exits(state, obs, &mut self.leader.external.lock().exit_limits);
         for command in exits {
             self.propose(command).await;
         }
-        let healed = recovery_events::recovered_slots(
+        let recovered = recovery_events::recovered_slots(
             state,
             obs,
             &mut self.leader.external.lock().slot_starts,
         );
-        for (slot, event) in healed.into_iter().chain(recovery_events::find_reported(state, obs)) {
+        for (slot, event) in recovered.into_iter().chain(recovery_events::find_reported(state, obs))
+        {
             self.leader.record_event(slot, event).await;
         }
-        let among =
+        let is_among =
             |alarm: &Alarm, others: &[Alarm]| others.iter().any(|other| other.key() == alarm.key());
-        for alarm in found.alarms.iter().filter(|alarm| !among(alarm, &was.alarms)) {
+        for alarm in report.alarms.iter().filter(|alarm| !is_among(alarm, &previous.alarms)) {
             self.leader
                 .record_event(&alarm.subject, EventKind::AlarmRaised(alarm.kind.clone()))
                 .await;
         }
-        for alarm in was.alarms.iter().filter(|alarm| !among(alarm, &found.alarms)) {
+        for alarm in previous.alarms.iter().filter(|alarm| !is_among(alarm, &report.alarms)) {
             self.leader
                 .record_event(&alarm.subject, EventKind::AlarmCleared(alarm.kind.clone()))
                 .await;
@@ -234,8 +235,8 @@ impl Control {
         }
     }
 
-    async fn note_brake(&self, was: &Brake, brake: &Brake, obs: &Observations) {
-        match (was, brake) {
+    async fn record_brake_change(&self, previous: &Brake, brake: &Brake, obs: &Observations) {
+        match (previous, brake) {
             (Brake::On { group: before, .. }, Brake::On { group, .. }) if before == group => {}
             (_, Brake::On { group, silent, of, zones }) => {
                 let silent = *silent as u64;
@@ -260,7 +261,7 @@ impl Control {
     async fn propose(&self, command: Command) -> bool {
         match self.leader.propose(command.clone()).await {
             Ok(_) => true,
-            // The state has changed: the next round plans again.
+            // The state has changed, so the next round plans again.
             Err(CommandError::Rejected(rejection)) => {
                 info!(%rejection, ?command, "command rejected");
                 false
@@ -275,17 +276,16 @@ impl Control {
     fn update_timers(&self, state: &ClusterState) {
         let now_ms = self.leader.sessions.now_ms();
         let waiting = planner::slots_waiting_for_disk(state);
-        let mut seen = self.leader.external.lock();
-        failure_detector::record_lost_nodes(state, &mut seen.observed.declared_lost_ms, now_ms);
-        hangs::record_hangs(state, &mut seen.observed.since_hang, now_ms);
+        let mut external = self.leader.external.lock();
+        failure_detector::record_lost_nodes(state, &mut external.observed.declared_lost_ms, now_ms);
+        hangs::record_hangs(state, &mut external.observed.since_hang, now_ms);
         // Only the slots of core are spread over zones, so workers that join delay nothing.
         let nodes = state.nodes_of(Group::Core).count();
-        if nodes > seen.nodes {
-            seen.joined_ms = now_ms;
+        if nodes > external.nodes {
+            external.joined_ms = now_ms;
         }
-        seen.nodes = nodes;
-        // Since when slots have been waiting for a node in their volume's zone.
-        let since = &mut seen.observed.waiting_for_disk_since_ms;
+        external.nodes = nodes;
+        let since = &mut external.observed.waiting_for_disk_since_ms;
         since.retain(|slot, _| waiting.contains(slot));
         for slot in waiting {
             since.entry(slot).or_insert(now_ms);

@@ -6,17 +6,17 @@ use prometheus_client::metrics::{
 };
 
 pub struct Counters {
-    /// Nodes that this coordinator declared lost.
+    /// Counts the nodes that this coordinator declared lost.
     pub evictions: Counter,
-    /// Failed calls to EC2 and Auto Scaling.
+    /// Counts the failed calls to EC2 and Auto Scaling.
     pub ec2_errors: Counter,
-    /// Seconds from a proposal until it is applied here.
+    /// Measures the seconds from a proposal until it is applied here.
     pub proposals: Histogram,
 }
 
 impl Default for Counters {
     fn default() -> Self {
-        // From half a millisecond to four seconds.
+        // The buckets range from half a millisecond to four seconds.
         let proposals = Histogram::new(exponential_buckets(0.0005, 2.0, 14));
         Self { evictions: Counter::default(), ec2_errors: Counter::default(), proposals }
     }

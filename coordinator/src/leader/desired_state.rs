@@ -24,8 +24,8 @@ pub fn wire_fencing(fencing: Fencing) -> v1::Fencing {
     }
 }
 
-/// Every placed slot with its address: the `members` of templates and the content of hosts files.
-/// Workers are left out: nobody calls them by name, and each change would be sent to all nodes.
+/// Lists the placed slots with their addresses, for templates and hosts files. Workers are left
+/// out, because nobody calls them by name, and each change would be sent to all nodes.
 pub fn members(state: &ClusterState) -> Vec<v1::Member> {
     let placed = state.slots.iter().filter_map(|(id, slot)| {
         let (node_id, node) = state.holder(slot).filter(|(_, node)| node.group == Group::Core)?;
@@ -42,16 +42,14 @@ pub fn members(state: &ClusterState) -> Vec<v1::Member> {
 }
 
 pub struct DesiredState {
-    /// The leader's term; the sets belong to this revision of it.
     pub term: u64,
     pub revision: u64,
-    /// By node; a node without slots has no entry.
+    /// A node without slots has no entry.
     pub assignments: BTreeMap<NodeId, Vec<v1::Assignment>>,
     /// All placed slots.
     pub members: Vec<v1::Member>,
 }
 
-/// Computes all desired sets.
 pub fn compute(state: &ClusterState, obs: &Observations, term: u64) -> DesiredState {
     let mut assignments: BTreeMap<NodeId, Vec<v1::Assignment>> = BTreeMap::new();
     for (id, slot) in &state.slots {
@@ -82,8 +80,8 @@ pub fn compute(state: &ClusterState, obs: &Observations, term: u64) -> DesiredSt
     DesiredState { term, revision: state.revision.0, assignments, members: members(state) }
 }
 
-/// `timeout_s`: after this time the driver counts a job without progress as stuck. With
-/// `target_s` it expresses the cores of a live stream as waiting work.
+/// After `timeout_s`, the driver counts a job without progress as stuck. With `target_s` it
+/// expresses the cores of a live stream as waiting work.
 fn scaling_params(state: &ClusterState) -> HashMap<String, String> {
     let workers = state.spec.groups.get(&Group::Workers);
     let timeout_s = workers.map_or(GroupSpec::DEFAULT_TIMEOUT_S, |workers| workers.timeout_s);
@@ -92,7 +90,7 @@ fn scaling_params(state: &ClusterState) -> HashMap<String, String> {
     times.map(|(name, seconds)| (name.to_owned(), seconds.to_string())).into()
 }
 
-/// `join`: whether an empty disk may create the quorum, or must join the one that exists.
+/// `join` says whether an empty disk may create the quorum, or must join the one that exists.
 fn quorum_params(state: &ClusterState, id: &SlotId) -> HashMap<String, String> {
     let served = state.ensembles.get(&id.role).is_some_and(|ensemble| ensemble.config_version > 0);
     let join = if served { "member" } else { "founder" };
@@ -128,7 +126,7 @@ fn zookeeper_params(
     params
 }
 
-/// One line of ZooKeeper's member list (ports as in `roles/zookeeper`).
+/// Formats one line of ZooKeeper's member list (ports as in `roles/zookeeper`).
 pub fn server_line(member: u32, address: &str, votes: bool) -> String {
     let kind = if votes { "participant" } else { "observer" };
     format!("server.{member}={address}:2888:3888:{kind};{address}:{ZOOKEEPER_PORT}")
@@ -140,7 +138,7 @@ mod tests {
 
     use super::*;
 
-    /// One node that holds an ensemble of one and one worker.
+    /// Builds one node that holds an ensemble of one and one worker.
     fn placed() -> (ClusterState, Observations) {
         let role = |fencing, membership, volume| RoleSpec {
             min: 1,
@@ -188,8 +186,9 @@ mod tests {
     }
 
     fn assignment(state: &ClusterState, obs: &Observations, role: &str) -> v1::Assignment {
-        let mut all = compute(state, obs, 4).assignments;
-        all.remove(&NodeId::from("i-1"))
+        let mut assignments = compute(state, obs, 4).assignments;
+        assignments
+            .remove(&NodeId::from("i-1"))
             .unwrap_or_default()
             .into_iter()
             .find(|assignment| assignment.slot.as_ref().is_some_and(|slot| slot.role == role))

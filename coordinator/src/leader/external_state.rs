@@ -1,5 +1,5 @@
-//! The leader's observations of everything but its agents: EC2, volumes, ZooKeeper, Kafka. Memory
-//! of one term, written by the controllers, read by the control loop.
+//! What the leader observes of EC2, volumes, ZooKeeper and Kafka within one term. The controllers
+//! write it, and the control loop reads it.
 
 use std::{
     collections::BTreeSet,
@@ -13,7 +13,7 @@ use vp_cluster::{
 
 use crate::alarms::AlarmMemory;
 
-/// EC2 calls fail or are throttled now and then: only a failure that lasts is an alarm.
+/// EC2 calls fail or are throttled now and then, so only a failure that lasts is an alarm.
 pub const EC2_ALARM_DELAY_MS: u64 = 15_000;
 
 #[derive(Default)]
@@ -23,24 +23,24 @@ pub struct ExternalState {
 
 #[derive(Default)]
 pub struct ExternalSnapshot {
-    /// Input of the decisions. Of each node it contains only EC2's state.
+    /// The input of the decisions. Of each node it contains only EC2's state.
     pub observed: Observations,
     /// Nodes that EC2's latest answer did not list. This is no proof, but only these nodes can be
     /// confirmed as terminated by a person.
     pub unlisted: BTreeSet<NodeId>,
-    /// Since when EC2 has not answered, and the last error; `None`: the last call succeeded.
+    /// Since when the calls to EC2 have been failing, and the last error.
     pub ec2_failing_since: Option<(u64, String)>,
-    /// Number of core nodes in the last round, and when it last grew.
+    /// The number of core nodes in the last round, and when it last grew.
     pub nodes: usize,
     pub joined_ms: u64,
     pub slot_starts: SlotStarts,
     pub exit_limits: ExitLimits,
     pub alarms: AlarmMemory,
-    /// Coordinators that answered the last time they were asked; `None`: not asked yet.
+    /// The coordinators that answered last time, or `None` before they are first asked.
     pub answering: Option<Vec<MemberId>>,
     /// What the change of the coordinators' group waits for.
     pub coordinator_gates: Vec<Gate>,
-    /// A new coordinator instance asks to join: its predecessor is looked up in EC2 at once.
+    /// A new coordinator instance asks to join, so its predecessor is looked up in EC2 at once.
     pub coordinator_waits: bool,
 }
 
@@ -49,12 +49,12 @@ impl ExternalState {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Clears everything: a new term makes its own observations.
+    /// Clears everything, because a new term makes its own observations.
     pub fn begin_term(&self) {
         *self.lock() = ExternalSnapshot::default();
     }
 
-    /// The alarm, once EC2 has not answered for [`EC2_ALARM_DELAY_MS`].
+    /// Returns the alarm, once EC2 has not answered for [`EC2_ALARM_DELAY_MS`].
     pub fn ec2_alarm(&self, now_ms: u64) -> Option<AlarmKind> {
         let (since_ms, error) = self.lock().ec2_failing_since.clone()?;
         let failing_ms = now_ms.saturating_sub(since_ms);
@@ -70,13 +70,16 @@ mod tests {
 
     #[test]
     fn only_a_lasting_failure_of_ec2_is_an_alarm() {
-        let world = ExternalState::default();
-        assert_eq!(world.ec2_alarm(90_000), None);
-        world.lock().ec2_failing_since = Some((10_000, "connection refused".to_owned()));
-        assert_eq!(world.ec2_alarm(24_999), None);
+        let external = ExternalState::default();
+        assert_eq!(external.ec2_alarm(90_000), None);
+        external.lock().ec2_failing_since = Some((10_000, "connection refused".to_owned()));
+        assert_eq!(external.ec2_alarm(24_999), None);
         let error = ExternalText::new("connection refused");
-        assert_eq!(world.ec2_alarm(52_000), Some(AlarmKind::Ec2Unavailable { seconds: 42, error }));
-        world.begin_term();
-        assert_eq!(world.ec2_alarm(90_000), None);
+        assert_eq!(
+            external.ec2_alarm(52_000),
+            Some(AlarmKind::Ec2Unavailable { seconds: 42, error })
+        );
+        external.begin_term();
+        assert_eq!(external.ec2_alarm(90_000), None);
     }
 }

@@ -1,5 +1,4 @@
-//! The handle shared by all services of a coordinator: log, live state, the leader's memory, and
-//! proposing.
+//! The handle through which all services reach the log, the state and the leader's memory.
 
 pub mod certificates;
 pub mod control;
@@ -42,13 +41,13 @@ pub enum CommandError {
     Reply(serde_json::Error),
 }
 
-/// Nodes of a group that boots join within about a second of each other; the first assignments wait
-/// this long after the latest join, ms.
+/// Nodes of a group that boots join within about a second of each other, so the first assignments
+/// wait this long after the latest join.
 const JOINING_MS: u64 = 2000;
 
 pub struct Leader {
     pub settings: Settings,
-    /// Name and incarnation of the cluster, as members exchange it.
+    /// The name and incarnation of the cluster, as members exchange it.
     pub cluster_id: String,
     pub member: MemberId,
     pub certificates: Certificates,
@@ -56,7 +55,7 @@ pub struct Leader {
     pub state: watch::Receiver<Arc<ClusterState>>,
     pub sessions: SessionTable,
     pub external: ExternalState,
-    /// Wall clock, ms since the epoch: stored with commands for people, never used in a decision.
+    /// The wall clock's time is stored with commands for people, but no decision uses it.
     pub unix_ms: Clock,
     /// Wakes the control loop after a relevant change.
     pub wake: Notify,
@@ -64,7 +63,7 @@ pub struct Leader {
 }
 
 impl Leader {
-    /// With an empty memory and this machine's clocks.
+    /// Starts with an empty memory and this machine's clocks.
     pub fn new(
         settings: Settings,
         cluster_id: String,
@@ -87,7 +86,7 @@ impl Leader {
         }
     }
 
-    /// The state as of the last applied entry.
+    /// Returns the state as of the last applied entry.
     pub fn state(&self) -> Arc<ClusterState> {
         self.state.borrow().clone()
     }
@@ -96,21 +95,21 @@ impl Leader {
         self.raft.status().leads()
     }
 
-    /// Everything the leader has observed, at one reading of the clock.
+    /// Returns everything the leader has observed, at one reading of the clock.
     pub fn observations(&self) -> Observations {
         let mut obs = self.external.lock().observed.clone();
         obs.lease_ms = self.settings.user_data.lease_ms;
         let state = self.state();
         self.sessions.observe(&state, &mut obs);
-        let seen = self.external.lock();
+        let external = self.external.lock();
         obs.nodes_joining =
-            seen.nodes == 0 || obs.now_ms.saturating_sub(seen.joined_ms) < JOINING_MS;
+            external.nodes == 0 || obs.now_ms.saturating_sub(external.joined_ms) < JOINING_MS;
         let group = &state.coordinators;
         // Coordinators that were not asked yet count as alive, so that no zone counts as lost.
         let answers = |slot: u32| {
             let member = group.of_slot(slot).map(|(id, _)| id);
             member == Some(self.member)
-                || seen.answering.as_ref().is_none_or(|answering| {
+                || external.answering.as_ref().is_none_or(|answering| {
                     member.is_some_and(|member| answering.contains(&member))
                 })
         };
@@ -122,11 +121,11 @@ impl Leader {
                 answers: answers(*number),
             })
             .collect();
-        drop(seen);
+        drop(external);
         obs
     }
 
-    /// A state that includes everything acknowledged before the call.
+    /// Returns a state that includes everything acknowledged before the call.
     ///
     /// # Errors
     /// Not leader, too busy, stopping: nothing was read.
@@ -143,8 +142,8 @@ impl Leader {
         self.propose_once(None, command).await
     }
 
-    /// Like [`Leader::propose`], for a client that may repeat the request under the same id: it is
-    /// applied once and gets the same answer each time.
+    /// Works like [`Leader::propose`], for a client that may repeat the request under the same id.
+    /// It is applied once and gets the same answer each time.
     pub async fn propose_once(
         &self,
         request: Option<String>,

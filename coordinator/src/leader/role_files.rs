@@ -36,7 +36,7 @@ struct Issued {
     files: HashMap<String, String>,
 }
 
-/// Role, index, generation and address: another node gets other files.
+/// The role, index, generation and address, so that another node gets other files.
 type Slot = (String, u32, u64, String);
 
 impl RoleFiles {
@@ -53,7 +53,7 @@ impl RoleFiles {
         Self { roles, issuer: Some((trust, sealing_key)), issued: Mutex::default() }
     }
 
-    /// Adds the files to every assignment of a role that requests some. `now_s`: Unix time.
+    /// Adds the files to every assignment of a role that requests some. `now_s` is Unix time.
     pub fn add(&self, desired: &mut DesiredState, now_s: u64) {
         let Some((trust, sealing_key)) = &self.issuer else { return };
         let mut issued = self.issued.lock().unwrap_or_else(PoisonError::into_inner);
@@ -67,16 +67,16 @@ impl RoleFiles {
                 let address = member.map_or("", |member| &member.address);
                 let key =
                     (slot.role.clone(), slot.index, assignment.generation, address.to_owned());
-                let valid = before.get(&key).filter(|one| now_s < one.at_s + RENEWED_AFTER_S);
+                let valid = before.get(&key).filter(|entry| now_s < entry.at_s + RENEWED_AFTER_S);
                 let files = match valid {
-                    Some(one) => Ok(one.clone()),
-                    None => make(role, trust, sealing_key, slot, &node.0, address, now_s)
+                    Some(entry) => Ok(entry.clone()),
+                    None => issue_files(role, trust, sealing_key, slot, &node.0, address, now_s)
                         .map(|files| Issued { at_s: now_s, files }),
                 };
                 match files {
-                    Ok(one) => {
-                        assignment.params.extend(one.files.clone());
-                        issued.insert(key, one);
+                    Ok(entry) => {
+                        assignment.params.extend(entry.files.clone());
+                        issued.insert(key, entry);
                     }
                     Err(error) => warn!(%slot, ?error, "no certificate for a role"),
                 }
@@ -85,7 +85,7 @@ impl RoleFiles {
     }
 }
 
-fn make(
+fn issue_files(
     role: &Role,
     trust: &Trust,
     sealing_key: &SealingKey,
@@ -99,9 +99,10 @@ fn make(
         files.insert(format!("{FILE}{name}.{ending}"), text)
     };
     for (name, subject) in &role.certificates {
-        let own =
+        let own_hosts =
             [slot.to_string(), address.to_owned(), "localhost".to_owned(), "127.0.0.1".to_owned()];
-        let hosts: Vec<String> = own.into_iter().chain(subject.hosts.iter().cloned()).collect();
+        let hosts: Vec<String> =
+            own_hosts.into_iter().chain(subject.hosts.iter().cloned()).collect();
         let user = subject.user.replace("{instance}", instance);
         let [certificate, key, root] =
             trust.authority.role(&user, &subject.group, &hosts, now_s)?.to_pem();
@@ -142,9 +143,9 @@ mod tests {
         }
     }
 
-    fn files(with: &RoleFiles, generation: u64, now_s: u64) -> HashMap<String, String> {
+    fn files(role_files: &RoleFiles, generation: u64, now_s: u64) -> HashMap<String, String> {
         let mut desired = desired(generation);
-        with.add(&mut desired, now_s);
+        role_files.add(&mut desired, now_s);
         desired.assignments[&NodeId::from("i-1")][0].params.clone()
     }
 
@@ -156,8 +157,8 @@ mod tests {
         let role = "{fencing: disposable, certificates: {client: {user: 'system:node:{instance}'}},
             shared_keys: [tokens], passwords: [redis]}";
         let roles = BTreeMap::from([("kubelet".to_owned(), vp_common::parse_yaml(role).unwrap())]);
-        let with = RoleFiles::new(roles, trust, SealingKey::generate().unwrap());
-        let first = files(&with, 4, 0);
+        let role_files = RoleFiles::new(roles, trust, SealingKey::generate().unwrap());
+        let first = files(&role_files, 4, 0);
         let names: Vec<&String> =
             first.keys().collect::<std::collections::BTreeSet<_>>().into_iter().collect();
         assert_eq!(
@@ -170,11 +171,11 @@ mod tests {
                 "redis_password"
             ]
         );
-        assert_eq!(files(&with, 4, RENEWED_AFTER_S - 1), first);
-        let renewed = files(&with, 4, RENEWED_AFTER_S);
+        assert_eq!(files(&role_files, 4, RENEWED_AFTER_S - 1), first);
+        let renewed = files(&role_files, 4, RENEWED_AFTER_S);
         assert_ne!(renewed["file:client.crt"], first["file:client.crt"]);
-        assert_eq!(files(&with, 4, RENEWED_AFTER_S + 1), renewed);
-        let next = files(&with, 5, RENEWED_AFTER_S + 1);
+        assert_eq!(files(&role_files, 4, RENEWED_AFTER_S + 1), renewed);
+        let next = files(&role_files, 5, RENEWED_AFTER_S + 1);
         assert_ne!(next["file:client.key"], renewed["file:client.key"]);
         assert_eq!(next["file:tokens.key"], first["file:tokens.key"]);
         assert_eq!(next["redis_password"], first["redis_password"]);

@@ -21,19 +21,19 @@ use vp_proto::v1;
 
 use super::desired_state::DesiredState;
 
-/// Requests for logs that may wait for one agent.
+/// So many requests for logs may wait for one agent.
 const LOG_READS: usize = 8;
-/// Shorter than the timeout of a call by `vpctl`.
+/// This is shorter than the timeout of a call by `vpctl`.
 const LOG_TIMEOUT: Duration = Duration::from_secs(2);
 
 struct Entry {
     session: Session,
-    /// The stream that serves it; a later one replaces it.
+    /// The stream that serves it, until a later one replaces it.
     stream: u64,
     last_heartbeat_ms: u64,
     last_ack_ms: Option<u64>,
     connected: bool,
-    /// Its loss is being proposed: it is never acknowledged again.
+    /// Its loss is being proposed, so it is never acknowledged again.
     fenced: bool,
     slots: BTreeMap<SlotId, v1::SlotObservation>,
     measures: Option<v1::NodeMeasures>,
@@ -43,19 +43,19 @@ struct Entry {
 }
 
 impl Entry {
-    fn observe(&self, seen: &mut ObservedNode) {
-        seen.last_heartbeat_ms = Some(self.last_heartbeat_ms);
-        seen.last_ack_ms = self.last_ack_ms;
-        seen.notice = self.notice;
+    fn observe(&self, observed: &mut ObservedNode) {
+        observed.last_heartbeat_ms = Some(self.last_heartbeat_ms);
+        observed.last_ack_ms = self.last_ack_ms;
+        observed.notice = self.notice;
         let measured = self.measures.filter(|measures| measures.disk_total_bytes > 0);
-        seen.disk_free_bytes = measured.map(|measures| measures.disk_free_bytes);
-        seen.root_disk = match self.measures.unwrap_or_default().root_disk() {
+        observed.disk_free_bytes = measured.map(|measures| measures.disk_free_bytes);
+        observed.root_disk = match self.measures.unwrap_or_default().root_disk() {
             v1::RootDisk::Unspecified => RootDisk::Unknown,
             v1::RootDisk::HasRoom => RootDisk::HasRoom,
             v1::RootDisk::Full => RootDisk::Full,
             v1::RootDisk::Unwritable => RootDisk::Unwritable,
         };
-        seen.cpu_used_permille = self.measures.map_or(0, |measures| measures.cpu_used_permille);
+        observed.cpu_used_permille = self.measures.map_or(0, |measures| measures.cpu_used_permille);
     }
 }
 
@@ -63,7 +63,7 @@ impl Entry {
 #[derive(Clone, Debug, Default)]
 pub struct NodeView {
     pub silent_ms: u64,
-    pub seen: bool,
+    pub observed: bool,
     pub measures: Option<v1::NodeMeasures>,
 }
 
@@ -81,7 +81,7 @@ struct Inner {
     pause_detector: PauseDetector,
     streams: u64,
     entries: BTreeMap<NodeId, Entry>,
-    /// Nodes whose registration is being proposed, and since when: they send no heartbeats until
+    /// Nodes whose registration is being proposed, and since when. They send no heartbeats until
     /// their stream is open.
     registering_since_ms: BTreeMap<NodeId, u64>,
     /// Requests for logs that the node has not answered yet, by number.
@@ -91,9 +91,8 @@ struct Inner {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeartbeatResult {
-    /// The same report as before.
     Unchanged,
-    /// Another slot, generation or phase: the control loop should run.
+    /// A slot, generation or phase has changed, so the control loop should run.
     Changed,
     /// This stream has been replaced and should end.
     Replaced,
@@ -107,7 +106,7 @@ pub struct SessionHandle {
 }
 
 impl Default for SessionTable {
-    /// On this process's monotonic clock.
+    /// Uses this process's monotonic clock.
     fn default() -> Self {
         let started = Instant::now();
         Self::on(Box::new(move || u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX)))
@@ -115,7 +114,7 @@ impl Default for SessionTable {
 }
 
 impl SessionTable {
-    /// On a clock that never goes back.
+    /// The clock must never go back.
     pub fn on(clock: Clock) -> Self {
         Self { clock, inner: Mutex::default() }
     }
@@ -124,8 +123,7 @@ impl SessionTable {
         (self.clock)()
     }
 
-    /// Called regularly by the pause detector: after a long gap, silence during the gap does not
-    /// count.
+    /// The pause detector calls this regularly, so that silence during a pause does not count.
     pub fn record_tick(&self, lease_ms: u64) {
         let now = self.now_ms();
         self.lock().pause_detector.record_tick(now, lease_ms);
@@ -135,7 +133,7 @@ impl SessionTable {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Starts a term of leadership: everything from earlier ones is cleared.
+    /// Starts a term of leadership, and forgets everything from earlier ones.
     pub fn begin_term(&self) {
         let now = self.now_ms();
         let mut inner = self.lock();
@@ -144,15 +142,14 @@ impl SessionTable {
         inner.leading_since_ms = now;
     }
 
-    /// Must be called before the registration of a node is proposed. Until its stream is open, the
-    /// node has no session here, or only the old one, and would count as silent.
+    /// This must be called before the registration of a node is proposed. Until its stream is open,
+    /// the node has no session here, or only the old one, and would count as silent.
     pub fn mark_registering(&self, node: &NodeId) {
         let now = self.now_ms();
         self.lock().registering_since_ms.insert(node.clone(), now);
     }
 
-    /// Opens a session for a verified node. `None`: its loss is being proposed, and it may not
-    /// continue this session.
+    /// Opens a session for a verified node, unless the loss of that session is being proposed.
     pub fn open(&self, node: &NodeId, session: Session) -> Option<SessionHandle> {
         let now = self.now_ms();
         let mut inner = self.lock();
@@ -184,7 +181,7 @@ impl SessionTable {
         Some(SessionHandle { stream, desired: receiver, log_reads: requested })
     }
 
-    /// Asks a node's agent for a part of a slot's log. `None`: no session, or no answer.
+    /// Asks a node's agent for a part of a slot's log. Returns `None` if it does not answer.
     pub async fn read_log(
         &self,
         node: &NodeId,
@@ -206,10 +203,10 @@ impl SessionTable {
         part.ok()?.ok()
     }
 
-    /// An agent's answer to [`Self::read_log`].
+    /// Delivers an agent's answer to [`Self::read_log`].
     pub fn log_part(&self, node: &NodeId, part: v1::LogPart) {
         let mut inner = self.lock();
-        if inner.log_reads.get(&part.number).is_some_and(|(asked, _)| asked == node)
+        if inner.log_reads.get(&part.number).is_some_and(|(asked_node, _)| asked_node == node)
             && let Some((_, waiting)) = inner.log_reads.remove(&part.number)
         {
             // The operator's call may have ended.
@@ -217,7 +214,7 @@ impl SessionTable {
         }
     }
 
-    /// The stream ended; the node may reconnect.
+    /// Records that the stream has ended. The node may reconnect.
     pub fn close(&self, node: &NodeId, stream: u64) {
         if let Some(entry) =
             self.lock().entries.get_mut(node).filter(|entry| entry.stream == stream)
@@ -240,8 +237,8 @@ impl SessionTable {
         };
         entry.last_heartbeat_ms = now;
         let changed = entry.slots.len() != slots.len()
-            || entry.slots.iter().zip(&slots).any(|((a, old), (b, new))| {
-                a != b || old.generation != new.generation || old.phase != new.phase
+            || entry.slots.iter().zip(&slots).any(|((old_id, old), (new_id, new))| {
+                old_id != new_id || old.generation != new.generation || old.phase != new.phase
             });
         entry.slots = slots;
         entry.measures = measures.or(entry.measures.take());
@@ -262,8 +259,8 @@ impl SessionTable {
         entry.is_some_and(|entry| std::mem::replace(&mut entry.notice, notice) != notice)
     }
 
-    /// Must be called before an acknowledgement. Returns false if the session is fenced or
-    /// replaced: then nothing may be acknowledged.
+    /// This must be called before an acknowledgement. Returns false if the session is fenced or
+    /// replaced, because then nothing may be acknowledged.
     pub fn acknowledge(&self, node: &NodeId, stream: u64) -> bool {
         let now = self.now_ms();
         let mut inner = self.lock();
@@ -276,9 +273,9 @@ impl SessionTable {
         true
     }
 
-    /// Fences a session before its loss is proposed: it is never acknowledged again. Returns false
-    /// and does nothing if the session was acknowledged after `last_ack_ms`, the value that the
-    /// decision was based on, because then its lease ends later.
+    /// Fences a session before its loss is proposed, so it is never acknowledged again. Returns
+    /// false and does nothing if the session was acknowledged after `last_ack_ms`, the value that
+    /// the decision was based on, because then its lease ends later.
     pub fn fence(&self, node: &NodeId, last_ack_ms: Option<u64>) -> bool {
         let mut inner = self.lock();
         let Some(entry) = inner.entries.get_mut(node) else { return true };
@@ -290,10 +287,10 @@ impl SessionTable {
     }
 
     /// Publishes each desired set whose content has changed. A node without slots gets no list of
-    /// members: it would be sent at every move.
-    pub fn publish<'a>(
+    /// members, because it would be sent at every move.
+    pub fn publish<'old_id>(
         &self,
-        nodes: impl Iterator<Item = &'a NodeId>,
+        nodes: impl Iterator<Item = &'old_id NodeId>,
         mut desired_state: DesiredState,
     ) {
         let mut inner = self.lock();
@@ -303,10 +300,10 @@ impl SessionTable {
             let members: &[v1::Member] =
                 if assignments.is_empty() { &[] } else { &desired_state.members };
             entry.desired.send_if_modified(|current| {
-                let same = current
+                let is_unchanged = current
                     .as_ref()
                     .is_some_and(|old| old.assignments == assignments && old.members == members);
-                if !same {
+                if !is_unchanged {
                     *current = Some(v1::Desired {
                         term: desired_state.term,
                         revision: desired_state.revision,
@@ -314,7 +311,7 @@ impl SessionTable {
                         members: members.to_vec(),
                     });
                 }
-                !same
+                !is_unchanged
             });
         }
     }
@@ -325,9 +322,9 @@ impl SessionTable {
 
     /// Whether each of `nodes` has an open stream and has been silent for at most `silent_ms`. A
     /// terminated instance closes its stream long before its silence is noticed.
-    pub fn all_heard<'a>(
+    pub fn all_heard<'old_id>(
         &self,
-        mut nodes: impl Iterator<Item = &'a NodeId>,
+        mut nodes: impl Iterator<Item = &'old_id NodeId>,
         silent_ms: u64,
     ) -> bool {
         let now = self.now_ms();
@@ -350,10 +347,10 @@ impl SessionTable {
             entry.observe(obs.nodes.entry(node.clone()).or_default());
             for (slot, report) in &entry.slots {
                 let generation = Generation(report.generation);
-                if state.slots.get(slot).is_some_and(|live| {
-                    live.holder.as_ref() == Some(node) && live.generation == generation
+                if state.slots.get(slot).is_some_and(|current| {
+                    current.holder.as_ref() == Some(node) && current.generation == generation
                 }) {
-                    let seen = ObservedSlot {
+                    let observed = ObservedSlot {
                         generation,
                         phase: phase(report.phase()),
                         consecutive_exits: report.consecutive_exits,
@@ -369,17 +366,17 @@ impl SessionTable {
                             .as_ref()
                             .is_some_and(|exit| exit.has_damaged_data),
                     };
-                    obs.slots.insert(slot.clone(), seen);
+                    obs.slots.insert(slot.clone(), observed);
                 }
             }
         }
         for (node, registering_since_ms) in &inner.registering_since_ms {
-            let seen = obs.nodes.entry(node.clone()).or_default();
-            seen.last_heartbeat_ms = seen.last_heartbeat_ms.max(Some(*registering_since_ms));
+            let observed = obs.nodes.entry(node.clone()).or_default();
+            observed.last_heartbeat_ms =
+                observed.last_heartbeat_ms.max(Some(*registering_since_ms));
         }
     }
 
-    /// The holder's report of a slot.
     pub fn report(&self, node: &NodeId, slot: &SlotId) -> Option<v1::SlotObservation> {
         self.lock().entries.get(node)?.slots.get(slot).cloned()
     }
@@ -390,7 +387,7 @@ impl SessionTable {
         let Some(entry) = inner.entries.get(node) else { return NodeView::default() };
         NodeView {
             silent_ms: now.saturating_sub(entry.last_heartbeat_ms),
-            seen: true,
+            observed: true,
             measures: entry.measures,
         }
     }

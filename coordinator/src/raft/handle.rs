@@ -24,16 +24,14 @@ pub struct Applied {
 /// Why a request has no answer. Only after `UnknownOutcome` it may still take effect.
 #[derive(Debug, thiserror::Error)]
 pub enum RequestError {
-    /// Ask the leader.
     #[error("not the leader")]
     NotLeader,
-    /// Refused before it reached the log (too much in flight): try again later.
+    /// It was refused before it reached the log, so the caller may try again later.
     #[error("too many requests in flight, try again")]
     Dropped,
-    /// Fix the input.
     #[error("a command of {bytes} bytes is over the limit of {limit}")]
     TooLarge { bytes: usize, limit: usize },
-    /// Leadership was lost while it was in flight: it may or may not take effect.
+    /// Leadership was lost while it was in flight, so it may or may not take effect.
     #[error("leadership was lost: the outcome is unknown")]
     UnknownOutcome,
     /// This member stopped before it processed the request.
@@ -46,13 +44,13 @@ pub enum RequestError {
 pub struct Status {
     pub id: u64,
     pub term: u64,
-    /// The leader's id, 0 when none is known.
+    /// The leader's id, or 0 if none is known.
     pub leader: u64,
-    /// Highest committed index known.
+    /// The highest committed index known.
     pub commit: u64,
-    /// Highest index applied here.
+    /// The highest index applied here.
     pub applied: u64,
-    /// Leads and has applied the first entry of its term: its state is current.
+    /// It leads and has applied the first entry of its term, so its state is current.
     pub established: bool,
 }
 
@@ -82,7 +80,7 @@ pub(super) enum Request {
     Stop,
 }
 
-/// Handle to the thread that owns the node; cheap to clone.
+/// A handle to the thread that owns the node. It is cheap to clone.
 #[derive(Clone)]
 pub struct RaftHandle {
     pub(super) requests: SyncSender<Request>,
@@ -92,17 +90,17 @@ pub struct RaftHandle {
     pub(super) leader_contact: Arc<LeaderContact>,
 }
 
-/// When this member last had everything that a leader had committed; bounds the age of its state.
+/// When this member last had everything that a leader had committed, which bounds its state's age.
 pub(super) struct LeaderContact {
     pub(super) since: Instant,
-    /// Milliseconds after `since`, plus one; 0: never.
+    /// The time after `since` plus one, so that 0 can mean never.
     pub(super) last_ms: AtomicU64,
-    /// Highest index known to be committed.
+    /// The highest index known to be committed.
     pub(super) committed: AtomicU64,
 }
 
-/// Results of sent snapshots: (peer, sent). Kept outside the queue, because a lost report would
-/// stop replication to the peer for ever.
+/// Each peer, with whether its snapshot was sent. These are kept outside the queue, because a lost
+/// report would stop replication to the peer for ever.
 pub(super) type Reports = Arc<Mutex<Vec<(u64, bool)>>>;
 
 impl RaftHandle {
@@ -128,13 +126,13 @@ impl RaftHandle {
         self.ask(|reply| Request::Propose(command, reply), RequestError::UnknownOutcome).await
     }
 
-    /// Appends a membership change and waits until it is applied here. [`RequestError::Dropped`]
-    /// while another one is in progress.
+    /// Appends a membership change and waits until it is applied here. Fails with
+    /// [`RequestError::Dropped`] while another one is in progress.
     pub async fn change(&self, change: ConfChangeV2) -> Result<Applied, RequestError> {
         self.ask(|reply| Request::Change(change, reply), RequestError::UnknownOutcome).await
     }
 
-    /// The group's current configuration; `None`: this member is stopping or too busy.
+    /// Returns the group's current configuration, unless this member is stopping or too busy.
     pub async fn group(&self) -> Option<Group> {
         let (reply, answer) = oneshot::channel();
         self.requests.try_send(Request::Group(reply)).ok()?;
@@ -155,15 +153,15 @@ impl RaftHandle {
         self.status.clone()
     }
 
-    /// The term in which this member leads; `changed` reports only later changes.
+    /// Returns the term in which this member leads. `changed` reports only later changes.
     pub fn leading(&self) -> watch::Receiver<Option<u64>> {
         let mut leading = self.leading.clone();
         leading.mark_unchanged();
         leading
     }
 
-    /// Queues a message from a peer whose envelope was checked; dropped when the queue is full, as
-    /// Raft allows. Returns false if the thread has ended.
+    /// Queues a message from a peer whose envelope was checked. It is dropped when the queue is
+    /// full, as Raft allows. Returns false if the thread has ended.
     pub fn step(&self, message: Message) -> bool {
         self.observe_leader_message(&message);
         !matches!(
@@ -182,7 +180,7 @@ impl RaftHandle {
             MessageType::MsgSnapshot => message.get_snapshot().get_metadata().index,
             _ => return,
         };
-        // Counts from any sender, because a committed index stays committed.
+        // This counts from any sender, because a committed index stays committed.
         let known =
             self.leader_contact.committed.fetch_max(committed, Ordering::Relaxed).max(committed);
         let status = self.status.borrow();
@@ -195,9 +193,9 @@ impl RaftHandle {
         }
     }
 
-    /// The age of this member's state, ms: 0 if it leads (only a read confirms that it still does).
-    /// Otherwise the time since the leader last sent a message when everything known to be
-    /// committed was applied here. `None`: that has not happened since the start.
+    /// Returns the time since the leader last sent a message while everything known to be committed
+    /// was applied here, or `None` if that has not happened yet. For a leader it is 0, although
+    /// only a read confirms that it still leads.
     ///
     /// The age does not include how long that message took, because only this member's clock is
     /// used. Only a read returns the current state.
@@ -212,13 +210,13 @@ impl RaftHandle {
         })
     }
 
-    /// The last message to `peer` was not delivered.
+    /// Reports that the last message to `peer` was not delivered.
     pub fn report_unreachable(&self, peer: u64) {
         let _ = self.requests.try_send(Request::Unreachable(peer));
     }
 
-    /// `peer`'s process has ended, since nothing listens on its port. If it was the leader, this
-    /// member no longer follows it and may vote for another.
+    /// Reports that `peer`'s process has ended, since nothing listens on its port. If it was the
+    /// leader, this member no longer follows it and may vote for another.
     pub fn report_peer_exited(&self, peer: u64) {
         let _ = self.requests.try_send(Request::PeerExited(peer));
     }
@@ -248,8 +246,8 @@ impl RaftHandle {
         }
         let Some(group) = self.group().await else { return false };
         let voters = group.peers.iter().filter(|(id, _)| group.conf.voters.contains(id));
-        // Prefers active peers, but does not require it: Raft clears `recent_active` at every
-        // quorum check.
+        // Prefers active peers, but does not require it, because Raft clears `recent_active` at
+        // every quorum check.
         let Some((successor, _)) =
             voters.min_by_key(|(_, peer)| (!peer.recent_active, peer.behind))
         else {
@@ -263,7 +261,7 @@ impl RaftHandle {
             .is_ok_and(|waited| waited.is_ok())
     }
 
-    /// Stops the thread; the future returned by [`start`] then ends.
+    /// Stops the thread. The future returned by [`start`] then ends.
     pub fn stop(&self) {
         let _ = self.requests.try_send(Request::Stop);
     }

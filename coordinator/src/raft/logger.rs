@@ -1,5 +1,5 @@
-//! Forwards raft-rs's slog messages to tracing, without their key-value lists: the message text
-//! contains what matters.
+//! Forwards raft-rs's slog messages to tracing, without their key-value lists, because the message
+//! text contains what matters.
 
 use slog::{Drain, Level, OwnedKVList, Record};
 
@@ -10,7 +10,7 @@ impl Drain for Tracing {
     type Err = slog::Never;
 
     fn log(&self, record: &Record<'_>, _: &OwnedKVList) -> Result<(), slog::Never> {
-        // Formatted only if enabled: raft-rs logs every message at debug level.
+        // This is formatted only if enabled, because raft-rs logs every message at debug level.
         let detail = record.msg();
         match record.level() {
             Level::Critical | Level::Error => tracing::error!(%detail, "raft"),

@@ -14,11 +14,9 @@ use raft::{ProgressState, RawNode, ReadState, SnapshotStatus, StateRole};
 
 use super::storage::{self, StorageError, Store};
 
-/// Size limit of a snapshot, bytes: it is sent in one peer message (`vp_proto::MAX_MESSAGE_BYTES`
-/// minus the envelope).
+/// A snapshot is sent in one peer message, which also needs room for its envelope.
 pub const MAX_SNAPSHOT_BYTES: usize = vp_proto::MAX_MESSAGE_BYTES - 64 * 1024;
-/// Size limit of a command, bytes: an append message always carries at least one entry, and more
-/// only up to this size.
+/// An append message always carries at least one entry, and more only up to this size.
 pub const MAX_COMMAND_BYTES: usize = 1024 * 1024;
 
 /// The replicated state machine. It must be deterministic: equal commands at equal indexes give
@@ -27,25 +25,24 @@ pub trait Machine: Send + 'static {
     /// Why bytes are not a snapshot of this machine.
     type Error: std::error::Error + Send + Sync + 'static;
 
-    /// Applies the committed command at `index` and returns the proposer's reply. Never fails: a
-    /// refusal is a reply. Indexes grow but have gaps (empty and membership entries).
+    /// Applies the committed command at `index` and returns the proposer's reply. It never fails,
+    /// because a refusal is a reply. Indexes grow but have gaps (empty and membership entries).
     fn apply(&mut self, index: u64, command: &[u8]) -> Vec<u8>;
     fn snapshot(&self) -> Vec<u8>;
-    /// Replaces the whole state; must not change anything if it fails.
+    /// Replaces the whole state, or changes nothing if it fails.
     fn restore(&mut self, bytes: &[u8]) -> Result<(), Self::Error>;
     /// The membership entry at `index` was applied and the group is now `conf`, which is part of
     /// the machine's state.
     fn configured(&mut self, index: u64, conf: &ConfState) {
         let _ = (index, conf);
     }
-    /// All commands up to `index` were applied (or a snapshot restored): the state can be
-    /// published.
+    /// Signals that the state has reached `index`, and can be published.
     fn batch_done(&mut self, index: u64) {
         let _ = index;
     }
 }
 
-/// Sends messages to other members. Never blocks; may drop messages, as Raft allows.
+/// Sends messages to other members. It never blocks, but may drop messages, as Raft allows.
 pub trait Outbox {
     /// Sends `message` to member `message.to`. Returns false if it was dropped at once (Raft needs
     /// to know that for snapshots only).
@@ -54,24 +51,23 @@ pub trait Outbox {
 
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The member's id, not 0.
+    /// The member's id, which must not be 0.
     pub id: u64,
     pub tick: Duration,
-    /// Ticks without a leader until an election (randomized up to twice this).
+    /// The number of ticks without a leader until an election (randomized up to twice this).
     pub election_ticks: usize,
-    /// Ticks between a leader's heartbeats.
+    /// The number of ticks between a leader's heartbeats.
     pub heartbeat_ticks: usize,
-    /// Applied entries between snapshots.
+    /// The number of applied entries between snapshots.
     pub snapshot_every: u64,
-    /// Entries kept behind a snapshot, for members a little behind.
+    /// The number of entries kept behind a snapshot, for members a little behind.
     pub keep_entries: u64,
-    /// Applied entries between writes of the applied-state cache.
+    /// The number of applied entries between writes of the applied-state cache.
     pub cache_every: u64,
 }
 
 impl Default for Config {
-    /// Tick 100 ms, election 10 ticks, heartbeat 2, a snapshot every 10,000 entries keeping 1,000.
-    /// Set `id`.
+    /// The caller must set `id`.
     fn default() -> Self {
         Config {
             id: 0,
@@ -86,8 +82,8 @@ impl Default for Config {
 }
 
 impl Config {
-    /// The default with election timeouts that fit into a lease of `lease_ms`: the longest takes at
-    /// most half of it, in addition to the quarter until the next heartbeat.
+    /// Returns the default with election timeouts that fit into a lease of `lease_ms`. The longest
+    /// takes at most half of it, in addition to the quarter until the next heartbeat.
     pub fn for_lease(lease_ms: u64) -> Self {
         let default = Self::default();
         let in_half_a_lease =
@@ -96,13 +92,13 @@ impl Config {
         Self { tick, ..default }
     }
 
-    /// The longest time without a leader before a member stands for election.
+    /// Returns the longest time without a leader before a member stands for election.
     pub fn longest_election(&self) -> Duration {
         self.tick * 2 * self.election_ticks as u32
     }
 }
 
-/// Why a member cannot continue. It stops serving; everything acknowledged is on its disk.
+/// Why a member cannot continue. It stops serving. Everything acknowledged is on its disk.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
     /// The disk failed or belongs to another member.
@@ -119,7 +115,6 @@ pub enum NodeError {
         #[source]
         source: prost_raft::DecodeError,
     },
-    /// The operating system did not create the thread.
     #[error("cannot start the raft thread")]
     Thread(#[source] std::io::Error),
     /// The thread that owns the node panicked (raft-rs panics on an impossible state).
@@ -127,14 +122,14 @@ pub enum NodeError {
     Panicked(String),
 }
 
-/// Results of one [`Node::drive`].
+/// The results of one [`Node::drive`].
 #[derive(Debug, Default)]
 pub struct Progress {
-    /// Replies of applied commands: (index, term, reply), in order.
+    /// The index, term and reply of each applied command, in order.
     pub replies: Vec<(u64, u64, Vec<u8>)>,
-    /// Read rounds confirmed by a quorum.
+    /// The read rounds confirmed by a quorum.
     pub reads: Vec<ReadState>,
-    /// A snapshot replaced the state: proposals below its index have an unknown outcome.
+    /// A snapshot replaced the state, so proposals below its index have an unknown outcome.
     pub restored: bool,
 }
 
@@ -142,16 +137,16 @@ pub struct Progress {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Group {
     pub conf: ConfState,
-    /// Empty unless this member leads.
+    /// This is empty unless this member leads.
     pub peers: BTreeMap<u64, Peer>,
 }
 
-/// Replication state of another member.
+/// The replication state of another member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Peer {
     /// It has answered since the last quorum check (once per election timeout).
     pub recent_active: bool,
-    /// Entries that it may not have yet.
+    /// The number of entries that it may not have yet.
     pub behind: u64,
 }
 
@@ -161,13 +156,13 @@ pub struct Node<S: Store, M> {
     options: Config,
     applied: u64,
     snapshot_index: u64,
-    /// The group has changed: a new member accepts only a snapshot that lists it.
+    /// The group has changed, and a new member accepts only a snapshot that lists it.
     snapshot_due: bool,
     cached: u64,
 }
 
 impl<S: Store, M: Machine> Node<S, M> {
-    /// Opens a member on `store` and restores `machine` to the last saved state; the first
+    /// Opens a member on `store` and restores `machine` to the last saved state. The first
     /// [`Node::drive`] applies the rest of the committed log.
     pub fn new(options: Config, store: S, mut machine: M) -> Result<Self, NodeError> {
         let mut applied = 0;
@@ -211,7 +206,7 @@ impl<S: Store, M: Machine> Node<S, M> {
         &self.options
     }
 
-    /// The raft-rs node, for messages, ticks, reports and reads; call [`Node::drive`] afterwards.
+    /// Returns the raft-rs node. Call [`Node::drive`] after using it.
     pub fn raw(&mut self) -> &mut RawNode<S> {
         &mut self.raw
     }
@@ -224,8 +219,7 @@ impl<S: Store, M: Machine> Node<S, M> {
         self.raw.raft.state == StateRole::Leader
     }
 
-    /// Whether this member leads and has committed an entry of its own term: only then may it serve
-    /// reads.
+    /// Whether this member leads and has committed an entry of its own term, as reads require.
     pub fn may_read(&self) -> bool {
         self.leads() && self.raw.raft.commit_to_current_term()
     }
@@ -237,7 +231,7 @@ impl<S: Store, M: Machine> Node<S, M> {
     }
 
     /// Appends a membership change on the leader. Returns the (index, term) it will have if it is
-    /// committed. Refused while another one is not applied yet, or if it does not fit the
+    /// committed. It is refused while another one is not applied yet, or if it does not fit the
     /// configuration (raft-rs would silently replace it with an empty entry).
     pub fn propose_change(&mut self, change: ConfChangeV2) -> raft::Result<(u64, u64)> {
         let joint = !self.conf_state().voters_outgoing.is_empty();
@@ -248,7 +242,7 @@ impl<S: Store, M: Machine> Node<S, M> {
         Ok((self.raw.raft.raft_log.last_index(), self.raw.raft.term))
     }
 
-    /// The group as this member knows it and, if it leads, the progress of every other member.
+    /// Describes the group and, if this member leads, the progress of every other member.
     pub fn group(&self) -> Group {
         let raft = &self.raw.raft;
         let last = raft.raft_log.last_index();
@@ -302,7 +296,7 @@ impl<S: Store, M: Machine> Node<S, M> {
             self.apply(committed, &mut progress)?;
             fail_point!("node::applied");
             self.raw.advance_apply();
-            self.housekeeping()?;
+            self.save_if_due()?;
         }
         Ok(progress)
     }
@@ -365,8 +359,8 @@ impl<S: Store, M: Machine> Node<S, M> {
     }
 
     /// The membership entry at `index` changed the group to `conf`. A leader that is not part of it
-    /// steps down (Ongaro 2014, §4.2.2): raft-rs would continue to lead and panic at its next
-    /// commit.
+    /// steps down (Ongaro 2014, §4.2.2), because raft-rs would continue to lead and panic at its
+    /// next commit.
     fn configured(&mut self, index: u64, conf: &ConfState) {
         self.machine.configured(index, conf);
         self.snapshot_due = true;
@@ -377,7 +371,7 @@ impl<S: Store, M: Machine> Node<S, M> {
         }
     }
 
-    /// Writes the applied state to the cache; called before a regular stop.
+    /// Writes the applied state to the cache. It is called before a regular stop.
     pub fn save(&mut self) -> Result<(), NodeError> {
         if self.applied > self.cached {
             let applied = self.state()?;
@@ -400,7 +394,7 @@ impl<S: Store, M: Machine> Node<S, M> {
         self.raw.raft.prs().conf().to_conf_state()
     }
 
-    fn housekeeping(&mut self) -> Result<(), NodeError> {
+    fn save_if_due(&mut self) -> Result<(), NodeError> {
         if self.snapshot_due || self.applied >= self.snapshot_index + self.options.snapshot_every {
             // Even if this fails, the next attempt is a full interval later.
             self.snapshot_index = self.applied;

@@ -34,7 +34,7 @@ where
     let (handle, mut task) = Task::new(node, outbox);
     let (ended, end) = oneshot::channel();
     let spawned = std::thread::Builder::new().name("raft".to_owned()).spawn(move || {
-        // raft-rs panics on impossible states; the owner of the process decides how to react.
+        // raft-rs panics on impossible states, and the owner of the process decides how to react.
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| task.run()));
         drop(task);
         let outcome = outcome.unwrap_or_else(|panic| {
@@ -52,21 +52,21 @@ where
 
 type Reads = Vec<Reply<u64>>;
 
-/// The work of the thread without the thread: the simulator calls it directly.
+/// The thread's work is a separate type, so that the simulator can call it directly.
 pub struct Task<S: Store, M, O> {
     node: Node<S, M>,
     outbox: O,
     inbox: Receiver<Request>,
     status: watch::Sender<Status>,
     reports: Reports,
-    /// index → (term, caller)
+    /// The term and the caller of each proposal, by its index.
     proposals: BTreeMap<u64, (u64, Reply<Applied>)>,
-    /// Readers of the next round.
+    /// The readers of the next round.
     waiting: Reads,
     rounds: BTreeMap<u64, Reads>,
-    /// The term in which the rounds started: raft-rs drops them when the term ends.
+    /// The term in which the rounds started. raft-rs drops them when the term ends.
     rounds_term: u64,
-    /// Confirmed by a quorum, waiting for the entries to be applied.
+    /// A quorum has confirmed these reads, which wait for their entries to be applied.
     confirmed: Vec<(u64, Reads)>,
     round: u64,
     /// The term in which this member leads.
@@ -74,7 +74,7 @@ pub struct Task<S: Store, M, O> {
 }
 
 impl<S: Store, M: Machine, O: Outbox> Task<S, M, O> {
-    /// A task that owns `node`, and its handle; nothing happens before [`Task::run_once`].
+    /// Creates a task and its handle. Nothing happens before [`Task::run_once`].
     pub fn new(node: Node<S, M>, outbox: O) -> (RaftHandle, Self) {
         let (requests, inbox) = sync_channel(QUEUE);
         let (status, watched) =
@@ -126,7 +126,7 @@ impl<S: Store, M: Machine, O: Outbox> Task<S, M, O> {
                 Err(RecvTimeoutError::Disconnected) => return self.node.save(),
             };
             let due = Instant::now() >= next_tick;
-            if !self.take_all(first, due)? {
+            if !self.handle_requests(first, due)? {
                 return self.node.save();
             }
             if due {
@@ -139,18 +139,18 @@ impl<S: Store, M: Machine, O: Outbox> Task<S, M, O> {
     /// Processes everything queued, passes on a tick if `tick`, and does the work that follows.
     /// Returns false if it was asked to stop.
     pub fn run_once(&mut self, tick: bool) -> Result<bool, NodeError> {
-        self.take_all(None, tick)
+        self.handle_requests(None, tick)
     }
 
-    fn take_all(&mut self, first: Option<Request>, tick: bool) -> Result<bool, NodeError> {
+    fn handle_requests(&mut self, first: Option<Request>, tick: bool) -> Result<bool, NodeError> {
         let mut next = first.or_else(|| self.inbox.try_recv().ok());
-        let mut taken = 0;
+        let mut handled = 0;
         while let Some(request) = next {
-            if !self.take(request) {
+            if !self.handle_request(request) {
                 return Ok(false);
             }
-            taken += 1;
-            next = if taken < QUEUE { self.inbox.try_recv().ok() } else { None };
+            handled += 1;
+            next = if handled < QUEUE { self.inbox.try_recv().ok() } else { None };
         }
         for (peer, sent) in
             std::mem::take(&mut *self.reports.lock().unwrap_or_else(PoisonError::into_inner))
@@ -168,7 +168,7 @@ impl<S: Store, M: Machine, O: Outbox> Task<S, M, O> {
         Ok(true)
     }
 
-    fn take(&mut self, request: Request) -> bool {
+    fn handle_request(&mut self, request: Request) -> bool {
         match request {
             Request::Propose(_, reply) | Request::Change(_, reply) if !self.node.leads() => {
                 let _ = reply.send(Err(RequestError::NotLeader));
@@ -205,7 +205,7 @@ impl<S: Store, M: Machine, O: Outbox> Task<S, M, O> {
             }
             Request::Campaign => {
                 let raft = &self.node.raw().raft;
-                // A member that is not a voter yet would elect itself: raft-rs does not check it.
+                // raft-rs would let a member that is not a voter yet elect itself.
                 if raft.state == StateRole::Follower
                     && raft.promotable()
                     && raft.leader_id == raft::INVALID_ID

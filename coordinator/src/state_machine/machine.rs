@@ -20,9 +20,9 @@ use crate::raft::Machine;
 /// A command as the log carries it.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Entry {
-    /// The proposer's wall clock, ms since the epoch, for people.
+    /// This comes from the proposer's wall clock, and is only for people.
     pub unix_ms: u64,
-    /// The client's id of this request: it is applied once, however often it is sent.
+    /// The client's id of this request, so that it is applied once, however often it is sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request: Option<String>,
     pub command: Command,
@@ -47,8 +47,8 @@ pub enum BadState {
 }
 
 impl ClusterMachine {
-    /// An empty machine, and the channels on which its state is published after each batch of
-    /// entries, alone and with its index.
+    /// Creates an empty machine, and the channels on which its state is published after each batch
+    /// of entries, alone and with its index.
     pub fn new() -> (Self, watch::Receiver<Arc<ClusterState>>, watch::Receiver<Reached>) {
         let (publish, state) = watch::channel(Arc::default());
         let (reached, last) = watch::channel(Reached::default());
@@ -69,7 +69,7 @@ impl ClusterMachine {
 impl Machine for ClusterMachine {
     type Error = BadState;
 
-    /// The reply is JSON: an [`Answer`].
+    /// The reply is an [`Answer`] as JSON.
     fn apply(&mut self, index: u64, entry: &[u8]) -> Vec<u8> {
         self.checkpoints.pass(index.saturating_sub(1), &self.state);
         let answer = match serde_json::from_slice::<Entry>(entry) {
@@ -91,7 +91,7 @@ impl Machine for ClusterMachine {
                 }
             }
         };
-        if let Err(error) = known(&self.state) {
+        if let Err(error) = check_version(&self.state) {
             panic!("{error}");
         }
         encode(&answer)
@@ -120,7 +120,7 @@ impl Machine for ClusterMachine {
 
     fn restore(&mut self, bytes: &[u8]) -> Result<(), BadState> {
         let state = serde_json::from_slice(bytes)?;
-        known(&state)?;
+        check_version(&state)?;
         self.state = state;
         // The checkpoints describe the state that was replaced.
         self.checkpoints = HashHistory::default();
@@ -129,7 +129,7 @@ impl Machine for ClusterMachine {
 }
 
 /// Refuses a state with newer rules than this binary has.
-fn known(state: &ClusterState) -> Result<(), BadState> {
+fn check_version(state: &ClusterState) -> Result<(), BadState> {
     if state.apply_version > version::LATEST {
         return Err(BadState::Newer { found: state.apply_version, known: version::LATEST });
     }

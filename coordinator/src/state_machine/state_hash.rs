@@ -13,24 +13,24 @@ use vp_proto::v1::IdentifyResponse;
 
 use crate::raft::peers::{Hashed, StateHash};
 
-/// Distance of checkpoints in log entries; must be the same in all binaries that are compared.
+/// The number of log entries between checkpoints, which must be the same in all binaries.
 const CHECKPOINT_INTERVAL: u64 = 256;
 /// How many checkpoints are kept. Two members have one in common unless they are further apart.
 const MAX_CHECKPOINTS: usize = 8;
 
-/// Log index, the state at it, and the checkpoints passed on the way.
+/// A log index, the state at it, and the checkpoints passed on the way.
 pub type Reached = (u64, Arc<ClusterState>, HashHistory);
 
-/// The first 8 bytes of the SHA-256 of the state's snapshot.
+/// Returns the first 8 bytes of the SHA-256 of the state's snapshot.
 pub fn hash(state: &ClusterState) -> u64 {
     let digest = ring::digest::digest(&ring::digest::SHA256, &super::encode(state));
     digest.as_ref().first_chunk().map_or(0, |first| u64::from_be_bytes(*first))
 }
 
-/// Hashes at the newest checkpoints.
+/// The hashes at the newest checkpoints.
 #[derive(Clone, Default)]
 pub struct HashHistory {
-    /// Checkpoints up to this index are known; `None`: the state came from a snapshot.
+    /// Checkpoints up to this index are known. It is `None` if the state came from a snapshot.
     known_to: Option<u64>,
     kept: VecDeque<(u64, u64)>,
 }
@@ -50,12 +50,11 @@ impl HashHistory {
     }
 }
 
-/// Index and hash of the latest published state, and of the checkpoints before it. Computed on
-/// demand, once per index.
+/// Returns a closure that hashes the latest published state on demand, once for each index.
 pub fn latest(reached: watch::Receiver<Reached>) -> StateHash {
     let last = Mutex::new((0, 0));
     Arc::new(move || {
-        // Does not borrow `reached` while hashing: the Raft thread would wait.
+        // `reached` is not borrowed while hashing, because the Raft thread would wait.
         let (index, state, checkpoints) = reached.borrow().clone();
         let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);
         if index != last.0 || index == 0 {
@@ -65,10 +64,10 @@ pub fn latest(reached: watch::Receiver<Reached>) -> StateHash {
     })
 }
 
-/// Result of a comparison, ordered by severity.
+/// The result of a comparison, ordered by severity.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Agreement {
-    /// Nobody at the same index differs; these members agree.
+    /// Nobody at the same index differs, and these members agree.
     Consistent(Vec<u64>),
     /// These members differ from this one, without a majority for either state.
     Inconclusive(Vec<u64>),
@@ -93,9 +92,9 @@ pub fn compare_at(own: (u64, u64), others: &[(u64, u64, u64)], members: usize) -
         return Agreement::PeersDiverged(ids(&differ));
     }
     for (_, _, hash) in &differ {
-        let together: Vec<_> = differ.iter().copied().filter(|other| other.2 == *hash).collect();
-        if together.len() > members / 2 {
-            return Agreement::SelfDiverged(ids(&together));
+        let allies: Vec<_> = differ.iter().copied().filter(|other| other.2 == *hash).collect();
+        if allies.len() > members / 2 {
+            return Agreement::SelfDiverged(ids(&allies));
         }
     }
     Agreement::Inconclusive(ids(&differ))
@@ -118,18 +117,18 @@ pub fn hashes_by_index(answer: &IdentifyResponse) -> ByIndex {
 /// the worst result and its index; if all agree, the oldest index compared.
 pub fn compare(own: &ByIndex, others: &[(u64, ByIndex)], members: usize) -> (u64, Agreement) {
     let newest =
-        |theirs: &ByIndex| theirs.keys().rev().find(|index| own.contains_key(index)).copied();
-    let indexes: BTreeSet<u64> = others.iter().filter_map(|(_, theirs)| newest(theirs)).collect();
+        |hashes: &ByIndex| hashes.keys().rev().find(|index| own.contains_key(index)).copied();
+    let indexes: BTreeSet<u64> = others.iter().filter_map(|(_, hashes)| newest(hashes)).collect();
     let mut agree = BTreeSet::new();
     let mut worst: Option<(Agreement, u64)> = None;
     for &index in &indexes {
-        // Members that were compared at a newer index count here as well: they may complete the
-        // majority.
-        let there: Vec<(u64, u64, u64)> = others
+        // Members that were compared at a newer index count here as well, because they may complete
+        // the majority.
+        let at_index: Vec<(u64, u64, u64)> = others
             .iter()
-            .filter_map(|(id, theirs)| Some((*id, index, *theirs.get(&index)?)))
+            .filter_map(|(id, hashes)| Some((*id, index, *hashes.get(&index)?)))
             .collect();
-        match compare_at((index, own[&index]), &there, members) {
+        match compare_at((index, own[&index]), &at_index, members) {
             Agreement::Consistent(ids) => agree.extend(ids),
             result => worst = worst.max(Some((result, index))),
         }
@@ -226,7 +225,7 @@ mod tests {
         }
     }
 
-    /// The hashes of a member that has applied everything up to `last`.
+    /// Returns the hashes of a member that has applied everything up to `last`.
     fn member(last: u64, batch: u64, odd: u64) -> ByIndex {
         let (mut machine, _, reached) = ClusterMachine::new();
         apply(&mut machine, 1..=last, batch, odd);
@@ -239,21 +238,21 @@ mod tests {
         assert_eq!(own.keys().copied().collect::<Vec<_>>(), [256, 512, 600]);
         let further = member(700, 700, 0);
         let behind = member(530, 9, 0);
-        let astray = member(690, 11, 300);
+        let diverged = member(690, 11, 300);
         assert_eq!(
             compare(&own, &[(2, further.clone()), (3, behind.clone())], 3),
             (512, Agreement::Consistent(vec![2, 3]))
         );
         assert_eq!(
-            compare(&own, &[(2, astray.clone()), (3, behind.clone())], 3),
+            compare(&own, &[(2, diverged.clone()), (3, behind.clone())], 3),
             (512, Agreement::PeersDiverged(vec![2]))
         );
         assert_eq!(
-            compare(&own, &[(2, astray.clone())], 3),
+            compare(&own, &[(2, diverged.clone())], 3),
             (512, Agreement::Inconclusive(vec![2]))
         );
         assert_eq!(
-            compare(&astray, &[(1, own.clone()), (3, behind)], 3),
+            compare(&diverged, &[(1, own.clone()), (3, behind)], 3),
             (512, Agreement::SelfDiverged(vec![1, 3]))
         );
         // A member that is behind is compared at its own latest index.
@@ -262,7 +261,7 @@ mod tests {
             (256, Agreement::Consistent(vec![2, 3]))
         );
         assert_eq!(
-            compare(&member(299, 7, 0), &[(2, astray)], 3),
+            compare(&member(299, 7, 0), &[(2, diverged)], 3),
             (256, Agreement::Consistent(vec![2]))
         );
         // A member without checkpoints is compared at its latest index.

@@ -18,7 +18,7 @@ use vp_common::snapshot::{Header, sha256};
 use vp_coordinator::bootstrap::{disk::IdentityFile, record::ClusterRecord};
 use vp_coordinator::controllers::{kafka_records, zookeeper};
 use vp_coordinator::raft::Machine as _;
-use vp_coordinator::raft::storage::frame::{self, Found};
+use vp_coordinator::raft::storage::frame::{self, Content};
 use vp_coordinator::raft::storage::{applied, snapshot};
 use vp_coordinator::state_machine::{ClusterMachine, Entry};
 use vp_pki::{Authority, Certificate, Name, Request, SealingKey};
@@ -151,15 +151,15 @@ fn log_frame(bytes: &[u8]) -> bool {
     let mut sequence = 1;
     loop {
         match frame::read(bytes, at, sequence) {
-            Found::Frame { sequence: found, payload, next } => {
+            Content::Frame { sequence: found, payload, next } => {
                 if frame::records(payload).is_err() {
                     return false;
                 }
                 at = next;
                 sequence = found.wrapping_add(1);
             }
-            Found::End => return at > 0,
-            Found::Torn | Found::Damaged(_) => return false,
+            Content::End => return at > 0,
+            Content::Torn | Found::Damaged(_) => return false,
         }
     }
 }

@@ -14,11 +14,11 @@ use crate::supervisor::Unit;
 use crate::{logs, volume, watchdog};
 
 const NOT_ASSIGNED: &str = "only the agent starts this unit";
-/// In the working directory of `vp-volume@SLOT`, because the slot's record may be gone at its end.
+/// `vp-volume@SLOT` keeps this link, because the slot's record may be gone when the unit ends.
 const MOUNT_LINK: &str = "mounted";
 const UNMOUNT_RETRY: Duration = Duration::from_secs(2);
 
-/// `vp-role@SLOT` and `vp-root-role@SLOT`: starts as root, and becomes the role's process.
+/// Runs as root in `vp-role@SLOT` or `vp-root-role@SLOT`, and becomes the role's process.
 pub fn role(layout: &Layout, slot: &Slot) -> Result<Infallible> {
     logs::mark_start(std::io::stderr());
     let unit: Unit = Record::read(slot).context(NOT_ASSIGNED)?.unit;
@@ -34,7 +34,7 @@ pub fn role(layout: &Layout, slot: &Slot) -> Result<Infallible> {
     Err(command.exec()).context("cannot run the role's program")
 }
 
-/// `vp-volume@SLOT`, before the role starts.
+/// Runs in `vp-volume@SLOT`, before the role starts.
 pub fn mount(layout: &Layout, slot: &Slot) -> Result<()> {
     let unit: Unit = Record::read(slot).context(NOT_ASSIGNED)?.unit;
     let Some(id) = unit.volume else { return Ok(()) };
@@ -42,7 +42,7 @@ pub fn mount(layout: &Layout, slot: &Slot) -> Result<()> {
     volume::mount(&id, &layout.volume(&id))
 }
 
-/// `vp-volume@SLOT`, after the role has ended. Waits as long as something uses the volume.
+/// Runs in `vp-volume@SLOT`, after the role has ended. Waits as long as something uses the volume.
 pub fn unmount() -> Result<()> {
     let Ok(directory) = std::fs::read_link(MOUNT_LINK) else { return Ok(()) };
     while let Err(error) = volume::unmount(&directory) {
@@ -53,7 +53,7 @@ pub fn unmount() -> Result<()> {
     Ok(())
 }
 
-/// `vp-watchdog@SLOT`: kills the role when its lease expires. Returns the exit code.
+/// Runs in `vp-watchdog@SLOT`, kills the role when its lease expires, and returns the exit code.
 pub fn watchdog(slot: &Slot) -> Result<i32> {
     let unit: Unit = Record::read(slot).context(NOT_ASSIGNED)?.unit;
     let deadline = unit.deadline.context("this role needs no lease")?;

@@ -62,7 +62,7 @@ pub struct Service {
 impl Service {
     pub async fn load(bus: &Connection, name: String) -> Result<Self> {
         let path = ManagerProxy::new(bus).await?.load_unit(&name).await?;
-        // A cache would get old: systemd reports changes only to subscribers.
+        // A cache would get old, because systemd reports changes only to subscribers.
         let unit = UnitProxy::builder(bus).cache_properties(CacheProperties::No);
         let process = MainProcessProxy::builder(bus).cache_properties(CacheProperties::No);
         Ok(Self {
@@ -77,7 +77,7 @@ impl Service {
         self.unit.add_reference().await
     }
 
-    /// Valid until the next boot.
+    /// The limits are valid until the next boot.
     pub async fn set_limits(&self, limits: Limits, nice: i32) -> Result<()> {
         // Niceness counts only within a control group. This is the same share between groups: the
         // default weight is 100, and one step of niceness is a factor of 1.25 (sched(7)).
@@ -115,7 +115,7 @@ impl Service {
         })
     }
 
-    /// How the first process ended.
+    /// Returns how the first process ended.
     pub async fn end(&self) -> Result<End> {
         let status = self.process.exec_main_status().await?;
         Ok(match self.process.exec_main_code().await? {

@@ -34,12 +34,12 @@ use crate::reconcile::Process;
 use crate::slot::Slot;
 use crate::watchdog::EXIT_LEASE_EXPIRED;
 
-/// In memory: it is empty after a boot, and writable when the disk is full.
+/// This is in memory, so it is empty after a boot, and writable when the disk is full.
 const RECORDS: &str = "/run/vp";
-/// Pause between two questions to systemd while a unit starts or ends.
+/// systemd is polled this often while a unit starts or ends.
 const POLL: Duration = Duration::from_millis(50);
 const RETRY: Duration = Duration::from_secs(1);
-/// The default of other D-Bus clients.
+/// This is the default of other D-Bus clients.
 const CALL_TIMEOUT: Duration = Duration::from_secs(25);
 
 pub fn role_unit(slot: &Slot) -> String {
@@ -204,14 +204,14 @@ struct Task {
 }
 
 impl Task {
-    /// `unit`: what to start; `None` if an earlier agent started it.
+    /// Starts `unit`, which is `None` if an earlier agent has started it.
     async fn run(mut self, unit: Option<Unit>) {
-        // Kept until the end, so that systemd remembers an exit right after the start.
+        // This is kept until the end, so that systemd remembers an exit right after the start.
         let started = match unit {
             Some(unit) => Some(self.start(&unit).await),
             None => None,
         };
-        // Also after a failure: systemd may have executed a call whose answer was lost.
+        // A failed start is followed too, because systemd may have executed the call anyway.
         let end = loop {
             match self.follow().await {
                 Ok(ended) => break ended,
@@ -226,7 +226,7 @@ impl Task {
         }));
     }
 
-    /// The units of the role, its watchdog and its volume, on a new connection.
+    /// Loads the units of the role, its watchdog and its volume, on a new connection.
     async fn connect(&self) -> zbus::Result<[Service; 3]> {
         let bus = zbus::connection::Builder::system().method_timeout(CALL_TIMEOUT).build().await?;
         let role = Service::load(&bus, role_unit(&self.slot)).await?;
@@ -252,7 +252,7 @@ impl Task {
     async fn follow(&mut self) -> zbus::Result<End> {
         let [role, watchdog, volume] = self.connect().await?;
         self.wait_for_end(&role).await?;
-        // While the record exists, so that the next agent would wait for it too.
+        // This happens while the record exists, so that the next agent would wait for it too.
         stop_unit(&volume).await?;
         if let Err(error) = remove_file(&record_path(&self.slot)) {
             tracing::warn!(slot = %self.slot, %error, "cannot remove the record of an ended unit");

@@ -43,7 +43,7 @@ pub fn apply(layout: &Layout, unit: &Unit, command: &mut Command) -> Result<()> 
     };
     for directory in [&unit.data_dir, &layout.temp_dir(slot), &layout.log_dir(slot)] {
         // The user may have had another id on the machine from which a volume comes.
-        let is_owner = directory.metadata().is_ok_and(|found| found.uid() == uid);
+        let is_owner = directory.metadata().is_ok_and(|metadata| metadata.uid() == uid);
         restrict(
             directory,
             0o700,

@@ -25,12 +25,11 @@ use crate::{
     planner::rebuilds::{check_rebuild, is_damaged},
 };
 
-/// How long a slot that was healthy before may be unhealthy without an alarm, ms. Most moves take
-/// less.
+/// How long a slot that was healthy before may be unhealthy without an alarm. Most moves take less.
 pub const ALARM_DELAY_MS: u64 = 15_000;
 
-/// The same for a slot that was never healthy: its instance or the roles that it needs may still
-/// start.
+/// A slot that was never healthy gets longer, because its instance or the roles that it needs may
+/// still be starting.
 pub const FIRST_START_ALARM_DELAY_MS: u64 = 300_000;
 
 /// Records since when wanted slots have been unhealthy.
@@ -52,13 +51,13 @@ pub fn record_unhealthy(
 pub fn active_alarms(state: &ClusterState, obs: &Observations) -> Vec<Alarm> {
     let roles = health::sort_roles_by_dependency(state).into_iter().filter_map(|(name, role)| {
         let kind =
-            below_minimum(state, obs, name, role).or_else(|| not_serving(state, obs, name))?;
+            check_minimum(state, obs, name, role).or_else(|| check_serving(state, obs, name))?;
         Some(Alarm { subject: name.to_string(), kind })
     });
     let slots = state.slots.iter().filter_map(|(id, slot)| {
-        let kind = hang_loop(obs, id, slot)
-            .or_else(|| blocked_rebuild(state, obs, id, slot))
-            .or_else(|| crash_loop(obs, id, slot))
+        let kind = find_hang_loop(obs, id, slot)
+            .or_else(|| find_blocked_rebuild(state, obs, id, slot))
+            .or_else(|| find_crash_loop(obs, id, slot))
             .or_else(|| health::reported_alarm(obs, id, slot))?;
         Some(Alarm { subject: id.to_string(), kind })
     });
@@ -70,8 +69,8 @@ pub fn active_alarms(state: &ClusterState, obs: &Observations) -> Vec<Alarm> {
     instances.chain(restart_loops).chain(roles).chain(reported).collect()
 }
 
-/// Disposable roles have no such alarm: their slots move as soon as a lease has expired.
-fn below_minimum(
+/// Disposable roles have no such alarm, because their slots move as soon as a lease has expired.
+fn check_minimum(
     state: &ClusterState,
     obs: &Observations,
     name: &RoleName,
@@ -79,11 +78,11 @@ fn below_minimum(
 ) -> Option<AlarmKind> {
     let service = health::service(state, obs, name)?;
     let founded = state.slots_of(name).any(|(_, slot)| slot.initialized);
-    let short = !role.lease_is_proof() && founded && service.healthy < role.min as usize;
-    short.then_some(AlarmKind::BelowMinimum { healthy: service.healthy as u64, min: role.min })
+    let is_short = !role.lease_is_proof() && founded && service.healthy < role.min as usize;
+    is_short.then_some(AlarmKind::BelowMinimum { healthy: service.healthy as u64, min: role.min })
 }
 
-fn not_serving(state: &ClusterState, obs: &Observations, name: &RoleName) -> Option<AlarmKind> {
+fn check_serving(state: &ClusterState, obs: &Observations, name: &RoleName) -> Option<AlarmKind> {
     let overdue = |(id, slot): &(&SlotId, &Slot)| {
         let served = slot.initialized || slot.proof.is_some();
         let delay_ms = if served { ALARM_DELAY_MS } else { FIRST_START_ALARM_DELAY_MS };
@@ -92,15 +91,15 @@ fn not_serving(state: &ClusterState, obs: &Observations, name: &RoleName) -> Opt
             .is_some_and(|since_ms| obs.now_ms.saturating_sub(*since_ms) >= delay_ms)
     };
     let mut overdue = state.slots_of(name).filter(overdue);
-    let (slot, held) = overdue.next()?;
+    let (slot, details) = overdue.next()?;
     Some(AlarmKind::NotServing {
         slot: slot.clone(),
-        node: held.holder.clone(),
+        node: details.holder.clone(),
         others: overdue.count() as u64,
     })
 }
 
-fn blocked_rebuild(
+fn find_blocked_rebuild(
     state: &ClusterState,
     obs: &Observations,
     id: &SlotId,
@@ -113,15 +112,15 @@ fn blocked_rebuild(
     Some(AlarmKind::RebuildBlocked { gate: ExternalText::new(reason) })
 }
 
-fn crash_loop(obs: &Observations, id: &SlotId, slot: &Slot) -> Option<AlarmKind> {
+fn find_crash_loop(obs: &Observations, id: &SlotId, slot: &Slot) -> Option<AlarmKind> {
     let holder = slot.holder.as_ref()?;
-    let seen = obs.slot(id, slot.generation)?;
-    let kind = AlarmKind::CrashLoop { node: holder.clone(), exits: seen.consecutive_exits };
-    (seen.consecutive_exits >= CRASH_LOOP_EXITS).then_some(kind)
+    let report = obs.slot(id, slot.generation)?;
+    let kind = AlarmKind::CrashLoop { node: holder.clone(), exits: report.consecutive_exits };
+    (report.consecutive_exits >= CRASH_LOOP_EXITS).then_some(kind)
 }
 
-fn hang_loop(obs: &Observations, id: &SlotId, slot: &Slot) -> Option<AlarmKind> {
-    let hang = obs.slot(id, slot.generation).and_then(|seen| seen.hang.as_ref());
+fn find_hang_loop(obs: &Observations, id: &SlotId, slot: &Slot) -> Option<AlarmKind> {
+    let hang = obs.slot(id, slot.generation).and_then(|report| report.hang.as_ref());
     let log = hang.map_or("", |hang| hang.log.as_str()).lines().map(ExternalText::new).collect();
     let hangs = slot.hangs.iter().map(|(node, hangs)| (node.clone(), hangs.count)).collect();
     hangs::persists(slot).then_some(AlarmKind::HangLoop { hangs, log })

@@ -32,23 +32,23 @@ pub(crate) fn change(
         CoordinatorChange::Leaves { .. } => Err(Rejection::NoResize(Group::Coordinators)),
         CoordinatorChange::SetSlots { slots } => set_slots(group, slots, events),
         CoordinatorChange::Identified { member, instance, max_apply_version } => {
-            let found = known(group, *member)?;
-            if found.instance.as_ref().is_some_and(|kept| kept != instance) {
+            let record = member_mut(group, *member)?;
+            if record.instance.as_ref().is_some_and(|current| current != instance) {
                 return Err(Rejection::OtherInstance { member: *member });
             }
-            found.instance = Some(instance.clone());
-            found.max_apply_version = *max_apply_version;
+            record.instance = Some(instance.clone());
+            record.max_apply_version = *max_apply_version;
             Ok(())
         }
         CoordinatorChange::Fenced { member } => {
-            let found = known(group, *member)?;
-            if found.fenced {
+            let record = member_mut(group, *member)?;
+            if record.fenced {
                 return Err(Rejection::MemberFenced { member: *member });
             }
-            found.fenced = true;
-            let slot = found.slot;
-            let joining = found.state == MemberState::Joining;
-            let failed = found.instance.clone().filter(|_| is_resizing && !found.leaving);
+            record.fenced = true;
+            let slot = record.slot;
+            let joining = record.state == MemberState::Joining;
+            let failed = record.instance.clone().filter(|_| is_resizing && !record.leaving);
             if joining {
                 group.members.remove(member);
             }
@@ -65,9 +65,9 @@ pub(crate) fn change(
             join(group, *slot, instance, *max_apply_version, events)
         }
         CoordinatorChange::StateDiverged { member, at } => {
-            let found = known(group, *member)?;
-            found.diverged_at = Some(*at);
-            let slot = found.slot;
+            let record = member_mut(group, *member)?;
+            record.diverged_at = Some(*at);
+            let slot = record.slot;
             events.record(
                 coordinator_subject(slot),
                 EventKind::StateDiverged { member: *member, index: *at },
@@ -75,9 +75,9 @@ pub(crate) fn change(
             Ok(())
         }
         CoordinatorChange::StateConsistent { member } => {
-            let found = known(group, *member)?;
-            found.diverged_at = None;
-            let slot = found.slot;
+            let record = member_mut(group, *member)?;
+            record.diverged_at = None;
+            let slot = record.slot;
             events
                 .record(coordinator_subject(slot), EventKind::StateConsistent { member: *member });
             Ok(())
@@ -87,9 +87,10 @@ pub(crate) fn change(
 
 /// A new leader may not have seen that its predecessor chose a member, so it is checked here.
 fn leave(group: &mut Coordinators, id: MemberId, events: &mut Events) -> Result<(), Rejection> {
-    let stays = |one: &Member| one.state == MemberState::Voter && !one.fenced && !one.leaving;
+    let stays =
+        |member: &Member| member.state == MemberState::Voter && !member.fenced && !member.leaving;
     let is_complete = group.members.len() >= 3 && group.members.values().all(stays);
-    let member = known(group, id)?;
+    let member = member_mut(group, id)?;
     if !is_complete {
         return Err(Rejection::MemberNeeded { member: id });
     }
@@ -112,7 +113,7 @@ fn set_slots(
     }
     if let Some((number, _)) = slots
         .iter()
-        .find(|(number, slot)| group.slots.get(number).is_some_and(|kept| kept != *slot))
+        .find(|(number, slot)| group.slots.get(number).is_some_and(|current| current != *slot))
     {
         return Err(SpecError::CoordinatorChanged(*number).into());
     }
@@ -133,7 +134,7 @@ fn join(
     max_apply_version: u32,
     events: &mut Events,
 ) -> Result<(), Rejection> {
-    let Some(at) = group.slots.get(&slot) else {
+    let Some(coordinator) = group.slots.get(&slot) else {
         return Err(Rejection::NoSuchCoordinator(slot));
     };
     for (id, member) in &group.members {
@@ -153,7 +154,7 @@ fn join(
     }
     group.members.retain(|_, member| member.slot != slot || member.state != MemberState::Joining);
     group.last_member = MemberId(group.last_member.0 + 1);
-    let address = at.address.clone();
+    let address = coordinator.address.clone();
     let member = Member {
         slot,
         address,
@@ -172,7 +173,7 @@ fn join(
     Ok(())
 }
 
-/// The first state of a new group. All founders support `apply_version`.
+/// Builds the first state of a new group. All founders support `apply_version`.
 pub fn founded(slots: BTreeMap<u32, CoordinatorSlot>, apply_version: u32) -> ClusterState {
     ClusterState {
         apply_version,
@@ -193,39 +194,39 @@ pub fn configured(
     // A membership entry has no time, so its events get the time of the last event.
     let unix_ms = state.events.back().map_or(0, |event| event.unix_ms);
     let mut events = Events::new(state.revision, unix_ms);
-    let mut gone = Vec::new();
+    let mut removed = Vec::new();
     for (id, member) in &mut state.coordinators.members {
-        let now = if voters.contains(id) {
+        let new_state = if voters.contains(id) {
             MemberState::Voter
         } else if learners.contains(id) {
             MemberState::Learner
         } else if member.state == MemberState::Joining {
             continue;
         } else {
-            gone.push(*id);
+            removed.push(*id);
             events.record(
                 coordinator_subject(member.slot),
                 EventKind::CoordinatorRemoved { member: *id },
             );
             continue;
         };
-        if now != member.state {
-            member.state = now;
+        if new_state != member.state {
+            member.state = new_state;
             let member_id = *id;
-            let became = if now == MemberState::Voter {
+            let event = if new_state == MemberState::Voter {
                 EventKind::CoordinatorBecameVoter { member: member_id }
             } else {
                 EventKind::CoordinatorBecameLearner { member: member_id }
             };
-            events.record(coordinator_subject(member.slot), became);
+            events.record(coordinator_subject(member.slot), event);
         }
     }
-    for id in gone {
+    for id in removed {
         state.coordinators.members.remove(&id);
     }
     events.commit(state);
 }
 
-fn known(group: &mut Coordinators, member: MemberId) -> Result<&mut Member, Rejection> {
+fn member_mut(group: &mut Coordinators, member: MemberId) -> Result<&mut Member, Rejection> {
     group.members.get_mut(&member).ok_or(Rejection::NoSuchMember(member))
 }

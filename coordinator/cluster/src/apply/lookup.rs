@@ -15,13 +15,13 @@ pub fn slot_at<'a>(
     slot: &SlotId,
     given: Generation,
 ) -> Result<&'a mut Slot, Rejection> {
-    let found = slot_mut(state, slot)?;
-    if found.generation != given {
+    let record = slot_mut(state, slot)?;
+    if record.generation != given {
         return Err(Rejection::OtherGeneration {
             slot: slot.clone(),
             given,
-            current: found.generation,
+            current: record.generation,
         });
     }
-    Ok(found)
+    Ok(record)
 }

@@ -67,7 +67,7 @@ pub fn register(
     Ok(())
 }
 
-/// All leases of the node have expired. The command applies only to the session that was observed.
+/// Records that all leases of the node have expired, unless it has a new session by now.
 pub fn lost(
     state: &mut ClusterState,
     node: &NodeId,
@@ -75,12 +75,12 @@ pub fn lost(
     silent_ms: u64,
     events: &mut Events,
 ) -> Result<(), Rejection> {
-    let found = node_mut(state, node)?;
-    live_session(node, found, session)?;
-    if matches!(found.lifecycle, Lifecycle::Lost | Lifecycle::Fenced) {
-        return Err(Rejection::NodeState { node: node.clone(), lifecycle: found.lifecycle });
+    let record = node_mut(state, node)?;
+    check_session(node, record, session)?;
+    if matches!(record.lifecycle, Lifecycle::Lost | Lifecycle::Fenced) {
+        return Err(Rejection::NodeState { node: node.clone(), lifecycle: record.lifecycle });
     }
-    found.lifecycle = Lifecycle::Lost;
+    record.lifecycle = Lifecycle::Lost;
     events.record(node, EventKind::NodeLost { silent_ms });
     record_node_failure(state, node, events)
 }
@@ -90,12 +90,12 @@ pub fn fenced(
     node: &NodeId,
     events: &mut Events,
 ) -> Result<(), Rejection> {
-    let found = node_mut(state, node)?;
-    if found.lifecycle == Lifecycle::Fenced {
-        return Err(Rejection::NodeState { node: node.clone(), lifecycle: found.lifecycle });
+    let record = node_mut(state, node)?;
+    if record.lifecycle == Lifecycle::Fenced {
+        return Err(Rejection::NodeState { node: node.clone(), lifecycle: record.lifecycle });
     }
-    let was_live = found.is_live();
-    found.lifecycle = Lifecycle::Fenced;
+    let was_live = record.is_live();
+    record.lifecycle = Lifecycle::Fenced;
     events.record(node, EventKind::NodeFenced { confirmed_by: None });
     remove_from_brake_release(state, node);
     if was_live { record_node_failure(state, node, events) } else { Ok(()) }
@@ -111,13 +111,13 @@ pub fn confirm_terminated(
     by: &str,
     events: &mut Events,
 ) -> Result<(), Rejection> {
-    let found = node_mut(state, node)?;
-    live_session(node, found, session)?;
-    if found.lifecycle != Lifecycle::Lost {
-        return Err(Rejection::NodeState { node: node.clone(), lifecycle: found.lifecycle });
+    let record = node_mut(state, node)?;
+    check_session(node, record, session)?;
+    if record.lifecycle != Lifecycle::Lost {
+        return Err(Rejection::NodeState { node: node.clone(), lifecycle: record.lifecycle });
     }
-    found.lifecycle = Lifecycle::Fenced;
-    found.confirmed_terminated_by = Some(by.to_owned());
+    record.lifecycle = Lifecycle::Fenced;
+    record.confirmed_terminated_by = Some(by.to_owned());
     events.record(node, EventKind::NodeFenced { confirmed_by: Some(by.to_owned()) });
     remove_from_brake_release(state, node);
     Ok(())
@@ -129,11 +129,11 @@ pub fn drain(
     draining: bool,
     events: &mut Events,
 ) -> Result<(), Rejection> {
-    let found = node_mut(state, node)?;
-    if found.leaving.is_some() && !draining {
+    let record = node_mut(state, node)?;
+    if record.leaving.is_some() && !draining {
         return Err(Rejection::NodeLeaves { node: node.clone() });
     }
-    found.lifecycle = match (found.lifecycle, draining) {
+    record.lifecycle = match (record.lifecycle, draining) {
         (Lifecycle::Ready | Lifecycle::Draining, true) => Lifecycle::Draining,
         (Lifecycle::Ready | Lifecycle::Draining, false) => Lifecycle::Ready,
         (lifecycle, _) => return Err(Rejection::NodeState { node: node.clone(), lifecycle }),
@@ -152,11 +152,11 @@ pub fn cordon(
     cordoned: bool,
     events: &mut Events,
 ) -> Result<(), Rejection> {
-    let found = node_mut(state, node)?;
-    if found.cordoned == cordoned {
+    let record = node_mut(state, node)?;
+    if record.cordoned == cordoned {
         return Err(Rejection::CordonUnchanged { node: node.clone(), cordoned });
     }
-    found.cordoned = cordoned;
+    record.cordoned = cordoned;
     events.record(node, if cordoned { EventKind::NodeCordoned } else { EventKind::NodeUncordoned });
     Ok(())
 }
@@ -173,10 +173,10 @@ pub fn release_brake(
         return Err(Rejection::NothingToRelease);
     }
     for (id, session) in nodes {
-        let found = node_mut(state, id)?;
-        live_session(id, found, *session)?;
-        if found.lifecycle == Lifecycle::Fenced {
-            return Err(Rejection::NodeState { node: id.clone(), lifecycle: found.lifecycle });
+        let record = node_mut(state, id)?;
+        check_session(id, record, *session)?;
+        if record.lifecycle == Lifecycle::Fenced {
+            return Err(Rejection::NodeState { node: id.clone(), lifecycle: record.lifecycle });
         }
     }
     state.brake_release =
@@ -210,7 +210,7 @@ pub fn remove_from_brake_release(state: &mut ClusterState, node: &NodeId) -> boo
     named
 }
 
-fn live_session(id: &NodeId, node: &Node, given: Session) -> Result<(), Rejection> {
+fn check_session(id: &NodeId, node: &Node, given: Session) -> Result<(), Rejection> {
     if node.session != given {
         return Err(Rejection::OtherSession { node: id.clone(), given, current: node.session });
     }

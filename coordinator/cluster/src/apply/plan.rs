@@ -37,13 +37,13 @@ fn dry_run(
 ) -> Result<ClusterState, Rejection> {
     let mut next = state.without_history();
     for action in &plan.actions {
-        act(&mut next, action, events)?;
+        apply_action(&mut next, action, events)?;
     }
     Ok(next)
 }
 
-/// The state after this plan, without events and requests. None: the plan is empty. The planner
-/// uses this, so that it and `apply` follow the same rules.
+/// Returns the state after this plan, without events and requests, or `None` if the plan is empty.
+/// The planner uses this, so that it and `apply` follow the same rules.
 pub(crate) fn try_plan(
     state: &ClusterState,
     plan: &Plan,
@@ -54,7 +54,11 @@ pub(crate) fn try_plan(
     dry_run(state, plan, &mut Events::new(state.revision, 0)).map(Some)
 }
 
-fn act(state: &mut ClusterState, action: &Action, events: &mut Events) -> Result<(), Rejection> {
+fn apply_action(
+    state: &mut ClusterState,
+    action: &Action,
+    events: &mut Events,
+) -> Result<(), Rejection> {
     match action {
         Action::Unassign { slot, proof } => {
             let role =
@@ -69,32 +73,35 @@ fn act(state: &mut ClusterState, action: &Action, events: &mut Events) -> Result
             events.record(slot, EventKind::SlotUnassigned(proof.clone()));
         }
         Action::Release { slot } | Action::Rebuild { slot } => {
-            let found = slot_mut(state, slot)?;
-            if found.holder.is_none() {
+            let record = slot_mut(state, slot)?;
+            if record.holder.is_none() {
                 return Err(Rejection::NoHolder { slot: slot.clone() });
             }
-            if found.releasing {
+            if record.releasing {
                 return Err(Rejection::Releasing { slot: slot.clone() });
             }
-            found.releasing = true;
-            found.rebuilding = matches!(action, Action::Rebuild { .. });
-            let event =
-                if found.rebuilding { EventKind::SlotRebuilding } else { EventKind::SlotReleasing };
+            record.releasing = true;
+            record.rebuilding = matches!(action, Action::Rebuild { .. });
+            let event = if record.rebuilding {
+                EventKind::SlotRebuilding
+            } else {
+                EventKind::SlotReleasing
+            };
             events.record(slot, event);
         }
         Action::AbandonVolume { slot } => {
-            let found = slot_mut(state, slot)?;
-            if let Some(holder) = &found.holder {
+            let record = slot_mut(state, slot)?;
+            if let Some(holder) = &record.holder {
                 return Err(Rejection::Held { slot: slot.clone(), holder: holder.clone() });
             }
-            let Some(volume) = found.volume.take() else {
+            let Some(volume) = record.volume.take() else {
                 return Err(Rejection::NoVolume { slot: slot.clone() });
             };
-            found.initialized = true;
-            if found.rebuilding {
-                found.rebuilds = found.rebuilds.saturating_add(1);
-            } else if found.is_empty_disk_requested() {
-                found.rebuilds = 0;
+            record.initialized = true;
+            if record.rebuilding {
+                record.rebuilds = record.rebuilds.saturating_add(1);
+            } else if record.is_empty_disk_requested() {
+                record.rebuilds = 0;
             }
             events
                 .record(slot, EventKind::VolumeAbandoned { volume: volume.id, zone: volume.zone });
@@ -105,11 +112,11 @@ fn act(state: &mut ClusterState, action: &Action, events: &mut Events) -> Result
             if state.held_by(node).next().is_some() {
                 return Err(Rejection::NodeHoldsSlots { node: node.clone() });
             }
-            let found = node_mut(state, node)?;
-            if found.lifecycle != Lifecycle::Fenced {
+            let record = node_mut(state, node)?;
+            if record.lifecycle != Lifecycle::Fenced {
                 return Err(Rejection::NodeState {
                     node: node.clone(),
-                    lifecycle: found.lifecycle,
+                    lifecycle: record.lifecycle,
                 });
             }
             state.nodes.remove(node);
@@ -161,26 +168,26 @@ fn grant(
         return Err(Rejection::MemberIdInUse { role: slot.role.clone(), member: member_id });
     }
     let role = slot.role.clone();
-    let found = slot_mut(state, slot)?;
-    if let Some(holder) = &found.holder {
+    let record = slot_mut(state, slot)?;
+    if let Some(holder) = &record.holder {
         return Err(Rejection::Held { slot: slot.clone(), holder: holder.clone() });
     }
-    if found.member_id != member_id {
+    if record.member_id != member_id {
         // Keep the oldest retired id, because the role's own quorum still lists that one.
-        if found.member_id != 0 && found.retired_member.is_none() {
-            found.retired_member = Some(found.member_id);
+        if record.member_id != 0 && record.retired_member.is_none() {
+            record.retired_member = Some(record.member_id);
         }
-        found.member_id = member_id;
-        found.reset = None;
+        record.member_id = member_id;
+        record.reset = None;
     }
-    if found.volume.is_none() {
-        found.initialized = false;
+    if record.volume.is_none() {
+        record.initialized = false;
     }
-    found.holder = Some(node.clone());
-    found.releasing = false;
-    found.requested_move = None;
-    found.rebuilding = false;
-    found.generation = Generation(revision.0);
+    record.holder = Some(node.clone());
+    record.releasing = false;
+    record.requested_move = None;
+    record.rebuilding = false;
+    record.generation = Generation(revision.0);
     let ensemble = state.ensembles.entry(role).or_default();
     ensemble.last_member = ensemble.last_member.max(member_id);
     events.record(
@@ -192,11 +199,11 @@ fn grant(
 
 /// Removes a surplus slot. If the role grows again, the slot starts without disk and member id.
 fn remove(state: &mut ClusterState, slot: &SlotId, events: &mut Events) -> Result<(), Rejection> {
-    let found = slot_mut(state, slot)?;
-    if let Some(holder) = &found.holder {
+    let record = slot_mut(state, slot)?;
+    if let Some(holder) = &record.holder {
         return Err(Rejection::Held { slot: slot.clone(), holder: holder.clone() });
     }
-    let (volume, zone) = found.volume.clone().map(|volume| (volume.id, volume.zone)).unzip();
+    let (volume, zone) = record.volume.clone().map(|volume| (volume.id, volume.zone)).unzip();
     if !state.is_surplus(slot) {
         return Err(Rejection::SlotWanted { slot: slot.clone() });
     }
@@ -207,11 +214,11 @@ fn remove(state: &mut ClusterState, slot: &SlotId, events: &mut Events) -> Resul
 
 /// Whether `proof` is true and enough to take a slot of this role from `holder`.
 fn proves(state: &ClusterState, holder: &NodeId, role: &RoleSpec, proof: &Proof) -> bool {
-    let found = state.nodes.get(holder);
-    let lifecycle = found.map(|node| node.lifecycle);
+    let record = state.nodes.get(holder);
+    let lifecycle = record.map(|node| node.lifecycle);
     match proof {
         Proof::InstanceTerminated { .. } | Proof::ConfirmedByOperator { .. } => {
-            found.and_then(|node| node.termination_proof(holder)).as_ref() == Some(proof)
+            record.and_then(|node| node.termination_proof(holder)).as_ref() == Some(proof)
         }
         Proof::LeaseExpired { node } => {
             node == holder
@@ -223,9 +230,9 @@ fn proves(state: &ClusterState, holder: &NodeId, role: &RoleSpec, proof: &Proof)
     }
 }
 
-/// The next free member id of a role: higher than every id used before and those in `given`, while
-/// there is one. After that, the lowest id that no slot uses or has retired and that the ensemble
-/// does not list.
+/// Returns the next free member id of a role. It is higher than every id used before and those in
+/// `given`, while there is one. After that, it is the lowest id that no slot uses or has retired
+/// and that the ensemble does not list.
 pub(crate) fn free_member_id(
     state: &ClusterState,
     role: &RoleName,

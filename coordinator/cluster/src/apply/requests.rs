@@ -4,7 +4,7 @@
 use super::{apply, version};
 use crate::model::{Answer, ClusterState, Command, MAX_ANSWERS, Rejection, Revision};
 
-/// The longest request id, bytes.
+/// The longest request id.
 pub const MAX_REQUEST_ID_BYTES: usize = 64;
 
 /// Like [`apply()`], but applies each request id only once.

@@ -39,7 +39,7 @@ pub fn request_move(
         return Err(Rejection::NoVolume { slot: id.clone() });
     }
     if let Some(to) = to {
-        can_take(state, id, slot, (from, to), empty_disk)?;
+        check_target(state, id, slot, (from, to), empty_disk)?;
     }
     let from = from.clone();
     events.record(
@@ -50,7 +50,7 @@ pub fn request_move(
     Ok(())
 }
 
-fn can_take(
+fn check_target(
     state: &ClusterState,
     id: &SlotId,
     slot: &Slot,
@@ -97,7 +97,6 @@ pub fn cancel_move(
     Ok(())
 }
 
-/// The agent reports that the slot's processes are gone.
 pub fn released(
     state: &mut ClusterState,
     id: &SlotId,
@@ -105,11 +104,11 @@ pub fn released(
     node: &NodeId,
     events: &mut Events,
 ) -> Result<(), Rejection> {
-    let found = slot_at(state, id, generation)?;
-    if found.holder.as_ref() != Some(node) {
+    let slot = slot_at(state, id, generation)?;
+    if slot.holder.as_ref() != Some(node) {
         return Err(Rejection::NotHolder { slot: id.clone(), node: node.clone() });
     }
-    unassign(found, Proof::StoppedByAgent { node: node.clone() });
+    unassign(slot, Proof::StoppedByAgent { node: node.clone() });
     events.record(id, EventKind::SlotReleased { node: node.clone() });
     Ok(())
 }
@@ -127,21 +126,21 @@ pub fn volume_created(
     (volume, zone): (&VolumeId, &Zone),
     events: &mut Events,
 ) -> Result<(), Rejection> {
-    volume_fits(state, id, volume, zone)?;
-    let found = slot_at(state, id, generation)?;
-    if found.volume.is_some() {
+    check_volume(state, id, volume, zone)?;
+    let slot = slot_at(state, id, generation)?;
+    if slot.volume.is_some() {
         return Err(Rejection::HasVolume { slot: id.clone() });
     }
-    if found.initialized {
+    if slot.initialized {
         return Err(Rejection::VolumeLost { slot: id.clone() });
     }
-    found.volume = Some(Volume { id: volume.clone(), zone: zone.clone() });
+    slot.volume = Some(Volume { id: volume.clone(), zone: zone.clone() });
     events.record(id, EventKind::VolumeCreated { volume: volume.clone(), zone: zone.clone() });
     Ok(())
 }
 
 /// A volume belongs to one slot of a role with volumes, and is in the zone of the slot's holder.
-fn volume_fits(
+fn check_volume(
     state: &ClusterState,
     id: &SlotId,
     volume: &VolumeId,
@@ -152,7 +151,7 @@ fn volume_fits(
         return Err(Rejection::RoleWithoutVolumes { role: id.role.clone() });
     }
     if let Some((owner, _)) = state.slots.iter().find(|(other, slot)| {
-        *other != id && slot.volume.as_ref().is_some_and(|kept| kept.id == *volume)
+        *other != id && slot.volume.as_ref().is_some_and(|current| current.id == *volume)
     }) {
         return Err(Rejection::OtherOwner { volume: volume.clone(), owner: owner.clone() });
     }
@@ -177,30 +176,30 @@ pub fn volume_lost(
     volume: &VolumeId,
     events: &mut Events,
 ) -> Result<(), Rejection> {
-    let found = slot_mut(state, id)?;
-    if found.volume.as_ref().map(|kept| &kept.id) != Some(volume) {
+    let slot = slot_mut(state, id)?;
+    if slot.volume.as_ref().map(|current| &current.id) != Some(volume) {
         return Err(Rejection::NoVolume { slot: id.clone() });
     }
-    found.volume = None;
+    slot.volume = None;
     // The volume may have had data, so the rules for an empty disk apply to the next one.
-    found.initialized = true;
+    slot.initialized = true;
     events.record(id, EventKind::VolumeLost { volume: volume.clone() });
     Ok(())
 }
 
-/// The slot is healthy on this disk for the first time.
 pub fn initialized(
     state: &mut ClusterState,
     id: &SlotId,
     generation: Generation,
     events: &mut Events,
 ) -> Result<(), Rejection> {
-    let owns = state.role(id).is_some_and(|role| role.volume);
-    let found = slot_at(state, id, generation)?;
-    let Some(holder) = found.holder.clone().filter(|_| !owns || found.volume.is_some()) else {
+    let needs_volume = state.role(id).is_some_and(|role| role.volume);
+    let slot = slot_at(state, id, generation)?;
+    let Some(holder) = slot.holder.clone().filter(|_| !needs_volume || slot.volume.is_some())
+    else {
         return Err(Rejection::NoHolder { slot: id.clone() });
     };
-    found.initialized = true;
+    slot.initialized = true;
     events.record(id, EventKind::SlotHealthy { node: holder, generation, new_disk: true });
     Ok(())
 }
@@ -212,15 +211,14 @@ pub fn exited(
     exit: &Exit,
     events: &mut Events,
 ) -> Result<(), Rejection> {
-    let found = slot_mut(state, id)?;
-    if found.last_exit.as_ref() != Some(exit) {
-        events.record(id, exit.event(found.last_exit.as_ref()));
-        found.last_exit = Some(exit.clone());
+    let slot = slot_mut(state, id)?;
+    if slot.last_exit.as_ref() != Some(exit) {
+        events.record(id, exit.event(slot.last_exit.as_ref()));
+        slot.last_exit = Some(exit.clone());
     }
     Ok(())
 }
 
-/// The agent killed a process that did not respond.
 pub fn hung(
     state: &mut ClusterState,
     id: &SlotId,
@@ -228,17 +226,17 @@ pub fn hung(
     at_ms: u64,
     events: &mut Events,
 ) -> Result<(), Rejection> {
-    let found = slot_at(state, id, generation)?;
-    let Some(holder) = found.holder.clone() else {
+    let slot = slot_at(state, id, generation)?;
+    let Some(holder) = slot.holder.clone() else {
         return Err(Rejection::NoHolder { slot: id.clone() });
     };
-    let known = found.hangs.entry(holder.clone()).or_default();
-    if known.count > 0 && known.last_ms == at_ms {
+    let hangs = slot.hangs.entry(holder.clone()).or_default();
+    if hangs.count > 0 && hangs.last_ms == at_ms {
         return Err(Rejection::HangKnown { slot: id.clone() });
     }
-    known.count = known.count.saturating_add(1);
-    known.last_ms = at_ms;
-    let then = found.after_hang();
+    hangs.count = hangs.count.saturating_add(1);
+    hangs.last_ms = at_ms;
+    let then = slot.after_hang();
     events.record(id, EventKind::SlotHung { node: holder, then });
     Ok(())
 }
@@ -275,7 +273,7 @@ pub fn finish_reset(state: &mut ClusterState, id: &SlotId) -> Result<(), Rejecti
     Ok(())
 }
 
-/// The first configuration of an ensemble. It is decided only once.
+/// Records the first configuration of an ensemble, which is decided only once.
 pub fn founded(
     state: &mut ClusterState,
     role: &RoleName,
@@ -322,11 +320,11 @@ pub fn member_removed(
     member_id: u32,
     events: &mut Events,
 ) -> Result<(), Rejection> {
-    let found = slot_mut(state, id)?;
-    if found.retired_member != Some(member_id) {
+    let slot = slot_mut(state, id)?;
+    if slot.retired_member != Some(member_id) {
         return Err(Rejection::MemberNotRetired { slot: id.clone(), member: member_id });
     }
-    found.retired_member = None;
-    events.record(id, EventKind::MemberReplaced { removed: member_id, added: found.member_id });
+    slot.retired_member = None;
+    events.record(id, EventKind::MemberReplaced { removed: member_id, added: slot.member_id });
     Ok(())
 }

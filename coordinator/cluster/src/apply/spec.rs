@@ -29,8 +29,8 @@ pub(super) fn replace(state: &mut ClusterState, spec: Spec) -> Result<(), SpecEr
         check_role(&spec, name, role)?;
         check_fixed_fields(state, name, role)?;
     }
-    if let Some(gone) = state.slots.keys().find(|slot| !spec.roles.contains_key(&slot.role)) {
-        return Err(SpecError::RoleHasSlots(gone.role.clone()));
+    if let Some(orphan) = state.slots.keys().find(|slot| !spec.roles.contains_key(&slot.role)) {
+        return Err(SpecError::RoleHasSlots(orphan.role.clone()));
     }
     for (group, old) in &state.spec.groups {
         if spec.groups.get(group).is_none_or(|new| new.instance_type != old.instance_type) {
@@ -48,7 +48,7 @@ pub(super) fn replace(state: &mut ClusterState, spec: Spec) -> Result<(), SpecEr
     Ok(())
 }
 
-/// The size of a group under a new spec.
+/// Returns the size of a group under a new spec.
 fn checked_size(
     state: &ClusterState,
     spec: &Spec,
@@ -121,15 +121,14 @@ pub fn scale(
     if role.pref == pref {
         return Err(SpecError::Unchanged { role: name.clone(), pref }.into());
     }
-    let was = role.pref;
+    let previous = role.pref;
     let mut spec = state.spec.clone();
     spec.roles.insert(name.clone(), RoleSpec { pref, ..role.clone() });
     replace(state, spec)?;
-    events.record(name, EventKind::RoleScaled { from: was, to: pref });
+    events.record(name, EventKind::RoleScaled { from: previous, to: pref });
     Ok(())
 }
 
-/// Creates the slots that are wanted and missing.
 pub(super) fn create_slots(state: &mut ClusterState) {
     let mut missing = Vec::new();
     for (name, role) in &state.spec.roles {
@@ -198,12 +197,12 @@ fn check_fixed_fields(
     name: &RoleName,
     role: &RoleSpec,
 ) -> Result<(), SpecError> {
-    let Some(now) = state.spec.roles.get(name) else { return Ok(()) };
-    let same = (now.fencing, now.fenced_sinks, now.volume, now.membership)
+    let Some(current) = state.spec.roles.get(name) else { return Ok(()) };
+    let same_rules = (current.fencing, current.fenced_sinks, current.volume, current.membership)
         == (role.fencing, role.fenced_sinks, role.volume, role.membership);
     let is_used = state.slots_of(name).any(|(_, slot)| slot.generation.0 > 0);
-    let same_nodes = (now.group, now.per_node) == (role.group, role.per_node);
-    if (!same && is_used) || (!same_nodes && state.slots_of(name).next().is_some()) {
+    let same_nodes = (current.group, current.per_node) == (role.group, role.per_node);
+    if (!same_rules && is_used) || (!same_nodes && state.slots_of(name).next().is_some()) {
         return Err(SpecError::FixedFields(name.clone()));
     }
     Ok(())
@@ -211,15 +210,15 @@ fn check_fixed_fields(
 
 /// Whether `role` starts after `sought`, directly or indirectly.
 fn depends_on(spec: &Spec, role: &RoleName, sought: &RoleName) -> bool {
-    let mut seen = BTreeSet::new();
-    let mut open: Vec<&RoleName> = vec![role];
-    while let Some(next) = open.pop() {
+    let mut visited = BTreeSet::new();
+    let mut pending: Vec<&RoleName> = vec![role];
+    while let Some(next) = pending.pop() {
         for needed in spec.roles.get(next).into_iter().flat_map(|role| &role.after) {
             if needed == sought {
                 return true;
             }
-            if seen.insert(needed) {
-                open.push(needed);
+            if visited.insert(needed) {
+                pending.push(needed);
             }
         }
     }

@@ -19,8 +19,8 @@ use crate::model::{
 /// trip.
 pub const CAUGHT_UP_ENTRIES: u64 = 64;
 
-/// After this time without an answer a voter does not return by itself, ms. It is much longer than
-/// a restart of the daemon or a reboot of the instance.
+/// After this time without an answer a voter does not return by itself. It is much longer than a
+/// restart of the daemon or a reboot of the instance.
 pub const GONE_AFTER_MS: u64 = 30_000;
 
 /// What the leader observes of one member.
@@ -28,7 +28,7 @@ pub const GONE_AFTER_MS: u64 = 30_000;
 pub struct ObservedPeer {
     /// It has answered recently.
     pub active: bool,
-    /// The number of entries that it lacks. While it receives a snapshot: all of them.
+    /// The number of entries that it lacks, which is all of them while it receives a snapshot.
     pub behind: u64,
     /// Milliseconds since its last answer, or since this leader was elected.
     pub silent_ms: u64,
@@ -39,7 +39,6 @@ pub struct ObservedGroup {
     pub leader: MemberId,
     pub voters: BTreeSet<MemberId>,
     pub learners: BTreeSet<MemberId>,
-    /// The group is in a joint configuration.
     pub joint: bool,
     pub peers: BTreeMap<MemberId, ObservedPeer>,
 }
@@ -56,41 +55,42 @@ pub enum Step {
     TransferLeadership(MemberId),
 }
 
-/// The next step, if any, and what is blocked.
-pub fn next(group: &Coordinators, seen: &ObservedGroup) -> (Option<Step>, Vec<Gate>) {
+/// Returns the next step, if any, and what is blocked.
+pub fn next(group: &Coordinators, observed: &ObservedGroup) -> (Option<Step>, Vec<Gate>) {
     let mut gates = Vec::new();
-    let step = decide(group, seen, &mut gates);
+    let step = decide(group, observed, &mut gates);
     (step, gates)
 }
 
-fn decide(group: &Coordinators, seen: &ObservedGroup, gates: &mut Vec<Gate>) -> Option<Step> {
-    if seen.joint {
+fn decide(group: &Coordinators, observed: &ObservedGroup, gates: &mut Vec<Gate>) -> Option<Step> {
+    if observed.joint {
         return Some(Step::LeaveJoint);
     }
-    if let Some(step) = remove_dead_learner(group, seen) {
+    if let Some(step) = remove_dead_learner(group, observed) {
         return Some(step);
     }
     let joining = |(id, member): &(&MemberId, &Member)| {
-        member.state == MemberState::Joining && !seen.learners.contains(id)
+        member.state == MemberState::Joining && !observed.learners.contains(id)
     };
     if let Some((id, _)) = group.members.iter().find(joining) {
         return Some(Step::AddLearner(*id));
     }
-    replace_fenced_member(group, seen, gates)
-        .or_else(|| replace_member(group, seen, gates))
-        .or_else(|| grow(group, seen, gates))
-        .or_else(|| shrink(group, seen, gates))
+    replace_fenced_member(group, observed, gates)
+        .or_else(|| replace_member(group, observed, gates))
+        .or_else(|| grow(group, observed, gates))
+        .or_else(|| shrink(group, observed, gates))
 }
 
-/// The member whose instance is to be terminated although EC2 reports it as running, so that its
-/// group starts a new one: the only voter that does not answer, or a learner that never answered
-/// while all voters do. If several voters do not answer, the cause is more likely on this side.
-pub fn to_terminate(group: &Coordinators, seen: &ObservedGroup) -> Option<MemberId> {
-    if seen.joint || seen.voters.len() < 3 {
+/// Chooses the member whose instance is to be terminated although EC2 reports it as running, so
+/// that its group starts a new one. That is the only voter that does not answer, or a learner that
+/// never answered while all voters do. If several voters do not answer, the cause is more likely on
+/// this side.
+pub fn to_terminate(group: &Coordinators, observed: &ObservedGroup) -> Option<MemberId> {
+    if observed.joint || observed.voters.len() < 3 {
         return None;
     }
-    let gone = |id: &MemberId| {
-        let silent = seen.peers.get(id).is_some_and(|peer| peer.silent_ms >= GONE_AFTER_MS);
+    let is_gone = |id: &MemberId| {
+        let silent = observed.peers.get(id).is_some_and(|peer| peer.silent_ms >= GONE_AFTER_MS);
         silent
             && group
                 .members
@@ -98,53 +98,55 @@ pub fn to_terminate(group: &Coordinators, seen: &ObservedGroup) -> Option<Member
                 .is_some_and(|member| group.slots.contains_key(&member.slot) && !member.fenced)
     };
     let inactive: Vec<MemberId> =
-        seen.voters.iter().copied().filter(|id| !active(seen, *id)).collect();
+        observed.voters.iter().copied().filter(|id| !is_active(observed, *id)).collect();
     if let [silent] = inactive[..]
-        && gone(&silent)
+        && is_gone(&silent)
     {
         return Some(silent);
     }
-    // Terminated voters do not count: the learner may be their replacement.
+    // Terminated voters do not count, because the learner may be their replacement.
     let may_run = |id: &MemberId| group.members.get(id).is_some_and(|member| !member.fenced);
     if inactive.iter().any(may_run) {
         return None;
     }
-    seen.learners.iter().copied().find(|id| !active(seen, *id) && gone(id))
+    observed.learners.iter().copied().find(|id| !is_active(observed, *id) && is_gone(id))
 }
 
 /// Removes a learner that is terminated, whose slot is not wanted any more, or that the state does
 /// not know.
-fn remove_dead_learner(group: &Coordinators, seen: &ObservedGroup) -> Option<Step> {
-    let useless = |id: &&MemberId| {
+fn remove_dead_learner(group: &Coordinators, observed: &ObservedGroup) -> Option<Step> {
+    let is_useless = |id: &&MemberId| {
         group
             .members
             .get(id)
             .is_none_or(|member| member.fenced || !group.slots.contains_key(&member.slot))
     };
     // Removing one learner needs no joint configuration.
-    let first = seen.learners.iter().filter(useless).min().copied()?;
+    let first = observed.learners.iter().filter(is_useless).min().copied()?;
     Some(Step::Change { promote: BTreeSet::new(), remove: [first].into() })
 }
 
 /// Replaces a terminated voter by the new learner of its slot.
 fn replace_fenced_member(
     group: &Coordinators,
-    seen: &ObservedGroup,
+    observed: &ObservedGroup,
     gates: &mut Vec<Gate>,
 ) -> Option<Step> {
-    for (old, dead) in voters(group, seen)
+    for (old, dead) in list_voters(group, observed)
         .filter(|(_, member)| member.fenced && group.slots.contains_key(&member.slot))
     {
-        let Some((new, _)) = learners(group, seen).find(|(_, member)| member.slot == dead.slot)
+        let Some((new, _)) =
+            list_learners(group, observed).find(|(_, member)| member.slot == dead.slot)
         else {
             gates.push(gate(dead.slot, GateReason::ReplacementMissing { member: old }));
             continue;
         };
-        if !caught_up(seen, new) {
+        if !caught_up(observed, new) {
             gates.push(gate(dead.slot, GateReason::MemberBehind { member: new }));
             continue;
         }
-        if let Some(step) = checked_change(seen, dead.slot, ([new].into(), [old].into()), gates) {
+        if let Some(step) = checked_change(observed, dead.slot, ([new].into(), [old].into()), gates)
+        {
             return Some(step);
         }
     }
@@ -155,66 +157,67 @@ fn replace_fenced_member(
 /// stays.
 fn replace_member(
     group: &Coordinators,
-    seen: &ObservedGroup,
+    observed: &ObservedGroup,
     gates: &mut Vec<Gate>,
 ) -> Option<Step> {
     let unwanted =
-        voters(group, seen).filter(|(_, member)| !group.slots.contains_key(&member.slot));
-    let old = unwanted.map(|(id, _)| id).find(|id| *id != seen.leader)?;
-    let has_voter = |slot: u32| voters(group, seen).any(|(_, member)| member.slot == slot);
-    let (new, member) = learners(group, seen)
-        .find(|(id, member)| !has_voter(member.slot) && caught_up(seen, *id))?;
-    checked_change(seen, member.slot, ([new].into(), [old].into()), gates)
+        list_voters(group, observed).filter(|(_, member)| !group.slots.contains_key(&member.slot));
+    let old = unwanted.map(|(id, _)| id).find(|id| *id != observed.leader)?;
+    let has_voter = |slot: u32| list_voters(group, observed).any(|(_, member)| member.slot == slot);
+    let (new, member) = list_learners(group, observed)
+        .find(|(id, member)| !has_voter(member.slot) && caught_up(observed, *id))?;
+    checked_change(observed, member.slot, ([new].into(), [old].into()), gates)
 }
 
 /// Promotes learners of new slots, as many together as keep the number of voters odd.
-fn grow(group: &Coordinators, seen: &ObservedGroup, gates: &mut Vec<Gate>) -> Option<Step> {
-    let has_voter = |slot: u32| voters(group, seen).any(|(_, member)| member.slot == slot);
-    let ready = learners(group, seen)
-        .filter(|(id, member)| !has_voter(member.slot) && caught_up(seen, *id));
+fn grow(group: &Coordinators, observed: &ObservedGroup, gates: &mut Vec<Gate>) -> Option<Step> {
+    let has_voter = |slot: u32| list_voters(group, observed).any(|(_, member)| member.slot == slot);
+    let ready = list_learners(group, observed)
+        .filter(|(id, member)| !has_voter(member.slot) && caught_up(observed, *id));
     let ready: Vec<(MemberId, u32)> = ready.map(|(id, member)| (id, member.slot)).collect();
-    let needed = if seen.voters.len().is_multiple_of(2) { 1 } else { 2 };
+    let needed = if observed.voters.len().is_multiple_of(2) { 1 } else { 2 };
     let slot = ready.first()?.1;
     if ready.len() < needed {
         gates.push(gate(slot, GateReason::EvenVoters));
         return None;
     }
     let promote = ready.iter().take(needed).map(|(id, _)| *id).collect();
-    checked_change(seen, slot, (promote, BTreeSet::new()), gates)
+    checked_change(observed, slot, (promote, BTreeSet::new()), gates)
 }
 
 /// Removes the voters of all unwanted slots together.
-fn shrink(group: &Coordinators, seen: &ObservedGroup, gates: &mut Vec<Gate>) -> Option<Step> {
+fn shrink(group: &Coordinators, observed: &ObservedGroup, gates: &mut Vec<Gate>) -> Option<Step> {
     let unwanted =
-        voters(group, seen).filter(|(_, member)| !group.slots.contains_key(&member.slot));
+        list_voters(group, observed).filter(|(_, member)| !group.slots.contains_key(&member.slot));
     let surplus: BTreeSet<MemberId> = unwanted.map(|(id, _)| id).collect();
     let slot = group.members.get(surplus.first()?)?.slot;
-    if surplus.contains(&seen.leader) {
-        let successors = seen.voters.difference(&surplus).filter(|id| active(seen, **id));
-        let successor =
-            successors.min_by_key(|id| (seen.peers.get(id).map_or(0, |peer| peer.behind), **id));
+    if surplus.contains(&observed.leader) {
+        let successors =
+            observed.voters.difference(&surplus).filter(|id| is_active(observed, **id));
+        let successor = successors
+            .min_by_key(|id| (observed.peers.get(id).map_or(0, |peer| peer.behind), **id));
         if successor.is_none() {
             gates.push(gate(slot, GateReason::NoSuccessor));
         }
         return successor.copied().map(Step::TransferLeadership);
     }
-    if (seen.voters.len() - surplus.len()).is_multiple_of(2) {
+    if (observed.voters.len() - surplus.len()).is_multiple_of(2) {
         gates.push(gate(slot, GateReason::EvenVoters));
         return None;
     }
-    checked_change(seen, slot, (BTreeSet::new(), surplus), gates)
+    checked_change(observed, slot, (BTreeSet::new(), surplus), gates)
 }
 
-/// The change, if the reachable members are a majority after it.
+/// Returns the change, if the reachable members are a majority after it.
 fn checked_change(
-    seen: &ObservedGroup,
+    observed: &ObservedGroup,
     slot: u32,
     (promote, remove): (BTreeSet<MemberId>, BTreeSet<MemberId>),
     gates: &mut Vec<Gate>,
 ) -> Option<Step> {
     let voters: BTreeSet<MemberId> =
-        seen.voters.union(&promote).filter(|id| !remove.contains(id)).copied().collect();
-    let active = voters.iter().filter(|id| active(seen, **id)).count();
+        observed.voters.union(&promote).filter(|id| !remove.contains(id)).copied().collect();
+    let active = voters.iter().filter(|id| is_active(observed, **id)).count();
     if active * 2 <= voters.len() {
         gates.push(gate(slot, GateReason::NoMajorityAfterChange { active, voters: voters.len() }));
         return None;
@@ -222,32 +225,33 @@ fn checked_change(
     Some(Step::Change { promote, remove })
 }
 
-fn voters<'a>(
+fn list_voters<'a>(
     group: &'a Coordinators,
-    seen: &'a ObservedGroup,
+    observed: &'a ObservedGroup,
 ) -> impl Iterator<Item = (MemberId, &'a Member)> {
     group
         .members
         .iter()
-        .filter(|(id, _)| seen.voters.contains(id))
+        .filter(|(id, _)| observed.voters.contains(id))
         .map(|(id, member)| (*id, member))
 }
 
-/// Learners that may be promoted.
-fn learners<'a>(
+/// Lists the learners that may be promoted.
+fn list_learners<'a>(
     group: &'a Coordinators,
-    seen: &'a ObservedGroup,
+    observed: &'a ObservedGroup,
 ) -> impl Iterator<Item = (MemberId, &'a Member)> {
-    let usable = |(id, member): &(&MemberId, &Member)| seen.learners.contains(id) && !member.fenced;
+    let usable =
+        |(id, member): &(&MemberId, &Member)| observed.learners.contains(id) && !member.fenced;
     group.members.iter().filter(usable).map(|(id, member)| (*id, member))
 }
 
-fn active(seen: &ObservedGroup, id: MemberId) -> bool {
-    id == seen.leader || seen.peers.get(&id).is_some_and(|peer| peer.active)
+fn is_active(observed: &ObservedGroup, id: MemberId) -> bool {
+    id == observed.leader || observed.peers.get(&id).is_some_and(|peer| peer.active)
 }
 
-pub(super) fn caught_up(seen: &ObservedGroup, id: MemberId) -> bool {
-    seen.peers.get(&id).is_some_and(|peer| peer.active && peer.behind <= CAUGHT_UP_ENTRIES)
+pub(super) fn caught_up(observed: &ObservedGroup, id: MemberId) -> bool {
+    observed.peers.get(&id).is_some_and(|peer| peer.active && peer.behind <= CAUGHT_UP_ENTRIES)
 }
 
 fn gate(slot: u32, reason: GateReason) -> Gate {

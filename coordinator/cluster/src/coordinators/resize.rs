@@ -20,9 +20,9 @@ use crate::{
     },
 };
 
-/// A successor that does not vote this long after the termination halts the resize, ms.
+/// A successor that does not vote this long after the termination halts the resize.
 pub const TIMEOUT_MS: u64 = 300_000;
-/// The least memory of a coordinator's instance type, MiB.
+/// The least memory of a coordinator's instance type.
 pub const MIN_MEMORY_MIB: u32 = 1024;
 
 type AutoScaling = BTreeMap<String, ObservedAutoScalingGroup>;
@@ -34,38 +34,40 @@ pub enum Step {
     Terminate(NodeId),
 }
 
-fn latest(state: &ClusterState) -> Option<&Resize> {
+fn find_latest_resize(state: &ClusterState) -> Option<&Resize> {
     state.groups.get(&Group::Coordinators)?.resize.as_ref()
 }
 
-/// The member that needs a successor: the one that the resize chose, or one that failed.
-fn replaced(state: &ClusterState) -> Option<(MemberId, &Member)> {
+/// Finds the member that needs a successor: the one that the resize chose, or one that failed.
+fn find_replaced_member(state: &ClusterState) -> Option<(MemberId, &Member)> {
     let group = &state.coordinators;
     let has_failed = |member: &Member| member.fenced && group.slots.contains_key(&member.slot);
     let mut members = group.members.iter().map(|(id, member)| (*id, member));
     group.leaving().or_else(|| members.find(|(_, member)| has_failed(member)))
 }
 
-/// The terminated member whose successor a running resize waits for, and the target of the resize.
+/// Finds the terminated member whose successor a running resize waits for, and the target of the
+/// resize.
 pub fn awaited(state: &ClusterState) -> Option<(MemberId, &Launch)> {
-    let resize = latest(state).filter(|resize| resize.status == ResizeStatus::Running)?;
-    let (id, member) = replaced(state)?;
+    let resize =
+        find_latest_resize(state).filter(|resize| resize.status == ResizeStatus::Running)?;
+    let (id, member) = find_replaced_member(state)?;
     member.fenced.then_some((id, &resize.to))
 }
 
-/// The next step, or what blocks it. `waited_ms`: for how long [`awaited`] has been the same.
+/// Returns the next step, or what blocks it. [`awaited`] has been the same for `waited_ms`.
 pub fn next(
     state: &ClusterState,
     auto_scaling: &AutoScaling,
-    seen: &ObservedGroup,
+    observed: &ObservedGroup,
     waited_ms: u64,
 ) -> (Option<Step>, Vec<Gate>) {
-    let Some(resize) = latest(state) else { return (None, Vec::new()) };
+    let Some(resize) = find_latest_resize(state) else { return (None, Vec::new()) };
     let decided = match &resize.status {
         ResizeStatus::Done => return (None, Vec::new()),
         ResizeStatus::Halted(why) => Err(GateReason::ResizeHalted { why: why.clone() }),
         ResizeStatus::Running => {
-            Running { state, auto_scaling, seen, to: &resize.to }.decide(waited_ms)
+            Running { state, auto_scaling, observed, to: &resize.to }.decide(waited_ms)
         }
     };
     match decided {
@@ -77,14 +79,14 @@ pub fn next(
 struct Running<'a> {
     state: &'a ClusterState,
     auto_scaling: &'a AutoScaling,
-    seen: &'a ObservedGroup,
+    observed: &'a ObservedGroup,
     to: &'a Launch,
 }
 
 impl Running<'_> {
     fn decide(&self, waited_ms: u64) -> Result<Step, GateReason> {
         let group = Group::Coordinators;
-        let leaving = replaced(self.state);
+        let leaving = find_replaced_member(self.state);
         if let Some((_, member)) = leaving
             && member.fenced
             && waited_ms >= TIMEOUT_MS
@@ -98,10 +100,10 @@ impl Running<'_> {
             return self.remove(id, member, &voters);
         }
         let outdated = voters.iter().filter(|(_, launch)| *launch != self.to).map(|(id, _)| *id);
-        // The newest first: after an undo, it is the one that may be faulty.
-        match outdated.max_by_key(|id| (*id != self.seen.leader, *id)) {
+        // The newest goes first, because after an undo it is the one that may be faulty.
+        match outdated.max_by_key(|id| (*id != self.observed.leader, *id)) {
             None => Ok(Step::Propose(Command::FinishResize { group })),
-            Some(id) if id == self.seen.leader => self.transfer(&voters),
+            Some(id) if id == self.observed.leader => self.transfer(&voters),
             Some(member) => {
                 Ok(Step::Propose(Command::Coordinators(CoordinatorChange::Leaves { member })))
             }
@@ -110,35 +112,36 @@ impl Running<'_> {
 
     fn check_templates(&self) -> Result<(), GateReason> {
         for slot in self.state.coordinators.slots.values() {
-            let seen = self.auto_scaling.get(&slot.group).ok_or(GateReason::AutoScalingUnknown)?;
-            if let Some(error) = &seen.error {
+            let scaling_group =
+                self.auto_scaling.get(&slot.group).ok_or(GateReason::AutoScalingUnknown)?;
+            if let Some(error) = &scaling_group.error {
                 return Err(GateReason::AwsRefuses { error: ExternalText::new(error) });
             }
-            if seen.template.as_ref() != Some(self.to) {
+            if scaling_group.template.as_ref() != Some(self.to) {
                 return Err(GateReason::TemplateDiffers { to: self.to.clone() });
             }
-            if seen.launch_suspended {
+            if scaling_group.launch_suspended {
                 return Err(GateReason::LaunchSuspended { name: slot.group.clone() });
             }
         }
         Ok(())
     }
 
-    /// The voters of all wanted coordinators but `except`, if each is ready.
+    /// Returns the voters of all wanted coordinators but `except`, if each is ready.
     fn ready_voters(&self, except: Option<u32>) -> Result<Vec<(MemberId, &Launch)>, GateReason> {
         let group = &self.state.coordinators;
-        let seen = self.seen;
+        let observed = self.observed;
         let ready = |slot: u32| {
             let (id, member) = group.of_slot(slot)?;
-            let answers = id == seen.leader || caught_up(seen, id);
+            let answers = id == observed.leader || caught_up(observed, id);
             let is_sound = !member.fenced && member.diverged_at.is_none();
-            let launch = launch(self.state, self.auto_scaling, member)?;
-            (seen.voters.contains(&id) && answers && is_sound).then_some((id, launch))
+            let launch = find_launch(self.state, self.auto_scaling, member)?;
+            (observed.voters.contains(&id) && answers && is_sound).then_some((id, launch))
         };
         let slots = group.slots.keys().copied().filter(|slot| Some(*slot) != except);
         let voters = slots.map(|slot| ready(slot).ok_or(GateReason::CoordinatorUnready { slot }));
         let voters = voters.collect::<Result<_, _>>()?;
-        if seen.joint || seen.voters.len() != group.slots.len() {
+        if observed.joint || observed.voters.len() != group.slots.len() {
             return Err(GateReason::CoordinatorsChanging);
         }
         Ok(voters)
@@ -150,16 +153,19 @@ impl Running<'_> {
         member: &Member,
         others: &[(MemberId, &Launch)],
     ) -> Result<Step, GateReason> {
-        if id == self.seen.leader {
+        if id == self.observed.leader {
             return self.transfer(others);
         }
         let group = &self.state.coordinators;
-        let seen = group.slots.get(&member.slot).and_then(|at| self.auto_scaling.get(&at.group));
-        let mut running = seen.into_iter().flat_map(ObservedAutoScalingGroup::active);
-        let due = running.find(|(instance, found)| match group.of_instance(instance) {
+        let scaling_group =
+            group.slots.get(&member.slot).and_then(|slot| self.auto_scaling.get(&slot.group));
+        let mut running = scaling_group.into_iter().flat_map(ObservedAutoScalingGroup::active);
+        let due = running.find(|(instance, details)| match group.of_instance(instance) {
             Some((owner, _)) => owner == id && !member.fenced,
-            // A successor that never joined, from before the target was changed.
-            None => member.fenced && found.launch.as_ref().is_some_and(|launch| launch != self.to),
+            // This successor was launched before the target changed, and never joined.
+            None => {
+                member.fenced && details.launch.as_ref().is_some_and(|launch| launch != self.to)
+            }
         });
         due.map(|(instance, _)| Step::Terminate(instance.clone()))
             .ok_or(GateReason::SuccessorNotVoting { slot: member.slot })
@@ -167,41 +173,40 @@ impl Running<'_> {
 
     /// Prefers a member that is replaced already, so that the leader changes only once.
     fn transfer(&self, voters: &[(MemberId, &Launch)]) -> Result<Step, GateReason> {
-        let others = voters.iter().filter(|(id, _)| *id != self.seen.leader);
+        let others = voters.iter().filter(|(id, _)| *id != self.observed.leader);
         let best = others.min_by_key(|(id, launch)| (*launch != self.to, *id));
         best.map(|(id, _)| Step::TransferLeadership(*id)).ok_or(GateReason::NoSuccessor)
     }
 }
 
-/// The type and image of a member's instance. None: unknown, or it is being terminated.
-fn launch<'a>(
+/// Finds the type and image of a member's instance, unless it is being terminated.
+fn find_launch<'a>(
     state: &ClusterState,
     auto_scaling: &'a AutoScaling,
     member: &Member,
 ) -> Option<&'a Launch> {
-    let seen = auto_scaling.get(&state.coordinators.slots.get(&member.slot)?.group)?;
-    let instance = seen.instances.get(member.instance.as_ref()?)?;
+    let scaling_group = auto_scaling.get(&state.coordinators.slots.get(&member.slot)?.group)?;
+    let instance = scaling_group.instances.get(member.instance.as_ref()?)?;
     instance.launch.as_ref().filter(|_| instance.is_active())
 }
 
 /// A resize halts only after [`TIMEOUT_MS`], so that is an alarm at once.
 pub fn alarm(state: &ClusterState) -> Option<Alarm> {
-    let ResizeStatus::Halted(why) = &latest(state)?.status else { return None };
+    let ResizeStatus::Halted(why) = &find_latest_resize(state)?.status else { return None };
     let gate = ExternalText::new(GateReason::ResizeHalted { why: why.clone() });
     Some(Alarm { subject: Group::Coordinators.to_string(), kind: AlarmKind::GroupBlocked { gate } })
 }
 
-/// The coordinators in the form of a node group's report. `gates`: those of `membership::next` and
-/// of [`next`].
+/// Describes the coordinators like a node group, with the gates of `membership::next` and [`next`].
 pub fn report(state: &ClusterState, auto_scaling: &AutoScaling, gates: Vec<Gate>) -> GroupReport {
     let group = &state.coordinators;
-    let resize = latest(state);
+    let resize = find_latest_resize(state);
     let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
     let members = group.slots.keys().filter_map(|slot| Some(group.of_slot(*slot)?.1));
     let staying: Vec<&Member> = members
         .filter(|member| member.state == MemberState::Voter && !member.fenced && !member.leaving)
         .collect();
-    let launches = || staying.iter().filter_map(|member| launch(state, auto_scaling, member));
+    let launches = || staying.iter().filter_map(|member| find_launch(state, auto_scaling, member));
     let wanted = resize.map(|resize| &resize.to).or_else(|| launches().next());
     let size = count(group.slots.len());
     let ready = count(staying.len());

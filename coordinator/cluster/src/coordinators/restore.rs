@@ -17,9 +17,9 @@ use crate::{
 pub const INDEX_STEP: u64 = 1 << 40;
 pub const TERM_STEP: u64 = 1 << 20;
 
-/// The first state of the new group. `index` is the snapshot's index plus [`INDEX_STEP`]. Each
-/// holder keeps its slots under a new generation, so agents and sinks refuse any other holder of a
-/// slot.
+/// Builds the first state of the new group. `index` is the snapshot's index plus [`INDEX_STEP`].
+/// Each holder keeps its slots under a new generation, so agents and sinks refuse any other holder
+/// of a slot.
 pub fn restored(
     mut state: ClusterState,
     index: u64,

@@ -27,15 +27,15 @@ pub struct Reassignment {
     pub throttle_bytes_per_s: u64,
 }
 
-/// The next step, if the previous one has ended.
+/// Returns the next step, if the previous one has ended.
 pub fn next(state: &ClusterState, obs: &Observations) -> Option<Reassignment> {
-    match due(state, obs) {
+    match plan_evacuation(state, obs) {
         Some(step) => step.ok(),
         None => balance(state, obs),
     }
 }
 
-/// Rule 8: a step towards even shares. It is never urgent, so it waits for every other change.
+/// Plans a step towards even shares (rule 8). It is never urgent, so it waits for other changes.
 fn balance(state: &ClusterState, obs: &Observations) -> Option<Reassignment> {
     let kafka = obs.kafka.as_ref()?;
     let leaves = |node: &Node| {
@@ -60,12 +60,12 @@ fn balance(state: &ClusterState, obs: &Observations) -> Option<Reassignment> {
         .then_some(Reassignment { partitions, throttle_bytes_per_s: THROTTLE_BYTES_PER_S })
 }
 
-/// Why partitions cannot be moved away from a broker that leaves.
+/// Returns why partitions cannot be moved away from a broker that leaves.
 pub fn blocked_move(state: &ClusterState, obs: &Observations) -> Option<Gate> {
-    due(state, obs)?.err()
+    plan_evacuation(state, obs)?.err()
 }
 
-fn due(state: &ClusterState, obs: &Observations) -> Option<Result<Reassignment, Gate>> {
+fn plan_evacuation(state: &ClusterState, obs: &Observations) -> Option<Result<Reassignment, Gate>> {
     let kafka = obs.kafka.as_ref()?;
     let leaves = |(id, slot): (&SlotId, &Slot)| {
         is_broker(state, id) && (slot.retired_member.is_some() || state.is_surplus(id))
@@ -82,11 +82,11 @@ fn due(state: &ClusterState, obs: &Observations) -> Option<Result<Reassignment, 
             GateReason::PartitionsMoving { broker: *broker },
         )));
     }
-    let from_here =
+    let affected =
         kafka.partitions.iter().filter(|(_, partition)| partition.replicas.contains(broker));
-    let moves: BTreeMap<Partition, Vec<u32>> = from_here
+    let moves: BTreeMap<Partition, Vec<u32>> = affected
         .filter_map(|(name, partition)| {
-            Some((name.clone(), brokers.without(partition, *broker, leaving.successor)?))
+            Some((name.clone(), brokers.replace_broker(partition, *broker, leaving.successor)?))
         })
         .take(MOVES_AT_ONCE)
         .collect();
@@ -111,7 +111,7 @@ struct Leaving<'a> {
 
 struct Brokers<'a> {
     leaving: BTreeMap<u32, Leaving<'a>>,
-    /// Healthy brokers that stay: their zones and numbers of replicas.
+    /// The zone and the number of replicas of each healthy broker that stays.
     staying: BTreeMap<u32, (&'a Zone, usize)>,
 }
 
@@ -141,9 +141,9 @@ impl<'a> Brokers<'a> {
         brokers
     }
 
-    /// The partition's replicas with `broker` replaced: by its successor, or else by the broker
-    /// that spreads the replicas best over the zones and has the fewest.
-    fn without(
+    /// Returns the partition's replicas with `broker` replaced: by its successor, or else by the
+    /// broker that spreads the replicas best over the zones and has the fewest.
+    fn replace_broker(
         &self,
         partition: &ObservedPartition,
         broker: u32,
@@ -155,7 +155,7 @@ impl<'a> Brokers<'a> {
                 .replicas
                 .iter()
                 .filter(|id| {
-                    **id != broker && self.staying.get(*id).is_some_and(|(at, _)| *at == zone)
+                    **id != broker && self.staying.get(*id).is_some_and(|(other, _)| *other == zone)
                 })
                 .count()
         };
@@ -166,22 +166,26 @@ impl<'a> Brokers<'a> {
                 .min_by_key(|(id, (zone, held))| (in_zone(zone), *held, **id))
                 .map(|(id, _)| *id)
         };
-        let instead = successor.filter(free).or_else(best)?;
+        let substitute = successor.filter(free).or_else(best)?;
         Some(
-            partition.replicas.iter().map(|id| if *id == broker { instead } else { *id }).collect(),
+            partition
+                .replicas
+                .iter()
+                .map(|id| if *id == broker { substitute } else { *id })
+                .collect(),
         )
     }
 }
 
-/// Retired broker ids without replicas.
+/// Returns the commands that remove the retired broker ids without replicas.
 pub fn removed(state: &ClusterState, obs: &Observations) -> Vec<Command> {
     let Some(kafka) = &obs.kafka else { return Vec::new() };
     let brokers = state.slots.iter().filter(|(id, _)| is_broker(state, id));
-    let gone = brokers.filter_map(|(id, slot)| {
+    let removals = brokers.filter_map(|(id, slot)| {
         let old = slot.retired_member?;
         let done =
             kafka.held_by(old) == 0 && !kafka.in_sync.contains(&old) && is_healthy(obs, id, slot);
         done.then(|| Command::MemberRemoved { slot: id.clone(), member_id: old })
     });
-    gone.collect()
+    removals.collect()
 }

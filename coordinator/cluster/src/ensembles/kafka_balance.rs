@@ -10,11 +10,12 @@ use crate::model::{ObservedKafka, Partition, Zone};
 /// How much more even a change makes the cluster. The order of the fields is the priority.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Gain {
-    /// For the replicas of the partition in each zone.
+    /// The gain for the replicas of the partition in each zone.
     zones: i64,
-    /// For the topic's share of each broker. Topics differ in size and load, so each is spread.
+    /// The gain for the topic's share of each broker. Topics differ in size and load, so each is
+    /// spread.
     topic: i64,
-    /// For all topics together.
+    /// The gain for all topics together.
     total: i64,
 }
 
@@ -65,8 +66,8 @@ impl Subject {
     }
 }
 
-/// New replicas for at most `limit` partitions. Empty if the brokers have even shares. `zones` has
-/// the zone of each broker.
+/// Chooses new replicas for at most `limit` partitions, or for none if the brokers have even
+/// shares. `zones` has the zone of each broker.
 pub(super) fn moves(
     kafka: &ObservedKafka,
     zones: &BTreeMap<u32, &Zone>,
@@ -112,7 +113,7 @@ fn best_moves(
     moves
 }
 
-/// The change of one partition with the highest positive gain: from which broker to which.
+/// Finds the highest positive gain for one partition, with its source and target broker.
 fn best_change<'a>(
     subject: Subject,
     counts: &Counts<'a>,

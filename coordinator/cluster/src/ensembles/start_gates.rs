@@ -6,7 +6,7 @@ use crate::{
     model::{ClusterState, Gate, GateReason, Membership, Observations, ObservedVolume, SlotId},
 };
 
-/// The first unmet precondition. None: the slot may start.
+/// Returns the first unmet precondition, or `None` if the slot may start.
 pub fn check(state: &ClusterState, obs: &Observations, id: &SlotId) -> Option<Gate> {
     blocked_by(state, obs, id).map(|reason| Gate::new(id, reason))
 }
@@ -40,14 +40,13 @@ fn blocked_by(state: &ClusterState, obs: &Observations, id: &SlotId) -> Option<G
             Some(GateReason::EnsembleNotFounded)
         }
         Membership::None => None,
-        Membership::ZooKeeper => zookeeper(state, obs, id, &node.address),
-        Membership::Kafka => kafka(obs, slot.member_id, &node.address),
+        Membership::ZooKeeper => check_zookeeper(state, obs, id, &node.address),
+        Membership::Kafka => check_kafka(obs, slot.member_id, &node.address),
     }
 }
 
-/// docs/operating/roles/kafka.md, rule 3: a replacement waits until the old session of its id has
-/// ended.
-fn kafka(obs: &Observations, broker: u32, address: &str) -> Option<GateReason> {
+/// A replacement waits for its id's old session to end (docs/operating/roles/kafka.md, rule 3).
+fn check_kafka(obs: &Observations, broker: u32, address: &str) -> Option<GateReason> {
     let Some(kafka) = &obs.kafka else { return Some(GateReason::KafkaUnreadable) };
     let other = kafka.registered.get(&broker).filter(|registered| *registered != address)?;
     Some(GateReason::BrokerSessionActive { broker, address: other.clone() })
@@ -55,7 +54,7 @@ fn kafka(obs: &Observations, broker: u32, address: &str) -> Option<GateReason> {
 
 /// Founders start when the log contains the first configuration. A member with a new address starts
 /// when the ensemble lists that address.
-fn zookeeper(
+fn check_zookeeper(
     state: &ClusterState,
     obs: &Observations,
     id: &SlotId,
@@ -77,8 +76,8 @@ fn zookeeper(
         return Some(GateReason::EnsembleUnreadable);
     }
     // Without a quorum the list cannot be read or changed, and `join` decides.
-    let seen = obs.zookeeper.as_ref()?;
-    let listed = seen.voters.get(&slot.member_id).filter(|listed| *listed != address)?;
+    let config = obs.zookeeper.as_ref()?;
+    let listed = config.voters.get(&slot.member_id).filter(|listed| *listed != address)?;
     Some(GateReason::EnsembleAddressOutdated {
         member: slot.member_id,
         listed: listed.clone(),

@@ -32,7 +32,6 @@ pub struct Reconfig {
 }
 
 impl Reconfig {
-    /// The event for the accepted change.
     pub fn event(&self) -> EventKind {
         let added = self
             .add
@@ -44,35 +43,36 @@ impl Reconfig {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JoinMode {
-    /// As a member of the first configuration.
+    /// It starts as a member of the first configuration.
     Founder,
-    /// As a voter that returns with its disk.
+    /// It starts as a voter that returns with its disk.
     Member,
-    /// As a voter that returns with its disk at a new address, while so many voters have moved that
-    /// no quorum can commit the new addresses. Its member list replaces the one that the others
-    /// know.
+    /// It starts as a voter that returns with its disk at a new address, while so many voters have
+    /// moved that no quorum can commit the new addresses. Its member list replaces the one that the
+    /// others know.
     MemberWithoutQuorum,
-    /// As a new member, which observes until it is in sync and a `reconfig` makes it a voter.
+    /// It starts as a new member, which observes until it is in sync and a `reconfig` makes it a
+    /// voter.
     Observer,
 }
 
-/// The next change of the member list.
+/// Returns the next change of the member list.
 pub fn next(state: &ClusterState, obs: &Observations, role: &RoleName) -> Option<Reconfig> {
-    due(state, obs, role).and_then(Result::ok)
+    plan_change(state, obs, role).and_then(Result::ok)
 }
 
-/// A change of the member list that is wanted and blocked.
+/// Returns a change of the member list that is wanted and blocked.
 pub fn blocked_change(state: &ClusterState, obs: &Observations, role: &RoleName) -> Option<Gate> {
-    due(state, obs, role).and_then(Result::err)
+    plan_change(state, obs, role).and_then(Result::err)
 }
 
-fn due(
+fn plan_change(
     state: &ClusterState,
     obs: &Observations,
     role: &RoleName,
 ) -> Option<Result<Reconfig, Gate>> {
-    let seen = obs.zookeeper.as_ref().filter(|_| serving(state, obs, role))?;
-    let list = MemberList { state, obs, role, seen };
+    let config = obs.zookeeper.as_ref().filter(|_| serving(state, obs, role))?;
+    let list = MemberList { state, obs, role, config };
     let addresses = list.change_address().or_else(|| list.commit_again());
     addresses.map(Ok).or_else(|| list.add_voters()).or_else(|| list.remove_extra())
 }
@@ -82,11 +82,11 @@ struct MemberList<'a> {
     state: &'a ClusterState,
     obs: &'a Observations,
     role: &'a RoleName,
-    seen: &'a ObservedEnsemble,
+    config: &'a ObservedEnsemble,
 }
 
 impl<'a> MemberList<'a> {
-    /// Wanted slots whose holder is ready.
+    /// Lists the wanted slots whose holder is ready.
     fn placed(&self) -> impl Iterator<Item = (&'a SlotId, &'a Slot, &'a Node)> {
         let slots = self
             .state
@@ -97,13 +97,13 @@ impl<'a> MemberList<'a> {
     }
 
     fn change(&self, slot: &SlotId, remove: Vec<u32>, add: Vec<(u32, String)>) -> Reconfig {
-        Reconfig { slot: slot.clone(), if_version: self.seen.version, remove, add }
+        Reconfig { slot: slot.clone(), if_version: self.config.version, remove, add }
     }
 
     /// A voter that moved with its disk is listed with its new address before it starts there.
     fn change_address(&self) -> Option<Reconfig> {
         let moved = |(_, slot, node): &(&SlotId, &Slot, &Node)| {
-            self.seen.voters.get(&slot.member_id).is_some_and(|address| *address != node.address)
+            self.config.voters.get(&slot.member_id).is_some_and(|address| *address != node.address)
         };
         let (id, slot, node) = self.placed().find(moved)?;
         Some(self.change(id, Vec::new(), vec![(slot.member_id, node.address.clone())]))
@@ -112,9 +112,10 @@ impl<'a> MemberList<'a> {
     /// Members that started without a quorum may have different versions of the same list, and a
     /// leader refuses members with a higher version. Writing the list again gives all of them one.
     fn commit_again(&self) -> Option<Reconfig> {
-        let is_committed = self.seen.version & 0xffff_ffff < FIRST_WITHOUT_QUORUM;
-        let listed =
-            |(_, slot, _): &(&SlotId, &Slot, &Node)| self.seen.voters.contains_key(&slot.member_id);
+        let is_committed = self.config.version & 0xffff_ffff < FIRST_WITHOUT_QUORUM;
+        let listed = |(_, slot, _): &(&SlotId, &Slot, &Node)| {
+            self.config.voters.contains_key(&slot.member_id)
+        };
         let (id, slot, node) = self.placed().filter(|_| !is_committed).find(listed)?;
         Some(self.change(id, Vec::new(), vec![(slot.member_id, node.address.clone())]))
     }
@@ -128,17 +129,17 @@ impl<'a> MemberList<'a> {
         };
         let joiners: Vec<_> = self
             .placed()
-            .filter(|(_, slot, _)| !self.seen.voters.contains_key(&slot.member_id))
+            .filter(|(_, slot, _)| !self.config.voters.contains_key(&slot.member_id))
             .filter(in_sync)
             .collect();
         let (id, slot, node) = *joiners.first()?;
         // docs/operating/roles/zookeeper.md, rule 5: remove a listed observer first, then add it as
         // a voter.
-        if self.seen.observers.contains(&slot.member_id) {
+        if self.config.observers.contains(&slot.member_id) {
             return Some(Ok(self.change(id, vec![slot.member_id], Vec::new())));
         }
         let replaces = |(_, slot, _): &&(&SlotId, &Slot, &Node)| {
-            slot.retired_member.is_some_and(|old| self.seen.voters.contains_key(&old))
+            slot.retired_member.is_some_and(|old| self.config.voters.contains_key(&old))
         };
         if let Some((id, slot, node)) = joiners.iter().find(replaces) {
             let old = slot.retired_member;
@@ -155,7 +156,7 @@ impl<'a> MemberList<'a> {
                 vec![(slot.member_id, node.address.clone())],
             )));
         }
-        let voters = self.seen.voters.len();
+        let voters = self.config.voters.len();
         let together = if voters.is_multiple_of(2) { 1 } else { 2 };
         if joiners.len() < together {
             return Some(Err(Gate::new(id, GateReason::SecondJoinerMissing { voters })));
@@ -167,14 +168,15 @@ impl<'a> MemberList<'a> {
         Some(Ok(self.change(id, Vec::new(), add.collect())))
     }
 
-    /// Voters that belong to no slot, for example because a slot lost its disk twice in a row.
+    /// Lists the voters that belong to no slot, for example because a slot lost its disk twice in a
+    /// row.
     fn unknown_voters(&self) -> impl Iterator<Item = u32> {
         let known = move |id: u32| {
             self.state
                 .slots_of(self.role)
                 .any(|(_, slot)| slot.member_id == id || slot.retired_member == Some(id))
         };
-        self.seen.voters.keys().copied().filter(move |id| !known(*id))
+        self.config.voters.keys().copied().filter(move |id| !known(*id))
     }
 
     /// Removes all surplus voters in one step, after every wanted member votes and is healthy.
@@ -187,7 +189,7 @@ impl<'a> MemberList<'a> {
                 .any(|(_, slot)| slot.member_id == member || slot.retired_member == Some(member))
         };
         let extra: Vec<u32> =
-            self.seen.voters.keys().copied().filter(|member| !is_wanted(*member)).collect();
+            self.config.voters.keys().copied().filter(|member| !is_wanted(*member)).collect();
         let first = extra.first()?;
         let subject = self
             .state
@@ -196,7 +198,7 @@ impl<'a> MemberList<'a> {
             .or(wanted.first().copied())
             .map(|(id, _)| id)?;
         let ready = |(id, slot): &&(&SlotId, &Slot)| {
-            self.seen.voters.contains_key(&slot.member_id)
+            self.config.voters.contains_key(&slot.member_id)
                 && slot.retired_member.is_none()
                 && self.obs.phase(id, slot.generation) == Phase::Healthy
         };
@@ -212,27 +214,28 @@ impl<'a> MemberList<'a> {
 /// Records a newer member list in the log.
 pub fn read_config(state: &ClusterState, obs: &Observations, role: &RoleName) -> Option<Command> {
     let ensemble = state.ensembles.get(role).filter(|ensemble| !ensemble.founders.is_empty())?;
-    let seen = obs
+    let config = obs
         .zookeeper
         .as_ref()
-        .filter(|seen| seen.version > ensemble.config_version && !seen.voters.is_empty())?;
+        .filter(|config| config.version > ensemble.config_version && !config.voters.is_empty())?;
     Some(Command::EnsembleConfigRead {
         role: role.clone(),
-        version: seen.version,
-        voters: seen.voters.keys().copied().collect(),
-        addresses: seen.voters.clone(),
+        version: config.version,
+        voters: config.voters.keys().copied().collect(),
+        addresses: config.voters.clone(),
     })
 }
 
-/// Retired members that the ensemble does not list any more.
+/// Returns the commands that remove the retired members that the ensemble no longer lists.
 pub fn removed(state: &ClusterState, obs: &Observations) -> Vec<Command> {
-    let Some(seen) = &obs.zookeeper else { return Vec::new() };
+    let Some(config) = &obs.zookeeper else { return Vec::new() };
     let zookeeper = state.slots.iter().filter(|(id, _)| {
         state.role(id).is_some_and(|role| role.membership == Membership::ZooKeeper)
     });
     let removed = zookeeper.filter_map(|(id, slot)| {
         let old = slot.retired_member?;
-        let replaced = !seen.voters.contains_key(&old) && seen.voters.contains_key(&slot.member_id);
+        let replaced =
+            !config.voters.contains_key(&old) && config.voters.contains_key(&slot.member_id);
         replaced.then(|| Command::MemberRemoved { slot: id.clone(), member_id: old })
     });
     removed.collect()
@@ -257,8 +260,8 @@ pub fn bootstrap(state: &ClusterState, role: &RoleName) -> Option<Command> {
 /// The member list that a member starts with: id, address, and whether it votes.
 pub type Servers = Vec<(u32, String, bool)>;
 
-/// How the holder of a slot starts it. None: it must not start, because its member list is not
-/// known.
+/// Returns how the holder of a slot starts it, or `None` if it must not start, because its member
+/// list is not known.
 ///
 /// The founders' list may lack one founder that has no node at the moment, but never two. With one
 /// of an odd number missing, any two majorities still have a member in common.
@@ -274,7 +277,7 @@ pub fn join(state: &ClusterState, obs: &Observations, id: &SlotId) -> Option<Joi
         return (placed + 1 >= ensemble.founders.len()).then_some(JoinMode::Founder);
     }
     match &obs.zookeeper {
-        Some(seen) if seen.voters.contains_key(&slot.member_id) => Some(JoinMode::Member),
+        Some(config) if config.voters.contains_key(&slot.member_id) => Some(JoinMode::Member),
         Some(_) => Some(JoinMode::Observer),
         // No quorum can be asked. A member with the disk of a voter returns as a voter.
         None if slot.initialized && voted(ensemble, slot) => {
@@ -285,10 +288,10 @@ pub fn join(state: &ClusterState, obs: &Observations, id: &SlotId) -> Option<Joi
     }
 }
 
-/// How a voter returns while no quorum can be asked. The other voters know the addresses of the
-/// recorded list. As long as a majority is still there, it will elect a leader, which commits the
-/// new address of a member that moved. Until then the moved member waits: it would learn the old
-/// list from the others, and listen at its old address.
+/// Returns how a voter returns while no quorum can be asked. The other voters know the addresses of
+/// the recorded list. As long as a majority is still there, it will elect a leader, which commits
+/// the new address of a member that moved. Until then the moved member waits, because it would
+/// learn the old list from the others, and listen at its old address.
 fn returning_voter(
     state: &ClusterState,
     obs: &Observations,
@@ -368,7 +371,7 @@ pub(crate) fn find_waiting_voter<'a>(
     Some(voter)
 }
 
-/// How the holder of a slot starts it ([`join`]), and the member list that it starts with.
+/// Returns how the holder of a slot starts it ([`join`]), and the member list that it starts with.
 pub fn start_list(
     state: &ClusterState,
     obs: &Observations,
@@ -382,21 +385,23 @@ pub fn start_list(
         .slots_of(&id.role)
         .filter_map(|(_, slot)| Some((slot, state.holder(slot)?.1.address.clone())));
     let mut list: BTreeMap<u32, (String, bool)> = match (join, &obs.zookeeper) {
-        // Complete, since the others adopt it: a voter without a node keeps its last address.
+        // The others adopt this list, so a voter without a node stays in it with its last address.
         (JoinMode::MemberWithoutQuorum, _) => {
             let known =
                 ensemble.addresses.iter().map(|(member, address)| (*member, address.clone()));
             let placed = placed.filter(|(slot, _)| voted(ensemble, slot));
-            let now = placed.map(|(slot, address)| (slot.member_id, address));
-            known.chain(now).map(|(member, address)| (member, (address, true))).collect()
+            let current = placed.map(|(slot, address)| (slot.member_id, address));
+            known.chain(current).map(|(member, address)| (member, (address, true))).collect()
         }
         (JoinMode::Founder, _) => {
             let founders = placed.filter(|(slot, _)| ensemble.founders.contains(&slot.member_id));
             founders.map(|(slot, address)| (slot.member_id, (address, true))).collect()
         }
-        (_, Some(seen)) => {
-            seen.voters.iter().map(|(member, address)| (*member, (address.clone(), true))).collect()
-        }
+        (_, Some(config)) => config
+            .voters
+            .iter()
+            .map(|(member, address)| (*member, (address.clone(), true)))
+            .collect(),
         (_, None) => placed
             .filter(|(slot, _)| voted(ensemble, slot))
             .map(|(slot, address)| (slot.member_id, (address, true)))

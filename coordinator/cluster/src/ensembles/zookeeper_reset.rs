@@ -37,9 +37,9 @@ pub fn check(state: &ClusterState, obs: &Observations, id: &SlotId) -> Result<()
     let mut survivors = 0;
     for (other, slot) in voting {
         // Without a quorum, an intact server runs but fails its probe.
-        let awaits_quorum = obs.slot(other, slot.generation).is_some_and(|seen| {
-            let is_suspect = seen.has_damaged_data && seen.consecutive_exits > 0;
-            matches!(seen.phase, Phase::Starting | Phase::Unhealthy) && !is_suspect
+        let awaits_quorum = obs.slot(other, slot.generation).is_some_and(|report| {
+            let is_suspect = report.has_damaged_data && report.consecutive_exits > 0;
+            matches!(report.phase, Phase::Starting | Phase::Unhealthy) && !is_suspect
         });
         if awaits_quorum || is_healthy(obs, other, slot) {
             survivors += 1;

@@ -32,13 +32,13 @@ pub enum Brake {
         group: Group,
         silent: usize,
         of: usize,
-        /// Empty: the whole group.
+        /// This is empty if the brake is on for the whole group.
         zones: Vec<Zone>,
     },
 }
 
 impl Brake {
-    /// Why it is on, as text. None while it is off.
+    /// Explains why the brake is on, if it is.
     pub fn reason(&self) -> Option<String> {
         let Self::On { group, silent, of, zones } = self else { return None };
         Some(format!("{silent} of {of} nodes of {} became suspect together", place(group, zones)))
@@ -105,14 +105,14 @@ impl<'a> ZoneCounts<'a> {
         }
     }
 
-    /// The silent nodes, in order of zone and id.
+    /// Lists the silent nodes, in order of zone and id.
     pub fn silent(&self) -> impl Iterator<Item = (&'a Zone, &'a NodeId)> + '_ {
         self.zones
             .iter()
             .flat_map(|(zone, count)| count.silent.iter().map(move |node| (*zone, *node)))
     }
 
-    /// Where the brake is on now, with the cool-down.
+    /// Returns where the brake is on now, with the cool-down.
     pub fn brake(&self, obs: &Observations) -> (BlockedZones<'a>, Brake) {
         let (silent, of) = self.sum(self.zones.keys());
         let mut blocked = self.blocked_now(obs);
@@ -137,7 +137,7 @@ impl<'a> ZoneCounts<'a> {
         (blocked, Brake::On { group, silent, of, zones })
     }
 
-    /// Where the limits are exceeded now.
+    /// Returns where the limits are exceeded now.
     fn blocked_now(&self, obs: &Observations) -> BlockedZones<'a> {
         let (silent, of) = self.sum(self.zones.keys());
         let mut blocked =
@@ -166,7 +166,7 @@ impl<'a> ZoneCounts<'a> {
             .extend(blocked.zones.iter().map(|zone| ((*zone).clone(), obs.now_ms)));
     }
 
-    /// The numbers of silent nodes and of all nodes of some zones.
+    /// Returns the numbers of silent nodes and of all nodes of some zones.
     fn sum<'z>(&self, zones: impl Iterator<Item = &'z &'a Zone>) -> (usize, usize)
     where
         'a: 'z,

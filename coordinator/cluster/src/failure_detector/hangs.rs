@@ -17,15 +17,13 @@ use crate::model::{
     ClusterState, Command, HANGS_THAT_MOVE, NodeId, Observations, SinceHang, Slot, SlotId,
 };
 
-/// Hangs with less time than this between them belong together, ms. As
-/// `vp_agent::liveness::WINDOW`.
+/// Hangs that are closer than this belong together. It equals `vp_agent::liveness::WINDOW`.
 pub const WINDOW_MS: u64 = 600_000;
 
-/// Shortest time between two hangs of one slot that the leader records, ms: an agent that reports
-/// one after the other does not fill the log.
+/// The leader records a slot's hangs at most this often, so that an agent cannot fill the log.
 const SHORTEST_GAP_MS: u64 = 5_000;
 
-fn total(slot: &Slot) -> u32 {
+fn count_hangs(slot: &Slot) -> u32 {
     slot.hangs.values().map(|hangs| hangs.count).sum()
 }
 
@@ -38,24 +36,24 @@ pub fn record_hangs(
     since_hang.retain(|id, _| state.slots.get(id).is_some_and(|slot| !slot.hangs.is_empty()));
     for (id, slot) in state.slots.iter().filter(|(_, slot)| !slot.hangs.is_empty()) {
         let known = since_hang.entry(id.clone()).or_default();
-        if known.hangs != total(slot) {
-            *known = SinceHang { hangs: total(slot), since_ms: now_ms };
+        if known.hangs != count_hangs(slot) {
+            *known = SinceHang { hangs: count_hangs(slot), since_ms: now_ms };
         }
     }
 }
 
-/// Hangs that agents report and the log does not have yet, and hangs that are long ago.
+/// Returns the commands that record new hangs and expire old ones.
 pub fn facts(state: &ClusterState, obs: &Observations) -> Vec<Command> {
     let mut facts = Vec::new();
     for (id, slot) in &state.slots {
         let quiet_ms = obs.since_hang.get(id).map(|last| obs.now_ms.saturating_sub(last.since_ms));
         let known = slot.holder.as_ref().and_then(|holder| slot.hangs.get(holder));
-        match obs.slot(id, slot.generation).and_then(|seen| seen.hang.as_ref()) {
+        match obs.slot(id, slot.generation).and_then(|report| report.hang.as_ref()) {
             // The agent repeats each hang in its reports for ten minutes.
             Some(hang) => {
-                let new =
+                let is_new =
                     slot.holder.is_some() && known.is_none_or(|known| known.last_ms != hang.at_ms);
-                if new && quiet_ms.is_none_or(|quiet_ms| quiet_ms >= SHORTEST_GAP_MS) {
+                if is_new && quiet_ms.is_none_or(|quiet_ms| quiet_ms >= SHORTEST_GAP_MS) {
                     facts.push(Command::SlotHung {
                         slot: id.clone(),
                         generation: slot.generation,
@@ -72,13 +70,13 @@ pub fn facts(state: &ClusterState, obs: &Observations) -> Vec<Command> {
     facts
 }
 
-/// The node that a slot without a holder is not to return to while another one can take it.
+/// Returns the node that a vacant slot should avoid while another one can take it.
 pub fn node_to_avoid(slot: &Slot) -> Option<&NodeId> {
     slot.hangs.keys().next()
 }
 
 /// Whether neither another start nor another node has helped.
 pub fn persists(slot: &Slot) -> bool {
-    let here = slot.holder.as_ref().and_then(|holder| slot.hangs.get(holder));
-    here.is_some_and(|here| slot.hangs.len() > 1 || here.count > HANGS_THAT_MOVE)
+    let on_holder = slot.holder.as_ref().and_then(|holder| slot.hangs.get(holder));
+    on_holder.is_some_and(|on_holder| slot.hangs.len() > 1 || on_holder.count > HANGS_THAT_MOVE)
 }

@@ -27,9 +27,9 @@ use crate::model::{
 };
 use brake::{BlockedZones, ZoneCounts};
 
-/// The window for `Policy::max_evictions_per_minute`, ms.
+/// The window for `Policy::max_evictions_per_minute`.
 pub const EVICTION_WINDOW_MS: u64 = 60_000;
-/// A node that has left is being terminated, so for this time its silence is no failure, ms.
+/// A node that has left is being terminated, so for this time its silence is no failure.
 const TERMINATION_MS: u64 = 600_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,41 +51,42 @@ pub(crate) fn is_long_silent(obs: &Observations, id: &NodeId) -> bool {
     silent_ms(obs, obs.nodes.get(id)) > 2 * expired_after_ms(obs.lease_ms)
 }
 
-/// How long a node has sent no heartbeat. Time before this leader was elected or before its last
-/// pause does not count.
-fn silent_ms(obs: &Observations, seen: Option<&ObservedNode>) -> u64 {
-    obs.now_ms.saturating_sub(last_contact_ms(obs, seen).max(obs.running_since_ms))
+/// Returns how long a node has sent no heartbeat. Time before this leader was elected or before its
+/// last pause does not count.
+fn silent_ms(obs: &Observations, observed: Option<&ObservedNode>) -> u64 {
+    obs.now_ms.saturating_sub(last_contact_ms(obs, observed).max(obs.running_since_ms))
 }
 
 /// The leader's reply to a heartbeat renews the lease, which the agent counts from the time when it
 /// sent the heartbeat. The leader does not know that time, so it counts from its reply, which is
 /// later.
-fn last_contact_ms(obs: &Observations, seen: Option<&ObservedNode>) -> u64 {
-    let heartbeat = seen.and_then(|seen| seen.last_heartbeat_ms).unwrap_or(0);
-    let acknowledged = seen.and_then(|seen| seen.last_ack_ms).unwrap_or(0);
+fn last_contact_ms(obs: &Observations, observed: Option<&ObservedNode>) -> u64 {
+    let heartbeat = observed.and_then(|observed| observed.last_heartbeat_ms).unwrap_or(0);
+    let acknowledged = observed.and_then(|observed| observed.last_ack_ms).unwrap_or(0);
     heartbeat.max(acknowledged).max(obs.leading_since_ms)
 }
 
 /// Each group is counted alone, so that many silent workers do not delay the repair of `core`.
 pub fn detect_failures(state: &ClusterState, obs: &Observations) -> FailureDetection {
-    let [mut found, workers] = Group::OF_NODES.map(|group| detect_in_group(state, obs, group));
-    found.commands.extend(workers.commands);
-    found.gates.extend(workers.gates);
-    found.gates.extend(suppressed_by_own_pause(state, obs));
-    if found.brake == Brake::Off {
-        found.brake = workers.brake;
+    let [mut detection, workers] = Group::OF_NODES.map(|group| detect_in_group(state, obs, group));
+    detection.commands.extend(workers.commands);
+    detection.gates.extend(workers.gates);
+    detection.gates.extend(suppressed_by_own_pause(state, obs));
+    if detection.brake == Brake::Off {
+        detection.brake = workers.brake;
     }
-    found
+    detection
 }
 
 fn detect_in_group(state: &ClusterState, obs: &Observations, group: Group) -> FailureDetection {
-    let mut found = FailureDetection { commands: Vec::new(), brake: Brake::Off, gates: Vec::new() };
+    let mut detection =
+        FailureDetection { commands: Vec::new(), brake: Brake::Off, gates: Vec::new() };
     let LivenessSummary { zone_counts, confirmed_down, terminated, recovered } =
         classify_nodes(state, obs, group, NeverSeenPolicy::Alive);
-    found
+    detection
         .commands
         .extend(terminated.into_iter().map(|node| Command::NodeFenced { node: node.clone() }));
-    found
+    detection
         .commands
         .extend(recovered.into_iter().map(|node| Command::NodeRecovered { node: node.clone() }));
     let (blocked, brake) = zone_counts.brake(obs);
@@ -95,8 +96,8 @@ fn detect_in_group(state: &ClusterState, obs: &Observations, group: Group) -> Fa
     let counted = zone_counts.silent().map(|(zone, node)| (Some(zone), node));
     for (zone, id) in confirmed.chain(counted) {
         let node = &state.nodes[id];
-        let seen = obs.nodes.get(id);
-        let expired = liveness_of(obs, node, seen, NeverSeenPolicy::Alive) == Liveness::Expired;
+        let observed = obs.nodes.get(id);
+        let expired = liveness_of(obs, node, observed, NeverSeenPolicy::Alive) == Liveness::Expired;
         if node.lifecycle == Lifecycle::Lost || !expired {
             continue;
         }
@@ -107,23 +108,24 @@ fn detect_in_group(state: &ClusterState, obs: &Observations, group: Group) -> Fa
         };
         match blocked_by.or_else(|| rate_limiter.try_acquire()) {
             None => {
-                let silent_ms = silent_ms(obs, seen);
-                found.commands.push(Command::NodeLost {
+                let silent_ms = silent_ms(obs, observed);
+                detection.commands.push(Command::NodeLost {
                     node: id.clone(),
                     session: node.session,
                     silent_ms,
                 });
             }
-            Some(reason) => found.gates.push(Gate::new(id, reason)),
+            Some(reason) => detection.gates.push(Gate::new(id, reason)),
         }
     }
-    found.brake = brake;
-    found
+    detection.brake = brake;
+    detection
 }
 
-/// Lost nodes whose instances are to be terminated now. In a zone where the brake is on, only nodes
-/// that an operator confirmed as down are terminated. A leader that is new or was paused waits for
-/// a full detection time first, because until then it does not know how many nodes are suspect.
+/// Lists the lost nodes whose instances are to be terminated now. In a zone where the brake is on,
+/// only nodes that an operator confirmed as down are terminated. A leader that is new or was paused
+/// waits for a full detection time first, because until then it does not know how many nodes are
+/// suspect.
 pub fn to_terminate<'a>(state: &'a ClusterState, obs: &Observations) -> Vec<&'a NodeId> {
     Group::OF_NODES.into_iter().flat_map(|group| to_terminate_in(state, obs, group)).collect()
 }
@@ -135,20 +137,20 @@ fn to_terminate_in<'a>(
 ) -> Vec<&'a NodeId> {
     let summary = classify_nodes(state, obs, group, NeverSeenPolicy::Alive);
     let (blocked, _) = summary.zone_counts.brake(obs);
-    let knows = knows_silent_nodes(obs);
-    let ending = |id: &NodeId| {
-        obs.nodes.get(id).is_some_and(|seen| {
-            matches!(seen.instance, Ec2State::ShuttingDown | Ec2State::Terminated)
+    let knows_silent = knows_silent_nodes(obs);
+    let is_ending = |id: &NodeId| {
+        obs.nodes.get(id).is_some_and(|observed| {
+            matches!(observed.instance, Ec2State::ShuttingDown | Ec2State::Terminated)
         })
     };
-    let allowed = |id: &NodeId, node: &Node| {
-        is_confirmed_down(state, id, node) || (knows && !blocked.contains(&node.zone))
+    let is_allowed = |id: &NodeId, node: &Node| {
+        is_confirmed_down(state, id, node) || (knows_silent && !blocked.contains(&node.zone))
     };
     let lost = state.nodes_of(group).filter(|(_, node)| node.lifecycle == Lifecycle::Lost);
-    lost.filter(|(id, node)| !ending(id) && allowed(id, node)).map(|(id, _)| id).collect()
+    lost.filter(|(id, node)| !is_ending(id) && is_allowed(id, node)).map(|(id, _)| id).collect()
 }
 
-/// The nodes that a release of the brake would name: suspect, expired or lost, and not terminated.
+/// Lists the suspect, expired and lost nodes, which a release of the brake would name.
 pub fn silent_nodes(state: &ClusterState, obs: &Observations) -> BTreeMap<NodeId, Session> {
     let mut silent = Vec::new();
     for group in Group::OF_NODES {
@@ -176,7 +178,7 @@ pub fn record_lost_nodes(
 }
 
 /// Records where the brake's limits are exceeded. Nodes that a new leader has not heard from count
-/// too: otherwise the last one to reconnect would be evicted as a single failure.
+/// too, because otherwise the last one to reconnect would be evicted as a single failure.
 pub fn record_brake(
     state: &ClusterState,
     obs: &Observations,
@@ -219,10 +221,10 @@ fn is_terminated(instance: Ec2State) -> bool {
 
 struct LivenessSummary<'a> {
     zone_counts: ZoneCounts<'a>,
-    /// Suspect, expired or lost, and an operator confirmed that they are down.
+    /// These are silent, and an operator has confirmed that they are down.
     confirmed_down: Vec<&'a NodeId>,
     terminated: Vec<&'a NodeId>,
-    /// Named by a release of the brake, but they send heartbeats again.
+    /// A release of the brake names these, but they send heartbeats again.
     recovered: Vec<&'a NodeId>,
 }
 
@@ -230,7 +232,7 @@ struct LivenessSummary<'a> {
 enum Liveness {
     Alive,
     Suspect,
-    /// Or lost already.
+    /// This includes the nodes that are already lost.
     Expired,
 }
 
@@ -239,24 +241,24 @@ enum Liveness {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum NeverSeenPolicy {
     Alive,
-    /// After half a lease, like any other node.
+    /// It is suspect after half a lease, like any other node.
     Suspect,
-    /// From the election on, because the previous leader had engaged the brake.
+    /// It is suspect from the election on, because the previous leader had engaged the brake.
     StillSuspect,
 }
 
 fn liveness_of(
     obs: &Observations,
     node: &Node,
-    seen: Option<&ObservedNode>,
+    observed: Option<&ObservedNode>,
     never_seen: NeverSeenPolicy,
 ) -> Liveness {
-    let silent_ms = silent_ms(obs, seen);
+    let silent_ms = silent_ms(obs, observed);
     if node.lifecycle == Lifecycle::Lost || silent_ms > expired_after_ms(obs.lease_ms) {
         return Liveness::Expired;
     }
 
-    let was_seen = seen.is_some_and(|seen| seen.last_heartbeat_ms.is_some());
+    let was_seen = observed.is_some_and(|observed| observed.last_heartbeat_ms.is_some());
     if !was_seen && never_seen == NeverSeenPolicy::StillSuspect {
         return Liveness::Suspect;
     }
@@ -275,7 +277,7 @@ fn classify_nodes<'a>(
     group: Group,
     never_seen: NeverSeenPolicy,
 ) -> LivenessSummary<'a> {
-    let mut found = LivenessSummary {
+    let mut summary = LivenessSummary {
         zone_counts: ZoneCounts::of(group),
         confirmed_down: Vec::new(),
         terminated: Vec::new(),
@@ -284,47 +286,47 @@ fn classify_nodes<'a>(
     let holders = state.holders();
     for (id, node) in state.nodes_of(group).filter(|(_, node)| node.lifecycle != Lifecycle::Fenced)
     {
-        let seen = obs.nodes.get(id);
-        if seen.is_some_and(|seen| is_terminated(seen.instance)) {
-            found.terminated.push(id);
+        let observed = obs.nodes.get(id);
+        if observed.is_some_and(|observed| is_terminated(observed.instance)) {
+            summary.terminated.push(id);
             continue;
         }
-        if node.has_left(holders.contains(id)) && silent_ms(obs, seen) < TERMINATION_MS {
+        if node.has_left(holders.contains(id)) && silent_ms(obs, observed) < TERMINATION_MS {
             continue;
         }
-        let liveness = liveness_of(obs, node, seen, never_seen);
+        let liveness = liveness_of(obs, node, observed, never_seen);
         if is_confirmed_down(state, id, node) {
             if liveness != Liveness::Alive {
-                found.confirmed_down.push(id);
+                summary.confirmed_down.push(id);
                 continue;
             }
             // Only a heartbeat that this leader received shows that the node has recovered.
-            let heartbeat_ms = seen.and_then(|seen| seen.last_heartbeat_ms);
+            let heartbeat_ms = observed.and_then(|observed| observed.last_heartbeat_ms);
             if heartbeat_ms
                 .is_some_and(|at| obs.now_ms.saturating_sub(at) <= suspected_after_ms(obs.lease_ms))
             {
-                found.recovered.push(id);
+                summary.recovered.push(id);
             }
         }
-        found.zone_counts.count(id, &node.zone, liveness != Liveness::Alive);
+        summary.zone_counts.count(id, &node.zone, liveness != Liveness::Alive);
     }
-    found
+    summary
 }
 
 fn is_confirmed_down(state: &ClusterState, id: &NodeId, node: &Node) -> bool {
     state.brake_release.as_ref().is_some_and(|release| release.nodes.get(id) == Some(&node.session))
 }
 
-/// Nodes that would be declared lost if the leader itself had not been paused.
+/// Returns a gate for each node that would be lost if the leader itself had not been paused.
 fn suppressed_by_own_pause(state: &ClusterState, obs: &Observations) -> Vec<Gate> {
     let limit_ms = expired_after_ms(obs.lease_ms);
     let remaining_ms = (obs.running_since_ms.saturating_add(limit_ms)).saturating_sub(obs.now_ms);
     if remaining_ms == 0 || obs.running_since_ms == 0 {
         return Vec::new();
     }
-    let overdue = |seen: Option<&ObservedNode>| {
-        obs.now_ms.saturating_sub(last_contact_ms(obs, seen)) > limit_ms
-            && silent_ms(obs, seen) <= limit_ms
+    let overdue = |observed: Option<&ObservedNode>| {
+        obs.now_ms.saturating_sub(last_contact_ms(obs, observed)) > limit_ms
+            && silent_ms(obs, observed) <= limit_ms
     };
     let suppressed =
         state.nodes.iter().filter(|(id, node)| node.is_live() && overdue(obs.nodes.get(*id)));
@@ -391,7 +393,7 @@ impl<'a> ZoneEvacuation<'a> {
         Self { current }
     }
 
-    /// None: the node is evacuated now, and the others of its zone wait for it.
+    /// Returns `None` if the node is evacuated now, and the others of its zone wait for it.
     fn blocked_by(&mut self, id: &NodeId, node: &'a Node) -> Option<GateReason> {
         match self.current.entry(node.zone.0.as_str()) {
             Entry::Occupied(first) => {

@@ -10,7 +10,6 @@ use super::{
     ids::{MemberId, NodeId, SlotId},
 };
 
-/// `Display` is the text for people.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alarm {
     /// A role, a slot, or something outside.
@@ -55,8 +54,7 @@ pub struct NotifiedAlarm {
     pub since_unix_ms: u64,
 }
 
-/// What is wrong: a part of two events, so the rules of [`EventKind`](super::EventKind) hold here
-/// too.
+/// What is wrong. Events contain it, so the rules of [`EventKind`](super::EventKind) apply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "alarm", rename_all = "snake_case")]
 pub enum AlarmKind {
@@ -190,22 +188,22 @@ impl AlarmKind {
         Policy { code, delay_s, grace_s }
     }
 
-    /// The name of this kind in JSON, in notifications and in the runbooks.
+    /// Returns the name of this kind in JSON, in notifications and in the runbooks.
     pub fn code(&self) -> &'static str {
         self.policy().code
     }
 
-    /// How long the condition must last before the status shows it.
+    /// Returns how long the condition must last before the status shows it.
     pub fn delay_ms(&self) -> u64 {
         self.policy().delay_s * 1000
     }
 
-    /// How long the condition must last before a person is notified.
+    /// Returns how long the condition must last before a person is notified.
     pub fn grace_ms(&self) -> u64 {
         self.policy().grace_s * 1000
     }
 
-    /// The link to its runbook, relative to the repository.
+    /// Returns the link to its runbook, relative to the repository.
     pub fn runbook(&self) -> String {
         format!("docs/operating/runbooks.md#{}", self.code())
     }

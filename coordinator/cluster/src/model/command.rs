@@ -35,7 +35,7 @@ pub enum Command {
         cpu_millis: u32,
         agent_version: String,
     },
-    /// All leases of the node have expired. Applies to this session only.
+    /// All leases of this session of the node have expired.
     NodeLost {
         node: NodeId,
         session: Session,
@@ -45,8 +45,7 @@ pub enum Command {
     NodeFenced {
         node: NodeId,
     },
-    /// The same, confirmed by an admin because EC2 no longer lists the instance. Applies to this
-    /// session only.
+    /// An admin confirms the termination for this session, because EC2 no longer lists it.
     ConfirmNodeTerminated {
         node: NodeId,
         session: Session,
@@ -130,7 +129,7 @@ pub enum Command {
     NodeRecovered {
         node: NodeId,
     },
-    /// The planner's actions. Rejected if the state has changed since the plan was made.
+    /// A plan is rejected if the state has changed since it was made.
     Plan(Plan),
     /// The agent reports that the slot's processes are gone.
     SlotReleased {
@@ -201,7 +200,6 @@ pub enum Command {
         slot: SlotId,
         member_id: u32,
     },
-    /// Changes the record of the coordinators.
     Coordinators(CoordinatorChange),
     /// Every coordinator supports this version, and it comes into force.
     RaiseApplyVersion {
@@ -220,9 +218,9 @@ pub enum Command {
 }
 
 impl Command {
-    /// The apply version from which this command exists. While an older version is in force, every
-    /// coordinator skips it, because older binaries cannot read it. A command or event that is
-    /// added after a release needs a new version.
+    /// Returns the apply version from which this command exists. While an older version is in
+    /// force, every coordinator skips it, because older binaries cannot read it. A command or event
+    /// that is added after a release needs a new version.
     pub fn needs(&self) -> u32 {
         0
     }
@@ -234,7 +232,7 @@ pub struct Plan {
     pub actions: Vec<Action>,
 }
 
-/// One step of a plan. `thiserror` only makes `Display`.
+/// One step of a plan. It derives `Error` only to get `Display`.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
@@ -244,7 +242,7 @@ pub enum Action {
     /// Asks the holder to stop the slot.
     #[error("release {slot}")]
     Release { slot: SlotId },
-    /// The same for a slot that is to continue with an empty disk (`planner::rebuilds`).
+    /// Releases a slot that is to continue with an empty disk (`planner::rebuilds`).
     #[error("release {slot} to rebuild it: it cannot load its data")]
     Rebuild { slot: SlotId },
     #[error("abandon the volume of {slot}: it continues with an empty disk")]

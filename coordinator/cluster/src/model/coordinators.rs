@@ -69,17 +69,17 @@ pub enum CoordinatorChange {
     /// A verified instance with an empty disk gets a member id.
     Join { slot: u32, instance: NodeId, max_apply_version: u32 },
     /// A majority has another state than this member at the same index.
-    StateDiverged { member: MemberId, at: Revision },
+    StateDiverged { member: MemberId, coordinator: Revision },
     /// The member has the state of the majority again.
     StateConsistent { member: MemberId },
 }
 
 impl Coordinators {
-    /// The first members of a new group. Their ids are the numbers of their slots.
+    /// Creates the first members of a new group. Their ids are the numbers of their slots.
     pub fn founded(slots: BTreeMap<u32, CoordinatorSlot>, max_apply_version: u32) -> Self {
-        let member = |slot: u32, at: &CoordinatorSlot| Member {
+        let member = |slot: u32, coordinator: &CoordinatorSlot| Member {
             slot,
-            address: at.address.clone(),
+            address: coordinator.address.clone(),
             instance: None,
             state: MemberState::Voter,
             fenced: false,
@@ -89,25 +89,26 @@ impl Coordinators {
         };
         let members: BTreeMap<MemberId, Member> = slots
             .iter()
-            .map(|(slot, at)| (MemberId(u64::from(*slot)), member(*slot, at)))
+            .map(|(slot, coordinator)| (MemberId(u64::from(*slot)), member(*slot, coordinator)))
             .collect();
         let last_member = members.keys().last().copied().unwrap_or_default();
         Self { slots, members, last_member }
     }
 
-    /// The member of a slot: its voter, or else its newest member.
+    /// Returns the voter of a slot, or else its newest member.
     pub fn of_slot(&self, slot: u32) -> Option<(MemberId, &Member)> {
-        let mine = self.members.iter().filter(|(_, member)| member.slot == slot);
-        mine.max_by_key(|(id, member)| (member.state == MemberState::Voter, **id))
+        let members = self.members.iter().filter(|(_, member)| member.slot == slot);
+        members
+            .max_by_key(|(id, member)| (member.state == MemberState::Voter, **id))
             .map(|(id, member)| (*id, member))
     }
 
-    /// The member that a resize replaces. It is removed when its successor votes.
+    /// Returns the member that a resize replaces. It is removed when its successor votes.
     pub fn leaving(&self) -> Option<(MemberId, &Member)> {
         self.members.iter().find(|(_, member)| member.leaving).map(|(id, member)| (*id, member))
     }
 
-    /// The newest member that runs on an instance.
+    /// Returns the newest member that runs on an instance.
     pub fn of_instance(&self, instance: &NodeId) -> Option<(MemberId, &Member)> {
         self.members
             .iter()

@@ -36,7 +36,7 @@ pub fn coordinator_subject(slot: u32) -> String {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
     pub revision: Revision,
-    /// Wall clock of the proposer, ms since the epoch; no decision reads it.
+    /// This comes from the proposer's wall clock, so no decision reads it.
     pub unix_ms: u64,
     /// Whom it is about: an instance id, a slot, a role, `coordinator 2`, [`CLUSTER`] or
     /// [`COORDINATORS`].
@@ -45,7 +45,7 @@ pub struct Event {
     pub kind: EventKind,
 }
 
-/// What happened. `thiserror` only makes `Display`, the text for people.
+/// What happened. It derives `Error` only to get `Display`, which is the text for people.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum EventKind {
@@ -60,10 +60,9 @@ pub enum EventKind {
     /// The instance is confirmed as terminated, so nothing runs on it.
     #[error("{}", who_confirmed(.confirmed_by))]
     NodeFenced {
-        /// The admin who confirmed it; None: EC2 reports the instance as terminated.
+        /// The admin who confirmed it, or `None` if EC2 reports the instance as terminated.
         confirmed_by: Option<String>,
     },
-    /// A node that a release of the brake named sends heartbeats again.
     #[error("it sends heartbeats again; the release of the brake no longer names it")]
     NodeRecovered,
     #[error("it is terminated and holds no slots")]
@@ -87,10 +86,8 @@ pub enum EventKind {
     // The subject is a slot.
     #[error("to {node}, generation {generation}")]
     SlotAssigned { node: NodeId, generation: Generation },
-    /// The node that holds the slot was asked to stop it.
     #[error("its node was asked to stop it")]
     SlotReleasing,
-    /// The node that held the slot has stopped it.
     #[error("{node} has stopped it")]
     SlotReleased { node: NodeId },
     /// The slot was taken from a node that cannot run it any more.
@@ -117,7 +114,6 @@ pub enum EventKind {
     /// The slot's process did not respond, and its node killed it.
     #[error("its process on {node} did not respond and was killed; {then}")]
     SlotHung { node: NodeId, then: AfterHang },
-    /// The slot's process has not hung for ten minutes.
     #[error("its process has not hung for ten minutes")]
     SlotResponds,
     #[error("by {by}: it sets its data aside, and copies that of another member")]
@@ -159,7 +155,7 @@ pub enum EventKind {
     RoleScaled { from: u32, to: u32 },
     #[error("with members {}", joined(.members))]
     EnsembleBootstrapped { members: Vec<u32> },
-    /// Brokers of each partition (`topic-0`) that is being moved.
+    /// The brokers of each partition (`topic-0`) that is being moved.
     #[error("{}", new_brokers(.partitions))]
     PartitionsReassigned { partitions: BTreeMap<String, Vec<u32>> },
 
@@ -197,7 +193,7 @@ pub enum EventKind {
         group: Group,
         silent: u64,
         of: u64,
-        /// Empty: the whole group.
+        /// This is empty if the brake is on for the whole group.
         zones: Vec<Zone>,
     },
     #[error("nodes without heartbeats are declared lost again")]
@@ -308,7 +304,7 @@ fn new_brokers(partitions: &BTreeMap<String, Vec<u32>>) -> String {
     joined(partitions.iter().map(|(name, brokers)| format!("{name} to brokers {brokers:?}")))
 }
 
-/// Where the brake is on.
+/// Describes where the brake is on.
 pub(crate) fn place(group: &Group, zones: &[Zone]) -> String {
     if zones.is_empty() { group.to_string() } else { format!("{group} in {}", joined(zones)) }
 }

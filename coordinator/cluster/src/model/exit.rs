@@ -9,13 +9,13 @@ use super::{
     ids::{Generation, NodeId},
 };
 
-/// How a process ended: a part of an event, so the rules of [`EventKind`] hold here too.
+/// How a process ended. Events contain it, so its names must not change after a release.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum End {
     #[error("exited with code {0}")]
     Code(u32),
-    /// By name, for example `SIGKILL`.
+    /// The signal is given by name, such as `SIGKILL`.
     #[error("was killed by {0}")]
     Signal(ExternalText),
     #[error("was killed because its lease expired")]
@@ -33,7 +33,7 @@ pub struct Exit {
     pub generation: Generation,
     /// The agent counts the exits of a generation from 1, and again from 1 after its own restart.
     pub number: u32,
-    /// Wall clock of the node, ms since the epoch. It also tells exits with equal numbers apart.
+    /// This comes from the node's wall clock. It also tells exits with equal numbers apart.
     pub unix_ms: u64,
     pub end: End,
     /// The errors and the last lines that this run logged.
@@ -41,7 +41,7 @@ pub struct Exit {
 }
 
 impl Exit {
-    /// The event of this exit. `recorded` is the slot's last exit that has an event.
+    /// Returns the event of this exit. `recorded` is the slot's last exit that has an event.
     pub fn event(&self, recorded: Option<&Self>) -> EventKind {
         let same_count =
             |old: &&Self| old.generation == self.generation && old.number < self.number;

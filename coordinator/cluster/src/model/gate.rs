@@ -68,8 +68,8 @@ pub enum GateReason {
     #[error("broker {broker} is still an in-sync replica")]
     BrokerInSync {
         broker: u32,
-        /// Then the slot gets a new id. None: it waits without a limit, because its volume still
-        /// exists and may have the only copy of the data.
+        /// After this time the slot gets a new id. There is no limit while its volume still exists,
+        /// because that may have the only copy of the data.
         remaining_ms: Option<u64>,
     },
     #[error("its disk is lost, and {slot} is down too")]
@@ -184,7 +184,7 @@ pub enum GateReason {
     ResizeHalted { why: Halt },
     #[error("nodes are missing, joining or silent, so no other one is replaced")]
     GroupIncomplete,
-    /// `name`: a slot or a pod.
+    /// `name` is that of a slot or a pod.
     #[error("{name} is not healthy, so no further node is replaced")]
     ServiceUnhealthy { name: String },
     #[error("{symptom}, but replacing {replaced} nodes has not helped")]
@@ -203,7 +203,7 @@ pub enum GateReason {
     SlotRemains { slot: SlotId },
     #[error("it has left, but its instance is not terminated")]
     NotTerminated,
-    /// A per-node slot stops last. `name`: a slot or a pod.
+    /// A per-node slot stops last. `name` is that of a slot or a pod.
     #[error("{name} still runs on its node")]
     NodeInUse { name: String },
 
@@ -225,13 +225,13 @@ pub enum GateReason {
     #[error("coordinator {slot} is being replaced")]
     SuccessorNotVoting { slot: u32 },
 
-    /// A bug: the planner made a plan that `apply` refuses.
+    /// The planner has made a plan that `apply` refuses, which is a bug.
     #[error("its plan was rejected: {0}")]
     PlanRejected(Rejection),
 }
 
 impl GateReason {
-    /// What removes the block, as a clause that follows "until".
+    /// Describes what removes the block, as a clause that follows "until".
     pub fn unblocked_when(&self) -> String {
         match self {
             Self::BrakeOn => BRAKE_OFF_WHEN.to_owned(),

@@ -16,11 +16,11 @@ use super::{
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Group {
-    /// Has a fixed size, and runs everything except the Spark workers.
+    /// It has a fixed size, and runs everything except the Spark workers.
     #[default]
     #[error("core")]
     Core,
-    /// Follows the work that waits.
+    /// It follows the work that waits.
     #[error("workers")]
     Workers,
     /// Coordinators are not nodes, so they have no `GroupSpec` and can only be resized.
@@ -39,8 +39,8 @@ pub struct NotAGroup(String);
 impl FromStr for Group {
     type Err = NotAGroup;
     fn from_str(text: &str) -> Result<Self, NotAGroup> {
-        let mut all = [Self::Core, Self::Workers, Self::Coordinators].into_iter();
-        all.find(|group| group.to_string() == text).ok_or_else(|| NotAGroup(text.to_owned()))
+        let mut groups = [Self::Core, Self::Workers, Self::Coordinators].into_iter();
+        groups.find(|group| group.to_string() == text).ok_or_else(|| NotAGroup(text.to_owned()))
     }
 }
 
@@ -207,7 +207,7 @@ pub struct ObservedAutoScalingGroup {
 }
 
 impl ObservedAutoScalingGroup {
-    /// The instances that count for the desired capacity.
+    /// Lists the instances that count for the desired capacity.
     pub fn active(&self) -> impl Iterator<Item = (&NodeId, &ObservedInstance)> {
         self.instances.iter().filter(|(_, instance)| instance.is_active())
     }

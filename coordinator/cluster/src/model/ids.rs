@@ -24,7 +24,7 @@ macro_rules! name {
 }
 
 name!(
-    /// A node: its EC2 instance id, which is never reused.
+    /// The EC2 instance id of a node, which is never reused.
     NodeId
 );
 name!(
@@ -57,8 +57,7 @@ number!(
     Revision
 );
 number!(
-    /// The Raft index at which a slot was assigned to its holder: the fencing token. 0: never
-    /// assigned.
+    /// The fencing token, which is the Raft index of a slot's assignment, or 0 before the first.
     Generation
 );
 number!(
@@ -97,7 +96,6 @@ impl From<SlotId> for String {
     }
 }
 
-/// The text is not a slot name.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("'{0}' is not a slot: expected ROLE-INDEX, for example kafka-2")]
 pub struct NotASlot(String);

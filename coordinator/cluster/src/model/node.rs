@@ -16,7 +16,7 @@ use super::{
 #[serde(rename_all = "snake_case")]
 pub enum Lifecycle {
     Ready,
-    /// Keeps each slot until it can move safely, and gets no new ones.
+    /// It keeps each slot until it can move safely, and gets no new ones.
     Draining,
     /// All its leases have expired. Its session is never acknowledged again, and the leader
     /// terminates its instance.
@@ -43,7 +43,6 @@ pub struct Node {
     pub group: Group,
     pub instance_type: String,
     pub image: String,
-    /// Memory of the machine, MiB.
     pub memory_mib: u32,
     pub cpu_millis: u32,
     pub session: Session,
@@ -52,12 +51,12 @@ pub struct Node {
     /// Its instance is terminated when it is drained.
     pub leaving: Option<Leave>,
     pub agent_version: String,
-    /// Set only if an admin confirmed the termination.
+    /// This is set only if an admin confirmed the termination.
     pub confirmed_terminated_by: Option<String>,
 }
 
 impl Node {
-    /// Neither lost nor fenced: the leader renews its leases.
+    /// Whether the leader still renews its leases.
     pub fn is_live(&self) -> bool {
         matches!(self.lifecycle, Lifecycle::Ready | Lifecycle::Draining)
     }
@@ -72,12 +71,12 @@ impl Node {
         self.leaving.is_some() && self.lifecycle == Lifecycle::Draining && !holds_slots
     }
 
-    /// None: any zone.
+    /// Whether it is in `zone`, where `None` stands for any zone.
     pub fn is_in(&self, zone: Option<&Zone>) -> bool {
         zone.is_none_or(|zone| self.zone == *zone)
     }
 
-    /// The proof that nothing runs on this node. None unless it is fenced.
+    /// Returns the proof that nothing runs on this node, if it is fenced.
     pub fn termination_proof(&self, id: &NodeId) -> Option<Proof> {
         let node = id.clone();
         (self.lifecycle == Lifecycle::Fenced).then(|| match &self.confirmed_terminated_by {
@@ -88,7 +87,7 @@ impl Node {
 }
 
 /// Why it is safe to assign a slot again. The old process has stopped, its writes are refused, or a
-/// second copy does no harm. `thiserror` only makes `Display`.
+/// second copy does no harm. It derives `Error` only to get `Display`.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[serde(tag = "proof", rename_all = "snake_case")]
 pub enum Proof {

@@ -40,12 +40,12 @@ impl RootDisk {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ObservedNode {
-    /// The last heartbeat of the current session. None: this leader has received none.
+    /// The last heartbeat of the current session, if this leader has received one.
     pub last_heartbeat_ms: Option<u64>,
     /// The last acknowledgement that the leader sent.
     pub last_ack_ms: Option<u64>,
     pub instance: Ec2State,
-    /// Free bytes on the file system of the roles. None: not measured.
+    /// The free space on the file system of the roles, once it has been measured.
     pub disk_free_bytes: Option<u64>,
     pub root_disk: RootDisk,
     /// The load of all CPUs, from 0 to 1000. It is 0 until it is measured.
@@ -67,7 +67,6 @@ pub enum Phase {
     Healthy,
     /// The probe fails again, or it has not succeeded in time.
     Unhealthy,
-    /// The process is being stopped.
     Stopping,
     /// The processes are gone, and the agent never starts this generation again.
     Stopped,
@@ -86,7 +85,7 @@ pub struct ObservedSlot {
     pub last_exit: Option<Exit>,
     /// Before its last exit, the process said that it cannot load its data.
     pub has_damaged_data: bool,
-    /// None: it has no volume, or that is not mounted.
+    /// This is `None` if it has no volume, or that is not mounted.
     pub volume: Option<VolumeSpace>,
     /// What its probe has found, by the names of the groups in the probe's pattern.
     pub facts: BTreeMap<String, String>,
@@ -94,7 +93,7 @@ pub struct ObservedSlot {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ObservedHang {
-    /// In milliseconds since the node booted.
+    /// This counts from the node's boot.
     pub at_ms: u64,
     /// The last lines that the process logged.
     pub log: String,
@@ -132,7 +131,7 @@ pub enum ObservedVolume {
 pub struct ObservedEnsemble {
     /// The version of the configuration, as in `reconfig -v`.
     pub version: u64,
-    /// Voting members: id to address.
+    /// The address of each voter, by its id.
     pub voters: BTreeMap<u32, String>,
     /// Members listed without a vote. vp lists none, but another tool may.
     pub observers: BTreeSet<u32>,
@@ -148,7 +147,7 @@ impl ObservedEnsemble {
     }
 }
 
-/// A partition of a Kafka topic: name and number.
+/// The name of a Kafka topic and the number of a partition.
 pub type Partition = (String, u32);
 
 /// The brokers of a partition's replicas. The first one is the preferred leader.
@@ -161,15 +160,15 @@ pub struct ObservedPartition {
 /// Kafka's own records in ZooKeeper.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ObservedKafka {
-    /// Active broker sessions: id and advertised address.
+    /// The advertised address of each broker with an active session, by its id.
     pub registered: BTreeMap<u32, String>,
     /// Broker ids that are in some partition's in-sync replicas.
     pub in_sync: BTreeSet<u32>,
-    /// Partitions with fewer in-sync replicas than replicas.
+    /// The number of partitions with fewer in-sync replicas than replicas.
     pub under_replicated: usize,
-    /// Partitions with no leader.
+    /// The number of partitions with no leader.
     pub offline: usize,
-    /// Partitions that would refuse writes with one in-sync replica fewer.
+    /// The number of partitions that would refuse writes with one in-sync replica fewer.
     pub at_min_in_sync: usize,
     pub partitions: BTreeMap<Partition, ObservedPartition>,
     /// Kafka's controller is moving partitions.
@@ -177,7 +176,7 @@ pub struct ObservedKafka {
 }
 
 impl ObservedKafka {
-    /// The number of partitions with a replica on this broker.
+    /// Returns the number of partitions with a replica on this broker.
     pub fn held_by(&self, broker: u32) -> usize {
         self.partitions.values().filter(|partition| partition.replicas.contains(&broker)).count()
     }
@@ -205,7 +204,7 @@ pub struct ObservedPod {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObservedCoordinator {
     pub zone: Zone,
-    /// Always true for the leader itself.
+    /// This is always true for the leader itself.
     pub answers: bool,
 }
 
@@ -229,7 +228,7 @@ pub struct Observations {
     pub declared_lost_ms: BTreeMap<NodeId, (Group, u64)>,
     pub coordinators: Vec<ObservedCoordinator>,
     pub brake_history: BTreeMap<Group, BrakeHistory>,
-    /// By name.
+    /// The key is the name of the Auto Scaling group.
     pub auto_scaling: BTreeMap<String, ObservedAutoScalingGroup>,
     pub scaling: ScalingHistory,
     /// Nodes joined a moment ago, and more may follow. New slots wait for them, so that a role is
@@ -245,10 +244,10 @@ pub struct Observations {
     /// When slots last hung (`failure_detector::hangs::record_hangs`).
     pub since_hang: BTreeMap<SlotId, SinceHang>,
     pub crash_loops: CrashLoops,
-    /// None: it could not be read.
+    /// This is `None` if it could not be read.
     pub zookeeper: Option<ObservedEnsemble>,
     pub kafka: Option<ObservedKafka>,
-    /// By the name of the service, as last read from Kubernetes.
+    /// The services as they were last read from Kubernetes, by name.
     pub workloads: BTreeMap<RoleName, ObservedWorkload>,
     pub workloads_read_ms: Option<u64>,
 }
@@ -258,16 +257,16 @@ impl Observations {
         self.now_ms.saturating_sub(since_ms)
     }
 
-    /// What was reported of a slot at this generation. Reports of other generations are ignored.
+    /// Returns the report of a slot, unless it is of another generation.
     pub fn slot(&self, slot: &SlotId, generation: Generation) -> Option<&ObservedSlot> {
-        self.slots.get(slot).filter(|seen| seen.generation == generation)
+        self.slots.get(slot).filter(|report| report.generation == generation)
     }
 
     pub fn root_disk(&self, node: &NodeId) -> RootDisk {
-        self.nodes.get(node).map_or(RootDisk::Unknown, |seen| seen.root_disk)
+        self.nodes.get(node).map_or(RootDisk::Unknown, |report| report.root_disk)
     }
 
     pub fn phase(&self, slot: &SlotId, generation: Generation) -> Phase {
-        self.slot(slot, generation).map_or(Phase::Unknown, |seen| seen.phase)
+        self.slot(slot, generation).map_or(Phase::Unknown, |report| report.phase)
     }
 }

@@ -167,7 +167,7 @@ pub enum Rejection {
     BadSpec(SpecError),
 }
 
-/// Without `#[from]`, which would make it the source too: a chain of errors would print it twice.
+/// `#[from]` would also make it the source, so a chain of errors would print it twice.
 impl From<SpecError> for Rejection {
     fn from(error: SpecError) -> Self {
         Self::BadSpec(error)

@@ -23,7 +23,7 @@ pub struct Requests {
 }
 
 impl Requests {
-    /// The answer to a request, if the state still has it.
+    /// Returns the answer to a request, if the state still has it.
     pub fn answer(&self, request: &str) -> Option<&Answer> {
         self.answered.iter().rev().find(|(id, _)| id == request).map(|(_, answer)| answer)
     }

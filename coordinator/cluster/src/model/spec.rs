@@ -13,13 +13,13 @@ use super::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Fencing {
-    /// Two copies do damage: the processes are killed at the end of the lease. A machine that was
-    /// paused kills them late, so the end of the lease alone is proof only with `fenced_sinks`.
+    /// Two copies do damage, so the processes are killed at the end of the lease. A machine that
+    /// was paused kills them late, so the end of the lease alone is proof only with `fenced_sinks`.
     Exclusive,
     /// The role's own quorum protects it from a member that is cut off, so that member may run on.
     /// A second copy of a member does damage, so an expired lease does not move it.
     Quorum,
-    /// Two copies do no harm: it moves as soon as its holder is lost.
+    /// Two copies do no harm, so it moves as soon as its holder is lost.
     Disposable,
 }
 
@@ -51,16 +51,16 @@ pub struct RoleSpec {
     pub pref: u32,
     pub max: u32,
     pub fencing: Fencing,
-    /// Only for exclusive roles: everything that the role writes to refuses lower generations, so
-    /// an expired lease is proof enough.
+    /// Whether everything that an exclusive role writes to refuses lower generations, so that an
+    /// expired lease is proof enough.
     pub fenced_sinks: bool,
     /// Each slot owns a volume, which binds the slot to a zone.
     pub volume: bool,
     pub membership: Membership,
-    /// Roles that must serve before this one starts.
+    /// The roles that must serve before this one starts.
     pub after: Vec<RoleName>,
     pub spread_zones: bool,
-    /// Memory that a slot needs, MiB.
+    /// The memory that a slot needs.
     pub memory_mib: u32,
     /// The nodes that may hold its slots.
     pub group: Group,
@@ -69,13 +69,13 @@ pub struct RoleSpec {
 }
 
 impl RoleSpec {
-    /// The role's own quorum has one member for each slot, and a member keeps its disk.
+    /// Whether the role's own quorum has one member for each slot, and a member keeps its disk.
     pub fn has_fixed_quorum(&self) -> bool {
         self.fencing == Fencing::Quorum && self.volume && self.membership == Membership::None
     }
 
-    /// The number of its slots if `core` has this size: a node holds at most one. ZooKeeper has an
-    /// odd number.
+    /// Returns the number of its slots if `core` has this size. A node holds at most one. ZooKeeper
+    /// has an odd number.
     pub fn slots_on(&self, nodes: u32) -> u32 {
         let slots = self.pref.min(nodes);
         let is_even = self.membership == Membership::ZooKeeper && slots.is_multiple_of(2);
@@ -98,7 +98,7 @@ pub struct Spec {
     pub roles: BTreeMap<RoleName, RoleSpec>,
     /// The groups whose size the leader manages.
     pub groups: BTreeMap<Group, GroupSpec>,
-    /// How long a slot waits for a node in the zone of its volume, ms. Then the role's rules for an
+    /// How long a slot waits for a node in the zone of its volume. Then the role's rules for an
     /// empty disk apply.
     pub volume_wait_ms: u64,
     pub policy: Policy,
@@ -113,7 +113,7 @@ pub struct Policy {
 
 impl Default for Policy {
     fn default() -> Self {
-        // Twice the rate of Kubernetes (one node in ten seconds): fast enough for a rack.
+        // This is twice the rate of Kubernetes, and fast enough for the loss of a rack.
         Self { max_evictions_per_minute: 12 }
     }
 }

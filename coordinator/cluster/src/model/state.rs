@@ -32,14 +32,14 @@ pub struct Volume {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Slot {
-    /// Only for a per-node role: the one node that may hold it.
+    /// The only node that may hold it, if its role is per-node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<NodeId>,
     pub holder: Option<NodeId>,
     pub generation: Generation,
     /// The holder was asked to stop the slot.
     pub releasing: bool,
-    /// The slot's id in the role's own system (`myid`, `broker.id`). 0 before the first assignment.
+    /// The slot's `myid` or `broker.id`, which is 0 before the first assignment.
     pub member_id: u32,
     /// The id that the slot had before its disk was lost, until the role's own system has removed
     /// it.
@@ -82,16 +82,12 @@ impl Slot {
         self.requested_move.as_ref().is_some_and(|requested| requested.empty_disk)
     }
 
-    /// What follows the last hang of its process.
+    /// Returns what follows the last hang of its process.
     pub fn after_hang(&self) -> AfterHang {
-        let here = self.holder.as_ref().and_then(|holder| self.hangs.get(holder));
+        let on_holder = self.holder.as_ref().and_then(|holder| self.hangs.get(holder));
         match self.hangs.len() {
-            1 if here.is_some_and(|here| here.count >= HANGS_THAT_MOVE) => {
-                if self.node.is_some() {
-                    AfterHang::Stay
-                } else {
-                    AfterHang::Move
-                }
+            1 if on_holder.is_some_and(|on_holder| on_holder.count >= HANGS_THAT_MOVE) => {
+                if self.node.is_some() { AfterHang::Stay } else { AfterHang::Move }
             }
             0 | 1 => AfterHang::Restart,
             _ => AfterHang::Stay,
@@ -103,7 +99,7 @@ impl Slot {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hangs {
     pub count: u32,
-    /// The last one, in milliseconds since the node booted: tells one hang from another.
+    /// The time of the last hang since the node booted, which tells one hang from another.
     pub last_ms: u64,
 }
 
@@ -111,7 +107,7 @@ pub struct Hangs {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
     pub from: NodeId,
-    /// None: the best node other than `from`.
+    /// Without a target, the slot goes to the best node other than `from`.
     pub to: Option<NodeId>,
     /// The slot moves without its volume.
     pub empty_disk: bool,
@@ -121,7 +117,7 @@ pub struct Move {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrakeRelease {
     pub by: String,
-    /// Wall clock of the proposer, ms since the epoch. No decision reads it.
+    /// This comes from the proposer's wall clock, so no decision reads it.
     pub unix_ms: u64,
     /// Each node with its session then. A node that sends heartbeats again is removed.
     pub nodes: BTreeMap<NodeId, Session>,
@@ -130,9 +126,9 @@ pub struct BrakeRelease {
 /// What the log knows of a role's own membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ensemble {
-    /// Initial members. Empty: the quorum is not bootstrapped yet.
+    /// The initial members, of which there are none until the quorum is bootstrapped.
     pub founders: BTreeSet<u32>,
-    /// Highest member id ever used.
+    /// The highest member id ever used.
     pub last_member: u32,
     /// The voters and the version of the member list when it was last read. Members that return
     /// with their disk use them if no quorum can be asked.
@@ -145,7 +141,6 @@ pub struct Ensemble {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterState {
-    /// The index of the last applied Raft entry.
     pub revision: Revision,
     /// The version of the rules that `apply` follows ([`crate::apply::version`]).
     pub apply_version: u32,
@@ -186,7 +181,7 @@ mod shared {
 }
 
 impl ClusterState {
-    /// A copy without events and requests. They are most of a state, and plans do not read them.
+    /// Copies the state without events and requests, which are large and irrelevant to plans.
     #[must_use]
     pub fn without_history(&self) -> Self {
         Self {
@@ -205,7 +200,7 @@ impl ClusterState {
         }
     }
 
-    /// The role of a slot. Every slot has one.
+    /// Returns the role of a slot. Every slot has one.
     pub fn role(&self, slot: &SlotId) -> Option<&RoleSpec> {
         self.spec.roles.get(&slot.role)
     }
@@ -215,7 +210,7 @@ impl ClusterState {
         self.ensembles.get(role).is_some_and(|ensemble| !ensemble.founders.is_empty())
     }
 
-    /// Slots of one role, in index order.
+    /// Lists the slots of one role, in index order.
     pub fn slots_of<'a>(
         &'a self,
         role: &'a RoleName,
@@ -224,7 +219,7 @@ impl ClusterState {
         self.slots.range(first..).take_while(move |(id, _)| id.role == *role)
     }
 
-    /// The number of slots that a role should have now.
+    /// Returns the number of slots that a role should have now.
     pub fn wanted(&self, name: &RoleName) -> u32 {
         let Some(role) = self.spec.roles.get(name) else { return 0 };
         if role.per_node {
@@ -248,15 +243,15 @@ impl ClusterState {
         self.nodes.iter().filter(move |(_, node)| node.group == group)
     }
 
-    /// The nodes that count for the size of a group, in one zone or in all.
+    /// Returns the nodes that count for the size of a group, in one zone or in all.
     pub fn staying(&self, group: Group, zone: Option<&Zone>) -> Vec<(&NodeId, &Node)> {
         self.nodes_of(group).filter(|(_, node)| node.stays() && node.is_in(zone)).collect()
     }
 
-    /// `GroupSpec::shares` of the group's size. Empty if the group is not managed.
+    /// Spreads the group's size over its zones. An unmanaged group has no shares.
     pub fn shares(&self, group: Group) -> Vec<(Option<&Zone>, u32)> {
         let managed = self.spec.groups.get(&group).zip(self.groups.get(&group));
-        managed.map(|(spec, now)| spec.shares(now.size)).unwrap_or_default()
+        managed.map(|(spec, status)| spec.shares(status.size)).unwrap_or_default()
     }
 
     pub fn is_resizing(&self, group: Group) -> bool {
@@ -270,7 +265,6 @@ impl ClusterState {
         resize.is_some_and(|resize| !resize.to.covers(&node.instance_type, &node.image))
     }
 
-    /// The nodes that hold a slot.
     pub fn holders(&self) -> BTreeSet<&NodeId> {
         self.slots.values().filter_map(|slot| slot.holder.as_ref()).collect()
     }

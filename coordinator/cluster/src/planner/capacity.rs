@@ -13,12 +13,12 @@ use crate::model::{
 struct Score {
     /// When the role was in a crash loop on the node, if that was lately.
     crashed_ms: Option<u64>,
-    /// Members of the same role in the node's zone.
+    /// The members of the same role in the node's zone.
     same_role_in_zone: usize,
     has_full_disk: bool,
     /// A resize will replace the node, so the slot would move again.
     is_outdated: bool,
-    /// Share of the node's memory that is assigned, per thousand.
+    /// The share of the node's memory that is assigned, per thousand.
     used_permille: u64,
     slots_held: usize,
 }
@@ -93,36 +93,39 @@ impl<'a> Capacity<'a> {
 
     /// Counts a slot as assigned to a node.
     pub fn take(&mut self, role: &'a RoleName, spec: &RoleSpec, node: &NodeId) {
-        let Some(found) = self.nodes.get_mut(node) else { return };
-        found.used_mib = found.used_mib.saturating_add(u64::from(spec.memory_mib));
-        found.roles.push(role);
+        let Some(capacity) = self.nodes.get_mut(node) else { return };
+        capacity.used_mib = capacity.used_mib.saturating_add(u64::from(spec.memory_mib));
+        capacity.roles.push(role);
     }
 
     pub fn free(&mut self, role: &RoleName, spec: &RoleSpec, node: &NodeId) {
-        let Some(found) = self.nodes.get_mut(node) else { return };
-        found.used_mib = found.used_mib.saturating_sub(u64::from(spec.memory_mib));
-        found.roles.retain(|held| *held != role);
+        let Some(capacity) = self.nodes.get_mut(node) else { return };
+        capacity.used_mib = capacity.used_mib.saturating_sub(u64::from(spec.memory_mib));
+        capacity.roles.retain(|held| *held != role);
     }
 
-    /// The number of slots that are assigned to a node.
+    /// Returns the number of slots that are assigned to a node.
     pub fn held(&self, node: &NodeId) -> usize {
-        self.nodes.get(node).map_or(0, |found| found.roles.len())
+        self.nodes.get(node).map_or(0, |capacity| capacity.roles.len())
     }
 
     fn members(&self, role: &RoleName) -> BTreeMap<&'a Zone, usize> {
         let mut members = BTreeMap::new();
-        for found in self.nodes.values() {
-            let here = usize::from(found.roles.contains(&role));
-            *members.entry(&found.node.zone).or_default() += here;
+        for capacity in self.nodes.values() {
+            let count = usize::from(capacity.roles.contains(&role));
+            *members.entry(&capacity.node.zone).or_default() += count;
         }
         members
     }
 
-    /// The members of a role in each zone that has an available node.
+    /// Counts the members of a role in each zone that has an available node.
     pub fn spread(&self, role: &RoleName) -> BTreeMap<&'a Zone, usize> {
         let mut members = self.members(role);
-        let available =
-            |zone: &Zone| self.nodes.values().any(|n| n.takes_slots() && n.node.zone == *zone);
+        let available = |zone: &Zone| {
+            self.nodes
+                .values()
+                .any(|capacity| capacity.takes_slots() && capacity.node.zone == *zone)
+        };
         members.retain(|zone, _| available(zone));
         members
     }
@@ -139,16 +142,16 @@ impl<'a> Capacity<'a> {
 
     /// Whether this node can take the slot.
     pub fn fits(&self, request: &PlacementRequest<'_>, node: &NodeId) -> bool {
-        let Some(found) = self.nodes.get(node) else { return false };
-        let used_mib = found.used_mib.saturating_add(u64::from(request.spec.memory_mib));
-        found.takes_slots()
-            && used_mib <= u64::from(found.node.memory_mib)
-            && !found.roles.contains(&request.role)
-            && request.zone.is_none_or(|zone| found.node.zone == *zone)
+        let Some(capacity) = self.nodes.get(node) else { return false };
+        let used_mib = capacity.used_mib.saturating_add(u64::from(request.spec.memory_mib));
+        capacity.takes_slots()
+            && used_mib <= u64::from(capacity.node.memory_mib)
+            && !capacity.roles.contains(&request.role)
+            && request.zone.is_none_or(|zone| capacity.node.zone == *zone)
             && request.from != Some(node)
     }
 
-    /// The best node for the slot. Of equal nodes, it is the one with the lowest id.
+    /// Chooses the best node for the slot. Of equal nodes, it is the one with the lowest id.
     pub fn best_node(&self, request: &PlacementRequest<'_>) -> Option<&'a NodeId> {
         let members = self.members(request.role);
         let left = request.from.and_then(|from| self.nodes.get(from)).map(|left| &left.node.zone);
@@ -159,17 +162,17 @@ impl<'a> Capacity<'a> {
                 0
             }
         };
-        let score = |found: &NodeCapacity<'_>| Score {
-            crashed_ms: found.crashed_ms.get(request.role).copied(),
-            same_role_in_zone: same_role_in_zone(&found.node.zone),
-            has_full_disk: found.has_full_disk,
-            is_outdated: found.is_outdated,
-            used_permille: found.used_mib.saturating_mul(1000)
-                / u64::from(found.node.memory_mib.max(1)),
-            slots_held: found.roles.len(),
+        let score = |capacity: &NodeCapacity<'_>| Score {
+            crashed_ms: capacity.crashed_ms.get(request.role).copied(),
+            same_role_in_zone: same_role_in_zone(&capacity.node.zone),
+            has_full_disk: capacity.has_full_disk,
+            is_outdated: capacity.is_outdated,
+            used_permille: capacity.used_mib.saturating_mul(1000)
+                / u64::from(capacity.node.memory_mib.max(1)),
+            slots_held: capacity.roles.len(),
         };
-        let able = self.nodes.iter().filter(|(id, _)| self.fits(request, id));
-        able.min_by_key(|(_, found)| score(found)).map(|(id, _)| *id)
+        let candidates = self.nodes.iter().filter(|(id, _)| self.fits(request, id));
+        candidates.min_by_key(|(_, capacity)| score(capacity)).map(|(id, _)| *id)
     }
 }
 

@@ -17,25 +17,25 @@ impl<'a> PlanBuilder<'a> {
     ///
     /// # Errors
     /// The slot cannot be placed yet, neither with its volume nor without it.
-    pub(super) fn abandons_volume(&self, wanted: &VacantSlot<'a>) -> Result<bool, GateReason> {
-        let Some(volume) = &wanted.slot.volume else { return Ok(false) };
-        let requested = wanted.slot.is_empty_disk_requested();
-        let is_rebuilt = wanted.slot.rebuilding
-            && check_rebuild(self.state, self.obs, wanted.id, wanted.slot).is_ok();
+    pub(super) fn abandons_volume(&self, vacant: &VacantSlot<'a>) -> Result<bool, GateReason> {
+        let Some(volume) = &vacant.slot.volume else { return Ok(false) };
+        let requested = vacant.slot.is_empty_disk_requested();
+        let is_rebuilt = vacant.slot.rebuilding
+            && check_rebuild(self.state, self.obs, vacant.id, vacant.slot).is_ok();
         if !requested && !is_rebuilt {
-            if self.capacity.best_node(&wanted.request).is_some() {
+            if self.capacity.best_node(&vacant.request).is_some() {
                 return Ok(false);
             }
-            if let Some(remaining_ms) = self.remaining_disk_wait_ms(wanted) {
+            if let Some(remaining_ms) = self.remaining_disk_wait_ms(vacant) {
                 return Err(GateReason::VolumeZoneFull { zone: volume.zone.clone(), remaining_ms });
             }
         }
-        self.check_abandon(wanted)?;
+        self.check_abandon(vacant)?;
         Ok(true)
     }
 
-    fn remaining_disk_wait_ms(&self, wanted: &VacantSlot<'a>) -> Option<u64> {
-        let since_ms = self.obs.waiting_for_disk_since_ms.get(wanted.id);
+    fn remaining_disk_wait_ms(&self, vacant: &VacantSlot<'a>) -> Option<u64> {
+        let since_ms = self.obs.waiting_for_disk_since_ms.get(vacant.id);
         let waited_ms = since_ms.map_or(0, |since_ms| self.obs.now_ms.saturating_sub(*since_ms));
         self.state
             .spec
@@ -46,8 +46,8 @@ impl<'a> PlanBuilder<'a> {
 
     /// A volume is abandoned only if another node can take the slot, and for a quorum only while
     /// the other members have the data.
-    fn check_abandon(&self, wanted: &VacantSlot<'a>) -> Result<(), GateReason> {
-        let request = &wanted.request;
+    fn check_abandon(&self, vacant: &VacantSlot<'a>) -> Result<(), GateReason> {
+        let request = &vacant.request;
         if self.capacity.best_node(&PlacementRequest { zone: None, ..*request }).is_none() {
             return Err(request.no_room());
         }
@@ -73,15 +73,15 @@ impl<'a> PlanBuilder<'a> {
     /// Kafka rules 2 to 4: a broker keeps its id on an empty disk only if no partition counts the
     /// id as in sync, its old session has ended, and no other broker is down. An id that stays in
     /// sync is replaced by a new one after the wait.
-    pub(super) fn check_empty_disk(&self, wanted: &VacantSlot<'a>) -> Result<(), GateReason> {
-        let VacantSlot { slot, request, .. } = wanted;
+    pub(super) fn check_empty_disk(&self, vacant: &VacantSlot<'a>) -> Result<(), GateReason> {
+        let VacantSlot { slot, request, .. } = vacant;
         let had_data = slot.initialized || slot.volume.is_some();
         if request.spec.membership != Membership::Kafka || slot.member_id == 0 || !had_data {
             return Ok(());
         }
         let kafka = self.obs.kafka.as_ref().ok_or(GateReason::KafkaUnreadable)?;
-        self.check_old_session(wanted, kafka)?;
-        if let Some(other) = self.other_broker_down(wanted) {
+        self.check_old_session(vacant, kafka)?;
+        if let Some(other) = self.other_broker_down(vacant) {
             return Err(GateReason::OtherBrokerDown { slot: other.clone() });
         }
         if !kafka.in_sync.contains(&slot.member_id) {
@@ -89,7 +89,7 @@ impl<'a> PlanBuilder<'a> {
         }
         // A volume that still exists may have the only copy of the data.
         let remaining_ms =
-            if slot.volume.is_some() { None } else { self.remaining_disk_wait_ms(wanted) };
+            if slot.volume.is_some() { None } else { self.remaining_disk_wait_ms(vacant) };
         if slot.volume.is_none() && remaining_ms.is_none() {
             return Ok(());
         }
@@ -98,10 +98,10 @@ impl<'a> PlanBuilder<'a> {
 
     fn check_old_session(
         &self,
-        wanted: &VacantSlot<'a>,
+        vacant: &VacantSlot<'a>,
         kafka: &ObservedKafka,
     ) -> Result<(), GateReason> {
-        let broker = wanted.slot.member_id;
+        let broker = vacant.slot.member_id;
         match kafka.registered.get(&broker) {
             Some(address) => {
                 Err(GateReason::BrokerSessionActive { broker, address: address.clone() })
@@ -110,11 +110,11 @@ impl<'a> PlanBuilder<'a> {
         }
     }
 
-    /// Another broker that has data, or will have it, and is not healthy. Brokers that also wait
-    /// for an empty disk do not count.
-    fn other_broker_down(&self, wanted: &VacantSlot<'a>) -> Option<&'a SlotId> {
-        let others = self.state.slots_of(wanted.request.role).filter(|(id, slot)| {
-            *id != wanted.id && (slot.holder.is_some() || slot.volume.is_some())
+    /// Finds another broker that has data, or will have it, and is not healthy. Brokers that also
+    /// wait for an empty disk do not count.
+    fn other_broker_down(&self, vacant: &VacantSlot<'a>) -> Option<&'a SlotId> {
+        let others = self.state.slots_of(vacant.request.role).filter(|(id, slot)| {
+            *id != vacant.id && (slot.holder.is_some() || slot.volume.is_some())
         });
         let mut down = others
             .filter(|(id, slot)| self.unassigned.contains(id) || !is_healthy(self.obs, id, slot));

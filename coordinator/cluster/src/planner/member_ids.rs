@@ -21,64 +21,66 @@ impl<'a> MemberIdPool<'a> {
         Self { state, obs, planned: BTreeMap::new() }
     }
 
-    /// None: all 255 ids of ZooKeeper are in use.
-    pub fn next(&mut self, wanted: &VacantSlot<'a>, empty_disk: bool) -> Option<u32> {
-        let id = match wanted.request.spec.membership {
-            Membership::ZooKeeper => self.zookeeper(wanted, empty_disk)?,
-            Membership::Kafka => self.kafka(wanted, empty_disk),
-            Membership::None => wanted.id.index,
+    /// Returns `None` if all 255 ids of ZooKeeper are in use.
+    pub fn next(&mut self, vacant: &VacantSlot<'a>, empty_disk: bool) -> Option<u32> {
+        let id = match vacant.request.spec.membership {
+            Membership::ZooKeeper => self.choose_for_zookeeper(vacant, empty_disk)?,
+            Membership::Kafka => self.choose_for_kafka(vacant, empty_disk),
+            Membership::None => vacant.id.index,
         };
-        self.planned.entry(wanted.request.role).or_default().push(id);
+        self.planned.entry(vacant.request.role).or_default().push(id);
         Some(id)
     }
 
     /// `docs/operating/roles/zookeeper.md`, rules 3, 6 and 7: a `myid` belongs to one disk. A
     /// founder that never had a disk keeps its id, because no other member has seen it, and the
     /// founders' list stays complete.
-    fn zookeeper(&self, wanted: &VacantSlot<'a>, empty_disk: bool) -> Option<u32> {
-        let slot = wanted.slot;
-        let founded = self.state.is_founded(wanted.request.role);
+    fn choose_for_zookeeper(&self, vacant: &VacantSlot<'a>, empty_disk: bool) -> Option<u32> {
+        let slot = vacant.slot;
+        let founded = self.state.is_founded(vacant.request.role);
         if slot.member_id == 0 {
-            return if founded { self.free(wanted) } else { Some(wanted.id.index) };
+            return if founded { self.find_free_id(vacant) } else { Some(vacant.id.index) };
         }
         let founder = self
             .state
             .ensembles
-            .get(wanted.request.role)
+            .get(vacant.request.role)
             .is_some_and(|ensemble| ensemble.founders.contains(&slot.member_id));
         let never_started =
-            wanted.request.spec.volume && slot.volume.is_none() && !slot.initialized && founder;
+            vacant.request.spec.volume && slot.volume.is_none() && !slot.initialized && founder;
         if empty_disk && founded && !never_started {
-            self.free(wanted)
+            self.find_free_id(vacant)
         } else {
             Some(slot.member_id)
         }
     }
 
-    fn free(&self, wanted: &VacantSlot<'a>) -> Option<u32> {
-        let listed =
-            |id: u32| self.obs.zookeeper.as_ref().is_some_and(|seen| seen.voters.contains_key(&id));
-        free_member_id(self.state, wanted.request.role, self.planned(wanted), listed)
+    fn find_free_id(&self, vacant: &VacantSlot<'a>) -> Option<u32> {
+        let listed = |id: u32| {
+            self.obs.zookeeper.as_ref().is_some_and(|config| config.voters.contains_key(&id))
+        };
+        free_member_id(self.state, vacant.request.role, self.planned(vacant), listed)
     }
 
-    fn planned(&self, wanted: &VacantSlot<'a>) -> &[u32] {
-        self.planned.get(wanted.request.role).map_or(&[], Vec::as_slice)
+    fn planned(&self, vacant: &VacantSlot<'a>) -> &[u32] {
+        self.planned.get(vacant.request.role).map_or(&[], Vec::as_slice)
     }
 
     /// Rule 1: the id is the slot's number. Rule 2: if the disk is gone and the id is still in
     /// sync, the slot gets a new id that is higher than every slot number.
-    fn kafka(&self, wanted: &VacantSlot<'a>, empty_disk: bool) -> u32 {
-        let own = if wanted.slot.member_id == 0 { wanted.id.index } else { wanted.slot.member_id };
-        let had_data = wanted.slot.initialized || wanted.slot.volume.is_some();
-        let in_sync = self.obs.kafka.as_ref().is_some_and(|kafka| kafka.in_sync.contains(&own));
+    fn choose_for_kafka(&self, vacant: &VacantSlot<'a>, empty_disk: bool) -> u32 {
+        let own_id =
+            if vacant.slot.member_id == 0 { vacant.id.index } else { vacant.slot.member_id };
+        let had_data = vacant.slot.initialized || vacant.slot.volume.is_some();
+        let in_sync = self.obs.kafka.as_ref().is_some_and(|kafka| kafka.in_sync.contains(&own_id));
         if !(empty_disk && had_data && in_sync) {
-            return own;
+            return own_id;
         }
-        let planned = self.planned(wanted).iter().copied().max().unwrap_or(0);
+        let planned = self.planned(vacant).iter().copied().max().unwrap_or(0);
         let last = self
             .state
             .ensembles
-            .get(wanted.request.role)
+            .get(vacant.request.role)
             .map_or(0, |ensemble| ensemble.last_member);
         last.max(planned).max(MAX_SLOTS).saturating_add(1)
     }

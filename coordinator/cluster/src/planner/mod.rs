@@ -34,11 +34,11 @@ use crate::{
 use builder::PlanBuilder;
 use capacity::{PlacementRequest, VacantSlot};
 
-/// Maximum number of planning passes, including the first. Each later pass uses the state that the
-/// previous actions produce.
+/// The maximum number of planning passes, including the first. Each later pass uses the state that
+/// the previous actions produce.
 const MAX_PASSES: usize = 3;
 
-/// The plan for the current state, and everything that is wanted and blocked.
+/// Returns the plan for the current state, and everything that is wanted and blocked.
 pub fn plan(state: &ClusterState, obs: &Observations) -> (Plan, Vec<Gate>) {
     let (actions, mut gates) = plan_once(state, obs);
     let mut plan = Plan { based_on: state.revision, actions };
@@ -132,13 +132,13 @@ impl<'a> PlanBuilder<'a> {
     /// Assigns the other slots without a holder.
     fn assign(&mut self) {
         for (id, slot) in self.state.slots.iter().filter(|(_, slot)| slot.node.is_none()) {
-            let vacant = slot.holder.is_none() || self.unassigned.contains(id);
+            let is_vacant = slot.holder.is_none() || self.unassigned.contains(id);
             let Some((role_name, role)) = self
                 .state
                 .spec
                 .roles
                 .get_key_value(&id.role)
-                .filter(|_| vacant && !self.state.is_surplus(id))
+                .filter(|_| is_vacant && !self.state.is_surplus(id))
             else {
                 continue;
             };
@@ -147,12 +147,12 @@ impl<'a> PlanBuilder<'a> {
                 continue;
             }
             let zone = slot.volume.as_ref().map(|volume| &volume.zone);
-            let wanted = VacantSlot {
+            let vacant = VacantSlot {
                 id,
                 slot,
                 request: PlacementRequest { role: role_name, spec: role, zone, from: None },
             };
-            match self.place(&wanted) {
+            match self.place(&vacant) {
                 Ok(Placement { abandon_volume, node, member_id }) => {
                     if abandon_volume {
                         self.actions.push(Action::AbandonVolume { slot: id.clone() });
@@ -169,27 +169,26 @@ impl<'a> PlanBuilder<'a> {
         }
     }
 
-    fn place(&mut self, wanted: &VacantSlot<'a>) -> Result<Placement<'a>, GateReason> {
-        if let Some(voter) = find_waiting_voter(self.state, self.obs, wanted.id, wanted.slot) {
+    fn place(&mut self, vacant: &VacantSlot<'a>) -> Result<Placement<'a>, GateReason> {
+        if let Some(voter) = find_waiting_voter(self.state, self.obs, vacant.id, vacant.slot) {
             return Err(GateReason::OtherMemberUnhealthy { slot: voter.clone() });
         }
 
-        let mut request = wanted.request;
-        let abandon_volume = self.abandons_volume(wanted)?;
+        let mut request = vacant.request;
+        let abandon_volume = self.abandons_volume(vacant)?;
         if abandon_volume {
             request.zone = None;
         }
-        let empty_disk = abandon_volume || wanted.slot.volume.is_none();
+        let empty_disk = abandon_volume || vacant.slot.volume.is_none();
         if empty_disk {
-            self.check_empty_disk(wanted)?;
+            self.check_empty_disk(vacant)?;
         }
-        let node = self.choose_node(wanted.slot, &request).ok_or_else(|| request.no_room())?;
-        let member_id = self.member_ids.next(wanted, empty_disk).ok_or(GateReason::NoMemberId)?;
+        let node = self.choose_node(vacant.slot, &request).ok_or_else(|| request.no_room())?;
+        let member_id = self.member_ids.next(vacant, empty_disk).ok_or(GateReason::NoMemberId)?;
         Ok(Placement { abandon_volume, node, member_id })
     }
 
-    /// The node that an operator named, or else any node but the one that the slot left, or else
-    /// any node.
+    /// Prefers the node that an operator named, and then any but the one that the slot has left.
     fn choose_node(&self, slot: &'a Slot, request: &PlacementRequest<'a>) -> Option<&'a NodeId> {
         let Some(requested) = &slot.requested_move else {
             let other = hangs::node_to_avoid(slot).and_then(|left| {

@@ -27,8 +27,8 @@ pub(crate) fn is_damaged(
     slot: &Slot,
 ) -> bool {
     let is_quorum = state.role(id).is_some_and(|role| role.fencing == Fencing::Quorum);
-    let cannot_load = obs.slot(id, slot.generation).is_some_and(|seen| {
-        seen.has_damaged_data && seen.consecutive_exits >= EXITS_BEFORE_REBUILD
+    let cannot_load = obs.slot(id, slot.generation).is_some_and(|report| {
+        report.has_damaged_data && report.consecutive_exits >= EXITS_BEFORE_REBUILD
     });
     is_quorum && slot.volume.is_some() && cannot_load
 }

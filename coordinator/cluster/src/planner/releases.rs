@@ -35,8 +35,9 @@ use crate::{
 /// The role whose nodes run pods.
 const KUBELET: &str = "kubelet";
 
-/// Slots to release now, and what blocks the others. Of a quorum, only one member moves at a time,
-/// and only while the others are healthy. The `unassigned` slots lose their holder in this plan.
+/// Returns the slots to release now, and what blocks the others. Of a quorum, only one member moves
+/// at a time, and only while the others are healthy. The `unassigned` slots lose their holder in
+/// this plan.
 pub(super) fn plan_releases<'a>(
     state: &'a ClusterState,
     obs: &Observations,
@@ -100,7 +101,7 @@ struct ReleasePlanner<'a, 'b> {
 }
 
 impl<'a> ReleasePlanner<'a, '_> {
-    fn request(&self, id: &'a SlotId, slot: &'a Slot) -> Option<PlacementRequest<'a>> {
+    fn build_request(&self, id: &'a SlotId, slot: &'a Slot) -> Option<PlacementRequest<'a>> {
         let (role, spec) = self.state.spec.roles.get_key_value(&id.role)?;
         let empty_disk = slot.is_empty_disk_requested();
         let zone = slot.volume.as_ref().filter(|_| !empty_disk).map(|volume| &volume.zone);
@@ -109,17 +110,17 @@ impl<'a> ReleasePlanner<'a, '_> {
 
     fn reserve_capacity_for_pending_moves(&mut self) {
         for (id, slot) in self.state.slots.iter().filter(|(_, slot)| slot.releasing) {
-            let Some(request) = self.request(id, slot).filter(|_| !self.state.is_surplus(id))
+            let Some(request) = self.build_request(id, slot).filter(|_| !self.state.is_surplus(id))
             else {
                 continue;
             };
-            if let Some(target) = self.target(slot, &request) {
+            if let Some(target) = self.choose_target(slot, &request) {
                 self.capacity.take(request.role, request.spec, target);
             }
         }
     }
 
-    fn target(&self, slot: &'a Slot, request: &PlacementRequest<'a>) -> Option<&'a NodeId> {
+    fn choose_target(&self, slot: &'a Slot, request: &PlacementRequest<'a>) -> Option<&'a NodeId> {
         match slot.requested_move.as_ref().and_then(|requested| requested.to.as_ref()) {
             Some(to) => Some(to).filter(|to| self.capacity.fits(request, to)),
             None => self.capacity.best_node(request),
@@ -134,7 +135,7 @@ impl<'a> ReleasePlanner<'a, '_> {
             return false;
         }
 
-        let Some(request) = self.request(id, slot) else { return false };
+        let Some(request) = self.build_request(id, slot) else { return false };
         let has_node = self.capacity.takes_slots(holder)
             || self.capacity.best_node(&PlacementRequest { zone: None, ..request }).is_some();
         let no_node = (!has_node).then_some(GateReason::NoOtherNode { zone: None });
@@ -161,7 +162,8 @@ impl<'a> ReleasePlanner<'a, '_> {
 
     /// Moves a slot that is in a crash loop, unless it has lately failed on the other nodes too.
     fn release_crashing(&mut self, id: &'a SlotId, slot: &'a Slot, holder: &'a NodeId) {
-        let target = self.request(id, slot).and_then(|request| self.capacity.best_node(&request));
+        let target =
+            self.build_request(id, slot).and_then(|request| self.capacity.best_node(&request));
         if target.is_some_and(|target| self.capacity.has_crashed(&id.role, target)) {
             self.gates.push(Gate::new(id, GateReason::CrashesEverywhere));
         } else {
@@ -175,11 +177,11 @@ impl<'a> ReleasePlanner<'a, '_> {
             self.gates.push(Gate::new(id, reason));
             return;
         }
-        let Some(request) = self.request(id, slot) else { return };
+        let Some(request) = self.build_request(id, slot) else { return };
         // A slot of a draining node goes to any node if the requested one cannot take it.
         let draining =
             self.state.nodes.get(holder).is_some_and(|node| node.lifecycle == Lifecycle::Draining);
-        let target = self.target(slot, &request);
+        let target = self.choose_target(slot, &request);
         let needs_no_target =
             || self.may_stay(id, slot, holder) || self.makes_way_for_replacement(holder);
         if target.is_none() && needs_no_target() {
@@ -241,7 +243,7 @@ impl<'a> ReleasePlanner<'a, '_> {
     /// Releases a surplus slot when its own quorum does not need it any more.
     fn release_surplus(&mut self, id: &'a SlotId, slot: &'a Slot) {
         let blocker = match &slot.node {
-            Some(node) => self.still_on(node).map(|name| GateReason::NodeInUse { name }),
+            Some(node) => self.find_dependent(node).map(|name| GateReason::NodeInUse { name }),
             None => scale_in_blocker(self.state, self.obs, id, slot),
         };
         match blocker.or_else(|| self.blocked_by(id, slot)) {
@@ -250,8 +252,8 @@ impl<'a> ReleasePlanner<'a, '_> {
         }
     }
 
-    /// A slot or a pod that may need the per-node slots of its node, such as the kubelet.
-    fn still_on(&self, node: &NodeId) -> Option<String> {
+    /// Finds a slot or a pod that may need the per-node slots of its node, such as the kubelet.
+    fn find_dependent(&self, node: &NodeId) -> Option<String> {
         let slot = self.state.held_by(node).find(|(_, slot)| slot.node.is_none());
         let mut pods = self.obs.workloads.values().flat_map(|workload| &workload.pods);
         let pod = pods.find(|pod| pod.node.as_ref() == Some(node));
@@ -276,10 +278,10 @@ impl<'a> ReleasePlanner<'a, '_> {
         if role.membership == Membership::Kafka { self.blocked_by_kafka(id, slot) } else { None }
     }
 
-    /// docs/operating/roles/kafka.md, rules 4 and 6: conditions before a live broker is stopped.
+    /// Checks whether a live broker may stop (docs/operating/roles/kafka.md, rules 4 and 6).
     fn blocked_by_kafka(&self, id: &SlotId, slot: &Slot) -> Option<GateReason> {
         let Some(kafka) = &self.obs.kafka else { return Some(GateReason::KafkaUnreadable) };
-        // A broker that does not run and is in no in-sync set: stopping it changes nothing.
+        // Stopping a broker changes nothing if it does not run and is in no in-sync set.
         if self.obs.phase(id, slot.generation) == Phase::Backoff
             && !kafka.in_sync.contains(&slot.member_id)
         {
@@ -323,8 +325,9 @@ impl<'a> ReleasePlanner<'a, '_> {
             else {
                 continue;
             };
-            let Some(request) =
-                self.request(id, slot).map(|request| PlacementRequest { zone: None, ..request })
+            let Some(request) = self
+                .build_request(id, slot)
+                .map(|request| PlacementRequest { zone: None, ..request })
             else {
                 continue;
             };
@@ -375,7 +378,7 @@ fn lacks_surge(state: &ClusterState, id: &NodeId) -> bool {
     lacks_replacement && is_full
 }
 
-/// Why a surplus slot cannot be removed yet: its role's own quorum still needs it.
+/// Returns why a surplus slot cannot be removed yet: its role's own quorum still needs it.
 pub(super) fn scale_in_blocker(
     state: &ClusterState,
     obs: &Observations,
@@ -387,19 +390,19 @@ pub(super) fn scale_in_blocker(
         Membership::None => None,
         _ if slot.member_id == 0 => None,
         Membership::ZooKeeper => {
-            let Some(seen) = &obs.zookeeper else { return Some(GateReason::EnsembleUnreadable) };
+            let Some(config) = &obs.zookeeper else { return Some(GateReason::EnsembleUnreadable) };
             let members = [Some(slot.member_id), slot.retired_member];
             if let Some(member) =
-                members.into_iter().flatten().find(|member| seen.voters.contains_key(member))
+                members.into_iter().flatten().find(|member| config.voters.contains_key(member))
             {
                 return Some(GateReason::MemberVotes { member });
             }
-            // docs/operating/roles/zookeeper.md, rule 4.
-            (!seen.is_active()).then_some(GateReason::EnsembleConfigNotActive)
+            // See docs/operating/roles/zookeeper.md, rule 4.
+            (!config.is_active()).then_some(GateReason::EnsembleConfigNotActive)
         }
         Membership::Kafka => {
             let Some(kafka) = &obs.kafka else { return Some(GateReason::KafkaUnreadable) };
-            // docs/operating/roles/kafka.md, rule 6.
+            // See docs/operating/roles/kafka.md, rule 6.
             let broker = slot.member_id;
             let partitions = kafka.held_by(slot.member_id);
             // A step that began while the broker was wanted may still give it replicas.

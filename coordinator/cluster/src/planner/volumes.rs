@@ -6,8 +6,8 @@ use crate::model::{
     VolumeId, Zone,
 };
 
-/// Slots without a holder that wait for their disk: no node in the zone of their volume can take
-/// them, or they are Kafka brokers whose disk is lost. The leader records since when.
+/// Lists the slots without a holder that wait for their disk: no node in the zone of their volume
+/// can take them, or they are Kafka brokers whose disk is lost. The leader records since when.
 pub fn slots_waiting_for_disk(state: &ClusterState) -> Vec<SlotId> {
     let vacant = |(_, slot): &(&SlotId, &Slot)| {
         slot.holder.is_none() && (slot.volume.is_some() || slot.initialized)
@@ -33,25 +33,25 @@ pub fn slots_waiting_for_disk(state: &ClusterState) -> Vec<SlotId> {
     waiting
 }
 
-/// Commands for the volumes that EC2 reports as gone.
+/// Returns commands for the volumes that EC2 reports as gone.
 pub fn lost_volumes(state: &ClusterState, obs: &Observations) -> Vec<Command> {
     let lost = state.slots.iter().filter_map(|(id, slot)| {
         let volume = slot.volume.as_ref()?;
-        let gone = obs.volumes.get(&volume.id) == Some(&ObservedVolume::Gone);
-        gone.then(|| Command::VolumeLost { slot: id.clone(), volume: volume.id.clone() })
+        let is_gone = obs.volumes.get(&volume.id) == Some(&ObservedVolume::Gone);
+        is_gone.then(|| Command::VolumeLost { slot: id.clone(), volume: volume.id.clone() })
     });
     lost.collect()
 }
 
-/// Slots that need a new volume, and its zone. A slot whose volume was lost gets a new one only
-/// when it is assigned again.
+/// Lists the slots that need a new volume, and its zone. A slot whose volume was lost gets a new
+/// one only when it is assigned again.
 pub fn slots_without_volume(state: &ClusterState) -> Vec<(&SlotId, &Zone)> {
     let owns_volume = |id: &SlotId| state.role(id).is_some_and(|role| role.volume);
-    let without = state
+    let lacking = state
         .slots
         .iter()
         .filter(|(id, slot)| owns_volume(id) && slot.volume.is_none() && !slot.initialized);
-    without.filter_map(|(id, slot)| Some((id, &state.holder(slot)?.1.zone))).collect()
+    lacking.filter_map(|(id, slot)| Some((id, &state.holder(slot)?.1.zone))).collect()
 }
 
 /// What a volume that was created for a slot is used for now.

@@ -46,20 +46,20 @@ impl Resizing {
         let start =
             Command::StartResize { group: Coordinators, from: launch("small"), to: launch(to) };
         apply_next(&mut self.group.state, &start).expect("accepted");
-        self.auto_scaling.values_mut().for_each(|seen| seen.template = Some(launch(to)));
+        self.auto_scaling.values_mut().for_each(|observed| observed.template = Some(launch(to)));
     }
 
     /// The slot's Auto Scaling group replaces its instance.
     fn launch(&mut self, slot: u32, id: &str) {
-        let seen = self.of_slot(slot);
-        let instance = ObservedInstance { launch: seen.template.clone(), ..Default::default() };
-        seen.instances = [(id.into(), instance)].into();
+        let observed = self.of_slot(slot);
+        let instance = ObservedInstance { launch: observed.template.clone(), ..Default::default() };
+        observed.instances = [(id.into(), instance)].into();
     }
 
     /// Applies the commands that are due. Returns the step or the gate that follows them.
     fn next(&mut self, waited_ms: u64) -> Result<Option<Step>, GateReason> {
-        let seen = self.group.seen_by_leader();
-        match resize::next(&self.group.state, &self.auto_scaling, &seen, waited_ms) {
+        let observed = self.group.seen_by_leader();
+        match resize::next(&self.group.state, &self.auto_scaling, &observed, waited_ms) {
             (Some(Step::Propose(command)), _) => {
                 apply_next(&mut self.group.state, &command).expect("accepted");
                 self.next(waited_ms)
@@ -94,7 +94,7 @@ fn all_coordinators_are_replaced_in_turn_and_the_leader_last() {
         resizing.join(slot, &format!("i-new-{slot}"));
     }
     assert_eq!(resizing.next(0), Ok(Some(Step::TransferLeadership(MemberId(4)))));
-    resizing.group.seen.leader = MemberId(4);
+    resizing.group.observed.leader = MemberId(4);
     resizing.terminate(1);
     let report = resize::report(&resizing.group.state, &resizing.auto_scaling, Vec::new());
     assert_eq!((report.ready, report.booting, report.replaced), (2, 1, 2));
@@ -108,11 +108,14 @@ fn no_coordinator_is_terminated_unless_the_templates_agree_and_the_others_are_re
     let unready = GateReason::CoordinatorUnready { slot: 2 };
     type Fault = fn(&mut Resizing);
     let faults: [(Fault, GateReason); 5] = [
-        (|all| all.of_slot(2).template = None, GateReason::TemplateDiffers { to: launch("large") }),
-        (|all| all.group.observe(2, false, 0), unready.clone()),
-        (|all| all.group.observe(2, true, 1000), unready.clone()),
-        (|all| all.of_slot(2).instances.clear(), unready),
-        (|all| all.group.seen.joint = true, GateReason::CoordinatorsChanging),
+        (
+            |fixture| fixture.of_slot(2).template = None,
+            GateReason::TemplateDiffers { to: launch("large") },
+        ),
+        (|fixture| fixture.group.observe(2, false, 0), unready.clone()),
+        (|fixture| fixture.group.observe(2, true, 1000), unready.clone()),
+        (|fixture| fixture.of_slot(2).instances.clear(), unready),
+        (|fixture| fixture.group.observed.joint = true, GateReason::CoordinatorsChanging),
     ];
     for (fault, gate) in faults {
         for is_recorded in [false, true] {
@@ -135,9 +138,9 @@ fn a_new_leader_continues_with_the_recorded_member_and_cannot_record_another() {
         resizing.group.apply(leaves(3)),
         Err(Rejection::MemberNeeded { member: MemberId(3) })
     );
-    resizing.group.seen.leader = MemberId(2);
+    resizing.group.observed.leader = MemberId(2);
     assert_eq!(resizing.next(0), Ok(Some(Step::TransferLeadership(MemberId(1)))));
-    resizing.group.seen.leader = MemberId(1);
+    resizing.group.observed.leader = MemberId(1);
     resizing.terminate(2);
 }
 

@@ -69,7 +69,7 @@ impl Ec2Controller {
             warn!(volume = id, node = %instance, "stuck volume may be in use, so it stays");
             return;
         }
-        match self.counted(self.region.detach_volume(id, &instance.0, *needs_force).await) {
+        match self.track_error(self.region.detach_volume(id, &instance.0, *needs_force).await) {
             Ok(()) => info!(volume = id, node = %instance, needs_force, "detaching stuck volume"),
             Err(error) => warn!(volume = id, %error, "stuck volume not detached yet"),
         }
@@ -78,7 +78,7 @@ impl Ec2Controller {
     /// Asks EC2, because the node of a terminated instance is soon removed from the state.
     async fn is_terminated(&self, instance: &NodeId) -> bool {
         let described = self.region.describe_instances(std::slice::from_ref(&instance.0)).await;
-        let instances = self.counted(described).unwrap_or_default();
+        let instances = self.track_error(described).unwrap_or_default();
         instances.iter().any(|instance| instance.state == InstanceState::Terminated)
     }
 

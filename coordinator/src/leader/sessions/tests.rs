@@ -7,7 +7,6 @@ use std::sync::{
 
 use super::*;
 
-/// A session table with a settable clock, ms.
 fn clocked(now_ms: u64) -> (Arc<AtomicU64>, SessionTable) {
     let now = Arc::new(AtomicU64::new(now_ms));
     let clock = now.clone();
@@ -23,88 +22,88 @@ fn report(generation: u64, phase: v1::Phase) -> BTreeMap<SlotId, v1::SlotObserva
     BTreeMap::from([(SlotId::new("kafka", 1), report)])
 }
 
-fn observed(registry: &SessionTable, state: &ClusterState) -> Observations {
+fn observed(table: &SessionTable, state: &ClusterState) -> Observations {
     let mut obs = Observations::default();
-    registry.observe(state, &mut obs);
+    table.observe(state, &mut obs);
     obs
 }
 
-fn acknowledged(registry: &SessionTable) -> Option<u64> {
-    observed(registry, &ClusterState::default())
+fn acknowledged(table: &SessionTable) -> Option<u64> {
+    observed(table, &ClusterState::default())
         .nodes
         .get(&node())
-        .and_then(|seen| seen.last_ack_ms)
+        .and_then(|observed| observed.last_ack_ms)
 }
 
 #[test]
 fn a_notice_is_observed_also_after_a_new_stream() {
-    let registry = SessionTable::default();
-    registry.open(&node(), Session(1)).unwrap();
-    assert!(registry.record_notice(&node(), v1::Notice::Spot));
-    assert!(!registry.record_notice(&node(), v1::Notice::Spot));
-    registry.open(&node(), Session(1)).unwrap();
-    let obs = observed(&registry, &ClusterState::default());
+    let table = SessionTable::default();
+    table.open(&node(), Session(1)).unwrap();
+    assert!(table.record_notice(&node(), v1::Notice::Spot));
+    assert!(!table.record_notice(&node(), v1::Notice::Spot));
+    table.open(&node(), Session(1)).unwrap();
+    let obs = observed(&table, &ClusterState::default());
     assert_eq!(obs.nodes[&node()].notice, Some(Notice::Spot));
 }
 
 #[test]
 fn a_later_stream_replaces_the_earlier_one() {
-    let registry = SessionTable::default();
-    let first = registry.open(&node(), Session(1)).unwrap();
-    let second = registry.open(&node(), Session(1)).unwrap();
+    let table = SessionTable::default();
+    let first = table.open(&node(), Session(1)).unwrap();
+    let second = table.open(&node(), Session(1)).unwrap();
     assert_eq!(
-        registry.record_heartbeat(&node(), first.stream, BTreeMap::new(), None),
+        table.record_heartbeat(&node(), first.stream, BTreeMap::new(), None),
         HeartbeatResult::Replaced
     );
-    assert!(!registry.acknowledge(&node(), first.stream));
+    assert!(!table.acknowledge(&node(), first.stream));
     assert!(first.desired.has_changed().is_err(), "its sender is gone");
     assert_eq!(
-        registry.record_heartbeat(&node(), second.stream, BTreeMap::new(), None),
+        table.record_heartbeat(&node(), second.stream, BTreeMap::new(), None),
         HeartbeatResult::Unchanged
     );
-    registry.close(&node(), first.stream);
-    let heard = || registry.all_heard([node()].iter(), 60_000);
+    table.close(&node(), first.stream);
+    let heard = || table.all_heard([node()].iter(), 60_000);
     assert!(heard(), "the end of the old stream does not end the new one");
-    registry.close(&node(), second.stream);
+    table.close(&node(), second.stream);
     assert!(!heard());
 }
 
 #[test]
 fn a_fenced_session_is_never_acknowledged_again_but_a_new_one_may_start() {
-    let registry = SessionTable::default();
-    let handle = registry.open(&node(), Session(1)).unwrap();
-    assert!(registry.acknowledge(&node(), handle.stream));
-    assert!(registry.fence(&node(), acknowledged(&registry)));
-    assert!(!registry.acknowledge(&node(), handle.stream));
-    assert!(registry.open(&node(), Session(1)).is_none());
-    let again = registry.open(&node(), Session(2)).unwrap();
-    assert!(registry.acknowledge(&node(), again.stream));
+    let table = SessionTable::default();
+    let handle = table.open(&node(), Session(1)).unwrap();
+    assert!(table.acknowledge(&node(), handle.stream));
+    assert!(table.fence(&node(), acknowledged(&table)));
+    assert!(!table.acknowledge(&node(), handle.stream));
+    assert!(table.open(&node(), Session(1)).is_none());
+    let again = table.open(&node(), Session(2)).unwrap();
+    assert!(table.acknowledge(&node(), again.stream));
 }
 
 #[test]
 fn a_session_that_was_acknowledged_meanwhile_is_not_fenced() {
-    let (now, registry) = clocked(5);
-    let handle = registry.open(&node(), Session(1)).unwrap();
-    assert!(registry.acknowledge(&node(), handle.stream));
-    let observed_ms = acknowledged(&registry);
+    let (now, table) = clocked(5);
+    let handle = table.open(&node(), Session(1)).unwrap();
+    assert!(table.acknowledge(&node(), handle.stream));
+    let observed_ms = acknowledged(&table);
     now.store(6, Relaxed);
-    assert!(registry.acknowledge(&node(), handle.stream));
-    assert!(!registry.fence(&node(), observed_ms));
-    assert!(registry.acknowledge(&node(), handle.stream), "the session continues");
+    assert!(table.acknowledge(&node(), handle.stream));
+    assert!(!table.fence(&node(), observed_ms));
+    assert!(table.acknowledge(&node(), handle.stream), "the session continues");
 }
 
 #[test]
 fn silence_counts_from_after_the_last_long_gap_between_pulses_whatever_rounds_there_were() {
-    let (now, registry) = clocked(1_000);
+    let (now, table) = clocked(1_000);
     let trusted_since = |at_ms| {
         now.store(at_ms, Relaxed);
         let mut obs = Observations { lease_ms: 4000, ..Observations::default() };
-        registry.observe(&ClusterState::default(), &mut obs);
+        table.observe(&ClusterState::default(), &mut obs);
         obs.running_since_ms
     };
     let pulse = |at_ms| {
         now.store(at_ms, Relaxed);
-        registry.record_tick(4000);
+        table.record_tick(4000);
     };
     pulse(1_000);
     assert_eq!(trusted_since(1_900), 0);
@@ -122,9 +121,9 @@ fn silence_counts_from_after_the_last_long_gap_between_pulses_whatever_rounds_th
 
 #[test]
 fn a_heartbeat_says_whether_anything_is_new() {
-    let registry = SessionTable::default();
-    let handle = registry.open(&node(), Session(1)).unwrap();
-    let report_of = |slots| registry.record_heartbeat(&node(), handle.stream, slots, None);
+    let table = SessionTable::default();
+    let handle = table.open(&node(), Session(1)).unwrap();
+    let report_of = |slots| table.record_heartbeat(&node(), handle.stream, slots, None);
     assert_eq!(report_of(report(5, v1::Phase::Starting)), HeartbeatResult::Changed, "a slot");
     assert_eq!(report_of(report(5, v1::Phase::Starting)), HeartbeatResult::Unchanged);
     assert_eq!(report_of(report(5, v1::Phase::Healthy)), HeartbeatResult::Changed, "a phase");
@@ -135,27 +134,27 @@ fn a_heartbeat_says_whether_anything_is_new() {
 
 #[test]
 fn a_new_term_begins_with_empty_memory() {
-    let registry = SessionTable::default();
-    let handle = registry.open(&node(), Session(1)).unwrap();
-    registry.record_heartbeat(&node(), handle.stream, report(5, v1::Phase::Healthy), None);
-    registry.begin_term();
-    let obs = observed(&registry, &ClusterState::default());
+    let table = SessionTable::default();
+    let handle = table.open(&node(), Session(1)).unwrap();
+    table.record_heartbeat(&node(), handle.stream, report(5, v1::Phase::Healthy), None);
+    table.begin_term();
+    let obs = observed(&table, &ClusterState::default());
     assert!(obs.nodes.is_empty() && obs.slots.is_empty());
-    assert!(!registry.acknowledge(&node(), handle.stream));
+    assert!(!table.acknowledge(&node(), handle.stream));
 }
 
 #[test]
 fn of_reports_on_a_slot_the_holders_counts_and_nobody_elses_whatever_the_generation() {
-    let registry = SessionTable::default();
+    let table = SessionTable::default();
     let kafka = SlotId::new("kafka", 1);
     let slot =
         vp_cluster::Slot { holder: Some(node()), generation: Generation(9), ..Default::default() };
     let state =
         ClusterState { slots: BTreeMap::from([(kafka.clone(), slot)]), ..ClusterState::default() };
     let tell = |name: &str, generation, phase| {
-        let handle = registry.open(&name.into(), Session(1)).unwrap();
-        registry.record_heartbeat(&name.into(), handle.stream, report(generation, phase), None);
-        observed(&registry, &state).phase(&kafka, Generation(9))
+        let handle = table.open(&name.into(), Session(1)).unwrap();
+        table.record_heartbeat(&name.into(), handle.stream, report(generation, phase), None);
+        observed(&table, &state).phase(&kafka, Generation(9))
     };
     assert_eq!(tell("i-1", 8, v1::Phase::Healthy), Phase::Unknown, "an earlier generation");
     assert_eq!(tell("i-1", 9, v1::Phase::Starting), Phase::Starting);
@@ -166,14 +165,14 @@ fn of_reports_on_a_slot_the_holders_counts_and_nobody_elses_whatever_the_generat
             "a node without the slot, generation {generation}"
         );
     }
-    let handle = registry.open(&node(), Session(1)).unwrap();
+    let handle = table.open(&node(), Session(1)).unwrap();
     let mut hung = report(9, v1::Phase::Backoff);
     hung.get_mut(&kafka).unwrap().hang = Some(v1::Hang::default());
-    registry.record_heartbeat(&node(), handle.stream, hung, None);
-    assert!(observed(&registry, &state).slots[&kafka].hang.is_some());
+    table.record_heartbeat(&node(), handle.stream, hung, None);
+    assert!(observed(&table, &state).slots[&kafka].hang.is_some());
 }
 
-fn publish(registry: &SessionTable, revision: u64, held: &[(&str, u64)], address: &str) {
+fn publish(table: &SessionTable, revision: u64, held: &[(&str, u64)], address: &str) {
     let mut assignments: BTreeMap<NodeId, Vec<v1::Assignment>> = BTreeMap::new();
     for (holder, generation) in held {
         assignments
@@ -182,13 +181,13 @@ fn publish(registry: &SessionTable, revision: u64, held: &[(&str, u64)], address
             .push(v1::Assignment { generation: *generation, ..Default::default() });
     }
     let members = vec![v1::Member { address: address.to_owned(), ..Default::default() }];
-    registry.publish(
+    table.publish(
         [node(), "i-2".into()].iter(),
         DesiredState { term: 1, revision, assignments, members },
     );
 }
 
-/// The revision of a newly published set; 0: none.
+/// Returns the revision of a newly published set, or 0 if there is none.
 fn news(handle: &mut SessionHandle) -> u64 {
     if handle.desired.has_changed().unwrap() {
         handle.desired.borrow_and_update().as_ref().map_or(0, |desired| desired.revision)
@@ -199,8 +198,8 @@ fn news(handle: &mut SessionHandle) -> u64 {
 
 #[test]
 fn a_desired_set_is_published_only_when_its_content_changes() {
-    let registry = SessionTable::default();
-    let mut handle = registry.open(&node(), Session(1)).unwrap();
+    let table = SessionTable::default();
+    let mut handle = table.open(&node(), Session(1)).unwrap();
     for (revision, held, address, wanted) in [
         (1, &[("i-1", 1)][..], "a", 1),
         (2, &[("i-1", 1)], "a", 0),
@@ -209,17 +208,17 @@ fn a_desired_set_is_published_only_when_its_content_changes() {
         (5, &[], "b", 5),
         (6, &[("i-1", 2)], "b", 6),
     ] {
-        publish(&registry, revision, held, address);
+        publish(&table, revision, held, address);
         assert_eq!(news(&mut handle), wanted, "revision {revision}");
     }
 }
 
 #[test]
 fn a_new_stream_gets_the_same_set_as_the_one_before() {
-    let registry = SessionTable::default();
+    let table = SessionTable::default();
     for _ in 0..2 {
-        let mut handle = registry.open(&node(), Session(1)).unwrap();
-        publish(&registry, 1, &[("i-1", 1)], "a");
+        let mut handle = table.open(&node(), Session(1)).unwrap();
+        publish(&table, 1, &[("i-1", 1)], "a");
         assert_eq!(news(&mut handle), 1);
     }
 }

@@ -19,9 +19,9 @@ use crate::trust::Trust;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
-/// Delay of an election after the leader's process has ended, so that the others notice it too.
+/// An election waits this long after the leader has exited, so that the others notice it too.
 const ELECTION_DELAY: Duration = Duration::from_millis(10);
-/// Additional delay for each member that stands for election first. It avoids split votes.
+/// An additional delay for each member that stands for election first. It avoids split votes.
 const ELECTION_STAGGER: Duration = Duration::from_millis(40);
 
 pub(super) struct OutboundMessage {
@@ -33,8 +33,8 @@ pub(super) struct Link {
     pub peer: u64,
     pub address: SocketAddr,
     pub trust: Arc<Trust>,
-    /// How many members stand for election before this one if the peer's process ends. Computed
-    /// when the stream is created.
+    /// How many members stand for election before this one if the peer's process ends. It is
+    /// computed when the stream is created.
     pub rank: u32,
     pub queue: mpsc::Receiver<OutboundMessage>,
 }
@@ -45,11 +45,11 @@ impl Link {
             .http2_keep_alive_interval(Duration::from_millis(500))
             .keep_alive_timeout(Duration::from_secs(1))
             .keep_alive_while_idle(true);
-        let way = self.trust.dial_options(self.address, Duration::from_secs(1));
+        let options = self.trust.dial_options(self.address, Duration::from_secs(1));
         let mut backoff = BACKOFF_MIN;
         loop {
             fail_point!("peers::connect");
-            match vp_pki::dial(endpoint.clone(), &way).await {
+            match vp_pki::dial(endpoint.clone(), &options).await {
                 Ok(channel) => {
                     tracing::info!(peer = self.peer, "peer connected");
                     let connected = Instant::now();
@@ -78,7 +78,7 @@ impl Link {
                         error = &error as &dyn std::error::Error,
                         "peer not reachable"
                     );
-                    if refused(&error) {
+                    if is_refused(&error) {
                         raft.report_peer_exited(self.peer);
                         let raft = raft.clone();
                         let wait = ELECTION_DELAY + ELECTION_STAGGER * self.rank;
@@ -142,7 +142,7 @@ impl Link {
 
 /// Whether the peer's machine answered that nothing listens on the port. A machine that is down or
 /// cut off does not answer.
-fn refused(error: &DialError) -> bool {
+fn is_refused(error: &DialError) -> bool {
     matches!(
         error,
         DialError::Unreachable { source, .. }

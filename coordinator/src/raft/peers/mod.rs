@@ -27,14 +27,14 @@ use super::{Outbox, RaftHandle};
 use crate::trust::{Trust, calling_coordinator};
 
 const QUEUE: usize = 256;
-/// Limit of members, including those that are being added or removed.
+/// This includes the members that are being added or removed.
 const MAX_PEERS: usize = 16;
-/// How far a peer's term may be ahead: two elections a second for six days.
+/// A peer's term may be this far ahead, which is two elections a second for six days.
 const MAX_TERM_LEAD: u64 = 1_000_000;
-/// Highest term accepted by a member that has none: about 268 million restores, each of which
-/// raises the term by a million.
+/// The highest term accepted by a member that has none. It allows for about 268 million restores,
+/// each of which raises the term by a million.
 const MAX_INITIAL_TERM: u64 = 1 << 48;
-/// How far a member id may be above the highest known one: each id is one replaced coordinator.
+/// How far a member id may be above the highest known one. Each id is one replaced coordinator.
 const MAX_MEMBER_ID_LEAD: u64 = 1000;
 /// A coordinator that has not identified itself within this time counts as unreachable.
 const IDENTIFY_WITHIN: Duration = Duration::from_millis(700);
@@ -48,7 +48,7 @@ struct Peer {
 #[derive(Default)]
 struct Peers {
     by_id: BTreeMap<u64, Peer>,
-    /// Highest member id known to this member.
+    /// The highest member id known to this member.
     last_member: u64,
 }
 
@@ -71,8 +71,8 @@ pub struct Network(Arc<Shared>);
 pub struct Outgoing(Arc<Shared>);
 
 impl Network {
-    /// The connections of member `id` at address `own`, authenticated with `trust`. There are none
-    /// before [`Network::connect`].
+    /// Creates the connections of member `id` at address `own`, authenticated with `trust`. There
+    /// are none before [`Network::connect`].
     pub fn new(cluster: String, id: u64, own: SocketAddr, trust: Arc<Trust>) -> Network {
         Network(Arc::new(Shared {
             cluster,
@@ -86,7 +86,7 @@ impl Network {
         }))
     }
 
-    /// The argument for [`crate::raft::start`].
+    /// Returns the argument for [`crate::raft::start`].
     pub fn outgoing(&self) -> Outgoing {
         Outgoing(self.0.clone())
     }
@@ -116,13 +116,13 @@ impl Network {
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
-    /// Replaces the set of members; no id above `last_member` has been assigned. Streams to removed
+    /// Replaces the set of members. No id above `last_member` has been assigned. Streams to removed
     /// members end.
     pub fn update(&self, members: &BTreeMap<u64, SocketAddr>, last_member: u64) {
         self.0.update(members, last_member);
     }
 
-    /// Records that this member has stopped because a majority has another state at `index`; it is
+    /// Records that this member has stopped because a majority has another state at `index`. It is
     /// part of the answer to `Identify`.
     pub fn set_diverged(&self, index: u64) {
         self.0.diverged_at.store(index, Ordering::Relaxed);
@@ -148,7 +148,7 @@ impl Shared {
         }
     }
 
-    /// Starts a stream; `None` before [`Network::connect`].
+    /// Starts a stream, or returns `None` before [`Network::connect`].
     fn link(&self, peer: u64, address: SocketAddr, rank: u32) -> Option<Peer> {
         let raft = self.raft.get()?;
         let (sender, queue) = mpsc::channel(QUEUE);
@@ -161,18 +161,18 @@ impl Shared {
     /// behind, and only its messages can bring this one up to date. Answers are sent to the address
     /// from which it connects, because members bind outgoing connections to their own address. Its
     /// certificate has proved that it is a coordinator of this cluster.
-    fn is_member(&self, from: u64, at: Option<IpAddr>) -> bool {
+    fn is_member(&self, from: u64, source: Option<IpAddr>) -> bool {
         let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
         if peers.by_id.contains_key(&from) {
             return true;
         }
-        let beyond = from.saturating_sub(peers.last_member);
-        let is_new = (1..=MAX_MEMBER_ID_LEAD).contains(&beyond) && peers.by_id.len() < MAX_PEERS;
+        let lead = from.saturating_sub(peers.last_member);
+        let is_new = (1..=MAX_MEMBER_ID_LEAD).contains(&lead) && peers.by_id.len() < MAX_PEERS;
         let rank = peers.by_id.keys().filter(|other| **other < self.id).count() as u32;
         drop(peers);
-        let (true, Some(at)) = (is_new && from != self.id, at) else { return false };
-        tracing::info!(peer = from, address = %at, "unknown member accepted: this one was behind");
-        let Some(peer) = self.link(from, SocketAddr::new(at, self.own.port()), rank) else {
+        let (true, Some(source)) = (is_new && from != self.id, source) else { return false };
+        tracing::info!(peer = from, address = %source, "unknown member accepted: this one was behind");
+        let Some(peer) = self.link(from, SocketAddr::new(source, self.own.port()), rank) else {
             return false;
         };
         let mut peers = self.peers.write().unwrap_or_else(PoisonError::into_inner);
@@ -203,9 +203,9 @@ impl Outbox for Outgoing {
 /// Log indexes with the hash of the state at each.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Hashed {
-    /// At the last applied index.
+    /// The hash at the last applied index.
     pub last: (u64, u64),
-    /// At the newest checkpoints, oldest first.
+    /// The hashes at the newest checkpoints, oldest first.
     pub checkpoints: Vec<(u64, u64)>,
 }
 
@@ -232,17 +232,16 @@ pub fn decode(bytes: &[u8]) -> Option<Message> {
         .then_some(message)
 }
 
-/// Whether a peer may be in term `theirs` if this member is in term `own`. A term that is too far
-/// ahead is refused: it would take days of elections, and accepting it would use up terms. A member
-/// without a term has just joined, and the terms of a restored cluster start high.
-fn is_plausible_term(own: u64, theirs: u64) -> bool {
-    theirs <= if own == 0 { MAX_INITIAL_TERM } else { own.saturating_add(MAX_TERM_LEAD) }
+/// Whether a peer may be in term `peer_term` if this member is in term `own`. A term that is too far
+/// ahead is refused, because it would take days of elections, and accepting it would use up terms.
+/// A member without a term has just joined, and the terms of a restored cluster start high.
+fn is_plausible_term(own: u64, peer_term: u64) -> bool {
+    peer_term <= if own == 0 { MAX_INITIAL_TERM } else { own.saturating_add(MAX_TERM_LEAD) }
 }
 
 impl PeersApi {
-    /// All checks before a message is processed: a successor reuses the address of its predecessor,
-    /// but never its id.
-    fn check(&self, envelope: &Envelope, at: Option<IpAddr>) -> Result<Message, Status> {
+    /// Checks ids rather than addresses, because a successor reuses its predecessor's address.
+    fn check(&self, envelope: &Envelope, source: Option<IpAddr>) -> Result<Message, Status> {
         let Shared { cluster, id, .. } = &*self.network;
         let denied = |reason: String| Err(Status::permission_denied(reason));
         if envelope.cluster != *cluster || envelope.to != *id {
@@ -254,7 +253,7 @@ impl PeersApi {
         if message.from != envelope.from || message.to != *id {
             return denied("sender or receiver do not match the envelope".to_owned());
         }
-        if envelope.from == *id || !self.network.is_member(envelope.from, at) {
+        if envelope.from == *id || !self.network.is_member(envelope.from, source) {
             return denied(format!("{} is not a member", envelope.from));
         }
         if !is_plausible_term(self.raft.status().term, message.term) {
@@ -264,7 +263,7 @@ impl PeersApi {
             MessageType::MsgPropose
             | MessageType::MsgReadIndex
             | MessageType::MsgTransferLeader => denied("peers may not propose".to_owned()),
-            // Messages that a member only sends to itself.
+            // A member sends these messages only to itself.
             MessageType::MsgHup
             | MessageType::MsgBeat
             | MessageType::MsgCheckQuorum
@@ -287,11 +286,11 @@ impl vp_proto::v1::peers_server::Peers for PeersApi {
             self.network.refused.fetch_add(1, Ordering::Relaxed);
             return Err(status);
         }
-        let at = request.extensions().get::<Caller>().map(|caller| caller.from);
+        let source = request.extensions().get::<Caller>().map(|caller| caller.from);
         let mut envelopes = request.into_inner();
         let mut accepted = 0;
         while let Some(envelope) = envelopes.message().await? {
-            let message = self.check(&envelope, at).inspect_err(|status| {
+            let message = self.check(&envelope, source).inspect_err(|status| {
                 self.network.refused.fetch_add(1, Ordering::Relaxed);
                 tracing::warn!(
                     from = envelope.from,
@@ -344,19 +343,19 @@ impl vp_proto::v1::peers_server::Peers for PeersApi {
     }
 }
 
-/// Asks the member at `address` for its identity. `None`: no answer in time, or not a coordinator
-/// of this cluster.
+/// Asks who is at `address`. Returns `None` unless a coordinator of this cluster answers in time.
 pub async fn identify(trust: &Trust, address: &str, cluster_id: &str) -> Option<IdentifyResponse> {
-    let way = trust
+    let options = trust
         .dial_options(SocketAddr::new(address.parse().ok()?, COORDINATOR_PORT), IDENTIFY_WITHIN);
-    let asked = async {
-        let channel = vp_pki::dial(Endpoint::from_static("http://coordinator"), &way).await.ok()?;
+    let request = async {
+        let channel =
+            vp_pki::dial(Endpoint::from_static("http://coordinator"), &options).await.ok()?;
         PeersClient::new(channel)
             .identify(IdentifyRequest { cluster: cluster_id.to_owned() })
             .await
             .ok()
     };
-    Some(timeout(IDENTIFY_WITHIN, asked).await.ok()??.into_inner())
+    Some(timeout(IDENTIFY_WITHIN, request).await.ok()??.into_inner())
 }
 
 #[cfg(test)]
@@ -367,7 +366,7 @@ mod tests {
 
     #[test]
     fn a_term_far_ahead_is_a_lie_but_for_a_member_that_has_just_joined_a_restored_cluster() {
-        for (own, theirs, wanted) in [
+        for (own, peer_term, wanted) in [
             (7, 8, true),
             (7, 7 + MAX_TERM_LEAD, true),
             (7, 8 + MAX_TERM_LEAD, false),
@@ -378,9 +377,9 @@ mod tests {
             (0, u64::MAX, false),
         ] {
             assert_eq!(
-                is_plausible_term(own, theirs),
+                is_plausible_term(own, peer_term),
                 wanted,
-                "term {theirs} for a member in term {own}"
+                "term {peer_term} for a member in term {own}"
             );
         }
     }

@@ -14,7 +14,7 @@ use super::{Identity, StorageError};
 #[derive(Clone, Debug, PartialEq)]
 pub struct Applied {
     pub index: u64,
-    /// Term of the entry at that index.
+    /// The term of the entry at that index.
     pub term: u64,
     pub conf: ConfState,
     /// The machine's snapshot at that index.
@@ -54,9 +54,9 @@ impl AppliedCache {
         // sled panics on some kinds of damage.
         let usable = std::panic::catch_unwind(|| {
             open(path).and_then(|db| {
-                let found = db.get(IDENTITY)?;
+                let owner = db.get(IDENTITY)?;
                 db.get(KEY)?;
-                Ok(found.is_none_or(|found| found == label.as_bytes()).then_some(db))
+                Ok(owner.is_none_or(|owner| owner == label.as_bytes()).then_some(db))
             })
         });
         let db = match usable {
@@ -90,7 +90,7 @@ impl AppliedCache {
         Ok(())
     }
 
-    /// The cached state; `None` if there is none or its checksum is wrong.
+    /// Returns the cached state, or `None` if there is none or its checksum is wrong.
     pub fn load(&self) -> Result<Option<Applied>, StorageError> {
         let Some(bytes) = self.db.get(KEY)? else {
             return Ok(None);
@@ -106,8 +106,8 @@ impl AppliedCache {
     }
 }
 
-/// Format: checksum of the rest, index, term, length of the members, the members, the state; all
-/// numbers little-endian.
+/// Writes a checksum of the rest, the index, the term, the length of the members, the members and
+/// the state. All numbers are little-endian.
 pub fn encode(applied: &Applied) -> Vec<u8> {
     let conf = applied.conf.encode_to_vec();
     let mut bytes = vec![0; 4];
@@ -121,7 +121,7 @@ pub fn encode(applied: &Applied) -> Vec<u8> {
     bytes
 }
 
-/// Reads what [`encode`] wrote; `None` if it is damaged.
+/// Reads what [`encode`] wrote, unless it is damaged.
 pub fn decode(bytes: &[u8]) -> Option<Applied> {
     let (crc, body) = bytes.split_at_checked(4)?;
     if crc != crc32fast::hash(body).to_le_bytes() || body.len() < 24 {

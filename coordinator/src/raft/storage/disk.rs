@@ -139,7 +139,7 @@ impl Store for DiskStore {
     }
 
     fn load_applied(&self) -> Result<Option<Applied>, StorageError> {
-        let cached = self.cache.load()?.filter(|a| a.index >= self.snapshot_index);
+        let cached = self.cache.load()?.filter(|applied| applied.index >= self.snapshot_index);
         if cached.is_some() {
             return Ok(cached);
         }
@@ -156,7 +156,7 @@ impl Store for DiskStore {
 impl Storage for DiskStore {
     fn initial_state(&self) -> raft::Result<RaftState> {
         let mut hard_state = self.log.hard_state().clone();
-        let applied = self.cache.load().ok().flatten().map_or(0, |a| a.index);
+        let applied = self.cache.load().ok().flatten().map_or(0, |applied| applied.index);
         // An applied entry was committed, even if that commit index was not synced.
         hard_state.commit = hard_state.commit.max(applied).max(self.snapshot_index);
         Ok(RaftState::new(hard_state, self.conf.clone()))

@@ -16,14 +16,14 @@ pub(super) fn sync_directory(path: &Path) -> Result<(), StorageError> {
         .map_err(|source| StorageError::io("sync", path, source))
 }
 
-/// Replaces `name` in `directory`; durable when this returns.
+/// Replaces `name` in `directory` durably.
 pub(super) fn replace(directory: &Path, name: &str, bytes: &[u8]) -> Result<(), StorageError> {
     let path = directory.join(name);
     vp_common::files::replace(&path, bytes)
         .map_err(|source| StorageError::io("write", path, source))
 }
 
-/// The content of `path`, `None` if there is no such file.
+/// Returns the content of `path`, or `None` if there is no such file.
 pub(super) fn read(path: &Path) -> Result<Option<Vec<u8>>, StorageError> {
     match fs::read(path) {
         Ok(bytes) => Ok(Some(bytes)),

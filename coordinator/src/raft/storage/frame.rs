@@ -14,7 +14,7 @@
 
 use super::Identity;
 
-/// Bytes before a frame's payload.
+/// The number of bytes before a frame's payload.
 pub const HEADER: usize = 24;
 const MAGIC: u32 = 0x5650_4C31;
 const END: u8 = 0xA5;
@@ -22,16 +22,16 @@ const SECTOR: usize = 512;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Segment number (u64), member id (u64), cluster (UTF-8): first record of a segment.
+    /// A segment's first record has its number (u64), the member id (u64) and the cluster (UTF-8).
     Identity = 1,
-    /// Log base when the segment began: index, term (u64 each).
+    /// The index and the term (u64 each) of the log's base when the segment began.
     Base = 2,
     HardState = 3,
-    /// An encoded `Entry`; replaces entries at or after its index.
+    /// An encoded `Entry`, which replaces the entries at or after its index.
     Entry = 4,
-    /// Everything up to index, term is in the snapshot and was dropped.
+    /// Everything up to this index and term is in the snapshot and was dropped.
     Compact = 5,
-    /// All entries dropped: the log continues after index, term.
+    /// All entries were dropped, and the log continues after this index and term.
     Reset = 6,
 }
 
@@ -52,7 +52,7 @@ impl Default for FrameBuilder {
 }
 
 impl FrameBuilder {
-    /// Adds a record; `bytes` is far below 4 GiB (messages are limited to megabytes).
+    /// Adds a record. `bytes` is far below 4 GiB (messages are limited to megabytes).
     pub fn record(&mut self, kind: Kind, bytes: &[u8]) -> &mut Self {
         self.0.push(kind as u8);
         self.0.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
@@ -65,12 +65,12 @@ impl FrameBuilder {
         self.record(kind, [index.to_le_bytes(), term.to_le_bytes()].as_flattened())
     }
 
-    /// Length of the finished frame, bytes.
+    /// Returns how many bytes the finished frame will have.
     pub fn finish_length(&self) -> usize {
         self.0.len() + 1
     }
 
-    /// The finished frame with its sequence number.
+    /// Returns the finished frame with its sequence number.
     pub fn finish(mut self, sequence: u64) -> Vec<u8> {
         let payload_crc = crc32fast::hash(&self.0[HEADER..]);
         let length = (self.0.len() - HEADER) as u32;
@@ -87,12 +87,12 @@ impl FrameBuilder {
 
 /// The content at an offset of a segment.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Found<'a> {
-    /// A complete frame; the next one begins at `next`.
+pub enum Content<'a> {
+    /// A complete frame. The next one begins at `next`.
     Frame { sequence: u64, payload: &'a [u8], next: usize },
-    /// Only zeros from here on.
+    /// Only zeros follow.
     End,
-    /// An interrupted write (never acknowledged) and nothing after it.
+    /// The last write was interrupted, so it was never acknowledged.
     Torn,
     /// Synced bytes have changed.
     Damaged(String),
@@ -102,7 +102,7 @@ fn u32_at(bytes: &[u8], at: usize) -> u32 {
     bytes.get(at..at + 4).and_then(|b| b.try_into().ok()).map_or(0, u32::from_le_bytes)
 }
 
-/// The little-endian number at `at`, 0 when out of range.
+/// Reads the little-endian number at `at`, or returns 0 if that is out of range.
 pub fn u64_at(bytes: &[u8], at: usize) -> u64 {
     bytes.get(at..at + 8).and_then(|b| b.try_into().ok()).map_or(0, u64::from_le_bytes)
 }
@@ -115,8 +115,8 @@ pub fn identity(record: &[u8]) -> Identity {
     }
 }
 
-/// The frame at `at`, if its checksums are right.
-fn whole(segment: &[u8], at: usize) -> Option<(u64, &[u8], usize)> {
+/// Parses the frame at `at`, if its checksums are right.
+fn parse_intact(segment: &[u8], at: usize) -> Option<(u64, &[u8], usize)> {
     let header = segment.get(at..at + HEADER)?;
     if u32_at(header, 0) != MAGIC || u32_at(header, 16) != crc32fast::hash(&header[..16]) {
         return None;
@@ -127,46 +127,47 @@ fn whole(segment: &[u8], at: usize) -> Option<(u64, &[u8], usize)> {
     intact.then(|| (u64_at(header, 8), payload, end + 1))
 }
 
-/// Reads the frame at `at`, which must have number `sequence`; `segment` is the whole file.
-pub fn read(segment: &[u8], at: usize, sequence: u64) -> Found<'_> {
-    if let Some((found, payload, next)) = whole(segment, at) {
-        if found != sequence {
-            return Found::Damaged(format!("found frame {found}, expected frame {sequence}"));
+/// Reads the frame at `at`, which must have number `sequence`. `segment` is the whole file.
+pub fn read(segment: &[u8], at: usize, sequence: u64) -> Content<'_> {
+    if let Some((actual, payload, next)) = parse_intact(segment, at) {
+        if actual != sequence {
+            return Content::Damaged(format!("found frame {actual}, expected frame {sequence}"));
         }
-        return Found::Frame { sequence, payload, next };
+        return Content::Frame { sequence, payload, next };
     }
     let rest = segment.get(at..).unwrap_or_default();
     if is_zeroed(rest) {
-        return Found::End;
+        return Content::End;
     }
     // A later frame exists only if this one was synced completely.
     if let Some(later) = (at + 1..segment.len().saturating_sub(HEADER)).find(|offset| {
         u32_at(segment, *offset) == MAGIC
-            && whole(segment, *offset).is_some_and(|f| f.0 > sequence && f.0 < sequence + 1_000_000)
+            && parse_intact(segment, *offset)
+                .is_some_and(|f| f.0 > sequence && f.0 < sequence + 1_000_000)
     }) {
-        return Found::Damaged(format!(
+        return Content::Damaged(format!(
             "checksum mismatch, and a later frame follows at byte {later}"
         ));
     }
     let header = rest.get(..HEADER).unwrap_or(rest);
-    let known = header.len() == HEADER && u32_at(header, 16) == crc32fast::hash(&header[..16]);
+    let has_header = header.len() == HEADER && u32_at(header, 16) == crc32fast::hash(&header[..16]);
     // The length of the frame or, if its header was cut off, the shortest length that it can have.
-    let (length, begun) = if known {
+    let (length, is_cut_off) = if has_header {
         let length = HEADER + u32_at(header, 4) as usize + 1;
         (length, rest.get(length - 1) == Some(&0))
     } else {
         (header.len(), is_zeroed(&rest[header.len()..]))
     };
-    if begun || zero_sector(segment, at, (at + length).min(segment.len())) {
-        Found::Torn
+    if is_cut_off || has_zero_sector(segment, at, (at + length).min(segment.len())) {
+        Content::Torn
     } else {
-        Found::Damaged("checksum mismatch in a frame that was written completely".to_owned())
+        Content::Damaged("checksum mismatch in a frame that was written completely".to_owned())
     }
 }
 
 /// Whether the part of some disk sector within `from..to` is all zeros, as an interrupted write
 /// leaves it.
-fn zero_sector(segment: &[u8], from: usize, to: usize) -> bool {
+fn has_zero_sector(segment: &[u8], from: usize, to: usize) -> bool {
     let mut start = from;
     while start < to {
         let end = to.min((start / SECTOR + 1) * SECTOR);
@@ -178,7 +179,7 @@ fn zero_sector(segment: &[u8], from: usize, to: usize) -> bool {
     false
 }
 
-/// The records of a payload with a valid checksum; `Err` describes what cannot be parsed.
+/// Parses the records of a payload with a valid checksum.
 pub fn records(mut payload: &[u8]) -> Result<Vec<(Kind, &[u8])>, String> {
     let mut records = Vec::new();
     while !payload.is_empty() {
@@ -217,11 +218,11 @@ mod tests {
     #[test]
     fn frames_read_back_and_end_in_zeros() {
         let (bytes, starts) = segment(&[(4, 100), (5, 3000)]);
-        let Found::Frame { next, payload, .. } = read(&bytes, 0, 4) else { panic!("no frame") };
+        let Content::Frame { next, payload, .. } = read(&bytes, 0, 4) else { panic!("no frame") };
         assert_eq!(next, starts[1]);
         assert_eq!(records(payload).unwrap(), vec![(Kind::Entry, &[7u8; 100][..])]);
-        let Found::Frame { next, .. } = read(&bytes, next, 5) else { panic!("no frame") };
-        assert_eq!(read(&bytes, next, 6), Found::End);
+        let Content::Frame { next, .. } = read(&bytes, next, 5) else { panic!("no frame") };
+        assert_eq!(read(&bytes, next, 6), Content::End);
     }
 
     #[test]
@@ -232,8 +233,8 @@ mod tests {
                 let mut flipped = bytes.clone();
                 flipped[at] ^= 1 << bit;
                 let (start, sequence) = if at < starts[1] { (0, 1) } else { (starts[1], 2) };
-                let found = read(&flipped, start, sequence);
-                assert!(matches!(found, Found::Damaged(_)), "byte {at} bit {bit}: {found:?}");
+                let actual = read(&flipped, start, sequence);
+                assert!(matches!(actual, Content::Damaged(_)), "byte {at} bit {bit}: {actual:?}");
             }
         }
     }
@@ -244,9 +245,9 @@ mod tests {
         for cut in starts[1] + 1..bytes.len() - 4096 {
             let mut cut_off = bytes.clone();
             cut_off[cut..].fill(0);
-            assert_eq!(read(&cut_off, starts[1], 2), Found::Torn, "prefix up to {cut}");
+            assert_eq!(read(&cut_off, starts[1], 2), Content::Torn, "prefix up to {cut}");
             assert!(
-                matches!(read(&cut_off, 0, 1), Found::Frame { .. }),
+                matches!(read(&cut_off, 0, 1), Content::Frame { .. }),
                 "the frame before it is kept"
             );
         }
@@ -258,7 +259,7 @@ mod tests {
         for cut in starts[1] + 1..starts[2] {
             let mut holed = bytes.clone();
             holed[cut..starts[2]].fill(0);
-            assert!(matches!(read(&holed, starts[1], 2), Found::Damaged(_)), "hole from {cut}");
+            assert!(matches!(read(&holed, starts[1], 2), Content::Damaged(_)), "hole from {cut}");
         }
     }
 
@@ -269,12 +270,11 @@ mod tests {
         for cut in (starts[1] + 1..end).filter(|at| at % SECTOR == 0) {
             let mut cut_off = bytes.clone();
             cut_off[cut..].fill(0);
-            assert_eq!(read(&cut_off, starts[1], 2), Found::Torn, "prefix up to {cut}");
-            // Sectors may reach the disk in any order: a hole at the front is an interrupted write
-            // as well.
+            assert_eq!(read(&cut_off, starts[1], 2), Content::Torn, "prefix up to {cut}");
+            // Sectors may reach the disk in any order, so the hole may also be at the front.
             let mut hole = bytes.clone();
             hole[starts[1]..cut].fill(0);
-            assert_eq!(read(&hole, starts[1], 2), Found::Torn, "hole up to {cut}");
+            assert_eq!(read(&hole, starts[1], 2), Content::Torn, "hole up to {cut}");
         }
     }
 }

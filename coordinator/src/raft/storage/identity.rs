@@ -4,7 +4,7 @@ use std::{fs, path::Path};
 
 use super::{Identity, StorageError, frame};
 
-/// The member whose log is in `directory`; `None`: there is no log.
+/// Returns the member whose log is in `directory`, or `None` if there is no log.
 pub fn read(directory: &Path) -> Result<Option<Identity>, StorageError> {
     let log = directory.join("log");
     let names =
@@ -15,7 +15,7 @@ pub fn read(directory: &Path) -> Result<Option<Identity>, StorageError> {
     };
     let bytes = fs::read(&path).map_err(|source| StorageError::io("read", &path, source))?;
     let damaged = |reason: &str| StorageError::damaged(&path, 0, reason);
-    let frame::Found::Frame { payload, .. } = frame::read(&bytes, 0, frame::u64_at(&bytes, 8))
+    let frame::Content::Frame { payload, .. } = frame::read(&bytes, 0, frame::u64_at(&bytes, 8))
     else {
         return Err(damaged("its first frame is damaged"));
     };

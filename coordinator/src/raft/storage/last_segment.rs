@@ -7,8 +7,8 @@ use super::{StorageError, file};
 
 const NAME: &str = "in-use";
 
-/// Number of the newest segment that may contain acknowledged entries; 0: the log is in use, but
-/// older than this file. `None`: nothing was ever written.
+/// Reads the number of the newest segment that may contain acknowledged entries. It is 0 if the log
+/// is older than this file, and `None` if nothing was ever written.
 pub(super) fn read(log: &Path) -> Result<Option<u64>, StorageError> {
     let path = log.join(NAME);
     let Some(bytes) = file::read(&path)? else { return Ok(None) };

@@ -13,10 +13,10 @@ use prost_raft::Message as _;
 use raft::eraftpb::{Entry, HardState};
 
 use super::file::sync_directory;
-use super::frame::{self, Found, FrameBuilder, Kind};
+use super::frame::{self, Content, FrameBuilder, Kind};
 use super::{Identity, StorageError, last_segment};
 
-/// Size of a segment, bytes, unless one write needs more.
+/// The size of a segment, unless one write needs more.
 pub const SEGMENT_BYTES: usize = 8 * 1024 * 1024;
 
 struct Segment {
@@ -49,9 +49,9 @@ struct Replay {
 }
 
 impl Log {
-    /// Opens the log in `directory`, or creates one. `in_use`: what shows that this member has
-    /// written before; then an empty directory is a lost disk. Truncates an unacknowledged write;
-    /// refuses any other damage.
+    /// Opens or creates the log in `directory`. `in_use` is any evidence that this member has
+    /// written before, in which case an empty directory is a lost disk. An unacknowledged write is
+    /// truncated, and any other damage is refused.
     pub fn open(
         directory: &Path,
         identity: &Identity,
@@ -144,7 +144,7 @@ impl Log {
                     self.sequence = frame::u64_at(&bytes, 8);
                 }
                 match frame::read(&bytes, at, self.sequence) {
-                    Found::Frame { payload, next, .. } => {
+                    Content::Frame { payload, next, .. } => {
                         let records =
                             frame::records(payload).map_err(|reason| damaged(at, reason))?;
                         if at == 0 {
@@ -157,10 +157,10 @@ impl Log {
                         at = next;
                         self.sequence += 1;
                     }
-                    Found::Damaged(reason) => return Err(damaged(at, reason)),
-                    Found::End if at == 0 => return Err(damaged(0, "empty segment".to_owned())),
-                    Found::End => break,
-                    Found::Torn if position + 1 == count && at > 0 => {
+                    Content::Damaged(reason) => return Err(damaged(at, reason)),
+                    Content::End if at == 0 => return Err(damaged(0, "empty segment".to_owned())),
+                    Content::End => break,
+                    Content::Torn if position + 1 == count && at > 0 => {
                         tracing::warn!(
                             path = %path.display(), offset = at,
                             "unacknowledged write removed from the log"
@@ -172,15 +172,14 @@ impl Log {
                         file.sync_all().map_err(io("sync"))?;
                         break;
                     }
-                    Found::Torn => {
+                    Content::Torn => {
                         return Err(damaged(at, "incomplete, but not the last write".to_owned()));
                     }
                 }
             }
             if position + 1 == count {
                 self.file = OpenOptions::new().write(true).open(&path).map_err(io("open"))?;
-                // The last frame may be complete but not synced (killed in between): from now on it
-                // counts as durable.
+                // A kill may have left the last frame unsynced, but it now counts as durable.
                 self.file.sync_data().map_err(io("sync"))?;
                 self.offset = at;
                 self.capacity = bytes.len();
@@ -223,7 +222,7 @@ impl Log {
         Ok(())
     }
 
-    /// Creates the next segment with room for a frame of `needed` bytes; it becomes visible when it
+    /// Creates the next segment with room for a frame of `needed` bytes. It becomes visible when it
     /// is complete.
     fn roll(&mut self, needed: usize) -> Result<(), StorageError> {
         fail_point!("log::roll", |_| Err(StorageError::io(
@@ -299,7 +298,7 @@ impl Log {
         Ok(())
     }
 
-    /// Makes entries and hard state durable with one sync; entries from the index of the first one
+    /// Makes entries and hard state durable with one sync. Entries from the index of the first one
     /// on are replaced.
     pub fn append(
         &mut self,
@@ -324,7 +323,7 @@ impl Log {
         Ok(())
     }
 
-    /// Stores a commit index that needs no sync; it is written with the next frame.
+    /// Stores a commit index that needs no sync. It is written with the next frame.
     pub fn set_commit(&mut self, hard_state: &HardState) {
         self.hard_state = hard_state.clone();
     }
@@ -347,7 +346,7 @@ impl Log {
         self.remove_segments()
     }
 
-    /// Drops all entries: the log continues after the snapshot at `index`, `term`.
+    /// Drops all entries, so the log continues after the snapshot at `index`, `term`.
     pub fn reset(&mut self, index: u64, term: u64) -> Result<(), StorageError> {
         let mut hard_state = self.hard_state.clone();
         hard_state.commit = hard_state.commit.max(index);
@@ -381,7 +380,7 @@ impl Log {
         if removed { sync_directory(&self.directory) } else { Ok(()) }
     }
 
-    /// Index of the oldest entry held, or of the next one if there is none.
+    /// Returns the index of the oldest entry held, or of the next one if there is none.
     pub fn first_index(&self) -> u64 {
         self.base.0 + 1
     }
@@ -390,7 +389,7 @@ impl Log {
         self.base.0 + self.entries.len() as u64
     }
 
-    /// Term of an entry held, or of the one just before the first.
+    /// Returns the term of an entry held, or of the one just before the first.
     pub fn term(&self, index: u64) -> Option<u64> {
         match index.checked_sub(self.base.0)? {
             0 => Some(self.base.1),
@@ -398,21 +397,19 @@ impl Log {
         }
     }
 
-    /// Entries in `low..high`, all of which must be held.
+    /// Returns the entries in `low..high`, all of which must be held.
     pub fn slice(&self, low: u64, high: u64) -> impl Iterator<Item = &Entry> {
         let skip = low.saturating_sub(self.first_index()) as usize;
         self.entries.iter().skip(skip).take(high.saturating_sub(low) as usize)
     }
 
-    /// Term, vote and commit index.
     pub fn hard_state(&self) -> &HardState {
         &self.hard_state
     }
 }
 
 impl Replay {
-    /// Processes one frame's records; returns the highest entry index among them, 0 if there is
-    /// none.
+    /// Processes one frame's records, and returns the highest entry index among them, or else 0.
     fn take(&mut self, records: &[(Kind, &[u8])], first: bool) -> Result<u64, String> {
         let mut last = 0;
         for (kind, bytes) in records {
@@ -423,10 +420,11 @@ impl Replay {
                 Kind::Base if first => self.base = (index, term),
                 Kind::Base => {}
                 Kind::HardState => {
-                    self.hard_state = HardState::decode(*bytes).map_err(|e| e.to_string())?;
+                    self.hard_state =
+                        HardState::decode(*bytes).map_err(|error| error.to_string())?;
                 }
                 Kind::Entry => {
-                    let entry = Entry::decode(*bytes).map_err(|e| e.to_string())?;
+                    let entry = Entry::decode(*bytes).map_err(|error| error.to_string())?;
                     self.entries.split_off(&entry.index);
                     last = last.max(entry.index);
                     self.entries.insert(entry.index, entry);

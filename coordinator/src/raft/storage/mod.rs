@@ -25,12 +25,12 @@ use raft::eraftpb::{Entry, HardState, Snapshot};
 pub use applied::Applied;
 pub use disk::{DiskStore, StoreOptions};
 
-/// The member that a disk belongs to. It never changes: an address may be reused, an id never.
+/// The member that a disk belongs to. Unlike an address, its id is never reused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The cluster's name or id.
     pub cluster: String,
-    /// The member's Raft id, not 0.
+    /// The member's Raft id, which is never 0.
     pub member: u64,
 }
 
@@ -41,7 +41,7 @@ impl std::fmt::Display for Identity {
 }
 
 /// Why the disk cannot be used. If a write returned any of these, the store refuses all further
-/// writes: the result of an interrupted sync is unknown until the disk is opened again.
+/// writes, because the result of an interrupted sync is unknown until the disk is opened again.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     #[error("cannot {action} {path}")]
@@ -59,7 +59,7 @@ pub enum StorageError {
     Damaged { path: PathBuf, offset: u64, reason: String },
     #[error("the disk at {path} belongs to {found}, not to {wanted}")]
     WrongIdentity { path: PathBuf, found: Identity, wanted: Identity },
-    /// The disk was in use and has lost its log: the member could vote twice in a term.
+    /// The disk was in use and has lost its log, so the member could vote twice in a term.
     #[error(
         "the disk at {path} was used before ({evidence}), but its log is missing; \
          this member must not vote"
@@ -100,7 +100,7 @@ impl StorageError {
 /// The writing half of a Raft store; the reading half is [`raft::Storage`]. The simulator has an
 /// implementation of its own.
 pub trait Store: raft::Storage {
-    /// Makes entries and hard state durable with at most one sync; entries from the index of the
+    /// Makes entries and hard state durable with at most one sync. Entries from the index of the
     /// first one on are replaced. With `sync` false (only the commit index changed) nothing needs
     /// to reach the disk.
     fn append(
@@ -110,7 +110,7 @@ pub trait Store: raft::Storage {
         sync: bool,
     ) -> Result<(), StorageError>;
 
-    /// Makes a snapshot received from the leader, or the initial one, durable; the log then
+    /// Makes a snapshot received from the leader, or the initial one, durable. The log then
     /// continues after it.
     fn install(&mut self, snapshot: &Snapshot) -> Result<(), StorageError>;
 
@@ -118,11 +118,10 @@ pub trait Store: raft::Storage {
     /// most its index).
     fn save_snapshot(&mut self, snapshot: &Snapshot, compact_to: u64) -> Result<(), StorageError>;
 
-    /// Saves applied state so that a restart replays less; may be lost without harm.
+    /// Saves applied state so that a restart replays less. It may be lost without harm.
     fn save_applied(&mut self, applied: &Applied) -> Result<(), StorageError>;
 
-    /// The newest saved applied state (from the cache, otherwise the snapshot), `None` on an empty
-    /// store.
+    /// Loads the newest applied state from the cache, or else from the snapshot, if there is one.
     fn load_applied(&self) -> Result<Option<Applied>, StorageError>;
 
     /// Whether this store has never contained anything.

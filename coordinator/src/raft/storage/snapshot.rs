@@ -15,7 +15,7 @@ const NAME: &str = "snapshot";
 #[derive(Debug, PartialEq)]
 pub struct Stored {
     pub snapshot: Snapshot,
-    /// Received from a leader (or the initial one): the log may still have to be reset to it.
+    /// It came from a leader or is the initial one, so the log may still have to be reset to it.
     pub received: bool,
 }
 
@@ -28,7 +28,6 @@ pub fn write(directory: &Path, stored: &Stored) -> Result<(), StorageError> {
     file::replace(directory, NAME, &bytes)
 }
 
-/// Reads the snapshot in `directory`, `None` when there is none.
 pub fn read(directory: &Path) -> Result<Option<Stored>, StorageError> {
     let path = directory.join(NAME);
     let Some(bytes) = file::read(&path)? else { return Ok(None) };
